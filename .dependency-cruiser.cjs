@@ -56,7 +56,8 @@ module.exports = {
       to: {
         path: '^agent/src/store/',
         pathNot: [
-          ...inStore('children', 'config', 'http', 'platform'),
+          ...inStore('config', 'http', 'platform'),
+          'store/boundary/(?:interface|offers)\\.ts$',
           'store/features/(?:feature|[^/]+/commands)\\.ts$',
           'store/node/(?:node-api|notices)\\.ts$',
           'store/raft/types\\.ts$',
@@ -102,7 +103,7 @@ module.exports = {
       'store/machine/state-machine\\.ts$',
       ...platformAndBelow,
     ),
-    layer('store/children', 'store/http/', ...platformAndBelow),
+    layer('store/children', ...platformAndBelow),
     layer('store/nginx', ...platformAndBelow),
     layer('store/repair', ...inStore('config', 'log', 'machine', 'raft'), ...platformAndBelow),
     layer('store/edges', ...inStore('log', 'peers', 'machine', 'raft'), ...platformAndBelow),

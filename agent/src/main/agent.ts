@@ -52,7 +52,7 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
     send: core.peers.send ?? sendToOperatorPort,
     tree: core.tree,
   })
-  const agent: Agent = {
+  const agent: Omit<Agent, 'fleet'> = {
     ...core,
     gather,
     acknowledged,
@@ -118,7 +118,10 @@ function acknowledgedWritesOf(
   return null
 }
 
-function signsOf({ config, node, edge, clock, logger }: Agent, forwards: boolean): Signs | null {
+function signsOf(
+  { config, node, edge, clock, logger }: Omit<Agent, 'fleet'>,
+  forwards: boolean,
+): Signs | null {
   const { socket } = config.server
   const refusesWrites = edge !== null && !config.tree.writes
   const leadership = (): Leadership => {
@@ -128,7 +131,12 @@ function signsOf({ config, node, edge, clock, logger }: Agent, forwards: boolean
   return socket === null ? null : new Signs({ socket, leadership, clock, logger })
 }
 
-function logServing({ config: { server, transport, peers }, machine, edge, logger }: Agent): void {
+function logServing({
+  config: { server, transport, peers },
+  machine,
+  edge,
+  logger,
+}: Omit<Agent, 'fleet'>): void {
   const connections = edge
     ? { as: 'edge' }
     : { raft: transport.listen, peers: peers?.kind ?? 'unproven' }

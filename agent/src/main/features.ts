@@ -21,6 +21,10 @@ import { TRAFFIC } from '../fleet/features/traffic/feature.ts'
 import { WEBHOOK } from '../fleet/features/webhook/feature.ts'
 import { parsedOrNull } from '../shared/lib/parsed-or-null.ts'
 import { parseHostPort } from '../shared/os/sockets.ts'
+import { FleetAway } from '../store/boundary/fleet-away.ts'
+import type { Fleet, FleetFacts, Store } from '../store/boundary/interface.ts'
+import type { FleetOffers, StoreOffers } from '../store/boundary/offers.ts'
+import { localCalls } from '../store/children/calls.ts'
 import { isLoopback } from '../store/config/cross-checks.ts'
 import { BACKUP, BACKUP_SCHEDULE } from '../store/features/backup/feature.ts'
 import { CLUSTER } from '../store/features/cluster/feature.ts'
@@ -98,14 +102,26 @@ export type Services = { readonly [Of in Name]?: Started<Of> } & {
 }
 
 /** Starts each feature after those that it needs. */
-export async function startFeatures(agent: Agent): Promise<Required<Services>> {
+export async function startFeatures(core: Omit<Agent, 'fleet'>): Promise<Required<Services>> {
+  let started: Required<Services> | null = null
+  const running = (): Required<Services> => {
+    if (started === null) throw new FleetAway('it is starting')
+    return started
+  }
+  const since = core.clock.wallMs()
+  const fleet: Fleet = {
+    ...localCalls(() => fleetOffersOf(running())),
+    facts: () => started && factsOf(started),
+    state: () => ({ state: 'running', since, restarts: 0, lastFailure: null, mayLead: true }),
+  }
+  const tokens = TOKENS.start({ ...core, fleet }, RULE_KINDS)
+  const agent = { ...core, fleet, tokens, store: localCalls(() => storeOffersOf(running())) }
   const start = starterOf(agent)
-  const tokens = TOKENS.start(agent, RULE_KINDS)
   const excludedPrefix = reservedPrefixOf(agent.config)
   const edgeReads = await start(EDGE_READS, { tokens: tokens.source, excludedPrefix })
-  const configSync = await start(CONFIG_SYNC, { tokens })
+  const configSync = await start(CONFIG_SYNC, undefined)
   const rules = await start(FEATURES.rules, undefined)
-  const certificates = await start(CERTIFICATES, { tokens, rules })
+  const certificates = await start(CERTIFICATES, { rules })
   const compiler = await start(COMPILER, {
     rules,
     certificates: certificates?.certificates.gateway.source ?? null,
@@ -144,7 +160,6 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     sites: await start(SITES, {
       pools,
       rules,
-      tokens,
       gateways: compiler?.gateways ?? null,
       certificates: certificates?.sites ?? null,
       traffic,
@@ -165,12 +180,28 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     compiler,
     pools,
   }
-  return { ...services, ...(await startMonitoring(agent, services)) }
+  started = { ...services, ...(await startMonitoring(agent, services)) }
+  return started
+}
+
+function storeOffersOf(_services: Required<Services>): StoreOffers {
+  return {}
+}
+
+function fleetOffersOf(_services: Required<Services>): FleetOffers {
+  return {}
+}
+
+function factsOf({ configSync, certificates }: Required<Services>): FleetFacts {
+  return {
+    hasCompanion: (configSync?.tracker.status().state ?? 'none') !== 'none',
+    followsOpenKey: parsedOrNull(() => certificates?.certificates.followsOpenKey()) ?? false,
+  }
 }
 
 /** The features that show and post the problems of the others. */
 async function startMonitoring(
-  agent: Agent,
+  agent: Agent & Store,
   services: Omit<Required<Services>, 'fleet' | 'health' | 'webhook'>,
 ) {
   const { configSync, certificates } = services
@@ -196,14 +227,14 @@ async function startMonitoring(
   return { fleet, health: HEALTH.start(agent, fleet), webhook }
 }
 
-function starterOf(agent: Agent) {
-  return async <Service, Needs>(feature: Feature<Service, Needs>, needs: Needs) =>
+function starterOf(agent: Agent & Store) {
+  return async <Service, Needs>(feature: Feature<Service, Needs, Agent & Store>, needs: Needs) =>
     agent.edge && FOR_MEMBERS.has(feature) ? null : ((await feature.start?.(agent, needs)) ?? null)
 }
 
 /** The features that say which hosts belong to the cluster. */
 async function startMembership(
-  agent: Agent,
+  agent: Agent & Store,
   rules: Required<Services>['rules'],
   configSync: Required<Services>['configSync'],
 ) {
@@ -220,7 +251,7 @@ async function startMembership(
 
 /** The features that guard the cluster's secrets and data. */
 async function startUpkeep(
-  agent: Agent,
+  agent: Agent & Store,
   { tokens, certificates }: Pick<Required<Services>, 'tokens' | 'certificates'>,
 ) {
   const start = starterOf(agent)
@@ -256,7 +287,7 @@ export function mountFeatures(
 ): Required<Pick<HttpOptions, 'features' | 'acl' | 'tracer' | 'clientRequests'>> {
   const features = Object.entries(FEATURES).map(([name, feature]) => {
     const here = isEdge && FOR_MEMBERS.has(feature) ? { ...feature, off: ON_AN_EDGE } : feature
-    return mount(here as Feature<unknown, never>, services[name as Name] ?? null)
+    return mount(here as Feature<unknown, never, never>, services[name as Name] ?? null)
   })
   return {
     features: [...features, mount({ routes: OWN_ROUTES }, null)],

@@ -17,7 +17,7 @@ export interface Process {
 export interface RunningNode {
   readonly core: Omit<
     Agent,
-    'config' | 'version' | 'clock' | 'logger' | 'stopping' | 'acknowledged' | 'gather'
+    'config' | 'version' | 'clock' | 'logger' | 'stopping' | 'acknowledged' | 'gather' | 'fleet'
   >
   /** What depends on the state machine. */
   readonly http: Pick<HttpOptions, 'plugin' | 'changeFeed'>

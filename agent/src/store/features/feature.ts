@@ -12,6 +12,7 @@
 import type { KeyObject } from 'node:crypto'
 import type { Logger } from '../../shared/lib/logger.ts'
 import type { Clock } from '../../shared/os/clock.ts'
+import type { Fleet } from '../boundary/interface.ts'
 import type { Config } from '../config/config.ts'
 import type { Roster } from '../edges/roster/roster.ts'
 import type { Api, MountedFeature } from '../http/exchange.ts'
@@ -92,6 +93,8 @@ export interface Agent {
    * `gather` cannot send.
    */
   readonly tree: Tree
+  /** The other half of this agent. It may be away. */
+  readonly fleet: Fleet
   /** Set only on an edge. `key` is the edge's private key; the roster has its public key. */
   readonly edge: { readonly key: KeyObject } | null
   /** Aborted when this node is quarantined, because its data differs from that of the majority. */
@@ -104,14 +107,14 @@ export interface Agent {
  * One feature. `Needs` is what `main/features.ts` passes to `start`, usually the services of other
  * features.
  */
-export interface Feature<Service, Needs = void> {
+export interface Feature<Service, Needs = void, Host = Agent> {
   /** The routes, in the order of the OpenAPI document. */
   readonly routes: readonly RouteOf<Service>[]
   /**
    * Creates the service, or returns null if the feature is off on this node. A feature that has
    * only routes needs no `start`.
    */
-  readonly start?: (agent: Agent, needs: Needs) => Service | null | Promise<Service | null>
+  readonly start?: (agent: Host, needs: Needs) => Service | null | Promise<Service | null>
   /** The response of the feature's routes while the feature is off. */
   readonly off?: Refusal
   /** Converts an error that one of the feature's routes throws into a response. */
@@ -138,7 +141,7 @@ export interface Feature<Service, Needs = void> {
  * server uses. If the feature is off, its routes respond with `off` and its hooks do nothing.
  */
 export function mount<Service>(
-  feature: Feature<Service, never>,
+  feature: Feature<Service, never, never>,
   service: Service | null,
 ): MountedFeature {
   const { routes, start, off = null, replyFor = () => null, status } = feature

@@ -9,12 +9,12 @@
  */
 import { z } from 'zod'
 import { inJobThread } from '../../../shared/os/job-thread.ts'
-import type { Feature } from '../../../store/features/feature.ts'
 import { THROUGH_GATEWAY } from '../../../store/http/operation.ts'
 import { refuse } from '../../../store/http/reply.ts'
 import { FOR_ADMINS, route } from '../../../store/http/route.ts'
 import type { RuleFields } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
+import type { Feature } from '../feature.ts'
 import { exportedFile, TLS_PATH, tlsCheckRequest, tlsFaults } from './api-types.ts'
 import type { StoredEntry } from './declared.ts'
 import { isTransient } from './export.ts'

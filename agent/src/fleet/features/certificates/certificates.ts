@@ -23,7 +23,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Cancel } from '../../../shared/os/clock.ts'
 import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
-import type { ChangeFeed } from '../../../store/machine/kv/change-feed.ts'
+import type { StoreFeed } from '../../../store/boundary/interface.ts'
 import { type JobLease, startClusterJob } from '../../../store/platform/cluster-job.ts'
 import type { Gather } from '../../../store/platform/gather/gather.ts'
 import {
@@ -92,7 +92,7 @@ export class Certificates {
   readonly gateway: LocalGateway
   /** Decides which keys of the key-value store may list names for `cert add --from-key`. */
   readonly trust: KeyTrust
-  readonly #feed: ChangeFeed
+  readonly #feed: StoreFeed
   readonly #lists: NameLists
   /** Asks members and edges for their reports of the certificates that their nginx serves. */
   readonly #askGateways: Query<ReportQuestion, GatewayReport, EdgeReport>
@@ -100,7 +100,7 @@ export class Certificates {
   /** The ACME account key's thumbprint when `#awaitChallengesServed` last waited for the edges. */
   #accountOnEdges: string | null = null
 
-  constructor(options: CertificatesOptions, feed: ChangeFeed, trust: KeyTrust) {
+  constructor(options: CertificatesOptions, feed: StoreFeed, trust: KeyTrust) {
     this.trust = trust
     this.options = options
     this.#feed = feed

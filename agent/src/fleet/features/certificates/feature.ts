@@ -3,14 +3,13 @@
  * defines its routes, its field in `/status` and its metrics. `certificates.ts` has the overview.
  */
 
-import { type Feature, untilStopping } from '../../../store/features/feature.ts'
 import { cameThroughGateway } from '../../../store/http/access.ts'
-import type { Tokens } from '../../../store/http/permissions.ts'
 import { refuse } from '../../../store/http/reply.ts'
 import { isLimited } from '../../../store/http/visible-report.ts'
 import type { Metrics } from '../../../store/platform/metrics.ts'
 import { isClosed } from '../../../store/platform/openings.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
+import { type Feature, untilStopping } from '../feature.ts'
 import { Certificates } from './certificates.ts'
 import { createPlacementReader } from './edges/placement.ts'
 import { KeySharer } from './edges/sharer.ts'
@@ -25,14 +24,13 @@ export { SiteSecrets } from './site-secrets.ts'
 export type { SiteCertificateReconciler }
 
 export interface Needs {
-  readonly tokens: Tokens
   readonly rules: RuleBook | null
 }
 
 export const CERTIFICATES: Feature<CertificateService, Needs> = {
   routes: CERTIFICATE_ROUTES,
-  start(agent, { tokens, rules }) {
-    const { config, machine, node, peers, gather, roster, clock, logger } = agent
+  start(agent, { rules }) {
+    const { config, machine, node, peers, gather, roster, tokens, clock, logger } = agent
     // The kind `keys` is the key-value state machine. With any other, the feature is off.
     if (machine.kind !== 'keys' || rules === null) return null
 

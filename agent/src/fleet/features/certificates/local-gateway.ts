@@ -18,9 +18,9 @@ import { existsSync } from 'node:fs'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import type { Logger } from '../../../shared/lib/logger.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
+import type { StoreNode } from '../../../store/boundary/interface.ts'
 import type { Config } from '../../../store/config/config.ts'
-import type { KvAnswer, KvQuery } from '../../../store/machine/kv/query.ts'
-import type { MemberStatus, NodeApi } from '../../../store/node/node-api.ts'
+import type { MemberStatus } from '../../../store/node/node-api.ts'
 import type { SendToAgent } from '../../../store/platform/agent-client.ts'
 import { askAgent } from '../../../store/platform/gather/members.ts'
 import {
@@ -69,7 +69,7 @@ const COMPANION_NAME_MAX = 96
 
 export interface LocalOptions {
   readonly settings: Config['certificates']
-  readonly node: NodeApi<KvQuery, KvAnswer>
+  readonly node: StoreNode
   /** Sends a request to another agent. It is null if the agents do not authenticate each other. */
   readonly sendToPeer: SendToAgent | null
   /**

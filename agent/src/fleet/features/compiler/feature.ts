@@ -8,7 +8,6 @@
  */
 
 import { messageOf } from '../../../shared/lib/error-message.ts'
-import { type Agent, type Feature, untilStopping } from '../../../store/features/feature.ts'
 import { cameThroughGateway } from '../../../store/http/access.ts'
 import { refuse } from '../../../store/http/reply.ts'
 import { visibleReport } from '../../../store/http/visible-report.ts'
@@ -17,6 +16,7 @@ import type { PartSource } from '../../compiler/generation-part.ts'
 import { compilerSocketPath } from '../../compiler/protocol.ts'
 import { gatewayReport } from '../../model/gateways/report.ts'
 import type { SiteProblem } from '../../model/rules/compiled.ts'
+import { type Agent, type Feature, untilStopping } from '../feature.ts'
 import { Gateways } from './gateways.ts'
 import { localGateway } from './local-gateway.ts'
 import { addRuleMetrics } from './metrics.ts'

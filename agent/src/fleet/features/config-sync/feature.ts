@@ -7,11 +7,11 @@
  */
 
 import type { Config } from '../../../store/config/config.ts'
-import type { Feature } from '../../../store/features/feature.ts'
 import { cameThroughGateway } from '../../../store/http/access.ts'
 import { refuse } from '../../../store/http/reply.ts'
 import type { Metrics } from '../../../store/platform/metrics.ts'
 import type { UndoHandler } from '../../changes/history/other-kinds.ts'
+import type { Feature } from '../feature.ts'
 import { FileCheck } from './file-check.ts'
 import { ConfigSyncRefusal } from './revisions/requests.ts'
 import { Revisions } from './revisions/revisions.ts'
@@ -31,9 +31,9 @@ const HTTP_STATUS_BY_CODE = { CONFLICT: 409, NO_REVISION: 404, FORBIDDEN: 403 } 
 const HIDDEN_MESSAGE = "shown on the agent's own port only"
 
 /** The feature is off unless `structure.enabled` is set. */
-export const CONFIG_SYNC: Feature<ConfigSyncService, Pick<ConfigSyncService, 'tokens'>> = {
+export const CONFIG_SYNC: Feature<ConfigSyncService> = {
   routes: CONFIG_SYNC_ROUTES,
-  start({ config, machine, clientNode: node, gather, tree, logger: log, stopping }, { tokens }) {
+  start({ config, machine, clientNode: node, gather, tree, logger: log, stopping, tokens }) {
     const { enabled, prefix } = config.structure
     if (!enabled) return null
 

@@ -9,7 +9,6 @@
  * log.
  */
 import { z } from 'zod'
-import type { Acl } from '../../../store/features/tokens/feature.ts'
 import { blockingRead } from '../../../store/http/blocking-query.ts'
 import { type Api, type Exchange, uncachedJson } from '../../../store/http/exchange.ts'
 import { checkKey } from '../../../store/http/key-names.ts'
@@ -35,6 +34,7 @@ import {
   route,
 } from '../../../store/http/route.ts'
 import { restoredIndex } from '../../../store/platform/restored.ts'
+import type { Agent } from '../feature.ts'
 import {
   changeResult,
   type FileChange,
@@ -69,7 +69,7 @@ export interface ConfigSyncService {
   readonly revisions: Revisions
   /** Asks the companions which files their hosts lack, before a push of /etc/nginx. */
   readonly fileCheck: FileCheck
-  readonly tokens: Pick<Acl, 'tokens'>
+  readonly tokens: Pick<Agent['tokens'], 'nameOf'>
   /**
    * Set only on an edge, a gateway that is not a Raft member. Tells whether the edge has caught up with the log. An
    * edge that has caught up serves its companion from its own data, without a request to the leader.
@@ -401,8 +401,7 @@ function requesterOf(
   const accessor = accessorOf(exchange)
   return {
     origin: originOf(exchange),
-    tokenName:
-      accessor && (tokens.tokens.find(token => token.accessor === accessor)?.name || accessor),
+    tokenName: accessor && (tokens.nameOf(accessor) || accessor),
     secret: exchange.head.token,
     mayWrite: name => checkWrite(exchange, [Buffer.from(prefix + name)]) === null,
   }

@@ -8,7 +8,6 @@
  */
 
 import { BadFields } from '../../../shared/model/field-errors.ts'
-import type { Agent, Feature } from '../../../store/features/feature.ts'
 import { type Refusal, refuse } from '../../../store/http/reply.ts'
 import { FOR_ADMINS, route } from '../../../store/http/route.ts'
 import type { Gather } from '../../../store/platform/gather/gather.ts'
@@ -20,6 +19,7 @@ import type { Site } from '../../model/sites/site.ts'
 import { isStream } from '../../model/sites/streams.ts'
 import type { SiteCertificateReconciler } from '../certificates/feature.ts'
 import type { LocalGateway } from '../compiler/feature.ts'
+import type { Agent, Feature } from '../feature.ts'
 import { serversOfPool } from '../pools/feature.ts'
 import type { FleetTraffic } from '../traffic/feature.ts'
 import { Replay } from './replay.ts'

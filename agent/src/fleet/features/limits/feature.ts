@@ -5,9 +5,9 @@
  * cluster's rules. limit.ts defines the rule itself.
  */
 
-import { type Feature, untilStopping } from '../../../store/features/feature.ts'
 import type { Metrics } from '../../../store/platform/metrics.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
+import { type Feature, untilStopping } from '../feature.ts'
 import { CountExchange, NginxCounters } from './counts.ts'
 import { registerEdgeHitsQuery } from './edge-hits.ts'
 import { bucketParametersOf, type KnownLimit, LIMIT, type Limit } from './limit.ts'

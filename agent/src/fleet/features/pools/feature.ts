@@ -16,7 +16,6 @@
  *   a pool for their group. With own-checks.ts, an edge that reaches no voter checks pools itself.
  */
 
-import { type Feature, untilStopping } from '../../../store/features/feature.ts'
 import { refuse } from '../../../store/http/reply.ts'
 import { sendToOperatorPort } from '../../../store/platform/agent-client.ts'
 import type { Tree } from '../../../store/platform/gather/tree.ts'
@@ -24,6 +23,7 @@ import type { RuleBook } from '../../changes/rule-book.ts'
 import { withdrawTunnels } from '../../legacy/nginx/old-tunnels.ts'
 import type { GatewayReport } from '../../model/gateways/report.ts'
 import { runsNginx } from '../../model/gateways/state.ts'
+import { type Feature, untilStopping } from '../feature.ts'
 import { EdgeCheckers } from './edge-checkers.ts'
 import { poolGuards } from './guards.ts'
 import { startHealthChecks } from './health-checker.ts'

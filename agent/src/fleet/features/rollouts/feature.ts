@@ -4,7 +4,6 @@
  * overview.
  */
 
-import type { Feature } from '../../../store/features/feature.ts'
 import { cameThroughGateway } from '../../../store/http/access.ts'
 import { checkPermission } from '../../../store/http/permissions.ts'
 import { refuse } from '../../../store/http/reply.ts'
@@ -13,6 +12,7 @@ import type { GatewayReport } from '../../model/gateways/report.ts'
 import { isUnderWay } from '../../model/rollouts/api-types.ts'
 import type { Trials } from '../../model/rollouts/trials.ts'
 import type { Replay } from '../explain/feature.ts'
+import type { Feature } from '../feature.ts'
 import type { FleetTraffic } from '../traffic/feature.ts'
 import { PROBLEM_NAMES, rolloutsStatusSchema } from './problems.ts'
 import { RolloutRefusal, Rollouts } from './rollouts.ts'

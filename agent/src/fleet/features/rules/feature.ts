@@ -7,11 +7,11 @@
  */
 
 import type { Cancel } from '../../../shared/os/clock.ts'
-import { type Agent, type Feature, untilStopping } from '../../../store/features/feature.ts'
 import { refuse } from '../../../store/http/reply.ts'
 import { ZoneSizes } from '../../changes/plan/zone-sizes.ts'
 import { RuleBook } from '../../changes/rule-book.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
+import { type Agent, type Feature, untilStopping } from '../feature.ts'
 import { WorkerMarkers } from './compiled/worker-markers.ts'
 import { type RowFreshness, RuleFiller } from './filler.ts'
 import { labelFirstNode } from './first-labels.ts'

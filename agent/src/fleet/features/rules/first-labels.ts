@@ -7,12 +7,12 @@
 
 import { GATEWAY_KIND } from '../../../shared/model/rules/groups.ts'
 import type { Cancel } from '../../../shared/os/clock.ts'
-import type { Agent } from '../../../store/features/feature.ts'
 import { Records } from '../../../store/platform/records.ts'
 import { restoredIndex } from '../../../store/platform/restored.ts'
 import { writeLabels } from '../../changes/labels.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { RULES } from '../../changes/store/storage.ts'
+import type { Agent } from '../feature.ts'
 
 /**
  * Records which nodes have had their first labels stored. Without this record, a restart would

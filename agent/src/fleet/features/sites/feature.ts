@@ -5,12 +5,11 @@
  * sites.ts has the overview.
  */
 
-import { type Feature, untilStopping } from '../../../store/features/feature.ts'
-import type { Acl } from '../../../store/features/tokens/feature.ts'
 import { refuse } from '../../../store/http/reply.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { SiteCertificates } from '../../model/sites/certificate.ts'
 import type { Gateways } from '../compiler/feature.ts'
+import { type Feature, untilStopping } from '../feature.ts'
 import { type EveryGateway, POOL, type Prober } from '../pools/feature.ts'
 import type { FleetTraffic } from '../traffic/feature.ts'
 import { BadSite } from './changes.ts'
@@ -33,7 +32,6 @@ export { SITE }
 /** What this feature needs from other features. Null means that the other feature is off. */
 export interface Needs {
   readonly rules: RuleBook | null
-  readonly tokens: Pick<Acl, 'siteOfPool'>
   readonly gateways: Gateways | null
   readonly certificates: SiteCertificates | null
   /**
@@ -46,7 +44,7 @@ export interface Needs {
 
 export const SITES: Feature<Sites, Needs> = {
   routes: [...SITE_ROUTES, READINESS_ROUTE],
-  start(agent, { rules, tokens, gateways, certificates, pools, traffic }) {
+  start(agent, { rules, gateways, certificates, pools, traffic }) {
     if (rules === null || gateways === null || certificates === null || pools === null) return null
     const prober = pools.rounds
     const sites = new Sites({
@@ -69,7 +67,7 @@ export const SITES: Feature<Sites, Needs> = {
 
     // A token that is limited to a site may also change the pools that the site itself defines. So
     // the tokens feature needs to know which site owns a pool.
-    tokens.siteOfPool = name => rules.all(POOL).get(name)?.site
+    agent.tokens.siteOfPool = name => rules.all(POOL).get(name)?.site
 
     // `Sites.stored` has a side effect: it records the last change of each site that needed a
     // reload. It is called after every change of a site, so that no change is missed. Errors are

@@ -10,12 +10,12 @@
  */
 import { join } from 'node:path'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
-import { type Agent, type Feature, untilStopping } from '../../../store/features/feature.ts'
 import { cameThroughGateway } from '../../../store/http/access.ts'
 import { isRefusal, refuse } from '../../../store/http/reply.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { hasMaster } from '../../model/gateways/state.ts'
 import { serving } from '../../model/traffic/problems.ts'
+import { type Agent, type Feature, untilStopping } from '../feature.ts'
 import type { LocalChecks } from '../pools/feature.ts'
 import { ByPath } from './by-path.ts'
 import { createCatalogReader } from './catalog.ts'

@@ -152,6 +152,11 @@ export class Acl {
     return this.source.state().tokens
   }
 
+  /** Null if no token has this accessor. @throws like `enabled` */
+  nameOf(accessor: string): string | null {
+    return this.tokens.find(token => token.accessor === accessor)?.name ?? null
+  }
+
   /**
    * The rights of a request. The lookup is by hash, so its duration reveals nothing about stored
    * secrets: an attacker cannot choose the bytes of a hash.

@@ -16,9 +16,8 @@
 
 import { randomUUID } from 'node:crypto'
 import type { ChangedObject, Origin } from '../../../../shared/model/history/api-types.ts'
-import type { KvAnswer, KvQuery } from '../../../../store/machine/kv/query.ts'
+import type { StoreNode } from '../../../../store/boundary/interface.ts'
 import { type Operation, operation } from '../../../../store/machine/kv/transaction.ts'
-import type { NodeApi } from '../../../../store/node/node-api.ts'
 import { commit, query, Records } from '../../../../store/platform/records.ts'
 import { recordChange } from '../../../changes/history/record.ts'
 import type { Revision, TrialPush } from '../api-types.ts'
@@ -33,7 +32,7 @@ import {
 import { fileObjects, looksAutomated } from './recording.ts'
 import { ConfigSyncRefusal } from './requests.ts'
 
-export type RevisionNode = NodeApi<KvQuery, KvAnswer>
+export type RevisionNode = StoreNode
 
 /**
  * How many revisions are kept: the newest 51 of any kind, plus the newest 51 pushes and rollbacks. The second rule

@@ -11,7 +11,7 @@
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import type { Logger } from '../../../../shared/lib/logger.ts'
 import { onBeat } from '../../../../shared/os/beat.ts'
-import type { ChangeFeed } from '../../../../store/machine/kv/change-feed.ts'
+import type { StoreFeed } from '../../../../store/boundary/interface.ts'
 import { cachedUntilChange } from '../../../../store/platform/records.ts'
 import type { Revisions } from './revisions.ts'
 import type { RevisionNode } from './store.ts'
@@ -23,7 +23,7 @@ export interface UpkeepOptions {
   readonly revisions: Revisions
   readonly node: RevisionNode
   /** Announces the changes of keys that this node applies. */
-  readonly feed: ChangeFeed
+  readonly feed: StoreFeed
   readonly log: Logger
 }
 
