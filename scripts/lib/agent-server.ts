@@ -14,7 +14,7 @@ import { SAVING_ENVIRONMENT } from '../../agent/src/shared/os/heap-growth.ts'
 import { isSmallHost } from '../../agent/src/shared/os/host-memory.ts'
 import { UNFINISHED_RESTORE, unexpectedFiles } from '../../agent/src/store/log/identity-file.ts'
 import { clusterCommand } from './advice.ts'
-import { AGENT_PROGRAM, buildOf } from './builds.ts'
+import { AGENT_PROGRAM, buildOf, hasFeature } from './builds.ts'
 import { wantsCompiler } from './compiler-server.ts'
 import {
   agentSettings,
@@ -47,7 +47,7 @@ export function writeAgentConfig(
   const edge = memory ? { edge: { socket: node.edgeSocket } } : {}
   const { rules, sites, tree } = extra as Partial<Record<'rules' | 'sites' | 'tree', object>>
   const roots = ['/var/www', '/srv', join(dirname(node.directory), 'www')]
-  const knowsSites = existsSync(join(buildOf(node), 'agent/src/fleet/features/sites'))
+  const knowsSites = hasFeature(node, 'sites')
   const forCompiler = {
     rules: { reload: place.shape.compiler, ...rules },
     ...(knowsSites && { sites: { ...node.sitePorts, address: node.host, roots, ...sites } }),

@@ -14,6 +14,12 @@ export function buildOf(node: NodePlace): string {
   return existsSync(file) ? readFileSync(file, 'utf8').trimEnd() : ROOT
 }
 
+/** Whether the node's build has this feature of the fleet. Up to 1.4, all features were in one folder. */
+export function hasFeature(node: NodePlace, path: string): boolean {
+  const folders = ['agent/src/fleet/features', 'agent/src/features']
+  return folders.some(folder => existsSync(join(buildOf(node), folder, path)))
+}
+
 /** Takes effect at the next start of the agent, and when the gateway is rendered next. */
 export function useBuild(node: NodePlace, root: string): void {
   mkdirSync(node.directory, { recursive: true })

@@ -3,7 +3,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { COMPILE_PATH } from '../../agent/src/fleet/model/gateways/report.ts'
-import { buildOf } from './builds.ts'
+import { buildOf, hasFeature } from './builds.ts'
 import { DEFAULT_SHAPE, type NodePlace, type Place } from './layout.ts'
 import { tailOf } from './log-tail.ts'
 import { nginxProgram } from './matrix.ts'
@@ -13,7 +13,7 @@ import { poll } from './until.ts'
 
 export const CLI_PROGRAM = 'agent/dist/cli/raft-nginx.js'
 /** Missing in checkouts up to 1.1. */
-const COMPILER_SOURCE = 'agent/src/fleet/features/compiler/commands.ts'
+const COMPILER_SOURCE = 'compiler/commands.ts'
 const START_MS = 60_000
 
 export function compilerServer({ directory, configFile }: NodePlace): Server {
@@ -31,7 +31,7 @@ export function compiledLink({ prefix }: NodePlace): string {
 }
 
 export function wantsCompiler({ shape }: Place, node: NodePlace): boolean {
-  const isAble = existsSync(join(buildOf(node), COMPILER_SOURCE))
+  const isAble = hasFeature(node, COMPILER_SOURCE)
   // Only a cluster with keys has rules.
   const hasRules = shape.machine === DEFAULT_SHAPE.machine
   return shape.nginx && shape.compiler !== 'none' && isAble && hasRules
