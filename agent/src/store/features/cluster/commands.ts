@@ -3,15 +3,15 @@
  * implemented in cli/. The commands of other features get their helpers through this file.
  */
 import type { Command } from '../../../cli/command.ts'
+import { status } from '../../../main/cli/status/status.ts'
 import { add, list, remove, show, showLeader, transfer } from './cli/members.ts'
-import { status } from './cli/status.ts'
 
+export { configSyncText } from '../../../main/cli/status/status-text.ts'
 export {
   fetchMemberStatuses,
   fetchStatusAsNode,
   memberReportsRemoval,
 } from './cli/member-statuses.ts'
-export { configSyncText } from './cli/status-text.ts'
 
 /** Adds `status`, `members`, `leader`, and the short forms `add`, `remove` and `transfer`. */
 export function addClusterCommands(program: Command): void {

@@ -15,12 +15,12 @@ import { NO_PART } from '../../../../src/fleet/compiler/process/generations.ts'
 import { evaluateAlerts } from '../../../../src/fleet/features/overview/conditions.ts'
 import { statusFields } from '../../../../src/fleet/legacy/model/older-agents.ts'
 import { notesOf } from '../../../../src/fleet/model/gateways/state.ts'
+import { statusProblems } from '../../../../src/main/cli/status/problems.ts'
 import { condition, type Reason } from '../../../../src/shared/model/gateways/reasons.ts'
 import type {
   MemberStatus,
   Status,
 } from '../../../../src/store/features/cluster/cli/member-statuses.ts'
-import { statusProblems } from '../../../../src/store/features/cluster/cli/problems.ts'
 import { SETTLED } from './reports.ts'
 
 t.test('comments, layout and quoting have no meaning', async t => {

@@ -12,17 +12,17 @@
  * A status has `tree.parent` only on an edge, and `tree.problem` if that edge does not follow the
  * log. Its field `structure` is the state of config sync.
  */
-import { formatTable, joinLines } from '../../../../cli/context.ts'
-import { type EdgeFleet, edgeSummaryLines } from '../../../../fleet/features/overview/commands.ts'
-import type { Tolerance } from '../../../../shared/model/tolerance.ts'
-import { ownEdgeLines } from './edge-status.ts'
+import { formatTable, joinLines } from '../../../cli/context.ts'
+import { type EdgeFleet, edgeSummaryLines } from '../../../fleet/features/overview/commands.ts'
+import type { Tolerance } from '../../../shared/model/tolerance.ts'
 import {
   type ConfigSyncState,
   isCutOffEdge,
   isReadyOrExplained,
   type MemberStatus,
   type Status,
-} from './member-statuses.ts'
+} from '../../../store/features/cluster/cli/member-statuses.ts'
+import { ownEdgeLines } from './edge-status.ts'
 import { rulesText } from './rules-text.ts'
 import { sitesLine } from './sites-line.ts'
 

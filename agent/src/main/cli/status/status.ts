@@ -3,15 +3,19 @@
  * (gateways that are not Raft members), and prints them (status-text.ts). `status NAME` prints the
  * details of one edge instead.
  */
-import { Client } from '../../../../cli/client.ts'
-import { type Context, printResult } from '../../../../cli/context.ts'
-import { parseEndpoint } from '../../../../cli/endpoint.ts'
-import { localAddress, requireConfig } from '../../../../cli/local-agent.ts'
-import { type EdgeFleet, edgeDetailLines } from '../../../../fleet/features/overview/commands.ts'
-import { type Tolerance, toleranceOf } from '../../../../shared/model/tolerance.ts'
-import { isEdge } from '../../../config/tree.ts'
+import { Client } from '../../../cli/client.ts'
+import { type Context, printResult } from '../../../cli/context.ts'
+import { parseEndpoint } from '../../../cli/endpoint.ts'
+import { localAddress, requireConfig } from '../../../cli/local-agent.ts'
+import { type EdgeFleet, edgeDetailLines } from '../../../fleet/features/overview/commands.ts'
+import { type Tolerance, toleranceOf } from '../../../shared/model/tolerance.ts'
+import { isEdge } from '../../../store/config/tree.ts'
+import {
+  fetchMemberStatuses,
+  type MemberStatus,
+  type Status,
+} from '../../../store/features/cluster/cli/member-statuses.ts'
 import { fetchEdge, fetchEdges, readinessIfRefused } from './edge-status.ts'
-import { fetchMemberStatuses, type MemberStatus, type Status } from './member-statuses.ts'
 import { problemLines, statusProblems } from './problems.ts'
 import { statusText } from './status-text.ts'
 

@@ -11,14 +11,14 @@ import {
   type Condition,
   type EdgeFleet,
   problemsByTrouble,
-} from '../../../../fleet/features/overview/commands.ts'
-import { notReadyReasonOf } from '../../../../fleet/legacy/model/older-agents.ts'
+} from '../../../fleet/features/overview/commands.ts'
+import { notReadyReasonOf } from '../../../fleet/legacy/model/older-agents.ts'
 import {
   alertOf,
   hasProblem,
   hasReason,
   mainCondition,
-} from '../../../../fleet/model/gateways/state.ts'
+} from '../../../fleet/model/gateways/state.ts'
 import {
   affectedText,
   type FeatureProblem,
@@ -28,14 +28,14 @@ import {
   PROBLEM_SOURCES,
   type ReportedProblem,
   rootCauses,
-} from '../../../../fleet/model/problems.ts'
-import { problemsText } from '../../secure/commands.ts'
+} from '../../../fleet/model/problems.ts'
 import {
   isCutOffEdge,
   isReadyOrExplained,
   type MemberStatus,
   type Status,
-} from './member-statuses.ts'
+} from '../../../store/features/cluster/cli/member-statuses.ts'
+import { problemsText } from '../../../store/features/secure/commands.ts'
 
 type ProblemWithRemedy = ReportedProblem & Pick<FeatureProblem, 'name' | 'remedy'>
 

@@ -1,24 +1,21 @@
 /** The layout of `raft-nginx status`. */
 import t from 'tap'
-import type { EdgeFleet } from '../../../../src/fleet/features/overview/commands.ts'
+import type { EdgeFleet } from '../../../src/fleet/features/overview/commands.ts'
 import {
   evaluateAlerts,
   HEALTH_ALERTS,
   type NodeAlertFacts,
-} from '../../../../src/fleet/features/overview/conditions.ts'
-import type { GatewayReport } from '../../../../src/fleet/model/gateways/report.ts'
-import type { Serving, ServingProblem } from '../../../../src/fleet/model/traffic/problems.ts'
-import { toleranceOf } from '../../../../src/shared/model/tolerance.ts'
+} from '../../../src/fleet/features/overview/conditions.ts'
+import type { GatewayReport } from '../../../src/fleet/model/gateways/report.ts'
+import type { Serving, ServingProblem } from '../../../src/fleet/model/traffic/problems.ts'
+import { problemLines, statusProblems } from '../../../src/main/cli/status/problems.ts'
+import { sitesLine } from '../../../src/main/cli/status/sites-line.ts'
+import { statusText } from '../../../src/main/cli/status/status-text.ts'
+import { toleranceOf } from '../../../src/shared/model/tolerance.ts'
 import type {
   MemberStatus,
   Status,
-} from '../../../../src/store/features/cluster/cli/member-statuses.ts'
-import {
-  problemLines,
-  statusProblems,
-} from '../../../../src/store/features/cluster/cli/problems.ts'
-import { sitesLine } from '../../../../src/store/features/cluster/cli/sites-line.ts'
-import { statusText } from '../../../../src/store/features/cluster/cli/status-text.ts'
+} from '../../../src/store/features/cluster/cli/member-statuses.ts'
 
 const IDS = ['gw0', 'gw1', 'gw2']
 const SERVING: Serving = { nginx: 'up', hasSites: true, problems: [] }

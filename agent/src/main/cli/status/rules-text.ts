@@ -4,10 +4,10 @@
  * the rules that nginx applies, and of the rules in nginx's files.
  */
 
-import { formatTable } from '../../../../cli/context.ts'
-import type { GatewayReport } from '../../../../fleet/model/gateways/report.ts'
-import { isWorthShowing, remarksOf } from '../../../../fleet/model/gateways/state.ts'
-import { labelText } from '../../../../shared/model/rules/groups.ts'
+import { formatTable } from '../../../cli/context.ts'
+import type { GatewayReport } from '../../../fleet/model/gateways/report.ts'
+import { isWorthShowing, remarksOf } from '../../../fleet/model/gateways/state.ts'
+import { labelText } from '../../../shared/model/rules/groups.ts'
 
 interface Member {
   readonly id: string

@@ -3,17 +3,17 @@
  * without being members. In the functions here, `local` is the configuration of the agent on this
  * host, if there is one.
  */
-import type { Client } from '../../../../cli/client.ts'
-import { CommandError } from '../../../../cli/command-error.ts'
-import { fetchAnswer } from '../../../../cli/endpoint.ts'
+import type { Client } from '../../../cli/client.ts'
+import { CommandError } from '../../../cli/command-error.ts'
+import { fetchAnswer } from '../../../cli/endpoint.ts'
 import {
   EDGES_PATH,
   type EdgeDetail,
   type EdgeFleet,
-} from '../../../../fleet/features/overview/commands.ts'
-import { messageOf } from '../../../../shared/lib/error-message.ts'
-import type { Config } from '../../../config/config.ts'
-import { fetchAsNode, type Status } from './member-statuses.ts'
+} from '../../../fleet/features/overview/commands.ts'
+import { messageOf } from '../../../shared/lib/error-message.ts'
+import type { Config } from '../../../store/config/config.ts'
+import { fetchAsNode, type Status } from '../../../store/features/cluster/cli/member-statuses.ts'
 
 /**
  * The timeout for requests about edges. The agent itself waits for the edges' responses, so this
