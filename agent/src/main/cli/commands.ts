@@ -15,7 +15,6 @@ import {
   addScheduleCommands,
   addVerifyCommand,
 } from '../../store/features/backup/commands.ts'
-import { addClusterCommands } from '../../store/features/cluster/commands.ts'
 import { addContextCommands } from '../../store/features/contexts/commands.ts'
 import { addEdgeCommands } from '../../store/features/edges/commands.ts'
 import { addEnrolCommands, addTlsCommands } from '../../store/features/enrolment/commands.ts'
@@ -26,6 +25,7 @@ import { addAclCommands } from '../../store/features/tokens/commands.ts'
 import { addTakeoverCommands } from '../../store/features/two-hosts/commands.ts'
 import { addCompiler } from './compiler-program.ts'
 import { addRulesSection } from './rules-section.ts'
+import { addStatusSection } from './status/status.ts'
 
 const FOR_HOST =
   /^(?:init|join|join-token|restore|tls|nginx|companion|host|operators|agent|relay|dev|config)$/
@@ -38,7 +38,7 @@ export function addCommands(program: Command, services: Services): void {
   addHistoryCommands(program)
   program.commandsGroup('Cluster:')
   addEnrolCommands(program)
-  addClusterCommands(program)
+  addStatusSection(program)
   addEdgeCommands(program)
   addTakeoverCommands(program)
   addTopCommand(program)

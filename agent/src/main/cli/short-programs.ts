@@ -22,7 +22,7 @@ export const SECTIONS: Readonly<Record<string, () => Promise<AddCommands>>> = {
   'log undo': async () =>
     unstaged((await import('../../fleet/features/history/commands.ts')).addHistoryCommands),
   'status members leader': async () =>
-    unstaged((await import('../../store/features/cluster/commands.ts')).addClusterCommands),
+    unstaged((await import('./status/status.ts')).addStatusSection),
   cert: async () =>
     unstaged((await import('../../fleet/features/certificates/commands.ts')).addCertCommands),
 }

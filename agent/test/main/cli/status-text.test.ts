@@ -11,11 +11,8 @@ import type { Serving, ServingProblem } from '../../../src/fleet/model/traffic/p
 import { problemLines, statusProblems } from '../../../src/main/cli/status/problems.ts'
 import { sitesLine } from '../../../src/main/cli/status/sites-line.ts'
 import { statusText } from '../../../src/main/cli/status/status-text.ts'
+import type { MemberStatus, Status } from '../../../src/main/cli/status/statuses.ts'
 import { toleranceOf } from '../../../src/shared/model/tolerance.ts'
-import type {
-  MemberStatus,
-  Status,
-} from '../../../src/store/features/cluster/cli/member-statuses.ts'
 
 const IDS = ['gw0', 'gw1', 'gw2']
 const SERVING: Serving = { nginx: 'up', hasSites: true, problems: [] }

@@ -13,7 +13,8 @@ import {
 } from '../../../fleet/features/overview/commands.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import type { Config } from '../../../store/config/config.ts'
-import { fetchAsNode, type Status } from '../../../store/features/cluster/cli/member-statuses.ts'
+import { fetchAsNode } from '../../../store/features/cluster/commands.ts'
+import type { Status } from './statuses.ts'
 
 /**
  * The timeout for requests about edges. The agent itself waits for the edges' responses, so this

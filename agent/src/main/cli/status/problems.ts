@@ -29,13 +29,8 @@ import {
   type ReportedProblem,
   rootCauses,
 } from '../../../fleet/model/problems.ts'
-import {
-  isCutOffEdge,
-  isReadyOrExplained,
-  type MemberStatus,
-  type Status,
-} from '../../../store/features/cluster/cli/member-statuses.ts'
 import { problemsText } from '../../../store/features/secure/commands.ts'
+import { isCutOffEdge, isReadyOrExplained, type MemberStatus, type Status } from './statuses.ts'
 
 type ProblemWithRemedy = ReportedProblem & Pick<FeatureProblem, 'name' | 'remedy'>
 

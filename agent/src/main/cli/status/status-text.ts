@@ -15,16 +15,11 @@
 import { formatTable, joinLines } from '../../../cli/context.ts'
 import { type EdgeFleet, edgeSummaryLines } from '../../../fleet/features/overview/commands.ts'
 import type { Tolerance } from '../../../shared/model/tolerance.ts'
-import {
-  type ConfigSyncState,
-  isCutOffEdge,
-  isReadyOrExplained,
-  type MemberStatus,
-  type Status,
-} from '../../../store/features/cluster/cli/member-statuses.ts'
+import { configSyncText } from '../../../store/features/cluster/commands.ts'
 import { ownEdgeLines } from './edge-status.ts'
 import { rulesText } from './rules-text.ts'
 import { sitesLine } from './sites-line.ts'
+import { isCutOffEdge, isReadyOrExplained, type MemberStatus, type Status } from './statuses.ts'
 
 export interface ClusterView {
   /** The status of the agent that was asked. */
@@ -138,16 +133,4 @@ function memberRow({ id, status }: MemberStatus): string[] {
     status.version,
     configSyncText(status.structure),
   ]
-}
-
-/**
- * Returns a text such as `ok 340`, or `rejected 341, running 340`. Each number is the log index of
- * a version of nginx's files, which config sync stores in the cluster. The text is empty if config
- * sync is off.
- */
-export function configSyncText(status: ConfigSyncState | null | undefined): string {
-  if (status === null || status === undefined) return ''
-  const { state, index, tried } = status
-  if (index === tried) return index === null ? state : `${state} ${index}`
-  return `${state} ${tried ?? '-'}, running ${index ?? 'none'}`
 }

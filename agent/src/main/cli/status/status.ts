@@ -4,6 +4,7 @@
  * details of one edge instead.
  */
 import { Client } from '../../../cli/client.ts'
+import type { Command } from '../../../cli/command.ts'
 import { type Context, printResult } from '../../../cli/context.ts'
 import { parseEndpoint } from '../../../cli/endpoint.ts'
 import { localAddress, requireConfig } from '../../../cli/local-agent.ts'
@@ -11,15 +12,28 @@ import { type EdgeFleet, edgeDetailLines } from '../../../fleet/features/overvie
 import { type Tolerance, toleranceOf } from '../../../shared/model/tolerance.ts'
 import { isEdge } from '../../../store/config/tree.ts'
 import {
+  addClusterCommands,
   fetchMemberStatuses,
-  type MemberStatus,
-  type Status,
-} from '../../../store/features/cluster/cli/member-statuses.ts'
+} from '../../../store/features/cluster/commands.ts'
 import { fetchEdge, fetchEdges, readinessIfRefused } from './edge-status.ts'
 import { problemLines, statusProblems } from './problems.ts'
 import { statusText } from './status-text.ts'
+import type { MemberStatus, Status } from './statuses.ts'
 
-export async function status(
+/** Adds `status`, and after it the store's commands for the cluster. */
+export function addStatusSection(program: Command): void {
+  program
+    .command('status')
+    .description(
+      'show whether the sites are served, what needs attention, and the state of each member',
+    )
+    .argument('[edge]', 'show this edge, with its parent and children')
+    .option('--config <file>', 'ask the agent with this configuration (default: the installed one)')
+    .reads(status)
+  addClusterCommands(program)
+}
+
+async function status(
   context: Context,
   edge: string | undefined,
   { config }: { readonly config?: string },
@@ -41,7 +55,7 @@ export async function status(
   // Start fetching the edges as soon as the first status has arrived, in parallel with the other
   // members' statuses.
   let edges: Promise<EdgeFleet | null> | null = null
-  const { first, nodes } = await fetchMemberStatuses(client, local, {
+  const { first, nodes } = await fetchMemberStatuses<Status>(client, local, {
     onFirst(firstStatus) {
       edges = fetchEdges(client, local, firstStatus)
     },

@@ -1,29 +1,22 @@
 /**
- * Defines the commands for the cluster itself: `status`, `members` and `leader`. They are
+ * Defines the commands for the cluster itself: `members` and `leader`. They are
  * implemented in cli/. The commands of other features get their helpers through this file.
  */
 import type { Command } from '../../../cli/command.ts'
-import { status } from '../../../main/cli/status/status.ts'
 import { add, list, remove, show, showLeader, transfer } from './cli/members.ts'
 
-export { configSyncText } from '../../../main/cli/status/status-text.ts'
 export {
+  configSyncText,
+  fetchAsNode,
   fetchMemberStatuses,
   fetchStatusAsNode,
+  type MemberStatus,
   memberReportsRemoval,
+  type Status,
 } from './cli/member-statuses.ts'
 
-/** Adds `status`, `members`, `leader`, and the short forms `add`, `remove` and `transfer`. */
+/** Adds `members`, `leader`, and the short forms `add`, `remove` and `transfer`. */
 export function addClusterCommands(program: Command): void {
-  program
-    .command('status')
-    .description(
-      'show whether the sites are served, what needs attention, and the state of each member',
-    )
-    .argument('[edge]', 'show this edge, with its parent and children')
-    .option('--config <file>', 'ask the agent with this configuration (default: the installed one)')
-    .reads(status)
-
   const LIST = 'list the members of the cluster with their roles and addresses'
   const group = program.command('members').alias('member').description(LIST).reads(list)
   addMemberChanges(group)

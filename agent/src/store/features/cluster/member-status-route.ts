@@ -4,7 +4,6 @@
  * `raft-nginx status` over TLS.
  */
 import { z } from 'zod'
-import { gatewayReport } from '../../../fleet/model/gateways/report.ts'
 import { query } from '../../http/operation.ts'
 import { checkPermission } from '../../http/permissions.ts'
 import { refuse } from '../../http/reply.ts'
@@ -17,6 +16,10 @@ const anyStatus = z.looseObject({
   me: z.looseObject({ id: z.string() }),
   rules: z.unknown().optional(),
 })
+/** The part of a gateway's report that names sites. */
+const siteNames = z.looseObject({
+  siteProblems: z.array(z.looseObject({ sites: z.array(z.string()) })).optional(),
+}) as z.ZodType<Parameters<typeof visibleReport>[0]>
 
 export const MEMBER_STATUS_ROUTE: RouteOf<unknown> = route('GET /v1/cluster/status', {
   name: 'member-status',
@@ -45,7 +48,7 @@ export const MEMBER_STATUS_ROUTE: RouteOf<unknown> = route('GET /v1/cluster/stat
     const redactedFields = checkPermission(caller, 'monitor', target.query) && { serving: null }
     const parse = (json: unknown) => {
       const status = anyStatus.parse(json)
-      const rules = redactedFields && gatewayReport.safeParse(status.rules).data
+      const rules = redactedFields && siteNames.safeParse(status.rules).data
       return { ...status, ...redactedFields, ...(rules && { rules: visibleReport(rules, caller) }) }
     }
 

@@ -16,11 +16,8 @@ import { evaluateAlerts } from '../../../../src/fleet/features/overview/conditio
 import { statusFields } from '../../../../src/fleet/legacy/model/older-agents.ts'
 import { notesOf } from '../../../../src/fleet/model/gateways/state.ts'
 import { statusProblems } from '../../../../src/main/cli/status/problems.ts'
+import type { MemberStatus, Status } from '../../../../src/main/cli/status/statuses.ts'
 import { condition, type Reason } from '../../../../src/shared/model/gateways/reasons.ts'
-import type {
-  MemberStatus,
-  Status,
-} from '../../../../src/store/features/cluster/cli/member-statuses.ts'
 import { SETTLED } from './reports.ts'
 
 t.test('comments, layout and quoting have no meaning', async t => {

@@ -7,16 +7,8 @@
 import { type Client, parseBody } from '../../../../cli/client.ts'
 import { fetchAnswer, parseEndpoint } from '../../../../cli/endpoint.ts'
 import { localAddress, sendAsNode } from '../../../../cli/local-agent.ts'
-import type { Condition, TreeStatus } from '../../../../fleet/features/overview/commands.ts'
-import type { RolloutProblem } from '../../../../fleet/features/rollouts/commands.ts'
-import type { GatewayReport } from '../../../../fleet/model/gateways/report.ts'
-import type { FeatureProblem } from '../../../../fleet/model/problems.ts'
-import type { Serving } from '../../../../fleet/model/traffic/problems.ts'
-import type { SecretsProblem } from '../../../../shared/model/rotation/api-types.ts'
 import type { Config } from '../../../config/config.ts'
 import type { AgentResponse } from '../../../platform/agent-client.ts'
-import type { RefusedCaller } from '../../operators/feature.ts'
-import type { OwnOpenings } from '../../secure/commands.ts'
 
 /**
  * A member, with the addresses of its agent's HTTP port (`address`), of its Raft port (`raftBind`)
@@ -42,6 +34,18 @@ export interface ConfigSyncState {
 }
 
 /**
+ * Returns a text such as `ok 340`, or `rejected 341, running 340`. Each number is the log index of
+ * a version of nginx's files, which config sync stores in the cluster. The text is empty if config
+ * sync is off.
+ */
+export function configSyncText(status: ConfigSyncState | null | undefined): string {
+  if (status === null || status === undefined) return ''
+  const { state, index, tried } = status
+  if (index === tried) return index === null ? state : `${state} ${index}`
+  return `${state} ${tried ?? '-'}, running ${index ?? 'none'}`
+}
+
+/**
  * The fields of `GET /status` that commands use. An older member lacks some of the optional fields.
  */
 export interface Status {
@@ -59,50 +63,16 @@ export interface Status {
   readonly links?: readonly { peer: string; refused: boolean; lastError: string }[]
   /** The state of config sync. It is null or missing if config sync is off. */
   readonly structure?: ConfigSyncState | null
-  readonly rules?: GatewayReport | null
-  /**
-   * The insecure legacy permissions that are still enabled. The object is empty if the request came
-   * through a gateway.
-   */
-  readonly openings?: Partial<OwnOpenings> | null
-  readonly operators?: { readonly problems: readonly RefusedCaller[] } | null
-  readonly secrets?: { readonly problems: readonly SecretsProblem[] } | null
-  readonly rollouts?: { readonly problems: readonly RolloutProblem[] } | null
-  readonly backups?: { readonly problems: readonly SecretsProblem[] } | null
-  readonly takeover?: { readonly problems: readonly SecretsProblem[] } | null
-  /** The state of this gateway's nginx, and the problems that visitors notice. */
-  readonly serving?: Serving | null
-  readonly webhook?: { readonly problems: readonly FeatureProblem[] } | null
-  readonly certificates?: { readonly problems: readonly FeatureProblem[] } | null
-  readonly health?: { readonly problems: readonly Condition[] } | null
+  readonly rules?: { readonly labels?: Readonly<Record<string, string>> | undefined } | null
   /** The node's place in the tree of edges. Only an edge has `tree.parent`. */
-  readonly tree?: TreeStatus | null
+  readonly tree?: { readonly parent?: string | null | undefined } | null
 }
 
 /** A member and its own status. */
-export interface MemberStatus {
+export interface MemberStatus<Fields = Status> {
   readonly id: string
   /** The status, or null if the member does not respond. */
-  readonly status: Status | null
-}
-
-/**
- * Whether the asked node is an edge that reaches no member. Such an edge cannot tell whether the
- * members are down.
- */
-export function isCutOffEdge({ me, tree }: Status, nodes: readonly MemberStatus[]): boolean {
-  const isEdge = tree?.parent !== undefined
-  return isEdge && nodes.every(({ id, status }) => id === me.id || status === null)
-}
-
-/**
- * Returns true if the node needs no "not ready" warning. Either it is ready, or the command already
- * lists the cause as a separate problem: the node is quarantined because its data differs from the
- * majority's, or is an edge that does not follow the log.
- */
-export function isReadyOrExplained({ ready, notReady, health, tree }: Status): boolean {
-  const isQuarantined = health?.problems.some(({ alert }) => alert === 'RaftNginxQuarantined')
-  return ready || isQuarantined || notReady === tree?.problem?.message
+  readonly status: Fields | null
 }
 
 /** A member that does not answer in this time is shown as silent. */
@@ -114,14 +84,14 @@ const STATUS_MS = 1500
  * needed
  * @param onFirst is called with the first status, so that the caller can start other requests
  */
-export async function fetchMemberStatuses(
+export async function fetchMemberStatuses<Fields extends Status = Status>(
   client: Client,
   local: Config | null = null,
-  { onFirst, onlyGateways }: { onFirst?: (first: Status) => void; onlyGateways?: boolean } = {},
-): Promise<{ readonly first: Status; readonly nodes: readonly MemberStatus[] }> {
+  { onFirst, onlyGateways }: { onFirst?: (first: Fields) => void; onlyGateways?: boolean } = {},
+): Promise<{ readonly first: Fields; readonly nodes: readonly MemberStatus<Fields>[] }> {
   const request = { method: 'GET', path: '/status', repeatable: true } as const
-  const first =
-    (local && (await fetchStatusAsNode(local))) ?? parseBody<Status>(await client.expect(request))
+  const first = ((local && (await fetchStatusAsNode(local))) ??
+    parseBody(await client.expect(request))) as Fields
   onFirst?.(first)
 
   // An edge (a gateway that is not a Raft member) has no direct connections to members. Its agent
@@ -140,7 +110,7 @@ export async function fetchMemberStatuses(
   const nodes = await Promise.all(
     reachable.map(async member => ({
       id: member.id,
-      status: member.id === first.me.id ? first : await ask(member),
+      status: member.id === first.me.id ? first : ((await ask(member)) as Fields | null),
     })),
   )
   return { first, nodes }

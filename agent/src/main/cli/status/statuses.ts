@@ -1,0 +1,52 @@
+/** The fields of `GET /status` that `raft-nginx status` reads, from both halves of an agent. */
+import type { Condition, TreeStatus } from '../../../fleet/features/overview/commands.ts'
+import type { RolloutProblem } from '../../../fleet/features/rollouts/commands.ts'
+import type { GatewayReport } from '../../../fleet/model/gateways/report.ts'
+import type { FeatureProblem } from '../../../fleet/model/problems.ts'
+import type { Serving } from '../../../fleet/model/traffic/problems.ts'
+import type { SecretsProblem } from '../../../shared/model/rotation/api-types.ts'
+import type * as cluster from '../../../store/features/cluster/commands.ts'
+import type { RefusedCaller } from '../../../store/features/operators/feature.ts'
+import type { OwnOpenings } from '../../../store/features/secure/commands.ts'
+
+/** An older member lacks some of the optional fields. */
+export interface Status extends cluster.Status {
+  readonly rules?: GatewayReport | null
+  /**
+   * The insecure legacy permissions that are still enabled. The object is empty if the request came
+   * through a gateway.
+   */
+  readonly openings?: Partial<OwnOpenings> | null
+  readonly operators?: { readonly problems: readonly RefusedCaller[] } | null
+  readonly secrets?: { readonly problems: readonly SecretsProblem[] } | null
+  readonly rollouts?: { readonly problems: readonly RolloutProblem[] } | null
+  readonly backups?: { readonly problems: readonly SecretsProblem[] } | null
+  readonly takeover?: { readonly problems: readonly SecretsProblem[] } | null
+  /** The state of this gateway's nginx, and the problems that visitors notice. */
+  readonly serving?: Serving | null
+  readonly webhook?: { readonly problems: readonly FeatureProblem[] } | null
+  readonly certificates?: { readonly problems: readonly FeatureProblem[] } | null
+  readonly health?: { readonly problems: readonly Condition[] } | null
+  readonly tree?: TreeStatus | null
+}
+
+export type MemberStatus = cluster.MemberStatus<Status>
+
+/**
+ * Whether the asked node is an edge that reaches no member. Such an edge cannot tell whether the
+ * members are down.
+ */
+export function isCutOffEdge({ me, tree }: Status, nodes: readonly MemberStatus[]): boolean {
+  const isEdge = tree?.parent !== undefined
+  return isEdge && nodes.every(({ id, status }) => id === me.id || status === null)
+}
+
+/**
+ * Returns true if the node needs no "not ready" warning. Either it is ready, or the command already
+ * lists the cause as a separate problem: the node is quarantined because its data differs from the
+ * majority's, or is an edge that does not follow the log.
+ */
+export function isReadyOrExplained({ ready, notReady, health, tree }: Status): boolean {
+  const isQuarantined = health?.problems.some(({ alert }) => alert === 'RaftNginxQuarantined')
+  return ready || isQuarantined || notReady === tree?.problem?.message
+}
