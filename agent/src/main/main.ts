@@ -20,7 +20,7 @@ import { setDefaultResultOrder } from 'node:dns'
 import { pino } from 'pino'
 import { SystemClock } from '../shared/os/clock.ts'
 import { createFilesPrivately } from '../shared/os/files.ts'
-import { letSmallHeapGrow, saveMemory } from '../shared/os/heap-growth.ts'
+import { growHeapWhileBusy, saveMemory } from '../shared/os/heap-growth.ts'
 import { journalHooks } from '../shared/os/journal.ts'
 import { sqliteDriverProblem } from '../shared/os/sqlite-driver.ts'
 import { feedWatchdog } from '../shared/os/watchdog.ts'
@@ -46,7 +46,7 @@ async function main(): Promise<void> {
   const clock = new SystemClock()
   // Before most of the program is loaded, which makes the heap grow.
   if (isEdge(config)) saveMemory()
-  else letSmallHeapGrow(clock)
+  else growHeapWhileBusy(clock)
   try {
     const { runAgent } = await import('./agent.ts')
     await runAgent(config, { clock, logger, reach })

@@ -6,16 +6,27 @@ import { temporaryDirectory } from '../../cluster/harness.ts'
 
 const MODULE = new URL('../../../src/shared/os/heap-growth.ts', import.meta.url).href
 
-/** The factors by which V8 lets the heap grow, after it has held each of these sizes. */
-function factorsAt(sizesMiB: readonly number[], traceFile: string, hostGiB = 8): number[] {
+interface Phase {
+  /** held by the heap */
+  readonly sizeMiB: number
+  readonly busyShare: number
+  readonly ticks: number
+}
+
+const BUSY: Phase = { sizeMiB: 30, busyShare: 1, ticks: 1 }
+
+/** The factors by which V8 lets the heap grow after each of these phases. */
+function factorsAt(phases: readonly Phase[], traceFile: string, hostGiB = 8): number[] {
   const script = `
-    import { letSmallHeapGrow } from '${MODULE}'
+    import { growHeapWhileBusy } from '${MODULE}'
     let tick = () => {}
-    letSmallHeapGrow({ every: (_ms, run) => (tick = run) }, ${hostGiB * 2 ** 30})
-    for (const size of ${JSON.stringify(sizesMiB)}) {
-      globalThis.held = Array.from({ length: size * 16 }, () => new Array(8192).fill(0))
+    let share = 0
+    growHeapWhileBusy({ every: (_ms, run) => (tick = run) }, ${hostGiB * 2 ** 30}, () => share)
+    for (const { sizeMiB, busyShare, ticks } of ${JSON.stringify(phases)}) {
+      share = busyShare
+      globalThis.held = Array.from({ length: sizeMiB * 16 }, () => new Array(8192).fill(0))
       gc()
-      tick()
+      for (let count = 0; count < ticks; count++) tick()
       gc()
       process.stdout.write('SETTLED')
     }`
@@ -36,15 +47,46 @@ function factorsAt(sizesMiB: readonly number[], traceFile: string, hostGiB = 8):
     })
 }
 
-t.test('only a small heap may grow to four times its size', async t => {
-  const factors = factorsAt([30, 120, 30], join(temporaryDirectory(t), 'trace'))
+t.test('only the small heap of a busy store may grow to four times its size', async t => {
+  const calm = { ...BUSY, busyShare: 0.1 }
+  const phases = [calm, BUSY, { ...BUSY, sizeMiB: 120 }, BUSY, calm, { ...calm, ticks: 30 }]
+  const factors = factorsAt(phases, join(temporaryDirectory(t), 'trace'))
   t.strictSame(
     factors.map(factor => (factor > 3.9 ? 'four' : factor < 2 ? 'less' : factor)),
-    ['four', 'less', 'four'],
+    ['less', 'four', 'less', 'four', 'four', 'less'],
   )
 })
 
 t.test('on a small host, no heap may', async t => {
-  const [factor] = factorsAt([30], join(temporaryDirectory(t), 'trace'), 0.5)
+  const [factor] = factorsAt([BUSY], join(temporaryDirectory(t), 'trace'), 0.5)
   t.ok(Number(factor) < 2, `the factor is ${factor}`)
 })
+
+/** The size of the young generation, MiB, after a thread has started and many objects have survived. */
+function youngMiBAfter(call: string): number {
+  const script = `
+    import { once } from 'node:events'
+    import { getHeapSpaceStatistics } from 'node:v8'
+    import { Worker } from 'node:worker_threads'
+    import * as heap from '${MODULE}'
+    const everyTick = { every: (_ms, run) => run() }
+    heap.${call}
+    await once(new Worker('', { eval: true, execArgv: [] }), 'exit')
+    globalThis.held = Array.from({ length: 1_000_000 }, (_, at) => ({ at }))
+    console.log(getHeapSpaceStatistics().find(space => space.space_name === 'new_space').space_size)`
+  const args = ['--import', 'tsx', '--input-type=module', '--eval', script]
+  return Number(execFileSync(process.execPath, args, { encoding: 'utf8' })) / 2 ** 20
+}
+
+t.test(
+  'only the young generation of a busy store grows, also after a thread has started',
+  async t => {
+    const store = (share: number) => `growHeapWhileBusy(everyTick, ${8 * 2 ** 30}, () => ${share})`
+    const sizes = ['keepHeapSmall()', 'limitHeapGrowth()', store(0), store(1)].map(youngMiBAfter)
+    t.strictSame(
+      sizes.map(size => size >= 32),
+      [false, false, false, true],
+      `${sizes.join(', ')} MiB`,
+    )
+  },
+)
