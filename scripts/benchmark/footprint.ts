@@ -1,10 +1,13 @@
 /** Measures what a gateway needs of its host: see `USAGE`. */
 
 import { UsageError } from '../lib/command-line.ts'
+import { LAST_RELEASE } from '../lib/other-builds.ts'
 import { figure, lineBreaks, table, writeFigures } from './figures.ts'
+import { measureChecks } from './footprint/checks.ts'
 import { measureGrowth } from './footprint/growth.ts'
 import {
   type Durations,
+  FEW_SITES,
   type Figure,
   measureDemo,
   measureIdle,
@@ -27,7 +30,8 @@ import {
 import { inSession, requireNginx, type Session, within } from './session.ts'
 import { failureOf, type Report, verdict } from './sites/report.ts'
 
-export const USAGE = `Measures the memory and the idle CPU time of a gateway, and the time for a new site. Takes about 3 minutes.
+export const USAGE = `Measures the memory and the idle CPU time of a gateway, the time for a new site, and what health checks cost.
+Takes about 8 minutes.
 The exit status is 1 if a figure is higher than it must be.
 
 usage: scripts/bench footprint [options]
@@ -37,11 +41,15 @@ usage: scripts/bench footprint [options]
                           idle           CPU time of all processes of a host without visitors
                           demo           "site set" on three gateways with 500 sites
                           limited        100 sites under load with a memory limit of 512 MB; needs root
+                          checks         three nodes whose sites each have a health check, beside another build and HAProxy:
+                                         elections, delay of reads, CPU time, memory, and the time of a ban. About 5 minutes
                         or this, which runs only if it is named:
                           growth         time and memory of one host against the number of sites: about 8 minutes
   --sites LIST          growth: the numbers of sites, in ascending order (default 100,1000,5000)
+  --checked N           checks: the number of sites; this build also gets twice as many (default 500)
+  --base COMMIT         checks: the release or commit to compare with (default: the last release)
   --seconds N           length of a load, and of an idle time (default 20)
-  --write-docs          write the table into scripts/benchmark/reports.md and the manual; not for a part of a table
+  --write-docs          write the tables into scripts/benchmark/reports.md and the manual; not for a part of a table
   --base-port N         first of 400 loopback ports (default 22400)
 ${COMMON_HELP}
 `
@@ -54,11 +62,15 @@ const PARTS = {
 } satisfies Record<string, (session: Session, options: Durations) => Promise<Figure[]>>
 
 const USUAL = Object.keys(PARTS) as readonly (keyof typeof PARTS)[]
-const NAMES = [...USUAL, 'growth'] as const
+/** The parts that have a table of their own. */
+const TABLES = { checks: measureChecks, growth: measureGrowth }
+const TABLE_NAMES = Object.keys(TABLES) as readonly (keyof typeof TABLES)[]
 
 const OPTIONS = {
   ...commonOptions(22_400),
-  only: option(listOf(oneOf(NAMES)), USUAL),
+  only: option(listOf(oneOf([...USUAL, ...TABLE_NAMES])), [...USUAL, 'checks']),
+  checked: option(whole(FEW_SITES, 2_500), 500),
+  base: option(String, LAST_RELEASE),
   sites: option(listOf(whole(1, 10_000)), [100, 1_000, 5_000]),
   seconds: option(positive, 20),
   writeDocs: FLAG,
@@ -66,28 +78,37 @@ const OPTIONS = {
 
 type Options = Values<typeof OPTIONS>
 
+interface PartReport extends Report {
+  /** if the table is that of one part */
+  readonly part?: string
+}
+
 export async function main(args: readonly string[]): Promise<number> {
   const options = readOptions(OPTIONS, args)
   const { only, sites, writeDocs } = options
-  if (writeDocs && only !== USUAL && only.join() !== 'growth')
-    throw new UsageError('--write-docs needs a whole table: no --only, or --only growth')
+  const usual = USUAL.filter(name => only.includes(name))
+  if (writeDocs && usual.length > 0 && usual.length < USUAL.length)
+    throw new UsageError(`--write-docs needs a whole table: all of ${USUAL.join(', ')}, or none`)
   if (sites.some((count, at) => count <= (sites[at - 1] ?? 0)))
     throw new UsageError('--sites: each number must be larger than the one before')
   return inSession(options, async session => {
     const setup = setupText(describeSetup(session, requireNginx({ withMemory: true })))
     const reports = await measure(session, options)
-    const text = [...reports.map(report => report.text), lineBreaks(setup)].join('\n\n')
-    console.log(text)
-    if (writeDocs && !reports.some(report => report.hasFailed))
-      writeFigures(`scripts/bench footprint${only === USUAL ? '' : ' --only growth'}`, text)
+    console.log([...reports.map(report => report.text), lineBreaks(setup)].join('\n\n'))
+    if (writeDocs && !reports.some(report => report.hasFailed)) {
+      for (const { text, part } of reports) {
+        const command = `scripts/bench footprint${part === undefined ? '' : ` --only ${part}`}`
+        writeFigures(command, `${text}\n\n${lineBreaks(setup)}`)
+      }
+    }
     return reports.every(report => report.holds) ? 0 : 1
   })
 }
 
 /** A part that fails is reported, and the others are still measured. */
-async function measure(session: Session, options: Options): Promise<Report[]> {
+async function measure(session: Session, options: Options): Promise<PartReport[]> {
   const figures: Figure[] = []
-  const others: Report[] = []
+  const others: PartReport[] = []
   for (const name of USUAL.filter(each => options.only.includes(each))) {
     try {
       figures.push(...(await within(session, name, own => PARTS[name](own, options))))
@@ -95,9 +116,9 @@ async function measure(session: Session, options: Options): Promise<Report[]> {
       others.push(failureOf(name, error))
     }
   }
-  if (options.only.includes('growth')) {
-    const growth = within(session, 'growth', own => measureGrowth(own, options))
-    others.push(await growth.catch(error => failureOf('growth', error)))
+  for (const part of TABLE_NAMES.filter(each => options.only.includes(each))) {
+    const report = within(session, part, own => TABLES[part](own, options))
+    others.push({ ...(await report.catch(error => failureOf(part, error))), part })
   }
   return figures.length === 0 ? others : [reportOf(figures), ...others]
 }

@@ -15,7 +15,7 @@ import { cpus, release, totalmem } from 'node:os'
 import { join } from 'node:path'
 import { codeOf } from '../../agent/src/shared/os/files.ts'
 import { ROOT } from '../lib/layout.ts'
-import { childrenOf } from '../lib/processes.ts'
+import { childrenOf, withDescendants } from '../lib/processes.ts'
 import { median } from './figures.ts'
 import type { Session } from './session.ts'
 
@@ -164,12 +164,15 @@ export function childrenUs(): number {
   return (processTicks(process.pid, CHILDREN_FIELD) ?? 0) * TICK_US
 }
 
+/** CPU time of one thread so far, by default of the main one. @throws Error if it has exited */
+export function threadUs(pid: number, thread = `${pid}`): number {
+  return Number.parseInt(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, 'utf8'), 10) / 1000
+}
+
 /** CPU time of the threads of a process so far, exact to a microsecond; 0 if it has exited. */
 export function ownUs(pid: number): number {
-  const threadUs = (thread: string): number =>
-    Number.parseInt(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, 'utf8'), 10) / 1000
   try {
-    return readdirSync(`/proc/${pid}/task`).reduce((sum, thread) => sum + threadUs(thread), 0)
+    return readdirSync(`/proc/${pid}/task`).reduce((sum, thread) => sum + threadUs(pid, thread), 0)
   } catch (error) {
     const hasEnded = codeOf(error) === 'ENOENT' || codeOf(error) === 'ESRCH'
     if (!hasEnded || !existsSync('/proc/self/schedstat')) throw error
@@ -234,6 +237,11 @@ export function totalPssOf(pids: readonly number[]): number {
     }
   }
   return sum
+}
+
+/** The PSS of a process and its descendants, MiB. */
+export function familyPssOf(pid: number): number {
+  return totalPssOf(withDescendants(pid))
 }
 
 /** Parses /proc/PID/smaps_rollup, see proc_pid_smaps(5). */

@@ -4,7 +4,7 @@ import { connect, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { agentPid, newestLeader } from '../lib/agent-server.ts'
 import type { NodePlace } from '../lib/layout.ts'
-import { residentBytes } from '../lib/processes.ts'
+import { residentBytes, withDescendants } from '../lib/processes.ts'
 import { until } from '../lib/until.ts'
 import { quantile, rounded } from './figures.ts'
 import { describeSetup, setupText } from './host.ts'
@@ -207,7 +207,10 @@ function summary(samples: readonly Sample[], seconds: number) {
 }
 
 function rssMiB(nodes: readonly NodePlace[]): number[] {
-  return nodes.map(node => Math.round(residentBytes(agentPid(node) ?? 0) / 2 ** 20))
+  return nodes.map(node => {
+    const pids = withDescendants(agentPid(node) ?? 0)
+    return Math.round(pids.reduce((sum, pid) => sum + residentBytes(pid), 0) / 2 ** 20)
+  })
 }
 
 /**

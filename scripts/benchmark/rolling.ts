@@ -9,7 +9,7 @@ import { probe } from '../lib/probe.ts'
 import { poll } from '../lib/until.ts'
 import { fill } from './client.ts'
 import { lineBreaks, median, table, thousands, writeFigures } from './figures.ts'
-import { describeSetup, readCpu, setupText } from './host.ts'
+import { describeSetup, familyUs, setupText } from './host.ts'
 import {
   COMMON_HELP,
   commonOptions,
@@ -219,6 +219,6 @@ async function restart(node: NodePlace): Promise<Omit<StartTime, 'keys'>> {
   const answerMs = await timeUntil(async () =>
     (await probe(`${agentUrl(node)}/key/key-0`))?.body.includes(VALUE),
   )
-  const cpuMs = (readCpu([pid]).processes.get(pid) ?? Number.NaN) / 1000
+  const cpuMs = familyUs(pid) / 1000
   return { answerMs, cpuMs, readyMs: await timeUntil(async () => (await agentStatus(node))?.ready) }
 }

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { poll, until } from '../lib/until.ts'
 import { besideClients, fill, send, succeeds, timeOf, writeOf } from './client.ts'
 import { figure, median, quantile, table, thousands } from './figures.ts'
-import { describeSetup, memoryOf, setupText } from './host.ts'
+import { describeSetup, familyPssOf, setupText } from './host.ts'
 import { valueFor } from './load/requests.ts'
 import { COMMON_HELP, commonOptions, listOf, option, readOptions, whole } from './options.ts'
 import { AgentCluster } from './servers/agents.ts'
@@ -65,7 +65,7 @@ async function measure(session: Session, keys: number, value: string, note: Note
   const { port } = member
   const anyKey = (turn: number) => keyOf((turn * STRIDE) % keys)
   note('writing all keys, s', (await timeOf(() => fill(port, keys, keyOf, value))) / 1000)
-  note('memory after that, MiB', memoryOf(member.pid).pss)
+  note('memory after that, MiB', familyPssOf(member.pid))
   await member.end('SIGTERM')
   const bytes = bytesBelow(directory)
   note('on disk, MB', bytes / 1e6)
@@ -77,7 +77,7 @@ async function measure(session: Session, keys: number, value: string, note: Note
     send(port, { path: `/v1/kv/${anyKey(at).slice(0, -3)}?keys` }),
   )
   note('list of 1,000 keys, ms', median(lists))
-  note('memory after start and reads, MiB', memoryOf(member.pid).pss)
+  note('memory after start and reads, MiB', familyPssOf(member.pid))
   const besideWrites = async (name: string, work: () => Promise<void>): Promise<void> => {
     const { ms, waitsMs } = await besideClients(work, [
       turn => send(port, writeOf({ [anyKey(turn)]: value })),
@@ -91,7 +91,7 @@ async function measure(session: Session, keys: number, value: string, note: Note
   // The leader's snapshot, and the new member's copy.
   await requireRoom(directory, 2 * bytes)
   await besideWrites('new member', () => cluster.addLearner().then(untilReady))
-  const memory = cluster.members().map(({ pid }) => memoryOf(pid).pss)
+  const memory = cluster.members().map(({ pid }) => familyPssOf(pid))
   note('memory after that, larger of both members, MiB', Math.max(...memory))
   const joined = cluster.members().at(-1) as Member
   await joined.end('SIGTERM')

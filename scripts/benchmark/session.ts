@@ -15,7 +15,7 @@ import {
 } from '../lib/layout.ts'
 import { hasMemory, nginxProgram, useNewestNginx } from '../lib/matrix.ts'
 import { down, type UpOptions, up } from '../lib/operations.ts'
-import { childrenOf, runningPid } from '../lib/processes.ts'
+import { childrenOf, runningPid, withDescendants } from '../lib/processes.ts'
 import { LoadProcess } from './load/job.ts'
 import type { commonOptions, Values } from './options.ts'
 
@@ -84,13 +84,12 @@ export async function within<Result>(
 
 /** The descendants of this process, and those of the nginx daemons that have a pid file below the directory. */
 function killAll(directory: string): void {
-  const family = (pid: number): number[] => [pid, ...childrenOf(pid).flatMap(family)]
   // With file types, no link is followed: an agent renames those of its signs all the time.
   const daemons = readdirSync(directory, { recursive: true, withFileTypes: true })
     .filter(({ name }) => /nginx\.pid(\.oldbin)?$/.test(name))
     .map(({ parentPath, name }) => join(parentPath, name))
     .flatMap(pidFile => runningPid({ pidFile, mark: `${directory}/` }) ?? [])
-  for (const pid of [...childrenOf(process.pid), ...daemons].flatMap(family)) {
+  for (const pid of [...childrenOf(process.pid), ...daemons].flatMap(withDescendants)) {
     try {
       process.kill(pid, 'SIGKILL')
     } catch {

@@ -1,9 +1,10 @@
 /** Full load for a long time: throughput, pauses, memory, and elections that no fault explains. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
+import { withDescendants } from '../lib/processes.ts'
 import { besideClients, fill, jsonAt } from './client.ts'
 import { figure, median, rounded, table, thousands } from './figures.ts'
-import { describeSetup, memoryOf, setupText, totalPssOf } from './host.ts'
+import { describeSetup, familyPssOf, setupText, totalPssOf } from './host.ts'
 import type { JobResult } from './load/job.ts'
 import { rateOf, serverCpuOf } from './load/job.ts'
 import { keyAt, valueFor } from './load/requests.ts'
@@ -115,7 +116,7 @@ async function measure(
   await fill((await cluster.leader()).port, stored, keyAt, valueFor(0, size.valueBytes))
   const keyStep = Math.max(1, Math.floor(stored / size.keys))
   const agents = cluster.members().map(({ pid }) => pid)
-  const memory = () => agents.map(pid => rounded(memoryOf(pid).pss, 0))
+  const memory = () => agents.map(pid => rounded(familyPssOf(pid), 0))
   const before = memory()
   const beganMs = performance.now()
   const termChanges: TermChange[] = []
@@ -125,7 +126,8 @@ async function measure(
       const aim = await cluster.aimAt(target)
       const extent = { kind: 'timed', warmUpMs: 0, measureMs: SLICE_MS } as const
       const result = await session.load.run({ ...aim, ...size, keyStep, load: 'writes', extent })
-      const nginxMiB = totalPssOf(aim.serverPids.filter(pid => !agents.includes(pid)))
+      const ofAgents = agents.flatMap(withDescendants)
+      const nginxMiB = totalPssOf(aim.serverPids.filter(pid => !ofAgents.includes(pid)))
       slices.push({ ...result, agentsMiB: memory(), nginxMiB })
       const rate = `${rateOf(result).toFixed(0)}/s, p99 ${result.p99Ms.toFixed(0)} ms`
       const gap = `no response for ${result.gapMs.toFixed(0)} ms, ${termChanges.length} elections`

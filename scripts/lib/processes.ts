@@ -248,6 +248,11 @@ export function childrenOf(pid: number): number[] {
   return children.split(' ').filter(Boolean).map(Number)
 }
 
+/** A process, its children, their children, and so on. */
+export function withDescendants(pid: number): number[] {
+  return [pid, ...childrenOf(pid).flatMap(withDescendants)]
+}
+
 /** Processes that have a file below the directory open, or name one in their command line. */
 export function processesUsing(directory: string): number[] {
   return processIds().filter(

@@ -163,6 +163,17 @@ t.test('footprint measures memory and growth, and leaves nothing behind', async 
   t.same([readdirSync(data), serversIn(data)], [[], []])
 })
 
+t.test('footprint counts the checks of this build, beside another', async t => {
+  const data = mkdtempSync(join(tmpdir(), 'b-'))
+  t.teardown(() => rmSync(data, { recursive: true, force: true }))
+  const size = '--only checks --checked 6 --seconds 3 --base-port 27100'
+  const { stdout, stderr } = await bench(['footprint', ...size.split(' '), '--data', data])
+  t.match(stdout, /\| elections while 6 sites are [^|]+\| +\d+ \| +\d+ \| +≤ 0 \|/, stderr)
+  t.match(stdout, /\| checks a second [^|]+(\| +[1-9][\d.]* ){2}\|/)
+  t.match(stdout, /\| until a ban is active [^|]+(\| +[\d.,]+ ){2}\|/)
+  t.same([readdirSync(data), serversIn(data)], [[], []])
+})
+
 t.test('a small tree of edges is measured, and survives the faults', async t => {
   const data = mkdtempSync(join(tmpdir(), 'raft-nginx-bench-'))
   t.teardown(() => rmSync(data, { recursive: true, force: true }))

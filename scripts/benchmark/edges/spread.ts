@@ -9,7 +9,7 @@ import { agentPid } from '../../lib/agent-server.ts'
 import type { NodePlace } from '../../lib/layout.ts'
 import { poll } from '../../lib/until.ts'
 import { quantile } from '../figures.ts'
-import { othersShare, ownUs, readCpu } from '../host.ts'
+import { familyUs, othersShare, readCpu } from '../host.ts'
 import { type Fleet, leaderOf } from './fleet.ts'
 import { MARK } from './liars.ts'
 import { hostTime } from './remote.ts'
@@ -132,7 +132,7 @@ function readBytes(): Map<string, number> {
 function meter(pids: readonly number[]): () => (some: readonly number[]) => Cost {
   const read = () => ({
     bytes: readBytes(),
-    us: new Map(pids.map(pid => [pid, ownUs(pid)])),
+    us: new Map(pids.map(pid => [pid, familyUs(pid)])),
     at: hostTime(),
   })
   const before = read()

@@ -65,7 +65,7 @@ async function measureWith(hosts: Hosts, count: number, seconds: number): Promis
     ),
     ['`status`, s', await secondsOf('status')],
     ['`site list`, s', await secondsOf('site', 'list')],
-    ['idle, with health checks, % of a core', idle],
+    ['idle, % of a core', idle],
     ['memory of nginx, MiB', nginx],
     ['memory of the agent, MiB', agent],
     ['memory of the compiler, MiB', compiler],

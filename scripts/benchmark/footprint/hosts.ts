@@ -4,10 +4,9 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { NodePlace } from '../../lib/layout.ts'
-import { childrenOf } from '../../lib/processes.ts'
 import { siteCertificate } from '../../lib/site-certificate.ts'
 import { send, timeOf } from '../client.ts'
-import { familyUs, totalPssOf } from '../host.ts'
+import { familyPssOf, familyUs } from '../host.ts'
 import type { ClusterOptions, Session } from '../session.ts'
 import { command, compile, type Fleet, gatewayOf, helperPids, startFleet } from '../sites/fleet.ts'
 import { startOrigin } from '../sites/origin.ts'
@@ -77,7 +76,7 @@ export class Hosts {
 
   /** The proportional set size of each program, MiB. */
   memory(): Record<string, number> {
-    return this.#each(pid => totalPssOf([pid, ...childrenOf(pid)]))
+    return this.#each(familyPssOf)
   }
 
   /** The CPU time of each program during this work, ms. The compiler's includes that of `nginx -t`. */

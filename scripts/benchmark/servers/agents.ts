@@ -12,7 +12,7 @@ import {
   ROOT,
   savePlace,
 } from '../../lib/layout.ts'
-import type { Server } from '../../lib/processes.ts'
+import { type Server, withDescendants } from '../../lib/processes.ts'
 import { awaitReady } from '../../lib/ready.ts'
 import { until } from '../../lib/until.ts'
 import { jsonAt, writeOf } from '../client.ts'
@@ -96,7 +96,10 @@ export class AgentCluster implements Cluster {
     if (target.startsWith('edge')) await untilFromMemory(node)
     const gateways = isThroughNginx(target) ? this.#gateways : []
     const endpoint = loopback(isThroughNginx(target) ? node.gatewayPort : node.httpPort)
-    const serverPids = [...this.#members.map(({ pid }) => pid), ...gateways.flatMap(familyOf)]
+    const serverPids = [
+      ...this.#members.flatMap(({ pid }) => withDescendants(pid)),
+      ...gateways.flatMap(familyOf),
+    ]
     return { dialect: 'raft-nginx', endpoint, serverPids }
   }
 

@@ -1,4 +1,10 @@
-import { childrenOf, endServer, killServer, runningPid, type Server } from '../../lib/processes.ts'
+import {
+  endServer,
+  killServer,
+  runningPid,
+  type Server,
+  withDescendants,
+} from '../../lib/processes.ts'
 import type { Call } from '../client.ts'
 import type { Dialect, Endpoint } from '../load/job.ts'
 import type { LoadName } from '../stores/loads.ts'
@@ -53,7 +59,7 @@ export function memberOf(
 /** Process ids of a server and its children, such as nginx's workers. */
 export function familyOf(server: Server): number[] {
   const pid = runningPid(server)
-  return pid === null ? [] : [pid, ...childrenOf(pid)]
+  return pid === null ? [] : withDescendants(pid)
 }
 
 /** Servers that a load can be sent to. */

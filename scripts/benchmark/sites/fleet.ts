@@ -5,9 +5,10 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import type { RuleChange } from '../../../agent/src/fleet/model/rules/api-types.ts'
 import { agentServer, newestLeader } from '../../lib/agent-server.ts'
-import { compilerServer } from '../../lib/compiler-server.ts'
+import { buildOf } from '../../lib/builds.ts'
+import { CLI_PROGRAM, compilerServer } from '../../lib/compiler-server.ts'
 import { gatewayServer } from '../../lib/gateway-server.ts'
-import { agentUrl, type NodePlace, ROOT } from '../../lib/layout.ts'
+import { agentUrl, type NodePlace } from '../../lib/layout.ts'
 import { childrenOf, commandLine, type Server } from '../../lib/processes.ts'
 import { relayServer } from '../../lib/relay-server.ts'
 import { until } from '../../lib/until.ts'
@@ -35,9 +36,9 @@ export async function startFleet(session: Session, options: ClusterOptions = {})
   return { nodes, node: nodes.find(each => each !== leader) ?? nodes[0] }
 }
 
-/** Runs the command line against this node. @throws Error with its output, unless it succeeds */
+/** Runs the command line of this node's build against it. @throws Error with its output, unless it succeeds */
 export async function command(node: NodePlace, words: readonly string[]): Promise<void> {
-  const args = [join(ROOT, 'agent/dist/cli/raft-nginx.js'), '--endpoint', agentUrl(node), ...words]
+  const args = [join(buildOf(node), CLI_PROGRAM), '--endpoint', agentUrl(node), ...words]
   const { NODE_OPTIONS: _, ...env } = process.env
   await promisify(execFile)(process.execPath, args, { env, maxBuffer: OUTPUT_BYTES_MAX })
 }

@@ -2,6 +2,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../../agent/src/shared/lib/error-message.ts'
+import { withDescendants } from '../../lib/processes.ts'
 import { timeOf } from '../client.ts'
 import { figure } from '../figures.ts'
 import { memoryOf } from '../host.ts'
@@ -143,7 +144,9 @@ async function million(bench: Bench): Promise<Sample[]> {
 
 function memorySamples(name: string, store: string, cluster: Cluster): Sample[] {
   return cluster.members().flatMap(({ pid }, at) => {
-    const { pss, rss } = memoryOf(pid)
+    const family = withDescendants(pid).map(memoryOf)
+    const pss = family.reduce((sum, each) => sum + each.pss, 0)
+    const rss = family.reduce((sum, each) => sum + each.rss, 0)
     return samplesOf(store, at, [
       [name, 'MiB', pss],
       [`${name}-rss`, 'MiB', rss],

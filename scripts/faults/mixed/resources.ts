@@ -7,9 +7,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { agentPid } from '../../lib/agent-server.ts'
 import { gatewayPid } from '../../lib/gateway-server.ts'
 import type { NodePlace } from '../../lib/layout.ts'
-import { childrenOf, openFiles, residentBytes } from '../../lib/processes.ts'
+import { openFiles, residentBytes, withDescendants } from '../../lib/processes.ts'
 
-/** Sum of a server and its worker processes. */
+/** Sum of a server and its child processes. */
 export interface Usage {
   readonly processes: number
   readonly residentMb: number
@@ -74,7 +74,7 @@ export function compared(before: Usages, after: Usages): Compared {
 }
 
 function usage(pid: number): Usage {
-  const pids = [pid, ...childrenOf(pid)]
+  const pids = withDescendants(pid)
   const sum = (of: (pid: number) => number) => pids.reduce((all, each) => all + of(each), 0)
   return {
     processes: pids.length,
