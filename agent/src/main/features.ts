@@ -1,13 +1,12 @@
 /** The list of features. `features/feature.ts` says what a feature is. */
 
 import { applyFeature } from '../fleet/features/apply/feature.ts'
-import { CERTIFICATES, SiteSecrets } from '../fleet/features/certificates/feature.ts'
+import { CERTIFICATES } from '../fleet/features/certificates/feature.ts'
 import { COMPILER } from '../fleet/features/compiler/feature.ts'
 import {
   CONFIG_SYNC,
   createTrialControl,
   filesInHistory,
-  reservedPrefixOf,
 } from '../fleet/features/config-sync/feature.ts'
 import { EXPLAIN } from '../fleet/features/explain/feature.ts'
 import { HISTORY } from '../fleet/features/history/feature.ts'
@@ -22,9 +21,9 @@ import { WEBHOOK } from '../fleet/features/webhook/feature.ts'
 import { parsedOrNull } from '../shared/lib/parsed-or-null.ts'
 import { parseHostPort } from '../shared/os/sockets.ts'
 import { FleetAway } from '../store/boundary/fleet-away.ts'
-import type { Fleet, FleetFacts, Store } from '../store/boundary/interface.ts'
-import type { FleetOffers, StoreOffers } from '../store/boundary/offers.ts'
+import type { Fleet, Store } from '../store/boundary/interface.ts'
 import { localCalls } from '../store/children/calls.ts'
+import { reservedPrefixOf } from '../store/config/config.ts'
 import { isLoopback } from '../store/config/cross-checks.ts'
 import { BACKUP, BACKUP_SCHEDULE } from '../store/features/backup/feature.ts'
 import { CLUSTER } from '../store/features/cluster/feature.ts'
@@ -33,6 +32,7 @@ import { EDGE_READS } from '../store/features/edge-reads/feature.ts'
 import { EDGES } from '../store/features/edges/feature.ts'
 import { ENROLMENT, JOIN_TOKENS } from '../store/features/enrolment/feature.ts'
 import { type Agent, type Feature, mount } from '../store/features/feature.ts'
+import { KEY_FILE } from '../store/features/key-file/feature.ts'
 import { KEY_VERSIONS } from '../store/features/key-versions/feature.ts'
 import { KEYS } from '../store/features/keys/feature.ts'
 import { OPERATORS } from '../store/features/operators/feature.ts'
@@ -45,7 +45,9 @@ import { TWO_HOSTS } from '../store/features/two-hosts/feature.ts'
 import { OWN_ROUTES } from '../store/http/own-routes.ts'
 import { refuse } from '../store/http/reply.ts'
 import type { HttpOptions } from '../store/http/server.ts'
+import { factsOf, fleetOffersOf } from './fleet-offers.ts'
 import { RULE_KINDS } from './rule-kinds.ts'
+import { storeOffersOf } from './store-offers.ts'
 
 /** In the order of the OpenAPI document, whose examples end with the one that turns tokens on. */
 const FEATURES = {
@@ -69,6 +71,7 @@ const FEATURES = {
   limits: LIMITS,
   pools: POOLS,
   certificates: CERTIFICATES,
+  keyFile: KEY_FILE,
   compiler: COMPILER,
   sites: SITES,
   explain: EXPLAIN,
@@ -114,8 +117,11 @@ export async function startFeatures(core: Omit<Agent, 'fleet'>): Promise<Require
     facts: () => started && factsOf(started),
     state: () => ({ state: 'running', since, restarts: 0, lastFailure: null, mayLead: true }),
   }
-  const tokens = TOKENS.start({ ...core, fleet }, RULE_KINDS)
-  const agent = { ...core, fleet, tokens, store: localCalls(() => storeOffersOf(running())) }
+  const tokens = TOKENS.start({ ...core, fleet })
+  const storeOffers = storeOffersOf(core)
+  const store = localCalls(() => storeOffers)
+  const memoryReadsState = (): string | null => edgeReads?.status().state ?? null
+  const agent = { ...core, fleet, tokens, store, memoryReadsState }
   const start = starterOf(agent)
   const excludedPrefix = reservedPrefixOf(agent.config)
   const edgeReads = await start(EDGE_READS, { tokens: tokens.source, excludedPrefix })
@@ -128,13 +134,12 @@ export async function startFeatures(core: Omit<Agent, 'fleet'>): Promise<Require
     certificateProblems: () => certificates?.sites.gatewayProblems() ?? [],
   })
   const limits = await start(LIMITS, rules)
-  const upkeep = await startUpkeep(agent, { tokens, certificates })
+  const upkeep = await startUpkeep(agent, tokens)
   const gateway = compiler?.gateways.local ?? null
   const pools = await start(POOLS, { book: rules, gateway })
   const traffic = await start(TRAFFIC, {
     rules,
     gateway,
-    edgeReads,
     localChecks: pools?.localChecks ?? null,
     certificates: certificates?.sites ?? null,
   })
@@ -174,7 +179,7 @@ export async function startFeatures(core: Omit<Agent, 'fleet'>): Promise<Require
     ...upkeep,
     consul: null,
     strict: null,
-    ...(await startMembership(agent, rules, configSync)),
+    ...(await startMembership(agent)),
     tracing: await start(TRACING, undefined),
     certificates,
     compiler,
@@ -182,21 +187,6 @@ export async function startFeatures(core: Omit<Agent, 'fleet'>): Promise<Require
   }
   started = { ...services, ...(await startMonitoring(agent, services)) }
   return started
-}
-
-function storeOffersOf(_services: Required<Services>): StoreOffers {
-  return {}
-}
-
-function fleetOffersOf(_services: Required<Services>): FleetOffers {
-  return {}
-}
-
-function factsOf({ configSync, certificates }: Required<Services>): FleetFacts {
-  return {
-    hasCompanion: (configSync?.tracker.status().state ?? 'none') !== 'none',
-    followsOpenKey: parsedOrNull(() => certificates?.certificates.followsOpenKey()) ?? false,
-  }
 }
 
 /** The features that show and post the problems of the others. */
@@ -221,8 +211,7 @@ async function startMonitoring(
       certificates: certificates?.certificates ?? null,
     },
   })
-  const obtainKey = async (id: string) => certificates?.certificates.gateway.obtainKey(id)
-  const webhook = await starterOf(agent)(WEBHOOK, { fleet, obtainKey })
+  const webhook = await starterOf(agent)(WEBHOOK, { fleet })
   if (webhook !== null) fleet.recorder.addSource('webhook', webhook)
   return { fleet, health: HEALTH.start(agent, fleet), webhook }
 }
@@ -233,27 +222,19 @@ function starterOf(agent: Agent & Store) {
 }
 
 /** The features that say which hosts belong to the cluster. */
-async function startMembership(
-  agent: Agent & Store,
-  rules: Required<Services>['rules'],
-  configSync: Required<Services>['configSync'],
-) {
-  const hasCompanion = () => (configSync?.tracker.status().state ?? 'none') !== 'none'
+async function startMembership(agent: Agent & Store) {
   const start = starterOf(agent)
-  const edges = EDGES.start(agent, rules)
+  const edges = EDGES.start(agent)
   return {
     edges,
     cluster: await start(CLUSTER, edges.registry.roster),
-    enrolment: await start(ENROLMENT, { edges: edges.registry, hasCompanion }),
-    joinTokens: await start(JOIN_TOKENS, { rules, edges: edges.registry }),
+    enrolment: await start(ENROLMENT, edges.registry),
+    joinTokens: await start(JOIN_TOKENS, edges.registry),
   }
 }
 
 /** The features that guard the cluster's secrets and data. */
-async function startUpkeep(
-  agent: Agent & Store,
-  { tokens, certificates }: Pick<Required<Services>, 'tokens' | 'certificates'>,
-) {
+async function startUpkeep(agent: Agent & Store, tokens: Services['tokens']) {
   const start = starterOf(agent)
   const hasTokens = (): boolean => parsedOrNull(() => tokens.enabled) ?? true
   const operators = OPERATORS.start(agent, hasTokens)
@@ -261,16 +242,13 @@ async function startUpkeep(
     hasTokens: hasTokens(),
     hasReplicas: agent.node.status().members.some(({ role }) => role === 'edge'),
     isReachable: !isLoopback(parseHostPort(agent.config.server.listen)?.host ?? ''),
-    followsOpenKey: parsedOrNull(() => certificates?.certificates.followsOpenKey()) ?? false,
+    followsOpenKey: agent.fleet.facts()?.followsOpenKey ?? false,
   }))
-  const rotation = await start(ROTATION, {
-    tokens,
-    sites: certificates && new SiteSecrets(certificates.certificates),
-  })
+  const rotation = await start(ROTATION, tokens)
   const backup = await start(BACKUP, undefined)
-  const obtainKey = async (id: string) => certificates?.certificates.gateway.obtainKey(id)
-  const backups = await start(BACKUP_SCHEDULE, { writer: backup, obtainKey })
+  const backups = await start(BACKUP_SCHEDULE, backup)
   return {
+    keyFile: KEY_FILE.start(agent),
     secure,
     operators,
     rotation,

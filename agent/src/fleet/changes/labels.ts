@@ -4,9 +4,12 @@
  */
 
 import { GATEWAY_KIND, type Labels } from '../../shared/model/rules/groups.ts'
+import type { FleetOffers, LabelChange } from '../../store/boundary/offers.ts'
 import type { Operation } from '../../store/machine/kv/transaction.ts'
+import { WriteFailed } from '../../store/platform/records.ts'
+import { GATEWAY } from './active/group-kinds.ts'
 import type { RuleBook } from './rule-book.ts'
-import type { RuleWriteResult } from './rule-writer.ts'
+import { CLUSTER_AUTHOR, type RuleWriteResult } from './rule-writer.ts'
 
 /** Replaces the labels of a node. Works on the leader only. */
 export function writeLabels(
@@ -16,4 +19,32 @@ export function writeLabels(
   conditions: readonly Operation[] = [],
 ): Promise<RuleWriteResult> {
   return book.write([{ kind: GATEWAY_KIND, id: node, rule: { labels } }], conditions)
+}
+
+/** Writes the labels of hosts that join or leave, with unlimited rights. */
+export async function writeLabelChange(
+  book: RuleBook,
+  { labels, operations, history }: LabelChange,
+): ReturnType<FleetOffers['writeLabels']> {
+  const changes = [...labels].map(([id, own]) => ({
+    kind: GATEWAY_KIND,
+    id,
+    rule: own ? { labels: own } : null,
+  }))
+  const author = {
+    ...CLUSTER_AUTHOR,
+    ...(history && { origin: history.origin, recordedAs: history.objects }),
+  }
+  const written = await book.write(changes, operations, undefined, author)
+  if (written.kind === 'failed') throw new WriteFailed(written.outcome)
+  return 'why' in written ? { refused: written.why } : written.kind === 'changed'
+}
+
+export async function labelsOf(
+  book: RuleBook,
+  names: readonly string[],
+): Promise<Map<string, Labels>> {
+  await book.current()
+  const labelled = names.filter(name => book.all(GATEWAY).has(name))
+  return new Map(labelled.map(name => [name, book.groups.labelsOf(name)]))
 }

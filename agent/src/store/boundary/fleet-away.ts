@@ -6,3 +6,11 @@ export class FleetAway extends NotServing {
     super(`the fleet, which serves sites and rules, is not available on this node: ${why}`)
   }
 }
+
+/** For the `catch` of a call that has a result without the fleet. */
+export function ifFleetAway<Value>(instead: (why: string) => Value): (error: unknown) => Value {
+  return error => {
+    if (error instanceof FleetAway) return instead(error.message)
+    throw error
+  }
+}

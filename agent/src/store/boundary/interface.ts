@@ -46,6 +46,8 @@ export interface Store
     siteOfPool: ((pool: string) => string | undefined) | undefined
   }
   readonly store: Calls<StoreOffers>
+  /** The state of memory reads, which shows whether nginx responds to the agent. Null if they are off. */
+  readonly memoryReadsState: () => string | null
 }
 
 /** Whether the fleet works. */

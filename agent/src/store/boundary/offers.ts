@@ -1,5 +1,64 @@
 /** The functions that each half lets the other call. Arguments and results must survive a structured clone. */
 
-export type StoreOffers = {}
+import type { ChangedObject, Origin } from '../../shared/model/history/api-types.ts'
+import type { Item } from '../../shared/model/rotation/api-types.ts'
+import type { Labels } from '../../shared/model/rules/groups.ts'
+import type { Operation } from '../machine/kv/transaction.ts'
 
-export type FleetOffers = {}
+/** Only the store writes the key file (platform/key-file.ts), or two writers would lose a key. A key travels as its line. */
+export type StoreOffers = {
+  /** The first key of the file, which is created if it is missing. */
+  ownKey(): Promise<string>
+  addKey(line: string): Promise<void>
+  /** Fetches a key from another member, unless the file has it. @returns whether the file has it now */
+  obtainKey(id: string): Promise<boolean>
+}
+
+/** The store calls these only with the key-value state machine, except for `parseScopes`. */
+export type FleetOffers = {
+  /** Normalizes scopes that name kinds of rules. @throws Error that names the invalid scope */
+  parseScopes(texts: readonly string[]): string[]
+  /** Those of the names that have labels. */
+  labelsOf(names: readonly string[]): Promise<Map<string, Labels>>
+  /**
+   * Writes one log entry. Works on the leader only.
+   * @returns false if another change has come first
+   * @throws WriteFailed
+   */
+  writeLabels(change: LabelChange): Promise<boolean | { readonly refused: string }>
+  /** Calls a method of `SiteSecrets`. */
+  siteSecrets(method: keyof SiteSecrets, args: readonly unknown[]): Promise<unknown>
+}
+
+export interface LabelChange {
+  /** By the name of a member or an edge; undefined removes them. */
+  readonly labels: ReadonlyMap<string, Labels | undefined>
+  /** More for the same log entry. */
+  readonly operations: readonly Operation[]
+  /** What the history shows. Default: the changed labels, with the cluster as their author. */
+  readonly history?: { readonly origin: Origin; readonly objects: readonly ChangedObject[] }
+}
+
+/** The steps of a rotation that concern the sites' certificates. features/certificates/site-secrets.ts explains them. */
+export interface SiteSecrets {
+  reencryptWithKey(id: string): Promise<void>
+  thumbprint(): Promise<string | null>
+  replaceAccountKey(thumbprint: string): Promise<void>
+  replaceSiteKeys(rotationId: string): Promise<void>
+  progress(): Promise<SiteSecretsProgress>
+  revoke(fingerprints: readonly string[]): Promise<void>
+  unrenewedCertificates(areMarked: boolean): Promise<Item[]>
+  formerRootWarning(rotationId: string | null): Promise<Item[]>
+  gatewayProblem(): Promise<string | null>
+  areKeysSpent(): Promise<boolean>
+  clearSpent(): Promise<void>
+}
+
+/** The steps of a rotation that still wait for a CA. */
+export interface SiteSecretsProgress {
+  readonly accounts: readonly Item[]
+  readonly orders: readonly Item[]
+  readonly revocations: readonly Item[]
+  /** The fingerprints of replaced certificates that are still valid and not yet being revoked. */
+  readonly revocable: readonly string[]
+}

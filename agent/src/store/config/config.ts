@@ -392,3 +392,11 @@ function credentialFiles(
     ...(tls.ca_key !== undefined && { caKey: at(tls.ca_key) }),
   }
 }
+
+/**
+ * Returns the prefix of the configuration keys, which are reserved for operators and holders of a
+ * token. Returns null if config sync is off.
+ */
+export function reservedPrefixOf({ structure }: Pick<Config, 'structure'>): Uint8Array | null {
+  return structure.enabled ? Buffer.from(structure.prefix) : null
+}

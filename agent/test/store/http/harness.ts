@@ -8,7 +8,8 @@ import { Revisions } from '../../../src/fleet/features/config-sync/revisions/rev
 import type { ConfigSyncTracker } from '../../../src/fleet/features/config-sync/status.ts'
 import { type FleetOptions, FleetView } from '../../../src/fleet/features/overview/fleet-view.ts'
 import { mountFeatures, type Services } from '../../../src/main/features.ts'
-import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
+import { fleetOffersOf } from '../../../src/main/fleet-offers.ts'
+import { localCalls } from '../../../src/store/children/calls.ts'
 import type { BackupSource } from '../../../src/store/features/backup/backup-writer.ts'
 import { openBackups } from '../../../src/store/features/backup/feature.ts'
 import type { EdgeCacheStatus } from '../../../src/store/features/edge-reads/status.ts'
@@ -90,7 +91,7 @@ export async function serve(
   const { changes: feed } = node.machine
   const tokens = new Acl(
     aclSource({ stateMachine: node.machine, feed, wallMs, directory }),
-    RULE_KINDS,
+    localCalls(() => fleetOffersOf({ rules: null, certificates: null, configSync: null })),
   )
   const send = sendToAgent ?? sendToOperatorPort
   const gather = gatherOf({ node, send, ...settings.gather, ...settings.edges?.tree })
@@ -120,6 +121,7 @@ export async function serve(
     tokens,
     fleet,
     keys: watches,
+    keyFile: certificates.options.settings.keyFile,
     limits: settings.counts ?? null,
     compiler,
     ...(settings.secure && { secure: settings.secure }),

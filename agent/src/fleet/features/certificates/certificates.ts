@@ -106,14 +106,14 @@ export class Certificates {
     this.#feed = feed
     this.store = new CertificateStore(options.node, feed)
 
-    const { node, gather, placement, settings, edgeKey: privateKey } = options
+    const { node, gather, placement, edgeKey: privateKey } = options
     // `edgeKey` is set only on an edge. An edge serves only the certificates whose private keys
     // have been shared with it.
     this.local = privateKey
       ? new EdgeCertificateStore({
           name: node.status().id,
           privateKey,
-          keyFile: settings.keyFile,
+          offers: options.offers,
           store: this.store,
           node,
           feed,

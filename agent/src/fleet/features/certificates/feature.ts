@@ -21,7 +21,7 @@ import { storedSites } from './sites/stored-sites.ts'
 import type { Certificate } from './store.ts'
 
 export { SiteSecrets } from './site-secrets.ts'
-export type { SiteCertificateReconciler }
+export type { CertificateService, SiteCertificateReconciler }
 
 export interface Needs {
   readonly rules: RuleBook | null
@@ -45,7 +45,18 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
     const placement = createPlacementReader(rules)
 
     const certificates = new Certificates(
-      { settings, node, gather, placement, sendToPeer: peers.send, fill, edgeKey, clock, logger },
+      {
+        settings,
+        node,
+        offers: agent.store,
+        gather,
+        placement,
+        sendToPeer: peers.send,
+        fill,
+        edgeKey,
+        clock,
+        logger,
+      },
       machine.changes,
       {
         // `cert add --from-key` reads host names from a key of the store. That key is "open" if a

@@ -18,30 +18,17 @@ import { existsSync } from 'node:fs'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import type { Logger } from '../../../shared/lib/logger.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import type { StoreNode } from '../../../store/boundary/interface.ts'
+import type { Store, StoreNode } from '../../../store/boundary/interface.ts'
 import type { Config } from '../../../store/config/config.ts'
-import type { MemberStatus } from '../../../store/node/node-api.ts'
 import type { SendToAgent } from '../../../store/platform/agent-client.ts'
-import { askAgent } from '../../../store/platform/gather/members.ts'
-import {
-  addToKeyFile,
-  keyFromFile,
-  readKeyFile,
-  StoreKey,
-} from '../../../store/platform/key-file.ts'
+import { keyFromFile, type StoreKey } from '../../../store/platform/key-file.ts'
 import { asLogIndex } from '../../../store/raft/types.ts'
 import { CertificateSource } from './compiled/source.ts'
 import { httpChallenges, type NginxRows, nginxRows } from './filler.ts'
-import {
-  type FilesReply,
-  type FilesRequest,
-  type GatewayReport,
-  STORE_KEY_PATH,
-} from './messages.ts'
+import type { FilesReply, FilesRequest, GatewayReport } from './messages.ts'
 import { servedCertificates, whyBehind } from './served.ts'
 import { type CertificateStore, issuedCertificates, secretsOf } from './store.ts'
 
-const KEY_REQUEST_MS = 3_000
 const KEY_RETRY_MS = 1_000
 /**
  * The rows for nginx's shared memory are built again at this interval, because certificates expire.
@@ -70,6 +57,8 @@ const COMPANION_NAME_MAX = 96
 export interface LocalOptions {
   readonly settings: Config['certificates']
   readonly node: StoreNode
+  /** Writes the key file. */
+  readonly offers: Store['store']
   /** Sends a request to another agent. It is null if the agents do not authenticate each other. */
   readonly sendToPeer: SendToAgent | null
   /**
@@ -222,24 +211,6 @@ export class LocalGateway {
   }
 
   /**
-   * Fetches a store key from another member, unless the key file has it.
-   * @returns whether the key file has the key now
-   */
-  async obtainKey(id: string): Promise<boolean> {
-    const { settings, node, sendToPeer, logger } = this.#options
-    if (readKeyFile(settings.keyFile).some(key => key.id === id)) return true
-
-    const { id: ownId, members } = node.status()
-    const others = members.filter(member => member.id !== ownId)
-    const fetched = sendToPeer && (await fetchStoreKey(sendToPeer, others, id))
-    if (fetched === null) return false
-
-    await addToKeyFile(settings.keyFile, fetched)
-    logger.info({ file: settings.keyFile }, 'received the key that encrypts certificates')
-    return true
-  }
-
-  /**
    * Returns the response to an HTTP challenge for an nginx without shared memory. With shared
    * memory, njs/src/certificates/rows.ts does this.
    */
@@ -318,14 +289,14 @@ export class LocalGateway {
    * deleted, it is written again from memory.
    */
   async #ensureKey(id: string): Promise<void> {
-    const { settings, clock } = this.#options
+    const { settings, offers, clock } = this.#options
     if (this.#lastKeyAttempt.id === id && clock.now() - this.#lastKeyAttempt.at < KEY_RETRY_MS)
       return
     this.#lastKeyAttempt = { id, at: clock.now() }
     try {
-      if (this.#storeKey?.id !== id) await this.obtainKey(id)
+      if (this.#storeKey?.id !== id) await offers.call('obtainKey', id)
       const key = this.storeKey()
-      if (!existsSync(settings.keyFile)) await addToKeyFile(settings.keyFile, key)
+      if (!existsSync(settings.keyFile)) await offers.call('addKey', key.line())
       this.#keyProblem = null
     } catch (error) {
       this.#keyProblem = messageOf(error)
@@ -343,29 +314,4 @@ export class LocalGateway {
     const { stalenessMs } = this.#options.node.status()
     return stalenessMs !== null && stalenessMs < STALENESS_MS_MAX
   }
-}
-
-/**
- * Fetches a key from any member that has it, or returns null.
- * @param send must use encrypted connections only
- */
-function fetchStoreKey(
-  send: SendToAgent,
-  members: readonly MemberStatus[],
-  id: string,
-): Promise<StoreKey | null> {
-  const parse = (json: unknown): StoreKey => {
-    const key = new StoreKey(String(Object(json).key))
-    if (key.id !== id)
-      throw new Error('the member has sent a different encryption key than was asked for')
-    return key
-  }
-  const request = {
-    method: 'POST',
-    path: STORE_KEY_PATH,
-    body: { id },
-    timeoutMs: KEY_REQUEST_MS,
-    parse,
-  } as const
-  return Promise.any(members.map(member => askAgent(send, member, request))).catch(() => null)
 }

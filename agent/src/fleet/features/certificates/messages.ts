@@ -13,8 +13,6 @@ export const GATEWAY_PATH = `${CERTIFICATES_PATH}/gateway`
 export const TRIAL_PATH = `${CERTIFICATES_PATH}/trial`
 export const ROOT_PATH = `${CERTIFICATES_PATH}/root`
 export const FILES_PATH = `${CERTIFICATES_PATH}/files`
-/** On this path, members fetch from each other the key that encrypts the stored private keys. */
-export const STORE_KEY_PATH = `${CERTIFICATES_PATH}/store-key`
 
 /**
  * The argument of `cert add --from-key`: a "store key", which here means a key of the key-value

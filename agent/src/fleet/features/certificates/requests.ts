@@ -15,7 +15,7 @@ import { featureLevelOf } from '../../../shared/lib/releases.ts'
 import { BadFields } from '../../../shared/model/field-errors.ts'
 import { inJobThread } from '../../../shared/os/job-thread.ts'
 import type { Operation } from '../../../store/machine/kv/transaction.ts'
-import { ownKey, type StoreKey } from '../../../store/platform/key-file.ts'
+import { StoreKey } from '../../../store/platform/key-file.ts'
 import { ROUTE_OVERRIDE, strictRefusal } from '../../../store/platform/strict.ts'
 import { isWildcard } from '../../model/host-names.ts'
 import type { ImportedName, RemovedName, RevokedName, TrialInfo } from './api-types.ts'
@@ -427,7 +427,7 @@ export async function ensureStoreKey(certificates: Certificates, write: Write): 
  * key file, the operator can remove all certificates and start again.
  */
 async function createSecrets({ store, options }: Certificates, write: Write): Promise<void> {
-  const key = await ownKey(options.settings.keyFile)
+  const key = new StoreKey(await options.offers.call('ownKey'))
   const secrets = newSecrets(key)
   await store.change(write, state =>
     state.certificates.size > 0 || secretsOf(state)?.keyId === key.id

@@ -11,7 +11,6 @@
  */
 
 import { X509Certificate } from 'node:crypto'
-import { z } from 'zod'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { BadFields } from '../../../shared/model/field-errors.ts'
 import { index, inPath, query, TEXT } from '../../../store/http/operation.ts'
@@ -21,7 +20,6 @@ import { awaitConsistency, LINEARIZABLE } from '../../../store/http/read-write.t
 import { contentReply, noStore, type Refusal, refuse } from '../../../store/http/reply.ts'
 import { FOR_ADMINS, type Request, type RouteOf, route } from '../../../store/http/route.ts'
 import { isStrict, WITH_STRICT_MODE } from '../../../store/http/strict-mode.ts'
-import { keyFromFile } from '../../../store/platform/key-file.ts'
 import { commit, WriteFailed } from '../../../store/platform/records.ts'
 import { normalName } from '../../model/host-names.ts'
 import {
@@ -48,7 +46,6 @@ import {
   removeRequest,
   renewRequest,
   revokeRequest,
-  STORE_KEY_PATH,
   TRIAL_PATH,
 } from './messages.ts'
 import { createWriteWithHistory } from './recording.ts'
@@ -64,7 +61,7 @@ import {
 } from './requests.ts'
 import { checkOrder, Forbidden, listVisibleTo, withScopeCheck } from './rights.ts'
 import type { SiteCertificateReconciler } from './sites/site-certificates.ts'
-import { rootOf, secretsOf } from './store.ts'
+import { rootOf } from './store.ts'
 
 export interface CertificateService {
   readonly certificates: Certificates
@@ -279,48 +276,6 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
       const index = target.query.get('index') || '0'
       if (!/^\d{1,15}$/.test(index)) return refuse(400, 'BAD_INDEX', 'index must be a whole number')
       return certificates.gateway.reportAt(Number(index))
-    },
-  }),
-  route(`POST ${STORE_KEY_PATH}`, {
-    ...ADMIN,
-    name: 'certificates-store-key',
-    forPeers: true,
-    summary:
-      "For members, on the agents' encrypted port only: get the key that encrypts stored private keys.",
-    body: {
-      schema: z.strictObject({
-        id: z.string().optional().describe('The id of the key. Default: the key in use.'),
-      }),
-      required: false,
-    },
-    reply: { description: 'The key in base64.', schema: z.strictObject({ key: z.string() }) },
-    responses: {
-      403: { description: 'The caller is not a member.' },
-      409: { description: 'This node does not have the key.' },
-    },
-    examples: [{ name: "on the operators' port", status: 403 }],
-    async handle({ certificates: { store, gateway, options } }, { api, incoming, body: { id } }) {
-      // `peer` is the name of the node that has authenticated itself on this connection.
-      const peer =
-        api.peers.hostOf(incoming.socket)?.proof.node ?? api.peers.peerOf(incoming.socket)
-      if (api.node.status().members.every(({ id }) => id !== peer)) {
-        return refuse(
-          403,
-          'NOT_A_MEMBER',
-          "only members get the key that encrypts certificates, and only on the agents' encrypted port",
-        )
-      }
-
-      await store.read()
-      try {
-        // A member may also ask for another key than the one in use, as during a rotation. Such a
-        // key is read from this host's file of encryption keys.
-        const isInUse = id === undefined || id === secretsOf(store.state)?.keyId
-        const key = isInUse ? gateway.storeKey() : keyFromFile(options.settings.keyFile, id)
-        return { key: key.line() }
-      } catch (error) {
-        return refusalForError(error)
-      }
     },
   }),
   route(`POST ${FILES_PATH}`, {

@@ -10,10 +10,13 @@
  * The record `secrets` has the account key and the id of the `StoreKey` in use. In a certificate's
  * record, `issued` is the current certificate, and `wanted` is set if the cluster renews it.
  */
+
 import { X509Certificate } from 'node:crypto'
+import type { Item } from '../../../shared/model/rotation/api-types.ts'
+import type { SiteSecrets as Offered, SiteSecretsProgress } from '../../../store/boundary/offers.ts'
 import type { Operation } from '../../../store/machine/kv/transaction.ts'
 import { fingerprintOf } from '../../../store/peers/member-keys.ts'
-import { addToKeyFile, keyFromFile, StoreKey } from '../../../store/platform/key-file.ts'
+import { keyFromFile, type StoreKey } from '../../../store/platform/key-file.ts'
 import type { Certificates } from './certificates.ts'
 import { CLUSTER_AS_AUTHOR, createWriteWithHistory } from './recording.ts'
 import { newAccountKeyWrites, revocationWrites } from './replacing.ts'
@@ -36,46 +39,13 @@ import {
 const BATCH = 32
 const REPLACED_MAX = 2_000
 
-/** Something that a rotation has not finished, and the reason, in words for the operator. */
-interface UnfinishedItem {
-  readonly what: string
-  readonly why: string
-}
-
-/** The steps of a rotation that still wait for a CA. */
-interface Progress {
-  readonly accounts: readonly UnfinishedItem[]
-  readonly orders: readonly UnfinishedItem[]
-  readonly revocations: readonly UnfinishedItem[]
-  /** The fingerprints of replaced certificates that are still valid and not yet being revoked. */
-  readonly revocable: readonly string[]
-}
-
-export class SiteSecrets {
+export class SiteSecrets implements Offered {
   readonly #certificates: Certificates
   readonly #keyFile: string
 
   constructor(certificates: Certificates) {
     this.#certificates = certificates
     this.#keyFile = certificates.options.settings.keyFile
-  }
-
-  /** Adds a new key to this host's key file, and returns its id. */
-  async createKey(): Promise<string> {
-    const key = new StoreKey()
-    await addToKeyFile(this.#keyFile, key)
-    return key.id
-  }
-
-  /**
-   * Fetches a key from another member into this host's key file.
-   * @returns why the key is still missing, or null if the file has it
-   */
-  async receiveKey(id: string): Promise<string | null> {
-    if (await this.#certificates.gateway.obtainKey(id)) return null
-    return this.#certificates.options.sendToPeer === null
-      ? `keys are not sent between agents without authentication: copy the leader's key file to ${this.#keyFile}`
-      : 'no member that answers has the new key of the key file'
   }
 
   /**
@@ -145,7 +115,7 @@ export class SiteSecrets {
   }
 
   /** Lists the account changes, orders and revocations that the rotation still waits for. */
-  async progress(): Promise<Progress> {
+  async progress(): Promise<SiteSecretsProgress> {
     const state = await this.#read()
     const inUse = fingerprintsIn(state)
     return {
@@ -197,7 +167,7 @@ export class SiteSecrets {
    * @param areMarked whether `replaceSiteKeys` has marked the possibly leaked keys. If so, only the
    * certificates that still have such a key are returned
    */
-  async unrenewedCertificates(areMarked: boolean): Promise<UnfinishedItem[]> {
+  async unrenewedCertificates(areMarked: boolean): Promise<Item[]> {
     const { certificates, replaced } = await this.#read()
     const leakedKeys = new Set([...replaced.values()].map(({ publicKey }) => publicKey))
     return [...certificates.values()]
@@ -218,7 +188,7 @@ export class SiteSecrets {
    * @param rotationId identifies the rotation, or is null if the rotation has not replaced the root
    * yet
    */
-  async formerRootWarning(rotationId: string | null): Promise<UnfinishedItem[]> {
+  async formerRootWarning(rotationId: string | null): Promise<Item[]> {
     const root = rootOf(await this.#read())
     if (root === null || (rotationId !== null && root.round !== rotationId)) return []
     const why =

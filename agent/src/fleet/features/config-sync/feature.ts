@@ -6,7 +6,6 @@
  * and its settings, routes and metrics keep that name.
  */
 
-import type { Config } from '../../../store/config/config.ts'
 import { cameThroughGateway } from '../../../store/http/access.ts'
 import { refuse } from '../../../store/http/reply.ts'
 import type { Metrics } from '../../../store/platform/metrics.ts'
@@ -95,14 +94,6 @@ export const CONFIG_SYNC: Feature<ConfigSyncService> = {
 /** Lets the history commands `undo`, `rollback` and `diff` work on the nginx files. */
 export function filesInHistory({ revisions }: ConfigSyncService): UndoHandler {
   return new FilesInHistory(revisions.store, revisions.prefix)
-}
-
-/**
- * Returns the prefix of the configuration keys, which are reserved for operators and holders of a
- * token. Returns null if config sync is off.
- */
-export function reservedPrefixOf({ structure }: Pick<Config, 'structure'>): Uint8Array | null {
-  return structure.enabled ? Buffer.from(structure.prefix) : null
 }
 
 function addMetrics(into: Metrics, { state, index, tried }: ConfigSyncStatus): void {

@@ -4,7 +4,7 @@
  * `/status`, and the traffic metrics. This file connects the parts; `fleet-traffic.ts` explains how
  * they work together.
  *
- * In imported names, `server` means a backend. `edgeReads`, `edgeState` and `config.edge` are not about edges (gateways
+ * In imported names, `server` means a backend. `edgeState` and `config.edge` are not about edges (gateways
  * that are not Raft members). They belong to *memory reads*, the feature with which nginx serves reads of the key-value
  * store from its own shared memory. `parsedOrNull(f)` returns null if `f` throws.
  */
@@ -56,8 +56,6 @@ export interface Needs {
   readonly certificates: { servedFor(host: string): object | undefined } | null
   /** Runs this host's own health checks and test connections to backends. */
   readonly localChecks: LocalChecks | null
-  /** The feature for memory reads. Its state shows whether nginx responds to the agent. */
-  readonly edgeReads: { status(): { readonly state: string } } | null
 }
 
 export const TRAFFIC: Feature<FleetTraffic, Needs> = {
@@ -171,7 +169,7 @@ function createSiteProbes(
 
 /** Creates the health monitor, and connects it to nginx, the compiler's report and the checks. */
 function createMonitor(
-  { config, node, tree, clock }: Agent,
+  { config, node, tree, clock, memoryReadsState }: Agent,
   needs: Needs,
   {
     gateway,
@@ -187,7 +185,7 @@ function createMonitor(
   const nginx = new NginxWatch({
     socket: config.edge.socket,
     gateway,
-    edgeState: () => needs.edgeReads?.status().state ?? null,
+    edgeState: memoryReadsState,
     hasMaster: () => hasMaster(gatewayReport()),
   })
   return new Monitor({

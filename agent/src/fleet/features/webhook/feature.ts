@@ -4,14 +4,15 @@
  * overview.
  */
 
-import { type Feature, untilStopping } from '../../../store/features/feature.ts'
+import type { Store } from '../../../store/boundary/interface.ts'
+import { type Agent, type Feature, untilStopping } from '../../../store/features/feature.ts'
 import { cameThroughGateway } from '../../../store/http/access.ts'
 import { refuse } from '../../../store/http/reply.ts'
 import { ownWebhook } from './api-types.ts'
 import { WEBHOOK_ROUTES } from './routes.ts'
 import { type Needs, Webhook } from './webhook.ts'
 
-export const WEBHOOK: Feature<Webhook, Needs> = {
+export const WEBHOOK: Feature<Webhook, Needs, Agent & Store> = {
   routes: WEBHOOK_ROUTES,
   start(agent, needs) {
     const { machine } = agent

@@ -12,7 +12,7 @@ import { isReason } from '../../../shared/model/gateways/reasons.ts'
 import type { Origin } from '../../../shared/model/history/api-types.ts'
 import { type Refusal, refuse } from '../../../store/http/reply.ts'
 import type { GatewayResponse } from '../../../store/platform/gather/topic.ts'
-import { ownKey } from '../../../store/platform/key-file.ts'
+import { StoreKey } from '../../../store/platform/key-file.ts'
 import { recordChange } from '../../changes/history/record.ts'
 import { DELAY_MS, type VoterState, type WebhookChanged, type WebhookRequest } from './api-types.ts'
 import { POSTED, SETTING, type Setting } from './stored.ts'
@@ -32,7 +32,7 @@ export async function setWebhook(
   { url, delayMs }: WebhookRequest,
   origin: Origin,
 ): Promise<WebhookChanged | Refusal> {
-  const { node, config } = webhook.agent
+  const { node } = webhook.agent
   const before = webhook.setting
   const fault = url === undefined ? null : urlFault(url)
   if (fault !== null) return refuse(400, 'BAD_BODY', `${fault}; nothing was changed`)
@@ -40,7 +40,7 @@ export async function setWebhook(
   const isNewUrl = url !== undefined && new URL(url).href !== (await webhook.url())?.href
   let encrypted: Omit<Setting, 'delayMs'> | null = before
   try {
-    if (isNewUrl) encrypted = await encryptUrl(url, config.certificates.keyFile)
+    if (isNewUrl) encrypted = await encryptUrl(url, webhook)
   } catch (error) {
     return refuse(409, 'BAD_CHANGE', `cannot encrypt the URL: ${messageOf(error)}`)
   }
@@ -66,9 +66,9 @@ export async function removeWebhook(webhook: Webhook, origin: Origin): Promise<W
   return { result: 'removed', warnings: [] }
 }
 
-async function encryptUrl(url: string, keyFile: string): Promise<Omit<Setting, 'delayMs'>> {
+async function encryptUrl(url: string, { agent }: Webhook): Promise<Omit<Setting, 'delayMs'>> {
   // `ownKey` returns the first key of the file, and creates one if there is none.
-  const key = await ownKey(keyFile)
+  const key = new StoreKey(await agent.store.call('ownKey'))
   return { urlId: randomBytes(4).toString('hex'), keyId: key.id, encryptedUrl: key.encrypt(url) }
 }
 

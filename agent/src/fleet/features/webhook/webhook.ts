@@ -23,7 +23,6 @@
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import type { Cancel } from '../../../shared/os/clock.ts'
-import type { Agent } from '../../../store/features/feature.ts'
 import { startClusterJob } from '../../../store/platform/cluster-job.ts'
 import type { GatewayResponse, Query } from '../../../store/platform/gather/topic.ts'
 import { keyFromFile } from '../../../store/platform/key-file.ts'
@@ -32,6 +31,7 @@ import {
   type RecordFeed,
   type RecordReader,
 } from '../../../store/platform/records.ts'
+import type { Agent } from '../feature.ts'
 import { type Fleet, type FleetView, fileBesideSocket } from '../overview/feature.ts'
 import { announce } from './announcer.ts'
 import {
@@ -61,13 +61,11 @@ import {
 
 export interface Needs {
   readonly fleet: Pick<FleetView, 'refresh' | 'fleet'>
-  /** Fetches a key of the key file from another member, unless this node already has the key. */
-  readonly obtainKey: (id: string) => Promise<boolean | undefined>
 }
 
 export type WebhookAgent = Pick<
   Agent,
-  'config' | 'node' | 'gather' | 'clock' | 'logger' | 'stopping'
+  'config' | 'node' | 'gather' | 'clock' | 'logger' | 'stopping' | 'store'
 >
 
 interface Store {
@@ -183,7 +181,7 @@ export class Webhook {
     const { urlId, keyId, encryptedUrl } = setting
     if (this.#decrypted?.urlId === urlId && this.#decrypted.url !== null) return this.#decrypted.url
 
-    await this.#needs.obtainKey(keyId).catch(() => false)
+    await this.agent.store.call('obtainKey', keyId).catch(() => false)
     const { keyFile } = this.agent.config.certificates
     const url = parsedOrNull(() => new URL(keyFromFile(keyFile, keyId).decrypt(encryptedUrl)))
     if (this.#decrypted?.urlId !== urlId) this.sender.reset()

@@ -7,12 +7,15 @@
  * What must never happen: an edge exists without its labels, or gets those of an earlier holder of its name; a name passes to
  * another key without a removal.
  */
+
 import { setTimeout as sleep } from 'node:timers/promises'
+import { recordChange } from '../../../fleet/changes/history/record.ts'
 import type { ChangedObject, Origin } from '../../../shared/model/history/api-types.ts'
 import type { Labels } from '../../../shared/model/rules/groups.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
 import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
-import type { Operation } from '../../machine/kv/transaction.ts'
+import type { FleetOffers } from '../../boundary/offers.ts'
+import type { Calls } from '../../children/calls.ts'
 import type { NodeApi } from '../../node/node-api.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
 import { type Ledger, LedgerRefused } from '../../platform/ledger.ts'
@@ -20,6 +23,7 @@ import { catchUp, commit, type RecordNode, WriteFailed } from '../../platform/re
 import { LEDGER_LEVEL } from '../../raft/ledger.ts'
 import { type KnownVoters, NEEDS_UPGRADE } from './api-types.ts'
 import { EdgesRefused, RosterDraft } from './draft.ts'
+import { readLabels } from './labels.ts'
 import { EDGES_IN_LEDGER_MAX, EDGES_MAX, type Edge, type Roster } from './roster.ts'
 
 /** More labels in one write would wait for an import of rules. */
@@ -30,25 +34,6 @@ const ATTEMPTS = 5
 const FEED_KEYS_MS = 3_000
 const POLL_MS = 50
 
-export interface LabelStore {
-  of(name: string): Labels
-  /** Resolves when `of` shows what this node has applied. */
-  refresh(): Promise<void>
-  /**
-   * Writes one log entry.
-   * @returns false if another change has come first
-   * @throws EdgesRefused | WriteFailed
-   */
-  write(change: {
-    /** by name; undefined removes them */
-    readonly labels: ReadonlyMap<string, Labels | undefined>
-    readonly operations: readonly Operation[]
-    readonly origin: Origin
-    /** what the history shows */
-    readonly recordedAs: readonly ChangedObject[]
-  }): Promise<boolean>
-}
-
 /** The key tells an edge from a later holder of its name. */
 type LevelReport = Required<Pick<Edge, 'name' | 'key' | 'level'>>
 
@@ -57,40 +42,37 @@ interface Options {
   readonly ledger: Ledger
   readonly roster: Roster
   readonly clock: Pick<Clock, 'now'>
-  /** Null: the state machine stores no rules. */
-  readonly labels: LabelStore | null
+  readonly machine: { readonly kind: 'keys' | 'plug-in' }
+  readonly fleet: Calls<FleetOffers>
 }
 
 export class EdgeRegistry {
   readonly roster: Roster
   readonly #options: Options
+  /** False with a plug-in's state machine: the roster is then in the ledger, and there are no labels. */
+  readonly #hasKeys: boolean
   readonly #inTurn = oneAtATime()
 
   constructor(options: Options) {
     this.#options = options
     this.roster = options.roster
+    this.#hasKeys = options.machine.kind === 'keys'
   }
 
-  labelsOf(name: string): Labels {
-    return this.#options.labels?.of(name) ?? {}
-  }
-
-  /** Resolves when `labelsOf` shows what this node has applied. */
-  async readLabels(): Promise<void> {
-    await this.#options.labels?.refresh()
+  async labelsOf(names: readonly string[]): Promise<Map<string, Labels>> {
+    return this.#hasKeys ? readLabels(this.#options, names) : new Map()
   }
 
   /**
    * Makes the changes that `plan` puts into the draft, all or none. Works on the leader only.
    * @param plan sees every acknowledged write. It is called again if another change has come first
-   * @throws EdgesRefused | WriteFailed
+   * @throws EdgesRefused | WriteFailed | FleetAway
    */
   change<Result>(origin: Origin, plan: (draft: RosterDraft) => Result): Promise<Result> {
     const { node } = this.#options
     return this.#inTurn(async () => {
       for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
         await catchUp(node)
-        await this.readLabels()
         const draft = this.draft()
         const result = plan(draft)
         if (draft.edges.size === 0) return result
@@ -112,13 +94,13 @@ export class EdgeRegistry {
 
   /** From what this node has applied. Only a draft of `change` is written. */
   draft(): RosterDraft {
-    const { node, labels } = this.#options
+    const { node } = this.#options
     const { members } = node.status()
     return new RosterDraft({
       roster: this.roster,
       isMember: name => members.some(({ id }) => id === name),
-      edgesMax: labels === null ? EDGES_IN_LEDGER_MAX : EDGES_MAX,
-      takesLabels: labels !== null,
+      edgesMax: this.#hasKeys ? EDGES_MAX : EDGES_IN_LEDGER_MAX,
+      takesLabels: this.#hasKeys,
     })
   }
 
@@ -139,24 +121,31 @@ export class EdgeRegistry {
 
   /** @returns false if another change has come first */
   async #write(draft: RosterDraft, origin: Origin): Promise<boolean> {
-    const { ledger, labels } = this.#options
-    if (labels === null) {
+    const { node, ledger, fleet } = this.#options
+    if (!this.#hasKeys) {
       return ledger.change([...this.roster.editsFor(draft.edges), ...draft.edits]).catch(error => {
         throw error instanceof LedgerRefused ? new EdgesRefused(error.message) : error
       })
     }
     const names = [...draft.edges.keys()]
-    return labels.write({
-      labels: new Map(names.map(name => [name, draft.labels.get(name)])),
-      operations: [...this.roster.operationsFor(draft.edges), ...draft.operations],
+    const stored = await this.labelsOf(names)
+    const operations = [...this.roster.operationsFor(draft.edges), ...draft.operations]
+    // As changes of rules, a rollback would take the labels from every edge that has joined since.
+    const history = {
       origin,
-      // As changes of rules, a rollback would take the labels from every edge that has joined since.
-      recordedAs: names.map(name => this.#objectOf(draft, name)),
-    })
+      objects: names.map(name => this.#objectOf(draft, name, stored.get(name))),
+    }
+    const labels = new Map(names.map(name => [name, draft.labels.get(name)]))
+    if (stored.size === 0 && [...labels.values()].every(own => own === undefined))
+      return (await recordChange(node, history, operations)) !== null
+
+    const written = await fleet.call('writeLabels', { labels, operations, history })
+    if (typeof written === 'boolean') return written
+    throw new EdgesRefused(`the labels cannot be stored: ${written.refused}`)
   }
 
   async #writeLevels(reports: readonly LevelReport[]): Promise<void> {
-    const { node, ledger, labels } = this.#options
+    const { node, ledger } = this.#options
     await catchUp(node)
     const changes = new Map<string, Edge>()
     for (const { name, key, level } of reports) {
@@ -164,19 +153,19 @@ export class EdgeRegistry {
       if (edge?.key === key) changes.set(name, { ...edge, level })
     }
     if (changes.size === 0) return
-    const isWritten = await (labels === null
-      ? ledger.change(this.roster.editsFor(changes))
-      : commit(node, this.roster.operationsFor(changes)))
+    const isWritten = await (this.#hasKeys
+      ? commit(node, this.roster.operationsFor(changes))
+      : ledger.change(this.roster.editsFor(changes)))
     if (!isWritten) throw new WriteFailed({ kind: 'overloaded' })
   }
 
-  #objectOf(draft: RosterDraft, name: string): ChangedObject {
+  #objectOf(draft: RosterDraft, name: string, stored: Labels | undefined): ChangedObject {
     const stateOf = (edge: Edge | null, labels: Labels = {}) =>
       edge && { key: edge.key, ...(edge.address && { address: edge.address }), labels }
     return {
       kind: 'edge',
       id: name,
-      before: stateOf(this.roster.get(name), this.labelsOf(name)),
+      before: stateOf(this.roster.get(name), stored),
       after: stateOf(draft.get(name), draft.labels.get(name)),
     }
   }

@@ -4,29 +4,20 @@
  * edges' feature level, a number that says which kinds of log entries they can read. edges/edge.ts has the overview.
  */
 
-import type { RuleBook } from '../../../fleet/changes/rule-book.ts'
 import { FOLLOWS } from '../../edges/roster/api-types.ts'
 import { EdgesRefused } from '../../edges/roster/draft.ts'
 import { recordFeedKeys } from '../../edges/roster/feed-keys.ts'
 import { EdgeRegistry } from '../../edges/roster/registry.ts'
 import { refuse } from '../../http/reply.ts'
 import { type Feature, untilStopping } from '../feature.ts'
-import { createLabelStore } from './labels.ts'
 import { EdgeLevels } from './levels.ts'
 import { EDGE_ROUTES, type EdgeServices } from './routes.ts'
 
-/**
- * The second argument of `start` is the `RuleBook`, the store of the cluster's rules. The edges' labels are stored
- * there.
- */
 export const EDGES = {
   routes: EDGE_ROUTES,
-  start(agent, rules): EdgeServices {
+  start(agent): EdgeServices {
     // The registry reads and changes the roster.
-    const registry = new EdgeRegistry({
-      ...agent,
-      labels: rules && createLabelStore(rules, agent.node),
-    })
+    const registry = new EdgeRegistry(agent)
     untilStopping(agent, recordFeedKeys(agent))
     const levels = new EdgeLevels({ ...agent, registry })
 
@@ -52,4 +43,4 @@ export const EDGES = {
   off: refuse(409, 'NO_EDGES', 'edges are not available on this agent'),
   replyFor: error =>
     error instanceof EdgesRefused ? refuse(409, 'BAD_CHANGE', error.message) : null,
-} satisfies Feature<EdgeServices, RuleBook | null>
+} satisfies Feature<EdgeServices>

@@ -118,16 +118,16 @@ async function list(
 ): Promise<EdgeList> {
   // An edge's position names its current parent.
   const positions = parameters.has('parents') ? await tree.positions(POSITIONS_MS) : null
-  await registry.readLabels()
   const onlyName = parameters.get('name')
   const { roster } = registry
   const found =
     onlyName === undefined ? [...roster.all().values()] : [roster.get(onlyName) ?? []].flat()
+  const labels = await registry.labelsOf(found.map(({ name }) => name))
   const edges = found.map(({ name, key, address, token, joinedAt }) => ({
     name,
     key,
     address,
-    labels: registry.labelsOf(name),
+    labels: labels.get(name) ?? {},
     token: token || null,
     joined: new Date(joinedAt).toISOString(),
     ...(positions && { parent: positions.get(name)?.parent ?? null }),

@@ -4,7 +4,6 @@
  * the CA's key, and `JOIN_TOKENS` is the leader's part. `registrar.ts` has the overview.
  */
 
-import type { RuleBook } from '../../../fleet/changes/rule-book.ts'
 import type { EdgeRegistry } from '../../edges/roster/registry.ts'
 import { type Refusal, refuse } from '../../http/reply.ts'
 import { route } from '../../http/route.ts'
@@ -13,7 +12,7 @@ import { type Feature, untilStopping } from '../feature.ts'
 import { serveApplicant } from './applicant-port.ts'
 import { EdgeReception, parseEdgeApplication } from './edge-reception.ts'
 import { CA_KEY_PATH, ENROLMENT_PATH, pemReply, provenMessage, RENEWAL_PATH } from './messages.ts'
-import { Reception, type ReceptionOptions } from './reception.ts'
+import { Reception } from './reception.ts'
 import { EnrolmentRefused, Registrar } from './registrar.ts'
 import { TokenKeeper } from './token-keeper.ts'
 import { TOKEN_ROUTES } from './token-routes.ts'
@@ -31,11 +30,6 @@ export interface Enrolment {
   readonly registrar: Registrar
   readonly reception: Reception
   readonly edgeReception: EdgeReception
-}
-
-export interface Needs {
-  readonly rules: RuleBook | null
-  readonly edges: EdgeRegistry
 }
 
 /**
@@ -72,10 +66,7 @@ const PEM_REPLY = { description: VALID_PROOF_TEXT, schema: pemReply.strict() }
  * Issues certificates, and keeps this agent's own certificate valid. It is off without the setting
  * `peer_tls.ca_key`.
  */
-export const ENROLMENT: Feature<
-  Enrolment,
-  Pick<Needs, 'edges'> & Pick<ReceptionOptions, 'hasCompanion'>
-> = {
+export const ENROLMENT: Feature<Enrolment, EdgeRegistry> = {
   routes: [
     route(`POST ${ENROLMENT_PATH}`, {
       ...PROVEN_ROUTE,
@@ -105,7 +96,7 @@ export const ENROLMENT: Feature<
       }),
     }),
   ],
-  start(agent, { edges, hasCompanion }) {
+  start(agent, edges) {
     const { config, node, machine, identity, clock, logger: log } = agent
     const { send, reloadCredentials: reload } = agent.peers
     const { caKey, peers } = config
@@ -118,6 +109,7 @@ export const ENROLMENT: Feature<
     // The upkeep renews this node's certificate, and fetches the CA's key once the node is a voter.
     untilStopping(agent, startUpkeep({ ...commonOptions, identity, registrar, files, reload }))
 
+    const hasCompanion = () => agent.fleet.facts()?.hasCompanion ?? false
     const options = { ...commonOptions, ledger: agent.ledger, caKey, hasCompanion }
     const reception = new Reception(options, registrar)
     const edgeReception = new EdgeReception(options, registrar, edges)
@@ -146,11 +138,11 @@ export const ENROLMENT: Feature<
  * The leader's part in join tokens. It runs on every node, because the leader may be one without
  * `peer_tls.ca_key`.
  */
-export const JOIN_TOKENS: Feature<TokenKeeper, Needs> = {
+export const JOIN_TOKENS: Feature<TokenKeeper, EdgeRegistry> = {
   routes: TOKEN_ROUTES,
-  start(agent, needs) {
+  start(agent, edges) {
     // `keeper.tidy` deletes expired tokens, and revokes those that a former voter has created.
-    const keeper = new TokenKeeper({ ...agent, ...needs })
+    const keeper = new TokenKeeper({ ...agent, edges })
     untilStopping(
       agent,
       agent.ledger.onChange(() => keeper.tidy()),

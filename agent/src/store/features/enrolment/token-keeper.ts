@@ -13,9 +13,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { noteMemberChange } from '../../../fleet/changes/history/members.ts'
 import { recordAfterwards } from '../../../fleet/changes/history/record.ts'
-import { writeLabels } from '../../../fleet/changes/labels.ts'
-import type { RuleBook } from '../../../fleet/changes/rule-book.ts'
 import type { ChangedObject, Origin } from '../../../shared/model/history/api-types.ts'
+import type { Labels } from '../../../shared/model/rules/groups.ts'
 import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
 import { EdgesRefused, type RosterDraft } from '../../edges/roster/draft.ts'
 import type { EdgeRegistry } from '../../edges/roster/registry.ts'
@@ -49,12 +48,7 @@ import { EnrolmentRefused } from './registrar.ts'
 const PENDING_MS = 4_000
 const RETRY_MS = 20
 
-type Options = Pick<Agent, 'node' | 'ledger' | 'clock' | 'logger' | 'machine'> & {
-  /**
-   * The stored rules, which hold the gateways' labels. It is null if the state machine stores no
-   * rules.
-   */
-  readonly rules: RuleBook | null
+type Options = Pick<Agent, 'node' | 'ledger' | 'clock' | 'logger' | 'machine' | 'fleet'> & {
   readonly edges: EdgeRegistry
 }
 
@@ -72,9 +66,15 @@ export class TokenKeeper {
 
   /** Carries out a step of a new member's `join`, and returns the member's name. */
   async admit(request: AdmissionRequest): Promise<NodeId> {
+    const { machine, fleet } = this.#options
+    const labels = request.step === 'withdraw' ? undefined : request.labels
+    if (labels && machine.kind !== 'keys') throw labelsUnsupportedError()
+    // Fails while the fleet is away, so that the host is not added without its labels.
+    if (labels) await fleet.call('labelsOf', [])
+
     const origin = originOf(request.token)
     const { node } = await this.#change(state => planAdmission(state, request), origin)
-    await this.#storeLabels(node, request)
+    if (labels && request.step !== 'check') await this.#storeLabels(node, labels)
     return node
   }
 
@@ -95,19 +95,12 @@ export class TokenKeeper {
    * Writes a new node's labels before its agent starts, so that the node's gateway applies the
    * rules of its groups from the first request on.
    */
-  async #storeLabels(node: NodeId, { labels, step }: AdmissionRequest): Promise<void> {
-    const { rules } = this.#options
-    if (labels === undefined || step === 'withdraw') return
-    if (!rules) throw labelsUnsupportedError()
-    if (step === 'check') return
-    const written = await writeLabels(rules, node, labels)
-    // `failed` means that the log entry was not committed. `changed` means success.
-    if (written.kind === 'failed') throw new WriteFailed(written.outcome)
-    if (written.kind !== 'changed')
-      throw new EnrolmentRefused(
-        'CHANGE_PENDING',
-        `the labels are not stored: ${'why' in written ? written.why : 'try again'}`,
-      )
+  async #storeLabels(node: NodeId, labels: Labels): Promise<void> {
+    const change = { labels: new Map([[node, labels]]), operations: [] }
+    const written = await this.#options.fleet.call('writeLabels', change)
+    if (written === true) return
+    const why = written === false ? 'try again' : written.refused
+    throw new EnrolmentRefused('CHANGE_PENDING', `the labels are not stored: ${why}`)
   }
 
   /**
@@ -117,7 +110,7 @@ export class TokenKeeper {
   async record(entry: TokenEntry, madeBy: NodeId, origin: Origin): Promise<void> {
     const { node, logger: log, machine } = this.#options
     const { hash, ...rest } = entry
-    if (entry.labels && !this.#options.rules) throw labelsUnsupportedError()
+    if (entry.labels && machine.kind !== 'keys') throw labelsUnsupportedError()
     const { change, wasValid } = await this.#change(
       state => ({
         change: ledgerChange(planTokenEntry(state, entry, madeBy)),

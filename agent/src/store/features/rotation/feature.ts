@@ -43,7 +43,7 @@ const ON_LEADER = {
   },
 } as const
 
-export const ROTATION: Feature<Rotator, Needs> = {
+export const ROTATION: Feature<Rotator, Needs['tokens']> = {
   routes: [
     route(`GET ${ROTATION_PATH}`, {
       ...ON_LEADER,
@@ -106,8 +106,8 @@ export const ROTATION: Feature<Rotator, Needs> = {
       handle: ({ member }) => member.doStepAndReport(),
     }),
   ],
-  start(agent, needs) {
-    const rotator = new Rotator(agent, needs)
+  start(agent, tokens) {
+    const rotator = new Rotator(agent, tokens)
     untilStopping(agent, rotator.run())
     return rotator
   },

@@ -10,21 +10,22 @@
  * internal CA), `files` (of config sync) and `tokens`.
  */
 
-import type { SiteSecrets } from '../../../fleet/features/certificates/feature.ts'
 import { type Item, type Kind, PARTS, type Part } from '../../../shared/model/rotation/api-types.ts'
 import { bufferOf } from '../../../shared/os/buffers.ts'
+import { ifFleetAway } from '../../boundary/fleet-away.ts'
 import type { Config } from '../../config/config.ts'
 import { query } from '../../platform/records.ts'
 import type { Agent } from '../feature.ts'
 import type { Acl } from '../tokens/feature.ts'
 import { nodeFilesOf } from './member.ts'
 import { isBefore, type Rotation } from './plan.ts'
+import type { Sites } from './sites.ts'
 
 /** What a rotation needs from other features. */
 export interface Needs {
   readonly tokens: Acl
   /** The secrets of the certificates feature, or null if that feature is off. */
-  readonly sites: SiteSecrets | null
+  readonly sites: Sites | null
 }
 
 const ROTATE_AGAIN_ADVICE = 'If a stolen host has it, do that first, and then rotate again'
@@ -74,7 +75,17 @@ export async function secretsLeftToOperator(
   // Clients may still trust the former root, so the operator must give them the new one.
   const rootReplacedBy = isPastSites ? rotation.id : null
   const roots =
-    hasSites && !confirmed.includes('roots') ? await sites.formerRootWarning(rootReplacedBy) : []
+    hasSites && !confirmed.includes('roots')
+      ? await sites.call('formerRootWarning', rootReplacedBy).catch(ifFleetAway(() => []))
+      : []
+  // `unrenewedCertificates` lists the certificates that the cluster does not renew, so their keys
+  // stay the same. Without the fleet, one item stands for these and the root.
+  const imports = hasSites
+    ? await sites.call('unrenewedCertificates', isPastSites).then(
+        items => unconfirmed('imports', items),
+        ifFleetAway(why => [{ what: "what remains of the sites' secrets", why }]),
+      )
+    : []
   const credentials = asked.includes('ca') ? operatorCredentialsAdvice(agent.config) : null
 
   return [
@@ -83,9 +94,7 @@ export async function secretsLeftToOperator(
       why: 'it was removed after it had got the new secrets. Run "raft-nginx rotate" again',
     })),
     ...(credentials === null ? [] : unconfirmed('credentials', [credentials])),
-    // `unrenewedCertificates` lists the certificates that the cluster does not renew, so their keys
-    // stay the same.
-    ...(hasSites ? unconfirmed('imports', await sites.unrenewedCertificates(isPastSites)) : []),
+    ...imports,
     ...roots.map(({ what, why }) => ({
       what,
       why: `${why}. Then: raft-nginx rotate confirm roots`,

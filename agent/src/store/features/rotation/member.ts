@@ -10,13 +10,14 @@
  * `ca-share` (voters fetch the new CA's key). In `key-share`, a member fetches the key file's new
  * key. In `issue`, it checks that its nginx has the sites' new certificates.
  */
+
 import { existsSync } from 'node:fs'
-import type { SiteSecrets } from '../../../fleet/features/certificates/feature.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import type { MemberReport } from '../../../shared/model/rotation/api-types.ts'
 import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
 import type { Config } from '../../config/config.ts'
 import type { Agent } from '../feature.ts'
+import { obtainKey } from '../key-file/feature.ts'
 import { newCaIn, nextCertificateIn, rotationIn } from './ledger-lines.ts'
 import {
   hasCaKey,
@@ -27,6 +28,7 @@ import {
   trustCa,
 } from './node-files.ts'
 import { isBefore, isRunning, partOf, type Rotation, type Step, stepIdOf } from './plan.ts'
+import type { Sites } from './sites.ts'
 
 const BARRIER_MS = 2_000
 /**
@@ -41,9 +43,9 @@ const DONE = { problem: null, hasSecret: false }
  */
 const UNSURE = { hasSecret: true }
 
-export type MemberAgent = Pick<Agent, 'config' | 'ledger'> & {
+export type MemberAgent = Pick<Agent, 'config' | 'ledger' | 'logger'> & {
   readonly node: Pick<Agent['node'], 'status' | 'readBarrier'>
-  readonly peers: Pick<Agent['peers'], 'reloadCredentials'>
+  readonly peers: Pick<Agent['peers'], 'reloadCredentials' | 'send'>
 }
 
 /**
@@ -57,12 +59,12 @@ export function nodeFilesOf({ peers, caKey }: Config): NodeFiles | null {
 export class RotationMember {
   readonly #agent: MemberAgent
   /** Handles the secrets of the sites' certificates. Null if the certificates feature is off. */
-  readonly #sites: SiteSecrets | null
+  readonly #sites: Sites | null
   readonly #oneAtATime = oneAtATime()
   /** The rotation step for which the credentials were last reloaded from the `peer_tls` files. */
   #reloadedFor = ''
 
-  constructor(agent: MemberAgent, sites: SiteSecrets | null) {
+  constructor(agent: MemberAgent, sites: Sites | null) {
     this.#agent = agent
     this.#sites = sites
   }
@@ -93,13 +95,22 @@ export class RotationMember {
     if (partOf(step) === 'ca') return this.#replaceCa(step, stepIdOf(rotation))
     if (this.#sites === null) return DONE
     if (step === 'key-share' && keyId !== null) {
-      const problem = await this.#sites.receiveKey(keyId)
+      const problem = await this.#receiveKey(keyId)
       return { problem, hasSecret: problem === null }
     }
 
     const hasGateway = this.#agent.config.server.socket !== null
     if (step !== 'issue' || !hasGateway) return DONE
-    return { ...DONE, problem: await this.#sites.gatewayProblem() }
+    return { ...DONE, problem: await this.#sites.call('gatewayProblem') }
+  }
+
+  /** @returns why the key file still lacks the key, or null if it has it */
+  async #receiveKey(id: string): Promise<string | null> {
+    const { config, peers } = this.#agent
+    if (await obtainKey(this.#agent, id)) return null
+    return peers.send === null
+      ? `keys are not sent between agents without authentication: copy the leader's key file to ${config.certificates.keyFile}`
+      : 'no member that answers has the new key of the key file'
   }
 
   async #replaceCa(step: Step, position: string): Promise<Omit<MemberReport, 'at'>> {

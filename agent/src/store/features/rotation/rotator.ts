@@ -42,6 +42,7 @@ import {
 } from '../../../shared/model/rotation/api-types.ts'
 import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
 import type { Cancel } from '../../../shared/os/clock.ts'
+import { ifFleetAway } from '../../boundary/fleet-away.ts'
 import { fingerprintOf } from '../../peers/member-keys.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import { askAgent } from '../../platform/gather/members.ts'
@@ -71,6 +72,7 @@ import {
   withRevocation,
 } from './plan.ts'
 import { secretsProblems } from './problems.ts'
+import { sitesOf } from './sites.ts'
 import { takeStep } from './steps.ts'
 
 const TICK_MS = 250
@@ -109,10 +111,10 @@ export class Rotator {
   #waiting: { readonly at: string; readonly items: readonly Item[] } = { at: '', items: [] }
   #pauseMs = 0
 
-  constructor(agent: Agent, needs: Needs) {
+  constructor(agent: Agent, tokens: Needs['tokens']) {
     this.#agent = agent
-    this.#needs = needs
-    this.member = new RotationMember(agent, needs.sites)
+    this.#needs = { tokens, sites: sitesOf(agent) }
+    this.member = new RotationMember(agent, this.#needs.sites)
   }
 
   /** @returns a function that stops the rotator */
@@ -181,7 +183,7 @@ export class Rotator {
    * those that the running rotation will replace.
    */
   async revoke(): Promise<RotationStatus> {
-    const { revocable = [] } = (await this.#needs.sites?.progress()) ?? {}
+    const { revocable = [] } = (await this.#needs.sites?.call('progress')) ?? {}
     const next = await this.#change(current => {
       const hasAny = revocable.length > 0 || current?.parts.includes('sites')
       if (current !== null && hasAny) return withRevocation(current)
@@ -286,10 +288,10 @@ export class Rotator {
    */
   async #replaceSpent(): Promise<Item[]> {
     const { sites } = this.#needs
-    if (this.#agent.ledger.isAvailable && (await sites?.areKeysSpent())) {
+    if (this.#agent.ledger.isAvailable && (await sites?.call('areKeysSpent'))) {
       const keepsKeyFile = this.#agent.ledger.get(SECURED) === null
       await this.startOrResume({ parts: keepsKeyFile ? ['account'] : ['key-file', 'account'] })
-      await sites?.clearSpent()
+      await sites?.call('clearSpent')
     }
     return []
   }
@@ -330,6 +332,7 @@ export class Rotator {
     if (rotation === null) return { state: 'none', members: [], ...blank }
     const { step, since, parts, isCancelled } = rotation
     const isOver = isCancelled || step === 'ended'
+    const progress = await this.#needs.sites?.call('progress').catch(ifFleetAway(() => null))
     const finalState = isCancelled ? 'cancelled' : 'ended'
     return {
       state: isOver ? finalState : 'running',
@@ -340,7 +343,7 @@ export class Rotator {
       waiting: this.#waitingIn(rotation),
       // `left` lists the secrets that only the operator can replace.
       left: await secretsLeftToOperator(this.#agent, this.#needs, rotation),
-      revocable: (await this.#needs.sites?.progress())?.revocable.length ?? 0,
+      revocable: progress?.revocable.length ?? 0,
     }
   }
 }

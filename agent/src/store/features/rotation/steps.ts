@@ -9,12 +9,13 @@
  * account key, and `sites` the keys of the sites' certificates. The last step waits for the new
  * certificates.
  */
+
 import { createPublicKey, X509Certificate } from 'node:crypto'
-import type { SiteSecrets } from '../../../fleet/features/certificates/feature.ts'
 import type { Item } from '../../../shared/model/rotation/api-types.ts'
 import { replaceDurably } from '../../../shared/os/files.ts'
 import { isP256, keyText } from '../../../shared/os/key-pairs.ts'
 import { nextFile } from '../../peers/credentials.ts'
+import { addToKeyFile, StoreKey } from '../../platform/key-file.ts'
 import type { LedgerEdit } from '../../raft/ledger.ts'
 import { certifyNodeKey, newCa, nextCertificateSubject } from '../enrolment/feature.ts'
 import { certificateEdits, finishCaChangeEdits } from './ledger-lines.ts'
@@ -29,11 +30,12 @@ import {
   type Rotation,
   type RotationStart,
 } from './plan.ts'
+import type { Sites } from './sites.ts'
 
 /** What the steps need from the leader's agent. */
 export interface LeaderAgent extends Pick<MemberAgent, 'config' | 'ledger' | 'node'> {
   /** Handles the secrets of the sites' certificates. Null if the certificates feature is off. */
-  readonly sites: SiteSecrets | null
+  readonly sites: Sites | null
   /** Returns the fields for a rotation that would begin now, including the current members. */
   rotationStart(): RotationStart
   /** Asks every member to do its part of the step, and collects their reports. */
@@ -64,25 +66,25 @@ export async function takeStep(leader: LeaderAgent, rotation: Rotation): Promise
   if (sites === null) return { next: atNextStep(rotation) }
   switch (rotation.step) {
     case 'key-share':
-      return shareKey(leader, sites, rotation)
+      return shareKey(leader, rotation)
     case 'key-switch':
-      await sites.reencryptWithKey(rotation.keyId ?? '')
+      await sites.call('reencryptWithKey', rotation.keyId ?? '')
       // `reencryptWithKey` encrypts the stored private keys with the new key. A request that began
       // earlier may still store one under the old key afterwards, so `reencryptWithKey` runs again
       // after a pause.
       await leader.settle()
-      await sites.reencryptWithKey(rotation.keyId ?? '')
+      await sites.call('reencryptWithKey', rotation.keyId ?? '')
       break
     case 'account': {
       // The old account key's thumbprint is stored before the key is replaced. If a later leader
       // repeats this step, it then does not replace the new key again.
-      const thumbprint = rotation.thumbprint ?? (await sites.thumbprint())
+      const thumbprint = rotation.thumbprint ?? (await sites.call('thumbprint'))
       if (thumbprint !== rotation.thumbprint) return { next: { ...rotation, thumbprint } }
-      if (thumbprint !== null) await sites.replaceAccountKey(thumbprint)
+      if (thumbprint !== null) await sites.call('replaceAccountKey', thumbprint)
       break
     }
     case 'sites':
-      await sites.replaceSiteKeys(rotation.id)
+      await sites.call('replaceSiteKeys', rotation.id)
       break
     default:
       return awaitIssued(leader, sites, rotation)
@@ -139,17 +141,15 @@ async function createCa(
  * Creates the new key of the key file, and waits until every member has it. Nothing is encrypted
  * with the new key until then.
  */
-async function shareKey(
-  leader: LeaderAgent,
-  sites: SiteSecrets,
-  rotation: Rotation,
-): Promise<StepOutcome> {
+async function shareKey(leader: LeaderAgent, rotation: Rotation): Promise<StepOutcome> {
   if (rotation.keyId !== null) {
     const waiting = evaluateReports(rotation, await leader.askMembers())
     if (waiting !== 'lost') return waiting.length > 0 ? { waiting } : { next: atNextStep(rotation) }
   }
   // There is no new key yet, or no member has it any more.
-  return { next: { ...rotation, keyId: await sites.createKey() } }
+  const key = new StoreKey()
+  await addToKeyFile(leader.config.certificates.keyFile, key)
+  return { next: { ...rotation, keyId: key.id } }
 }
 
 /**
@@ -158,25 +158,25 @@ async function shareKey(
  */
 async function awaitIssued(
   leader: LeaderAgent,
-  sites: SiteSecrets,
+  sites: Sites,
   rotation: Rotation,
 ): Promise<StepOutcome> {
   const { parts, revoke } = rotation
   const hasSites = parts.includes('sites')
   // The order matters: the list of replaced certificates is read first, and the members are asked
   // afterwards. A member's report of success then covers every certificate in that list.
-  const before = await sites.progress()
+  const before = await sites.call('progress')
   const evaluation = hasSites || revoke ? evaluateReports(rotation, await leader.askMembers()) : []
   // `lost` cannot occur in this step, which distributes no secret.
   const gatewaysBehind = evaluation === 'lost' ? [] : evaluation
-  if (revoke && gatewaysBehind.length === 0) await sites.revoke(before.revocable)
+  if (revoke && gatewaysBehind.length === 0) await sites.call('revoke', before.revocable)
 
   // `accounts`, `orders` and `revocations` list the requests to ACME CAs that are still open.
   const waiting = [
     ...(parts.includes('account') ? before.accounts : []),
     ...(hasSites ? before.orders : []),
     ...gatewaysBehind,
-    ...(revoke ? (await sites.progress()).revocations : []),
+    ...(revoke ? (await sites.call('progress')).revocations : []),
   ]
   return waiting.length > 0 ? { waiting } : { next: atNextStep(rotation) }
 }

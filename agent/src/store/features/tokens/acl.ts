@@ -15,8 +15,10 @@
 import { existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import type { z } from 'zod'
-import type { RuleKind } from '../../../fleet/model/rules/kind.ts'
-import { Scopes, type SiteOfPool } from '../../../shared/model/scopes.ts'
+import { PLAIN_SCOPES, parseScopes } from '../../../shared/model/scope-text.ts'
+import { Scopes, type SiteOfPool, splitScope } from '../../../shared/model/scopes.ts'
+import type { FleetOffers } from '../../boundary/offers.ts'
+import type { Calls } from '../../children/calls.ts'
 import type { Rights as CallerRights } from '../../http/permissions.ts'
 import type { ChangeFeed } from '../../machine/kv/change-feed.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
@@ -116,16 +118,15 @@ export const NO_ACL: AclSource = {
 export class Acl {
   readonly hashOf = hashSecret
   readonly source: AclSource
-  /** The kinds of the gateways' rules, such as `pool`, that scopes may name. */
-  readonly ruleKinds: readonly RuleKind[]
+  readonly #fleet: Calls<FleetOffers> | undefined
   /**
    * Finds the site that owns a pool. The constructor cannot take this function, because the feature
    * that stores sites and pools starts after this one.
    */
   siteOfPool: SiteOfPool | undefined
 
-  constructor(source: AclSource, ruleKinds: readonly RuleKind[] = []) {
-    this.ruleKinds = ruleKinds
+  constructor(source: AclSource, fleet?: Calls<FleetOffers>) {
+    this.#fleet = fleet
     this.source = source
   }
 
@@ -185,6 +186,17 @@ export class Acl {
   hasExpired({ expiresAt }: Pick<Token, 'expiresAt'>): boolean {
     const { timeMs, wallMs } = this.source
     return expiresAt !== null && Math.max(timeMs(), wallMs() - CLOCK_SKEW_MS) >= expiresAt
+  }
+
+  /**
+   * Normalizes scopes. Only the fleet knows the kinds of rules, such as `pool`.
+   * @throws Error that names the invalid scope | FleetAway
+   */
+  async parseScopes(texts: readonly string[]): Promise<string[]> {
+    const arePlain = texts.every(text => PLAIN_SCOPES.includes(splitScope(text)[0]))
+    return arePlain || !this.#fleet
+      ? parseScopes([], texts)
+      : this.#fleet.call('parseScopes', texts)
   }
 
   /** Whether `bootstrap` may create a first token once more. */

@@ -16,6 +16,7 @@ import { failure } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
 import { parseDuration } from '../../../shared/lib/duration.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
+import { parseScopes } from '../../../shared/model/scope-text.ts'
 import { explainScopes } from '../../legacy/cli/token-scopes.ts'
 import {
   type CreatedToken,
@@ -24,8 +25,7 @@ import {
   type TokenList,
   ttl as ttlSchema,
 } from './api-types.ts'
-import { parseScopes, scopesFault } from './scope-text.ts'
-import { ACCESS, ANONYMOUS, type PrefixRule, tokenFields } from './token.ts'
+import { ACCESS, ANONYMOUS, type PrefixRule, scopesFault, tokenFields } from './token.ts'
 
 const ACL = '/v1/cluster/acl'
 const TOKENS = `${ACL}/tokens`

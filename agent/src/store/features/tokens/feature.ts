@@ -3,7 +3,6 @@
  * looks up each request's token. `acl.ts` has the overview.
  */
 
-import type { RuleKind } from '../../../fleet/model/rules/kind.ts'
 import type { RecordReader } from '../../platform/records.ts'
 import type { Agent, Feature } from '../feature.ts'
 import { Acl, aclSource, NO_ACL } from './acl.ts'
@@ -14,8 +13,7 @@ export { Acl, type AclSource } from './acl.ts'
 
 export const TOKENS = {
   routes: [CALLER_ROUTE, ...TOKEN_ROUTES],
-  // `kinds` are the kinds of rules, such as `pool`, that a token may be allowed to change.
-  start({ machine, node, config, clock }, kinds: readonly RuleKind[] = []): Acl {
+  start({ machine, node, config, clock, fleet }): Acl {
     // Only the key-value state machine (`keys`) can store tokens. With `NO_ACL`, tokens are always
     // off.
     if (machine.kind !== 'keys') return new Acl(NO_ACL)
@@ -25,10 +23,10 @@ export const TOKENS = {
     const directory = config.inMemory ? null : config.raftDir
     return new Acl(
       aclSource({ stateMachine, feed, wallMs: () => clock.wallMs(), directory }),
-      kinds,
+      fleet,
     )
   },
-} satisfies Feature<Acl, readonly RuleKind[]>
+} satisfies Feature<Acl>
 
 /**
  * Returns a reader that queries the state machine directly, because a request's token must be

@@ -23,13 +23,13 @@ import {
   tokenHistoryObject,
   type Writer,
 } from './recording.ts'
-import { scopesFault } from './scope-text.ts'
 import {
   ANONYMOUS,
   hashSecret,
   newAccessor,
   newSecret,
   type StoredToken,
+  scopesFault,
   type TokenFields,
 } from './token.ts'
 

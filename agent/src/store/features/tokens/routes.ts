@@ -14,6 +14,7 @@ import { originOf } from '../../http/origin.ts'
 import { accessorOf, checkPermission } from '../../http/permissions.ts'
 import { isRefusal, type Refusal, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, type JsonBody, type Request, type RouteOf, route } from '../../http/route.ts'
+import { NotServing } from '../../node/node-api.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
 import type { Acl } from './acl.ts'
 import {
@@ -36,7 +37,6 @@ import {
   tokenJson,
   tokenJsonOrRefusal,
 } from './requests.ts'
-import { parseScopes } from './scope-text.ts'
 import { SCOPES_LEVEL } from './token.ts'
 
 const TOKEN_EXPECTED =
@@ -92,16 +92,17 @@ const OLDER_MEMBERS = refuse(409, 'CONFLICT', TOO_OLD_FOR.scopes)
 
 /** Returns the body with its scopes normalized. */
 async function bodyWithNormalizedScopes<Body extends { readonly allow?: string[] | undefined }>(
-  { ruleKinds }: Acl,
+  acl: Acl,
   { api, body }: Request<Body>,
 ): Promise<Body | Refusal> {
   if (!body.allow?.length) return body
   try {
-    const allow = parseScopes(ruleKinds, body.allow)
+    const allow = await acl.parseScopes(body.allow)
     // Scopes are refused until all members support them. While tokens are off, an older leader
     // would ignore a scoped token, and give its request the rights of an admin.
     return (await hasLevelSoon(api.node, SCOPES_LEVEL)) ? { ...body, allow } : OLDER_MEMBERS
   } catch (error) {
+    if (error instanceof NotServing) throw error
     return refuse(400, 'BAD_BODY', messageOf(error))
   }
 }

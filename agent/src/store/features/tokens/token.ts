@@ -196,3 +196,17 @@ export function newAccessor(): string {
 export function hashSecret(secret: string): string | null {
   return SECRET_PATTERN.test(secret) ? hash('sha256', secret, 'hex') : null
 }
+
+/** Returns why this token cannot have its scopes, or null if it can. */
+export function scopesFault(token: {
+  readonly accessor?: string
+  readonly role: string
+  readonly allow?: readonly string[] | undefined
+}): string | null {
+  if (!token.allow?.length) return null
+  // The accessor is a token's public id. The token `anonymous` stands for requests without a token.
+  if (token.accessor === ANONYMOUS) return 'the token anonymous cannot have scopes'
+  return token.role === 'admin'
+    ? 'an admin may do everything, so scopes would not limit it; give the role client or monitor, or no scopes'
+    : null
+}

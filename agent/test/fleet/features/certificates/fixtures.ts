@@ -1,10 +1,19 @@
 import { join } from 'node:path'
 import { Certificates } from '../../../../src/fleet/features/certificates/certificates.ts'
 import type { LocalOptions } from '../../../../src/fleet/features/certificates/local-gateway.ts'
+import { storeOffersOf } from '../../../../src/main/store-offers.ts'
 import { SystemClock } from '../../../../src/shared/os/clock.ts'
+import { localCalls } from '../../../../src/store/children/calls.ts'
 import type { ChangeFeed } from '../../../../src/store/machine/kv/change-feed.ts'
 import { sendToOperatorPort } from '../../../../src/store/platform/agent-client.ts'
 import { gatherOf } from '../../../store/platform/gather-fixture.ts'
+
+/** The store's part in a key file, on a node that gets no keys from others. */
+export function keyFileOffers(keyFile: string, node: LocalOptions['node']): LocalOptions['offers'] {
+  const config = { certificates: { keyFile, dnsHook: null, files: false } }
+  const logger = { info: () => {}, warn: () => {}, error: () => {} }
+  return localCalls(() => storeOffersOf({ config, node, peers: { send: null }, logger }))
+}
 
 /** For an HTTP server in a test: it orders nothing, and has no nginx. */
 export function idleCertificates(
@@ -17,7 +26,18 @@ export function idleCertificates(
   const clock = new SystemClock()
   const gather = gatherOf({ node, send: sendToOperatorPort })
   const placement = () => Promise.reject(new Error('it has no edges'))
-  const options = { settings, node, gather, placement, sendToPeer: null, fill: null, clock, logger }
+  const offers = keyFileOffers(settings.keyFile, node)
+  const options = {
+    settings,
+    node,
+    offers,
+    gather,
+    placement,
+    sendToPeer: null,
+    fill: null,
+    clock,
+    logger,
+  }
   return new Certificates(options, feed, {
     isOpen: () => true,
     followsOpenKeys: () => true,

@@ -38,6 +38,7 @@ import { temporaryDirectory } from '../../../cluster/harness.ts'
 import { SimulatedNode } from '../../../store/http/simulated-node.ts'
 import { ManualClock } from '../../../store/node/manual-clock.ts'
 import { longTest } from '../../../tier.ts'
+import { keyFileOffers } from './fixtures.ts'
 
 const EU = { region: 'eu' }
 const US = { region: 'us' }
@@ -138,7 +139,7 @@ class Cluster {
     const options = {
       name,
       privateKey: key,
-      keyFile: file,
+      offers: keyFileOffers(file, node),
       store,
       node,
       feed: node.machine.changes,

@@ -1,4 +1,5 @@
 /** Edges hold the feature level back: the real roster, registry and `FeatureLevels`, with a tree that the test controls. */
+
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import t from 'tap'
 import { EdgeRegistry } from '../../../../src/store/edges/roster/registry.ts'
@@ -11,6 +12,7 @@ import { silent } from '../../../../src/store/platform/gather/topic.ts'
 import { Ledger } from '../../../../src/store/platform/ledger.ts'
 import { commit } from '../../../../src/store/platform/records.ts'
 import { FEATURE_LEVEL } from '../../../../src/store/raft/configuration.ts'
+import { ABSENT_FLEET } from '../../boundary/absent-fleet.ts'
 import { SimulatedNode } from '../../http/simulated-node.ts'
 
 type State = 'new' | 'old' | 'off' | 'hangs'
@@ -42,9 +44,9 @@ class Fleet {
   newLeader(): EdgeLevels {
     const { states, roster } = this
     const node = this.#node
-    const labels = { of: () => ({}), refresh: async () => {}, write: async () => false }
+    const parts = { machine: { kind: 'keys' }, fleet: ABSENT_FLEET } as const
     const clock = { now: () => 0 }
-    const registry = new EdgeRegistry({ node, ledger: this.#ledger, roster, clock, labels })
+    const registry = new EdgeRegistry({ node, ledger: this.#ledger, roster, clock, ...parts })
     const offline = silent('edge-offline', 'off')
     const responses = () =>
       [...states].map(([name, state]) => ({

@@ -16,10 +16,12 @@
  * To "open" a certificate is to decrypt its private key. The class `StoreKey` stands for any
  * symmetric key: an audience's key, or a key from the key file.
  */
+
 import type { KeyObject } from 'node:crypto'
 import { oneAtATime } from '../../../../shared/os/one-at-a-time.ts'
+import type { Store } from '../../../../store/boundary/interface.ts'
 import { publicKeyText } from '../../../../store/edges/roster/keys.ts'
-import { ownKey, parseKeyFile, type StoreKey } from '../../../../store/platform/key-file.ts'
+import { parseKeyFile, StoreKey } from '../../../../store/platform/key-file.ts'
 import {
   cachedUntilChange,
   type RecordFeed,
@@ -34,7 +36,7 @@ export interface OpenerOptions {
   /** The name of this edge. */
   readonly name: string
   readonly privateKey: KeyObject
-  readonly keyFile: string
+  readonly offers: Store['store']
   readonly store: Pick<CertificateStore, 'read' | 'state'>
   readonly node: RecordReader
   readonly feed: RecordFeed
@@ -75,7 +77,7 @@ export class EdgeCertificateStore {
   }
 
   async #read(): Promise<State> {
-    const { name, store, node, keyFile, privateKey } = this.#options
+    const { name, store, node, offers, privateKey } = this.#options
     const stored = await store.read()
     // The record `secrets` names the key that encrypts private keys. It is missing until the
     // cluster gets its first certificate.
@@ -90,7 +92,7 @@ export class EdgeCertificateStore {
       return this.#state
 
     // `ownKey` creates the key file if it is missing.
-    this.#localKey ??= await ownKey(keyFile)
+    this.#localKey ??= new StoreKey(await offers.call('ownKey'))
     const opened = this.#decryptCopies(grantedKeys(this.#shared, name, privateKey), this.#localKey)
     this.#lastInputs = { stored, shared: sharedVersion }
     this.#state = {

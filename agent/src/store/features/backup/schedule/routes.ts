@@ -11,6 +11,7 @@ import { FOR_ADMINS, FOR_MONITORS, route } from '../../../http/route.ts'
 import { LedgerRefused } from '../../../platform/ledger.ts'
 import type { Metrics } from '../../../platform/metrics.ts'
 import { type Feature, untilStopping } from '../../feature.ts'
+import type { BackupWriter } from '../backup-writer.ts'
 import {
   BACKUPS_PATH,
   backupsStatus,
@@ -25,7 +26,7 @@ import {
   scheduleChanged,
   scheduleRequest,
 } from './api-types.ts'
-import { Scheduler, type SchedulerDependencies } from './scheduler.ts'
+import { Scheduler } from './scheduler.ts'
 import { MEMBER_TOO_OLD_MESSAGE, probe, removeSchedule, setSchedule } from './setup.ts'
 
 const ON_LEADER = {
@@ -64,7 +65,7 @@ function jobOrRefusal(scheduler: Scheduler) {
   return scheduler.job ?? (scheduler.status().schedule === null ? NO_SCHEDULE : JOB_NOT_STARTED)
 }
 
-export const BACKUP_SCHEDULE: Feature<Scheduler, SchedulerDependencies> = {
+export const BACKUP_SCHEDULE: Feature<Scheduler, BackupWriter | null> = {
   routes: [
     route(`GET ${BACKUPS_PATH}`, {
       ...ON_LEADER,
@@ -135,11 +136,11 @@ export const BACKUP_SCHEDULE: Feature<Scheduler, SchedulerDependencies> = {
       handle: (scheduler, { body }) => probe(scheduler, body),
     }),
   ],
-  // `writer` copies the node's data for a full backup. `obtainKey` fetches the key that decrypts
-  // the S3 credentials from another member. If `start` returns null, the routes respond with `off`.
-  start(agent, { writer, obtainKey }) {
+  // `writer` copies the node's data for a full backup.
+  // If `start` returns null, the routes respond with `off`.
+  start(agent, writer) {
     if (writer === null) return null
-    const scheduler = new Scheduler(agent, writer, obtainKey)
+    const scheduler = new Scheduler(agent, writer)
     untilStopping(agent, scheduler.start())
     return scheduler
   },

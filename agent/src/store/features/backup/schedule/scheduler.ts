@@ -24,6 +24,7 @@
  * What must never happen: the cluster waits for the storage; a file is deleted that a restore
  * within the retention time needs; a file of another series is touched.
  */
+
 import { readFileSync } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { ByteReader, ByteWriter, decodeOrNull } from '../../../../shared/lib/bytes.ts'
@@ -34,6 +35,7 @@ import { NOTICE } from '../../../node/notices.ts'
 import { readKeyFile } from '../../../platform/key-file.ts'
 import { asLogIndex, type NodeId } from '../../../raft/types.ts'
 import type { Agent } from '../../feature.ts'
+import { obtainKey } from '../../key-file/feature.ts'
 import type { Label } from '../archive/archive.ts'
 import { ARCHIVE_FORMAT, type FullBackup } from '../archive/names.ts'
 import type { BackupWriter } from '../backup-writer.ts'
@@ -59,17 +61,8 @@ const TICK_MS = 250
  */
 const ANNOUNCE_MS = 2_000
 
-/** What the scheduler needs from other features. */
-export interface SchedulerDependencies {
-  /** Copies this node's data for a full backup. */
-  readonly writer: BackupWriter | null
-  /** Fetches a key of the key file from another member, unless this node has it. */
-  readonly obtainKey: (id: string) => Promise<boolean | undefined>
-}
-
 export class Scheduler {
   readonly agent: Agent
-  readonly obtainKey: SchedulerDependencies['obtainKey']
   readonly #writer: BackupWriter
   #schedule: StoredSchedule | null = null
   #series: StoredSeries | null = null
@@ -82,10 +75,9 @@ export class Scheduler {
   #heldKeyId: string | null = null
   #stopTicking: Cancel | null = null
 
-  constructor(agent: Agent, writer: BackupWriter, obtainKey: SchedulerDependencies['obtainKey']) {
+  constructor(agent: Agent, writer: BackupWriter) {
     this.agent = agent
     this.#writer = writer
-    this.obtainKey = obtainKey
   }
 
   /** @returns a function that stops the scheduler */
@@ -191,8 +183,9 @@ export class Scheduler {
    */
   async #prefetchKey({ credentials }: StoredSchedule): Promise<void> {
     const id = credentials?.keyId ?? null
-    if (id === null || id === this.#heldKeyId) return
-    if (await this.obtainKey(id).catch(() => false)) this.#heldKeyId = id
+    // Members pass keys only with the key-value state machine.
+    if (id === null || id === this.#heldKeyId || this.agent.machine.kind !== 'keys') return
+    if (await obtainKey(this.agent, id).catch(() => false)) this.#heldKeyId = id
   }
 
   /**

@@ -19,6 +19,7 @@ import { hasLevelSoon } from '../../../platform/feature-level.ts'
 import { askAgent } from '../../../platform/gather/members.ts'
 import { readKeyFile } from '../../../platform/key-file.ts'
 import { LEDGER_CONFLICT, LEDGER_LEVEL, type LedgerEdit } from '../../../raft/ledger.ts'
+import { obtainKey } from '../../key-file/feature.ts'
 import { storageLocationText } from '../storage/storage.ts'
 import {
   EVERY_MS,
@@ -230,15 +231,16 @@ export function probe(scheduler: Scheduler, request: ProbeRequest): Promise<Prob
  */
 async function probeWith(
   uploader: Uploader,
-  { agent: { config }, obtainKey }: Scheduler,
+  { agent }: Scheduler,
   { schedule, marker }: ProbeRequest,
   leavesMarker: boolean,
 ): Promise<ProbeReply> {
+  const { config } = agent
   const { keyFile } = config.certificates
   try {
     const keyId = schedule.credentials?.keyId
     // If this node lacks the key that decrypts the credentials, it asks the other members for it.
-    if (keyId !== undefined) await obtainKey(keyId)
+    if (keyId !== undefined) await obtainKey(agent, keyId)
     if (keyId !== undefined && readKeyFile(keyFile).every(({ id }) => id !== keyId)) {
       throw new Error(
         `it lacks the key that decrypts the S3 credentials. Add the lines of the leader's key file to ${keyFile}`,

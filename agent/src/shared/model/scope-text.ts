@@ -3,10 +3,19 @@
  * `KIND:NAME`, and names what the token may change: `pool:shop`, `site:*.shop.example` or
  * `ban:fail2ban.*`. Without this check, a typing mistake would make a token that may do nothing.
  */
+
 import { domainToASCII } from 'node:url'
-import type { RuleKind } from '../../../fleet/model/rules/kind.ts'
-import { HOST_SCOPES, splitScope } from '../../../shared/model/scopes.ts'
-import { ANONYMOUS } from './token.ts'
+import type { z } from 'zod'
+import { HOST_SCOPES, splitScope } from './scopes.ts'
+
+/** A kind of rule, as far as scopes are concerned. */
+export interface ScopeKind {
+  readonly name: string
+  readonly id: z.ZodType<string>
+}
+
+/** The kinds of scopes that can be parsed without any kind of rule. */
+export const PLAIN_SCOPES: readonly string[] = [...HOST_SCOPES, 'ban']
 
 const HOST = /^(?:\*|(?:\*\.)?[\w-]+(?:\.[\w-]+)*)$/
 
@@ -14,32 +23,18 @@ const HOST = /^(?:\*|(?:\*\.)?[\w-]+(?:\.[\w-]+)*)$/
  * Returns the scopes without duplicates, with their names normalized like the ids of rules.
  * @throws Error that names the invalid scope
  */
-export function parseScopes(kinds: readonly RuleKind[], texts: readonly string[]): string[] {
+export function parseScopes(kinds: readonly ScopeKind[], texts: readonly string[]): string[] {
   return [...new Set(texts.map(text => parseScope(kinds, text)))]
 }
 
-/** Returns why this token cannot have its scopes, or null if it can. */
-export function scopesFault(token: {
-  readonly accessor?: string
-  readonly role: string
-  readonly allow?: readonly string[] | undefined
-}): string | null {
-  if (!token.allow?.length) return null
-  // The accessor is a token's public id. The token `anonymous` stands for requests without a token.
-  if (token.accessor === ANONYMOUS) return 'the token anonymous cannot have scopes'
-  return token.role === 'admin'
-    ? 'an admin may do everything, so scopes would not limit it; give the role client or monitor, or no scopes'
-    : null
-}
-
-function parseScope(kinds: readonly RuleKind[], text: string): string {
+function parseScope(kinds: readonly ScopeKind[], text: string): string {
   const fault = (why: string): Error =>
     new Error(`${JSON.stringify(text)} is not a valid scope: ${why}`)
 
   const [kind, name] = splitScope(text)
   if (name === '') throw fault('write KIND:NAME, such as pool:shop, or pool:* for all pools')
 
-  const known = [...HOST_SCOPES, 'ban', ...kinds.map(ruleKind => ruleKind.name)]
+  const known = [...PLAIN_SCOPES, ...kinds.map(ruleKind => ruleKind.name)]
   if (!known.includes(kind)) throw fault(`the kinds are ${known.sort().join(', ')}`)
 
   // Scopes such as `site` and `cert` name a host, which is normalized to ASCII.

@@ -1,0 +1,42 @@
+/** What the fleet does for the store, and tells it. */
+
+import { labelsOf, writeLabelChange } from '../fleet/changes/labels.ts'
+import type { RuleBook } from '../fleet/changes/rule-book.ts'
+import { type CertificateService, SiteSecrets } from '../fleet/features/certificates/feature.ts'
+import type { ConfigSyncService } from '../fleet/features/config-sync/routes.ts'
+import { parsedOrNull } from '../shared/lib/parsed-or-null.ts'
+import { parseScopes } from '../shared/model/scope-text.ts'
+import type { FleetFacts } from '../store/boundary/interface.ts'
+import type { FleetOffers } from '../store/boundary/offers.ts'
+import { RULE_KINDS } from './rule-kinds.ts'
+
+/** Null: the feature is off. */
+interface Services {
+  readonly rules: RuleBook | null
+  readonly certificates: CertificateService | null
+  readonly configSync: ConfigSyncService | null
+}
+
+export function fleetOffersOf({ rules, certificates }: Services): FleetOffers {
+  return {
+    parseScopes: texts => parseScopes(RULE_KINDS, texts),
+    labelsOf: names => labelsOf(required(rules), names),
+    writeLabels: change => writeLabelChange(required(rules), change),
+    siteSecrets(method, args) {
+      const secrets = new SiteSecrets(required(certificates).certificates)
+      return Reflect.apply(secrets[method], secrets, args)
+    },
+  }
+}
+
+export function factsOf({ configSync, certificates }: Services): FleetFacts {
+  return {
+    hasCompanion: (configSync?.tracker.status().state ?? 'none') !== 'none',
+    followsOpenKey: parsedOrNull(() => certificates?.certificates.followsOpenKey()) ?? false,
+  }
+}
+
+function required<Service>(service: Service | null): Service {
+  if (service === null) throw new Error('this needs the key-value state machine')
+  return service
+}

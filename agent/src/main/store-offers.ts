@@ -1,0 +1,14 @@
+/** What the store does for the fleet. */
+
+import type { StoreOffers } from '../store/boundary/offers.ts'
+import { type KeyFileAgent, obtainKey } from '../store/features/key-file/feature.ts'
+import { addToKeyFile, ownKey, StoreKey } from '../store/platform/key-file.ts'
+
+export function storeOffersOf(agent: KeyFileAgent): StoreOffers {
+  const { keyFile } = agent.config.certificates
+  return {
+    ownKey: async () => (await ownKey(keyFile)).line(),
+    addKey: line => addToKeyFile(keyFile, new StoreKey(line)),
+    obtainKey: id => obtainKey(agent, id),
+  }
+}
