@@ -1,9 +1,7 @@
 /** The agent that is installed on this host, as commands find it. */
 
-import type { Socket } from 'node:net'
 import { messageOf } from '../shared/lib/error-message.ts'
 import { parsedOrNull } from '../shared/lib/parsed-or-null.ts'
-import type { HostPort } from '../shared/os/sockets.ts'
 import { type Config, readConfig } from '../store/config/config.ts'
 import { readCredentials } from '../store/peers/credentials.ts'
 import { TlsConnector } from '../store/peers/tls-connector.ts'
@@ -31,12 +29,7 @@ export function localAddress(listen: string): string {
 export function sendAsNode({ peers, clusterName: clusterId, nodeId }: Config): SendToAgent | null {
   const owner = { clusterId, nodeId }
   const credentials = peers && parsedOrNull(() => readCredentials(peers, owner))
-  if (credentials === null) return null
-  const connector = new TlsConnector(credentials, owner)
-  return sendToPeerPort((to: HostPort, onOpen): Socket => {
-    const socket = connector.dial({ to, peer: null, protocol: 'http' }, () => onOpen(socket))
-    return socket
-  }, [])
+  return credentials && sendToPeerPort(new TlsConnector(credentials, owner), [])
 }
 
 /** Why an agent cannot start with the `peer_tls` of its configuration; null if it can. */

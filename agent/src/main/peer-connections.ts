@@ -150,13 +150,9 @@ export function createPeerConnections(config: Config, { clock, logger }: Shared)
     if (http === null) misdirect(stream)
     else http.acceptForwarded(stream)
   }
-  const dial = (to: HostPort, onOpen: (socket: Socket) => void, peer: NodeId | null) => {
-    const socket = connector.dial({ to, peer, protocol: 'http' }, () => onOpen(socket))
-    return socket
-  }
   return {
     connector,
-    sendToAgent: tls === null ? null : sendToPeerPort(dial, config.nodes),
+    sendToAgent: tls === null ? null : sendToPeerPort(tls, config.nodes),
     reloadCredentials: () => {
       const { peers: files, clusterName: clusterId, nodeId } = config
       if (files !== null) tls?.replaceCredentials(readCredentials(files, { clusterId, nodeId }))
@@ -165,7 +161,7 @@ export function createPeerConnections(config: Config, { clock, logger }: Shared)
       if (protocol === 'gateway') track(acceptStreams(socket, onStream, { connector, clock }))
       else if (protocol === 'tree' && tree !== null) tree.acceptMember(socket, peer)
       else if (protocol === 'tree' || http === null) socket.destroy()
-      else http.acceptPeer(socket, peer, () => connector.trust?.hostOf(socket) ?? null)
+      else http.acceptPeer(socket, peer, connector)
     },
     finishStreams: graceMs => {
       isFinishing = true

@@ -24,6 +24,8 @@ export interface HttpRequest extends Pick<RequestOptions, Passed | Trust | 'agen
   readonly tls?: boolean
   readonly headers?: Readonly<Record<string, string | number>>
   readonly body?: string | Uint8Array
+  /** Sends the body only after the server has responded with `100 Continue`. Until then, `wasConnected` is false. */
+  readonly expectsContinue?: boolean
   /** For the whole exchange, from connecting to the end of the body. Null: only `signal` ends it. */
   readonly timeoutMs: number | null
   readonly signal?: AbortSignal | undefined
@@ -90,7 +92,7 @@ export function readResponse(incoming: IncomingMessage, bytesMax: number): Promi
  * @throws RequestFailed
  */
 export function openRequest(options: HttpRequest): Promise<IncomingMessage> {
-  const { timeoutMs, signal, onSocket } = options
+  const { timeoutMs, signal, onSocket, expectsContinue } = options
   return new Promise((resolve, reject) => {
     const { outgoing, destroy } = createRequest(options)
     let incoming: IncomingMessage | null = null
@@ -110,8 +112,12 @@ export function openRequest(options: HttpRequest): Promise<IncomingMessage> {
       if (failure !== null) reject(failure)
     }
     const onConnect = (): void => {
-      wasConnected = true
+      wasConnected ||= !expectsContinue
     }
+    outgoing.once('continue', () => {
+      wasConnected = true
+      if (expectsContinue) outgoing.end(options.body)
+    })
     outgoing.on('socket', socket => {
       if (outgoing.reusedSocket || options.connect || socket.readyState === 'open') onConnect()
       else socket.once('connect', onConnect)
@@ -127,7 +133,7 @@ export function openRequest(options: HttpRequest): Promise<IncomingMessage> {
     )
     if (signal?.aborted) return onAbort()
     signal?.addEventListener('abort', onAbort)
-    outgoing.end(options.body)
+    if (!expectsContinue) outgoing.end(options.body)
   })
 }
 
@@ -147,6 +153,7 @@ function createRequest(options: HttpRequest): { outgoing: ClientRequest; destroy
     ...passed,
     headers: {
       ...headers,
+      ...(options.expectsContinue && { Expect: '100-continue' }),
       ...(body !== undefined && { 'Content-Length': Buffer.byteLength(body) }),
     },
   })

@@ -11,6 +11,7 @@ import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { shellWord } from '../../shared/lib/shell-word.ts'
 import type { Host as Agent } from '../node/node-api.ts'
+import type { Connector } from '../peers/connector.ts'
 import { type SendToAgent, sendToOperatorPort } from '../platform/agent-client.ts'
 import type { Ledger } from '../platform/ledger.ts'
 import { isClosed } from '../platform/openings.ts'
@@ -20,8 +21,11 @@ import type { HostUser, HostUsers } from './host-users.ts'
 import { accessorOf, type Caller, checkPermission } from './permissions.ts'
 import { type Refusal, refuse } from './reply.ts'
 
+/** Tells what the credentials of a connection are worth now. */
+export type PeerJudge = Pick<Connector, 'trust' | 'isTrusted'>
+
 /** Connections to the agents' port. The role of the other end may change while they are open. */
-const agentSockets = new WeakMap<Socket, { peer: NodeId; host: () => Agent | null }>()
+const agentSockets = new WeakMap<Socket, { peer: NodeId; judge: PeerJudge | undefined }>()
 
 /** Streams from the tunnels of edges, with the name of the edge. */
 const edgeStreams = new WeakMap<Duplex, string>()
@@ -41,8 +45,13 @@ export class PeerSockets {
   }
 
   /** Records that the other end of this connection has authenticated as `peer`. */
-  authenticate(socket: Socket, peer: NodeId, host: () => Agent | null = () => null): void {
-    agentSockets.set(socket, { peer, host })
+  authenticate(socket: Socket, peer: NodeId, judge?: PeerJudge): void {
+    agentSockets.set(socket, { peer, judge })
+  }
+
+  /** Whether this agent has replaced the CA or the secret by which the other end has authenticated. */
+  isDistrusted(socket: Socket): boolean {
+    return agentSockets.get(socket)?.judge?.isTrusted(socket) === false
   }
 
   markAsEdge(stream: Duplex, edge: string): void {
@@ -57,12 +66,14 @@ export class PeerSockets {
   /** The agent at the other end, if it has the rights of a voter. With a shared secret, every agent has them. */
   peerOf(socket: Socket): NodeId | null {
     const agent = agentSockets.get(socket)
-    return agent !== undefined && (agent.host()?.role ?? 'voter') === 'voter' ? agent.peer : null
+    return agent !== undefined && (this.hostOf(socket)?.role ?? 'voter') === 'voter'
+      ? agent.peer
+      : null
   }
 
   /** The agent at the other end, whatever its role; null unless it has sent a certificate. */
   hostOf(socket: Socket): Agent | null {
-    return agentSockets.get(socket)?.host() ?? null
+    return agentSockets.get(socket)?.judge?.trust?.hostOf(socket) ?? null
   }
 }
 

@@ -97,7 +97,9 @@ export function createListener({ api, connections, closing }: ListenerOptions): 
   return (incoming, outgoing) =>
     connections.requestStarted(incoming, () => {
       try {
-        start(incoming, outgoing)
+        // The other agent then sends its request on a new connection, which is authenticated anew.
+        if (api.peers.isDistrusted(incoming.socket)) incoming.socket.destroy()
+        else start(incoming, outgoing)
       } catch (error) {
         abort(api, incoming, error)
       }

@@ -32,12 +32,11 @@ import type { Logger } from '../../shared/lib/logger.ts'
 import { useDirectIo, verifyDirectIo } from '../../shared/os/direct-io.ts'
 import { clearSocketPath, listen, parseHostPort } from '../../shared/os/sockets.ts'
 import { ChangeFeed } from '../machine/kv/change-feed.ts'
-import type { Host } from '../node/node-api.ts'
 import type { AcknowledgedWrites } from '../platform/acknowledged-writes.ts'
 import type { SendToAgent } from '../platform/agent-client.ts'
 import { Ledger } from '../platform/ledger.ts'
 import type { NodeId } from '../raft/types.ts'
-import { PeerSockets } from './access.ts'
+import { type PeerJudge, PeerSockets } from './access.ts'
 import { Connections } from './connections.ts'
 import type { Api } from './exchange.ts'
 import { startFastPath } from './fast/fast-path.ts'
@@ -106,7 +105,7 @@ export interface HttpServer {
   /** Listens on a unix socket too, like `server.socket` but later. */
   openSocket(path: string): Promise<void>
   /** Serves a connection whose other end has authenticated as the agent of `peer`. */
-  acceptPeer(socket: Socket, peer: NodeId, host?: () => Host | null): void
+  acceptPeer(socket: Socket, peer: NodeId, judge?: PeerJudge): void
   /**
    * Serves a stream on which another agent forwards the requests of its nginx. Accepted even while the server closes: a
    * stream that ended without a response would leave the client not knowing whether its write took effect.
@@ -180,12 +179,12 @@ export async function startHttp(options: HttpOptions): Promise<HttpServer> {
     return {
       port: (tcp.address() as AddressInfo).port,
       openSocket,
-      acceptPeer(socket, peer, host) {
+      acceptPeer(socket, peer, judge) {
         if (closing()) {
           socket.destroy()
           return
         }
-        api.peers.authenticate(socket, peer, host)
+        api.peers.authenticate(socket, peer, judge)
         tcp.emit('connection', socket)
       },
       acceptForwarded,

@@ -11,6 +11,7 @@ import {
   type Server as TlsServer,
 } from 'node:tls'
 import type { Cancel } from '../../shared/os/clock.ts'
+import type { HostPort } from '../../shared/os/sockets.ts'
 import { asNodeId, NODE_ID, type NodeId } from '../raft/types.ts'
 import {
   type Connector,
@@ -268,6 +269,12 @@ export class TlsConnector implements Connector {
       authority =>
         peerCertificate?.checkIssued(authority) && peerCertificate.verify(authority.publicKey),
     )
+  }
+
+  /** Whether a new connection to `to` would show the same credentials, and accept the other end of this one. */
+  isCurrent(socket: Socket, to: HostPort): boolean {
+    const hasSameCredentials = this.#sessions.get(socket)?.credentials === this.#credentials
+    return hasSameCredentials && this.trust.refusalOf(socket, to) === null
   }
 
   hasOldKeys(socket: Socket): boolean {

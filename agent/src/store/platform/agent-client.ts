@@ -4,6 +4,8 @@
  *
  *     sendToOperatorPort   over the agent's own TCP port, where agents do not authenticate each other
  *     sendToPeerPort       over an authenticated connection to the Raft port
+ *
+ * Both reuse connections: see `kept-connections.ts`.
  */
 
 import { Socket } from 'node:net'
@@ -12,11 +14,13 @@ import { z } from 'zod'
 import { messageOf } from '../../shared/lib/error-message.ts'
 import type { Logger } from '../../shared/lib/logger.ts'
 import type { Cancel, Clock } from '../../shared/os/clock.ts'
-import { type HttpRequest, sendRequest } from '../../shared/os/http-request.ts'
+import { type HttpRequest, openRequest, readResponse } from '../../shared/os/http-request.ts'
 import { type HostPort, parseHostPort } from '../../shared/os/sockets.ts'
 import type { JoinPeer } from '../node/membership.ts'
 import type { NodeApi } from '../node/node-api.ts'
+import type { Connector } from '../peers/connector.ts'
 import { asNodeId, NODE_ID, type NodeId } from '../raft/types.ts'
+import { KeptConnections } from './kept-connections.ts'
 
 export interface AgentResponse {
   readonly status: number
@@ -52,15 +56,18 @@ export type SendToAgent = (
   body: string | Uint8Array,
 ) => Promise<AgentResponse>
 
-export const sendToOperatorPort: SendToAgent = ({ address }, request, body) =>
-  exchange({ ...parseHostPort(address), ...request }, body)
+const operatorConnections = new KeptConnections()
 
-/** Connects to a Raft port. Calls `onOpen` once both ends have authenticated as nodes of this cluster. */
-export type ConnectToPeer = (
-  to: HostPort,
-  onOpen: (socket: Socket) => void,
-  peer: NodeId | null,
-) => Socket
+export const sendToOperatorPort: SendToAgent = ({ address }, request, body) =>
+  exchange(request, body, whole =>
+    operatorConnections.open({ ...whole, ...parseHostPort(address), destination: address }),
+  )
+
+/** Connects to Raft ports, where both ends authenticate as nodes of this cluster. */
+export interface PeerDialler extends Pick<Connector, 'dial'> {
+  /** Whether a new connection to `to` would be authenticated as this one was. */
+  isCurrent(socket: Socket, to: HostPort): boolean
+}
 
 /**
  * Sends requests over authenticated connections.
@@ -70,9 +77,10 @@ export type ConnectToPeer = (
  * @param known agents named in the configuration
  */
 export function sendToPeerPort(
-  connect: ConnectToPeer,
+  dialler: PeerDialler,
   known: readonly { readonly address: string; readonly raftBind: string }[],
 ): SendToAgent {
+  const connections = new KeptConnections()
   const raftBindOf = async ({ address, raftBind }: AgentAddress, signal: AbortSignal) => {
     const found = raftBind ?? known.find(node => node.address === address)?.raftBind
     return found ?? leaderRaftAddress(address, signal)
@@ -86,7 +94,14 @@ export function sendToPeerPort(
       )
     }
     const peer = to.id === undefined ? null : asNodeId(to.id)
-    return exchange({ ...request, connect: onOpen => connect(host, onOpen, peer) }, body)
+    const connect = (onOpen: (socket: Socket) => void): Socket => {
+      const socket = dialler.dial({ to: host, peer, protocol: 'http' }, () => onOpen(socket))
+      return socket
+    }
+    const isCurrent = (socket: Socket): boolean => dialler.isCurrent(socket, host)
+    return exchange(request, body, whole =>
+      connections.open({ ...whole, connect, isCurrent, destination: `${raftBind} ${peer ?? ''}` }),
+    )
   }
 }
 
@@ -105,7 +120,7 @@ export async function sendOnConnection(
     return standIn
   }
   try {
-    return await exchange({ ...request, connect }, body)
+    return await exchange(request, body, whole => openRequest({ ...whole, connect }))
   } finally {
     opening.then(
       stream => stream.destroy(),
@@ -116,13 +131,14 @@ export async function sendOnConnection(
 
 /** @param body JSON, or the value of a key */
 async function exchange(
-  request: Omit<HttpRequest, 'timeoutMs'>,
+  request: AgentRequest,
   body: string | Uint8Array,
+  open: typeof openRequest,
 ): Promise<AgentResponse> {
   const isJson = typeof body === 'string' && body !== ''
   const headers = { ...request.headers, ...(isJson && { 'Content-Type': 'application/json' }) }
-  const limits = { timeoutMs: null, bytesMax: RESPONSE_BYTES_MAX }
-  const response = await sendRequest({ ...request, ...limits, headers, body })
+  const incoming = await open({ ...request, timeoutMs: null, headers, body })
+  const response = await readResponse(incoming, RESPONSE_BYTES_MAX)
   return { ...response, body: response.body.toString() }
 }
 

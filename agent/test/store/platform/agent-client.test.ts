@@ -1,7 +1,8 @@
 import { createServer } from 'node:http'
 import { type AddressInfo, connect } from 'node:net'
 import t, { type Test } from 'tap'
-import { type ConnectToPeer, sendToPeerPort } from '../../../src/store/platform/agent-client.ts'
+import { PLAIN_TCP } from '../../../src/store/peers/connector.ts'
+import { type PeerDialler, sendToPeerPort } from '../../../src/store/platform/agent-client.ts'
 
 /** An HTTP server that gives every request the same response, and records the request lines. */
 async function serve(t: Test, status: number, body: string) {
@@ -18,12 +19,15 @@ async function serve(t: Test, status: number, body: string) {
 /** Connects without authentication, and records the addresses. */
 function recordingConnect() {
   const connected: string[] = []
-  const dial: ConnectToPeer = ({ host, port }, onOpen) => {
-    connected.push(`${host}:${port}`)
-    const socket = connect(port, host, () => onOpen(socket))
-    return socket
-  }
+  const dial = dialler((options, onOpen) => {
+    connected.push(`${options.to.host}:${options.to.port}`)
+    return PLAIN_TCP.dial(options, onOpen)
+  })
   return { connected, dial }
+}
+
+function dialler(dial: PeerDialler['dial']): PeerDialler {
+  return { dial, isCurrent: () => true }
 }
 
 const join = () => ({ method: 'POST', path: '/join', signal: AbortSignal.timeout(10_000) })
@@ -35,7 +39,7 @@ t.test('an agent with a known Raft port gets requests there', async t => {
   const known = await send({ address: '10.0.0.1:8485' }, join(), '{}')
   const told = await send({ address: '10.0.0.2:8485', raftBind: agent.address }, join(), '{}')
   t.strictSame([known.body, told.body], ['welcome', 'welcome'])
-  t.strictSame(connected, [agent.address, agent.address])
+  t.strictSame(connected, [agent.address])
   t.strictSame(agent.requests, ['POST /join', 'POST /join'])
 })
 
@@ -83,10 +87,10 @@ t.test('an unusable answer from the operators’ port is an error', async t => {
 t.test('a host that does not authenticate gets no request', async t => {
   const impostor = await serve(t, 200, 'welcome')
   const operators = await serve(t, 200, JSON.stringify(impostor.address))
-  const dial: ConnectToPeer = ({ host, port }) => {
+  const dial = dialler(({ to: { host, port } }) => {
     const socket = connect(port, host, () => socket.destroy(new Error('not a raft-nginx agent')))
     return socket
-  }
+  })
   const response = sendToPeerPort(dial, [])({ address: operators.address }, join(), '{"secret":1}')
   await t.rejects(response, /not a raft-nginx agent/)
   t.strictSame(impostor.requests, [])
@@ -94,7 +98,10 @@ t.test('a host that does not authenticate gets no request', async t => {
 
 t.test('a request times out while the other agent does not authenticate', async t => {
   const { address } = await serve(t, 200, '')
-  const send = sendToPeerPort(({ host, port }) => connect(port, host), [])
+  const send = sendToPeerPort(
+    dialler(({ to }) => connect(to)),
+    [],
+  )
   const request = { ...join(), signal: AbortSignal.timeout(20) }
   await t.rejects(send({ address, raftBind: address }, request, ''), /no response in time/)
 })
