@@ -2,7 +2,7 @@
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import { withQuery } from '../../src/client/encoding.ts'
-import { authorText } from '../../src/fleet/model/history/words.ts'
+import { authorText } from '../../src/shared/model/history/words.ts'
 import type { Change, Difference } from '../../src/shared/model/history/api-types.ts'
 import { formatNumber, formatTime } from '../lib/format.ts'
 import { linkTo } from '../lib/location.ts'

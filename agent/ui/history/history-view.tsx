@@ -2,7 +2,7 @@
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import { withQuery } from '../../src/client/encoding.ts'
-import { authorText, titleOf } from '../../src/fleet/model/history/words.ts'
+import { authorText, titleOf } from '../../src/shared/model/history/words.ts'
 import type { ChangeList } from '../../src/shared/model/history/api-types.ts'
 import { formatNumber, formatTime } from '../lib/format.ts'
 import { linkTo, place, replacePlace } from '../lib/location.ts'

@@ -36,7 +36,7 @@ import {
 import type { RuleSet } from './active/rule-set.ts'
 import type { Guard } from './guards/guard.ts'
 import { GuardRun, type GuardSelection } from './guards/guard-run.ts'
-import { commitChange, type PreparedChange } from './history/record.ts'
+import { commitChange, type PreparedChange } from '../../store/platform/history/record.ts'
 import { type HistoryMetadata, RuleRecorder } from './history/recording.ts'
 import { ChangePlan } from './plan/change-plan.ts'
 import { refuseOwnSockets } from './plan/own-sockets.ts'

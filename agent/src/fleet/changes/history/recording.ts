@@ -15,7 +15,7 @@ import { commit, type RecordNode } from '../../../store/platform/records.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import type { RuleSet } from '../active/rule-set.ts'
 import { splitName } from '../plan/validation.ts'
-import { type PreparedChange, prepareChange } from './record.ts'
+import { type PreparedChange, prepareChange } from '../../../store/platform/history/record.ts'
 import { AutomaticChangeDetector } from './routine.ts'
 import {
   type FieldsAndSecrets,
@@ -23,7 +23,7 @@ import {
   FORMER_SECRETS_DAYS,
   splitSecrets,
 } from './secrets.ts'
-import type { RecordedObject } from './storage.ts'
+import type { RecordedObject } from '../../../store/platform/history/storage.ts'
 
 /** The data that the history records about a write, besides its rules. */
 export interface HistoryMetadata {

@@ -30,7 +30,7 @@ import {
   FORMER_SECRETS_DAYS,
   joinSecrets,
 } from './secrets.ts'
-import type { RecordedObject } from './storage.ts'
+import type { RecordedObject } from '../../../store/platform/history/storage.ts'
 
 export type Side = 'before' | 'after'
 

@@ -2,7 +2,7 @@
  * Starts the change history, which shows who has changed what, and undoes changes. It serves the
  * commands `log`, `diff`, `undo` and `rollback`.
  *
- *     a feature's write ─► changes/history/record.ts, in the same transaction ─► storage.ts
+ *     a feature's write ─► platform/history/record.ts, in the same transaction ─► storage.ts
  *     log, diff         ─► routes.ts ─► listing.ts ─► reader.ts, fold.ts
  *     undo, rollback    ─► routes.ts ─► reverter.ts ─► targets.ts ─► changes/history/restoring.ts
  *

@@ -1,5 +1,5 @@
 /**
- * Reads the change history from this node's own data. changes/history/storage.ts describes the
+ * Reads the change history from this node's own data. platform/history/storage.ts describes the
  * records.
  *
  * Changes are kept in two lists, called *lanes*: `people`, and `programs` for automatic changes. A
@@ -20,7 +20,7 @@ import {
   PARTS,
   type RecordedObject,
   readHead,
-} from '../../changes/history/storage.ts'
+} from '../../../store/platform/history/storage.ts'
 
 /** The history does not have the requested change or time. The message is for the operator. */
 export class NotInHistory extends Error {

@@ -22,8 +22,8 @@ import {
   PARTS,
   readHead,
   UNCOMMITTED_PARTS,
-} from '../../changes/history/storage.ts'
-import { authorText, titleOf } from '../../model/history/words.ts'
+} from '../../../store/platform/history/storage.ts'
+import { authorText, titleOf } from '../../../shared/model/history/words.ts'
 import { History } from './reader.ts'
 
 export type RetentionLimits = Readonly<

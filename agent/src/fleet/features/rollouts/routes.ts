@@ -23,7 +23,7 @@ import {
 } from '../../../store/http/route.ts'
 import { hasLevelSoon } from '../../../store/platform/feature-level.ts'
 import { catchUp } from '../../../store/platform/records.ts'
-import { recordChange } from '../../changes/history/record.ts'
+import { recordChange } from '../../../store/platform/history/record.ts'
 import {
   ABORT_PATH,
   abortRequest,

@@ -3,7 +3,7 @@ import { harmlessLine } from '../../../shared/lib/harmless.ts'
 import type { ChangedObject } from '../../../shared/model/history/api-types.ts'
 import { LEADERS_FIELDS } from '../rules/leaders-fields.ts'
 import { siteOf } from './site-parts.ts'
-import { verbOf } from './words.ts'
+import { verbOf } from '../../../shared/model/history/words.ts'
 
 const SIGNS = { added: '+', changed: '~', removed: '-' } as const
 const LINE_LENGTH_MAX = 120

@@ -9,7 +9,7 @@
  */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { recordChange } from '../../../fleet/changes/history/record.ts'
+import { recordChange } from '../../platform/history/record.ts'
 import type { ChangedObject, Origin } from '../../../shared/model/history/api-types.ts'
 import type { Labels } from '../../../shared/model/rules/groups.ts'
 import type { Clock } from '../../../shared/os/clock.ts'

@@ -3,7 +3,7 @@
  * change is a Raft configuration entry and cannot carry a history record. So the leader regularly
  * compares the members with those that were recorded last, and records each difference. The node
  * that proposes a change stores the author and message (the "origin") in a separate record, called
- * a "note" (see changes/history/members.ts). The leader copies them from there into the history.
+ * a "note" (see platform/history/members.ts). The leader copies them from there into the history.
  */
 
 import {
@@ -11,9 +11,9 @@ import {
   type KnownMembers,
   knownMembersOf,
   MEMBER_ORIGINS,
-} from '../../../fleet/changes/history/members.ts'
-import { recordChange } from '../../../fleet/changes/history/record.ts'
-import { verbOf } from '../../../fleet/model/history/words.ts'
+} from '../../platform/history/members.ts'
+import { recordChange } from '../../platform/history/record.ts'
+import { verbOf } from '../../../shared/model/history/words.ts'
 import { BY_THE_CLUSTER, type ChangedObject } from '../../../shared/model/history/api-types.ts'
 import type { MemberStatus } from '../../node/node-api.ts'
 import type { Stored } from '../../platform/records.ts'

@@ -10,7 +10,7 @@
  * and other agents may call one with `forPeers` without a token.
  */
 import { z } from 'zod'
-import { noteMemberChange } from '../../../fleet/changes/history/members.ts'
+import { noteMemberChange } from '../../platform/history/members.ts'
 import { unreachable } from '../../../shared/lib/assert.ts'
 import type { Json } from '../../../shared/lib/json-type.ts'
 import { parseHostPort } from '../../../shared/os/sockets.ts'

@@ -11,8 +11,8 @@
  */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { noteMemberChange } from '../../../fleet/changes/history/members.ts'
-import { recordAfterwards } from '../../../fleet/changes/history/record.ts'
+import { noteMemberChange } from '../../platform/history/members.ts'
+import { recordAfterwards } from '../../platform/history/record.ts'
 import type { ChangedObject, Origin } from '../../../shared/model/history/api-types.ts'
 import type { Labels } from '../../../shared/model/rules/groups.ts'
 import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'

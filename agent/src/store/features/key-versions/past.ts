@@ -10,7 +10,7 @@
  * provenance is its time, cause and author.
  */
 
-import { recordAfterwards } from '../../../fleet/changes/history/record.ts'
+import { recordAfterwards } from '../../platform/history/record.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import { BY_THE_CLUSTER, type Origin } from '../../../shared/model/history/api-types.ts'
 import { bufferOf } from '../../../shared/os/buffers.ts'

@@ -5,7 +5,7 @@
  * machine, a size limit of 0 means that versions are off.
  */
 
-import { recordAfterwards } from '../../../fleet/changes/history/record.ts'
+import { recordAfterwards } from '../../platform/history/record.ts'
 import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
 import { bufferOf } from '../../../shared/os/buffers.ts'
 import type { Api } from '../../http/exchange.ts'

@@ -4,7 +4,7 @@
  * causing a warning. platform/strict.ts has the overview.
  */
 
-import { recordChange } from '../../../fleet/changes/history/record.ts'
+import { recordChange } from '../../platform/history/record.ts'
 import { featureLevelOf } from '../../../shared/lib/releases.ts'
 import { THROUGH_GATEWAY } from '../../http/operation.ts'
 import { originOf } from '../../http/origin.ts'

@@ -9,8 +9,8 @@
  * change.
  */
 
-import { recordChange } from '../../../fleet/changes/history/record.ts'
-import { verbOf } from '../../../fleet/model/history/words.ts'
+import { recordChange } from '../../platform/history/record.ts'
+import { verbOf } from '../../../shared/model/history/words.ts'
 import type { ChangedObject, Origin } from '../../../shared/model/history/api-types.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
 import { commit, type RecordNode } from '../../platform/records.ts'

@@ -1,9 +1,9 @@
 /** The bounds of the history, its lines in the journal, and what counts as a program's routine. */
 import t from 'tap'
-import { prepareChange, recordChange } from '../../../../src/fleet/changes/history/record.ts'
+import { prepareChange, recordChange } from '../../../../src/store/platform/history/record.ts'
 import { AutomaticChangeDetector } from '../../../../src/fleet/changes/history/routine.ts'
 import { joinSecrets, splitSecrets } from '../../../../src/fleet/changes/history/secrets.ts'
-import { PARTS, UNCOMMITTED_PARTS } from '../../../../src/fleet/changes/history/storage.ts'
+import { PARTS, UNCOMMITTED_PARTS } from '../../../../src/store/platform/history/storage.ts'
 import { listChanges, listQuery } from '../../../../src/fleet/features/history/listing.ts'
 import { History } from '../../../../src/fleet/features/history/reader.ts'
 import { ChangeLogger, trimHistory } from '../../../../src/fleet/features/history/upkeep.ts'

@@ -10,7 +10,7 @@
  */
 import type { ChangedObject, Origin } from '../../../../shared/model/history/api-types.ts'
 import { NOTE_LENGTH_MAX } from '../../../../shared/model/history/api-types.ts'
-import { authorText } from '../../../model/history/words.ts'
+import { authorText } from '../../../../shared/model/history/words.ts'
 import type { Revision } from '../api-types.ts'
 import { changesBetween, type Manifest } from './files.ts'
 

@@ -19,7 +19,7 @@ import type { ChangedObject, Origin } from '../../../../shared/model/history/api
 import type { StoreNode } from '../../../../store/boundary/interface.ts'
 import { type Operation, operation } from '../../../../store/machine/kv/transaction.ts'
 import { commit, query, Records } from '../../../../store/platform/records.ts'
-import { recordChange } from '../../../changes/history/record.ts'
+import { recordChange } from '../../../../store/platform/history/record.ts'
 import type { Revision, TrialPush } from '../api-types.ts'
 import {
   changesBetween,

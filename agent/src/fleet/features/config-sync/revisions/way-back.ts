@@ -12,7 +12,7 @@ import { randomUUID } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import type { ChangedObject } from '../../../../shared/model/history/api-types.ts'
 import type { HistoryClient, UndoHandler, UndoPlan } from '../../../changes/history/other-kinds.ts'
-import { authorText } from '../../../model/history/words.ts'
+import { authorText } from '../../../../shared/model/history/words.ts'
 import {
   changesBetween,
   diffFiles,

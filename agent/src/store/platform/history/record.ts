@@ -19,7 +19,7 @@ import type { Change, Origin } from '../../../shared/model/history/api-types.ts'
 import { finishInTurns } from '../../../shared/os/turns.ts'
 import type { Operation } from '../../../store/machine/kv/transaction.ts'
 import { commit, execute, type RecordNode } from '../../../store/platform/records.ts'
-import { outlineOf } from '../../model/history/words.ts'
+import { outlineOf } from '../../../shared/model/history/words.ts'
 import {
   ENTRIES,
   type Entry,

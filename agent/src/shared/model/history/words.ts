@@ -6,7 +6,6 @@ import type {
   ChangedObject,
   KindCounts,
 } from '../../../shared/model/history/api-types.ts'
-import { siteOf } from './site-parts.ts'
 
 const VERBS = ['added', 'changed', 'removed'] as const
 /** More objects are counted, not named. */
@@ -53,25 +52,7 @@ export function outlineOf(
   return { summary: named ?? countsText(counts), counts, objects }
 }
 
-/**
- * A summary in which a site stands for its own pools, such as `changed site shop.example (pool shop.example_api)`.
- * Null if it would be too long.
- */
-export function summaryBySite(all: readonly ChangedObject[]): string | null {
-  const sites = new Set(all.filter(({ kind }) => kind === 'site').map(({ id }) => id))
-  const phrases = all.flatMap(object => {
-    const name = `${object.kind} ${object.id}`
-    const owner = object.kind === 'pool' ? siteOf(object) : null
-    if (owner === null) return `${verbOf(object)} ${name}`
-    if (sites.has(owner)) return []
-    // A pool can outlive its site.
-    const verb = verbOf(object)
-    return verb === 'changed' ? `changed site ${owner} (${name})` : `${verb} ${name}`
-  })
-  return joinedIfShort(phrases)
-}
-
-function joinedIfShort(phrases: readonly string[]): string | null {
+export function joinedIfShort(phrases: readonly string[]): string | null {
   if (phrases.length > NAMED_MAX) return null
   const text = phrases.join(', ')
   return text.length <= SUMMARY_LENGTH_MAX ? text : null
