@@ -104,7 +104,7 @@ module.exports = {
       ...platformAndBelow,
     ),
     layer('store/children', ...platformAndBelow),
-    layer('store/nginx', ...platformAndBelow),
+    layer('store/nginx', 'shared/nginx/', ...platformAndBelow),
     layer('store/repair', ...inStore('config', 'log', 'machine', 'raft'), ...platformAndBelow),
     layer('store/edges', ...inStore('log', 'peers', 'machine', 'raft'), ...platformAndBelow),
     layer('cli', 'client/', 'shared/', ...inStore('config', 'peers'), ...platformAndBelow),

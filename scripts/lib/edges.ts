@@ -1,8 +1,8 @@
 /** Adds edges to a running local cluster and removes them. */
 
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
-import { keyText } from '../../agent/src/shared/os/key-pairs.ts'
-import { createTreeKey, publicKeyText } from '../../agent/src/store/edges/roster/keys.ts'
+import { keyText, publicKeyText } from '../../agent/src/shared/os/key-pairs.ts'
+import { createTreeKey } from '../../agent/src/store/edges/roster/keys.ts'
 import { agentPid, startAgent, wipeAgentData, writeAgentConfig } from './agent-server.ts'
 import { startCompiler } from './compiler-server.ts'
 import { renderGateway, startGateway } from './gateway-server.ts'

@@ -2,9 +2,11 @@
 
 import type { Readable } from 'node:stream'
 import { InvalidArgumentError, Option } from 'commander'
-import type { RuleKind } from '../fleet/model/rules/kind.ts'
 import { harmlessLine } from '../shared/lib/harmless.ts'
+import type { Contents } from '../shared/model/backup-contents.ts'
+import type { ScopeKind } from '../shared/model/scope-text.ts'
 import type { Config } from '../store/config/config.ts'
+import type { RecordReader } from '../store/platform/records.ts'
 import type { Checks } from './checks.ts'
 import type { Client } from './client.ts'
 
@@ -31,7 +33,10 @@ export interface Context extends ProcessIo {
   readonly contextName: string | null
   /** what `--token` or its alternatives gave, if it is meant as a join token; `client` never sends it */
   readonly joinToken: string | null
-  readonly ruleKinds: readonly RuleKind[]
+  /** the kinds of rules that the scopes of a token may name */
+  readonly scopeKinds: readonly ScopeKind[]
+  /** Describes what both halves have stored in a replayed backup. */
+  readonly inspectBackup: (machine: RecordReader) => Promise<Contents>
   /** whether results are printed as JSON */
   readonly json: boolean
   /** `--preview`: the command prints what would change, and changes nothing */

@@ -4,14 +4,14 @@
  */
 
 import { realpathSync } from 'node:fs'
-import { RAISED_LIMITS } from '../shared/nginx/config/raised-limits.ts'
+import { RAISED_COMMENT, RAISED_LIMITS } from '../shared/nginx/config/raised-limits.ts'
 import {
   childrenOf,
   type Directive,
   named,
   parseDirectives,
 } from '../shared/nginx/config/syntax.ts'
-import { openFilesMaxOf, RAISED_COMMENT } from '../shared/nginx/host-capacity.ts'
+import { openFilesMaxOf } from '../shared/nginx/file-limits.ts'
 import { isWithin } from '../store/config/installation-paths.ts'
 import { bytesAsText, fileStep } from './file-steps.ts'
 import type { Host } from './host.ts'

@@ -1,9 +1,10 @@
 /** Starts this agent as an edge. It needs nothing but its own disk for that. */
 
 import { type KeyObject, randomBytes } from 'node:crypto'
+import { publicKeyText } from '../shared/os/key-pairs.ts'
 import type { Config } from '../store/config/config.ts'
 import { type EdgeOptions, startEdge } from '../store/edges/edge.ts'
-import { publicKeyText, readTreeKey } from '../store/edges/roster/keys.ts'
+import { readTreeKey } from '../store/edges/roster/keys.ts'
 import { withoutKeyQueries } from '../store/http/exchange.ts'
 import { systemDisk } from '../store/log/disk.ts'
 import { MemoryLogStore } from '../store/log/memory-log-store.ts'

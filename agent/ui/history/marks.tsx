@@ -1,10 +1,10 @@
 /** The changes that may have touched a site, for its curves. */
 import type { JSX } from 'preact'
 import { withQuery } from '../../src/client/encoding.ts'
-import { authorText, totalOf } from '../../src/shared/model/history/words.ts'
 import type { Rollout } from '../../src/fleet/model/rollouts/api-types.ts'
 import { withdrawalText } from '../../src/fleet/model/rollouts/words.ts'
 import type { Change, ChangeList } from '../../src/shared/model/history/api-types.ts'
+import { authorText, totalOf } from '../../src/shared/model/history/words.ts'
 import { getJson } from '../lib/api.ts'
 import { formatTime } from '../lib/format.ts'
 import { linkTo } from '../lib/location.ts'

@@ -1,8 +1,8 @@
 /** The objects of a difference. */
 import type { JSX } from 'preact'
 import { objectLines } from '../../src/fleet/model/history/object-lines.ts'
-import { countsText } from '../../src/shared/model/history/words.ts'
 import type { Difference } from '../../src/shared/model/history/api-types.ts'
+import { countsText } from '../../src/shared/model/history/words.ts'
 import { DifferenceLines } from '../parts/difference.tsx'
 
 export function Objects({

@@ -13,6 +13,7 @@ import {
   type GuardRequest,
   messagesOf,
 } from '../../shared/model/rules/guards.ts'
+import { STAGING_HEADER } from '../../shared/model/staging-header.ts'
 import { originOf } from '../../store/http/origin.ts'
 import { accessorOf } from '../../store/http/permissions.ts'
 import {
@@ -26,7 +27,6 @@ import type { Request } from '../../store/http/route.ts'
 import { isStrict } from '../../store/http/strict-mode.ts'
 import { hasLevelSoon, withOlderEdges } from '../../store/platform/feature-level.ts'
 import { ROUTE_OVERRIDE, strictRefusal } from '../../store/platform/strict.ts'
-import { STAGING_HEADER } from '../model/rollouts/api-types.ts'
 import type { RuleChanges, RulesChanged } from '../model/rules/api-types.ts'
 import { Forbidden, RuleRights } from './plan/rights.ts'
 import type { RuleBook } from './rule-book.ts'

@@ -205,6 +205,8 @@ function createContext(
     contextName,
     joinToken,
     ruleKinds: RULE_KINDS,
+    scopeKinds: RULE_KINDS,
+    inspectBackup: async machine => (await import('./backup-contents.ts')).inspectContents(machine),
     json,
     preview,
   }

@@ -2,9 +2,9 @@
 
 import { existsSync } from 'node:fs'
 import path from 'node:path'
-import { COMPILED_LINK } from '../../fleet/model/rules/compiled.ts'
 import { messageWithCauses } from '../lib/error-message.ts'
 import { entryFile } from '../os/package-files.ts'
+import { COMPILED_LINK } from './config/includes.ts'
 import { fitHttp2File } from './http2-file.ts'
 import { hasSharedDict, type NginxResult, runNginx } from './nginx-binary.ts'
 import { type CommandLine, parseCommandLine, USAGE } from './render/command-line.ts'

@@ -1,5 +1,5 @@
 /** nginx must read the sites after the operator's own servers: the first server of a port is its default. */
-import { COMPILED_LINK } from '../../fleet/model/rules/compiled.ts'
+import { COMPILED_LINK } from './config/includes.ts'
 import { STREAM_LINE_TEXT } from './stream-line.ts'
 
 export const SITES_INCLUDE = `${COMPILED_LINK}/sites*.conf`

@@ -10,6 +10,7 @@ import {
   type ECKeyPairOptions,
   type ED25519KeyPairOptions,
   generateKeyPairSync,
+  hash,
   type KeyObject,
 } from 'node:crypto'
 
@@ -42,4 +43,15 @@ export function keyText(key: KeyObject): string {
 /** @returns the private key */
 export function createX25519Key(): KeyObject {
   return createPrivateKey(generateKeyPairSync('x25519', AS_TEXT).privateKey)
+}
+
+/** 128 bits of the SHA-256 of a public key, in base64url. It names hosts and CAs. */
+export function fingerprintOf(publicKey: KeyObject): string {
+  const digest = hash('sha256', publicKey.export({ type: 'spki', format: 'der' }), 'buffer')
+  return digest.subarray(0, 16).toString('base64url')
+}
+
+/** @param key private or public @returns its 32 bytes in base64url; empty unless it is an Ed25519 key */
+export function publicKeyText(key: KeyObject): string {
+  return key.asymmetricKeyType === 'ed25519' ? (key.export({ format: 'jwk' }).x ?? '') : ''
 }

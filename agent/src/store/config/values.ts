@@ -1,9 +1,9 @@
 /** The kinds of values that settings have, each with its error message. */
 
 import { z } from 'zod'
+import { NODE_ID } from '../../shared/lib/node-id.ts'
 import { parseHostPort } from '../../shared/os/sockets.ts'
 import { BUILT_IN_MACHINES, MODULE_PATH } from '../machine/built-in-names.ts'
-import { NODE_ID } from '../raft/types.ts'
 
 export const flag = z.boolean()
 export const whole = (min: number, max: number) => z.int().min(min).max(max)

@@ -1,4 +1,4 @@
-import { STAGING_HEADER } from '../../fleet/model/rollouts/api-types.ts'
+import { STAGING_HEADER } from '../../shared/model/staging-header.ts'
 import { refusalOfOlderLeader } from '../legacy/http/unknown-routes.ts'
 import type { Proof } from '../node/node-api.ts'
 import type { AgentResponse } from '../platform/agent-client.ts'

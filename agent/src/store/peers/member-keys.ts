@@ -9,7 +9,6 @@
  * A removed voter has the CA's key, so no list of revoked certificates could stop it. Its CA is *exposed* instead, and a
  * certificate of such a CA counts only for a key that is recorded here. `trust.ts` applies that to connections.
  */
-import { hash, type KeyObject } from 'node:crypto'
 import type { LedgerEdit } from '../raft/ledger.ts'
 import type { NodeId } from '../raft/types.ts'
 import type { HostRole } from './credentials.ts'
@@ -77,12 +76,6 @@ export interface Revocations {
 }
 
 const NONE: Revocations = { keys: [], exposed: [] }
-
-/** 128 bits of the SHA-256 of a public key, in base64url. It names hosts and CAs. */
-export function fingerprintOf(publicKey: KeyObject): string {
-  const digest = hash('sha256', publicKey.export({ type: 'spki', format: 'der' }), 'buffer')
-  return digest.subarray(0, 16).toString('base64url')
-}
 
 function lineOf(lines: Lines, node: NodeId): MemberKeys {
   const line = lines.get(MEMBER_PREFIX + node)

@@ -10,9 +10,11 @@ import {
   type TlsOptions,
   type Server as TlsServer,
 } from 'node:tls'
+import { NODE_ID } from '../../shared/lib/node-id.ts'
 import type { Cancel } from '../../shared/os/clock.ts'
+import { fingerprintOf } from '../../shared/os/key-pairs.ts'
 import type { HostPort } from '../../shared/os/sockets.ts'
-import { asNodeId, NODE_ID, type NodeId } from '../raft/types.ts'
+import { asNodeId, type NodeId } from '../raft/types.ts'
 import {
   type Connector,
   type DialOptions,
@@ -24,7 +26,6 @@ import {
   type PeerProtocol,
 } from './connector.ts'
 import { type CredentialOwner, type Credentials, nodeInCertificate } from './credentials.ts'
-import { fingerprintOf } from './member-keys.ts'
 import { proofOf, Trust } from './trust.ts'
 
 /** Protocol names in TLS's ALPN extension. On the wire: never change them. */

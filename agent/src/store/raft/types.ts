@@ -1,5 +1,7 @@
 /** Basic types of the consensus core, used by all folders above it. */
 
+import { NODE_ID } from '../../shared/lib/node-id.ts'
+
 declare const brand: unique symbol
 type Brand<Base, Name extends string> = Base & { readonly [brand]: Name }
 
@@ -27,9 +29,6 @@ export function asLogIndex(value: number): LogIndex {
   if (!Number.isSafeInteger(value) || value < 0) throw new RangeError(`not a log index: ${value}`)
   return value as LogIndex
 }
-
-/** `.` and `..` are excluded because ids appear in file paths. */
-export const NODE_ID = /^(?!\.{1,2}$)[A-Za-z0-9._-]{1,64}$/
 
 /** @throws RangeError unless `value` matches `NODE_ID` */
 export function asNodeId(value: string): NodeId {

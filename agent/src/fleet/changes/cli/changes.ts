@@ -11,6 +11,7 @@ import type { Context } from '../../../cli/context.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import { GUARD_REFUSED, type Severities } from '../../../shared/model/rules/guards.ts'
 import type { ListedRule, RuleChange } from '../../model/rules/api-types.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
 import { kindNamed, parseId } from '../plan/validation.ts'
 import { type ChangeFormatter, changeSummaryLines } from './change-text.ts'
 import { confirmChanges } from './confirm.ts'
@@ -19,6 +20,13 @@ import { planLocally } from './local-plan.ts'
 import { isImport } from './send.ts'
 import { type GuardSettings, submitChanges } from './submit.ts'
 import { reportAndConfirm } from './verdict-text.ts'
+
+// The fleet's part of the context of commands.
+declare module '../../../cli/context.ts' {
+  interface Context {
+    readonly ruleKinds: readonly RuleKind[]
+  }
+}
 
 /** The maximum number of attempts of `updateRules`. */
 const ATTEMPTS_MAX = 30

@@ -11,11 +11,12 @@ import type { Work } from '../../../shared/lib/work.ts'
 import type { Change, Origin } from '../../../shared/model/history/api-types.ts'
 import { finishInTurns } from '../../../shared/os/turns.ts'
 import type { Operation } from '../../../store/machine/kv/transaction.ts'
+import { type PreparedChange, prepareChange } from '../../../store/platform/history/record.ts'
+import type { RecordedObject } from '../../../store/platform/history/storage.ts'
 import { commit, type RecordNode } from '../../../store/platform/records.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import type { RuleSet } from '../active/rule-set.ts'
 import { splitName } from '../plan/validation.ts'
-import { type PreparedChange, prepareChange } from '../../../store/platform/history/record.ts'
 import { AutomaticChangeDetector } from './routine.ts'
 import {
   type FieldsAndSecrets,
@@ -23,7 +24,6 @@ import {
   FORMER_SECRETS_DAYS,
   splitSecrets,
 } from './secrets.ts'
-import type { RecordedObject } from '../../../store/platform/history/storage.ts'
 
 /** The data that the history records about a write, besides its rules. */
 export interface HistoryMetadata {

@@ -13,6 +13,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Work } from '../../../shared/lib/work.ts'
 import { finishInTurns } from '../../../shared/os/turns.ts'
+import type { RecordedObject } from '../../../store/platform/history/storage.ts'
 import type { RecordReader } from '../../../store/platform/records.ts'
 import type { RuleChange, RuleFields } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
@@ -30,7 +31,6 @@ import {
   FORMER_SECRETS_DAYS,
   joinSecrets,
 } from './secrets.ts'
-import type { RecordedObject } from '../../../store/platform/history/storage.ts'
 
 export type Side = 'before' | 'after'
 

@@ -1,11 +1,11 @@
 /** The capacity from which the sites' shares are computed. Each change of it costs a reload, so small changes are ignored. */
 
-import { freeMbIn, temporaryDirectory, workerLimits } from '../../../shared/nginx/host-capacity.ts'
 import type { NginxPaths } from '../../../shared/nginx/nginx-control.ts'
 import { temporaryBytesOf } from '../../../shared/nginx/worker-usage.ts'
 import { type HostCapacity, isDiskShort, type Space } from '../../model/gateways/capacity.ts'
 import { MIB } from '../../model/sites/sizes.ts'
 import type { Survey } from './configuration.ts'
+import { freeMbIn, temporaryDirectory, workerLimits } from './host-capacity.ts'
 
 /** The free space counts as unchanged between these multiples of the known value. */
 const STEADY = { from: 0.75, to: 1.25 } as const

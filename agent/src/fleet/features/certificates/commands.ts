@@ -40,10 +40,8 @@ import { isStaging } from './staging.ts'
 
 // The site commands call `awaitAllServed` to wait for the certificates of their sites.
 export { awaitAllServed } from './cli/cluster.ts'
-// The companion of config sync imports `FILES_PATH` and `FilesReply`. The restore of a backup
-// imports `storedCertificates`.
+// The companion of config sync imports `FILES_PATH` and `FilesReply`.
 export { FILES_PATH, type FilesReply } from './messages.ts'
-export { storedCertificates } from './store.ts'
 
 /** The default of `--within`. */
 const WITHIN_MS = 180_000

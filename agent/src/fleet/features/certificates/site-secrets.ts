@@ -13,9 +13,9 @@
 
 import { X509Certificate } from 'node:crypto'
 import type { Item } from '../../../shared/model/rotation/api-types.ts'
+import { fingerprintOf } from '../../../shared/os/key-pairs.ts'
 import type { SiteSecrets as Offered, SiteSecretsProgress } from '../../../store/boundary/offers.ts'
 import type { Operation } from '../../../store/machine/kv/transaction.ts'
-import { fingerprintOf } from '../../../store/peers/member-keys.ts'
 import { keyFromFile, type StoreKey } from '../../../store/platform/key-file.ts'
 import type { Certificates } from './certificates.ts'
 import { CLUSTER_AS_AUTHOR, createWriteWithHistory } from './recording.ts'

@@ -13,6 +13,7 @@
  * own port.
  */
 import { z } from 'zod'
+import { NODE_ID } from '../../../shared/lib/node-id.ts'
 import { index, query, THROUGH_GATEWAY } from '../../../store/http/operation.ts'
 import { checkPermission } from '../../../store/http/permissions.ts'
 import { isRefusal, type Refusal, refuse } from '../../../store/http/reply.ts'
@@ -24,7 +25,6 @@ import {
   route,
 } from '../../../store/http/route.ts'
 import { visibleReport } from '../../../store/http/visible-report.ts'
-import { NODE_ID } from '../../../store/raft/types.ts'
 import {
   COMPILE_MS_DEFAULT,
   COMPILE_MS_MAX,

@@ -25,11 +25,11 @@ import {
   type RollbackRequest,
   UNDO_PATH,
 } from '../../../shared/model/history/api-types.ts'
+import { totalOf } from '../../../shared/model/history/words.ts'
 import { MOMENT_EXAMPLES, parseMoment } from '../../../shared/model/moment.ts'
 import { messagesOf } from '../../../shared/model/rules/guards.ts'
 import { confirmChanges } from '../../changes/cli/confirm.ts'
 import { reportAndConfirm } from '../../changes/cli/verdict-text.ts'
-import { totalOf } from '../../../shared/model/history/words.ts'
 import type { Point } from './reader.ts'
 import { differenceText, logText, pointText, revertedLines } from './text.ts'
 

@@ -6,8 +6,8 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { Change, ChangedObject, Difference } from '../../../shared/model/history/api-types.ts'
-import type { Entry, RecordedObject } from '../../../store/platform/history/storage.ts'
 import { countsOf } from '../../../shared/model/history/words.ts'
+import type { Entry, RecordedObject } from '../../../store/platform/history/storage.ts'
 import { HIDDEN } from '../../model/sites/secrets.ts'
 import type { History } from './reader.ts'
 

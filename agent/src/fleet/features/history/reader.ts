@@ -10,7 +10,6 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { inflateRawSync } from 'node:zlib'
 import type { Change } from '../../../shared/model/history/api-types.ts'
-import type { RecordReader } from '../../../store/platform/records.ts'
 import {
   ENTRIES,
   type Entry,
@@ -21,6 +20,7 @@ import {
   type RecordedObject,
   readHead,
 } from '../../../store/platform/history/storage.ts'
+import type { RecordReader } from '../../../store/platform/records.ts'
 
 /** The history does not have the requested change or time. The message is for the operator. */
 export class NotInHistory extends Error {

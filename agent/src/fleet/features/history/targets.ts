@@ -14,12 +14,12 @@
 
 import type { Work } from '../../../shared/lib/work.ts'
 import type { Change, RollbackRequest } from '../../../shared/model/history/api-types.ts'
+import { authorText } from '../../../shared/model/history/words.ts'
 import { finishInTurns } from '../../../shared/os/turns.ts'
+import { type Entry, LANES, type RecordedObject } from '../../../store/platform/history/storage.ts'
 import { whyNotUndone } from '../../changes/history/other-kinds.ts'
 import type { RuleRestorer } from '../../changes/history/restoring.ts'
-import { type Entry, LANES, type RecordedObject } from '../../../store/platform/history/storage.ts'
 import { SITE_PART_KINDS, siteOf } from '../../model/history/site-parts.ts'
-import { authorText } from '../../../shared/model/history/words.ts'
 import { foldChanges, isChanged, type NetChange, objectKey } from './fold.ts'
 import { type History, isAfter } from './reader.ts'
 

@@ -9,9 +9,9 @@
 import { countOf } from '../../../cli/changes.ts'
 import { type Context, formatTable, joinLines } from '../../../cli/context.ts'
 import type { Change, Difference, Reverted } from '../../../shared/model/history/api-types.ts'
+import { authorText, countsText, titleOf } from '../../../shared/model/history/words.ts'
 import { momentText } from '../../../shared/model/moment.ts'
 import { objectLines } from '../../model/history/object-lines.ts'
-import { authorText, countsText, titleOf } from '../../../shared/model/history/words.ts'
 import type { Point } from './reader.ts'
 
 /**

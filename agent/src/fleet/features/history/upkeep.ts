@@ -10,8 +10,8 @@
  */
 
 import type { Logger } from '../../../shared/lib/logger.ts'
+import { authorText, titleOf } from '../../../shared/model/history/words.ts'
 import type { Operation } from '../../../store/machine/kv/transaction.ts'
-import { commit, type RecordNode, type RecordReader } from '../../../store/platform/records.ts'
 import {
   ENTRIES,
   type Entry,
@@ -23,7 +23,7 @@ import {
   readHead,
   UNCOMMITTED_PARTS,
 } from '../../../store/platform/history/storage.ts'
-import { authorText, titleOf } from '../../../shared/model/history/words.ts'
+import { commit, type RecordNode, type RecordReader } from '../../../store/platform/records.ts'
 import { History } from './reader.ts'
 
 export type RetentionLimits = Readonly<

@@ -8,8 +8,8 @@
 
 import { checkPermission } from '../../../store/http/permissions.ts'
 import type { Request } from '../../../store/http/route.ts'
-import { mayAccess } from '../../changes/history/restoring.ts'
 import type { RecordedObject } from '../../../store/platform/history/storage.ts'
+import { mayAccess } from '../../changes/history/restoring.ts'
 import { authorOf } from '../../changes/requests.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
 

@@ -17,7 +17,7 @@ import { z } from 'zod'
 import { CUT_OFF } from '../../../shared/model/gateways/progress-text.ts'
 import { EDGE_OFFLINE } from '../../../shared/model/gateways/reasons.ts'
 import type { Labels } from '../../../shared/model/rules/groups.ts'
-import type { Roster } from '../../../store/edges/roster/roster.ts'
+import type { Store } from '../../../store/boundary/interface.ts'
 import { type Folded, mergeFolded, parseFolded } from '../../../store/platform/gather/fold.ts'
 import type { Gather } from '../../../store/platform/gather/gather.ts'
 import { SharedResult } from '../../../store/platform/gather/shared-result.ts'
@@ -49,7 +49,7 @@ export interface EdgesViewOptions {
   readonly gather: Gather
   readonly version: string
   readonly tree: Pick<Tree, 'positions'>
-  readonly roster: Pick<Roster, 'get' | 'size'>
+  readonly roster: Pick<Store['roster'], 'get' | 'size'>
   readonly groups: { groupsOf(node: string): string[]; labelsOf(node: string): Labels } | null
   members(): readonly string[]
   /** Returns the state and the problems of this node. */

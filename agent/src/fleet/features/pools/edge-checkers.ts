@@ -5,11 +5,12 @@
  * same request to three edges. The same three edges are used as long as they respond. An edge that
  * fails moves to the end of the group's list, and the next edge replaces it.
  */
+
 import { createHash } from 'node:crypto'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import type { Logger } from '../../../shared/lib/logger.ts'
 import type { Cancel, Clock } from '../../../shared/os/clock.ts'
-import type { Roster } from '../../../store/edges/roster/roster.ts'
+import type { Store } from '../../../store/boundary/interface.ts'
 import { type AgentQuestion, askAgent } from '../../../store/platform/gather/members.ts'
 import { edgeAddress, type Tree } from '../../../store/platform/gather/tree.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -28,7 +29,7 @@ const NOT_FAILED = -Infinity
 export interface EdgeCheckersOptions {
   readonly book: Pick<RuleBook, 'groups' | 'index'>
   /** The list of the cluster's edges. */
-  readonly roster: Pick<Roster, 'size' | 'get' | 'all'>
+  readonly roster: Store['roster']
   /** Sends a request down the tree of edges, to one edge. */
   readonly tree: Pick<Tree, 'send'>
   readonly clock: Pick<Clock, 'now' | 'after'>

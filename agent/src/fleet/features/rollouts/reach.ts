@@ -17,9 +17,9 @@
 
 import type { Work } from '../../../shared/lib/work.ts'
 import type { ChangedObject } from '../../../shared/model/history/api-types.ts'
+import { outlineOf } from '../../../shared/model/history/words.ts'
 import { splitName } from '../../changes/plan/validation.ts'
 import type { StagedWrite } from '../../changes/staging/staged.ts'
-import { outlineOf } from '../../../shared/model/history/words.ts'
 import { isWildcard } from '../../model/host-names.ts'
 import { isHuge } from '../../model/network.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'

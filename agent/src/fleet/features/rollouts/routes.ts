@@ -22,8 +22,8 @@ import {
   route,
 } from '../../../store/http/route.ts'
 import { hasLevelSoon } from '../../../store/platform/feature-level.ts'
-import { catchUp } from '../../../store/platform/records.ts'
 import { recordChange } from '../../../store/platform/history/record.ts'
+import { catchUp } from '../../../store/platform/records.ts'
 import {
   ABORT_PATH,
   abortRequest,

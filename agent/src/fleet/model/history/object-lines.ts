@@ -1,9 +1,9 @@
 /** One changed object in words, for the command line and the page. */
 import { harmlessLine } from '../../../shared/lib/harmless.ts'
 import type { ChangedObject } from '../../../shared/model/history/api-types.ts'
+import { verbOf } from '../../../shared/model/history/words.ts'
 import { LEADERS_FIELDS } from '../rules/leaders-fields.ts'
 import { siteOf } from './site-parts.ts'
-import { verbOf } from '../../../shared/model/history/words.ts'
 
 const SIGNS = { added: '+', changed: '~', removed: '-' } as const
 const LINE_LENGTH_MAX = 120

@@ -1,6 +1,7 @@
 /** To users a site and its own pools are one object. The history records them as separate rules. */
-import { joinedIfShort, verbOf } from '../../../shared/model/history/words.ts'
+
 import type { ChangedObject } from '../../../shared/model/history/api-types.ts'
+import { joinedIfShort, verbOf } from '../../../shared/model/history/words.ts'
 
 /** The kinds of objects for which `siteOf` can return a name. */
 export const SITE_PART_KINDS: readonly string[] = ['site', 'pool']

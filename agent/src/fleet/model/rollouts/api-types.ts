@@ -7,9 +7,6 @@ export const PROMOTE_PATH = `${ROLLOUTS_PATH}/promote`
 export const ABORT_PATH = `${ROLLOUTS_PATH}/abort`
 export const DEFAULT_PATH = `${ROLLOUTS_PATH}/default`
 
-/** On a write of rules, sites or pools: the JSON of a `Staging`, which may be percent-encoded. */
-export const STAGING_HEADER = 'X-Raft-Staging'
-
 /** Long enough to see a server that fails after a minute. */
 export const STAGE_SECONDS = 90
 export const PROBES_MAX = 16

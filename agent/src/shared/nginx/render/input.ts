@@ -4,13 +4,15 @@
  */
 
 import { isIP, isIPv6 } from 'node:net'
-import type { MemberAddress } from '../../../store/node/node-api.ts'
-import { NODE_ID } from '../../../store/raft/types.ts'
+import { NODE_ID } from '../../lib/node-id.ts'
 import { AGENT_SOCKET_BYTES_MAX, SOCKET_PATH_BYTES_MAX } from '../../os/sockets.ts'
 import type { RuleStep } from './rule-steps.ts'
 
 /** The part of a member that nginx needs. */
-export type GatewayMember = Pick<MemberAddress, 'id' | 'address'>
+export interface GatewayMember {
+  readonly id: string
+  readonly address: string
+}
 
 export interface RenderOptions {
   /** `port` or `address:port` for clients */

@@ -16,7 +16,7 @@ import { isIPv6 } from 'node:net'
 import { dirname, join } from 'node:path'
 import { forwarderSocketPath, notedFilePath, relaySocketPath, signsPath } from '../../os/sockets.ts'
 import { RAISED_LIMITS } from '../config/raised-limits.ts'
-import { openFilesMaxOf } from '../host-capacity.ts'
+import { openFilesMaxOf } from '../file-limits.ts'
 import {
   type GatewayMember,
   parseAddress,

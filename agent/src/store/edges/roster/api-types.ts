@@ -2,9 +2,9 @@
 
 import { z } from 'zod'
 import type { Json } from '../../../shared/lib/json-type.ts'
+import { NODE_ID } from '../../../shared/lib/node-id.ts'
 import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
 import { parseHostPort } from '../../../shared/os/sockets.ts'
-import { NODE_ID } from '../../raft/types.ts'
 import { PUBLIC_KEY } from './keys.ts'
 
 export const EDGES_PATH = '/v1/edges'

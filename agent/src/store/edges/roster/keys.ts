@@ -2,6 +2,7 @@
  * The keys by which the hosts of the tree know each other: an Ed25519 key for each edge, and a feed key for each voter. The
  * log has the public keys (`roster.ts`), so no CA vouches for them and they do not expire.
  */
+
 import { createPrivateKey, createPublicKey, type KeyObject } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -14,11 +15,6 @@ const FEED_KEY_FILE = 'feed.key'
 
 export function createTreeKey(): KeyObject {
   return createEd25519Key()
-}
-
-/** @param key private or public @returns see `PUBLIC_KEY`; empty unless it is an Ed25519 key */
-export function publicKeyText(key: KeyObject): string {
-  return key.asymmetricKeyType === 'ed25519' ? (key.export({ format: 'jwk' }).x ?? '') : ''
 }
 
 /** @throws Error unless `text` is a `PUBLIC_KEY` */

@@ -9,7 +9,6 @@
  */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { recordChange } from '../../platform/history/record.ts'
 import type { ChangedObject, Origin } from '../../../shared/model/history/api-types.ts'
 import type { Labels } from '../../../shared/model/rules/groups.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
@@ -18,6 +17,7 @@ import type { FleetOffers } from '../../boundary/offers.ts'
 import type { Calls } from '../../children/calls.ts'
 import type { NodeApi } from '../../node/node-api.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
+import { recordChange } from '../../platform/history/record.ts'
 import { type Ledger, LedgerRefused } from '../../platform/ledger.ts'
 import { catchUp, commit, type RecordNode, WriteFailed } from '../../platform/records.ts'
 import { LEDGER_LEVEL } from '../../raft/ledger.ts'

@@ -6,6 +6,9 @@
  * a "note" (see platform/history/members.ts). The leader copies them from there into the history.
  */
 
+import { BY_THE_CLUSTER, type ChangedObject } from '../../../shared/model/history/api-types.ts'
+import { verbOf } from '../../../shared/model/history/words.ts'
+import type { MemberStatus } from '../../node/node-api.ts'
 import {
   KNOWN_MEMBERS,
   type KnownMembers,
@@ -13,9 +16,6 @@ import {
   MEMBER_ORIGINS,
 } from '../../platform/history/members.ts'
 import { recordChange } from '../../platform/history/record.ts'
-import { verbOf } from '../../../shared/model/history/words.ts'
-import { BY_THE_CLUSTER, type ChangedObject } from '../../../shared/model/history/api-types.ts'
-import type { MemberStatus } from '../../node/node-api.ts'
 import type { Stored } from '../../platform/records.ts'
 import { type Agent, untilStopping } from '../feature.ts'
 

@@ -10,9 +10,9 @@
  * and other agents may call one with `forPeers` without a token.
  */
 import { z } from 'zod'
-import { noteMemberChange } from '../../platform/history/members.ts'
 import { unreachable } from '../../../shared/lib/assert.ts'
 import type { Json } from '../../../shared/lib/json-type.ts'
+import { NODE_ID } from '../../../shared/lib/node-id.ts'
 import { parseHostPort } from '../../../shared/os/sockets.ts'
 import { isTrustedReplica } from '../../http/agent-rights.ts'
 import type { Api, Exchange } from '../../http/exchange.ts'
@@ -23,9 +23,10 @@ import { outcomeReply, problemReply, type Refusal, type Reply, refuse } from '..
 import { FOR_ADMINS, FOR_MONITORS, type Request, type RouteOf, route } from '../../http/route.ts'
 import type { MemberStatus, MembershipChange, NodeStatus } from '../../node/node-api.ts'
 import { keyEdits, type Proof } from '../../peers/member-keys.ts'
+import { noteMemberChange } from '../../platform/history/members.ts'
 import { isClosed } from '../../platform/openings.ts'
 import { planChange } from '../../raft/configuration.ts'
-import { asNodeId, NODE_ID, type NodeId } from '../../raft/types.ts'
+import { asNodeId, type NodeId } from '../../raft/types.ts'
 import { type EdgeLookup, refuseEdgeName } from './edge-names.ts'
 import { returnRightEdits, type SelfJoinState, selfJoinProblem } from './self-join.ts'
 

@@ -11,14 +11,14 @@
  */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { noteMemberChange } from '../../platform/history/members.ts'
-import { recordAfterwards } from '../../platform/history/record.ts'
 import type { ChangedObject, Origin } from '../../../shared/model/history/api-types.ts'
 import type { Labels } from '../../../shared/model/rules/groups.ts'
 import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
 import { EdgesRefused, type RosterDraft } from '../../edges/roster/draft.ts'
 import type { EdgeRegistry } from '../../edges/roster/registry.ts'
 import type { MembershipChange } from '../../node/node-api.ts'
+import { noteMemberChange } from '../../platform/history/members.ts'
+import { recordAfterwards } from '../../platform/history/record.ts'
 import { catchUp, type RecordReader, WriteFailed } from '../../platform/records.ts'
 import { LEDGER_CONFLICT, type LedgerEdit } from '../../raft/ledger.ts'
 import type { NodeId } from '../../raft/types.ts'

@@ -11,6 +11,7 @@ import { messageOf } from '../../../shared/lib/error-message.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import type { Cancel } from '../../../shared/os/clock.ts'
 import { replaceDurably } from '../../../shared/os/files.ts'
+import { fingerprintOf } from '../../../shared/os/key-pairs.ts'
 import type { MemberStatus } from '../../node/node-api.ts'
 import {
   type HostRole,
@@ -18,7 +19,7 @@ import {
   nodeInCertificate,
   roleInCertificate,
 } from '../../peers/credentials.ts'
-import { fingerprintOf, isExposed } from '../../peers/member-keys.ts'
+import { isExposed } from '../../peers/member-keys.ts'
 import { type SendToAgent, sendToOperatorPort } from '../../platform/agent-client.ts'
 import { askAgent } from '../../platform/gather/members.ts'
 import type { Identity } from '../../raft/types.ts'

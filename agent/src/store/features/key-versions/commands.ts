@@ -13,8 +13,8 @@ import { jsonRequest, parseBody } from '../../../cli/client.ts'
 import type { Command } from '../../../cli/command.ts'
 import { type Context, formatTable, parseCount, printResult } from '../../../cli/context.ts'
 import { withQuery } from '../../../client/encoding.ts'
-import { authorText } from '../../../shared/model/history/words.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
+import { authorText } from '../../../shared/model/history/words.ts'
 import { momentText, parseMoment } from '../../../shared/model/moment.ts'
 import {
   type ChangePage,

@@ -10,7 +10,6 @@
  * provenance is its time, cause and author.
  */
 
-import { recordAfterwards } from '../../platform/history/record.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import { BY_THE_CLUSTER, type Origin } from '../../../shared/model/history/api-types.ts'
 import { bufferOf } from '../../../shared/os/buffers.ts'
@@ -34,6 +33,7 @@ import { operation } from '../../machine/kv/transaction.ts'
 import type { NoPast, Version } from '../../machine/kv/versions/answers.ts'
 import type { Content, Provenance } from '../../machine/kv/versions/codec.ts'
 import { type RollbackSummary, summarize } from '../../machine/kv/versions/rollback.ts'
+import { recordAfterwards } from '../../platform/history/record.ts'
 import { catchUp } from '../../platform/records.ts'
 import {
   type ChangePage,

@@ -5,7 +5,6 @@
  * machine, a size limit of 0 means that versions are off.
  */
 
-import { recordAfterwards } from '../../platform/history/record.ts'
 import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
 import { bufferOf } from '../../../shared/os/buffers.ts'
 import type { Api } from '../../http/exchange.ts'
@@ -19,6 +18,7 @@ import { encodeCommand, type KvCommand } from '../../machine/kv/command.ts'
 import { type KeepResult, VERSIONED_PREFIXES_MAX } from '../../machine/kv/versions/writer.ts'
 import type { WriteOutcome } from '../../node/node-api.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
+import { recordAfterwards } from '../../platform/history/record.ts'
 import { catchUp, query, type RecordReader, WriteFailed } from '../../platform/records.ts'
 import {
   DAY_MS,

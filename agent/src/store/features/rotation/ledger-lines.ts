@@ -12,13 +12,8 @@
  * a key that the ledger records for it (`peers/member-keys.ts`).
  */
 import { X509Certificate } from 'node:crypto'
-import {
-  CA_ROTATION,
-  fingerprintOf,
-  formerVotersEdit,
-  formerVotersIn,
-  keyEdits,
-} from '../../peers/member-keys.ts'
+import { fingerprintOf } from '../../../shared/os/key-pairs.ts'
+import { CA_ROTATION, formerVotersEdit, formerVotersIn, keyEdits } from '../../peers/member-keys.ts'
 import type { Ledger } from '../../platform/ledger.ts'
 import type { LedgerEdit } from '../../raft/ledger.ts'
 import { asNodeId, type NodeId } from '../../raft/types.ts'

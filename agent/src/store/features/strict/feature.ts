@@ -4,7 +4,6 @@
  * causing a warning. platform/strict.ts has the overview.
  */
 
-import { recordChange } from '../../platform/history/record.ts'
 import { featureLevelOf } from '../../../shared/lib/releases.ts'
 import { THROUGH_GATEWAY } from '../../http/operation.ts'
 import { originOf } from '../../http/origin.ts'
@@ -12,6 +11,7 @@ import { type Refusal, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, type Request, route } from '../../http/route.ts'
 import { isClusterStrict, STRICT_SETTING } from '../../http/strict-mode.ts'
 import { hasLevelSoon, needsUpgrade, withOlderEdges } from '../../platform/feature-level.ts'
+import { recordChange } from '../../platform/history/record.ts'
 import { catchUp } from '../../platform/records.ts'
 import { STRICT_PATH, type StrictSetting, strictSetting } from '../../platform/strict.ts'
 import type { Feature } from '../feature.ts'

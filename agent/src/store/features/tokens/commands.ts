@@ -326,7 +326,7 @@ function predictToken(context: Context, before: Token, options: TokenOptions): T
 function predictScopes(context: Context, before: Token, { allow }: TokenOptions): Token['allow'] {
   try {
     if (allow === undefined) return before.allow
-    return allow ? parseScopes(context.ruleKinds, allow) : undefined
+    return allow ? parseScopes(context.scopeKinds, allow) : undefined
   } catch (error) {
     throw failure(messageOf(error))
   }

@@ -4,7 +4,7 @@
  */
 import { z } from 'zod'
 import type { Json } from '../../../shared/lib/json-type.ts'
-import { NODE_ID } from '../../raft/types.ts'
+import { NODE_ID } from '../../../shared/lib/node-id.ts'
 
 export const TAKEOVER_PATH = '/v1/cluster/takeover'
 export const STANDING_PATH = '/v1/cluster/standing'

@@ -9,10 +9,10 @@
  */
 import { createPublicKey, hash, sign, verify } from 'node:crypto'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
-import { keyText } from '../../../shared/os/key-pairs.ts'
+import { fingerprintOf, keyText } from '../../../shared/os/key-pairs.ts'
 import type { Config } from '../../config/config.ts'
 import { readCredentials } from '../../peers/credentials.ts'
-import { fingerprintOf, type Lines } from '../../peers/member-keys.ts'
+import type { Lines } from '../../peers/member-keys.ts'
 import type { Member } from '../../raft/configuration.ts'
 import type { LedgerEdit } from '../../raft/ledger.ts'
 import { type Declaration, type Standing, TAKEOVERS_MAX, type TakeoverPlan } from './api-types.ts'

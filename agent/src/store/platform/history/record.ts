@@ -16,10 +16,10 @@ import { messageOf } from '../../../shared/lib/error-message.ts'
 import type { Logger } from '../../../shared/lib/logger.ts'
 import type { Work } from '../../../shared/lib/work.ts'
 import type { Change, Origin } from '../../../shared/model/history/api-types.ts'
+import { outlineOf } from '../../../shared/model/history/words.ts'
 import { finishInTurns } from '../../../shared/os/turns.ts'
 import type { Operation } from '../../../store/machine/kv/transaction.ts'
 import { commit, execute, type RecordNode } from '../../../store/platform/records.ts'
-import { outlineOf } from '../../../shared/model/history/words.ts'
 import {
   ENTRIES,
   type Entry,

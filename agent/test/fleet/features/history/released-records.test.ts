@@ -1,10 +1,10 @@
 /** Records in the form in which 1.2.0 stored them: the outline of a change names pools, and only the objects name their site. */
 import { deflateRawSync } from 'node:zlib'
 import t from 'tap'
-import { ENTRIES, type Entry, HEAD, PARTS } from '../../../../src/store/platform/history/storage.ts'
 import { listChanges, listQuery } from '../../../../src/fleet/features/history/listing.ts'
 import { History } from '../../../../src/fleet/features/history/reader.ts'
 import type { Visibility } from '../../../../src/fleet/features/history/visibility.ts'
+import { ENTRIES, type Entry, HEAD, PARTS } from '../../../../src/store/platform/history/storage.ts'
 import { commit } from '../../../../src/store/platform/records.ts'
 import { SimulatedNode } from '../../../store/http/simulated-node.ts'
 

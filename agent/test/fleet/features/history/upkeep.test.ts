@@ -1,13 +1,13 @@
 /** The bounds of the history, its lines in the journal, and what counts as a program's routine. */
 import t from 'tap'
-import { prepareChange, recordChange } from '../../../../src/store/platform/history/record.ts'
 import { AutomaticChangeDetector } from '../../../../src/fleet/changes/history/routine.ts'
 import { joinSecrets, splitSecrets } from '../../../../src/fleet/changes/history/secrets.ts'
-import { PARTS, UNCOMMITTED_PARTS } from '../../../../src/store/platform/history/storage.ts'
 import { listChanges, listQuery } from '../../../../src/fleet/features/history/listing.ts'
 import { History } from '../../../../src/fleet/features/history/reader.ts'
 import { ChangeLogger, trimHistory } from '../../../../src/fleet/features/history/upkeep.ts'
 import { BY_THE_CLUSTER } from '../../../../src/shared/model/history/api-types.ts'
+import { prepareChange, recordChange } from '../../../../src/store/platform/history/record.ts'
+import { PARTS, UNCOMMITTED_PARTS } from '../../../../src/store/platform/history/storage.ts'
 import { SimulatedNode } from '../../../store/http/simulated-node.ts'
 
 const DAY = 86_400_000

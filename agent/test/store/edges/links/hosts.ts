@@ -5,6 +5,7 @@ import type { Duplex } from 'node:stream'
 import type { Test } from 'tap'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { SystemClock } from '../../../../src/shared/os/clock.ts'
+import { publicKeyText } from '../../../../src/shared/os/key-pairs.ts'
 import type {
   CloseReason,
   Directory,
@@ -12,7 +13,7 @@ import type {
   TreeHost,
 } from '../../../../src/store/edges/links/link-api.ts'
 import { type HostOptions, Links } from '../../../../src/store/edges/links/links.ts'
-import { createTreeKey, publicKeyText } from '../../../../src/store/edges/roster/keys.ts'
+import { createTreeKey } from '../../../../src/store/edges/roster/keys.ts'
 
 /** One end of a link, with what has arrived there. */
 export interface End {

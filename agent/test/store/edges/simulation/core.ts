@@ -3,9 +3,10 @@
  * agent/test/store/simulation checks that. Each voter runs the real `VoterFeed`.
  */
 import { hash, type KeyObject } from 'node:crypto'
+import { publicKeyText } from '../../../../src/shared/os/key-pairs.ts'
 import { blockEnd } from '../../../../src/store/edges/feed/download.ts'
 import type { TreeHost } from '../../../../src/store/edges/links/link-api.ts'
-import { createTreeKey, publicKeyText } from '../../../../src/store/edges/roster/keys.ts'
+import { createTreeKey } from '../../../../src/store/edges/roster/keys.ts'
 import { voterFeedEdit } from '../../../../src/store/edges/roster/voter-feeds.ts'
 import type { Applied } from '../../../../src/store/machine/state-machine.ts'
 import type { LogTap } from '../../../../src/store/node/log-tap.ts'

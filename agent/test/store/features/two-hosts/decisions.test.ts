@@ -2,7 +2,7 @@
 import { createPublicKey, sign } from 'node:crypto'
 import t from 'tap'
 import { toleranceOf } from '../../../../src/shared/model/tolerance.ts'
-import { createKeyPair, keyText } from '../../../../src/shared/os/key-pairs.ts'
+import { createKeyPair, fingerprintOf, keyText } from '../../../../src/shared/os/key-pairs.ts'
 import type { Declaration, Standing } from '../../../../src/store/features/two-hosts/api-types.ts'
 import {
   incarnationDigest,
@@ -14,7 +14,6 @@ import {
   type TakeoverDetectorOptions,
 } from '../../../../src/store/features/two-hosts/takeover-detector.ts'
 import { LeadershipHandover } from '../../../../src/store/features/two-hosts/without-nginx.ts'
-import { fingerprintOf } from '../../../../src/store/peers/member-keys.ts'
 import type { Configuration, MemberRole } from '../../../../src/store/raft/configuration.ts'
 import { asNodeId, ZERO_POSITION } from '../../../../src/store/raft/types.ts'
 

@@ -18,9 +18,9 @@
  */
 
 import type { KeyObject } from 'node:crypto'
+import { publicKeyText } from '../../../../shared/os/key-pairs.ts'
 import { oneAtATime } from '../../../../shared/os/one-at-a-time.ts'
 import type { Store } from '../../../../store/boundary/interface.ts'
-import { publicKeyText } from '../../../../store/edges/roster/keys.ts'
 import { parseKeyFile, StoreKey } from '../../../../store/platform/key-file.ts'
 import {
   cachedUntilChange,

@@ -30,7 +30,7 @@
 
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import type { Cancel } from '../../../../shared/os/clock.ts'
-import type { Roster } from '../../../../store/edges/roster/roster.ts'
+import type { Store } from '../../../../store/boundary/interface.ts'
 import { commit, type RecordFeed } from '../../../../store/platform/records.ts'
 import type { Certificates } from '../certificates.ts'
 import { secretsOf } from '../store.ts'
@@ -48,7 +48,7 @@ const REPLAN_MS = 60_000
 
 export interface SharerOptions {
   readonly certificates: Pick<Certificates, 'store' | 'gateway' | 'options'>
-  readonly roster: Pick<Roster, 'all' | 'size'>
+  readonly roster: Pick<Store['roster'], 'all' | 'size'>
   readonly placement: () => Promise<Placement>
   readonly feed: RecordFeed
 }

@@ -11,8 +11,8 @@
 import { randomUUID } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import type { ChangedObject } from '../../../../shared/model/history/api-types.ts'
-import type { HistoryClient, UndoHandler, UndoPlan } from '../../../changes/history/other-kinds.ts'
 import { authorText } from '../../../../shared/model/history/words.ts'
+import type { HistoryClient, UndoHandler, UndoPlan } from '../../../changes/history/other-kinds.ts'
 import {
   changesBetween,
   diffFiles,

@@ -13,14 +13,9 @@ import { usageError } from '../../../../cli/command-error.ts'
 import { type Context, parseList, parseSeconds } from '../../../../cli/context.ts'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
 import { type Finding, messagesOf } from '../../../../shared/model/rules/guards.ts'
+import { STAGING_HEADER } from '../../../../shared/model/staging-header.ts'
 import { POLICIES } from '../../../model/gateways/policies.ts'
-import {
-  probeUrl,
-  SIGNALS,
-  type Signal,
-  STAGING_HEADER,
-  type Staging,
-} from '../../../model/rollouts/api-types.ts'
+import { probeUrl, SIGNALS, type Signal, type Staging } from '../../../model/rollouts/api-types.ts'
 import { awaitCompleted, followRollout, readRollouts, requireCompleted } from './follow.ts'
 import { stateText } from './text.ts'
 

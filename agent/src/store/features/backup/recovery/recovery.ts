@@ -4,7 +4,7 @@
  * cluster's scheduled full backups and log files.
  *
  *     1. sources.ts and replay.ts replay the backup up to the chosen time, in a temporary folder.
- *     2. contents.ts inspects the result for the report. `backups verify` ends here.
+ *     2. main/cli/backup-contents.ts inspects the result for the report. `backups verify` ends here.
  *     3. restore.ts turns the result into the data directory of the first node.
  *
  * So every fault of a backup is found before the host is changed. If the restored data ends before
@@ -22,6 +22,7 @@ import { buffer } from 'node:stream/consumers'
 import { CommandError, EXIT, failure, usageError } from '../../../../cli/command-error.ts'
 import type { Context } from '../../../../cli/context.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
+import type { Contents } from '../../../../shared/model/backup-contents.ts'
 import { parseMoment } from '../../../../shared/model/moment.ts'
 import { adoptNetworkVariables } from '../../../../shared/os/network-variables.ts'
 import type { Config } from '../../../config/config.ts'
@@ -36,10 +37,10 @@ import { SKIP_INDEXES } from '../restore-target.ts'
 import { readSchedule, SCHEDULE_LINE } from '../schedule/stored.ts'
 import { parseStorageAccess } from '../storage/place-options.ts'
 import { StorageError, type StorageLocation, storageLocationText } from '../storage/storage.ts'
-import { type Contents, countsText, inspectContents, listLine } from './contents.ts'
 import { readCertificatesKey, readRecoveryKeys } from './key-input.ts'
 import { splitOldSettings } from './old-settings.ts'
 import type { RecoveryOptions } from './options.ts'
+import { countsText, listLine } from './report-text.ts'
 import {
   type ReplayOptions,
   type ReplayResult,
@@ -227,7 +228,8 @@ async function describeRecovery(
   const { replay, machine, momentMs, settings } = replayed
   const { cluster, index, configured, configuration } = replay
   // Only the key-value state machine (`keys`) has sites and certificates to count.
-  const contents = configured.kind === 'keys' ? await inspectContents(configured.machine) : null
+  const contents =
+    configured.kind === 'keys' ? await context.inspectBackup(configured.machine) : null
   const keyFile = await mergeKeyFiles(context, request, replayed, contents?.keyId ?? null)
 
   const { secure, structure } = settings ?? {}

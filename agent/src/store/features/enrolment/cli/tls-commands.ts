@@ -15,9 +15,10 @@ import {
   printResult,
 } from '../../../../cli/context.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
+import { NODE_ID } from '../../../../shared/lib/node-id.ts'
 import { parseHostPort } from '../../../../shared/os/sockets.ts'
 import { type Config, readConfig } from '../../../config/config.ts'
-import { asNodeId, NODE_ID, type NodeId } from '../../../raft/types.ts'
+import { asNodeId, type NodeId } from '../../../raft/types.ts'
 import { CertificateFiles, type CertificateInfo, readCertificateInfo } from './tls-directory.ts'
 
 const DEFAULT_CLUSTER = 'raft-nginx'

@@ -3,33 +3,20 @@
  * verify` prints. It counts the keys, sites and certificates, and lists what they depend on outside
  * the backup, such as the directories that sites serve.
  */
+
 import { existsSync } from 'node:fs'
-import { countOf, firstLines } from '../../../../cli/changes.ts'
-import { recordsOfKind } from '../../../../fleet/changes/store/storage.ts'
-import { storedCertificates } from '../../../../fleet/features/certificates/commands.ts'
-import type { Site } from '../../../../fleet/model/sites/site.ts'
-import { GATEWAY_KIND, type Labels, labelText } from '../../../../shared/model/rules/groups.ts'
-import { edgesInBackup } from '../../../edges/roster/roster.ts'
-import { query, type RecordReader } from '../../../platform/records.ts'
+import { recordsOfKind } from '../../fleet/changes/store/storage.ts'
+import { storedCertificates } from '../../fleet/features/certificates/store.ts'
+import type { Site } from '../../fleet/model/sites/site.ts'
+import type { Contents } from '../../shared/model/backup-contents.ts'
+import { GATEWAY_KIND, type Labels, labelText } from '../../shared/model/rules/groups.ts'
+import { edgesInBackup } from '../../store/edges/roster/roster.ts'
+import { listLine } from '../../store/features/backup/recovery/report-text.ts'
+import { query, type RecordReader } from '../../store/platform/records.ts'
 
 const PAGE_KEYS = 10_000
 /** Matches a backend that only the gateway's own host can reach. */
 const LOCAL_BACKEND = /^(?:unix:|127\.|localhost:|\[::1\])/
-
-export interface Contents {
-  readonly counts: { readonly keys: number; readonly sites: number; readonly certificates: number }
-  /**
-   * The id of the secret in `certificates.key` that encrypts the certificates' private keys, or
-   * null if there is none.
-   */
-  readonly keyId: string | null
-  /** Whether the store has keys below `nginx/`, where config sync usually keeps nginx's files. */
-  readonly hasNginxKeys: boolean
-  /** The things that the data depends on, but that no backup contains. */
-  readonly missing: readonly string[]
-  /** Warnings about restored rules that may not fit the new hosts. */
-  readonly notes: readonly string[]
-}
 
 export async function inspectContents(machine: RecordReader): Promise<Contents> {
   const sites = await readRulesOfKind<Site>(machine, 'site')
@@ -84,15 +71,6 @@ function servedDirectories(name: string, site: Site): string[] {
     .map(
       directory => `${directory} of ${name}${existsSync(directory) ? '' : ' (not on this host)'}`,
     )
-}
-
-export function countsText({ keys, sites, certificates }: Contents['counts']): string {
-  return `${countOf(keys, 'key')}, ${countOf(sites, 'site')} and ${countOf(certificates, 'certificate')}`
-}
-
-/** Returns one line that lists the items, or no line if there are none. */
-export function listLine(title: string, items: readonly string[]): string[] {
-  return items.length === 0 ? [] : [`${title}: ${firstLines([...new Set(items)]).join(', ')}`]
 }
 
 /** Reads all stored rules of one kind, as pairs of id and rule. */

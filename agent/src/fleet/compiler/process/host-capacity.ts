@@ -1,24 +1,28 @@
 /** Reads the limits of this host's nginx. model/gateways/capacity.ts has the overview. */
-import { existsSync, readFileSync } from 'node:fs'
+
+import { existsSync } from 'node:fs'
 import { availableParallelism, cpus } from 'node:os'
 import { dirname, isAbsolute, resolve } from 'node:path'
-import type { HostCapacity } from '../../fleet/model/gateways/capacity.ts'
-import { MIB } from '../../fleet/model/sites/sizes.ts'
-import { reservedBytes } from '../lib/disk-reserve.ts'
-import { parsedOrNull } from '../lib/parsed-or-null.ts'
-import { freeSpace } from '../os/files.ts'
-import type { HostNginx } from './config/host-nginx.ts'
-import { childrenOf, type Directive, named, unescaped } from './config/syntax.ts'
-import { runNginx } from './nginx-binary.ts'
+import { reservedBytes } from '../../../shared/lib/disk-reserve.ts'
+import type { HostNginx } from '../../../shared/nginx/config/host-nginx.ts'
+import { RAISED_COMMENT } from '../../../shared/nginx/config/raised-limits.ts'
+import {
+  childrenOf,
+  type Directive,
+  named,
+  unescaped,
+} from '../../../shared/nginx/config/syntax.ts'
+import { fileLimitsOf, openFilesMaxOf } from '../../../shared/nginx/file-limits.ts'
+import { runNginx } from '../../../shared/nginx/nginx-binary.ts'
+import { freeSpace } from '../../../shared/os/files.ts'
+import type { HostCapacity } from '../../model/gateways/capacity.ts'
+import { MIB } from '../../model/sites/sizes.ts'
 
 const NGINX_DEFAULTS = { workers: '1', connections: 512, bodies: 'client_body_temp' } as const
 /** What systemd and most shells give a process. */
 const USUAL_OPEN_FILES = 1_024
 
-/** At the end of the line `worker_connections`, it says that the limits are raised for sites. */
-export const RAISED_COMMENT = '# raft-nginx'
 const IS_RAISED = new RegExp(`^[ \\t]*${RAISED_COMMENT}\\b`)
-const CAP_SYS_RESOURCE = 1n << 24n
 
 /**
  * @param master process id; null: nginx does not run
@@ -43,23 +47,6 @@ export function workerLimits(
     openFiles: getsWantedFiles ? wantedFiles : (fileLimitsOf(master)[0] ?? knownFiles),
     ...(isRaised && { isRaised }),
   }
-}
-
-/** The most that a process can give its children with `worker_rlimit_nofile`. Infinite if there is no such process. */
-export function openFilesMaxOf(pid: number | null): number {
-  const [, capabilities = '0'] = /^CapEff:\s*(\w+)/m.exec(processFile(pid, 'status')) ?? []
-  const mayExceed = (BigInt(`0x${capabilities}`) & CAP_SYS_RESOURCE) !== 0n
-  return mayExceed ? Infinity : (fileLimitsOf(pid)[1] ?? Infinity)
-}
-
-/** The soft limit and the hard limit. */
-function fileLimitsOf(pid: number | null): number[] {
-  const found = /^Max open files +(\d+) +(\d+)/m.exec(processFile(pid, 'limits'))
-  return found?.slice(1).map(Number) ?? []
-}
-
-function processFile(pid: number | null, name: string): string {
-  return parsedOrNull(() => readFileSync(`/proc/${pid}/${name}`, 'utf8')) ?? ''
 }
 
 /** Where nginx keeps the bodies of requests. @param prefix null: the one that it was built with */
