@@ -1,4 +1,6 @@
 /** Turns the status of a server or pool into a `Condition`: a colour and a short text. Green needs a health check that passes, and requests that succeed. */
+
+import { isUnobserved } from '../../src/fleet/model/health/site.ts'
 import type { PoolStatus, ServerStatus } from '../../src/fleet/model/pools/api-types.ts'
 import { OWN_SOCKETS } from '../../src/fleet/model/pools/details.ts'
 import type { TrafficRow } from '../../src/fleet/model/traffic/api-types.ts'
@@ -6,8 +8,9 @@ import { type Condition, worstOf } from '../lib/condition.ts'
 
 type Server = Pick<ServerStatus, 'healthy'> & { readonly state: string; readonly detail?: string }
 
-/** For a server without a stored verdict. */
-function uncheckedText({ detail }: Server): string {
+/** For a server without a stored verdict, or one that stays silent in its check. */
+function uncheckedText({ healthy, detail }: Server): string {
+  if (healthy) return 'silent'
   return detail === OWN_SOCKETS ? 'checked by each gateway' : 'not checked'
 }
 
@@ -24,21 +27,24 @@ export function serverCondition(server: ServerStatus, row: TrafficRow | undefine
     return { tone: 'idle', text: 'drained', cause: healthy === false ? detail : '' }
   if (address === null) return { tone: 'bad', text: 'no address', cause: detail }
   if (healthy === false) return { tone: 'bad', text: 'unhealthy', cause: detail }
-  const own: Condition = healthy
-    ? { tone: 'good', text: isStarting ? 'starting' : 'healthy' }
-    : { tone: 'idle', text: uncheckedText(server) }
+  const own: Condition =
+    healthy && !isUnobserved(server)
+      ? { tone: 'good', text: isStarting ? 'starting' : 'healthy' }
+      : { tone: 'idle', text: uncheckedText(server) }
   return worstOf(own, ...byTraffic(row))
 }
 
 export function serversCondition(servers: readonly Server[]): Condition {
   const up = servers.filter(({ state }) => state === 'up')
-  const count = (verdict: boolean): number => up.filter(({ healthy }) => healthy === verdict).length
+  const observed = up.filter(server => !isUnobserved(server))
+  const count = (verdict: boolean): number =>
+    observed.filter(({ healthy }) => healthy === verdict).length
   const healthy = count(true)
   const failing = count(false)
   const [first] = up
   if (first === undefined) return { tone: 'bad', text: 'no backend is up' }
   if (healthy + failing === 0) return { tone: 'idle', text: `${up.length} ${uncheckedText(first)}` }
-  const tone = healthy === 0 ? 'bad' : failing > 0 ? 'warn' : 'good'
+  const tone = failing === up.length ? 'bad' : failing > 0 ? 'warn' : 'good'
   const cause = up.length < servers.length ? `${servers.length - up.length} drained or down` : ''
   return { tone, text: `${healthy} of ${up.length} healthy`, cause }
 }

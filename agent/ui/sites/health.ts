@@ -22,17 +22,17 @@ const TONES: Readonly<Record<SiteStatus['state'], Tone>> = {
 }
 
 /**
- * The worse of the site's own state and the health of its traffic.
+ * The site's state. It is not green while nothing shows whether its backends work.
  * @param site undefined if the name has traffic but is no site: a `server` block that the operator wrote, or a removed site
  */
 export function siteCondition(
   site: SiteStatus | undefined,
   row: TrafficRow | undefined,
 ): Condition {
-  const own: Condition = site
-    ? { tone: TONES[site.state], text: site.state, cause: site.problems[0] ?? '' }
-    : { tone: 'idle', text: 'only counted' }
-  return worstOf(own, ...byTraffic(row))
+  if (site === undefined) return worstOf({ tone: 'idle', text: 'only counted' }, ...byTraffic(row))
+  if (site.state === 'live' && row?.health === 'unknown')
+    return { tone: 'idle', text: site.state, cause: row.cause }
+  return { tone: TONES[site.state], text: site.state, cause: site.problems[0] ?? '' }
 }
 
 export function certificateCondition({

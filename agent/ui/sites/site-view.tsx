@@ -4,11 +4,7 @@ import type { JSX } from 'preact'
 import { withQuery } from '../../src/client/encoding.ts'
 import type { PoolList, PoolStatus } from '../../src/fleet/model/pools/api-types.ts'
 import type { SiteInfo } from '../../src/fleet/model/sites/api-types.ts'
-import {
-  errorsHint,
-  isCertificateProblem,
-  siteProblems,
-} from '../../src/fleet/model/sites/problems.ts'
+import { errorsHint, isCertificateProblem } from '../../src/fleet/model/sites/problems.ts'
 import { streamPortsOf } from '../../src/fleet/model/sites/streams.ts'
 import type { TrafficDetail, TrafficRow } from '../../src/fleet/model/traffic/api-types.ts'
 import { namesText } from '../../src/shared/model/gateways/progress-text.ts'
@@ -75,7 +71,11 @@ export function SiteView({ name }: { readonly name: string }): JSX.Element {
         {site?.mayChange && <SiteActions site={site} />}
       </Heading>
       <Progress of={polled} />
-      <Causes site={name} condition={condition} causes={siteProblems(site, row)} />
+      <Causes
+        site={name}
+        condition={condition}
+        causes={causesOf(site, condition)}
+      />
       {site && <Parts site={site} />}
       {traffic && <Missing {...traffic} />}
       <Card title="Traffic" tools={ranges}>
@@ -128,6 +128,11 @@ function summaryOf({ names, summary, spec }: SiteInfo): string {
   ]
     .filter(Boolean)
     .join(' · ')
+}
+
+/** A `server` block of the operator's has no list of problems, only the cause in its traffic. */
+function causesOf(site: SiteInfo | undefined, { cause }: Condition): readonly string[] {
+  return site?.problems ?? (cause ? [cause] : [])
 }
 
 function Causes({

@@ -9,7 +9,6 @@ import {
   type ReportedProblem,
   rootCauses,
 } from '../../../src/fleet/model/problems.ts'
-import { siteProblems } from '../../../src/fleet/model/sites/problems.ts'
 
 const DAY_MS = 86_400_000
 
@@ -83,13 +82,6 @@ t.test('advice goes by the reason code, which is derived for an older member', a
     adviceOf({ detail: 'b refused: a was known with another data directory' }),
     ADVICE_BY_REASON['data-directory-replaced'],
   )
-})
-
-t.test("a site's page has its problem in one wording", async t => {
-  const row = { health: 'failing', cause: 'pool shop has no healthy backend' } as const
-  t.strictSame(siteProblems({ problems: ['no server is healthy'] }, row), ['no server is healthy'])
-  t.strictSame(siteProblems({ problems: [] }, row), [row.cause])
-  t.strictSame(siteProblems(undefined, { health: 'off', cause: 'switched off' }), [])
 })
 
 t.test('certificates that fail or expire are problems', async t => {

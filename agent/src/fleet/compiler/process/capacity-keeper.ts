@@ -16,6 +16,8 @@ const TEMPORARY_MB_MIN = 16
 const EMPTIED = 1 / 4
 
 export class CapacityKeeper {
+  /** At the last look. Unlike the capacity, it changes without a reload. */
+  isDiskFull = false
   readonly #paths: NginxPaths
   #known: HostCapacity | undefined
   #directory: { readonly digest: string; readonly path: string } | null = null
@@ -43,6 +45,7 @@ export class CapacityKeeper {
 
   async #space(survey: Survey, master: number | null, known?: Space): Promise<Space> {
     const freeMb = await freeMbIn(this.#directoryOf(survey))
+    this.isDiskFull = freeMb < TEMPORARY_MB_MIN
     if (known && !known.isDiskFilling && isSteady(freeMb, known.temporaryMb))
       return { temporaryMb: known.temporaryMb }
     const usedMb = Math.floor((master === null ? 0 : await temporaryBytesOf(master)) / MIB)

@@ -481,6 +481,7 @@ export class Compiler {
     const held = { ...this.#loaded(), waiting: this.#waiting, hasProblem }
     const hasSites = this.#nginx.generation?.sites !== undefined
     this.#usage.look(hasSites ? this.#nginx.masterPid : null, this.#nginx.loadedAt)
+    const { usage } = this.#usage
     const { report, part } = reportOf({
       built,
       active,
@@ -494,7 +495,7 @@ export class Compiler {
       notice: this.#oldWorkers.notice(performance.now()),
       failure: this.#build.failure,
       reloadRefusal: this.#reload.refusal,
-      usage: this.#usage.usage,
+      usage: usage && { ...usage, isDiskFull: this.#sites.capacity.isDiskFull },
       lingeringPools: this.#lingeringPools(),
     })
     const { problem } = report

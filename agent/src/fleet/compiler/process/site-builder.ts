@@ -87,7 +87,7 @@ export class SiteBuilder {
   readonly #options: SiteBuilderOptions
   readonly #files: WorkerFiles
   readonly #http2: Http2Keeper
-  readonly #capacity: CapacityKeeper
+  readonly capacity: CapacityKeeper
   readonly #caches: CacheDirectories
   /** where version 1.2 has its cache */
   readonly #olderCaches: CacheDirectories
@@ -119,7 +119,7 @@ export class SiteBuilder {
     this.#options = options
     this.#files = new WorkerFiles(options.paths.workDirectory)
     this.#http2 = new Http2Keeper(options.paths)
-    this.#capacity = new CapacityKeeper(options.paths)
+    this.capacity = new CapacityKeeper(options.paths)
     this.#caches = new CacheDirectories(join(options.paths.workDirectory, SITE_CACHES))
     this.#olderCaches = new CacheDirectories(options.paths.workDirectory)
   }
@@ -188,7 +188,7 @@ export class SiteBuilder {
     const protocols = this.#http2.look(master)
     const { survey } = configuration
     if (survey === null) return
-    const capacity = await this.#capacity.look(survey, master, generations.active?.sites?.budget)
+    const capacity = await this.capacity.look(survey, master, generations.active?.sites?.budget)
     // A site may wait for the port of another program.
     const mayAssume = isRoutine && this.#host?.listeners.every(each => each.isOfNginx) === true
     const used = generations.active?.sites?.sockets ?? []

@@ -39,7 +39,7 @@ import {
   memberRules,
 } from '../../model/gateways/report.ts'
 import { FINDINGS_PATH, type MemberFindings, memberFindings } from '../../model/rules/findings.ts'
-import type { SiteHealth } from '../../model/traffic/problems.ts'
+import type { ReportedFaults } from '../../model/traffic/problems.ts'
 import { REPORT_MS, RULES_REQUEST, type RulesReport, rulesTopic } from './rules-topic.ts'
 
 /** The gateway of this node. local-gateway.ts implements it. */
@@ -101,9 +101,9 @@ export interface GatewayOrder {
 }
 
 /** A member's report on its rules, together with the health of its sites. */
-type MemberReport = MemberRules & SiteHealth
+type MemberReport = MemberRules & ReportedFaults
 /** The same report for one or more edges. */
-type EdgeReport = EdgeRules & SiteHealth
+type EdgeReport = EdgeRules & ReportedFaults
 
 /**
  * The gateways' reports, in the released format of `/v1/rules/gateways`. `gateways` has one element
@@ -136,7 +136,7 @@ const NOT_REACHED = 'not known here, because this edge does not reach it'
 export class Gateways {
   readonly local: LocalGateway
   /** Returns the health of the sites on this gateway. The sites feature replaces this default. */
-  ownHealth: () => SiteHealth = () => ({})
+  ownHealth: () => ReportedFaults = () => ({})
   readonly #options: GatewaysOptions
   /**
    * Asks the gateways for their reports, as rules-topic.ts defines. The first argument is always
@@ -354,7 +354,7 @@ export class Gateways {
  */
 function withoutSiteHealth<Report extends ReportOrFailure>(
   report: Report,
-): Omit<Report, keyof SiteHealth> {
+): Omit<Report, keyof ReportedFaults> {
   const { sitesWithErrors: _, siteFaults: _f, ...rest } = report
   return rest
 }

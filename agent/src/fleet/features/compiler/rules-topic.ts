@@ -7,9 +7,9 @@
 import { z } from 'zod'
 import type { GatewayRequest, Topic } from '../../../store/platform/gather/topic.ts'
 import { type GatewayReport, gatewayReport } from '../../model/gateways/report.ts'
-import { type SiteHealth, serving, siteFaults } from '../../model/traffic/problems.ts'
+import { type ReportedFaults, serving, siteFaults } from '../../model/traffic/problems.ts'
 
-export interface RulesReport extends SiteHealth {
+export interface RulesReport extends ReportedFaults {
   /** Null if the agent is too old to report its rules. */
   readonly rules: GatewayReport | null
 }

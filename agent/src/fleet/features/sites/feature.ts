@@ -39,7 +39,7 @@ export interface Needs {
    * hosts.
    */
   readonly pools: { readonly rounds: Prober; readonly everyGateway: EveryGateway } | null
-  readonly traffic: Pick<FleetTraffic, 'monitor'> | null
+  readonly traffic: Pick<FleetTraffic, 'monitor' | 'judgeSites'> | null
 }
 
 export const SITES: Feature<Sites, Needs> = {
@@ -55,8 +55,13 @@ export const SITES: Feature<Sites, Needs> = {
       settings: agent.config.sites,
       self: { id: agent.config.nodeId, isEdge: agent.tree.isEdge },
       // `ownHealth` says which sites fail on this gateway, according to the gateway's traffic.
-      ownHealth: () => traffic?.monitor.siteHealth() ?? {},
+      ownHealth: () => traffic?.monitor.faults ?? {},
     })
+    if (traffic !== null)
+      traffic.judgeSites = async token => {
+        const survey = await sites.survey(token)
+        return (name, nodes) => sites.healthOf(name, survey, nodes)
+      }
 
     rules.addGuards([
       poolSwitchGuard(prober),

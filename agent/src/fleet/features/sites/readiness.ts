@@ -7,19 +7,15 @@
  * responds with 200: see nginx/snippets/raft-nginx/server.conf.
  */
 import { z } from 'zod'
-import { isReason } from '../../../shared/model/gateways/reasons.ts'
 import { inPath, TEXT_TYPE } from '../../../store/http/operation.ts'
 import { contentReply, noStore, refuse } from '../../../store/http/reply.ts'
 import { type RouteOf, route } from '../../../store/http/route.ts'
 import { SharedResult } from '../../../store/platform/gather/shared-result.ts'
-import type { RuleBook } from '../../changes/rule-book.ts'
-import { siteConditionOf } from '../../legacy/model/older-agents.ts'
-import type { GatewayReport } from '../../model/gateways/report.ts'
 import { runsNginx } from '../../model/gateways/state.ts'
-import { namesOf } from '../../model/sites/parts.ts'
-import type { SiteHealth } from '../../model/traffic/problems.ts'
+import { LOSS } from '../../model/health/site.ts'
 import type { Gateways, Reports } from '../compiler/feature.ts'
-import { SITE } from './kind.ts'
+import { storedSite } from './changes.ts'
+import type { Sites } from './sites.ts'
 
 const PATH = '/readyz/'
 /**
@@ -27,21 +23,13 @@ const PATH = '/readyz/'
  * caches them longer, because a thousand edges may be asking.
  */
 const REUSE_MS = { member: 1_000, edge: 10_000 }
-/** How much of a site a gateway cannot serve. */
-const LOSS = { none: 0, part: 1, all: 2 } as const
 const TEXT = { type: TEXT_TYPE, schema: z.string() } as const
 
 export interface ReadinessOptions {
-  readonly book: Pick<RuleBook, 'current' | 'all' | 'groups'>
+  readonly sites: Pick<Sites, 'book' | 'stored' | 'idOf' | 'lossOn'>
   readonly gateways: Pick<Gateways, 'reportsWithShortWait' | 'ownHealth' | 'local'>
   readonly self: { readonly id: string; readonly isEdge: boolean }
 }
-
-/**
- * A gateway's report. `rules` describes the configuration that its nginx runs, and the fields of
- * `SiteHealth` list the sites that fail on that gateway.
- */
-type Report = SiteHealth & { readonly rules: GatewayReport | null }
 
 export class Readiness {
   readonly #options: ReadinessOptions
@@ -58,53 +46,38 @@ export class Readiness {
    * The other gateways are asked only if this gateway has a loss.
    */
   async isReady(name: string): Promise<boolean | null> {
-    const { book, gateways, self } = this.#options
-    await book.current()
-    const sites = book.all(SITE)
+    const { sites, gateways, self } = this.#options
+    const stored = await sites.stored()
     // An agent that has just started may not have its rules yet.
-    if (sites.size === 0) return true
-    const id = sites.has(name)
-      ? name
-      : [...sites].find(entry => namesOf(...entry).includes(name))?.[0]
-    if (id === undefined) return null
+    if (stored('site').size === 0) return true
+    const id = sites.idOf(name)
+    const site = id === undefined ? id : storedSite(id, stored)
+    if (id === undefined || site === undefined) return null
 
-    // A gateway outside the site's group does not serve the site at all.
-    const lossOn = (node: string, report: Report): number =>
-      book.groups.isIn(node, sites.get(id)?.group) ? lossOf(id, report) : LOSS.all
-    const ownLoss = lossOn(self.id, { rules: gateways.local.report(), ...gateways.ownHealth() })
-    if (ownLoss === LOSS.none) return true
+    const lossOn = (nodes: readonly string[], reports: Reports): number =>
+      sites.lossOn(id, site, { stored, reports }, new Set(nodes))
+    const own = {
+      node: self.id,
+      groups: sites.book.groups.groupsOf(self.id),
+      rules: gateways.local.report(),
+      failure: '',
+      ...gateways.ownHealth(),
+    }
+    if (lossOn([self.id], { gateways: [own], edges: [] }) === LOSS.none) return true
 
-    const reports = await this.#reports.get(self.isEdge ? REUSE_MS.edge : REUSE_MS.member)
-    const members = reports.gateways.map(report => ({ ...report, nodes: [report.node] }))
-    return ![...members, ...reports.edges].some(
-      report =>
-        runsNginx(report.rules) &&
-        report.nodes.some(node => node !== self.id && lossOn(node, report) < ownLoss),
+    const cached = await this.#reports.get(self.isEdge ? REUSE_MS.edge : REUSE_MS.member)
+    const members = cached.gateways.filter(({ node }) => node !== self.id)
+    const edges = cached.edges.map(report => ({
+      ...report,
+      nodes: report.nodes.filter(node => node !== self.id),
+    }))
+    const reports = { gateways: [own, ...members], edges }
+    const ownLoss = lossOn([self.id], reports)
+    // Edges that share a report have the same loss, so one of them stands for all.
+    return ![...members.map(report => ({ ...report, nodes: [report.node] })), ...edges].some(
+      ({ rules, nodes }) => runsNginx(rules) && lossOn(nodes.slice(0, 1), reports) < ownLoss,
     )
   }
-}
-
-/**
- * Returns how much of the site a gateway cannot serve, according to its report. `siteFaults` are
- * failures that the gateway sees while it serves a site. `siteProblems` are the parts of a site
- * that the compiler could not write into nginx's configuration.
- */
-function lossOf(id: string, { rules, siteFaults = [] }: Report): number {
-  const faults = siteFaults.filter(({ site }) => site === id)
-  const problems = (rules?.siteProblems ?? [])
-    .filter(({ sites }) => sites.includes(id))
-    // `siteConditionOf` adds the reason code, which the report of an older agent lacks.
-    .map(siteConditionOf)
-  if (faults.some(({ isDown }) => isDown) || problems.some(({ isServed }) => !isServed))
-    return LOSS.all
-  const lacksPart =
-    faults.some(({ backends }) => backends?.areAllDown) ||
-    problems.some(problem =>
-      (['directory-missing', 'directory-forbidden', 'certificate-missing'] as const).some(reason =>
-        isReason(problem, reason),
-      ),
-    )
-  return lacksPart ? LOSS.part : LOSS.none
 }
 
 export const READINESS_ROUTE: RouteOf<{ readonly readiness: Readiness }> = route(

@@ -13,7 +13,6 @@ import { z } from 'zod'
 import { featureLevelOf } from '../../../shared/lib/releases.ts'
 import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
 import { bufferOf } from '../../../shared/os/buffers.ts'
-import { forEachInTurns } from '../../../shared/os/turns.ts'
 import { index, query, THROUGH_GATEWAY } from '../../../store/http/operation.ts'
 import { checkPermission } from '../../../store/http/permissions.ts'
 import { isRefusal, type Refusal, refuse } from '../../../store/http/reply.ts'
@@ -31,7 +30,6 @@ import {
   SITES_PATH,
   type SiteInfo,
   type SiteList,
-  type SiteStatus,
   siteChanged,
   siteInfo,
   siteList,
@@ -43,7 +41,7 @@ import { type Site, siteName } from '../../model/sites/site.ts'
 import { BadSite, parseSpec, storedSite } from './changes.ts'
 import { SITE } from './kind.ts'
 import type { Sites } from './sites.ts'
-import { findSiteIdByName, noSuchSite, writeSite } from './writer.ts'
+import { noSuchSite, writeSite } from './writer.ts'
 
 /** If no leader responds within this time, a node reports the sites that it has. */
 const LEADER_WAIT_MS = 1_000
@@ -239,11 +237,9 @@ async function listSites(sites: Sites, request: Request): Promise<SiteList | Ref
     .filter(([name, { rule }]) => search === '' || searchTextOf(name, rule).includes(search))
     .sort(([a], [b]) => (a < b ? -1 : 1))
 
-  // Thousands of sites in one turn of the event loop would delay the leader's heartbeats.
-  const statuses: SiteStatus[] = []
-  await forEachInTurns(found.slice(offset, offset + limit), ([name, { rule }]) => {
-    statuses.push(sites.statusOf(name, rule, survey))
-  })
+  const statuses = found
+    .slice(offset, offset + limit)
+    .map(([name, { rule }]) => sites.statusOf(name, rule, survey))
   return { sites: statuses, total: found.length }
 }
 
@@ -265,7 +261,8 @@ async function showSite(sites: Sites, request: Request): Promise<SiteInfo | Refu
   const requestedName = requireSiteName(request)
   await request.api.node.readBarrier(LEADER_WAIT_MS)
   // The requested name may be an alias. A site's id is its first name.
-  const name = findSiteIdByName(requestedName, await sites.stored())
+  await sites.stored()
+  const name = sites.idOf(requestedName)
   if (name === undefined) return noSuchSite(requestedName)
 
   // A caller who may read the site but not change it gets the site with its secrets masked.

@@ -7,7 +7,7 @@
  *              judge them, and they are committed as one log entry
  *     serve    on each gateway, the compiler runs render/ and reloads nginx;
  *              features/certificates/sites/ gets the certificate
- *     status   `Sites` asks the gateways once for all sites; status.ts sums up each site
+ *     status   `Sites` asks the gateways once for all sites; model/health/site.ts judges each
  *
  * What must never happen: two sites have one name; a site loses a pool that it uses; a site's limit
  * or maintenance affects a request to another site; a write is reported as active while a gateway
@@ -19,6 +19,7 @@ import type { Config } from '../../../store/config/config.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Target } from '../../model/gateways/progress.ts'
 import { hasApplied } from '../../model/gateways/state.ts'
+import { type SiteFacts, type SiteHealth, siteHealth } from '../../model/health/site.ts'
 import { type Backends, streamBackendsOf } from '../../model/pools/route.ts'
 import type { SiteInfo, SiteStatus } from '../../model/sites/api-types.ts'
 import type { SiteCertificates } from '../../model/sites/certificate.ts'
@@ -27,7 +28,7 @@ import { maskSecrets } from '../../model/sites/options/values.ts'
 import { locationsOf, namesOf, pathKey, poolsOf } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { isStream } from '../../model/sites/streams.ts'
-import type { SiteHealth } from '../../model/traffic/problems.ts'
+import type { ReportedFaults } from '../../model/traffic/problems.ts'
 import type { Gateways, Reports } from '../compiler/feature.ts'
 import {
   HEALTH,
@@ -38,6 +39,7 @@ import {
   type ServerProbe,
   serverStatuses,
 } from '../pools/feature.ts'
+import { isInMaintenance } from '../traffic/feature.ts'
 import {
   BadSite,
   lastSiteChangeIndex,
@@ -49,8 +51,8 @@ import {
 import { SITE, serverBlockHash } from './kind.ts'
 import { Readiness, type ReadinessOptions } from './readiness.ts'
 import { streamTakeOverText } from './render/streams/gateway-streams.ts'
+import { faultsOf, withoutLocalFailures, withSocketHealth } from './reported.ts'
 import { siteTextAsync } from './site-text.ts'
-import { poolsWithSocketHealth, summarizeSiteState } from './status.ts'
 
 /** The stored sites and the gateways' reports at one moment. */
 export interface Survey {
@@ -58,6 +60,12 @@ export interface Survey {
   readonly reports: Reports
   /** Fresh probe results by pool. They are used until the health checker has stored results. */
   readonly probes?: ReadonlyMap<string, readonly ServerProbe[]>
+}
+
+/** What a verdict is about. By default, it is about the stored site on all its gateways. */
+interface Scope {
+  readonly nodes?: ReadonlySet<string> | undefined
+  readonly target?: Target
 }
 
 /** A request to one gateway to compile and reload. */
@@ -71,7 +79,7 @@ interface SitesOptions {
   readonly settings: Config['sites']
   readonly self: ReadinessOptions['self']
   /** Returns the health of the sites on this gateway. */
-  ownHealth(): SiteHealth
+  ownHealth(): ReportedFaults
 }
 
 export class Sites {
@@ -86,9 +94,12 @@ export class Sites {
    * which that hash last changed. A gateway must have reloaded for that index.
    */
   readonly #reloads = new Map<string, { site: Site; version: string; index: number }>()
+  /** The version of the rules from which `#reloads` was last updated. */
+  #recordedVersion = ''
+  #idsByAlias: Map<string, string> | null = null
 
   constructor({ book, gateways, certificates, prober, settings, self, ownHealth }: SitesOptions) {
-    this.readiness = new Readiness({ book, gateways, self })
+    this.readiness = new Readiness({ sites: this, gateways, self })
     gateways.ownHealth = ownHealth
     this.prober = prober
     this.book = book
@@ -103,7 +114,15 @@ export class Sites {
    */
   async stored(): Promise<StoredRulesByKind> {
     const rules = await this.book.current()
-    const sites = rules.stored(SITE)
+    const version = `${this.book.index} ${this.book.versions}`
+    if (version !== this.#recordedVersion) this.#recordReloads(rules.stored(SITE))
+    this.#recordedVersion = version
+    const kinds = new Map(this.book.kinds.map(kind => [kind.name, rules.stored(kind)]))
+    return kind => kinds.get(kind) ?? new Map()
+  }
+
+  #recordReloads(sites: ReadonlyMap<string, { rule: Site; index: number }>): void {
+    this.#idsByAlias = null
     for (const name of this.#reloads.keys()) if (!sites.has(name)) this.#reloads.delete(name)
     for (const [name, { rule: site, index }] of sites) {
       const known = this.#reloads.get(name)
@@ -115,9 +134,17 @@ export class Sites {
         index: known?.version === version ? known.index : index,
       })
     }
+  }
 
-    const kinds = new Map(this.book.kinds.map(kind => [kind.name, rules.stored(kind)]))
-    return kind => kinds.get(kind) ?? new Map()
+  /** Returns the id of the site with this name or alias, as of the last call of `stored`. */
+  idOf(name: string): string | undefined {
+    if (this.#reloads.has(name)) return name
+    this.#idsByAlias ??= new Map(
+      [...this.#reloads].flatMap(([id, { site }]) =>
+        (site.aliases ?? []).map(alias => [alias, id]),
+      ),
+    )
+    return this.#idsByAlias.get(name)
   }
 
   /**
@@ -173,41 +200,79 @@ export class Sites {
    * state, such as `live`.
    */
   statusOf(name: string, site: Site, survey: Survey): SiteStatus {
-    const { stored, reports } = survey
-    // `receipt` says what a gateway must have applied. It includes the site itself (`versions`), because a site may be
-    // limited to a group of gateways, and then only the gateways of that group are counted.
-    const receipt = { ...this.requiredIndexes(name, stored), versions: [site] }
-    const parts = {
-      pools: poolsOf(site).map(pool => ({
-        name: pool,
-        // A site's "own" pool holds the backends that the site's spec lists.
-        isOwn: storedPool(pool, stored)?.site === name,
-        paths: locationsOf(site).flatMap(([, location]) =>
-          location.pool === pool ? pathKey(location) || '/' : [],
-        ),
-        servers: this.serversOf(pool, storedPool(pool, stored), survey.probes?.get(pool)),
-      })),
-      certificate: this.certificates.stateOf(name, site),
-      gateways: {
-        ...siteGateways(receipt, reports),
-        ...(site.group && { group: site.group }),
-      },
-    }
-
-    const names = namesOf(name, site)
-    const summary = SITE.summary(site, name)
-    const state = summarizeSiteState(name, site, parts, survey)
-    // The health of backends on unix sockets is not stored, so it is taken from the reports.
-    const pools = poolsWithSocketHealth(name, parts, reports)
+    const facts = this.#factsOf(name, site, survey)
+    const certificate = this.certificates.stateOf(name, site)
+    const { gateways, faults } = facts
+    const { state, problems } = siteHealth({ ...facts, certificate })
     return {
       name,
-      names,
-      summary,
-      index: lastSiteChangeIndex(name, stored),
-      ...state,
-      ...parts,
-      pools,
+      names: namesOf(name, site),
+      summary: SITE.summary(site, name),
+      index: lastSiteChangeIndex(name, survey.stored),
+      state,
+      problems,
+      pools: this.#poolsOf(name, site, survey).map(pool =>
+        withSocketHealth(pool, faults, gateways.serving),
+      ),
+      certificate,
+      gateways,
     }
+  }
+
+  /**
+   * Returns the verdict on a site, or null if there is no such site.
+   * @param nodes judges only these gateways
+   */
+  healthOf(name: string, survey: Survey, nodes?: ReadonlySet<string>): SiteHealth | null {
+    const site = storedSite(name, survey.stored)
+    if (site === undefined) return null
+    const facts = this.#factsOf(name, site, survey, { nodes })
+    const certificate = this.certificates.stateOf(name, site)
+    // On the gateways outside its group, a site is off by intent.
+    const isElsewhere = nodes && facts.gateways.serving + facts.gateways.lacking.length === 0
+    return siteHealth({ ...facts, certificate, site: isElsewhere ? { off: true } : site })
+  }
+
+  /**
+   * Returns how much of a site these gateways do not serve, whichever version of it they run. The
+   * cluster's certificate is left out, because a gateway reports it if its own copy is missing.
+   */
+  lossOn(name: string, site: Site, survey: Survey, nodes: ReadonlySet<string>): number {
+    const target = { site: name, index: 0 }
+    return siteHealth(this.#factsOf(name, site, survey, { nodes, target })).loss
+  }
+
+  #factsOf(name: string, site: Site, survey: Survey, scope: Scope = {}): SiteFacts {
+    const { stored, reports, probes } = survey
+    const { nodes, target = this.requiredIndexes(name, stored) } = scope
+    // With `versions`, only the gateways of the site's group are counted.
+    const gateways = {
+      ...siteGateways({ ...target, versions: [site], nodes }, reports),
+      ...(site.group && { group: site.group }),
+    }
+    const allFaults = faultsOf(name, reports)
+    const faults = allFaults
+      .map(fault => ({ ...fault, nodes: fault.nodes.filter(node => nodes?.has(node) ?? true) }))
+      .filter(fault => fault.nodes.length > 0)
+    // All gateways have taken part in a fresh probe, and their own reports may be older.
+    const judged = { faults, serving: gateways.serving }
+    const pools = this.#poolsOf(name, site, survey).map(pool =>
+      probes?.get(pool.name)?.length ? pool : withoutLocalFailures(pool, allFaults, judged),
+    )
+    const isClosed = isInMaintenance(name, site, stored('maintenance'))
+    return { name, site, isClosed, pools, certificate: null, gateways, faults }
+  }
+
+  #poolsOf(name: string, site: Site, { stored, probes }: Survey): SiteStatus['pools'] {
+    return poolsOf(site).map(pool => ({
+      name: pool,
+      // A site's "own" pool holds the backends that the site's spec lists.
+      isOwn: storedPool(pool, stored)?.site === name,
+      paths: locationsOf(site).flatMap(([, location]) =>
+        location.pool === pool ? pathKey(location) || '/' : [],
+      ),
+      servers: this.serversOf(pool, storedPool(pool, stored), probes?.get(pool)),
+    }))
   }
 
   /**

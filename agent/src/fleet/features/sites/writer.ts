@@ -64,12 +64,6 @@ export function noSuchSite(name: string): Refusal {
   return refuse(404, 'NO_SITE', `there is no site ${name}; see "raft-nginx site list"`)
 }
 
-/** Returns the id of the site that has this name, perhaps as an alias. */
-export function findSiteIdByName(name: string, stored: StoredRulesByKind): string | undefined {
-  if (stored('site').has(name)) return name
-  return [...stored('site')].find(([id]) => storedSite(id, stored)?.aliases?.includes(name))?.[0]
-}
-
 /**
  * Writes or removes one site. Returns the result, or the HTTP reply for a refusal.
  * @throws BadSite, WriteFailed

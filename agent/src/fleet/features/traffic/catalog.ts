@@ -38,6 +38,8 @@ export interface KnownSite {
   /** The site's option `--connection-share`, which limits its connections in each nginx worker. */
   readonly connectionShare?: number | false | undefined
   readonly hasCache?: boolean
+  /** Whether nginx may write the site's responses to temporary files. */
+  readonly buffersResponses?: boolean
   /**
    * The site's stored settings. The field is missing while this gateway runs other settings because
    * of a rollout.
@@ -100,6 +102,11 @@ export function passesPathCheck(pool: KnownPool | undefined): boolean {
   )
 }
 
+/** Whether the site exists, is meant for this gateway, and is neither off nor in maintenance. */
+export function isOpenOn(node: string, site: KnownSite | undefined): boolean {
+  return site?.isOff === false && !site.isClosed && site.isFor?.(node) !== false
+}
+
 export const EMPTY_CATALOG: Catalog = { sites: new Map(), pools: new Map() }
 
 /**
@@ -122,12 +129,13 @@ function hasPathCheck({ check }: Pool): boolean {
   return check?.path.startsWith('/') === true
 }
 
-function isInMaintenance(
+export function isInMaintenance(
   name: string,
   site: Site,
-  hasMaintenanceRule: (host: string) => boolean,
+  rules: ReadonlyMap<string, { readonly rule: CommonFields }>,
 ): boolean {
   if (isStream(site)) return false
+  const hasMaintenanceRule = (host: string): boolean => isEnforced(rules.get(host)?.rule)
   // Maintenance is set in the site itself, or by a rule for all hosts (`*`) or for each of its
   // names.
   return (
@@ -160,7 +168,6 @@ function buildCatalog(
     return kind === undefined ? new Map() : rules.stored(kind)
   }
   const maintenanceRules = stored('maintenance')
-  const hasMaintenanceRule = (host: string): boolean => isEnforced(maintenanceRules.get(host)?.rule)
 
   // An edge (a gateway that is not a Raft member) checks its backends and resolves their names itself while it cannot
   // reach the members. These results are in `book.here`, so an edge reads its pools from there.
@@ -192,13 +199,14 @@ function buildCatalog(
       index,
       names: namesOf(name, site),
       isOff: !isEnforced(site),
-      isClosed: isInMaintenance(name, site, hasMaintenanceRule),
+      isClosed: isInMaintenance(name, site, maintenanceRules),
       isStream: isStream(site),
       pools: sitePools,
       mainPool: mainPoolOf(site),
       hasTlsBackends: locationsOf(site).some(([, location]) => speaksTls(location)),
       connectionShare: site.connectionShare,
       hasCache: [site, ...(site.paths ?? [])].some(({ cache }) => Boolean(cache)),
+      buffersResponses: locationsOf(site).some(([, each]) => each.cache || each.bufferResponses),
       settings: settingsUnlessStaged(book, name, site),
       ...(site.group && { isFor: (node: string) => book.groups.isIn(node, site.group) }),
     })

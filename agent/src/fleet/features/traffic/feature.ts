@@ -37,6 +37,7 @@ import { Totals } from './totals.ts'
 import { CallerView, scopesOf } from './view.ts'
 
 export type { OutcomeCounts, SiteCounts } from './by-path.ts'
+export { isInMaintenance } from './catalog.ts'
 export { BROKEN_OFF, requestPage } from './probes/page.ts'
 export { ProbeSchedule } from './probes/schedule.ts'
 export type { Target } from './probes/targets.ts'

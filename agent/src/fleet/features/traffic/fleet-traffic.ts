@@ -27,7 +27,6 @@
  */
 import { namesText } from '../../../shared/model/gateways/progress-text.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import { finishInTurns } from '../../../shared/os/turns.ts'
 import type { Gather } from '../../../store/platform/gather/gather.ts'
 import { type Query as AskGateways, byRole } from '../../../store/platform/gather/topic.ts'
 import type { Range } from '../../model/traffic/api-types.ts'
@@ -37,6 +36,7 @@ import { type Catalog, groupsOf, withCanaries } from './catalog.ts'
 import type { Outcome } from './collect/by-path-tally.ts'
 import { type EdgePart, edgeTrafficTopic, type TimedQuery, toEdgePart } from './edge-part.ts'
 import type { Monitor } from './health/monitor.ts'
+import type { SiteJudge } from './health/row-health.ts'
 import type { History } from './history/history.ts'
 import type { HistoryResult } from './history/types.ts'
 import type { Intake } from './intake.ts'
@@ -106,12 +106,16 @@ const SLOW_MEMBER_WAIT_MS = 300
  */
 const SKEW_MS_MIN = 2_000
 
+const NO_SITES: SiteJudge = () => null
+
 export class FleetTraffic {
   readonly monitor: Monitor
   readonly totals: Totals
   readonly byPath: ByPath
   readonly requests: FleetRequests
   readonly intake: TrafficOptions['intake']
+  /** Asks the gateways how the stored sites are doing. The sites feature replaces this default. */
+  judgeSites: (token: string | null) => Promise<SiteJudge> = async () => NO_SITES
   readonly #options: TrafficOptions
   /** The replies that are being computed or are cached, by query string. */
   readonly #replies = new Map<string, Promise<string>>()
@@ -174,12 +178,11 @@ export class FleetTraffic {
     if (cached !== undefined || this.#replies.size >= TRAFFIC_QUERIES_MAX) return cached ?? null
 
     const askedAt = performance.now()
-    const reply = this.#gatherParts(query, token).then(async gathered => {
-      // `finishInTurns` builds the reply in small pieces, so that the event loop is not blocked.
-      const work =
-        query.by === undefined ? buildDetail(gathered) : buildOverview(gathered, query.by)
-      return JSON.stringify(await finishInTurns<object>(work))
-    })
+    const reply = this.#gatherParts(query, token).then(gathered =>
+      JSON.stringify(
+        query.by === undefined ? buildDetail(gathered) : buildOverview(gathered, query.by),
+      ),
+    )
 
     const scheduleExpiry = (): void => {
       const costMs = Math.min(CACHE_MS_MAX, CACHE_FACTOR * (performance.now() - askedAt))
@@ -324,7 +327,12 @@ export class FleetTraffic {
     const now = this.#options.clock.wallMs()
     const catalog = await this.#options.catalog()
     const among = (id: string): boolean => isGatewaySelected(query, id, catalog)
-    const gathered = await this.#askForParts({ ...query, now }, { token, among })
+    const needsSites = (query.by ?? 'site') === 'site' || query.site !== undefined
+    const [gathered, judge] = await Promise.all([
+      this.#askForParts({ ...query, now }, { token, among }),
+      // The figures are shown even while this node cannot read its rules.
+      needsSites ? this.judgeSites(token).catch(() => NO_SITES) : NO_SITES,
+    ])
 
     // If a gateway has not responded, `silence` has the reason.
     const silent = gathered.responses.flatMap(({ nodes, silence }) =>
@@ -339,7 +347,7 @@ export class FleetTraffic {
     const [edgeSum = null] = edges.flatMap(({ value, nodes }) =>
       value ? { ...value, names: nodes } : [],
     )
-    return { query, now, catalog, parts, silent, edges: edgeSum }
+    return { query, now, catalog, parts, silent, edges: edgeSum, judge }
   }
 
   async #ownEdgePart({ now, ...query }: TimedQuery): Promise<EdgePart | null> {

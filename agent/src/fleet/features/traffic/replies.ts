@@ -5,15 +5,12 @@
  * each time step.
  *
  * Percentiles are computed from the summed histograms, never from the percentiles of the members.
- * The functions are generators (`Work`). Each `yield` says how much work was just done, and lets
- * the caller pause. So a large response does not block the event loop.
  *
  * `Sums` is an array of request counters. A *series* identifies a row: its field `of` is the kind
  * of row, and `server` means a backend. *Notes* are rankings, such as the busiest paths. The
  * *window* is the queried period, divided into time steps. The *catalog* is a summary of the stored
  * sites and pools.
  */
-import type { Work } from '../../../shared/lib/work.ts'
 import { namesText } from '../../../shared/model/gateways/progress-text.ts'
 import type {
   Breakdown,
@@ -24,7 +21,7 @@ import type {
 } from '../../model/traffic/api-types.ts'
 import { type Catalog, groupsOf } from './catalog.ts'
 import type { Ranking } from './collect/tally.ts'
-import { type MergedEdgeReport, RowHealth } from './health/row-health.ts'
+import { type MergedEdgeReport, RowHealth, type SiteJudge } from './health/row-health.ts'
 import { RankingsSum } from './history/notes.ts'
 import type { Row, Selector, Series } from './history/types.ts'
 import { type GatewayPart, gatewayRowOf, missingDataReason } from './part.ts'
@@ -53,21 +50,17 @@ export interface GatheredParts {
   readonly edges: MergedEdgeReport | null
   /** The gateways that did not respond, each with the reason. */
   readonly silent: TrafficOverview['missing']
+  readonly judge: SiteJudge
 }
 
-/** The cost of building one row of a response. The generators yield it, so that the caller knows when to pause. */
-const ROW_COST = 2
-
 /** Builds the overview, with one row for each site, pool, backend, gateway or group. */
-export function* buildOverview(gathered: GatheredParts, by: Breakdown): Work<TrafficOverview> {
+export function buildOverview(gathered: GatheredParts, by: Breakdown): TrafficOverview {
   const sum = new FleetSum(gathered)
-  const summed = by === 'gateway' || by === 'group' ? sum.gateways() : yield* sum.series()
-  const rows: TrafficOverview['rows'][number][] = []
-  for (const row of by === 'group' ? sum.groups() : summed) {
-    const curve = { requests: sum.rates(row.requests), errors: sum.rates(row.errors) }
-    rows.push({ ...(by === 'group' ? sum.groupRowOf(row) : sum.rowOf(row)), curve })
-    yield ROW_COST
-  }
+  const summed = by === 'gateway' || by === 'group' ? sum.gateways() : sum.series()
+  const rows = (by === 'group' ? sum.groups() : summed).map(row => ({
+    ...(by === 'group' ? sum.groupRowOf(row) : sum.rowOf(row)),
+    curve: { requests: sum.rates(row.requests), errors: sum.rates(row.errors) },
+  }))
   return { ...sum.commonFields(totalOf(summed.map(({ sums }) => sums))), by, rows }
 }
 
@@ -75,21 +68,17 @@ export function* buildOverview(gathered: GatheredParts, by: Breakdown): Work<Tra
  * Builds the detail of the one site, pool, backend, gateway or group that the query names: its
  * curves, the related rows, and its rankings.
  */
-export function* buildDetail(gathered: GatheredParts): Work<TrafficDetail> {
+export function buildDetail(gathered: GatheredParts): TrafficDetail {
   const sum = new FleetSum(gathered)
   const steps = Array.from({ length: sum.window.steps }, (): Sums => [])
   const notes = new RankingsSum()
   for (const part of sum.parts) {
     for (const [step, sums] of steps.entries()) addSums(sums, part.curve[step] ?? [])
     notes.add(part.notes)
-    yield steps.length / 4
   }
 
   const rows: Record<Dimension, TrafficRow[]> = { site: [], pool: [], server: [], gateway: [] }
-  for (const row of [...(yield* sum.series()), ...sum.gateways()]) {
-    rows[row.of].push(sum.rowOf(row))
-    yield ROW_COST
-  }
+  for (const row of [...sum.series(), ...sum.gateways()]) rows[row.of].push(sum.rowOf(row))
 
   const rates = (name: keyof typeof COUNTER_INDEX) =>
     sum.rates(steps.map(sums => countOf(sums, name)))
@@ -159,11 +148,11 @@ class FleetSum {
   readonly #seconds: number
 
   constructor(gathered: GatheredParts) {
-    const { query, now, catalog, parts, edges } = gathered
+    const { query, now, parts, edges } = gathered
     this.#gathered = gathered
     this.parts = edges === null ? parts : [...parts, edges]
     this.window = windowOf(query.range, now, query.by === undefined)
-    this.#health = new RowHealth(catalog, parts, edges, query.site)
+    this.#health = new RowHealth(gathered)
     // A part's `age` is the number of seconds that its counts reach back.
     const age = Math.max(0, ...this.parts.map(part => part.age ?? 0))
     this.#countedSeconds = countedSeconds(this.window, this.window.end - age)
@@ -205,7 +194,7 @@ class FleetSum {
     const figures = toApiFigures(sums, this.#seconds)
     return {
       ...(of === 'server' ? { name: server, pool: name } : { name }),
-      ...this.#health.of(row, figures.requests > figures.errors),
+      ...this.#health.of(row, figures),
       ...figures,
     }
   }
@@ -215,7 +204,7 @@ class FleetSum {
   }
 
   /** Returns the summed rows of sites, pools and backends, the busiest first. */
-  *series(): Work<Row[]> {
+  series(): Row[] {
     const { query, catalog } = this.#gathered
     const rows = new RowSum()
     // Start with an empty row for each stored site, pool or backend that the query selects and the
@@ -223,12 +212,7 @@ class FleetSum {
     for (const selector of new CallerView(query.scopes, catalog).selectionOf(query).rows)
       for (const series of storedSeries(selector, catalog)) rows.ensureRow(series)
 
-    for (const part of this.parts) {
-      for (const row of part.rows) {
-        rows.add(row)
-        yield 0.5
-      }
-    }
+    for (const part of this.parts) rows.addAll(part.rows)
     return rows.sorted()
   }
 

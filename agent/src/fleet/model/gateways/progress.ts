@@ -14,6 +14,7 @@ import {
   conditionsOf,
   failureOf,
   reloadedIndex,
+  type SiteCondition,
   siteConditionOf,
 } from '../../legacy/model/older-agents.ts'
 import type { GatewayReport, MemberRules } from './report.ts'
@@ -110,14 +111,31 @@ export function hasReached(report: GatewayReport, target: Target): boolean {
   return indexFindings(report, target).length === 0
 }
 
+/** Whether a gateway with this problem of a site fails some of the site's requests. */
+export function leavesPartUnserved(problem: Pick<Condition, 'reason'>): boolean {
+  return isReason(problem, 'directory-missing', 'directory-forbidden', 'certificate-missing')
+}
+
+/** Each report's problems are indexed once, because a list of sites looks up every site. */
+const indexes = new WeakMap<object, Map<string, SiteCondition[]>>()
+
+function conditionsBySite({ siteProblems = [] }: GatewayReport): Map<string, SiteCondition[]> {
+  const known = indexes.get(siteProblems)
+  if (known !== undefined) return known
+  const bySite = new Map<string, SiteCondition[]>()
+  for (const problem of siteProblems.map(siteConditionOf))
+    for (const site of problem.sites) bySite.set(site, [...(bySite.get(site) ?? []), problem])
+  indexes.set(siteProblems, bySite)
+  return bySite
+}
+
 function siteFinding(report: GatewayReport, { site, reloadIndex = 0 }: Target): Finding | null {
   // Until the compiler has written the change, its problems are those of an earlier version.
   if (site === undefined || (report.written ?? 0) < reloadIndex) return null
-  const own = (report.siteProblems ?? [])
-    .filter(({ sites }) => sites.includes(site))
-    .map(siteConditionOf)
+  const own = conditionsBySite(report).get(site) ?? []
   const main =
     own.find(({ isServed }) => !isServed) ??
+    own.find(leavesPartUnserved) ??
     own.find(each => isReason(each, 'site-outdated')) ??
     own[0]
   if (main === undefined) return null

@@ -106,6 +106,12 @@ function obstacleIn(state: State, reason: string): Obstacle {
   return isReason({ reason }, 'nginx-stopped') ? 'stopped' : 'unreachable'
 }
 
+export function noGatewayText({ group }: SiteGateways): string {
+  return group === undefined
+    ? 'no member has an nginx'
+    : `no gateway is in the group ${group}; see "raft-nginx group list"`
+}
+
 export function areAllOff(gateways: SiteGateways): boolean {
   const { failures } = siteVerdict(gateways)
   return failures.length > 0 && failures.every(({ obstacle }) => obstacle === 'offline')

@@ -63,7 +63,7 @@ export type NginxState = (typeof NGINX_STATES)[number]
 export type ServingProblem = Json<typeof servingProblem>
 export type Serving = Json<typeof serving>
 export type SiteFault = Json<typeof siteFaults>[number]
-export type SiteHealth = Pick<Serving, 'sitesWithErrors' | 'siteFaults'>
+export type ReportedFaults = Pick<Serving, 'sitesWithErrors' | 'siteFaults'>
 
 const NODES_NAMED_MAX = 5
 const EDGE_PROBLEMS_MAX = 500

@@ -27,6 +27,8 @@ export const workerUsage = z.object({
   descriptors: count,
   /** requests that the workers still process although their visitors have left */
   abandoned: count,
+  /** the disk for their temporary files */
+  isDiskFull: z.boolean().optional(),
   /** the busiest first; `most` is the count of one worker */
   backends: z
     .array(z.object({ address: z.string().max(200), total: count, most: count }))

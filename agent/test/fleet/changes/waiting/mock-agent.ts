@@ -1,7 +1,7 @@
 /** An agent of release 1.2.0 that accepts every write, and reports its gateways as a `State` says. For sites it uses today's leader. */
 import { awaitActivation } from '../../../../src/fleet/features/sites/activation.ts'
 import type { Sites, Survey } from '../../../../src/fleet/features/sites/sites.ts'
-import { summarizeSiteState } from '../../../../src/fleet/features/sites/status.ts'
+import { siteHealth } from '../../../../src/fleet/model/health/site.ts'
 import type { SiteInfo } from '../../../../src/fleet/model/sites/api-types.ts'
 import { siteGateways } from '../../../../src/fleet/model/sites/gateways.ts'
 import type { Site, SiteSpec } from '../../../../src/fleet/model/sites/site.ts'
@@ -155,12 +155,8 @@ export class MockAgent {
       },
     } as unknown as SiteInfo
     const site = { ...parts, name: SITE, names: [SITE], summary: 'redirects', index: INDEX }
-    const survey = { reports: { gateways: [], edges: [] } }
-    return {
-      ...site,
-      ...summarizeSiteState('shop.example', STORED_SITE as Site, parts, survey),
-      spec: STORED_SITE,
-    }
+    const { state, problems } = siteHealth({ ...site, site: {}, isClosed: false, faults: [] })
+    return { ...site, state, problems, spec: STORED_SITE }
   }
 
   async #writeSite(spec: SiteSpec | null): Promise<object> {

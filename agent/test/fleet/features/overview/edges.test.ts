@@ -9,16 +9,15 @@ import {
 import { Attendance } from '../../../../src/fleet/features/rollouts/attendance.ts'
 import { rankGateways, stageSizes } from '../../../../src/fleet/features/rollouts/stages.ts'
 import { requireActive } from '../../../../src/fleet/features/sites/cli/wait.ts'
-import { summarizeSiteState } from '../../../../src/fleet/features/sites/status.ts'
 import { POLICIES, type Policy } from '../../../../src/fleet/model/gateways/policies.ts'
 import { type Receipt, verdict } from '../../../../src/fleet/model/gateways/verdict.ts'
+import { siteHealth } from '../../../../src/fleet/model/health/site.ts'
 import type { SiteStatus } from '../../../../src/fleet/model/sites/api-types.ts'
 import {
   causeLines,
   siteGateways,
   siteVerdict,
 } from '../../../../src/fleet/model/sites/gateways.ts'
-import type { Site } from '../../../../src/fleet/model/sites/site.ts'
 import { activeLines } from '../../../../src/shared/model/gateways/progress-text.ts'
 import { EDGE_OFFLINE, NGINX_STOPPED } from '../../../../src/shared/model/gateways/reasons.ts'
 import { NAMES, thousandEdges } from './thousand.ts'
@@ -116,11 +115,10 @@ t.test('edges that are off count against a site only if no gateway serves it', a
     }))
     const gateways = siteGateways(SHOP, { gateways: [], edges: own })
     const parts = { pools: [], certificate: { state: 'off' }, gateways } as unknown as SiteStatus
-    const survey = { reports: { gateways: [], edges: [] } }
     return {
       ...parts,
       name: names.join(),
-      ...summarizeSiteState('shop.example', {} as Site, parts, survey),
+      ...siteHealth({ ...parts, site: {}, isClosed: false, faults: [] }),
     }
   }
   const sites = [siteOn('e001', 'e017'), siteOn('e017'), siteOn('e001', 'e017', 'e600')]

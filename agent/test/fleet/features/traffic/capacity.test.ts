@@ -53,7 +53,7 @@ t.test('visitors who give up, until the site responds or is changed', async t =>
   t.strictSame(await gateway.after(20), [], 'a scanner does not wait')
   visit(gateway, 'abandoned', 5, 1_000)
   t.match(await gateway.after(75), [/SiteErrors: site shop.example hangs on node0: 5 visitors/])
-  t.hasStrict(gateway.monitor.siteHealth().siteFaults, [{ site: SHOP, isDown: true }])
+  t.hasStrict(gateway.monitor.faults.siteFaults, [{ site: SHOP, isDown: true }])
   visit(gateway, 'succeededGet', 1, 5)
   t.strictSame(await gateway.after(1), [])
   visit(gateway, 'abandoned', 50, 30_000)
@@ -113,10 +113,10 @@ t.test('a site that nears its share, and one that has used it up', async t => {
     'RaftNginxCapacity: site shop.example has 300 requests open in a worker of node0, and may have 330',
   ])
   t.match(gateway.monitor.problems[0]?.remedy, /--connection-share.*host refresh --raise-limits/)
-  t.strictSame(gateway.monitor.siteHealth(), {}, 'its visitors are served')
+  t.strictSame(gateway.monitor.faults, {}, 'its visitors are served')
   hold(gateway, { [A]: 330 })
   t.match(await gateway.after(10), [/SiteErrors: site shop.example has 330 .* get 503/])
-  t.hasStrict(gateway.monitor.siteHealth().siteFaults, [{ site: SHOP, isDown: false }])
+  t.hasStrict(gateway.monitor.faults.siteFaults, [{ site: SHOP, isDown: false }])
 })
 
 t.test('two sites that fill the gateway are named', async t => {

@@ -43,7 +43,12 @@ t.test('edges count in every figure, with a bounded number of rows', async t => 
   const shop = 1 + (56 * (10 + 65)) / 2 - 11 - 20
   const sites = trafficOverview.parse(await ask({ by: 'site' }))
   t.match(sites.rows, [
-    { name: 'shop.example', requests: shop, health: 'degraded', cause: 'nginx is down on edge10' },
+    {
+      name: 'shop.example',
+      requests: shop,
+      health: 'degraded',
+      cause: 'nginx is down on 1 of 55 gateways: edge10',
+    },
     { requests: 48, health: 'failing', cause: /on edge58 .*; also on edge59, .* and 3 more$/ },
   ])
   t.match(sites.missing, [{ node: 'edge11, edge20' }])

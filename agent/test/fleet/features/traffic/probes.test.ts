@@ -4,7 +4,6 @@ import type { AddressInfo } from 'node:net'
 import { createServer } from 'node:tls'
 import t, { type Test } from 'tap'
 import { siteCertificate } from '../../../../../scripts/lib/site-certificate.ts'
-import { reportedFaultFindings } from '../../../../src/fleet/features/sites/status.ts'
 import { ByPath } from '../../../../src/fleet/features/traffic/by-path.ts'
 import { PathFailures } from '../../../../src/fleet/features/traffic/health/path-failures.ts'
 import { LocalNginxProber } from '../../../../src/fleet/features/traffic/probes/own-listeners.ts'
@@ -22,7 +21,6 @@ import {
   type Target,
 } from '../../../../src/fleet/features/traffic/probes/targets.ts'
 import type { Site } from '../../../../src/fleet/model/sites/site.ts'
-import type { SiteHealth } from '../../../../src/fleet/model/traffic/problems.ts'
 import { listen } from '../../../../src/shared/os/sockets.ts'
 import { type Fields, line, START, talliesOf } from './lines.ts'
 
@@ -168,20 +166,4 @@ t.test('a path that has worked and now fails is found, and one that never has is
   t.equal(after(120, '200'), undefined)
   t.strictSame(after(30, '404'), { text: '/checkout', hasErrors: false })
   t.equal(after(600, '404'), undefined, 'a page may be gone for good')
-})
-
-t.test('a site is down if it is down on all gateways that serve it, edges too', async t => {
-  const silent = { rules: null, failure: '' }
-  const findings = (member: SiteHealth, edge: SiteHealth) => {
-    const gateways = [{ node: 'a', ...silent, ...member }]
-    return reportedFaultFindings(
-      'shop',
-      { gateways, edges: [{ nodes: ['e'], ...silent, ...edge }] },
-      2,
-    )
-  }
-  const down = { siteFaults: [{ site: 'shop', problem: 'it fails', isDown: true }] }
-  t.strictSame(findings({}, {}), [])
-  t.strictSame(findings({}, down), [['degraded', 'e: it fails']])
-  t.strictSame(findings(down, { ...down, sitesWithErrors: ['shop'] }), [['down', 'a, e: it fails']])
 })

@@ -75,7 +75,7 @@ t.test('backends that answer errors are down until their start page works', asyn
   gateway.startPage = false
   gateway.count(countsOf(5, 500), { servers: [A, B] })
   for (let round = 0; round < 3; round++) t.match(await gateway.after(100), [/PoolDown/])
-  t.hasStrict(gateway.monitor.siteHealth().siteFaults, [{ site: SHOP[0], isDown: true }])
+  t.hasStrict(gateway.monitor.faults.siteFaults, [{ site: SHOP[0], isDown: true }])
   gateway.startPage = true
   t.strictSame(await gateway.after(1), [])
 })
@@ -98,7 +98,7 @@ async function workingGateway(changes = {}): Promise<FakeGateway> {
 
 t.test('a site whose pages now get 403 is down, until its start page is back', async t => {
   const gateway = await workingGateway()
-  const isDown = () => gateway.monitor.siteHealth().siteFaults?.[0]?.isDown
+  const isDown = () => gateway.monitor.faults.siteFaults?.[0]?.isDown
   gateway.startStatuses = { 'shop.example': 403 }
   const requests = [answered(403), { path: '/a.css' }, { path: '/a.css' }]
   t.strictSame(await gateway.visit(8, ...requests), [], 'a deployment takes a moment')
@@ -124,7 +124,7 @@ t.test('a site whose directory was emptied is down, and the remedy names it', as
   const gateway = await workingGateway(FILES)
   const requests = [{ status: '403' }, { path: '/a.html', status: '404' }]
   t.match(await gateway.visit(12, ...requests), [/now get 403 or 404$/])
-  t.hasStrict(gateway.monitor.siteHealth().siteFaults, [{ site: SHOP[0], isDown: true }])
+  t.hasStrict(gateway.monitor.faults.siteFaults, [{ site: SHOP[0], isDown: true }])
   t.match(gateway.monitor.problems[0]?.remedy, /^Check the files in \/var\/www\/shop on node0/)
   t.strictSame(await gateway.visit(1, { path: '/a.html' }), [])
 })
@@ -176,8 +176,7 @@ t.test('a quiet site is asked when another one fails on its backend', async t =>
   gateway.catalog = catalogWith(names, { pool: { servers: [serverOf(A)] } })
   Object.assign(gateway, { serversAccept: true, startPage: false })
   gateway.startStatuses = { 'fine.example': 200 }
-  const down = () =>
-    gateway.monitor.siteHealth().siteFaults?.map(({ site, isDown }) => isDown && site)
+  const down = () => gateway.monitor.faults.siteFaults?.map(({ site, isDown }) => isDown && site)
   await gateway.visit(6, { ...answered(499), time: '5.000', header: '-', upstreamStatus: '-' })
   await gateway.after(20)
   t.strictSame(down()?.sort(), ['blog.example', 'shop.example'])
@@ -192,7 +191,7 @@ t.test("a gateway's own verdict on a local backend replaces the stored one", asy
   t.match(await gateway.after(600), [/PoolDown: .*\(connection refused\) on node0$/])
   gateway.catalog = catalogWith(SHOP, { pool: { servers: [serverOf(A, DEAD)] } })
   gateway.verdict = { healthy: true, detail: 'connected', since: '' }
-  t.strictSame([await gateway.after(1), gateway.monitor.siteHealth()], [[], {}])
+  t.strictSame([await gateway.after(1), gateway.monitor.faults], [[], {}])
 })
 
 t.test('the stored state of a pool', async t => {

@@ -11,6 +11,7 @@ import { formatTable, joinLines } from '../../../../cli/context.ts'
 import { thousands } from '../../../../shared/lib/thousands.ts'
 import { isReason } from '../../../../shared/model/gateways/reasons.ts'
 import type { Behind } from '../../../model/gateways/verdict.ts'
+import { isUnobserved, unobservedBackends } from '../../../model/health/site.ts'
 import type { SiteStatus } from '../../../model/sites/api-types.ts'
 import { namesBehind, siteVerdict } from '../../../model/sites/gateways.ts'
 import { isCertificateProblem } from '../../../model/sites/problems.ts'
@@ -88,11 +89,14 @@ function backendsText({ name, servers }: SiteStatus['pools'][number], withCauses
   const up = servers.filter(({ state }) => state === 'up')
   const notes = servers.flatMap(({ address, state, healthy, detail }) => {
     if (state !== 'up') return `${address} ${state === 'drain' ? 'is drained' : 'is down'}`
+    if (healthy && isUnobserved({ healthy, detail }))
+      return `${address}: no response, but ${detail}`
     // `healthy` is null for a backend without a check result.
     return healthy || (healthy === false && !withCauses) ? [] : `${address}: ${detail}`
   })
-  const isChecked = up.length === 0 || up.some(({ healthy }) => healthy !== null)
-  const count = `${up.filter(({ healthy }) => healthy).length} of ${servers.length} healthy`
+  const checked = up.filter(server => server.healthy !== null && !isUnobserved(server))
+  const isChecked = up.length === 0 || checked.length > 0
+  const count = `${checked.filter(({ healthy }) => healthy).length} of ${servers.length} healthy`
   return `${[isChecked ? count : `${up.length} up`, ...firstLines(notes)].join('; ')} (pool ${name})`
 }
 
@@ -100,12 +104,15 @@ export function siteTable(sites: readonly SiteStatus[]): string {
   const rows = sites.map(({ name, names, state, pools, certificate, gateways, summary }) => {
     const servers = pools.flatMap(pool => pool.servers)
     const serving = servers.filter(server => server.state === 'up' && server.healthy !== false)
+    const unknown = unobservedBackends({ pools }).length
     const { source, daysLeft } = certificate
     const validity = certificate.state === 'valid' ? `${daysLeft} days` : certificate.state
     return [
       names.length > 1 ? `${name} +${names.length - 1}` : name,
       state,
-      pools.length === 0 ? '-' : `${serving.length} of ${servers.length}`,
+      pools.length === 0
+        ? '-'
+        : `${serving.length} of ${servers.length}${unknown > 0 ? `, ${unknown} unknown` : ''}`,
       source === 'off' ? '-' : `${source}, ${validity}`,
       servingCountText(gateways),
       summary,

@@ -29,12 +29,12 @@ import {
 } from '../../../model/sites/api-types.ts'
 import {
   causeLines,
+  noGatewayText,
   type SiteGateways,
   siteGateways,
   siteVerdict,
 } from '../../../model/sites/gateways.ts'
 import { awaitAllServed } from '../../certificates/commands.ts'
-import { noGatewayText } from '../status.ts'
 
 const WAIT_MS = 120_000
 const POLL_MS = 100

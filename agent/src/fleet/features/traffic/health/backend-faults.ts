@@ -9,8 +9,8 @@
  * it down.
  */
 import type { SiteFault } from '../../../model/traffic/problems.ts'
-import { isLocal, type LocalChecks } from '../../pools/feature.ts'
-import type { Catalog, KnownBackend, KnownPool } from '../catalog.ts'
+import type { LocalChecks } from '../../pools/feature.ts'
+import { type Catalog, isOpenOn, type KnownBackend, type KnownPool } from '../catalog.ts'
 import type { BackendFailures } from './server-failures.ts'
 
 const SERVERS_NAMED_MAX = 3
@@ -38,11 +38,13 @@ export function withLocalHealthChecks(
  * Returns a fault for each site whose pool has backends that fail on this gateway. A fault becomes
  * part of the site's status, and has a text such as `pool shop has no healthy backend:
  * 127.0.0.1:3000 (connection refused)`.
+ * @param poolsDown the pools that this gateway reports as having no healthy backend
  */
 export function backendFaults(
   node: string,
   catalog: Catalog,
   failures: Pick<BackendFailures, 'of'>,
+  poolsDown: ReadonlySet<string | undefined>,
 ): SiteFault[] {
   return [...catalog.pools].flatMap(([pool, { isOff, servers, sites }]) => {
     const up = isOff ? [] : servers.filter(({ state }) => state === 'up')
@@ -58,21 +60,24 @@ export function backendFaults(
     const failing = up.filter(localCause)
     const isDown = up.every(server => failing.includes(server) || server.healthy === false)
 
-    // If some backend of the pool still works, only the failing backends on this host are reported.
-    // The site's status already shows failing remote backends, from the stored health results.
-    const named = isDown ? failing : failing.filter(({ address }) => isLocal(address ?? ''))
+    // Until the agent's own test confirms failed requests, they do not take the site down.
+    const causeOf = (server: KnownBackend): string =>
+      localCause(server) || (failures.of(pool, server.address)?.cause ?? '')
+    const named =
+      failing.length === 0 && poolsDown.has(pool)
+        ? up.filter(server => server.healthy !== false && causeOf(server))
+        : failing
     if (named.length === 0) return []
 
-    const causes = backendCausesText(named, localCause)
+    const causes = backendCausesText(named, causeOf)
     const problem = `pool ${pool}${isDown ? ' has no healthy backend' : ''}: ${causes}`
     return sites.flatMap(site => {
       const known = catalog.sites.get(site)
-      // Skip a site that is unknown, switched off, in maintenance, or meant for other gateways.
-      if (known?.isOff !== false || known.isClosed || known.isFor?.(node) === false) return []
+      if (!isOpenOn(node, known)) return []
       const backends = { pool, areAllDown: isDown }
       // The site is down only if the failing pool is its main pool: the pool of `/`, or its only
       // pool.
-      return [{ site, problem, isDown: isDown && known.mainPool === pool, backends }]
+      return [{ site, problem, isDown: isDown && known?.mainPool === pool, backends }]
     })
   })
 }

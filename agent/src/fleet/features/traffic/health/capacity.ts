@@ -241,7 +241,7 @@ function sitesByBackend(
  * Returns the open connections to each site's backends. A site without open connections is left
  * out.
  */
-function connectionsBySite({ usage, catalog }: TrafficFacts): Map<string, OpenConnections> {
+export function connectionsBySite({ usage, catalog }: TrafficFacts): Map<string, OpenConnections> {
   const connections = new Map<string, OpenConnections>()
   if (usage === undefined || usage.backends.length === 0) return connections
   const addresses = usage.backends.map(({ address }) => address)

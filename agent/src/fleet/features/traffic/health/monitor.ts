@@ -14,28 +14,38 @@
 
 import type { WorkerUsage } from '../../../../shared/model/gateways/capacity-schema.ts'
 import type { Cancel, Clock } from '../../../../shared/os/clock.ts'
+import { isDiskShort } from '../../../model/gateways/capacity.ts'
 import type { GatewayReport } from '../../../model/gateways/report.ts'
+import { lossByFault } from '../../../model/health/site.ts'
 import { FURTHER, problemId } from '../../../model/problems.ts'
 import {
   FAULT_CHARS_MAX,
   type NginxState,
+  type ReportedFaults,
   type Serving,
   type ServingProblem,
   SITE_FAULTS_MAX,
   type SiteFault,
-  type SiteHealth,
 } from '../../../model/traffic/problems.ts'
 import type { LocalChecks } from '../../pools/feature.ts'
 import type { ByPath } from '../by-path.ts'
-import { type Catalog, EMPTY_CATALOG, type KnownBackend, passesPathCheck } from '../catalog.ts'
+import {
+  type Catalog,
+  EMPTY_CATALOG,
+  isOpenOn,
+  type KnownBackend,
+  passesPathCheck,
+} from '../catalog.ts'
 import type { Tally } from '../collect/tally.ts'
 import type { SiteProbes } from '../probes/site-probes.ts'
 import { backendFaults, withLocalHealthChecks } from './backend-faults.ts'
 import { type CapacityFacts, silentBackends } from './capacity.ts'
+import { FullDisk } from './full-disk.ts'
 import { LostPages } from './lost-pages.ts'
 import { type NginxVerdict, UNKNOWN_NGINX_STATE } from './nginx-watch.ts'
 import { PathFailures } from './path-failures.ts'
 import { findSuspicions, type HealthFacts } from './problems.ts'
+import { RefusedClients } from './refused-clients.ts'
 import { BackendFailures, type Probe } from './server-failures.ts'
 import { ERROR_LIMITS, SiteErrors } from './site-errors.ts'
 import { type Backend, StartPages } from './start-pages.ts'
@@ -102,6 +112,8 @@ export class Monitor {
   /** The catalog that the last evaluation used. */
   catalog: Catalog = EMPTY_CATALOG
   problems: readonly ServingProblem[] = []
+  /** This gateway's input to the verdict on each site. */
+  faults: ReportedFaults = {}
   readonly #options: MonitorOptions
   /**
    * Finds the sites with a high error rate.
@@ -122,12 +134,11 @@ export class Monitor {
    * counts as a failure too. For `#startPages`, only a 5xx status does.
    */
   readonly #lostStartPages: StartPages
+  readonly #refusedClients = new RefusedClients()
+  readonly #fullDisk = new FullDisk()
   /** The last second with a request, by pool. */
   readonly #lastRequestAt = new Map<string, number>()
   #nginx = UNKNOWN_NGINX_STATE
-  /** The effect of each current problem on the state of its site. */
-  #faults = new Map<ServingProblem, SiteFault>()
-  #backendFaults: readonly SiteFault[] = []
   /**
    * When each current suspicion first appeared, by the id of its problem. The time is given in
    * monotonic (`at`) and Unix (`since`) milliseconds.
@@ -200,6 +211,8 @@ export class Monitor {
     for (const [site, tally] of sites) {
       this.#unanswered.add(site, second, tally, catalog)
       this.#lostPages.add(site, second, tally, catalog)
+      this.#refusedClients.add(site, second, tally)
+      this.#fullDisk.add(site, second, tally, catalog.sites.get(site)?.buffersResponses ?? false)
     }
     // `side` is the pool to which nginx sent the requests. That may be a canary pool.
     for (const { side: pool, servers } of pools) {
@@ -264,7 +277,7 @@ export class Monitor {
 
   /** Evaluates all findings, and updates `problems`. */
   async evaluate(): Promise<void> {
-    const { id, clock, localChecks } = this.#options
+    const { clock, localChecks } = this.#options
     const stored = await this.#options.catalog()
     const catalog = localChecks ? withLocalHealthChecks(stored, localChecks) : stored
     const now = clock.now()
@@ -295,20 +308,32 @@ export class Monitor {
       if (!this.#needsVisitorToRecover(site)) this.#letErrorsExpire(site)
     this.#unanswered.forget(second, catalog)
 
+    const rules = catalog.sites.size > 0 ? this.#options.rules() : null
     const facts: HealthFacts = {
       ...this.#capacityFacts(),
       hasNewestRules: now - this.#hadNewestRulesAt < STALE_RULES_GRACE_MS,
       nginx: this.#nginx,
-      rules: catalog.sites.size > 0 ? this.#options.rules() : null,
+      rules,
       siteErrors,
       failingPaths: this.#pathFailures.failing,
       lostPages: this.#lostPages.failing(second, catalog),
+      refusing: this.#refusedClients.failing(second, catalog),
+      shortOfDisk: this.#fullDisk.failing(second, this.#diskSpace(rules)),
       unreachable: this.siteProbes?.unreachable(now) ?? new Map(),
       failures: this.#backendFailures,
       hasRecentRequests: pool => this.#lastRequestAt.has(pool),
     }
-    this.#updateProblems(findSuspicions(facts), now)
-    this.#backendFaults = backendFaults(id, catalog, this.#backendFailures)
+    const lasting = this.#lastingOf(findSuspicions(facts), now)
+    this.problems = lasting.flatMap(({ fault: _, isWeak, ...problem }) => (isWeak ? [] : problem))
+    this.faults = this.#faultsOf(lasting)
+  }
+
+  /** Returns null while the compiler does not report on the disk, as just after a reload. */
+  #diskSpace(rules: GatewayReport | null): 'enough' | 'short' | 'full' | null {
+    const usage = this.#options.usage?.()
+    if (usage === undefined) return null
+    if (usage.isDiskFull) return 'full'
+    return rules?.capacity && isDiskShort(rules.capacity) ? 'short' : 'enough'
   }
 
   /** Lets a site's errors expire with time. Otherwise they last until a request succeeds. */
@@ -385,30 +410,31 @@ export class Monitor {
       return [...all.slice(0, LISTED_MAX), { ...summary, ...cause }]
     })
     const hasSites = this.catalog.sites.size > 0
-    return { nginx: this.nginx, hasSites, problems, ...this.siteHealth(isVisible) }
+    const sitesWithErrors = this.faults.sitesWithErrors?.filter(site => isVisible({ site })) ?? []
+    const siteFaults = this.faults.siteFaults?.filter(({ site }) => isVisible({ site })) ?? []
+    return { nginx: this.nginx, hasSites, problems, ...reported(sitesWithErrors, siteFaults) }
   }
 
-  /**
-   * Returns this gateway's input to the status of each site: the sites that respond with errors, and the faults.
-   */
-  siteHealth(isVisible: IsVisible = () => true): SiteHealth {
-    const problems = this.problems.filter(isVisible)
-    const sitesWithErrors = problems.flatMap(({ alert, site }) =>
-      alert === 'RaftNginxSiteErrors' && site ? site : [],
-    )
-    const visibleBackendFaults = this.#backendFaults
-      .filter(({ site }) => isVisible({ site }))
-      .map(fault => ({ ...fault, problem: fault.problem.slice(0, FAULT_CHARS_MAX) }))
-    const siteFaults = [
-      ...visibleBackendFaults,
-      ...problems.flatMap(problem => this.#faults.get(problem) ?? []),
+  /** Returns the sites that respond with errors, and the worst fault of each site. */
+  #faultsOf(suspicions: readonly Suspicion[]): ReportedFaults {
+    const { id } = this.#options
+    const { catalog, problems } = this
+    const withAlert = (wanted: string) => problems.filter(({ alert }) => alert === wanted)
+    const poolsDown = new Set(withAlert('RaftNginxPoolDown').map(({ pool }) => pool))
+    const openSites = () => [...catalog.sites].filter(([, site]) => isOpenOn(id, site))
+    const faults = [
+      ...backendFaults(id, catalog, this.#backendFailures, poolsDown),
+      ...suspicions.flatMap(({ fault, site }) => {
+        if (fault === undefined) return []
+        return site ? { ...fault, site } : openSites().map(([name]) => ({ ...fault, site: name }))
+      }),
     ]
-      .sort((a, b) => Number(b.isDown) - Number(a.isDown))
-      .slice(0, SITE_FAULTS_MAX)
-    return {
-      ...(sitesWithErrors.length > 0 && { sitesWithErrors }),
-      ...(siteFaults.length > 0 && { siteFaults }),
-    }
+    const worst = new Map<string, SiteFault>()
+    for (const fault of faults.sort((a, b) => lossByFault(b) - lossByFault(a)))
+      if (!worst.has(fault.site) && worst.size < SITE_FAULTS_MAX)
+        worst.set(fault.site, { ...fault, problem: fault.problem.slice(0, FAULT_CHARS_MAX) })
+    const sitesWithErrors = withAlert('RaftNginxSiteErrors').flatMap(({ site }) => site ?? [])
+    return reported(sitesWithErrors, [...worst.values()])
   }
 
   /**
@@ -420,26 +446,27 @@ export class Monitor {
     return state === 'up' && !(this.#options.isEdge && healthy === false && share === 0)
   }
 
-  /** Sets `problems` to the suspicions that have lasted for their `waitMs`. */
-  #updateProblems(suspicions: readonly Suspicion[], now: number): void {
+  /** Returns the suspicions that have lasted for their `waitMs`. */
+  #lastingOf(suspicions: readonly Suspicion[], now: number): (Suspicion & { since: number })[] {
     const before = this.#firstSuspected
     this.#firstSuspected = new Map()
-    this.#faults = new Map()
-    this.problems = suspicions.flatMap(({ waitMs = 0, fault, ...problem }) => {
-      const subject = problemId({ ...problem, node: null })
+    return suspicions.flatMap(({ waitMs = 0, ...suspicion }) => {
+      const subject = problemId({ ...suspicion, node: null })
       const first = before.get(subject) ?? { at: now, since: this.#options.clock.wallMs() }
       this.#firstSuspected.set(subject, first)
-      if (now - first.at < waitMs) return []
-      const lasting = { ...problem, since: first.since }
-      if (fault && problem.site) {
-        const text = fault.problem.slice(0, FAULT_CHARS_MAX)
-        this.#faults.set(lasting, { ...fault, site: problem.site, problem: text })
-      }
-      return lasting
+      return now - first.at < waitMs ? [] : { ...suspicion, since: first.since }
     })
   }
 
   #second(): number {
     return Math.floor(this.#options.clock.wallMs() / 1000)
+  }
+}
+
+/** Leaves out the lists that are empty. */
+function reported(sitesWithErrors: string[], siteFaults: SiteFault[]): ReportedFaults {
+  return {
+    ...(sitesWithErrors.length > 0 && { sitesWithErrors }),
+    ...(siteFaults.length > 0 && { siteFaults }),
   }
 }

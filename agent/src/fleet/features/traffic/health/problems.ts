@@ -22,11 +22,11 @@ import {
 import type { GatewayReport } from '../../../model/gateways/report.ts'
 import { alertOf, obstacleOf } from '../../../model/gateways/state.ts'
 import { problemId } from '../../../model/problems.ts'
-import { SITE_ERRORS } from '../../../model/sites/problems.ts'
-import { type KnownBackend, type KnownPool, type KnownSite, passesPathCheck } from '../catalog.ts'
+import { DISK_FULL, SITE_ERRORS } from '../../../model/sites/problems.ts'
+import { type KnownBackend, type KnownPool, passesPathCheck } from '../catalog.ts'
 import type { SiteProbeFailures } from '../probes/site-probes.ts'
 import { backendCausesText } from './backend-faults.ts'
-import { type CapacityFacts, capacitySuspicions } from './capacity.ts'
+import { type CapacityFacts, capacitySuspicions, connectionsBySite } from './capacity.ts'
 import type { LostPagesState } from './lost-pages.ts'
 import type { NginxVerdict } from './nginx-watch.ts'
 import type { PathFailure } from './path-failures.ts'
@@ -48,6 +48,10 @@ export interface HealthFacts extends Omit<CapacityFacts, 'budget'> {
   readonly failingPaths: ReadonlyMap<string, PathFailure>
   /** The sites whose pages get 403 or 404. */
   readonly lostPages: ReadonlyMap<string, LostPagesState>
+  /** The TCP and UDP sites that refuse everybody, each with whether it used to serve one of them. */
+  readonly refusing: ReadonlyMap<string, boolean>
+  /** The sites whose requests fail because the disk for nginx's temporary files is full. */
+  readonly shortOfDisk: readonly string[]
   /** For each affected site, the failures of the agent's test connections to its own nginx. */
   readonly unreachable: ReadonlyMap<string, SiteProbeFailures>
   /** The backends on which this gateway's latest requests have failed. */
@@ -81,7 +85,6 @@ export function findSuspicions(facts: HealthFacts): Suspicion[] {
   )
   // The budget has nginx's limits on connections and files, as the compiler reports them.
   const capacity = { ...facts, budget: facts.rules?.capacity }
-  const errors = [...siteErrors(facts, pools), ...lostPages(facts), ...failingPaths(facts)]
   // A capacity problem is reported at once if the site also responds with errors.
   const capacityProblems = capacitySuspicions(capacity).map(suspicion =>
     suspicion.fault && facts.siteErrors.has(suspicion.site ?? '')
@@ -89,15 +92,26 @@ export function findSuspicions(facts: HealthFacts): Suspicion[] {
       : suspicion,
   )
 
-  // A capacity problem explains the site's errors, so they are not listed a second time.
-  const sitesOverCapacity = new Set(
-    capacityProblems.flatMap(({ site, fault }) => (fault ? site : [])),
-  )
+  // A site gets only the first of these problems, which explains the later ones.
+  const failures = [
+    ...capacityProblems.filter(({ fault }) => fault),
+    ...fullDisk(facts),
+    ...siteErrors(facts, pools),
+    ...lostPages(facts),
+    ...failingPaths(facts),
+    ...refusedClients(facts),
+  ]
+  const bySite = new Map<string | undefined, Suspicion>()
+  for (const failure of failures) {
+    const known = facts.catalog.sites.get(failure.site ?? '')
+    if (!known?.isOff && !known?.isClosed && !bySite.has(failure.site))
+      bySite.set(failure.site, failure)
+  }
   return [
     ...nginxDown(facts),
     ...pools,
-    ...capacityProblems,
-    ...errors.filter(({ site }) => !sitesOverCapacity.has(site)),
+    ...capacityProblems.filter(({ fault }) => !fault),
+    ...bySite.values(),
     ...notServed(facts),
   ]
 }
@@ -109,7 +123,9 @@ function nginxDown({ node, nginx: { state, cause } }: HealthFacts): Suspicion[] 
       ? `Start nginx on ${node}: "sudo systemctl restart nginx". Its error log and "nginx -t" say why it does not run`
       : `On ${node}, stop nginx's master with SIGTERM and its workers with SIGKILL, then start nginx again`
   const detail = `nginx on ${node} ${state === 'down' ? 'is down' : 'hangs'}: ${cause}`
-  return [{ alert: 'RaftNginxNginxDown', detail, remedy, waitMs: NGINX_DOWN_WAIT_MS }]
+  // The gateway's report on its rules shows an nginx that is stopped, but not one that hangs.
+  const fault = state === 'stuck' && { fault: { problem: 'its nginx hangs', isDown: true } }
+  return [{ alert: 'RaftNginxNginxDown', detail, remedy, waitMs: NGINX_DOWN_WAIT_MS, ...fault }]
 }
 
 /**
@@ -207,9 +223,8 @@ function failedRequests(
  */
 function siteErrors(facts: HealthFacts, poolsDown: readonly Suspicion[]): Suspicion[] {
   const down = new Map(poolsDown.map(({ pool, remedy }) => [pool, remedy]))
-  return [...facts.siteErrors].flatMap(([site, { requests, errors, isTotal }]): Suspicion[] => {
+  return [...facts.siteErrors].map(([site, { requests, errors, isTotal }]) => {
     const known = facts.catalog.sites.get(site)
-    if (known?.isOff || known?.isClosed) return []
     const pool = known?.pools.find(name => down.has(name))
     const errorCount = `${errors} of its last ${requests} requests on ${facts.node} got a 5xx status or broke off`
     const cause = pool === undefined ? '' : `, and its pool ${pool} has no healthy backend`
@@ -225,28 +240,39 @@ function siteErrors(facts: HealthFacts, poolsDown: readonly Suspicion[]): Suspic
     // `isTotal` says that nearly all of the latest requests have failed.
     const fault = isTotal && !passesCheck && { problem: SITE_ERRORS, isDown: true }
     const rest = { ...(causedBy && { causedBy }), ...(fault && { fault }) }
-    return [{ alert: 'RaftNginxSiteErrors', site, detail, remedy, ...rest }]
+    return { alert: 'RaftNginxSiteErrors', site, detail, remedy, ...rest }
+  })
+}
+
+/** Returns the suspicion that a site's requests fail on this gateway in the way that `fault` says. */
+function failingSite(
+  { node }: HealthFacts,
+  site: string,
+  fault: NonNullable<Suspicion['fault']>,
+  remedy: string,
+): Suspicion {
+  const detail = `site ${site} on ${node}: ${fault.problem}`
+  return { alert: 'RaftNginxSiteErrors', site, detail, remedy, fault }
+}
+
+function fullDisk(facts: HealthFacts): Suspicion[] {
+  const remedy = `Free some space on ${facts.node}, or move nginx's client_body_temp_path to a larger disk`
+  return facts.shortOfDisk.map(site => {
+    const isDown = facts.siteErrors.get(site)?.isTotal ?? false
+    return failingSite(facts, site, { problem: DISK_FULL, isDown }, remedy)
   })
 }
 
 /** Returns a suspicion for each site whose pages used to work, and now get 403 or 404. */
-function lostPages({
-  node,
-  catalog,
-  lostPages: found,
-  siteErrors: errors,
-}: HealthFacts): Suspicion[] {
-  return [...found].flatMap(([site, { statuses, isDown }]): Suspicion[] => {
-    const known = catalog.sites.get(site)
-    if (known === undefined || known.isOff || known.isClosed || errors.has(site)) return []
+function lostPages(facts: HealthFacts): Suspicion[] {
+  return [...facts.lostPages].map(([site, { statuses, isDown }]) => {
     const problem = `its pages used to work, but now get ${statuses.join(' or ')}`
-    const detail = `site ${site} on ${node}: ${problem}`
-    const remedy = missingPagesRemedy(node, site, known)
-    return [{ alert: 'RaftNginxSiteErrors', site, detail, remedy, fault: { problem, isDown } }]
+    return failingSite(facts, site, { problem, isDown }, missingPagesRemedy(facts, site))
   })
 }
 
-function missingPagesRemedy(node: string, site: string, { settings, pools }: KnownSite): string {
+function missingPagesRemedy({ node, catalog }: HealthFacts, site: string): string {
+  const { settings, pools = [] } = catalog.sites.get(site) ?? {}
   const files = `the files in ${settings?.directory ?? "the site's directories"} on ${node}, and their permissions`
   const hasFiles = settings?.directory !== undefined || pools.length === 0
   return `Check ${hasFiles ? files : "the application's log"}. "raft-nginx site logs ${site} --status 4xx" shows the requests, and "raft-nginx log" the latest changes`
@@ -256,24 +282,27 @@ function missingPagesRemedy(node: string, site: string, { settings, pools }: Kno
  * Returns a suspicion for each site on which one host name or path always fails. Such failures may
  * be too few to give the whole site a high error rate.
  */
-function failingPaths({
-  node,
-  catalog,
-  failingPaths: found,
-  lostPages: lost,
-  siteErrors: errors,
-}: HealthFacts): Suspicion[] {
-  return [...found].flatMap(([site, { text, hasErrors }]): Suspicion[] => {
-    const known = catalog.sites.get(site)
-    if (known === undefined || known.isOff || known.isClosed || errors.has(site)) return []
-    if (lost.has(site)) return []
+function failingPaths(facts: HealthFacts): Suspicion[] {
+  return [...facts.failingPaths].flatMap(([site, { text, hasErrors }]) => {
+    if (!facts.catalog.sites.has(site)) return []
     const problem = `${text} used to work, but now every request for it ${hasErrors ? 'fails' : 'gets 404'}`
-    const detail = `site ${site} on ${node}: ${problem}`
     const remedy = hasErrors
       ? `"raft-nginx site logs ${site} --status errors" shows the causes, and "raft-nginx log" the latest changes`
-      : missingPagesRemedy(node, site, known)
-    const fault = { problem, isDown: false }
-    return [{ alert: 'RaftNginxSiteErrors', site, detail, remedy, fault }]
+      : missingPagesRemedy(facts, site)
+    return failingSite(facts, site, { problem, isDown: false }, remedy)
+  })
+}
+
+/** Returns a suspicion for each TCP or UDP site that refuses everybody, and has no open session. */
+function refusedClients(facts: HealthFacts): Suspicion[] {
+  if (facts.refusing.size === 0) return []
+  const open = connectionsBySite(facts)
+  return [...facts.refusing].flatMap(([site, hasServedThem]) => {
+    // Connections to a backend that other sites use too may belong to those sites.
+    if (open.get(site)?.sites.length === 1) return []
+    const fault = { problem: 'it has refused every client since its last change', isDown: false }
+    const remedy = `Check its --allow, --deny and TLS. "raft-nginx site logs ${site}" shows the clients, and "raft-nginx log" the latest changes`
+    return { ...failingSite(facts, site, fault, remedy), isWeak: !hasServedThem }
   })
 }
 

@@ -1,7 +1,7 @@
 /**
- * Computes the column `health` of `top`: for each site, pool, backend, gateway and group, a verdict
+ * Computes the column `health` of `top`: for each site, pool, backend, gateway and group, a word
  * such as `ok`, `degraded` or `failing`, with its cause. replies.ts creates one `RowHealth` for
- * each response, from the stored sites and pools and from the problems that the gateways report.
+ * each response. A stored site's word is a translation of `siteHealth`.
  *
  * The *catalog* is a summary of the stored sites and pools. In the names of fields and types,
  * `server` means a backend. A problem's `alert` names its kind, such as `RaftNginxPoolDown`.
@@ -9,17 +9,16 @@
 
 import { thousands } from '../../../../shared/lib/thousands.ts'
 import { namesText } from '../../../../shared/model/gateways/progress-text.ts'
+import { UDP_SILENCE } from '../../../model/health/backend.ts'
+import { isUnobserved, type SiteHealth } from '../../../model/health/site.ts'
 import { joinProblems } from '../../../model/problems.ts'
-import type { Health } from '../../../model/traffic/api-types.ts'
-import {
-  type EdgeProblem,
-  edgesOf,
-  reportOfEdges,
-  type ServingProblem,
-} from '../../../model/traffic/problems.ts'
+import { errorsHint } from '../../../model/sites/problems.ts'
+import type { Health, TrafficFigures } from '../../../model/traffic/api-types.ts'
+import { reportOfEdges, type ServingProblem } from '../../../model/traffic/problems.ts'
 import { type Catalog, groupsOf, type KnownBackend } from '../catalog.ts'
 import type { EdgePart } from '../edge-part.ts'
 import { OTHER, type Series } from '../history/types.ts'
+import type { Subject } from '../view.ts'
 import {
   type GatewayHealthReport,
   gatewayVerdict,
@@ -35,13 +34,32 @@ import {
  */
 export type MergedEdgeReport = EdgePart & { readonly names: readonly string[] }
 
+/** Judges a stored site on these gateways, or on all. Returns null for any other name. */
+export type SiteJudge = (name: string, nodes?: ReadonlySet<string>) => SiteHealth | null
+
+interface RowFacts {
+  readonly query: Subject
+  readonly catalog: Catalog
+  readonly parts: readonly GatewayHealthReport[]
+  readonly edges: MergedEdgeReport | null
+  readonly judge: SiteJudge
+}
+
+const SITE_WORDS: Readonly<Record<SiteHealth['state'], Verdict>> = {
+  live: OK,
+  pending: healthVerdict('unknown', ''),
+  degraded: healthVerdict('degraded', ''),
+  down: healthVerdict('failing', ''),
+  maintenance: healthVerdict('off', 'in maintenance'),
+  off: healthVerdict('off', 'switched off'),
+}
+
 export class RowHealth {
-  readonly #catalog: Catalog
-  readonly #members: readonly GatewayHealthReport[]
-  readonly #edges: MergedEdgeReport | null
-  readonly #queriedSite: string | undefined
-  /** The edges' `RaftNginxSiteNotServed` problem for each site. */
-  readonly #notServed = new Map<string | undefined, EdgeProblem>()
+  readonly #facts: RowFacts
+  /** The health of each gateway that has responded. */
+  readonly #gateways = new Map<string, Health>()
+  /** The gateways to which the query is limited, if it is. */
+  readonly #selected: ReadonlySet<string> | undefined
   /** The gateways of each group. The map is built on first use. */
   #gatewaysByGroup: Map<string, string[]> | null = null
   /**
@@ -52,31 +70,23 @@ export class RowHealth {
   /** The cause of each failing backend, by `POOL ADDRESS`. */
   readonly #failures = new Map<string, string>()
 
-  /**
-   * @param site the site that the query is about, if any. A gateway then also counts as failing if
-   * this site fails on it.
-   */
-  constructor(
-    catalog: Catalog,
-    members: readonly GatewayHealthReport[],
-    edges: MergedEdgeReport | null = null,
-    site?: string,
-  ) {
-    this.#queriedSite = site
-    this.#edges = edges
-    this.#catalog = catalog
-    this.#members = members
+  constructor(facts: RowFacts) {
+    const { query, parts: members, edges } = facts
+    this.#facts = facts
+    for (const member of members) this.#gateways.set(member.node, gatewayVerdict(member).health)
+    for (const name of edges?.names ?? []) this.#gateways.set(name, 'ok')
+    for (const name of edges?.degraded ?? []) this.#gateways.set(name, 'degraded')
+    for (const name of edges?.down ?? []) this.#gateways.set(name, 'failing')
+    this.#selected = (query.gateway ?? query.group) ? new Set(this.#gateways.keys()) : undefined
 
     const reported = members.flatMap(({ node, problems }) =>
       problems.map(problem => ({ ...problem, node })),
     )
     const edgeProblems = edges?.problems ?? []
-    for (const problem of edgeProblems)
-      if (problem.alert === 'RaftNginxSiteNotServed') this.#notServed.set(problem.site, problem)
     // `reportOfEdges` converts a problem that edges report into the format in which members report theirs.
     // `joinProblems` merges the problems that several gateways report about the same thing.
     for (const problem of joinProblems([...reported, ...edgeProblems.map(reportOfEdges)]).reverse())
-      this.#problems.set(`${problem.alert} ${problem.site ?? problem.pool}`, problem)
+      this.#problems.set(`${problem.alert} ${problem.site ?? problem.pool ?? ''}`, problem)
 
     const failing = members.flatMap(({ node, failingServers }) =>
       failingServers.map(failure => ({ ...failure, node })),
@@ -88,16 +98,23 @@ export class RowHealth {
   /**
    * Returns the health of a site, pool, backend or gateway. The field `of` says which of these. For
    * a backend, `name` is its pool and `server` its address.
-   * @param hasAnswered whether the row has a request without an error in the queried time range. If
-   * so, a pool or backend without health checks counts as ok.
+   * @param figures of the queried time range. If they have a response without an error, a row
+   * without health checks counts as ok.
    */
-  of({ of, name, server }: Series, hasAnswered: boolean): Verdict {
-    if (of === 'site') return this.#siteHealth(name)
+  of({ of, name, server }: Series, figures: TrafficFigures): Verdict {
     if (of === 'gateway') return this.#gatewayHealth(name)
-    const known = this.#catalog.pools.get(name)?.servers ?? []
-    const found = known.find(backend => (backend.address ?? backend.name) === server)
+    const { sites, pools } = this.#facts.catalog
+    const backends = (of === 'site' ? (sites.get(name)?.pools ?? []) : [name]).flatMap(
+      pool => pools.get(pool)?.servers ?? [],
+    )
+    // nginx logs a UDP session as a success even if its backend has sent nothing.
+    const isSilent = figures.bytesOut === 0 && backends.some(({ detail }) => detail === UDP_SILENCE)
+    const hasResponded = figures.requests > figures.errors + figures.refused && !isSilent
+    if (of === 'site') return this.#siteRow(name, hasResponded, this.#selected)
+
+    const found = backends.find(backend => (backend.address ?? backend.name) === server)
     const verdict = of === 'pool' ? this.#poolHealth(name) : this.#backendHealth(name, found)
-    return verdict.health === 'unknown' && hasAnswered ? OK : verdict
+    return verdict.health === 'unknown' && hasResponded ? OK : verdict
   }
 
   ofGroup(group: string): Verdict {
@@ -110,8 +127,8 @@ export class RowHealth {
 
   #groupGateways(): Map<string, string[]> {
     const groups = new Map<string, string[]>()
-    for (const name of [...this.#members.map(({ node }) => node), ...(this.#edges?.names ?? [])]) {
-      for (const group of groupsOf(this.#catalog, name)) {
+    for (const name of this.#gateways.keys()) {
+      for (const group of groupsOf(this.#facts.catalog, name)) {
         const gateways = groups.get(group) ?? []
         gateways.push(name)
         groups.set(group, gateways)
@@ -125,13 +142,8 @@ export class RowHealth {
    * on all these gateways.
    */
   #gatewaySetHealth(names: readonly string[]): Verdict {
-    const namesWithHealth = (health: Health, edges: readonly string[] = []): string[] => {
-      const members = this.#members.filter(member => gatewayVerdict(member).health === health)
-      const all = new Set([...members.map(({ node }) => node), ...edges])
-      return names.filter(name => all.has(name))
-    }
-    const down = namesWithHealth('failing', this.#edges?.down)
-    const degraded = namesWithHealth('degraded', this.#edges?.degraded)
+    const down = names.filter(name => this.#gateways.get(name) === 'failing')
+    const degraded = names.filter(name => this.#gateways.get(name) === 'degraded')
 
     const countText = (affected: readonly string[]) =>
       `${thousands(affected.length)} of ${thousands(names.length)} gateways: ${namesText(affected)}`
@@ -153,11 +165,11 @@ export class RowHealth {
     if (healthy === false) return healthVerdict('failing', `its check fails: ${detail}`)
     const failure = this.#failures.get(`${pool} ${address}`)
     if (failure !== undefined) return healthVerdict('failing', failure)
-    return healthy ? OK : healthVerdict('unknown', detail)
+    return healthy && !isUnobserved(server) ? OK : healthVerdict('unknown', detail)
   }
 
   #poolHealth(name: string): Verdict {
-    const pool = this.#catalog.pools.get(name)
+    const pool = this.#facts.catalog.pools.get(name)
     if (pool === undefined) return healthVerdict('off', 'no such pool')
     if (pool.isOff) return healthVerdict('off', 'switched off')
     const problem = this.#problems.get(`RaftNginxPoolDown ${name}`)
@@ -170,78 +182,47 @@ export class RowHealth {
     if (up === 0) return healthVerdict('off', 'no backend is up')
     const cause = `${failing} of ${up} backends of pool ${name} ${failing === 1 ? 'fails' : 'fail'}`
     if (failing > 0) return healthVerdict(failing === up ? 'failing' : 'degraded', cause)
-    return count('ok') > 0 ? OK : healthVerdict('unknown', 'not checked')
+    return count('ok') > 0 ? OK : healthVerdict('unknown', pool.servers[0]?.detail ?? '')
   }
 
-  #siteHealth(name: string): Verdict {
-    const site = this.#catalog.sites.get(name)
-    if (site?.isOff) return healthVerdict('off', 'switched off')
-    if (site?.isClosed) return healthVerdict('off', 'in maintenance')
+  /** Translates the verdict on a site. `nodes` limits the verdict to these gateways. */
+  #siteRow(name: string, hasResponded: boolean, nodes?: ReadonlySet<string>): Verdict {
+    const verdict = this.#facts.judge(name, nodes)
+    if (verdict === null) return this.#ownServerHealth(name)
+    const { state, problems, unobserved } = verdict
+    if (state === 'live' && unobserved.length > 0 && !hasResponded)
+      return healthVerdict('unknown', `nothing shows whether ${namesText(unobserved)} works`)
+
+    // A change that is overdue is a problem, as in `status`.
+    const isOverdue = state === 'pending' && this.#problems.has(`RaftNginxSiteNotServed ${name}`)
+    const { health, cause } = SITE_WORDS[isOverdue ? 'degraded' : state]
+    return healthVerdict(health, cause || (problems[0] ?? '').replace(errorsHint(name), ''))
+  }
+
+  /** Of a `server` block that the operator has written, only its errors and nginx are known. */
+  #ownServerHealth(name: string): Verdict {
     const errors = this.#problems.get(`RaftNginxSiteErrors ${name}`)
     if (errors !== undefined) return healthVerdict('failing', errors.detail)
-    const pools = (site?.pools ?? []).map(pool => this.#poolHealth(pool))
-    const failing = pools.find(({ health }) => health === 'failing')
-    return (
-      failing ??
-      this.#siteHealthOnGateways(name) ??
-      pools.find(pool => pool.health === 'degraded') ??
-      OK
-    )
+    const isNginxDown = this.#problems.has('RaftNginxNginxDown ')
+    return isNginxDown ? this.#gatewaySetHealth([...this.#gateways.keys()]) : OK
   }
 
-  /**
-   * Returns a verdict if some gateways do not serve the site: `failing` if none serves it, else
-   * `degraded`. Returns null if all serve it.
-   */
-  #siteHealthOnGateways(site: string): Verdict | null {
-    // A site may be limited to a group of gateways. `isFor` tests whether a gateway is in that
-    // group.
-    const { isFor = () => true } = this.#catalog.sites.get(site) ?? {}
-    const gateways = this.#members.filter(({ node, nginx }) => nginx !== 'unknown' && isFor(node))
-    const memberProblems = gateways.flatMap(
-      ({ problems }) =>
-        problems.find(
-          problem =>
-            problem.alert === 'RaftNginxNginxDown' ||
-            (problem.alert === 'RaftNginxSiteNotServed' && problem.site === site),
-        ) ?? [],
-    )
-
-    const notServed = this.#notServed.get(site)
-    const down = this.#edges?.down.filter(isFor) ?? []
-    const cause =
-      memberProblems[0]?.detail ??
-      (notServed && reportOfEdges(notServed).detail) ??
-      (down.length > 0 ? `nginx is down on ${namesText(down)}` : null)
-    if (cause === null) return null
-
-    // `edgesOf` returns the number of edges that have the problem.
-    const notServingCount =
-      memberProblems.length + down.length + (notServed ? edgesOf(notServed) : 0)
-    const gatewayCount = gateways.length + (this.#edges?.names.filter(isFor).length ?? 0)
-    return healthVerdict(notServingCount >= gatewayCount ? 'failing' : 'degraded', cause)
-  }
-
-  /**
-   * Returns a member's health. If the query is about one site, the member is also `failing` if that
-   * site has errors there, or if one of the site's pools is down there.
-   */
+  /** If the query is about one site, a member's row shows how that site is doing there. */
   #memberHealth(member: GatewayHealthReport): Verdict {
+    const { site } = this.#facts.query
     const verdict = gatewayVerdict(member)
-    if (verdict.health !== 'ok' || this.#queriedSite === undefined) return verdict
-    const { pools = [] } = this.#catalog.sites.get(this.#queriedSite) ?? {}
-    const problem = member.problems.find(({ alert, site, pool = '' }) =>
-      alert === 'RaftNginxPoolDown'
-        ? pools.includes(pool)
-        : alert === 'RaftNginxSiteErrors' && site === this.#queriedSite,
-    )
-    return problem === undefined ? verdict : healthVerdict('failing', problem.detail)
+    if (site === undefined || verdict.health === 'off') return verdict
+    const errors = member.problems.find(({ alert }) => alert === 'RaftNginxSiteErrors')
+    if (!this.#facts.catalog.sites.has(site))
+      return errors === undefined ? verdict : healthVerdict('failing', errors.detail)
+    const ofSite = this.#siteRow(site, true, new Set([member.node]))
+    return ofSite.health === 'failing' || ofSite.health === 'degraded' ? ofSite : verdict
   }
 
   #gatewayHealth(id: string): Verdict {
-    const member = this.#members.find(({ node }) => node === id)
+    const member = this.#facts.parts.find(({ node }) => node === id)
     if (member !== undefined) return this.#memberHealth(member)
-    const { gateways = [], names = [] } = this.#edges ?? {}
+    const { gateways = [], names = [] } = this.#facts.edges ?? {}
 
     // The id names an edge, or the row `(other)` for all edges without a row of their own.
     if (id !== OTHER) return gateways.find(({ name }) => name === id)?.trouble ?? OK

@@ -11,7 +11,9 @@ export interface Suspicion extends Omit<ServingProblem, 'since'> {
   /**
    * What the problem adds to the status of its site: a text, and whether the site is down. The
    * field is left out if the status shows the problem anyway, as it does for a pending reload or
-   * for a high error rate.
+   * for a high error rate. The fault of a problem without a site applies to all sites.
    */
   readonly fault?: Omit<SiteFault, 'site'>
+  /** The evidence is too weak for an alert, so only the status of the site shows the fault. */
+  readonly isWeak?: boolean
 }

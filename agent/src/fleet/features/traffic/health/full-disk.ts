@@ -1,0 +1,56 @@
+/**
+ * Finds the sites whose requests fail because the disk for nginx's temporary files is full. nginx
+ * then responds with 500 to an upload that it cannot store, and breaks off a response that it
+ * cannot buffer. While the disk is nearly full, the limits on uploads respond with 503. Times are
+ * Unix seconds.
+ */
+import type { SiteTally } from '../collect/tally.ts'
+import { parseLine } from '../requests/parse.ts'
+
+/** A site is reported after this many failures, with at most `QUIET_SECONDS` between two. */
+const FAILURES_MIN = 3
+const QUIET_SECONDS = 60
+/** The number of log lines that are parsed for each site and second, as a sample. */
+const LINES_MAX = 10
+
+type Space = 'enough' | 'short' | 'full'
+
+export class FullDisk {
+  readonly #bySite = new Map<string, { readonly failures: number; readonly at: number }>()
+  #space: Space = 'enough'
+
+  /**
+   * Adds a site's requests of the second `at`.
+   * @param buffersResponses whether nginx may write the site's responses to temporary files
+   */
+  add(site: string, at: number, { outcomes }: SiteTally, buffersResponses: boolean): void {
+    if (this.#space === 'enough') return
+    const isFull = this.#space === 'full'
+    const errors = outcomes.get('serverErrors')?.lines.slice(-LINES_MAX).map(parseLine) ?? []
+    const uploads = errors.filter(
+      ({ limitedBy, status, attempts }) =>
+        limitedBy === 'upload space' || (isFull && status === 500 && attempts.length === 0),
+    )
+    const downloads = isFull && buffersResponses ? outcomes.get('incomplete')?.lines : undefined
+    const failures = uploads.length + (downloads?.length ?? 0)
+    if (failures > 0)
+      this.#bySite.set(site, { at, failures: failures + (this.#bySite.get(site)?.failures ?? 0) })
+  }
+
+  /**
+   * Returns the failing sites. A load balancer stops sending their visitors, so a site stays failing
+   * without requests for as long as the disk is full.
+   * @param space null if it is not known at the moment
+   */
+  failing(now: number, space: Space | null): string[] {
+    const hasGainedRoom = space === 'enough' || (space === 'short' && this.#space === 'full')
+    this.#space = space ?? this.#space
+    for (const [site, { at, failures }] of this.#bySite) {
+      const lasts = this.#space === 'full' && failures >= FAILURES_MIN
+      if (hasGainedRoom || (now - at > QUIET_SECONDS && !lasts)) this.#bySite.delete(site)
+    }
+    return [...this.#bySite].flatMap(([site, { failures }]) =>
+      failures < FAILURES_MIN ? [] : site,
+    )
+  }
+}
