@@ -71,11 +71,7 @@ export function SiteView({ name }: { readonly name: string }): JSX.Element {
         {site?.mayChange && <SiteActions site={site} />}
       </Heading>
       <Progress of={polled} />
-      <Causes
-        site={name}
-        condition={condition}
-        causes={causesOf(site, condition)}
-      />
+      <Causes site={name} condition={condition} causes={causesOf(site, condition)} />
       {site && <Parts site={site} />}
       {traffic && <Missing {...traffic} />}
       <Card title="Traffic" tools={ranges}>

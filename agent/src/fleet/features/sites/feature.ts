@@ -57,11 +57,7 @@ export const SITES: Feature<Sites, Needs> = {
       // `ownHealth` says which sites fail on this gateway, according to the gateway's traffic.
       ownHealth: () => traffic?.monitor.faults ?? {},
     })
-    if (traffic !== null)
-      traffic.judgeSites = async token => {
-        const survey = await sites.survey(token)
-        return (name, nodes) => sites.healthOf(name, survey, nodes)
-      }
+    if (traffic !== null) traffic.judgeSites = token => sites.judge(token)
 
     rules.addGuards([
       poolSwitchGuard(prober),

@@ -19,7 +19,7 @@ import type { Config } from '../../../store/config/config.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Target } from '../../model/gateways/progress.ts'
 import { hasApplied } from '../../model/gateways/state.ts'
-import { type SiteFacts, type SiteHealth, siteHealth } from '../../model/health/site.ts'
+import { type SiteFacts, type SiteJudge, siteHealth } from '../../model/health/site.ts'
 import { type Backends, streamBackendsOf } from '../../model/pools/route.ts'
 import type { SiteInfo, SiteStatus } from '../../model/sites/api-types.ts'
 import type { SiteCertificates } from '../../model/sites/certificate.ts'
@@ -219,18 +219,18 @@ export class Sites {
     }
   }
 
-  /**
-   * Returns the verdict on a site, or null if there is no such site.
-   * @param nodes judges only these gateways
-   */
-  healthOf(name: string, survey: Survey, nodes?: ReadonlySet<string>): SiteHealth | null {
-    const site = storedSite(name, survey.stored)
-    if (site === undefined) return null
-    const facts = this.#factsOf(name, site, survey, { nodes })
-    const certificate = this.certificates.stateOf(name, site)
-    // On the gateways outside its group, a site is off by intent.
-    const isElsewhere = nodes && facts.gateways.serving + facts.gateways.lacking.length === 0
-    return siteHealth({ ...facts, certificate, site: isElsewhere ? { off: true } : site })
+  /** Asks all gateways for their reports, and returns a function that judges each site by them. */
+  async judge(token: string | null): Promise<SiteJudge> {
+    const survey = await this.survey(token)
+    return (name, nodes) => {
+      const site = storedSite(name, survey.stored)
+      if (site === undefined) return null
+      const facts = this.#factsOf(name, site, survey, { nodes })
+      const certificate = this.certificates.stateOf(name, site)
+      // On the gateways outside its group, a site is off by intent.
+      const isElsewhere = nodes && facts.gateways.serving + facts.gateways.lacking.length === 0
+      return siteHealth({ ...facts, certificate, site: isElsewhere ? { off: true } : site })
+    }
   }
 
   /**

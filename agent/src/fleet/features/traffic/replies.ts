@@ -12,6 +12,7 @@
  * sites and pools.
  */
 import { namesText } from '../../../shared/model/gateways/progress-text.ts'
+import type { SiteJudge } from '../../model/health/site.ts'
 import type {
   Breakdown,
   Dimension,
@@ -21,7 +22,7 @@ import type {
 } from '../../model/traffic/api-types.ts'
 import { type Catalog, groupsOf } from './catalog.ts'
 import type { Ranking } from './collect/tally.ts'
-import { type MergedEdgeReport, RowHealth, type SiteJudge } from './health/row-health.ts'
+import { type MergedEdgeReport, RowHealth } from './health/row-health.ts'
 import { RankingsSum } from './history/notes.ts'
 import type { Row, Selector, Series } from './history/types.ts'
 import { type GatewayPart, gatewayRowOf, missingDataReason } from './part.ts'

@@ -54,6 +54,9 @@ export interface SiteHealth extends Pick<SiteStatus, 'state' | 'problems'> {
   readonly unobserved: readonly string[]
 }
 
+/** Judges a stored site on these gateways, or on all. Returns null for any other name. */
+export type SiteJudge = (name: string, nodes?: ReadonlySet<string>) => SiteHealth | null
+
 interface Finding {
   readonly state: State
   readonly loss: Loss

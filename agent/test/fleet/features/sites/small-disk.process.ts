@@ -1,5 +1,5 @@
 /** Large uploads and buffered responses of one site, on a small disk for nginx's temporary files. Needs permission to mount. */
-import { mkdirSync, statfsSync } from 'node:fs'
+import { mkdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import t from 'tap'
@@ -70,6 +70,8 @@ async function tests(): Promise<void> {
     t.equal(countWith(visitors, 503), 54)
     const logs = () => succeed([host.gateway.node], 'site', 'logs', 'uploads.example')
     await until('the logs name the cause', async () => /disk space for uploads/.test(await logs()))
+    const show = () => succeed([host.gateway.node], 'site', 'show', 'uploads.example')
+    await until('the status names it too', async () => /temporary files is full/.test(await show()))
     t.ok(usedBytes() > DISK_BYTES / 2 && usedBytes() < 0.9 * DISK_BYTES, `${usedBytes()} bytes`)
     const other = { tls: 'off', redirect: 'https://there.example/' } as const
     await host.gateway.write({ 'site/other.example': other })
@@ -107,6 +109,21 @@ async function tests(): Promise<void> {
       t.equal(whole.body.length, 50_000_000)
     })
     t.ok(usedBytes() < DISK_BYTES / 2, `${usedBytes()} bytes`)
+  })
+
+  t.test('a full disk that fails uploads is a fault of the site', async t => {
+    await host.add(t, 'full.example', { pool: 'app' })
+    const filler = join(directory, 'filler')
+    t.teardown(() => rmSync(filler, { force: true }))
+    t.throws(() => writeFileSync(filler, Buffer.alloc(DISK_BYTES)), { code: 'ENOSPC' })
+    const form = { method: 'POST', body: 'x'.repeat(50_000) }
+    const post = () => host.gateway.status('http://full.example/', form).catch(() => 0)
+    const show = () => succeed([host.gateway.node], 'site', 'show', 'full.example')
+    const isNamed = async () => /the disk for nginx's temporary files is full/.test(await show())
+    await until('it is named', async () => (await post()) === 500 && isNamed(), 60_000)
+    t.match(await succeed([host.gateway.node], 'status'), 'Free some space on node0')
+    rmSync(filler)
+    await until('it has room', async () => (await post()) === 200 && !(await isNamed()), 60_000)
   })
 
   t.test('a larger disk takes many uploads, until they have filled half of it', async t => {

@@ -10,7 +10,7 @@
 import { thousands } from '../../../../shared/lib/thousands.ts'
 import { namesText } from '../../../../shared/model/gateways/progress-text.ts'
 import { UDP_SILENCE } from '../../../model/health/backend.ts'
-import { isUnobserved, type SiteHealth } from '../../../model/health/site.ts'
+import { isUnobserved, type SiteHealth, type SiteJudge } from '../../../model/health/site.ts'
 import { joinProblems } from '../../../model/problems.ts'
 import { errorsHint } from '../../../model/sites/problems.ts'
 import type { Health, TrafficFigures } from '../../../model/traffic/api-types.ts'
@@ -33,9 +33,6 @@ import {
  * edges. The row of an unhealthy edge has that edge's verdict in its field `trouble`.
  */
 export type MergedEdgeReport = EdgePart & { readonly names: readonly string[] }
-
-/** Judges a stored site on these gateways, or on all. Returns null for any other name. */
-export type SiteJudge = (name: string, nodes?: ReadonlySet<string>) => SiteHealth | null
 
 interface RowFacts {
   readonly query: Subject
