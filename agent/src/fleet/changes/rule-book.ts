@@ -165,7 +165,7 @@ export class RuleBook implements RuleView {
     )
     this.groups = new Groups(this.#rules)
     const { node, zones, clock } = options
-    this.#reader = new RuleReader(node, this.#rules)
+    this.#reader = new RuleReader(node, options.feed, this.#rules)
     const read = () => this.current().then(() => this.#reader.head)
     this.#writer = new RuleWriter({
       node,

@@ -10,24 +10,26 @@
  * (store/import-store.ts).
  *
  * The head is the record whose version rises with each write (store/storage.ts). Each changed rule
- * gets a serial, a number that only ever rises. A function that returns `Work` is a long
- * computation that can pause at each `yield`. The yielded number estimates the cost of the last
- * step.
+ * gets a serial, a number that only ever rises.
+ *
+ * A plan relies on this writer being the only one. So it is made after every earlier write has been
+ * applied, and each of its log entries is proposed only in the plan's term (`#fenced`).
  */
 
 import { featureLevelOf } from '../../shared/lib/releases.ts'
-import type { Work } from '../../shared/lib/work.ts'
+import { finish } from '../../shared/lib/work.ts'
 import type { FieldError } from '../../shared/model/field-errors.ts'
 import { BY_THE_CLUSTER } from '../../shared/model/history/api-types.ts'
 import type { Finding } from '../../shared/model/rules/guards.ts'
 import type { Clock } from '../../shared/os/clock.ts'
 import { oneAtATime } from '../../shared/os/one-at-a-time.ts'
-import { finishInTurns } from '../../shared/os/turns.ts'
+import { finishInTurns, forEachInTurns } from '../../shared/os/turns.ts'
 import type { Operation } from '../../store/machine/kv/transaction.ts'
 import type { WriteOutcome } from '../../store/node/node-api.ts'
 import { commitChange, type PreparedChange } from '../../store/platform/history/record.ts'
 import { catchUp, commit, type RecordNode, WriteFailed } from '../../store/platform/records.ts'
 import { firstWarnings, ROUTE_OVERRIDE, strictRefusal } from '../../store/platform/strict.ts'
+import { asLogIndex } from '../../store/raft/types.ts'
 import {
   CHANGES_MAX,
   type RuleChange,
@@ -147,8 +149,8 @@ export interface Author extends HistoryMetadata {
 export const CLUSTER_AUTHOR: Author = { accessor: null, origin: BY_THE_CLUSTER, rights: () => null }
 
 interface PlannedWrite extends CheckedWrite {
-  /** The Raft term of the plan. While that term lasts, no other node can have written rules. */
-  readonly term: number
+  /** The node for all log entries of this write. See `#fenced`. */
+  readonly node: RecordNode
 }
 
 interface PreparedWrite extends PlannedWrite {
@@ -185,6 +187,7 @@ export const CONFLICT: RuleWriteResult = { kind: 'conflict' }
  * parts, which is faster than reading one record per rule.
  */
 const UNPACK_AFTER_MS = 5_000
+const INHERITED_WAIT_MS = 5_000
 
 export class RuleWriter {
   readonly #options: RuleWriterOptions
@@ -204,9 +207,15 @@ export class RuleWriter {
   #tidyAt = 0
   /** The leader does not unpack an import before this time, in monotonic ms. */
   #unpackAt = 0
+  /**
+   * The end of the log at this writer's start, or 0 once that is applied. The fleet may have been
+   * started again while writes of its previous process were not committed yet.
+   */
+  #inheritedIndex: number
 
   constructor(options: RuleWriterOptions) {
     this.#options = options
+    this.#inheritedIndex = options.node.status().lastIndex
     this.#recorder = new RuleRecorder(options.rules)
     this.#store = new ImportStore(options.node, () => this.#nowMs())
   }
@@ -223,11 +232,9 @@ export class RuleWriter {
   ): Promise<RuleWriteResult> {
     const isLarge = changes.length > URGENT_CHANGES_MAX
     const store = async (planned: PlannedWrite): Promise<RuleWriteResult> => {
-      const staged = await this.#options.stages().stageIfWanted(planned, node, conditions, step => {
-        this.#checkTerm(planned.term)
-        return step()
-      })
-      return staged ?? this.#commit(await this.#record(planned, node), conditions, node)
+      const stages = this.#options.stages()
+      const staged = await stages.stageIfWanted(planned, planned.node, conditions, step => step())
+      return staged ?? this.#commit(await this.#record(planned), conditions)
     }
     return this.#submit(changes, node, author, async submission => {
       while (
@@ -266,7 +273,7 @@ export class RuleWriter {
     const attempt = async (submission: Submission): Promise<AttemptResult> => {
       // Wait for the writes that started before `#runningImport` was set.
       await this.#writeQueue(async () => {})
-      return this.#attempt(submission, planned => this.#storeImport(id, planned, node))
+      return this.#attempt(submission, planned => this.#storeImport(id, planned))
     }
     return this.#submit(changes, node, author, submission =>
       this.#importQueue(async () => {
@@ -393,19 +400,14 @@ export class RuleWriter {
   }
 
   /**
-   * Stages or commits a planned import. Only the last step runs in the queue of writes, so the term
-   * and the author's rights are checked again there.
+   * Stages or commits a planned import. Only the last step runs in the queue of writes, and other
+   * writes may have changed who owns a rule. So the author's rights are checked again there.
    */
-  async #storeImport(
-    id: string,
-    planned: PlannedWrite,
-    node: RecordNode,
-  ): Promise<RuleWriteResult> {
-    const { plan, counts, term, author } = planned
+  async #storeImport(id: string, planned: PlannedWrite): Promise<RuleWriteResult> {
+    const { plan, counts, node, author } = planned
     const staged = await this.#options.stages().stageIfWanted(planned, node, [], step =>
       this.#writeQueue(async () => {
         await finishInTurns(plan.recheckRights(author.rights()))
-        this.#checkTerm(term)
         return step()
       }),
     )
@@ -413,15 +415,15 @@ export class RuleWriter {
 
     // If the import has several parts, they are stored before the commit. An import of one part is
     // committed like an ordinary write.
-    const recorded = await this.#record(planned, node)
-    const parts = await finishInTurns(collect(splitIntoParts(plan.writes)))
+    const recorded = await this.#record(planned)
+    const parts: RuleWrites[] = []
+    await forEachInTurns(splitIntoParts(plan.writes), part => parts.push(part))
     const ifIndex = parts.length > 1 ? await this.#store.writeParts(node, id, parts) : 0
     return this.#writeQueue(async () => {
       const head = await this.#options.read()
-      this.#checkTerm(term)
       if (ifIndex === null) return CONFLICT
       await finishInTurns(plan.recheckRights(author.rights()))
-      if (parts.length <= 1) return this.#commit(recorded, [], node)
+      if (parts.length <= 1) return this.#commit(recorded, [])
 
       const serial = Math.max(head.serial, plan.serial)
       const operations = [
@@ -429,7 +431,7 @@ export class RuleWriter {
         IMPORT.set('', { id, parts: parts.length, counts }, { ifIndex }),
         ...headOperations({ ...head, serial }, { names: [], import: id }),
       ]
-      const written = await this.#propose(recorded, operations, node)
+      const written = await this.#propose(recorded, operations)
       this.#unpackAt = this.#options.clock.now() + this.#unpackDelayMs()
       return written
     })
@@ -466,15 +468,17 @@ export class RuleWriter {
     author: Author,
   ): Promise<PlannedWrite | null> {
     const { rules, read, room } = this.#options
-    await catchUp(node)
-    const { term } = this.#options.node.status()
+    const term = await this.#catchUp(node)
     const head = await read()
 
-    const plan = new ChangePlan(rules, head.serial, this.#nowMs(), author.rights())
+    let rights = author.rights()
+    const plan = new ChangePlan(rules, head.serial, this.#nowMs(), rights)
     plan.featureLevel = this.#options.node.status().featureLevel
     // `reverts` is set for an undo or rollback.
     plan.isRestoring = author.reverts !== undefined
-    await finishInTurns(addAll(plan, changes, author))
+    await forEachInTurns(changes, change =>
+      author.commits ? plan.addAsIs(`${change.kind}/${change.id}`, change.rule) : plan.add(change),
+    )
     if (plan.isOutdated) return null
 
     await refuseOwnSockets(plan.sockets, this.#options.ownSockets)
@@ -485,10 +489,54 @@ export class RuleWriter {
       await finishInTurns(checkRoom(rules, plan.writes, zone))
     }
 
-    if (plan.warnings.length === 0) return { changes, plan, counts, author, term }
+    const fenced = this.#fenced(node, term, () => {
+      // This throws if the token has been revoked. Its scopes rarely change, and only then does
+      // each rule need another check.
+      const current = author.rights()
+      if (current?.hasSameScopes(rights) === false) finish(plan.recheckRights(current))
+      rights = current
+    })
+    const planned = { changes, plan, counts, author, node: fenced }
+    if (plan.warnings.length === 0) return planned
     if (await author.isStrict?.()) throw new BadRule(strictRefusal(plan.warnings, ROUTE_OVERRIDE))
-    const warnings = firstWarnings(plan.warnings)
-    return { changes, plan, counts: { ...counts, warnings }, author, term }
+    return { ...planned, counts: { ...counts, warnings: firstWarnings(plan.warnings) } }
+  }
+
+  /**
+   * Waits until this node has applied all writes that others have made or begun.
+   * @returns the Raft term in which that holds
+   * @throws WriteFailed
+   */
+  async #catchUp(node: RecordNode): Promise<number> {
+    const own = this.#options.node
+    const { term, lastIndex } = own.status()
+    if (this.#inheritedIndex > 0) {
+      // Another leader may have shortened the log since.
+      const index = asLogIndex(Math.min(this.#inheritedIndex, lastIndex))
+      if (!(await own.waitApplied(index, INHERITED_WAIT_MS)))
+        throw new WriteFailed({ kind: 'no-leader' })
+      this.#inheritedIndex = 0
+    }
+    await catchUp(node)
+    return own.status().term === term ? term : this.#catchUp(node)
+  }
+
+  /**
+   * Returns a node that proposes only in this term, and only if `checkRights` does not throw. No
+   * `await` lies between these checks and the proposal, and the store refuses a proposal if the
+   * term or the tokens change while it is on its way.
+   */
+  #fenced(node: RecordNode, plannedTerm: number, checkRights: () => void): RecordNode {
+    return {
+      query: query => node.query(query),
+      readBarrier: timeoutMs => node.readBarrier(timeoutMs),
+      propose: async command => {
+        const { term, leader } = this.#options.node.status()
+        if (term !== plannedTerm) return { kind: 'not-leader', leader }
+        checkRights()
+        return node.propose(command)
+      },
+    }
   }
 
   /**
@@ -497,10 +545,9 @@ export class RuleWriter {
   async #commit(
     planned: PreparedWrite,
     conditions: readonly Operation[],
-    node: RecordNode,
   ): Promise<RuleWriteResult> {
     const { read } = this.#options
-    const { plan, counts, term } = planned
+    const { plan, counts } = planned
     const stagingOperations = await this.#options.stages().resolveOverlap(planned)
     if (plan.writes.size + stagingOperations.length === 0 && planned.entry === null)
       return { kind: 'changed', counts }
@@ -508,7 +555,6 @@ export class RuleWriter {
     // A packed import may hold older versions of these rules, so unpack those parts first.
     if (!(await this.#store.unpackPartsWith(plan.writes.keys()))) return CONFLICT
     const head = await read()
-    this.#checkTerm(term)
 
     const serial = Math.max(head.serial, plan.serial)
     const operations = [
@@ -519,12 +565,12 @@ export class RuleWriter {
     ]
     const finalCounts =
       stagingOperations.length > 0 ? this.#options.stages().countsOf(planned) : counts
-    return this.#propose({ ...planned, counts: finalCounts }, operations, node)
+    return this.#propose({ ...planned, counts: finalCounts }, operations)
   }
 
   /** Prepares the history entry of a write. */
-  async #record(planned: PlannedWrite, node: RecordNode): Promise<PreparedWrite> {
-    const { plan, author } = planned
+  async #record(planned: PlannedWrite): Promise<PreparedWrite> {
+    const { plan, author, node } = planned
     // `isScoped` says that the author's token is limited to certain rules.
     const recorded = { ...author, isScoped: author.rights() !== null }
     const entry = await this.#recorder.prepare(node, plan.writes, recorded, this.#nowMs())
@@ -535,9 +581,8 @@ export class RuleWriter {
    * Proposes the operations to Raft, with the history entry if there is one, and reads the result.
    */
   async #propose(
-    { entry, author, counts }: PreparedWrite,
+    { entry, author, counts, node }: PreparedWrite,
     writeOperations: readonly Operation[],
-    node: RecordNode,
   ): Promise<RuleWriteResult> {
     const operations = [...writeOperations, ...(author.reverts?.operations ?? [])]
     const change = entry && (await commitChange(node, entry, operations, this.#nowMs()))
@@ -545,15 +590,6 @@ export class RuleWriter {
     if (!isCommitted) return CONFLICT
     await this.#options.read()
     return { kind: 'changed', counts, ...(change && author.reverts && { change }) }
-  }
-
-  /**
-   * Checks that the Raft term has not changed since the plan was made.
-   * @throws WriteFailed
-   */
-  #checkTerm(plannedTerm: number): void {
-    const { term, leader } = this.#options.node.status()
-    if (term !== plannedTerm) throw new WriteFailed({ kind: 'not-leader', leader })
   }
 
   /**
@@ -567,27 +603,6 @@ export class RuleWriter {
   #nowMs(): number {
     return Math.floor(this.#options.clock.wallMs())
   }
-}
-
-function* addAll(
-  plan: ChangePlan,
-  changes: readonly RuleChange[],
-  { commits }: Author,
-): Work<void> {
-  for (const change of changes) {
-    if (commits) plan.addAsIs(`${change.kind}/${change.id}`, change.rule)
-    else plan.add(change)
-    yield 1
-  }
-}
-
-function* collect(parts: Iterable<RuleWrites>): Work<RuleWrites[]> {
-  const all: RuleWrites[] = []
-  for (const part of parts) {
-    all.push(part)
-    yield part.length / 4
-  }
-  return all
 }
 
 /** Turns an expected error of a write into its outcome, and throws any other error again. */

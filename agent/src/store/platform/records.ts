@@ -147,7 +147,7 @@ export class Records<Value> {
   async *pages(node: RecordReader): AsyncGenerator<Stored<Value>[]> {
     const { length } = this.#prefixBytes
     for (let after: Uint8Array | undefined = this.#prefixBytes; after !== undefined; ) {
-      const page: KvQuery = { kind: 'page', after, bytesMax: PAGE_BYTES }
+      const page: KvQuery = { kind: 'page', after, bytesMax: PAGE_BYTES, prefix: this.#prefixBytes }
       const { rows }: AnswerTo<typeof page> = await query(node, page)
       const own = rows.filter(({ key }) => this.#prefixBytes.equals(key.subarray(0, length)))
       yield own.map(row => new Stored(this.#idOf(row.key), row.value, row))
@@ -262,20 +262,40 @@ export async function execute(
   return value === null ? { kind: 'rows', rows: [] } : decodeOutcome(value)
 }
 
-/** Calls `read` only if a record may have changed since its last call, or if that call has failed. */
+/**
+ * Calls `read` only if a record may have changed since its last call, or if that call has failed. Asynchronous reads never
+ * overlap: all who ask for newer data during one share the next. So a burst of changes does not become a burst of queries.
+ */
 export function cachedUntilChange<Result>(feed: RecordFeed, read: () => Result): () => Result {
   let readAt = -1
   let result: Result
-  return () => {
+  let running: Promise<void> | null = null
+  let isQueued = false
+  const start = (): Result => {
+    isQueued = false
     const version = feed.reservedKeysVersion
-    if (version === readAt) return result
     result = read()
     readAt = version
     if (result instanceof Promise) {
-      result.catch(() => {
-        if (readAt === version) readAt = -1
-      })
+      const end = (isValid: boolean): void => {
+        running = null
+        if (!isValid) readAt = -1
+      }
+      running = result.then(
+        () => end(true),
+        () => end(false),
+      )
     }
+    return result
+  }
+  return () => {
+    if (isQueued || feed.reservedKeysVersion === readAt) return result
+    if (running === null) return start()
+    isQueued = true
+    const queued = running.then(start)
+    // As for a read that starts at once, a caller may ignore the result.
+    queued.catch(() => {})
+    result = queued as Result
     return result
   }
 }

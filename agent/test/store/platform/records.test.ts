@@ -10,6 +10,7 @@ import {
   Records,
   WriteFailed,
 } from '../../../src/store/platform/records.ts'
+import { DistantNode } from '../http/distant-node.ts'
 import { SimulatedNode } from '../http/simulated-node.ts'
 import { ManualClock } from '../node/manual-clock.ts'
 
@@ -95,6 +96,20 @@ t.test('a cached read is repeated only after a change of records', async t => {
   t.equal(read(), first)
   await commit(node, [SITES.set('a', { port: 1 })])
   t.equal(read().length, 1)
+})
+
+t.test('a burst of changes during a read causes one more read, which has them all', async t => {
+  const node = new SimulatedNode()
+  const distant = new DistantNode(node)
+  const read = cachedUntilChange(node.machine.changes, () => SITES.ids(distant))
+  const reads = [read()]
+  for (const id of 'abc') {
+    await commit(node, [SITES.set(id, { port: 1 })])
+    reads.push(read())
+  }
+  t.same((await Promise.all(reads)).at(-1), [...'abc'])
+  t.same(await read(), [...'abc'])
+  t.equal(distant.queries, 2)
 })
 
 t.test('a follower hears of each change, and tries again after a failure', async t => {

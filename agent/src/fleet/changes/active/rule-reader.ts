@@ -7,18 +7,21 @@
  * rules that each recent version has changed (store/storage.ts). A large import is first stored
  * packed, in a few large parts, and is later unpacked into one record per rule
  * (store/stored-import.ts).
+ *
+ * A query waits for the store's process, so one ban takes only two in a row. On an edge a query
+ * does not leave the thread, so long reads call `nextTurn` to let other work run.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { forEachInTurns } from '../../../shared/os/turns.ts'
-import type { RecordReader, Stored } from '../../../store/platform/records.ts'
+import type { RecordFeed, RecordReader, Stored } from '../../../store/platform/records.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import { readStaged } from '../staging/stored-stage.ts'
-import { type Head, RULES, readHead, readJournal } from '../store/storage.ts'
+import { type Head, type JournalEntry, RULES, readHead, readJournal } from '../store/storage.ts'
 import { readPackedImport, readPart } from '../store/stored-import.ts'
 import type { RuleSet } from './rule-set.ts'
 
-/** The number of rules that are read before other work gets a turn of the event loop. */
-const RULES_PER_TURN = 125
+/** The number of rules in one query. */
+const RULES_PER_QUERY = 125
 /**
  * The maximum number of times that one `read` loads all rules from scratch. On a busy cluster, new
  * writes may arrive during every such load. `read` then stops anyway, because slightly outdated
@@ -37,30 +40,50 @@ export class RuleReader {
    */
   isWhole = true
   readonly #node: RecordReader
+  readonly #feed: RecordFeed
   readonly #rules: RuleSet
+  /** The feed's version before the last query of the head. */
+  #readAt = -1
+  /** The log index of the newest record read since the head, or Infinity if that is unknown. */
+  #newestIndex = 0
 
-  constructor(node: RecordReader, rules: RuleSet) {
+  constructor(node: RecordReader, feed: RecordFeed, rules: RuleSet) {
     this.#node = node
+    this.#feed = feed
     this.#rules = rules
   }
 
   /**
    * Brings the rule set up to date. Another write may be applied while the records are being read,
    * so that only some of them include it. The method therefore repeats until the head stays the
-   * same.
+   * same, or until no record is newer than the head. The latter ends it during a flood of bans.
    */
   async read(): Promise<void> {
     for (let fullReads = 0; fullReads < FULL_READS_MAX; ) {
-      const head = await readHead(this.#node)
-      if (head.index === this.head.index) break
-      this.isWhole = false
-      if (!(await this.#readJournal(head))) {
-        await this.#readAllRules()
-        fullReads++
+      const version = this.#feed.reservedKeysVersion
+      if (version === this.#readAt) break
+      const [head, next] = await Promise.all([
+        readHead(this.#node),
+        readJournal(this.#node, this.head.version + 1, 1),
+      ])
+      this.#newestIndex = 0
+      if (head.index !== this.head.index) {
+        this.isWhole = false
+        // The staged change is the one that a rollout has given to only some gateways so far.
+        const reading = readStaged(this.#node, this.#rules.kinds, this.#rules.staged)
+        // If reading the rules fails, nobody awaits `reading`.
+        reading.catch(() => {})
+        if (!(await this.#readChanges(head, next))) {
+          await this.#readAllRules()
+          fullReads++
+        }
+        const staged = await reading
+        if (staged !== this.#rules.staged) this.#newestIndex = Infinity
+        this.#rules.setStaged(staged)
+        this.head = head
       }
-      // Also read the staged change, which a rollout has given to only some gateways so far.
-      this.#rules.setStaged(await readStaged(this.#node, this.#rules.kinds, this.#rules.staged))
-      this.head = head
+      this.#readAt = version
+      if (this.#newestIndex <= head.index) break
     }
     this.isWhole = true
   }
@@ -68,21 +91,36 @@ export class RuleReader {
   /**
    * Applies the journal up to the given head. Returns false if the journal does not cover all
    * versions in between.
+   * @param next the journal's entry after `this.head`, if it has one
    */
-  async #readJournal({ version: lastVersion }: Head): Promise<boolean> {
-    for (let version = this.head.version + 1; version <= lastVersion; version++) {
-      const entry = await readJournal(this.#node, version)
-      if (entry === null) return false
-      // If this version has committed an import, its rules are in the packed parts.
-      if (entry.import !== undefined && (await this.#readParts()) !== entry.import) return false
-      while (entry.names.length > 0) {
-        const records = await RULES.getMany(this.#node, entry.names.splice(0, RULES_PER_TURN))
-        // `forEachInTurns` and `nextTurn` let other work run in between.
-        await forEachInTurns(records, ([name, record]) => this.#put(name, record))
-        await nextTurn()
+  async #readChanges({ version }: Head, next: readonly JournalEntry[]): Promise<boolean> {
+    const count = version - this.head.version
+    if (count <= 0) return false
+    const entries =
+      count === next.length ? next : await readJournal(this.#node, this.head.version + 1, count)
+    if (entries.length < count) return false
+
+    // If a version has committed an import, its rules are in the packed parts. A rule that was
+    // written before that version must not replace them, so the order of the entries matters.
+    const names = new Set<string>()
+    for (const entry of entries) {
+      if (entry.import !== undefined) {
+        await this.#readRules([...names])
+        names.clear()
+        if ((await this.#readParts()) !== entry.import) return false
       }
+      for (const name of entry.names) names.add(name)
     }
-    return lastVersion > this.head.version
+    await this.#readRules([...names])
+    return true
+  }
+
+  async #readRules(names: string[]): Promise<void> {
+    while (names.length > 0) {
+      const records = await RULES.getMany(this.#node, names.splice(0, RULES_PER_QUERY))
+      await forEachInTurns(records, ([name, record]) => this.#put(name, record))
+      if (names.length > 0) await nextTurn()
+    }
   }
 
   /**
@@ -93,6 +131,7 @@ export class RuleReader {
    * given and a part has already been unpacked
    */
   async #readParts(namesRead?: Set<string>): Promise<string | null> {
+    this.#newestIndex = Infinity
     const packed = await readPackedImport(this.#node)
     if (packed === null) return null
     const { id, parts } = packed.json()
@@ -132,6 +171,7 @@ export class RuleReader {
    * the log index of that import, which the record keeps in its `flags`.
    */
   #put(name: string, record: Stored<CommonFields> | null): void {
+    this.#newestIndex = Math.max(this.#newestIndex, record?.index ?? Infinity)
     const index = record?.flags || record?.index || 0
     this.#rules.put(name, record && { index, json: () => record.json() })
   }

@@ -12,6 +12,7 @@
  * A function that returns `Work` is a long computation that can pause at each `yield`. The yielded
  * number estimates the cost of the last step.
  */
+import { isDeepStrictEqual } from 'node:util'
 import type { Work } from '../../../shared/lib/work.ts'
 import type { Scopes } from '../../../shared/model/scopes.ts'
 import { CHANGES_MAX, type CommonFields } from '../../model/rules/api-types.ts'
@@ -49,6 +50,10 @@ export class RuleRights {
 
   get hasScopes(): boolean {
     return this.#scopes.list.length > 0
+  }
+
+  hasSameScopes(other: RuleRights | null): boolean {
+    return other !== null && isDeepStrictEqual(this.#scopes.list, other.#scopes.list)
   }
 
   /** Whether the token owns the rule with this id, whatever its fields. */

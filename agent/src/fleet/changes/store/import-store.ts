@@ -7,17 +7,14 @@
  *
  * The caller lets only one write of rules run at a time, except for `writeParts`.
  */
-import { setImmediate as nextTurn } from 'node:timers/promises'
 import { featureLevelOf } from '../../../shared/lib/releases.ts'
 import type { Operation } from '../../../store/machine/kv/transaction.ts'
-import type { NodeStatus } from '../../../store/node/node-api.ts'
+import type { NodeApi } from '../../../store/node/node-api.ts'
 import { commit, type RecordNode } from '../../../store/platform/records.ts'
 import { headOperations, readHead, ruleOperations } from './storage.ts'
 import { IMPORT, PARTS, type RuleWrites, readPackedImport, readPart } from './stored-import.ts'
 
-export type WritingNode = RecordNode & {
-  status(): Pick<NodeStatus, 'featureLevel' | 'role' | 'term' | 'leader'>
-}
+export type WritingNode = RecordNode & Pick<NodeApi<unknown, unknown>, 'status' | 'waitApplied'>
 
 export class ImportStore {
   readonly #node: WritingNode
@@ -106,9 +103,6 @@ export class ImportStore {
     for (let number = 0; number < count; number++) {
       const part = await readPart(this.#node, id, number)
       for (const [name] of part?.rules ?? []) parts.set(name, number)
-      // `readPart` resolves without yielding to the event loop, so yield here. Reading hundreds of
-      // parts in one go would delay the leader's heartbeats, and cause an election.
-      await nextTurn()
     }
     return parts
   }

@@ -27,7 +27,7 @@ export function recordsOfKind<Rule>(kind: string): Records<Rule> {
   return new Records(`rules/${kind}/`)
 }
 
-interface JournalEntry {
+export interface JournalEntry {
   /** The `kind/id` of each rule that the write has changed. */
   readonly names: string[]
   /** The id of the import that the write has committed. */
@@ -51,13 +51,24 @@ export async function readHead(node: RecordReader): Promise<Head> {
   return head === null ? { version: 0, serial: 0, index: 0 } : { ...head.json(), index: head.index }
 }
 
-/** Returns the journal's entry for a version, or null if it has been overwritten. */
+/**
+ * Returns the journal's entries for consecutive versions, beginning with `first`. The list ends
+ * early at a version that has been overwritten, or does not exist yet.
+ */
 export async function readJournal(
   node: RecordReader,
-  version: number,
-): Promise<JournalEntry | null> {
-  const entry = (await JOURNAL.get(node, `${version % JOURNAL_LENGTH}`))?.json()
-  return entry?.version === version ? entry : null
+  first: number,
+  count: number,
+): Promise<JournalEntry[]> {
+  const length = Math.min(count, JOURNAL_LENGTH)
+  const ids = Array.from({ length }, (_, offset) => `${(first + offset) % JOURNAL_LENGTH}`)
+  const entries: JournalEntry[] = []
+  for (const record of (await JOURNAL.getMany(node, ids)).values()) {
+    const entry = record?.json()
+    if (entry?.version !== first + entries.length) break
+    entries.push(entry)
+  }
+  return entries
 }
 
 /**

@@ -327,11 +327,8 @@ export class CertificateStore {
 
   async #read(): Promise<State> {
     const version = (await VERSION.get(this.#node))?.index ?? 0
-    if (version > this.#state.version) {
-      const records = await RECORDS.all(this.#node)
-      // A concurrent call may have stored a newer state during the read.
-      if (version > this.#state.version) this.#state = stateOf(records, version)
-    }
+    // The records may be newer than `version`. `change` then fails its condition, and reads again.
+    if (version > this.#state.version) this.#state = stateOf(await RECORDS.all(this.#node), version)
     return this.#state
   }
 

@@ -44,14 +44,10 @@ export const HISTORY: Feature<Service, Needs> = {
     if (machine.kind !== 'keys' || rules === null) return null
 
     const changeLogger = new ChangeLogger(node, logger, clock.wallMs())
-    // `oneAtATime` makes a queue that runs its tasks one after the other.
-    const runAlone = oneAtATime()
     // Both jobs start here, and are stopped when the agent stops.
     untilStopping(
       agent,
-      followChanges({ feed: machine.changes, clock }, () =>
-        runAlone(() => changeLogger.writeNew()),
-      ),
+      followChanges({ feed: machine.changes, clock }, () => changeLogger.writeNew()),
       keepTrimmed(agent),
     )
 

@@ -7,7 +7,6 @@
  * its lane. The *head* record has the range of positions that each lane still holds, from `first`
  * to just before `next`. An `Entry` is the stored record of one change.
  */
-import { setImmediate as nextTurn } from 'node:timers/promises'
 import { inflateRawSync } from 'node:zlib'
 import type { Change } from '../../../shared/model/history/api-types.ts'
 import {
@@ -30,8 +29,8 @@ export class NotInHistory extends Error {
 /** The number of a change, or a time in ISO 8601. */
 export type Point = number | string
 
-/** A long read yields to the event loop after this many changes. */
-const ENTRIES_PER_TURN = 100
+/** A walk reads this many changes of a lane in one query. */
+const ENTRIES_PER_QUERY = 50
 
 /**
  * A view of the history that ends with the newest change in `head`. Later changes are not visible.
@@ -128,7 +127,6 @@ export class History {
       const part = await PARTS.get(this.#node, `${parts.id}/${number}`)
       if (part === null) throw new NotInHistory(`the history no longer has change ${change.number}`)
       yield JSON.parse(inflateRawSync(part.bytes).toString()) as RecordedObject[]
-      if (parts.count > 1) await nextTurn()
     }
   }
 
@@ -140,19 +138,31 @@ export class History {
     const cursors = await Promise.all(
       lanes.map(async lane => {
         const position = (await this.positionAfter(lane, point)) + Math.min(0, direction)
-        return { lane, position, entry: await this.at(lane, position) }
+        const entries = this.#walkLane(lane, position, direction)
+        return { entries, entry: (await entries.next()).value }
       }),
     )
 
     const rank = ({ entry }: (typeof cursors)[number]): number =>
       entry ? entry.change.number * direction : Number.MAX_SAFE_INTEGER
-    for (let count = 1; ; count++) {
+    for (;;) {
       const [next] = cursors.sort((a, b) => rank(a) - rank(b))
       if (!next?.entry) return
       yield next.entry
-      next.position += direction
-      next.entry = await this.at(next.lane, next.position)
-      if (count % ENTRIES_PER_TURN === 0) await nextTurn()
+      next.entry = (await next.entries.next()).value
+    }
+  }
+
+  /** Yields the changes of one lane from a position on, up to its end or to a dropped change. */
+  async *#walkLane(lane: LaneName, from: number, direction: 1 | -1): AsyncGenerator<Entry, void> {
+    const { first, next } = this.head[lane]
+    for (let start = from; start >= first && start < next; start += direction * ENTRIES_PER_QUERY) {
+      const length = Math.min(ENTRIES_PER_QUERY, direction > 0 ? next - start : start - first + 1)
+      const ids = Array.from({ length }, (_, offset) => `${lane}/${start + direction * offset}`)
+      for (const record of (await ENTRIES.getMany(this.#node, ids)).values()) {
+        if (record === null) return
+        yield record.json()
+      }
     }
   }
 

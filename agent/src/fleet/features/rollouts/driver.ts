@@ -133,9 +133,9 @@ export class Driver {
    */
   async #checkAll(): Promise<boolean> {
     const { book, moves, read, gatewaysIn } = this.#options
-    // Bring the rule book up to date, so that `book.staged` agrees with the rollouts.
-    await book.current()
     const { all: rollouts, trial } = await read()
+    // The book is read last, so that `book.staged` has the change of a rollout that has just begun.
+    await book.current()
     // If a trial push has just begun and has no rollout yet, create one for it.
     if (trial?.state === 'running' && !rollouts.some(rollout => rollout.trial === trial.id))
       return moves.adoptTrial(trial, rollouts, gatewaysIn(null).length)

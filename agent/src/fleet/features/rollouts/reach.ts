@@ -56,12 +56,11 @@ const URGENT_KINDS = [
  * Whether the write has only rules of urgent kinds. A ban of a huge network is not urgent, because
  * it may lock out nearly everybody.
  */
-export function* isUrgent({ writes }: Write): Work<boolean> {
+export function isUrgent({ writes }: Write): boolean {
   for (const [name, rule] of writes) {
     const [kind, id] = splitName(name)
     if (!URGENT_KINDS.includes(kind) || (kind === 'deny' && rule !== null && isHuge(id)))
       return false
-    yield 0.1
   }
   return true
 }

@@ -41,12 +41,11 @@ export function createStager(options: StagerOptions): Stager<Author> {
     async begin(write) {
       const { author } = write
       const requested = requestedStagingOf(author)
-      const clusterDefault = await readDefault(node)
       // Without an explicit request, the cluster's default decides. An urgent write, such as a ban,
-      // then skips the stages. `finishInTurns` runs a long computation with pauses.
-      const isStaged =
-        requested.staged ?? (clusterDefault.staged && !(await finishInTurns(isUrgent(write))))
-      if (!isStaged) return null
+      // then skips the stages, and need not wait for that default to be read.
+      if (!(requested.staged ?? !isUrgent(write))) return null
+      const clusterDefault = await readDefault(node)
+      if (!(requested.staged ?? clusterDefault.staged)) return null
 
       checkStaging(options, requested, write)
       const { seconds = clusterDefault.seconds, probes = [], expect = [], first } = requested

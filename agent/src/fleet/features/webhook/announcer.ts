@@ -15,7 +15,7 @@ import { Tracker } from './tracker.ts'
 /** The parts of the class `Webhook` that this job uses. */
 interface AnnouncingWebhook extends WebhookServices {
   readonly agent: { readonly clock: Clock }
-  readonly setting: Setting | null
+  setting(): Promise<Setting | null>
 }
 
 /** The longest pause between two readings of the problems. */
@@ -38,14 +38,16 @@ export async function announce(
 ): Promise<void> {
   const { agent, sender } = webhook
   const { urlId, delayMs } = setting
-  const shouldContinue = (): boolean =>
-    !lease.signal.aborted && webhook.setting?.urlId === urlId && webhook.setting.delayMs === delayMs
-  const tracker = new Tracker(webhook.posted(urlId), delayMs, agent.clock.wallMs())
+  const shouldContinue = async (): Promise<boolean> => {
+    const current = await webhook.setting()
+    return !lease.signal.aborted && current?.urlId === urlId && current.delayMs === delayMs
+  }
+  const tracker = new Tracker(await webhook.posted(urlId), delayMs, agent.clock.wallMs())
   let lastStored = tracker.posted
 
-  while (shouldContinue()) {
+  while (await shouldContinue()) {
     const [fleet, voters] = await Promise.all([webhook.fetchFleet(delayMs), webhook.askVoters()])
-    if (!shouldContinue()) return
+    if (!(await shouldContinue())) return
 
     const now = agent.clock.wallMs()
     tracker.observe(fleet.problems.filter(isPostable), now)

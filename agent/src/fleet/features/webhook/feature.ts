@@ -18,8 +18,7 @@ export const WEBHOOK: Feature<Webhook, Needs, Agent & Store> = {
     const { machine } = agent
     // The webhook is off unless the state machine is the key-value store (`keys`).
     if (machine.kind !== 'keys') return null
-    // The webhook reads its records from the state machine, and `feed` announces their changes.
-    const store = { reader: machine.machine, feed: machine.changes }
+    const store = { reader: agent.node, feed: machine.changes }
     const webhook = new Webhook(agent, store, needs)
     // `start` returns a function that stops the jobs. It is called when the agent stops.
     untilStopping(agent, webhook.start())

@@ -55,7 +55,7 @@ export class OutageWatch {
     const { setting, hasLeader, now } = facts
     // `open` has the posted problems that have not ended, and `outages` has the ids of the notes
     // that a leader has collected. `urlId` is a random id that changes with the webhook's URL.
-    const { open, outages } = this.#webhook.posted(setting.urlId)
+    const { open, outages } = await this.#webhook.posted(setting.urlId)
 
     // A note is no longer needed once a leader has collected it, or once the webhook's URL has
     // changed.

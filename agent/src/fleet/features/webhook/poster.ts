@@ -15,7 +15,7 @@ export interface WebhookServices {
    * Returns the stored record of what has been posted to a URL. The URL is secret, so a random id
    * stands for it.
    */
-  posted(urlId: string): PostingRecord
+  posted(urlId: string): Promise<PostingRecord>
   /**
    * Asks the members for their state and problems. The edges are asked at most once in `delayMs`.
    */

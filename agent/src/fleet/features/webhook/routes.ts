@@ -86,7 +86,7 @@ export const WEBHOOK_ROUTES: readonly RouteOf<Webhook>[] = [
     },
     examples: [{ name: 'there is no webhook', body: {}, status: 409 }],
     async handle(webhook, { body, head }) {
-      if (webhook.setting === null) return NOT_SET
+      if ((await webhook.setting()) === null) return NOT_SET
       if (body.everyVoter) return { results: await webhook.testEveryVoter(head.token) }
       return { results: [await webhook.test()] }
     },
@@ -115,6 +115,6 @@ export const WEBHOOK_ROUTES: readonly RouteOf<Webhook>[] = [
     },
     responses: { ...THROUGH_GATEWAY, 409: { description: 'There is no webhook.' } },
     examples: [{ name: 'there is no webhook', body: {}, status: 409 }],
-    handle: webhook => (webhook.setting === null ? NOT_SET : webhook.test()),
+    handle: async webhook => ((await webhook.setting()) === null ? NOT_SET : webhook.test()),
   }),
 ]

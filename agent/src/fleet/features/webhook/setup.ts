@@ -33,7 +33,7 @@ export async function setWebhook(
   origin: Origin,
 ): Promise<WebhookChanged | Refusal> {
   const { node } = webhook.agent
-  const before = webhook.setting
+  const before = await webhook.setting()
   const fault = url === undefined ? null : urlFault(url)
   if (fault !== null) return refuse(400, 'BAD_BODY', `${fault}; nothing was changed`)
 
@@ -58,7 +58,7 @@ export async function setWebhook(
 }
 
 export async function removeWebhook(webhook: Webhook, origin: Origin): Promise<WebhookChanged> {
-  const before = webhook.setting
+  const before = await webhook.setting()
   if (before === null) return { result: 'unchanged', warnings: [] }
   // `POSTED` is the record of the problems that have been posted. Both records have the id `''`.
   const operations = [SETTING.delete(''), POSTED.delete('')]

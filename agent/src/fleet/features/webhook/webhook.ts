@@ -73,6 +73,11 @@ interface Store {
   readonly feed: RecordFeed
 }
 
+interface StoredRecords {
+  readonly setting: Setting | null
+  readonly posted: PostingRecord | null
+}
+
 const TICK_MS = 1_000
 /** The timeout for asking another voter for its state. */
 const ASK_MS = 2_000
@@ -91,10 +96,10 @@ export class Webhook {
   readonly #needs: Needs
   readonly #outageWatch: OutageWatch
   readonly #leaderWatch = new LeaderWatch(this)
-  readonly #stored: () => {
-    readonly setting: Setting | null
-    readonly posted: PostingRecord | null
-  }
+  /** Reads the records if they may have changed. Rejects while a snapshot replaces the data. */
+  readonly #read: () => Promise<StoredRecords>
+  /** The `urlId` of the setting as it was last read, which is at most a second ago. */
+  #urlId: string | undefined
   readonly #askState: Query<null, VoterState, never>
   readonly #askTest: Query<null, TestResult, never>
   /**
@@ -111,9 +116,9 @@ export class Webhook {
     // The file keeps, across a restart, the note that "no leader" has been posted.
     this.#outageWatch = new OutageWatch(this, fileBesideSocket(config, 'outage'))
     // `checked` parses a record with its schema, and gives null if the record does not fit.
-    this.#stored = cachedUntilChange(feed, () => ({
-      setting: SETTING.getNow(reader)?.checked(settingSchema) ?? null,
-      posted: POSTED.getNow(reader)?.checked(postingRecordSchema) ?? null,
+    this.#read = cachedUntilChange(feed, async () => ({
+      setting: (await SETTING.get(reader))?.checked(settingSchema) ?? null,
+      posted: (await POSTED.get(reader))?.checked(postingRecordSchema) ?? null,
     }))
     // `gather.topic` defines a query to the members. `own` computes this member's response.
     this.#askState = gather.topic<null, VoterState, never>({
@@ -135,9 +140,10 @@ export class Webhook {
       node,
       clock,
       logger,
-      isWanted: () => this.setting !== null,
+      isWanted: async () => (await this.setting()) !== null,
       run: async lease => {
-        if (this.setting !== null) await announce(this, this.setting, lease)
+        const setting = await this.setting()
+        if (setting !== null) await announce(this, setting, lease)
       },
     })
 
@@ -163,20 +169,21 @@ export class Webhook {
    * The setting in this member's own data. Null if there is none, or while a snapshot replaces the
    * data.
    */
-  get setting(): Setting | null {
-    // `parsedOrNull` turns an exception into null.
-    return parsedOrNull(() => this.#stored().setting)
+  async setting(): Promise<Setting | null> {
+    const setting = (await this.#read().catch(() => null))?.setting ?? null
+    this.#urlId = setting?.urlId
+    return setting
   }
 
   /** Returns the stored record of what has been posted to the URL with this id. */
-  posted(urlId: string): PostingRecord {
-    const { posted } = this.#stored()
+  async posted(urlId: string): Promise<PostingRecord> {
+    const { posted } = await this.#read()
     return posted?.urlId === urlId ? posted : nothingPosted(urlId)
   }
 
   /** Returns the decrypted URL, or null if there is no webhook or this member lacks the key. */
   async url(): Promise<URL | null> {
-    const { setting } = this
+    const setting = await this.setting()
     if (setting === null) return null
     const { urlId, keyId, encryptedUrl } = setting
     if (this.#decrypted?.urlId === urlId && this.#decrypted.url !== null) return this.#decrypted.url
@@ -209,11 +216,11 @@ export class Webhook {
   }
 
   /** Returns the data for `raft-nginx webhook show`. */
-  status(): WebhookStatus {
-    const { setting } = this
+  async status(): Promise<WebhookStatus> {
+    const setting = await this.setting()
     // `open` has the posted problems that have not ended, and `times` has the times of the last
     // messages.
-    const { open = [], times = [] } = setting ? this.posted(setting.urlId) : {}
+    const { open = [], times = [] } = setting ? await this.posted(setting.urlId) : {}
     return {
       isSet: setting !== null,
       delayMs: setting?.delayMs ?? null,
@@ -228,7 +235,7 @@ export class Webhook {
    * describes the problem.
    */
   problems(): WebhookProblem[] {
-    if (this.#decrypted === null || this.#decrypted.urlId !== this.setting?.urlId) return []
+    if (this.#decrypted === null || this.#decrypted.urlId !== this.#urlId) return []
     const { nodeId, certificates } = this.agent.config
     if (this.#decrypted.url === null) {
       const risk = `${nodeId} cannot post problems: it lacks the key that encrypts the webhook's URL`
@@ -274,7 +281,7 @@ export class Webhook {
 
   /** Runs a voter's checks, once a second. */
   async #tick(): Promise<void> {
-    const { setting } = this
+    const setting = await this.setting()
     const { node, clock } = this.agent
     if (setting === null) return
     const { id, leader, term, members } = node.status()

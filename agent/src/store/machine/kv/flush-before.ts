@@ -76,8 +76,9 @@ export function prefixesReadBy(query: KvQuery): readonly Uint8Array[] {
       return [query.prefix]
     case 'transaction':
       return query.operations.filter(hasPrefix).map(({ key }) => key)
-    case 'lifetimes':
     case 'page':
+      return query.prefix ? [query.prefix] : ALL_KEYS
+    case 'lifetimes':
       return ALL_KEYS
     default:
       return unreachable(query)

@@ -40,9 +40,14 @@ export type KvQuery =
   /**
    * Rows in the order of their keys, starting after the key `after` (null: with the first one).
    * Ends when keys and values reach `bytesMax`, but has at least one row unless there are none
-   * left.
+   * left. With a `prefix`, rows outside it may be outdated, which saves flushing their writes.
    */
-  | { readonly kind: 'page'; readonly after: Uint8Array | null; readonly bytesMax: number }
+  | {
+      readonly kind: 'page'
+      readonly after: Uint8Array | null
+      readonly bytesMax: number
+      readonly prefix?: Uint8Array
+    }
   /* The queries of versions/reader.ts. */
   | { readonly kind: 'versioned-prefixes' }
   | {

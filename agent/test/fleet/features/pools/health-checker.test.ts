@@ -8,7 +8,6 @@ import { SimulatedNode } from '../../../store/http/simulated-node.ts'
 import { ManualClock } from '../../../store/node/manual-clock.ts'
 
 const logger = { info() {}, warn() {}, error() {} }
-const feed = { onBatch: () => () => {}, reservedKeysVersion: 0 }
 const zones = { ask: async () => {}, smallest: () => ({ gateway: '', capacity: 2 ** 27, free: 0 }) }
 const STEP_MS = 50
 
@@ -21,6 +20,7 @@ t.test(
   async t => {
     const node = new SimulatedNode()
     const clock = new ManualClock()
+    const feed = node.machine.changes
     const book = new RuleBook({ kinds: RULE_KINDS, node, feed, zones, clock, logger })
     const checked: string[] = []
     // As for a group that does not answer, so that no verdict is written.

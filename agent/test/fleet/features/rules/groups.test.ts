@@ -32,7 +32,7 @@ async function started() {
       node,
       gateway,
       clock: new SystemClock(),
-      feed: { onBatch: () => () => {}, reservedKeysVersion: 0 },
+      feed: node.machine.changes,
       zones: { ask: async () => {}, smallest: () => ({ capacity: 2 ** 27, gateway: '' }) },
       logger: { info() {}, warn() {}, error() {} },
     })

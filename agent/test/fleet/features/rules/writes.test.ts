@@ -3,7 +3,6 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import { ZoneSizes } from '../../../../src/fleet/changes/plan/zone-sizes.ts'
 import { RuleBook } from '../../../../src/fleet/changes/rule-book.ts'
-import { ImportStore } from '../../../../src/fleet/changes/store/import-store.ts'
 import { BackgroundWriteQueue } from '../../../../src/fleet/changes/store/slow-lane.ts'
 import { PARTS } from '../../../../src/fleet/changes/store/stored-import.ts'
 import { DENY } from '../../../../src/fleet/features/rules/kinds/address-lists.ts'
@@ -17,7 +16,6 @@ import { SimulatedNode } from '../../../store/http/simulated-node.ts'
 const MIB = 2 ** 20
 const clock = new SystemClock()
 const logger = { info() {}, warn() {}, error() {} }
-const feed = { onBatch: () => () => {}, reservedKeysVersion: 0 }
 
 /** Calls `afterWrite` after each log entry. */
 class WatchedNode extends SimulatedNode {
@@ -32,6 +30,7 @@ class WatchedNode extends SimulatedNode {
 
 function bookOn(node: SimulatedNode, zone = { capacity: 128 * MIB, free: 0 }): RuleBook {
   const zones = { ask: async () => {}, smallest: () => ({ ...zone, gateway: 'node2' }) }
+  const feed = node.machine.changes
   return new RuleBook({ kinds: RULE_KINDS, node, feed, zones, clock, logger })
 }
 
@@ -126,21 +125,6 @@ t.test('a ban passes a running import, and a later write wins over its parts', a
   t.equal(await listOf(bookOn(node)), '11×1 12×399 13×1')
   await importAll(book, node, [])
   t.equal(await listOf(bookOn(node)), '11×1 12×399 13×1', 'when it is unpacked, too')
-})
-
-t.test('the first write after an import lets other work run between its parts', async t => {
-  const { node, book } = await started(t)
-  await importAll(book, node, bans(12, 2_000))
-  const parts = (await PARTS.ids(node)).length
-  t.equal(parts, 8)
-
-  let turns = 0
-  let isDone = false
-  const store = new ImportStore(node, Date.now)
-  const unpacked = store.unpackPartsWith(['deny/13.0.0.1']).finally(() => (isDone = true))
-  for (; !isDone; turns++) await nextTurn()
-  t.ok(await unpacked)
-  t.ok(turns >= parts, `${turns} turns`)
 })
 
 t.test('a member that reads while writes arrive stops between two of them', async t => {

@@ -57,7 +57,7 @@ class Voters {
     const members = NAMES.map(id => ({ id, membership: 'voter', status: null }))
     return {
       sender,
-      posted: () => this.posted,
+      posted: async () => this.posted,
       fetchFleet: async () => ({ cluster: 'c', node, leader: null, members }) as unknown as Fleet,
       askVoters: async () =>
         [...this.running].map(([name, other]) => ({

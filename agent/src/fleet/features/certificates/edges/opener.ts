@@ -19,7 +19,6 @@
 
 import type { KeyObject } from 'node:crypto'
 import { publicKeyText } from '../../../../shared/os/key-pairs.ts'
-import { oneAtATime } from '../../../../shared/os/one-at-a-time.ts'
 import type { Store } from '../../../../store/boundary/interface.ts'
 import { parseKeyFile, StoreKey } from '../../../../store/platform/key-file.ts'
 import {
@@ -67,8 +66,7 @@ export class EdgeCertificateStore {
   constructor(options: OpenerOptions) {
     this.#options = options
     this.#state = options.store.state
-    const queue = oneAtATime()
-    this.read = cachedUntilChange(options.feed, () => queue(() => this.#read()))
+    this.read = cachedUntilChange(options.feed, () => this.#read())
   }
 
   /** The result of the last `read`. */
