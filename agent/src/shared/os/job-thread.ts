@@ -1,6 +1,6 @@
 /**
- * A thread for work whose duration a caller can choose. In the agent's own thread it would hold up the heartbeats, and so cause an
- * election. main/job-worker.ts lists the jobs. They run one at a time, and the thread ends when it has been idle for a while.
+ * A thread for work whose duration a caller can choose. In the fleet's own thread it would hold up bans and
+ * health checks. main/job-worker.ts lists the jobs. They run one at a time, and the thread ends when it has been idle for a while.
  */
 import { once } from 'node:events'
 import { parentPort, type Worker } from 'node:worker_threads'

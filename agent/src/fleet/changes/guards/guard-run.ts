@@ -14,7 +14,7 @@
 import type { Work } from '../../../shared/lib/work.ts'
 import type { Finding, GuardRequest, Severity } from '../../../shared/model/rules/guards.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import { finishInTurns } from '../../../shared/os/turns.ts'
+import { finishInTurns, forEachInTurns } from '../../../shared/os/turns.ts'
 import type { ChangePlan } from '../plan/change-plan.ts'
 import { splitName } from '../plan/validation.ts'
 import {
@@ -67,7 +67,7 @@ export class GuardRun {
    * await `settled`, then call this again with a new plan.
    */
   async check(plan: ChangePlan): Promise<Finding[] | null> {
-    const concerned = await finishInTurns(changesByGuard(this.#guards, plan))
+    const concerned = await changesByGuard(this.#guards, plan)
     const findings: Finding[] = []
     let isComplete = true
     for (const [guard, changes] of concerned) {
@@ -207,13 +207,15 @@ function fingerprintOf(changes: readonly RuleDiff[]): string {
 }
 
 /** Returns, for each guard, the planned changes that concern it. */
-function* changesByGuard(guards: readonly Guard[], plan: ChangePlan): Work<Map<Guard, RuleDiff[]>> {
+async function changesByGuard(
+  guards: readonly Guard[],
+  plan: ChangePlan,
+): Promise<Map<Guard, RuleDiff[]>> {
   const concerned = new Map<Guard, RuleDiff[]>(guards.map(guard => [guard, []]))
-  for (const [name, after] of plan.writes) {
+  await forEachInTurns(plan.writes, ([name, after]) => {
     const [kind, id] = splitName(name)
     const change = { kind, id, before: plan.before(kind, id) ?? null, after }
     for (const [guard, changes] of concerned) if (guard.concerns(change)) changes.push(change)
-    yield 0.1
-  }
+  })
   return concerned
 }

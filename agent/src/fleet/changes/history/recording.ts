@@ -2,14 +2,9 @@
  * Builds the history entry for a write of rules, for rule-writer.ts. The entry lists each changed
  * rule as an object with its state before and after, and without its secrets (secrets.ts).
  * restoring.ts does the reverse, for `undo`.
- *
- * A function that returns `Work` is a long computation that can pause at each `yield`. The yielded
- * number estimates the cost of the last step. `finishInTurns` runs it, and lets the agent serve
- * other requests during the pauses.
  */
-import type { Work } from '../../../shared/lib/work.ts'
 import type { Change, Origin } from '../../../shared/model/history/api-types.ts'
-import { finishInTurns } from '../../../shared/os/turns.ts'
+import { forEachInTurns } from '../../../shared/os/turns.ts'
 import type { Operation } from '../../../store/machine/kv/transaction.ts'
 import { type PreparedChange, prepareChange } from '../../../store/platform/history/record.ts'
 import type { RecordedObject } from '../../../store/platform/history/storage.ts'
@@ -91,7 +86,7 @@ export class RuleRecorder {
   ): Promise<PreparedChange | null> {
     if (recordedAs) return prepareChange(node, { origin, objects: recordedAs, timeMs })
 
-    const { objects, secrets, isRegistration } = await finishInTurns(this.#objectsOf(writes))
+    const { objects, secrets, isRegistration } = await this.#objectsOf(writes)
     const { marks, objects: others = [] } = reverts ?? {}
     for (const object of others) objects.push(object)
     if (objects.length === 0) return null
@@ -112,14 +107,13 @@ export class RuleRecorder {
    * Returns the objects to record, and the operations that keep the replaced secrets. The results
    * of health checks (rules of the kind `health`) are not recorded.
    */
-  *#objectsOf(
+  async #objectsOf(
     writes: Writes,
-  ): Work<{ objects: RecordedObject[]; secrets: Operation[]; isRegistration: boolean }> {
+  ): Promise<{ objects: RecordedObject[]; secrets: Operation[]; isRegistration: boolean }> {
     const objects: RecordedObject[] = []
     const secrets: Operation[] = []
     let hasFirstBackend = false
-    for (const [name, rule] of writes) {
-      yield 0.5
+    await forEachInTurns(writes, ([name, rule]) => {
       const [kind, id] = splitName(name)
       const old = storedRule(this.#rules, kind, id)?.rule ?? null
       if (kind === 'registered') {
@@ -134,7 +128,7 @@ export class RuleRecorder {
         if (before?.digest && before.digest !== after?.digest)
           secrets.push(FORMER_SECRETS.set(before.digest, before.secrets, { ttlMs: SECRETS_TTL_MS }))
       }
-    }
+    })
     // The first backend that registers itself also creates its pool. If that pool is the only
     // object to record, the write is a registration, and counts as automatic.
     return { objects, secrets, isRegistration: hasFirstBackend && objects.length === 1 }

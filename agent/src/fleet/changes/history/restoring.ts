@@ -5,14 +5,9 @@
  * The history records each rule as an object with two sides, `before` and `after` the change.
  * Secrets are replaced by a digest (secrets.ts). An object of the kind `registered` is special: it
  * holds the state of one self-registered backend, and its id is `POOL ADDRESS`.
- *
- * A function that returns `Work` is a long computation that can pause at each `yield`. The yielded
- * number estimates the cost of the last step. `finishInTurns` runs it, and lets the agent serve
- * other requests during the pauses.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { Work } from '../../../shared/lib/work.ts'
-import { finishInTurns } from '../../../shared/os/turns.ts'
+import { forEachInTurns } from '../../../shared/os/turns.ts'
 import type { RecordedObject } from '../../../store/platform/history/storage.ts'
 import type { RecordReader } from '../../../store/platform/records.ts'
 import type { RuleChange, RuleFields } from '../../model/rules/api-types.ts'
@@ -121,23 +116,22 @@ export class RuleRestorer {
       formerSecrets.set(digest, found.json())
     }
 
-    return finishInTurns(this.#plan(objects, formerSecrets))
+    return this.#plan(objects, formerSecrets)
   }
 
-  *#plan(
+  async #plan(
     recordedObjects: readonly RecordedObject[],
     formerSecrets: ReadonlyMap<string, readonly string[]>,
-  ): Work<Restoration> {
+  ): Promise<Restoration> {
     const changes: RuleChange[] = []
     const objects: RecordedObject[] = []
-    for (const recordedObject of recordedObjects) {
-      yield 0.5
+    await forEachInTurns(recordedObjects, recordedObject => {
       const { kind, id } = recordedObject
       const current = this.#currentState(recordedObject)
       const restored = this.#unexpiredSide(recordedObject, 'before')
       const digests = { before: current?.digest, after: recordedObject.digests?.before }
       objects.push({ kind, id, before: current?.open ?? null, after: restored, digests })
-      if (kind === 'registered') continue
+      if (kind === 'registered') return
 
       const secrets = formerSecrets.get(digests.after ?? '') ?? current?.secrets ?? []
       // The field `applied` names the file that owns the rule, and a write keeps the stored value
@@ -145,7 +139,7 @@ export class RuleRestorer {
       const rule = restored && ({ applied: null, ...joinSecrets(restored, secrets) } as object)
       const index = storedRule(this.#rules, kind, id)?.index ?? 0
       changes.push({ kind, id, rule: rule as RuleFields | null, index })
-    }
+    })
     for (const change of this.#backendChanges(recordedObjects)) changes.push(change)
     return { changes, objects }
   }

@@ -13,16 +13,14 @@
  * - All remaining writes are stored as usual.
  *
  * `author.reverts` is set if the write is an undo or rollback, and `author.commits` is set if it is
- * the write that ends a rollout. A function that returns `Work` is a long computation that can
- * pause at each `yield`. The yielded number estimates the cost of the last step.
+ * the write that ends a rollout.
  */
 
 import { createHash, randomUUID } from 'node:crypto'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import { featureLevelOf } from '../../../shared/lib/releases.ts'
-import type { Work } from '../../../shared/lib/work.ts'
 import { GATEWAY_KIND, GROUP_KIND } from '../../../shared/model/rules/groups.ts'
-import { finishInTurns } from '../../../shared/os/turns.ts'
+import { finishInTurns, forEachInTurns } from '../../../shared/os/turns.ts'
 import type { Operation } from '../../../store/machine/kv/transaction.ts'
 import { needsUpgrade } from '../../../store/platform/feature-level.ts'
 import { catchUp, commit, type RecordNode } from '../../../store/platform/records.ts'
@@ -184,7 +182,7 @@ export class StagedWriter implements StagingHooks {
       )
 
     // A repeated request gets the result of the rollout that it has already started.
-    const digest = await finishInTurns(digestOf(changes))
+    const digest = await digestOf(changes)
     const running = rules.staged?.change
     if (running?.digest === digest)
       return { kind: 'changed', counts: { ...running.counts, rollout: running.id } }
@@ -216,7 +214,7 @@ export class StagedWriter implements StagingHooks {
     if (author.commits || staged === null) return author.commits ?? []
 
     const { change, record } = staged
-    const shared = await finishInTurns(overlappingRuleNames(rules, changes, staged.writes))
+    const shared = await overlappingRuleNames(rules, changes, staged.writes)
     const blockedName = shared.find(name => !INDEPENDENT_KINDS.includes(splitName(name)[0]))
     const conflict = blockedName
       ? `changes the ${splitName(blockedName).join(' ')} too`
@@ -352,12 +350,9 @@ function commonGroup(
   return [...groups][0] ?? null
 }
 
-function* digestOf(changes: readonly RuleChange[]): Work<string> {
+async function digestOf(changes: readonly RuleChange[]): Promise<string> {
   const digest = createHash('sha256')
-  for (const change of changes) {
-    digest.update(JSON.stringify(change))
-    yield 0.2
-  }
+  await forEachInTurns(changes, change => digest.update(JSON.stringify(change)))
   return digest.digest('base64url')
 }
 
@@ -370,17 +365,16 @@ function normalizedRuleName({ kinds }: RuleSet, { kind, id }: RuleChange): strin
  * rule, and so would write nothing. Otherwise its author would believe that the stored version is
  * active everywhere, while some gateways apply the staged version.
  */
-function* overlappingRuleNames(
+async function overlappingRuleNames(
   rules: RuleSet,
   changes: readonly RuleChange[],
   staged: RuleWriteMap,
-): Work<string[]> {
+): Promise<string[]> {
   const names = new Set<string>()
-  for (const change of changes) {
+  await forEachInTurns(changes, change => {
     const name = normalizedRuleName(rules, change)
     if (staged.has(name)) names.add(name)
-    yield 1
-  }
+  })
   return [...names]
 }
 

@@ -76,7 +76,7 @@ async function readWrites(
   for (let number = 0; number < parts; number++) {
     const part = (await STAGED_PARTS.get(node, `${number}`))?.json()
     if (part?.id !== id) return null
-    // `forEachInTurns` and `nextTurn` let other work run in between.
+    // On an edge a query does not leave the thread, so `nextTurn` lets other work run.
     await forEachInTurns(part.rules, ([name, rule]) =>
       writes.set(name, rule && parseOrNull(kinds, name, rule)),
     )

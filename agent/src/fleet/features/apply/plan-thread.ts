@@ -1,6 +1,6 @@
 /**
  * Plans a declarative file in a worker thread, for `POST /v1/apply` (file-route.ts). Planning a
- * large file takes seconds. In the agent's main thread, that would stop the Raft heartbeats.
+ * large file takes seconds. In the fleet's main thread, that would delay bans and health checks.
  *
  * The thread gets the request as its `workerData`. It sends the names of the file's entries,
  * receives the stored rules, and then sends the plan.

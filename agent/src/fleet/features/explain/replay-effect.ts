@@ -12,7 +12,6 @@
  */
 import { isIP } from 'node:net'
 import { isDeepStrictEqual } from 'node:util'
-import type { Work } from '../../../shared/lib/work.ts'
 import type { RuleDiff } from '../../changes/guards/guard.ts'
 import type { ExplainRequest, Outcome } from '../../model/explain.ts'
 import type { Signal } from '../../model/rollouts/api-types.ts'
@@ -80,15 +79,14 @@ const PREFLIGHT = ['Origin: https://origin.invalid', 'Access-Control-Request-Met
  * @param group the group of gateways to which the changes are limited, or null
  * @param withoutTls the pools whose backends do not speak TLS
  */
-export function* createEffectComparer(
+export function createEffectComparer(
   stored: StoredRules,
   changes: readonly RuleDiff[],
   group: string | null,
   withoutTls: readonly string[],
-): Work<(site: string, request: SampledRequest) => Effect | null> {
-  // Building a version may take long, so this function is a generator (`Work`) that can pause.
-  const before = yield* buildRulesVersion(stored, changes, { side: 'before', group })
-  const after = yield* buildRulesVersion(stored, changes, { side: 'after', group })
+): (site: string, request: SampledRequest) => Effect | null {
+  const before = buildRulesVersion(stored, changes, { side: 'before', group })
+  const after = buildRulesVersion(stored, changes, { side: 'after', group })
   const renamedSites = new Set(changes.filter(isRenaming).map(({ id }) => id))
   const effectCache = new Map<string, Effect | null>()
   return (id, request) => {

@@ -13,7 +13,6 @@
 import { isIP } from 'node:net'
 import { isDeepStrictEqual } from 'node:util'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
-import type { Work } from '../../../shared/lib/work.ts'
 import type { RuleDiff } from '../../changes/guards/guard.ts'
 import type { Explanation } from '../../model/explain.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
@@ -59,11 +58,11 @@ const VISITOR_KINDS = ['deny', 'limit']
  * limit that can be evaluated.
  * @param group the group of gateways to which the changes are limited, or null
  */
-export function* createRefusalSimulator(
+export function createRefusalSimulator(
   stored: StoredRules,
   changes: readonly RuleDiff[],
   group: string | null,
-): Work<RefusalSimulator | null> {
+): RefusalSimulator | null {
   const groupChanges = changes.filter(({ after }) => (after?.group ?? group) === group)
   // `derivedChanges` adds the rules that come from a site's options, such as the site's limits.
   // Rules that are switched off or count-only (`dryRun`) refuse nobody.
@@ -87,7 +86,7 @@ export function* createRefusalSimulator(
     kinds: stored.kinds,
     all: kind => (VISITOR_KINDS.includes(kind.name) ? new Map() : stored.all(kind)),
   }
-  const version = yield* buildRulesVersion(storedWithoutLimits, groupChanges, {
+  const version = buildRulesVersion(storedWithoutLimits, groupChanges, {
     side: 'after',
     group,
     // Only these kinds of rule are applied.

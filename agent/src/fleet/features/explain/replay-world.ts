@@ -7,7 +7,7 @@
  * each host name. That `World` has only the site with this name, on a gateway without any faults.
  */
 
-import type { Work } from '../../../shared/lib/work.ts'
+import { finish } from '../../../shared/lib/work.ts'
 import { CompiledRules } from '../../changes/active/active-rules.ts'
 import type { RuleDiff } from '../../changes/guards/guard.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -67,16 +67,15 @@ interface VersionOptions {
   readonly steps?: readonly string[]
 }
 
-export function* buildRulesVersion(
+export function buildRulesVersion(
   stored: StoredRules,
   changes: readonly RuleDiff[],
   options: VersionOptions,
-): Work<RulesVersion> {
+): RulesVersion {
   const { steps: kindNames = DEFAULT_KINDS } = options
 
   // Compile the rules to the rows that the njs script reads from nginx's shared memory.
-  // `compiled.active` holds the rules that are compiled. Each `yield` lets the caller pause this
-  // generator.
+  // `compiled.active` holds the rules that are compiled.
   const kinds = stored.kinds.filter(({ name }) => name === 'allow' || kindNames.includes(name))
   const compiled = new CompiledRules(kinds)
   const allChanges = [...changes, ...changes.flatMap(derivedChanges)]
@@ -86,12 +85,10 @@ export function* buildRulesVersion(
     const rules = new Map(
       kept.filter(([, { group }]) => (group ?? options.group) === options.group),
     )
-    for (const [id, rule] of applyRuleChanges(rules, kind, allChanges, options)) {
+    for (const [id, rule] of applyRuleChanges(rules, kind, allChanges, options))
       compiled.active.set(kind, id, rule)
-      yield 1
-    }
   }
-  yield* compiled.compile(new Map())
+  finish(compiled.compile(new Map()))
   const sites = applyRuleChanges(new Map(stored.all(SITE)), SITE, changes, options)
 
   const kindsWithRules = kindNames.filter(name => compiled.active.all({ name }).size > 0)

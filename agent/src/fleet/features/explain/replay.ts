@@ -19,9 +19,8 @@
 import { groupBy } from '../../../shared/lib/group-by.ts'
 import type { Logger } from '../../../shared/lib/logger.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
-import type { Work } from '../../../shared/lib/work.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import { finishInTurns } from '../../../shared/os/turns.ts'
+import { forEachInTurns } from '../../../shared/os/turns.ts'
 import type { RuleDiff } from '../../changes/guards/guard.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { isWildcard } from '../../model/host-names.ts'
@@ -65,9 +64,6 @@ const LASTING = { share: 0.1, requests: 5, seconds: 15 }
 const SAMPLED_KINDS: readonly string[] = [SITE.name, 'redirect', 'maintenance']
 /** A replay reads the changed rules of these kinds. */
 export const REPLAYED_KINDS: readonly string[] = [...SAMPLED_KINDS, 'allow', 'limit', 'deny']
-
-/** The cost of evaluating one request, which tells `finishInTurns` when to let other work run. */
-const REQUEST_COST = 16
 
 /**
  * Returns the effect of the change on one request of a site, or null if the request is not
@@ -133,22 +129,18 @@ export class Replay {
       if (usages.every(({ sample = [] }) => sample.length === 0)) return []
 
       // `compare` returns the effect on one sampled request, and `refuse` applies the new bans and
-      // limits to one of the latest requests. `finishInTurns` runs a generator (`Work`) with
-      // pauses.
+      // limits to one of the latest requests.
       const { createEffectComparer } = await import('./replay-effect.ts')
       const { createRefusalSimulator } = await import('./replay-latest.ts')
       const compare = changes.some(({ kind }) => SAMPLED_KINDS.includes(kind))
-        ? await finishInTurns(createEffectComparer(book, changes, group, withoutTls))
+        ? createEffectComparer(book, changes, group, withoutTls)
         : null
-      const refuse = await finishInTurns(createRefusalSimulator(book, changes, group))
+      const refuse = createRefusalSimulator(book, changes, group)
 
       const deadline = clock.now() + EVALUATION_MS
-      const impacts = compare
-        ? await finishInTurns(this.#impactsOfHour(usages, compare, deadline))
-        : []
+      const impacts = compare ? await this.#impactsOfHour(usages, compare, deadline) : []
       for (const usage of usages)
-        if (refuse)
-          impacts.push(...(await finishInTurns(this.#impactsOfLatest(usage, refuse, deadline))))
+        if (refuse) impacts.push(...(await this.#impactsOfLatest(usage, refuse, deadline)))
       return impacts
         .filter(({ requests }) => Math.round(requests) >= REQUESTS_MIN)
         .sort((a, b) => b.requests - a.requests)
@@ -165,20 +157,20 @@ export class Replay {
    * latest requests show that such refusals are lasting, the effect gets a `signal`, such as
    * `refusals`. A signal stops a staged change, unless `--stage-expect` names it.
    */
-  *#impactsOfHour(
+  async #impactsOfHour(
     usages: readonly SiteUsage[],
     compare: Compare<SampledRequest>,
     deadline: number,
-  ): Work<Impact[]> {
+  ): Promise<Impact[]> {
     const impacts: Impact[] = []
-    for (const impact of yield* this.#evaluate(usages, compare, deadline)) {
+    for (const impact of await this.#evaluate(usages, compare, deadline)) {
       const { site, effect } = impact
       // `isCertainRefusal` means that the request would be refused whatever its headers are.
       const usage =
         effect.isCertainRefusal &&
         !effect.signal &&
         usages.find(candidate => candidate.site === site)
-      const latestImpacts = usage ? yield* this.#impactsOfLatest(usage, compare, deadline) : []
+      const latestImpacts = usage ? await this.#impactsOfLatest(usage, compare, deadline) : []
       const signal = latestImpacts.find(candidate => candidate.effect.text === effect.text)?.effect
         .signal
       impacts.push(signal ? { ...impact, effect: { ...effect, signal } } : impact)
@@ -187,11 +179,11 @@ export class Replay {
   }
 
   /** Evaluates the sampled requests, and groups the affected ones by site and effect. */
-  *#evaluate(
+  async #evaluate(
     usages: readonly SiteUsage[],
     compare: Compare<SampledRequest>,
     deadline: number,
-  ): Work<Impact[]> {
+  ): Promise<Impact[]> {
     const { clock } = this.#options
     const queue = usages.flatMap(({ site, names, sample = [] }) => {
       // `names` has the site's number of requests for each of its host names.
@@ -200,15 +192,14 @@ export class Replay {
     })
     queue.sort((a, b) => b.request.requests / b.total - a.request.requests / a.total)
 
-    const affected = []
-    for (const entry of queue) {
-      if (clock.now() > deadline) break
+    const affected: ((typeof queue)[number] & { readonly effect: Effect })[] = []
+    await forEachInTurns(queue, entry => {
+      if (clock.now() > deadline) return
       // `compare` throws if a visitor has sent a host name that is not valid in a URL. Such a
       // request is skipped.
       const effect = parsedOrNull(() => compare(entry.site, entry.request))
       if (effect) affected.push({ ...entry, effect })
-      yield REQUEST_COST
-    }
+    })
 
     const groups = groupBy(
       affected,
@@ -225,19 +216,18 @@ export class Replay {
    * Returns the impacts on a site's latest requests, for bans, limits and other refusals that do
    * not depend on headers. Lasting refusals get the signal `refusals`.
    */
-  *#impactsOfLatest(
+  async #impactsOfLatest(
     { site, latest = [] }: SiteUsage,
     compare: Compare<LatestRequest>,
     deadline: number,
-  ): Work<Impact[]> {
-    const refused = []
+  ): Promise<Impact[]> {
+    const refused: (LatestRequest & { readonly effect: Effect; readonly target: undefined })[] = []
     // `latest` has the newest request first, and limits need the oldest first.
-    for (const request of latest.toReversed()) {
-      if (this.#options.clock.now() > deadline) break
+    await forEachInTurns(latest.toReversed(), request => {
+      if (this.#options.clock.now() > deadline) return
       const effect = parsedOrNull(() => compare(site, request))
       if (effect?.isCertainRefusal) refused.push({ ...request, effect, target: undefined })
-      yield REQUEST_COST
-    }
+    })
 
     const seconds = Math.ceil((latest.at(-1)?.ageMs ?? 0) / 1000)
     const signal = isLasting(refused, latest, seconds) && ({ signal: 'refusals' } as const)

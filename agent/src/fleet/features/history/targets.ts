@@ -12,10 +12,9 @@
  * changes on each object into a `NetChange`, whose `by` is the last of these changes.
  */
 
-import type { Work } from '../../../shared/lib/work.ts'
 import type { Change, RollbackRequest } from '../../../shared/model/history/api-types.ts'
 import { authorText } from '../../../shared/model/history/words.ts'
-import { finishInTurns } from '../../../shared/os/turns.ts'
+import { forEachInTurns } from '../../../shared/os/turns.ts'
 import { type Entry, LANES, type RecordedObject } from '../../../store/platform/history/storage.ts'
 import { whyNotUndone } from '../../changes/history/other-kinds.ts'
 import type { RuleRestorer } from '../../changes/history/restoring.ts'
@@ -61,7 +60,7 @@ export async function undoTargets(
   { change }: Entry,
   objects: readonly NetChange[],
 ): Promise<Targets> {
-  const { rules, others, left } = await finishInTurns(classifyObjects(context, objects))
+  const { rules, others, left } = await classifyObjects(context, objects)
   if (objects.length === left.length)
     throw new CannotRevert(
       left.slice(0, CONFLICTS_SHOWN).join('\n') || 'it changed no stored object',
@@ -69,8 +68,9 @@ export async function undoTargets(
 
   // An object is a conflict if a later change has edited it. Its current state then equals neither
   // its `after` nor its `before`.
-  const editedRules = await finishInTurns(
-    filterInTurns(rules, rule => !context.restorer.matchesSide(rule, 'after')),
+  const editedRules = await filterInTurns(
+    rules,
+    rule => !context.restorer.matchesSide(rule, 'after'),
   )
   const later = await laterChangesOf(context.history, change, [...editedRules, ...others])
   // An object that is not a rule has no `restorer`, so its current state is taken from the history.
@@ -142,8 +142,8 @@ export async function rollbackTargets(
     return withBans || object.kind !== 'deny' || restorer.matchesSide(object, 'after')
   }
 
-  const targets = await finishInTurns(filterInTurns(folded.values(), isTarget))
-  const { left, ...rest } = await finishInTurns(classifyObjects(context, targets))
+  const targets = await filterInTurns(folded.values(), isTarget)
+  const { left, ...rest } = await classifyObjects(context, targets)
   return { ...rest, left: [...(await automaticBansNote(history, number, withBans)), ...left] }
 }
 
@@ -159,25 +159,23 @@ async function liftedProgramBans(
 ): Promise<string[]> {
   const isLifted = ({ kind, before, after }: NetChange): boolean =>
     kind === 'deny' && before !== null && after === null
-  const lifted = await finishInTurns(filterInTurns(changesByPeople.values(), isLifted))
+  const lifted = [...changesByPeople.values()].filter(isLifted)
   const netChanges = await laterChangesOf(history, { number }, lifted)
   return [...netChanges].filter(([, { before }]) => before === null).map(([name]) => name)
 }
 
 /**
  * Sorts objects into rules, other objects, and notes on what cannot be restored. Rules that already
- * equal their `before` are left out. Each `yield` reports the work done, so that `finishInTurns`
- * can let the event loop run in between.
+ * equal their `before` are left out.
  */
-function* classifyObjects(
+async function classifyObjects(
   { restorer, otherKinds }: RevertContext,
   objects: readonly NetChange[],
-): Work<Targets> {
+): Promise<Targets> {
   const rules: RecordedObject[] = []
   const others: RecordedObject[] = []
   const left: string[] = []
-  for (const object of objects) {
-    yield 0.5
+  await forEachInTurns(objects, object => {
     if (otherKinds.includes(object.kind)) others.push(object)
     else if (!restorer.isRule(object)) left.push(whyNotUndone(object))
     else {
@@ -185,23 +183,17 @@ function* classifyObjects(
       if (obstacle !== null) left.push(`${objectKey(object)} stays as it is: ${obstacle}`)
       else if (!restorer.matchesSide(object, 'before')) rules.push(object)
     }
-  }
+  })
   return { rules, others, left }
 }
 
-/**
- * Filters a long list. Each `yield` reports the work done, so that `finishInTurns` can let the
- * event loop run in between.
- */
-function* filterInTurns<Item>(
+/** Filters a list that may have all rules of an import. */
+async function filterInTurns<Item>(
   items: Iterable<Item>,
   isWanted: (item: Item) => boolean,
-): Work<Item[]> {
+): Promise<Item[]> {
   const wanted: Item[] = []
-  for (const item of items) {
-    if (isWanted(item)) wanted.push(item)
-    yield 0.5
-  }
+  await forEachInTurns(items, item => isWanted(item) && wanted.push(item))
   return wanted
 }
 

@@ -6,13 +6,13 @@
  * audience: a change of one rule for the group `eu` and one for `us` starts on two gateways.
  */
 
-import type { Work } from '../../../shared/lib/work.ts'
 import {
   GATEWAY_KIND,
   GROUP_KIND,
   type Labels,
   selects,
 } from '../../../shared/model/rules/groups.ts'
+import { forEachInTurns } from '../../../shared/os/turns.ts'
 import type { StagedWrite } from '../../changes/staging/staged.ts'
 
 /**
@@ -30,11 +30,11 @@ type RuleLookup = (name: string) => unknown
 /** The gateways on which one part of a change has an effect. */
 export type Audience = readonly string[]
 
-/**
- * Returns the audiences of a change, except those that are empty or have all gateways. `Work` is a
- * generator that may pause at each `yield`.
- */
-export function* audiencesOf({ writes, before }: Write, gateways: Audience): Work<Audience[]> {
+/** Returns the audiences of a change, except those that are empty or have all gateways. */
+export async function audiencesOf(
+  { writes, before }: Write,
+  gateways: Audience,
+): Promise<Audience[]> {
   const after: RuleLookup = name => (writes.has(name) ? writes.get(name) : before(name))
   // Many rules have the same audience. A key describes an audience, so that the audience is
   // computed only once.
@@ -43,7 +43,7 @@ export function* audiencesOf({ writes, before }: Write, gateways: Audience): Wor
     if (!audiences.has(key)) audiences.set(key, gateways.filter(belongs))
   }
 
-  for (const [name, rule] of writes) {
+  await forEachInTurns(writes, ([name, rule]) => {
     const oldRule = before(name)
     // If the rule is the definition of a group, `definedGroup` is the name of that group.
     const definedGroup = name.startsWith(`${GROUP_KIND}/`)
@@ -62,9 +62,7 @@ export function* audiencesOf({ writes, before }: Write, gateways: Audience): Wor
       addAudience(`${oldGroup} to ${newGroup}: goes`, node => hadRule(node) && !hasRule(node))
     } else if (definedGroup === null)
       addAudience(rule ? `in ${newGroup}` : `was in ${oldGroup}`, rule ? hasRule : hadRule)
-    // Let other requests run while a large change is examined.
-    yield 1
-  }
+  })
 
   return [...audiences.values()].filter(({ length }) => length > 0 && length < gateways.length)
 }

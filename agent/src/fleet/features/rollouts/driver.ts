@@ -12,7 +12,6 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { namesText } from '../../../shared/model/gateways/progress-text.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import { finishInTurns } from '../../../shared/os/turns.ts'
 import type { NodeApi } from '../../../store/node/node-api.ts'
 import { restoredIndex } from '../../../store/platform/restored.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -226,7 +225,7 @@ export class Driver {
     if (serving.length === 0) return []
     // An audience is the set of gateways that one part of the change affects. The first stage needs
     // a gateway from each audience. `rollout.first` is the gateway of `--stage-first`.
-    const audiences = await finishInTurns(audiencesOf(book.staged, gatewaysIn(null)))
+    const audiences = await audiencesOf(book.staged, gatewaysIn(null))
     return chooseFirstStageGateways(serving, audiences, rollout.first)
   }
 
@@ -274,7 +273,7 @@ export class Driver {
 
     const { book, observer } = this.#options
     // The intent lists the differences in traffic that the change is obviously meant to cause.
-    const intent = rollout.of === 'rules' ? await finishInTurns(intentOf(book.staged)) : NO_INTENT
+    const intent = rollout.of === 'rules' ? intentOf(book.staged) : NO_INTENT
     const impacts = await this.#cachedForecast(rollout)
     const isTakenOver = this.#inheritedRollouts.some(
       other => other.id === id && other.stage === stage && other.gateways.length > 0,

@@ -10,7 +10,6 @@
  * this way, and users' scripts depend on it.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { Work } from '../../../shared/lib/work.ts'
 import { splitName } from '../../changes/plan/validation.ts'
 import type { StagedWrite } from '../../changes/staging/staged.ts'
 import type { Signal } from '../../model/rollouts/api-types.ts'
@@ -47,14 +46,12 @@ const SIGNAL_BY_RULE_KIND: Readonly<Record<string, Signal>> = {
   maintenance: 'refusals',
 }
 
-export function* intentOf({ writes, before }: Write): Work<Intent> {
+export function intentOf({ writes, before }: Write): Intent {
   const ruleSignals = new Set<Signal>()
   const endings = new Map<string, Ending>()
   const signalsBySite = new Map<string, (path: string) => readonly Signal[]>()
 
   for (const [name, after] of writes) {
-    // The generator yields the cost of its work, so that its caller can let other requests run.
-    yield 0.1
     const [kind, id] = splitName(name)
     const signal = SIGNAL_BY_RULE_KIND[kind]
     if (signal !== undefined) ruleSignals.add(signal)

@@ -10,14 +10,11 @@
  * `sites: null` means all traffic. Each entry of `needs` lists "subjects" (`site NAME`,
  * `pool NAME`, or `ALL_TRAFFIC` for all traffic) that together must get enough requests before a
  * stage can pass.
- *
- * The functions are generators (`Work`). Each `yield` reports the cost of the work so far, so that
- * the caller can let other requests run.
  */
 
-import type { Work } from '../../../shared/lib/work.ts'
 import type { ChangedObject } from '../../../shared/model/history/api-types.ts'
 import { outlineOf } from '../../../shared/model/history/words.ts'
+import { forEachInTurns } from '../../../shared/os/turns.ts'
 import { splitName } from '../../changes/plan/validation.ts'
 import type { StagedWrite } from '../../changes/staging/staged.ts'
 import { isWildcard } from '../../model/host-names.ts'
@@ -65,14 +62,14 @@ export function isUrgent({ writes }: Write): boolean {
   return true
 }
 
-export function* findAffectedTraffic(
+export async function findAffectedTraffic(
   { writes, before }: Write,
   rules: Rules,
-): Work<AffectedTraffic> {
+): Promise<AffectedTraffic> {
   const subjects = new SubjectCollector(rules)
   const objects: ChangedObject[] = []
   let needsReload = false
-  for (const [name, after] of writes) {
+  await forEachInTurns(writes, ([name, after]) => {
     const [kindName, id] = splitName(name)
     const kind = rules.kinds.find(candidate => candidate.name === kindName)
     const oldRule = before(name)
@@ -82,8 +79,7 @@ export function* findAffectedTraffic(
     needsReload ||= kind?.needsReload === true
     for (const rule of [oldRule, after])
       if (kind && rule) subjects.add(kind, id, rule, after !== null)
-    yield 1
-  }
+  })
   // The summary is a text such as `changed site shop.example`.
   return { summary: outlineOf(objects).summary, needsReload, ...subjects.result() }
 }

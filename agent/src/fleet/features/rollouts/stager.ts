@@ -10,7 +10,6 @@ import { namesText } from '../../../shared/model/gateways/progress-text.ts'
 import { authorText } from '../../../shared/model/history/words.ts'
 import { STAGING_HEADER } from '../../../shared/model/staging-header.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import { finishInTurns } from '../../../shared/os/turns.ts'
 import { firstFault } from '../../../store/http/route.ts'
 import type { RecordReader } from '../../../store/platform/records.ts'
 import { BadRule } from '../../changes/plan/validation.ts'
@@ -52,7 +51,7 @@ export function createStager(options: StagerOptions): Stager<Author> {
       // The record starts without stages and gateways. `findAffectedTraffic` adds the sites and
       // pools whose traffic the rollout must watch.
       const newRollout = planCreation(await readRollouts(node), {
-        ...(await finishInTurns(findAffectedTraffic(write, book))),
+        ...(await findAffectedTraffic(write, book)),
         // The rollout consists of rules, and not of config sync's files.
         of: 'rules',
         startedAt: Math.round(clock.wallMs()),

@@ -19,10 +19,8 @@
  */
 import { randomUUID } from 'node:crypto'
 import type { Logger } from '../../../shared/lib/logger.ts'
-import type { Work } from '../../../shared/lib/work.ts'
 import type { RowUpdate, RulesRequest, RulesResponse } from '../../../shared/model/njs-types.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import { finishInTurns } from '../../../shared/os/turns.ts'
 import {
   BATCH_ROWS_MAX,
   MemoryFiller,
@@ -82,11 +80,6 @@ const SETTLE_MS = 3_000
  * as urgent, and may use that reserve.
  */
 const URGENT_ROWS_MAX = 200
-/**
- * The cost of handling one row, where reading one database row costs 1. Long loops yield this cost,
- * so that `finishInTurns` knows when to let other work run.
- */
-const ROW_COST = 0.05
 
 export class RuleFiller {
   readonly #options: RuleFillerOptions
@@ -222,7 +215,7 @@ export class RuleFiller {
     const isRetry = this.#unsent.size === 0 && clock.now() >= this.#retryAt
     if (isRetry) {
       this.#retryAt = clock.now() + FULL_RETRY_MS
-      await finishInTurns(this.#addUnsent(this.#namesWithoutRoom))
+      this.#addUnsent(this.#namesWithoutRoom)
     }
 
     const index = this.#index
@@ -261,16 +254,14 @@ export class RuleFiller {
     this.#watermark = watermark
     this.#sentVersions = null
     this.#unsettled = []
-    await finishInTurns(this.#addUnsent(names))
-    await finishInTurns(this.#addUnsent(this.#rows.keys()))
+    this.#addUnsent(names)
+    this.#addUnsent(this.#rows.keys())
     return true
   }
 
-  *#addUnsent(names: Iterable<string>): Work<void> {
-    for (const name of names) {
+  #addUnsent(names: Iterable<string>): void {
+    for (const name of names)
       if (name !== VERSIONS_ROW) this.#unsent.set(name, this.#rows.get(name) ?? null)
-      yield ROW_COST
-    }
   }
 
   /**
@@ -297,7 +288,7 @@ export class RuleFiller {
       return refused
     }
 
-    let refused = await sendRows(await finishInTurns(this.#inSendingOrder(changes)))
+    let refused = await sendRows(this.#inSendingOrder(changes))
 
     // If the memory is full, dropping the old texts of earlier changes early may make room.
     if (refused.length > 0 && this.#unsettled.length > 0) {
@@ -349,14 +340,13 @@ export class RuleFiller {
    * release applies each row at once, and in this order no head ever refers to a missing row. The
    * summary rows come last, because requests ignore the memory until these rows exist.
    */
-  *#inSendingOrder(changes: Changes): Work<RowUpdate[]> {
+  #inSendingOrder(changes: Changes): RowUpdate[] {
     const kinds = this.#options.kinds.map(({ name }) => name)
     const byKind = kinds.map((): RowUpdate[] => [])
     const heads: RowUpdate[] = []
     const deleted: RowUpdate[] = []
     const summaries: RowUpdate[] = []
     for (const [name, text] of changes) {
-      yield ROW_COST
       this.#namesWithoutRoom.delete(name)
       if (text === null) deleted.push([name])
       else if (name === KINDS_ROW) summaries.push([name, text])

@@ -1,12 +1,10 @@
 /**
  * Builds one page of the response to `GET /v1/rules` (routes.ts). The rules of all kinds form one
- * list, sorted by kind and id, which the query filters and pages with `offset` and `limit`. A kind
- * may have very many rules, so the scans are generators that pause (`Work`): each `yield` reports
- * the cost of a step, and `finishInTurns` lets other requests run in between.
+ * list, sorted by kind and id, which the query filters and pages with `offset` and `limit`. A search
+ * of a million rules takes seconds, so it lets other work run in between.
  */
 import { z } from 'zod'
-import type { Work } from '../../../shared/lib/work.ts'
-import { finishInTurns } from '../../../shared/os/turns.ts'
+import { forEachInTurns } from '../../../shared/os/turns.ts'
 import type { StoredRule } from '../../changes/active/rule-set.ts'
 import type { RuleRights } from '../../changes/plan/rights.ts'
 import { kindNamed, parseId } from '../../changes/plan/validation.ts'
@@ -55,11 +53,11 @@ export async function listRules(
   let total = 0
   for (const kind of book.kinds) {
     const all = current.stored(kind)
-    const stored = await finishInTurns(readableRules(kind, all, reader))
+    const stored = readableRules(kind, all, reader)
     counts[kind.name] = stored.size
     if (!isKindRequested(kind, query)) continue
 
-    const found = await finishInTurns(matchingIds(kind, stored, { ...query, id }, stored === all))
+    const found = await matchingIds(kind, stored, { ...query, id }, stored === all)
     const count = found?.length ?? stored.size
 
     // `offset` counts the rules of all kinds. The `total` rules of earlier kinds are already
@@ -135,38 +133,36 @@ function describeRules(
 /**
  * Returns the rules that the reader may see. If the reader may see all, returns `stored` itself.
  */
-function* readableRules(
+function readableRules(
   kind: RuleKind,
   stored: StoredRulesById,
   reader: RuleRights | null,
-): Work<StoredRulesById> {
+): StoredRulesById {
   if (reader === null) return stored
   const access = reader.readAccess(kind)
   if (access === 'all') return stored
   const visible = new Map<string, StoredRule>()
-  for (const [id, entry] of access === 'none' ? [] : stored) {
+  for (const [id, entry] of access === 'none' ? [] : stored)
     if (reader.mayRead(kind, id, entry.rule)) visible.set(id, entry)
-    yield 0.05
-  }
   return visible
 }
 
 /** Returns the ids that match the query, or null if all rules of the kind match. */
-function* matchingIds(
+async function matchingIds(
   kind: RuleKind,
   stored: StoredRulesById,
   query: RuleQuery,
   isAllReadable: boolean,
-): Work<string[] | null> {
+): Promise<string[] | null> {
   if (query.id) return [query.id].filter(id => stored.has(id))
-  if (!query.search) return isAllReadable ? null : [...stored.keys()]
+  const { search } = query
+  if (!search) return isAllReadable ? null : [...stored.keys()]
   const ids = new Set<string>()
   // Some kinds also search by meaning. For example, an address finds the networks that contain it.
-  const covers = kind.covering?.(query.search)
-  for (const [id, { rule }] of stored) {
+  const covers = kind.covering?.(search)
+  await forEachInTurns(stored, ([id, { rule }]) => {
     const text = `${id} ${kind.summary(rule, id)} ${rule.reason ?? ''}`
-    if (covers?.(id) || text.toLowerCase().includes(query.search)) ids.add(id)
-    yield 0.1
-  }
+    if (covers?.(id) || text.toLowerCase().includes(search)) ids.add(id)
+  })
   return [...ids]
 }

@@ -2,7 +2,7 @@
  * Renders a site as the text of an nginx configuration, with a limit on the text's size.
  * `site show --nginx` prints that text. The leader also renders a site before it stores the site,
  * to check that limit. A large site is rendered in a worker thread, so that it does not delay
- * Raft's heartbeats.
+ * bans and health checks for seconds.
  */
 import { hash } from 'node:crypto'
 import { messageOf } from '../../../shared/lib/error-message.ts'

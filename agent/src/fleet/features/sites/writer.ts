@@ -9,7 +9,6 @@
  * a guard has refused the change. `writeFailureResponse` turns any failure into an HTTP reply.
  */
 
-import { setImmediate as nextTurn } from 'node:timers/promises'
 import { featureLevelOf, newestPart } from '../../../shared/lib/releases.ts'
 import { OUTDATED_INDEX } from '../../../shared/model/field-errors.ts'
 import { adviceOf, type Finding } from '../../../shared/model/rules/guards.ts'
@@ -80,9 +79,6 @@ export async function writeSite(
   // Then waits until this node has applied all committed changes.
   await hasLevelSoon(api.node, featureLevelFor(write.spec))
   await catchUp(api.node)
-  // Parsing, planning and the rule book's checks each read the whole site, which may be large.
-  // `nextTurn` lets the agent do other work between these steps.
-  await nextTurn()
   // Hashing is slow, so `finishInTurns` lets the agent do other work between two passwords.
   const spec = await finishInTurns(withHashedPasswords(name, write.spec, await sites.stored()))
   await sites.certificates.refresh()
@@ -147,7 +143,6 @@ async function checkRendering(
   { site }: SitePlan,
   old: Site | undefined,
 ): Promise<void> {
-  await nextTurn()
   if (site !== null) throwIfSiteFault(await SITE.slowSizeFault?.(site, name, old))
 }
 

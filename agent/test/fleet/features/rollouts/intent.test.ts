@@ -4,19 +4,18 @@ import { ALL_TRAFFIC } from '../../../../src/fleet/features/rollouts/comparison.
 import { type Intent, intentOf } from '../../../../src/fleet/features/rollouts/intent.ts'
 import { replacesNames } from '../../../../src/fleet/model/sites/path-changes.ts'
 import type { Site } from '../../../../src/fleet/model/sites/site.ts'
-import { finishInTurns } from '../../../../src/shared/os/turns.ts'
 
 const API = { path: '/api', pool: 'api' }
 const SHOP: Site = { aliases: ['www.shop'], pool: 'web', paths: [API] }
 
-function intentFor(writes: Record<string, object | null>): Promise<Intent> {
+function intentFor(writes: Record<string, object | null>): Intent {
   const before = (name: string) => (name.startsWith('site/') ? SHOP : null)
-  return finishInTurns(intentOf({ writes: new Map(Object.entries(writes)), before }))
+  return intentOf({ writes: new Map(Object.entries(writes)), before })
 }
 
 t.test('it is intended only for the paths that it names', async t => {
   const signals = async (change: Site) => {
-    const { signalsAt } = await intentFor({ 'site/shop': { ...SHOP, ...change } })
+    const { signalsAt } = intentFor({ 'site/shop': { ...SHOP, ...change } })
     return ['/api/orders', '/checkout'].map(path => signalsAt('shop', path).join())
   }
   const gone = 'missing,redirects,refusals'
@@ -31,7 +30,7 @@ t.test('it is intended only for the paths that it names', async t => {
 })
 
 t.test('a rule is meant to do what its kind does', async t => {
-  const signals = async (name: string) => (await intentFor({ [name]: {} })).signalsAt('shop', '/')
+  const signals = async (name: string) => intentFor({ [name]: {} }).signalsAt('shop', '/')
   t.strictSame(await signals('redirect/shop/old'), ['redirects'])
   t.strictSame(await signals('limit/login'), ['refusals'])
   t.strictSame(await signals('header/shop/*'), [])
@@ -39,7 +38,7 @@ t.test('a rule is meant to do what its kind does', async t => {
 
 t.test('what it ends', async t => {
   const endings = async (writes: Record<string, object | null>) =>
-    Object.fromEntries((await intentFor(writes)).endings)
+    Object.fromEntries(intentFor(writes).endings)
   t.strictSame(await endings({ 'site/shop': null, 'pool/shop': null }), {
     'site shop': 'removed',
     'pool shop': 'removed',

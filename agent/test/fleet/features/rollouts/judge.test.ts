@@ -18,7 +18,6 @@ import { latencyBucketIndex } from '../../../../src/fleet/features/traffic/colle
 import { COUNTER_INDEX, totalOf } from '../../../../src/fleet/features/traffic/sums.ts'
 import { type Signal, STAGE_SECONDS } from '../../../../src/fleet/model/rollouts/api-types.ts'
 import type { Condition } from '../../../../src/fleet/model/rollouts/trials.ts'
-import { finishInTurns } from '../../../../src/shared/os/turns.ts'
 import { sized } from '../../../tier.ts'
 
 t.setTimeout(300_000)
@@ -308,11 +307,7 @@ t.test('the first stage has a gateway of each group that the change touches', as
     const members = ['eu1', 'other', 'eu2', 'us1']
     const before = (name: string) => stored[name] ?? null
     const write = { writes: new Map(Object.entries(changes)), before }
-    return chooseFirstStageGateways(
-      members,
-      await finishInTurns(audiencesOf(write, members)),
-      chosen,
-    ).sort()
+    return chooseFirstStageGateways(members, await audiencesOf(write, members), chosen).sort()
   }
   const us = { group: 'us' }
   t.strictSame(await first({ 'limit/a': {} }), ['eu1'])

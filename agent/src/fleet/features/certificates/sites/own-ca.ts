@@ -10,7 +10,6 @@
  * `orderAt` is the time at which the next one is due.
  */
 import { createPrivateKey, randomBytes } from 'node:crypto'
-import { setImmediate as nextTurn } from 'node:timers/promises'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
 import { createKeyPair, keyText } from '../../../../shared/os/key-pairs.ts'
 import type { Operation } from '../../../../store/machine/kv/transaction.ts'
@@ -39,11 +38,6 @@ const ROOT_LIFETIME_MS = 20 * 365 * DAY_MS
 const BRIDGES_MAX = 4
 /** The maximum number of certificates in one write. */
 const BATCH = 250
-/**
- * The number of certificates signed between two turns of the event loop. Signing this many blocks
- * the process for a few milliseconds.
- */
-const PER_TURN = 4
 
 export interface CaContext {
   readonly store: CertificateStore
@@ -65,14 +59,12 @@ export async function issueDueCertificates(context: CaContext): Promise<void> {
 
   const root = await ensureRoot(context)
   const issuer = nameAndKeyOf(root.name, context.storeKey().decrypt(root.encryptedKey))
-  const signed: (readonly [Certificate, KeyPair])[] = []
-  for (const certificate of due) {
+  const signed = due.map((certificate): [Certificate, KeyPair] => {
     const names = certificate.wanted?.names ?? []
     const { privateKey } = createKeyPair()
     const leaf = signServer(issuer, { names, key: privateKey }, Date.now() + SERVER_LIFETIME_MS)
-    signed.push([certificate, uncheckedPair(leaf + root.bridges.join(''), privateKey, names)])
-    if (signed.length % PER_TURN === 0) await nextTurn()
-  }
+    return [certificate, uncheckedPair(leaf + root.bridges.join(''), privateKey, names)]
+  })
 
   // A certificate is dropped if its record or the root has changed during the signing.
   await context.change(state =>
