@@ -31,10 +31,11 @@ const LOADED = { inForce: 1e6, compiled: 1e6, written: 1e6, reloaded: 1e6, lates
 export class SimulatedFleet {
   readonly gateways = [new FakeGateway(IDS[0]), new FakeGateway(IDS[1])] as const
   certificate = { state: 'off', source: 'off', error: null, summary: 'none' }
+  readonly #node = new SimulatedNode()
   readonly #book = new RuleBook({
     kinds: RULE_KINDS,
-    node: new SimulatedNode(),
-    feed: { onBatch: () => () => {}, reservedKeysVersion: 0 },
+    node: this.#node,
+    feed: this.#node.machine.changes,
     zones: { ask: async () => {}, smallest: () => ({ gateway: '', capacity: 2 ** 27, free: 0 }) },
     clock: new ManualClock(),
     logger: { info() {}, warn() {}, error() {} },
