@@ -5,7 +5,7 @@ import {
   evaluateAlerts,
   HEALTH_ALERTS,
   type NodeAlertFacts,
-} from '../../../src/fleet/features/overview/conditions.ts'
+} from '../../../src/store/platform/conditions.ts'
 import type { GatewayReport } from '../../../src/fleet/model/gateways/report.ts'
 import type { Serving, ServingProblem } from '../../../src/fleet/model/traffic/problems.ts'
 import { problemLines, statusProblems } from '../../../src/main/cli/status/problems.ts'

@@ -5,7 +5,7 @@
  */
 import { z } from 'zod'
 import type { GatewayRequest } from '../../../store/platform/gather/topic.ts'
-import { evaluateAlerts } from './conditions.ts'
+import { evaluateAlerts } from '../../../store/platform/conditions.ts'
 import { sharedState } from './fleet-types.ts'
 import { parseSentReport, type Report } from './report.ts'
 

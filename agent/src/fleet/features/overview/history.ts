@@ -7,7 +7,7 @@
  */
 import { quantileOf } from '../../../shared/lib/histogram.ts'
 import type { Work } from '../../../shared/lib/work.ts'
-import { HOSTS_MAX, OTHER_NAME } from './client-requests.ts'
+import { HOSTS_MAX, OTHER_NAME } from '../../../store/features/recorder/client-requests.ts'
 import type { Curves, FleetHistory, Mark, NamedCurves } from './fleet-types.ts'
 import { HOUR_MS, type Recording, type RequestCounts, STEP_MS, type Step } from './report.ts'
 

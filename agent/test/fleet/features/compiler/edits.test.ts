@@ -12,7 +12,7 @@ import {
   presumedLoaded,
 } from '../../../../src/fleet/compiler/process/edits.ts'
 import { NO_PART } from '../../../../src/fleet/compiler/process/generations.ts'
-import { evaluateAlerts } from '../../../../src/fleet/features/overview/conditions.ts'
+import { evaluateAlerts } from '../../../../src/store/platform/conditions.ts'
 import { statusFields } from '../../../../src/fleet/legacy/model/older-agents.ts'
 import { notesOf } from '../../../../src/fleet/model/gateways/state.ts'
 import { statusProblems } from '../../../../src/main/cli/status/problems.ts'

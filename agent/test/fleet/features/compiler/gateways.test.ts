@@ -8,7 +8,7 @@ import {
   Reporter,
   type ReportInputs,
 } from '../../../../src/fleet/features/compiler/report.ts'
-import { evaluateAlerts } from '../../../../src/fleet/features/overview/conditions.ts'
+import { evaluateAlerts } from '../../../../src/store/platform/conditions.ts'
 import {
   conditionsOf as conditionsOfReport,
   statusFields,

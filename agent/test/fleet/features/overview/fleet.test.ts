@@ -7,10 +7,10 @@ import { connect } from '../../../../src/client/client.ts'
 import {
   ClientRequests,
   HOSTS_MAX,
-} from '../../../../src/fleet/features/overview/client-requests.ts'
+} from '../../../../src/store/features/recorder/client-requests.ts'
 import type { FleetHistory } from '../../../../src/fleet/features/overview/fleet-types.ts'
 import { FleetView } from '../../../../src/fleet/features/overview/fleet-view.ts'
-import { LastHourStore } from '../../../../src/fleet/features/overview/own-hour.ts'
+import { LastHourStore } from '../../../../src/store/features/recorder/own-hour.ts'
 import { HOUR_MS, type Report, STEP_MS } from '../../../../src/fleet/features/overview/report.ts'
 import type { SendToAgent } from '../../../../src/store/platform/agent-client.ts'
 import { temporaryDirectory } from '../../../cluster/harness.ts'

@@ -2,7 +2,7 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { mock } from 'node:test'
 import t from 'tap'
-import { ALERT_LIMITS, evaluateAlerts } from '../../../../src/fleet/features/overview/conditions.ts'
+import { ALERT_LIMITS, evaluateAlerts } from '../../../../src/store/platform/conditions.ts'
 import type {
   CurveName,
   Fleet,

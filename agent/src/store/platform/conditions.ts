@@ -5,18 +5,18 @@
  * `evaluateAlerts` twice a second.
  */
 
-import type { Reason } from '../../../shared/model/gateways/reasons.ts'
-import type { NodeStatus } from '../../../store/node/node-api.ts'
-import type { GatewayReport } from '../../model/gateways/report.ts'
-import { alertOf, obstacleOf } from '../../model/gateways/state.ts'
+import type { Reason } from '../../shared/model/gateways/reasons.ts'
+import type { NodeStatus } from '../node/node-api.ts'
+import type { GatewayReport } from '../../fleet/model/gateways/report.ts'
+import { alertOf, obstacleOf } from '../../fleet/model/gateways/state.ts'
 import {
   type FeatureProblem,
   featureAlert,
   PROBLEM_SOURCES,
   type ProblemSource,
-} from '../../model/problems.ts'
-import type { AlertName } from './fleet-types.ts'
-import type { Condition } from './report.ts'
+} from '../../fleet/model/problems.ts'
+import type { AlertName } from '../../fleet/features/overview/fleet-types.ts'
+import type { Condition } from '../../fleet/features/overview/report.ts'
 
 /** These thresholds repeat those of `alerts.yml`. A test checks that they are equal. */
 export const ALERT_LIMITS = {

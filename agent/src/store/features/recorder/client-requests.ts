@@ -7,7 +7,7 @@
 
 import { Histogram } from '../../../shared/lib/histogram.ts'
 import type { Entrance } from '../../../store/http/exchange.ts'
-import type { RequestCounts, Step } from './report.ts'
+import type { RequestCounts, Step } from '../../../fleet/features/overview/report.ts'
 
 /**
  * Requests are counted under this name if their own name is invalid, or if the table of names is

@@ -8,8 +8,8 @@ import { register } from 'prom-client'
 import { quantileOf } from '../../../shared/lib/histogram.ts'
 import { onBeat } from '../../../shared/os/beat.ts'
 import type { NodeApi, NodeStatus } from '../../../store/node/node-api.ts'
-import { type FeatureProblem, PROBLEM_SOURCES, type ProblemSource } from '../../model/problems.ts'
-import type { Serving } from '../../model/traffic/problems.ts'
+import { type FeatureProblem, PROBLEM_SOURCES, type ProblemSource } from '../../../fleet/model/problems.ts'
+import type { Serving } from '../../../fleet/model/traffic/problems.ts'
 import { ClientRequests, OTHER_NAME } from './client-requests.ts'
 import {
   ALERT_LIMITS,
@@ -17,11 +17,11 @@ import {
   evaluateAlerts,
   HEALTH_ALERTS,
   notReadyReason,
-} from './conditions.ts'
-import type { Disk, MemberState } from './fleet-types.ts'
-import { sharedState } from './fleet-types.ts'
+} from '../../platform/conditions.ts'
+import type { Disk, MemberState } from '../../../fleet/features/overview/fleet-types.ts'
+import { sharedState } from '../../../fleet/features/overview/fleet-types.ts'
 import { LastHourStore } from './own-hour.ts'
-import { type Condition, type Report, STEP_MS } from './report.ts'
+import { type Condition, type Report, STEP_MS } from '../../../fleet/features/overview/report.ts'
 
 export interface RecorderOptions {
   readonly node: Pick<NodeApi<never, unknown>, 'status' | 'metrics'>
