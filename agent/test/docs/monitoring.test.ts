@@ -9,10 +9,8 @@ import { ConfigSyncTracker } from '../../src/fleet/features/config-sync/status.t
 import { Crowding } from '../../src/fleet/features/limits/crowding.ts'
 import { FleetBuckets } from '../../src/fleet/features/limits/fleet-buckets.ts'
 import { HitCounts } from '../../src/fleet/features/limits/hit-counts.ts'
-import {
-  registerEdgeStatus,
-  registerEdges,
-} from '../../src/fleet/features/overview/edge-metrics.ts'
+import { registerEdgeStatus } from '../../src/store/features/recorder/metrics.ts'
+import { registerEdges } from '../../src/fleet/features/overview/edge-metrics.ts'
 import type { Rollouts } from '../../src/fleet/features/rollouts/rollouts.ts'
 import type { Webhook } from '../../src/fleet/features/webhook/webhook.ts'
 import { createPeerConnections } from '../../src/main/peer-connections.ts'

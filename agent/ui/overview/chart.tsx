@@ -2,7 +2,7 @@
 import type { JSX } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import Plot from 'uplot'
-import type { Mark } from '../../src/fleet/features/overview/fleet-types.ts'
+import type { Mark } from '../../src/shared/model/recording.ts'
 import { formatClock, formatTime } from '../lib/format.ts'
 import { useStore } from '../lib/store.ts'
 import { theme } from '../lib/theme.ts'

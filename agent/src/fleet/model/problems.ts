@@ -3,7 +3,7 @@
  *
  *     a feature's `problems()`   ─► its field in /status ─► FEATURE_ALERTS ─┐
  *     traffic/health/problems.ts ─► `serving` in /status ───────────────────┼─► listProblems ─► one entry for each `id`
- *     fleet/conditions.ts        ─► /v1/fleet/self ─────────────────────────┘
+ *     platform/conditions.ts     ─► /v1/fleet/self ─────────────────────────┘
  *
  * An `id` has no figure and no wording, so it stays the same while the problem lasts. A problem that only follows from another one
  * has `causedBy`. Programs get both; people are shown the cause, with the `sites` that it affects.
@@ -44,36 +44,6 @@ export interface Listing {
   readonly hasFurtherSites?: true | undefined
 }
 
-/** An element of `problems` in a feature's field of `/status`. */
-export interface FeatureProblem {
-  /** Stays the same while the problem lasts. */
-  readonly name: string
-  /** Replaces `name` in the `id`. */
-  readonly subject?: string | undefined
-  readonly risk: string
-  readonly remedy: string
-}
-
-/** The fields of `/status` that have `problems`, with their alerts. A row here makes a feature's problems part of the list. */
-const FEATURE_ALERTS = {
-  takeover: 'RaftNginxTakeover',
-  openings: 'RaftNginxOpening',
-  secrets: 'RaftNginxSecrets',
-  operators: 'RaftNginxCallerRefused',
-  rollouts: 'RaftNginxRolloutWithdrawn',
-  backups: 'RaftNginxBackups',
-  webhook: 'RaftNginxWebhook',
-  certificates: 'RaftNginxSiteCertificateFails',
-} as const
-
-export type ProblemSource = keyof typeof FEATURE_ALERTS
-type FeatureAlert =
-  | (typeof FEATURE_ALERTS)[ProblemSource]
-  | 'RaftNginxRolloutWaits'
-  | 'RaftNginxSiteCertificateExpires'
-
-export const PROBLEM_SOURCES = Object.keys(FEATURE_ALERTS) as ProblemSource[]
-
 /** The `subject` of the entry that stands for the rest of a long list. */
 export const FURTHER = 'further'
 
@@ -110,14 +80,6 @@ const OF_RULES: ReadonlySet<string> = new Set([
 export function problemId({ alert, node, site, pool, subject }: ProblemIdentity): string {
   const host = isOfCluster(alert) ? null : node
   return [alert, host, site, pool, subject].filter(Boolean).join('/')
-}
-
-/** @param name of the feature's problem; two features have a second alert */
-export function featureAlert(source: ProblemSource, name: string): FeatureAlert {
-  if (source === 'rollouts' && name === 'waiting') return 'RaftNginxRolloutWaits'
-  if (source === 'certificates' && name.startsWith('expires/'))
-    return 'RaftNginxSiteCertificateExpires'
-  return FEATURE_ALERTS[source]
 }
 
 /** Joins the reports of all gateways. The order stays. */

@@ -11,6 +11,7 @@
  * What must never happen: the store waits for the fleet before it serves keys, members, tokens, backups or `/status`.
  */
 
+import type { Condition } from '../../shared/model/recording.ts'
 import type { Calls } from '../children/calls.ts'
 import type { Agent } from '../features/feature.ts'
 import type { Tokens } from '../http/permissions.ts'
@@ -64,12 +65,20 @@ export interface FleetState {
   readonly mayLead: boolean
 }
 
+/** The fleet's part of this node's report (`GET /v1/fleet/self`). */
+export interface FleetPart {
+  /** Fields of the report's `status`. The store passes them on unread. */
+  readonly state: Readonly<Record<'structure' | 'rules' | 'nginx', unknown>>
+  readonly conditions: readonly Condition[]
+}
+
 /** What the store needs to know of the fleet without asking. The fleet sends it twice a second, if it has changed. */
 export interface FleetFacts {
   /** The companion of config sync has reported to this agent. */
   readonly hasCompanion: boolean
   /** A certificate follows a key that everybody may write. */
   readonly followsOpenKey: boolean
+  readonly part: FleetPart
 }
 
 /** The fleet, as the store sees it. `call` rejects with `FleetAway` while the fleet does not run. */

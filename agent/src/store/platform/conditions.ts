@@ -1,22 +1,14 @@
 /**
  * Decides which alerts apply to one node, from facts about that node. A "condition" is an alert of
  * `agent/docs/alerts.yml` whose test holds now, such as a disk that is nearly full. So `status`,
- * the page and the webhook show the same problems as Prometheus would. recorder.ts calls
- * `evaluateAlerts` twice a second.
+ * the page and the webhook show the same problems as Prometheus would. The store's
+ * recorder calls `evaluateAlerts` twice a second. The fleet has tests of its own.
  */
 
+import { type AlertName, type FeatureProblem, featureAlert, PROBLEM_SOURCES, type ProblemSource } from '../../shared/model/alerts.ts'
 import type { Reason } from '../../shared/model/gateways/reasons.ts'
+import type { Condition } from '../../shared/model/recording.ts'
 import type { NodeStatus } from '../node/node-api.ts'
-import type { GatewayReport } from '../../fleet/model/gateways/report.ts'
-import { alertOf, obstacleOf } from '../../fleet/model/gateways/state.ts'
-import {
-  type FeatureProblem,
-  featureAlert,
-  PROBLEM_SOURCES,
-  type ProblemSource,
-} from '../../fleet/model/problems.ts'
-import type { AlertName } from '../../fleet/features/overview/fleet-types.ts'
-import type { Condition } from '../../fleet/features/overview/report.ts'
 
 /** These thresholds repeat those of `alerts.yml`. A test checks that they are equal. */
 export const ALERT_LIMITS = {
@@ -25,7 +17,6 @@ export const ALERT_LIMITS = {
   persistSeconds: 0.1,
   persistMinutes: 5,
   certificateDays: 14,
-  configSyncStates: 'rejected|blocked|stopped|lost|none',
 } as const
 
 /**
@@ -51,6 +42,9 @@ export interface DataDirectories {
   readonly log: string
 }
 
+/** The problems that features such as backups report, by the feature's name (its "source"). */
+type FeatureProblems = Partial<Record<ProblemSource, readonly FeatureProblem[] | undefined>>
+
 /** The state of a node. For a member of an older release, the optional facts are unknown. */
 export interface NodeAlertFacts {
   /** Why the node is not ready, or an empty string. */
@@ -62,10 +56,6 @@ export interface NodeAlertFacts {
   readonly quarantine: string | null
   /** The result of the last comparison of the voters' data. */
   readonly check: { readonly verdict: string } | null
-  /** The state of config sync. The API calls config sync `structure`. */
-  readonly structure: { readonly state: string } | null
-  /** The gateway's report on its rules. */
-  readonly rules?: GatewayReport | null
   /** Why this edge does not follow the log. */
   readonly edgeProblem?: string | undefined
   readonly isDiskShort?: boolean
@@ -77,20 +67,21 @@ export interface NodeAlertFacts {
   /** The days until the certificate for peers expires. */
   readonly certificateDays?: number
   readonly notReadyReason?: Reason
-  /** The problems that features such as backups report, by the feature's name (its "source"). */
-  readonly features?: Partial<Record<ProblemSource, readonly FeatureProblem[]>>
+  readonly features?: FeatureProblems
 }
 
-/**
- * Returns the conditions that hold.
- * @param before the previous result. A condition that still holds keeps its `since`.
- */
+/** Returns the store's conditions that hold. */
 export function evaluateAlerts(
   facts: NodeAlertFacts,
   before: readonly Condition[],
   now: number,
 ): Condition[] {
-  return testAllAlerts(facts).flatMap(([alert, holds, detail, rest]) => {
+  return conditionsOf(testAllAlerts(facts), before, now)
+}
+
+/** @param before the previous result. A condition that still holds keeps its `since`. */
+export function conditionsOf(tests: readonly AlertTest[], before: readonly Condition[], now: number): Condition[] {
+  return tests.flatMap(([alert, holds, detail, rest]) => {
     const earlier = before.find(
       condition => condition.alert === alert && condition.subject === rest?.subject,
     )
@@ -129,21 +120,12 @@ export function refusalReason(link: NodeStatus['links'][number] | undefined): Re
  * The result of testing one alert. If `holds` is true, `detail` and `rest` become the fields of a
  * condition.
  */
-type AlertTest = readonly [
+export type AlertTest = readonly [
   alert: AlertName,
   holds: boolean,
   detail: string,
   rest?: Pick<Condition, 'subject' | 'reason' | 'remedy'> | undefined,
 ]
-
-function testRuleAlerts(rules: GatewayReport): readonly AlertTest[] {
-  const alert = alertOf(rules)
-  if (alert === null) return []
-  // `inForce` is the log index of the active rules. `obstacleOf` says why they are not the newest.
-  const indexes = `index ${rules.inForce ?? 'none'} is active, but ${rules.latest} is the newest`
-  const detail = rules.state === 'behind' ? obstacleOf(rules) || indexes : rules.problem
-  return [[alert, true, detail]]
-}
 
 /**
  * Turns a feature's problem into an alert that holds. The sources `openings`, `takeover` and
@@ -174,9 +156,8 @@ function testEdgeAlerts({ edgeProblem }: NodeAlertFacts): readonly AlertTest[] {
 }
 
 function testAllAlerts(facts: NodeAlertFacts): readonly AlertTest[] {
-  const { notReady, quarantine, check, structure, leaderChanges = 0, persistP99 = 0 } = facts
+  const { notReady, quarantine, check, leaderChanges = 0, persistP99 = 0 } = facts
   const { certificateDays: days = Number.POSITIVE_INFINITY } = facts
-  const syncState = structure?.state ?? ''
   return [
     ['RaftNginxQuarantined', quarantine !== null, quarantine ?? ''],
     ['RaftNginxDataUndecided', check?.verdict === 'undecided', 'no majority has the same data'],
@@ -202,15 +183,13 @@ function testAllAlerts(facts: NodeAlertFacts): readonly AlertTest[] {
       days < ALERT_LIMITS.certificateDays,
       `its certificate for peers ${days < 0 ? 'has expired' : `expires in ${days.toFixed(1)} days`}`,
     ],
-    [
-      'RaftNginxConfigSync',
-      ALERT_LIMITS.configSyncStates.split('|').includes(syncState),
-      `the state of config sync is "${syncState}"`,
-    ],
     ...testEdgeAlerts(facts),
-    ...(facts.rules ? testRuleAlerts(facts.rules) : []),
-    ...PROBLEM_SOURCES.flatMap(source =>
-      (facts.features?.[source] ?? []).map(problem => featureAlertTest(source, problem)),
-    ),
+    ...testFeatureAlerts(facts.features ?? {}),
   ]
+}
+
+export function testFeatureAlerts(features: FeatureProblems): readonly AlertTest[] {
+  return PROBLEM_SOURCES.flatMap(source =>
+    (features[source] ?? []).map(problem => featureAlertTest(source, problem)),
+  )
 }

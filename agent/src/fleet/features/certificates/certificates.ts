@@ -35,7 +35,7 @@ import {
 } from '../../../store/platform/gather/topic.ts'
 import { followChanges } from '../../../store/platform/records.ts'
 import { asLogIndex } from '../../../store/raft/types.ts'
-import type { FeatureProblem } from '../../model/problems.ts'
+import type { FeatureProblem } from '../../../shared/model/alerts.ts'
 import type { CertificateInfo, CertificateList } from './api-types.ts'
 import { edgesLosingCertificate, type Placement } from './edges/audiences.ts'
 import { EdgeCertificateStore } from './edges/opener.ts'

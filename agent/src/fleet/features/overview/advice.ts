@@ -4,7 +4,8 @@
  * `agent/docs/alerts.yml`.
  */
 import type { Reason } from '../../../shared/model/gateways/reasons.ts'
-import type { AlertName, FleetProblem } from './fleet-types.ts'
+import type { AlertName } from '../../../shared/model/alerts.ts'
+import type { FleetProblem } from './fleet-types.ts'
 
 export interface Advice {
   /** In the title, `…` is replaced by the names of the members. */

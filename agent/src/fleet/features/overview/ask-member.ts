@@ -4,12 +4,13 @@
  * so a smaller report is derived from its `/status`.
  */
 import { z } from 'zod'
+import { SELF_PATH } from '../../../shared/model/recording.ts'
 import type { GatewayRequest } from '../../../store/platform/gather/topic.ts'
-import { evaluateAlerts } from '../../../store/platform/conditions.ts'
+import { testGatewayAlerts } from './own-part.ts'
+import { conditionsOf, evaluateAlerts } from '../../../store/platform/conditions.ts'
 import { sharedState } from './fleet-types.ts'
 import { parseSentReport, type Report } from './report.ts'
 
-export const SELF_PATH = '/v1/fleet/self'
 const REPORT_TIMEOUT_MS = 2_000
 
 /** The fields that are read from the `/status` of release 1.0. */
@@ -49,6 +50,7 @@ function reportOfStatus(json: unknown, previous: Report | null): Report {
   const shared = sharedState.parse(json)
   const now = Date.now()
   const node = status.me.id
+  const before = previous?.conditions ?? []
   const startedAt = now - status.uptimeMs
 
   return {
@@ -64,7 +66,7 @@ function reportOfStatus(json: unknown, previous: Report | null): Report {
     },
     // `conditions` are the alerts that apply to the member, and `marks` are its restarts and
     // elections. Release 1.0 reports neither the `lags` of its peers nor request counts (`steps`).
-    conditions: evaluateAlerts({ ...status, ...shared }, previous?.conditions ?? [], now),
+    conditions: [...evaluateAlerts(status, before, now), ...conditionsOf(testGatewayAlerts(shared), before, now)],
     lags: [],
     steps: [],
     marks: [{ kind: 'restart', at: startedAt, node }],

@@ -4,7 +4,6 @@
  */
 export { adviceFor } from './advice.ts'
 export { edgeDetailLines, edgeSummaryLines } from './cli/edges-text.ts'
-export type { EdgeDetail, EdgeFleet, TreeStatus } from './edge-types.ts'
+export type { EdgeDetail, EdgeFleet } from './edge-types.ts'
 export { EDGES_PATH } from './edge-words.ts'
 export { problemsByTrouble } from './outliers.ts'
-export type { Condition } from './report.ts'

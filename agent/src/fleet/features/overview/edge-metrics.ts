@@ -2,9 +2,8 @@
  * Adds the edges to `/metrics`. A member exports how many edges have each kind of trouble (such as
  * `off` or `behind`), and how many edges of each group are healthy (`well`). An edge is `off` if it
  * does not respond, and an "outlier" if it has any trouble. A member exports no series for single
- * edges, because there may be a thousand. An edge exports only its own place in the tree.
+ * edges, because there may be a thousand.
  */
-import type { EdgeStatus } from '../../../store/node/node-api.ts'
 import type { Metrics } from '../../../store/platform/metrics.ts'
 import { TROUBLE_NAMES } from './edge-words.ts'
 import type { EdgesView } from './edges-view.ts'
@@ -44,17 +43,4 @@ export function registerEdges(metrics: Metrics, edges: EdgesView): void {
       ),
     ),
   )
-}
-
-/**
- * Adds an edge's own metrics. An edge exports no counts of the other edges. Otherwise, in a fleet
- * of 1,000 edges, each of 1,000 scrapes would query all edges.
- */
-export function registerEdgeStatus(
-  metrics: Metrics,
-  { problem, depth, children }: EdgeStatus,
-): void {
-  metrics.gauge('tree_following', '1 while this edge follows the log.', Number(problem === null))
-  metrics.gauge('tree_depth', '1 if a voter feeds this edge, 2 below it; 0: nobody does.', depth)
-  metrics.gauge('tree_children', 'Edges that this edge feeds.', children)
 }

@@ -8,7 +8,8 @@
 import { z } from 'zod'
 import type { Json } from '../../../shared/lib/json-type.ts'
 import { TROUBLE_NAMES } from './edge-words.ts'
-import { condition, memberState } from './fleet-types.ts'
+import { condition } from '../../../shared/model/recording.ts'
+import { memberState } from './fleet-types.ts'
 
 const count = z.int().min(0)
 const names = z.array(z.string())
@@ -68,27 +69,7 @@ export const edgeDetail = z
   })
   .meta({ id: 'EdgeDetail' })
 
-/** The field `tree` of `/status`. */
-export const treeStatus = z.object({
-  edges: count.describe('The number of edges in the cluster.'),
-  parent: z
-    .string()
-    .nullable()
-    .optional()
-    .describe('The node from which this edge gets the log, or null. Missing on a member.'),
-  depth: count
-    .optional()
-    .describe('The level of this edge in the tree: 1 if its parent is a voter.'),
-  children: count.optional(),
-  problem: z
-    .object({ kind: z.string(), message: z.string(), since: z.number() })
-    .nullable()
-    .optional()
-    .describe('Why this edge does not follow the log.'),
-})
-
 export type Finding = Json<typeof finding>
 export type EdgeFleet = Json<typeof edgeFleet>
 export type EdgeGroup = Json<typeof group>
 export type EdgeDetail = Json<typeof edgeDetail>
-export type TreeStatus = Json<typeof treeStatus>

@@ -6,41 +6,8 @@
  */
 import { z } from 'zod'
 import type { Json } from '../../../shared/lib/json-type.ts'
-import { reasonCode } from '../../model/gateways/condition-schema.ts'
+import { condition, mark } from '../../../shared/model/recording.ts'
 import { gatewayReport } from '../../model/gateways/report.ts'
-
-/** The alerts of `agent/docs/alerts.yml`. */
-export type AlertName =
-  | 'RaftNginxNoLeader'
-  | 'RaftNginxTakeover'
-  | 'RaftNginxQuarantined'
-  | 'RaftNginxDataUndecided'
-  | 'RaftNginxDiskNearlyFull'
-  | 'RaftNginxAgentDown'
-  | 'RaftNginxNotReady'
-  | 'RaftNginxLeaderChanges'
-  | 'RaftNginxSlowDisk'
-  | 'RaftNginxCertificateExpires'
-  | 'RaftNginxConfigSync'
-  | 'RaftNginxRulesNotInForce'
-  | 'RaftNginxRulesNotCompiled'
-  | 'RaftNginxOpening'
-  | 'RaftNginxCallerRefused'
-  | 'RaftNginxSecrets'
-  | 'RaftNginxBackups'
-  | 'RaftNginxWebhook'
-  | 'RaftNginxNginxDown'
-  | 'RaftNginxPoolDown'
-  | 'RaftNginxSiteErrors'
-  | 'RaftNginxSiteNotServed'
-  | 'RaftNginxCapacity'
-  | 'RaftNginxRolloutWithdrawn'
-  | 'RaftNginxRolloutWaits'
-  | 'RaftNginxEdgesOff'
-  | 'RaftNginxEdgesInTrouble'
-  | 'RaftNginxEdgeNotFollowing'
-  | 'RaftNginxSiteCertificateExpires'
-  | 'RaftNginxSiteCertificateFails'
 
 /** The state of an optional part of the agent, such as config sync, or null if that part is off. */
 const partState = z
@@ -91,40 +58,6 @@ export const memberState = sharedState
       .describe('The host names under which clients have recently reached the agent.'),
   })
   .meta({ id: 'MemberState' })
-
-/** The name of an alert. Any string is accepted, because a newer member may know more alerts. */
-const alert = z.string() as z.ZodType<string> as z.ZodType<AlertName>
-
-/**
- * A "condition" is an alert whose test holds now on one node. Prometheus fires an alert only after
- * its `for` period, but the agent reports the alert at once.
- */
-export const condition = z.object({
-  alert,
-  since: z.number(),
-  detail: z.string().describe('The cause in a few words.'),
-  remedy: z.string().optional().describe('What to do about the problem.'),
-  site: z.string().optional().describe('The affected site.'),
-  pool: z.string().optional().describe('The affected pool.'),
-  subject: z.string().optional().describe('Any other affected object, such as a certificate.'),
-  reason: reasonCode.optional(),
-  causedBy: z.string().optional().describe('The id of the problem that causes this problem.'),
-})
-
-/** The field `health` of `/status`. */
-export const ownHealth = z.object({
-  problems: z
-    .array(condition)
-    .describe(
-      "The problems of this node's disk, data, certificate and config sync. Empty if the request came through a gateway.",
-    ),
-})
-
-/** An event that the page marks in its charts. */
-export const mark = z.union([
-  z.object({ kind: z.literal('election'), at: z.number(), node: z.string(), term: z.number() }),
-  z.object({ kind: z.literal('restart'), at: z.number(), node: z.string() }),
-])
 
 const member = z.object({
   id: z.string(),
@@ -251,12 +184,10 @@ export const fleetHistory = z
 export type Fleet = Json<typeof fleetSchema>
 export type FleetMember = Json<typeof member>
 export type MemberState = Json<typeof memberState>
-export type Disk = Json<typeof disk>
 export type FleetProblem = Json<typeof problem>
 /** A problem as one gateway reports it. */
 export type NodeProblem = Omit<FleetProblem, 'id' | 'sites' | 'hasFurtherSites'>
 export type FleetHistory = Json<typeof fleetHistory>
 export type Curves = Json<typeof curves>
 export type NamedCurves = Json<typeof namedCurves>
-export type Mark = Json<typeof mark>
 export type CurveName = keyof Curves

@@ -2,7 +2,7 @@
  * Builds the view of the whole fleet that the web page and the webhook use: the state and problems
  * of all members, and the store's requests in the last hour.
  *
- * Each member records its own report (recorder.ts): its state, its problems, its request counts in
+ * Each member records its own report (the store's recorder): its state, its problems, its request counts in
  * "steps" of 10 seconds, and "marks" for elections and restarts. The agent that serves `/v1/fleet`
  * fetches these reports (ask-member.ts), and adds the steps up (history.ts). edges-view.ts asks the
  * edges.
@@ -26,10 +26,13 @@ import { isCutOff } from './edge-words.ts'
 import { EdgesView, type EdgesViewOptions } from './edges-view.ts'
 import type { Fleet, FleetHistory, FleetMember, NodeProblem } from './fleet-types.ts'
 import { buildHistory, mergeMarks } from './history.ts'
-import { Recorder, type RecorderOptions } from '../../../store/features/recorder/recorder.ts'
-import { type Condition, HOUR_MS, STEP_MS, stepsOfLastHour } from './report.ts'
+import { parseSentReport, type Report } from './report.ts'
+import { type Condition, HOUR_MS, STEP_MS, stepsOfLastHour } from '../../../shared/model/recording.ts'
+import type { Store } from '../../../store/boundary/interface.ts'
+import type { Absences } from '../../../store/boundary/offers.ts'
 
-export interface FleetOptions extends RecorderOptions, Pick<Fleet, 'cluster' | 'machine'> {
+export interface FleetOptions extends Pick<Store, 'version' | 'store'>, Pick<Fleet, 'cluster' | 'machine'> {
+  readonly node: Pick<Store['node'], 'status'>
   readonly gather: Gather
   /** Missing if the cluster cannot have edges. */
   readonly tree?: Pick<EdgesViewOptions, 'tree' | 'roster'>
@@ -71,7 +74,6 @@ const SKEW_MS_MIN = 2_000
 const WITHOUT_EDGES = { tree: NO_TREE, roster: { size: 0, get: () => null } }
 
 export class FleetView {
-  readonly recorder: Recorder
   readonly edges: EdgesView
   /** The number of open event streams. */
   viewers = 0
@@ -79,12 +81,12 @@ export class FleetView {
   readonly #records = new Map<string, MemberRecord>()
   /** If this node is an edge, the alerts that apply to this node. Empty on a member. */
   #ownConditions: readonly Condition[] = []
+  #absences: Absences = { leaderlessSince: null, unlinkedSince: new Map() }
   /** Caches the JSON of the last hour. The key changes whenever the JSON would. */
   #history: { readonly key: string; readonly json: Promise<string> } | null = null
 
   constructor(options: FleetOptions) {
     this.#options = options
-    this.recorder = new Recorder(options)
     const { node, gather, version, groups = null, tree = WITHOUT_EDGES } = options
     this.edges = new EdgesView({
       ...tree,
@@ -92,7 +94,7 @@ export class FleetView {
       version,
       groups,
       members: () => node.status().members.map(({ id }) => id),
-      own: () => this.recorder.report(Infinity),
+      own: () => this.#ownReport(Infinity),
     })
   }
 
@@ -106,6 +108,7 @@ export class FleetView {
    * @param token the caller's token, for agents that do not authenticate each other
    */
   async refresh(token: string | null, edgesReuseMs = EDGES_REUSE_MS): Promise<void> {
+    this.#absences = await this.#options.store.call('absences')
     const now = performance.now()
     for (const [id, { askedAt }] of this.#records)
       if (now - askedAt > HOUR_MS) this.#records.delete(id)
@@ -128,9 +131,13 @@ export class FleetView {
     })
 
     const edges = this.edges.total > 0 && this.edges.fleet.get(edgesReuseMs)
-    const own = this.edgeStatus && this.recorder.report(Infinity)
+    const own = this.edgeStatus && this.#ownReport(Infinity)
     await Promise.all([...pending, edges])
     this.#ownConditions = (await own)?.conditions ?? []
+  }
+
+  async #ownReport(after: number): Promise<Report> {
+    return parseSentReport(await this.#options.store.call('ownReport', after))
   }
 
   async #ask(member: MemberStatus, record: MemberRecord, token: string | null): Promise<void> {
@@ -144,7 +151,7 @@ export class FleetView {
     } catch (error) {
       // The failure dates back to the loss of the Raft connection, if that time is known.
       const since =
-        record.failure?.since ?? this.recorder.unlinkedSince.get(member.id) ?? Date.now()
+        record.failure?.since ?? this.#absences.unlinkedSince.get(member.id) ?? Date.now()
       record.failure = { since, detail: messageOf(error) }
     }
     record.asking = null
@@ -157,7 +164,7 @@ export class FleetView {
     token: string | null,
   ): Promise<MemberReport> {
     const own = async (): Promise<MemberReport> => {
-      const report = await this.recorder.report(previous?.steps.at(-1)?.at ?? 0)
+      const report = await this.#ownReport(previous?.steps.at(-1)?.at ?? 0)
       // `isOld` is true only for the report of a member that runs release 1.0.
       return { ...report, isOld: false }
     }
@@ -196,7 +203,7 @@ export class FleetView {
       problems.unshift({
         alert: 'RaftNginxNoLeader',
         node: null,
-        since: this.recorder.leaderlessSince ?? now,
+        since: this.#absences.leaderlessSince ?? now,
         detail,
       })
     }

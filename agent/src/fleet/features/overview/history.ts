@@ -7,9 +7,10 @@
  */
 import { quantileOf } from '../../../shared/lib/histogram.ts'
 import type { Work } from '../../../shared/lib/work.ts'
-import { HOSTS_MAX, OTHER_NAME } from '../../../store/features/recorder/client-requests.ts'
-import type { Curves, FleetHistory, Mark, NamedCurves } from './fleet-types.ts'
-import { HOUR_MS, type Recording, type RequestCounts, STEP_MS, type Step } from './report.ts'
+import { HOSTS_MAX, OTHER_NAME } from '../../../shared/model/recording.ts'
+import type { Mark } from '../../../shared/model/recording.ts'
+import type { Curves, FleetHistory, NamedCurves } from './fleet-types.ts'
+import { HOUR_MS, type Recording, type RequestCounts, STEP_MS, type Step } from '../../../shared/model/recording.ts'
 
 /** One member's steps, and its "marks": the elections and restarts that it has seen. */
 export interface MemberRecording extends Recording {

@@ -1,13 +1,13 @@
 /**
  * The HTTP routes below `/v1/fleet`, and `/ui` for the files of the web page. A "viewer" is an open
- * page, and follows the event stream. `raft-nginx status` reads the edges, and agents fetch each
- * other's reports from `SELF_PATH`. `fleet-view.ts` has the overview.
+ * page, and follows the event stream. `raft-nginx status` reads the edges.
+ * `fleet-view.ts` has the overview.
  */
 import type { ServerResponse } from 'node:http'
 import { setTimeout as pause } from 'node:timers/promises'
 import { z } from 'zod'
 import type { Exchange } from '../../../store/http/exchange.ts'
-import { inPath, query } from '../../../store/http/operation.ts'
+import { inPath } from '../../../store/http/operation.ts'
 import { checkPermission } from '../../../store/http/permissions.ts'
 import {
   contentReply,
@@ -24,13 +24,10 @@ import {
   type RouteOf,
   route,
 } from '../../../store/http/route.ts'
-import { parseWholeNumber } from '../../../store/http/values.ts'
-import { SELF_PATH } from './ask-member.ts'
 import { edgeDetail, edgeFleet } from './edge-types.ts'
 import { EDGES_PATH } from './edge-words.ts'
 import { fleetHistory, fleetSchema } from './fleet-types.ts'
 import type { FleetView } from './fleet-view.ts'
-import { sentReport, toSentReport } from './report.ts'
 import { getUiFile } from './ui-files.ts'
 
 const VIEWERS_MAX = 100
@@ -120,31 +117,6 @@ export const FLEET_ROUTES: readonly RouteOf<FleetView>[] = [
     },
     examples: [{ name: 'the stream', status: 200 }],
     stream: serveFleetEvents,
-  }),
-  route(`GET ${SELF_PATH}`, {
-    ...FOR_MONITORS,
-    name: 'fleet-self',
-    forPeers: true,
-    tag: 'health',
-    summary: "This member's own state, problems and request counts, for other agents.",
-    parameters: [
-      query('after', 'Only the steps that began after this time, Unix ms.', z.int().min(0)),
-    ],
-    reply: { description: "The report. Its times are by this member's clock.", schema: sentReport },
-    responses: {
-      400: { description: 'The time is not valid.' },
-    },
-    examples: [
-      { name: 'the whole hour', status: 200 },
-      { name: 'an invalid time', target: '/v1/fleet/self?after=x', status: 400 },
-    ],
-    handle({ recorder }, { target }) {
-      // A report has the request counts in "steps" of 10 seconds.
-      const after = parseWholeNumber(target.query.get('after') ?? '0')
-      return after === null
-        ? refuse(400, 'BAD_QUERY', '?after must be a Unix time in milliseconds')
-        : recorder.report(after).then(toSentReport)
-    },
   }),
   // `fallback` defines a route that is not in the OpenAPI document. Everybody may fetch these
   // files.

@@ -6,7 +6,7 @@
  */
 import { z } from 'zod'
 import { Records } from '../../../store/platform/records.ts'
-import type { AlertName } from '../overview/feature.ts'
+import type { AlertName } from '../../../shared/model/alerts.ts'
 
 export const settingSchema = z.object({
   /** A random id that changes with the URL. */

@@ -32,7 +32,8 @@ import {
   type RecordReader,
 } from '../../../store/platform/records.ts'
 import type { Agent } from '../feature.ts'
-import { type Fleet, type FleetView, fileBesideSocket } from '../overview/feature.ts'
+import { fileBesideSocket } from '../../../store/config/file-beside-socket.ts'
+import type { Fleet, FleetView } from '../overview/feature.ts'
 import { announce } from './announcer.ts'
 import {
   SELF_PATH,

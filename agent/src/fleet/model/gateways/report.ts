@@ -3,7 +3,7 @@ import { z } from 'zod'
 import type { Json } from '../../../shared/lib/json-type.ts'
 import { FITTED } from '../rules/api-types.ts'
 import { gatewayRules } from '../rules/compiled.ts'
-import { reasonCode } from './condition-schema.ts'
+import { reasonCode } from '../../../shared/model/gateways/reason-code.ts'
 
 export const GATEWAYS_PATH = '/v1/rules/gateways'
 export const WITH_EDGES_PATH = `${GATEWAYS_PATH}?with=edges`

@@ -2,7 +2,8 @@
 import { z } from 'zod'
 import type { Json } from '../../../shared/lib/json-type.ts'
 import { siteBudgetSchema } from '../../../shared/model/gateways/capacity-schema.ts'
-import { conditionList, reasonCode, subjectList } from '../gateways/condition-schema.ts'
+import { reasonCode } from '../../../shared/model/gateways/reason-code.ts'
+import { conditionList, subjectList } from '../gateways/condition-schema.ts'
 import type { CommonFields } from './api-types.ts'
 import type { SlotKey, Statements } from './directives.ts'
 

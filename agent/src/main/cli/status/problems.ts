@@ -6,12 +6,8 @@
  * the problems and finds their root causes.
  */
 
-import {
-  adviceFor,
-  type Condition,
-  type EdgeFleet,
-  problemsByTrouble,
-} from '../../../fleet/features/overview/commands.ts'
+import { type Condition } from '../../../shared/model/recording.ts'
+import { adviceFor, type EdgeFleet, problemsByTrouble } from '../../../fleet/features/overview/commands.ts'
 import { notReadyReasonOf } from '../../../fleet/legacy/model/older-agents.ts'
 import {
   alertOf,
@@ -19,16 +15,8 @@ import {
   hasReason,
   mainCondition,
 } from '../../../fleet/model/gateways/state.ts'
-import {
-  affectedText,
-  type FeatureProblem,
-  featureAlert,
-  type Listing,
-  listProblems,
-  PROBLEM_SOURCES,
-  type ReportedProblem,
-  rootCauses,
-} from '../../../fleet/model/problems.ts'
+import { type FeatureProblem, featureAlert, PROBLEM_SOURCES } from '../../../shared/model/alerts.ts'
+import { affectedText, type Listing, listProblems, type ReportedProblem, rootCauses } from '../../../fleet/model/problems.ts'
 import { problemsText } from '../../../store/features/secure/commands.ts'
 import { isCutOffEdge, isReadyOrExplained, type MemberStatus, type Status } from './statuses.ts'
 

@@ -1,8 +1,9 @@
 /** The fields of `GET /status` that `raft-nginx status` reads, from both halves of an agent. */
-import type { Condition, TreeStatus } from '../../../fleet/features/overview/commands.ts'
+import type { Condition } from '../../../shared/model/recording.ts'
+import type { TreeStatus } from '../../../store/features/recorder/feature.ts'
 import type { RolloutProblem } from '../../../fleet/features/rollouts/commands.ts'
 import type { GatewayReport } from '../../../fleet/model/gateways/report.ts'
-import type { FeatureProblem } from '../../../fleet/model/problems.ts'
+import type { FeatureProblem } from '../../../shared/model/alerts.ts'
 import type { Serving } from '../../../fleet/model/traffic/problems.ts'
 import type { SecretsProblem } from '../../../shared/model/rotation/api-types.ts'
 import type * as cluster from '../../../store/features/cluster/commands.ts'

@@ -6,17 +6,11 @@
  */
 
 import { Histogram } from '../../../shared/lib/histogram.ts'
-import type { Entrance } from '../../../store/http/exchange.ts'
-import type { RequestCounts, Step } from '../../../fleet/features/overview/report.ts'
+import { HOSTS_MAX, OTHER_NAME, type RequestCounts, type Step } from '../../../shared/model/recording.ts'
+import type { Entrance } from '../../http/exchange.ts'
 
-/**
- * Requests are counted under this name if their own name is invalid, or if the table of names is
- * full. No host or node can have this name.
- */
-export const OTHER_NAME = '(other)'
 /** Stands for the gateway if a client connects to the agent's own port. */
 const DIRECT = '(direct)'
-export const HOSTS_MAX = 20
 const GATEWAYS_MAX = 128
 /** A full table drops names that have had no requests for this many steps (5 minutes). */
 const IDLE_STEPS_MAX = 30

@@ -9,7 +9,7 @@
 import { type FileHandle, open, readFile, rm } from 'node:fs/promises'
 import type { Work } from '../../../shared/lib/work.ts'
 import { finishInTurns } from '../../../shared/os/turns.ts'
-import { HOUR_MS, type Recording, recording, STEP_MS, stepsOfLastHour } from '../../../fleet/features/overview/report.ts'
+import { HOUR_MS, type Recording, recording, STEP_MS, stepsOfLastHour } from '../../../shared/model/recording.ts'
 
 /**
  * This many marks are kept, even if they are older than an hour. After a restart, a member records

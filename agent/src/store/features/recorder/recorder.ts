@@ -1,27 +1,21 @@
 /**
- * Records what happens on this node, for the view of the fleet (fleet-view.ts). Twice a second it
+ * Records what happens on this node, whether or not its fleet runs. Twice a second it
  * checks which alerts apply ("conditions"), and notes elections and restarts ("marks"). Every 10
  * seconds it closes a "step" of request counts. It sends nothing by itself: other agents fetch its
  * `report` from `GET /v1/fleet/self`.
  */
 import { register } from 'prom-client'
 import { quantileOf } from '../../../shared/lib/histogram.ts'
+import type { FeatureProblem, ProblemSource } from '../../../shared/model/alerts.ts'
+import { type Condition, OTHER_NAME, STEP_MS } from '../../../shared/model/recording.ts'
 import { onBeat } from '../../../shared/os/beat.ts'
-import type { NodeApi, NodeStatus } from '../../../store/node/node-api.ts'
-import { type FeatureProblem, PROBLEM_SOURCES, type ProblemSource } from '../../../fleet/model/problems.ts'
-import type { Serving } from '../../../fleet/model/traffic/problems.ts'
-import { ClientRequests, OTHER_NAME } from './client-requests.ts'
-import {
-  ALERT_LIMITS,
-  type DataDirectories,
-  evaluateAlerts,
-  HEALTH_ALERTS,
-  notReadyReason,
-} from '../../platform/conditions.ts'
-import type { Disk, MemberState } from '../../../fleet/features/overview/fleet-types.ts'
-import { sharedState } from '../../../fleet/features/overview/fleet-types.ts'
+import type { Fleet, FleetPart } from '../../boundary/interface.ts'
+import type { Absences } from '../../boundary/offers.ts'
+import type { EdgeStatus, NodeApi, NodeStatus } from '../../node/node-api.ts'
+import { ALERT_LIMITS, type DataDirectories, evaluateAlerts, HEALTH_ALERTS, notReadyReason } from '../../platform/conditions.ts'
+import { ClientRequests } from './client-requests.ts'
 import { LastHourStore } from './own-hour.ts'
-import { type Condition, type Report, STEP_MS } from '../../../fleet/features/overview/report.ts'
+import { splitByRelease } from './sent-conditions.ts'
 
 export interface RecorderOptions {
   readonly node: Pick<NodeApi<never, unknown>, 'status' | 'metrics'>
@@ -30,21 +24,11 @@ export interface RecorderOptions {
    * The part of the agent that provides memory reads, which nginx answers from its own memory, or
    * null if they are off. Despite its name, the field has nothing to do with edges.
    */
-  readonly edgeCache: PartOfAgent | null
-  readonly configSync: PartOfAgent | null
-  readonly rules?: { report(): NonNullable<MemberState['rules']> } | null
-  /** The features that report problems of their own. An entry is null if its feature is off. */
-  readonly features?: Partial<Record<ProblemSource, ProblemReporter | null>>
-  /** Reports whether nginx is up, and the problems of sites and pools. */
-  readonly visitors?: { serving(): Serving } | null
-}
-
-interface ProblemReporter {
-  problems(): readonly FeatureProblem[]
-}
-
-interface PartOfAgent {
-  status(): NonNullable<MemberState['edge']>
+  readonly edgeCache: { status(): { readonly state: string; readonly index: number | null } } | null
+  readonly roster: { readonly size: number }
+  readonly fleet: Pick<Fleet, 'state' | 'facts'>
+  /** The problems that the store's features report. An entry is missing if its feature is off. */
+  problems?(): Partial<Record<ProblemSource, readonly FeatureProblem[] | undefined>>
 }
 
 /** The paths from the agent's configuration. */
@@ -54,6 +38,7 @@ export interface RecorderPaths {
   readonly directories: DataDirectories | null
 }
 
+const NO_FLEET_PART: FleetPart = { state: { structure: null, rules: null, nginx: 'unknown' }, conditions: [] }
 const TICK_MS = 500
 const DAY_MS = 86_400_000
 const STEPS_A_MINUTE = 60_000 / STEP_MS
@@ -69,15 +54,8 @@ export class Recorder {
   readonly requests = new ClientRequests(
     id => this.#status()?.members.some(member => member.id === id) ?? false,
   )
-  /** Since when this member has known no leader. Null while there is a known leader. */
-  leaderlessSince: number | null = null
-  /**
-   * For each peer to which this member has no Raft connection, the time since when the connection
-   * has been missing.
-   */
-  unlinkedSince: ReadonlyMap<string, number> = new Map()
+  absences: Absences = { leaderlessSince: null, unlinkedSince: new Map() }
   readonly #options: RecorderOptions
-  readonly #features: NonNullable<RecorderOptions['features']>
   /** The steps and marks of the last hour. */
   #hour = new LastHourStore(null)
   #directories: DataDirectories | null = null
@@ -86,19 +64,11 @@ export class Recorder {
   /** The last term in which a leader was seen. Null before the first observation. */
   #term: number | null = null
   #conditions: Condition[] = []
+  #fleetPart = NO_FLEET_PART
   #samples: readonly CounterSample[] = []
 
   constructor(options: RecorderOptions) {
     this.#options = options
-    this.#features = { ...options.features }
-  }
-
-  /**
-   * Registers another feature that reports problems. It is for features that start after the
-   * fleet's feature.
-   */
-  addSource(source: ProblemSource, reporter: ProblemReporter): void {
-    this.#features[source] = reporter
   }
 
   start({ hourFile = null, directories = null }: Partial<RecorderPaths>): void {
@@ -114,11 +84,11 @@ export class Recorder {
   }
 
   /**
-   * Returns this node's report.
+   * Returns this node's report, as it is sent to other agents.
    * @param after only steps that began after this time are included, so `Infinity` leaves all out
    */
-  async report(after: number): Promise<Report> {
-    const { node, version, edgeCache, configSync, rules } = this.#options
+  async report(after: number): Promise<object> {
+    const { node, version, edgeCache } = this.#options
     const disk = await readDiskSpace()
     await this.#observe()
     // Wait until the last hour has been read from its file, and has the latest additions.
@@ -127,28 +97,22 @@ export class Recorder {
     const status = node.status()
     const now = Date.now()
     const { steps, marks } = this.#hour.recording
-    const { nginx = 'unknown', problems = [] } = this.#options.visitors?.serving() ?? {}
+    const { role, term, commitIndex, appliedIndex, stalenessMs, ready, leader } = status
+    const memoryReads = edgeCache?.status()
     return {
       node: status.id,
       now,
       status: {
-        // The schema keeps the fields that `/status` has too. In the API, `edge` is the state of
-        // memory reads, and `structure` is the state of config sync.
-        ...sharedState.parse({
-          ...status,
-          version,
-          edge: edgeCache?.status(),
-          structure: configSync?.status(),
-          rules: rules?.report(),
-        }),
-        leader: status.leader,
+        role, term, commitIndex, appliedIndex, stalenessMs, ready, version,
+        edge: memoryReads ? { state: memoryReads.state, index: memoryReads.index } : null,
+        ...this.#fleetPart.state,
+        leader,
         startedAt: now - status.uptimeMs,
         disk,
-        nginx,
         // `OTHER_NAME` is the entry that sums up further host names.
         hosts: [...this.requests.hosts.byName.keys()].filter(name => name !== OTHER_NAME).sort(),
       },
-      conditions: [...this.#conditions, ...problems],
+      ...splitByRelease(this.#allConditions()),
       // On a leader, these are the numbers of log entries that the peers have not confirmed.
       lags: [...node.metrics().peers],
       steps: steps.filter(({ at }) => at > after),
@@ -156,9 +120,22 @@ export class Recorder {
     }
   }
 
+  /** This node's place in the tree of edges. Undefined if this node is a member. */
+  get edgeStatus(): EdgeStatus | undefined {
+    return this.#options.node.status().edge
+  }
+
+  tree(): object {
+    return { edges: this.#options.roster.size, ...this.edgeStatus }
+  }
+
   /** Returns the conditions about this node's own disk, data, certificate and config sync. */
   healthProblems(): Condition[] {
-    return this.#conditions.filter(({ alert }) => HEALTH_ALERTS.has(alert))
+    return this.#allConditions().filter(({ alert }) => HEALTH_ALERTS.has(alert))
+  }
+
+  #allConditions(): Condition[] {
+    return [...this.#conditions, ...this.#fleetPart.conditions]
   }
 
   /** Returns the node's status, or null until the node has started. */
@@ -188,11 +165,7 @@ export class Recorder {
     const facts = {
       ...status,
       ...this.#recentFigures(),
-      structure: this.#options.configSync?.status() ?? null,
-      rules: this.#options.rules?.report() ?? null,
-      features: Object.fromEntries(
-        PROBLEM_SOURCES.map(source => [source, this.#features[source]?.problems() ?? []]),
-      ),
+      features: this.#options.problems?.() ?? {},
       notReadyReason: notReadyReason(status),
       // On an edge, `notReady` is a getter, so `...status` above does not copy it.
       notReady: status.notReady,
@@ -203,6 +176,7 @@ export class Recorder {
       directories: this.#directories,
       ...(expirySeconds !== null && { certificateDays: (expirySeconds * 1000 - now) / DAY_MS }),
     }
+    this.#fleetPart = this.#options.fleet.facts()?.part ?? NO_FLEET_PART
     this.#conditions = evaluateAlerts(facts, this.#conditions, now)
   }
 
@@ -216,11 +190,12 @@ export class Recorder {
       this.#hour.add({ steps: [], marks: [{ kind: 'election', at: now, node: leader, term }] })
     }
 
-    this.leaderlessSince = leader === null ? (this.leaderlessSince ?? now) : null
+    const { leaderlessSince, unlinkedSince } = this.absences
     const unlinked = links.filter(({ connected }) => !connected)
-    this.unlinkedSince = new Map(
-      unlinked.map(({ peer }) => [peer, this.unlinkedSince.get(peer) ?? now]),
-    )
+    this.absences = {
+      leaderlessSince: leader === null ? (leaderlessSince ?? now) : null,
+      unlinkedSince: new Map(unlinked.map(({ peer }) => [peer, unlinkedSince.get(peer) ?? now])),
+    }
   }
 
   #endStep(now: number): void {
@@ -266,7 +241,7 @@ async function readGauge(name: string): Promise<number | null> {
   return (await register.getSingleMetric(name)?.get())?.values[0]?.value ?? null
 }
 
-async function readDiskSpace(): Promise<Disk | null> {
+async function readDiskSpace(): Promise<{ freeBytes: number; sizeBytes: number } | null> {
   const freeBytes = await readGauge('raft_nginx_disk_free_bytes')
   const sizeBytes = await readGauge('raft_nginx_disk_size_bytes')
   return freeBytes === null || sizeBytes === null ? null : { freeBytes, sizeBytes }

@@ -4,14 +4,13 @@ import { mock } from 'node:test'
 import t, { type Test } from 'tap'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { connect } from '../../../../src/client/client.ts'
-import {
-  ClientRequests,
-  HOSTS_MAX,
-} from '../../../../src/store/features/recorder/client-requests.ts'
+import { HOSTS_MAX } from '../../../../src/shared/model/recording.ts'
+import { ClientRequests } from '../../../../src/store/features/recorder/client-requests.ts'
 import type { FleetHistory } from '../../../../src/fleet/features/overview/fleet-types.ts'
 import { FleetView } from '../../../../src/fleet/features/overview/fleet-view.ts'
 import { LastHourStore } from '../../../../src/store/features/recorder/own-hour.ts'
-import { HOUR_MS, type Report, STEP_MS } from '../../../../src/fleet/features/overview/report.ts'
+import { HOUR_MS, STEP_MS } from '../../../../src/shared/model/recording.ts'
+import { type Report } from '../../../../src/fleet/features/overview/report.ts'
 import type { SendToAgent } from '../../../../src/store/platform/agent-client.ts'
 import { temporaryDirectory } from '../../../cluster/harness.ts'
 import { bootstrap, create, send } from '../../../store/features/tokens/acl-requests.ts'

@@ -8,7 +8,7 @@ import type {
   Fleet,
   FleetHistory,
 } from '../../../../src/fleet/features/overview/fleet-types.ts'
-import { STEP_MS } from '../../../../src/fleet/features/overview/report.ts'
+import { STEP_MS } from '../../../../src/shared/model/recording.ts'
 import { FIGURES } from '../../../../ui/overview/figures.ts'
 import { serve, WAYS } from '../../../store/http/harness.ts'
 import { parseMetrics, type Scrape } from '../../../store/http/metrics-text.ts'

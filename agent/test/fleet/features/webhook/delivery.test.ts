@@ -1,7 +1,7 @@
 import { pino } from 'pino'
 import t from 'tap'
 import { ADVICE } from '../../../../src/fleet/features/overview/advice.ts'
-import type { AlertName } from '../../../../src/fleet/features/overview/fleet-types.ts'
+import type { AlertName } from '../../../../src/shared/model/alerts.ts'
 import { deliver } from '../../../../src/fleet/features/webhook/delivery.ts'
 import { newsMessage, testMessage } from '../../../../src/fleet/features/webhook/message.ts'
 import { ATTEMPTS_MAX, Sender } from '../../../../src/fleet/features/webhook/sender.ts'

@@ -1,0 +1,85 @@
+/**
+ * Connects the recorder to the agent: the route at which other agents fetch this node's report, its
+ * metrics, and its fields of `/status`. None of them waits for the fleet.
+ */
+import { z } from 'zod'
+import { SELF_PATH } from '../../../shared/model/recording.ts'
+import { fileBesideSocket } from '../../config/file-beside-socket.ts'
+import { cameThroughGateway } from '../../http/access.ts'
+import { query } from '../../http/operation.ts'
+import { refuse } from '../../http/reply.ts'
+import { FOR_MONITORS, type RouteOf, route } from '../../http/route.ts'
+import { parseWholeNumber } from '../../http/values.ts'
+import type { Feature } from '../feature.ts'
+import { ownHealth, treeStatus } from './api-types.ts'
+import { registerEdgeStatus, registerRequests } from './metrics.ts'
+import { Recorder, type RecorderOptions } from './recorder.ts'
+
+export type { TreeStatus } from './api-types.ts'
+
+/** @param reportSchema documents the report, a part of which comes from the fleet */
+export function recorderFeature(reportSchema: z.ZodType) {
+  return {
+    routes: [reportRoute(reportSchema)],
+    start({ config, node, version, fleet, roster }, needs): Recorder {
+      const recorder = new Recorder({ ...needs, node, version, fleet, roster })
+      recorder.start({
+        hourFile: fileBesideSocket(config, 'hour'),
+        directories: { data: config.raftDir, log: config.log.dir },
+      })
+      return recorder
+    },
+    close: recorder => recorder.stop(),
+    status: { field: 'tree', schema: treeStatus, of: recorder => recorder.tree() },
+    metrics({ requests, edgeStatus }, metrics) {
+      if (edgeStatus) registerEdgeStatus(metrics, edgeStatus)
+      registerRequests(metrics, 'gateway', requests.gateways.byName)
+      registerRequests(metrics, 'host', requests.hosts.byName)
+    },
+  } satisfies Feature<Recorder, Pick<RecorderOptions, 'edgeCache' | 'problems'>>
+}
+
+/**
+ * Adds the field `health` to `/status`: this node's problems with its disk, data, certificate and
+ * config sync. A feature can add only one field, so this one needs a feature of its own.
+ */
+export const HEALTH = {
+  routes: [],
+  start: (_agent, recorder) => recorder,
+  status: {
+    field: 'health',
+    schema: ownHealth,
+    of: (recorder, { incoming }) => ({
+      // A request through nginx may come from any client, so the response lists no problems.
+      problems: cameThroughGateway(incoming) ? [] : recorder.healthProblems(),
+    }),
+  },
+} satisfies Feature<Recorder, Recorder>
+
+function reportRoute(schema: z.ZodType): RouteOf<Recorder> {
+  return route(`GET ${SELF_PATH}`, {
+    ...FOR_MONITORS,
+    name: 'fleet-self',
+    forPeers: true,
+    tag: 'health',
+    summary: "This member's own state, problems and request counts, for other agents.",
+    parameters: [
+      query('after', 'Only the steps that began after this time, Unix ms.', z.int().min(0)),
+    ],
+    reply: { description: "The report. Its times are by this member's clock.", schema },
+    responses: {
+      400: { description: 'The time is not valid.' },
+    },
+    examples: [
+      { name: 'the whole hour', status: 200 },
+      { name: 'an invalid time', target: '/v1/fleet/self?after=x', status: 400 },
+    ],
+    handle(recorder, { target }) {
+      // A report has the request counts in "steps" of 10 seconds.
+      const after = parseWholeNumber(target.query.get('after') ?? '0')
+      return after === null
+        ? refuse(400, 'BAD_QUERY', '?after must be a Unix time in milliseconds')
+        : recorder.report(after)
+    },
+  })
+}
