@@ -11,7 +11,8 @@ import {
 import { EXPLAIN } from '../fleet/features/explain/feature.ts'
 import { HISTORY } from '../fleet/features/history/feature.ts'
 import { LIMITS } from '../fleet/features/limits/feature.ts'
-import { FLEET, HEALTH } from '../fleet/features/overview/feature.ts'
+import { FLEET, sentReport } from '../fleet/features/overview/feature.ts'
+import { HEALTH, recorderFeature } from '../store/features/recorder/feature.ts'
 import { POOLS } from '../fleet/features/pools/feature.ts'
 import { ROLLOUTS } from '../fleet/features/rollouts/feature.ts'
 import { rulesFeature } from '../fleet/features/rules/feature.ts'
@@ -58,6 +59,7 @@ const FEATURES = {
   edges: EDGES,
   twoHosts: TWO_HOSTS,
   fleet: FLEET,
+  recorder: recorderFeature(sentReport),
   health: HEALTH,
   traffic: TRAFFIC,
   webhook: WEBHOOK,
@@ -118,7 +120,7 @@ export async function startFeatures(core: Omit<Agent, 'fleet'>): Promise<Require
     state: () => ({ state: 'running', since, restarts: 0, lastFailure: null, mayLead: true }),
   }
   const tokens = TOKENS.start({ ...core, fleet })
-  const storeOffers = storeOffersOf(core)
+  const storeOffers = storeOffersOf(core, () => recorded.recorder)
   const store = localCalls(() => storeOffers)
   const memoryReadsState = (): string | null => edgeReads?.status().state ?? null
   const agent = { ...core, fleet, tokens, store, memoryReadsState }
@@ -185,35 +187,49 @@ export async function startFeatures(core: Omit<Agent, 'fleet'>): Promise<Require
     compiler,
     pools,
   }
-  started = { ...services, ...(await startMonitoring(agent, services)) }
+  const recorded = startRecorder(agent, services)
+  started = { ...services, ...recorded, ...(await startMonitoring(agent, services)) }
   return started
 }
 
-/** The features that show and post the problems of the others. */
+/** The store's features that report its own state and problems. */
+function startRecorder(
+  agent: Agent,
+  services: Pick<Required<Services>, 'edgeReads' | 'secure' | 'operators' | 'rotation' | 'backups' | 'twoHosts'>,
+) {
+  const recorder = FEATURES.recorder.start(agent, {
+    edgeCache: services.edgeReads,
+    problems: () => ({
+      openings: services.secure?.problems(),
+      operators: services.operators?.problems(),
+      secrets: services.rotation?.problems(),
+      backups: services.backups?.problems(),
+      takeover: services.twoHosts?.lookout?.problems(),
+    }),
+  })
+  return { recorder, health: recorder }
+}
+
+/** The fleet's features that show and post the problems of all members. */
 async function startMonitoring(
   agent: Agent & Store,
-  services: Omit<Required<Services>, 'fleet' | 'health' | 'webhook'>,
+  services: Pick<Required<Services>, 'rules' | 'certificates' | 'configSync' | 'compiler' | 'traffic' | 'rollouts'>,
 ) {
   const { configSync, certificates } = services
+  let webhook: Required<Services>['webhook'] = null
   const fleet = FLEET.start(agent, {
-    edgeCache: services.edgeReads,
+    groups: services.rules?.groups ?? null,
     configSync: configSync?.withoutNginx ? null : (configSync?.tracker ?? null),
     rules: services.compiler?.gateways.local ?? null,
-    groups: services.rules?.groups ?? null,
     visitors: services.traffic?.monitor ?? null,
-    features: {
-      openings: services.secure,
-      operators: services.operators,
-      secrets: services.rotation,
-      backups: services.backups,
-      takeover: services.twoHosts?.lookout ?? null,
-      rollouts: services.rollouts,
-      certificates: certificates?.certificates ?? null,
-    },
+    problems: () => ({
+      rollouts: services.rollouts?.problems(),
+      webhook: webhook?.problems(),
+      certificates: certificates?.certificates.problems(),
+    }),
   })
-  const webhook = await starterOf(agent)(WEBHOOK, { fleet })
-  if (webhook !== null) fleet.recorder.addSource('webhook', webhook)
-  return { fleet, health: HEALTH.start(agent, fleet), webhook }
+  webhook = await starterOf(agent)(WEBHOOK, { fleet })
+  return { fleet, webhook }
 }
 
 function starterOf(agent: Agent & Store) {
@@ -271,6 +287,6 @@ export function mountFeatures(
     features: [...features, mount({ routes: OWN_ROUTES }, null)],
     acl: services.tokens,
     tracer: services.tracing ?? null,
-    clientRequests: services.fleet?.recorder.requests ?? null,
+    clientRequests: services.recorder?.requests ?? null,
   }
 }

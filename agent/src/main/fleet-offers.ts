@@ -8,10 +8,12 @@ import { parsedOrNull } from '../shared/lib/parsed-or-null.ts'
 import { parseScopes } from '../shared/model/scope-text.ts'
 import type { FleetFacts } from '../store/boundary/interface.ts'
 import type { FleetOffers } from '../store/boundary/offers.ts'
+import type { FleetView } from '../fleet/features/overview/feature.ts'
 import { RULE_KINDS } from './rule-kinds.ts'
 
 /** Null: the feature is off. */
 interface Services {
+  readonly fleet: FleetView
   readonly rules: RuleBook | null
   readonly certificates: CertificateService | null
   readonly configSync: ConfigSyncService | null
@@ -29,10 +31,11 @@ export function fleetOffersOf({ rules, certificates }: Services): FleetOffers {
   }
 }
 
-export function factsOf({ configSync, certificates }: Services): FleetFacts {
+export function factsOf({ fleet, configSync, certificates }: Services): FleetFacts {
   return {
     hasCompanion: (configSync?.tracker.status().state ?? 'none') !== 'none',
     followsOpenKey: parsedOrNull(() => certificates?.certificates.followsOpenKey()) ?? false,
+    part: fleet.ownPart(),
   }
 }
 

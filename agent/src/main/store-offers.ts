@@ -2,13 +2,16 @@
 
 import type { StoreOffers } from '../store/boundary/offers.ts'
 import { type KeyFileAgent, obtainKey } from '../store/features/key-file/feature.ts'
+import type { Recorder } from '../store/features/recorder/feature.ts'
 import { addToKeyFile, ownKey, StoreKey } from '../store/platform/key-file.ts'
 
-export function storeOffersOf(agent: KeyFileAgent): StoreOffers {
+export function storeOffersOf(agent: KeyFileAgent, recorder: () => Recorder): StoreOffers {
   const { keyFile } = agent.config.certificates
   return {
     ownKey: async () => (await ownKey(keyFile)).line(),
     addKey: line => addToKeyFile(keyFile, new StoreKey(line)),
     obtainKey: id => obtainKey(agent, id),
+    ownReport: after => recorder().report(after),
+    absences: () => recorder().absences,
   }
 }

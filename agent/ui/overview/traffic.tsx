@@ -1,8 +1,12 @@
 /** Requests of the last hour: in all, by gateway and by host name. */
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
+import type {
+  CurveName,
+  FleetHistory,
+  NamedCurves,
+} from '../../src/fleet/features/overview/fleet-types.ts'
 import type { Mark } from '../../src/shared/model/recording.ts'
-import type { CurveName, FleetHistory, NamedCurves } from '../../src/fleet/features/overview/fleet-types.ts'
 import { lastHour } from '../lib/connection.ts'
 import { formatClock, formatNumber, formatSeconds } from '../lib/format.ts'
 import { useStore } from '../lib/store.ts'

@@ -12,6 +12,16 @@ export type StoreOffers = {
   addKey(line: string): Promise<void>
   /** Fetches a key from another member, unless the file has it. @returns whether the file has it now */
   obtainKey(id: string): Promise<boolean>
+  /** The response of `GET /v1/fleet/self?after=`. */
+  ownReport(after: number): Promise<object>
+  absences(): Absences
+}
+
+export interface Absences {
+  /** Since when this member has known no leader. Null while there is a known leader. */
+  readonly leaderlessSince: number | null
+  /** For each peer to which this member has no Raft connection, since when it has been missing. */
+  readonly unlinkedSince: ReadonlyMap<string, number>
 }
 
 /** The store calls these only with the key-value state machine, except for `parseScopes`. */

@@ -5,7 +5,13 @@
  * recorder calls `evaluateAlerts` twice a second. The fleet has tests of its own.
  */
 
-import { type AlertName, type FeatureProblem, featureAlert, PROBLEM_SOURCES, type ProblemSource } from '../../shared/model/alerts.ts'
+import {
+  type AlertName,
+  type FeatureProblem,
+  featureAlert,
+  PROBLEM_SOURCES,
+  type ProblemSource,
+} from '../../shared/model/alerts.ts'
 import type { Reason } from '../../shared/model/gateways/reasons.ts'
 import type { Condition } from '../../shared/model/recording.ts'
 import type { NodeStatus } from '../node/node-api.ts'
@@ -80,7 +86,11 @@ export function evaluateAlerts(
 }
 
 /** @param before the previous result. A condition that still holds keeps its `since`. */
-export function conditionsOf(tests: readonly AlertTest[], before: readonly Condition[], now: number): Condition[] {
+export function conditionsOf(
+  tests: readonly AlertTest[],
+  before: readonly Condition[],
+  now: number,
+): Condition[] {
   return tests.flatMap(([alert, holds, detail, rest]) => {
     const earlier = before.find(
       condition => condition.alert === alert && condition.subject === rest?.subject,

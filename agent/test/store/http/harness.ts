@@ -24,6 +24,7 @@ import type { Gather } from '../../../src/store/platform/gather/gather.ts'
 import type { Tree } from '../../../src/store/platform/gather/tree.ts'
 import { idleCertificates } from '../../fleet/features/certificates/fixtures.ts'
 import { gatherOf } from '../platform/gather-fixture.ts'
+import { recorderOf } from './recorder-fixture.ts'
 import { SimulatedNode } from './simulated-node.ts'
 
 export interface Harness {
@@ -73,6 +74,21 @@ interface Settings {
   readonly wallMs?: () => number
 }
 
+function recorderFor(node: SimulatedNode, settings: Settings): ReturnType<typeof recorderOf> {
+  const { edgeCache, configSync } = settings
+  const { operators, webhook } = settings.reports ?? {}
+  return recorderOf(
+    {
+      node,
+      version: '1.2.3',
+      roster: settings.edges?.tree.roster ?? { size: 0 },
+      edgeCache: edgeCache ? { status: edgeCache } : null,
+      problems: () => ({ operators: operators?.problems() }),
+    },
+    { configSync: configSync ?? null, problems: () => ({ webhook: webhook?.problems() }) },
+  )
+}
+
 /** A server with a `SimulatedNode`, on a free port and a unix socket. Closed at the end of the test. */
 export async function serve(
   t: { teardown(end: () => Promise<void>): void },
@@ -103,11 +119,10 @@ export async function serve(
     stopAndClear: idle,
     onStaleRead: idle,
   }
-  const parts = { edgeCache: edgeReads ?? null, configSync: configSync ?? null }
+  const { recorder, store } = recorderFor(node, settings)
   const fleet = new FleetView({
-    ...parts,
     ...settings.edges,
-    features: { ...settings.reports },
+    store,
     cluster: '',
     machine: 'kv',
     node,
@@ -115,11 +130,12 @@ export async function serve(
     gather,
   })
   const watches = new Watches(feed)
-  fleet.recorder.start({})
+  recorder.start({})
   const certificates = idleCertificates(node, feed, directory)
   const mounted = mountFeatures({
     tokens,
     fleet,
+    recorder,
     keys: watches,
     keyFile: certificates.options.settings.keyFile,
     limits: settings.counts ?? null,
@@ -173,7 +189,7 @@ export async function serve(
   })
   t.teardown(async () => {
     await http.close()
-    await fleet.recorder.stop()
+    await recorder.stop()
     await node.machine.close()
     rmSync(directory, { recursive: true, force: true })
   })

@@ -21,6 +21,7 @@
  * certificate away.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { FeatureProblem } from '../../../shared/model/alerts.ts'
 import type { Cancel } from '../../../shared/os/clock.ts'
 import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
 import type { StoreFeed } from '../../../store/boundary/interface.ts'
@@ -35,7 +36,6 @@ import {
 } from '../../../store/platform/gather/topic.ts'
 import { followChanges } from '../../../store/platform/records.ts'
 import { asLogIndex } from '../../../store/raft/types.ts'
-import type { FeatureProblem } from '../../../shared/model/alerts.ts'
 import type { CertificateInfo, CertificateList } from './api-types.ts'
 import { edgesLosingCertificate, type Placement } from './edges/audiences.ts'
 import { EdgeCertificateStore } from './edges/opener.ts'

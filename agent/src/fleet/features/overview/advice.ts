@@ -3,8 +3,9 @@
  * messages and `raft-nginx status` show them. A problem is identified by its alert, a name from
  * `agent/docs/alerts.yml`.
  */
-import type { Reason } from '../../../shared/model/gateways/reasons.ts'
+
 import type { AlertName } from '../../../shared/model/alerts.ts'
+import type { Reason } from '../../../shared/model/gateways/reasons.ts'
 import type { FleetProblem } from './fleet-types.ts'
 
 export interface Advice {

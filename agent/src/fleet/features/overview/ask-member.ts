@@ -5,10 +5,10 @@
  */
 import { z } from 'zod'
 import { SELF_PATH } from '../../../shared/model/recording.ts'
-import type { GatewayRequest } from '../../../store/platform/gather/topic.ts'
-import { testGatewayAlerts } from './own-part.ts'
 import { conditionsOf, evaluateAlerts } from '../../../store/platform/conditions.ts'
+import type { GatewayRequest } from '../../../store/platform/gather/topic.ts'
 import { sharedState } from './fleet-types.ts'
+import { testGatewayAlerts } from './own-part.ts'
 import { parseSentReport, type Report } from './report.ts'
 
 const REPORT_TIMEOUT_MS = 2_000
@@ -66,7 +66,10 @@ function reportOfStatus(json: unknown, previous: Report | null): Report {
     },
     // `conditions` are the alerts that apply to the member, and `marks` are its restarts and
     // elections. Release 1.0 reports neither the `lags` of its peers nor request counts (`steps`).
-    conditions: [...evaluateAlerts(status, before, now), ...conditionsOf(testGatewayAlerts(shared), before, now)],
+    conditions: [
+      ...evaluateAlerts(status, before, now),
+      ...conditionsOf(testGatewayAlerts(shared), before, now),
+    ],
     lags: [],
     steps: [],
     marks: [{ kind: 'restart', at: startedAt, node }],

@@ -7,8 +7,8 @@
  */
 import { z } from 'zod'
 import type { Json } from '../../../shared/lib/json-type.ts'
-import { TROUBLE_NAMES } from './edge-words.ts'
 import { condition } from '../../../shared/model/recording.ts'
+import { TROUBLE_NAMES } from './edge-words.ts'
 import { memberState } from './fleet-types.ts'
 
 const count = z.int().min(0)

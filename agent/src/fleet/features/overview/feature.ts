@@ -5,26 +5,26 @@
 import type { Feature } from '../feature.ts'
 import { registerEdges } from './edge-metrics.ts'
 import { type FleetOptions, FleetView } from './fleet-view.ts'
+import type { OwnPartSources } from './own-part.ts'
 import { FLEET_ROUTES } from './routes.ts'
 
 export { adviceFor, isUrgent, problemSortKey } from './advice.ts'
 export type { Fleet, FleetProblem } from './fleet-types.ts'
-export { ownPartOf } from './own-part.ts'
 export { sentReport } from './report.ts'
 export type { FleetView }
 
 export const FLEET = {
   routes: FLEET_ROUTES,
-  start({ config, machine, node, version, gather, store, tree, roster }, { groups }): FleetView {
+  start({ config, machine, node, version, gather, store, tree, roster }, needs): FleetView {
     // The view reports the names of the cluster and of its state machine. The key-value store has
     // the kind `keys`, and is reported as `kv`.
     const names = {
       cluster: config.clusterName,
       machine: machine.kind === 'keys' ? 'kv' : machine.name,
     }
-    return new FleetView({ ...names, groups, node, version, gather, store, tree: { tree, roster } })
+    return new FleetView({ ...names, ...needs, node, version, gather, store, tree: { tree, roster } })
   },
   metrics({ edges, edgeStatus }, metrics) {
     if (!edgeStatus && edges.total > 0) registerEdges(metrics, edges)
   },
-} satisfies Feature<FleetView, Required<Pick<FleetOptions, 'groups'>>>
+} satisfies Feature<FleetView, Pick<FleetOptions, 'groups'> & OwnPartSources>

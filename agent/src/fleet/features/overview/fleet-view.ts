@@ -15,23 +15,31 @@
  * not respond must never delay the reports of the other members.
  */
 import { messageOf } from '../../../shared/lib/error-message.ts'
+import {
+  type Condition,
+  HOUR_MS,
+  STEP_MS,
+  stepsOfLastHour,
+} from '../../../shared/model/recording.ts'
 import { finishInTurns } from '../../../shared/os/turns.ts'
+import { type OwnPartSources, ownPartOf } from './own-part.ts'
+import type { FleetPart, Store } from '../../../store/boundary/interface.ts'
+import type { Absences } from '../../../store/boundary/offers.ts'
 import type { EdgeStatus, MemberStatus } from '../../../store/node/node-api.ts'
+import { refusalReason } from '../../../store/platform/conditions.ts'
 import type { Gather } from '../../../store/platform/gather/gather.ts'
 import { NO_TREE } from '../../../store/platform/gather/tree.ts'
 import { listProblems } from '../../model/problems.ts'
 import { type MemberAnswer as MemberReport, reportRequest } from './ask-member.ts'
-import { refusalReason } from '../../../store/platform/conditions.ts'
 import { isCutOff } from './edge-words.ts'
 import { EdgesView, type EdgesViewOptions } from './edges-view.ts'
 import type { Fleet, FleetHistory, FleetMember, NodeProblem } from './fleet-types.ts'
 import { buildHistory, mergeMarks } from './history.ts'
 import { parseSentReport, type Report } from './report.ts'
-import { type Condition, HOUR_MS, STEP_MS, stepsOfLastHour } from '../../../shared/model/recording.ts'
-import type { Store } from '../../../store/boundary/interface.ts'
-import type { Absences } from '../../../store/boundary/offers.ts'
 
-export interface FleetOptions extends Pick<Store, 'version' | 'store'>, Pick<Fleet, 'cluster' | 'machine'> {
+export interface FleetOptions
+  extends OwnPartSources, Pick<Store, 'version' | 'store'>,
+    Pick<Fleet, 'cluster' | 'machine'> {
   readonly node: Pick<Store['node'], 'status'>
   readonly gather: Gather
   /** Missing if the cluster cannot have edges. */
@@ -74,6 +82,8 @@ const SKEW_MS_MIN = 2_000
 const WITHOUT_EDGES = { tree: NO_TREE, roster: { size: 0, get: () => null } }
 
 export class FleetView {
+  /** Returns what the fleet contributes to this node's report. */
+  readonly ownPart: () => FleetPart
   readonly edges: EdgesView
   /** The number of open event streams. */
   viewers = 0
@@ -87,6 +97,7 @@ export class FleetView {
 
   constructor(options: FleetOptions) {
     this.#options = options
+    this.ownPart = ownPartOf(options)
     const { node, gather, version, groups = null, tree = WITHOUT_EDGES } = options
     this.edges = new EdgesView({
       ...tree,

@@ -7,10 +7,17 @@
  */
 import { quantileOf } from '../../../shared/lib/histogram.ts'
 import type { Work } from '../../../shared/lib/work.ts'
-import { HOSTS_MAX, OTHER_NAME } from '../../../shared/model/recording.ts'
 import type { Mark } from '../../../shared/model/recording.ts'
+import {
+  HOSTS_MAX,
+  HOUR_MS,
+  OTHER_NAME,
+  type Recording,
+  type RequestCounts,
+  STEP_MS,
+  type Step,
+} from '../../../shared/model/recording.ts'
 import type { Curves, FleetHistory, NamedCurves } from './fleet-types.ts'
-import { HOUR_MS, type Recording, type RequestCounts, STEP_MS, type Step } from '../../../shared/model/recording.ts'
 
 /** One member's steps, and its "marks": the elections and restarts that it has seen. */
 export interface MemberRecording extends Recording {

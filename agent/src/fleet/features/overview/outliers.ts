@@ -9,14 +9,14 @@
  */
 
 import { thousands } from '../../../shared/lib/thousands.ts'
+import type { AlertName } from '../../../shared/model/alerts.ts'
 import { namesText } from '../../../shared/model/gateways/progress-text.ts'
 import { EDGE_OFFLINE } from '../../../shared/model/gateways/reasons.ts'
+import type { Condition } from '../../../shared/model/recording.ts'
 import type { Folded } from '../../../store/platform/gather/fold.ts'
 import type { EdgeFleet, EdgeGroup, Finding } from './edge-types.ts'
 import { TROUBLE_NAMES, TROUBLES, type Trouble } from './edge-words.ts'
-import type { AlertName } from '../../../shared/model/alerts.ts'
 import type { FleetProblem, MemberState } from './fleet-types.ts'
-import type { Condition } from '../../../shared/model/recording.ts'
 
 /**
  * What an edge reports about itself. It has no counters or times, so that the responses of most

@@ -5,31 +5,42 @@
 import type { FeatureProblem, ProblemSource } from '../../../shared/model/alerts.ts'
 import type { Condition } from '../../../shared/model/recording.ts'
 import type { FleetPart } from '../../../store/boundary/interface.ts'
-import { type AlertTest, conditionsOf, testFeatureAlerts } from '../../../store/platform/conditions.ts'
+import {
+  type AlertTest,
+  conditionsOf,
+  testFeatureAlerts,
+} from '../../../store/platform/conditions.ts'
 import type { GatewayReport } from '../../model/gateways/report.ts'
 import { alertOf, obstacleOf } from '../../model/gateways/state.ts'
 import type { Serving } from '../../model/traffic/problems.ts'
-import { type MemberState, sharedState } from './fleet-types.ts'
+import type { MemberState } from './fleet-types.ts'
 
 /** These states repeat those of `alerts.yml`. A test checks that they are equal. */
 export const CONFIG_SYNC_FAULTS = 'rejected|blocked|stopped|lost|none'
 
 /** An entry is null if its feature is off. */
 export interface OwnPartSources {
-  readonly configSync: { status(): NonNullable<MemberState['structure']> } | null
+  readonly configSync?: { status(): NonNullable<MemberState['structure']> } | null
   readonly rules?: { report(): GatewayReport } | null
   /** Reports whether nginx is up, and the problems of sites and pools. */
   readonly visitors?: { serving(): Serving } | null
   problems?(): Partial<Record<ProblemSource, readonly FeatureProblem[] | undefined>>
 }
 
-const fleetState = sharedState.pick({ structure: true, rules: true })
-
 /** Returns a function that gives the present part. Call it often: it notes when an alert begins. */
-export function ownPartOf({ configSync, rules, visitors, problems }: OwnPartSources): () => FleetPart {
+export function ownPartOf({
+  configSync,
+  rules,
+  visitors,
+  problems,
+}: OwnPartSources): () => FleetPart {
   let conditions: Condition[] = []
   return () => {
-    const state = fleetState.parse({ structure: configSync?.status(), rules: rules?.report() })
+    const sync = configSync?.status()
+    const state = {
+      structure: sync ? { state: sync.state, index: sync.index } : null,
+      rules: rules?.report() ?? null,
+    }
     const tests = [...testGatewayAlerts(state), ...testFeatureAlerts(problems?.() ?? {})]
     conditions = conditionsOf(tests, conditions, Date.now())
     const serving = visitors?.serving()
@@ -41,7 +52,10 @@ export function ownPartOf({ configSync, rules, visitors, problems }: OwnPartSour
 }
 
 /** The API calls config sync `structure`. */
-export function testGatewayAlerts({ structure, rules }: Pick<MemberState, 'structure' | 'rules'>): readonly AlertTest[] {
+export function testGatewayAlerts({
+  structure,
+  rules,
+}: Pick<MemberState, 'structure' | 'rules'>): readonly AlertTest[] {
   const syncState = structure?.state ?? ''
   return [
     [

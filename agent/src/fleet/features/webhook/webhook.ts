@@ -23,6 +23,7 @@
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import type { Cancel } from '../../../shared/os/clock.ts'
+import { fileBesideSocket } from '../../../store/config/file-beside-socket.ts'
 import { startClusterJob } from '../../../store/platform/cluster-job.ts'
 import type { GatewayResponse, Query } from '../../../store/platform/gather/topic.ts'
 import { keyFromFile } from '../../../store/platform/key-file.ts'
@@ -32,7 +33,6 @@ import {
   type RecordReader,
 } from '../../../store/platform/records.ts'
 import type { Agent } from '../feature.ts'
-import { fileBesideSocket } from '../../../store/config/file-beside-socket.ts'
 import type { Fleet, FleetView } from '../overview/feature.ts'
 import { announce } from './announcer.ts'
 import {

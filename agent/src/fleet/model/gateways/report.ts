@@ -1,9 +1,9 @@
 /** What operators learn about the rules on each gateway. For the agent, the command line and the page. */
 import { z } from 'zod'
 import type { Json } from '../../../shared/lib/json-type.ts'
+import { reasonCode } from '../../../shared/model/gateways/reason-code.ts'
 import { FITTED } from '../rules/api-types.ts'
 import { gatewayRules } from '../rules/compiled.ts'
-import { reasonCode } from '../../../shared/model/gateways/reason-code.ts'
 
 export const GATEWAYS_PATH = '/v1/rules/gateways'
 export const WITH_EDGES_PATH = `${GATEWAYS_PATH}?with=edges`

@@ -2,8 +2,8 @@
 
 import { z } from 'zod'
 import type { Json } from '../../../shared/lib/json-type.ts'
-import { finding } from '../../../shared/model/rules/guard-schema.ts'
 import { reasonCode } from '../../../shared/model/gateways/reason-code.ts'
+import { finding } from '../../../shared/model/rules/guard-schema.ts'
 import { accountBinding, siteCertificate } from './certificate.ts'
 import { type SiteSpec, siteSpec } from './site.ts'
 

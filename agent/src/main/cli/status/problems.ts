@@ -6,8 +6,11 @@
  * the problems and finds their root causes.
  */
 
-import { type Condition } from '../../../shared/model/recording.ts'
-import { adviceFor, type EdgeFleet, problemsByTrouble } from '../../../fleet/features/overview/commands.ts'
+import {
+  adviceFor,
+  type EdgeFleet,
+  problemsByTrouble,
+} from '../../../fleet/features/overview/commands.ts'
 import { notReadyReasonOf } from '../../../fleet/legacy/model/older-agents.ts'
 import {
   alertOf,
@@ -15,8 +18,15 @@ import {
   hasReason,
   mainCondition,
 } from '../../../fleet/model/gateways/state.ts'
+import {
+  affectedText,
+  type Listing,
+  listProblems,
+  type ReportedProblem,
+  rootCauses,
+} from '../../../fleet/model/problems.ts'
 import { type FeatureProblem, featureAlert, PROBLEM_SOURCES } from '../../../shared/model/alerts.ts'
-import { affectedText, type Listing, listProblems, type ReportedProblem, rootCauses } from '../../../fleet/model/problems.ts'
+import type { Condition } from '../../../shared/model/recording.ts'
 import { problemsText } from '../../../store/features/secure/commands.ts'
 import { isCutOffEdge, isReadyOrExplained, type MemberStatus, type Status } from './statuses.ts'
 

@@ -2,6 +2,7 @@
 import { z } from 'zod'
 import { CONDITION_LIMITS } from './reasons.ts'
 
-export const reasonCode = z.string().max(CONDITION_LIMITS.wordChars).describe(
-  'A reason code of docs/internals/compiled-rules.md. Later versions may add codes.',
-)
+export const reasonCode = z
+  .string()
+  .max(CONDITION_LIMITS.wordChars)
+  .describe('A reason code of docs/internals/compiled-rules.md. Later versions may add codes.')

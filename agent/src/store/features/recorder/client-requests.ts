@@ -6,7 +6,12 @@
  */
 
 import { Histogram } from '../../../shared/lib/histogram.ts'
-import { HOSTS_MAX, OTHER_NAME, type RequestCounts, type Step } from '../../../shared/model/recording.ts'
+import {
+  HOSTS_MAX,
+  OTHER_NAME,
+  type RequestCounts,
+  type Step,
+} from '../../../shared/model/recording.ts'
 import type { Entrance } from '../../http/exchange.ts'
 
 /** Stands for the gateway if a client connects to the agent's own port. */

@@ -16,6 +16,7 @@ import { registerEdgeStatus, registerRequests } from './metrics.ts'
 import { Recorder, type RecorderOptions } from './recorder.ts'
 
 export type { TreeStatus } from './api-types.ts'
+export type { Recorder }
 
 /** @param reportSchema documents the report, a part of which comes from the fleet */
 export function recorderFeature(reportSchema: z.ZodType) {

@@ -8,8 +8,14 @@
  */
 import { type FileHandle, open, readFile, rm } from 'node:fs/promises'
 import type { Work } from '../../../shared/lib/work.ts'
+import {
+  HOUR_MS,
+  type Recording,
+  recording,
+  STEP_MS,
+  stepsOfLastHour,
+} from '../../../shared/model/recording.ts'
 import { finishInTurns } from '../../../shared/os/turns.ts'
-import { HOUR_MS, type Recording, recording, STEP_MS, stepsOfLastHour } from '../../../shared/model/recording.ts'
 
 /**
  * This many marks are kept, even if they are older than an hour. After a restart, a member records

@@ -12,7 +12,13 @@ import { onBeat } from '../../../shared/os/beat.ts'
 import type { Fleet, FleetPart } from '../../boundary/interface.ts'
 import type { Absences } from '../../boundary/offers.ts'
 import type { EdgeStatus, NodeApi, NodeStatus } from '../../node/node-api.ts'
-import { ALERT_LIMITS, type DataDirectories, evaluateAlerts, HEALTH_ALERTS, notReadyReason } from '../../platform/conditions.ts'
+import {
+  ALERT_LIMITS,
+  type DataDirectories,
+  evaluateAlerts,
+  HEALTH_ALERTS,
+  notReadyReason,
+} from '../../platform/conditions.ts'
 import { ClientRequests } from './client-requests.ts'
 import { LastHourStore } from './own-hour.ts'
 import { splitByRelease } from './sent-conditions.ts'
@@ -38,7 +44,10 @@ export interface RecorderPaths {
   readonly directories: DataDirectories | null
 }
 
-const NO_FLEET_PART: FleetPart = { state: { structure: null, rules: null, nginx: 'unknown' }, conditions: [] }
+const NO_FLEET_PART: FleetPart = {
+  state: { structure: null, rules: null, nginx: 'unknown' },
+  conditions: [],
+}
 const TICK_MS = 500
 const DAY_MS = 86_400_000
 const STEPS_A_MINUTE = 60_000 / STEP_MS
@@ -103,7 +112,13 @@ export class Recorder {
       node: status.id,
       now,
       status: {
-        role, term, commitIndex, appliedIndex, stalenessMs, ready, version,
+        role,
+        term,
+        commitIndex,
+        appliedIndex,
+        stalenessMs,
+        ready,
+        version,
         edge: memoryReads ? { state: memoryReads.state, index: memoryReads.index } : null,
         ...this.#fleetPart.state,
         leader,

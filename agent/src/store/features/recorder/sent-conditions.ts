@@ -33,7 +33,9 @@ const ALERTS_OF_1_2: ReadonlySet<AlertName> = new Set([
   'RaftNginxEdgeNotFollowing',
 ])
 
-export function splitByRelease(all: readonly Condition[]): Record<'conditions' | 'newerConditions', Condition[]> {
+export function splitByRelease(
+  all: readonly Condition[],
+): Record<'conditions' | 'newerConditions', Condition[]> {
   return {
     conditions: all.filter(({ alert }) => ALERTS_OF_1_2.has(alert)),
     newerConditions: all.filter(({ alert }) => !ALERTS_OF_1_2.has(alert)),

@@ -12,12 +12,13 @@ import {
   presumedLoaded,
 } from '../../../../src/fleet/compiler/process/edits.ts'
 import { NO_PART } from '../../../../src/fleet/compiler/process/generations.ts'
-import { evaluateAlerts } from '../../../../src/store/platform/conditions.ts'
+import { testGatewayAlerts } from '../../../../src/fleet/features/overview/own-part.ts'
 import { statusFields } from '../../../../src/fleet/legacy/model/older-agents.ts'
 import { notesOf } from '../../../../src/fleet/model/gateways/state.ts'
 import { statusProblems } from '../../../../src/main/cli/status/problems.ts'
 import type { MemberStatus, Status } from '../../../../src/main/cli/status/statuses.ts'
 import { condition, type Reason } from '../../../../src/shared/model/gateways/reasons.ts'
+import { conditionsOf } from '../../../../src/store/platform/conditions.ts'
 import { SETTLED } from './reports.ts'
 
 t.test('comments, layout and quoting have no meaning', async t => {
@@ -114,8 +115,7 @@ t.test('status shows it once, also in a cluster with certificates but no rules',
     condition('config-edited', 'edit'),
   ])
   const rules = { ...SETTLED, ...status, state: 'none' }
-  const node = { notReady: '', quarantine: null, check: null, structure: null }
-  t.strictSame(evaluateAlerts({ ...node, rules }, [], 0), [
+  t.strictSame(conditionsOf(testGatewayAlerts({ structure: null, rules }), [], 0), [
     { alert: 'RaftNginxRulesNotCompiled', since: 0, detail: 'held: edit' },
   ])
   t.strictSame(notesOf(rules), ['problem: held: edit'])

@@ -8,7 +8,7 @@ import {
   Reporter,
   type ReportInputs,
 } from '../../../../src/fleet/features/compiler/report.ts'
-import { evaluateAlerts } from '../../../../src/store/platform/conditions.ts'
+import { testGatewayAlerts } from '../../../../src/fleet/features/overview/own-part.ts'
 import {
   conditionsOf as conditionsOfReport,
   statusFields,
@@ -19,6 +19,7 @@ import type { GatewayRules } from '../../../../src/fleet/model/rules/compiled.ts
 import { condition, NGINX_STOPPED } from '../../../../src/shared/model/gateways/reasons.ts'
 import { RequestFailed } from '../../../../src/shared/os/http-request.ts'
 import type { SendToAgent } from '../../../../src/store/platform/agent-client.ts'
+import { conditionsOf } from '../../../../src/store/platform/conditions.ts'
 import { serve } from '../../../store/http/harness.ts'
 import { request } from '../../../store/http/raw-client.ts'
 import { MEMBERS, SimulatedNode } from '../../../store/http/simulated-node.ts'
@@ -43,8 +44,7 @@ function factsOf(rules: GatewayRules, rest: Partial<ReportInputs> = {}): ReportI
 function verdictOn(facts: ReportInputs, reporter = new Reporter()): string {
   reporter.report(facts, 0)
   const rules = reporter.report(facts, BEHIND_MS)
-  const node = { notReady: '', quarantine: null, check: null, structure: null }
-  const alerts = evaluateAlerts({ ...node, rules }, [], 0)
+  const alerts = conditionsOf(testGatewayAlerts({ structure: null, rules }), [], 0)
   return [rules.state, ...alerts.map(({ alert, detail }) => `${alert}: ${detail}`)].join(', ')
 }
 

@@ -4,35 +4,42 @@ import { mock } from 'node:test'
 import t, { type Test } from 'tap'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { connect } from '../../../../src/client/client.ts'
-import { HOSTS_MAX } from '../../../../src/shared/model/recording.ts'
-import { ClientRequests } from '../../../../src/store/features/recorder/client-requests.ts'
 import type { FleetHistory } from '../../../../src/fleet/features/overview/fleet-types.ts'
 import { FleetView } from '../../../../src/fleet/features/overview/fleet-view.ts'
+import { parseSentReport, type Report } from '../../../../src/fleet/features/overview/report.ts'
+import { HOSTS_MAX, HOUR_MS, STEP_MS } from '../../../../src/shared/model/recording.ts'
+import { ClientRequests } from '../../../../src/store/features/recorder/client-requests.ts'
 import { LastHourStore } from '../../../../src/store/features/recorder/own-hour.ts'
-import { HOUR_MS, STEP_MS } from '../../../../src/shared/model/recording.ts'
-import { type Report } from '../../../../src/fleet/features/overview/report.ts'
+import type { Recorder } from '../../../../src/store/features/recorder/recorder.ts'
 import type { SendToAgent } from '../../../../src/store/platform/agent-client.ts'
 import { temporaryDirectory } from '../../../cluster/harness.ts'
 import { bootstrap, create, send } from '../../../store/features/tokens/acl-requests.ts'
 import { serve } from '../../../store/http/harness.ts'
+import { recorderOf } from '../../../store/http/recorder-fixture.ts'
 import { MEMBERS, SimulatedNode } from '../../../store/http/simulated-node.ts'
 import { gatherOf } from '../../../store/platform/gather-fixture.ts'
 
 const NOW = 1_800_000_005_000
 const COUNTS = { reads: [], writes: [0, 0, 0, 50], errors: 10 }
 
-function viewOf(t: Test, send: SendToAgent): FleetView {
+function viewOf(t: Test, send: SendToAgent): FleetView & { recorder: Recorder } {
   const node = new SimulatedNode()
   t.teardown(() => node.machine.close())
-  return new FleetView({
+  const { recorder, store } = recorderOf({
+    node,
+    version: '1',
+    roster: { size: 0 },
+    edgeCache: null,
+  })
+  const view = new FleetView({
     node,
     gather: gatherOf({ node, send }),
     cluster: 'c',
     machine: 'kv',
     version: '1',
-    edgeCache: null,
-    configSync: null,
+    store,
   })
+  return Object.assign(view, { recorder })
 }
 
 t.test('invented names share one tally, and idle names make room', async t => {
@@ -67,8 +74,8 @@ t.test('a member with a wrong clock that then dies, and a member of version 1.0'
   const clock = mock.method(Date, 'now', () => NOW)
   t.teardown(() => clock.mock.restore())
   let isAlive = true
-  const view: FleetView = viewOf(t, async ({ address }, { path }) => {
-    const own = await view.recorder.report(0)
+  const view: ReturnType<typeof viewOf> = viewOf(t, async ({ address }, { path }) => {
+    const own = parseSentReport(await view.recorder.report(0))
     const reply = (json: object) => ({ status: 200, headers: {}, body: JSON.stringify(json) })
     if (address === MEMBERS[2]?.address) {
       const old = {

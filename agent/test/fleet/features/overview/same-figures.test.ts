@@ -2,13 +2,21 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { mock } from 'node:test'
 import t from 'tap'
-import { ALERT_LIMITS, evaluateAlerts } from '../../../../src/store/platform/conditions.ts'
 import type {
   CurveName,
   Fleet,
   FleetHistory,
 } from '../../../../src/fleet/features/overview/fleet-types.ts'
+import {
+  CONFIG_SYNC_FAULTS,
+  testGatewayAlerts,
+} from '../../../../src/fleet/features/overview/own-part.ts'
 import { STEP_MS } from '../../../../src/shared/model/recording.ts'
+import {
+  ALERT_LIMITS,
+  conditionsOf,
+  evaluateAlerts,
+} from '../../../../src/store/platform/conditions.ts'
 import { FIGURES } from '../../../../ui/overview/figures.ts'
 import { serve, WAYS } from '../../../store/http/harness.ts'
 import { parseMetrics, type Scrape } from '../../../store/http/metrics-text.ts'
@@ -117,22 +125,17 @@ t.test('each figure has one name in the dashboard, in the manual and on the page
 t.test('the problems of the fleet are the alerts, with their limits', async t => {
   const namesIn = (text: string) => text.match(/(?<=alert: |\| ')RaftNginx\w+/g) ?? []
   t.strictSame(
-    new Set([...namesIn(read('src/fleet/features/overview/fleet-types.ts')), ...NOT_OF_FLEET]),
+    new Set([...namesIn(read('src/shared/model/alerts.ts')), ...NOT_OF_FLEET]),
     new Set(namesIn(ALERTS)),
   )
-  const {
-    leaderChanges,
-    leaderChangesMinutes,
-    persistSeconds,
-    persistMinutes,
-    certificateDays,
-    configSyncStates,
-  } = ALERT_LIMITS
+  const { leaderChanges, leaderChangesMinutes, persistSeconds, persistMinutes, certificateDays } =
+    ALERT_LIMITS
   const healthy = {
     notReady: '',
     quarantine: null,
     check: null,
     structure: null,
+    rules: null,
     leaderChanges,
     persistP99: persistSeconds,
     certificateDays,
@@ -141,13 +144,14 @@ t.test('the problems of the fleet are the alerts, with their limits', async t =>
     [{ leaderChanges: leaderChanges + 1 }, `[${leaderChangesMinutes}m]) > ${leaderChanges}`],
     [{ persistP99: persistSeconds * 1.01 }, `[${persistMinutes}m]))) > ${persistSeconds}`],
     [{ certificateDays: certificateDays - 0.1 }, `< ${certificateDays} * 86400`],
-    [{ structure: { state: 'lost' } }, `"${configSyncStates}"} == 1`],
+    [{ structure: { state: 'lost', index: null } }, `"${CONFIG_SYNC_FAULTS}"} == 1`],
     [{ check: { verdict: 'undecided' } }, '"undecided"} == 1'],
     [{ isDiskShort: true }, 'disk_short == 1'],
     [{ quarantine: 'differs' }, 'quarantined == 1'],
     [{ notReady: 'stopping' }, 'ready == 0'],
   ] as const) {
-    const alert = evaluateAlerts({ ...healthy, ...facts }, [], 0)
+    const all = { ...healthy, ...facts }
+    const alert = [...evaluateAlerts(all, [], 0), ...conditionsOf(testGatewayAlerts(all), [], 0)]
       .map(found => found.alert)
       .join()
     t.ok(

@@ -1,11 +1,11 @@
 import { pino } from 'pino'
 import t from 'tap'
 import { ADVICE } from '../../../../src/fleet/features/overview/advice.ts'
-import type { AlertName } from '../../../../src/shared/model/alerts.ts'
 import { deliver } from '../../../../src/fleet/features/webhook/delivery.ts'
 import { newsMessage, testMessage } from '../../../../src/fleet/features/webhook/message.ts'
 import { ATTEMPTS_MAX, Sender } from '../../../../src/fleet/features/webhook/sender.ts'
 import { urlFault } from '../../../../src/fleet/features/webhook/url.ts'
+import type { AlertName } from '../../../../src/shared/model/alerts.ts'
 import { NETWORK_VARIABLES } from '../../../../src/shared/os/network-variables.ts'
 import { type Given, listed, type Post, SECRET, startReceiver } from './fixtures.ts'
 

@@ -1,0 +1,28 @@
+import { type OwnPartSources, ownPartOf } from '../../../src/fleet/features/overview/own-part.ts'
+import type { FleetState, Store } from '../../../src/store/boundary/interface.ts'
+import { localCalls } from '../../../src/store/children/calls.ts'
+import { Recorder, type RecorderOptions } from '../../../src/store/features/recorder/recorder.ts'
+
+export const RUNNING: FleetState = {
+  state: 'running',
+  since: 0,
+  restarts: 0,
+  lastFailure: null,
+  mayLead: true,
+}
+
+/** A recorder whose fleet is in the same process, and what that fleet may call of it. */
+export function recorderOf(
+  options: Omit<RecorderOptions, 'fleet'>,
+  sources: OwnPartSources = { configSync: null },
+  state = (): FleetState => RUNNING,
+): { recorder: Recorder; store: Store['store'] } {
+  const part = ownPartOf(sources)
+  const facts = () => ({ hasCompanion: false, followsOpenKey: false, part: part() })
+  const recorder = new Recorder({ ...options, fleet: { state, facts } })
+  const offers = {
+    ownReport: (after: number) => recorder.report(after),
+    absences: () => recorder.absences,
+  }
+  return { recorder, store: localCalls(() => offers) as Store['store'] }
+}
