@@ -35,6 +35,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The agent {{ $labels.instance }} does not answer"
+      - alert: RaftNginxFleetDown
+        expr: raft_nginx_fleet_up == 0 or increase(raft_nginx_fleet_restarts_total[5m]) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The process for sites and rules has failed on {{ $labels.instance }}"
       - alert: RaftNginxNoSpareVoter
         expr: max by (job) (raft_nginx_spare_voters) == 0 and max by (job) (raft_nginx_voters) > 1
         for: 15m

@@ -12,7 +12,7 @@ import { EXPLAIN } from '../fleet/features/explain/feature.ts'
 import { HISTORY } from '../fleet/features/history/feature.ts'
 import { LIMITS } from '../fleet/features/limits/feature.ts'
 import { FLEET, sentReport } from '../fleet/features/overview/feature.ts'
-import { HEALTH, recorderFeature } from '../store/features/recorder/feature.ts'
+import { FLEET_STATE, HEALTH, recorderFeature } from '../store/features/recorder/feature.ts'
 import { POOLS } from '../fleet/features/pools/feature.ts'
 import { ROLLOUTS } from '../fleet/features/rollouts/feature.ts'
 import { rulesFeature } from '../fleet/features/rules/feature.ts'
@@ -61,6 +61,7 @@ const FEATURES = {
   fleet: FLEET,
   recorder: recorderFeature(sentReport),
   health: HEALTH,
+  fleetState: FLEET_STATE,
   traffic: TRAFFIC,
   webhook: WEBHOOK,
   backup: BACKUP,
@@ -207,7 +208,7 @@ function startRecorder(
       takeover: services.twoHosts?.lookout?.problems(),
     }),
   })
-  return { recorder, health: recorder }
+  return { recorder, health: recorder, fleetState: recorder }
 }
 
 /** The fleet's features that show and post the problems of all members. */

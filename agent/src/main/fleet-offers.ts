@@ -19,7 +19,7 @@ interface Services {
   readonly configSync: ConfigSyncService | null
 }
 
-export function fleetOffersOf({ rules, certificates }: Services): FleetOffers {
+export function fleetOffersOf({ rules, certificates }: Omit<Services, 'fleet'>): FleetOffers {
   return {
     parseScopes: texts => parseScopes(RULE_KINDS, texts),
     labelsOf: names => labelsOf(required(rules), names),

@@ -8,6 +8,7 @@ export type AlertName =
   | 'RaftNginxDataUndecided'
   | 'RaftNginxDiskNearlyFull'
   | 'RaftNginxAgentDown'
+  | 'RaftNginxFleetDown'
   | 'RaftNginxNotReady'
   | 'RaftNginxLeaderChanges'
   | 'RaftNginxSlowDisk'

@@ -12,6 +12,7 @@ import {
   PROBLEM_SOURCES,
   type ProblemSource,
 } from '../../shared/model/alerts.ts'
+import { fleetAbsence, ITS_FLEET, type WithFleetState } from '../../shared/model/fleet-absence.ts'
 import type { Reason } from '../../shared/model/gateways/reasons.ts'
 import type { Condition } from '../../shared/model/recording.ts'
 import type { NodeStatus } from '../node/node-api.ts'
@@ -23,11 +24,12 @@ export const ALERT_LIMITS = {
   persistSeconds: 0.1,
   persistMinutes: 5,
   certificateDays: 14,
+  fleetRestartMinutes: 5,
 } as const
 
 /**
- * The alerts about a member's own disk, data, certificate and config sync. They belong to no
- * feature, so `/status` shows them in its field `health`. Every other alert appears under the
+ * The alerts about a member's own disk, data, certificate, fleet and config sync. They belong
+ * to no feature, so `/status` shows them in its field `health`. Every other alert appears under the
  * feature that causes it.
  */
 export const HEALTH_ALERTS: ReadonlySet<AlertName> = new Set([
@@ -38,6 +40,7 @@ export const HEALTH_ALERTS: ReadonlySet<AlertName> = new Set([
   'RaftNginxSlowDisk',
   'RaftNginxCertificateExpires',
   'RaftNginxConfigSync',
+  'RaftNginxFleetDown',
 ])
 
 /** With less free space than this, the alert's text says "full" instead of "nearly full". */
@@ -52,7 +55,9 @@ export interface DataDirectories {
 type FeatureProblems = Partial<Record<ProblemSource, readonly FeatureProblem[] | undefined>>
 
 /** The state of a node. For a member of an older release, the optional facts are unknown. */
-export interface NodeAlertFacts {
+export interface NodeAlertFacts extends WithFleetState {
+  /** The minutes since the fleet has last failed. Missing if it never has. */
+  readonly fleetFailedMinutes?: number
   /** Why the node is not ready, or an empty string. */
   readonly notReady: string
   /**
@@ -161,6 +166,17 @@ function testDiskAlert({ isDiskShort = false, freeBytes, directories }: NodeAler
   return ['RaftNginxDiskNearlyFull', isDiskShort, detail, { remedy }]
 }
 
+/** The first start of the fleet is no problem. */
+function testFleetAlert(facts: NodeAlertFacts): AlertTest {
+  const { fleet, fleetFailedMinutes = Number.POSITIVE_INFINITY } = facts
+  const absence = fleet?.state === 'starting' && !fleet.lastFailure ? null : fleetAbsence(facts)
+  return [
+    'RaftNginxFleetDown',
+    absence !== null || fleetFailedMinutes < ALERT_LIMITS.fleetRestartMinutes,
+    absence ?? `${ITS_FLEET} runs again after a failure: ${fleet?.lastFailure}`,
+  ]
+}
+
 function testEdgeAlerts({ edgeProblem }: NodeAlertFacts): readonly AlertTest[] {
   return edgeProblem ? [['RaftNginxEdgeNotFollowing', true, edgeProblem]] : []
 }
@@ -172,6 +188,7 @@ function testAllAlerts(facts: NodeAlertFacts): readonly AlertTest[] {
     ['RaftNginxQuarantined', quarantine !== null, quarantine ?? ''],
     ['RaftNginxDataUndecided', check?.verdict === 'undecided', 'no majority has the same data'],
     testDiskAlert(facts),
+    testFleetAlert(facts),
     [
       'RaftNginxNotReady',
       notReady !== '' && quarantine === null && !facts.edgeProblem,

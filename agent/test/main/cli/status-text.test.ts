@@ -6,7 +6,7 @@ import type { Serving, ServingProblem } from '../../../src/fleet/model/traffic/p
 import { problemLines, statusProblems } from '../../../src/main/cli/status/problems.ts'
 import { sitesLine } from '../../../src/main/cli/status/sites-line.ts'
 import { statusText } from '../../../src/main/cli/status/status-text.ts'
-import type { MemberStatus, Status } from '../../../src/main/cli/status/statuses.ts'
+import { type MemberStatus, type Status, withoutStaleFields } from '../../../src/main/cli/status/statuses.ts'
 import { toleranceOf } from '../../../src/shared/model/tolerance.ts'
 import {
   evaluateAlerts,
@@ -218,4 +218,22 @@ t.test('the line about sites claims only what gateways report', async t => {
     ],
   ]
   for (const [nodes, edges, text] of cases) t.equal(sitesLine(nodes, edges), `sites: ${text}`)
+})
+
+t.test('a fleet that is away is one problem, also through a gateway', async t => {
+  const fleet = { state: 'down', lastFailure: 'it was killed' }
+  const problems = evaluateAlerts({ notReady: '', quarantine: null, check: null, fleet }, [], 0)
+  const stale = { ...RULES, state: 'behind', problem: 'long ago' }
+  for (const [given, cause] of [
+    [{ fleet, health: { problems } }, ': it was killed'],
+    [{ fleet: { state: 'down' }, health: { problems: [] } }, ''],
+  ] as const) {
+    const lines = linesOf(nodesWith(withoutStaleFields(statusOf('gw2', { ...given, rules: stale }))))
+    t.equal(lines[0], 'sites: served by 2 of 3 gateways; state unknown on gw2')
+    t.strictSame(
+      lines.filter(line => /^(?:problem|warning)/.test(line)),
+      [`problem: gw2: its fleet, which manages sites and rules, is down${cause}`],
+    )
+    t.match(lines[3], 'nginx keeps its sites and bans, and the store serves on')
+  }
 })

@@ -136,6 +136,7 @@ export async function serve(
     tokens,
     fleet,
     recorder,
+    fleetState: recorder,
     keys: watches,
     keyFile: certificates.options.settings.keyFile,
     limits: settings.counts ?? null,

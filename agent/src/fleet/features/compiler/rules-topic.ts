@@ -5,6 +5,7 @@
  * the equal responses of its children. gateways.ts registers and uses this topic.
  */
 import { z } from 'zod'
+import { requireFleet } from '../../../store/platform/gather/members.ts'
 import type { GatewayRequest, Topic } from '../../../store/platform/gather/topic.ts'
 import { type GatewayReport, gatewayReport } from '../../model/gateways/report.ts'
 import { type ReportedFaults, serving, siteFaults } from '../../model/traffic/problems.ts'
@@ -45,7 +46,7 @@ export const RULES_REQUEST: GatewayRequest<RulesReport> = {
   path: '/status',
   timeoutMs: REPORT_MS,
   parse(json) {
-    const status = memberStatus.parse(json)
+    const status = memberStatus.parse(requireFleet(json))
     return { rules: status.rules ?? null, ...status.serving }
   },
 }

@@ -69,6 +69,13 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
       'Start the agent: `sudo systemctl start raft-nginx` on its host, or `scripts/cluster start NAME` in the demo. If the agent is already running, open its Raft port (the setting `raft_bind`) in the firewall.',
     manual: ['Troubleshooting', 'A member does not answer'],
   },
+  RaftNginxFleetDown: {
+    title: 'The process for sites and rules has failed on …',
+    tone: 'bad',
+    remedy:
+      'nginx keeps its sites and bans, and the store serves on. The agent starts the fleet again by itself; until then, changes do not reach this gateway. `journalctl -u raft-nginx` on its host shows the cause.',
+    manual: ['Troubleshooting', 'The fleet is down'],
+  },
   RaftNginxRulesNotInForce: {
     title: 'The newest rules are not active on …',
     tone: 'bad',

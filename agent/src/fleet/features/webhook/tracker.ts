@@ -54,6 +54,8 @@ const ROUTINE_ALERTS: ReadonlySet<string> = new Set([
   'RaftNginxAgentDown',
   'RaftNginxRulesNotInForce',
 ])
+/** A member with one of these alerts may have problems that it does not report. */
+const SILENCING_ALERTS: ReadonlySet<string> = new Set(['RaftNginxAgentDown', 'RaftNginxFleetDown'])
 /**
  * Messages and ended problems count as recent for this multiple of the webhook's delay, by default
  * one hour.
@@ -321,7 +323,7 @@ function isOutage(problem: Pick<FleetProblem, 'alert' | 'reason' | 'sites'>): bo
  */
 function createMayStillExistCheck(listed: readonly FleetProblem[]): (open: OpenProblem) => boolean {
   const silentNodes = new Set(
-    listed.flatMap(({ alert, node }) => (alert === 'RaftNginxAgentDown' && node) || []),
+    listed.flatMap(({ alert, node }) => (SILENCING_ALERTS.has(alert) && node) || []),
   )
   const truncatedAlerts = new Set(
     listed.filter(({ subject }) => subject === FURTHER).map(({ alert }) => alert),

@@ -12,6 +12,7 @@ import {
   type EdgeFleet,
 } from '../../../fleet/features/overview/commands.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
+import { fleetAbsence } from '../../../shared/model/fleet-absence.ts'
 import type { Config } from '../../../store/config/config.ts'
 import { fetchAsNode } from '../../../store/features/cluster/commands.ts'
 import type { Status } from './statuses.ts'
@@ -29,13 +30,17 @@ const EDGES_MS = 5_000
 export async function fetchEdges(
   client: Client,
   local: Config | null,
-  { tree }: Status,
+  status: Status,
 ): Promise<EdgeFleet | null> {
+  const { me, tree } = status
   // `tree.edges` is the number of edges in the cluster.
   if (!tree?.edges) return null
+  // The client would try again until its timeout.
+  const absence = fleetAbsence(status)
+  const edges = absence === null ? read<EdgeFleet>(client, local, EDGES_PATH) : Promise.reject(new Error(`${me.id} cannot ask them; use another member`))
   // After a failure, return a summary that has only the total and the error, and no counts of edges
   // that are `off` or have a problem (`troubled`).
-  return read<EdgeFleet>(client, local, EDGES_PATH).catch((error: unknown) => ({
+  return edges.catch((error: unknown) => ({
     total: tree.edges,
     failure: `the state of the edges is unknown: ${messageOf(error)}`,
     off: 0,

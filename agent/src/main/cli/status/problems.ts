@@ -26,6 +26,7 @@ import {
   rootCauses,
 } from '../../../fleet/model/problems.ts'
 import { type FeatureProblem, featureAlert, PROBLEM_SOURCES } from '../../../shared/model/alerts.ts'
+import { fleetAbsence } from '../../../shared/model/fleet-absence.ts'
 import type { Condition } from '../../../shared/model/recording.ts'
 import { problemsText } from '../../../store/features/secure/commands.ts'
 import { isCutOffEdge, isReadyOrExplained, type MemberStatus, type Status } from './statuses.ts'
@@ -157,7 +158,12 @@ function withAdvice(problem: MemberProblem): ProblemWithRemedy {
 }
 
 function healthProblems({ id, status }: MemberStatus): ProblemWithRemedy[] {
-  return (status?.health?.problems ?? []).map(problem => {
+  const reported: Omit<MemberProblem, 'node'>[] = [...(status?.health?.problems ?? [])]
+  // `health` is empty through a gateway, and lacks a fleet that is starting or has only just failed.
+  const absence = status && fleetAbsence(status)
+  if (absence && !reported.some(({ alert }) => alert === 'RaftNginxFleetDown'))
+    reported.push({ alert: 'RaftNginxFleetDown', detail: absence })
+  return reported.map(problem => {
     // If the alert's standard title has the placeholder `…`, the alert is about a single node. The
     // node's name is then put before the detail.
     const isAboutOneNode = adviceFor(problem).title.includes('…')

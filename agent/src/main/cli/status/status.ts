@@ -18,7 +18,7 @@ import {
 import { fetchEdge, fetchEdges, readinessIfRefused } from './edge-status.ts'
 import { problemLines, statusProblems } from './problems.ts'
 import { statusText } from './status-text.ts'
-import type { MemberStatus, Status } from './statuses.ts'
+import { type MemberStatus, type Status, withoutStaleFields } from './statuses.ts'
 
 /** Adds `status`, and after it the store's commands for the cluster. */
 export function addStatusSection(program: Command): void {
@@ -77,7 +77,8 @@ function printStatus(
 ): void {
   // Only an edge has a parent. An edge is not a member, so its own status is added to the list.
   const isOnEdge = first.tree?.parent !== undefined
-  const nodes = isOnEdge ? [...members, { id: first.me.id, status: first }] : members
+  const all = isOnEdge ? [...members, { id: first.me.id, status: first }] : members
+  const nodes = all.map(({ id, status }) => ({ id, status: status && withoutStaleFields(status) }))
   const leader = first.leader.id === '' ? null : first.leader.id
   const tolerance = toleranceNow(first, nodes)
   const problems = statusProblems(first, nodes, edges)

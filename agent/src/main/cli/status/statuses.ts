@@ -4,6 +4,7 @@ import type { RolloutProblem } from '../../../fleet/features/rollouts/commands.t
 import type { GatewayReport } from '../../../fleet/model/gateways/report.ts'
 import type { Serving } from '../../../fleet/model/traffic/problems.ts'
 import type { FeatureProblem } from '../../../shared/model/alerts.ts'
+import { fleetAbsence } from '../../../shared/model/fleet-absence.ts'
 import type { Condition } from '../../../shared/model/recording.ts'
 import type { SecretsProblem } from '../../../shared/model/rotation/api-types.ts'
 import type * as cluster from '../../../store/features/cluster/commands.ts'
@@ -51,4 +52,11 @@ export function isCutOffEdge({ me, tree }: Status, nodes: readonly MemberStatus[
 export function isReadyOrExplained({ ready, notReady, health, tree }: Status): boolean {
   const isQuarantined = health?.problems.some(({ alert }) => alert === 'RaftNginxQuarantined')
   return ready || isQuarantined || notReady === tree?.problem?.message
+}
+
+/** Removes the fields that are only the last copy from a fleet that is away. */
+export function withoutStaleFields(status: Status): Status {
+  if (fleetAbsence(status) === null) return status
+  const ofGateway = { rules: null, serving: null, structure: null }
+  return { ...status, ...ofGateway, rollouts: null, certificates: null, webhook: null }
 }

@@ -33,4 +33,15 @@ export const treeStatus = z.object({
     .describe('Why this edge does not follow the log.'),
 })
 
+/** The field `fleet` of `/status`. */
+export const fleetState = z
+  .object({
+    state: z.string().describe('starting, running, stalled (it does not respond) or down.'),
+    since: z.number().describe('Since when it is in this state, Unix ms.'),
+    restarts: count.describe('How often this agent has started it again.'),
+    lastFailure: z.string().nullable().optional().describe('Why it last ended. Missing if the request came through a gateway.'),
+    mayLead: z.boolean().describe('false: another voter should not hand the leadership to this one.'),
+  })
+  .describe('The process that manages sites and rules. Unless it is running, the fields about them are out of date, or null.')
+
 export type TreeStatus = Json<typeof treeStatus>

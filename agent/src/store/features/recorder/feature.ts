@@ -11,7 +11,7 @@ import { refuse } from '../../http/reply.ts'
 import { FOR_MONITORS, type RouteOf, route } from '../../http/route.ts'
 import { parseWholeNumber } from '../../http/values.ts'
 import type { Feature } from '../feature.ts'
-import { ownHealth, treeStatus } from './api-types.ts'
+import { fleetState, ownHealth, treeStatus } from './api-types.ts'
 import { registerEdgeStatus, registerRequests } from './metrics.ts'
 import { Recorder, type RecorderOptions } from './recorder.ts'
 
@@ -32,7 +32,9 @@ export function recorderFeature(reportSchema: z.ZodType) {
     },
     close: recorder => recorder.stop(),
     status: { field: 'tree', schema: treeStatus, of: recorder => recorder.tree() },
-    metrics({ requests, edgeStatus }, metrics) {
+    metrics({ requests, edgeStatus, fleetState: { state, restarts } }, metrics) {
+      metrics.gauge('fleet_up', '1 while the process that manages sites and rules runs.', Number(state === 'running'))
+      metrics.counter('fleet_restarts_total', 'Restarts of that process by this agent.', restarts)
       if (edgeStatus) registerEdgeStatus(metrics, edgeStatus)
       registerRequests(metrics, 'gateway', requests.gateways.byName)
       registerRequests(metrics, 'host', requests.hosts.byName)
@@ -54,6 +56,18 @@ export const HEALTH = {
       // A request through nginx may come from any client, so the response lists no problems.
       problems: cameThroughGateway(incoming) ? [] : recorder.healthProblems(),
     }),
+  },
+} satisfies Feature<Recorder, Recorder>
+
+/** Adds the field `fleet` to `/status`. */
+export const FLEET_STATE = {
+  ...HEALTH,
+  status: {
+    field: 'fleet',
+    schema: fleetState,
+    // The cause of a failure may name files and sites.
+    of: ({ fleetState: { lastFailure, ...rest } }, { incoming }) =>
+      cameThroughGateway(incoming) ? rest : { ...rest, lastFailure },
   },
 } satisfies Feature<Recorder, Recorder>
 

@@ -9,7 +9,7 @@ import { quantileOf } from '../../../shared/lib/histogram.ts'
 import type { FeatureProblem, ProblemSource } from '../../../shared/model/alerts.ts'
 import { type Condition, OTHER_NAME, STEP_MS } from '../../../shared/model/recording.ts'
 import { onBeat } from '../../../shared/os/beat.ts'
-import type { Fleet, FleetPart } from '../../boundary/interface.ts'
+import type { Fleet, FleetPart, FleetState } from '../../boundary/interface.ts'
 import type { Absences } from '../../boundary/offers.ts'
 import type { EdgeStatus, NodeApi, NodeStatus } from '../../node/node-api.ts'
 import {
@@ -17,6 +17,7 @@ import {
   type DataDirectories,
   evaluateAlerts,
   HEALTH_ALERTS,
+  type NodeAlertFacts,
   notReadyReason,
 } from '../../platform/conditions.ts'
 import { ClientRequests } from './client-requests.ts'
@@ -73,6 +74,7 @@ export class Recorder {
   /** The last term in which a leader was seen. Null before the first observation. */
   #term: number | null = null
   #conditions: Condition[] = []
+  #fleetFailure: { readonly restarts: number; readonly at: number } | null = null
   #fleetPart = NO_FLEET_PART
   #samples: readonly CounterSample[] = []
 
@@ -140,11 +142,15 @@ export class Recorder {
     return this.#options.node.status().edge
   }
 
+  get fleetState(): FleetState {
+    return this.#options.fleet.state()
+  }
+
   tree(): object {
     return { edges: this.#options.roster.size, ...this.edgeStatus }
   }
 
-  /** Returns the conditions about this node's own disk, data, certificate and config sync. */
+  /** Returns the conditions about this node's own disk, data, certificate, fleet and config sync. */
   healthProblems(): Condition[] {
     return this.#allConditions().filter(({ alert }) => HEALTH_ALERTS.has(alert))
   }
@@ -180,6 +186,7 @@ export class Recorder {
     const facts = {
       ...status,
       ...this.#recentFigures(),
+      ...this.#observeFleet(now),
       features: this.#options.problems?.() ?? {},
       notReadyReason: notReadyReason(status),
       // On an edge, `notReady` is a getter, so `...status` above does not copy it.
@@ -191,8 +198,20 @@ export class Recorder {
       directories: this.#directories,
       ...(expirySeconds !== null && { certificateDays: (expirySeconds * 1000 - now) / DAY_MS }),
     }
-    this.#fleetPart = this.#options.fleet.facts()?.part ?? NO_FLEET_PART
     this.#conditions = evaluateAlerts(facts, this.#conditions, now)
+  }
+
+  /** Takes the fleet's part of the report, and returns the facts about the fleet itself. */
+  #observeFleet(now: number): Pick<NodeAlertFacts, 'fleet' | 'fleetFailedMinutes'> {
+    const fleet = this.fleetState
+    // The last part of a fleet that is away may no longer be true.
+    const facts = fleet.state === 'running' ? this.#options.fleet.facts() : null
+    this.#fleetPart = facts?.part ?? NO_FLEET_PART
+
+    const { restarts } = fleet
+    if (restarts > (this.#fleetFailure?.restarts ?? 0)) this.#fleetFailure = { restarts, at: now }
+    if (this.#fleetFailure === null) return { fleet }
+    return { fleet, fleetFailedMinutes: (now - this.#fleetFailure.at) / 60_000 }
   }
 
   /** Records a restart or an election, and since when the leader or a peer has been missing. */

@@ -1,5 +1,6 @@
 /** One HTTP request to one agent. For a question to gateways, use gather.ts. */
 import { messageOf } from '../../../shared/lib/error-message.ts'
+import { fleetAbsence, type WithFleetState } from '../../../shared/model/fleet-absence.ts'
 import { codeOf } from '../../../shared/os/files.ts'
 import { RequestFailed } from '../../../shared/os/http-request.ts'
 import {
@@ -38,6 +39,16 @@ export class MemberFailed extends Error {
   }
 }
 
+/**
+ * For a `parse` that reads the fleet's fields of `/status`. A member whose fleet is away then fails as it does on the fleet's routes.
+ * @throws MemberFailed
+ */
+export function requireFleet(status: unknown): unknown {
+  const absence = fleetAbsence(status as WithFleetState)
+  if (absence !== null) throw new MemberFailed(absence, 503)
+  return status
+}
+
 /** @throws MemberFailed */
 export async function askAgent<Value>(
   send: SendToAgent,
@@ -65,7 +76,8 @@ export async function askAgent<Value>(
   if (status !== 200) throw new MemberFailed(problemDetail(body), status)
   try {
     return question.parse(JSON.parse(body))
-  } catch {
+  } catch (error) {
+    if (error instanceof MemberFailed) throw error
     throw new MemberFailed(
       'the response at its address is not that of an agent: check which program listens there',
     )

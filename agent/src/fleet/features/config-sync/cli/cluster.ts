@@ -12,6 +12,7 @@ import { answerError, type ClientRequest, jsonRequest, parseBody } from '../../.
 import { failure } from '../../../../cli/command-error.ts'
 import type { Context } from '../../../../cli/context.ts'
 import { TOO_OLD_FOR } from '../../../../shared/model/upgrade-messages.ts'
+import { fleetAbsence } from '../../../../shared/model/fleet-absence.ts'
 import { fetchMemberStatuses } from '../../../../store/features/cluster/commands.ts'
 import type { ChangeResult, FleetStatus } from '../api-types.ts'
 import { type KvRow, readPrefix } from '../companion/agent.ts'
@@ -25,7 +26,9 @@ export const NO_REVISIONS = TOO_OLD_FOR.revisions
 
 export interface MemberStatus {
   readonly id: string
-  /** Null if the member does not respond. */
+  /** Why the member's fleet is away, if it is. */
+  readonly absence?: string
+  /** Null if the member does not respond, or its fleet is away. */
   readonly status: { readonly structure?: ConfigSyncStatus | null } | null
 }
 
@@ -46,7 +49,10 @@ export async function fetchMembers({
 }: Context): Promise<readonly MemberStatus[]> {
   // `installed` is the configuration of the agent on this host, if there is one.
   const { nodes } = await fetchMemberStatuses(client, installed, { onlyGateways: true })
-  return nodes as readonly MemberStatus[]
+  return nodes.map(node => {
+    const absence = node.status && fleetAbsence(node.status)
+    return absence ? { id: node.id, status: null, absence } : (node as MemberStatus)
+  })
 }
 
 /**
@@ -55,6 +61,7 @@ export async function fetchMembers({
  */
 export function requirePrefix(members: readonly MemberStatus[]): string {
   for (const { status } of members) if (status?.structure) return status.structure.prefix
+  for (const { id, absence } of members) if (absence) throw failure(`${id}: ${absence}`)
   throw failure(
     'config sync is off: structure.enabled is false on every node. Run on each host: sudo raft-nginx host refresh --config-sync',
   )

@@ -74,8 +74,8 @@ function printStatus(
   }: { readonly canary?: TrialPush | null | undefined; readonly lines?: string[] },
 ): void {
   const nodes = members.map(({ id, status }) => ({ id, structure: status?.structure ?? null }))
-  const rows = members.map(({ id, status }) => {
-    if (status === null) return [id, 'silent', '', '']
+  const rows = members.map(({ id, status, absence = '' }) => {
+    if (status === null) return [id, 'silent', '', absence]
     const configSync = status.structure
     if (!configSync) return [id, 'off', '', '']
     const since = configSync.since === 0 ? '-' : new Date(configSync.since).toISOString()

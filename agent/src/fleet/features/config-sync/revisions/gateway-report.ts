@@ -8,6 +8,7 @@
  * report never causes a stored push to be undone.
  */
 import { z } from 'zod'
+import { requireFleet } from '../../../../store/platform/gather/members.ts'
 import type { GatewayRequest, Outcome, Topic } from '../../../../store/platform/gather/topic.ts'
 import { edgeState } from '../api-types.ts'
 import { CONFIG_SYNC_STATES, type ConfigSyncStatus } from '../status.ts'
@@ -62,12 +63,12 @@ export function configSyncTopic(own: () => GatewayReport): Topic<null, GatewayRe
 export function reportOf(outcome: Outcome<GatewayReport> | null): GatewayReport {
   // `silence` says why the gateway has sent no report, and is null if it has sent one.
   if (outcome?.silence === null) return outcome.value
-  const status = outcome?.silence.status ?? null
-  return emptyReport('silent', status === null ? null : `its agent answers /status with ${status}`)
+  const { status = null, detail } = outcome?.silence ?? {}
+  return emptyReport('silent', status === null ? null : `its agent answers /status with ${status}: ${detail}`)
 }
 
 function reportInStatus(json: unknown): GatewayReport {
-  return (json as { structure?: GatewayReport }).structure ?? emptyReport('off')
+  return (requireFleet(json) as { structure?: GatewayReport }).structure ?? emptyReport('off')
 }
 
 /**

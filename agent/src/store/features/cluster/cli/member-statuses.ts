@@ -7,6 +7,7 @@
 import { type Client, parseBody } from '../../../../cli/client.ts'
 import { fetchAnswer, parseEndpoint } from '../../../../cli/endpoint.ts'
 import { localAddress, sendAsNode } from '../../../../cli/local-agent.ts'
+import type { WithFleetState } from '../../../../shared/model/fleet-absence.ts'
 import type { Config } from '../../../config/config.ts'
 import type { AgentResponse } from '../../../platform/agent-client.ts'
 
@@ -48,7 +49,7 @@ export function configSyncText(status: ConfigSyncState | null | undefined): stri
 /**
  * The fields of `GET /status` that commands use. An older member lacks some of the optional fields.
  */
-export interface Status {
+export interface Status extends WithFleetState {
   readonly me: { readonly id: string }
   readonly leader: { readonly id: string }
   readonly role: string
