@@ -12,7 +12,6 @@ import { EXPLAIN } from '../fleet/features/explain/feature.ts'
 import { HISTORY } from '../fleet/features/history/feature.ts'
 import { LIMITS } from '../fleet/features/limits/feature.ts'
 import { FLEET, sentReport } from '../fleet/features/overview/feature.ts'
-import { FLEET_STATE, HEALTH, recorderFeature } from '../store/features/recorder/feature.ts'
 import { POOLS } from '../fleet/features/pools/feature.ts'
 import { ROLLOUTS } from '../fleet/features/rollouts/feature.ts'
 import { rulesFeature } from '../fleet/features/rules/feature.ts'
@@ -37,6 +36,7 @@ import { KEY_FILE } from '../store/features/key-file/feature.ts'
 import { KEY_VERSIONS } from '../store/features/key-versions/feature.ts'
 import { KEYS } from '../store/features/keys/feature.ts'
 import { OPERATORS } from '../store/features/operators/feature.ts'
+import { FLEET_STATE, HEALTH, recorderFeature } from '../store/features/recorder/feature.ts'
 import { ROTATION } from '../store/features/rotation/feature.ts'
 import { SECURE } from '../store/features/secure/feature.ts'
 import { STRICT } from '../store/features/strict/feature.ts'
@@ -196,7 +196,10 @@ export async function startFeatures(core: Omit<Agent, 'fleet'>): Promise<Require
 /** The store's features that report its own state and problems. */
 function startRecorder(
   agent: Agent,
-  services: Pick<Required<Services>, 'edgeReads' | 'secure' | 'operators' | 'rotation' | 'backups' | 'twoHosts'>,
+  services: Pick<
+    Required<Services>,
+    'edgeReads' | 'secure' | 'operators' | 'rotation' | 'backups' | 'twoHosts'
+  >,
 ) {
   const recorder = FEATURES.recorder.start(agent, {
     edgeCache: services.edgeReads,
@@ -214,7 +217,10 @@ function startRecorder(
 /** The fleet's features that show and post the problems of all members. */
 async function startMonitoring(
   agent: Agent & Store,
-  services: Pick<Required<Services>, 'rules' | 'certificates' | 'configSync' | 'compiler' | 'traffic' | 'rollouts'>,
+  services: Pick<
+    Required<Services>,
+    'rules' | 'certificates' | 'configSync' | 'compiler' | 'traffic' | 'rollouts'
+  >,
 ) {
   const { configSync, certificates } = services
   let webhook: Required<Services>['webhook'] = null

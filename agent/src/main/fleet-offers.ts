@@ -4,11 +4,11 @@ import { labelsOf, writeLabelChange } from '../fleet/changes/labels.ts'
 import type { RuleBook } from '../fleet/changes/rule-book.ts'
 import { type CertificateService, SiteSecrets } from '../fleet/features/certificates/feature.ts'
 import type { ConfigSyncService } from '../fleet/features/config-sync/routes.ts'
+import type { FleetView } from '../fleet/features/overview/feature.ts'
 import { parsedOrNull } from '../shared/lib/parsed-or-null.ts'
 import { parseScopes } from '../shared/model/scope-text.ts'
 import type { FleetFacts } from '../store/boundary/interface.ts'
 import type { FleetOffers } from '../store/boundary/offers.ts'
-import type { FleetView } from '../fleet/features/overview/feature.ts'
 import { RULE_KINDS } from './rule-kinds.ts'
 
 /** Null: the feature is off. */

@@ -5,7 +5,10 @@
 
 export interface WithFleetState {
   /** Missing before release 1.5, whose agents have no second process. */
-  readonly fleet?: { readonly state: string; readonly lastFailure?: string | null | undefined } | null
+  readonly fleet?: {
+    readonly state: string
+    readonly lastFailure?: string | null | undefined
+  } | null
 }
 
 export const ITS_FLEET = 'its fleet, which manages sites and rules,'

@@ -6,7 +6,11 @@ import type { Serving, ServingProblem } from '../../../src/fleet/model/traffic/p
 import { problemLines, statusProblems } from '../../../src/main/cli/status/problems.ts'
 import { sitesLine } from '../../../src/main/cli/status/sites-line.ts'
 import { statusText } from '../../../src/main/cli/status/status-text.ts'
-import { type MemberStatus, type Status, withoutStaleFields } from '../../../src/main/cli/status/statuses.ts'
+import {
+  type MemberStatus,
+  type Status,
+  withoutStaleFields,
+} from '../../../src/main/cli/status/statuses.ts'
 import { toleranceOf } from '../../../src/shared/model/tolerance.ts'
 import {
   evaluateAlerts,
@@ -228,7 +232,9 @@ t.test('a fleet that is away is one problem, also through a gateway', async t =>
     [{ fleet, health: { problems } }, ': it was killed'],
     [{ fleet: { state: 'down' }, health: { problems: [] } }, ''],
   ] as const) {
-    const lines = linesOf(nodesWith(withoutStaleFields(statusOf('gw2', { ...given, rules: stale }))))
+    const lines = linesOf(
+      nodesWith(withoutStaleFields(statusOf('gw2', { ...given, rules: stale }))),
+    )
     t.equal(lines[0], 'sites: served by 2 of 3 gateways; state unknown on gw2')
     t.strictSame(
       lines.filter(line => /^(?:problem|warning)/.test(line)),

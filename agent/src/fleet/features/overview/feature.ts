@@ -22,7 +22,15 @@ export const FLEET = {
       cluster: config.clusterName,
       machine: machine.kind === 'keys' ? 'kv' : machine.name,
     }
-    return new FleetView({ ...names, ...needs, node, version, gather, store, tree: { tree, roster } })
+    return new FleetView({
+      ...names,
+      ...needs,
+      node,
+      version,
+      gather,
+      store,
+      tree: { tree, roster },
+    })
   },
   metrics({ edges, edgeStatus }, metrics) {
     if (!edgeStatus && edges.total > 0) registerEdges(metrics, edges)

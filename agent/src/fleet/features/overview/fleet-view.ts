@@ -22,7 +22,6 @@ import {
   stepsOfLastHour,
 } from '../../../shared/model/recording.ts'
 import { finishInTurns } from '../../../shared/os/turns.ts'
-import { type OwnPartSources, ownPartOf } from './own-part.ts'
 import type { FleetPart, Store } from '../../../store/boundary/interface.ts'
 import type { Absences } from '../../../store/boundary/offers.ts'
 import type { EdgeStatus, MemberStatus } from '../../../store/node/node-api.ts'
@@ -35,10 +34,12 @@ import { isCutOff } from './edge-words.ts'
 import { EdgesView, type EdgesViewOptions } from './edges-view.ts'
 import type { Fleet, FleetHistory, FleetMember, NodeProblem } from './fleet-types.ts'
 import { buildHistory, mergeMarks } from './history.ts'
+import { type OwnPartSources, ownPartOf } from './own-part.ts'
 import { parseSentReport, type Report } from './report.ts'
 
 export interface FleetOptions
-  extends OwnPartSources, Pick<Store, 'version' | 'store'>,
+  extends OwnPartSources,
+    Pick<Store, 'version' | 'store'>,
     Pick<Fleet, 'cluster' | 'machine'> {
   readonly node: Pick<Store['node'], 'status'>
   readonly gather: Gather

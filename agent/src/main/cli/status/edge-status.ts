@@ -37,7 +37,10 @@ export async function fetchEdges(
   if (!tree?.edges) return null
   // The client would try again until its timeout.
   const absence = fleetAbsence(status)
-  const edges = absence === null ? read<EdgeFleet>(client, local, EDGES_PATH) : Promise.reject(new Error(`${me.id} cannot ask them; use another member`))
+  const edges =
+    absence === null
+      ? read<EdgeFleet>(client, local, EDGES_PATH)
+      : Promise.reject(new Error(`${me.id} cannot ask them; use another member`))
   // After a failure, return a summary that has only the total and the error, and no counts of edges
   // that are `off` or have a problem (`troubled`).
   return edges.catch((error: unknown) => ({

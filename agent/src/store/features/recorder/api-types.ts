@@ -39,9 +39,17 @@ export const fleetState = z
     state: z.string().describe('starting, running, stalled (it does not respond) or down.'),
     since: z.number().describe('Since when it is in this state, Unix ms.'),
     restarts: count.describe('How often this agent has started it again.'),
-    lastFailure: z.string().nullable().optional().describe('Why it last ended. Missing if the request came through a gateway.'),
-    mayLead: z.boolean().describe('false: another voter should not hand the leadership to this one.'),
+    lastFailure: z
+      .string()
+      .nullable()
+      .optional()
+      .describe('Why it last ended. Missing if the request came through a gateway.'),
+    mayLead: z
+      .boolean()
+      .describe('false: another voter should not hand the leadership to this one.'),
   })
-  .describe('The process that manages sites and rules. Unless it is running, the fields about them are out of date, or null.')
+  .describe(
+    'The process that manages sites and rules. Unless it is running, the fields about them are out of date, or null.',
+  )
 
 export type TreeStatus = Json<typeof treeStatus>

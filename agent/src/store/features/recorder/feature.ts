@@ -33,7 +33,11 @@ export function recorderFeature(reportSchema: z.ZodType) {
     close: recorder => recorder.stop(),
     status: { field: 'tree', schema: treeStatus, of: recorder => recorder.tree() },
     metrics({ requests, edgeStatus, fleetState: { state, restarts } }, metrics) {
-      metrics.gauge('fleet_up', '1 while the process that manages sites and rules runs.', Number(state === 'running'))
+      metrics.gauge(
+        'fleet_up',
+        '1 while the process that manages sites and rules runs.',
+        Number(state === 'running'),
+      )
       metrics.counter('fleet_restarts_total', 'Restarts of that process by this agent.', restarts)
       if (edgeStatus) registerEdgeStatus(metrics, edgeStatus)
       registerRequests(metrics, 'gateway', requests.gateways.byName)

@@ -12,7 +12,11 @@ import { gatherOf } from '../../../store/platform/gather-fixture.ts'
 export function keyFileOffers(keyFile: string, node: LocalOptions['node']): LocalOptions['offers'] {
   const config = { certificates: { keyFile, dnsHook: null, files: false } }
   const logger = { info: () => {}, warn: () => {}, error: () => {} }
-  return localCalls(() => storeOffersOf({ config, node, peers: { send: null }, logger }, () => { throw new Error('this store has no recorder') }))
+  return localCalls(() =>
+    storeOffersOf({ config, node, peers: { send: null }, logger }, () => {
+      throw new Error('this store has no recorder')
+    }),
+  )
 }
 
 /** For an HTTP server in a test: it orders nothing, and has no nginx. */

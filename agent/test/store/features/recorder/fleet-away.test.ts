@@ -2,7 +2,10 @@
 import { mock } from 'node:test'
 import t from 'tap'
 import { RULES_REQUEST } from '../../../../src/fleet/features/compiler/rules-topic.ts'
-import { REPORT_REQUEST, reportOf } from '../../../../src/fleet/features/config-sync/revisions/gateway-report.ts'
+import {
+  REPORT_REQUEST,
+  reportOf,
+} from '../../../../src/fleet/features/config-sync/revisions/gateway-report.ts'
 import { parseSentReport, sentReport } from '../../../../src/fleet/features/overview/report.ts'
 import type { FleetState } from '../../../../src/store/boundary/interface.ts'
 import { SETTLED } from '../../../fleet/features/compiler/reports.ts'
@@ -39,9 +42,15 @@ t.test('a failure is one problem, and hides what the fleet has last said', async
     fleet = { ...RUNNING, ...state }
     now += minutes * 60_000
     const sent = sentReport.parse(await recorder.report(0))
-    t.strictSame(recorder.healthProblems().map(({ detail }) => detail), expected)
+    t.strictSame(
+      recorder.healthProblems().map(({ detail }) => detail),
+      expected,
+    )
     t.equal(parseSentReport(sent).conditions.length, expected.length)
-    t.notOk(sent.conditions.some(({ alert }) => alert === 'RaftNginxFleetDown'), 'not for 1.2')
+    t.notOk(
+      sent.conditions.some(({ alert }) => alert === 'RaftNginxFleetDown'),
+      'not for 1.2',
+    )
     t.equal(sent.status.structure !== null, fleet.state === 'running')
   }
 })
@@ -52,7 +61,10 @@ t.test('the last copy in /status is neither the truth nor an older agent', async
     const gather = gatherOf({ node, send: async () => ({ status: 200, headers: {}, body }) })
     return Promise.all([gather.ask('node1', RULES_REQUEST), gather.ask('node1', REPORT_REQUEST)])
   }
-  const copy = { rules: { ...SETTLED, state: 'live', hasNginx: true, isExpected: true }, structure: { state: 'ok' } }
+  const copy = {
+    rules: { ...SETTLED, state: 'live', hasNginx: true, isExpected: true },
+    structure: { state: 'ok' },
+  }
   for (const fleet of [undefined, RUNNING]) {
     const [rules, sync] = await ask({ ...copy, fleet })
     t.strictSame([rules?.value?.rules?.state, reportOf(sync).state], ['live', 'ok'])

@@ -64,7 +64,10 @@ export function reportOf(outcome: Outcome<GatewayReport> | null): GatewayReport 
   // `silence` says why the gateway has sent no report, and is null if it has sent one.
   if (outcome?.silence === null) return outcome.value
   const { status = null, detail } = outcome?.silence ?? {}
-  return emptyReport('silent', status === null ? null : `its agent answers /status with ${status}: ${detail}`)
+  return emptyReport(
+    'silent',
+    status === null ? null : `its agent answers /status with ${status}: ${detail}`,
+  )
 }
 
 function reportInStatus(json: unknown): GatewayReport {
