@@ -148,6 +148,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "nginx beside {{ $labels.instance }} is running out of connections: see raft-nginx status"
+      - alert: RaftNginxChecksBehind
+        expr: raft_nginx_checks_behind == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is behind with its health checks: see raft-nginx status"
       - alert: RaftNginxRolloutWithdrawn
         expr: max by (job) (raft_nginx_rollout_problem{name="withdrawn"}) == 1
         labels: { severity: warning }

@@ -26,6 +26,7 @@ export type AlertName =
   | 'RaftNginxSiteErrors'
   | 'RaftNginxSiteNotServed'
   | 'RaftNginxCapacity'
+  | 'RaftNginxChecksBehind'
   | 'RaftNginxRolloutWithdrawn'
   | 'RaftNginxRolloutWaits'
   | 'RaftNginxEdgesOff'

@@ -1,11 +1,14 @@
 /** The kernel's tables of sockets in /proc/net. */
+import { closeSync, openSync, readSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { SocketAddress } from 'node:net'
 import { endianness } from 'node:os'
+import { parsedOrNull } from '../lib/parsed-or-null.ts'
 
 export const TCP_STATES = { closeWait: '08', listen: '0A' } as const
 /** The flags of a Unix socket that listens. */
 const ACCEPTS = '00010000'
+const CHUNK_BYTES = 16_384
 
 export interface TcpSocket {
   /** as the table has them: see `endpointIn` */
@@ -21,6 +24,27 @@ export async function tcpSockets(): Promise<TcpSocket[]> {
     const [, local = '', remote = '', state = ''] = row
     return { local, remote, state, inode: Number(row[9]) }
   })
+}
+
+/** Reads only the listening sockets of `tcp` or `tcp6`. The kernel lists them first, and a busy gateway has very many others. */
+export function listeningRows(table: string): string[][] {
+  const file = parsedOrNull(() => openSync(`/proc/net/${table}`, 'r'))
+  if (file === null) return []
+  const chunk = Buffer.alloc(CHUNK_BYTES)
+  try {
+    for (let text = ''; ; ) {
+      const length = readSync(file, chunk)
+      text += chunk.toString('latin1', 0, length)
+      const rows = text
+        .split('\n')
+        .slice(1, -1)
+        .map(line => line.trim().split(/\s+/))
+      const listening = rows.filter(row => row[3] === TCP_STATES.listen)
+      if (length === 0 || listening.length < rows.length) return listening
+    }
+  } finally {
+    closeSync(file)
+  }
 }
 
 export interface UnixSocket {

@@ -23,19 +23,17 @@ type Write = (
 ) => Promise<RuleWriteResult>
 
 /**
- * The limits for the number of changes in a batch. `usual` is small, because an operator's write
- * may have to wait for one batch. But each batch makes every agent process all pools, so a long
- * queue is written in fewer, larger batches. Each of those takes the fraction `partOfQueue` of the
- * waiting changes, but at most `URGENT_CHANGES_MAX`. A larger batch is used only if its JSON has at
- * most `charsMax` characters.
+ * An operator's write may have to wait for one batch. But each batch makes every agent process all
+ * pools, so batches are as large as an urgent write may be. If their JSON has more than `charsMax`
+ * characters, they have only `ofLarge` changes.
  */
-const BATCH = { usual: 10, partOfQueue: 1 / 10, charsMax: 256 * 1024 } as const
-const PAUSE_MS = 25
+const BATCH = { changes: URGENT_CHANGES_MAX, ofLarge: 10, charsMax: 256 * 1024 } as const
 /**
- * The additional pause after an operator has written, since more of the operator's writes usually
- * follow.
+ * The pause after a batch. Health checks are spread over their interval, so the verdicts of one
+ * outage arrive one by one, and the pause collects them. A full batch waits only `fullMs`, unless an
+ * operator has just written: more of the operator's writes usually follow.
  */
-const LONG_PAUSE_MS = 250
+const PAUSE = { usualMs: 250, fullMs: 25 } as const
 
 export class BackgroundWriteQueue {
   readonly #write: Write
@@ -75,9 +73,8 @@ export class BackgroundWriteQueue {
       for (const { settle } of batch) settle(result)
       await result.catch(() => {})
 
-      await this.#pause(PAUSE_MS)
-      if (this.#hasOperatorWritten && this.#waiting.length > BATCH.usual)
-        await this.#pause(LONG_PAUSE_MS)
+      const isFull = this.#waiting.length >= BATCH.changes && !this.#hasOperatorWritten
+      await this.#pause(isFull ? PAUSE.fullMs : PAUSE.usualMs)
     }
     this.#isRunning = false
   }
@@ -87,10 +84,8 @@ export class BackgroundWriteQueue {
   }
 }
 
-/** Returns the next batch: a tenth of the queue, within the limits of `BATCH`. */
 function nextBatch(queue: readonly QueuedChange[]): QueuedChange[] {
-  const count = Math.min(URGENT_CHANGES_MAX, Math.floor(queue.length * BATCH.partOfQueue))
-  const larger = queue.slice(0, Math.max(BATCH.usual, count))
-  const chars = JSON.stringify(larger.map(({ change }) => change)).length
-  return chars <= BATCH.charsMax ? larger : larger.slice(0, BATCH.usual)
+  const batch = queue.slice(0, BATCH.changes)
+  const chars = JSON.stringify(batch.map(({ change }) => change)).length
+  return chars <= BATCH.charsMax ? batch : batch.slice(0, BATCH.ofLarge)
 }

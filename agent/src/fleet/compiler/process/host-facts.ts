@@ -1,25 +1,16 @@
 /** What the compiler finds out about its host for sites. */
 
-import {
-  closeSync,
-  existsSync,
-  openSync,
-  readFileSync,
-  readlinkSync,
-  readSync,
-  realpathSync,
-} from 'node:fs'
+import { existsSync, readFileSync, readlinkSync, realpathSync } from 'node:fs'
 import { isIP, isIPv6 } from 'node:net'
 import { basename, dirname, join } from 'node:path'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import { bootId, socketsOf } from '../../../shared/nginx/nginx-processes.ts'
-import { endpointIn, TCP_STATES } from '../../../shared/os/socket-tables.ts'
+import { endpointIn, listeningRows } from '../../../shared/os/socket-tables.ts'
 import { ROOT_FILES } from '../../../shared/os/trusted-roots.ts'
 import type { Config } from '../../../store/config/config.ts'
 import type { HostFacts, HostQuestions, Listener } from '../site-renderer.ts'
 
 const UNCONNECTED_STATE = '07'
-const CHUNK_BYTES = 16_384
 
 /** @param folder of nginx's main file */
 export function hostFacts(
@@ -56,27 +47,6 @@ export async function listenersOfHost(master: number | null): Promise<Listener[]
 /** Equal for processes that share their ports. */
 export function networkOfHost(): string {
   return `${bootId()} ${parsedOrNull(() => readlinkSync('/proc/self/ns/net')) ?? process.pid}`
-}
-
-/** The kernel lists them first, and a busy gateway has very many others. */
-function listeningRows(table: string): string[][] {
-  const file = parsedOrNull(() => openSync(`/proc/net/${table}`, 'r'))
-  if (file === null) return []
-  const chunk = Buffer.alloc(CHUNK_BYTES)
-  try {
-    for (let text = ''; ; ) {
-      const length = readSync(file, chunk)
-      text += chunk.toString('latin1', 0, length)
-      const rows = text
-        .split('\n')
-        .slice(1, -1)
-        .map(line => line.trim().split(/\s+/))
-      const listening = rows.filter(row => row[3] === TCP_STATES.listen)
-      if (length === 0 || listening.length < rows.length) return listening
-    }
-  } finally {
-    closeSync(file)
-  }
 }
 
 function boundRows(table: string): string[][] {

@@ -226,6 +226,13 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
       "nginx is running out of connections, and `raft-nginx status` names the sites that hold them. Check whether their backends are slow. If the load is normal, raise nginx's limits as `status` says.",
     manual: ['Monitoring', 'Alerts'],
   },
+  RaftNginxChecksBehind: {
+    title: 'Health checks run late on …',
+    tone: 'warn',
+    remedy:
+      'The agent was blocked or short of CPU time. No backend is taken out because of that, but a failed one is noticed late. Give the host more CPU time or memory, or check less often.',
+    manual: ['Monitoring', 'Alerts'],
+  },
   RaftNginxSiteNotServed: {
     title: 'A site is not served on …',
     tone: 'bad',

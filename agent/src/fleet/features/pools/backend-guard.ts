@@ -57,8 +57,6 @@ export interface FailingBackends {
   readonly list: string
 }
 
-/** The number of pools that are probed in parallel. */
-const POOLS_AT_ONCE = 64
 /** The maximum number of backends that a message names. */
 const LISTED_MAX = 20
 /**
@@ -103,12 +101,7 @@ export function backendGuard(prober: Prober): Guard {
         after: requests.poolWithSiteRequest(id, after),
       }))
 
-      const observations: Observation[] = []
-      for (let start = 0; start < pools.length && !context.signal.aborted; start += POOLS_AT_ONCE) {
-        const batch = await Promise.all(pools.slice(start, start + POOLS_AT_ONCE).map(observe))
-        observations.push(...batch.flat())
-      }
-      return observations
+      return (await Promise.all(pools.map(observe))).flat()
     },
   }
 }

@@ -29,7 +29,24 @@ export function cgiSettingsFor(location: ResolvedLocation, path: string): CgiSet
   const root = phpRoot.replace(/\/+$/, '')
   if (script === null) return null
   // `fileBaseOf` returns the URL prefix that is not part of the files' paths.
-  return { protocol: 'fastcgi', base: fileBaseOf(location), php: { root, script }, params }
+  const fileBase = fileBaseOf(location)
+  // nginx sends `phpRoot` as it is. A fixed script tells `rootToResolve` to do the same.
+  const fixed = location.phpRoot !== undefined && { SCRIPT_FILENAME: root + script }
+  return {
+    protocol: 'fastcgi',
+    base: fileBase,
+    php: { root, script },
+    params: { ...fixed, ...params },
+  }
+}
+
+/**
+ * Returns the document root whose links nginx resolves for each request, or null if there is none.
+ * A check must resolve them too. After a deployment has switched a link such as `current`, PHP's
+ * caches would otherwise keep running the previous release for the check.
+ */
+export function rootToResolve(cgi: CgiSettings | undefined): string | null {
+  return cgi?.php && !('SCRIPT_FILENAME' in cgi.params) ? cgi.php.root : null
 }
 
 /**
@@ -86,6 +103,7 @@ function scriptParams(
   return {
     GATEWAY_INTERFACE: 'CGI/1.1',
     SERVER_SOFTWARE: 'nginx',
+    SERVER_ADDR: '127.0.0.1',
     REDIRECT_STATUS: '200',
     DOCUMENT_ROOT: root,
     DOCUMENT_URI: base + script + pathInfo,

@@ -7,7 +7,7 @@
  * - That JSON goes into nginx's shared memory, and native.ts makes `upstream` blocks of it.
  * - njs/src/pools/pool.ts describes the path of a request.
  *
- * In the background:
+ * In the background, with all probes of backends in checks/scheduler.ts:
  * - On one member, health-checker.ts stores the results of health checks and DNS lookups.
  * - On the leader, registry.ts removes backends whose registration has expired.
  * - On each gateway, open-requests.ts tells whether a drained backend still has requests, and
@@ -24,6 +24,8 @@ import { withdrawTunnels } from '../../legacy/nginx/old-tunnels.ts'
 import type { GatewayReport } from '../../model/gateways/report.ts'
 import { runsNginx } from '../../model/gateways/state.ts'
 import { type Feature, untilStopping } from '../feature.ts'
+import { Observations } from './checks/observations.ts'
+import { ProbeScheduler } from './checks/scheduler.ts'
 import { EdgeCheckers } from './edge-checkers.ts'
 import { poolGuards } from './guards.ts'
 import { startHealthChecks } from './health-checker.ts'
@@ -31,7 +33,7 @@ import { EveryGateway, type EveryGatewayOptions } from './local/every-gateway.ts
 import { LocalChecks } from './local/local-checks.ts'
 import { ThisHost } from './local/this-host.ts'
 import { OpenRequestCounter } from './open-requests.ts'
-import { CutOffEdgeChecks } from './own-checks.ts'
+import { startCutOffEdgeChecks } from './own-checks.ts'
 import { Registry } from './registry.ts'
 import { Rounds } from './rounds.ts'
 import { POOL_ROUTES } from './routes.ts'
@@ -39,10 +41,13 @@ import { SERVER_ROUTES } from './server-routes.ts'
 
 export { isLocal, parseServerWord } from './addresses.ts'
 export { findFailingBackends, type Prober, upAddresses } from './backend-guard.ts'
+export { atDeadline, deadlineIn } from './checks/listening.ts'
+export { type Backend, Observations } from './checks/observations.ts'
+export type { Probe, SetProbes } from './checks/scheduler.ts'
 export { CANARY, HEALTH, hasOtherHashThanNew, POOL, REGISTERED, SITE } from './kinds.ts'
 export { DIRECTORIES_MAX, type DirectoryStates } from './local/every-gateway.ts'
 export type { DirectoryState } from './local/this-host.ts'
-export type { ServerProbe } from './probe.ts'
+export { OWN_FAULTS, type ServerProbe } from './probe.ts'
 export type { Pool, PoolServer } from './schema.ts'
 export { SiteRequests } from './site-requests.ts'
 export { serverStatuses, serversOfPool } from './status.ts'
@@ -106,16 +111,21 @@ export const POOLS: Feature<Pools, Needs> = {
       isIn: isInGroup,
       streamChances: gateway.streamChances,
     })
-    const localChecks = new LocalChecks({ ...local, book, clock })
-    const rounds = new Rounds({ book, node, send, edges: edgeCheckers, everyGateway })
+    const id = config.nodeId
+    const { probe } = local.host
+    const scheduler = new ProbeScheduler(clock)
+    const observations = new Observations(id, clock)
+    const localChecks = new LocalChecks({ ...local, book, scheduler, observations })
+    const rounds = new Rounds({ id, book, node, send, probe, edges: edgeCheckers, everyGateway })
 
     book.addGuards(poolGuards(rounds))
     // Each call below returns a function that ends its work. `untilStopping` calls these functions
     // when the agent stops.
     untilStopping(
       agent,
-      startHealthChecks({ book, rounds, node, clock, logger }),
+      () => scheduler.stop(),
       book.onChange(kinds => rounds.forgetOutdated(kinds)),
+      startHealthChecks({ book, rounds, scheduler, node, clock, logger }),
       registry.start(),
       localChecks.start(),
       book.onChange(kinds => requests.noteChange(kinds)),
@@ -126,7 +136,7 @@ export const POOLS: Feature<Pools, Needs> = {
       const stalenessMs = () => node.status().stalenessMs ?? node.status().uptimeMs
       untilStopping(
         agent,
-        new CutOffEdgeChecks({ id: config.nodeId, book, stalenessMs, clock, logger }).start(),
+        startCutOffEdgeChecks({ id, book, stalenessMs, scheduler, probe, clock, logger }),
       )
     }
 

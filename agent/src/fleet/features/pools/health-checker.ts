@@ -1,9 +1,9 @@
 /**
- * Schedules the active health checks and the DNS lookups of all pools' backends, and stores the
+ * Plans the active health checks and the DNS lookups of all pools' backends, and stores the
  * results. It runs on one member at a time, as a job of platform/cluster-job.ts. A round checks all
  * backends of one pool once. A verdict says whether one backend is healthy.
  *
- *     this file ─► rounds.ts ─► pool-monitor.ts ─► a rule of the kind `health` ─► every gateway
+ *     checks/scheduler.ts ─► rounds.ts ─► pool-monitor.ts ─► a rule of the kind `health` ─► every gateway
  *
  * The `health` rule is written only when it changes. Verdicts do not expire. So a gateway that is
  * cut off keeps the last verdicts, and the next member that runs the job continues from them.
@@ -17,19 +17,17 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Logger } from '../../../shared/lib/logger.ts'
 import type { Cancel } from '../../../shared/os/clock.ts'
-import { WakeableTimer } from '../../../shared/os/wakeable-timer.ts'
 import {
   type ClusterJobOptions,
   type JobLease,
   startClusterJob,
 } from '../../../store/platform/cluster-job.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
+import type { Probe, ProbeScheduler } from './checks/scheduler.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'
 import { needsRounds, type Round, type Rounds, stagedPool } from './rounds.ts'
 import type { Health, Pool, RegisteredServers } from './schema.ts'
 
-/** Minimum pause between two searches for pools that are due. */
-const PAUSE_MS_MIN = 50
 /** Time between two lookups of host names in a pool without a check. */
 const LOOKUP_MS = 5_000
 
@@ -37,6 +35,7 @@ export interface HealthCheckerOptions extends Pick<ClusterJobOptions, 'node' | '
   /** The rule book, through which rules are read and written. */
   readonly book: RuleBook
   readonly rounds: Pick<Rounds, 'run'>
+  readonly scheduler: ProbeScheduler
 }
 
 /** The two versions of a pool, and the registered backends that both versions share. */
@@ -44,19 +43,6 @@ interface PoolVersions {
   readonly stored: Pool | undefined
   readonly staged: Pool | undefined
   readonly registered: RegisteredServers | undefined
-}
-
-/** The schedule of one pool. */
-interface Schedule {
-  /**
-   * The pool's rules at the start of the last round. If they change, a new round is due at once.
-   */
-  readonly versions: PoolVersions
-  dueAt: number
-  /** True while a round is running. */
-  isBusy: boolean
-  /** True if no gateway of the pool's group responded in the last round. */
-  isUnchecked: boolean
 }
 
 /**
@@ -90,7 +76,7 @@ function versionsOf(book: RuleBook, name: string): PoolVersions {
 }
 
 /** Whether the pool's rules are unchanged since its last round began. */
-function hasSameRules(book: RuleBook, name: string, { versions }: Schedule): boolean {
+function hasSameRules(book: RuleBook, name: string, versions: PoolVersions): boolean {
   const { stored, staged, registered } = versionsOf(book, name)
   return (
     stored === versions.stored && staged === versions.staged && registered === versions.registered
@@ -98,73 +84,50 @@ function hasSameRules(book: RuleBook, name: string, { versions }: Schedule): boo
 }
 
 /**
- * Starts each pool's rounds when they are due, until no pool needs them or `lease` ends. The lease
- * is this member's right to run the job.
+ * Keeps a probe in the scheduler for each pool, until no pool needs rounds or `lease` ends. The
+ * lease is this member's right to run the job.
  */
 async function checkPools(options: HealthCheckerOptions, lease: JobLease): Promise<void> {
-  const { book, clock } = options
-  const schedules = new Map<string, Schedule>()
-  const failed = new AbortController()
-  const timer = new WakeableTimer(clock)
+  const { book, scheduler } = options
+  const setProbes = scheduler.planner()
+  /** The pools for which no gateway of their group has responded in the last round. */
+  const unchecked = new Set<string>()
+  let unsubscribe: Cancel | undefined
 
-  /** Starts a round of the pool if one is due, and returns the time of its next round. */
-  const startIfDue = (name: string, now: number): number => {
-    const last = schedules.get(name)
-    const dueAt = last?.dueAt ?? Number.NEGATIVE_INFINITY
-    if (last?.isBusy || now < dueAt) return dueAt
-    const versions = versionsOf(book, name)
-    const { intervalMs = LOOKUP_MS } = versions.stored?.check ?? versions.staged?.check ?? {}
-    const isUnchecked = last?.isUnchecked ?? false
-    const schedule = { versions, dueAt: now + intervalMs, isBusy: true, isUnchecked }
-    schedules.set(name, schedule)
-    runRound(options, lease, name, schedule).catch(error => failed.abort(error))
-    return schedule.dueAt
-  }
-
-  /**
-   * The pools to watch, or null after the rules have changed. The list is cached, because the loop
-   * below runs often if thousands of pools are due at different times.
-   */
-  let names: readonly string[] | null = null
-  const readRules = (): readonly string[] => {
-    const watched = poolsToWatch(book)
-    for (const [name, schedule] of schedules) {
-      if (!watched.has(name)) schedules.delete(name)
-      else if (!hasSameRules(book, name, schedule)) schedule.dueAt = Number.NEGATIVE_INFINITY
+  await new Promise<void>((resolve, reject) => {
+    const probeOf = (name: string): Probe => {
+      const versions = versionsOf(book, name)
+      const { stored, staged } = versions
+      const check = stored?.check ?? staged?.check
+      return {
+        intervalMs: check?.intervalMs ?? LOOKUP_MS,
+        version: Object.values(versions),
+        // TCP checks of one backend share a connection if they run at the same time.
+        spreadBy: (check?.path === 'tcp' && stored?.servers[0]?.address) || name,
+        run: () => runRound({ ...options, unchecked }, lease, name, versions).catch(reject),
+      }
     }
-    return [...watched]
-  }
-
-  const stopSignals = [lease.signal, failed.signal]
-  for (const signal of stopSignals) signal.addEventListener('abort', () => timer.wake())
-  const unsubscribe = book.onChange(() => {
-    names = null
-    timer.wake()
+    const plan = (): void => {
+      const names = poolsToWatch(book)
+      setProbes(new Map(Array.from(names, name => [name, probeOf(name)])))
+      if (names.size === 0) resolve()
+    }
+    lease.signal.addEventListener('abort', () => reject(lease.signal.reason))
+    unsubscribe = book.onChange(plan)
+    plan()
+  }).finally(() => {
+    unsubscribe?.()
+    setProbes(new Map())
   })
-
-  try {
-    for (names = readRules(); names.length > 0; names ??= readRules()) {
-      for (const signal of stopSignals) signal.throwIfAborted()
-      const now = clock.now()
-      const dueAt = names.reduce(
-        (earliest, name) => Math.min(earliest, startIfDue(name, now)),
-        Infinity,
-      )
-      await timer.pause({ minMs: PAUSE_MS_MIN, maxMs: Math.ceil(dueAt - clock.now()) })
-    }
-  } finally {
-    unsubscribe()
-  }
 }
 
 /** Checks both versions of a pool once, and writes its `health` rule if the results differ. */
 async function runRound(
-  { book, rounds, logger }: HealthCheckerOptions,
+  { book, rounds, logger, unchecked }: HealthCheckerOptions & { readonly unchecked: Set<string> },
   { signal, guard }: JobLease,
   name: string,
-  schedule: Schedule,
+  versions: PoolVersions,
 ): Promise<void> {
-  const { versions } = schedule
   const check = (pool: Pool | undefined, isStaged: boolean) =>
     pool && needsRounds(pool, versions.registered) ? rounds.run(name, pool, isStaged) : undefined
   // A result is undefined if that version needs no round, and null if no gateway has responded.
@@ -174,26 +137,26 @@ async function runRound(
   ])
 
   const isUnchecked = storedRound === null || stagedRound === null
-  if (isUnchecked && !schedule.isUnchecked)
+  if (isUnchecked && !unchecked.has(name))
     logger.warn(
       { pool: name },
       "no gateway of the pool's group answers, so the last health results are kept",
     )
-  schedule.isUnchecked = isUnchecked
+  if (isUnchecked) unchecked.add(name)
+  else unchecked.delete(name)
 
   const stored = book.all(HEALTH).get(name) ?? null
   const health =
     storedRound === null
       ? stored
       : buildHealthRule(storedRound, stagedRound, versions.staged !== undefined)
-  if (!signal.aborted && hasSameRules(book, name, schedule) && !isDeepStrictEqual(health, stored)) {
+  if (!signal.aborted && hasSameRules(book, name, versions) && !isDeepStrictEqual(health, stored)) {
     // `writeBehind` lets the operators' pending writes go first. `guard` makes the write fail if
     // another member has taken over the job.
     const { kind } = await book.writeBehind({ kind: HEALTH.name, id: name, rule: health }, guard)
     if (kind !== 'changed') throw new Error(`cannot store the health of the pool ${name} (${kind})`)
     logVerdicts(logger, name, health, stored)
   }
-  schedule.isBusy = false
 }
 
 /**

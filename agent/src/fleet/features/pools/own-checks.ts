@@ -13,8 +13,10 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Logger } from '../../../shared/lib/logger.ts'
 import type { Cancel, Clock } from '../../../shared/os/clock.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
+import type { Probe, ProbeScheduler } from './checks/scheduler.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'
 import { PoolMonitor } from './pool-monitor.ts'
+import type { RunProbe } from './probe.ts'
 import { needsRounds } from './rounds.ts'
 import type { Health, Pool } from './schema.ts'
 import { withRegistered } from './servers.ts'
@@ -46,91 +48,78 @@ export interface CutOffEdgeChecksOptions {
   /** Returns the age of this edge's data. */
   stalenessMs(): number
   readonly clock: Pick<Clock, 'now' | 'every'>
+  readonly scheduler: Pick<ProbeScheduler, 'planner'>
+  readonly probe: RunProbe
   readonly logger: Logger
 }
 
-/** The schedule of a pool that this edge checks. */
-interface Schedule {
-  readonly pool: Pool
-  /** The time at which the last check ended. It is infinite while a check is running. */
-  checkedAt: number
-  pauseMs: number
-}
+/** @returns a function that ends the planning */
+export function startCutOffEdgeChecks(options: CutOffEdgeChecksOptions): Cancel {
+  const { id, book, clock, scheduler, logger } = options
+  const setProbes = scheduler.planner()
+  const probes = new Map<string, Probe & { readonly pool: Pool }>()
+  let failing = new Set<string>()
+  let lastCutOffAt = Number.NEGATIVE_INFINITY
+  const isCutOff = (): boolean => options.stalenessMs() > STALE_MS
 
-export class CutOffEdgeChecks {
-  readonly #options: CutOffEdgeChecksOptions
-  readonly #schedules = new Map<string, Schedule>()
-  #lastCutOffAt = Number.NEGATIVE_INFINITY
+  const probeOf = (name: string, pool: Pool): Probe => {
+    const intervalMs = Math.max(PAUSE_MS_MIN, pool.check?.intervalMs ?? 0)
+    let pauseMs = intervalMs / 2
+    let pausedMs = pauseMs
+    const run = async (): Promise<void> => {
+      pausedMs += intervalMs
+      if (failing.has(name)) pauseMs = intervalMs / 2
+      if (!isCutOff() || pausedMs < pauseMs) return
+      pausedMs = 0
+      pauseMs = Math.min(PAUSE_MS_MAX, Math.max(2 * intervalMs, 2 * pauseMs))
 
-  constructor(options: CutOffEdgeChecksOptions) {
-    this.#options = options
+      const known = book.here.all(HEALTH).get(name)
+      const monitor = new PoolMonitor(known, options.probe)
+      const health: Health = {
+        checker: id,
+        ...(await monitor.runRound(checkedPool(book, name, pool))),
+      }
+      if (probes.get(name)?.pool === pool && !isDeepStrictEqual(health, known))
+        book.overrule(HEALTH, name, health)
+    }
+    return { intervalMs, version: [pool], run }
   }
 
-  start(): Cancel {
-    return this.#options.clock.every(TICK_MS, () => void this.tick())
-  }
-
-  /** Runs the checks that are due, and resolves when they are done. Never rejects. */
-  async tick(): Promise<void> {
-    const { book, clock, stalenessMs } = this.#options
-    const now = clock.now()
-    if (stalenessMs() > STALE_MS) this.#lastCutOffAt = now
-
-    // The edge drops its own results when the core has taken over, or when the pool has changed.
-    for (const [name, { pool }] of this.#schedules) {
-      if (now - this.#lastCutOffAt < HANDOVER_MS && book.here.all(POOL).get(name) === pool) continue
-      this.#schedules.delete(name)
+  /** The edge drops its own results when the core has taken over, or when the pool has changed. */
+  const dropOutdated = (): void => {
+    const isHandedOver = clock.now() - lastCutOffAt >= HANDOVER_MS
+    for (const [name, { pool }] of probes) {
+      if (!isHandedOver && book.here.all(POOL).get(name) === pool) continue
+      probes.delete(name)
       book.overrule(HEALTH, name, null)
     }
-
-    const isCutOff = this.#lastCutOffAt === now
-    if (!isCutOff) return
-    for (const name of book.failingPools()) this.#noteFailingRequests(name)
-    const due = [...this.#schedules].filter(
-      ([, schedule]) => now - schedule.checkedAt >= schedule.pauseMs,
-    )
-    await Promise.all(due.map(([name, schedule]) => this.#check(name, schedule)))
   }
 
-  /**
-   * Schedules checks of the pool. If the pool has a schedule already, its pause goes back to the
-   * minimum. A pool is not checked unless it has a health check, a slow start or host names.
-   */
-  #noteFailingRequests(name: string): void {
-    const { book, logger } = this.#options
-    const pool = book.here.all(POOL).get(name)
-    const schedule = this.#schedules.get(name)
-    if (schedule !== undefined)
-      schedule.pauseMs = Math.max(PAUSE_MS_MIN, pool?.check?.intervalMs ?? 0)
-    else if (pool !== undefined && needsRounds(pool, book.here.all(REGISTERED).get(name))) {
+  return clock.every(TICK_MS, () => {
+    if (isCutOff()) lastCutOffAt = clock.now()
+    dropOutdated()
+    // A pool is not checked unless it has a health check, a slow start or host names.
+    failing = new Set(isCutOff() ? book.failingPools() : [])
+    for (const name of failing) {
+      const pool = book.here.all(POOL).get(name)
+      if (probes.has(name) || !pool || !needsRounds(pool, book.here.all(REGISTERED).get(name)))
+        continue
       logger.warn(
         { pool: name },
         'requests fail and no voter is reachable, so this edge checks the pool itself',
       )
-      // The first check runs at once, and doubles the pause to `PAUSE_MS_MIN`.
-      this.#schedules.set(name, { pool, checkedAt: -Infinity, pauseMs: PAUSE_MS_MIN / 2 })
+      probes.set(name, { ...probeOf(name, pool), pool })
     }
-  }
+    setProbes(probes)
+  })
+}
 
-  async #check(name: string, schedule: Schedule): Promise<void> {
-    const { id, book, clock } = this.#options
-    schedule.checkedAt = Number.POSITIVE_INFINITY
-    const known = book.here.all(HEALTH).get(name)
-
-    // The pauses between checks are long, so a single result must be enough to mark a backend as
-    // healthy or unhealthy. That is why `rise` and `fall`, the numbers of passes and failures
-    // needed, are set to 1. `checkOf` returns the pool's health check, with the headers of the
-    // pool's site.
-    const configured = new SiteRequests(book.here).checkOf(name, schedule.pool)
-    const check = configured && { ...configured, rise: 1, fall: 1 }
-    const pool = withRegistered({ ...schedule.pool, check }, book.here.all(REGISTERED).get(name))
-    // `runRound` looks up and checks every backend once, including those that registered
-    // themselves.
-    const health: Health = { checker: id, ...(await new PoolMonitor(known).runRound(pool)) }
-
-    schedule.checkedAt = clock.now()
-    schedule.pauseMs = Math.min(PAUSE_MS_MAX, 2 * schedule.pauseMs)
-    if (this.#schedules.get(name) === schedule && !isDeepStrictEqual(health, known))
-      book.overrule(HEALTH, name, health)
-  }
+/**
+ * Returns the pool with its registered backends, and with its site's headers in the check. The
+ * pauses between checks are long, so a single result changes a verdict: `rise` and `fall` are 1.
+ */
+function checkedPool({ here }: CutOffEdgeChecksOptions['book'], name: string, pool: Pool): Pool {
+  const configured = new SiteRequests(here).periodicCheckOf(name, pool)
+  const check = configured && { ...configured, rise: 1, fall: 1 }
+  return withRegistered({ ...pool, check }, here.all(REGISTERED).get(name))
 }

@@ -11,10 +11,37 @@
 
 import { isDeepStrictEqual } from 'node:util'
 import { isRedirectDetail } from '../../legacy/model/check-details.ts'
-import type { ProbeResult } from './probe.ts'
+import { OWN_FAULTS, type ProbeResult, type RunProbe } from './probe.ts'
 import type { Check, Findings, Health, Pool, Verdict } from './schema.ts'
 import { servingServers } from './servers.ts'
 import { PoolObserver, type Sighting } from './sighting.ts'
+
+/** Counts, for each backend, the checks in a row that have contradicted its verdict. */
+export class Streaks {
+  readonly #counts = new Map<string, number>()
+
+  /**
+   * Adds one check, and returns whether its result becomes the verdict. The very first result does.
+   * After that, a change takes `fall` failures or `rise` passes in a row.
+   */
+  changesVerdict(
+    backend: string,
+    isHealthy: boolean | undefined,
+    { passed, detail }: ProbeResult,
+    { rise, fall }: Check,
+  ): boolean {
+    if (OWN_FAULTS.has(detail)) return false
+    const count = isHealthy === passed ? 0 : (this.#counts.get(backend) ?? 0) + 1
+    const changes = isHealthy === undefined || count >= (passed ? rise : fall)
+    if (changes || count === 0) this.#counts.delete(backend)
+    else this.#counts.set(backend, count)
+    return changes
+  }
+
+  keepOnly(isKept: (backend: string) => boolean): void {
+    for (const backend of this.#counts.keys()) if (!isKept(backend)) this.#counts.delete(backend)
+  }
+}
 
 export class PoolMonitor {
   /** Runs the DNS lookups and the checks. Their raw results are called a `Sighting`. */
@@ -22,12 +49,11 @@ export class PoolMonitor {
   #verdicts: Health['servers']
   /** The time at which the slow start of each backend began, or 0 if it is over. */
   #started: Health['started']
-  /** For each address, the number of consecutive checks that have contradicted the verdict. */
-  #streaks = new Map<string, number>()
+  readonly #streaks = new Streaks()
 
   /** @param stored the findings to continue from, which another node may have made */
-  constructor(stored: Findings | undefined) {
-    this.#observer = new PoolObserver(stored)
+  constructor(stored: Findings | undefined, run?: RunProbe) {
+    this.#observer = new PoolObserver(stored, run)
     this.#started = stored?.started
     this.#verdicts = stored?.servers ?? {}
   }
@@ -51,12 +77,13 @@ export class PoolMonitor {
    */
   judge(pool: Pool, { results, ...addresses }: Sighting): Findings {
     const { check } = pool
-    const verdicts = Object.entries(results).flatMap(([address, result]) =>
-      check === undefined ? [] : [[address, this.#nextVerdict(address, result, check)] as const],
-    )
-    const servers = Object.fromEntries(verdicts)
+    const servers: Findings['servers'] = {}
+    for (const [address, result] of Object.entries(results)) {
+      const verdict = check && this.#nextVerdict(address, result, check)
+      if (verdict !== undefined) servers[address] = verdict
+    }
 
-    this.#streaks = new Map([...this.#streaks].filter(([address]) => address in servers))
+    this.#streaks.keepOnly(address => address in servers)
     this.#verdicts = servers
     // The type `Health` requires the name of the checking node, `checker`, which is not used here.
     this.#started = this.#slowStartTimes(pool, { checker: '', servers, ...addresses })
@@ -83,23 +110,19 @@ export class PoolMonitor {
     return Object.fromEntries(starts)
   }
 
-  /**
-   * Returns a backend's verdict after one more check. The result of the very first check becomes
-   * the verdict. After that, changing the verdict takes `fall` failures or `rise` passes in a row.
-   */
-  #nextVerdict(address: string, { passed, detail }: ProbeResult, { rise, fall }: Check): Verdict {
+  /** Returns a backend's verdict after one more check. */
+  #nextVerdict(address: string, result: ProbeResult, check: Check): Verdict | undefined {
+    const { passed, detail } = result
     const verdict = this.#verdicts[address]
-    const streak = verdict?.healthy === passed ? 0 : (this.#streaks.get(address) ?? 0) + 1
-    const keepsVerdict = verdict !== undefined && streak < (passed ? rise : fall)
-    this.#streaks.set(address, keepsVerdict ? streak : 0)
-    if (!keepsVerdict) return { healthy: passed, since: new Date().toISOString(), detail }
+    if (this.#streaks.changesVerdict(address, verdict?.healthy, result, check))
+      return { healthy: passed, since: new Date().toISOString(), detail }
 
     // An unchanged verdict keeps its `detail`, a text such as `status 302`, with one exception. If
     // a healthy backend's `detail` has a redirect status, probe.ts lets redirects pass in this
     // pool, as release 1.2.0 did. When the backend stops redirecting, `detail` is updated, so that
     // redirects no longer pass.
     const hasLeftRedirect =
-      verdict.healthy && passed && isRedirectDetail(verdict.detail) && !isRedirectDetail(detail)
+      verdict?.healthy && passed && isRedirectDetail(verdict.detail) && !isRedirectDetail(detail)
     return hasLeftRedirect ? { ...verdict, detail } : verdict
   }
 }

@@ -11,17 +11,28 @@
  * status that passes; without it, 200 to 399 pass.
  */
 
-import { once } from 'node:events'
-import { connect, isIP } from 'node:net'
-import { setTimeout as pause } from 'node:timers/promises'
+import { isIP } from 'node:net'
+import { type ConnectionOptions, createSecureContext, type SecureContext } from 'node:tls'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
-import { codeOf } from '../../../shared/os/files.ts'
-import { type HttpRequest, openRequest, RequestFailed } from '../../../shared/os/http-request.ts'
 import { type HostPort, parseHostPort } from '../../../shared/os/sockets.ts'
+import { trustedRoots } from '../../../shared/os/trusted-roots.ts'
 import { OWN_SOCKETS } from '../../model/pools/details.ts'
+import { merged } from '../../model/sites/options/headers.ts'
 import { hasHostName, socketPathOf, srvNameOf } from './addresses.ts'
 import { buildCgiParams } from './cgi-check.ts'
-import { CgiFailure, type CgiRequest, sendCgi } from './cgi-request.ts'
+import { sendCgi } from './cgi-request.ts'
+import {
+  CheckFailure,
+  causeOf,
+  type Endpoint,
+  type Exchange,
+  exchange,
+  HTTP,
+  NoResponse,
+  type ResponseHead,
+  tryConnection,
+} from './checks/exchange.ts'
+import { atDeadline, deadlineIn } from './checks/listening.ts'
 import { resolveBackendName } from './host-names.ts'
 import {
   type Check,
@@ -45,7 +56,8 @@ export interface ServerProbe extends ProbeResult {
   readonly isPartial?: boolean | undefined
 }
 
-type Endpoint = CgiRequest['server']
+/** `probe`, or `ThisHost.probe`, which adds what only a gateway knows. */
+export type RunProbe = typeof probe
 
 /**
  * The maximum timeout of a one-off check. Together with the DNS lookup, such a check stays below
@@ -53,60 +65,56 @@ type Endpoint = CgiRequest['server']
  */
 export const ONE_OFF_CHECK_MS_MAX = 5_000
 const LOOKUP_MS_MAX = 3_000
-/** The maximum size of a response's headers. No site accepts larger headers from its backends. */
-const HEADER_BYTES_MAX = 65_536
+/** A check with the path `tcp` only opens a connection. */
+export const CONNECT_CHECK = checkSchema.parse({ path: 'tcp' })
+/** The errors of an agent that has run out of files or memory. They say nothing about a backend. */
+export const OWN_FAULTS: ReadonlySet<string> = new Set(['EMFILE', 'ENFILE', 'ENOBUFS', 'ENOMEM'])
 
 export const USER_AGENT = 'raft-nginx health check'
 
-/** The text that operators see for each error code. */
-const ERROR_TEXTS: Readonly<Record<string, string>> = {
-  EAGAIN: 'its queue of connections is full',
-  ECONNREFUSED: 'connection refused',
-  ECONNRESET: 'connection closed without a response',
-  EHOSTUNREACH: 'no route to the host',
-  ENETUNREACH: 'no route to the network',
-  EPROTO: 'TLS handshake failed',
-  HPE_INVALID_CONSTANT: 'the response is not HTTP',
-}
+/** The encoded request for a check's own path. A site's request is replaced when the site changes. */
+const encodedRequests = new WeakMap<SiteRequest, Buffer>()
+/** The CAs of each site. Parsing them would cost more than the handshake. */
+const secureContexts = new WeakMap<SiteRequest['serverTls'], SecureContext>()
 
 /**
  * Runs one health check of one backend, on a new connection. Never rejects.
  * @param name the backend as the pool names it
  */
 export async function probe(address: string, check: SiteCheck, name: string): Promise<ProbeResult> {
-  const server = endpointOf(address)
-  const signal = AbortSignal.timeout(check.timeoutMs)
   try {
-    if (check.path === 'udp' && 'port' in server)
-      return { passed: true, detail: await probeUdp(server, check.timeoutMs) }
-    if (!sendsRequest(check)) return await probeTcp(server, signal)
-    const http = { server, check: { ...check, host: hostHeaderFor(name, check) }, signal }
-    return await probeHttp(http, check.request)
+    const http = httpProbeOf(address, check, name)
+    if (sendsRequest(check)) return await probeHttp(http, check.request)
+    if (check.path === 'udp' && 'port' in http.server)
+      return { passed: true, detail: await probeUdp(http.server, check.timeoutMs) }
+    await tryConnection(http)
+    return { passed: true, detail: 'connected' }
   } catch (error) {
-    if (signal.aborted) return { passed: false, detail: `no response in ${check.timeoutMs} ms` }
-    return { passed: false, detail: causeOf(error) }
+    const isLate = error instanceof NoResponse
+    return {
+      passed: false,
+      detail: isLate ? `no response in ${check.timeoutMs} ms` : causeOf(error),
+    }
   }
 }
 
-/** Whether a backend responds to `check.path` with a status below `statusLimit`. Never rejects. */
-export function responds(
-  address: string,
-  check: SiteCheck,
-  name: string,
-  statusLimit = 500,
-): Promise<boolean> {
-  const http = {
-    server: endpointOf(address),
-    check: { ...check, host: hostHeaderFor(name, check) },
-    signal: AbortSignal.timeout(check.timeoutMs),
+/**
+ * Returns the status with which a backend responds to `check.path`: 0 without a response, and null
+ * if the agent could not ask. Never rejects.
+ */
+export async function statusOf(address: string, check: SiteCheck): Promise<number | null> {
+  const http = httpProbeOf(address, check, address)
+  try {
+    const { request, path } = check
+    return (await (request ? sendSiteRequest(http, request, path) : sendPlain(http))).status
+  } catch (error) {
+    return OWN_FAULTS.has(causeOf(error)) ? null : 0
   }
-  const response = check.request
-    ? sendSiteRequest(http, check.request, check.path)
-    : sendPlain(http)
-  return response.then(
-    ({ status }) => status < statusLimit,
-    () => false,
-  )
+}
+
+function httpProbeOf(address: string, check: Check, name: string): HttpProbe {
+  const host = hostHeaderFor(name, check)
+  return { server: endpointOf(address), check, host, deadline: deadlineIn(check.timeoutMs) }
 }
 
 function endpointOf(address: string): Endpoint {
@@ -114,30 +122,24 @@ function endpointOf(address: string): Endpoint {
   return path === null ? (parseHostPort(address) as HostPort) : { path }
 }
 
-function causeOf(error: unknown): string {
-  if (error instanceof CgiFailure) return error.message
-  const code = codeOf(error) ?? 'request failed'
-  return ERROR_TEXTS[code] ?? code
-}
-
-/** Returns the `Host` header of a check. Node.js also uses it as the TLS server name. */
+/** Returns the `Host` header of a check. The plain request also uses it as the TLS server name. */
 export function hostHeaderFor(name: string, { host, tls }: Check): string {
-  if (socketPathOf(name) !== null) return host ?? 'localhost'
+  if (host !== undefined || socketPathOf(name) !== null) return host ?? 'localhost'
   // `_http._tcp.shop.internal` is a service of `shop.internal`.
   const domain = srvNameOf(name)?.replace(/^(?:_[^.]*\.)+|\.$/g, '')
-  return host ?? domain ?? name.replace('.:', ':').replace(tls ? /:443$/ : /:80$/, '')
+  return domain ?? name.replace('.:', ':').replace(tls ? /:443$/ : /:80$/, '')
 }
 
 /**
  * Checks backends once, whether or not a pool has them. A backend with a host name passes if one of
  * its addresses passes. Never rejects.
- * @param givenCheck the check to run. Without it, a backend passes if it accepts a connection
+ * @param check the check to run. Without it, a backend passes if it accepts a connection
  */
 export function probeServers(
   names: readonly string[],
-  givenCheck?: SiteCheck,
+  check: SiteCheck = CONNECT_CHECK,
+  run: RunProbe = probe,
 ): Promise<ServerProbe[]> {
-  const check = givenCheck ?? checkSchema.parse({ path: 'tcp' })
   const timeoutMs = Math.min(check.timeoutMs, ONE_OFF_CHECK_MS_MAX)
   const probeServer = async (name: string): Promise<ServerProbe> => {
     // A unix socket is a different backend on each gateway, so it is not checked here.
@@ -145,7 +147,7 @@ export function probeServers(
     if (socketPathOf(name) !== null) return { address: name, passed: true, detail: OWN_SOCKETS }
     const addresses = hasHostName(name) ? await resolveOrEmpty(name) : [name]
     const results = await Promise.all(
-      addresses.map(address => probe(address, { ...check, timeoutMs }, name)),
+      addresses.map(address => run(address, { ...check, timeoutMs }, name)),
     )
     const unresolved = { passed: false, detail: 'its name has no address' }
     return { address: name, ...(results.find(({ passed }) => passed) ?? results[0] ?? unresolved) }
@@ -155,20 +157,18 @@ export function probeServers(
 
 /** Resolves a backend's host name. Returns an empty list if the lookup fails or takes too long. */
 export function resolveOrEmpty(name: string): Promise<string[]> {
-  const timeout = pause<string[]>(LOOKUP_MS_MAX, [], { ref: false })
-  return Promise.race([resolveBackendName(name).catch(() => []), timeout])
+  return new Promise(resolve => {
+    const cancel = atDeadline(deadlineIn(LOOKUP_MS_MAX), () => resolve([]))
+    void resolveBackendName(name)
+      .then(resolve, () => resolve([]))
+      .finally(cancel)
+  })
 }
 
-async function probeTcp(server: Endpoint, signal: AbortSignal): Promise<ProbeResult> {
-  const socket = connect(server)
-  await once(socket, 'connect', { signal }).finally(() => socket.destroy())
-  return { passed: true, detail: 'connected' }
-}
-
-interface HttpProbe {
-  readonly server: Endpoint
+interface HttpProbe extends Exchange {
   readonly check: Check
-  readonly signal: AbortSignal
+  /** The `Host` header of the plain request. */
+  readonly host: string
 }
 
 /**
@@ -187,11 +187,11 @@ async function probeHttp(http: HttpProbe, request: SiteRequest | undefined): Pro
   if (request === undefined) return resultOf(await sendPlain(http), check)
   if (request.cgi) return resultOf(await sendFollowingRedirects(http, request), check)
 
-  // A timeout or a failed connection ends the check. Any other error counts as a refusal. `isLate`
-  // marks a timeout.
+  // A timeout or a failed connection ends the check. Any other error counts as a refusal.
   const response = await sendFollowingRedirects(http, request).catch((error: unknown) => {
-    if (error instanceof RequestFailed && (error.isLate || !error.wasConnected)) throw error
-    return { status: 0, refusal: causeOf(error) }
+    if (error instanceof CheckFailure && error.wasConnected)
+      return { status: 0, refusal: error.message }
+    throw error
   })
   const siteResult = resultOf(response, check)
   if (siteResult.passed) return siteResult
@@ -210,18 +210,14 @@ async function probeHttp(http: HttpProbe, request: SiteRequest | undefined): Pro
  */
 async function probeByOwnName(http: HttpProbe, request: SiteRequest): Promise<ProbeResult | null> {
   const { Host: siteName } = request.headers
-  if (http.check.path === '/' || http.check.host === siteName) return null
+  if (http.check.path === '/' || http.host === siteName) return null
   const plain = await sendPlain(http).catch(() => null)
   if (plain === null || plain.status >= 300) return null
   const startPage = await sendSiteRequest(http, request, '/').catch(() => null)
   return startPage !== null && startPage.status < 500 ? resultOf(plain, http.check) : null
 }
 
-interface CheckResponse {
-  readonly status: number
-  readonly location?: string | undefined
-  /** The values of the `Set-Cookie` headers. */
-  readonly cookies?: readonly string[] | undefined
+interface CheckResponse extends ResponseHead {
   /** Why the response fails the check, whatever its status. */
   readonly refusal?: string
 }
@@ -238,8 +234,9 @@ function resultOf({ status, refusal }: CheckResponse, check: Check): ProbeResult
  * contains no secret and only tests whether the backend is alive.
  */
 function sendPlain(http: HttpProbe): Promise<CheckResponse> {
-  const { host, path } = http.check
-  return send(http, { path, headers: host ? { Host: host } : {}, rejectUnauthorized: false })
+  const { host, check } = http
+  const tls = check.tls ? tlsOptions(host.replace(/:\d+$|^\[.*/, ''), false) : undefined
+  return exchange({ ...http, tls }, HTTP, encodeRequest(check.path, { Host: host }))
 }
 
 /**
@@ -254,22 +251,31 @@ function sendSiteRequest(
   const { cgi, serverTls } = request
   if (cgi) {
     const params = buildCgiParams(cgi, { 'User-Agent': USER_AGENT, ...request.headers }, path)
-    return sendCgi({ ...http, protocol: cgi.protocol, params, headBytesMax: HEADER_BYTES_MAX })
+    return sendCgi(http, cgi.protocol, params)
   }
-  const { name, ca, verify } = serverTls
 
-  // Node.js sends one byte for each character of a header, so UTF-8 is passed as Latin-1.
-  const headers = Object.entries(request.headers).map(([header, value]) => [
-    header,
-    Buffer.from(value).toString('latin1'),
-  ])
-  return send(http, {
-    path,
-    headers: Object.fromEntries(headers),
-    servername: isIP(name) ? '' : name,
-    rejectUnauthorized: verify,
-    ca,
-  })
+  const isUsual = path === http.check.path
+  const known = isUsual ? encodedRequests.get(request) : undefined
+  const encoded = known ?? encodeRequest(path, merged({ Host: http.host }, request.headers))
+  if (isUsual && !known) encodedRequests.set(request, encoded)
+  if (!http.check.tls) return exchange(http, HTTP, encoded)
+
+  const { name, ca, verify } = serverTls
+  if (ca !== undefined && !secureContexts.has(serverTls))
+    secureContexts.set(serverTls, createSecureContext({ ca }))
+  const tls = tlsOptions(name, verify, secureContexts.get(serverTls))
+  return exchange({ ...http, tls }, HTTP, encoded)
+}
+
+function encodeRequest(path: string, headers: SiteRequest['headers']): Buffer {
+  const all = merged<string>({ 'User-Agent': USER_AGENT }, headers, { Connection: 'close' })
+  const lines = Object.entries(all).map(([name, value]) => `${name}: ${value}\r\n`)
+  return Buffer.from(`GET ${path} HTTP/1.1\r\n${lines.join('')}\r\n`)
+}
+
+function tlsOptions(name: string, verify: boolean, context?: SecureContext): ConnectionOptions {
+  const secureContext = context ?? (verify ? trustedRoots() : undefined)
+  return { servername: isIP(name) ? '' : name, rejectUnauthorized: verify, secureContext }
 }
 
 /**
@@ -315,23 +321,4 @@ function urlOf({ headers, cgi }: SiteRequest, path: string): string {
     Object.entries(headers).map(([name, value]) => [name.toLowerCase(), value]),
   )
   return `${byName.get('x-forwarded-proto') ?? 'http'}://${byName.get('host')}${encodeURI(cgi?.base ?? '')}${path}`
-}
-
-async function send(
-  { server, check, signal }: HttpProbe,
-  options: Pick<HttpRequest, 'path' | 'headers' | 'servername' | 'rejectUnauthorized' | 'ca'>,
-): Promise<CheckResponse> {
-  const response = await openRequest({
-    ...('path' in server ? { socketPath: server.path } : server),
-    ...options,
-    tls: Boolean(check.tls),
-    headers: { 'User-Agent': USER_AGENT, ...options.headers },
-    maxHeaderSize: HEADER_BYTES_MAX,
-    signal,
-    timeoutMs: null,
-  })
-  // The body is read and discarded. If it does not end, `signal` aborts the request at the check's
-  // timeout.
-  const { statusCode: status = 0, headers } = response.resume()
-  return { status, location: headers.location, cookies: headers['set-cookie'] }
 }

@@ -29,12 +29,12 @@ import { hasHostName, isLocal } from './addresses.ts'
 import type { EdgeCheckers } from './edge-checkers.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'
 import type { EveryGateway } from './local/every-gateway.ts'
-import { Pacer } from './pacer.ts'
 import { PoolMonitor } from './pool-monitor.ts'
-import { probeServers, type ServerProbe } from './probe.ts'
+import { probeServers, type RunProbe, type ServerProbe } from './probe.ts'
 import {
   type Findings,
   findingsSchema,
+  type Health,
   type Pool,
   PROBE_PATH,
   probeAnswer,
@@ -51,7 +51,7 @@ import {
   type Sighting,
   sightingSchema,
 } from './sighting.ts'
-import { SiteRequests } from './site-requests.ts'
+import { changesChecks, SiteRequests } from './site-requests.ts'
 
 export const ROUND_PATH = '/v1/pools/round'
 /** Added to the check's timeout, for DNS lookups and the network. */
@@ -82,10 +82,22 @@ export const roundAnswer = z.strictObject({
 export interface RoundsOptions {
   readonly book: RuleBook
   readonly node: Pick<NodeApi<never, unknown>, 'status' | 'waitApplied'>
+  /** This node's name. */
+  readonly id: string
   readonly send: SendToAgent
+  readonly probe: RunProbe
   readonly everyGateway: Pick<EveryGateway, 'probe'>
   /** Null on an edge. */
   readonly edges: Pick<EdgeCheckers, 'hasEdges' | 'ask'> | null
+}
+
+/** One version of a pool, ready to be checked. */
+interface Version {
+  readonly pool: Pool
+  /** The pool's `health` rule when this object was made. */
+  readonly health: Health | undefined
+  /** The last findings about this version. */
+  readonly stored: Findings | undefined
 }
 
 export interface Round {
@@ -131,9 +143,8 @@ export class Rounds {
   readonly #observers = new ByVersion<PoolObserver>()
   /** For each group, the id of the member that has most recently run checks for it. */
   readonly #lastCheckers = new Map<string, string>()
-  /** Probes have their own queue, so that a command does not wait behind the periodic rounds. */
-  readonly #roundPacer = new Pacer()
-  readonly #probePacer = new Pacer()
+  /** The results of `#versionOf`, so that a round does not resolve an unchanged site again. */
+  readonly #versions = new ByVersion<Version>()
   /**
    * `#siteRequests` adds a site's headers to a pool's check. `#stagedRequests` does the same with
    * the staged rules.
@@ -160,18 +171,16 @@ export class Rounds {
     const round = await this.#askMemberOfGroup(pool.group, async (checker, member) => {
       const findings = await (member === null
         ? this.#runHere(name, isStaged)
-        : this.#roundPacer.run(() => askAgent(send, member, { ...request, parse })))
+        : askAgent(send, member, { ...request, parse }))
       return findings && { checker, findings }
     })
     const { group } = pool
     if (round !== null || group === undefined || edges === null) return round
 
-    const sightings = await this.#roundPacer.run(() =>
-      edges.ask(group, {
-        ...request,
-        parse: json => sightingSchema.parse((json as { sighting?: unknown }).sighting),
-      }),
-    )
+    const sightings = await edges.ask(group, {
+      ...request,
+      parse: json => sightingSchema.parse((json as { sighting?: unknown }).sighting),
+    })
     const findings =
       sightings.length > 0 ? this.#findingsFromEdges(name, isStaged, sightings) : null
     // `checker` does not name the individual edges. Otherwise the `health` rule would have to be
@@ -195,7 +204,7 @@ export class Rounds {
     const version = this.#versionOf(pool, isStaged)
     if (version === null) return { findings: null }
     const observers = this.#observers.of(isStaged)
-    const observer = observers.get(pool) ?? new PoolObserver(version.stored)
+    const observer = observers.get(pool) ?? new PoolObserver(version.stored, this.#options.probe)
     observers.set(pool, observer)
     return { findings: null, sighting: await observer.observe(version.pool) }
   }
@@ -248,17 +257,18 @@ export class Rounds {
 
     const found = await this.#askMemberOfGroup(group, async (_, member) =>
       member === null
-        ? probeServers(servers, check)
-        : this.#probePacer.run(() => askAgent(this.#options.send, member, request)),
+        ? probeServers(servers, check, this.#options.probe)
+        : askAgent(this.#options.send, member, request),
     )
     const { edges } = this.#options
     if (found !== null || group === undefined || !edges?.hasEdges(group))
-      return found ?? probeServers(servers, check)
+      return found ?? probeServers(servers, check, this.#options.probe)
 
     const results = z.array(probeResult).length(servers.length)
-    const responses = await this.#probePacer.run(() =>
-      edges.ask(group, { ...request, parse: json => results.parse(request.parse(json)) }),
-    )
+    const responses = await edges.ask(group, {
+      ...request,
+      parse: json => results.parse(request.parse(json)),
+    })
     return servers.map((address, index) => ({
       address,
       // The majority of the edges decides.
@@ -273,10 +283,13 @@ export class Rounds {
    * the monitor's results are then out of date.
    */
   forgetOutdated(kinds: ReadonlySet<string>): void {
-    const { book, node } = this.#options
-    const { id } = node.status()
+    const { book, id } = this.#options
     const { stored, staged } = this.#monitors
-    if (kinds.has('site')) this.#siteRequests = new SiteRequests(book)
+    if (changesChecks(kinds)) {
+      this.#siteRequests = new SiteRequests(book)
+      this.#versions.stored.clear()
+    }
+    this.#versions.staged.clear()
     this.#stagedRequests = new SiteRequests(stagedView(book))
 
     keepOnly([stored], name => (book.all(HEALTH).get(name)?.checker ?? id) === id)
@@ -292,7 +305,7 @@ export class Rounds {
     const version = this.#versionOf(name, isStaged)
     if (version === null) return null
     const monitors = this.#monitors.of(isStaged)
-    const monitor = monitors.get(name) ?? new PoolMonitor(version.stored)
+    const monitor = monitors.get(name) ?? new PoolMonitor(version.stored, this.#options.probe)
     monitors.set(name, monitor)
     return monitor.runRound(version.pool)
   }
@@ -316,17 +329,24 @@ export class Rounds {
 
   /**
    * Returns one version of the pool, with the backends that have registered themselves, and with
-   * its site's headers in its health check. `stored` has the last findings about that version.
+   * its site's headers in its health check.
    */
-  #versionOf(name: string, isStaged: boolean): { pool: Pool; stored: Findings | undefined } | null {
+  #versionOf(name: string, isStaged: boolean): Version | null {
     const { book } = this.#options
-    const pool = isStaged ? stagedPool(book, name) : book.all(POOL).get(name)
-    if (pool === undefined) return null
     const health = book.all(HEALTH).get(name)
-    const stored = (isStaged && health?.staged) || health
-    const requests = isStaged ? this.#stagedRequests : this.#siteRequests
-    const registered = book.all(REGISTERED).get(name)
-    return { pool: withRegistered(requests.poolWithSiteRequest(name, pool), registered), stored }
+    const known = this.#versions.of(isStaged).get(name)
+    if (known !== undefined && known.health === health) return known
+
+    const listed = isStaged ? stagedPool(book, name) : book.all(POOL).get(name)
+    if (listed === undefined) return null
+    const check = (isStaged ? this.#stagedRequests : this.#siteRequests).periodicCheckOf(
+      name,
+      listed,
+    )
+    const pool = withRegistered({ ...listed, check }, book.all(REGISTERED).get(name))
+    const version = { pool, health, stored: (isStaged && health?.staged) || health }
+    this.#versions.of(isStaged).set(name, version)
+    return version
   }
 
   /**
@@ -338,8 +358,7 @@ export class Rounds {
     group: string | undefined,
     ask: (id: string, member: MemberStatus | null) => Promise<Result | null>,
   ): Promise<Result | null> {
-    const { book, node } = this.#options
-    const { id } = node.status()
+    const { book, id } = this.#options
     if (group === undefined || book.groups.isIn(id, group)) return ask(id, null)
     for (const member of this.#membersOf(group)) {
       const result = await ask(member.id, member).catch((error: unknown) =>

@@ -159,7 +159,13 @@ export type PoolServer = z.infer<typeof server>
 export type RegisteredServers = z.infer<typeof registeredSchema>
 export type RegisteredServer = RegisteredServers['servers'][number]
 export type Check = z.infer<typeof checkSchema>
-export type SiteCheck = z.infer<typeof siteCheckSchema>
+export type SiteCheck = z.infer<typeof siteCheckSchema> & {
+  /**
+   * For a `tcp` check: a local backend passes without a connection if the kernel lists it as
+   * listening. The field is never sent to another agent.
+   */
+  readonly isPassive?: boolean
+}
 export type SiteRequest = z.infer<typeof siteRequest>
 export type Canary = z.infer<typeof canarySchema>
 

@@ -9,8 +9,8 @@ import { parseHostPort } from '../../../shared/os/sockets.ts'
 import { LINE } from '../../model/rules/kind.ts'
 import { hasHostName, IP_AND_PORT, socketPathOf, srvNameOf } from './addresses.ts'
 import { HostNameCache } from './host-names.ts'
-import { type ProbeResult, probe } from './probe.ts'
-import { type Check, type Findings, findingsSchema, type Pool } from './schema.ts'
+import { type ProbeResult, probe, type RunProbe } from './probe.ts'
+import { type Findings, findingsSchema, type Pool, type SiteCheck } from './schema.ts'
 import { resolvedServers } from './servers.ts'
 
 /** Maximum number of addresses that an edge may report for all names of a pool together. */
@@ -40,11 +40,16 @@ const connecting = new Map<string, Promise<ProbeResult>>()
  * Runs one check of a backend. Many pools may have the same backend, so TCP checks that run at the
  * same time share one connection.
  */
-function probeShared(address: string, check: Check, name: string): Promise<ProbeResult> {
-  if (check.path !== 'tcp') return probe(address, check, name)
-  const key = `${address} ${check.timeoutMs}`
+function probeShared(
+  run: RunProbe,
+  address: string,
+  check: SiteCheck,
+  name: string,
+): Promise<ProbeResult> {
+  if (check.path !== 'tcp') return run(address, check, name)
+  const key = `${address} ${check.timeoutMs} ${check.isPassive}`
   const result =
-    connecting.get(key) ?? probe(address, check, name).finally(() => connecting.delete(key))
+    connecting.get(key) ?? run(address, check, name).finally(() => connecting.delete(key))
   connecting.set(key, result)
   return result
 }
@@ -52,19 +57,32 @@ function probeShared(address: string, check: Check, name: string): Promise<Probe
 /** Makes the sightings of one pool, and caches its DNS lookups between them. */
 export class PoolObserver {
   readonly #names: HostNameCache
+  readonly #run: RunProbe
+  /** The backends to check. For a pool without host names, they change only with the pool. */
+  #last: {
+    readonly pool: Pool
+    readonly found: ResolvedNames
+    readonly servers: [string, string][]
+  } | null = null
 
   /** @param known addresses that are kept while DNS fails */
-  constructor(known: ResolvedNames | undefined) {
+  constructor(known: ResolvedNames | undefined, run: RunProbe = probe) {
     this.#names = new HostNameCache(known ?? { names: {} })
+    this.#run = run
   }
 
   /** Looks up all host names and checks all backends, once. Never rejects. */
   async observe(pool: Pool): Promise<Sighting> {
-    const found = await this.#names.resolve(hostNamesOf(pool))
+    if (this.#last?.pool !== pool || Object.keys(this.#last.found.names).length > 0) {
+      const found = await this.#names.resolve(hostNamesOf(pool))
+      this.#last = { pool, found, servers: [...checkedServers(pool, found)] }
+    }
+    const { found, servers } = this.#last
     const { check } = pool
     if (check === undefined) return { ...found, results: {} }
-    const results = [...checkedServers(pool, found)].map(
-      async ([address, name]) => [address, await probeShared(address, check, name)] as const,
+    const results = servers.map(
+      async ([address, name]) =>
+        [address, await probeShared(this.#run, address, check, name)] as const,
     )
     return { ...found, results: Object.fromEntries(await Promise.all(results)) }
   }

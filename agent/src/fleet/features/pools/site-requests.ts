@@ -14,7 +14,7 @@ import { usesCgi } from '../../model/sites/php.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { isStream } from '../../model/sites/streams.ts'
 import { cgiSettingsFor } from './cgi-check.ts'
-import { CANARY, HEALTH, SITE } from './kinds.ts'
+import { CANARY, HEALTH, POOL, REGISTERED, SITE } from './kinds.ts'
 import { type Check, type Pool, type SiteCheck, type SiteRequest, sendsRequest } from './schema.ts'
 
 /**
@@ -22,6 +22,11 @@ import { type Check, type Pool, type SiteCheck, type SiteRequest, sendsRequest }
  * lists usually contain 127.0.0.1.
  */
 const VISITOR_ADDRESS = '127.0.0.1'
+
+/** Whether a change of these kinds of rules can change a pool's check or its backends. */
+export function changesChecks(kinds: ReadonlySet<string>): boolean {
+  return [SITE, POOL, REGISTERED, CANARY].some(({ name }) => kinds.has(name))
+}
 
 /**
  * Adds a site's headers, TLS and CGI settings to the health checks of pools. The object caches
@@ -71,6 +76,17 @@ export class SiteRequests {
     // With `mayRedirect`, a redirect counts as passing the check. It is set only if a backend of
     // the pool currently passes with a redirect.
     return { ...check, request: { ...request, mayRedirect: this.#passesByRedirect(pool) } }
+  }
+
+  /**
+   * Like `checkOf`, for checks that repeat. php-fpm and uWSGI may start their workers on demand, and
+   * end them when they are idle. Each connection wakes a worker, so the check avoids connecting.
+   */
+  periodicCheckOf(name: string, pool: Pick<Pool, 'check' | 'site'>): SiteCheck | undefined {
+    const check = this.checkOf(name, pool)
+    const isPassive =
+      check?.path === 'tcp' && (this.#usesCgi(name) || this.#usesCgi(this.#stablePoolOf(name)))
+    return isPassive ? { ...check, isPassive } : check
   }
 
   /**

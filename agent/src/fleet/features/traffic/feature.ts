@@ -16,7 +16,7 @@ import type { RuleBook } from '../../changes/rule-book.ts'
 import { hasMaster } from '../../model/gateways/state.ts'
 import { serving } from '../../model/traffic/problems.ts'
 import { type Agent, type Feature, untilStopping } from '../feature.ts'
-import type { LocalChecks } from '../pools/feature.ts'
+import { type LocalChecks, Observations } from '../pools/feature.ts'
 import { ByPath } from './by-path.ts'
 import { createCatalogReader } from './catalog.ts'
 import { BusySites } from './collect/busy-sites.ts'
@@ -30,7 +30,6 @@ import { gatewayFacts, type ProbedGateway } from './probes/gateway-facts.ts'
 import { LocalNginxProber } from './probes/own-listeners.ts'
 import { SiteProbes } from './probes/site-probes.ts'
 import { RequestSample } from './request-sample.ts'
-import { ConnectChecks } from './requests/connect-checks.ts'
 import { RecentLines } from './requests/recent.ts'
 import { TRAFFIC_ROUTES } from './routes.ts'
 import { Totals } from './totals.ts'
@@ -68,19 +67,9 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
     const catalog = createCatalogReader(needs.rules, tree.isEdge)
     const historyFile = config.inMemory ? null : join(config.raftDir, 'traffic/history.sqlite')
 
-    // `byPath` counts the requests of the last hour by host name and path. `connectChecks` makes
-    // test connections to failing backends, and remembers the results.
+    // `byPath` counts the requests of the last hour by host name and path.
     const byPath = new ByPath(clock)
-    const connectChecks = new ConnectChecks(
-      async address => (await needs.localChecks?.connect(address)) ?? { passed: true, detail: '' },
-      clock,
-    )
-    const monitor = createMonitor(agent, needs, {
-      gateway: gatewayUrl,
-      catalog,
-      byPath,
-      probe: connectChecks.probe,
-    })
+    const monitor = createMonitor(agent, needs, { gateway: gatewayUrl, catalog, byPath })
 
     // `Intake` writes the counted requests into these objects, and `FleetTraffic` reads them.
     const shared = {
@@ -89,7 +78,6 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
       byPath,
       sample: new RequestSample(clock),
       recent: new RecentLines(clock),
-      connectChecks,
       monitor,
       catalog,
       clock,
@@ -176,8 +164,7 @@ function createMonitor(
     gateway,
     catalog,
     byPath,
-    probe,
-  }: Pick<MonitorOptions, 'catalog' | 'probe'> & {
+  }: Pick<MonitorOptions, 'catalog'> & {
     readonly gateway: string | null
     readonly byPath: ByPath
   },
@@ -201,7 +188,12 @@ function createMonitor(
     isCurrent: () => parsedOrNull(() => node.status().ready) ?? false,
     usage: () => needs.gateway?.usage?.(),
     checkNginx: () => nginx.checkState(),
-    probe,
-    localChecks: needs.localChecks ?? undefined,
+    // Without the feature for pools, there are no backends to probe.
+    checks: needs.localChecks ?? {
+      observations: new Observations(config.nodeId, clock),
+      scheduler: { planner: () => () => {}, isBehind: false },
+      connect: async () => null,
+      askStartPage: async () => null,
+    },
   })
 }

@@ -44,7 +44,6 @@ import { type GatewayPart, gatewayPartSchema, PART_PATH } from './part.ts'
 import { silenceText, toQueryString } from './peers.ts'
 import { buildDetail, buildOverview, type GatheredParts } from './replies.ts'
 import type { RequestSample } from './request-sample.ts'
-import type { ConnectChecks } from './requests/connect-checks.ts'
 import { FleetRequests } from './requests/fleet-requests.ts'
 import { type ParsedLine, parseLine } from './requests/parse.ts'
 import type { RecentLines } from './requests/recent.ts'
@@ -63,7 +62,6 @@ export interface TrafficOptions {
   readonly byPath: ByPath
   readonly sample: RequestSample
   readonly recent: RecentLines
-  readonly connectChecks: ConnectChecks
   readonly intake: Pick<Intake, 'problem' | 'catchUp' | 'close'>
   catalog(): Promise<Catalog>
 }

@@ -24,7 +24,6 @@ import type { Monitor } from './health/monitor.ts'
 import type { History } from './history/history.ts'
 import { type Entry, OTHER, type RankingsEntry } from './history/types.ts'
 import type { RequestSample } from './request-sample.ts'
-import type { ConnectChecks } from './requests/connect-checks.ts'
 import type { RecentLines } from './requests/recent.ts'
 import { sumsOf, totalOf } from './sums.ts'
 import type { Totals } from './totals.ts'
@@ -42,8 +41,6 @@ export interface IntakeOptions {
   readonly sample: RequestSample
   /** The latest log lines, for `site logs`. */
   readonly recent: RecentLines
-  /** Makes test connections to the backends that have failed. */
-  readonly connectChecks: Pick<ConnectChecks, 'add'>
   /**
    * Tells nginx which sites are busy enough to log only a sample. Null if this agent has no socket
    * for nginx.
@@ -115,7 +112,7 @@ export class Intake {
   }
 
   async #onBatch({ tallies, gaps, position }: Batch): Promise<void> {
-    const { history, monitor, totals, byPath, recent, connectChecks, clock } = this.#options
+    const { history, monitor, totals, byPath, recent, clock } = this.#options
     this.#options.busySites?.add(tallies)
     if (tallies.length + gaps.length > 0) {
       const catalog = await this.#options.catalog()
@@ -124,7 +121,6 @@ export class Intake {
         byPath.add(tally)
         this.#options.sample.add(tally)
         recent.add(tally, catalog)
-        connectChecks.add(tally, catalog)
         monitor.add(tally, catalog)
         totals.add(tally, tallyEntries)
         this.#options.onHits?.(tally.hits ?? [])

@@ -140,6 +140,9 @@ export function registerHealth(into: Metrics, monitor: Monitor): void {
   const capacityHelp = '1 while a site or a worker has nearly used up its connections.'
   gauge('capacity_low', capacityHelp, [[Number(isCapacityLow), {}]])
 
+  const isBehind = problems.some(({ alert }) => alert === 'RaftNginxChecksBehind')
+  gauge('checks_behind', '1 while health checks start seconds late.', [[Number(isBehind), {}]])
+
   const healthyHelp =
     '0 while the backend fails its check, or the requests of this gateway; else 1.'
   gauge('server_healthy', healthyHelp, serverSamples(monitor))

@@ -33,6 +33,8 @@ export interface Observation {
   readonly attempts?: number
   /** For `requests`: how many of these attempts got no response. */
   readonly unanswered?: number
+  /** For `page`: the status of the response, or 0 if there was none. */
+  readonly status?: number
 }
 
 /** How a gateway's requests to a backend fail. */

@@ -12,6 +12,7 @@ export type ServingAlert =
   | 'RaftNginxSiteErrors'
   | 'RaftNginxSiteNotServed'
   | 'RaftNginxCapacity'
+  | 'RaftNginxChecksBehind'
 
 const servingProblem = z.object({
   /** Any name is accepted: a newer member may know more alerts. */

@@ -2,18 +2,20 @@
 
 import { pino } from 'pino'
 import t from 'tap'
+import { ProbeScheduler } from '../../../../src/fleet/features/pools/checks/scheduler.ts'
 import {
   EdgeCheckers,
   type EdgeCheckersOptions,
 } from '../../../../src/fleet/features/pools/edge-checkers.ts'
 import { openRequestsEdgeQuery } from '../../../../src/fleet/features/pools/edge-requests.ts'
 import {
-  CutOffEdgeChecks,
   type CutOffEdgeChecksOptions,
+  startCutOffEdgeChecks,
 } from '../../../../src/fleet/features/pools/own-checks.ts'
 import { poolSchema } from '../../../../src/fleet/features/pools/schema.ts'
 import { majoritySighting, type Sighting } from '../../../../src/fleet/features/pools/sighting.ts'
 import { MemoryTree } from '../../../store/edges/memory-tree.ts'
+import { ManualClock } from '../../../store/node/manual-clock.ts'
 import { gatherOf } from '../../../store/platform/gather-fixture.ts'
 
 const logger = pino({ level: 'silent' })
@@ -86,27 +88,27 @@ t.test('three edges of the group check, and stay until they fail', async t => {
 })
 
 t.test('without the core, an edge checks a pool whose requests fail', async t => {
-  // Nothing listens on this port.
   const pools = new Map([['shop', poolOf('127.0.0.1:1')]])
-  const state = { now: 0, stalenessMs: 0, failing: ['shop'] }
+  const clock = new ManualClock()
+  const state = { stalenessMs: 0, failing: ['shop'] }
   const made: string[] = []
   const book = {
     here: { all: ({ name }: { name: string }) => (name === 'pool' ? pools : new Map()) },
     failingPools: () => state.failing,
     overrule: (_: unknown, __: string, health: object | null) =>
-      made.push(`${state.now / 1000}${health ? '' : ' ends'}`),
+      made.push(`${Math.floor(clock.now() / 1000)}${health ? '' : ' ends'}`),
   } as unknown as CutOffEdgeChecksOptions['book']
-  const clock = { now: () => state.now, every: () => () => {} }
-  const checks = new CutOffEdgeChecks({
-    id: 'a',
-    book,
-    stalenessMs: () => state.stalenessMs,
-    clock,
-    logger,
-  })
+  const probe = async () => ({ passed: false, detail: 'connection refused' })
+  const scheduler = new ProbeScheduler(clock)
+  const stalenessMs = () => state.stalenessMs
+  t.teardown(startCutOffEdgeChecks({ id: 'a', book, stalenessMs, scheduler, probe, clock, logger }))
   const until = async (second: number, change: Partial<typeof state>) => {
-    for (Object.assign(state, change); state.now < second * 1000; state.now += 1_000)
-      await checks.tick()
+    for (
+      Object.assign(state, change);
+      clock.now() < second * 1000 - 500;
+      await new Promise(setImmediate)
+    )
+      clock.advance(500)
   }
   await until(5, {})
   await until(16, { stalenessMs: 16_000 })

@@ -1,6 +1,7 @@
 /** When the rounds of pools are due. */
 import t from 'tap'
 import { RuleBook } from '../../../../src/fleet/changes/rule-book.ts'
+import { ProbeScheduler } from '../../../../src/fleet/features/pools/checks/scheduler.ts'
 import { startHealthChecks } from '../../../../src/fleet/features/pools/health-checker.ts'
 import type { RuleChange } from '../../../../src/fleet/model/rules/api-types.ts'
 import { RULE_KINDS } from '../../../../src/main/rule-kinds.ts'
@@ -36,12 +37,15 @@ t.test(
       }
       return checked.splice(0).sort()
     }
-    t.teardown(startHealthChecks({ book, rounds: { run }, node, clock, logger }))
+    const scheduler = new ProbeScheduler(clock)
+    t.teardown(startHealthChecks({ book, rounds: { run }, scheduler, node, clock, logger }))
 
-    t.strictSame(await checkedAfter([pool('a', 5_000), pool('b', 60_000)], 1_000), ['a', 'b'])
-    t.strictSame(await checkedAfter([], 10_000), ['a', 'a'])
+    t.strictSame(await checkedAfter([pool('a', 5_000), pool('b', 20_000)], 1_000), ['a', 'b'])
+    // By then, each pool has its place in its interval.
+    await checkedAfter([], 20_000)
+    t.strictSame(await checkedAfter([], 20_000), ['a', 'a', 'a', 'a', 'b'])
     t.strictSame(await checkedAfter([pool('b', 60_000, '192.0.2.2:80')], 200), ['b'])
     t.strictSame(await checkedAfter([pool('c', 60_000)], 200), ['c'])
-    t.strictSame(await checkedAfter([{ kind: 'pool', id: 'a', rule: null }], 10_000), [])
+    t.notOk((await checkedAfter([{ kind: 'pool', id: 'a', rule: null }], 10_000)).includes('a'))
   },
 )

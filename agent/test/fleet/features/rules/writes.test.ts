@@ -205,7 +205,7 @@ t.test('a ban waits for one batch of health verdicts at most', async t => {
   await book.write(bans(12, 1))
   t.equal(book.room().rules, 250 + 1 + 1)
   t.strictSame([...new Set((await Promise.all(verdicts)).map(({ kind }) => kind))], ['changed'])
-  t.equal(node.applied - applied, 6 + 1, 'they share log entries')
+  t.equal(node.applied - applied, 2 + 1, 'they share log entries')
 })
 
 t.test('a long queue of health verdicts goes in larger batches, unless they are large', async t => {

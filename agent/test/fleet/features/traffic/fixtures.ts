@@ -1,4 +1,6 @@
 /** Gateways that count traffic, without nginx, threads or sockets. */
+import { Observations } from '../../../../src/fleet/features/pools/checks/observations.ts'
+import type { Probe } from '../../../../src/fleet/features/pools/checks/scheduler.ts'
 import { ByPath } from '../../../../src/fleet/features/traffic/by-path.ts'
 import type {
   Catalog,
@@ -21,7 +23,6 @@ import {
   toRankingsEntries,
 } from '../../../../src/fleet/features/traffic/intake.ts'
 import { RequestSample } from '../../../../src/fleet/features/traffic/request-sample.ts'
-import { ConnectChecks } from '../../../../src/fleet/features/traffic/requests/connect-checks.ts'
 import { RecentLines } from '../../../../src/fleet/features/traffic/requests/recent.ts'
 import { Totals } from '../../../../src/fleet/features/traffic/totals.ts'
 import type { GatewayReport } from '../../../../src/fleet/model/gateways/report.ts'
@@ -115,8 +116,6 @@ export class FakeGateway {
   startPage: boolean | null = null
   /** The status of the start page, by pool. It overrides `startPage`. */
   startStatuses: Record<string, number> = {}
-  /** This gateway's own verdict on all backends. */
-  verdict: { healthy: boolean; detail: string; since: string } | undefined
   readonly store = new Store(null, 2 ** 25)
   readonly totals = new Totals()
   readonly monitor: Monitor
@@ -127,10 +126,9 @@ export class FakeGateway {
   }
   readonly byPath = new ByPath(this.#clock)
   readonly recent = new RecentLines(this.#clock)
-  readonly connectChecks = new ConnectChecks(
-    async () => ({ passed: this.serversAccept, detail: this.refusal }),
-    this.#clock,
-  )
+  readonly observations = new Observations('node0', this.#clock)
+  /** The probes that each planner wants. */
+  readonly #planned = new Map<object, ReadonlyMap<string, Probe>>()
 
   constructor(id = 'node0') {
     this.monitor = new Monitor({
@@ -142,15 +140,37 @@ export class FakeGateway {
       rules: () => this.rules,
       usage: () => this.usage,
       checkNginx: async () => this.nginx,
-      probe: this.connectChecks.probe,
-      localChecks: {
-        verdictOf: () => this.verdict,
-        askStartPage: async (pool, _, below = 500) => {
-          const status = this.startStatuses[pool]
-          return status === undefined ? this.startPage : status < below
+      checks: {
+        observations: this.observations,
+        scheduler: {
+          isBehind: false,
+          planner: () => {
+            const setProbes = (probes: ReadonlyMap<string, Probe>): void =>
+              void this.#planned.set(setProbes, probes)
+            return setProbes
+          },
         },
+        connect: async () => ({ passed: this.serversAccept, detail: this.refusal }),
+        askStartPage: async ({ pool }) =>
+          this.startStatuses[pool] ?? (this.startPage === null ? null : this.startPage ? 200 : 500),
       },
     })
+  }
+
+  /** Runs each planned probe once. */
+  async probe(): Promise<void> {
+    const probes = [...this.#planned.values()].flatMap(planned => [...planned.values()])
+    await Promise.all(probes.map(probe => probe.run()))
+  }
+
+  /** Sets this gateway's own verdict on the backends A and B of shop.example. */
+  setVerdict({ healthy, detail }: { healthy: boolean; detail: string }): void {
+    for (const address of [A, B])
+      this.observations.note(
+        'check',
+        { pool: 'shop.example', address },
+        { ok: healthy, cause: detail },
+      )
   }
 
   count(counts: Counts, visit: Visit = {}, second = this.second): void {
@@ -167,8 +187,9 @@ export class FakeGateway {
     for (const tally of talliesOf(lines)) {
       this.byPath.add(tally)
       this.recent.add(tally, this.catalog)
-      this.connectChecks.add(tally, this.catalog)
+      this.monitor.add(tally, this.catalog)
     }
+    void this.probe()
   }
 
   /** Shows the monitor these requests for shop.example once a second. @returns the problems then */
@@ -186,9 +207,11 @@ export class FakeGateway {
     for (const step of [0, seconds]) {
       this.second += step
       await this.monitor.checkNginx()
-      await this.monitor.probeBackends()
-      await this.monitor.askStartPages()
-      await this.monitor.evaluate()
+      // An evaluation plans the probes that the next one needs.
+      for (let turn = 0; turn < 2; turn++) {
+        await this.probe()
+        await this.monitor.evaluate()
+      }
     }
     return this.monitor.serving().problems.map(({ alert, detail }) => `${alert}: ${detail}`)
   }
@@ -204,7 +227,6 @@ export class FakeGateway {
       byPath: this.byPath,
       sample: new RequestSample(this.#clock),
       recent: this.recent,
-      connectChecks: this.connectChecks,
       intake: { problem: null, catchUp: async () => {}, close: async () => {} },
       catalog: async () => this.catalog,
     })

@@ -187,10 +187,10 @@ t.test('a quiet site is asked when another one fails on its backend', async t =>
 
 t.test("a gateway's own verdict on a local backend replaces the stored one", async t => {
   const gateway = new FakeGateway()
-  gateway.verdict = { ...DEAD, since: '' }
+  gateway.setVerdict(DEAD)
   t.match(await gateway.after(600), [/PoolDown: .*\(connection refused\) on node0$/])
   gateway.catalog = catalogWith(SHOP, { pool: { servers: [serverOf(A, DEAD)] } })
-  gateway.verdict = { healthy: true, detail: 'connected', since: '' }
+  gateway.setVerdict({ healthy: true, detail: 'connected' })
   t.strictSame([await gateway.after(1), gateway.monitor.faults], [[], {}])
 })
 

@@ -227,7 +227,7 @@ t.test('a failed connection has the cause that a check found at its time', async
   for (const refusal of ['connection refused', 'no route to the host']) {
     own.refusal = refusal
     own.second += 2
-    await own.connectChecks.probe(A)
+    await own.probe()
   }
   t.equal(await failAfter(1), 'cannot connect: no route to the host')
   own.serversAccept = true
@@ -236,7 +236,11 @@ t.test('a failed connection has the cause that a check found at its time', async
 
   const stranger = { server: '192.0.2.7:80' }
   t.equal(await failAfter(1, stranger), 'cannot connect: refused or no route, or TLS failed')
-  t.equal(own.connectChecks.at(stranger.server, 1000 * own.second), null, 'no pool has it')
+  t.equal(
+    own.monitor.backends.connectAt(stranger.server, 1000 * own.second),
+    null,
+    'no pool has it',
+  )
   own.catalog = catalogWith([SHOP], { site: { hasTlsBackends: false } })
   t.equal(await failAfter(1, stranger), 'cannot connect: refused or no route')
   t.equal(await failAfter(1), 'cannot connect, although a health check passed at about that time')

@@ -17,9 +17,8 @@ import type { Query } from '../../../../store/platform/gather/topic.ts'
 import { type StreamChances, streamChances } from '../../../compiler/operator/stream-ports.ts'
 import { SERVERS_MAX } from '../../../model/pools/api-types.ts'
 import { isLocal, SERVER_ADDRESS } from '../addresses.ts'
-import { Pacer } from '../pacer.ts'
-import { ONE_OFF_CHECK_MS_MAX, type ServerProbe } from '../probe.ts'
-import { checkSchema, type SiteCheck, siteCheckSchema } from '../schema.ts'
+import { CONNECT_CHECK, ONE_OFF_CHECK_MS_MAX, type ServerProbe } from '../probe.ts'
+import { type SiteCheck, siteCheckSchema } from '../schema.ts'
 import { probeResult } from '../sighting.ts'
 import { type DirectoryState, directoryState, type ThisHost } from './this-host.ts'
 
@@ -38,7 +37,6 @@ const TRANSIT_MS = 1_000
 const LOST_LINK_MS = 300
 /** The timeout for the responses of the edges. */
 const EDGES_MS = 3_500
-const CONNECT_CHECK = checkSchema.parse({ path: 'tcp' })
 
 /** The schema of a query: backends (`servers`) with their health check, directories, or ports. */
 export const localQuestion = z.strictObject({
@@ -90,7 +88,6 @@ function timeoutOf({ servers, check, streams }: LocalQuery): number {
 export class EveryGateway {
   readonly #options: EveryGatewayOptions
   readonly #sendQuery: Query<LocalQuery, LocalResponse>
-  readonly #pacer = new Pacer()
   /** Resolves when the last queued directory check has ended. */
   #lastDirectory: Promise<unknown> = Promise.resolve()
 
@@ -210,7 +207,7 @@ export class EveryGateway {
   ): Promise<{ node: string; answer: LocalResponse }[]> {
     const among = (node: string): boolean => this.#options.isIn(node, group)
     const scope = { among, lostLinkMs: LOST_LINK_MS }
-    const { responses } = await this.#pacer.run(() => this.#sendQuery(query, scope))
+    const { responses } = await this.#sendQuery(query, scope)
     // Edges with equal responses share one entry. The value is null if a gateway has not responded.
     return responses.flatMap(({ nodes, value: answer }) =>
       answer === null ? [] : nodes.map(node => ({ node, answer })),

@@ -9,14 +9,17 @@
  * itself. For the remaining sockets, it lets nginx try the connection.
  */
 import { constants } from 'node:fs'
-import { access, opendir, readFile, realpath } from 'node:fs/promises'
+import { access, opendir, realpath } from 'node:fs/promises'
 import { join } from 'node:path'
+import { setTimeout as pause } from 'node:timers/promises'
 import { z } from 'zod'
 import { codeOf } from '../../../../shared/os/files.ts'
 import { sendRequest } from '../../../../shared/os/http-request.ts'
 import { socketPathOf } from '../addresses.ts'
-import { type ProbeResult, probe, responds, USER_AGENT } from '../probe.ts'
+import { rootToResolve } from '../cgi-check.ts'
+import { type ProbeResult, probe, type RunProbe, statusOf, USER_AGENT } from '../probe.ts'
 import type { SiteCheck } from '../schema.ts'
+import { isListening } from './listeners.ts'
 
 /**
  * The state of a site's directory. `filled` means that it has files, or that the agent may not list
@@ -27,26 +30,34 @@ export const directoryState = z.enum(['filled', 'empty', 'missing', 'unreadable'
 export type DirectoryState = z.infer<typeof directoryState>
 
 const NGINX_TIMEOUT_MS = 1_000
-const accessAnswer = z.object({ code: z.string() })
+const accessAnswer = z.object({ code: z.string(), realPath: z.string().optional() })
+const LISTENING: ProbeResult = { passed: true, detail: 'listening' }
 /**
  * Matches the directories that `ProtectHome` and `PrivateTmp` in host/units.ts hide from the agent.
  */
 const HIDDEN_FROM_AGENT = /^\/(?:home|root|run\/user|tmp|var\/tmp)\//
 
-/**
- * Matches a line of /proc/net/unix with the flag of a listening socket, and captures its name. See
- * proc_net(5).
- */
-const LISTENING = /^\S+ \S+ \S+ 00010000 \S+ \S+ +\d+ (.+)$/gm
-
 export class ThisHost {
   readonly #fillSocket: string | null
   readonly #roots: readonly string[]
+  /** The lookups of `#realPath` that are running. */
+  readonly #resolving = new Map<string, Promise<string>>()
 
   /** @param roots the setting `sites.roots` */
   constructor(fillSocket: string | null, roots: readonly string[]) {
     this.#fillSocket = fillSocket
     this.#roots = roots
+  }
+
+  /** Like `probe`, with what this host knows about its listeners and its links. */
+  readonly probe: RunProbe = (address, check, name) => {
+    if (!check.isPassive && !check.request?.cgi) return probe(address, check, name)
+    return this.#probeCgi(address, check, name)
+  }
+
+  async #probeCgi(address: string, check: SiteCheck, name: string): Promise<ProbeResult> {
+    if (check.isPassive && (await isListening(address))) return LISTENING
+    return probe(address, await this.#withRealRoot(check), name)
   }
 
   /**
@@ -56,37 +67,54 @@ export class ThisHost {
   async checkBackend(address: string, check: SiteCheck): Promise<ProbeResult | null> {
     const path = socketPathOf(address)
     // `probe` runs the check. Its last argument is the backend's name, for the `Host` header.
-    if (path === null) return probe(address, check, address)
+    if (path === null) return this.probe(address, check, address)
 
     const code = await this.#accessError(path, constants.W_OK)
     if (code === 'EACCES') return { passed: false, detail: "nginx's user may not open the socket" }
     if (code) return { passed: false, detail: 'the socket does not exist' }
 
-    if (await mayConnect(address)) return probe(address, check, address)
+    if (await mayConnect(address)) return this.probe(address, check, address)
 
     // The agent may not open the socket. nginx could try it, but would have to send the backend a
     // request. So the kernel's list of listening sockets is searched first, and nginx is asked only
     // if the socket is not in that list.
     const listens =
-      (await isListedAsListening(path)) || (await this.#connectByNginx(path).catch(() => null))
+      (await isListening(address)) || (await this.#connectByNginx(path).catch(() => null))
     if (listens === false) return { passed: false, detail: 'connection refused' }
 
     // A listening socket passes a TCP check. The result of an HTTP check stays unknown.
-    return listens && check.path === 'tcp' ? { passed: true, detail: 'listening' } : null
+    return listens && check.path === 'tcp' ? LISTENING : null
+  }
+
+  /** Like `statusOf`. Returns null if the agent may not connect to the backend. */
+  async statusOf(address: string, check: SiteCheck): Promise<number | null> {
+    return (await mayConnect(address)) ? statusOf(address, await this.#withRealRoot(check)) : null
+  }
+
+  /** Resolves the links in the document root of a PHP check, as nginx does for each request. */
+  async #withRealRoot(check: SiteCheck): Promise<SiteCheck> {
+    const { request } = check
+    const given = rootToResolve(request?.cgi)
+    if (!given || !request?.cgi?.php) return check
+    const php = { ...request.cgi.php, root: await this.#realPath(given) }
+    return { ...check, request: { ...request, cgi: { ...request.cgi, php } } }
   }
 
   /**
-   * Checks whether a backend responds with a status below `statusLimit`. Returns null if the agent
-   * may not connect to it.
-   * @param name the backend as its pool names it
+   * Returns the path itself if it cannot be resolved in time. A network share that hangs gets only
+   * one lookup for each path.
    */
-  async responds(
-    address: string,
-    check: SiteCheck,
-    name: string,
-    statusLimit: number,
-  ): Promise<boolean | null> {
-    return (await mayConnect(address)) ? responds(address, check, name, statusLimit) : null
+  #realPath(path: string): Promise<string> {
+    const lookUp = (): Promise<string> => {
+      const real = realpath(path)
+        .catch(async () => (await this.#askNginx(path, constants.F_OK))?.realPath ?? path)
+        .catch(() => path)
+        .finally(() => this.#resolving.delete(path))
+      return Promise.race([real, pause(NGINX_TIMEOUT_MS, path, { ref: false })])
+    }
+    const result = this.#resolving.get(path) ?? lookUp()
+    this.#resolving.set(path, result)
+    return result
   }
 
   /**
@@ -106,8 +134,8 @@ export class ThisHost {
    * null if that is unknown.
    */
   async #accessError(path: string, mode: number): Promise<string | null> {
-    const nginxCode = await this.#askNginx(path, mode).catch(() => null)
-    if (nginxCode !== null) return nginxCode
+    const fromNginx = await this.#askNginx(path, mode).catch(() => null)
+    if (fromNginx !== null) return fromNginx.code
 
     // nginx has not responded, so the agent tries the path itself. If the agent can access the
     // path, nginx is assumed to have access too. If the path is missing for the agent, it is also
@@ -117,8 +145,8 @@ export class ThisHost {
     return isSure ? agentCode : null
   }
 
-  /** Lets an nginx worker call access(2) on the path, and returns the error code. */
-  async #askNginx(path: string, mode: number): Promise<string | null> {
+  /** Lets an nginx worker call access(2) and realpath(3) on the path. */
+  async #askNginx(path: string, mode: number): Promise<z.infer<typeof accessAnswer> | null> {
     if (this.#fillSocket === null) return null
     const response = await sendRequest({
       socketPath: this.#fillSocket,
@@ -126,9 +154,9 @@ export class ThisHost {
       path: '/access',
       body: JSON.stringify({ path, mode }),
       timeoutMs: NGINX_TIMEOUT_MS,
-      bytesMax: 1_000,
+      bytesMax: 10_000,
     })
-    return accessAnswer.parse(JSON.parse(response.body.toString())).code
+    return accessAnswer.parse(JSON.parse(response.body.toString()))
   }
 
   /** Whether an nginx worker can connect to the socket. Null if that is unknown. */
@@ -168,18 +196,6 @@ async function mayConnect(address: string): Promise<boolean> {
   return access(path, constants.W_OK).then(
     () => true,
     () => false,
-  )
-}
-
-/**
- * Whether the kernel lists a listening socket with this path. The list has the path that a program
- * passed to bind(2), which may be relative or go through a symbolic link. The sockets of containers
- * are not listed at all. So false does not prove that nothing listens.
- */
-async function isListedAsListening(path: string): Promise<boolean> {
-  const list = await readFile('/proc/net/unix', 'utf8').catch(() => '')
-  return [...list.matchAll(LISTENING)].some(([, name = '']) =>
-    name.startsWith('/') ? name === path : path.endsWith(join('/', name)),
   )
 }
 

@@ -9,26 +9,23 @@
  * it down.
  */
 import type { SiteFault } from '../../../model/traffic/problems.ts'
-import type { LocalChecks } from '../../pools/feature.ts'
+import type { Observations } from '../../pools/feature.ts'
 import { type Catalog, isOpenOn, type KnownBackend, type KnownPool } from '../catalog.ts'
-import type { BackendFailures } from './server-failures.ts'
+import type { BackendWatch } from './backend-watch.ts'
 
 const SERVERS_NAMED_MAX = 3
 
 /** Returns the catalog with this gateway's own health results for the backends on its host. */
-export function withLocalHealthChecks(
-  catalog: Catalog,
-  checks: Pick<LocalChecks, 'verdictOf'>,
-): Catalog {
+export function withLocalHealthChecks(catalog: Catalog, observations: Observations): Catalog {
   const changed = new Map<string, KnownPool>()
-  for (const [name, pool] of catalog.pools) {
-    const servers = pool.servers.map(server => {
-      const result = checks.verdictOf(name, server.address ?? '')
-      return result
-        ? { ...server, healthy: result.healthy, detail: result.detail, isCheckedHere: true }
-        : server
-    })
-    if (servers.some(({ isCheckedHere }) => isCheckedHere)) changed.set(name, { ...pool, servers })
+  for (const { pool: name, address, ok, cause } of observations.from('check')) {
+    const pool = changed.get(name) ?? catalog.pools.get(name)
+    if (pool === undefined) continue
+    const own = { healthy: ok, detail: cause, isCheckedHere: true }
+    const servers = pool.servers.map(each =>
+      each.address === address ? { ...each, ...own } : each,
+    )
+    changed.set(name, { ...pool, servers })
   }
   if (changed.size === 0) return catalog
   return { ...catalog, pools: new Map([...catalog.pools, ...changed]) }
@@ -43,7 +40,7 @@ export function withLocalHealthChecks(
 export function backendFaults(
   node: string,
   catalog: Catalog,
-  failures: Pick<BackendFailures, 'of'>,
+  failures: Pick<BackendWatch, 'of'>,
   poolsDown: ReadonlySet<string | undefined>,
 ): SiteFault[] {
   return [...catalog.pools].flatMap(([pool, { isOff, servers, sites }]) => {

@@ -17,8 +17,9 @@ import {
   requestLimitOf,
   type SiteBudget,
 } from '../../../model/gateways/capacity.ts'
+import type { Backend } from '../../pools/feature.ts'
 import { type Catalog, type KnownSite, passesPathCheck } from '../catalog.ts'
-import type { Backend, StartPages } from './start-pages.ts'
+import type { BackendWatch } from './backend-watch.ts'
 import type { Suspicion } from './suspicion.ts'
 import type { SiteSilences } from './unanswered.ts'
 
@@ -37,7 +38,7 @@ export interface CapacityFacts {
   /** When each site last responded, and how many visitors have given up on it since. */
   readonly unanswered: Pick<SiteSilences, 'of'>
   /** The results of the agent's own requests for `/`, the start page, to suspected backends. */
-  readonly startPages: Pick<StartPages, 'responds'>
+  readonly startPages: Pick<BackendWatch, 'responds'>
 }
 
 /** The facts without nginx's limits. */

@@ -11,12 +11,13 @@
  * such as `notFound`, and has the busiest paths and the last log lines for each outcome. The
  * *catalog* is a summary of the stored sites.
  */
+import type { Backend } from '../../pools/feature.ts'
 import type { Catalog, KnownSite } from '../catalog.ts'
 import type { Outcome } from '../collect/by-path-tally.ts'
 import type { SiteTally } from '../collect/tally.ts'
 import { type ParsedLine, parseLine } from '../requests/parse.ts'
 import { isFileFailure } from '../requests/site-cause.ts'
-import type { Backend, StartPages } from './start-pages.ts'
+import type { BackendWatch } from './backend-watch.ts'
 
 const LIMITS = {
   /**
@@ -135,10 +136,10 @@ export class LostPages {
    * Ends a streak if the agent's own request for `/` has succeeded on the streak's backend. The
    * site has then recovered, or it refuses only some queries or clients.
    */
-  applyStartPages(pages: Pick<StartPages, 'responds'>): void {
+  applyStartPages(pages: Pick<BackendWatch, 'responds'>): void {
     for (const state of this.#bySite.values()) {
       const backend = state.streak?.backend
-      if (backend && pages.responds(backend)) state.streak = null
+      if (backend && pages.responds(backend, 400)) state.streak = null
     }
   }
 

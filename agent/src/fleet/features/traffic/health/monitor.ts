@@ -17,6 +17,7 @@ import type { Cancel, Clock } from '../../../../shared/os/clock.ts'
 import { isDiskShort } from '../../../model/gateways/capacity.ts'
 import type { GatewayReport } from '../../../model/gateways/report.ts'
 import { lossByFault } from '../../../model/health/site.ts'
+import { backendHealth } from '../../../model/health/backend.ts'
 import { FURTHER, problemId } from '../../../model/problems.ts'
 import {
   FAULT_CHARS_MAX,
@@ -27,7 +28,7 @@ import {
   SITE_FAULTS_MAX,
   type SiteFault,
 } from '../../../model/traffic/problems.ts'
-import type { LocalChecks } from '../../pools/feature.ts'
+import type { Backend } from '../../pools/feature.ts'
 import type { ByPath } from '../by-path.ts'
 import {
   type Catalog,
@@ -39,6 +40,7 @@ import {
 import type { Tally } from '../collect/tally.ts'
 import type { SiteProbes } from '../probes/site-probes.ts'
 import { backendFaults, withLocalHealthChecks } from './backend-faults.ts'
+import { BackendWatch, type Checks } from './backend-watch.ts'
 import { type CapacityFacts, silentBackends } from './capacity.ts'
 import { FullDisk } from './full-disk.ts'
 import { LostPages } from './lost-pages.ts'
@@ -46,9 +48,7 @@ import { type NginxVerdict, UNKNOWN_NGINX_STATE } from './nginx-watch.ts'
 import { PathFailures } from './path-failures.ts'
 import { findSuspicions, type HealthFacts } from './problems.ts'
 import { RefusedClients } from './refused-clients.ts'
-import { BackendFailures, type Probe } from './server-failures.ts'
 import { ERROR_LIMITS, SiteErrors } from './site-errors.ts'
-import { type Backend, StartPages } from './start-pages.ts'
 import type { Suspicion } from './suspicion.ts'
 import { SiteSilences, siteFingerprint } from './unanswered.ts'
 
@@ -71,13 +71,8 @@ export interface MonitorOptions {
   usage?(): WorkerUsage | undefined
   /** Checks whether nginx is alive. */
   checkNginx(): Promise<NginxVerdict>
-  /** Tests whether a backend accepts a connection. */
-  readonly probe: Probe
-  /**
-   * This host's own health checks of backends. The field is missing if the feature for pools is
-   * off.
-   */
-  readonly localChecks?: Pick<LocalChecks, 'verdictOf' | 'askStartPage'> | undefined
+  /** The agent's probes of backends, and the table of their results. */
+  readonly checks: Checks
   /** This gateway's request counts by host name and by path. */
   readonly byPath: Pick<ByPath, 'counts'>
   /**
@@ -97,8 +92,6 @@ type IsVisible = (subject: Pick<ServingProblem, 'site' | 'pool'>) => boolean
 
 const JUDGE_MS = 1_000
 const PROBE_MS = 2_000
-const START_PAGE_MS = 3_000
-const EDGE_PROBE_MS = 20_000
 /** The maximum number of problems listed for each alert. The rest become one summary entry. */
 export const LISTED_MAX = 10
 /**
@@ -114,6 +107,8 @@ export class Monitor {
   problems: readonly ServingProblem[] = []
   /** This gateway's input to the verdict on each site. */
   faults: ReportedFaults = {}
+  /** Finds the backends on which requests keep failing. */
+  readonly backends: BackendWatch
   readonly #options: MonitorOptions
   /**
    * Finds the sites with a high error rate.
@@ -123,17 +118,8 @@ export class Monitor {
   readonly #pathFailures: PathFailures
   /** Finds the sites whose visitors give up waiting. */
   readonly #unanswered = new SiteSilences()
-  /** Finds the backends on which requests keep failing. */
-  readonly #backendFailures = new BackendFailures()
-  /** Requests `/` from suspected backends, and remembers the results. */
-  readonly #startPages: StartPages
   /** Finds the sites whose pages used to work, but now get 403 or 404. */
   readonly #lostPages = new LostPages()
-  /**
-   * The start pages of the backends that `#lostPages` suspects. For these requests, a 4xx status
-   * counts as a failure too. For `#startPages`, only a 5xx status does.
-   */
-  readonly #lostStartPages: StartPages
   readonly #refusedClients = new RefusedClients()
   readonly #fullDisk = new FullDisk()
   /** The last second with a request, by pool. */
@@ -150,13 +136,7 @@ export class Monitor {
   constructor(options: MonitorOptions) {
     this.#options = options
     this.#pathFailures = new PathFailures(options.byPath)
-    const startPagesFailingFrom = (status: number) =>
-      new StartPages(
-        async (pool, address) =>
-          (await options.localChecks?.askStartPage(pool, address, status)) ?? null,
-      )
-    this.#startPages = startPagesFailingFrom(500)
-    this.#lostStartPages = startPagesFailingFrom(400)
+    this.backends = new BackendWatch(options.checks, options.clock, options.isEdge)
   }
 
   get nginx(): NginxState {
@@ -169,7 +149,7 @@ export class Monitor {
 
   /** Starts the periodic tasks. A task is skipped while its previous run is still going on. */
   start(): Cancel {
-    const { clock, isEdge } = this.#options
+    const { clock } = this.#options
     const repeat = (ms: number, task: () => Promise<void>): Cancel => {
       let isRunning = false
       const run = (): void => {
@@ -186,8 +166,6 @@ export class Monitor {
       repeat(JUDGE_MS, () => this.evaluate()),
       repeat(PROBE_MS, () => this.checkNginx()),
       repeat(PROBE_MS, () => this.probeSites()),
-      repeat(isEdge ? EDGE_PROBE_MS : PROBE_MS, () => this.probeBackends()),
-      repeat(isEdge ? EDGE_PROBE_MS : START_PAGE_MS, () => this.askStartPages()),
     ]
     return () => {
       for (const stop of stops) stop()
@@ -214,43 +192,45 @@ export class Monitor {
       this.#refusedClients.add(site, second, tally)
       this.#fullDisk.add(site, second, tally, catalog.sites.get(site)?.buffersResponses ?? false)
     }
+    this.#addAttempts(pools, second, catalog)
+  }
+
+  #addAttempts(pools: Tally['pools'], second: number, catalog: Catalog): void {
     // `side` is the pool to which nginx sent the requests. That may be a canary pool.
     for (const { side: pool, servers } of pools) {
-      if (!catalog.pools.has(pool)) continue
+      const known = catalog.pools.get(pool)
+      if (known === undefined) continue
       this.#lastRequestAt.set(pool, second)
-      for (const [address, counts] of servers)
-        this.#backendFailures.add({ pool, address }, second, counts)
+      // Only the backends that the pool lists are ever probed.
+      for (const { address } of known.servers) {
+        const counts = servers.get(address ?? '')
+        if (address && counts) this.backends.add({ pool, address }, second, counts)
+      }
     }
+    // `site logs --follow` needs the cause of a failed connection at once.
+    this.backends.planConnects()
   }
 
   async checkNginx(): Promise<void> {
     this.#nginx = await this.#options.checkNginx()
   }
 
-  probeBackends(): Promise<void> {
-    return this.#backendFailures.probe(this.#options.probe, this.#second())
-  }
-
-  /** Requests `/` from all suspected backends, and passes the results to the detectors. */
-  async askStartPages(): Promise<void> {
-    // A site is silent if it has not responded for a while, and its visitors give up waiting.
+  /** Passes the results of start pages to the detectors, and plans the next probes of backends. */
+  #followUpSuspects(): void {
+    const { backends } = this
+    const failsStartPage = (backend: Backend): boolean => backends.responds(backend) === false
+    this.#lostPages.applyStartPages(backends)
+    // A site is silent if it has not responded for a while, and its visitors give up waiting. If
+    // one of its start pages fails too, the site stays suspected even without visitors.
     const silent = silentBackends(this.#capacityFacts())
-    const suspects = [...this.#backendFailures.suspects(), ...[...silent.values()].flat()]
-    const inIdlePools = this.#sameBackendsInIdlePools(suspects)
-    await Promise.all([
-      this.#startPages.ask([...suspects, ...inIdlePools]),
-      this.#lostStartPages.ask(this.#lostPages.suspects()),
-    ])
+    for (const [site, ofSite] of silent)
+      if (ofSite.some(failsStartPage)) this.#unanswered.confirm(site, this.#second())
 
-    this.#lostPages.applyStartPages(this.#lostStartPages)
-    for (const backend of inIdlePools)
-      if (this.#startPages.responds(backend) === false)
-        this.#backendFailures.addFailedPage(backend, this.#second())
-    this.#backendFailures.applyStartPages(this.#startPages, this.#second())
-    // If a start page of a silent site fails too, the site stays suspected even without visitors.
-    for (const [site, backends] of silent)
-      if (backends.some(backend => this.#startPages.responds(backend) === false))
-        this.#unanswered.confirm(site, this.#second())
+    const suspects = [...backends.suspects(), ...[...silent.values()].flat()]
+    const inIdlePools = this.#sameBackendsInIdlePools(suspects)
+    for (const backend of inIdlePools.filter(failsStartPage)) backends.addUnvisited(backend)
+    backends.planPages([...suspects, ...inIdlePools, ...this.#lostPages.suspects()])
+    backends.planConnects()
   }
 
   /**
@@ -259,7 +239,7 @@ export class Monitor {
    * pools, and the monitor requests the start page for them too.
    */
   #sameBackendsInIdlePools(suspects: readonly Backend[]): Backend[] {
-    const failing = suspects.filter(backend => this.#startPages.responds(backend) === false)
+    const failing = suspects.filter(backend => this.backends.responds(backend) === false)
     if (failing.length === 0) return []
     const addresses = new Set(failing.map(({ address }) => address))
     const suspected = new Set(suspects.map(({ pool }) => pool))
@@ -277,9 +257,9 @@ export class Monitor {
 
   /** Evaluates all findings, and updates `problems`. */
   async evaluate(): Promise<void> {
-    const { clock, localChecks } = this.#options
+    const { clock, checks } = this.#options
     const stored = await this.#options.catalog()
-    const catalog = localChecks ? withLocalHealthChecks(stored, localChecks) : stored
+    const catalog = withLocalHealthChecks(stored, checks.observations)
     const now = clock.now()
     const second = this.#second()
 
@@ -294,13 +274,14 @@ export class Monitor {
     if (this.#options.isCurrent()) this.#hadNewestRulesAt = now
 
     // Forget the backends that are no longer watched, and the pools that have become idle.
-    this.#backendFailures.forget(second, (pool, address) =>
+    this.backends.forget(({ pool, address }) =>
       (catalog.pools.get(pool)?.servers ?? []).some(
         server => server.address === address && this.#isWatched(server),
       ),
     )
     for (const [pool, last] of this.#lastRequestAt)
       if (last < second - ERROR_LIMITS.secondsMax) this.#lastRequestAt.delete(pool)
+    this.#followUpSuspects()
 
     this.#pathFailures.examineDueSites(second)
     const siteErrors = this.#siteErrors.failing(second)
@@ -312,6 +293,7 @@ export class Monitor {
     const facts: HealthFacts = {
       ...this.#capacityFacts(),
       hasNewestRules: now - this.#hadNewestRulesAt < STALE_RULES_GRACE_MS,
+      isBehind: checks.scheduler.isBehind,
       nginx: this.#nginx,
       rules,
       siteErrors,
@@ -320,7 +302,7 @@ export class Monitor {
       refusing: this.#refusedClients.failing(second, catalog),
       shortOfDisk: this.#fullDisk.failing(second, this.#diskSpace(rules)),
       unreachable: this.siteProbes?.unreachable(now) ?? new Map(),
-      failures: this.#backendFailures,
+      failures: this.backends,
       hasRecentRequests: pool => this.#lastRequestAt.has(pool),
     }
     const lasting = this.#lastingOf(findSuspicions(facts), now)
@@ -353,11 +335,9 @@ export class Monitor {
     const showsRecoveryByCheck = (pool: string, { address, healthy }: KnownBackend): boolean => {
       // A failure `isConfirmed` if the agent's own test has failed too, and `isUnanswered` if some
       // requests got no response.
-      const failure = this.#backendFailures.of(pool, address)
+      const failure = this.backends.of(pool, address)
       if (healthy === false || failure?.isConfirmed) return true
-      return Boolean(
-        address && failure?.isUnanswered && this.#startPages.responds({ pool, address }),
-      )
+      return Boolean(address && failure?.isUnanswered && this.backends.responds({ pool, address }))
     }
     return !site.pools.some(pool =>
       this.catalog.pools.get(pool)?.servers.some(server => showsRecoveryByCheck(pool, server)),
@@ -371,17 +351,17 @@ export class Monitor {
       second: this.#second(),
       usage: this.#options.usage?.(),
       unanswered: this.#unanswered,
-      startPages: this.#startPages,
+      startPages: this.backends,
     }
   }
 
   /** Returns the backends that fail this gateway's own health check, or its visitors' requests. */
   failingServers(): FailingBackend[] {
+    const { observations } = this.#options.checks
     return [...this.catalog.pools].flatMap(([pool, { servers }]) =>
-      servers.flatMap(({ address, healthy, detail, isCheckedHere }) => {
-        const cause =
-          isCheckedHere && !healthy ? detail : this.#backendFailures.of(pool, address)?.cause
-        return cause && address ? { pool, address, cause } : []
+      servers.flatMap(({ address }) => {
+        const { state, cause } = backendHealth(observations.of(pool, address))
+        return state === 'failing' && address ? { pool, address, cause } : []
       }),
     )
   }
@@ -423,7 +403,7 @@ export class Monitor {
     const poolsDown = new Set(withAlert('RaftNginxPoolDown').map(({ pool }) => pool))
     const openSites = () => [...catalog.sites].filter(([, site]) => isOpenOn(id, site))
     const faults = [
-      ...backendFaults(id, catalog, this.#backendFailures, poolsDown),
+      ...backendFaults(id, catalog, this.backends, poolsDown),
       ...suspicions.flatMap(({ fault, site }) => {
         if (fault === undefined) return []
         return site ? { ...fault, site } : openSites().map(([name]) => ({ ...fault, site: name }))

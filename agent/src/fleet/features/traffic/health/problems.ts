@@ -26,11 +26,11 @@ import { DISK_FULL, SITE_ERRORS } from '../../../model/sites/problems.ts'
 import { type KnownBackend, type KnownPool, passesPathCheck } from '../catalog.ts'
 import type { SiteProbeFailures } from '../probes/site-probes.ts'
 import { backendCausesText } from './backend-faults.ts'
+import type { BackendWatch } from './backend-watch.ts'
 import { type CapacityFacts, capacitySuspicions, connectionsBySite } from './capacity.ts'
 import type { LostPagesState } from './lost-pages.ts'
 import type { NginxVerdict } from './nginx-watch.ts'
 import type { PathFailure } from './path-failures.ts'
-import type { BackendFailures } from './server-failures.ts'
 import type { ErrorRate } from './site-errors.ts'
 import type { Suspicion } from './suspicion.ts'
 
@@ -40,6 +40,8 @@ export interface HealthFacts extends Omit<CapacityFacts, 'budget'> {
    * may be outdated.
    */
   readonly hasNewestRules: boolean
+  /** Whether the agent's probes of backends start seconds late. */
+  readonly isBehind: boolean
   readonly nginx: NginxVerdict
   /** This gateway's report on which rules nginx has loaded. Null if there are no sites. */
   readonly rules: GatewayReport | null
@@ -55,7 +57,7 @@ export interface HealthFacts extends Omit<CapacityFacts, 'budget'> {
   /** For each affected site, the failures of the agent's test connections to its own nginx. */
   readonly unreachable: ReadonlyMap<string, SiteProbeFailures>
   /** The backends on which this gateway's latest requests have failed. */
-  readonly failures: Pick<BackendFailures, 'of'>
+  readonly failures: Pick<BackendWatch, 'of'>
   /** Whether visitors have recently sent requests to this pool. */
   hasRecentRequests(pool: string): boolean
 }
@@ -113,7 +115,15 @@ export function findSuspicions(facts: HealthFacts): Suspicion[] {
     ...capacityProblems.filter(({ fault }) => !fault),
     ...bySite.values(),
     ...notServed(facts),
+    ...checksBehind(facts),
   ]
+}
+
+function checksBehind({ node, isBehind }: HealthFacts): Suspicion[] {
+  if (!isBehind) return []
+  const detail = `the agent of ${node} is behind with its health checks, so it notices a failed backend late`
+  const remedy = `Give ${node} more CPU time or memory, or check less often: "raft-nginx pool set POOL --check PATH --check-interval 5s"`
+  return [{ alert: 'RaftNginxChecksBehind', detail, remedy }]
 }
 
 function nginxDown({ node, nginx: { state, cause } }: HealthFacts): Suspicion[] {

@@ -14,6 +14,7 @@ import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
 import { codeOf } from '../../../../shared/os/files.ts'
 import { type HttpRequest, openRequest, readResponse } from '../../../../shared/os/http-request.ts'
 import { PROBE_PATH, type ProbeSocket, probeResponse } from '../../../compiler/site-probe.ts'
+import { atDeadline, deadlineIn } from '../../pools/feature.ts'
 import { BROKEN_OFF, PROBE_TIMEOUT_MS, requestPage } from './page.ts'
 import { PROBE_ADDRESS } from './targets.ts'
 
@@ -91,7 +92,9 @@ async function checkOverNewConnection(
   findFailure: (connection: Socket, signal: AbortSignal) => Promise<string | null>,
 ): Promise<string | null> {
   const connection = connect({ host: socket.address, port: socket.port, ...source }).unref()
-  const signal = AbortSignal.timeout(PROBE_TIMEOUT_MS)
+  const timeout = new AbortController()
+  const { signal } = timeout
+  const cancelTimeout = atDeadline(deadlineIn(PROBE_TIMEOUT_MS), () => timeout.abort())
   connection.on('error', () => {})
   try {
     await once(connection, 'connect', { signal })
@@ -102,6 +105,7 @@ async function checkOverNewConnection(
     if (signal.aborted) return `nginx does not respond in ${PROBE_TIMEOUT_MS / 1000} s`
     return CAUSES[codeOf(error) ?? ''] ?? messageOf(error).trim().slice(0, CAUSE_CHARS_MAX)
   } finally {
+    cancelTimeout()
     connection.destroy()
   }
 }

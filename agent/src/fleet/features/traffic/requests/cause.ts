@@ -7,7 +7,7 @@
  */
 import type { Site } from '../../../model/sites/site.ts'
 import type { Outcome } from '../collect/by-path-tally.ts'
-import type { ConnectCheck } from './connect-checks.ts'
+import type { ConnectCheck } from '../health/backend-watch.ts'
 import type { Attempt, ParsedLine } from './parse.ts'
 import { causeInSite } from './site-cause.ts'
 

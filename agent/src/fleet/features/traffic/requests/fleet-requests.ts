@@ -29,10 +29,10 @@ import {
 import { type ByPath, rankedBy } from '../by-path.ts'
 import type { Catalog, KnownSite } from '../catalog.ts'
 import { isError } from '../collect/by-path-tally.ts'
+import type { BackendWatch } from '../health/backend-watch.ts'
 import { silenceText, toQueryString } from '../peers.ts'
 import { CallerView } from '../view.ts'
 import { causeOf } from './cause.ts'
-import type { ConnectChecks } from './connect-checks.ts'
 import { parseLine } from './parse.ts'
 import {
   matchesFilters,
@@ -50,7 +50,7 @@ export interface FleetRequestsOptions {
   readonly gather: Gather
   readonly recent: RecentLines
   /** The results of the agent's test connections to failing backends. */
-  readonly connectChecks: Pick<ConnectChecks, 'at'>
+  readonly monitor: { readonly backends: Pick<BackendWatch, 'connectAt'> }
   /** The request counts of the last hour, by path. */
   readonly byPath: ByPath
   /**
@@ -179,11 +179,11 @@ export class FleetRequests {
     view: CallerView,
     site: KnownSite | undefined,
   ): LoggedRequest {
-    const { gather, recent, connectChecks } = this.#options
+    const { gather, recent, monitor } = this.#options
     const line = parseLine(text)
     const { time, client, method, name, path, status, duration, bytes } = line
     const last = line.attempts.at(-1)
-    const checkOf = (backend: string) => connectChecks.at(backend, time)
+    const checkOf = (backend: string) => monitor.backends.connectAt(backend, time)
     const mayUseTls = site?.hasTlsBackends ?? true
     // The site's settings help to explain a failure, but only if they have not changed since the
     // request. `siteIndex` was the log index of the site's last change at that time.
