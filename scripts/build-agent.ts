@@ -5,6 +5,7 @@
 
 import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
+import { inspect } from 'node:util'
 import { build, type Plugin } from 'esbuild'
 import { ENTRY_POINTS, PACKAGE_ROOT, sourceOf } from '../agent/src/shared/os/package-files.ts'
 import { buildUi } from './build-ui.ts'
@@ -25,13 +26,35 @@ const ownSources: Plugin = {
     }),
 }
 
+/** Replaces a module `*.built.ts` by the values of its exports, which must be plain data. */
+const builtValues: Plugin = {
+  name: 'built values',
+  setup: bundler =>
+    bundler.onLoad({ filter: /\.built\.ts$/ }, async ({ path }) => {
+      const whole = {
+        depth: null,
+        maxArrayLength: null,
+        maxStringLength: null,
+        breakLength: Infinity,
+      }
+      const lines = Object.entries(await import(path)).map(
+        ([name, value]) => `export const ${name} = ${inspect(value, whole)}`,
+      )
+      return { contents: lines.join('\n'), loader: 'js' }
+    }),
+}
+
 /** Users import this entry point, and may bundle it, so it stays an ordinary ES module. */
 const AUTHOR = 'machine/author'
 const PROGRAMS = ENTRY_POINTS.filter(name => name !== AUTHOR)
 /** The modules that a start of the command line, the compiler or the agent loads. */
-const WARM = ['cli/program', 'cli/short-programs', 'cli/compiler-program', 'agent'].map(
-  name => `agent/src/main/${name}.ts`,
-)
+const WARM = [
+  'cli/program',
+  'cli/short-programs',
+  'cli/compiler-program',
+  'agent',
+  'fleet-features',
+].map(name => `agent/src/main/${name}.ts`)
 
 const FOR_NODE = {
   absWorkingDir: PACKAGE_ROOT,
@@ -69,7 +92,7 @@ const { outputFiles, metafile } = await build({
     '@aws-sdk/client-s3': '@aws-sdk/client-s3/dist-es/index.js',
   },
   inject: ['scripts/packaging/node-globals.ts'],
-  plugins: [ownSources, providedByLoader(Object.keys(modules.metafile.inputs))],
+  plugins: [builtValues, ownSources, providedByLoader(Object.keys(modules.metafile.inputs))],
 })
 const chunks = await Promise.all(
   outputFiles.map(async ({ path, text }) => ({ path, contents: await asScript(path, text) })),

@@ -4,15 +4,14 @@ import { setMaxListeners } from 'node:events'
 import { rm } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import { optimizeEarly, whenStoreIsUsed } from '../shared/os/early-optimization.ts'
-import { operatorsFileOf } from '../shared/os/operators-file.ts'
 import { notedFilePath } from '../shared/os/sockets.ts'
 import { runAsAgent } from '../shared/os/user-code.ts'
+import { accessOptionsOf } from '../store/boundary/access-options.ts'
+import { FleetChild } from '../store/boundary/fleet-child.ts'
 import type { Config } from '../store/config/config.ts'
-import { reservedPrefixOf } from '../store/config/config.ts'
 import { isEdge } from '../store/config/tree.ts'
 import { operatorCertificateSource } from '../store/features/enrolment/feature.ts'
 import type { Agent } from '../store/features/feature.ts'
-import { HostUsers } from '../store/http/host-users.ts'
 import { startHttp } from '../store/http/server.ts'
 import { BUILT_IN_MACHINES } from '../store/machine/built-in-names.ts'
 import { type Leadership, Signs } from '../store/nginx/signs.ts'
@@ -21,17 +20,22 @@ import { sendToOperatorPort } from '../store/platform/agent-client.ts'
 import { Gather } from '../store/platform/gather/gather.ts'
 import { catchUp, hasRelay } from './catch-up.ts'
 import { startAsEdge } from './edge.ts'
-import { mountFeatures, startFeatures } from './features.ts'
+import { FLEET_OUTLINE } from './fleet-outline.built.ts'
 import { startMember } from './member.ts'
 import { surviveUsersErrors, version } from './process.ts'
 import { collectProcessMetrics } from './process-metrics.ts'
 import type { Process } from './running-node.ts'
+import { type Mounted, mountStore, startStore } from './store-features.ts'
+import { memoryReadsStateOf, storeOffersOf } from './store-offers.ts'
 
 /** Requests that are unanswered this long after the signal are given up. */
 const FINISH_TIMEOUT_MS = 1_400
 
 /** The process exits after this time even if stopping hangs. */
 const STOP_TIMEOUT_MS = 1_800
+
+/** So that `/status` is complete from the first response on. A fleet that takes longer does not keep the store from serving. */
+const FLEET_START_MS = 3_000
 
 export async function runAgent(config: Config, { clock, logger, reach }: Process): Promise<void> {
   if (!BUILT_IN_MACHINES.some(name => name === config.machine)) surviveUsersErrors(logger)
@@ -62,7 +66,7 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
     logger,
     stopping: stopping.signal,
   }
-  const mounted = mountFeatures(await startFeatures(agent), core.edge !== null)
+  const mounted = await startHalves(agent)
   const lateSocket = (await hasRelay(config)) ? config.server.socket : null
   const http = await startHttp({
     ...running.http,
@@ -70,20 +74,15 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
     node: core.clientNode,
     edge: core.edge && config.tree,
     edgesBelow: level => core.roster.namesBelow(level),
-    startsSecure: config.secure,
-    reservedPrefix: reservedPrefixOf(config),
-    gatewayAccess: config.structure.gatewayAccess,
-    hostUsers: new HostUsers(operatorsFileOf(config.file)),
+    ...accessOptionsOf(config),
+    openApi: async () => (await import('./openapi.built.ts')).OPEN_API,
     acknowledged,
     forwardsWrites: forwarder !== null,
     server: lateSocket === null ? config.server : { ...config.server, socket: null },
-    limits: config.limits,
     version,
     log: logger,
     sendToAgent: core.peers.send,
     operatorCertificate: operatorCertificateSource(config),
-    peerInsecure: config.peersOpen,
-    allowedPages: config.allowedPages,
   })
   const showSigns = () => signsOf(agent, forwarder !== null)
   let signs = lateSocket === null ? showSigns() : null
@@ -104,6 +103,21 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
   await catchUp(() => core.node.status())
   await http.openSocket(lateSocket)
   if (!stopping.signal.aborted) signs = showSigns()
+}
+
+async function startHalves(agent: Omit<Agent, 'fleet'>): Promise<Mounted> {
+  if (agent.edge) {
+    const { mountFeatures, startFeatures } = await import('./features.ts')
+    return mountFeatures(await startFeatures(agent), true)
+  }
+  const fleet = new FleetChild(agent)
+  const services = await startStore({ ...agent, fleet })
+  fleet.start({
+    offers: storeOffersOf(agent, services),
+    memoryReadsState: () => memoryReadsStateOf(services),
+  })
+  await fleet.firstStart(FLEET_START_MS)
+  return mountStore(services, { features: fleet.mount(FLEET_OUTLINE) }, false)
 }
 
 function acknowledgedWritesOf(

@@ -6,7 +6,7 @@
  * 1. the configuration (`config/`)
  * 2. the node, which repairs a damaged disk: a member's with Raft (`main/member.ts`), or an edge's (`main/edge.ts`)
  * 3. the forwarder, on which nginx sends writes to the leader
- * 4. the features (`main/features.ts`), and the HTTP server with their routes (`http/`)
+ * 4. the store's features (`main/store-features.ts`), the fleet (`main/fleet-main.ts`), and the HTTP server with the routes of both (`http/`)
  * 5. with the setting `join`: requests to the agents of the cluster to add this node
  * 6. if a relay serves nginx meanwhile: the socket for nginx, once the node has caught up (`main/catch-up.ts`)
  *
@@ -17,14 +17,13 @@
  */
 
 import { setDefaultResultOrder } from 'node:dns'
-import { pino } from 'pino'
 import { SystemClock } from '../shared/os/clock.ts'
 import { createFilesPrivately } from '../shared/os/files.ts'
 import { growHeapWhileBusy, saveMemory } from '../shared/os/heap-growth.ts'
-import { journalHooks } from '../shared/os/journal.ts'
 import { sqliteDriverProblem } from '../shared/os/sqlite-driver.ts'
 import { feedWatchdog } from '../shared/os/watchdog.ts'
 import { isEdge } from '../store/config/tree.ts'
+import { agentLogger } from './agent-logger.ts'
 import { configFromCommandLine, errorMessage, plannedCrash } from './process.ts'
 
 void main()
@@ -35,11 +34,7 @@ async function main(): Promise<void> {
   // The agent listens on the first address of a name, such as localhost. nginx connects to the IPv4 one.
   setDefaultResultOrder('ipv4first')
   const reach = plannedCrash()
-  const logger = pino({
-    level: config.log.level,
-    hooks: journalHooks(),
-    base: { node: config.nodeId },
-  })
+  const logger = agentLogger(config)
   const driverProblem = sqliteDriverProblem()
   if (driverProblem !== null) logger.error(driverProblem)
   feedWatchdog(logger, { isPatient: !['sqlite-kv', 'level-kv'].includes(config.machine) })

@@ -2,16 +2,23 @@
 
 import type { StoreOffers } from '../store/boundary/offers.ts'
 import { type KeyFileAgent, obtainKey } from '../store/features/key-file/feature.ts'
-import type { Recorder } from '../store/features/recorder/feature.ts'
 import { addToKeyFile, ownKey, StoreKey } from '../store/platform/key-file.ts'
+import type { StoreServices } from './store-features.ts'
 
-export function storeOffersOf(agent: KeyFileAgent, recorder: () => Recorder): StoreOffers {
+export function storeOffersOf(
+  agent: KeyFileAgent,
+  { recorder }: Required<StoreServices>,
+): StoreOffers {
   const { keyFile } = agent.config.certificates
   return {
     ownKey: async () => (await ownKey(keyFile)).line(),
     addKey: line => addToKeyFile(keyFile, new StoreKey(line)),
     obtainKey: id => obtainKey(agent, id),
-    ownReport: after => recorder().report(after),
-    absences: () => recorder().absences,
+    ownReport: after => recorder.report(after),
+    absences: () => recorder.absences,
   }
+}
+
+export function memoryReadsStateOf({ edgeReads }: StoreServices): string | null {
+  return edgeReads?.status().state ?? null
 }

@@ -180,7 +180,9 @@ const RULES: Readonly<Record<string, string>> = {
     constantIn('fleet/features/proxies', 'PREFIX_BITS_MIN'),
   ),
   'findings that `rules check` names': count(constantIn('fleet/model/rules', 'FINDINGS_MAX')),
-  'rules of one kind with a metric series each': count(constantIn('features', 'SERIES_PER_KIND')),
+  'rules of one kind with a metric series each': count(
+    constantIn('fleet/features', 'SERIES_PER_KIND'),
+  ),
   '`rules compile` waits for one gateway': time(
     constantIn('fleet/model/gateways', 'COMPILE_MS_MAX'),
   ),

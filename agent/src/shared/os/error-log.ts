@@ -8,7 +8,7 @@ const ERROR_CHARS_MAX = 4_000
 
 export type ErrorLog = (error: unknown, message: string) => void
 
-/** Logs errors of a user's queries and routes. The field `omitted` counts those since the last line. */
+/** Logs errors that may come again and again, such as those of a user's queries. The field `omitted` counts those since the last line. */
 export function createErrorLog(logger: Logger): ErrorLog {
   const allowance = new Allowance(LINES, performance)
   let omitted = 0

@@ -22,6 +22,7 @@ const SOURCES = {
   'machine/sqlite/checkpoint-worker': 'store/machine/sqlite/checkpoint-worker',
   'machine/sqlite/snapshot-worker': 'store/machine/sqlite/snapshot-worker',
   'main/apply-worker': 'main/apply-worker',
+  'main/fleet': 'main/fleet-main',
   'main/job-worker': 'main/job-worker',
 } as const
 

@@ -1,7 +1,7 @@
 /** Calls of functions that may be in another process. */
 
 type Callable = (...args: never[]) => unknown
-type Arguments<Function> = Function extends (...args: infer Given) => unknown ? Given : never
+export type Arguments<Function> = Function extends (...args: infer Given) => unknown ? Given : never
 type Result<Function> = Function extends (...args: never[]) => infer Value ? Awaited<Value> : never
 
 /** Functions by name. */

@@ -49,6 +49,8 @@ export interface Api {
   readonly plugin: Plugin | null
   readonly features: readonly MountedFeature[]
   readonly routes: RouteTable
+  /** Loads the OpenAPI document that the build has made, as JSON. Null: `routes` has all that it is made from. */
+  readonly openApi: (() => Promise<string>) | null
   readonly limits: HttpLimits
   /** for request bodies, each from its first byte to the end of the response */
   readonly bodyBudget: MemoryBudget
@@ -102,7 +104,7 @@ export interface MountedFeature {
     readonly of: (request: Pick<Exchange, 'incoming' | 'caller'>) => object | null
   } | null
   readiness(): { readonly name: string; readonly ready: boolean; readonly detail: string } | null
-  metrics(into: Metrics): void
+  metrics(into: Metrics): void | Promise<void>
 }
 
 export interface RequestTracer {

@@ -36,6 +36,11 @@ export class HostUsers {
     return this.#bySocket.get(socket) ?? null
   }
 
+  /** Records a user whom another process has identified. */
+  assume(socket: Socket, user: HostUser): void {
+    this.#bySocket.set(socket, user)
+  }
+
   /** Finds out who has opened a connection from this host. Never rejects. */
   async identify(socket: Socket): Promise<void> {
     const uid = await this.#owners.ofOtherEnd(socket)

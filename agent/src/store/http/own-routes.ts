@@ -3,7 +3,7 @@ import { z } from 'zod'
 import { type Handler, statusOrNull } from './exchange.ts'
 import { openApi } from './openapi.ts'
 import { THROUGH_GATEWAY } from './operation.ts'
-import { refusalReply, refuse } from './reply.ts'
+import { contentReply, noStore, refusalReply, refuse } from './reply.ts'
 import { fallback, type RouteOf, route } from './route.ts'
 
 const notFound: Handler = async api =>
@@ -24,7 +24,10 @@ export const OWN_ROUTES: readonly RouteOf<unknown>[] = [
     },
     responses: THROUGH_GATEWAY,
     examples: [{ name: 'the document', status: 200 }],
-    handle: (_none, { api }) => openApi(api),
+    async handle(_none, { api }) {
+      const text = (await api.openApi?.()) ?? JSON.stringify(openApi(api))
+      return noStore(contentReply({ type: 'application/json', text }, api.node.status()))
+    },
   }),
   // `listener.ts` passes these to the plugin. Its cluster has no keys, and so no tokens.
   fallback(/^\/fsm\//, { name: 'fsm', permission: 'open' }),

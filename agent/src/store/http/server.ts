@@ -28,46 +28,25 @@ import { setMaxListeners } from 'node:events'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo, ListenOptions, Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import type { Logger } from '../../shared/lib/logger.ts'
 import { useDirectIo, verifyDirectIo } from '../../shared/os/direct-io.ts'
 import { clearSocketPath, listen, parseHostPort } from '../../shared/os/sockets.ts'
-import { ChangeFeed } from '../machine/kv/change-feed.ts'
 import type { AcknowledgedWrites } from '../platform/acknowledged-writes.ts'
-import type { SendToAgent } from '../platform/agent-client.ts'
-import { Ledger } from '../platform/ledger.ts'
 import type { NodeId } from '../raft/types.ts'
-import { type PeerJudge, PeerSockets } from './access.ts'
+import type { PeerJudge } from './access.ts'
+import { type ApiOptions, apiOf } from './api.ts'
 import { Connections } from './connections.ts'
 import type { Api } from './exchange.ts'
 import { startFastPath } from './fast/fast-path.ts'
-import { HostUsers } from './host-users.ts'
-import { HttpMetrics } from './http-metrics.ts'
-import { HTTP_LIMITS, type HttpLimits } from './limits.ts'
+import type { HttpLimits } from './limits.ts'
 import { createListener, type Listener } from './listener.ts'
 import { answerMalformedRequests } from './malformed-requests.ts'
-import { MemoryBudget } from './memory-budget.ts'
 import { type OperatorCertificate, tlsAcceptor } from './operator-tls.ts'
 import { type Listening, shutDown } from './shutdown.ts'
 import { routeTable } from './target.ts'
 
-/** `Api` in `exchange.ts` explains the fields that both have. */
-export interface HttpOptions extends Pick<Api, 'node' | 'features' | 'acl'> {
-  /** Default null: a cluster that stores keys. */
-  readonly plugin?: Api['plugin']
-  /** Default: one that reports no changes. */
-  readonly changeFeed?: Api['changeFeed']
-  /** Default false. */
-  readonly forwardsWrites?: boolean
+export interface HttpOptions extends ApiOptions {
   /** For the writes that come through `server.socket`. Default null. */
   readonly acknowledged?: AcknowledgedWrites | null
-  /** The settings of an edge. Default: this node is a member. */
-  readonly edge?: { readonly writes: boolean } | null
-  /** Default null. */
-  readonly reservedPrefix?: Api['reservedPrefix']
-  /** Default false. */
-  readonly gatewayAccess?: boolean
-  /** Default: root has named nobody. */
-  readonly hostUsers?: HostUsers
   readonly server: {
     /** `host:port` for operators and the nginx of other nodes; port 0 chooses a free one, no host means all interfaces */
     readonly listen: string
@@ -75,28 +54,10 @@ export interface HttpOptions extends Pick<Api, 'node' | 'features' | 'acl'> {
     readonly socket: string | null
     readonly socketMode: number
   }
-  /** Replaces some of `HTTP_LIMITS`. */
-  readonly limits: Partial<HttpLimits>
-  readonly version: string
-  readonly log: Logger
-  /** Sends a request to another agent over an authenticated connection. Default null: agents are not authenticated. */
-  readonly sendToAgent?: SendToAgent | null
-  /** Setting `secure`. Default false. */
-  readonly startsSecure?: boolean | 'basic'
   /** For TLS on the TCP port, which needs `fast`. Default null: plain HTTP only. */
   readonly operatorCertificate?: OperatorCertificate | null
-  /** Setting `peer_insecure`: who reaches the TCP port may change the cluster without a token. Default false. */
-  readonly peerInsecure?: boolean
-  /** Default null. */
-  readonly tracer?: Api['tracer']
-  /** Default null. */
-  readonly clientRequests?: Api['clientRequests']
-  /** Default: none. */
-  readonly allowedPages?: Api['allowedPages']
   /** Default true. False: Node's HTTP server reads all connections. For tests and measurements. */
   readonly fast?: boolean
-  /** Default: there are no edges. */
-  readonly edgesBelow?: Api['edgesBelow']
 }
 
 export interface HttpServer {
@@ -128,7 +89,8 @@ export async function startHttp(options: HttpOptions): Promise<HttpServer> {
   const closes = new AbortController()
   const closed = new AbortController()
   setMaxListeners(0, closes.signal, closed.signal)
-  const api = apiOf(options, { closing: closes.signal, closed: closed.signal })
+  const routes = routeTable(options.features.flatMap(feature => feature.routes))
+  const api = apiOf(options, { routes, closing: closes.signal, closed: closed.signal })
   const { limits } = api
   const connections = new Connections()
   const closing = (): boolean => closes.signal.aborted
@@ -197,40 +159,6 @@ export async function startHttp(options: HttpOptions): Promise<HttpServer> {
   } catch (error) {
     await close()
     throw error
-  }
-}
-
-function apiOf(options: HttpOptions, signals: Pick<Api, 'closing' | 'closed'>): Api {
-  const { node, features, acl, version, log, sendToAgent = null, peerInsecure = false } = options
-  const limits = { ...HTTP_LIMITS, ...options.limits }
-  return {
-    node,
-    ledger: new Ledger(node, undefined, options.startsSecure),
-    edgesBelow: options.edgesBelow ?? (() => []),
-    plugin: options.plugin ?? null,
-    features,
-    routes: routeTable(features.flatMap(({ routes }) => routes)),
-    changeFeed: options.changeFeed ?? new ChangeFeed(),
-    version,
-    log,
-    limits,
-    bodyBudget: new MemoryBudget(limits.bodiesBytesMax),
-    replyBudget: new MemoryBudget(limits.repliesBytesMax),
-    metrics: new HttpMetrics(),
-    ...signals,
-    acl,
-    forwardsWrites: options.forwardsWrites ?? false,
-    isEdge: Boolean(options.edge),
-    refusesWrites: options.edge?.writes === false,
-    reservedPrefix: options.reservedPrefix ?? null,
-    onReservedWrite: new Set(),
-    onStaleRead: new Set(),
-    gatewayAccess: options.gatewayAccess ?? false,
-    hostUsers: options.hostUsers ?? new HostUsers(null),
-    peers: new PeerSockets(sendToAgent, peerInsecure),
-    tracer: options.tracer ?? null,
-    clientRequests: options.clientRequests ?? null,
-    allowedPages: options.allowedPages ?? { origins: [], hosts: [] },
   }
 }
 

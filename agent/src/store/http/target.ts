@@ -45,8 +45,7 @@ interface PathRoute {
 
 /** @param definitions the last fallback must match every path */
 export function routeTable(definitions: readonly Definition[]): RouteTable {
-  const paths = [...new Set(definitions.map(({ path }) => path))]
-  const all = paths.map(path => routeOf(definitions.filter(each => each.path === path)))
+  const all = routesOf(definitions)
   const named = all.flatMap(route => {
     if (typeof route.path !== 'string') return []
     const [start = '', end = ''] = route.path.split(/\{\w+\}/)
@@ -69,6 +68,12 @@ export function routeTable(definitions: readonly Definition[]): RouteTable {
     fallbacks: all.filter(({ path }) => typeof path !== 'string'),
   }
   return { all, parse: (raw, limits) => parseTarget(raw, limits, lookup) }
+}
+
+/** One route for each path. */
+export function routesOf(definitions: readonly Definition[]): Route[] {
+  const paths = [...new Set(definitions.map(({ path }) => path))]
+  return paths.map(path => routeOf(definitions.filter(each => each.path === path)))
 }
 
 /** Joins the methods of one path. */

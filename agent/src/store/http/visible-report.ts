@@ -1,21 +1,78 @@
-/** A gateway's report names the sites that it cannot serve, and their directories. */
-
-import type { GatewayRules } from '../../fleet/model/rules/compiled.ts'
-import type { Caller } from './permissions.ts'
+/**
+ * Who may see what of the fleet's fields of `/status`, which name sites, hosts and directories and quote nginx's files. The
+ * store has a copy of the whole fields, and decides that itself, so that `/status` never waits for the fleet. The types here
+ * have only what is hidden.
+ */
+import { cameThroughGateway } from './access.ts'
+import type { Exchange } from './exchange.ts'
+import { type Caller, checkPermission } from './permissions.ts'
 import { isRefusal } from './reply.ts'
 
+type Asker = Pick<Exchange, 'incoming' | 'caller'>
+
+interface SiteProblems {
+  readonly siteProblems?: readonly { readonly sites: readonly string[] }[] | undefined
+}
+
+interface Rules extends SiteProblems {
+  readonly conditions?: readonly object[]
+  readonly waiting: string
+  readonly problem: string
+}
+
+interface Subject {
+  readonly site?: string | undefined
+  readonly pool?: string | undefined
+}
+
+/** What the field `serving` has for callers with scopes. No response shows it. */
+export interface EveryProblem {
+  /** Also those that `problems` only counts. `owner` is the site to which the problem's pool belongs. */
+  readonly everyProblem: readonly { readonly problem: Subject; readonly owner: string | null }[]
+}
+
+interface Serving extends EveryProblem {
+  readonly nginx: string
+  readonly hasSites?: boolean
+  readonly sitesWithErrors?: readonly string[]
+  readonly siteFaults?: readonly { readonly site: string }[]
+}
+
+const HIDDEN = "shown on the agent's own port only"
+const NO_PROBLEMS = { problems: [] }
+
+/** For each field, what a request may see of it. */
+const VIEWS: Readonly<Record<string, (whole: never, asker: Asker) => object>> = {
+  rules: (whole: Rules, { incoming, caller }) =>
+    cameThroughGateway(incoming) ? publicRules(whole) : visibleReport(whole, caller),
+  serving: visibleServing,
+  structure: (whole: Readonly<Record<'error' | 'warning', string | null>>, { incoming }) =>
+    cameThroughGateway(incoming)
+      ? { ...whole, error: hide(whole.error), warning: hide(whole.warning) }
+      : whole,
+  certificates: (whole: object, { incoming, caller }) =>
+    cameThroughGateway(incoming) || isLimited(caller) ? NO_PROBLEMS : whole,
+  rollouts: (whole: object, { incoming, caller }) =>
+    cameThroughGateway(incoming) || checkPermission(caller, 'monitor', new Map()) !== null
+      ? NO_PROBLEMS
+      : whole,
+  webhook: (whole: object, { incoming }) => (cameThroughGateway(incoming) ? NO_PROBLEMS : whole),
+}
+
+/** A field that has no view here is shown to nobody. */
+export function visibleStatus(field: string, whole: object | null, asker: Asker): object | null {
+  return (whole && VIEWS[field]?.(whole as never, asker)) ?? null
+}
+
 /** Whether the caller has a token that may not see the whole cluster. Agents ask each other without one. */
-export function isLimited(caller: Caller): boolean {
+function isLimited(caller: Caller): boolean {
   const rights = caller.rights()
   if (isRefusal(rights)) return true
   return !(rights.unrestricted || rights.role === 'monitor' || rights.accessor === null)
 }
 
-/** A limited token learns only of its own sites. */
-export function visibleReport<Report extends Pick<GatewayRules, 'siteProblems'>>(
-  report: Report,
-  caller: Caller,
-): Report {
+/** A gateway's report names the sites that it cannot serve, and their directories. A limited token learns only of its own. */
+export function visibleReport<Report extends SiteProblems>(report: Report, caller: Caller): Report {
   if (report.siteProblems === undefined) return report
   const rights = caller.rights()
   if (isRefusal(rights)) return { ...report, siteProblems: [] }
@@ -27,4 +84,44 @@ export function visibleReport<Report extends Pick<GatewayRules, 'siteProblems'>>
     }))
     .filter(({ sites }) => sites.length > 0)
   return { ...report, siteProblems }
+}
+
+function publicRules(whole: Rules & Partial<Record<'labels' | 'groups' | 'capacity', unknown>>) {
+  const { siteProblems, labels, groups, capacity, ...rest } = whole
+  return {
+    ...rest,
+    conditions: rest.conditions?.map(each => ({ ...each, subjects: [], message: HIDDEN })),
+    waiting: rest.waiting && HIDDEN,
+    problem: rest.problem && HIDDEN,
+  }
+}
+
+function visibleServing({ everyProblem, ...whole }: Serving, { incoming, caller }: Asker): object {
+  const { nginx, hasSites, sitesWithErrors = [], siteFaults = [] } = whole
+  const rights = caller.rights()
+  if (isRefusal(rights) || (rights.accessor === null && cameThroughGateway(incoming)))
+    return { nginx, hasSites, ...NO_PROBLEMS }
+  if (!isLimited(caller)) return whole
+
+  const hasSite = (site: string): boolean => rights.scopes.covers('site', site)
+  const visible = everyProblem.filter(
+    ({ problem: { site, pool }, owner }) =>
+      (site === undefined || hasSite(site)) &&
+      (pool === undefined ||
+        rights.scopes.covers('pool', pool) ||
+        (owner !== null && hasSite(owner))),
+  )
+  const withErrors = sitesWithErrors.filter(hasSite)
+  const faults = siteFaults.filter(({ site }) => hasSite(site))
+  return {
+    nginx,
+    hasSites,
+    problems: visible.map(({ problem }) => problem),
+    ...(withErrors.length > 0 && { sitesWithErrors: withErrors }),
+    ...(faults.length > 0 && { siteFaults: faults }),
+  }
+}
+
+function hide(message: string | null): string | null {
+  return message === null ? null : HIDDEN
 }

@@ -2,6 +2,7 @@
 import { Counter, Gauge, Histogram, type Registry } from 'prom-client'
 import type { Histogram as Counts } from '../../shared/lib/histogram.ts'
 import type { Work } from '../../shared/lib/work.ts'
+import { finishInTurns } from '../../shared/os/turns.ts'
 
 export type Labels = Readonly<Record<string, string>>
 /** @param suffix of the name, such as `_bucket` */
@@ -27,6 +28,7 @@ const PREFIX = 'raft_nginx_'
 export class Metrics {
   readonly #registry: Registry
   readonly #large: (readonly [LargeMetric, () => Iterable<Sample>])[] = []
+  #foreign = ''
 
   constructor(registry: Registry) {
     this.#registry = registry
@@ -70,8 +72,17 @@ export class Metrics {
     this.#large.push([metric, samples])
   }
 
-  /** The metrics of `many`, in Prometheus' text format. */
-  *textOfMany(): Work<string> {
+  /** Adds the `text` of another process. */
+  addText(text: string): void {
+    this.#foreign += text
+  }
+
+  /** In Prometheus' text format. */
+  async text(): Promise<string> {
+    return `${await this.#registry.metrics()}\n${await finishInTurns(this.#textOfMany())}${this.#foreign}`
+  }
+
+  *#textOfMany(): Work<string> {
     let text = ''
     for (const [{ name, help, type }, samples] of this.#large) {
       text += `# HELP ${PREFIX}${name} ${help}\n# TYPE ${PREFIX}${name} ${type}\n`

@@ -3,9 +3,7 @@
  * defines its routes, its field in `/status` and its metrics. `certificates.ts` has the overview.
  */
 
-import { cameThroughGateway } from '../../../store/http/access.ts'
 import { refuse } from '../../../store/http/reply.ts'
-import { isLimited } from '../../../store/http/visible-report.ts'
 import type { Metrics } from '../../../store/platform/metrics.ts'
 import { isClosed } from '../../../store/platform/openings.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -103,11 +101,7 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
   status: {
     field: 'certificates',
     schema: certificatesStatusField,
-    of: ({ certificates }, { incoming, caller }) => ({
-      // The problems name hosts. So they are not shown to a request that came through nginx, or
-      // whose token may not see the whole cluster.
-      problems: cameThroughGateway(incoming) || isLimited(caller) ? [] : certificates.problems(),
-    }),
+    of: ({ certificates }) => ({ problems: certificates.problems() }),
   },
   metrics: ({ certificates }, into) => addMetrics(into, certificates),
 }

@@ -8,9 +8,7 @@
  */
 
 import { messageOf } from '../../../shared/lib/error-message.ts'
-import { cameThroughGateway } from '../../../store/http/access.ts'
 import { refuse } from '../../../store/http/reply.ts'
-import { visibleReport } from '../../../store/http/visible-report.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { PartSource } from '../../compiler/generation-part.ts'
 import { compilerSocketPath } from '../../compiler/protocol.ts'
@@ -41,8 +39,6 @@ export interface Needs {
  * In a response that goes through nginx, this text replaces every message that may quote nginx's
  * configuration.
  */
-const REDACTED_TEXT = "shown on the agent's own port only"
-
 export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {
   routes: COMPILER_ROUTES,
   async start(agent, { rules, certificates, certificateProblems }) {
@@ -60,27 +56,7 @@ export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {
   status: {
     field: 'rules',
     schema: gatewayReport,
-    of({ gateways }, { incoming, caller }) {
-      const report = gateways.local.report()
-      // `visibleReport` removes the problems of the sites that the caller's token does not cover.
-      if (!cameThroughGateway(incoming)) return visibleReport(report, caller)
-
-      // The request came through nginx, and not on the agent's own port, so it may come from
-      // anybody. The response omits or hides the fields that name or quote nginx's files.
-      // `conditions` lists the gateway's problems and notices, and `waiting` says why a reload is
-      // delayed.
-      const { siteProblems, labels, groups, capacity, ...publicFields } = report
-      return {
-        ...publicFields,
-        conditions: report.conditions?.map(condition => ({
-          ...condition,
-          subjects: [],
-          message: REDACTED_TEXT,
-        })),
-        waiting: report.waiting && REDACTED_TEXT,
-        problem: report.problem && REDACTED_TEXT,
-      }
-    },
+    of: ({ gateways }) => gateways.local.report(),
   },
   metrics: ({ gateways }, into) => addRuleMetrics(into, gateways.local.report()),
 }

@@ -6,7 +6,6 @@
  * and its settings, routes and metrics keep that name.
  */
 
-import { cameThroughGateway } from '../../../store/http/access.ts'
 import { refuse } from '../../../store/http/reply.ts'
 import type { Metrics } from '../../../store/platform/metrics.ts'
 import type { UndoHandler } from '../../changes/history/other-kinds.ts'
@@ -27,7 +26,6 @@ import {
 export { createTrialControl } from './revisions/trials.ts'
 
 const HTTP_STATUS_BY_CODE = { CONFLICT: 409, NO_REVISION: 404, FORBIDDEN: 403 } as const
-const HIDDEN_MESSAGE = "shown on the agent's own port only"
 
 /** The feature is off unless `structure.enabled` is set. */
 export const CONFIG_SYNC: Feature<ConfigSyncService> = {
@@ -76,15 +74,7 @@ export const CONFIG_SYNC: Feature<ConfigSyncService> = {
   status: {
     field: 'structure',
     schema: configSyncStatus,
-    of({ tracker, withoutNginx }, { incoming }) {
-      if (withoutNginx) return null
-      const status = tracker.status()
-      if (!cameThroughGateway(incoming)) return status
-      // nginx's messages may quote its configuration, so they are hidden from a request that came
-      // through a gateway.
-      const hide = (message: string | null) => (message === null ? null : HIDDEN_MESSAGE)
-      return { ...status, error: hide(status.error), warning: hide(status.warning) }
-    },
+    of: ({ tracker, withoutNginx }) => (withoutNginx ? null : tracker.status()),
   },
   metrics({ tracker, withoutNginx }, into) {
     if (!withoutNginx) addMetrics(into, tracker.status())

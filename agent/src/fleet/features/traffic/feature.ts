@@ -10,17 +10,17 @@
  */
 import { join } from 'node:path'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
-import { cameThroughGateway } from '../../../store/http/access.ts'
-import { isRefusal, refuse } from '../../../store/http/reply.ts'
+import { refuse } from '../../../store/http/reply.ts'
+import type { EveryProblem } from '../../../store/http/visible-report.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { hasMaster } from '../../model/gateways/state.ts'
-import { serving } from '../../model/traffic/problems.ts'
+import { type Serving, serving } from '../../model/traffic/problems.ts'
 import { type Agent, type Feature, untilStopping } from '../feature.ts'
 import { type LocalChecks, Observations } from '../pools/feature.ts'
 import { ByPath } from './by-path.ts'
 import { createCatalogReader } from './catalog.ts'
 import { BusySites } from './collect/busy-sites.ts'
-import { FleetTraffic, isProblemVisible } from './fleet-traffic.ts'
+import { FleetTraffic } from './fleet-traffic.ts'
 import { Monitor, type MonitorOptions } from './health/monitor.ts'
 import { NginxWatch } from './health/nginx-watch.ts'
 import { History } from './history/history.ts'
@@ -33,7 +33,6 @@ import { RequestSample } from './request-sample.ts'
 import { RecentLines } from './requests/recent.ts'
 import { TRAFFIC_ROUTES } from './routes.ts'
 import { Totals } from './totals.ts'
-import { CallerView, scopesOf } from './view.ts'
 
 export type { OutcomeCounts, SiteCounts } from './by-path.ts'
 export { isInMaintenance } from './catalog.ts'
@@ -120,17 +119,13 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
   status: {
     field: 'serving',
     schema: serving.describe('A request through nginx needs a token to see the problems.'),
-    of({ monitor }, { incoming, caller }) {
-      const rights = caller.rights()
-
-      // No problems are shown to a caller who is refused, or who comes through nginx without a
-      // token (`accessor` is null). For any other caller, `CallerView` leaves out the sites and
-      // pools that its token does not cover.
-      if (isRefusal(rights) || (rights.accessor === null && cameThroughGateway(incoming)))
-        return monitor.serving(() => false)
-      const view = new CallerView(scopesOf(rights), monitor.catalog)
-      return monitor.serving(problem => isProblemVisible(view, problem))
-    },
+    of: ({ monitor }): Serving & EveryProblem => ({
+      ...monitor.serving(),
+      everyProblem: monitor.problems.map(problem => ({
+        problem,
+        owner: monitor.catalog.pools.get(problem.pool ?? '')?.owner ?? null,
+      })),
+    }),
   },
   metrics({ totals, monitor }, into) {
     registerTraffic(into, totals)

@@ -357,7 +357,7 @@ export class FleetTraffic {
 }
 
 /** Whether the caller may see the site or pool that a problem is about. */
-export function isProblemVisible(
+function isProblemVisible(
   view: CallerView,
   { site, pool }: Pick<ServingProblem, 'site' | 'pool'>,
 ): boolean {

@@ -4,15 +4,13 @@
  * overview.
  */
 
-import type { Store } from '../../../store/boundary/interface.ts'
-import { type Agent, type Feature, untilStopping } from '../../../store/features/feature.ts'
-import { cameThroughGateway } from '../../../store/http/access.ts'
 import { refuse } from '../../../store/http/reply.ts'
+import { type Feature, untilStopping } from '../feature.ts'
 import { ownWebhook } from './api-types.ts'
 import { WEBHOOK_ROUTES } from './routes.ts'
 import { type Needs, Webhook } from './webhook.ts'
 
-export const WEBHOOK: Feature<Webhook, Needs, Agent & Store> = {
+export const WEBHOOK: Feature<Webhook, Needs> = {
   routes: WEBHOOK_ROUTES,
   start(agent, needs) {
     const { machine } = agent
@@ -28,10 +26,7 @@ export const WEBHOOK: Feature<Webhook, Needs, Agent & Store> = {
   status: {
     field: 'webhook',
     schema: ownWebhook,
-    of: (webhook, { incoming }) => ({
-      // A request through nginx may come from any client, so it gets no problems.
-      problems: cameThroughGateway(incoming) ? [] : webhook.problems(),
-    }),
+    of: webhook => ({ problems: webhook.problems() }),
   },
   metrics: (webhook, metrics) =>
     metrics.gauge(

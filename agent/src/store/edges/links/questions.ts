@@ -107,7 +107,7 @@ export class Questions {
 
   async #askThroughVoter(asked: Question, withinMs: number): Promise<Part[]> {
     const reply = await this.#ways.askVoter({ kind: ASK_FLEET, body: asked, withinMs })
-    return this.#merge(asked, this.#partsIn(reply, asked, { name: 'a voter', feeds: true }))
+    return this.#merge(asked, await this.#partsIn(reply, asked, { name: 'a voter', feeds: true }))
   }
 
   async #askFleet(asked: Question, withinMs: number): Promise<Part[]> {
@@ -115,10 +115,10 @@ export class Questions {
       this.#askChildren(asked, withinMs),
       askVoters(this.#context, this.#ways.members, { kind: ASK_BRANCH, body: asked, withinMs }),
     ])
-    const others = replies.flatMap(({ name, reply }) =>
-      this.#partsIn(reply, asked, { name, feeds: true }),
+    const others = await Promise.all(
+      replies.map(({ name, reply }) => this.#partsIn(reply, asked, { name, feeds: true })),
     )
-    return this.#merge(asked, [...own, ...others])
+    return this.#merge(asked, [...own, ...others.flat()])
   }
 
   async #askChildren(asked: Question, withinMs: number): Promise<Part[]> {
@@ -131,7 +131,7 @@ export class Questions {
 
   async #own({ topic: name, question }: Question, withinMs: number): Promise<Part[]> {
     const { isEdge, name: self, clock } = this.#context
-    const topic = this.#topics.get(name)
+    const topic = this.#topic(name)
     if (!isEdge || topic === undefined) return []
     const ms = Math.max(withinMs - OWN_MARGIN_MS, 0)
     const answer = async (): Promise<Part[]> => [
@@ -141,19 +141,24 @@ export class Questions {
   }
 
   /** What a reply holds; nothing if any of it is wrong. */
-  #partsIn(reply: unknown, asked: Question, from: Pick<Child, 'name' | 'feeds'>): Part[] {
+  async #partsIn(
+    reply: unknown,
+    asked: Question,
+    from: Pick<Child, 'name' | 'feeds'>,
+  ): Promise<Part[]> {
     const { directory, isEdge, logger } = this.#context
-    const topic = this.#topics.get(asked.topic)
+    const topic = this.#topic(asked.topic)
     // The roster of an edge may lack the newest edges of another branch.
     const isKnown = (name: string): boolean =>
       from.feeds ? isEdge || directory.edge(name) !== null : name === from.name
     try {
-      return ((reply ?? []) as readonly Part[]).map(({ names, value }) => {
+      const parts = ((reply ?? []) as readonly Part[]).map(async ({ names, value }) => {
         if (names.length === 0 || !names.every(name => typeof name === 'string' && isKnown(name))) {
           throw new Error('it reports for an edge that is not below it in the tree')
         }
-        return { names, value: topic === undefined ? value : topic.parse(value, names) }
+        return { names, value: topic === undefined ? value : await topic.parse(value, names) }
       })
+      return await Promise.all(parts)
     } catch (error) {
       logger.warn(
         { err: error },
@@ -164,7 +169,7 @@ export class Questions {
   }
 
   /** If two parts name the same edge, one is a lie. The one that speaks for fewer edges is kept. */
-  #merge({ topic: name, question }: Question, all: readonly Part[]): Part[] {
+  async #merge({ topic: name, question }: Question, all: readonly Part[]): Promise<Part[]> {
     const names = new Set<string>()
     const parts = [...all]
       .sort((a, b) => a.names.length - b.names.length)
@@ -173,10 +178,15 @@ export class Questions {
         if (isNew) for (const each of part.names) names.add(each)
         return isNew
       })
-    const topic = this.#topics.get(name)
+    const topic = this.#topic(name)
     if (topic === undefined || parts.length < 2) return parts
     const values = parts.map(({ value }) => value)
-    return [{ names: [...names], value: topic.merge(values, topic.question(question)) }]
+    return [{ names: [...names], value: await topic.merge(values, topic.question(question)) }]
+  }
+
+  #topic(name: string): TreeTopic<unknown, unknown> | undefined {
+    const topic = this.#topics.get(name)
+    return topic?.isAway?.() ? undefined : topic
   }
 }
 

@@ -53,6 +53,11 @@ export function levelOf(edge: Edge): number {
   return edge.level ?? FIRST_EDGE_LEVEL
 }
 
+export function namesBelow(edges: ReadonlyMap<string, Edge>, level: number): string[] {
+  const below = [...edges.values()].filter(edge => levelOf(edge) < level)
+  return below.map(({ name }) => name).sort()
+}
+
 /** By name; null removes the edge. */
 export type RosterChanges = ReadonlyMap<string, Edge | null>
 
@@ -156,8 +161,7 @@ export class Roster {
 
   /** The edges that are not known to read this feature level, in order. */
   namesBelow(level: number): string[] {
-    const below = [...this.all().values()].filter(edge => levelOf(edge) < level)
-    return below.map(({ name }) => name).sort()
+    return namesBelow(this.all(), level)
   }
 
   /** The voters that edges believe, and where they feed. It decodes the configuration: keep the result until `onChange`. */

@@ -1,7 +1,6 @@
 /** Serves `GET /metrics`, with the metrics of the node, of the HTTP server and of the features. */
 import { Registry, register } from 'prom-client'
 import { spareOf } from '../../../shared/model/tolerance.ts'
-import { finishInTurns } from '../../../shared/os/turns.ts'
 import { type Api, type Handler, statusOrNull } from '../../http/exchange.ts'
 import { contentReply, healthReply, noStore } from '../../http/reply.ts'
 import type { NodeMetrics } from '../../node/metrics.ts'
@@ -10,11 +9,10 @@ import { Metrics } from '../../platform/metrics.ts'
 
 /** Responds in Prometheus' text format. The default metrics of the process come last. */
 export const getMetrics: Handler = async api => {
-  const registry = new Registry()
-  const metrics = new Metrics(registry)
+  const metrics = new Metrics(new Registry())
   registerMetrics(metrics, api)
-  const agentText = `${await registry.metrics()}\n${await finishInTurns(metrics.textOfMany())}`
-  const text = `${agentText}${await register.metrics()}`
+  await Promise.all(api.features.map(feature => feature.metrics(metrics)))
+  const text = `${await metrics.text()}${await register.metrics()}`
   const status = statusOrNull(api)
 
   // The node has not started yet, so the response cannot have the usual Raft headers.
@@ -41,7 +39,6 @@ function registerMetrics(into: Metrics, api: Api): void {
     registerSnapshots(into, status, metrics)
   }
   registerHttp(into, api)
-  for (const feature of api.features) feature.metrics(into)
 }
 
 const ROLES = ['follower', 'candidate', 'leader'] as const

@@ -24,6 +24,7 @@ import type { ChangeFeed } from '../../machine/kv/change-feed.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
 import {
   cachedUntilChange,
+  type RecordFeed,
   type RecordReader,
   Records,
   type Stored,
@@ -276,7 +277,7 @@ export interface AclSourceOptions {
   /** The state machine, which must answer queries synchronously. */
   readonly stateMachine: RecordReader
   /** Announces the changes of keys that this node applies. */
-  readonly feed: ChangeFeed
+  readonly feed: RecordFeed & Pick<ChangeFeed, 'logTimeMs'>
   readonly wallMs: () => number
   /** This node's data directory, or null if it has none. */
   readonly directory: string | null

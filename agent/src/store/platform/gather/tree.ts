@@ -27,9 +27,11 @@ export interface TreeTopic<Question, Answer> {
    * Checks what a child has sent for the edges `names`: itself and those below it.
    * @throws if it is malformed or too much for them; they then count as silent
    */
-  parse(json: unknown, names: readonly string[]): Answer
+  parse(json: unknown, names: readonly string[]): Answer | Promise<Answer>
   /** Makes one response of two or more. The result is merged again at the next tier. */
-  merge(answers: readonly Answer[], question: Question): Answer
+  merge(answers: readonly Answer[], question: Question): Answer | Promise<Answer>
+  /** While it is true, this host passes responses on unmerged, as if it lacked the topic. */
+  isAway?(): boolean
 }
 
 export interface TreeResult<Answer> {

@@ -1,0 +1,136 @@
+/** The features of the store. `store/features/feature.ts` says what a feature is. */
+
+import { z } from 'zod'
+import { parsedOrNull } from '../shared/lib/parsed-or-null.ts'
+import { parseHostPort } from '../shared/os/sockets.ts'
+import { reservedPrefixOf } from '../store/config/config.ts'
+import { isLoopback } from '../store/config/cross-checks.ts'
+import { BACKUP, BACKUP_SCHEDULE } from '../store/features/backup/feature.ts'
+import { CLUSTER } from '../store/features/cluster/feature.ts'
+import { CONSUL } from '../store/features/consul/feature.ts'
+import { EDGE_READS } from '../store/features/edge-reads/feature.ts'
+import { EDGES } from '../store/features/edges/feature.ts'
+import { ENROLMENT, JOIN_TOKENS } from '../store/features/enrolment/feature.ts'
+import { type Agent, mount } from '../store/features/feature.ts'
+import { KEY_FILE } from '../store/features/key-file/feature.ts'
+import { KEY_VERSIONS } from '../store/features/key-versions/feature.ts'
+import { KEYS } from '../store/features/keys/feature.ts'
+import { OPERATORS } from '../store/features/operators/feature.ts'
+import { FLEET_STATE, HEALTH, recorderFeature } from '../store/features/recorder/feature.ts'
+import { ROTATION } from '../store/features/rotation/feature.ts'
+import { SECURE } from '../store/features/secure/feature.ts'
+import { STRICT } from '../store/features/strict/feature.ts'
+import { TOKENS } from '../store/features/tokens/feature.ts'
+import { TRACING } from '../store/features/tracing/feature.ts'
+import { TWO_HOSTS } from '../store/features/two-hosts/feature.ts'
+import type { MountedFeature } from '../store/http/exchange.ts'
+import { OWN_ROUTES } from '../store/http/own-routes.ts'
+import type { HttpOptions } from '../store/http/server.ts'
+import { mountAll, type ServicesOf, starterOf } from './half.ts'
+
+/** In the order of the OpenAPI document. The fleet's routes follow these. */
+const FIRST = {
+  keys: KEYS,
+  keyVersions: KEY_VERSIONS,
+  consul: CONSUL,
+  cluster: CLUSTER,
+  edges: EDGES,
+  twoHosts: TWO_HOSTS,
+  recorder: recorderFeature(z.unknown()),
+  health: HEALTH,
+  fleetState: FLEET_STATE,
+  backup: BACKUP,
+  backups: BACKUP_SCHEDULE,
+  edgeReads: EDGE_READS,
+  enrolment: ENROLMENT,
+  joinTokens: JOIN_TOKENS,
+  keyFile: KEY_FILE,
+  tracing: TRACING,
+}
+
+/** The examples of these change who may do what, and the last one turns tokens on. */
+const LAST = {
+  strict: STRICT,
+  secure: SECURE,
+  operators: OPERATORS,
+  rotation: ROTATION,
+  tokens: TOKENS,
+}
+
+/** An edge does not start these. */
+const FOR_MEMBERS = [BACKUP_SCHEDULE, ENROLMENT, JOIN_TOKENS, ROTATION]
+
+export type StoreServices = ServicesOf<typeof FIRST & typeof LAST> & {
+  readonly tokens: ReturnType<typeof TOKENS.start>
+}
+
+/** Starts each feature after those that it needs. */
+export async function startStore(agent: Agent): Promise<Required<StoreServices>> {
+  const start = starterOf(agent, agent.edge ? FOR_MEMBERS : [])
+  const tokens = TOKENS.start(agent)
+  const hasTokens = (): boolean => parsedOrNull(() => tokens.enabled) ?? true
+  const excludedPrefix = reservedPrefixOf(agent.config)
+  const edges = EDGES.start(agent)
+  const backup = await start(BACKUP, undefined)
+  const services = {
+    tokens,
+    edges,
+    backup,
+    keys: await start(KEYS, undefined),
+    keyVersions: await start(KEY_VERSIONS, undefined),
+    consul: null,
+    strict: null,
+    edgeReads: await start(EDGE_READS, { tokens: tokens.source, excludedPrefix }),
+    cluster: await start(CLUSTER, edges.registry.roster),
+    enrolment: await start(ENROLMENT, edges.registry),
+    joinTokens: await start(JOIN_TOKENS, edges.registry),
+    twoHosts: await start(TWO_HOSTS, undefined),
+    keyFile: KEY_FILE.start(agent),
+    backups: await start(BACKUP_SCHEDULE, backup),
+    rotation: await start(ROTATION, tokens),
+    operators: OPERATORS.start(agent, hasTokens),
+    secure: SECURE.start(agent, () => ({
+      hasTokens: hasTokens(),
+      hasReplicas: agent.node.status().members.some(({ role }) => role === 'edge'),
+      isReachable: !isLoopback(parseHostPort(agent.config.server.listen)?.host ?? ''),
+      followsOpenKey: agent.fleet.facts()?.followsOpenKey ?? false,
+    })),
+    tracing: await start(TRACING, undefined),
+  }
+  const recorder = FIRST.recorder.start(agent, {
+    edgeCache: services.edgeReads,
+    problems: () => ({
+      openings: services.secure.problems(),
+      operators: services.operators.problems(),
+      secrets: services.rotation?.problems(),
+      backups: services.backups?.problems(),
+      takeover: services.twoHosts?.lookout?.problems(),
+    }),
+  })
+  return { ...services, recorder, health: recorder, fleetState: recorder }
+}
+
+export type Mounted = Required<Pick<HttpOptions, 'features' | 'acl' | 'tracer' | 'clientRequests'>>
+
+export interface MountedFleet {
+  readonly features: readonly MountedFeature[]
+  /** Documents a member's report, a part of which comes from the fleet. */
+  readonly reportSchema?: z.ZodType
+}
+
+/** What the HTTP server gets of both halves. */
+export function mountStore(services: StoreServices, fleet: MountedFleet, isEdge: boolean): Mounted {
+  const leftOut = isEdge ? FOR_MEMBERS : []
+  const recorder = recorderFeature(fleet.reportSchema ?? z.unknown())
+  return {
+    features: [
+      ...mountAll({ ...FIRST, recorder }, services, leftOut),
+      ...fleet.features,
+      ...mountAll(LAST, services, leftOut),
+      mount({ routes: OWN_ROUTES }, null),
+    ],
+    acl: services.tokens,
+    tracer: services.tracing ?? null,
+    clientRequests: services.recorder?.requests ?? null,
+  }
+}

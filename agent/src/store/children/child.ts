@@ -1,0 +1,101 @@
+/**
+ * A child process of the agent, for work that must not disturb the store. A worker thread would not do: one that runs out of
+ * memory can end the whole process, and threads share the pool that writes the Raft log. parent.ts is the child's end.
+ */
+import { type ChildProcess, fork, spawn } from 'node:child_process'
+import { writeFile } from 'node:fs'
+import { messageOf } from '../../shared/lib/error-message.ts'
+import type { Cancel, Clock } from '../../shared/os/clock.ts'
+import { type EntryPoint, entryFile, RUNS_FROM_SOURCE } from '../../shared/os/package-files.ts'
+import type { Offers } from './calls.ts'
+import { Channel, type ChannelOptions } from './channel.ts'
+
+export interface ChildOptions<Ours> extends Omit<ChannelOptions<Ours>, 'onError'> {
+  readonly entry: EntryPoint
+  readonly clock: Clock
+  /** The child is killed if it sends nothing for so long. */
+  readonly silenceMsMax: number
+  /** The error of calls that get no reply, because the child has ended. */
+  readonly awayError: (why: string) => Error
+  /** Called once, when the process is gone. */
+  readonly onEnd: (why: string) => void
+}
+
+const TICK_MS = 250
+/** A child that is so many messages ahead of the agent would fill the agent's memory. */
+const BACKLOG_MAX = 50_000
+/** If the host runs out of memory, the kernel kills the child before the agent or nginx. See proc_pid_oom_score_adj(5). */
+const OOM_SCORE = '500'
+/** The pipe closes however the agent ends. A child that hangs could not notice that itself. */
+const KILL_WHEN_ORPHANED = 'trap "" HUP INT TERM; read -r line; kill -KILL "$0" 2>/dev/null'
+
+export class Child<Theirs, Ours extends Offers<Ours>> {
+  readonly channel: Channel<Theirs, Ours>
+  readonly #options: ChildOptions<Ours>
+  readonly #process: ChildProcess
+  readonly #stopTicks: Cancel
+  /** Counted in the agent's ticks, so that a pause of the agent or of the whole host does not count against the child. */
+  #silentTicks = 0
+  #killedFor: string | null = null
+
+  constructor(options: ChildOptions<Ours>) {
+    this.#options = options
+    const child = fork(entryFile(options.entry), {
+      serialization: 'advanced',
+      execArgv: RUNS_FROM_SOURCE ? process.execArgv : [],
+      stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
+    })
+    this.#process = child
+    this.channel = new Channel(child, { ...options, onError: error => this.kill(messageOf(error)) })
+    this.#stopTicks = options.clock.every(TICK_MS, () => this.#tick())
+    child.on('message', () => {
+      this.#silentTicks = 0
+      if (this.channel.backlog > BACKLOG_MAX) this.kill('it has flooded the agent with requests')
+    })
+    child.on('error', error => {
+      if (child.pid === undefined) this.#end(`it could not be started: ${messageOf(error)}`)
+    })
+    child.once('exit', (code, signal) => this.#end(this.#killedFor ?? whyEnded(code, signal)))
+    if (child.pid !== undefined) supervise(child, child.pid)
+  }
+
+  get silentMs(): number {
+    return this.#silentTicks * TICK_MS
+  }
+
+  /** @param why completes "it has ended, because …" */
+  kill(why: string): void {
+    this.#killedFor ??= why
+    this.channel.close(this.#options.awayError(why))
+    this.#process.kill('SIGKILL')
+  }
+
+  #tick(): void {
+    const { silenceMsMax } = this.#options
+    this.#silentTicks++
+    if (this.silentMs >= silenceMsMax) this.kill(`it did not respond for ${silenceMsMax / 1000} s`)
+  }
+
+  #end(why: string): void {
+    this.#stopTicks()
+    this.channel.close(this.#options.awayError(why))
+    this.#options.onEnd(why)
+  }
+}
+
+function supervise(child: ChildProcess, pid: number): void {
+  // Only Linux has this file.
+  writeFile(`/proc/${pid}/oom_score_adj`, OOM_SCORE, () => {})
+  const guard = spawn('/bin/sh', ['-c', KILL_WHEN_ORPHANED, String(pid)], {
+    stdio: ['pipe', 'ignore', 'ignore'],
+  })
+  // Without the guard, a child still ends when its channel closes, unless it hangs.
+  guard.on('error', () => {})
+  child.once('exit', () => guard.kill('SIGKILL'))
+}
+
+function whyEnded(code: number | null, signal: NodeJS.Signals | null): string {
+  if (signal === 'SIGABRT') return 'it was aborted, probably because it ran out of memory'
+  if (signal === 'SIGKILL') return 'it was killed, perhaps because the host ran out of memory'
+  return signal === null ? `it exited with status ${code}` : `it got the signal ${signal}`
+}

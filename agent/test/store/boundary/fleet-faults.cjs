@@ -1,0 +1,33 @@
+// Brings faults into the fleet's process, by NODE_OPTIONS=--require. The file that FLEET_FAULT names says which one.
+// SIGUSR2 sets it off; "at start" and "as leader" need no signal.
+const { existsSync, readFileSync } = require('node:fs')
+
+const file = process.env.FLEET_FAULT
+const wanted = () => (existsSync(file) ? readFileSync(file, 'utf8').trim() : '')
+
+const FAULTS = {
+  throw() {
+    throw new Error('a planned fault')
+  },
+  reject: () => void Promise.reject(new Error('a planned fault')),
+  block() {
+    for (const end = Date.now() + 10_000; Date.now() < end; );
+  },
+  hang() {
+    for (;;);
+  },
+  heap() {
+    for (const kept = []; ; ) kept.push(new Array(1_000_000).fill(kept.length))
+  },
+  buffers() {
+    for (const kept = []; kept.length < 200; ) kept.push(Buffer.alloc(10_000_000, 1))
+  },
+}
+
+if (process.argv[1].endsWith('/fleet.js')) {
+  if (wanted() === 'at start') FAULTS.throw()
+  process.on('SIGUSR2', () => FAULTS[wanted()]())
+  process.on('message', ({ preface }) => {
+    if (preface.status.role === 'leader' && wanted() === 'as leader') FAULTS.throw()
+  })
+}

@@ -1,0 +1,207 @@
+/** Whatever happens to the fleet's process, the store serves on, and nginx keeps its sites and bans. Three real gateways. */
+
+import { execFile } from 'node:child_process'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as pause } from 'node:timers/promises'
+import { promisify } from 'node:util'
+import t, { type Test } from 'tap'
+import { agentPid, agentStatus, startAgent } from '../../../../scripts/lib/agent-server.ts'
+import { CLI_PROGRAM, loadCompiled } from '../../../../scripts/lib/compiler-server.ts'
+import { agentUrl, type NodePlace, ROOT } from '../../../../scripts/lib/layout.ts'
+import { stop } from '../../../../scripts/lib/operations.ts'
+import { serverEnvironment } from '../../../../scripts/lib/processes.ts'
+import { until } from '../../../../scripts/lib/until.ts'
+import { CALM, signalProcess, startCluster } from '../../cluster/harness.ts'
+import { statusesText } from '../../cluster/load.ts'
+import { Served, startServers } from '../../fleet/features/sites/served.ts'
+import { longTest } from '../../tier.ts'
+
+t.setTimeout(900_000)
+
+const SHOP = 'http://shop.example/'
+const PRELOAD = `--require ${join(import.meta.dirname, 'fleet-faults.cjs')} --max-old-space-size=300`
+
+const cluster = await startCluster(t, { peers: 'tls', compiler: 'auto' }, CALM)
+await Promise.all(cluster.nodes.map(loadCompiled))
+const { app } = await startServers(t)
+const [first, second, third] = cluster.nodes as [NodePlace, NodePlace, NodePlace]
+
+const faultFile = (node: NodePlace): string => join(node.directory, 'fleet-fault')
+
+/** A new agent has forgotten the failures of its fleet. */
+async function restartAgents(): Promise<void> {
+  for (const node of cluster.nodes) writeFileSync(faultFile(node), '')
+  await Promise.all(cluster.nodes.map(stop))
+  for (const node of cluster.nodes)
+    await startAgent(node, { NODE_OPTIONS: PRELOAD, FLEET_FAULT: faultFile(node) })
+  await cluster.settled()
+  for (const node of cluster.nodes) await untilFleet(node, 'running')
+  if ((await cluster.leader()).id !== first.id) await command(first, 'leader', 'set', first.id)
+}
+
+async function command(node: NodePlace, ...words: string[]): Promise<string> {
+  const args = [join(ROOT, CLI_PROGRAM), ...words, '--endpoint', agentUrl(node)]
+  const ran = promisify(execFile)(process.execPath, args, { env: serverEnvironment() })
+  const { stdout, stderr } = await ran.catch(error => error)
+  return stdout + stderr
+}
+
+function fleetPid(node: NodePlace): number | undefined {
+  const agent = agentPid(node)
+  const children = readFileSync(`/proc/${agent}/task/${agent}/children`, 'utf8').split(' ')
+  const isFleet = (pid: string) => titleOf(pid).startsWith('raft-nginx fleet')
+  return children.filter(isFleet).map(Number)[0]
+}
+
+function titleOf(pid: string | number): string {
+  const file = `/proc/${pid}/cmdline`
+  return pid !== '' && existsSync(file) ? readFileSync(file, 'utf8') : ''
+}
+
+async function fleetOf(node: NodePlace) {
+  return JSON.parse((await cluster.agent(node).get('/status')).body).fleet
+}
+
+function untilFleet(node: NodePlace, state: string, restarts = 0): Promise<void> {
+  const isThere = async () => {
+    const fleet = await fleetOf(node)
+    return fleet.state === state && fleet.restarts >= restarts
+  }
+  return until(`the fleet of ${node.id} is ${state}`, isThere, 90_000)
+}
+
+function cause(node: NodePlace, fault: string): void {
+  writeFileSync(faultFile(node), fault)
+  const signal = fault === 'at start' || fault === 'kill' ? 'SIGKILL' : 'SIGUSR2'
+  if (fault !== 'as leader') signalProcess(fleetPid(node), signal)
+}
+
+async function term(): Promise<number | undefined> {
+  return (await agentStatus(await cluster.leader()))?.term
+}
+
+/** The site's status for an ordinary visitor and for a banned one. */
+async function visits(node: NodePlace, banned = '127.0.0.66'): Promise<number[]> {
+  const served = new Served(node)
+  return [await served.status(SHOP), await served.status(SHOP, { localAddress: banned })]
+}
+
+/** Runs `faults` while clients write through all gateways. */
+async function underTraffic(t: Test, faults: () => Promise<void>): Promise<void> {
+  const before = await term()
+  const load = cluster.load({ prefix: t.name.replaceAll(/\W/g, ''), writersPerUrl: 1 })
+  await cluster.grows(load, 10)
+  await faults()
+  await cluster.grows(load, 10)
+  await load.stop()
+  t.strictSame([...load.statuses.keys()], [200], `no request fails (${statusesText(load)})`)
+  t.equal(await term(), before, 'no election')
+}
+
+t.test('a site and a ban', async t => {
+  await restartAgents()
+  t.match(await command(first, 'site', 'set', SHOP, '--to', app), /3 of 3 serve it/)
+  await command(first, 'ban', '127.0.0.66')
+  for (const node of cluster.nodes) t.strictSame(await visits(node), [200, 403])
+})
+
+const FAULTS = [
+  ['throw', first, /exited with status 1/],
+  ['kill', second, /was killed/],
+  ['heap', third, /ran out of memory/],
+  ['reject', second, /exited with status 1/],
+] as const
+
+t.test('a fleet that fails is started again', t =>
+  underTraffic(t, async () => {
+    for (const [fault, node, why] of FAULTS) {
+      const { restarts } = await fleetOf(node)
+      cause(node, fault)
+      t.strictSame(await visits(node), [200, 403], `${fault}: nginx keeps its site and its ban`)
+      await untilFleet(node, 'running', restarts + 1)
+      t.match((await fleetOf(node)).lastFailure, why)
+      t.strictSame(await visits(node), [200, 403], 'also with the new fleet')
+    }
+    await command(second, 'ban', '127.0.0.67')
+    for (const node of cluster.nodes)
+      t.strictSame(await visits(node, '127.0.0.67'), [200, 403], 'a new ban is active')
+  }),
+)
+
+t.test("the leader's fleet is blocked for 10 s", t =>
+  underTraffic(t, async () => {
+    const pid = fleetPid(first)
+    cause(first, 'block')
+    const waiting = cluster.agent(first).get('/v1/sites')
+    await untilFleet(first, 'stalled')
+    for (const path of ['/status', '/readyz', '/readyz/shop.example'])
+      t.equal((await cluster.gateway(first).get(path)).status, 200, path)
+    t.match(await cluster.agent(first).get('/metrics'), { body: /^raft_nginx_fleet_up 0$/m })
+    t.equal((await fleetOf(first)).state, 'stalled', 'none of these has waited for the fleet')
+    t.match(await waiting, { status: 200, body: /shop\.example/ }, "an operator's request has")
+    await untilFleet(first, 'running')
+    t.equal(fleetPid(first), pid)
+  }),
+)
+
+t.test('a leader whose fleet stays dead hands over', async t => {
+  cause(first, 'at start')
+  await until('another node leads', async () => (await cluster.leader()).id === third.id, 60_000)
+  const agent = cluster.agent(first)
+  t.match(await agent.get('/v1/sites'), { status: 503, body: /the fleet/ }, 'not 404')
+  t.equal((await agent.get('/v1/no-such-route')).status, 404)
+  t.equal((await agent.get('/v1/cluster/backup')).status, 200, 'backups work')
+  t.match(await command(first, 'acl', 'add', 'app', '--rule', 'app/=write'), /app/, 'tokens too')
+  t.match(await command(first, 'status'), /fleet/)
+  t.strictSame(await visits(first), [200, 403])
+  await command(third, 'ban', '127.0.0.68', '--no-wait')
+  await until('bans work', async () => (await visits(second, '127.0.0.68'))[1] === 403)
+})
+
+t.test('if it fails on all nodes, the store keeps one leader', async t => {
+  cause(second, 'at start')
+  await untilFleet(second, 'down')
+  await underTraffic(t, async () => {
+    cause(third, 'at start')
+    await untilFleet(third, 'down', 5)
+  })
+  for (const node of cluster.nodes) t.strictSame(await visits(node), [200, 403])
+  writeFileSync(faultFile(second), '')
+  await untilFleet(second, 'running')
+})
+
+longTest('the leadership goes to a fleet that has recovered', async t => {
+  await until('it leads', async () => (await cluster.leader()).id === second.id, 60_000)
+  await command(second, 'ban', '127.0.0.69', '--no-wait')
+  await until('bans work', async () => (await visits(second, '127.0.0.69'))[1] === 403)
+  t.pass()
+})
+
+longTest('a fleet that fails only on the leader does not pass the leadership round', async t => {
+  await restartAgents()
+  const before = (await term()) ?? 0
+  for (const node of cluster.nodes) cause(node, 'as leader')
+  await until('each node has led', async () => (await term()) === before + 2, 90_000)
+  // Longer than a fleet needs to count as recovered.
+  await underTraffic(t, () => pause(35_000))
+})
+
+longTest('a fleet that hangs is killed', async t => {
+  await restartAgents()
+  await underTraffic(t, async () => {
+    cause(first, 'hang')
+    await untilFleet(first, 'running', 1)
+  })
+  t.match((await fleetOf(first)).lastFailure, /did not respond for 30 s/)
+})
+
+t.test('a fleet that hangs ends with its agent', async t => {
+  await restartAgents()
+  const pid = fleetPid(third) ?? 0
+  cause(third, 'hang')
+  await untilFleet(third, 'stalled')
+  signalProcess(agentPid(third), 'SIGKILL')
+  await until('it has ended', () => titleOf(pid) === '')
+  t.pass()
+})
