@@ -115,7 +115,7 @@ async function tests(): Promise<void> {
     await host.add(t, 'full.example', { pool: 'app' })
     const filler = join(directory, 'filler')
     t.teardown(() => rmSync(filler, { force: true }))
-    t.throws(() => writeFileSync(filler, Buffer.alloc(DISK_BYTES)), { code: 'ENOSPC' })
+    t.throws(() => writeFileSync(filler, Buffer.alloc(DISK_BYTES + 1)), { code: 'ENOSPC' })
     const form = { method: 'POST', body: 'x'.repeat(50_000) }
     const post = () => host.gateway.status('http://full.example/', form).catch(() => 0)
     const show = () => succeed([host.gateway.node], 'site', 'show', 'full.example')
