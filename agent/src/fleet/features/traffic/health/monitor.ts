@@ -16,8 +16,8 @@ import type { WorkerUsage } from '../../../../shared/model/gateways/capacity-sch
 import type { Cancel, Clock } from '../../../../shared/os/clock.ts'
 import { isDiskShort } from '../../../model/gateways/capacity.ts'
 import type { GatewayReport } from '../../../model/gateways/report.ts'
-import { lossByFault } from '../../../model/health/site.ts'
 import { backendHealth } from '../../../model/health/backend.ts'
+import { lossByFault } from '../../../model/health/site.ts'
 import { FURTHER, problemId } from '../../../model/problems.ts'
 import {
   FAULT_CHARS_MAX,
