@@ -27,7 +27,12 @@ const FAULTS = {
 if (process.argv[1].endsWith('/fleet.js')) {
   if (wanted() === 'at start') FAULTS.throw()
   process.on('SIGUSR2', () => FAULTS[wanted()]())
-  process.on('message', ({ preface }) => {
-    if (preface.status.role === 'leader' && wanted() === 'as leader') FAULTS.throw()
-  })
+  // An earlier listener would take the first message from the fleet.
+  const listening = setInterval(() => {
+    if (process.listenerCount('message') === 0) return
+    clearInterval(listening)
+    process.on('message', ({ preface }) => {
+      if (preface.status.role === 'leader' && wanted() === 'as leader') FAULTS.throw()
+    })
+  }, 50)
 }

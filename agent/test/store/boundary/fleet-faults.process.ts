@@ -60,7 +60,7 @@ function titleOf(pid: string | number): string {
 }
 
 async function fleetOf(node: NodePlace) {
-  return JSON.parse((await cluster.agent(node).get('/status')).body).fleet
+  return (await agentStatus(node))?.fleet ?? {}
 }
 
 function untilFleet(node: NodePlace, state: string, restarts = 0): Promise<void> {
@@ -151,7 +151,7 @@ t.test('a leader whose fleet stays dead hands over', async t => {
   const agent = cluster.agent(first)
   t.match(await agent.get('/v1/sites'), { status: 503, body: /the fleet/ }, 'not 404')
   t.equal((await agent.get('/v1/no-such-route')).status, 404)
-  t.equal((await agent.get('/v1/cluster/backup')).status, 200, 'backups work')
+  t.match(await command(first, 'backup', join(first.directory, 'backup')), /^(?:wrote|saved)/i)
   t.match(await command(first, 'acl', 'add', 'app', '--rule', 'app/=write'), /app/, 'tokens too')
   t.match(await command(first, 'status'), /fleet/)
   t.strictSame(await visits(first), [200, 403])
