@@ -38,6 +38,8 @@ export class Edge implements FeedSink {
   process: { readonly feed: EdgeFeed; readonly port: Port } | null = null
   /** Time for each batch. */
   applyMs = 0
+  /** In place of `applyMs`, for an edge that shares its core. */
+  processor: { msFor(entries: number): number } | null = null
   isDiskFull = false
   /** An entry that only a snapshot gets it past. */
   failsAt: number | null = null
@@ -78,7 +80,8 @@ export class Edge implements FeedSink {
     if (this.isDiskFull) throw new Error('the disk is full')
     if (entries.some(({ index }) => index === this.failsAt)) throw new Error('a bug')
     const clock = this.process?.port.clock
-    if (this.applyMs > 0) await new Promise<void>(resume => clock?.after(this.applyMs, resume))
+    const ms = this.processor?.msFor(entries.length) ?? this.applyMs
+    if (ms > 0) await new Promise<void>(resume => clock?.after(ms, resume))
     check(() => {
       for (const { index, term, kind, payload } of entries) {
         const real = log.committed[this.index]?.entry

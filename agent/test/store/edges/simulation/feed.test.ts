@@ -7,6 +7,7 @@ import type { Edge } from './edge.ts'
 import { simulate } from './faults.ts'
 import { measureFleet } from './fleet.ts'
 import { forgesAs, LIES } from './lies.ts'
+import { starve } from './starved.ts'
 import { World } from './world.ts'
 
 t.setTimeout(300_000)
@@ -58,6 +59,13 @@ t.test('an edge without the core logs why once for each host, not for each searc
   await world.run(300_000)
   t.match(world.warnings.at(-1), /it has no parent \(voter/)
   t.ok(world.warnings.length <= 5, world.warnings.join('\n'))
+})
+
+t.test('edges that lag for lack of CPU time keep their parents, and catch up', async t => {
+  const { lagMs, caughtUpMs, ...moves } = await starve(sized(10, 300), 0.7, 60)
+  t.ok(lagMs > 30_000, `they lag by ${lagMs} ms`)
+  t.ok(caughtUpMs < lagMs, `they catch up in ${caughtUpMs} ms, while the writes go on`)
+  t.strictSame(moves, { handshakes: 0, snapshots: 0 })
 })
 
 longTest('an edge gets past an entry that fails, and replaces a wrong state', async t => {
