@@ -16,6 +16,24 @@ export function rowCost(bytes: number): number {
   return 1 + bytes / BYTES_PER_ROW
 }
 
+/** Like `Array.from`, with a pause after each item. */
+export function* mapInSteps<Item, Mapped>(
+  items: Iterable<Item>,
+  map: (item: Item) => Mapped,
+): Work<Mapped[]> {
+  const mapped: Mapped[] = []
+  for (const item of items) {
+    mapped.push(map(item))
+    yield 1
+  }
+  return mapped
+}
+
+/** Ends work that may be unfinished, so that it closes its SQL statements. */
+export function abandon(work: Work<unknown>): void {
+  work.return(undefined)
+}
+
 /** Runs all of the work without a pause. */
 export function finish<Result>(work: Work<Result>): Result {
   for (;;) {

@@ -1,4 +1,4 @@
-import type { Work } from '../lib/work.ts'
+import { abandon, type Work } from '../lib/work.ts'
 
 /** Work for one request does about this many rows in a turn of the event loop: some milliseconds. */
 const ROWS_PER_TURN = 256
@@ -12,7 +12,7 @@ const waiting: (() => void)[] = []
  * Resolves in a later turn of the event loop, after I/O was handled. One caller goes on in each
  * turn, the one that has waited longest: however many requests take long, a turn stays short.
  */
-function nextTurn(): Promise<void> {
+export function nextTurn(): Promise<void> {
   return new Promise(resolve => {
     waiting.push(resolve)
     if (waiting.length === 1) setImmediate(resumeNext)
@@ -37,6 +37,7 @@ export async function finishInTurns<Result>(
     const step = runTurn(work)
     if (step.done === true) return await step.value
     await nextTurn()
+    if (signal?.aborted) abandon(work)
     signal?.throwIfAborted()
   }
 }

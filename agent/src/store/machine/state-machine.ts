@@ -189,8 +189,8 @@ export interface StateMachine<Query, Answer> {
    * position are skipped (result null). Results must not depend on where a batch begins or ends.
    * @param configuration cluster membership after the last entry, to be stored in the same
    *   transaction. In a running node, only the last entry of a batch changes it
-   * @throws Divergence | Gap | an error of this node, such as a full disk; nothing of the batch is
-   *   applied then
+   * @throws Divergence | Gap | an error of this node, such as a full disk; the failed entry and
+   *   those after it are not applied then
    */
   apply(
     entries: readonly CommittedEntry[],

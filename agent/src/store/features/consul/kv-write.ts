@@ -8,6 +8,7 @@
  */
 
 import { parseDuration } from '../../../shared/lib/duration.ts'
+import { finishInTurns } from '../../../shared/os/turns.ts'
 import { bufferedBody, isBuffered, readBody } from '../../http/body.ts'
 import { valueTooLarge } from '../../http/consul-errors.ts'
 import { failedWriteReply, jsonReply, textReply } from '../../http/consul-reply.ts'
@@ -22,7 +23,7 @@ import { parseUint64, parseWholeNumber } from '../../http/values.ts'
 import type { KvCommand } from '../../machine/kv/command.ts'
 import { DELETE_TREE_KEYS_MAX } from '../../machine/kv/row.ts'
 import {
-  decodeOutcome,
+  decodeOutcomeInSteps,
   type KvOutcome,
   type Operation,
   operation,
@@ -52,7 +53,7 @@ export async function proposeCommand(
   // result.
   if (outcome.kind === 'applied' && outcome.result.kind === 'done') {
     const { value } = outcome.result
-    const answer = value === null ? NO_ROWS : decodeOutcome(value)
+    const answer = value === null ? NO_ROWS : await finishInTurns(decodeOutcomeInSteps(value))
     return { kind: 'answered', answer, index: outcome.position.index }
   }
   return { kind: 'failed', reply: failedWriteReply(outcome, api.node.status()) }

@@ -11,6 +11,7 @@ import { DURATION_PATTERN, parseDuration } from '../../../shared/lib/duration.ts
 import { blockingRead } from '../../http/blocking-query.ts'
 import { checkBodyEncoding, readBodyText } from '../../http/body.ts'
 import {
+  arrayJson,
   jsonReply,
   TOO_MANY_WAITING,
   textReply,
@@ -345,7 +346,9 @@ async function readSessions(
 
   const isOwn = ownSessionFilter(exchange)
   const visible = answer.sessions.filter(session => id !== null || isOwn(session.id))
-  const text = JSON.stringify(visible.filter(matches).map(sessionJson))
+  const text = await arrayJson(visible.filter(matches), session =>
+    JSON.stringify(sessionJson(session)),
+  )
   const reply = jsonReply(node, { text })
   return withIndexHeaders(reply, node, { index: answer.index, applied: answer.applied.index })
 }

@@ -11,6 +11,9 @@
 import { createHash } from 'node:crypto'
 import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
+import { ByteWriter } from '../../../shared/lib/bytes.ts'
+import { bufferOf } from '../../../shared/os/buffers.ts'
+import { forEachInTurns } from '../../../shared/os/turns.ts'
 import { jsonReply, textReply, withIndexHeaders } from '../../http/consul-reply.ts'
 import type { Handler } from '../../http/exchange.ts'
 import { checkReadAll } from '../../http/permissions.ts'
@@ -43,7 +46,7 @@ export const getSnapshot: Handler = async (api, exchange) => {
   const node = api.node.status()
   if (rows === null) return textReply(TOO_LARGE, node)
 
-  const state = stateBytes(rows, applied.index)
+  const state = await stateBytes(rows, applied.index)
   const meta = {
     Version: 1,
     ID: `${applied.term}-${applied.index}`,
@@ -67,19 +70,20 @@ export const getSnapshot: Handler = async (api, exchange) => {
 /** The type of a key's record in Consul's snapshots. */
 const KEY_RECORD = 2
 
-function stateBytes(rows: readonly KeyedRow[], lastIndex: number): Buffer {
-  const records = rows.flatMap(row => [
-    Buffer.of(KEY_RECORD),
-    packMap([
+async function stateBytes(rows: readonly KeyedRow[], lastIndex: number): Promise<Buffer> {
+  const state = new ByteWriter().raw(packMap([['LastIndex', packNumber(lastIndex)]]))
+  await forEachInTurns(rows, row => {
+    const record = packMap([
       ['LockIndex', packNumber(row.lockIndex)],
       ['Key', packBytes(row.key)],
       ['Flags', packNumber(row.flags)],
       ['Value', packBytes(row.value)],
       ['CreateIndex', packNumber(row.createIndex)],
       ['ModifyIndex', packNumber(row.modifyIndex)],
-    ]),
-  ])
-  return Buffer.concat([packMap([['LastIndex', packNumber(lastIndex)]]), ...records])
+    ])
+    state.u8(KEY_RECORD).raw(record)
+  })
+  return bufferOf(state.view())
 }
 
 /** Encodes a MessagePack map of at most 15 fields. */

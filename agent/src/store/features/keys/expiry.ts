@@ -11,6 +11,7 @@
 import type { Logger } from '../../../shared/lib/logger.ts'
 import { latin1 } from '../../../shared/os/buffers.ts'
 import type { Cancel, Clock } from '../../../shared/os/clock.ts'
+import { forEachInTurns } from '../../../shared/os/turns.ts'
 import type { ChangeFeed } from '../../machine/kv/change-feed.ts'
 import { type Expiry, encodeCommand, type Lifetime } from '../../machine/kv/command.ts'
 import type { KvAnswer, KvQuery } from '../../machine/kv/query.ts'
@@ -29,12 +30,12 @@ const SESSION_TTL_FACTOR = 2
 
 /** The timers of everything that can expire. */
 export class ExpiryTimers {
-  readonly #byName = new Map<string, ExpiryTimer>()
+  #byName = new Map<string, ExpiryTimer>()
   /** No timer is due before this time. */
   #earliest = Number.POSITIVE_INFINITY
 
   clear(): void {
-    this.#byName.clear()
+    this.#byName = new Map()
     this.#earliest = Number.POSITIVE_INFINITY
   }
 
@@ -46,16 +47,16 @@ export class ExpiryTimers {
   }
 
   /** Replaces all timers. A timer that was running and has not been renewed keeps its deadline. */
-  replace(lifetimes: readonly Lifetime[], now: number): void {
-    const known = new Map(this.#byName)
+  replace(lifetimes: readonly Lifetime[], now: number): Promise<void> {
+    const known = this.#byName
     this.clear()
-    for (const lifetime of lifetimes) {
+    return forEachInTurns(lifetimes, lifetime => {
       const before = known.get(timerName(lifetime))
       this.start(lifetime, now)
-      if (before === undefined || before.index !== lifetime.index) continue
+      if (before === undefined || before.index !== lifetime.index) return
       this.#byName.set(timerName(lifetime), before)
       this.#earliest = Math.min(this.#earliest, before.at)
-    }
+    })
   }
 
   /** Returns up to `max` timers that are due. */
@@ -63,9 +64,9 @@ export class ExpiryTimers {
     if (now < this.#earliest) return []
     const due: Expiry[] = []
     let earliest = Number.POSITIVE_INFINITY
-    for (const { at, ...expiry } of this.#byName.values()) {
+    for (const { at, kind, id, index } of this.#byName.values()) {
       if (at > now) earliest = Math.min(earliest, at)
-      else if (due.length < max) due.push(expiry)
+      else if (due.push({ kind, id, index }) === max) break
     }
     // A due timer stays in the map until `forget` removes it. So `#earliest` must not move into the
     // future yet, or the next call would skip that timer.
@@ -192,7 +193,7 @@ export class Expirer {
     const { node } = this.#options
     const answer = await node.query({ kind: 'lifetimes' })
     if (answer.kind !== 'lifetimes') return
-    this.#timers.replace(answer.lifetimes, this.#now)
+    await this.#timers.replace(answer.lifetimes, this.#now)
     this.#followedIndex = answer.applied.index
   }
 

@@ -85,8 +85,16 @@ interface State {
   /** Whether tokens have ever been switched on. */
   readonly bootstrapped: boolean
   readonly tokens: readonly Token[]
-  readonly byHash: ReadonlyMap<string, Rights & { readonly expiresAt: number | null }>
+  readonly byHash: ReadonlyMap<string, ParsedToken['rights']>
   readonly anonymous: Rights
+  /** by accessor */
+  readonly parsed: ReadonlyMap<string, ParsedToken>
+}
+
+interface ParsedToken {
+  readonly record: Stored<StoredToken>
+  readonly token: Token
+  readonly rights: Rights & { readonly expiresAt: number | null }
 }
 
 const NO_RULES = new PrefixRules([])
@@ -226,22 +234,21 @@ export function switchWrite(enabled: boolean, condition: { readonly ifIndex?: 0 
 /**
  * Parses the records. A record that this release cannot read must grant nothing. So an unreadable
  * token counts as unknown, and an unreadable switch means that tokens are on.
+ * @param before its unchanged tokens are not parsed again: this runs after each change of any record
  */
 function stateOf(
   switchRecord: Stored<StoredSwitch> | null,
   records: readonly Stored<StoredToken>[],
+  before?: State,
 ): State {
-  const tokens = records.flatMap((record): Token[] => {
-    const { id: accessor, createIndex, index: modifyIndex } = record
-    // `checked` returns null if the record does not match the schema.
-    const token = record.checked(storedToken)
-    return token === null ? [] : [{ ...token, accessor, createIndex, modifyIndex }]
+  const all = records.flatMap(record => {
+    const old = before?.parsed.get(record.id)
+    const isSame = old?.record.index === record.index && old.record.bytes.equals(record.bytes)
+    return isSame ? old : (parseToken(record) ?? [])
   })
-
+  const tokens = all.map(({ token }) => token)
   const byHash = new Map(
-    tokens
-      .filter(({ hash }) => hash !== '')
-      .map(token => [token.hash, { ...rightsOfToken(token), expiresAt: token.expiresAt }]),
+    all.filter(({ token }) => token.hash !== '').map(({ token, rights }) => [token.hash, rights]),
   )
 
   const anonymous = tokens.find(({ accessor }) => accessor === ANONYMOUS)
@@ -252,7 +259,17 @@ function stateOf(
     tokens,
     byHash,
     anonymous: { role: 'client', accessor: null, unrestricted: false, rules, scopes: NO_SCOPES },
+    parsed: new Map(all.map(parsed => [parsed.record.id, parsed])),
   }
+}
+
+/** Null if the record does not match the schema. */
+function parseToken(record: Stored<StoredToken>): ParsedToken | null {
+  const { id: accessor, createIndex, index: modifyIndex } = record
+  const stored = record.checked(storedToken)
+  if (stored === null) return null
+  const token = { ...stored, accessor, createIndex, modifyIndex }
+  return { record, token, rights: { ...rightsOfToken(token), expiresAt: token.expiresAt } }
 }
 
 function rightsOfToken({ role, accessor, name, rules, allow = [] }: Token): Rights {
@@ -286,12 +303,14 @@ export interface AclSourceOptions {
 /** Reads tokens from this node's state machine. */
 export function aclSource({ stateMachine, feed, wallMs, directory }: AclSourceOptions): AclSource {
   const file = directory === null ? null : join(directory, RESET_FILE)
+  let state = NO_TOKENS
   return {
     // Tokens are stored in the agent's hidden keys, which the feed calls reserved keys.
     version: () => feed.reservedKeysVersion,
-    state: cachedUntilChange(feed, () =>
-      stateOf(SWITCH.allNow(stateMachine)[0] ?? null, TOKENS.allNow(stateMachine)),
-    ),
+    state: cachedUntilChange(feed, () => {
+      state = stateOf(SWITCH.allNow(stateMachine)[0] ?? null, TOKENS.allNow(stateMachine), state)
+      return state
+    }),
     timeMs: () => feed.logTimeMs,
     wallMs,
     reset: {

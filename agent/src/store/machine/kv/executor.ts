@@ -1,12 +1,13 @@
 import type { Database } from 'better-sqlite3'
 import { unreachable } from '../../../shared/lib/assert.ts'
-import { finish, type Work } from '../../../shared/lib/work.ts'
+import { finish, rowCost, type Work } from '../../../shared/lib/work.ts'
 import { latin1 } from '../../../shared/os/buffers.ts'
 import type { LogPosition } from '../../raft/types.ts'
 import type { EntryContext } from '../sqlite/engine.ts'
 import type { Result } from '../state-machine.ts'
 import type { ChangeRecorder } from './change.ts'
 import type { Expiry, KvCommand, Moment, NewSession } from './command.ts'
+import { hasPrefix } from './flush-before.ts'
 import { KvTable } from './kv-table.ts'
 import { LockSessions } from './lock-sessions.ts'
 import type { KeyScope, KvAnswer, KvQuery } from './query.ts'
@@ -15,7 +16,7 @@ import { OperationRunner, TransactionRunner } from './transaction-runner.ts'
 import { VersionedPrefixes } from './versions/prefixes.ts'
 import { VersionReader } from './versions/reader.ts'
 import { summarize } from './versions/rollback.ts'
-import { VersionWriter } from './versions/writer.ts'
+import { TRIMMED_ROWS_MAX, VersionWriter } from './versions/writer.ts'
 
 const DONE: Result = { kind: 'done', value: null }
 
@@ -45,51 +46,81 @@ export class Executor {
     this.versionWriter = new VersionWriter(this.table, this.versions, versioned)
   }
 
-  execute(command: KvCommand, context: EntryContext): Result {
+  /** About how many rows the command would read or change now, in the sense of `rowCost`. */
+  estimateRows(command: KvCommand): number {
+    const { table } = this
+    switch (command.kind) {
+      case 'set':
+        return sumOf(command.pairs, ({ value }) => rowCost(value.length))
+      case 'transaction':
+        return sumOf(command.operations, one =>
+          hasPrefix(one) ? 1 + table.estimateRows(one.key) : rowCost(one.value.length),
+        )
+      case 'destroy-session':
+        return 1 + table.countHeldBy(command.id)
+      case 'expire':
+        return sumOf(command.expiries, ({ kind, id }) =>
+          kind === 'session' ? 1 + table.countHeldBy(latin1(id)) : 1,
+        )
+      case 'keep-versions':
+      case 'trim-versions':
+      case 'roll-back':
+        return TRIMMED_ROWS_MAX
+      default:
+        return 1
+    }
+  }
+
+  *execute(command: KvCommand, context: EntryContext): Work<Result> {
     const { index } = context
     switch (command.kind) {
       case 'set':
         for (const { key, value } of command.pairs) {
           this.#recorder.set(key, this.table.setValue(key, value, index))
+          yield 1
         }
         return DONE
       case 'delete':
         if (this.table.delete(command.key, index)) this.#recorder.delete(command.key)
         return DONE
       case 'transaction':
-        return done(encodeOutcome(this.transactions.run(command.operations, index)))
+        return done(yield* encodeOutcome(yield* this.transactions.run(command.operations, index)))
       case 'create-session':
         return this.#createSession(command.session, index)
       case 'renew-session':
         return this.#renewSession(command.id, index)
       case 'destroy-session':
-        this.#endSession(command.id, index)
+        yield* this.#endSession(command.id, index)
         return DONE
       case 'expire':
-        for (const expiry of command.expiries) this.#expire(expiry, index)
+        for (const expiry of command.expiries) {
+          yield* this.#expire(expiry, index)
+          yield 1
+        }
         return DONE
       case 'keep-versions':
-        return doneAsJson(this.versionWriter.keep(command, context))
+        return doneAsJson(yield* this.versionWriter.keep(command, context))
       case 'trim-versions':
-        this.versionWriter.trim(command.prefix, context)
+        yield* this.versionWriter.trim(command.prefix, context)
         return DONE
       case 'roll-back':
-        return this.#rollBack(command.prefix, command.to, index)
+        return yield* this.#rollBack(command.prefix, command.to, index)
       default:
         return unreachable(command)
     }
   }
 
   /** The result is a `RollbackSummary` or `NoPast`, as JSON. */
-  #rollBack(keys: Uint8Array, to: Moment, index: number): Result {
+  *#rollBack(keys: Uint8Array, to: Moment, index: number): Work<Result> {
     const prefix = this.#versionedPrefixes.find(keys)
     if (prefix === null) return doneAsJson('not-versioned')
-    const plan = finish(this.versions.plan(keys, to, index - 1))
+    const plan = yield* this.versions.plan(keys, to, index - 1)
     if (typeof plan === 'string') return doneAsJson(plan)
     for (const step of plan.steps) {
       if (step.action === 'skip') continue
       const then = this.versions.replacedBy(prefix, step)
-      this.#operations.run(operation(then ? 'set' : 'delete', step.key, { ...then }), index)
+      yield* this.#operations.run(operation(then ? 'set' : 'delete', step.key, { ...then }), index)
+      yield 1
     }
     return doneAsJson({ ...summarize(plan), index })
   }
@@ -119,11 +150,12 @@ export class Executor {
    * Unlocks or deletes the keys that the session has locked, as its behavior says, and begins their
    * lock delays.
    */
-  #endSession(id: string, index: number): void {
+  *#endSession(id: string, index: number): Work<void> {
     const session = this.sessions.get(id)
     if (session === null) return
     const { behavior, lockDelayMs } = session
     for (const row of this.table.heldBy(id)) {
+      yield 1
       if (behavior === 'delete') {
         this.table.delete(row.key, index)
         this.#recorder.delete(row.key)
@@ -142,11 +174,11 @@ export class Executor {
   }
 
   /** Has no effect if the item was renewed or created again after the leader saw it expire. */
-  #expire(expiry: Expiry, index: number): void {
+  *#expire(expiry: Expiry, index: number): Work<void> {
     switch (expiry.kind) {
       case 'session': {
         const id = latin1(expiry.id)
-        if (this.sessions.get(id)?.renewIndex === expiry.index) this.#endSession(id, index)
+        if (this.sessions.get(id)?.renewIndex === expiry.index) yield* this.#endSession(id, index)
         return
       }
       case 'key': {
@@ -165,6 +197,10 @@ export class Executor {
   }
 }
 
+function sumOf<Item>(items: readonly Item[], rowsOf: (item: Item) => number): number {
+  return items.reduce((sum, item) => sum + rowsOf(item), 0)
+}
+
 function done(value: Uint8Array): Result {
   return { kind: 'done', value }
 }
@@ -174,37 +210,23 @@ function doneAsJson(value: object | string): Result {
 }
 
 function failed(reason: FailureReason): Result {
-  return done(encodeOutcome({ kind: 'failures', failures: [{ operationIndex: 0, reason }] }))
+  return done(
+    finish(encodeOutcome({ kind: 'failures', failures: [{ operationIndex: 0, reason }] })),
+  )
 }
 
 /**
  * Answers a query from the tables of `executor`.
  * @param applied the position up to which entries are applied
  */
-export function answerQuery(
-  { table, sessions, transactions, versions }: Executor,
-  applied: LogPosition,
-  query: KvQuery,
-): KvAnswer {
+export function answerQuery(executor: Executor, applied: LogPosition, query: KvQuery): KvAnswer {
+  const { table, versions } = executor
   switch (query.kind) {
     case 'get':
       return { kind: 'get', applied, row: table.getCached(query.key) }
     case 'rows':
       if (query.scope.kind === 'key') return answerKey(table, applied, query.scope)
-      return finish(answerInSteps({ table, transactions, versions }, applied, query))
-    case 'keys':
-    case 'transaction':
-    case 'key-changes':
-    case 'past':
-    case 'rollback-plan':
-      return finish(answerInSteps({ table, transactions, versions }, applied, query))
-    case 'sessions': {
-      const session = query.id === null ? null : sessions.get(query.id)
-      const found = query.id === null ? sessions.all() : session === null ? [] : [session]
-      return { kind: 'sessions', applied, index: sessions.lastChange, sessions: found }
-    }
-    case 'lifetimes':
-      return { kind: 'lifetimes', applied, lifetimes: sessions.lifetimes() }
+      return finish(answerInSteps(executor, applied, query))
     case 'page':
       return { kind: 'page', applied, rows: table.page(query.after, query.bytesMax) }
     case 'versioned-prefixes': {
@@ -217,7 +239,7 @@ export function answerQuery(
       return { kind: 'versions', applied, found }
     }
     default:
-      return unreachable(query)
+      return finish(answerInSteps(executor, applied, query))
   }
 }
 
@@ -228,29 +250,28 @@ function answerKey(table: KvTable, applied: LogPosition, scope: KeyScope): KvAns
 }
 
 /** Queries whose answers can have many rows. Of the kind `rows` only those of a prefix. */
-export type LongQuery = Extract<
+export type LongQuery = Exclude<
   KvQuery,
-  { kind: 'rows' | 'keys' | 'transaction' | 'key-changes' | 'past' | 'rollback-plan' }
+  { kind: 'get' | 'page' | 'versioned-prefixes' | 'versions' }
 >
 
 export function isLongQuery(query: KvQuery): query is LongQuery {
   switch (query.kind) {
     case 'rows':
       return query.scope.kind === 'prefix'
-    case 'keys':
-    case 'transaction':
-    case 'key-changes':
-    case 'past':
-    case 'rollback-plan':
-      return true
-    default:
+    case 'get':
+    case 'page':
+    case 'versioned-prefixes':
+    case 'versions':
       return false
+    default:
+      return true
   }
 }
 
 /** Like `answerQuery`, with pauses. The tables must not change meanwhile. */
 export function* answerInSteps(
-  { table, transactions, versions }: Pick<Executor, 'table' | 'transactions' | 'versions'>,
+  { table, sessions, transactions, versions }: Executor,
   applied: LogPosition,
   query: LongQuery,
 ): Work<KvAnswer> {
@@ -278,6 +299,13 @@ export function* answerInSteps(
       const outcome = yield* transactions.read(query.operations)
       return { kind: 'transaction', applied, outcome }
     }
+    case 'sessions': {
+      const found =
+        query.id === null ? yield* sessions.all() : [sessions.get(query.id) ?? []].flat()
+      return { kind: 'sessions', applied, index: sessions.lastChange, sessions: found }
+    }
+    case 'lifetimes':
+      return { kind: 'lifetimes', applied, lifetimes: yield* sessions.lifetimes() }
     case 'key-changes': {
       const found = yield* versions.changes(query.prefix, query.before, query.limit)
       return { kind: 'key-changes', applied, found }

@@ -85,6 +85,6 @@ export function prefixesReadBy(query: KvQuery): readonly Uint8Array[] {
   }
 }
 
-function hasPrefix({ verb }: Operation): boolean {
+export function hasPrefix({ verb }: Operation): boolean {
   return verb === 'delete-tree' || verb === 'get-tree'
 }

@@ -14,7 +14,7 @@ import { FIRST_CLIENT_KEY, KEY_LIST_BYTES_MAX, listedKeyBytes } from './row.ts'
  * `key >= 'app/' AND key < 'app0'`. The empty prefix selects the keys of clients only, not the
  * reserved ones.
  */
-export class PrefixStatement<Row> {
+class PrefixStatement<Row> {
   readonly #range: Statement<[Uint8Array, Uint8Array], Row>
   /** for prefixes without an end: the empty one, and those of 0xff bytes only */
   readonly #openRange: Statement<[Uint8Array], Row>
@@ -23,12 +23,6 @@ export class PrefixStatement<Row> {
   constructor(db: Database, head: string, tail: string) {
     this.#range = db.prepare(`${head} WHERE key >= ? AND key < ? ${tail}`)
     this.#openRange = db.prepare(`${head} WHERE key >= ? ${tail}`)
-  }
-
-  run(prefix: Uint8Array): void {
-    const end = prefixEnd(prefix)
-    if (end === null) this.#openRange.run(prefixStart(prefix))
-    else this.#range.run(prefix, end)
   }
 
   /** @param from the first key to look at; not before the prefix */

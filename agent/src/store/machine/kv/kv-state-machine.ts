@@ -32,8 +32,9 @@
  * everything since the last COMMIT.
  */
 
+import Database from 'better-sqlite3'
 import { decodeOrNull } from '../../../shared/lib/bytes.ts'
-import { runWork } from '../../../shared/lib/work.ts'
+import { abandon, finish, runWork, type Work } from '../../../shared/lib/work.ts'
 import type { LogPosition } from '../../raft/types.ts'
 import type { BufferedRows } from '../sqlite/buffered-rows.ts'
 import type { ReplaceStep } from '../sqlite/database.ts'
@@ -63,7 +64,6 @@ import type { Renewal } from './lock-sessions.ts'
 import type { AnswerTo, KvAnswer, KvQuery } from './query.ts'
 import { CHANGES_TABLE, forbidNondeterministicFunctions, KV_SCHEMA } from './schema.ts'
 import type { Provenance } from './versions/codec.ts'
-import { TRIMMED_ROWS_MAX } from './versions/writer.ts'
 import type { WriteBuffer } from './write-buffer.ts'
 
 const DONE: Result = { kind: 'done', value: null }
@@ -71,6 +71,9 @@ const UNDECODABLE: Result = { kind: 'rejected', code: 'UNDECODABLE' }
 
 /** Limit for the changes of a deferred transaction: a buffered row keeps its segment of the change feed in memory. */
 const DEFERRED_CHANGES_BYTES_MAX = 64 * 1024 * 1024
+
+/** A change of a key with versions costs about as much as this many of another key. */
+const ROWS_PER_VERSION = 3
 
 const CAUSES: Partial<Record<KvCommand['kind'], Provenance['cause']>> = {
   expire: 'expiry',
@@ -124,6 +127,7 @@ export class KvStateMachine extends SqliteStateMachine<KvQuery, KvAnswer> {
 class KvEngine implements Engine<KvQuery, KvAnswer>, Deferral<KvQuery> {
   readonly buffersWrites = true
   readonly deferral: Deferral<KvQuery> = this
+  readonly #file: string | null
   readonly #changeFeed: ChangeFeed
   readonly #changeTable: ChangeTable
   readonly #recorder = new ChangeRecorder()
@@ -135,9 +139,12 @@ class KvEngine implements Engine<KvQuery, KvAnswer>, Deferral<KvQuery> {
   /** `flushedRows` of the write buffer at the last COMMIT */
   #flushedBefore = 0
   #handedOverRenewals: readonly Renewal[] = []
+  /** While a command pauses: answers queries from the last COMMIT, on a connection of its own. */
+  #committed: Executor | null = null
 
-  constructor({ db, writeOrFail }: Connection, changeFeed: ChangeFeed) {
+  constructor({ db, file, writeOrFail }: Connection, changeFeed: ChangeFeed) {
     forbidNondeterministicFunctions(db)
+    this.#file = file
     this.#changeFeed = changeFeed
     this.#changeTable = new ChangeTable(db, changeFeed)
     this.#executor = new Executor(db, this.#recorder, changeFeed.versionedPrefixes)
@@ -157,16 +164,44 @@ class KvEngine implements Engine<KvQuery, KvAnswer>, Deferral<KvQuery> {
       if (!isDeferred) this.#writeBuffer.enforceLimits()
       return this.#fastSet(command, keyLength, index)
     }
+    return finish(this.#execute(command, context))
+  }
+
+  estimateRows(command: Uint8Array): number {
+    const keyLength = fastSetKeyLength(command)
+    if (keyLength !== -1 && !this.#isVersioned(command, keyLength)) return 0
+    const authored = decodeOrNull(decodeWithAuthor, command)
+    const rows = authored === null ? 0 : this.#executor.estimateRows(authored.command)
+    return this.#changeFeed.versionedPrefixes.isEmpty ? rows : rows * ROWS_PER_VERSION
+  }
+
+  *executeInSteps(command: Uint8Array, context: EntryContext): Work<Result> {
+    const db = new Database(this.#file ?? '', { readonly: true, fileMustExist: true })
+    try {
+      this.#committed = new Executor(db, new ChangeRecorder())
+      return yield* this.#execute(command, context)
+    } finally {
+      this.#committed = null
+      db.close()
+    }
+  }
+
+  *#execute(command: Uint8Array, context: EntryContext): Work<Result> {
+    const { index } = context
     const authored = decodeOrNull(decodeWithAuthor, command)
     if (authored === null) return UNDECODABLE
     const { command: decoded, author } = authored
     if (this.#writeBuffer.unflushedRows > 0) flushBeforeCommand(decoded, this.#writeBuffer)
-    this.#changedRows += estimateChangedRows(decoded)
-    const result = this.#executor.execute(decoded, context)
+    this.#changedRows += this.#executor.estimateRows(decoded)
+    const result = yield* this.#executor.execute(decoded, context)
     const { versionWriter } = this.#executor
     if (versionWriter.hasNotes) {
       const cause = CAUSES[decoded.kind] ?? 'write'
-      this.#changedRows += versionWriter.record(index, { timeMs: context.timeMs, cause, author })
+      this.#changedRows += yield* versionWriter.record(index, {
+        timeMs: context.timeMs,
+        cause,
+        author,
+      })
     }
     const changes = this.#recorder.take(index)
     if (changes !== null) this.#changeFeed.add(changes)
@@ -246,13 +281,15 @@ class KvEngine implements Engine<KvQuery, KvAnswer>, Deferral<KvQuery> {
 
   query(query: KvQuery, applied: LogPosition): KvAnswer {
     this.#flushBefore(query, Number.POSITIVE_INFINITY)
-    return answerQuery(this.#executor, applied, query)
+    return answerQuery(this.#committed ?? this.#executor, applied, query)
   }
 
   queryShort(query: KvQuery, applied: LogPosition, rowsMax: number): KvAnswer | null {
     if (!isLongQuery(query)) return this.query(query, applied)
     if (!this.#flushBefore(query, rowsMax)) return null
-    const step = runWork(answerInSteps(this.#executor, applied, query), rowsMax)
+    const work = answerInSteps(this.#committed ?? this.#executor, applied, query)
+    const step = runWork(work, rowsMax)
+    abandon(work)
     return step.done === true ? step.value : null
   }
 
@@ -284,20 +321,5 @@ class KvEngine implements Engine<KvQuery, KvAnswer>, Deferral<KvQuery> {
     const segment = this.#changeFeed.addFastSet(index, command, row, keyText)
     this.#writeBuffer.put(row, index, segment, command.length)
     return DONE
-  }
-}
-
-function estimateChangedRows(command: KvCommand): number {
-  switch (command.kind) {
-    case 'set':
-      return command.pairs.length
-    case 'transaction':
-      return command.operations.length
-    case 'expire':
-      return command.expiries.length
-    case 'trim-versions':
-      return TRIMMED_ROWS_MAX
-    default:
-      return 1
   }
 }

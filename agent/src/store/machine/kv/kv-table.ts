@@ -1,15 +1,9 @@
 import type { Database, Statement } from 'better-sqlite3'
 import { assert } from '../../../shared/lib/assert.ts'
-import { finish, type Work } from '../../../shared/lib/work.ts'
+import type { Work } from '../../../shared/lib/work.ts'
 import { latin1 } from '../../../shared/os/buffers.ts'
 import { MachineDamaged } from '../state-machine.ts'
-import {
-  KeyListing,
-  PrefixAggregate,
-  PrefixScan,
-  PrefixStatement,
-  Tombstones,
-} from './key-ranges.ts'
+import { KeyListing, PrefixAggregate, PrefixScan, Tombstones } from './key-ranges.ts'
 import {
   ANSWER_ROWS_BYTES_MAX,
   checksumOf,
@@ -56,12 +50,12 @@ export class KvTable {
     [Uint8Array, Uint8Array, number, number, number, string, number, string, number, string]
   >
   readonly #delete: Statement<[Uint8Array]>
-  readonly #selectHeldBy: Statement<[string], SelectedRow>
+  readonly #selectHeldBy: Statement<[string, Uint8Array], SelectedRow>
+  readonly #countHeldBy: Statement<[string], { readonly count: number }>
   readonly #selectAfter: Statement<[Uint8Array], SelectedRow>
   readonly #selectPrefix: PrefixScan<SelectedRow>
   readonly #sizes: PrefixAggregate
   readonly #selectKeys: PrefixScan<{ readonly key: Uint8Array }>
-  readonly #deletePrefix: PrefixStatement<never>
 
   constructor(db: Database) {
     this.tombstones = new Tombstones(db)
@@ -72,9 +66,9 @@ export class KvTable {
     this.#select = db.prepare(`SELECT ${COLUMNS} FROM kv WHERE key = ?`)
     this.#replace = db.prepare('INSERT OR REPLACE INTO kv VALUES(?, ?, ?, ?, ?, ?, ?, ?, ?, ?)')
     this.#delete = db.prepare('DELETE FROM kv WHERE key = ?')
-    this.#selectHeldBy = db.prepare(
-      `SELECT ${COLUMNS} FROM kv WHERE session = ? AND session <> '' ORDER BY key`,
-    )
+    const held = "FROM kv WHERE session = ? AND session <> ''"
+    this.#selectHeldBy = db.prepare(`SELECT ${COLUMNS} ${held} AND key > ? ORDER BY key LIMIT 1`)
+    this.#countHeldBy = db.prepare(`SELECT count(*) AS count ${held}`)
     this.#selectAfter = db.prepare(`SELECT ${COLUMNS} FROM kv WHERE key > ? ORDER BY key`)
     this.#selectPrefix = new PrefixScan(db, `SELECT ${COLUMNS} FROM kv`)
     this.#sizes = new PrefixAggregate(db, {
@@ -83,7 +77,6 @@ export class KvTable {
       rowsMax: MEASURED_ROWS,
     })
     this.#selectKeys = new PrefixScan(db, 'SELECT key FROM kv')
-    this.#deletePrefix = new PrefixStatement(db, 'DELETE FROM kv', '')
   }
 
   get(key: Uint8Array): StoredRow | null {
@@ -147,9 +140,7 @@ export class KvTable {
 
   /** @returns false if the key does not exist */
   delete(key: Uint8Array, index: number): boolean {
-    this.beforeChange?.(key)
-    this.#forget(key)
-    if (this.#delete.run(key).changes === 0) return false
+    if (!this.#remove(key)) return false
     if (!isReservedKey(key)) this.tombstones.add({ kind: 'key', bytes: key }, index)
     return true
   }
@@ -159,22 +150,36 @@ export class KvTable {
    * @returns the keys in order; null if there are more than `DELETE_TREE_KEYS_MAX`, and then none
    *   is deleted
    */
-  deleteTree(prefix: Uint8Array, index: number): Uint8Array[] | null {
+  *deleteTree(prefix: Uint8Array, index: number): Work<Uint8Array[] | null> {
     const keys: Uint8Array[] = []
-    finish(this.#selectKeys.visit(prefix, ({ key }) => keys.push(key) <= DELETE_TREE_KEYS_MAX))
+    yield* this.#selectKeys.visit(prefix, ({ key }) => keys.push(key) <= DELETE_TREE_KEYS_MAX)
     if (keys.length > DELETE_TREE_KEYS_MAX) return null
-    if (this.beforeChange !== null) for (const key of keys) this.beforeChange(key)
-    this.#deletePrefix.run(prefix)
     // Enough, because buffer and cache have no other keys with this prefix: all buffered rows are
     // flushed.
-    for (const key of keys) this.#forget(key)
+    for (const key of keys) {
+      this.#remove(key)
+      yield 1
+    }
     if (keys.length > 0) this.tombstones.add({ kind: 'prefix', bytes: prefix }, index)
     return keys
   }
 
-  /** Returns the keys that a session has locked. */
-  heldBy(session: string): StoredRow[] {
-    return this.#selectHeldBy.all(session).map(row => this.#checked(row))
+  /** The keys that a session has locked, in order. Each is read when it is asked for. */
+  *heldBy(session: string): Iterable<StoredRow> {
+    let row = this.#selectHeldBy.get(session, new Uint8Array(0))
+    for (; row !== undefined; row = this.#selectHeldBy.get(session, row.key))
+      yield this.#checked(row)
+  }
+
+  countHeldBy(session: string): number {
+    return this.#countHeldBy.get(session)?.count ?? 0
+  }
+
+  /** The rows with a prefix, in the sense of `rowCost`: an upper bound, unless there are thousands. */
+  estimateRows(prefix: Uint8Array): number {
+    const [first] = this.#sizes.values(prefix)
+    const buffered = this.writeBuffer.hasPrefix(prefix) ? this.writeBuffer.unflushedRows : 0
+    return buffered + (first?.value ?? 0) / ROW_OVERHEAD_BYTES
   }
 
   /** Size of all rows with a prefix; if above `ANSWER_ROWS_BYTES_MAX`, perhaps only of a part. */
@@ -215,6 +220,12 @@ export class KvTable {
   #read(key: Uint8Array): StoredRow | null {
     const row = this.#select.get(key)
     return row === undefined ? null : this.#checked(row)
+  }
+
+  #remove(key: Uint8Array): boolean {
+    this.beforeChange?.(key)
+    this.#forget(key)
+    return this.#delete.run(key).changes > 0
   }
 
   #forget(key: Uint8Array): void {

@@ -1,4 +1,5 @@
 import type { Database, Statement } from 'better-sqlite3'
+import { mapInSteps, type Work } from '../../../shared/lib/work.ts'
 import { latin1 } from '../../../shared/os/buffers.ts'
 import type { Lifetime, NewSession, Session } from './command.ts'
 
@@ -48,8 +49,8 @@ export class LockSessions {
     return stored === undefined ? null : this.#renewed(stored)
   }
 
-  all(): Session[] {
-    return this.#selectAll.all().map(stored => this.#renewed(stored))
+  all(): Work<Session[]> {
+    return mapInSteps(this.#selectAll.iterate(), stored => this.#renewed(stored))
   }
 
   /** Index of the last entry that created or ended a session. */
@@ -106,8 +107,8 @@ export class LockSessions {
   }
 
   /** Sessions, keys and lock delays that expire. */
-  lifetimes(): Lifetime[] {
-    return this.#lifetimes.all().map(stored => {
+  lifetimes(): Work<Lifetime[]> {
+    return mapInSteps(this.#lifetimes.iterate(), stored => {
       const index = stored.kind === 'session' ? this.#renewals.get(latin1(stored.id)) : undefined
       return index === undefined ? stored : { ...stored, index }
     })

@@ -54,9 +54,8 @@ export function isReservedKey(key: Uint8Array): boolean {
 }
 
 /*
- * Limits of commands and queries on a prefix. Queries pause (see `Work`). A command runs in one tick
- * of the event loop, during which the node serves nothing else. All nodes must have the same
- * limits, because they decide results.
+ * Limits of commands and queries on a prefix. Both pause (see `Work`), but later writes wait for a
+ * command. All nodes must have the same limits, because they decide results.
  */
 
 /** Keys that one `delete-tree` can delete. */

@@ -1,6 +1,6 @@
-import type { Database } from 'better-sqlite3'
+import type { Database, Statement } from 'better-sqlite3'
 import { unreachable } from '../../../shared/lib/assert.ts'
-import { finish, type Work } from '../../../shared/lib/work.ts'
+import type { Work } from '../../../shared/lib/work.ts'
 import type { ChangeRecorder } from './change.ts'
 import type { KvTable } from './kv-table.ts'
 import type { LockSessions } from './lock-sessions.ts'
@@ -36,7 +36,7 @@ export class OperationRunner {
   }
 
   /** @param index of the log entry; unused by operations that only read */
-  run(operation: Operation, index: number): OperationResult {
+  *run(operation: Operation, index: number): Work<OperationResult> {
     const row = this.#table.get(operation.key)
     switch (operation.verb) {
       case 'set':
@@ -52,9 +52,9 @@ export class OperationRunner {
       case 'delete-cas':
         return this.#compareAndDelete(operation, row, index)
       case 'delete-tree':
-        return this.#deleteTree(operation.key, index)
+        return yield* this.#deleteTree(operation.key, index)
       case 'get-tree':
-        return finish(this.getTree(operation))
+        return (yield* this.#table.list(operation.key)) ?? 'too-large'
       case 'get-or-empty':
         return row === null ? NO_ROWS : [row]
       case 'check-not-exists':
@@ -71,11 +71,6 @@ export class OperationRunner {
   /** Size of the rows that an operation reads if it is a `get-tree`; 0 if it is not. */
   treeBytes({ verb, key }: Operation): number {
     return verb === 'get-tree' ? this.#table.sizeOf(key) : 0
-  }
-
-  /** Runs a `get-tree`. */
-  *getTree({ key }: Operation): Work<OperationResult> {
-    return (yield* this.#table.list(key)) ?? 'too-large'
   }
 
   /**
@@ -113,8 +108,8 @@ export class OperationRunner {
     return this.#put({ ...rowAfter(operation, row, index), session: '' })
   }
 
-  #deleteTree(prefix: Uint8Array, index: number): OperationResult {
-    const keys = this.#table.deleteTree(prefix, index)
+  *#deleteTree(prefix: Uint8Array, index: number): Work<OperationResult> {
+    const keys = yield* this.#table.deleteTree(prefix, index)
     if (keys === null) return 'too-many'
     for (const key of keys) this.#recorder.delete(key)
     return NO_ROWS
@@ -165,70 +160,51 @@ function mismatch({ verb, index, session }: Operation, row: StoredRow): FailureR
   return null
 }
 
-/** Thrown inside a savepoint, so that SQLite rolls it back. */
-class TransactionFailed extends Error {
-  readonly failures: readonly OperationFailure[]
-
-  constructor(failures: readonly OperationFailure[]) {
-    super(`${failures.length} operations of a transaction failed`)
-    this.failures = failures
-  }
-}
-
 /** Executes all operations of a transaction, or none. */
 export class TransactionRunner {
   readonly #operations: OperationRunner
   readonly #recorder: ChangeRecorder
-  readonly #runInSavepoint: (operations: readonly Operation[], index: number) => KvOutcome
+  readonly #savepoint: Statement<[]>
+  readonly #rollBack: Statement<[]>
+  readonly #release: Statement<[]>
 
   constructor(db: Database, operations: OperationRunner, recorder: ChangeRecorder) {
     this.#operations = operations
     this.#recorder = recorder
-    // better-sqlite3 uses a savepoint, because a transaction is open already.
-    this.#runInSavepoint = db.transaction((operations: readonly Operation[], index: number) => {
-      const outcome = this.#runAll(operations, index)
-      if (outcome.kind === 'failures') throw new TransactionFailed(outcome.failures)
-      return outcome
-    })
+    this.#savepoint = db.prepare('SAVEPOINT operations')
+    this.#rollBack = db.prepare('ROLLBACK TO operations')
+    this.#release = db.prepare('RELEASE operations')
   }
 
-  /** Executes a transaction from the log. */
-  run(operations: readonly Operation[], index: number): KvOutcome {
+  /** Executes a transaction from the log. After an error, the caller must roll back SQLite's transaction. */
+  *run(operations: readonly Operation[], index: number): Work<KvOutcome> {
     // A single operation needs no savepoint: it fails before it changes anything.
-    if (operations.length === 1) return this.#runAll(operations, index)
-    try {
-      return this.#runInSavepoint(operations, index)
-    } catch (error) {
-      if (!(error instanceof TransactionFailed)) throw error
+    if (operations.length === 1) return yield* this.#runAll(operations, index)
+    this.#savepoint.run()
+    const outcome = yield* this.#runAll(operations, index)
+    if (outcome.kind === 'failures') {
+      this.#rollBack.run()
       this.#recorder.clear()
-      return { kind: 'failures', failures: error.failures }
     }
+    this.#release.run()
+    return outcome
   }
 
   /** Executes a transaction that only reads, outside the log. @throws if it contains a write */
-  *read(operations: readonly Operation[]): Work<KvOutcome> {
+  read(operations: readonly Operation[]): Work<KvOutcome> {
     const write = operations.find(isWrite)
     if (write !== undefined) throw new Error(`${write.verb} has to go through the Raft log`)
+    return this.#runAll(operations, 0)
+  }
+
+  /** Continues after a failure, so that the client learns of all failures at once. */
+  *#runAll(operations: readonly Operation[], index: number): Work<KvOutcome> {
     const results = new OutcomeBuilder()
     for (const operation of operations) {
       const bytes = this.#operations.treeBytes(operation)
       yield 1 + bytes / MEASURED_BYTES_PER_ROW
-      if (!results.admitTree(bytes)) continue
-      const isTree = operation.verb === 'get-tree'
-      results.add(
-        operation,
-        isTree ? yield* this.#operations.getTree(operation) : this.#operations.run(operation, 0),
-      )
-    }
-    return results.outcome()
-  }
-
-  /** Continues after a failure, so that the client learns of all failures at once. */
-  #runAll(operations: readonly Operation[], index: number): KvOutcome {
-    const results = new OutcomeBuilder()
-    for (const operation of operations) {
-      if (!results.admitTree(this.#operations.treeBytes(operation))) continue
-      results.add(operation, this.#operations.run(operation, index))
+      if (results.admitTree(bytes))
+        results.add(operation, yield* this.#operations.run(operation, index))
     }
     return results.outcome()
   }

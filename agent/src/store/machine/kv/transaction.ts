@@ -5,6 +5,7 @@
  */
 
 import { ByteReader, ByteWriter, DecodeError } from '../../../shared/lib/bytes.ts'
+import { finish, mapInSteps, type Work } from '../../../shared/lib/work.ts'
 import { latin1 } from '../../../shared/os/buffers.ts'
 import type { KvRow } from './row.ts'
 
@@ -154,7 +155,7 @@ export function readOperation(reader: ByteReader): Operation {
   }
 }
 
-export function encodeOutcome(outcome: KvOutcome): Uint8Array {
+export function* encodeOutcome(outcome: KvOutcome): Work<Uint8Array> {
   const writer = new ByteWriter()
   if (outcome.kind === 'failures') {
     writer.u8(FAILURES)
@@ -164,16 +165,23 @@ export function encodeOutcome(outcome: KvOutcome): Uint8Array {
     return writer.view()
   }
   writer.u8(ROWS)
-  for (const row of outcome.rows) writeRow(writer, row)
+  yield* mapInSteps(outcome.rows, row => writeRow(writer, row))
   return writer.view()
 }
 
 /** @throws DecodeError */
 export function decodeOutcome(bytes: Uint8Array): KvOutcome {
+  return finish(decodeOutcomeInSteps(bytes))
+}
+
+export function* decodeOutcomeInSteps(bytes: Uint8Array): Work<KvOutcome> {
   const reader = new ByteReader(bytes)
   if (reader.u8() === ROWS) {
     const rows: ResultRow[] = []
-    while (reader.remaining > 0) rows.push(readRow(reader))
+    while (reader.remaining > 0) {
+      rows.push(readRow(reader))
+      yield 1
+    }
     return { kind: 'rows', rows }
   }
   const failures: OperationFailure[] = []

@@ -1,4 +1,5 @@
 import type { Database, Statement, Transaction } from 'better-sqlite3'
+import type { Work } from '../../../shared/lib/work.ts'
 import type { StateHash } from '../state-hash.ts'
 import { type CommittedEntry, noteFailedEntry, type Result } from '../state-machine.ts'
 import type { Engine } from './engine.ts'
@@ -17,13 +18,17 @@ interface Batch {
   readonly before: Counts
   /** No transaction is open for writing. */
   readonly isDeferred: boolean
+  /** The batch ends before the entry with which it would have more rows, even if that is the first. */
+  readonly rowsMax: number
+  /** what `executeInSteps` has returned for the only entry */
+  readonly executed?: Result | undefined
 }
 
 type BatchResult = Counts & { readonly results: (Result | null)[] }
 
 /** Executes the entries of a batch, and adds them and their results to the state hash. */
 export class BatchRunner {
-  readonly #engine: Pick<Engine<never, unknown>, 'execute' | 'buffersWrites'>
+  readonly #engine: Engine<never, unknown>
   readonly #stateHash: StateHash
   readonly #idempotency: IdempotencyStore
   readonly #beginRead: Statement<[]>
@@ -50,19 +55,36 @@ export class BatchRunner {
     return result
   }
 
-  #run({ entries, skipped, before, isDeferred }: Batch): BatchResult {
+  /** Executes the command of an entry with pauses. `run` does the rest, and must follow without a pause. */
+  *executeInSteps(entry: CommittedEntry, before: Counts): Work<Result | undefined> {
+    const { command, idempotency, position } = entry
+    const timeMs = Math.max(before.nowMs, entry.timeMs)
+    if (command === null || (idempotency && this.#idempotency.has(idempotency, timeMs))) return
+    const work = this.#engine.executeInSteps?.(command, { index: position.index, timeMs })
+    try {
+      return work && (yield* work)
+    } catch (error) {
+      noteFailedEntry(error, position.index)
+      throw error
+    }
+  }
+
+  #run({ entries, skipped, before, isDeferred, rowsMax, executed }: Batch): BatchResult {
     const results = new Array<Result | null>(skipped).fill(null)
     let { nowMs, idempotencyKeys } = before
     let at = skipped
+    let rows = 0
     try {
       for (; at < entries.length; at++) {
         const entry = entries[at] as CommittedEntry
+        if (!isDeferred) rows += this.#estimateRows(entry)
+        if (rows > rowsMax) break
         // The leaders' clocks may differ, but the log's time never falls.
         nowMs = Math.max(nowMs, entry.timeMs)
         let result: Result
-        if (entry.idempotency === null) result = this.#execute(entry, nowMs, isDeferred)
+        if (entry.idempotency === null) result = executed ?? this.#execute(entry, nowMs, isDeferred)
         else {
-          const execute = () => this.#execute(entry, nowMs, false)
+          const execute = () => executed ?? this.#execute(entry, nowMs, false)
           const stored = { nowMs, count: idempotencyKeys }
           const once = this.#idempotency.runOnce(entry.idempotency, stored, execute)
           result = once.result
@@ -76,6 +98,10 @@ export class BatchRunner {
       throw error
     }
     return { results, nowMs, idempotencyKeys }
+  }
+
+  #estimateRows({ command }: CommittedEntry): number {
+    return command === null ? 0 : (this.#engine.estimateRows?.(command) ?? 0)
   }
 
   #execute({ command, position }: CommittedEntry, timeMs: number, isDeferred: boolean): Result {

@@ -75,6 +75,13 @@ export interface Engine<Query, Answer> {
    * @throws on errors of this node, such as a full disk: the batch is rolled back
    */
   execute(command: Uint8Array, context: EntryContext, isDeferred: boolean): Result
+  /** About how many rows `execute` would read or change now. Without this method, a batch runs in one turn of the event loop. */
+  estimateRows?(command: Uint8Array): number
+  /**
+   * Like `execute`, with pauses, for a command with many rows. Everything before it is committed to the file. Until the
+   * last step, queries must be answered from that state.
+   */
+  executeInSteps?(command: Uint8Array, context: EntryContext): Work<Result>
   /** Whether the command must run with `PRAGMA foreign_keys = OFF`. It then has a transaction of its own. */
   suspendsForeignKeys?(command: Uint8Array): boolean
   /** Called after each batch. @param timeMs the log's time */

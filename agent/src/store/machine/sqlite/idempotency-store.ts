@@ -40,6 +40,12 @@ export class IdempotencyStore {
     )
   }
 
+  /** Whether `runOnce` would execute nothing. */
+  has({ key }: Idempotency, nowMs: number): boolean {
+    const stored = this.#select.get(key)
+    return stored !== undefined && stored.timeMs > nowMs - IDEMPOTENCY_KEY_LIFETIME_MS
+  }
+
   /**
    * Returns the stored result of this request, or runs `execute` and stores what it returns.
    * @param count number of keys in the table before; the result has the number after

@@ -1,3 +1,4 @@
+import { finishInTurns, nextTurn } from '../../../shared/os/turns.ts'
 import { type Identity, type LogPosition, ZERO_POSITION } from '../../raft/types.ts'
 import {
   type Applied,
@@ -30,6 +31,8 @@ import type { SqliteStore } from './store.ts'
 
 /** A query with more rows is answered in many event-loop ticks. */
 const ROWS_AT_ONCE = 1024
+/** The same for a batch. A write of 1,000 small pairs stays below: a longer entry costs a COMMIT. */
+const APPLIED_ROWS_AT_ONCE = 1536
 /** Number of copy passes that a checkpoint runs concurrently with writes, before the last pass, which blocks them. */
 const COPY_PASSES_MAX = 3
 
@@ -54,6 +57,8 @@ const COPY_PASSES_MAX = 3
  * 2. COMMIT follows up to 2 seconds later, or 30 under load, without waiting for an fsync (wal-syncer.ts).
  * 3. A checkpoint copies the WAL into the database and fsyncs it. `durablePosition` rises.
  *
+ * A batch with many rows is applied in parts. A single entry with many rows, such as a rollback, pauses: see `#applyInTurns`.
+ *
  * So an acknowledged write may exist only in the memory of this process for seconds. A crash does
  * not lose it: a majority has the entry in its Raft log on disk. The database is then at the
  * position of its last COMMIT, and the node applies the log from there. The node keeps the log from
@@ -74,6 +79,8 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
   /** Set during a restore. `apply` waits for it, queries do not. */
   #restoring: Promise<void> | null = null
   #checkpoint: Promise<LogPosition> | null = null
+  /** Set while an entry is applied in many turns. A COMMIT would store a part of it. */
+  #longEntry: Promise<void> | null = null
   /**
    * Error of a restore or a checkpoint after which this object cannot be used. See also
    * `SqliteStore.failure`.
@@ -123,8 +130,37 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
   ): Promise<readonly (Result | null)[]> {
     const obstacle = () => this.#restoring ?? this.#committer.obstacleTo(entries)
     for (let waited = obstacle(); waited !== null; waited = obstacle()) await waited
-    const results = this.#opened().store.apply(entries, configuration)
-    this.#committer.onApplied(entries.length)
+    const rowsMax = this.#file === null ? Number.POSITIVE_INFINITY : APPLIED_ROWS_AT_ONCE
+    let results = this.#opened().store.apply(entries, configuration, rowsMax)
+    const [first, second] = entries
+    if (first !== undefined && results.length === 0) {
+      // Only the last entry of a batch can change the membership.
+      results = await this.#applyInTurns(
+        first,
+        second ? this.applied().configuration : configuration,
+      )
+    } else this.#committer.onApplied(results.length)
+    if (results.length === entries.length) return results
+    await nextTurn()
+    return [...results, ...(await this.apply(entries.slice(results.length), configuration))]
+  }
+
+  /** Queries go on meanwhile, and see the state before the entry. Commits, checkpoints and snapshots wait. */
+  async #applyInTurns(
+    entry: CommittedEntry,
+    configuration: Uint8Array,
+  ): Promise<(Result | null)[]> {
+    await this.#committer.commit()
+    const { store } = this.#opened()
+    const applied = this.#committer.block(() =>
+      finishInTurns(store.applyInSteps(entry, configuration)),
+    )
+    this.#longEntry = settled(applied).then(() => {
+      this.#longEntry = null
+    })
+    const results = await applied
+    await nextTurn()
+    this.#committer.onApplied(1)
     return results
   }
 
@@ -225,6 +261,7 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
     await this.#closeViews()
     // Its error is reported to the caller of `checkpoint`.
     if (this.#checkpoint !== null) await settled(this.#checkpoint)
+    while (this.#longEntry !== null) await this.#longEntry
     const open = this.#open
     if (open === null) return
     this.#open = null

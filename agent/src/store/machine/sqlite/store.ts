@@ -1,5 +1,6 @@
 import type { Database, Statement } from 'better-sqlite3'
 import { assert } from '../../../shared/lib/assert.ts'
+import type { Work } from '../../../shared/lib/work.ts'
 import { isSavingMemory } from '../../../shared/os/heap-growth.ts'
 import type { LogPosition } from '../../raft/types.ts'
 import { StateHash, type StateHashMark } from '../state-hash.ts'
@@ -39,7 +40,7 @@ interface CheckpointRow {
 }
 
 /**
- * Everything that runs on the writer's connection. All of it is synchronous.
+ * Everything that runs on the writer's connection. All of it is synchronous, except `applyInSteps`.
  *
  * Many batches share one transaction. Queries run on the same connection, so they see a batch
  * before COMMIT. As long as the engine keeps all their changes in memory, the transaction is
@@ -182,9 +183,15 @@ export class SqliteStore<Query, Answer> {
   /**
    * See `StateMachine.apply`. An error rolls back the whole batch. But a command that suspends foreign keys is a batch
    * of its own, and the entries before it stay applied, as they would if the caller had ended the batch there.
+   * @returns the results of the first entries that have at most `rowsMax` rows together; the others are not applied
    */
-  apply(entries: readonly CommittedEntry[], configuration: Uint8Array): (Result | null)[] {
-    if (!entries.some(this.#suspendsForeignKeys)) return this.#applyBatch(entries, configuration)
+  apply(
+    entries: readonly CommittedEntry[],
+    configuration: Uint8Array,
+    rowsMax: number,
+  ): (Result | null)[] {
+    if (!entries.some(this.#suspendsForeignKeys))
+      return this.#applyBatch(entries, configuration, rowsMax)
     // Throws if any of the entries is out of place.
     countApplied(this.position, entries)
     return entries.flatMap((entry, at) => {
@@ -193,6 +200,18 @@ export class SqliteStore<Query, Answer> {
       const apply = () => this.#applyBatch([entry], after)
       return this.#suspendsForeignKeys(entry) ? this.#withoutForeignKeys(apply) : apply()
     })
+  }
+
+  /** Like `apply`, for the next entry, after a COMMIT. Nothing else may write or commit until it has ended. */
+  *applyInSteps(entry: CommittedEntry, configuration: Uint8Array): Work<(Result | null)[]> {
+    this.#beginTransaction()
+    const work = this.#runner.executeInSteps(entry, this.#applied)
+    for (;;) {
+      const step = this.#runOrFail(() => work.next())
+      if (step.done)
+        return this.#applyBatch([entry], configuration, Number.POSITIVE_INFINITY, step.value)
+      yield step.value
+    }
   }
 
   readonly #suspendsForeignKeys = ({ command }: CommittedEntry): boolean =>
@@ -213,22 +232,30 @@ export class SqliteStore<Query, Answer> {
     }
   }
 
-  #applyBatch(entries: readonly CommittedEntry[], configuration: Uint8Array): (Result | null)[] {
+  #applyBatch(
+    entries: readonly CommittedEntry[],
+    configurationAfter: Uint8Array,
+    rowsMax = Number.POSITIVE_INFINITY,
+    executed?: Result,
+  ): (Result | null)[] {
     const skipped = countApplied(this.position, entries)
-    const last = entries.at(-1)
-    if (last === undefined || skipped === entries.length) return entries.map(() => null)
+    if (skipped === entries.length) return entries.map(() => null)
     const isBuffered = this.#buffers(entries)
     if (!isBuffered) this.#mixedUntil = performance.now() + MIXED_MS
     const isDeferred = isBuffered && this.#mayDefer()
     if (!isDeferred) this.#beginTransaction()
     else if (this.#applied === this.#committed) this.#progressTable.requireAt(this.position)
     try {
-      const run = () => this.#runner.run({ entries, skipped, before: this.#applied, isDeferred })
+      const run = () =>
+        this.#runner.run({ entries, skipped, before: this.#applied, isDeferred, rowsMax, executed })
       const { results, nowMs, idempotencyKeys } = this.#engine.buffersWrites
         ? this.#runOrFail(run)
         : run()
+      if (results.length === skipped) return results
       const stateHash = this.#stateHash.mark()
-      const { position } = last
+      const { position } = entries[results.length - 1] as CommittedEntry
+      const isWhole = results.length === entries.length
+      const configuration = isWhole ? configurationAfter : this.#applied.configuration
       this.#applied = { position, configuration, stateHash, nowMs, idempotencyKeys }
       this.#engine.onApplied(position, nowMs)
       return results

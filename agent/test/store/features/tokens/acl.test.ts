@@ -2,6 +2,7 @@ import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { until } from '../../../../../scripts/lib/until.ts'
+import { Acl, aclSource } from '../../../../src/store/features/tokens/acl.ts'
 import { HTTP_LIMITS } from '../../../../src/store/http/limits.ts'
 import { serve } from '../../http/harness.ts'
 import { raw, request } from '../../http/raw-client.ts'
@@ -275,4 +276,15 @@ t.test('if tokens cannot be read, all requests are refused except health checks'
   t.equal((await request(h.tcp, 'GET /key/a')).status, 503)
   t.equal((await request(h.tcp, 'GET /metrics')).status, 503)
   t.equal((await request(h.tcp, 'GET /livez')).status, 200)
+})
+
+t.test('a change of a record parses no other token again', async t => {
+  const { node, tcp } = await serve(t)
+  const source = { stateMachine: node.machine, feed: node.machine.changes }
+  const acl = new Acl(aclSource({ ...source, wallMs: () => 0, directory: null }))
+  const { secret } = await bootstrap(tcp)
+  const [admin] = acl.tokens
+  await create(tcp, secret, { rules: [] })
+  t.equal(acl.tokens.length, 2)
+  t.ok(acl.tokens.some(token => token === admin))
 })

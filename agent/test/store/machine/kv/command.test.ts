@@ -2,6 +2,7 @@ import { deepStrictEqual } from 'node:assert'
 import fc from 'fast-check'
 import t from 'tap'
 import { DecodeError } from '../../../../src/shared/lib/bytes.ts'
+import { finish } from '../../../../src/shared/lib/work.ts'
 import {
   decodeCommand,
   encodeCommand,
@@ -90,7 +91,7 @@ t.test('decodeCommand reads what encodeCommand wrote', async t => {
 
 t.test('decodeOutcome reads what encodeOutcome wrote', async t => {
   const property = fc.property(outcome, one => {
-    deepStrictEqual(decodeOutcome(encodeOutcome(one)), one)
+    deepStrictEqual(decodeOutcome(finish(encodeOutcome(one))), one)
   })
   fc.assert(property, { seed: drawSeed(t) })
 })

@@ -1,4 +1,5 @@
 import { DecodeError } from '../../../../src/shared/lib/bytes.ts'
+import { finish } from '../../../../src/shared/lib/work.ts'
 import {
   decodeCommand,
   type Expiry,
@@ -121,7 +122,7 @@ export class KvModel implements Model {
     }
     if (failures.length > 0) return failed(failures)
     this.#state = copy
-    return { kind: 'done', value: encodeOutcome({ kind: 'rows', rows: returned }) }
+    return { kind: 'done', value: finish(encodeOutcome({ kind: 'rows', rows: returned })) }
   }
 
   #end(id: string, index: number): void {
@@ -244,7 +245,7 @@ function resultRow({ rows }: State, key: string, verb: string): ResultRow {
 }
 
 function failed(failures: readonly OperationFailure[]): Result {
-  return { kind: 'done', value: encodeOutcome({ kind: 'failures', failures }) }
+  return { kind: 'done', value: finish(encodeOutcome({ kind: 'failures', failures })) }
 }
 
 export function hex(value: Uint8Array): string {

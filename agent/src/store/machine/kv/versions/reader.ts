@@ -1,7 +1,7 @@
 /** Reads the versions that writer.ts stores. Versioned keys are never in the write buffer, so the table has all of them. */
 import type { Database, Statement } from 'better-sqlite3'
 import { assert } from '../../../../shared/lib/assert.ts'
-import { finish, rowCost, type Work } from '../../../../shared/lib/work.ts'
+import { finish, mapInSteps, rowCost, type Work } from '../../../../shared/lib/work.ts'
 import { latin1 } from '../../../../shared/os/buffers.ts'
 import type { Moment } from '../command.ts'
 import { PrefixScan } from '../key-ranges.ts'
@@ -186,8 +186,9 @@ export class VersionReader {
     const listed = yield* this.#table.keyListing.list(prefix, EMPTY)
     if (listed === null) return null
     const changed = (yield* this.#firstChangesAfter(prefix, index)).map(({ key }) => key)
-    const names = new Set([...listed.keys, ...changed].map(key => latin1(key)))
-    return [...names].sort().map(name => Buffer.from(name, 'latin1'))
+    const names = new Set<string>()
+    yield* mapInSteps([...listed.keys, ...changed], key => names.add(latin1(key)))
+    return yield* mapInSteps([...names].sort(), name => Buffer.from(name, 'latin1'))
   }
 
   *#firstChangesAfter(prefix: Uint8Array, index: number): Work<Pointer[]> {

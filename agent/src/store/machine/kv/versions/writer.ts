@@ -12,6 +12,7 @@
  * What must never happen: a read or a rollback goes back beyond a removed version, and mixes two moments. Therefore the
  * oldest versions are removed first, and `sinceIndex` rises with the first row that an entry loses.
  */
+import type { Work } from '../../../../shared/lib/work.ts'
 import { latin1 } from '../../../../shared/os/buffers.ts'
 import type { EntryContext } from '../../sqlite/engine.ts'
 import type { VersionBounds } from '../command.ts'
@@ -71,7 +72,10 @@ export class VersionWriter {
   }
 
   /** Turns versions on or off for a prefix, or changes its bounds. */
-  keep({ prefix, bytesMax, ageMsMax }: VersionBounds, { index, timeMs }: EntryContext): KeepResult {
+  *keep(
+    { prefix, bytesMax, ageMsMax }: VersionBounds,
+    { index, timeMs }: EntryContext,
+  ): Work<KeepResult> {
     const old = this.#reader.state(prefix)
     const isOn = old !== null && old.bytesMax > 0
     if (!isOn) {
@@ -82,37 +86,39 @@ export class VersionWriter {
       if (others.length >= VERSIONED_PREFIXES_MAX) return 'too-many'
     }
     const past = isOn ? old : { bytes: old?.bytes ?? 0, sinceIndex: index, sinceMs: timeMs }
-    this.#trimAndSave({ ...past, prefix, bytesMax, ageMsMax }, { index, timeMs })
+    yield* this.#trimAndSave({ ...past, prefix, bytesMax, ageMsMax }, { index, timeMs })
     this.load()
     return 'done'
   }
 
   /** Removes some of the versions that are beyond the bounds of a prefix. */
-  trim(prefix: Uint8Array, context: EntryContext): void {
+  *trim(prefix: Uint8Array, context: EntryContext): Work<void> {
     const state = this.#reader.state(prefix)
-    if (state !== null) this.#trimAndSave(state, context)
+    if (state !== null) yield* this.#trimAndSave(state, context)
   }
 
   /**
    * Stores what the entry has replaced. A transaction that failed has replaced nothing.
    * @returns the number of new rows
    */
-  record(index: number, provenance: Provenance): number {
+  *record(index: number, provenance: Provenance): Work<number> {
     let rows = 0
     for (const [prefix, noted] of this.#noted) {
-      const changed = [...noted.values()].filter(
-        ({ key, before }) => !isSameContent(before, this.#table.get(key)),
-      )
       const state = this.#reader.state(prefix)
-      if (changed.length === 0 || state === null) continue
-      let bytes =
-        state.bytes + this.#put(logKey(prefix, index), encodeProvenance(provenance), index)
-      for (const { key, before } of changed) {
+      if (state === null) continue
+      let { bytes } = state
+      let changed = 0
+      for (const { key, before } of noted.values()) {
+        yield 1
+        if (isSameContent(before, this.#table.get(key))) continue
+        changed++
         bytes += this.#put(logKey(prefix, index, key), encodeContent(before), index)
         bytes += this.#put(pointerKey(key, index), EMPTY, index)
       }
-      this.#trimAndSave({ ...state, bytes }, { index, timeMs: provenance.timeMs }, changed.length)
-      rows += 2 + 2 * changed.length
+      if (changed === 0) continue
+      bytes += this.#put(logKey(prefix, index), encodeProvenance(provenance), index)
+      yield* this.#trimAndSave({ ...state, bytes }, { index, timeMs: provenance.timeMs }, changed)
+      rows += 2 + 2 * changed
     }
     this.#noted.clear()
     return rows
@@ -127,7 +133,7 @@ export class VersionWriter {
     if (!noted.has(keyText)) noted.set(keyText, { key, before: this.#table.get(key) })
   }
 
-  #trimAndSave(state: PrefixState, { index, timeMs }: EntryContext, added = 0): void {
+  *#trimAndSave(state: PrefixState, { index, timeMs }: EntryContext, added = 0): Work<void> {
     const { prefix, bytesMax, ageMsMax } = state
     let { bytes, sinceIndex, sinceMs } = state
     for (let left = TRIMMED_ROWS_MAX + 2 * added; left > 0; left--) {
@@ -142,6 +148,7 @@ export class VersionWriter {
       }
       bytes -= this.#delete(row.key, row.value)
       if (oldest.key.length > 0) bytes -= this.#delete(pointerKey(oldest.key, oldest.index), EMPTY)
+      yield 1
     }
     if (bytesMax === 0 && bytes === 0) this.#delete(stateKey(prefix), EMPTY)
     else this.#put(stateKey(prefix), encodeState({ ...state, bytes, sinceIndex, sinceMs }), index)
