@@ -62,7 +62,10 @@ export interface NodeOptions<Query, Answer> {
    */
   readonly neverMetPeers?: boolean
   readonly log: LogStore
-  readonly machine: StateMachine<Query, Answer>
+  readonly machine: StateMachine<Query, Answer> & {
+    /** Whether a long `apply` is under way. The requests that wait for it do not time out meanwhile. */
+    readonly isApplyingInTurns?: boolean
+  }
   readonly snapshots: SnapshotOptions
   readonly transport: Transport
   /** Default: agents have no certificates, so no keys are recorded or revoked. */

@@ -376,7 +376,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     const { isResting } = this.#ticker
     if (!isSilenced && !isResting) this.#step({ kind: 'tick' })
     const now = this.#options.clock.now()
-    this.#requests.expire(now)
+    if (!this.#options.machine.isApplyingInTurns) this.#requests.expire(now)
     if (this.#requests.retryLeaderless()) this.#schedule()
     if (isSilenced) return
     if (this.#succession.tick(this.#requireRaft().state)) this.#step({ kind: 'campaign' })

@@ -12,6 +12,7 @@ interface Parts<Query, Answer>
   /** directory of the log */
   readonly directory: string
   readonly disk?: Disk
+  readonly clock?: SystemClock
 }
 
 /** Starts the only node of a cluster. */

@@ -71,6 +71,8 @@ const COPY_PASSES_MAX = 3
  */
 export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, Answer> {
   readonly storage: 'durable' | 'memory'
+  /** See `NodeOptions.machine`. */
+  isApplyingInTurns = false
   readonly #file: string | null
   readonly #definition: EngineDefinition<Query, Answer>
   readonly #onRestore: (step: ReplaceStep) => void
@@ -131,18 +133,21 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
     const obstacle = () => this.#restoring ?? this.#committer.obstacleTo(entries)
     for (let waited = obstacle(); waited !== null; waited = obstacle()) await waited
     const rowsMax = this.#file === null ? Number.POSITIVE_INFINITY : APPLIED_ROWS_AT_ONCE
-    let results = this.#opened().store.apply(entries, configuration, rowsMax)
-    const [first, second] = entries
-    if (first !== undefined && results.length === 0) {
-      // Only the last entry of a batch can change the membership.
-      results = await this.#applyInTurns(
-        first,
-        second ? this.applied().configuration : configuration,
-      )
-    } else this.#committer.onApplied(results.length)
+    const results = this.#opened().store.apply(entries, configuration, rowsMax)
+    this.#committer.onApplied(results.length)
     if (results.length === entries.length) return results
-    await nextTurn()
-    return [...results, ...(await this.apply(entries.slice(results.length), configuration))]
+    this.isApplyingInTurns = true
+    try {
+      // Only the last entry of a batch can change the membership.
+      const after = entries.length === 1 ? configuration : this.applied().configuration
+      const first = entries[0] as CommittedEntry
+      if (results.length === 0) results.push(...(await this.#applyInTurns(first, after)))
+      // The next call also commits a long entry, if that is due.
+      await nextTurn()
+      return [...results, ...(await this.apply(entries.slice(results.length), configuration))]
+    } finally {
+      this.isApplyingInTurns = false
+    }
   }
 
   /** Queries go on meanwhile, and see the state before the entry. Commits, checkpoints and snapshots wait. */
@@ -158,10 +163,7 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
     this.#longEntry = settled(applied).then(() => {
       this.#longEntry = null
     })
-    const results = await applied
-    await nextTurn()
-    this.#committer.onApplied(1)
-    return results
+    return applied
   }
 
   query(query: Query): Answer {

@@ -3,9 +3,12 @@ import { createHash } from 'node:crypto'
 import { join } from 'node:path'
 import { setImmediate as tick } from 'node:timers/promises'
 import t, { type Test } from 'tap'
+import { until } from '../../../../../scripts/lib/until.ts'
+import { SystemClock } from '../../../../src/shared/os/clock.ts'
 import { encodeCommand, type KvCommand } from '../../../../src/store/machine/kv/command.ts'
 import { KvStateMachine } from '../../../../src/store/machine/kv/kv-state-machine.ts'
 import { type Operation, operation } from '../../../../src/store/machine/kv/transaction.ts'
+import { startSingleNode } from '../../node/single-node.ts'
 import { entry, IDENTITY, NONE } from '../entries.ts'
 import { digestOfAllQueries } from './filled-machine.ts'
 import { text } from './kv-subject.ts'
@@ -154,6 +157,27 @@ for (const action of ['checkpoint', 'close'] as const) {
     await reopened.close()
   })
 }
+
+t.test('a write does not time out while it is applied', async t => {
+  const directory = t.testdir({ log: {} })
+  const machine = new KvStateMachine({ file: join(directory, 'kv.db') })
+  const clock = new SystemClock()
+  const now = clock.now.bind(clock)
+  let aheadMs = 0
+  clock.now = () => now() + aheadMs
+  const onFatal = (error: unknown) => t.error(error)
+  const node = await startSingleNode({ directory: join(directory, 'log'), machine, clock, onFatal })
+  t.teardown(() => node.stop())
+  await until('it leads', () => node.status().ready)
+  const pairs = keys.map(key => ({ key, value: key }))
+  await node.propose(encodeCommand(keep(2 ** 26)))
+  const outcome = node.propose(encodeCommand({ kind: 'set', pairs }))
+  await turnsOf(outcome, () => {
+    if (machine.isApplyingInTurns) aheadMs += 1_000
+  })
+  t.ok(aheadMs > 5_000, 'the time limit has passed')
+  t.equal((await outcome).kind, 'applied')
+})
 
 t.test('many lifetimes are read in turns, and leave no statement open', async t => {
   const expiring = keys.map(key => transaction(operation('set', key, { ttlMs: 1_000 })))
