@@ -31,10 +31,15 @@ const platformAndBelow = [
   'shared/nginx/config/',
   'store/node/',
   kvInterface,
+  // Only its types are used.
+  'store/peers/connector\\.ts$',
   'store/raft/(?:types|ledger)\\.ts$',
   LIB,
   OS,
 ]
+
+/** The declarations of the calls between the halves. */
+const offers = ['store/boundary/offers\\.ts$', 'store/children/calls\\.ts$']
 
 const inStore = (...names) => names.map(name => `store/${name}/`)
 
@@ -106,7 +111,12 @@ module.exports = {
     layer('store/children', ...platformAndBelow),
     layer('store/nginx', 'shared/nginx/', ...platformAndBelow),
     layer('store/repair', ...inStore('config', 'log', 'machine', 'raft'), ...platformAndBelow),
-    layer('store/edges', ...inStore('log', 'peers', 'machine', 'raft'), ...platformAndBelow),
+    layer(
+      'store/edges',
+      ...inStore('log', 'peers', 'machine', 'raft'),
+      ...offers,
+      ...platformAndBelow,
+    ),
     layer('cli', 'client/', 'shared/', ...inStore('config', 'peers'), ...platformAndBelow),
     layer('host', 'cli/', 'shared/', 'store/config/'),
     layer('fleet/model', 'shared/model/', 'shared/nginx/config/', LIB),
@@ -122,6 +132,7 @@ module.exports = {
       'fleet/model/',
       'cli/',
       ...inStore('http', 'config'),
+      ...offers,
       ...platformAndBelow,
     ),
     layer(
@@ -139,13 +150,13 @@ module.exports = {
         path: '^agent/src/(?:store|fleet)/legacy/(?!(?:changes|cli|compiler|http|machine|model|nginx)/)',
       },
     },
-    {
-      name: 'no cycle between features',
+    ...['store', 'fleet'].map(half => ({
+      name: `no cycle between features of the ${half}`,
       severity: 'error',
       scope: 'folder',
-      from: { path: `${FEATURE}[^/]+$` },
-      to: { path: `${FEATURE}[^/]+$`, circular: true },
-    },
+      from: { path: `^agent/src/${half}/features/[^/.]+$` },
+      to: { path: `^agent/src/${half}/features/[^/.]+$`, circular: true },
+    })),
     {
       name: 'a feature imports another only through feature.ts or commands.ts',
       severity: 'error',

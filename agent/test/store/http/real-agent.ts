@@ -8,6 +8,7 @@ import { SystemClock } from '../../../src/shared/os/clock.ts'
 import { VERSION } from '../../../src/shared/os/package-files.ts'
 import { type Config, loadConfig } from '../../../src/store/config/config.ts'
 import { Roster } from '../../../src/store/edges/roster/roster.ts'
+import type { Agent } from '../../../src/store/features/feature.ts'
 import { type HttpServer, startHttp } from '../../../src/store/http/server.ts'
 import { MemoryLogStore } from '../../../src/store/log/memory-log-store.ts'
 import { KvStateMachine } from '../../../src/store/machine/kv/kv-state-machine.ts'
@@ -32,6 +33,8 @@ export async function realAgent(
   readonly http: HttpServer
   readonly base: string
   readonly node: Pick<RaftNode<never, unknown>, 'status'>
+  /** What its features were started with. */
+  readonly core: Omit<Agent, 'fleet'>
   featureLevel(): number
 }> {
   const id = asNodeId('node0')
@@ -65,31 +68,30 @@ export async function realAgent(
   const ledger = new Ledger(node, listener => node.onConfiguration(listener))
   const { changes } = stateMachine
   const machine = { kind: 'keys', name: 'sqlite-kv', machine: stateMachine, changes } as const
-  const mounted = mountFeatures(
-    await startFeatures({
-      config: configIn(directory),
-      version: VERSION,
-      clock,
-      logger: silent,
-      identity,
-      log,
-      node,
-      clientNode: node,
-      lastRepair: '',
-      stopping: stopping.signal,
-      logReader: { needsAfter: null },
-      takeover: node.takeover,
-      ledger,
-      machine,
-      roster: new Roster({ machine, ledger }),
-      peers: { send: null, reloadCredentials() {}, notify: () => false, onNotice() {} },
-      acknowledged: null,
-      gather: gatherOf({ node }),
-      tree: NO_TREE,
-      edge: null,
-      quarantine: new AbortController().signal,
-    }),
-  )
+  const core: Omit<Agent, 'fleet'> = {
+    config: configIn(directory),
+    version: VERSION,
+    clock,
+    logger: silent,
+    identity,
+    log,
+    node,
+    clientNode: node,
+    lastRepair: '',
+    stopping: stopping.signal,
+    logReader: { needsAfter: null },
+    takeover: node.takeover,
+    ledger,
+    machine,
+    roster: new Roster({ machine, ledger }),
+    peers: { send: null, reloadCredentials() {}, notify: () => false, onNotice() {} },
+    acknowledged: null,
+    gather: gatherOf({ node }),
+    tree: NO_TREE,
+    edge: null,
+    quarantine: new AbortController().signal,
+  }
+  const mounted = mountFeatures(await startFeatures(core))
   const http = await startHttp({
     ...mounted,
     node,
@@ -111,6 +113,7 @@ export async function realAgent(
     http,
     base: `http://127.0.0.1:${http.port}`,
     node,
+    core,
     featureLevel: () => node.status().featureLevel,
   }
 }

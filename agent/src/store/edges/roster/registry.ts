@@ -104,6 +104,12 @@ export class EdgeRegistry {
     })
   }
 
+  /** Call it before a change of several log entries, so that it does not end halfway. @throws FleetAway */
+  async checkFleetFor(draft: RosterDraft): Promise<void> {
+    const stored = await this.labelsOf([...draft.edges.keys()])
+    if (hasLabels(draft, stored)) await this.#options.fleet.call('labelsOf', [])
+  }
+
   /** The voters that a new edge believes. Waits a moment for those that run and have not recorded their key yet. */
   async knownVoters(): Promise<KnownVoters> {
     const { node, clock } = this.#options
@@ -136,8 +142,7 @@ export class EdgeRegistry {
       objects: names.map(name => this.#objectOf(draft, name, stored.get(name))),
     }
     const labels = new Map(names.map(name => [name, draft.labels.get(name)]))
-    if (stored.size === 0 && [...labels.values()].every(own => own === undefined))
-      return (await recordChange(node, history, operations)) !== null
+    if (!hasLabels(draft, stored)) return (await recordChange(node, history, operations)) !== null
 
     const written = await fleet.call('writeLabels', { labels, operations, history })
     if (typeof written === 'boolean') return written
@@ -169,4 +174,9 @@ export class EdgeRegistry {
       after: stateOf(draft.get(name), draft.labels.get(name)),
     }
   }
+}
+
+/** Whether the draft's edges get or lose labels. Only the fleet can then write the draft. */
+function hasLabels(draft: RosterDraft, stored: ReadonlyMap<string, Labels>): boolean {
+  return stored.size > 0 || [...draft.labels.values()].some(labels => labels !== undefined)
 }

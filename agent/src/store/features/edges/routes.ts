@@ -152,7 +152,9 @@ async function add(
   // first add all of them to a throwaway draft of the roster, which throws for an invalid edge.
   // `catchUp` waits until this node has applied every acknowledged write.
   await catchUp(request.api.node)
-  addTo(registry.draft(), edges)
+  const whole = registry.draft()
+  addTo(whole, edges)
+  await registry.checkFleetFor(whole)
   for (let start = 0; start < edges.length; start += EDGES_PER_ENTRY_MAX) {
     const batch = edges.slice(start, start + EDGES_PER_ENTRY_MAX)
     await registry.change(originOf(request), draft => addTo(draft, batch))
