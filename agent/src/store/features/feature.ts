@@ -12,7 +12,7 @@
 import type { KeyObject } from 'node:crypto'
 import type { Logger } from '../../shared/lib/logger.ts'
 import type { Clock } from '../../shared/os/clock.ts'
-import type { Fleet } from '../boundary/interface.ts'
+import type { Fleet } from '../boundary/fleet.ts'
 import type { Config } from '../config/config.ts'
 import type { Roster } from '../edges/roster/roster.ts'
 import type { Api, MountedFeature } from '../http/exchange.ts'
