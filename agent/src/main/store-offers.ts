@@ -9,13 +9,21 @@ export function storeOffersOf(
   agent: KeyFileAgent,
   { recorder }: Required<StoreServices>,
 ): StoreOffers {
+  return {
+    ...keyFileOffersOf(agent),
+    ownReport: after => recorder.report(after),
+    absences: () => recorder.absences,
+  }
+}
+
+export function keyFileOffersOf(
+  agent: KeyFileAgent,
+): Pick<StoreOffers, 'ownKey' | 'addKey' | 'obtainKey'> {
   const { keyFile } = agent.config.certificates
   return {
     ownKey: async () => (await ownKey(keyFile)).line(),
     addKey: line => addToKeyFile(keyFile, new StoreKey(line)),
     obtainKey: id => obtainKey(agent, id),
-    ownReport: after => recorder.report(after),
-    absences: () => recorder.absences,
   }
 }
 

@@ -9,7 +9,7 @@ import { IMPORT } from '../../../src/fleet/changes/store/stored-import.ts'
 import { newSecrets } from '../../../src/fleet/features/certificates/replacing.ts'
 import { put } from '../../../src/fleet/features/certificates/store.ts'
 import { mountFeatures } from '../../../src/main/features.ts'
-import { storeOffersOf } from '../../../src/main/store-offers.ts'
+import { keyFileOffersOf } from '../../../src/main/store-offers.ts'
 import { publicKeyText } from '../../../src/shared/os/key-pairs.ts'
 import { createTreeKey } from '../../../src/store/edges/roster/keys.ts'
 import { EDGES_PER_ENTRY_MAX } from '../../../src/store/edges/roster/registry.ts'
@@ -76,7 +76,7 @@ function edge(name: string, labels?: object): object {
 await t.test('both halves ask for a key at once, and none is lost', async t => {
   const { agent } = await setUp(t)
   const { keyFile } = agent.config.certificates
-  const offers = storeOffersOf(agent)
+  const offers = keyFileOffersOf(agent)
   const added = new StoreKey()
   const [line, credentials] = await Promise.all([
     offers.ownKey(),
@@ -99,7 +99,7 @@ await t.test('a member gets the key that it names, or the key in use', async t =
   const asMember = senderTo(`http://127.0.0.1:${(peerPort.address() as AddressInfo).port}`)
   const inUse = new StoreKey()
   const newer = new StoreKey()
-  for (const key of [inUse, newer]) await storeOffersOf(agent).addKey(key.line())
+  for (const key of [inUse, newer]) await keyFileOffersOf(agent).addKey(key.line())
   await commit(agent.node, [put('secrets', '', newSecrets(inUse))])
 
   const withKey = (key: StoreKey) => ({ status: 200, text: JSON.stringify(key.line()) })

@@ -6,16 +6,19 @@
  * the same fault, the load balancer keeps using all of them. While the agent is down, nginx itself
  * responds with 200: see nginx/snippets/raft-nginx/server.conf.
  */
+
 import { z } from 'zod'
 import { inPath, TEXT_TYPE } from '../../../store/http/operation.ts'
 import { contentReply, noStore, refuse } from '../../../store/http/reply.ts'
 import { type RouteOf, route } from '../../../store/http/route.ts'
 import { SharedResult } from '../../../store/platform/gather/shared-result.ts'
+import type { RuleBook } from '../../changes/rule-book.ts'
 import { runsNginx } from '../../model/gateways/state.ts'
 import { LOSS } from '../../model/health/site.ts'
+import type { Site } from '../../model/sites/site.ts'
 import type { Gateways, Reports } from '../compiler/feature.ts'
+import type { StoredRulesByKind } from './changes.ts'
 import { storedSite } from './changes.ts'
-import type { Sites } from './sites.ts'
 
 const PATH = '/readyz/'
 /**
@@ -26,7 +29,17 @@ const REUSE_MS = { member: 1_000, edge: 10_000 }
 const TEXT = { type: TEXT_TYPE, schema: z.string() } as const
 
 export interface ReadinessOptions {
-  readonly sites: Pick<Sites, 'book' | 'stored' | 'idOf' | 'lossOn'>
+  readonly sites: {
+    readonly book: RuleBook
+    stored(): Promise<StoredRulesByKind>
+    idOf(name: string): string | undefined
+    lossOn(
+      name: string,
+      site: Site,
+      survey: { stored: StoredRulesByKind; reports: Reports },
+      nodes: ReadonlySet<string>,
+    ): number
+  }
   readonly gateways: Pick<Gateways, 'reportsWithShortWait' | 'ownHealth' | 'local'>
   readonly self: { readonly id: string; readonly isEdge: boolean }
 }

@@ -1,8 +1,9 @@
 import { join } from 'node:path'
 import { Certificates } from '../../../../src/fleet/features/certificates/certificates.ts'
 import type { LocalOptions } from '../../../../src/fleet/features/certificates/local-gateway.ts'
-import { storeOffersOf } from '../../../../src/main/store-offers.ts'
+import { keyFileOffersOf } from '../../../../src/main/store-offers.ts'
 import { SystemClock } from '../../../../src/shared/os/clock.ts'
+import type { StoreOffers } from '../../../../src/store/boundary/offers.ts'
 import { localCalls } from '../../../../src/store/children/calls.ts'
 import type { ChangeFeed } from '../../../../src/store/machine/kv/change-feed.ts'
 import { sendToOperatorPort } from '../../../../src/store/platform/agent-client.ts'
@@ -12,11 +13,8 @@ import { gatherOf } from '../../../store/platform/gather-fixture.ts'
 export function keyFileOffers(keyFile: string, node: LocalOptions['node']): LocalOptions['offers'] {
   const config = { certificates: { keyFile, dnsHook: null, files: false } }
   const logger = { info: () => {}, warn: () => {}, error: () => {} }
-  return localCalls(() =>
-    storeOffersOf({ config, node, peers: { send: null }, logger }, () => {
-      throw new Error('this store has no recorder')
-    }),
-  )
+  const offers = keyFileOffersOf({ config, node, peers: { send: null }, logger })
+  return localCalls(() => offers as StoreOffers)
 }
 
 /** For an HTTP server in a test: it orders nothing, and has no nginx. */
