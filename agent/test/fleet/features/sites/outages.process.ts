@@ -203,7 +203,7 @@ async function check(t: Test, cells: readonly Cell[]): Promise<void> {
   t.strictSame(found, wanted)
 }
 
-t.test('one outage for each kind of site', TIMEOUT, async t => {
+t.test('one outage for each kind of site', { ...TIMEOUT }, async t => {
   const cells = [
     create(t, 'its clients refused after a change', 'tcp'),
     create(t, 'the backend of a path down', 'http'),
