@@ -84,7 +84,7 @@ async function term(): Promise<number | undefined> {
 /** The site's status for an ordinary visitor and for a banned one. */
 async function visits(node: NodePlace, banned = '127.0.0.66'): Promise<number[]> {
   const served = new Served(node)
-  return [await served.status(SHOP), await served.status(SHOP, { localAddress: banned })]
+  return [await served.status(SHOP), await served.status(SHOP, { from: banned })]
 }
 
 /** Runs `faults` while clients write through all gateways. */
@@ -102,7 +102,7 @@ async function underTraffic(t: Test, faults: () => Promise<void>): Promise<void>
 t.test('a site and a ban', async t => {
   await restartAgents()
   t.match(await command(first, 'site', 'set', SHOP, '--to', app), /3 of 3 serve it/)
-  await command(first, 'ban', '127.0.0.66')
+  await command(first, 'deny', 'add', '127.0.0.66')
   for (const node of cluster.nodes) t.strictSame(await visits(node), [200, 403])
 })
 
@@ -123,7 +123,7 @@ t.test('a fleet that fails is started again', t =>
       t.match((await fleetOf(node)).lastFailure, why)
       t.strictSame(await visits(node), [200, 403], 'also with the new fleet')
     }
-    await command(second, 'ban', '127.0.0.67')
+    await command(second, 'deny', 'add', '127.0.0.67')
     for (const node of cluster.nodes)
       t.strictSame(await visits(node, '127.0.0.67'), [200, 403], 'a new ban is active')
   }),
@@ -151,11 +151,11 @@ t.test('a leader whose fleet stays dead hands over', async t => {
   const agent = cluster.agent(first)
   t.match(await agent.get('/v1/sites'), { status: 503, body: /the fleet/ }, 'not 404')
   t.equal((await agent.get('/v1/no-such-route')).status, 404)
-  t.match(await command(first, 'backup', join(first.directory, 'backup')), /^(?:wrote|saved)/i)
-  t.match(await command(first, 'acl', 'add', 'app', '--rule', 'app/=write'), /app/, 'tokens too')
+  t.match(await command(first, 'backup', join(first.directory, 'backup')), /contains everything/)
+  t.match(await command(first, 'acl', 'add', '--name', 'app', '--rule', 'app/=write'), /app/, 'tokens too')
   t.match(await command(first, 'status'), /fleet/)
   t.strictSame(await visits(first), [200, 403])
-  await command(third, 'ban', '127.0.0.68', '--no-wait')
+  await command(third, 'deny', 'add', '127.0.0.68')
   await until('bans work', async () => (await visits(second, '127.0.0.68'))[1] === 403)
 })
 
@@ -173,7 +173,7 @@ t.test('if it fails on all nodes, the store keeps one leader', async t => {
 
 longTest('the leadership goes to a fleet that has recovered', async t => {
   await until('it leads', async () => (await cluster.leader()).id === second.id, 60_000)
-  await command(second, 'ban', '127.0.0.69', '--no-wait')
+  await command(second, 'deny', 'add', '127.0.0.69')
   await until('bans work', async () => (await visits(second, '127.0.0.69'))[1] === 403)
   t.pass()
 })
