@@ -104,7 +104,7 @@ export interface Agent {
 }
 
 /**
- * One feature. `Needs` is what `main/features.ts` passes to `start`, usually the services of other
+ * One feature. `Needs` is what its half in `main/` passes to `start`, usually the services of other
  * features.
  */
 export interface Feature<Service, Needs = void, Host = Agent> {
