@@ -45,10 +45,7 @@ export function did({ preview }: Pick<Context, 'preview'>, verb: Verb): string {
   return preview ? `would ${verb}` : PAST[verb]
 }
 
-/** Such as `1 key` or `3 keys`. */
-export function countOf(count: number, noun: string): string {
-  return `${count} ${noun}${count === 1 ? '' : 's'}`
-}
+export { countOf } from '../shared/lib/count-of.ts'
 
 /** The first lines, and how many more there are. */
 export function firstLines(lines: readonly string[], max = LINES_MAX): string[] {

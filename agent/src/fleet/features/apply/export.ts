@@ -8,7 +8,7 @@
  */
 
 import { basename } from 'node:path'
-import { countOf } from '../../../cli/changes.ts'
+import { countOf } from '../../../shared/lib/count-of.ts'
 import { harmlessLines } from '../../../shared/lib/harmless.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import type { RuleFields } from '../../model/rules/api-types.ts'
