@@ -5,7 +5,8 @@ import type { ProcessIo } from '../../cli/context.ts'
 import { renderCertificateFiles } from '../../fleet/features/certificates/compiled/files.ts'
 import { addCompilerCommand } from '../../fleet/features/compiler/cli/compiler-command.ts'
 import { SITE_RENDERER } from '../../fleet/features/sites/render/gateway.ts'
-import { limitHeapGrowth } from '../../shared/os/heap-growth.ts'
+import { keepHeapSmall } from '../../shared/os/heap-growth.ts'
+import { hostMemoryBytes } from '../../shared/os/host-memory.ts'
 import { emptyProgram, runCommand } from './runner.ts'
 
 export function addCompiler(program: Command): void {
@@ -18,7 +19,7 @@ export function runProgram(
   io: ProcessIo,
   { version }: { readonly version: string },
 ): Promise<ExitCode> {
-  limitHeapGrowth()
+  keepHeapSmall(hostMemoryBytes())
   return runCommand(args, io, mode => {
     const program = emptyProgram(io, version, mode)
     addCompiler(program)

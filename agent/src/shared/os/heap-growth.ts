@@ -20,7 +20,7 @@ const V8_DEFAULT = 0
 const SMALL_HEAP_BYTES = 96 * 1024 * 1024
 const TICK_MS = 1_000
 /** A store is busy if its event loop has worked for this share of one of the last `BUSY_TICKS` ticks. */
-const BUSY_SHARE = 0.4
+const BUSY_SHARE = 0.25
 const BUSY_TICKS = 30
 
 /** For the agent of an edge or a small host. Without it, glibc keeps freed memory: in one arena for each thread, and in large blocks. */
@@ -43,18 +43,23 @@ export function saveMemory(): void {
   setFlagsFromString('--no-turbo-inlining')
 }
 
-/** For an edge's agent, and for all our processes on a small host. */
-export function keepHeapSmall(percent = GROWTH_PERCENT.smallHost): void {
+/**
+ * For an edge's agent, the compiler, and all our processes on a small host.
+ * @param hostBytes if given, a larger host allows the old generation more growth
+ */
+export function keepHeapSmall(hostBytes = 0): void {
   setFlagsFromString('--optimize-for-size')
+  const percent = GROWTH_PERCENT[isSmallHost(hostBytes) ? 'smallHost' : 'calm']
   setGrowth({ percent, youngFactor: 1 })
 }
 
 /**
- * For the fleet and the compiler, on whose pauses no election depends. To be called when their code is loaded, because V8 rejects
- * the code cache under other flags.
+ * For the fleet. Its young generation may grow: with a small one, a health check takes half as much CPU time again.
+ * To be called when its code is loaded, because V8 rejects the code cache under other flags.
  */
 export function limitHeapGrowth(hostBytes = hostMemoryBytes()): void {
-  keepHeapSmall(isSmallHost(hostBytes) ? GROWTH_PERCENT.smallHost : GROWTH_PERCENT.calm)
+  if (isSmallHost(hostBytes)) keepHeapSmall()
+  else setGrowth({ percent: GROWTH_PERCENT.calm, youngFactor: 2 })
 }
 
 /**

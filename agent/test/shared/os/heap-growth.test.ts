@@ -79,13 +79,15 @@ function youngMiBAfter(call: string): number {
 }
 
 t.test(
-  'only the young generation of a busy store grows, also after a thread has started',
+  'only the fleet and a busy store get a large young generation, also after a thread has started',
   async t => {
     const store = (share: number) => `growHeapWhileBusy(everyTick, ${8 * 2 ** 30}, () => ${share})`
-    const sizes = ['keepHeapSmall()', 'limitHeapGrowth()', store(0), store(1)].map(youngMiBAfter)
+    const sizes = ['keepHeapSmall()', `limitHeapGrowth(${8 * 2 ** 30})`, store(0), store(1)].map(
+      youngMiBAfter,
+    )
     t.strictSame(
       sizes.map(size => size >= 32),
-      [false, false, false, true],
+      [false, true, false, true],
       `${sizes.join(', ')} MiB`,
     )
   },
