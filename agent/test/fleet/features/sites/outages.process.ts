@@ -90,6 +90,7 @@ const CAUSES: Readonly<Partial<Record<Outage, (kind: Kind) => Cause>>> = {
   'silent backends': () => ({ backends: silent }),
   'all backends down': () => ({ backends: dead }),
   'all backends down, no visitors': () => ({ backends: dead, isQuiet: true }),
+  'a closed port, no checks': () => ({ backends: dead, options: '--no-check' }),
   'all backends down, no checks': () => ({ backends: dead, options: '--no-check' }),
   'one backend down': kind => ({ backends: `${dead} ${WORKING[kind]}` }),
   'one backend down, no checks': () => ({ backends: `${dead} ${app}`, options: '--no-check' }),

@@ -124,6 +124,10 @@ const CAUSES: Readonly<Record<Outage, (scene: Scene) => unknown>> = {
   },
   'all backends down': scene => scene.checks(REFUSED).then(() => scene.unreachable()),
   'all backends down, no visitors': scene => scene.checks(REFUSED).then(() => scene.visitors([])),
+  async 'a closed port, no checks'(scene) {
+    await scene.checks()
+    scene.visitors(scene.attempts(200).map(session => ({ ...session, bytesOut: '0' })))
+  },
   'all backends down, no checks': scene => scene.checks().then(() => scene.unreachable()),
   async 'one backend down'(scene) {
     await scene.checks(REFUSED, { healthy: true, detail: 'responds' })

@@ -9,7 +9,6 @@
 
 import { thousands } from '../../../../shared/lib/thousands.ts'
 import { namesText } from '../../../../shared/model/gateways/progress-text.ts'
-import { UDP_SILENCE } from '../../../model/health/backend.ts'
 import { isUnobserved, type SiteHealth, type SiteJudge } from '../../../model/health/site.ts'
 import { joinProblems } from '../../../model/problems.ts'
 import { errorsHint } from '../../../model/sites/problems.ts'
@@ -101,15 +100,14 @@ export class RowHealth {
   of({ of, name, server }: Series, figures: TrafficFigures): Verdict {
     if (of === 'gateway') return this.#gatewayHealth(name)
     const { sites, pools } = this.#facts.catalog
-    const backends = (of === 'site' ? (sites.get(name)?.pools ?? []) : [name]).flatMap(
-      pool => pools.get(pool)?.servers ?? [],
-    )
-    // nginx logs a UDP session as a success even if its backend has sent nothing.
-    const isSilent = figures.bytesOut === 0 && backends.some(({ detail }) => detail === UDP_SILENCE)
+    const pool = pools.get(name)
+    const users = of === 'site' ? [name] : (pool?.sites ?? [])
+    // nginx logs a UDP session as a success even if its backend is silent, or its port is closed.
+    const isSilent = figures.bytesOut === 0 && users.some(site => sites.get(site)?.settings?.udp)
     const hasResponded = figures.requests > figures.errors + figures.refused && !isSilent
     if (of === 'site') return this.#siteRow(name, hasResponded, this.#selected)
 
-    const found = backends.find(backend => (backend.address ?? backend.name) === server)
+    const found = pool?.servers.find(backend => (backend.address ?? backend.name) === server)
     const verdict = of === 'pool' ? this.#poolHealth(name) : this.#backendHealth(name, found)
     return verdict.health === 'unknown' && hasResponded ? OK : verdict
   }

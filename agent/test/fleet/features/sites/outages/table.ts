@@ -39,7 +39,9 @@ export const OUTAGES = {
   'silent backends':                   row(['udp'],      'live',        'unknown',  'idle live',        '',              BOTH),
   'all backends down':                 row(PROXIED,      'down',        'failing',  'bad down',         'PoolDown',      BOTH),
   'all backends down, no visitors':    row(PROXIED,      'down',        'failing',  'bad down',         'PoolDown',      BOTH),
-  'all backends down, no checks':      row(PROXIED,      'down',        'failing',  'bad down',         'PoolDown',      BOTH),
+  // nginx logs such a session like that of a silent backend.
+  'a closed port, no checks':          row(['udp'],      'live',        'unknown',  'idle live',        '',              BOTH),
+  'all backends down, no checks':      row(['http', 'php', 'tcp'], 'down',        'failing',  'bad down',         'PoolDown',      BOTH),
   'one backend down':                  row(PROXIED,      'degraded',    'degraded', 'warn degraded',    '',              BOTH),
   'one backend down, no checks':       row(['http'],     'degraded',    'degraded', 'warn degraded',    '',              BOTH),
   'the backend of a path down':        row(APPLICATIONS, 'degraded',    'degraded', 'warn degraded',    'PoolDown',      BOTH),
