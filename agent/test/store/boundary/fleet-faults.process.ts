@@ -12,6 +12,7 @@ import { agentUrl, type NodePlace, ROOT } from '../../../../scripts/lib/layout.t
 import { stop } from '../../../../scripts/lib/operations.ts'
 import { serverEnvironment } from '../../../../scripts/lib/processes.ts'
 import { until } from '../../../../scripts/lib/until.ts'
+import type { Fleet } from '../../../src/fleet/features/overview/fleet-types.ts'
 import { CALM, signalProcess, startCluster } from '../../cluster/harness.ts'
 import { statusesText } from '../../cluster/load.ts'
 import { Served, startServers } from '../../fleet/features/sites/served.ts'
@@ -159,6 +160,25 @@ t.test('a leader whose fleet stays dead hands over', async t => {
   await until('bans work', async () => (await visits(second, '127.0.0.68'))[1] === 403)
 })
 
+const IS_DOWN = 'its fleet, which manages sites and rules, is down'
+
+t.test('commands and the page name the gateway whose fleet is dead', async t => {
+  for (const asked of [first, second]) {
+    const text = await command(asked, 'status')
+    t.match(text, `state unknown on ${first.id}`)
+    t.match(text, `problem: ${first.id}: ${IS_DOWN}`)
+    t.match(text, 'nginx keeps its sites and bans, and the store serves on')
+  }
+  const { problems }: Fleet = JSON.parse((await cluster.agent(second).get('/v1/fleet')).body)
+  const own = problems.filter(({ node }) => node === first.id).map(({ alert }) => alert)
+  t.strictSame(own, ['RaftNginxFleetDown'])
+  const { fleet } = JSON.parse((await cluster.gateway(first).get('/status')).body)
+  t.strictSame(Object.keys(fleet).sort(), ['mayLead', 'restarts', 'since', 'state'])
+
+  for (const line of [`site set ${SHOP} --to ${app}`, 'site list', 'top --once'])
+    t.match(await command(second, ...line.split(' ')), new RegExp(`${first.id}.*fleet`), line)
+})
+
 t.test('if it fails on all nodes, the store keeps one leader', async t => {
   cause(second, 'at start')
   await untilFleet(second, 'down')
@@ -167,6 +187,7 @@ t.test('if it fails on all nodes, the store keeps one leader', async t => {
     await untilFleet(third, 'down', 5)
   })
   for (const node of cluster.nodes) t.strictSame(await visits(node), [200, 403])
+  t.equal((await command(third, 'status')).split(IS_DOWN).length - 1, 3, 'status needs no fleet')
   writeFileSync(faultFile(second), '')
   await untilFleet(second, 'running')
 })
