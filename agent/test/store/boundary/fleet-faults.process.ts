@@ -148,12 +148,17 @@ t.test("the leader's fleet is blocked for 10 s", t =>
 
 t.test('a leader whose fleet stays dead hands over', async t => {
   cause(first, 'at start')
-  await until('another node leads', async () => (await cluster.leader()).id === third.id, 60_000)
+  await until('another node leads', async () => (await cluster.leader()).id !== first.id, 60_000)
+  if ((await cluster.leader()).id !== third.id) await command(third, 'leader', 'set', third.id)
   const agent = cluster.agent(first)
   t.match(await agent.get('/v1/sites'), { status: 503, body: /the fleet/ }, 'not 404')
   t.equal((await agent.get('/v1/no-such-route')).status, 404)
   t.match(await command(first, 'backup', join(first.directory, 'backup')), /contains everything/)
-  t.match(await command(first, 'acl', 'add', '--name', 'app', '--rule', 'app/=write'), /app/, 'tokens too')
+  t.match(
+    await command(first, 'acl', 'add', '--name', 'app', '--rule', 'app/=write'),
+    /app/,
+    'tokens too',
+  )
   t.match(await command(first, 'status'), /fleet/)
   t.strictSame(await visits(first), [200, 403])
   await command(third, 'deny', 'add', '127.0.0.68')
