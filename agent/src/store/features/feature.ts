@@ -1,8 +1,8 @@
 /**
- * Defines the interface between the agent and its features, such as sites, limits and traffic. Each
+ * Defines the interface between the agent and its features, such as keys, tokens and backups. Each
  * feature has a folder here with two entry points: `feature.ts` for the agent and `commands.ts` for
- * the command line. Other folders import only these two files. `main/features.ts` lists the
- * features, and gives each feature the services of the other features that it needs.
+ * the command line. Other folders import only these two files. `main/store-features.ts` and
+ * `main/fleet-features.ts` list the features, and give each the services of the others that it needs.
  *
  * A feature's *service* is the object that its `start` returns. The agent passes the service to the
  * feature's routes and hooks, in this order:

@@ -36,7 +36,7 @@ const NO_REQUESTS: RequestCounts = { reads: [], writes: [], errors: 0 }
 
 /**
  * Builds the curves. The work for a busy hour could block the event loop long enough to delay a
- * leader's Raft heartbeats. So this generator yields often, and its caller lets other work run in
+ * ban. So this generator yields often, and its caller lets other work run in
  * between.
  * @param end the end of the hour, a multiple of `STEP_MS`
  */
