@@ -59,6 +59,7 @@ const STORE: Readonly<Record<string, string>> = {
   'concurrent `?consistent` reads at the leader': count(DEFAULT_LIMITS.readsMax),
   "request bodies in an agent's memory": bytes(HTTP_LIMITS.bodiesBytesMax),
   "long responses in an agent's memory": bytes(HTTP_LIMITS.repliesBytesMax),
+  'requests that wait for the fleet': count(constantIn('store/boundary', 'WAITING_MAX')),
   'watches and blocking queries': count(HTTP_LIMITS.watchersMax),
   'HTTP connections on one port or socket': count(HTTP_LIMITS.connectionsMax),
   'unanswered requests on one connection': count(
@@ -247,9 +248,6 @@ const RULES: Readonly<Record<string, string>> = {
   ),
   'backends of one pool': count(SERVERS_MAX),
   'registered backends of one pool, in addition': count(SERVERS_MAX),
-  'rounds of health checks in a second on distant gateways of a group': count(
-    1000 / constantIn('fleet/features/pools', 'HEAD_START_MS'),
-  ),
   "sum of the weights in a pool with [nginx's hash](../topics/pools.md#balancing)": count(
     constantIn('fleet/features/pools', 'RING_WEIGHT_MAX'),
   ),
