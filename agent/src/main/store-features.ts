@@ -110,7 +110,9 @@ export async function startStore(agent: Agent): Promise<Required<StoreServices>>
   return { ...services, recorder, health: recorder, fleetState: recorder }
 }
 
-export type Mounted = Required<Pick<HttpOptions, 'features' | 'acl' | 'tracer' | 'clientRequests'>>
+export type Mounted = Required<
+  Pick<HttpOptions, 'features' | 'acl' | 'tracer' | 'clientRequests' | 'mayLead'>
+>
 
 export interface MountedFleet {
   readonly features: readonly MountedFeature[]
@@ -132,5 +134,6 @@ export function mountStore(services: StoreServices, fleet: MountedFleet, isEdge:
     acl: services.tokens,
     tracer: services.tracing ?? null,
     clientRequests: services.recorder?.requests ?? null,
+    mayLead: () => services.recorder?.fleetState.mayLead ?? true,
   }
 }

@@ -5,10 +5,12 @@
  *     starting ─► running ◄─► stalled ─► down ─► running …
  */
 import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import { z } from 'zod'
 import { messageOf } from '../../shared/lib/error-message.ts'
 import type { Cancel } from '../../shared/os/clock.ts'
+import { entryFile } from '../../shared/os/package-files.ts'
 import type { Channel } from '../children/channel.ts'
 import { Child } from '../children/child.ts'
 import { type Agent, mount } from '../features/feature.ts'
@@ -45,6 +47,7 @@ const START_MS_MAX = 60_000
 const FIRST_START_MS = 10_000
 /** `/metrics` waits so long for those of the fleet. */
 const METRICS_MS = 3_000
+const ENTRY = 'main/fleet'
 
 export class FleetChild implements Fleet {
   readonly #agent: Omit<Agent, 'fleet'>
@@ -54,6 +57,8 @@ export class FleetChild implements Fleet {
   readonly #report = new Map<string, unknown>()
   /** Aborted when the first process has started or failed. */
   readonly #tried = new AbortController()
+  /** The entry point names its code by a hash. */
+  readonly #program = readFileSync(entryFile(ENTRY))
   #child: Child<FleetEnd, StoreEnd> | null = null
   #cancelRestart: Cancel = () => {}
   #isReportWanted = false
@@ -122,8 +127,18 @@ export class FleetChild implements Fleet {
   }
 
   #startProcess(services: LentServices): void {
+    try {
+      // Another build may have other routes, rights and messages than the store knows.
+      if (!this.#program.equals(readFileSync(entryFile(ENTRY))))
+        throw new Error('the program has been replaced on disk, so restart the agent')
+      this.#fork(services)
+    } catch (error) {
+      this.#onEnd(services, `it could not be started: ${messageOf(error)}`, { hasHung: false })
+    }
+  }
+
+  #fork(services: LentServices): void {
     const { config, machine, peers, clock } = this.#agent
-    const copies = new CopySender({ ...this.#agent, ...services })
     const ended = new AbortController()
     let seenEpoch = 0
     let hasReported = false
@@ -134,7 +149,7 @@ export class FleetChild implements Fleet {
       ended: ended.signal,
     })
     const child: Child<FleetEnd, StoreEnd> = new Child<FleetEnd, StoreEnd>({
-      entry: 'main/fleet',
+      entry: ENTRY,
       clock,
       silenceMsMax: SILENCE_MS_MAX,
       offers: {
@@ -154,9 +169,10 @@ export class FleetChild implements Fleet {
       onEnd: why => {
         copies.stop()
         ended.abort()
-        this.#onEnd(why, child.silentMs >= SILENCE_MS_MAX, () => this.#startProcess(services))
+        this.#onEnd(services, why, { hasHung: child.silentMs >= SILENCE_MS_MAX })
       },
     })
+    const copies: CopySender = new CopySender({ ...this.#agent, ...services })
     this.#child = child
     const stopWaiting = clock.after(START_MS_MAX, () => {
       if (!hasReported) child.kill(`it did not start in ${START_MS_MAX / 1000} s`)
@@ -170,18 +186,18 @@ export class FleetChild implements Fleet {
       )
   }
 
-  #onEnd(why: string, hasHung: boolean, startAgain: () => void): void {
+  #onEnd(services: LentServices, why: string, how: { readonly hasHung: boolean }): void {
     const { clock, logger, stopping } = this.#agent
     this.#child = null
     this.#requests.endStreams()
-    const waitMs = this.#watch.noteFailure(why, { hasHung })
+    const waitMs = this.#watch.noteFailure(why, how)
     this.#tried.abort()
     if (stopping.aborted) return
     logger.error(
       { waitMs },
       `the fleet has ended: ${why}. The store serves on, nginx keeps its sites and bans, and the agent starts the fleet again`,
     )
-    this.#cancelRestart = clock.after(waitMs, startAgain)
+    this.#cancelRestart = clock.after(waitMs, () => this.#startProcess(services))
   }
 
   #receive(parts: FleetReport): void {
@@ -219,7 +235,9 @@ export class FleetChild implements Fleet {
   #serving({ closing, closed, onReservedWrite }: Api): void {
     void once(closing, 'abort').then(() => this.#child?.channel.tell('stopping', 'closing'))
     void once(closed, 'abort').then(() => this.#child?.channel.tell('stopping', 'closed'))
-    onReservedWrite.add((index, origin) => this.#ifIdle()?.tell('reservedWrite', index, origin))
+    onReservedWrite.add((index, origin) =>
+      this.#child?.channel.tell('reservedWrite', index, origin),
+    )
   }
 
   /** For messages that may be left out, so that a fleet which reads nothing cannot fill the agent's memory. */

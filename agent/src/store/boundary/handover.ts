@@ -1,19 +1,16 @@
 /** A leader whose fleet stays dead passes the leadership to a voter whose fleet works. If there is none, it goes on leading. */
-import { z } from 'zod'
 import type { Cancel } from '../../shared/os/clock.ts'
 import type { Agent } from '../features/feature.ts'
+import { sendToOperatorPort } from '../platform/agent-client.ts'
 import type { NodeId } from '../raft/types.ts'
 import type { FleetWatch } from './fleet-watch.ts'
 
 const CHECK_MS = 1_000
 
-/** An agent before 1.5.0 has no field `fleet`, and responds only if both its halves work. */
-const voterStatus = z.object({
-  ready: z.boolean(),
-  fleet: z.object({ mayLead: z.boolean() }).optional(),
-})
+/** In a response of `/readyz`: `mayLead` is false. An agent before 1.5.0 responds only if both its halves work. On the wire. */
+export const UNFIT_HEADER = 'x-raft-unfit-to-lead'
 
-type Leader = Pick<Agent, 'node' | 'gather' | 'clock' | 'logger'>
+type Leader = Pick<Agent, 'node' | 'peers' | 'clock' | 'logger'>
 
 export function startHandovers(agent: Leader, watch: FleetWatch): Cancel {
   let isTrying = false
@@ -38,13 +35,15 @@ async function handOver(agent: Leader, watch: FleetWatch): Promise<void> {
   }
 }
 
-async function fitVoters({ node, gather }: Leader): Promise<NodeId[]> {
+/** Asks `/readyz`, because agents that do not authenticate each other have no token for `/status`. */
+async function fitVoters({ node, peers }: Leader): Promise<NodeId[]> {
   const { id: self, members } = node.status()
+  const send = peers.send ?? sendToOperatorPort
   const others = members.filter(({ id, role }) => id !== self && role === 'voter')
-  const request = { path: '/status', timeoutMs: CHECK_MS, parse: voterStatus.parse }
-  const fit = others.map(async ({ id }) => {
-    const status = (await gather.ask(id, request))?.value
-    return status?.ready && (status.fleet?.mayLead ?? true) ? [id] : []
+  const request = { method: 'GET', path: '/readyz', signal: AbortSignal.timeout(CHECK_MS) }
+  const fit = others.map(async member => {
+    const response = await send(member, request, '').catch(() => null)
+    return response?.status === 200 && !response.headers[UNFIT_HEADER] ? [member.id] : []
   })
   return (await Promise.all(fit)).flat()
 }

@@ -13,6 +13,7 @@ import {
   type Handlers,
   type RouteHead,
 } from '../http/exchange.ts'
+import { MemoryBudget } from '../http/memory-budget.ts'
 import type { OperationDoc } from '../http/operation.ts'
 import { isRead } from '../http/page-requests.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../http/reply.ts'
@@ -26,10 +27,12 @@ export interface FleetRoute extends RouteHead {
 
 /** Visitors can reach some routes. They have a limit of their own, so that they cannot keep operators out. */
 const WAITING_MAX = 1_000
+/** A request with a longer body counts as several. */
+const REQUEST_BYTES = 64 * 1024
 const TOO_MANY = refuse(
   503,
   'OVERLOADED',
-  `${WAITING_MAX} requests are waiting for the fleet, which serves sites and rules; nothing was changed. Try again`,
+  'too many requests are waiting for the fleet, which serves sites and rules; nothing was changed. Try again',
 )
 const OUTCOME_UNKNOWN = refuse(
   504,
@@ -39,7 +42,17 @@ const OUTCOME_UNKNOWN = refuse(
 
 /** A record, so that the type checker notices a new field. */
 const ADMITTED_BY: Readonly<Record<Exclude<keyof RouteHead, 'doc'>, true>> = {
-  method: true, path: true, name: true, permission: true, parameter: true, needsKeys: true, operatorsOnly: true, forPage: true, copiesData: true, forPeers: true, provenByBody: true,
+  method: true,
+  path: true,
+  name: true,
+  permission: true,
+  parameter: true,
+  needsKeys: true,
+  operatorsOnly: true,
+  forPage: true,
+  copiesData: true,
+  forPeers: true,
+  provenByBody: true,
 }
 
 /** Keeps what admission needs. Of the documentation that is only the names of the query parameters. */
@@ -59,7 +72,10 @@ type Connect = (isFromGateway: boolean) => Promise<Channel<FleetEnd, StoreEnd>>
 export class RequestPasser {
   readonly #connect: Connect
   readonly #open = new Map<number, { exchange: Exchange; outgoing: ServerResponse | null }>()
-  readonly #waiting = { gateways: 0, others: 0 }
+  readonly #waiting = {
+    gateways: new MemoryBudget(WAITING_MAX * REQUEST_BYTES),
+    others: new MemoryBudget(WAITING_MAX * REQUEST_BYTES),
+  }
   #nextId = 0
 
   /** How the fleet acts on the connection of a client. */
@@ -70,8 +86,8 @@ export class RequestPasser {
       new Promise(resolve => {
         const outgoing = this.#open.get(id)?.outgoing
         if (chunk === null) outgoing?.end()
-        if (chunk === null || !outgoing || outgoing.write(chunk)) resolve()
-        else outgoing.once('drain', resolve)
+        if (chunk === null || !outgoing) resolve()
+        else outgoing.write(chunk, () => resolve())
       }),
     hangUp: id => void this.#open.get(id)?.exchange.incoming.socket.destroy(),
   } satisfies Partial<StoreEnd>
@@ -99,14 +115,16 @@ export class RequestPasser {
     const body = await readBody(exchange.incoming, bodyLimits(api))
     if (isRefusal(body)) return body
     const kind = cameThroughGateway(exchange.incoming) ? 'gateways' : 'others'
-    if (this.#waiting[kind] >= WAITING_MAX) return TOO_MANY
-    this.#waiting[kind]++
+    // A fleet that does not read must not use up the memory for the store's own requests.
+    api.bodyBudget.release(exchange.incoming)
+    if (!this.#waiting[kind].reserve(exchange, Math.max(body.length, REQUEST_BYTES)))
+      return TOO_MANY
     try {
       const channel = await this.#connect(kind === 'gateways')
       const request = { ...passedRequest(api, exchange), id: this.#nextId++, body }
       return await this.#serve(channel, request, { exchange, outgoing })
     } finally {
-      this.#waiting[kind]--
+      this.#waiting[kind].release(exchange)
     }
   }
 

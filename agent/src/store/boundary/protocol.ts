@@ -89,7 +89,7 @@ export interface StoreEnd
   openNotices(channel: string): void
   /** @param child null: all children */
   notifyChildren(channel: string, child: string | null, notice: Uint8Array): void
-  /** The three steps of a streamed response. `write` resolves when the client can take more. */
+  /** The three steps of a streamed response. `write` resolves when its bytes are sent, or the client has left. */
   writeHead(request: number, status: number, headers: ReplyHeaders): void
   write(request: number, chunk: Buffer | null): Promise<void>
   /** Closes the client's connection. */

@@ -5,8 +5,9 @@
 import { type ChildProcess, fork, spawn } from 'node:child_process'
 import { writeFile } from 'node:fs'
 import { messageOf } from '../../shared/lib/error-message.ts'
+import { parsedOrNull } from '../../shared/lib/parsed-or-null.ts'
 import type { Cancel, Clock } from '../../shared/os/clock.ts'
-import { type EntryPoint, entryFile, RUNS_FROM_SOURCE } from '../../shared/os/package-files.ts'
+import { type EntryPoint, entryFile } from '../../shared/os/package-files.ts'
 import type { Offers } from './calls.ts'
 import { Channel, type ChannelOptions } from './channel.ts'
 
@@ -38,11 +39,11 @@ export class Child<Theirs, Ours extends Offers<Ours>> {
   #silentTicks = 0
   #killedFor: string | null = null
 
+  /** @throws if the host has no memory for another process */
   constructor(options: ChildOptions<Ours>) {
     this.#options = options
     const child = fork(entryFile(options.entry), {
       serialization: 'advanced',
-      execArgv: RUNS_FROM_SOURCE ? process.execArgv : [],
       stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
     })
     this.#process = child
@@ -67,7 +68,8 @@ export class Child<Theirs, Ours extends Offers<Ours>> {
   kill(why: string): void {
     this.#killedFor ??= why
     this.channel.close(this.#options.awayError(why))
-    this.#process.kill('SIGKILL')
+    // Without a process, the signal could go to the agent's whole group.
+    if (this.#process.pid !== undefined) this.#process.kill('SIGKILL')
   }
 
   #tick(): void {
@@ -86,12 +88,11 @@ export class Child<Theirs, Ours extends Offers<Ours>> {
 function supervise(child: ChildProcess, pid: number): void {
   // Only Linux has this file.
   writeFile(`/proc/${pid}/oom_score_adj`, OOM_SCORE, () => {})
-  const guard = spawn('/bin/sh', ['-c', KILL_WHEN_ORPHANED, String(pid)], {
-    stdio: ['pipe', 'ignore', 'ignore'],
-  })
+  const args = ['-c', KILL_WHEN_ORPHANED, String(pid)]
+  const guard = parsedOrNull(() => spawn('/bin/sh', args, { stdio: ['pipe', 'ignore', 'ignore'] }))
   // Without the guard, a child still ends when its channel closes, unless it hangs.
-  guard.on('error', () => {})
-  child.once('exit', () => guard.kill('SIGKILL'))
+  guard?.on('error', () => {})
+  child.once('exit', () => guard?.kill('SIGKILL'))
 }
 
 function whyEnded(code: number | null, signal: NodeJS.Signals | null): string {

@@ -46,6 +46,8 @@ export interface ApiOptions extends Pick<Api, 'node' | 'features' | 'acl'> {
   readonly openApi?: Api['openApi']
   /** Default: there are no edges. */
   readonly edgesBelow?: Api['edgesBelow']
+  /** Default: always. */
+  readonly mayLead?: Api['mayLead']
 }
 
 export function apiOf(options: ApiOptions, own: Pick<Api, 'routes' | 'closing' | 'closed'>): Api {
@@ -55,6 +57,7 @@ export function apiOf(options: ApiOptions, own: Pick<Api, 'routes' | 'closing' |
     node,
     ledger: new Ledger(node, undefined, options.startsSecure),
     edgesBelow: options.edgesBelow ?? (() => []),
+    mayLead: options.mayLead ?? (() => true),
     plugin: options.plugin ?? null,
     features,
     openApi: options.openApi ?? null,

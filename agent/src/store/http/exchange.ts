@@ -74,6 +74,8 @@ export interface Api {
   readonly isEdge: boolean
   /** The edges that hold the cluster below this feature level. */
   readonly edgesBelow: (level: number) => readonly string[]
+  /** See `FleetState`. */
+  readonly mayLead: () => boolean
   /** On an edge with `tree.writes: false`. */
   readonly refusesWrites: boolean
   /** Only operators may read and write keys with this prefix; null: there are no such keys. */

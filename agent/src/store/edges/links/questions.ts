@@ -30,6 +30,13 @@ interface Question {
   readonly question: unknown
 }
 
+/** A question on this host. Its responses are either all parsed and merged, or all passed on, so `topic` is looked up once. */
+interface Asking {
+  readonly asked: Question
+  readonly topic: TreeTopic<unknown, unknown> | undefined
+  readonly withinMs: number
+}
+
 /** The merged response of some edges. A reply is a list of parts: one, unless the topic is unknown where it comes from. */
 interface Part {
   readonly names: readonly string[]
@@ -69,7 +76,9 @@ export class Questions {
     if (roster.length === 0) return NO_RESULT
     const withinMs = Math.min(timeoutMs, REQUEST_MS_MAX)
     const asked = { id: randomUUID(), topic, question }
-    const parts = isEdge ? this.#askThroughVoter(asked, withinMs) : this.#askFleet(asked, withinMs)
+    // Whoever asks is not away, and must get no unchecked response.
+    const asking = { asked, topic: this.#topics.get(topic), withinMs }
+    const parts = isEdge ? this.#askThroughVoter(asking) : this.#askFleet(asking)
     const [part] = await parts.catch(() => [])
     const answered = new Set(part?.names)
     return {
@@ -86,11 +95,9 @@ export class Questions {
     this.#seen.add(asked.id)
     const [oldest = ''] = this.#seen
     if (this.#seen.size > REMEMBERED_MAX) this.#seen.delete(oldest)
-    const parts = await Promise.all([
-      this.#own(asked, withinMs),
-      this.#askChildren(asked, withinMs),
-    ])
-    return this.#merge(asked, parts.flat())
+    const asking = this.#forOthers(asked, withinMs)
+    const parts = await Promise.all([this.#own(asking), this.#askChildren(asking)])
+    return this.#merge(asking, parts.flat())
   }
 
   /** For an edge. Equal questions share one response. @returns null if edges ask too often @throws if the request is malformed */
@@ -99,39 +106,41 @@ export class Questions {
     const key = JSON.stringify([topic, question])
     const running = this.#forEdges.get(key)
     if (running !== undefined || !this.#allowance.take()) return running ?? null
-    const parts = this.#askFleet({ id: randomUUID(), topic, question }, withinMs)
+    const parts = this.#askFleet(this.#forOthers({ id: randomUUID(), topic, question }, withinMs))
     const answer = parts.finally(() => this.#forEdges.delete(key))
     this.#forEdges.set(key, answer)
     return answer
   }
 
-  async #askThroughVoter(asked: Question, withinMs: number): Promise<Part[]> {
+  async #askThroughVoter(asking: Asking): Promise<Part[]> {
+    const { asked, withinMs } = asking
     const reply = await this.#ways.askVoter({ kind: ASK_FLEET, body: asked, withinMs })
-    return this.#merge(asked, await this.#partsIn(reply, asked, { name: 'a voter', feeds: true }))
+    return this.#merge(asking, await this.#partsIn(reply, asking, { name: 'a voter', feeds: true }))
   }
 
-  async #askFleet(asked: Question, withinMs: number): Promise<Part[]> {
+  async #askFleet(asking: Asking): Promise<Part[]> {
+    const { asked, withinMs } = asking
     const [own, replies] = await Promise.all([
-      this.#askChildren(asked, withinMs),
+      this.#askChildren(asking),
       askVoters(this.#context, this.#ways.members, { kind: ASK_BRANCH, body: asked, withinMs }),
     ])
     const others = await Promise.all(
-      replies.map(({ name, reply }) => this.#partsIn(reply, asked, { name, feeds: true })),
+      replies.map(({ name, reply }) => this.#partsIn(reply, asking, { name, feeds: true })),
     )
-    return this.#merge(asked, [...own, ...others.flat()])
+    return this.#merge(asking, [...own, ...others.flat()])
   }
 
-  async #askChildren(asked: Question, withinMs: number): Promise<Part[]> {
+  async #askChildren(asking: Asking): Promise<Part[]> {
+    const { asked, withinMs } = asking
     const ask = async (child: Child): Promise<Part[]> => {
       const reply = await child.connection.request({ kind: ASK_BRANCH, body: asked, withinMs })
-      return this.#partsIn(reply, asked, child)
+      return this.#partsIn(reply, asking, child)
     }
     return (await Promise.all([...this.#ways.children()].map(ask))).flat()
   }
 
-  async #own({ topic: name, question }: Question, withinMs: number): Promise<Part[]> {
+  async #own({ asked: { question }, topic, withinMs }: Asking): Promise<Part[]> {
     const { isEdge, name: self, clock } = this.#context
-    const topic = this.#topic(name)
     if (!isEdge || topic === undefined) return []
     const ms = Math.max(withinMs - OWN_MARGIN_MS, 0)
     const answer = async (): Promise<Part[]> => [
@@ -143,11 +152,10 @@ export class Questions {
   /** What a reply holds; nothing if any of it is wrong. */
   async #partsIn(
     reply: unknown,
-    asked: Question,
+    { asked, topic }: Asking,
     from: Pick<Child, 'name' | 'feeds'>,
   ): Promise<Part[]> {
     const { directory, isEdge, logger } = this.#context
-    const topic = this.#topic(asked.topic)
     // The roster of an edge may lack the newest edges of another branch.
     const isKnown = (name: string): boolean =>
       from.feeds ? isEdge || directory.edge(name) !== null : name === from.name
@@ -169,7 +177,7 @@ export class Questions {
   }
 
   /** If two parts name the same edge, one is a lie. The one that speaks for fewer edges is kept. */
-  async #merge({ topic: name, question }: Question, all: readonly Part[]): Promise<Part[]> {
+  async #merge({ asked: { question }, topic }: Asking, all: readonly Part[]): Promise<Part[]> {
     const names = new Set<string>()
     const parts = [...all]
       .sort((a, b) => a.names.length - b.names.length)
@@ -178,15 +186,14 @@ export class Questions {
         if (isNew) for (const each of part.names) names.add(each)
         return isNew
       })
-    const topic = this.#topic(name)
     if (topic === undefined || parts.length < 2) return parts
     const values = parts.map(({ value }) => value)
     return [{ names: [...names], value: await topic.merge(values, topic.question(question)) }]
   }
 
-  #topic(name: string): TreeTopic<unknown, unknown> | undefined {
-    const topic = this.#topics.get(name)
-    return topic?.isAway?.() ? undefined : topic
+  #forOthers(asked: Question, withinMs: number): Asking {
+    const topic = this.#topics.get(asked.topic)
+    return { asked, topic: topic?.isAway?.() ? undefined : topic, withinMs }
   }
 }
 

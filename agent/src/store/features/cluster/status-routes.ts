@@ -9,6 +9,7 @@
  */
 
 import { z } from 'zod'
+import { UNFIT_HEADER } from '../../boundary/handover.ts'
 import { type Api, type Exchange, type Handler, statusOrNull } from '../../http/exchange.ts'
 import { ALONE } from '../../http/fast/pipelining.ts'
 import { index, jsonContent, query, TEXT, THROUGH_GATEWAY } from '../../http/operation.ts'
@@ -58,7 +59,9 @@ const getReadyz: Handler = async (api, { target }) => {
     )
     return healthReply(nodeChecks(status, noleader) + lines.join(''), ready, status)
   }
-  return healthReply(isNodeReady ? (failed?.detail ?? 'ok') : status.notReady, ready, status)
+  const reply = healthReply(isNodeReady ? (failed?.detail ?? 'ok') : status.notReady, ready, status)
+  if (!api.mayLead()) reply.headers[UNFIT_HEADER] = '1'
+  return reply
 }
 
 function ageCheck({ stalenessMs }: NodeStatus, maxStaleMs: number) {

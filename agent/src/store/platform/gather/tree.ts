@@ -30,7 +30,7 @@ export interface TreeTopic<Question, Answer> {
   parse(json: unknown, names: readonly string[]): Answer | Promise<Answer>
   /** Makes one response of two or more. The result is merged again at the next tier. */
   merge(answers: readonly Answer[], question: Question): Answer | Promise<Answer>
-  /** While it is true, this host passes responses on unmerged, as if it lacked the topic. */
+  /** While it is true, this host passes the responses to others' questions on unmerged, as if it lacked the topic. */
   isAway?(): boolean
 }
 

@@ -107,6 +107,11 @@ t.test('tunnels, questions and notices in a tree of two tiers', async t => {
     }
     t.same(await fromVoter(null, LONG_MS), expected, 'through hosts that lack the topic')
     t.same(await fromEdge(null, LONG_MS), expected)
+    const topic = { name: 'colour', question: () => null, own: () => '', value: String }
+    const fromAway = v2.links.tree.topic({ ...folded('v2', topic), isAway: () => true })
+    t.same(await fromAway(null, LONG_MS), expected, 'its own question is merged even so')
+    t.same(await fromEdge(null, LONG_MS), expected)
+    colours(v2, () => 'none')
     colourOfB = 'x'.repeat(2 * ANSWER_BYTES_MAX)
     t.same((await fromVoter(null, LONG_MS)).answered, ['a', 'far'])
     t.match(b.log, [/too long/])
