@@ -317,7 +317,7 @@ const SCHEMAS = 'fleet/model/sites/schemas.ts'
 
 /** The first number after `before` in the declaration of a site's option. */
 const inOption = (file: string, name: string, before: string): number =>
-  numberIn(`model/sites/options/${file}`, `\\b${name}: option\\([^]*?${before}`)
+  numberIn(`fleet/model/sites/options/${file}`, `\\b${name}: option\\([^]*?${before}`)
 
 const SITES: Readonly<Record<string, string>> = {
   'labels of one gateway, or of one group': count(
@@ -396,7 +396,7 @@ const CHANGES: Readonly<Record<string, string>> = {
   'automatic changes': bound(RETENTION_LIMITS.programs),
   'replaced secrets that the history keeps': `${constantIn('fleet/changes/history', 'FORMER_SECRETS_DAYS')} days`,
   'characters of a message, or of a claimed author': count(
-    constantIn('fleet/model/history', 'NOTE_LENGTH_MAX'),
+    constantIn('shared/model/history', 'NOTE_LENGTH_MAX'),
   ),
   'changes, and objects of a diff, in one response': ['CHANGES_MAX', 'OBJECTS_MAX']
     .map(name => count(constantIn('fleet/features/history', name)))

@@ -1,4 +1,4 @@
-/** test/nginx/config/real-nginx.process.ts compares matches with those of nginx. */
+/** test/shared/nginx/config/real-nginx.process.ts compares matches with those of nginx. */
 import t from 'tap'
 import { compilePcre, fromPcre } from '../../../src/shared/lib/pcre.ts'
 

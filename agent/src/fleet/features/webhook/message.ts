@@ -1,6 +1,6 @@
 /**
  * Formats the webhook's messages: the "news", which are the problems that have begun or ended, and
- * the test message. Each problem has an "advice" with a title and a remedy (fleet/advice.ts).
+ * the test message. Each problem has an "advice" with a title and a remedy (overview/advice.ts).
  * Problems with the same advice form a group under one heading.
  *
  * One HTTP request suits all supported receivers. Slack, Mattermost and Discord's `/slack` show the
