@@ -63,7 +63,7 @@ export interface NodeOptions<Query, Answer> {
   readonly neverMetPeers?: boolean
   readonly log: LogStore
   readonly machine: StateMachine<Query, Answer> & {
-    /** Whether a long `apply` is under way. The requests that wait for it do not time out meanwhile. */
+    /** Whether a long `apply` is under way. Requests time out later meanwhile. */
     readonly isApplyingInTurns?: boolean
   }
   readonly snapshots: SnapshotOptions

@@ -36,6 +36,9 @@ import { Succession } from './succession.ts'
 import { Takeover } from './takeover.ts'
 import { isHeartbeat, isIdleMessage, Ticker } from './ticker.ts'
 
+/** Requests wait this much longer during a long `apply`. Not without limit: on a node that catches up, one follows another. */
+const LONG_APPLY_MS = 30_000
+
 /**
  * One node of the cluster. It connects the Raft core with clients, other nodes, the log and the
  * state machine. The rules of Raft are not here but in ../raft.
@@ -343,8 +346,9 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     const beats = state.role.kind === 'leader' ? isTick : inputs.some(isHeartbeat)
     if (beats && this.#ticker.isResting) this.#proveIfDue(true)
     for (const each of this.#requests.collect(this.#batches, uncommittedIn(state))) this.#step(each)
-    if (isTick) this.#onTimer(isSilenced)
+    // Before the timer: a read that has waited for a long entry may be past its deadline.
     this.#requests.settleReads(state.applied)
+    if (isTick) this.#onTimer(isSilenced)
     if (isTick && this.#ticker.isResting) this.#effects.dropRepeatedHeartbeats()
     this.#effects.flush()
     // A leader whose last heartbeat has no quorum counts each tick until it steps down.
@@ -376,7 +380,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     const { isResting } = this.#ticker
     if (!isSilenced && !isResting) this.#step({ kind: 'tick' })
     const now = this.#options.clock.now()
-    if (!this.#options.machine.isApplyingInTurns) this.#requests.expire(now)
+    this.#requests.expire(this.#options.machine.isApplyingInTurns ? now - LONG_APPLY_MS : now)
     if (this.#requests.retryLeaderless()) this.#schedule()
     if (isSilenced) return
     if (this.#succession.tick(this.#requireRaft().state)) this.#step({ kind: 'campaign' })

@@ -150,7 +150,7 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
     }
   }
 
-  /** Queries go on meanwhile, and see the state before the entry. Commits, checkpoints and snapshots wait. */
+  /** Queries go on meanwhile, and see the state before the entry. Commits, checkpoints and snapshots wait (rule E8). */
   async #applyInTurns(
     entry: CommittedEntry,
     configuration: Uint8Array,

@@ -8,6 +8,7 @@ import { SystemClock } from '../../../../src/shared/os/clock.ts'
 import { encodeCommand, type KvCommand } from '../../../../src/store/machine/kv/command.ts'
 import { KvStateMachine } from '../../../../src/store/machine/kv/kv-state-machine.ts'
 import { type Operation, operation } from '../../../../src/store/machine/kv/transaction.ts'
+import { asLogIndex } from '../../../../src/store/raft/types.ts'
 import { startSingleNode } from '../../node/single-node.ts'
 import { entry, IDENTITY, NONE } from '../entries.ts'
 import { digestOfAllQueries } from './filled-machine.ts'
@@ -158,13 +159,14 @@ for (const action of ['checkpoint', 'close'] as const) {
   })
 }
 
-t.test('a write does not time out while it is applied', async t => {
+/** A node whose clock the test can put forward, and a long write to it. */
+async function nodeWithLongWrite(t: Test) {
   const directory = t.testdir({ log: {} })
   const machine = new KvStateMachine({ file: join(directory, 'kv.db') })
   const clock = new SystemClock()
   const now = clock.now.bind(clock)
-  let aheadMs = 0
-  clock.now = () => now() + aheadMs
+  const ahead = { ms: 0 }
+  clock.now = () => now() + ahead.ms
   const onFatal = (error: unknown) => t.error(error)
   const node = await startSingleNode({ directory: join(directory, 'log'), machine, clock, onFatal })
   t.teardown(() => node.stop())
@@ -172,11 +174,34 @@ t.test('a write does not time out while it is applied', async t => {
   const pairs = keys.map(key => ({ key, value: key }))
   await node.propose(encodeCommand(keep(2 ** 26)))
   const outcome = node.propose(encodeCommand({ kind: 'set', pairs }))
-  await turnsOf(outcome, () => {
-    if (machine.isApplyingInTurns) aheadMs += 1_000
-  })
-  t.ok(aheadMs > 5_000, 'the time limit has passed')
+  while (!machine.isApplyingInTurns) await tick()
+  return { machine, node, ahead, outcome }
+}
+
+/** Blocks the thread until the node's timer is due, as a large COMMIT does. */
+const outlastTick = () => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 30)
+
+t.test('a write does not time out while it is applied, nor do the requests behind it', async t => {
+  const { node, ahead, outcome } = await nodeWithLongWrite(t)
+  const read = node.readBarrier(5_000)
+  const reached = node.waitApplied(node.status().lastIndex, 5_000)
+  const behind = node.propose(encodeCommand(transaction(operation('set', FIRST.key))))
+  await tick()
+  ahead.ms = 6_000
+  await turnsOf(outcome, outlastTick)
   t.equal((await outcome).kind, 'applied')
+  t.equal((await read).kind, 'ready')
+  t.equal(await reached, true)
+  t.equal((await behind).kind, 'applied')
+})
+
+t.test('requests do time out if long entries do not end', async t => {
+  const { machine, node, ahead } = await nodeWithLongWrite(t)
+  const reached = node.waitApplied(asLogIndex(1e9), 5_000)
+  ahead.ms = 60_000
+  await turnsOf(reached, outlastTick)
+  t.equal(await reached, false)
+  t.ok(machine.isApplyingInTurns)
 })
 
 t.test('many lifetimes are read in turns, and leave no statement open', async t => {
