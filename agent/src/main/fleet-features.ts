@@ -78,7 +78,14 @@ export async function startFleet(store: Store): Promise<Required<FleetServices>>
   const trials = configSync && createTrialControl(configSync.revisions)
   const replay = explain?.replay ?? null
   const services = {
-    configSync, rules, certificates, compiler, limits, pools, traffic, explain,
+    configSync,
+    rules,
+    certificates,
+    compiler,
+    limits,
+    pools,
+    traffic,
+    explain,
     rollouts: await start(ROLLOUTS, { rules, traffic, gateway, trials, replay }),
     sites: await start(SITES, { pools, rules, gateways, certificates: ofSites, traffic }),
     apply: await start(FEATURES.apply, { rules, certificates: ofSites }),

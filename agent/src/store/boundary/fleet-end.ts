@@ -141,7 +141,12 @@ export class FleetProcess {
         ...accessOptionsOf(config),
       },
       {
-        routes: { all, parse: () => { throw new Error('only the store parses requests') } },
+        routes: {
+          all,
+          parse: () => {
+            throw new Error('only the store parses requests')
+          },
+        },
         closing: this.#steps.closing.signal,
         closed: this.#steps.closed.signal,
       },

@@ -178,7 +178,7 @@ t.test('commands and the page name the gateway whose fleet is dead', async t => 
   const own = problems.filter(({ node }) => node === first.id).map(({ alert }) => alert)
   t.strictSame(own, ['RaftNginxFleetDown'])
   const { fleet } = JSON.parse((await cluster.gateway(first).get('/status')).body)
-  t.strictSame(Object.keys(fleet).sort(), ['mayLead', 'restarts', 'since', 'state'])
+  t.strictSame(Object.keys(fleet).sort(), ['restarts', 'since', 'state'])
 
   for (const line of [`site set ${SHOP} --to ${app}`, 'site list', 'top --once'])
     t.match(await command(second, ...line.split(' ')), new RegExp(`${first.id}.*fleet`), line)

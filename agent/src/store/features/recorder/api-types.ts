@@ -44,9 +44,6 @@ export const fleetState = z
       .nullable()
       .optional()
       .describe('Why it last ended. Missing if the request came through a gateway.'),
-    mayLead: z
-      .boolean()
-      .describe('false: another voter should not hand the leadership to this one.'),
   })
   .describe(
     'The process that manages sites and rules. Unless it is running, the fields about them are out of date, or null.',

@@ -70,7 +70,7 @@ export const FLEET_STATE = {
     field: 'fleet',
     schema: fleetState,
     // The cause of a failure may name files and sites.
-    of: ({ fleetState: { lastFailure, ...rest } }, { incoming }) =>
+    of: ({ fleetState: { lastFailure, mayLead: _, ...rest } }, { incoming }) =>
       cameThroughGateway(incoming) ? rest : { ...rest, lastFailure },
   },
 } satisfies Feature<Recorder, Recorder>
