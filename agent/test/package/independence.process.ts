@@ -3,7 +3,7 @@
  * gw2 runs Debian 12, gw3 Debian 13. Needs root.
  */
 
-import { basename } from 'node:path'
+import { basename, join } from 'node:path'
 import t, { type Test } from 'tap'
 import { buildOfCommit, RELEASES } from '../../../scripts/lib/other-builds.ts'
 import { poll, until } from '../../../scripts/lib/until.ts'
@@ -17,9 +17,12 @@ import { Visitors, type Watched } from './visitors.ts'
 
 const OURS = 'raft-nginx raft-nginx-relay raft-nginx-compiler'
 const CONFIG = '/etc/raft-nginx/agent.json'
+const ENVIRONMENT = '/etc/default/raft-nginx'
 const MASTER = '$(cat /run/nginx.pid)'
 const WORKERS = `cat /proc/${MASTER}/task/*/children`
 const GENERATION = 'readlink /etc/nginx/raft-compiled'
+/** Prints the pid of each fleet on the host. */
+const FLEETS = "grep -lsa '^raft-nginx fleet' /proc/[0-9]*/cmdline | cut -d / -f 3"
 const WHOLE = 'first half, second half'
 
 /** Commands that bring a failure about, and those that end it. */
@@ -39,6 +42,14 @@ const FAILURES: Readonly<Record<string, readonly [string, string]>> = {
     '',
   ],
 }
+
+/** The faults of fleet-faults.cjs, and the reason that `status` gives for each. */
+const FLEET_FAULTS = {
+  throw: 'it exited with status 1',
+  kill: 'it was killed',
+  heap: 'it ran out of memory',
+  hang: 'it did not respond for 30 s',
+} as const
 
 let visitors: Visitors
 
@@ -65,6 +76,8 @@ await onThreeHosts(t, ['trixie', 'bookworm', 'trixie'], async (t, hosts): Promis
     'the upgrade from 1.1.0': t => upgradeRelease(t, upgraded, current),
     'the upgraded host reloads when its operator says so': t => reloadByHand(t, upgraded),
     'the first site needs one command': t => firstSite(t, hosts),
+    'a fleet that fails is started again': t => withFailingFleet(t, hosts[1]),
+    'the fleet ends with its unit': t => stopWithFleet(t, hosts[1]),
     ...Object.fromEntries(onEach),
   }
 })
@@ -139,8 +152,7 @@ async function withoutProcesses(t: Test, host: SystemdHost): Promise<void> {
 }
 
 async function withHangingAgent(t: Test, host: SystemdHost): Promise<void> {
-  const show = async (name: string) =>
-    (await host.run(`systemctl show --value -p ${name} raft-nginx`)).trim()
+  const show = (name: string) => property(host, name)
   const pid = await show('MainPID')
   const fedAt = await show('WatchdogTimestampMonotonic')
   await until(
@@ -158,6 +170,83 @@ async function withHangingAgent(t: Test, host: SystemdHost): Promise<void> {
   await recover(host)
 }
 
+async function withFailingFleet(t: Test, host: SystemdHost): Promise<void> {
+  host.upload(join(import.meta.dirname, '../store/boundary/fleet-faults.cjs'))
+  await host.run(`install -m 644 fleet-faults.cjs /opt
+    echo 'NODE_OPTIONS="--require /opt/fleet-faults.cjs --max-old-space-size=300"' >${ENVIRONMENT}
+    echo FLEET_FAULT=/opt/fleet-fault >>${ENVIRONMENT}
+    systemctl restart raft-nginx`)
+  await recover(host)
+  const agent = await property(host, 'MainPID')
+  const write = `curl -sS -m 20 -w '%{http_code}' -d '{"fleet":"away"}' ${addressOf(host)}:8100/key`
+  for (const [fault, why] of Object.entries(FLEET_FAULTS)) {
+    const watched = await visitors.during(host, async () => {
+      await causeFault(host, fault)
+      if (fault === 'hang') await untilStatus(host, 'does not respond')
+      t.equal(await host.run(write), '200', `${fault}: the store accepts a write`)
+      await untilStatus(host, `runs again after a failure: .*${why}`)
+    })
+    losesNothing(t, watched)
+    t.equal(await property(host, 'MainPID'), agent, 'the agent has kept running')
+  }
+  const journal = (priority: string) => host.run(`journalctl -u raft-nginx -o cat -p ${priority}`)
+  t.match(await journal('crit..crit'), /^\{.*"the fleet stops: a planned fault"/m, 'its last line')
+  t.match(await journal('err..err'), /^\{.*"the fleet has ended: it was killed/m, "the agent's")
+  const scores = `cat /proc/${agent}/oom_score /proc/${await fleetPid(host)}/oom_score`
+  const [ofAgent = 0, ofFleet = 0] = (await host.run(scores)).split('\n').map(Number)
+  t.ok(ofFleet > ofAgent + 100, `the kernel would kill the fleet first (${ofFleet}, ${ofAgent})`)
+  t.equal(await property(host, 'OOMPolicy'), 'continue', 'and systemd would leave the agent alone')
+}
+
+/** Needs the faults that `withFailingFleet` has installed, and removes them. */
+async function stopWithFleet(t: Test, host: SystemdHost): Promise<void> {
+  const before = await fleetPid(host)
+  await host.run('systemctl restart raft-nginx')
+  t.not(await fleetPid(host), before, 'after a restart there is one fleet, a new one')
+  for (const hangs of [false, true]) {
+    await fleetPid(host)
+    if (hangs) await causeFault(host, 'hang')
+    const began = performance.now()
+    await host.run('systemctl stop raft-nginx')
+    t.comment(`the stop took ${Math.round(performance.now() - began)} ms`)
+    const fleet = hangs ? 'a fleet that hangs' : 'a running fleet'
+    t.equal(await property(host, 'Result'), 'success', `${fleet}: the stop needs no timeout`)
+    t.equal(await property(host, 'ControlGroup'), '', 'no process of the unit is left')
+    t.equal(await host.run(FLEETS), '', 'nor a fleet outside of it')
+    if (hangs) await host.run(`rm ${ENVIRONMENT}`)
+    await recover(host)
+  }
+}
+
+async function causeFault(host: SystemdHost, fault: string): Promise<void> {
+  const signal = fault === 'kill' ? 'KILL' : 'USR2'
+  await host.run(`echo ${fault} >/opt/fleet-fault; kill -${signal} ${await fleetPid(host)}`)
+}
+
+/** Waits until the host has exactly one fleet, which runs. */
+function fleetPid(host: SystemdHost): Promise<string> {
+  const find = async () => {
+    const status = await host.run(`curl -s -m 5 ${addressOf(host)}:8100/status || true`)
+    const isRunning = /"fleet":\{[^}]*"state":"running"/.test(status)
+    return isRunning ? /^(\d+)\n$/.exec(await host.run(FLEETS))?.[1] : undefined
+  }
+  return until(`${host.name} has one fleet`, find, 60_000)
+}
+
+async function untilStatus(host: SystemdHost, words: string): Promise<void> {
+  const pattern = new RegExp(`${host.name}.* its fleet, .*${words}`)
+  let status = ''
+  const says = async () => {
+    status = await host.run('raft-nginx status 2>&1 || true')
+    return pattern.test(status)
+  }
+  if (!(await poll(says, 60_000))) throw new Error(`"status" lacks ${pattern}:\n${status}`)
+}
+
+async function property(host: SystemdHost, name: string): Promise<string> {
+  return (await host.run(`systemctl show --value -p ${name} raft-nginx`)).trim()
+}
+
 async function withFullDisk(t: Test, host: SystemdHost): Promise<void> {
   const makeRoom = await host.fillDisk()
   await host.run('raft-nginx --endpoint 10.0.0.1:8100 kv set full disk')
@@ -168,12 +257,16 @@ async function withFullDisk(t: Test, host: SystemdHost): Promise<void> {
 }
 
 async function upgrade(t: Test, host: SystemdHost, file: string): Promise<void> {
+  const halves = async () => [await fleetPid(host), await property(host, 'MainPID')]
+  const before = await halves()
   const finish = await visitors.download(host)
   // Every test of the configuration reads all scripts.
   const reloading = `dpkg --unpack ${file} & while kill -0 $! 2>/dev/null; do nginx -tq; done; wait $!`
   losesNothing(t, await visitors.during(host, () => host.run(reloading)))
   losesNothing(t, await visitors.during(host, () => host.run('dpkg --configure raft-nginx')))
   t.equal(await finish(), WHOLE, 'a download is not cut')
+  const kept = (await halves()).filter(pid => before.includes(pid))
+  t.strictSame(kept, [], 'the agent and its fleet are both new')
   t.equal(await host.run('ls -d /var/lib/raft-nginx-scripts 2>/dev/null || true'), '')
   await host.run(`dpkg --unpack ${file}`)
   await survives(t, host, 'unpacked')

@@ -53,6 +53,7 @@ export async function tryInstalledProgram(t: Test, root: string): Promise<void> 
     async () => {
       await command('kv', 'put', 'user1', 'batman')
       t.equal(await command('kv', 'get', 'user1'), 'batman', 'dev')
+      t.equal((await client.get('/v1/sites')).status, 200, "a request to the fleet's process")
       t.match((await client.get('/ui/')).body, '<title>raft-nginx', 'the web page')
       await t.resolves(
         command('backup', join(directory, 'backup')),
