@@ -24,7 +24,8 @@ const FAULTS = {
   },
 }
 
-if (process.argv[1].endsWith('/fleet.js')) {
+// Worker threads load this file too, and some have no script.
+if (process.argv[1]?.endsWith('/fleet.js')) {
   if (wanted() === 'at start') FAULTS.throw()
   process.on('SIGUSR2', () => FAULTS[wanted()]())
   // An earlier listener would take the first message from the fleet.
