@@ -2,6 +2,7 @@
 # leaves the project's network. The script sets the variables, and puts the certificate of these servers into $CHECK_FILES.
 x-node: &node
   image: $CHECK_IMAGE
+  environment: [NODE_OPTIONS=$CHECK_NODE_OPTIONS, FLEET_FAULT=/srv/fleet-fault]
   volumes:
     - $CHECK_FILES/sites:/etc/raft-nginx/sites:ro
     - $CHECK_FILES/public:/srv:ro
