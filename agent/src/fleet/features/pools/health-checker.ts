@@ -54,7 +54,9 @@ export function startHealthChecks(options: HealthCheckerOptions): Cancel {
   return startClusterJob({
     ...options,
     name: 'health-checks',
-    isWanted: () => poolsToWatch(options.book).size > 0,
+    // `index` is 0 until the book has read all rules. A fleet that has restarted on the leader may
+    // have read only the `health` rules so far, and would remove them as outdated.
+    isWanted: () => options.book.index > 0 && poolsToWatch(options.book).size > 0,
     run: lease => checkPools(options, lease),
   })
 }

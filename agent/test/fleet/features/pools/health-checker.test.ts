@@ -4,6 +4,7 @@ import { RuleBook } from '../../../../src/fleet/changes/rule-book.ts'
 import { ProbeScheduler } from '../../../../src/fleet/features/pools/checks/scheduler.ts'
 import { startHealthChecks } from '../../../../src/fleet/features/pools/health-checker.ts'
 import type { RuleChange } from '../../../../src/fleet/model/rules/api-types.ts'
+import type { RuleKind } from '../../../../src/fleet/model/rules/kind.ts'
 import { RULE_KINDS } from '../../../../src/main/rule-kinds.ts'
 import { SimulatedNode } from '../../../store/http/simulated-node.ts'
 import { ManualClock } from '../../../store/node/manual-clock.ts'
@@ -47,5 +48,47 @@ t.test(
     t.strictSame(await checkedAfter([pool('b', 60_000, '192.0.2.2:80')], 200), ['b'])
     t.strictSame(await checkedAfter([pool('c', 60_000)], 200), ['c'])
     t.notOk((await checkedAfter([{ kind: 'pool', id: 'a', rule: null }], 10_000)).includes('a'))
+  },
+)
+
+t.test(
+  'a fleet that restarts on the leader keeps the verdicts while it reads the rules',
+  async t => {
+    const node = new SimulatedNode()
+    const clock = new ManualClock()
+    const options = { kinds: RULE_KINDS, node, feed: node.machine.changes, zones, clock, logger }
+    const before = new RuleBook(options)
+    const names = Array.from({ length: 20 }, (_, at) => `p${at}`)
+    const rule = { checker: 'node0', servers: {}, names: { 'app.example:80': ['192.0.2.1:80'] } }
+    for (const id of names)
+      await before.write([pool(id, 1_000, 'app.example:80'), { kind: 'health', id, rule }])
+
+    // The read of the pools is held up. The `health` rules come before them.
+    const book = new RuleBook(options)
+    const stored = book.all.bind(book)
+    await book.current()
+    let isRead = false
+    const removed: string[] = []
+    Object.defineProperties(book, {
+      index: { get: () => (isRead ? before.index : 0) },
+      all: {
+        value: (kind: RuleKind) => (isRead || kind.name === 'health' ? stored(kind) : new Map()),
+      },
+      writeBehind: { value: async ({ id }: RuleChange) => removed.push(id) && { kind: 'changed' } },
+    })
+    const checked = new Set<string>()
+    const run = async (name: string): Promise<null> => {
+      checked.add(name)
+      return null
+    }
+    const scheduler = new ProbeScheduler(clock)
+    t.teardown(startHealthChecks({ book, rounds: { run }, scheduler, node, clock, logger }))
+    for (let step = 0; step < 80; step++) {
+      isRead = step >= 40
+      clock.advance(STEP_MS)
+      for (let turn = 0; turn < 20; turn++) await new Promise(setImmediate)
+    }
+    t.strictSame(removed, [])
+    t.equal(checked.size, names.length)
   },
 )
