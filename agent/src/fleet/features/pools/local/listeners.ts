@@ -14,30 +14,55 @@ import { isLocal, socketPathOf } from '../addresses.ts'
 /** A table is read at most this often, however many backends are checked. */
 const FRESH_MS = 1_000
 /**
- * Matches a line of /proc/net/unix with the flag of a listening socket, and captures its name. See
- * proc_net(5).
+ * Matches the lines of /proc/net/unix for a listening socket and for a connection that waits to be
+ * accepted, and captures the socket's name. See proc_net(5).
  */
 const LISTENING = /^\S+ \S+ \S+ 00010000 \S+ \S+ +\d+ (.+)$/gm
+const WAITING = /^\S+ \S+ \S+ 00000000 \S+ 02 +\d+ (.+)$/gm
 
-const unixListeners = cached(async () => {
+const unixSockets = cached(async () => {
   const table = await readFile('/proc/net/unix', 'utf8').catch(() => '')
-  return Array.from(table.matchAll(LISTENING), ([, name = '']) => name)
+  const names = (line: RegExp) => new Set(Array.from(table.matchAll(line), ([, name = '']) => name))
+  return { listening: names(LISTENING), waiting: names(WAITING) }
 })
+/** For a listening socket, `rx_queue` is the number of connections that wait to be accepted. */
 const tcpListeners = cached(() =>
-  ['tcp', 'tcp6'].flatMap(listeningRows).map(([, local = '']) => endpointIn(local)),
+  ['tcp', 'tcp6'].flatMap(listeningRows).map(([, local = '', , , queues = '']) => ({
+    ...endpointIn(local),
+    isIdle: queues.endsWith(':00000000'),
+  })),
 )
 
-export async function isListening(address: string): Promise<boolean> {
+/** Whether a unix socket listens whose name, even a relative one, fits the path. */
+export async function mayBeListening(path: string): Promise<boolean> {
+  return [...(await unixSockets()).listening].some(name =>
+    name.startsWith('/') ? name === path : path.endsWith(join('/', name)),
+  )
+}
+
+/**
+ * Whether the backend certainly listens, and no connection waits to be accepted. If one does, the
+ * backend may hang, and only connecting shows whether its queue is full.
+ * @param realPath resolves the links in the path of a unix socket
+ */
+export async function isAccepting(
+  address: string,
+  realPath: (path: string) => Promise<string>,
+): Promise<boolean> {
   const path = socketPathOf(address)
-  if (path !== null)
-    return (await unixListeners()).some(name =>
-      name.startsWith('/') ? name === path : path.endsWith(join('/', name)),
-    )
+  if (path !== null) {
+    const { listening, waiting } = await unixSockets()
+    const name = listening.has(path) ? path : await realPath(path)
+    return listening.has(name) && !waiting.has(name)
+  }
 
   const backend = parseHostPort(address)
   if (backend === null || !isLocal(address)) return false
-  const matching = [backend.host, '::', ...(backend.host.includes(':') ? [] : ['0.0.0.0'])]
-  return tcpListeners().some(each => each.port === backend.port && matching.includes(each.address))
+  const hosts = [backend.host, '::', ...(backend.host.includes(':') ? [] : ['0.0.0.0'])]
+  const matching = tcpListeners().filter(
+    each => each.port === backend.port && hosts.includes(each.address),
+  )
+  return matching.length > 0 && matching.every(({ isIdle }) => isIdle)
 }
 
 function cached<Table>(read: () => Table): () => Table {

@@ -19,7 +19,7 @@ import { socketPathOf } from '../addresses.ts'
 import { rootToResolve } from '../cgi-check.ts'
 import { type ProbeResult, probe, type RunProbe, statusOf, USER_AGENT } from '../probe.ts'
 import type { SiteCheck } from '../schema.ts'
-import { isListening } from './listeners.ts'
+import { isAccepting, mayBeListening } from './listeners.ts'
 
 /**
  * The state of a site's directory. `filled` means that it has files, or that the agent may not list
@@ -56,7 +56,8 @@ export class ThisHost {
   }
 
   async #probeCgi(address: string, check: SiteCheck, name: string): Promise<ProbeResult> {
-    if (check.isPassive && (await isListening(address))) return LISTENING
+    if (check.isPassive && (await isAccepting(address, path => this.#realPath(path))))
+      return LISTENING
     return probe(address, await this.#withRealRoot(check), name)
   }
 
@@ -79,7 +80,7 @@ export class ThisHost {
     // request. So the kernel's list of listening sockets is searched first, and nginx is asked only
     // if the socket is not in that list.
     const listens =
-      (await isListening(address)) || (await this.#connectByNginx(path).catch(() => null))
+      (await mayBeListening(path)) || (await this.#connectByNginx(path).catch(() => null))
     if (listens === false) return { passed: false, detail: 'connection refused' }
 
     // A listening socket passes a TCP check. The result of an HTTP check stays unknown.
