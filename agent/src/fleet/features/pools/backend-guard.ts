@@ -25,7 +25,7 @@ import {
 } from '../../model/pools/reasons.ts'
 import { socketPathOf } from './addresses.ts'
 import { POOL, REGISTERED } from './kinds.ts'
-import type { ServerProbe } from './probe.ts'
+import { CONNECT_CHECK, type ServerProbe } from './probe.ts'
 import type { Check, Pool, SiteCheck } from './schema.ts'
 import { withRegistered } from './servers.ts'
 import { SiteRequests } from './site-requests.ts'
@@ -60,21 +60,10 @@ export interface FailingBackends {
 /** The maximum number of backends that a message names. */
 const LISTED_MAX = 20
 /**
- * The timeout for checking a pool's old backends. It is short, because the new backends are checked
- * first, and both checks must fit into a guard's time limit.
+ * The timeout of a probe that must not delay a command. A pool's old backends get it, because the
+ * new backends are checked first, and both checks must fit into a guard's time limit.
  */
-const OLD_BACKEND_MS_MAX = 1_500
-/**
- * The probe for a pool without a health check. The path `tcp` means that it only opens a
- * connection. `fall` and `rise` are the numbers of results in a row that change a backend's health.
- */
-const CONNECT_CHECK: Check = {
-  path: 'tcp',
-  timeoutMs: OLD_BACKEND_MS_MAX,
-  intervalMs: 1_000,
-  fall: 1,
-  rise: 1,
-}
+export const PROBE_MS_MAX = 1_500
 
 export function backendGuard(prober: Prober): Guard {
   const observe = async (change: PoolChange): Promise<Observation[]> => {
@@ -147,7 +136,9 @@ export async function findFailingBackends(
   // Some backends have failed. That matters only if the change removes a backend that works.
   const [losesWorking, otherResults] = await Promise.all([
     isAnyWorking(prober, removed, before),
-    unchanged.length > 0 ? prober.probe(unchanged, checkWithShortTimeout(after), after.group) : [],
+    unchanged.length > 0
+      ? prober.probe(unchanged, checkWithShortTimeout(after.check), after.group)
+      : [],
   ])
   if (!losesWorking) return null
 
@@ -181,8 +172,8 @@ async function isAnyWorking(
 ): Promise<boolean> {
   const { check, group } = pool
   const [checked, connected] = await Promise.all([
-    check ? prober.probe(upAddresses(pool), checkWithShortTimeout(pool), group) : [],
-    check?.path === 'udp' ? [] : prober.probe(servers, CONNECT_CHECK, group),
+    check ? prober.probe(upAddresses(pool), checkWithShortTimeout(check), group) : [],
+    check?.path === 'udp' ? [] : prober.probe(servers, checkWithShortTimeout(), group),
   ])
   const healthy = checked.filter(passesAnywhere)
   if (healthy.length > 0) return healthy.some(({ address }) => servers.includes(address))
@@ -197,8 +188,9 @@ function passesAnywhere({ passed, isPartial = false }: ServerProbe): boolean {
   return passed || isPartial
 }
 
-function checkWithShortTimeout({ check = CONNECT_CHECK }: Pool): Check {
-  return { ...check, timeoutMs: Math.min(check.timeoutMs, OLD_BACKEND_MS_MAX) }
+/** A pool without a health check is probed by opening a connection. */
+export function checkWithShortTimeout(check: Check = CONNECT_CHECK): Check {
+  return { ...check, timeoutMs: Math.min(check.timeoutMs, PROBE_MS_MAX) }
 }
 
 /** Whether the listed or the registered backends of an existing pool change. */

@@ -40,7 +40,13 @@ import { POOL_ROUTES } from './routes.ts'
 import { SERVER_ROUTES } from './server-routes.ts'
 
 export { isLocal, parseServerWord } from './addresses.ts'
-export { findFailingBackends, type Prober, upAddresses } from './backend-guard.ts'
+export {
+  checkWithShortTimeout,
+  findFailingBackends,
+  PROBE_MS_MAX,
+  type Prober,
+  upAddresses,
+} from './backend-guard.ts'
 export { atDeadline, deadlineIn } from './checks/listening.ts'
 export { type Backend, Observations } from './checks/observations.ts'
 export type { Probe, SetProbes } from './checks/scheduler.ts'

@@ -17,6 +17,7 @@
  * A monitor (`PoolMonitor`) remembers a pool's earlier results, and derives the findings from them.
  * An observer (`PoolObserver`) only makes sightings.
  */
+import { setTimeout as pause } from 'node:timers/promises'
 import { z } from 'zod'
 import type { MemberStatus, NodeApi } from '../../../store/node/node-api.ts'
 import type { SendToAgent } from '../../../store/platform/agent-client.ts'
@@ -61,6 +62,11 @@ const SPARE_MS = 5_000
  * to apply the log up to that index.
  */
 const APPLY_MS = 1_000
+/**
+ * The time between the starts of one-off probes. One change may probe a thousand pools, and many of
+ * them may have the same backend, whose queue of connections would overflow.
+ */
+const PROBES_APART_MS = 2
 const NO_GATEWAY_RESULT = { passed: false, detail: 'no gateway of the group answers' }
 
 /** The body of a request for a round. */
@@ -151,6 +157,7 @@ export class Rounds {
    */
   #siteRequests: SiteRequests
   #stagedRequests: SiteRequests
+  #nextProbeAt = 0
 
   constructor(options: RoundsOptions) {
     this.#options = options
@@ -218,6 +225,11 @@ export class Rounds {
     check?: SiteCheck,
     group?: string,
   ): Promise<ServerProbe[]> {
+    const now = performance.now()
+    const startAt = Math.max(now, this.#nextProbeAt)
+    this.#nextProbeAt = startAt + PROBES_APART_MS
+    if (startAt > now) await pause(startAt - now)
+
     const probeFromOneGateway = async (addresses: readonly string[]): Promise<ServerProbe[]> =>
       addresses.length === 0 ? [] : this.probeFromGroup(addresses, check, group)
     // A local backend is a unix socket or a loopback port.

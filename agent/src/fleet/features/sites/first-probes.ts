@@ -5,6 +5,7 @@
  */
 import { OWN_SOCKETS } from '../../model/pools/details.ts'
 import {
+  checkWithShortTimeout,
   type Pool,
   type Prober,
   type ServerProbe,
@@ -12,33 +13,6 @@ import {
   upAddresses,
 } from '../pools/feature.ts'
 import { type SitePlan, type StoredRulesByKind, storedPool, toRuleView } from './changes.ts'
-
-/** A backend that drops packets must not delay the command for longer than this. */
-export const PROBE_MS_MAX = 1_500
-
-/**
- * Runs the pool's health check once, with a short timeout. If the pool has no health check, the
- * probe only opens a TCP connection.
- */
-function probe(
-  prober: Prober,
-  servers: readonly string[],
-  { check, group }: Pick<Pool, 'check' | 'group'>,
-): Promise<readonly ServerProbe[]> {
-  const { path = 'tcp', timeoutMs = PROBE_MS_MAX } = check ?? {}
-  // A check needs these fields, although a single probe does not use them.
-  const defaults = { intervalMs: 1_000, fall: 1, rise: 1 }
-  return prober.probe(
-    servers,
-    {
-      ...defaults,
-      ...check,
-      path,
-      timeoutMs: Math.min(timeoutMs, PROBE_MS_MAX),
-    },
-    group,
-  )
-}
 
 /**
  * Probes the backends that the site lists itself (option `to` or `php`), and returns the results by
@@ -90,9 +64,10 @@ export async function probeIfChanged(
   const checkInputs = (pool?: Pool): string =>
     JSON.stringify([upAddresses(pool), pool?.check, pool?.group])
   if (checkInputs(before) === checkInputs(after)) return []
-  // `upAddresses` returns the backends that are not drained or disabled. `poolWithSiteRequest` returns the pool with a
+  // `upAddresses` returns the backends that are not drained or disabled. `checkOf` returns a
   // health check that imitates the sites' requests.
-  const results = await probe(prober, upAddresses(after), requests.poolWithSiteRequest(name, after))
+  const check = checkWithShortTimeout(requests.checkOf(name, after))
+  const results = await prober.probe(upAddresses(after), check, after.group)
   // A unix socket is not probed. Its result is only the note `OWN_SOCKETS`, and is dropped.
   return results.filter(({ detail }) => detail !== OWN_SOCKETS)
 }

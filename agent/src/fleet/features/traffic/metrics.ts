@@ -153,12 +153,12 @@ export function registerHealth(into: Metrics, monitor: Monitor): void {
  * 0. If there are too many backends, healthy ones are left out first.
  */
 function serverSamples(monitor: Monitor): Sample[] {
-  const failing = new Set(monitor.failingServers().map(({ pool, address }) => `${pool} ${address}`))
   const samples = new Map<string, Sample>()
   for (const [pool, { servers }] of monitor.catalog.pools) {
-    for (const { name, address, healthy } of servers.filter(({ state }) => state === 'up')) {
-      const server = address ?? name
-      const isHealthy = address !== null && healthy !== false && !failing.has(`${pool} ${server}`)
+    for (const backend of servers.filter(({ state }) => state === 'up')) {
+      const server = backend.address ?? backend.name
+      const isHealthy =
+        backend.address !== null && monitor.healthOf(pool, backend).state !== 'failing'
       samples.set(`${pool} ${server}`, [Number(isHealthy), { pool, server }])
     }
   }

@@ -37,6 +37,14 @@ export interface Observation {
   readonly status?: number
 }
 
+type Evidence = Omit<Observation, 'subject' | 'gateway' | 'at'>
+
+/** A backend as the status of its pool lists it. `healthy` is null without a stored verdict. */
+export interface ListedBackend {
+  readonly healthy: boolean | null
+  readonly detail?: string
+}
+
 /** How a gateway's requests to a backend fail. */
 export interface RequestFailure {
   readonly attempts: number
@@ -75,11 +83,17 @@ export function subjectOf(pool: string, address: string | null): string {
  * Judges a backend from one gateway's point of view. A failed health check decides first, then
  * failing requests, then any success.
  * @param observations of one backend, at most one from each source
+ * @param listed has the cluster's stored verdict
  */
-export function backendHealth(observations: readonly Observation[]): BackendHealth {
+export function backendHealth(
+  observations: readonly Evidence[],
+  { healthy, detail = '' }: ListedBackend = { healthy: null },
+): BackendHealth {
+  const stored =
+    healthy === null ? undefined : ({ source: 'stored', ok: healthy, cause: detail } as const)
   const from = (source: Source) => observations.find(each => each.source === source)
   // A local address is a different backend on each gateway, so the gateway's own check counts.
-  const check = from('check') ?? from('stored')
+  const check = from('check') ?? stored
   const attempts = from('requests')
   const requests = requestFailure(attempts, from('connect'), from('page'))
 
@@ -94,9 +108,9 @@ export function backendHealth(observations: readonly Observation[]): BackendHeal
 }
 
 function requestFailure(
-  requests: Observation | undefined,
-  connect: Observation | undefined,
-  page: Observation | undefined,
+  requests: Evidence | undefined,
+  connect: Evidence | undefined,
+  page: Evidence | undefined,
 ): RequestFailure | null {
   if (requests?.ok !== false) return null
   const { attempts = 0, unanswered = 0 } = requests

@@ -22,7 +22,7 @@ import { causeLines, EDGES_LISTED, noGatewayText, siteVerdict } from '../sites/g
 import { DISK_FULL, errorsHint, isCertificateProblem, SITE_ERRORS } from '../sites/problems.ts'
 import type { Site } from '../sites/site.ts'
 import type { SiteFault } from '../traffic/problems.ts'
-import { UDP_SILENCE } from './backend.ts'
+import { backendHealth, type ListedBackend } from './backend.ts'
 
 type State = SiteStatus['state']
 type Pool = SiteStatus['pools'][number]
@@ -93,9 +93,9 @@ export function unobservedBackends({ pools }: Pick<SiteStatus, 'pools'>): string
     .map(({ address }) => address)
 }
 
-export function isUnobserved(backend: { healthy: boolean | null; detail?: string }): boolean {
+export function isUnobserved(backend: ListedBackend): boolean {
   // A gateway reports a fault if its own check of a unix socket fails.
-  return backend.healthy === null ? backend.detail !== OWN_SOCKETS : backend.detail === UDP_SILENCE
+  return backendHealth([], backend).state === 'unobserved' && backend.detail !== OWN_SOCKETS
 }
 
 /** Returns how much of the site the gateway with this fault does not serve. */

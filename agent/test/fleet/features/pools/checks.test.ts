@@ -1,9 +1,11 @@
 /** When probes run, what counts against a backend, and that a check disturbs nothing. */
-import { mkdirSync, realpathSync, renameSync, symlinkSync } from 'node:fs'
-import { type AddressInfo, createServer, type Socket } from 'node:net'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdirSync, mkdtempSync, realpathSync, renameSync, rmSync, symlinkSync } from 'node:fs'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import {
   type Probe,
@@ -12,6 +14,7 @@ import {
 import { ThisHost } from '../../../../src/fleet/features/pools/local/this-host.ts'
 import { PoolMonitor } from '../../../../src/fleet/features/pools/pool-monitor.ts'
 import { probe } from '../../../../src/fleet/features/pools/probe.ts'
+import { Rounds, type RoundsOptions } from '../../../../src/fleet/features/pools/rounds.ts'
 import {
   checkSchema,
   poolSchema,
@@ -241,6 +244,62 @@ t.test('the default check wakes no worker of PHP or uWSGI on this host', async t
   t.strictSame(closed, { passed: false, detail: 'connection refused' })
 })
 
+t.test('the default check of PHP or uWSGI on this host finds a dead or hung one', async t => {
+  const folder = mkdtempSync(join(tmpdir(), 'raft-nginx-check-'))
+  t.teardown(() => rmSync(folder, { recursive: true }))
+  const host = new ThisHost(null, [])
+  const detailOf = async (address: string) =>
+    (await host.checkBackend(address, periodicCheckOf({ protocol: 'uwsgi' }, 'tcp')))?.detail
+  /** Starts a server that never accepts a connection. */
+  const hung = async (where: object) => {
+    const code = `const server = net.createServer().listen(${JSON.stringify(where)}, () => {
+      fs.writeSync(1, String(server.address().port))
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0)
+    })`
+    const child = spawn(process.execPath, ['-e', code], { cwd: folder })
+    t.teardown(() => void child.kill('SIGKILL'))
+    return { child, port: Number((await once(child.stdout, 'data'))[0]) }
+  }
+
+  const path = join(folder, 'php.sock')
+  const dead = await hung({ path: 'app.sock' })
+  dead.child.kill('SIGKILL')
+  await once(dead.child, 'exit')
+  mkdirSync(join(folder, 'dead'))
+  renameSync(join(folder, 'app.sock'), join(folder, 'dead/app.sock'))
+  symlinkSync(path, join(folder, 'link.sock'))
+  const [{ port }] = await Promise.all([
+    hung({ host: '127.0.0.1', port: 0 }),
+    hung({ path, backlog: 2 }),
+    hung({ path: 'app.sock' }),
+  ])
+  const becomes = async (address: string, wanted: string): Promise<void> => {
+    for (let left = 200; left > 0 && (await detailOf(address)) !== wanted; left--) await pause(100)
+    t.equal(await detailOf(address), wanted, address)
+  }
+
+  await becomes(`127.0.0.1:${port}`, 'listening')
+  t.equal(await detailOf(`unix:${folder}/link.sock`), 'listening', 'through a link')
+  t.equal(await detailOf(`unix:${folder}/dead/app.sock`), 'connection refused', 'a namesake lives')
+  for (const server of [{ path }, { host: '127.0.0.1', port }]) {
+    const visitor = connect(server).on('error', () => {})
+    t.teardown(() => void visitor.destroy())
+  }
+  await becomes(`unix:${path}`, 'its queue of connections is full')
+  await becomes(`127.0.0.1:${port}`, 'connected')
+})
+
+t.test('the probes of a large change do not start at once', async t => {
+  let started = 0
+  const everyGateway = { probe: async () => [] }
+  const run = async () => ({ passed: ++started > 0, detail: 'connected' })
+  const rounds = new Rounds({ book: {}, everyGateway, probe: run } as unknown as RoundsOptions)
+  const results = Array.from({ length: 200 }, () => rounds.probe(['192.0.2.1:80']))
+  await results[0]
+  t.ok(started < 100, `${started} have started`)
+  t.equal((await Promise.all(results)).flat().length, 200)
+})
+
 t.test('the verdict on a backend', async t => {
   const refused = { ok: false, cause: 'connection refused' }
   const passes = { source: 'stored', ok: true, cause: 'status 200' } as const
@@ -261,7 +320,10 @@ t.test('the verdict on a backend', async t => {
     ['failing: the request for / fails', errors, { source: 'page', ok: false }],
   ]
   for (const [verdict, ...observations] of rows) {
-    const { state, cause } = backendHealth(observations as Observation[])
+    const stored = observations.find(({ source }) => source === 'stored')
+    const own = observations.filter(each => each !== stored) as Observation[]
+    const listed = { healthy: stored?.ok ?? null, detail: stored?.cause ?? '' }
+    const { state, cause } = backendHealth(own, listed)
     t.equal(`${state}: ${cause}`, verdict)
   }
 })

@@ -19,8 +19,7 @@ import { ROOT_FILES } from '../../../../shared/os/trusted-roots.ts'
 import { isWildcard } from '../../../model/host-names.ts'
 import { locationsOf, type SpecLocation } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
-import { POOL, type Pool, upAddresses } from '../../pools/feature.ts'
-import { PROBE_MS_MAX } from '../first-probes.ts'
+import { POOL, type Pool, PROBE_MS_MAX, upAddresses } from '../../pools/feature.ts'
 import type { Remark, SlowSiteCheck } from './site-check.ts'
 
 const PROBED_BACKENDS_MAX = 3

@@ -9,8 +9,7 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { parseHostPort } from '../../../../shared/os/sockets.ts'
 import { locationsOf } from '../../../model/sites/parts.ts'
-import { POOL, upAddresses } from '../../pools/feature.ts'
-import { PROBE_MS_MAX } from '../first-probes.ts'
+import { POOL, PROBE_MS_MAX, upAddresses } from '../../pools/feature.ts'
 import { type Remark, resultOrTimeout, type SlowSiteCheck } from './site-check.ts'
 
 /** Time to wait for the greeting. An HTTP/1 backend stays silent. */

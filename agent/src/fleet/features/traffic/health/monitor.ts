@@ -16,7 +16,7 @@ import type { WorkerUsage } from '../../../../shared/model/gateways/capacity-sch
 import type { Cancel, Clock } from '../../../../shared/os/clock.ts'
 import { isDiskShort } from '../../../model/gateways/capacity.ts'
 import type { GatewayReport } from '../../../model/gateways/report.ts'
-import { backendHealth } from '../../../model/health/backend.ts'
+import { type BackendHealth, backendHealth } from '../../../model/health/backend.ts'
 import { lossByFault } from '../../../model/health/site.ts'
 import { FURTHER, problemId } from '../../../model/problems.ts'
 import {
@@ -353,6 +353,10 @@ export class Monitor {
       unanswered: this.#unanswered,
       startPages: this.backends,
     }
+  }
+
+  healthOf(pool: string, backend: KnownBackend): BackendHealth {
+    return backendHealth(this.#options.checks.observations.of(pool, backend.address), backend)
   }
 
   /** Returns the backends that fail this gateway's own health check, or its visitors' requests. */

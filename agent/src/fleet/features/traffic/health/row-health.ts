@@ -9,7 +9,8 @@
 
 import { thousands } from '../../../../shared/lib/thousands.ts'
 import { namesText } from '../../../../shared/model/gateways/progress-text.ts'
-import { isUnobserved, type SiteHealth, type SiteJudge } from '../../../model/health/site.ts'
+import { backendHealth, subjectOf } from '../../../model/health/backend.ts'
+import type { SiteHealth, SiteJudge } from '../../../model/health/site.ts'
 import { joinProblems } from '../../../model/problems.ts'
 import { errorsHint } from '../../../model/sites/problems.ts'
 import type { Health, TrafficFigures } from '../../../model/traffic/api-types.ts'
@@ -88,7 +89,7 @@ export class RowHealth {
       failingServers.map(failure => ({ ...failure, node })),
     )
     for (const { node, pool, address, cause } of [...(edges?.failingServers ?? []), ...failing])
-      this.#failures.set(`${pool} ${address}`, `requests fail on ${node}: ${cause}`)
+      this.#failures.set(subjectOf(pool, address), `requests fail on ${node}: ${cause}`)
   }
 
   /**
@@ -154,13 +155,14 @@ export class RowHealth {
 
   #backendHealth(pool: string, server: KnownBackend | undefined): Verdict {
     if (server === undefined) return healthVerdict('off', 'not in the pool')
-    const { state, address, healthy, detail } = server
+    const { state, address, detail } = server
     if (state !== 'up') return healthVerdict('off', state === 'drain' ? 'drained' : 'set down')
     if (address === null) return healthVerdict('failing', detail)
-    if (healthy === false) return healthVerdict('failing', `its check fails: ${detail}`)
-    const failure = this.#failures.get(`${pool} ${address}`)
+    const checked = backendHealth([], server).state
+    if (checked === 'failing') return healthVerdict('failing', `its check fails: ${detail}`)
+    const failure = this.#failures.get(subjectOf(pool, address))
     if (failure !== undefined) return healthVerdict('failing', failure)
-    return healthy && !isUnobserved(server) ? OK : healthVerdict('unknown', detail)
+    return checked === 'healthy' ? OK : healthVerdict('unknown', detail)
   }
 
   #poolHealth(name: string): Verdict {
