@@ -121,7 +121,11 @@ export class FleetChild implements Fleet {
         const text = this.#child?.channel.call('metrics').catch(() => '')
         into.addText((await Promise.race([text, pause(METRICS_MS, '', { ref: false })])) ?? '')
       },
-      close: async () => this.#child?.channel.call('close').catch(() => {}),
+      close: async () => {
+        const closed = this.#child?.channel.call('close').catch(() => {})
+        // One that hangs or is starting would use up the time that the store has for its own stop.
+        if (this.state().state === 'running') await closed
+      },
     }
     return [process, ...statuses]
   }
