@@ -68,7 +68,7 @@ t.test('the quick tier has the check of the source, unit tests, and the journey'
     ['check-source', 'agent/test/cluster/journey.process.ts'],
   )
   for (const file of ['simulation/simulation', 'machine/sqlite/crash', 'raft/reads'])
-    t.ok(quick.includes(`agent/test/${file}.test.ts`), file)
+    t.ok(quick.includes(`agent/test/store/${file}.test.ts`), file)
 })
 
 t.test('no test of the quick tier starts a program that scripts/run does not install', async t => {
