@@ -83,6 +83,8 @@ t.test('no test of the quick tier starts a program that scripts/run does not ins
 /** Features whose main process tests are not in a folder of their name. */
 const TESTED_IN: Readonly<Record<string, string>> = {
   keys: 'cluster/gateways',
+  'key-file': 'boundary/fleet-faults',
+  recorder: 'boundary/fleet-faults',
   operators: 'released/rolling-upgrade',
 }
 

@@ -10,9 +10,13 @@ import { agentPid, agentStatus, startAgent } from '../../../../scripts/lib/agent
 import { CLI_PROGRAM, loadCompiled } from '../../../../scripts/lib/compiler-server.ts'
 import { agentUrl, type NodePlace, ROOT } from '../../../../scripts/lib/layout.ts'
 import { stop } from '../../../../scripts/lib/operations.ts'
+import { askAsNode } from '../../../../scripts/lib/peers.ts'
 import { serverEnvironment } from '../../../../scripts/lib/processes.ts'
 import { until } from '../../../../scripts/lib/until.ts'
+import { configOrNull } from '../../../src/cli/local-agent.ts'
 import type { Fleet } from '../../../src/fleet/features/overview/fleet-types.ts'
+import { STORE_KEY_PATH } from '../../../src/store/features/key-file/feature.ts'
+import { ownKey } from '../../../src/store/platform/key-file.ts'
 import { CALM, signalProcess, startCluster } from '../../cluster/harness.ts'
 import { statusesText } from '../../cluster/load.ts'
 import { Served, startServers } from '../../fleet/features/sites/served.ts'
@@ -163,6 +167,13 @@ t.test('a leader whose fleet stays dead hands over', async t => {
   t.strictSame(await visits(first), [200, 403])
   await command(third, 'deny', 'add', '127.0.0.68')
   await until('bans work', async () => (await visits(second, '127.0.0.68'))[1] === 403)
+})
+
+t.test('members get the keys of the key file from a node whose fleet is dead', async t => {
+  const key = await ownKey(configOrNull(first.configFile).certificates.keyFile)
+  const request = { method: 'POST', body: JSON.stringify({ id: key.id }), timeoutMs: 10_000 }
+  const answer = await askAsNode(first, STORE_KEY_PATH, request)
+  t.strictSame(JSON.parse(answer.body), { key: key.line() })
 })
 
 const IS_DOWN = 'its fleet, which manages sites and rules, is down'
