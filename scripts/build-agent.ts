@@ -56,6 +56,9 @@ const WARM = [
   'fleet-features',
 ].map(name => `agent/src/main/${name}.ts`)
 
+/** Large chunks for which no command waits. Their code cache would add 200 kB to the package. */
+const UNCACHED = /^(?:openapi\.built|s3)-/
+
 const FOR_NODE = {
   absWorkingDir: PACKAGE_ROOT,
   bundle: true,
@@ -128,7 +131,7 @@ const inputs = [...Object.keys(metafile.inputs), ...ui.inputs]
 for (const { path, contents } of files) replaceFile(path, Buffer.from(contents))
 replaceFile(join(DIST, 'LICENSES.txt'), licencesOf(packagesOfFiles(inputs)))
 removeEarlierBuilds(new Set(files.map(file => file.path)))
-const all = chunks.map(({ path }) => basename(path))
+const all = chunks.map(({ path }) => basename(path)).filter(name => !UNCACHED.test(name))
 for (const { path, contents } of await codeCacheOf(DIST, { all, warm: WARM.map(chunkOf) }))
   replaceFile(path, contents)
 console.log('built agent/dist')
