@@ -19,6 +19,7 @@ import type { Config } from '../../../store/config/config.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Target } from '../../model/gateways/progress.ts'
 import { hasApplied } from '../../model/gateways/state.ts'
+import { isInMaintenance } from '../../model/health/closed.ts'
 import { type SiteFacts, type SiteJudge, siteHealth } from '../../model/health/site.ts'
 import { type Backends, streamBackendsOf } from '../../model/pools/route.ts'
 import type { SiteInfo, SiteStatus } from '../../model/sites/api-types.ts'
@@ -39,7 +40,6 @@ import {
   type ServerProbe,
   serverStatuses,
 } from '../pools/feature.ts'
-import { isInMaintenance } from '../traffic/feature.ts'
 import {
   BadSite,
   lastSiteChangeIndex,

@@ -10,8 +10,8 @@
 
 import { isDeepStrictEqual } from 'node:util'
 import type { RuleBook } from '../../changes/rule-book.ts'
+import { isEnforced, isInMaintenance } from '../../model/health/closed.ts'
 import type { ServerStatus } from '../../model/pools/api-types.ts'
-import type { CommonFields } from '../../model/rules/api-types.ts'
 import { speaksTls } from '../../model/sites/options/backends.ts'
 import { locationsOf, namesOf, poolsOf } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
@@ -129,20 +129,6 @@ function hasPathCheck({ check }: Pool): boolean {
   return check?.path.startsWith('/') === true
 }
 
-export function isInMaintenance(
-  name: string,
-  site: Site,
-  rules: ReadonlyMap<string, { readonly rule: CommonFields }>,
-): boolean {
-  if (isStream(site)) return false
-  const hasMaintenanceRule = (host: string): boolean => isEnforced(rules.get(host)?.rule)
-  // Maintenance is set in the site itself, or by a rule for all hosts (`*`) or for each of its
-  // names.
-  return (
-    site.maintenance?.on || hasMaintenanceRule('*') || namesOf(name, site).every(hasMaintenanceRule)
-  )
-}
-
 function mainPoolOf(site: Site): string | undefined {
   const pools = poolsOf(site)
   return pools.length === 1 ? pools[0] : site.pool
@@ -218,11 +204,6 @@ function buildCatalog(
     of: (node: string) => book.groups.groupsOf(node),
   }
   return { sites, pools, groups }
-}
-
-/** Whether the rule exists and acts on requests: it is neither switched off nor count-only (`dryRun`). */
-function isEnforced(rule: CommonFields | undefined): boolean {
-  return rule !== undefined && !rule.off && !rule.dryRun
 }
 
 export function groupsOf({ groups }: Catalog, node: string): readonly string[] {

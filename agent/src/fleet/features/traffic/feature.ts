@@ -35,7 +35,6 @@ import { TRAFFIC_ROUTES } from './routes.ts'
 import { Totals } from './totals.ts'
 
 export type { OutcomeCounts, SiteCounts } from './by-path.ts'
-export { isInMaintenance } from './catalog.ts'
 export { BROKEN_OFF, requestPage } from './probes/page.ts'
 export { ProbeSchedule } from './probes/schedule.ts'
 export type { Target } from './probes/targets.ts'
