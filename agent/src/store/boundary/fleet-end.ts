@@ -89,8 +89,8 @@ export class FleetProcess {
       serve: async request => {
         const { api, reporter } = this.#started()
         const reply = await requests.serve(api, request)
-        // The client may read `/status` next.
-        if (request.method !== 'GET') reporter.reportSoon()
+        // The client may read `/status` next, which must not be older than this reply.
+        reporter.reportSoon()
         return reply
       },
       clientLeft: request => requests.clientLeft(request),
