@@ -3,6 +3,7 @@ import { mkdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import t from 'tap'
+import { gatewayErrorLog } from '../../../../../scripts/lib/gateway-server.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { inside, isInside } from '../../../../../scripts/net/inside.ts'
 import { run } from '../../../../../scripts/net/tools.ts'
@@ -124,6 +125,8 @@ async function tests(): Promise<void> {
     t.match(await succeed([host.gateway.node], 'status'), 'Free some space on node0')
     rmSync(filler)
     await until('it has room', async () => (await post()) === 200 && !(await isNamed()), 60_000)
+    // Later tests check that nginx has logged no full disk.
+    writeFileSync(gatewayErrorLog(host.gateway.node), '')
   })
 
   t.test('a larger disk takes many uploads, until they have filled half of it', async t => {
