@@ -117,6 +117,7 @@ export class FleetProcess {
     const reporter = new Reporter(this.#channel, reportPartsOf(fleet), store.logger)
     this.#running = { fleet, api, reporter }
     stopping.addEventListener('abort', reporter.start(store))
+    this.#remote.feed.onBatch(() => reporter.noteChange())
   }
 
   #started(): Running {

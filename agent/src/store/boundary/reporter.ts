@@ -11,6 +11,8 @@ const REPORT_MS = 500
 /** Between two reports on request lies at least this time, and this multiple of the time that the last one took. */
 const PAUSE_MS_MIN = 20
 const PAUSE_FACTOR = 10
+/** A change takes about so long to reach nginx. Commands wait for that, so reports are frequent meanwhile. */
+const CHANGE_MS = 2_000
 
 type ToStore = Pick<Channel<StoreEnd, FleetEnd>, 'tell'>
 /** By the name of a part of the report, what reads it. */
@@ -22,6 +24,7 @@ export class Reporter {
   readonly #logError: ErrorLog
   readonly #sent = new Map<string, string>()
   #nextAt = 0
+  #changedAt = Number.NEGATIVE_INFINITY
   #timer: NodeJS.Timeout | null = null
 
   constructor(channel: ToStore, parts: Parts, logger: Logger) {
@@ -33,6 +36,11 @@ export class Reporter {
   start({ clock }: Pick<Store, 'clock'>): Cancel {
     this.#report()
     return clock.every(REPORT_MS, () => this.#report())
+  }
+
+  noteChange(): void {
+    this.#changedAt = performance.now()
+    this.#timer ??= setTimeout(() => this.#report(), PAUSE_MS_MIN)
   }
 
   /** At once, unless the last report was just made. */
@@ -59,5 +67,6 @@ export class Reporter {
     this.#channel.tell('report', changed)
     const tookMs = performance.now() - startedAt
     this.#nextAt = performance.now() + Math.max(PAUSE_MS_MIN, PAUSE_FACTOR * tookMs)
+    if (startedAt - this.#changedAt < CHANGE_MS) this.reportSoon()
   }
 }
