@@ -55,6 +55,8 @@ export interface Config {
   readonly nodes: readonly NodeConfig[]
   /** name of a built-in state machine, or absolute path of a module */
   readonly machine: string
+  /** this host runs deployed state machines */
+  readonly allowMachines?: true
   /** how this node joins an existing cluster; null: it forms a new one with `nodes` */
   readonly join: {
     /** HTTP addresses of members, `host:port` */
@@ -287,6 +289,7 @@ function toConfig(valid: Settings, file: string): Config {
     nodeId: own.id,
     nodes,
     machine: MODULE_PATH.test(valid.machine) ? resolve(directory, valid.machine) : valid.machine,
+    ...(valid.allow_machines && { allowMachines: true }),
     join: valid.join === undefined ? null : { via: valid.join, voter: valid.voter },
     raftDir,
     inMemory: valid.in_memory,

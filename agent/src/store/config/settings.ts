@@ -317,6 +317,11 @@ export const settings = z.strictObject({
     .describe(
       'State machine: sqlite-kv, sql, level-kv, or the path of a module. Must be the same on every node and cannot be changed later.',
     ),
+  allow_machines: flag
+    .default(false)
+    .describe(
+      "Whether this host runs the modules of raft-nginx machine deploy. They run as the agent's user, without a sandbox, so every administrator of the cluster can read the agent's files.",
+    ),
   raft_dir: path
     .default('raft-data')
     .describe('Data directory of this node. Relative paths start at the directory of this file.'),

@@ -1,0 +1,132 @@
+/** The API of deployed state machines, as the agent, the command line and the page share it. */
+import { z } from 'zod'
+import type { Json } from '../lib/json-type.ts'
+
+export const MACHINES_PATH = '/v1/cluster/machines'
+
+export const MACHINES_MAX = 8
+/** For the bundle and its source map together. */
+export const CODE_BYTES_MAX = 8 * 2 ** 20
+/** For the same with gzip, so that it fits into the body of one request. */
+export const PACKED_CODE_BYTES_MAX = 750_000
+/** The limit for the size of a snapshot, which each deployment may choose. */
+export const STATE_MIB = { default: 64, max: 256 } as const
+
+/** What a deployment stores: JSON, compressed with gzip. */
+export interface Bundle {
+  /** One ES module that imports only modules of Node.js. It may use a global `require` for them. */
+  readonly code: string
+  /** Its source map, without the sources' text. Their paths are relative. */
+  readonly map: string
+}
+
+const count = z.int().min(0)
+const unixMs = z.number().describe('Unix ms.')
+
+export const deployRequest = z.strictObject({
+  file: z.string().min(1).max(255).describe('The name of the source file, for people.'),
+  bundle: z
+    .base64()
+    .describe('{"code": an ES module, "map": its source map}, compressed with gzip.'),
+  maxStateMib: z
+    .int()
+    .min(1)
+    .max(STATE_MIB.max)
+    .optional()
+    .describe(`The limit for the state. Default: as before, at first ${STATE_MIB.default}.`),
+  replay: z
+    .boolean()
+    .optional()
+    .describe(
+      'The new code gets the last snapshot and runs the commands after it again. For a version whose snapshot fails.',
+    ),
+  force: z
+    .boolean()
+    .optional()
+    .describe('With replay: go on although those commands fail or give other results.'),
+  dryRun: z.boolean().optional().describe('Run the checks, and store nothing.'),
+})
+export type DeployRequest = Json<typeof deployRequest>
+
+export const deployed = z.object({
+  name: z.string(),
+  version: count.describe('1 for the first deployment of this name.'),
+  isChanged: z.boolean().describe('False if the same code and limit were deployed already.'),
+  stateBytes: count,
+  samples: count.describe('The number of samples with which the new code was tried.'),
+  warnings: z.array(z.string()),
+})
+export type Deployed = Json<typeof deployed>
+
+const machineError = z.object({
+  time: unixMs.describe('Of its last occurrence, Unix ms.'),
+  part: z.string().describe('What has failed: apply, query, route, snapshot, restore, process…'),
+  message: z.string(),
+  at: z.string().nullable().describe("The line in the user's source, as FILE:LINE."),
+  count,
+})
+export type MachineError = Json<typeof machineError>
+
+const consoleLine = z.object({ time: unixMs, text: z.string() })
+export type ConsoleLine = Json<typeof consoleLine>
+
+/**
+ * - `starting`: it loads the code and the state
+ * - `differs`: its state differs from the stored results, so it answers nothing until it has the leader's
+ * - `down`: its process has ended, or the code fails on this host. The agent tries again
+ * - `not-allowed`: this host lacks the setting `allow_machines`
+ */
+export const MACHINE_STATES = ['running', 'starting', 'differs', 'down', 'not-allowed'] as const
+export type MachineState = (typeof MACHINE_STATES)[number]
+
+const problem = z.object({ name: z.string(), risk: z.string(), remedy: z.string() })
+
+/** One state machine on one node. */
+const machineOnNode = z.object({
+  name: z.string(),
+  version: count,
+  state: z.enum(MACHINE_STATES),
+  problems: z.array(problem),
+  errorCount: count.describe('Since the start of the agent.'),
+  errors: z.array(machineError).describe('The last ones, oldest first.'),
+  lines: z.array(consoleLine).describe('The last lines of console.log, oldest first.'),
+})
+export type MachineOnNode = Json<typeof machineOnNode>
+
+export const nodeMachines = z.object({
+  isAllowed: z.boolean().describe('The setting allow_machines.'),
+  machines: z.array(machineOnNode),
+})
+export type NodeMachines = Json<typeof nodeMachines>
+
+/** What is stored about a state machine, so it is the same on all nodes. */
+export const machineFacts = z.object({
+  name: z.string(),
+  version: count,
+  file: z.string(),
+  hash: z.string().describe('SHA-256 of its code.'),
+  deployedAt: unixMs,
+  commands: count.describe('The number of commands since its first deployment.'),
+  commandsPerSecond: z.number().describe('In the last seconds.'),
+  stateBytes: count.describe('The size of its last snapshot.'),
+  stateBytesMax: count,
+})
+export type MachineFacts = Json<typeof machineFacts>
+
+const nodes = z.array(z.string())
+
+export const machineList = z.object({
+  machines: z.array(
+    machineFacts.extend({
+      nodes: z
+        .array(z.object({ nodes, version: count, state: z.enum(MACHINE_STATES) }))
+        .describe('Version 0: these nodes have not yet got the first deployment.'),
+      problems: z.array(problem.extend({ nodes })),
+      errorCount: count,
+      errors: z.array(machineError.extend({ nodes })).describe('Oldest first. Only for admins.'),
+      lines: z.array(consoleLine.extend({ nodes })).describe('Oldest first. Only for admins.'),
+    }),
+  ),
+  silent: nodes.describe('The members and edges that have not responded.'),
+})
+export type MachineList = Json<typeof machineList>
