@@ -7,6 +7,8 @@ name: raft-nginx
 # the nodes run on several hosts, use certificates or copy a secret file to each host instead.
 x-secret: &secret RAFT_NGINX_PEER_SECRET_FILE=/var/lib/raft-nginx/secret/peers
 x-make: &make RAFT_NGINX_MAKE_PEER_SECRET=yes
+# The nodes run the modules of "raft-nginx machine deploy", without a sandbox. false refuses them.
+x-machines: &machines RAFT_NGINX_ALLOW_MACHINES=true
 
 x-node: &node
   image: raft-nginx:1.5.0
@@ -34,6 +36,7 @@ services:
       - RAFT_NGINX_LOG__LEVEL
       - *secret
       - *make
+      - *machines
     ports: ["8100:8100", "8180:8180", "8143:8143", "127.0.0.1:8185:8185"]
     volumes:
       - node0:/var/lib/raft-nginx/data
@@ -50,6 +53,7 @@ services:
       - RAFT_NGINX_LOG__LEVEL
       - *secret
       - *make
+      - *machines
     ports: ["8200:8100", "8280:8180", "8243:8143", "127.0.0.1:8285:8185"]
     volumes:
       - node1:/var/lib/raft-nginx/data
@@ -66,6 +70,7 @@ services:
       - RAFT_NGINX_LOG__LEVEL
       - *secret
       - *make
+      - *machines
     ports: ["8300:8100", "8380:8180", "8343:8143", "127.0.0.1:8385:8185"]
     volumes:
       - node2:/var/lib/raft-nginx/data

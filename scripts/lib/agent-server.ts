@@ -78,6 +78,12 @@ function memberEnvironment(node: NodePlace): Record<string, string> {
   return { ...sharedKeyFile(node), ...feed, ...(isSmallHost() && SAVING_ENVIRONMENT) }
 }
 
+/** The demo runs deployed state machines, unless its file says otherwise. An older build refuses the setting. */
+function consentEnvironment(node: NodePlace): Record<string, string> {
+  const isDecided = readFileSync(node.configFile, 'utf8').includes('"allow_machines"')
+  return buildOf(node) === ROOT && !isDecided ? { RAFT_NGINX_ALLOW_MACHINES: 'true' } : {}
+}
+
 function makeFolderOf(socket: string): void {
   const folder = dirname(socket)
   mkdirSync(folder, { recursive: true, mode: 0o700 })
@@ -103,7 +109,11 @@ export async function startAgent(
     program: process.execPath,
     args: [...nodeArgs, main, '--config', node.configFile],
     logFile: node.agentLog,
-    env: { ...(node.edge ? SAVING_ENVIRONMENT : memberEnvironment(node)), ...env },
+    env: {
+      ...(node.edge ? SAVING_ENVIRONMENT : memberEnvironment(node)),
+      ...consentEnvironment(node),
+      ...env,
+    },
     namespace: node.namespace,
   })
 }

@@ -82,6 +82,7 @@ function writeConfigs(
       nodes: nodes.map(({ id, http, raft }) => ({ id, address: http, raft_bind: raft })),
       raft_dir: 'data',
       in_memory: data === null,
+      allow_machines: true,
     }
     writeFileSync(configFile, `${JSON.stringify(settings, null, 2)}\n`)
   }
