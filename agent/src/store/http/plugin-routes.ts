@@ -11,7 +11,6 @@ import { awaitConsistency, idempotencyOf, patienceOf } from './read-write.ts'
 import {
   isRefusal,
   notServingProblem,
-  OUTCOME_PROBLEMS,
   outcomeReply,
   problemReply,
   type Reply,
@@ -20,6 +19,7 @@ import {
   type TextReply,
   toResponse,
 } from './reply.ts'
+import { promisesNoChange, UNFINISHED, unserved } from './unserved.ts'
 
 /** What belongs to a request of the fetch API that was passed to the plugin. */
 interface PluginExchange {
@@ -251,16 +251,9 @@ function failedReply({ api, logError }: PluginContext, part: string, error: unkn
   )
 }
 
-/** 421 and 503 promise that nothing was changed, so gateways and clients would send a request again that has written. */
 function failure(api: Api, { hasWritten }: PluginExchange, reply: TextReply): Unserved {
-  if (!hasWritten || (reply.status !== 421 && reply.status !== 503)) return unserved(reply)
-  const detail = 'a command of this request was applied, but this node could not finish the request'
-  return unserved(problemReply({ ...OUTCOME_PROBLEMS.unknown, detail }, api.node.status()))
-}
-
-function unserved(reply: TextReply, options?: ErrorOptions): Unserved {
-  const { code, detail } = JSON.parse(reply.body) as { code: string; detail: string }
-  return new Unserved({ status: reply.status, code, detail }, () => toResponse(reply), options)
+  const isRepeated = hasWritten && promisesNoChange(reply)
+  return unserved(isRepeated ? problemReply(UNFINISHED, api.node.status()) : reply)
 }
 
 export function missingReply(api: Api, { incoming }: Exchange<IncomingMessage>): Reply {
