@@ -12,6 +12,7 @@ const PAST = {
   close: 'closed',
   count: 'counting',
   create: 'created',
+  deploy: 'deployed',
   drain: 'drained',
   import: 'imported',
   move: 'moved',

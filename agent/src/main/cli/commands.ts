@@ -19,6 +19,7 @@ import { addContextCommands } from '../../store/features/contexts/commands.ts'
 import { addEdgeCommands } from '../../store/features/edges/commands.ts'
 import { addEnrolCommands, addTlsCommands } from '../../store/features/enrolment/commands.ts'
 import { addKvCommands } from '../../store/features/keys/commands.ts'
+import { addMachineCommands } from '../../store/features/machines/commands.ts'
 import { addRotateCommands } from '../../store/features/rotation/commands.ts'
 import { addSecureCommands } from '../../store/features/secure/commands.ts'
 import { addAclCommands } from '../../store/features/tokens/commands.ts'
@@ -33,6 +34,8 @@ const FOR_HOST =
 export function addCommands(program: Command, services: Services): void {
   program.commandsGroup('Keys:')
   addKvCommands(program)
+  program.commandsGroup('State machines:')
+  addMachineCommands(program)
   addRulesSection(program)
   program.commandsGroup('History:')
   addHistoryCommands(program)

@@ -17,6 +17,7 @@ Change:
   cert         list, order and import certificates
   apply        apply sites, pools and rules from a file
   kv           read, write and watch keys
+  machine      deploy your own replicated state machine
   log, undo    list the changes, or take one back
 Inspect:
   status       show whether the sites are served, and what needs attention

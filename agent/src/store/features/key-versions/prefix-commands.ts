@@ -2,12 +2,14 @@
  * Defines `kv versions enable`, `disable` and `list`, which choose the key prefixes whose earlier
  * values the store keeps. The bounds of a prefix limit the size and the age of its versions.
  */
+
 import { InvalidArgumentError } from 'commander'
 import { countOf, did, reportChange } from '../../../cli/changes.ts'
 import { jsonRequest } from '../../../cli/client.ts'
 import type { Command } from '../../../cli/command.ts'
 import { failure } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
+import { sizeText } from '../../../shared/lib/size-text.ts'
 import { momentText } from '../../../shared/model/moment.ts'
 import {
   DEFAULT_BOUNDS,
@@ -143,9 +145,4 @@ async function list(context: Context): Promise<void> {
 
 function boundsText({ maxBytes, maxDays }: Pick<VersionedPrefix, 'maxBytes' | 'maxDays'>): string {
   return `${countOf(maxDays, 'day')}, up to ${sizeText(maxBytes)}`
-}
-
-function sizeText(bytes: number): string {
-  const isLarge = bytes >= 10 * MIB || (bytes > 0 && bytes % MIB === 0)
-  return isLarge ? `${Math.ceil(bytes / MIB)} MiB` : `${Math.ceil(bytes / 1024)} KiB`
 }

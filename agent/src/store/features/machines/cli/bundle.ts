@@ -1,0 +1,167 @@
+/**
+ * Turns a user's file and its imports into a `Bundle`. All paths in it are relative to that file, so the same source gives the
+ * same bytes in any directory, and deploying it again changes nothing.
+ */
+import { realpathSync, statSync } from 'node:fs'
+import { isBuiltin } from 'node:module'
+import { basename, dirname, join } from 'node:path'
+import { gzipSync } from 'node:zlib'
+import type { BuildFailure, BuildOptions, BuildResult, Message, Metafile } from 'esbuild'
+import { firstLines } from '../../../../cli/changes.ts'
+import { failure } from '../../../../cli/command-error.ts'
+import { joinLines } from '../../../../cli/context.ts'
+import { messageOf } from '../../../../shared/lib/error-message.ts'
+import { sizeText } from '../../../../shared/lib/size-text.ts'
+import { thousands } from '../../../../shared/lib/thousands.ts'
+import {
+  type Bundle,
+  CODE_BYTES_MAX,
+  PACKED_CODE_BYTES_MAX,
+} from '../../../../shared/model/machines.ts'
+import { codeOf } from '../../../../shared/os/files.ts'
+import { loadEsbuild } from './esbuild.ts'
+import { editorsText, noNativeAddons, PROVIDED, providedLibraries } from './plugins.ts'
+
+export interface PackedBundle {
+  /** A `Bundle` as JSON, with gzip. */
+  readonly packed: Buffer
+  readonly warnings: readonly string[]
+}
+
+const OPTIONS = {
+  bundle: true,
+  platform: 'node',
+  target: 'node20.19',
+  format: 'esm',
+  keepNames: true,
+  legalComments: 'none',
+  outfile: 'bundle.mjs',
+  sourcemap: 'external',
+  sourcesContent: false,
+  metafile: true,
+  write: false,
+  logLevel: 'silent',
+} as const satisfies BuildOptions
+
+type Built = BuildResult<typeof OPTIONS>
+
+const MESSAGES_MAX = 5
+const LARGEST_MAX = 5
+
+/** @throws CommandError that names the file, and what to do */
+export async function packedBundle(file: string): Promise<PackedBundle> {
+  const entry = sourceFile(file)
+  const built = await build(entry, dirname(file))
+  const bundle = bundleOf(built)
+  const bytes = Buffer.byteLength(bundle.code) + Buffer.byteLength(bundle.map)
+  if (bytes > CODE_BYTES_MAX)
+    throw tooLarge(file, built, `${sizeText(bytes)}; the limit is ${sizeText(CODE_BYTES_MAX)}`)
+  const packed = gzipSync(JSON.stringify(bundle), { level: 9 })
+  if (packed.length > PACKED_CODE_BYTES_MAX) {
+    const size = `${thousands(packed.length)} bytes with gzip; the limit is ${thousands(PACKED_CODE_BYTES_MAX)}`
+    throw tooLarge(file, built, size)
+  }
+  const warnings = built.warnings.map(warning => messageText(warning, dirname(file)))
+  return { packed, warnings: firstLines(warnings, MESSAGES_MAX) }
+}
+
+/** @returns its real path */
+function sourceFile(file: string): string {
+  let path: string
+  try {
+    path = realpathSync(file)
+  } catch (error) {
+    const reason = codeOf(error) === 'ENOENT' ? 'there is no such file' : messageOf(error)
+    throw failure(`${file}: ${reason}`)
+  }
+  const found = statSync(path)
+  if (found.isDirectory())
+    throw failure(`${file} is a directory: name the file that exports the state machine`)
+  if (!found.isFile() || !/\.(?:[cm]?[jt]s|[jt]sx)$/.test(path))
+    throw failure(`${file} is no TypeScript or JavaScript file, such as seats.ts or seats.mjs`)
+  return path
+}
+
+/** @param shownDirectory how the user has named the entry's directory */
+async function build(entry: string, shownDirectory: string): Promise<Built> {
+  const esbuild = loadEsbuild()
+  const name = basename(entry)
+  const absWorkingDir = dirname(entry)
+  const plugins = [providedLibraries, noNativeAddons, editorsText]
+  const options = { ...OPTIONS, absWorkingDir, plugins }
+  try {
+    const built = await esbuild.build({ ...options, entryPoints: [`./${name}`] })
+    requireSelfContained(built.metafile)
+    if (built.metafile.inputs[name]?.format !== 'cjs') return built
+    const stdin = { contents: commonJsExports(name), resolveDir: absWorkingDir }
+    return await esbuild.build({ ...options, stdin })
+  } catch (error) {
+    const { errors } = error as Partial<BuildFailure>
+    if (errors === undefined) throw error
+    const lines = errors.map(each => messageText(each, shownDirectory) + advice(each))
+    throw failure(joinLines(firstLines(lines, MESSAGES_MAX)))
+  }
+}
+
+/** esbuild gives a CommonJS module only a default export. */
+function commonJsExports(name: string): string {
+  return `const all = require(${JSON.stringify(`./${name}`)})
+export const { createMachine, samples } = all
+export default all.default ?? all`
+}
+
+/** esbuild leaves URLs as they are. */
+function requireSelfContained(metafile: Metafile): void {
+  const imports = Object.values(metafile.outputs).flatMap(output => output.imports)
+  const foreign = imports.find(({ kind, path }) => kind === 'import-statement' && !isBuiltin(path))
+  if (foreign !== undefined)
+    throw failure(`cannot import ${foreign.path}: install it with npm, and import it by its name`)
+}
+
+function bundleOf({ outputFiles }: Built): Bundle {
+  const textOf = (ending: string): string =>
+    outputFiles.find(({ path }) => path.endsWith(ending))?.text ?? ''
+  const map = JSON.parse(textOf('.map')) as { readonly sources: readonly string[] }
+  const sources = map.sources.map(source => sourcePath(source))
+  return { code: textOf('.mjs'), map: JSON.stringify({ ...map, sources }) }
+}
+
+/** The path as users know it. Only libraries have `node_modules/` in it. */
+function sourcePath(source: string): string {
+  if (source === '<stdin>') return 'node_modules/raft-nginx/exports.js'
+  return source.replace(`${PROVIDED}:`, '')
+}
+
+function messageText({ location, text }: Message, directory: string): string {
+  if (location === null) return text
+  const { file, line, column, lineText } = location
+  // esbuild counts bytes, from 0.
+  const characters = Buffer.from(lineText).subarray(0, column).toString().length
+  return `${join(directory, sourcePath(file))}:${line}:${characters + 1}: ${text}`
+}
+
+function advice({ text, pluginName }: Message): string {
+  const [, path] = /^Could not resolve "(.*)"$/.exec(text) ?? []
+  if (path === undefined) return pluginName === '' ? '; correct the source' : ''
+  if (/^[./#]|^hono\/|^node:/.test(path)) return '; check the path'
+  if (/^raft-nginx\b/.test(path)) return '; a state machine imports "raft-nginx/machine"'
+  const [name] = /^(?:@[^/]+\/)?[^/]+/.exec(path) ?? []
+  return `; check the name, or run "npm install ${name}" in the file's project`
+}
+
+function tooLarge(file: string, { metafile }: Built, size: string): Error {
+  const bytesByPart = new Map<string, number>()
+  const inputs = Object.values(metafile.outputs).flatMap(output => Object.entries(output.inputs))
+  for (const [path, { bytesInOutput }] of inputs) {
+    const [, library] = /.*node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(path) ?? []
+    const part = library ?? path
+    bytesByPart.set(part, (bytesByPart.get(part) ?? 0) + bytesInOutput)
+  }
+  const largest = [...bytesByPart].sort(([, a], [, b]) => b - a).slice(0, LARGEST_MAX)
+  return failure(
+    joinLines([
+      `${file} is too large: with its imports and source map it has ${size}. Import less, or send data as commands. The largest parts:`,
+      ...largest.map(([part, bytes]) => `  ${part}  ${sizeText(bytes)}`),
+    ]),
+  )
+}

@@ -1,0 +1,99 @@
+/** What esbuild has to know to bundle a state machine. These plugins work with its version 0.17 and later. */
+import { readFileSync } from 'node:fs'
+import { dirname, join, relative } from 'node:path'
+import type { OnResolveArgs, OnResolveResult, Plugin, PluginBuild } from 'esbuild'
+import { messageOf } from '../../../../shared/lib/error-message.ts'
+import { decodeText } from '../../../../shared/os/files.ts'
+import { entryFile, PACKAGE_ROOT } from '../../../../shared/os/package-files.ts'
+
+/** The namespace of the files that come with the program. */
+export const PROVIDED = 'provided'
+/** Marks a plugin's own call of `resolve`, which passes through all plugins again. */
+const NESTED = 'nested'
+
+/**
+ * Provides `raft-nginx/machine`, and `hono` unless the user has installed it. Their files get paths below `node_modules`, which are
+ * the same wherever the program is installed.
+ */
+export const providedLibraries: Plugin = {
+  name: 'provided libraries',
+  setup(build) {
+    build.onResolve({ filter: /^raft-nginx\/machine$/ }, () =>
+      provided(entryFile('machine/author')),
+    )
+    build.onResolve({ filter: /./, namespace: PROVIDED }, args =>
+      resolveProvided(build, args.path, args.resolveDir),
+    )
+    build.onResolve({ filter: /^hono(?:\/|$)/ }, async args => {
+      if (args.pluginData === NESTED || (await isInstalled(build, args))) return null
+      return resolveProvided(build, args.path, PACKAGE_ROOT)
+    })
+    build.onLoad({ filter: /./, namespace: PROVIDED }, ({ pluginData: file }) => ({
+      contents: readFileSync(file),
+      resolveDir: dirname(file),
+      loader: 'default',
+    }))
+  },
+}
+
+async function isInstalled(build: PluginBuild, args: OnResolveArgs): Promise<boolean> {
+  const { kind, resolveDir } = args
+  const { errors } = await build.resolve('hono', { kind, resolveDir, pluginData: NESTED })
+  return errors.length === 0
+}
+
+async function resolveProvided(
+  build: PluginBuild,
+  path: string,
+  resolveDir: string,
+): Promise<OnResolveResult> {
+  // The packages have only hono's ES modules.
+  const options = { kind: 'import-statement', resolveDir, pluginData: NESTED } as const
+  const found = await build.resolve(path, options)
+  if (found.errors.length > 0) return { errors: [{ text: `Could not resolve "${path}"` }] }
+  if (found.external) return { path: found.path, external: true }
+  return { ...provided(found.path), sideEffects: found.sideEffects }
+}
+
+function provided(file: string): OnResolveResult {
+  const isOwn = file.startsWith(join(PACKAGE_ROOT, 'agent/'))
+  const path = isOwn
+    ? join('node_modules/raft-nginx', relative(PACKAGE_ROOT, file))
+    : file.slice(file.lastIndexOf('node_modules/'))
+  return { path, namespace: PROVIDED, pluginData: file }
+}
+
+/** Compiled code, the packages that load it, and the two drivers that the manual names. */
+const NATIVE =
+  /\.node$|^(?:better-sqlite3|classic-level|bindings|node-gyp-build|(?:@mapbox\/)?node-pre-gyp)$/
+
+export const noNativeAddons: Plugin = {
+  name: 'no native addons',
+  setup(build) {
+    build.onResolve({ filter: NATIVE }, async ({ path, kind, resolveDir, pluginData }) => {
+      if (pluginData === NESTED) return null
+      // Such as ./crypto.node for the file crypto.node.js.
+      const found = await build.resolve(path, { kind, resolveDir, pluginData: NESTED })
+      if (path.endsWith('.node') && /\.[cm]?[jt]s$/.test(found.path)) return null
+      const text = `"${path}" is or loads a native addon, which a deployed state machine cannot use: that needs a cluster created with --machine`
+      return { errors: [{ text }] }
+    })
+  },
+}
+
+/** Reads the user's files as editors save them. esbuild itself knows only UTF-8, and replaces other bytes in silence. */
+export const editorsText: Plugin = {
+  name: 'text as editors save it',
+  setup(build) {
+    build.onLoad({ filter: /\.(?:[cm]?[jt]sx?|json)$/, namespace: 'file' }, ({ path }) => {
+      const file = relative(build.initialOptions.absWorkingDir ?? '', path)
+      if (file.includes('node_modules/')) return null
+      try {
+        // The bundle is evaluated, not started, so it must not begin with #!.
+        return { contents: decodeText(readFileSync(path)).replace(/^#!/, '//'), loader: 'default' }
+      } catch (error) {
+        return { errors: [{ text: `${file}: ${messageOf(error)}` }] }
+      }
+    })
+  },
+}

@@ -1,0 +1,79 @@
+/**
+ * `raft-nginx machine`: deploys, shows and removes the users' own state machines.
+ *
+ *     FILE ─► cli/bundle.ts ─► POST: the leader tries the code, and stores it ─► cli/deploy.ts waits for the nodes
+ *
+ * The command never runs the user's code. It learns the module's name from the leader.
+ */
+import { InvalidArgumentError } from 'commander'
+import { askTerminal, YES_OPTION, type YesOption } from '../../../cli/ask.ts'
+import { did, reportChange } from '../../../cli/changes.ts'
+import { answerError } from '../../../cli/client.ts'
+import type { Command } from '../../../cli/command.ts'
+import type { Context } from '../../../cli/context.ts'
+import { sizeText } from '../../../shared/lib/size-text.ts'
+import { MACHINES_PATH, STATE_MIB } from '../../../shared/model/machines.ts'
+import { deploy } from './cli/deploy.ts'
+import { fetchMachines, requireMachine } from './cli/requests.ts'
+import { show } from './cli/show.ts'
+
+export function addMachineCommands(program: Command): void {
+  const group = program
+    .command('machine')
+    .description('run your own replicated state machines, beside keys and sites')
+  group
+    .command('deploy')
+    .description(
+      'bundle a module with its imports, and run it on all nodes under /fsm/NAME/. A new version takes over the state',
+    )
+    .argument('<file>', 'TypeScript or JavaScript')
+    .option(
+      '--max-state <mib>',
+      `limit for the size of its state, up to ${STATE_MIB.max} (default: as before, at first ${STATE_MIB.default})`,
+      parseMib,
+    )
+    .option(
+      '--replay',
+      'if the running version cannot take a snapshot: start from the last one, and run the commands after it with the new code',
+    )
+    .option('--force', 'with --replay: go on although those commands fail or give other results')
+    .optionAlias('--dry-run', '--preview')
+    .examples('raft-nginx machine deploy seats.ts', 'raft-nginx machine deploy seats.ts --preview')
+    .writes(deploy)
+  group
+    .command('show')
+    .alias('list')
+    .description('show version, size, nodes, the last errors and the last lines of console.log')
+    .argument('[name]', 'default: all')
+    .examples('raft-nginx machine show seats')
+    .reads(show)
+  group
+    .command('remove')
+    .description('stop a state machine, and delete its code and its state')
+    .argument('<name>', 'as in "machine show"')
+    .option(...YES_OPTION)
+    .examples('raft-nginx machine remove seats')
+    .writes(remove)
+}
+
+function parseMib(text: string): number {
+  const mib = Number(text)
+  if (/^[0-9]+$/.test(text) && mib >= 1 && mib <= STATE_MIB.max) return mib
+  throw new InvalidArgumentError(`It must be a whole number of MiB from 1 to ${STATE_MIB.max}.`)
+}
+
+async function remove(context: Context, name: string, options: YesOption): Promise<void> {
+  const { version, stateBytes } = requireMachine(await fetchMachines(context), name)
+  const question = `Remove the state machine ${name}? Its state is deleted on all nodes.`
+  await askTerminal(context, question, options)
+  if (!context.preview) {
+    const path = `${MACHINES_PATH}/${name}`
+    const answer = await context.client.send({ method: 'DELETE', path, repeatable: true })
+    // 404: an attempt whose response was lost has removed it.
+    if (answer.status >= 300 && answer.status !== 404) throw answerError(answer)
+  }
+  const summary = [
+    `${did(context, 'remove')} the state machine ${name}, version ${version}, and its state of ${sizeText(stateBytes)}`,
+  ]
+  reportChange(context, { summary, json: { name } })
+}

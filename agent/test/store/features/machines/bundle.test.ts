@@ -1,0 +1,152 @@
+import { randomBytes } from 'node:crypto'
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { SourceMap } from 'node:module'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { gunzipSync } from 'node:zlib'
+import t from 'tap'
+import type { Bundle } from '../../../../src/shared/model/machines.ts'
+import { packedBundle } from '../../../../src/store/features/machines/cli/bundle.ts'
+
+type Files = Readonly<Record<string, string | Buffer>>
+
+// Outside the checkout, whose node_modules would count as the user's.
+const root = mkdtempSync(join(tmpdir(), 'raft-nginx-bundle-'))
+t.teardown(() => rmSync(root, { recursive: true, force: true }))
+
+/** @returns the path of the first file */
+function project(files: Files, folder = 'project'): string {
+  const directory = join(mkdtempSync(join(root, 'p')), folder)
+  for (const [name, content] of Object.entries(files)) {
+    mkdirSync(dirname(join(directory, name)), { recursive: true })
+    writeFileSync(join(directory, name), content)
+  }
+  return join(directory, Object.keys(files)[0] ?? '')
+}
+
+async function bundleOf(files: Files, folder?: string): Promise<Bundle> {
+  const { packed } = await packedBundle(project(files, folder))
+  return JSON.parse(gunzipSync(packed).toString())
+}
+
+/** As in the module's process, the code has a global `require`. */
+async function exportsOf(files: Files): Promise<Record<string, unknown>> {
+  const { code } = await bundleOf(files)
+  const file = project({ 'bundle.mjs': `const require = process.getBuiltinModule\n${code}` })
+  return import(file)
+}
+
+const WITH_LIBRARIES = {
+  'my seats.ts': `import { Hono } from 'hono'
+import { cors } from 'hono/cors'
+import { streamSSE } from 'hono/streaming'
+import { validator } from 'hono/validator'
+import { Gap } from 'raft-nginx/machine'
+import { shout } from '@lib/shout'
+import pad from 'pad'
+import { createHash } from 'node:crypto'
+class Context {}
+export const app = new Hono().use(cors()).get('/', c => c.text(pad(shout('a'))))
+export const names = [Context.name, Gap.name, typeof streamSSE, typeof validator, typeof createHash]
+`,
+  'lib/shout ü.ts': `export function shout(text: string): string {\n  return text.toUpperCase()\n}\n`,
+  'tsconfig.json': '{"compilerOptions":{"paths":{"@lib/shout":["./lib/shout ü.ts"]}}}',
+  'node_modules/pad/index.js': `module.exports = text => require('node:util').format('[%s]', text)`,
+}
+
+t.test('bundles imports, libraries, hono and raft-nginx/machine', async t => {
+  const { app, names } = await exportsOf(WITH_LIBRARIES)
+  const response = await (app as { request(path: string): Promise<Response> }).request('/')
+  t.equal(await response.text(), '[A]')
+  t.strictSame(names, ['Context', 'Gap', 'function', 'function', 'function'])
+})
+
+t.test('the bytes do not depend on the directory, and the map names the files', async t => {
+  const bundle = await bundleOf(WITH_LIBRARIES)
+  t.strictSame(await bundleOf(WITH_LIBRARIES, 'a b/c'), bundle)
+  const map = JSON.parse(bundle.map)
+  const sources: string[] = map.sources
+  const own = sources.filter(source => !source.includes('node_modules/'))
+  t.strictSame(own.sort(), ['lib/shout ü.ts', 'my seats.ts'])
+  t.ok(sources.includes('node_modules/hono/dist/hono-base.js'))
+  t.equal(map.sourcesContent, undefined)
+  const lines = bundle.code.split('\n')
+  const line = lines.findIndex(text => text.includes('return text.toUpperCase()'))
+  t.hasStrict(new SourceMap(map).findEntry(line, 4), {
+    originalSource: 'lib/shout ü.ts',
+    originalLine: 1,
+  })
+})
+
+t.test("the user's hono wins, but not another raft-nginx/machine", async t => {
+  const { Hono, Gap } = await exportsOf({
+    'a.mjs': `export { Hono } from 'hono'\nexport { Gap } from 'raft-nginx/machine'`,
+    'node_modules/hono/index.js': `export const Hono = 'installed'`,
+    'node_modules/raft-nginx/machine.js': `export const Gap = 'installed'`,
+  })
+  t.strictSame([Hono, typeof Gap], ['installed', 'function'])
+})
+
+t.test('reads files as editors save them, and CommonJS', async t => {
+  const source = 'export const createMachine = `é\n`\n'
+  const utf16 = Buffer.from(`\ufeff${source}`, 'utf16le')
+  const variants: Record<string, Files> = {
+    BOM: { 'a.ts': `\ufeff${source}` },
+    CRLF: { 'a.ts': source.replaceAll('\n', '\r\n') },
+    'UTF-16LE': { 'a.ts': utf16 },
+    'UTF-16BE': { 'a.js': Buffer.from(utf16).swap16() },
+    '#!': { 'a.mjs': `#!/usr/bin/env node\n${source}` },
+    'a dash': { '-a.mts': source },
+    'a file named *.node.js': { 'a.js': `export * from './b.node'`, 'b.node.js': source },
+    CommonJS: { 'a.cjs': `require('hono/cors')\nexports.createMachine = 'é\\n'` },
+    'module.exports': { 'a.js': `module.exports = { createMachine: 'é\\n' }` },
+  }
+  for (const [name, files] of Object.entries(variants)) {
+    const { createMachine } = await exportsOf(files)
+    t.equal(createMachine, 'é\n', name)
+  }
+  const short = await exportsOf({ 'a.cjs': `module.exports = { name: 'seats' }` })
+  t.strictSame(short.default, { name: 'seats' })
+})
+
+t.test('says what is wrong, where, and what to do', async t => {
+  const exporting = (text: string): string => `export default ${JSON.stringify(text)}`
+  const NATIVE = /is or loads a native addon.* --machine$/
+  const cases: readonly (readonly [Files, RegExp])[] = [
+    [{ 'a.ts': '\nconst é = ;' }, /a\.ts:2:11: Unexpected ";"; correct the source$/],
+    [{ 'a.ts': `import './b'`, 'b.ts': 'let 1' }, /project\/b\.ts:1:5: /],
+    [{ 'a.ts': `import './b'` }, /a\.ts:1:8: Could not resolve "\.\/b"; check the path$/],
+    [{ 'a.ts': `import '@a/b/c'` }, /a\.ts:1:8: .* run "npm install @a\/b"/],
+    [{ 'a.ts': `import 'hono/nothing'` }, /a\.ts:1:8: .*"hono\/nothing"; check the path$/],
+    [{ 'a.ts': `import 'raft-nginx'` }, /imports "raft-nginx\/machine"$/],
+    [{ 'a.ts': `import 'https://a.example/b.js'` }, /cannot import https:.* install it with npm/],
+    [{ 'a.ts': `import 'better-sqlite3'` }, NATIVE],
+    [{ 'a.js': `require('./b.node')`, 'b.node': '' }, NATIVE],
+    [{ 'a.js': `require('./b.node')` }, NATIVE],
+    [{ 'a.js': `import 'b'`, 'node_modules/b/index.js': `require('bindings')('b')` }, NATIVE],
+    [{ 'a.js': `import 'b'`, 'node_modules/b/index.js': `require('node-gyp-build')` }, NATIVE],
+    [{ 'a.js': Buffer.from('\n"é"', 'latin1') }, /a\.js: line 2 .* save the file as UTF-8$/],
+    [{ 'a.py': '' }, /a\.py is no TypeScript or JavaScript file/],
+    [
+      {
+        'a.js': `export { default } from 'b'`,
+        'node_modules/b/index.js': exporting('x'.repeat(9e6)),
+      },
+      /the limit is 8 MiB.*\n {2}b {2}87\d\d KiB/,
+    ],
+    [
+      { 'a.js': exporting(randomBytes(800_000).toString('base64')) },
+      /bytes with gzip; the limit is 750,000.*\n {2}a\.js /,
+    ],
+  ]
+  for (const [files, message] of cases)
+    await t.rejects(packedBundle(project(files)), { message, exitCode: 1 }, `${message}`)
+  await t.rejects(packedBundle(root), { message: /is a directory: name the file/ })
+  await t.rejects(packedBundle(join(root, 'a.ts')), { message: /a\.ts: there is no such file$/ })
+})
+
+t.test("passes esbuild's warnings on", async t => {
+  const { warnings } = await packedBundle(project({ 'a.js': 'export default { a: 1, a: 2 }' }))
+  t.equal(warnings.length, 1)
+  t.match(warnings[0], /a\.js:1:24: Duplicate key "a"/)
+})
