@@ -46,6 +46,7 @@ const builtValues: Plugin = {
 
 /** Users import this entry point, and may bundle it, so it stays an ordinary ES module. */
 const AUTHOR = 'machine/author'
+const LOADER_SOURCE = 'agent/src/main/chunk-loader.ts'
 const PROGRAMS = ENTRY_POINTS.filter(name => name !== AUTHOR)
 /** The modules that a start of the command line, the compiler or the agent loads. */
 const WARM = [
@@ -75,12 +76,14 @@ const FOR_NODE = {
 
 const modules = await build({
   ...FOR_NODE,
-  entryPoints: { [AUTHOR]: sourceOf(AUTHOR), [LOADER]: 'agent/src/main/chunk-loader.ts' },
+  entryPoints: { [AUTHOR]: sourceOf(AUTHOR), [LOADER]: LOADER_SOURCE },
   outdir: DIST,
   chunkNames: 'chunks/shared-[hash]',
   minifyWhitespace: true,
   lineLimit: 200,
 })
+
+const inLoader = (modules.metafile.inputs[LOADER_SOURCE]?.imports ?? []).map(({ path }) => path)
 
 const { outputFiles, metafile } = await build({
   ...FOR_NODE,
@@ -95,7 +98,7 @@ const { outputFiles, metafile } = await build({
     '@aws-sdk/client-s3': '@aws-sdk/client-s3/dist-es/index.js',
   },
   inject: ['scripts/packaging/node-globals.ts'],
-  plugins: [builtValues, ownSources, providedByLoader(Object.keys(modules.metafile.inputs))],
+  plugins: [builtValues, ownSources, providedByLoader(inLoader)],
 })
 const chunks = await Promise.all(
   outputFiles.map(async ({ path, text }) => ({ path, contents: await asScript(path, text) })),

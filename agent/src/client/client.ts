@@ -107,7 +107,7 @@ class Client extends BasicClient {
     return acquireLock(this.#requests, key, options)
   }
 
-  /** The routes under `/fsm/<name>/`. */
+  /** The routes under `/fsm/<name>/`. For a module made with `defineMachine`, `Routes` is `typeof` its default export. */
   machine<Routes>(name: string): Machine<Routes> {
     return machineOf(this.#requests, name)
   }

@@ -3,7 +3,14 @@ import { expectSuccess } from './errors.ts'
 import { bodyOf, type RequestOptions, type Requests } from './requests.ts'
 import type { Method } from './transport.ts'
 
-type Input<Route> = Omit<Route, 'reply'> & Omit<RequestOptions, 'json' | 'body' | keyof Route>
+type Input<Name, Route> = Omit<Route, 'reply'> &
+  Omit<RequestOptions, 'json' | 'body' | keyof Route> &
+  Sendable<Name, Route>
+
+/** Whatever a route declares: a `body` is text or bytes, and `fetch` sends no content with GET and HEAD. */
+type Sendable<Name, Route> = Name extends `${'GET' | 'HEAD'} ${string}`
+  ? { readonly body?: undefined; readonly json?: undefined }
+  : Pick<RequestOptions, 'body' & keyof Route>
 
 /**
  * `Routes` has a field for each route, with any of `params`, `query`, `json`, `body` and `reply`:
@@ -11,10 +18,14 @@ type Input<Route> = Omit<Route, 'reply'> & Omit<RequestOptions, 'json' | 'body' 
  *     interface Routes {
  *       'PUT /items/:id': { params: { id: string }; json: Item; reply: { count: number } }
  *     }
+ *
+ * The type of what `defineMachine` returns has such fields.
  */
 export type Machine<Routes> = <Name extends keyof Routes & `${Method} /${string}`>(
   route: Name,
-  ...input: object extends Input<Routes[Name]> ? [Input<Routes[Name]>?] : [Input<Routes[Name]>]
+  ...input: object extends Input<Name, Routes[Name]>
+    ? [Input<Name, Routes[Name]>?]
+    : [Input<Name, Routes[Name]>]
 ) => Promise<Routes[Name] extends { reply: infer Reply } ? Reply : unknown>
 
 interface AnyInput extends RequestOptions {

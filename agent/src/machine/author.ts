@@ -22,3 +22,5 @@ export type {
   StateMachine,
 } from '../store/machine/state-machine.ts'
 export { countApplied, Divergence, Gap, MachineDamaged } from '../store/machine/state-machine.ts'
+export { defineMachine } from './define.ts'
+export type { DefinedMachine } from './definition.ts'

@@ -43,6 +43,7 @@ for (const [file, checks] of [
   ['examples/1-register/register', CHECKS],
   ['examples/2-counter/counter', ALL],
   ['examples/3-queue/queue', [determinism, ...CHECKS]],
+  ['examples/4-seats/seats', [determinism, ...CHECKS]],
   ['src/store/machine/sql/sql-state-machine', [determinism, ...CHECKS]],
   ['src/store/machine/level/level-state-machine', [determinism, ...CHECKS, killAndReopen]],
 ] as const) {

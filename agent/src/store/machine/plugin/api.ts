@@ -5,7 +5,8 @@
  *     MemoryMachine    the state is in memory; the agent stores it, see memory-machine-adapter.ts
  *     DurableMachine   the state is in files of its own, together with the applied position
  *
- * A module exports `createMachine`. Its routes are served under `/fsm/<name>/`: a route puts
+ * A module exports `createMachine`, or as its default the MemoryMachine that `defineMachine` makes.
+ * Its routes are served under `/fsm/<name>/`: a route puts
  * commands into the Raft log with `host.propose`, every node passes them to `apply`, and
  * `host.propose` resolves with the result.
  */

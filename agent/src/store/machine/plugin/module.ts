@@ -2,6 +2,7 @@ import { pathToFileURL } from 'node:url'
 import type { StateMachine } from '../state-machine.ts'
 import type { DurableMachine, MemoryMachine, PlugInAnswer, PlugInPlace } from './api.ts'
 import { MemoryMachineAdapter } from './memory-machine-adapter.ts'
+import { NEW_INSTANCE } from './plain-routes.ts'
 import { withCheckedQueries } from './queries.ts'
 
 const NAME = /^[a-z0-9-]{1,32}$/
@@ -26,7 +27,7 @@ export async function importModule(path: string): Promise<unknown> {
 }
 
 /**
- * Calls `createMachine` of a module and checks what it returns.
+ * Creates a new instance of a module's state machine, and checks it.
  * @param path of the module, for error messages
  * @throws Error that says what is missing
  */
@@ -35,15 +36,17 @@ export function createPlugIn(
   exports: unknown,
   place: PlugInPlace,
 ): MemoryMachine | DurableMachine {
-  const create = fieldOf(exports, 'createMachine')
+  const create = fieldOf(exports, 'createMachine') ?? shortFormOf(exports)
   if (typeof create !== 'function') {
-    throw new Error(`machine: ${path} does not export a function createMachine`)
+    throw new Error(
+      `machine: ${path} does not export a function createMachine, and has no "export default defineMachine({…})"`,
+    )
   }
   const created: unknown = create(place)
   const name = fieldOf(created, 'name')
   if (typeof name !== 'string' || !NAME.test(name)) {
     throw new Error(
-      `machine: createMachine of ${path} returned a state machine with the name ${JSON.stringify(name)}; a name has 1 to 32 characters of a-z, 0-9 and "-"`,
+      `machine: the state machine of ${path} has the name ${JSON.stringify(name)}; a name has 1 to 32 characters of a-z, 0-9 and "-"`,
     )
   }
   const isMemoryMachine = fieldOf(created, 'storage') === undefined
@@ -69,7 +72,14 @@ export function asStateMachine(
   return 'storage' in plugIn ? withCheckedQueries(plugIn) : new MemoryMachineAdapter(plugIn, place)
 }
 
-function fieldOf(value: unknown, name: string): unknown {
+/** The function that creates instances of `export default defineMachine(…)`. */
+function shortFormOf(exports: unknown): unknown {
+  const exported = fieldOf(exports, 'default')
+  // Of a module that was compiled to CommonJS, the default export is the object with all exports.
+  return fieldOf(exported, NEW_INSTANCE) ?? fieldOf(fieldOf(exported, 'default'), NEW_INSTANCE)
+}
+
+function fieldOf(value: unknown, name: string | symbol): unknown {
   if (typeof value !== 'object' || value === null) return undefined
-  return (value as Record<string, unknown>)[name]
+  return (value as Record<string | symbol, unknown>)[name]
 }

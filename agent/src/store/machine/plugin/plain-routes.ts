@@ -7,6 +7,9 @@
 /** The property of a state machine that has its `PlainRoutes`. */
 export const PLAIN_ROUTES: unique symbol = Symbol.for('raft-nginx.plain-routes.1')
 
+/** The property of such a state machine that creates another instance: a module exports only one, as its default. */
+export const NEW_INSTANCE: unique symbol = Symbol.for('raft-nginx.new-instance.1')
+
 export interface PlainRequest {
   readonly method: string
   /** What follows `/fsm/<name>`, as sent: it begins with a slash. */

@@ -21,7 +21,8 @@ const USAGE = `Checks that a state machine follows the rules that the cluster re
 
 usage: npm run test-machine -- MODULE [--seed S] [--length N]
 
-  MODULE       .js or .ts file that exports createMachine and samples: commands of every kind, as Uint8Array[]
+  MODULE       .js or .ts file whose default export is defineMachine with samples,
+               or that exports createMachine and samples: commands of every kind, as Uint8Array[]
                (a state machine with files of its own also exports queries that show its state, as Uint8Array[])
   --seed S     repeat a run; the default is a random seed, which is printed
   --length N   number of log entries, made of the samples (default 80)

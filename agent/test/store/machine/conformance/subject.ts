@@ -50,9 +50,11 @@ export class Subject {
   /** @throws Error for the author if the module has no samples */
   static async load(path: string): Promise<Subject> {
     const exports = await importModule(path)
-    const { samples, queries = [] } = exports as Partial<Samples>
+    const { samples = definedSamples(path, exports), queries = [] } = exports as Partial<Samples>
     if (!areBytes(samples) || samples.length === 0) {
-      throw new Error(`${path} must export samples: commands of every kind, as Uint8Array[]`)
+      throw new Error(
+        `${path} needs samples, which are commands of every kind: in defineMachine, or exported as Uint8Array[]`,
+      )
     }
     if (!areBytes(queries)) throw new Error(`queries of ${path} must be Uint8Array[]`)
     return new Subject(path, exports, { samples, queries })
@@ -77,6 +79,12 @@ export class Subject {
     }
     return { machine, digest, hasOwnFiles: 'storage' in plugIn }
   }
+}
+
+/** The samples of the short form. */
+function definedSamples(path: string, exports: unknown): unknown {
+  if ('createMachine' in (exports as object)) return undefined
+  return (createPlugIn(path, exports, { directory: null }) as Partial<Samples>).samples
 }
 
 export function identityOf(node: string): Identity {

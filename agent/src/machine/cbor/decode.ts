@@ -1,0 +1,187 @@
+import * as cbor from './format.ts'
+
+/** Up to this length, a loop is faster than a call of Node's decoder. */
+const SHORT_TEXT_MAX = 12
+
+/**
+ * Reads what `encode` wrote. The result shares no memory with `bytes`.
+ * @throws Error for other bytes
+ */
+export function decode(bytes: Uint8Array): Record<string, unknown> {
+  return new Decoder(bytes).decode()
+}
+
+class Decoder {
+  readonly #buffer: Buffer
+  readonly #shared: unknown[] = []
+  #at = 0
+
+  constructor(bytes: Uint8Array) {
+    this.#buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
+  }
+
+  decode(): Record<string, unknown> {
+    const root = this.#fields({}, this.#expect(cbor.MAP))
+    if (this.#at < this.#buffer.length) this.#fail()
+    return root
+  }
+
+  #value(): unknown {
+    const first = this.#byte()
+    switch (first & 0xe0) {
+      case cbor.UNSIGNED:
+        return this.#argument(first)
+      case cbor.NEGATIVE:
+        return -1 - this.#argument(first)
+      case cbor.BYTES:
+        return new Uint8Array(this.#slice(this.#argument(first)))
+      case cbor.TEXT:
+        return this.#text(this.#argument(first))
+      case cbor.ARRAY:
+        return this.#array(this.#argument(first))
+      case cbor.MAP:
+        return this.#fields({}, this.#argument(first))
+      case cbor.TAG:
+        return this.#tagged(this.#argument(first))
+      default:
+        return this.#simple(first)
+    }
+  }
+
+  #simple(first: number): unknown {
+    if (first === cbor.FLOAT64) return this.#buffer.readDoubleBE(this.#skip(8))
+    if (first === cbor.TRUE || first === cbor.FALSE) return first === cbor.TRUE
+    if (first === cbor.NULL) return null
+    return first === cbor.UNDEFINED ? undefined : this.#fail()
+  }
+
+  #tagged(tag: number): unknown {
+    switch (tag) {
+      case cbor.TAG_DATE:
+        return dateOf(this.#value() as number)
+      case cbor.TAG_BIGINT:
+        return this.#bigint()
+      case cbor.TAG_NEGATIVE_BIGINT:
+        return -1n - this.#bigint()
+      case cbor.TAG_NAMED:
+        return this.#named()
+      case cbor.TAG_SHARED: {
+        // Its number is lower than those of the shared objects in it.
+        const number = this.#shared.push(undefined) - 1
+        this.#shared[number] = this.#value()
+        return this.#shared[number]
+      }
+      case cbor.TAG_REFERENCE:
+        return this.#shared[this.#expect(cbor.UNSIGNED)] ?? this.#fail()
+      case cbor.TAG_SET:
+        return new Set(this.#array(this.#expect(cbor.ARRAY)))
+      case cbor.TAG_MAP:
+        return this.#map(this.#expect(cbor.MAP))
+      default:
+        return this.#fail()
+    }
+  }
+
+  #named(): unknown {
+    const name = this.#expect(cbor.ARRAY) === 2 ? this.#value() : null
+    if (name === cbor.NAMED_BUFFER) return Buffer.from(this.#byteString())
+    if (name === cbor.NAMED_UTF16) return this.#byteString().toString('utf16le')
+    if (name !== cbor.NAMED_DICTIONARY) this.#fail()
+    return this.#fields(Object.create(null), this.#expect(cbor.MAP))
+  }
+
+  #fields(object: Record<string, unknown>, count: number): Record<string, unknown> {
+    for (let left = count; left > 0; left--) {
+      const name = this.#value()
+      if (typeof name !== 'string') this.#fail()
+      setField(object, name, this.#value())
+    }
+    return object
+  }
+
+  #array(count: number): unknown[] {
+    const array: unknown[] = []
+    for (let left = count; left > 0; left--) array.push(this.#value())
+    return array
+  }
+
+  #map(count: number): Map<unknown, unknown> {
+    const map = new Map<unknown, unknown>()
+    for (let left = count; left > 0; left--) map.set(this.#value(), this.#value())
+    return map
+  }
+
+  #text(size: number): string {
+    const start = this.#skip(size)
+    const ascii = size <= SHORT_TEXT_MAX ? asciiOf(this.#buffer, start, this.#at) : null
+    return ascii ?? this.#buffer.toString('utf8', start, this.#at)
+  }
+
+  #bigint(): bigint {
+    return BigInt(`0x0${this.#byteString().toString('hex')}`)
+  }
+
+  #byteString(): Buffer {
+    return this.#slice(this.#expect(cbor.BYTES))
+  }
+
+  /** Reads a head of this major type, and returns its argument. */
+  #expect(major: number): number {
+    const first = this.#byte()
+    return (first & 0xe0) === major ? this.#argument(first) : this.#fail()
+  }
+
+  #argument(first: number): number {
+    const info = first & 0x1f
+    if (info < 24) return info
+    if (info > 27) this.#fail()
+    let argument = 0
+    for (let left = 1 << (info - 24); left > 0; left--) argument = argument * 256 + this.#byte()
+    return argument
+  }
+
+  #byte(): number {
+    return this.#buffer[this.#at++] ?? this.#fail()
+  }
+
+  #slice(size: number): Buffer {
+    return this.#buffer.subarray(this.#skip(size), this.#at)
+  }
+
+  /** Returns where the skipped bytes begin. */
+  #skip(size: number): number {
+    if (this.#at + size > this.#buffer.length) this.#fail()
+    this.#at += size
+    return this.#at - size
+  }
+
+  #fail(): never {
+    throw new Error(`these bytes were not written by defineMachine: see byte ${this.#at}`)
+  }
+}
+
+/** An assignment to `__proto__` would change the prototype. */
+export function setField(object: Record<string, unknown>, name: string, value: unknown): void {
+  if (name !== '__proto__') object[name] = value
+  else {
+    const field = { value, enumerable: true, writable: true, configurable: true }
+    Object.defineProperty(object, name, field)
+  }
+}
+
+/** Null if a byte is not ASCII. */
+function asciiOf(buffer: Buffer, start: number, end: number): string | null {
+  let text = ''
+  for (let at = start; at < end; at++) {
+    const code = buffer[at] as number
+    if (code > 0x7f) return null
+    text += String.fromCharCode(code)
+  }
+  return text
+}
+
+/** Rounds the fraction alone: `seconds * 1000` can miss the millisecond of a far date. */
+function dateOf(seconds: number): Date {
+  const whole = Math.floor(seconds)
+  return new Date(whole * 1000 + Math.round((seconds - whole) * 1000))
+}

@@ -1,0 +1,264 @@
+import { BadValue, fieldStep, kindOf } from '../bad-value.ts'
+import * as cbor from './format.ts'
+
+/** Levels of objects within objects. Far below what the stack allows, so that all nodes fail alike. */
+export const DEPTH_MAX = 500
+
+const STORABLE = 'use plain objects, arrays, Map, Set, Date, BigInt and Uint8Array'
+/** Up to this length, a string's head is one byte. */
+const SHORT_TEXT_MAX = 23
+const LONE_SURROGATE = /\p{Surrogate}/u
+
+/**
+ * @param root its fields begin the paths in errors, and are the first level
+ * @throws BadValue
+ */
+export function encode(root: Record<string, unknown>, depthMax = DEPTH_MAX): Uint8Array {
+  const first = new Encoder(depthMax, null)
+  const bytes = first.encode(root)
+  // The tag of a shared object comes before it, but only a later reference shows that it is shared.
+  return first.repeated === null ? bytes : new Encoder(depthMax, first.repeated).encode(root)
+}
+
+class Encoder {
+  /** The objects that were met more than once. */
+  repeated: Set<object> | null = null
+  readonly #depthMax: number
+  /** `repeated` of an earlier pass. */
+  readonly #shared: ReadonlySet<object> | null
+  readonly #seen = new Set<object>()
+  #numbers: Map<object, number> | null = null
+  readonly #ancestors: object[] = []
+  #buffer = Buffer.allocUnsafe(128)
+  #length = 0
+
+  constructor(depthMax: number, shared: ReadonlySet<object> | null) {
+    this.#depthMax = depthMax
+    this.#shared = shared
+  }
+
+  encode(root: object): Uint8Array {
+    this.#object(root)
+    return new Uint8Array(this.#buffer.subarray(0, this.#length))
+  }
+
+  #value(value: unknown): void {
+    if (typeof value === 'string') this.#string(value)
+    else if (typeof value === 'number') this.#number(value)
+    else if (value === null) this.#byte(cbor.NULL)
+    else if (typeof value === 'object') this.#object(value)
+    else if (typeof value === 'boolean') this.#byte(value ? cbor.TRUE : cbor.FALSE)
+    else if (value === undefined) this.#byte(cbor.UNDEFINED)
+    else if (typeof value === 'bigint') this.#bigint(value)
+    else this.#refuse(value, ` is ${kindOf(value)}, which cannot be stored; ${STORABLE}`)
+  }
+
+  #object(value: object): void {
+    const seenBefore = this.#seen.size
+    if (this.#seen.add(value).size === seenBefore) {
+      this.#reference(value)
+      return
+    }
+    if (this.#ancestors.length > this.#depthMax) {
+      this.#refuse(value, ` is nested more than ${this.#depthMax} levels deep`)
+    }
+    if (this.#shared?.has(value)) {
+      this.#numbers ??= new Map()
+      this.#numbers.set(value, this.#numbers.size)
+      this.#head(cbor.TAG, cbor.TAG_SHARED)
+    }
+    this.#ancestors.push(value)
+    this.#content(value)
+    this.#ancestors.pop()
+  }
+
+  #reference(value: object): void {
+    if (this.#ancestors.includes(value)) {
+      this.#refuse(value, ' refers to an object that contains it; store an id in its place')
+    }
+    this.repeated ??= new Set()
+    this.repeated.add(value)
+    this.#head(cbor.TAG, cbor.TAG_REFERENCE)
+    this.#head(cbor.UNSIGNED, this.#numbers?.get(value) ?? 0)
+  }
+
+  /** Compares prototypes, because an instance of a subclass would come back without its methods. */
+  #content(value: object): void {
+    switch (Object.getPrototypeOf(value)) {
+      case Object.prototype:
+        this.#fields(value as Record<string, unknown>)
+        break
+      case Array.prototype:
+        this.#array(value as unknown[])
+        break
+      case Date.prototype:
+        this.#head(cbor.TAG, cbor.TAG_DATE)
+        this.#number((value as Date).getTime() / 1000)
+        break
+      case Map.prototype:
+        this.#map(value as Map<unknown, unknown>)
+        break
+      case Set.prototype:
+        this.#head(cbor.TAG, cbor.TAG_SET)
+        this.#head(cbor.ARRAY, (value as Set<unknown>).size)
+        for (const member of value as Set<unknown>) this.#value(member)
+        break
+      case Uint8Array.prototype:
+        this.#bytes(value as Uint8Array)
+        break
+      case Buffer.prototype:
+        this.#named(cbor.NAMED_BUFFER)
+        this.#bytes(value as Buffer)
+        break
+      case null:
+        this.#named(cbor.NAMED_DICTIONARY)
+        this.#fields(value as Record<string, unknown>)
+        break
+      default:
+        this.#refuseCurrent(` is ${kindOf(value)}, which cannot be stored; ${STORABLE}`)
+    }
+  }
+
+  #fields(object: Record<string, unknown>): void {
+    if (Object.getOwnPropertySymbols(object).length > 0) {
+      this.#refuseCurrent(' has a symbol as a key, which cannot be stored')
+    }
+    const names = Object.keys(object)
+    this.#head(cbor.MAP, names.length)
+    for (const name of names) {
+      const field = Object.getOwnPropertyDescriptor(object, name) as PropertyDescriptor
+      if (field.get ?? field.set) {
+        this.#refuseCurrent(`${fieldStep(name)} is a getter or setter, which cannot be stored`)
+      }
+      this.#string(name)
+      this.#value(field.value)
+    }
+  }
+
+  #array(array: readonly unknown[]): void {
+    this.#head(cbor.ARRAY, array.length)
+    for (let at = 0; at < array.length; at++) {
+      const item = array[at]
+      if (item === undefined && !(at in array)) {
+        this.#refuseCurrent(`[${at}] is a hole in an array, which cannot be stored; use a Map`)
+      }
+      this.#value(item)
+    }
+    if (Object.values(array).length > array.length) {
+      const step = fieldStep(Object.keys(array)[array.length] as string)
+      this.#refuseCurrent(`${step} is a named field of an array, which cannot be stored`)
+    }
+  }
+
+  #map(map: ReadonlyMap<unknown, unknown>): void {
+    this.#head(cbor.TAG, cbor.TAG_MAP)
+    this.#head(cbor.MAP, map.size)
+    for (const [key, value] of map) {
+      this.#value(key)
+      this.#value(value)
+    }
+  }
+
+  #string(text: string): void {
+    if (text.length <= SHORT_TEXT_MAX && this.#tryAscii(text)) return
+    const size = Buffer.byteLength(text)
+    if (size !== text.length && LONE_SURROGATE.test(text)) {
+      this.#named(cbor.NAMED_UTF16)
+      this.#bytes(Buffer.from(text, 'utf16le'))
+      return
+    }
+    this.#head(cbor.TEXT, size)
+    const buffer = this.#room(size)
+    this.#length += buffer.write(text, this.#length)
+  }
+
+  /** For a short string, this loop is several times faster than a call of Node's encoder. */
+  #tryAscii(text: string): boolean {
+    const buffer = this.#room(1 + text.length)
+    let end = this.#length
+    buffer[end++] = cbor.TEXT | text.length
+    for (let at = 0; at < text.length; at++) {
+      const code = text.charCodeAt(at)
+      if (code > 0x7f) return false
+      buffer[end++] = code
+    }
+    this.#length = end
+    return true
+  }
+
+  #number(value: number): void {
+    if (Number.isSafeInteger(value) && !Object.is(value, -0)) {
+      if (value >= 0) this.#head(cbor.UNSIGNED, value)
+      else this.#head(cbor.NEGATIVE, -1 - value)
+      return
+    }
+    this.#byte(cbor.FLOAT64)
+    const buffer = this.#room(8)
+    // The bits of a computed NaN depend on the processor.
+    if (Number.isNaN(value)) buffer.writeBigUInt64BE(0x7ff8n << 48n, this.#length)
+    else buffer.writeDoubleBE(value, this.#length)
+    this.#length += 8
+  }
+
+  #bigint(value: bigint): void {
+    this.#head(cbor.TAG, value < 0n ? cbor.TAG_NEGATIVE_BIGINT : cbor.TAG_BIGINT)
+    const digits = (value < 0n ? -1n - value : value).toString(16)
+    this.#bytes(Buffer.from(digits.length % 2 === 0 ? digits : `0${digits}`, 'hex'))
+  }
+
+  #bytes(bytes: Uint8Array): void {
+    this.#head(cbor.BYTES, bytes.length)
+    this.#room(bytes.length).set(bytes, this.#length)
+    this.#length += bytes.length
+  }
+
+  /** The content must follow. */
+  #named(name: string): void {
+    this.#head(cbor.TAG, cbor.TAG_NAMED)
+    this.#head(cbor.ARRAY, 2)
+    this.#string(name)
+  }
+
+  #head(major: number, argument: number): void {
+    const buffer = this.#room(9)
+    const at = this.#length++
+    if (argument < 24) {
+      buffer[at] = major | argument
+    } else if (argument < 2 ** 8) {
+      buffer[at] = major | 24
+      buffer[this.#length++] = argument
+    } else if (argument < 2 ** 16) {
+      buffer[at] = major | 25
+      this.#length = buffer.writeUInt16BE(argument, at + 1)
+    } else if (argument < 2 ** 32) {
+      buffer[at] = major | 26
+      this.#length = buffer.writeUInt32BE(argument, at + 1)
+    } else {
+      buffer[at] = major | 27
+      buffer.writeUInt32BE(Math.floor(argument / 2 ** 32), at + 1)
+      this.#length = buffer.writeUInt32BE(argument % 2 ** 32, at + 5)
+    }
+  }
+
+  #byte(byte: number): void {
+    this.#room(1)[this.#length++] = byte
+  }
+
+  /** Returns the buffer, with room for `size` more bytes. */
+  #room(size: number): Buffer {
+    if (this.#length + size > this.#buffer.length) {
+      const larger = Buffer.allocUnsafe(2 * this.#length + size)
+      this.#buffer.copy(larger, 0, 0, this.#length)
+      this.#buffer = larger
+    }
+    return this.#buffer
+  }
+
+  #refuse(value: unknown, problem: string): never {
+    throw new BadValue([...this.#ancestors, value], problem)
+  }
+
+  #refuseCurrent(problem: string): never {
+    throw new BadValue(this.#ancestors, problem)
+  }
+}

@@ -1,0 +1,99 @@
+/**
+ * The short form of a state machine.
+ *
+ *     request ─► routes.ts ─► operations.ts ─► the author's function ─► result.ts
+ *                JSON, schema   the call as CBOR    state.ts, cbor/         JSON
+ *
+ * A deployed bundle has its own copy of this folder, so it imports no library. What must never happen: a node that has
+ * restored a snapshot behaves differently from one that has run the commands.
+ */
+import type { MemoryMachine } from '../store/machine/plugin/api.ts'
+import { NEW_INSTANCE, PLAIN_ROUTES } from '../store/machine/plugin/plain-routes.ts'
+import { quote } from './bad-value.ts'
+import type { CommandsOf, DefinedMachine, Definition, Handlers, Schema } from './definition.ts'
+import {
+  type AnyDefinition,
+  badDefinition,
+  encodeCall,
+  type Operations,
+  operationsOf,
+  runnerOf,
+} from './operations.ts'
+import { encodeResult } from './result.ts'
+import { plainRoutesOf, webRoutesOf } from './routes.ts'
+import { firstSnapshot, readSnapshot, snapshotOf, withNewFields } from './state.ts'
+import { testInstance } from './test-instance.ts'
+
+const FIELDS = ['name', 'state', 'schemas', 'commands', 'queries', 'samples']
+
+type None = Record<never, never>
+
+/**
+ * Makes a state machine of a state, commands and queries. A module exports it as its default.
+ * @throws TypeError for a mistake in the definition
+ */
+export function defineMachine<
+  State extends object,
+  Commands extends CommandsOf<State, Schemas>,
+  Schemas extends Record<string, Schema> = None,
+  Queries extends Handlers<State, Schemas, []> = Handlers<State, Schemas, []>,
+>(
+  definition: Definition<State, Schemas, Commands, Queries>,
+): DefinedMachine<Schemas, Commands, Queries> {
+  return define(definition as unknown as AnyDefinition) as DefinedMachine<
+    Schemas,
+    Commands,
+    Queries
+  >
+}
+
+function define(definition: AnyDefinition): MemoryMachine {
+  checkFields(definition)
+  const operations = operationsOf(definition)
+  const plainRoutes = plainRoutesOf(operations)
+  const common = {
+    routes: webRoutesOf(plainRoutes),
+    samples: samplesOf(definition, operations),
+    test: () => testInstance(newInstance(), plainRoutes),
+    [PLAIN_ROUTES]: plainRoutes,
+    [NEW_INSTANCE]: newInstance,
+  }
+  function newInstance(): MemoryMachine {
+    return Object.assign(instanceOf(definition, operations), common)
+  }
+  return newInstance()
+}
+
+function checkFields(definition: AnyDefinition): void {
+  const unknown = Object.keys(definition ?? {}).find(field => !FIELDS.includes(field))
+  if (unknown !== undefined) {
+    throw badDefinition(`${quote(unknown)} is unknown; the fields are ${FIELDS.join(', ')}`)
+  }
+  if (typeof definition?.state !== 'function') {
+    throw badDefinition('state must be a function, such as () => ({ count: 0 })')
+  }
+}
+
+function instanceOf(definition: AnyDefinition, operations: Operations): MemoryMachine {
+  const runCommand = runnerOf(operations, 'command')
+  const runQuery = runnerOf(operations, 'query')
+  const first = firstSnapshot(definition.state())
+  let stored = readSnapshot(first)
+  return {
+    name: definition.name,
+    apply: (command, context) => encodeResult(runCommand(stored.state, command, context)),
+    query: query => encodeResult(runQuery(stored.state, query)),
+    snapshot: () => snapshotOf(stored),
+    restore(snapshot) {
+      stored = withNewFields(readSnapshot(snapshot), readSnapshot(first))
+    },
+  }
+}
+
+function samplesOf({ samples = [] }: AnyDefinition, operations: Operations): Uint8Array[] {
+  return samples.map((sample, at) => {
+    const [name = '', args = {}] = Array.isArray(sample) ? sample : []
+    if (operations.get(name)?.kind === 'command') return encodeCall(name, args)
+    throw badDefinition(`samples[${at}] must be [the name of a command, its arguments]`)
+  })
+}

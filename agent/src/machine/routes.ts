@@ -1,0 +1,159 @@
+/** The HTTP routes of the short form. Whatever is wrong with a request is found before anything is proposed. */
+import type { FieldError } from '../shared/model/field-errors.ts'
+import type { Routes } from '../store/machine/plugin/api.ts'
+import type {
+  PlainRequest,
+  PlainResponse,
+  PlainRoutes,
+} from '../store/machine/plugin/plain-routes.ts'
+import { BadValue, quote } from './bad-value.ts'
+import type { Issue } from './definition.ts'
+import { encodeCall, type Operation, type Operations } from './operations.ts'
+
+const JSON_HEADERS = { 'Content-Type': 'application/json' }
+const TITLES = { 400: 'Bad Request', 404: 'Not Found', 405: 'Method Not Allowed' }
+const STORE_PARAMETERS = ['consistent', 'max_stale']
+const ERRORS_MAX = 20
+const ERROR_CHARS_MAX = 200
+
+const utf8 = new TextDecoder('utf-8', { fatal: true })
+
+interface Route {
+  readonly operation: Operation
+  readonly methods: readonly string[]
+}
+
+/** The arguments of a request are wrong. */
+class BadArguments extends Error {
+  readonly errors: readonly FieldError[] | undefined
+
+  constructor(detail: string, errors?: readonly FieldError[]) {
+    super(detail)
+    this.errors = errors
+  }
+}
+
+export function plainRoutesOf(operations: Operations): PlainRoutes {
+  const routes = new Map<string, Route>()
+  for (const operation of operations.values()) {
+    const isQuery = operation.kind === 'query'
+    routes.set(`/${operation.name}`, { operation, methods: isQuery ? ['GET', 'HEAD'] : ['POST'] })
+    if (isQuery) routes.set(`/${operation.name}/query`, { operation, methods: ['POST'] })
+  }
+  return async request => {
+    const route = routes.get(request.path)
+    if (route === undefined) return notFound(request, operations)
+    if (!route.methods.includes(request.method)) return wrongMethod(route)
+    const { operation } = route
+    try {
+      const args = request.method === 'POST' ? parseBody(request.body) : parseUrl(request.search)
+      const requested = encodeRequested(operation, args)
+      // A schema may add a time or a random value. So it runs here, once, and an Idempotency-Key belongs to its input.
+      const call = operation.schema ? await validated(operation, args) : requested
+      const result =
+        operation.kind === 'query' ? request.query(call) : request.propose(call, requested)
+      return { status: 200, headers: JSON_HEADERS, body: await result }
+    } catch (error) {
+      if (error instanceof BadArguments) return badRequest(request, error)
+      throw error
+    }
+  }
+}
+
+/** The same routes for the fetch API. The host answers the errors that they throw. */
+export function webRoutesOf(routes: PlainRoutes): Routes {
+  return host => ({
+    async fetch(request) {
+      const { pathname, search } = new URL(request.url)
+      const { status, headers, body } = await routes({
+        method: request.method,
+        path: pathname,
+        search,
+        body: new Uint8Array(await request.arrayBuffer()),
+        propose: (command, requested) => host.propose(request, command, requested),
+        query: query => host.query(request, query),
+      })
+      return new Response(body as string | Uint8Array<ArrayBuffer>, { status, headers })
+    },
+  })
+}
+
+function parseBody(body: Uint8Array): unknown {
+  if (body.length === 0) return {}
+  try {
+    return JSON.parse(utf8.decode(body))
+  } catch (error) {
+    throw new BadArguments(`the body is not valid JSON: ${(error as Error).message}`)
+  }
+}
+
+function parseUrl(search: string): Record<string, string> {
+  const args = new Map<string, string>()
+  for (const [name, value] of new URLSearchParams(search)) {
+    if (STORE_PARAMETERS.includes(name)) continue
+    if (args.has(name)) throw badFields([{ path: [name], message: 'is given more than once' }])
+    args.set(name, value)
+  }
+  return Object.fromEntries(args)
+}
+
+function encodeRequested({ name, schema }: Operation, args: unknown): Uint8Array {
+  // A function that destructures its arguments would throw.
+  if (args === null && !schema) throw new BadArguments('the arguments must not be null')
+  try {
+    return encodeCall(name, args)
+  } catch (error) {
+    throw error instanceof BadValue ? new BadArguments(error.message) : error
+  }
+}
+
+async function validated({ name, schema }: Operation, args: unknown): Promise<Uint8Array> {
+  const validation = await schema?.['~standard'].validate(args)
+  if (validation?.issues) throw badFields(validation.issues)
+  return encodeCall(name, validation?.value)
+}
+
+function badFields(issues: readonly Issue[]): BadArguments {
+  // arktype's lists are subclasses of Array, which `slice` and `map` would construct.
+  const errors = [...issues].slice(0, ERRORS_MAX).map(({ path = [], message }) => {
+    const keys = Array.from(path, step => String(typeof step === 'object' ? step.key : step))
+    const field = keys.join('.').slice(0, ERROR_CHARS_MAX)
+    return { field, message: message.slice(0, ERROR_CHARS_MAX) }
+  })
+  const lines = errors.map(({ field, message }) => `${field || 'the arguments'}: ${message}`)
+  return new BadArguments(lines.join('; '), errors)
+}
+
+function badRequest({ method, path }: PlainRequest, { message, errors }: BadArguments) {
+  if (method === 'POST') return problem(400, { code: 'BAD_BODY', detail: message, errors })
+  const detail = `${message}. A URL has only strings; send other values as JSON to POST ${path}/query`
+  return problem(400, { code: 'BAD_QUERY', detail, errors })
+}
+
+function notFound({ path }: PlainRequest, operations: Operations): PlainResponse {
+  const namesOf = (kind: Operation['kind']): string => {
+    const ofKind = [...operations.values()].filter(operation => operation.kind === kind)
+    return ofKind.map(({ name }) => name).join(', ') || 'none'
+  }
+  const names = `Commands: ${namesOf('command')}. Queries: ${namesOf('query')}`
+  const detail = `this state machine has no command or query ${quote(path.slice(1))}. ${names}`
+  return problem(404, { code: 'NOT_FOUND', detail })
+}
+
+function wrongMethod({ operation: { kind, name }, methods }: Route): PlainResponse {
+  const use = kind === 'command' ? `POST /${name}` : `GET /${name}, or POST /${name}/query`
+  const detail = `${name} is a ${kind}; use ${use}`
+  const response = problem(405, { code: 'METHOD_NOT_ALLOWED', detail })
+  return { ...response, headers: { ...response.headers, Allow: methods.join(', ') } }
+}
+
+/** As `problemReply` of the store, which a deployed bundle cannot import. */
+function problem(
+  status: keyof typeof TITLES,
+  fields: { code: string; detail: string; errors?: BadArguments['errors'] },
+): PlainResponse {
+  const title = TITLES[status]
+  const body = { type: 'about:blank', title, status, ...fields, leader: null, retryable: false }
+  const headers = { 'Content-Type': 'application/problem+json' }
+  return { status, headers, body: `${JSON.stringify(body)}\n` }
+}

@@ -1,0 +1,51 @@
+/** The state of the short form, and its snapshot: `{ fields, state }` in CBOR. */
+import { isPlainObject, kindOf } from './bad-value.ts'
+import { decode, setField } from './cbor/decode.ts'
+import { encode } from './cbor/encode.ts'
+import { badDefinition } from './operations.ts'
+
+export interface Stored {
+  /**
+   * The top-level fields that have got their initial value, from any version. Without this list, a field that a command has
+   * deleted would come back on the nodes that restore.
+   */
+  readonly fields: string[]
+  readonly state: object
+}
+
+export function snapshotOf({ fields, state }: Stored): Uint8Array {
+  return encode({ fields, state })
+}
+
+/** A snapshot, so that each instance gets its own copy, even of objects that the module keeps in constants. */
+export function firstSnapshot(state: unknown): Uint8Array {
+  if (typeof state !== 'object' || state === null) {
+    throw badDefinition(
+      `state must return an object, as in () => ({ count: 0 }), but returned ${kindOf(state)}`,
+    )
+  }
+  return snapshotOf({ fields: isPlainObject(state) ? Object.keys(state) : [], state })
+}
+
+export function readSnapshot(snapshot: Uint8Array): Stored {
+  const { fields, state } = decode(snapshot)
+  if (Array.isArray(fields) && typeof state === 'object' && state !== null) return { fields, state }
+  throw new Error('this snapshot was not written by defineMachine')
+}
+
+/** Adds the fields that are new in `initial`, behind the others. */
+export function withNewFields(stored: Stored, initial: Stored): Stored {
+  const { fields, state } = stored
+  if (!isPlainObject(state) || !isPlainObject(initial.state)) {
+    if (kindOf(state) === kindOf(initial.state)) return stored
+    throw new TypeError(
+      `the stored state is ${kindOf(state)}, but state() returns ${kindOf(initial.state)}`,
+    )
+  }
+  const known = new Set(fields)
+  for (const name of initial.fields.filter(each => !known.has(each))) {
+    fields.push(name)
+    if (!Object.hasOwn(state, name)) setField(state, name, initial.state[name])
+  }
+  return stored
+}
