@@ -174,6 +174,9 @@ const WITH_HOSTS = [
 /** features/contexts/contexts.test.ts previews these. */
 const WITH_HOME = ['context add', 'context set', 'context use', 'context remove']
 
+/** features/machines/commands.test.ts previews these. */
+const WITH_MODULES = ['machine deploy', 'machine remove']
+
 function filesIn(directory: string): string[] {
   return readdirSync(directory, { recursive: true, encoding: 'utf8' })
     .sort()
@@ -190,7 +193,12 @@ t.test('every command declares its effect, and each that writes has a case here'
   const writers = commands.filter(({ effect }) => effect === 'writes')
   t.strictSame(
     writers.map(({ path }) => path.replace('raft-nginx ', '')).sort(),
-    [...Object.keys({ ...WITH_AGENT, ...WITH_STAND_IN }), ...WITH_HOSTS, ...WITH_HOME].sort(),
+    [
+      ...Object.keys({ ...WITH_AGENT, ...WITH_STAND_IN }),
+      ...WITH_HOSTS,
+      ...WITH_HOME,
+      ...WITH_MODULES,
+    ].sort(),
   )
   for (const line of ['agent -c x', 'relay -c x', 'dev', 'companion']) {
     t.match(await run([...line.split(' '), '--preview']), { code: 2, stderr: 'has no --preview' })

@@ -5,6 +5,7 @@
 import { realpathSync, statSync } from 'node:fs'
 import { isBuiltin } from 'node:module'
 import { basename, dirname, join } from 'node:path'
+import { unescape as unescapeUrl } from 'node:querystring'
 import { gzipSync } from 'node:zlib'
 import type { BuildFailure, BuildOptions, BuildResult, Message, Metafile } from 'esbuild'
 import { firstLines } from '../../../../cli/changes.ts'
@@ -118,11 +119,13 @@ function requireSelfContained(metafile: Metafile): void {
     throw failure(`cannot import ${foreign.path}: install it with npm, and import it by its name`)
 }
 
-function bundleOf({ outputFiles }: Built): Bundle {
+function bundleOf({ outputFiles, metafile }: Built): Bundle {
   const textOf = (ending: string): string =>
     outputFiles.find(({ path }) => path.endsWith(ending))?.text ?? ''
   const map = JSON.parse(textOf('.map')) as { readonly sources: readonly string[] }
-  const sources = map.sources.map(source => sourcePath(source))
+  // Later versions of esbuild write them as URLs.
+  const paths = map.sources.map(url => (url in metafile.inputs ? url : unescapeUrl(url)))
+  const sources = paths.map(sourcePath)
   return { code: textOf('.mjs'), map: JSON.stringify({ ...map, sources }) }
 }
 
