@@ -10,6 +10,7 @@ import {
 import { withAutoReload } from '../agent/src/host/compiled-files.ts'
 import { bytesAsText } from '../agent/src/host/file-steps.ts'
 import { type Host, openHost } from '../agent/src/host/host.ts'
+import { withMachineConsent } from '../agent/src/host/machine-consent.ts'
 import { fingerprint } from '../agent/src/host/program.ts'
 import { DEFAULT_WAIT_MS, type SetUp, setUpHost } from '../agent/src/host/set-up.ts'
 import { type Outcome, summaryOf } from '../agent/src/host/steps.ts'
@@ -38,6 +39,8 @@ usage: install --config FILE [options]
                     as in raft-nginx nginx render --help
   --no-raise-limits on a new host, leave nginx's worker_connections and worker_rlimit_nofile as they are
   --structure       also run the companion, which turns keys into nginx configuration: agent/docs/topics/config-sync.md
+  --allow-machines, --no-allow-machines
+                    whether this host runs the modules of "raft-nginx machine deploy", which have no sandbox
   --wait SECONDS    how long to wait until the agent is ready, before saying why it is not (default: 30)
   --json            print only the result, as JSON
   --dry-run         only print what would be done
@@ -65,6 +68,8 @@ const OPTIONS = {
   'write-rate': { type: 'string' },
   'edge-reads': { type: 'string' },
   structure: { type: 'boolean' },
+  'allow-machines': { type: 'boolean' },
+  'no-allow-machines': { type: 'boolean' },
   'no-raise-limits': { type: 'boolean' },
   wait: { type: 'string' },
   json: { type: 'boolean', default: false },
@@ -100,7 +105,13 @@ function parse() {
   const { values } = parseLine({ options: OPTIONS })
   if (values.purge && !values.uninstall)
     throw new UsageError('--purge can only be used with --uninstall')
+  if (values['allow-machines'] && values['no-allow-machines'])
+    throw new UsageError('--allow-machines cannot be used with --no-allow-machines')
   return values
+}
+
+function consentOf(line: Line): boolean | undefined {
+  return line['no-allow-machines'] ? false : line['allow-machines']
 }
 
 async function install(host: Host, line: Line): Promise<Outcome> {
@@ -121,6 +132,7 @@ async function install(host: Host, line: Line): Promise<Outcome> {
       writeRate: line['write-rate'],
       edgeReads: line['edge-reads'],
       structure: line.structure,
+      allowMachines: consentOf(line),
       raiseLimits: line['no-raise-limits'] ? false : undefined,
     },
     copy: {
@@ -147,7 +159,13 @@ function sourceOf(host: Host, line: Line): Pick<SetUp, 'config' | 'files'> & { n
   // As with "init", a new host reloads by itself. One that was installed earlier keeps what it does.
   const isNew = !existsSync(installed)
   const config = isNew || RELOADS.test(bytesAsText(installed)) ? withAutoReload(text) : text
-  if (isNew || line['replace-config'] || isSameText(installed, config))
+  const agreed = withMachineConsent(config, { allowMachines: consentOf(line) })
+  if (
+    isNew ||
+    line['replace-config'] ||
+    isSameText(installed, config) ||
+    isSameText(installed, agreed)
+  )
     return { config, files: credentialFiles(given, parseConfig(host, config)) }
   return {
     notes: [

@@ -89,6 +89,11 @@ export function withSetUpOptions(command: Command): Command {
     )
     .option('--structure', 'only run the companion of config sync')
     .option('--no-structure', 'do not run the companion')
+    .option(
+      '--allow-machines',
+      'run the modules of "machine deploy": every administrator can then run code as the agent\'s user on this host',
+    )
+    .option('--no-allow-machines', 'do not run them (default on a new host)')
     .addOption(
       secondsOption(
         '--wait <seconds>',

@@ -45,6 +45,7 @@ import {
 } from './gateway.ts'
 import type { Host } from './host.ts'
 import { tunnelsStep } from './legacy/old-relay.ts'
+import { checkMachineConsent, withMachineConsent } from './machine-consent.ts'
 import { checkNginx, isAmong, testNginx, workerGroup } from './nginx.ts'
 import { limitSteps } from './nginx-limits.ts'
 import { firstOperatorSteps } from './operators.ts'
@@ -105,11 +106,16 @@ function failAfterStart(error: unknown): never {
  * @throws Error if a step fails or the agent exits; all changes have been undone then
  */
 export async function setUpHost(host: Host, request: SetUp): Promise<Outcome> {
-  const { config: text = readConfigText(host.places.config), waitMs = DEFAULT_WAIT_MS } = request
+  const { config: given = readConfigText(host.places.config), settings = {} } = request
+  const { waitMs = DEFAULT_WAIT_MS } = request
+  // An invalid file is reported before it is edited.
+  parseConfig(host, given)
+  const text = withMachineConsent(given, settings)
   const config = parseConfig(host, text)
+  checkMachineConsent(host, config, settings)
   return config.withoutNginx
     ? setUpWithoutNginx(host, config, { ...request, config: text, waitMs, failAfterStart })
-    : setUpGateway(host, request)
+    : setUpGateway(host, { ...request, config: text })
 }
 
 async function setUpGateway(host: Host, request: SetUp): Promise<Outcome> {
@@ -181,14 +187,18 @@ export async function refreshHost(
   if (!existsSync(host.places.config)) {
     const note = 'this host is not a node yet: run "raft-nginx init" or "raft-nginx join"'
     if (request.settings?.configSync) throw new Error(`${note} with --config-sync`)
+    if (request.settings?.allowMachines) throw new Error(`${note} with --allow-machines`)
     return outcomeOf([], [note])
   }
   // Installing the package must not take over an agent that the operator runs in another way.
-  if (host.installed === null && (request.settings?.listen ?? request.settings?.site) === undefined)
-    return outcomeOf(
-      [],
-      [`to run ${host.places.config} as a service: raft-nginx host refresh --listen 8100`],
+  const { listen, site, allowMachines } = request.settings ?? {}
+  if (host.installed === null && (listen ?? site) === undefined) {
+    const note = `to run ${host.places.config} as a service: raft-nginx host refresh --listen 8100`
+    if (allowMachines === undefined) return outcomeOf([], [note])
+    throw new Error(
+      `the agent is no service here: set "allow_machines" in its file, and restart it. Or, ${note}`,
     )
+  }
   // An upgrade must not bring back a node that the operator has turned off.
   const staysStopped = host.installed !== null && hasGateway(host) && host.systemd.isTurnedOff(UNIT)
   const setUp = { ...request, staysStopped }
@@ -201,7 +211,8 @@ export async function refreshHost(
 async function turnOnConfigSync(host: Host, request: SetUp, client?: Client): Promise<Outcome> {
   const text = readConfigText(host.places.config)
   const { structure, withoutNginx } = parseConfig(host, text)
-  const whole = { ...request, config: withConfigSync(text) }
+  const config = withMachineConsent(withConfigSync(text), request.settings ?? {})
+  const whole = { ...request, config }
   const settings = { ...request.settings, configSync: false, structure: false }
   const isOn = structure.enabled && currentSettings(host)?.structure
   if (client && !isOn) await checkNoStrayKeys(client, structure.prefix)

@@ -38,6 +38,8 @@ export type GivenSettings = {
   readonly raiseLimits?: boolean | undefined
   /** Implies `structure`, and includes the pushed files in nginx. */
   readonly configSync?: boolean | undefined
+  /** It is kept in agent.json. */
+  readonly allowMachines?: boolean | undefined
 }
 
 /** Later sources take precedence. Other fields than settings are dropped. */

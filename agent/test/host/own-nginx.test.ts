@@ -17,6 +17,7 @@ import t, { type Test } from 'tap'
 import { freePort, NGINX, Nginx, temporaryFolder } from '../../../njs/test/gateway/mock-cluster.ts'
 import type { Client } from '../../src/cli/client.ts'
 import { openHost } from '../../src/host/host.ts'
+import { withoutMachineConsent } from '../../src/host/machine-consent.ts'
 import { workerGroupIn } from '../../src/host/nginx.ts'
 import { withFormerLimits, withLimit } from '../../src/host/nginx-limits.ts'
 import { checkPortIsFree, isPrivate, parseListen } from '../../src/host/own-server.ts'
@@ -24,6 +25,7 @@ import { removeHost } from '../../src/host/removal.ts'
 import { refreshHost, setUpHost } from '../../src/host/set-up.ts'
 import type { GivenSettings } from '../../src/host/settings.ts'
 import { findJsModule } from '../../src/shared/nginx/nginx-binary.ts'
+import { splitOldSettings } from '../../src/store/features/backup/recovery/old-settings.ts'
 
 const nodes = [
   {
@@ -152,6 +154,30 @@ t.test('one option turns config sync on', async t => {
   t.equal((await refresh()).changed, false)
   await remove()
   t.strictSame(snapshot(folder), before)
+})
+
+t.test('one option allows state machines, and one forbids them again', async t => {
+  const { put, setUp, refresh, read } = await createHost(t)
+  const setting = () => JSON.parse(read('../raft-nginx/agent.json')).allow_machines
+  await t.rejects(refresh({ allowMachines: true }), /not a node yet.* --allow-machines/)
+  await setUp({})
+  t.equal(setting(), undefined)
+  t.match((await refresh({ allowMachines: true })).steps.join(), 'agent.json')
+  t.equal(setting(), true)
+  t.equal((await refresh({ allowMachines: true })).changed, false)
+  t.equal((await refresh()).changed, false, 'it stays on')
+  await refresh({ allowMachines: false })
+  t.equal(setting(), undefined, 'an older release can read the file again')
+  await setUp({ allowMachines: true })
+  t.equal(setting(), true, 'as with init and join')
+  put('etc/default/raft-nginx', 'RAFT_NGINX_ALLOW_MACHINES=true\n')
+  await t.rejects(refresh({ allowMachines: false }), /RAFT_NGINX_ALLOW_MACHINES in .* overrides/)
+})
+
+t.test('neither a voter nor a backup passes the consent on', async t => {
+  const settings = { allow_machines: true, repair: false }
+  t.strictSame(withoutMachineConsent(settings), { repair: false })
+  t.strictSame(splitOldSettings(settings).kept, { repair: false })
 })
 
 t.test('the companion starts only when no client can have written its keys', async t => {

@@ -39,8 +39,8 @@ export const EVERYDAY_OPTIONS: Readonly<Record<string, string>> = {
   'allow import': ADDRESS_IMPORT,
   'redirect import': '--host --status --source --format --check --skip-invalid',
   'cert add': '--email --agree-tos --dns --trial --directory',
-  init: '--name --address --secure --node --label --from --at --recovery-key',
-  join: '--address --node --label --replica --without-nginx',
+  init: '--name --address --secure --allow-machines --node --label --from --at --recovery-key',
+  join: '--address --allow-machines --node --label --replica --without-nginx',
 }
 
 export function markEveryday(program: Command): void {

@@ -19,6 +19,7 @@ import { hostOf, printOutcome } from '../../../../host/commands.ts'
 import { AUTO_RELOAD } from '../../../../host/compiled-files.ts'
 import { checkIsInUse } from '../../../../host/config-sync.ts'
 import type { Host } from '../../../../host/host.ts'
+import { withoutMachineConsent } from '../../../../host/machine-consent.ts'
 import { FailedAfterStart, setUpHost } from '../../../../host/set-up.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import { labelText } from '../../../../shared/model/rules/groups.ts'
@@ -131,7 +132,7 @@ async function enrol(host: Host, contact: EdgeContact, options: EdgeOptions): Pr
     nodes: [{ id: node, address: addressText(ownAddress), gateway }],
     tree: { key_file: KEY_FILE, ...feed, voters },
     ...AUTO_RELOAD,
-    ...welcome.settings,
+    ...withoutMachineConsent(welcome.settings),
   }
   const outcome = await setUpHost(host, {
     config: `${JSON.stringify(settings, null, 2)}\n`,

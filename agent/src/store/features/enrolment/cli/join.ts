@@ -14,6 +14,7 @@ import type { Context } from '../../../../cli/context.ts'
 import { hostOf } from '../../../../host/commands.ts'
 import { checkIsInUse } from '../../../../host/config-sync.ts'
 import type { Host } from '../../../../host/host.ts'
+import { withoutMachineConsent } from '../../../../host/machine-consent.ts'
 import { FailedAfterStart } from '../../../../host/set-up.ts'
 import { gatewayOptionIn } from '../../../../host/without-nginx.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
@@ -192,7 +193,7 @@ async function enrol(
     join: members.map(member => member.address),
     ...(voter ? {} : { voter }),
     ...(options.withoutNginx && { without_nginx: true }),
-    ...welcome.settings,
+    ...withoutMachineConsent(welcome.settings),
   }
   try {
     // The sites' TLS private keys are stored encrypted, and the key file holds the encryption keys. The voter has
