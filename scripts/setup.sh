@@ -244,7 +244,7 @@ ensure_build() {
 }
 
 # Programs that only the tests need, as PROGRAM:PACKAGE. Without one, its tests are skipped.
-TEST_TOOLS=(dpkg-shlibdeps:dpkg-dev lintian:lintian chromium:chromium pebble:pebble openssl:openssl promtool:prometheus
+TEST_TOOLS=(dpkg-shlibdeps:dpkg-dev lintian:lintian /usr/bin/esbuild:esbuild chromium:chromium pebble:pebble openssl:openssl promtool:prometheus
   curl:curl shellcheck:shellcheck uwsgi_python3:uwsgi-plugin-python3)
 # For the nginx of other Debian releases, and for simulated hosts, networks and disks. Only root can use these.
 ROOT_TEST_TOOLS=(debootstrap:debootstrap patchelf:patchelf ip:iproute2 mkfs.ext4:e2fsprogs)

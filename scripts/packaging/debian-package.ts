@@ -37,10 +37,16 @@ const NODE = `${PROGRAM}/bin/node`
 const DOCS = '/usr/share/doc/raft-nginx'
 const MAINTAINER = 'The raft-nginx authors <maintainers@raft-nginx.example>'
 /**
- * nginx and the agent verify backends, ACME and S3 against the roots in ca-certificates. nginx is only recommended, in
- * debian/control: a voter may do without it.
+ * nginx and the agent verify backends, ACME and S3 against the roots in ca-certificates. nginx is only recommended: a
+ * voter may do without it.
  */
 export const DEPENDS = ['ca-certificates', 'passwd']
+const RECOMMENDS = [
+  'nginx (>= 1.22)',
+  'libnginx-mod-http-js | nginx-module-njs',
+  'libnginx-mod-stream | nginx-module-njs',
+  'systemd',
+]
 /** Links in /usr/share/raft-nginx, where scripts/install puts the program: users' files name these paths. */
 const LINKS = {
   njs: 'build/njs',
@@ -66,9 +72,15 @@ export function buildDebianPackage(options: PackageOptions): { file: string; dep
     addDocuments(root, options)
     const node = includesNode ? [] : [nodeDependency()]
     const depends = [...DEPENDS, ...node, sharedLibraries(work, binaries)].join(', ')
-    addControlFiles(root, { Version: version, Architecture: architecture, Depends: depends })
-    const compression = isCompressed ? '-Zxz' : '-Znone'
-    output('dpkg-deb', ['--root-owner-group', compression, '--build', root, draft])
+    addControlFiles(root, {
+      Version: version,
+      Architecture: architecture,
+      Depends: depends,
+      Recommends: [...RECOMMENDS, ...(includesNode ? [] : ['esbuild (>= 0.17)'])].join(', '),
+    })
+    // At level 8, the window of xz spans the whole program.
+    const compression = isCompressed ? ['-Zxz', '-z8'] : ['-Znone']
+    output('dpkg-deb', ['--root-owner-group', ...compression, '--build', root, draft])
     renameSync(draft, file)
     return { file, depends }
   } finally {
@@ -82,7 +94,8 @@ function addProgram(root: string, { version, includesNode }: PackageOptions): st
     mkdirSync(join(root, dirname(path)), { recursive: true })
     symlinkSync(relative(dirname(path), target), join(root, path))
   }
-  copyProgram(join(root, PROGRAM), version)
+  // The small package takes both Node.js and esbuild from the distribution.
+  copyProgram(join(root, PROGRAM), version, { includesEsbuild: includesNode })
   if (includesNode) includeNode(join(root, NODE))
   else link(NODE, '/usr/bin/node')
   // Its first line would start whichever node is in the PATH.

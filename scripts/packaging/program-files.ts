@@ -1,6 +1,6 @@
 /** The files that the built program needs at run time: the same in the Debian package, the archive and the Docker image. */
 
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { chmodSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join, relative } from 'node:path'
 import { buildSync } from 'esbuild'
@@ -11,9 +11,18 @@ import { DRIVERS, licencesOf, packagesOfFiles } from './libraries.ts'
 /** Compiled into the driver of LevelDB. SQLite is in the public domain. */
 const LEVEL_LICENCES = { LevelDB: 'leveldb/leveldb-1.20/LICENSE', Snappy: 'snappy/snappy/COPYING' }
 
+/** `machine deploy` bundles with these. The binary has 11 MB. */
+const ESBUILD_SCRIPT = 'node_modules/esbuild/lib/main.js'
+const ESBUILD_BINARY = `node_modules/@esbuild/${process.platform}-${process.arch}/bin/esbuild`
+
 /** Copies the program to `target`, with the licences of all its parts in the file LICENSE. */
-export function copyProgram(target: string, version: string): void {
-  const modules = unbundledModules()
+export function copyProgram(
+  target: string,
+  version: string,
+  { includesEsbuild = true } = {},
+): void {
+  const esbuild = includesEsbuild ? [ESBUILD_SCRIPT, ESBUILD_BINARY] : []
+  const modules = [...driverModules(), ...honoModules(), ...esbuild]
   const packages = packagesOfFiles(modules)
   const files = [
     ...filesIn(PACKAGE_ROOT, 'agent/dist').filter(
@@ -27,6 +36,7 @@ export function copyProgram(target: string, version: string): void {
     ...compiledModules(),
   ]
   for (const file of files) putFile(join(target, file), read(file))
+  if (includesEsbuild) chmodSync(join(target, ESBUILD_BINARY), 0o755)
   const { name, type, exports } = JSON.parse(`${read('package.json')}`) as Record<string, unknown>
   putFile(join(target, 'package.json'), JSON.stringify({ name, version, type, exports }, null, 2))
   const level = Object.entries(LEVEL_LICENCES).map(
@@ -69,11 +79,18 @@ function read(file: string): Buffer {
   return readFileSync(join(PACKAGE_ROOT, file))
 }
 
-/** Every JavaScript file that the drivers load, and the example state machines, which import hono. */
-function unbundledModules(): string[] {
+/** hono's ES modules, for the example state machines and for `machine deploy`. */
+function honoModules(): string[] {
+  return filesIn(PACKAGE_ROOT, 'node_modules/hono/dist').filter(
+    file => file.endsWith('.js') && !file.includes('/dist/cjs/'),
+  )
+}
+
+/** Every JavaScript file that the drivers load. */
+function driverModules(): string[] {
   const { metafile } = buildSync({
     absWorkingDir: PACKAGE_ROOT,
-    entryPoints: [...DRIVERS, 'hono'],
+    entryPoints: [...DRIVERS],
     bundle: true,
     platform: 'node',
     preserveSymlinks: true,

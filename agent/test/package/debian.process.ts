@@ -9,7 +9,7 @@ import { putFile } from '../../../scripts/packaging/program-files.ts'
 import { UNITS } from '../../src/store/config/installation-paths.ts'
 import { temporaryDirectory } from '../cluster/harness.ts'
 import { buildPackage, NO_DEBIAN_TOOLS } from './build.ts'
-import { tryInstalledProgram } from './installed-program.ts'
+import { tryBundling, tryInstalledProgram } from './installed-program.ts'
 
 const timeout = 300_000
 t.setTimeout(timeout)
@@ -60,7 +60,7 @@ t.test('the Debian package', { skip: NO_DEBIAN_TOOLS, timeout }, async t => {
   t.ok(statSync(file).size < 5e6, 'has a few MB')
   t.match(
     await run('dpkg-deb', ['--field', file, 'Depends', 'Recommends']),
-    /^Depends: ca-certificates, passwd, nodejs.*libc6.*\nRecommends: nginx.*libnginx-mod-http-js/,
+    /^Depends: ca-certificates, passwd, nodejs.*libc6.*\nRecommends: nginx.*libnginx-mod-http-js.*, esbuild/,
   )
   t.strictSame(
     readdirSync(root)
@@ -107,6 +107,8 @@ t.test('the Debian package', { skip: NO_DEBIAN_TOOLS, timeout }, async t => {
   }
 
   await tryInstalledProgram(t, join(root, 'usr/lib/raft-nginx'))
+  if (existsSync('/usr/bin/esbuild')) await tryBundling(t, join(root, 'usr/lib/raft-nginx'))
+  else await t.rejects(tryBundling(t, join(root, 'usr/lib/raft-nginx')), /apt install esbuild/)
 
   await t.test('an upgrade from 1.1.0 keeps the units', t => upgradeKeepsUnits(t, file))
 
@@ -114,4 +116,11 @@ t.test('the Debian package', { skip: NO_DEBIAN_TOOLS, timeout }, async t => {
   await t.test('lintian finds no error', { skip, timeout }, async t => {
     t.notMatch(await run('lintian', ['--fail-on', 'none', file]), /^E: /m)
   })
+})
+
+t.test('the files of the other packages include esbuild', async t => {
+  const root = join(temporaryDirectory(t), 'program')
+  await buildPackage(root, '--tree', root)
+  t.ok(existsSync(join(root, 'node_modules/esbuild')))
+  await tryBundling(t, root)
 })

@@ -4,12 +4,50 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { gunzipSync } from 'node:zlib'
 import type { Test } from 'tap'
 import { DEFAULT_SHAPE } from '../../../scripts/lib/layout.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { run } from '../../../scripts/net/tools.ts'
+import { speaker } from '../cli/harness.ts'
 import { Client } from '../cluster/client.ts'
 import { freeBasePort, temporaryDirectory } from '../cluster/harness.ts'
+
+const MODULE = `import { cors } from 'hono/cors'
+import { streamSSE } from 'hono/streaming'
+import { defineMachine } from 'raft-nginx/machine'
+export default defineMachine({
+  name: 'seats',
+  state: () => ({ taken: new Set<string>() }),
+  commands: { reserve: ({ taken }) => taken.add(cors.name).add(streamSSE.name).size },
+  queries: {},
+})
+`
+
+/** Writes a module that imports what needs no installation. */
+function moduleFile(t: Test): string {
+  const file = join(temporaryDirectory(t), 'seats.ts')
+  writeFileSync(file, MODULE)
+  return file
+}
+
+/** Runs `machine deploy` up to its request. @param root as for `tryInstalledProgram` */
+export async function tryBundling(t: Test, root: string): Promise<void> {
+  const reply = JSON.stringify({ name: 'seats', version: 1, isChanged: true, warnings: [] })
+  const { name, seen } = await speaker(t, (_seen, answer) => answer(200, reply))
+  const file = moduleFile(t)
+  const program = join(root, 'agent/dist/cli/raft-nginx.js')
+  await run(process.execPath, [program, '-e', name, 'machine', 'deploy', file, '--preview'])
+  const { bundle } = JSON.parse(seen.at(-1)?.body ?? '')
+  const { code, map } = JSON.parse(gunzipSync(Buffer.from(bundle, 'base64')).toString())
+  writeFileSync(`${file}.mjs`, code)
+  t.ok((await import(`${file}.mjs`)).default, 'the bundle loads by itself')
+  const sources: string[] = JSON.parse(map).sources
+  t.strictSame(
+    sources.filter(source => !source.startsWith('node_modules/')),
+    ['seats.ts'],
+  )
+}
 
 /** @param root the folder of its package.json, outside of this checkout */
 export async function tryInstalledProgram(t: Test, root: string): Promise<void> {
