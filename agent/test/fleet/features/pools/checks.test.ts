@@ -278,7 +278,7 @@ t.test('the default check of PHP or uWSGI on this host finds a dead or hung one'
     t.equal(await detailOf(address), wanted, address)
   }
 
-  await becomes(`127.0.0.1:${port}`, 'listening')
+  t.equal(await detailOf(`127.0.0.1:${port}`), 'listening', 'no connection waits')
   t.equal(await detailOf(`unix:${folder}/link.sock`), 'listening', 'through a link')
   t.equal(await detailOf(`unix:${folder}/dead/app.sock`), 'connection refused', 'a namesake lives')
   for (const server of [{ path }, { host: '127.0.0.1', port }]) {

@@ -11,7 +11,10 @@ import { endpointIn, listeningRows } from '../../../../shared/os/socket-tables.t
 import { parseHostPort } from '../../../../shared/os/sockets.ts'
 import { isLocal, socketPathOf } from '../addresses.ts'
 
-/** A table is read at most this often, however many backends are checked. */
+/**
+ * A table is read at most this often, however many backends are checked. So a backend may be missing
+ * in its first second, and then gets a connection.
+ */
 const FRESH_MS = 1_000
 /**
  * Matches the lines of /proc/net/unix for a listening socket and for a connection that waits to be
@@ -20,49 +23,55 @@ const FRESH_MS = 1_000
 const LISTENING = /^\S+ \S+ \S+ 00010000 \S+ \S+ +\d+ (.+)$/gm
 const WAITING = /^\S+ \S+ \S+ 00000000 \S+ 02 +\d+ (.+)$/gm
 
-const unixSockets = cached(async () => {
+export class Listeners {
+  readonly #unixSockets = cached(readUnixSockets)
+  readonly #tcpListeners = cached(readTcpListeners)
+
+  /** Whether a unix socket listens whose name, even a relative one, fits the path. */
+  async mayBeListening(path: string): Promise<boolean> {
+    return [...(await this.#unixSockets()).listening].some(name =>
+      name.startsWith('/') ? name === path : path.endsWith(join('/', name)),
+    )
+  }
+
+  /**
+   * Whether the backend certainly listens, and no connection waits to be accepted. If one does, the
+   * backend may hang, and only connecting shows whether its queue is full.
+   * @param realPath resolves the links in the path of a unix socket
+   */
+  async isAccepting(
+    address: string,
+    realPath: (path: string) => Promise<string>,
+  ): Promise<boolean> {
+    const path = socketPathOf(address)
+    if (path !== null) {
+      const { listening, waiting } = await this.#unixSockets()
+      const name = listening.has(path) ? path : await realPath(path)
+      return listening.has(name) && !waiting.has(name)
+    }
+
+    const backend = parseHostPort(address)
+    if (backend === null || !isLocal(address)) return false
+    const hosts = [backend.host, '::', ...(backend.host.includes(':') ? [] : ['0.0.0.0'])]
+    const matching = this.#tcpListeners().filter(
+      each => each.port === backend.port && hosts.includes(each.address),
+    )
+    return matching.length > 0 && matching.every(({ isIdle }) => isIdle)
+  }
+}
+
+async function readUnixSockets(): Promise<{ listening: Set<string>; waiting: Set<string> }> {
   const table = await readFile('/proc/net/unix', 'utf8').catch(() => '')
   const names = (line: RegExp) => new Set(Array.from(table.matchAll(line), ([, name = '']) => name))
   return { listening: names(LISTENING), waiting: names(WAITING) }
-})
-/** For a listening socket, `rx_queue` is the number of connections that wait to be accepted. */
-const tcpListeners = cached(() =>
-  ['tcp', 'tcp6'].flatMap(listeningRows).map(([, local = '', , , queues = '']) => ({
-    ...endpointIn(local),
-    isIdle: queues.endsWith(':00000000'),
-  })),
-)
-
-/** Whether a unix socket listens whose name, even a relative one, fits the path. */
-export async function mayBeListening(path: string): Promise<boolean> {
-  return [...(await unixSockets()).listening].some(name =>
-    name.startsWith('/') ? name === path : path.endsWith(join('/', name)),
-  )
 }
 
-/**
- * Whether the backend certainly listens, and no connection waits to be accepted. If one does, the
- * backend may hang, and only connecting shows whether its queue is full.
- * @param realPath resolves the links in the path of a unix socket
- */
-export async function isAccepting(
-  address: string,
-  realPath: (path: string) => Promise<string>,
-): Promise<boolean> {
-  const path = socketPathOf(address)
-  if (path !== null) {
-    const { listening, waiting } = await unixSockets()
-    const name = listening.has(path) ? path : await realPath(path)
-    return listening.has(name) && !waiting.has(name)
-  }
-
-  const backend = parseHostPort(address)
-  if (backend === null || !isLocal(address)) return false
-  const hosts = [backend.host, '::', ...(backend.host.includes(':') ? [] : ['0.0.0.0'])]
-  const matching = tcpListeners().filter(
-    each => each.port === backend.port && hosts.includes(each.address),
-  )
-  return matching.length > 0 && matching.every(({ isIdle }) => isIdle)
+/** For a listening socket, `rx_queue` is the number of connections that wait to be accepted. */
+function readTcpListeners(): { address: string; port: number; isIdle: boolean }[] {
+  return ['tcp', 'tcp6'].flatMap(listeningRows).map(([, local = '', , , queues = '']) => ({
+    ...endpointIn(local),
+    isIdle: queues.endsWith(':00000000'),
+  }))
 }
 
 function cached<Table>(read: () => Table): () => Table {

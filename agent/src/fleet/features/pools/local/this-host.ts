@@ -19,7 +19,7 @@ import { socketPathOf } from '../addresses.ts'
 import { rootToResolve } from '../cgi-check.ts'
 import { type ProbeResult, probe, type RunProbe, statusOf, USER_AGENT } from '../probe.ts'
 import type { SiteCheck } from '../schema.ts'
-import { isAccepting, mayBeListening } from './listeners.ts'
+import { Listeners } from './listeners.ts'
 
 /**
  * The state of a site's directory. `filled` means that it has files, or that the agent may not list
@@ -40,6 +40,7 @@ const HIDDEN_FROM_AGENT = /^\/(?:home|root|run\/user|tmp|var\/tmp)\//
 export class ThisHost {
   readonly #fillSocket: string | null
   readonly #roots: readonly string[]
+  readonly #listeners = new Listeners()
   /** The lookups of `#realPath` that are running. */
   readonly #resolving = new Map<string, Promise<string>>()
 
@@ -56,8 +57,8 @@ export class ThisHost {
   }
 
   async #probeCgi(address: string, check: SiteCheck, name: string): Promise<ProbeResult> {
-    if (check.isPassive && (await isAccepting(address, path => this.#realPath(path))))
-      return LISTENING
+    const realPath = (path: string): Promise<string> => this.#realPath(path)
+    if (check.isPassive && (await this.#listeners.isAccepting(address, realPath))) return LISTENING
     return probe(address, await this.#withRealRoot(check), name)
   }
 
@@ -80,7 +81,8 @@ export class ThisHost {
     // request. So the kernel's list of listening sockets is searched first, and nginx is asked only
     // if the socket is not in that list.
     const listens =
-      (await mayBeListening(path)) || (await this.#connectByNginx(path).catch(() => null))
+      (await this.#listeners.mayBeListening(path)) ||
+      (await this.#connectByNginx(path).catch(() => null))
     if (listens === false) return { passed: false, detail: 'connection refused' }
 
     // A listening socket passes a TCP check. The result of an HTTP check stays unknown.
