@@ -12,6 +12,7 @@
  * Each part of the site yields *findings*. The site has the state of its worst finding. A backend's
  * `state` is what the operator has set: `up`, `drain` or `down`.
  */
+import { groupBy } from '../../../shared/lib/group-by.ts'
 import { countNodes, namesText } from '../../../shared/model/gateways/progress-text.ts'
 import { isReason } from '../../../shared/model/gateways/reasons.ts'
 import { leavesPartUnserved, type Obstacle } from '../gateways/progress.ts'
@@ -188,9 +189,7 @@ function isExplainedByPool({ pools }: SiteFacts, fault: GatewayFault): boolean {
 
 /** Gateways with the same problem share a line. It names all members, but only a few edges. */
 function faultLines(site: string, faults: readonly GatewayFault[]): string[] {
-  const byProblem = new Map<string, GatewayFault[]>()
-  for (const fault of faults)
-    byProblem.set(fault.problem, [...(byProblem.get(fault.problem) ?? []), fault])
+  const byProblem = groupBy(faults, ({ problem }) => problem)
   const listedMax = (some: readonly GatewayFault[]): number =>
     some.filter(({ isOfEdges }) => !isOfEdges).length + EDGES_LISTED
 
