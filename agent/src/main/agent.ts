@@ -8,6 +8,7 @@ import { notedFilePath } from '../shared/os/sockets.ts'
 import { runAsAgent } from '../shared/os/user-code.ts'
 import { accessOptionsOf } from '../store/boundary/access-options.ts'
 import { FleetChild } from '../store/boundary/fleet-child.ts'
+import { STOP_TIMEOUT_MS } from '../store/boundary/stop-timeout.ts'
 import type { Config } from '../store/config/config.ts'
 import { isEdge } from '../store/config/tree.ts'
 import { operatorCertificateSource } from '../store/features/enrolment/feature.ts'
@@ -30,9 +31,6 @@ import { memoryReadsStateOf, storeOffersOf } from './store-offers.ts'
 
 /** Requests that are unanswered this long after the signal are given up. */
 const FINISH_TIMEOUT_MS = 1_400
-
-/** The process exits after this time even if stopping hangs. */
-const STOP_TIMEOUT_MS = 1_800
 
 /** So that `/status` is complete from the first response on. A fleet that takes longer does not keep the store from serving. */
 const FLEET_START_MS = 3_000

@@ -16,6 +16,7 @@ import type { FleetEnd, FleetSettings, StoreEnd } from './protocol.ts'
 import { RemoteStore } from './remote-store.ts'
 import { Reporter } from './reporter.ts'
 import { RequestServer } from './serve-requests.ts'
+import { STOP_TIMEOUT_MS } from './stop-timeout.ts'
 import { CopyOfStore } from './store-copy.ts'
 
 /** The fleet's features, once they have started. */
@@ -37,7 +38,8 @@ interface Running {
   readonly reporter: Reporter
 }
 
-const AGENT_STOPS_MS = 2_000
+/** With a margin, because the agent may handle its signal later than this process. */
+const AGENT_STOPS_MS = STOP_TIMEOUT_MS + 200
 
 export class FleetProcess {
   readonly #program: FleetProgram
