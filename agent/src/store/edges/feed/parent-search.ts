@@ -97,7 +97,8 @@ export class ParentSearch {
     this.#onlyLeaderSince = isOnlyLeader ? (this.#onlyLeaderSince ?? now) : null
     if (followers.length > 0) return this.#end(round, followers)
     if (this.#onlyLeaderSince === null) return this.#end(round, this.#lastResorts(round, current))
-    return this.#end(round, now - this.#onlyLeaderSince >= LAST_RESORT_MS ? fresh : [])
+    const hasWaited = now - this.#onlyLeaderSince >= LAST_RESORT_MS
+    return this.#end(round, hasWaited ? fresh : this.#suspectFollowers(round))
   }
 
   /**
@@ -147,6 +148,7 @@ export class ParentSearch {
   /** The host has fed this edge well. */
   forgive(host: TreeHost): void {
     Object.assign(this.#keptNote(host), NO_PENALTIES)
+    this.#onlyLeaderSince = null
   }
 
   async #dialInWaves(round: Round, current: Current | null): Promise<void> {
@@ -186,6 +188,16 @@ export class ParentSearch {
     this.#labels.clear()
     for (const offer of round.offers) if (offer !== best) offer.decline()
     return best
+  }
+
+  /**
+   * Voters that say that they are fresh. A restart at a bad moment is enough to make one suspect, and while voters restart in turn
+   * it may be the only follower. If it fails again, the wait for the leader has run meanwhile.
+   */
+  #suspectFollowers({ offers }: Round): Offer[] {
+    return offers.filter(
+      ({ host, advert }) => advert.isFresh && advert.stance !== 'leader' && this.#isVoter(host),
+    )
   }
 
   /** Hosts that are suspect or cut off themselves, but have more of the log, or link this edge to its neighbours. */
@@ -262,6 +274,10 @@ export class ParentSearch {
     return advert.isFresh && this.#noteOf(host).suspect.until <= this.#options.clock.now()
   }
 
+  #isVoter(host: TreeHost): boolean {
+    return this.#options.voters().some(({ name }) => name === host.name)
+  }
+
   #isWelcoming(offer: Offer): boolean {
     return offer.advert.stance === 'open' && this.#isFresh(offer)
   }
@@ -299,9 +315,9 @@ export class ParentSearch {
   }
 
   #estimate(host: TreeHost, unmeasuredMs: number): number {
-    const isVoter = this.#options.voters().some(({ name }) => name === host.name)
+    const depth = this.#isVoter(host) ? 1 : 2
     const { roundTripMs = unmeasuredMs } = this.#noteOf(host)
-    const prospect = { depth: isVoter ? 1 : 2, sharedLabels: this.#shared(host), roundTripMs }
+    const prospect = { depth, sharedLabels: this.#shared(host), roundTripMs }
     return this.#cost({ ...prospect, stance: 'open', children: 0 })
   }
 

@@ -61,6 +61,25 @@ t.test('an edge without the core logs why once for each host, not for each searc
   t.ok(world.warnings.length <= 5, world.warnings.join('\n'))
 })
 
+for (const afterMs of [1_000, 8_000]) {
+  t.test(`an edge keeps a parent while each parent restarts after ${afterMs} ms`, async t => {
+    const world = new World(1)
+    const [edge] = world.addEdges(1) as [Edge]
+    world.write(2)
+    await world.settle(3_000)
+    const parent = () => world.core.voters.find(({ host }) => host.name === parentsOf([edge])[0])
+    for (let restart = 1; restart <= 3; restart++) {
+      await world.run(afterMs)
+      const stopped = parent() as Voter
+      world.killVoter(stopped)
+      const hasMoved = await world.run(5_000, () => (parent() ?? stopped) !== stopped)
+      t.ok(hasMoved, `restart ${restart}: sooner than a write at the edge gives up`)
+      t.not(parent(), world.core.leader, 'the leader is spared')
+      world.startVoter(stopped)
+    }
+  })
+}
+
 t.test('edges that lag for lack of CPU time keep their parents, and catch up', async t => {
   const { lagMs, caughtUpMs, ...moves } = await starve(sized(10, 300), 0.7, 60)
   t.ok(lagMs > 30_000, `they lag by ${lagMs} ms`)
