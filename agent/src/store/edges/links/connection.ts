@@ -6,7 +6,7 @@
  *     opens the stream `requests`       ─►
  *                                       ◄─      signal `welcome`, or `close` with the reason
  *     …                                 ◄─►     other streams, requests and notices
- *     signal `close`, from either end           the streams are retired, and have a second to finish
+ *     signal `close`, from either end           the streams are retired, and have a second to finish; longer after a move
  */
 import type { Duplex } from 'node:stream'
 import type { Logger } from '../../../shared/lib/logger.ts'
@@ -24,6 +24,9 @@ const QUIET_SECONDS = 2
 const WELCOME_MS = 5_000
 /** Time for the streams of a closed connection to finish. */
 const LINGER_MS = 1_000
+/** The same if an edge only changes its parent. Nothing has failed, so a write gets the time that a gateway waits for it. */
+const MOVE_LINGER_MS = 20_000
+const MOVES: ReadonlySet<string> = new Set(['moved', 'leader'])
 /** Time for the reason to reach the other end. */
 const FAREWELL_MS = 2_000
 const REASON_LENGTH_MAX = 300
@@ -182,16 +185,26 @@ export class Connection {
     this.#closed(reason)
   }
 
+  /** If it was closed for a move, its streams get no more time from now than after any other reason. */
+  hurry(): void {
+    if (this.#reason !== null && MOVES.has(this.#reason.code)) this.#endAfter(LINGER_MS)
+  }
+
   #closed(reason: CloseReason): void {
     if (this.#reason === null) {
       this.#reason = reason
       for (const listener of this.#closeListeners.splice(0)) listener(reason)
-      this.#cancelTimeout()
-      this.#cancelTimeout = this.#options.clock.after(LINGER_MS, () => this.#end())
+      this.#endAfter(MOVES.has(reason.code) ? MOVE_LINGER_MS : LINGER_MS)
       for (const stream of [...this.#streams]) stream.retire()
     }
     if (URGENT.has(reason.code)) this.#end()
     else this.#endIfDone()
+  }
+
+  #endAfter(ms: number): void {
+    if (this.#isEnding) return
+    this.#cancelTimeout()
+    this.#cancelTimeout = this.#options.clock.after(ms, () => this.#end())
   }
 
   /** A request may cross the signal, and its sender could not tell whether it was served. So the end that was told ends it. */

@@ -189,6 +189,7 @@ export class Links implements FeedLinks {
 
   #stop(connection: Connection): void {
     connection.close({ code: 'stopping', message: `${this.#options.name} is stopping` })
+    connection.hurry()
   }
 
   #track(connection: Connection): Connection {

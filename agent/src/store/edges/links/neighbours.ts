@@ -52,6 +52,8 @@ export class Neighbours {
   /** by name, oldest first; also those of edges that only try this host */
   readonly #accepted = new Map<string, Connection[]>()
   readonly #children = new Map<string, Child>()
+  /** by name, the link that was closed last, until it is gone */
+  readonly #leaving = new Map<string, Connection>()
   #parent: Connection | null = null
   #server: Server | null = null
 
@@ -188,8 +190,19 @@ export class Neighbours {
       if (rest.length > 0) this.#accepted.set(peer, rest)
       else this.#accepted.delete(peer)
       if (this.#children.get(peer)?.connection === connection) this.#children.delete(peer)
+      this.#noteLeaving(connection)
     })
     if (links.length > LINKS_PER_EDGE) links[0]?.close(replacementOf(peer))
+  }
+
+  /** Only one link of an edge gets the time for a move, or an edge could keep any number of them. */
+  #noteLeaving(connection: Connection): void {
+    const { peer } = connection
+    this.#leaving.get(peer)?.hurry()
+    this.#leaving.set(peer, connection)
+    void connection.gone.then(() => {
+      if (this.#leaving.get(peer) === connection) this.#leaving.delete(peer)
+    })
   }
 
   #listenToChild(child: Child): void {

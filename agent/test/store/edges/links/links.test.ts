@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import type { Duplex } from 'node:stream'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from 'node:tls'
 import t from 'tap'
 import { until } from '../../../../../scripts/lib/until.ts'
@@ -10,6 +11,8 @@ import { asLogIndex } from '../../../../src/store/raft/types.ts'
 import { ask, type End, endOf, type Host, Hosts, hang } from './hosts.ts'
 
 const LONG_MS = 20_000
+/** Longer than a host that stops waits for a request. */
+const SLOW_WRITE_MS = 1_500
 const texts = ({ messages }: End) => messages.map(each => Buffer.from(each).toString())
 
 function colours(host: Host, own: () => string | Promise<string>) {
@@ -204,4 +207,47 @@ t.test('a feeder that stops lets the requests in tunnels finish', async t => {
   stream.destroy()
   await closed
   await until('the child knows why', () => uplinkOfA.reason?.code === 'stopping')
+})
+
+/** Half of a request to `v2` is on its way when the link of the edge to its former parent `v1` is closed. */
+async function moveDuringRequest(hosts: Hosts, closer: 'child' | 'parent', code: string) {
+  const v1 = await hosts.add('voter', 'v1')
+  const v2 = await hosts.add('voter', 'v2')
+  const edge = await hosts.add('leaf', 'a')
+  const former = await hang(edge, v1)
+  const stream = await new Promise<Duplex | null>(resolve => edge.links.openStream('v2', resolve))
+  if (stream === null) throw new Error('no stream')
+  stream.write('POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n1')
+  await hang(edge, v2)
+  const { link } = closer === 'child' ? former : (v1.children.get('a') as End)
+  link.close({ code, message: '' })
+  return { v1, edge, stream }
+}
+
+for (const [closer, code] of [
+  ['child', 'moved'],
+  ['parent', 'moved'],
+  ['parent', 'leader'],
+] as const) {
+  t.test(`a slow write survives a link that the ${closer} closes as "${code}"`, async t => {
+    const { stream } = await moveDuringRequest(new Hosts(t), closer, code)
+    await sleep(SLOW_WRITE_MS)
+    t.notOk(stream.destroyed)
+    stream.write('2')
+    t.match(String(await once(stream, 'data')), /edge a to v2: 12/)
+    stream.destroy()
+  })
+}
+
+t.test('a host that stops does not wait for the requests of a move', async t => {
+  const { v1 } = await moveDuringRequest(new Hosts(t), 'parent', 'moved')
+  const closed = v1.links.close().then(() => 'closed')
+  t.equal(await Promise.race([closed, sleep(LONG_MS / 2, 'open', { ref: false })]), 'closed')
+})
+
+t.test('a parent waits for only one link of an edge that moves again and again', async t => {
+  const { v1, edge, stream } = await moveDuringRequest(new Hosts(t), 'child', 'moved')
+  const again = await hang(edge, v1)
+  again.link.close({ code: 'moved', message: '' })
+  await until('the first link is gone', () => stream.destroyed, LONG_MS / 2)
 })
