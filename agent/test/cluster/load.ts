@@ -6,6 +6,11 @@ import { type Answer, Client } from './client.ts'
 /** Pause after a rejected write. Immediate repetitions would slow down an election. */
 const PAUSE_MS = 20
 
+export interface FailedWrite extends Pick<Answer, 'status' | 'body' | 'ms'> {
+  /** as `Date.now()`, for comparison with the logs */
+  readonly sentAt: number
+}
+
 export interface Load {
   /** key and value of each write that was answered with 200 */
   readonly acknowledged: ReadonlyMap<string, string>
@@ -13,6 +18,8 @@ export interface Load {
   readonly refused: ReadonlySet<string>
   /** number of answers by status; 0 means no response */
   readonly statuses: ReadonlyMap<number, number>
+  /** the writes that were not answered with 200 */
+  readonly failures: readonly FailedWrite[]
   /** time of the first 200 answer to a write that was sent after `since`, or null */
   firstAcknowledgedAfter(since: number): number | null
   stop(): Promise<void>
@@ -28,16 +35,18 @@ export function startLoad({ urls, writersPerUrl, prefix }: LoadOptions): Load {
   const acknowledged = new Map<string, string>()
   const refused = new Set<string>()
   const statuses = new Map<number, number>()
+  const failures: FailedWrite[] = []
   const times: { readonly begun: number; readonly answered: number }[] = []
   const state = { stopped: false }
 
-  const note = (key: string, value: string, answer: Answer) => {
+  const note = (key: string, value: string, { status, body, ms }: Answer) => {
     const now = performance.now()
-    statuses.set(answer.status, (statuses.get(answer.status) ?? 0) + 1)
-    if (answer.status === 200) {
+    statuses.set(status, (statuses.get(status) ?? 0) + 1)
+    if (status === 503) refused.add(key)
+    if (status === 200) {
       acknowledged.set(key, value)
-      times.push({ begun: now - answer.ms, answered: now })
-    } else if (answer.status === 503) refused.add(key)
+      times.push({ begun: now - ms, answered: now })
+    } else failures.push({ status, body, ms, sentAt: Date.now() - ms })
   }
   const writer = async (url: string, name: string) => {
     const client = new Client(url)
@@ -57,6 +66,7 @@ export function startLoad({ urls, writersPerUrl, prefix }: LoadOptions): Load {
     acknowledged,
     refused,
     statuses,
+    failures,
     firstAcknowledgedAfter: since => {
       const after = times.filter(({ begun }) => begun >= since)
       return after.length === 0 ? null : Math.min(...after.map(({ answered }) => answered))

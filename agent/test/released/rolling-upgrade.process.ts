@@ -28,7 +28,7 @@ import { VERSION } from '../../src/shared/os/package-files.ts'
 import { FEATURE_LEVEL } from '../../src/store/raft/configuration.ts'
 import { run } from '../cli/harness.ts'
 import { CALM, startCluster, type TestCluster } from '../cluster/harness.ts'
-import { type Load, statusesText } from '../cluster/load.ts'
+import { type FailedWrite, statusesText } from '../cluster/load.ts'
 import { succeed } from '../fleet/features/certificates/sites.ts'
 import { Served, startServers } from '../fleet/features/sites/served.ts'
 import { withoutMemory } from '../nginx-program.ts'
@@ -52,6 +52,8 @@ const MIXED_MS = sized(0, 5_000)
 const WRITERS = sized(1, 4)
 /** How long requests to the store of an edge wait for its agent: agent/docs/topics/edges.md. */
 const EDGE_WAIT_MS = 7_000
+const EVENT_LINES = /^\{.*"msg":"(?:stop|serving|role|handed|following|lost|this edge).*\}$/gm
+const EVENTS_BEFORE_MS = 3_000
 const NOBODY = 65_534
 const COMPARED_METRICS = /_(?:tree|fleet)_|_(?:site|pool|server)_(?:requests|response|\w+_bytes)_/
 
@@ -181,8 +183,16 @@ async function metricsOf({ gateways }: Fleet): Promise<Facts> {
   return found
 }
 
-function failedCount({ statuses }: Load): number {
-  return [...statuses].reduce((sum, [status, count]) => (status === 200 ? sum : sum + count), 0)
+/** Says when a write has failed and why, with what the agents have logged meanwhile about stops, leaders and parents. */
+function explain({ gateways }: Fleet, { sentAt, ms, status, body }: FailedWrite): string {
+  const events = gateways
+    .flatMap(({ node }) => readFileSync(node.agentLog, 'utf8').match(EVENT_LINES) ?? [])
+    .map(line => JSON.parse(line) as { time: number })
+    .filter(({ time }) => time >= sentAt - EVENTS_BEFORE_MS && time <= sentAt + ms)
+    .sort((a, b) => a.time - b.time)
+    .map(({ time, ...event }) => `at ${Math.round(time - sentAt)} ms: ${JSON.stringify(event)}`)
+  const when = `${new Date(sentAt).toISOString()} + ${Math.round(ms)} ms`
+  return [`${when}: ${status} ${body.trim()}`, ...events].join('\n')
 }
 
 const options = { skip: withoutMemory(), timeout: TIMEOUT_MS }
@@ -214,9 +224,11 @@ async function upgradeUnderTraffic(t: Test, from: Version): Promise<void> {
   t.teardown(() => visitors.stop())
   const atMembers = cluster.load({ prefix: 'member', writersPerUrl: WRITERS })
   const atEdge = cluster.load({ prefix: 'edge', writersPerUrl: WRITERS, urls: [gatewayUrl(edge)] })
+  const phases = [{ name: visitors.phase, since: 0 }]
   const step = async (node: NodePlace, build: string): Promise<number> => {
     const version = build === ROOT ? VERSION : from
     visitors.phase = `${node.id} gets ${version}`
+    phases.push({ name: visitors.phase, since: Date.now() })
     const downMs = await install(cluster, node, build)
     t.equal(await versionOf(node), version, visitors.phase)
     const { rounds } = visitors
@@ -233,7 +245,7 @@ async function upgradeUnderTraffic(t: Test, from: Version): Promise<void> {
     return requests.includes('label site') ? metrics : null
   })
   const edgeDownMs = await step(edge, ROOT)
-  const failedAtEdge = failedCount(atEdge)
+  const failedAtEdge = atEdge.failures.length
   const first = await cluster.leader()
   const [second, third] = cluster.others(first) as [NodePlace, NodePlace]
   await step(first, ROOT)
@@ -269,9 +281,18 @@ async function upgradeUnderTraffic(t: Test, from: Version): Promise<void> {
     [],
     `no failure in ${visitors.rounds} rounds of visits`,
   )
-  t.equal(failedCount(atMembers), 0, `writes at members: ${statusesText(atMembers)}`)
+  const explained = (writes: readonly FailedWrite[]): string[] =>
+    writes.slice(0, 20).map(write => {
+      const phase = phases.findLast(({ since }) => since <= write.sentAt + write.ms)
+      return `${phase?.name}, ${explain(fleet, write)}`
+    })
+  t.strictSame(explained(atMembers.failures), [], `writes at members: ${statusesText(atMembers)}`)
   const excused = edgeDownMs < EDGE_WAIT_MS ? 0 : failedAtEdge
-  t.equal(failedCount(atEdge), excused, `writes at the edge: ${statusesText(atEdge)}`)
+  t.strictSame(
+    explained(atEdge.failures.slice(excused)),
+    [],
+    `writes at the edge, which was down for ${Math.round(edgeDownMs)} ms: ${statusesText(atEdge)}`,
+  )
   await cluster.verify(t, atMembers)
   await cluster.verify(t, atEdge)
   await checkPasted('after the upgrade')
