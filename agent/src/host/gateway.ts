@@ -109,7 +109,8 @@ async function renderFiles(
 }
 
 /** Writes the rendered files, and deletes those that only an earlier rendering had. */
-function renderStep({ places: { nginx, caches } }: Host, files: ReadonlyMap<string, string>): Step {
+function renderStep(host: Host, files: ReadonlyMap<string, string>): Step {
+  const { nginx, caches } = host.places
   const outdated = filesBelow(join(nginx, SNIPPETS)).filter(
     file => !files.has(relative(nginx, file)),
   )
@@ -127,14 +128,21 @@ function renderStep({ places: { nginx, caches } }: Host, files: ReadonlyMap<stri
     what: `render ${names}`,
     holds: () => parts.every(part => part.holds([])),
     perform: async () => {
-      done = await performAll(parts, { dryRun: false, say: () => {} })
+      done = await betweenReloads(host, () => performAll(parts, { dryRun: false, say: () => {} }))
     },
     undo: async () => {
-      for (const part of done.reverse()) await part.undo()
+      await betweenReloads(host, async () => {
+        for (const part of done.reverse()) await part.undo()
+      })
       for (const cache of newCaches) rmSync(cache, { recursive: true, force: true })
       return `${existsSync(join(nginx, CONF)) ? 'restore' : 'remove'} ${names}`
     },
   }
+}
+
+/** Otherwise nginx could read some old and some new files, when the compiler or the companion reloads it. */
+function betweenReloads<Result>(host: Host, task: () => Promise<Result>): Promise<Result> {
+  return runningNginx(host)?.exclusively(task) ?? task()
 }
 
 /** @throws Error unless the file has exactly one server that fits */

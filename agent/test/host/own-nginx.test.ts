@@ -13,8 +13,10 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import { freePort, NGINX, Nginx, temporaryFolder } from '../../../njs/test/gateway/mock-cluster.ts'
+import { until } from '../../../scripts/lib/until.ts'
 import type { Client } from '../../src/cli/client.ts'
 import { openHost } from '../../src/host/host.ts'
 import { withoutMachineConsent } from '../../src/host/machine-consent.ts'
@@ -25,6 +27,7 @@ import { removeHost } from '../../src/host/removal.ts'
 import { refreshHost, setUpHost } from '../../src/host/set-up.ts'
 import type { GivenSettings } from '../../src/host/settings.ts'
 import { findJsModule } from '../../src/shared/nginx/nginx-binary.ts'
+import { lockFile } from '../../src/shared/os/file-lock.ts'
 import { splitOldSettings } from '../../src/store/features/backup/recovery/old-settings.ts'
 
 const nodes = [
@@ -121,6 +124,20 @@ t.test('nginx is reloaded only after a change, and is as before after the remova
   put('etc/nginx/shop', `server { listen 127.0.0.1:${port}; }`)
   await refresh()
   t.notMatch(read('shop'), 'include', 'a line that the operator has deleted stays away')
+})
+
+t.test("the gateway's files are not replaced during a reload by the compiler", async t => {
+  const { root, folder, port, site, setUp } = await createHost(t)
+  const nginx = await Nginx.start(folder, port)
+  t.teardown(() => nginx.stop())
+  const reloading = lockFile(join(root, 'pid.reload'))
+  const done = setUp({ site })
+  await until('the files are next', () => existsSync(join(root, 'run/raft-nginx-reload-pending')))
+  await sleep(200)
+  t.notOk(existsSync(join(folder, 'snippets')))
+  reloading?.release()
+  await done
+  t.ok(existsSync(join(folder, 'snippets')))
 })
 
 t.test('a new host gets higher limits, and an older one on request', async t => {

@@ -1,4 +1,5 @@
 /** Upgrades one node of a test cluster. */
+import { join } from 'node:path'
 import { useBuild } from '../../../scripts/lib/builds.ts'
 import {
   compilerServer,
@@ -6,9 +7,11 @@ import {
   startCompiler,
 } from '../../../scripts/lib/compiler-server.ts'
 import { type NodePlace, seenBy } from '../../../scripts/lib/layout.ts'
+import { nginxProgram } from '../../../scripts/lib/matrix.ts'
 import { GRACE_MS, reloadGateway, start, stop } from '../../../scripts/lib/operations.ts'
 import { endServer } from '../../../scripts/lib/processes.ts'
 import { relayServer } from '../../../scripts/lib/relay-server.ts'
+import { NginxControl } from '../../src/shared/nginx/nginx-control.ts'
 import type { TestCluster } from '../cluster/harness.ts'
 
 /**
@@ -23,7 +26,8 @@ export async function install(
   const own = seenBy(place, node)
   useBuild(node, build)
   await endServer(relayServer(node), GRACE_MS)
-  await reloadGateway(own, node)
+  // As in host/gateway.ts: a reload by the running compiler would read files of both builds.
+  await controlOf(node).exclusively(() => reloadGateway(own, node))
   const stoppedAt = performance.now()
   await stop(node)
   await start(own, node)
@@ -32,4 +36,11 @@ export async function install(
   await startCompiler(own, node)
   await loadCompiled(node)
   return downMs
+}
+
+/** With the compiler's pid file, beside which the lock is. */
+function controlOf({ prefix }: NodePlace): NginxControl {
+  const mainFile = join(prefix, 'nginx.conf')
+  const pidFile = join(prefix, 'run/nginx.pid')
+  return new NginxControl({ binary: nginxProgram(), mainFile, prefix, pidFile })
 }

@@ -145,7 +145,7 @@ export class NginxControl {
     if (master !== null) process.kill(master, 'SIGHUP')
   }
 
-  /** Runs a task that reloads nginx, while no other process of ours does. */
+  /** Runs a task that reloads nginx or replaces its files, while no other process of ours does. */
   async exclusively<Result>(task: () => Promise<Result>): Promise<Result> {
     const lock = await this.#lock()
     try {
