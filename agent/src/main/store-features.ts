@@ -15,6 +15,7 @@ import { type Agent, mount } from '../store/features/feature.ts'
 import { KEY_FILE } from '../store/features/key-file/feature.ts'
 import { KEY_VERSIONS } from '../store/features/key-versions/feature.ts'
 import { KEYS } from '../store/features/keys/feature.ts'
+import { MACHINES } from '../store/features/machines/feature.ts'
 import { OPERATORS } from '../store/features/operators/feature.ts'
 import { FLEET_STATE, HEALTH, recorderFeature } from '../store/features/recorder/feature.ts'
 import { ROTATION } from '../store/features/rotation/feature.ts'
@@ -33,6 +34,7 @@ const FIRST = {
   keys: KEYS,
   keyVersions: KEY_VERSIONS,
   consul: CONSUL,
+  machines: MACHINES,
   cluster: CLUSTER,
   edges: EDGES,
   twoHosts: TWO_HOSTS,
@@ -79,6 +81,7 @@ export async function startStore(agent: Agent): Promise<Required<StoreServices>>
     keys: await start(KEYS, undefined),
     keyVersions: await start(KEY_VERSIONS, undefined),
     consul: null,
+    machines: MACHINES.start(agent),
     strict: null,
     edgeReads: await start(EDGE_READS, { tokens: tokens.source, excludedPrefix }),
     cluster: await start(CLUSTER, edges.registry.roster),

@@ -3,7 +3,7 @@
  * memory can end the whole process, and threads share the pool that writes the Raft log. parent.ts is the child's end.
  */
 import { type ChildProcess, fork, spawn } from 'node:child_process'
-import { writeFile } from 'node:fs'
+import { readFileSync, writeFile } from 'node:fs'
 import { messageOf } from '../../shared/lib/error-message.ts'
 import { parsedOrNull } from '../../shared/lib/parsed-or-null.ts'
 import type { Cancel, Clock } from '../../shared/os/clock.ts'
@@ -16,10 +16,21 @@ export interface ChildOptions<Ours> extends Omit<ChannelOptions<Ours>, 'onError'
   readonly clock: Clock
   /** The child is killed if it sends nothing for so long. */
   readonly silenceMsMax: number
+  /** It is also killed if it has more memory than this. Only Linux tells. */
+  readonly memoryBytesMax?: number
+  /** Besides those of this process. */
+  readonly nodeOptions?: readonly string[]
+  /** Default: that of this process. */
+  readonly env?: NodeJS.ProcessEnv
   /** The error of calls that get no reply, because the child has ended. */
   readonly awayError: (why: string) => Error
   /** Called once, when the process is gone. */
-  readonly onEnd: (why: string) => void
+  readonly onEnd: (why: string, ending: Ending) => void
+}
+
+export interface Ending {
+  /** Another process or the kernel has killed it. */
+  readonly isFromOutside: boolean
 }
 
 const TICK_MS = 250
@@ -32,6 +43,7 @@ const KILL_WHEN_ORPHANED = 'trap "" HUP INT TERM; read -r line; kill -KILL "$0" 
 
 export class Child<Theirs, Ours extends Offers<Ours>> {
   readonly channel: Channel<Theirs, Ours>
+  silenceMsMax: number
   readonly #options: ChildOptions<Ours>
   readonly #process: ChildProcess
   readonly #stopTicks: Cancel
@@ -42,7 +54,10 @@ export class Child<Theirs, Ours extends Offers<Ours>> {
   /** @throws if the host has no memory for another process */
   constructor(options: ChildOptions<Ours>) {
     this.#options = options
+    this.silenceMsMax = options.silenceMsMax
     const child = fork(entryFile(options.entry), {
+      execArgv: [...process.execArgv, ...(options.nodeOptions ?? [])],
+      env: options.env ?? process.env,
       serialization: 'advanced',
       stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
     })
@@ -56,7 +71,10 @@ export class Child<Theirs, Ours extends Offers<Ours>> {
     child.on('error', error => {
       if (child.pid === undefined) this.#end(`it could not be started: ${messageOf(error)}`)
     })
-    child.once('exit', (code, signal) => this.#end(this.#killedFor ?? whyEnded(code, signal)))
+    child.once('exit', (code, signal) => {
+      const isFromOutside = this.#killedFor === null && signal === 'SIGKILL'
+      this.#end(this.#killedFor ?? whyEnded(code, signal), isFromOutside)
+    })
     if (child.pid !== undefined) supervise(child, child.pid)
   }
 
@@ -73,15 +91,18 @@ export class Child<Theirs, Ours extends Offers<Ours>> {
   }
 
   #tick(): void {
-    const { silenceMsMax } = this.#options
+    const { silenceMsMax } = this
+    const { memoryBytesMax } = this.#options
     this.#silentTicks++
     if (this.silentMs >= silenceMsMax) this.kill(`it did not respond for ${silenceMsMax / 1000} s`)
+    if (memoryBytesMax !== undefined && memoryOf(this.#process.pid) > memoryBytesMax)
+      this.kill(`its memory has exceeded the limit of ${memoryBytesMax / 2 ** 20} MiB`)
   }
 
-  #end(why: string): void {
+  #end(why: string, isFromOutside = false): void {
     this.#stopTicks()
     this.channel.close(this.#options.awayError(why))
-    this.#options.onEnd(why)
+    this.#options.onEnd(why, { isFromOutside })
   }
 }
 
@@ -93,6 +114,12 @@ function supervise(child: ChildProcess, pid: number): void {
   // Without the guard, a child still ends when its channel closes, unless it hangs.
   guard?.on('error', () => {})
   child.once('exit', () => guard?.kill('SIGKILL'))
+}
+
+/** In bytes; 0 if it is unknown. See proc_pid_status(5). */
+function memoryOf(pid: number | undefined): number {
+  const status = parsedOrNull(() => readFileSync(`/proc/${pid}/status`, 'latin1')) ?? ''
+  return Number(/^VmRSS:\s*(\d+) kB/m.exec(status)?.[1] ?? 0) * 1024
 }
 
 function whyEnded(code: number | null, signal: NodeJS.Signals | null): string {

@@ -106,7 +106,9 @@ function admitParsed(
     (isTls ? checkTlsRequest(api, parsed) : null) ??
     (isFromPage ? checkPageRequest(api, incoming, parsed) : null) ??
     admitRequest(api, incoming, parsed)
-  return isRefusal(exchange) ? exchange : withForwarding(exchange)
+  return isRefusal(exchange)
+    ? exchange
+    : withForwarding(exchange, statusOrNull(api)?.role === 'leader')
 }
 
 /** The leader cannot tell who on this host has asked, so a follower forwards an operator's write of nginx's configuration. */

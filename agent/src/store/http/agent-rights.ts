@@ -65,6 +65,7 @@ const EDGE_READS: ReadonlySet<string> = new Set([
   'certificates-gateway',
   'changes',
   'rollouts',
+  'machines',
 ])
 
 /** Whether a replica sends the request, and the opening `replica-admin` lets it act for its operators. */

@@ -8,13 +8,18 @@
  */
 import { cameThroughGateway } from './access.ts'
 import type { IncomingRequest } from './body.ts'
-import type { Api, Exchange } from './exchange.ts'
+import type { Api, Exchange, Target } from './exchange.ts'
 import { READ_ONLY } from './leader-forwarding.ts'
 import { forwardWrite, isRead } from './page-requests.ts'
 import { type Refusal, refuse } from './reply.ts'
 
 /** As `$raft_is_write` in nginx's configuration. */
 const PLUGIN_QUERY = /^\/fsm\/.+\/query$/
+
+/** Whether a request to `/fsm/` is served by the node that gets it. */
+export function isFsmRead(incoming: IncomingRequest, { path }: Target): boolean {
+  return isRead(incoming) || (incoming.method === 'POST' && PLUGIN_QUERY.test(path))
+}
 
 /** The last step of admission on an edge. */
 export function admitOnEdge<From extends IncomingRequest>(
@@ -27,8 +32,8 @@ export function admitOnEdge<From extends IncomingRequest>(
   if (!isForClients) return exchange
   const status = api.node.status()
   if (status.needsSnapshot) return refuse(503, 'NOT_SERVING', status.notReady)
-  if (isRead(incoming) || PLUGIN_QUERY.test(target.path)) return exchange
+  if (isFsmRead(incoming, target)) return exchange
   if (api.refusesWrites) return READ_ONLY
   if (cameThroughGateway(incoming)) return exchange
-  return { ...exchange, endpoint: { ...endpoint, handler: forwardWrite } }
+  return { ...exchange, endpoint: { ...endpoint, handler: forwardWrite, stream: null } }
 }

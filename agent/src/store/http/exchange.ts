@@ -235,6 +235,8 @@ export type StreamHandler = (
 
 /** How the fast path treats pipelined requests: see `fast/pipelining.ts`. */
 export interface FastRule {
+  /** False: Node's HTTP server serves this request. Default: true. */
+  takes?(target: Target): boolean
   pipelining(head: Head, target: Target): Pipelining
   /** Whether the request may wait on the fast path for the rest of its body. */
   mayWaitForBody(head: Head, target: Target): boolean

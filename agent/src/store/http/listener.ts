@@ -162,7 +162,7 @@ function inLowerCase(reply: Reply): Reply {
  * Disconnects the client if it reads nothing of the response for `ms`. A response that has nothing to send yet may take
  * longer: a blocking query, or the event stream of a plugin.
  */
-function limitSendTime(outgoing: ServerResponse, ms: number): void {
+export function limitSendTime(outgoing: ServerResponse, ms: number): void {
   const { socket } = outgoing
   // Streams between agents have timeouts of their own.
   if (!(socket instanceof Socket)) return

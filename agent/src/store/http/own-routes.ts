@@ -29,8 +29,6 @@ export const OWN_ROUTES: readonly RouteOf<unknown>[] = [
       return noStore(contentReply({ type: 'application/json', text }, api.node.status()))
     },
   }),
-  // `listener.ts` passes these to the plugin. Its cluster has no keys, and so no tokens.
-  fallback(/^\/fsm\//, { name: 'fsm', permission: 'open' }),
   fallback(/^\/v1\/cluster(?:\/|$)/, { ...UNKNOWN, operatorsOnly: true }),
   fallback(/^/, UNKNOWN),
 ]

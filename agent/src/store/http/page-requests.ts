@@ -52,16 +52,20 @@ export function checkPageRequest(
  * Replaces the handler of a client's write if another node leads: for the page and for requests over TLS, which cannot go to
  * the leader's port. Operators' routes forward their writes themselves.
  */
-export function withForwarding(exchange: Exchange<IncomingMessage>): Exchange<IncomingMessage> {
+export function withForwarding(
+  exchange: Exchange<IncomingMessage>,
+  isLeader: boolean,
+): Exchange<IncomingMessage> {
   const { target, incoming, endpoint } = exchange
   const own = endpoint.handler
   const isForClients = isOverTls(incoming.socket)
-    ? endpoint.permission === 'keys' && !target.route.operatorsOnly
+    ? target.route.name === 'fsm' || (endpoint.permission === 'keys' && !target.route.operatorsOnly)
     : target.route.name === 'kv'
   if (!isForClients || isRead(incoming) || own === null) return exchange
   const handler: Handler = api =>
     api.node.status().role === 'leader' ? own(api, exchange) : forwardWrite(api, exchange)
-  return { ...exchange, endpoint: { ...endpoint, handler } }
+  const stream = isLeader ? endpoint.stream : null
+  return { ...exchange, endpoint: { ...endpoint, handler, stream } }
 }
 
 export const forwardWrite: Handler = async (api, exchange) => {

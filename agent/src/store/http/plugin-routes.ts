@@ -7,6 +7,7 @@ import { QueryFailed } from '../machine/state-machine.ts'
 import { NotServing } from '../node/node-api.ts'
 import { readBody } from './body.ts'
 import { type Api, bodyLimits, type Exchange, failureReply, refuseRequest } from './exchange.ts'
+import { HOP_BY_HOP } from './hop-by-hop.ts'
 import { awaitConsistency, idempotencyOf, patienceOf } from './read-write.ts'
 import {
   isRefusal,
@@ -31,9 +32,6 @@ interface PluginExchange {
 }
 
 type PluginExchanges = WeakMap<Request, PluginExchange>
-
-/** Headers about the client's connection, not about its request. */
-const HOP_BY_HOP = ['connection', 'keep-alive', 'transfer-encoding', 'upgrade', 'te', 'trailer']
 
 type PluginHandler = (
   exchange: Exchange<IncomingMessage>,

@@ -4,7 +4,7 @@ import { STATUS_CODES } from 'node:http'
 import { unreachable } from '../../shared/lib/assert.ts'
 import type { FieldError } from '../../shared/model/field-errors.ts'
 import type { Finding } from '../../shared/model/rules/guards.ts'
-import type { NodeStatus, WriteOutcome } from '../node/node-api.ts'
+import type { EdgeStatus, MemberStatus, NodeStatus, WriteOutcome } from '../node/node-api.ts'
 
 /** An invalid or forbidden request. It is answered here and never reaches the node. */
 export interface Refusal {
@@ -41,12 +41,22 @@ export function quote(input: string): string {
 
 export type ReplyHeaders = Record<string, string>
 
+/** What a reply says about the node that sends it. */
+export interface ReplyStatus
+  extends Pick<NodeStatus, 'id' | 'term' | 'leader' | 'appliedIndex' | 'stalenessMs'> {
+  readonly members: readonly Pick<MemberStatus, 'id' | 'address'>[]
+  readonly edge?: Pick<EdgeStatus, 'parent'>
+}
+
 /**
  * The headers of every reply. `X-Raft-Leader` is missing while no leader is known, and `X-Raft-Staleness-Ms` until this
  * node has heard from one.
  * @param shown index of the newest log entry that the reply shows; by default the last one applied here
  */
-export function raftHeaders(status: NodeStatus, shown: number = status.appliedIndex): ReplyHeaders {
+export function raftHeaders(
+  status: ReplyStatus,
+  shown: number = status.appliedIndex,
+): ReplyHeaders {
   const headers: ReplyHeaders = {
     'X-Raft-Index': String(shown),
     'X-Raft-Term': String(status.term),
@@ -154,15 +164,8 @@ export function outcomeReply(outcome: WriteOutcome, node: NodeStatus): TextReply
  */
 export function outcomeProblem(outcome: WriteOutcome): Problem | null {
   switch (outcome.kind) {
-    case 'applied': {
-      if (outcome.result.kind === 'done') return null
-      const { code } = outcome.result
-      const detail =
-        code === 'KEY_REUSED'
-          ? 'this Idempotency-Key was used for a different request before; nothing was changed'
-          : 'the state machine rejected the command'
-      return { status: 422, code, detail, retryable: false }
-    }
+    case 'applied':
+      return outcome.result.kind === 'done' ? null : rejectionProblem(outcome.result.code)
     case 'not-leader':
       return outcome.leader === null
         ? OUTCOME_PROBLEMS['no-leader']
@@ -175,6 +178,15 @@ export function outcomeProblem(outcome: WriteOutcome): Problem | null {
     default:
       return unreachable(outcome)
   }
+}
+
+/** For a command that the state machine has rejected with this code. */
+export function rejectionProblem(code: string): Problem {
+  const detail =
+    code === 'KEY_REUSED'
+      ? 'this Idempotency-Key was used for a different request before; nothing was changed'
+      : 'the state machine rejected the command'
+  return { status: 422, code, detail, retryable: false }
 }
 
 /** 200 without a body. */
@@ -206,13 +218,13 @@ const NO_CONTACT =
 export const NO_LEADER_DETAILS = [OUTCOME_PROBLEMS['no-leader'].detail, CUT_OFF, NO_CONTACT]
 
 /** @param detail what a member says */
-export function noLeaderDetail(detail: string, edge: NodeStatus['edge']): string {
+export function noLeaderDetail(detail: string, edge: ReplyStatus['edge']): string {
   if (!edge) return detail
   return edge.parent === null ? CUT_OFF : NO_CONTACT
 }
 
 /** @param node null if its status cannot be read, as before it has started */
-export function problemReply(problem: Problem, node: NodeStatus | null): TextReply {
+export function problemReply(problem: Problem, node: ReplyStatus | null): TextReply {
   const { status, code, errors, findings, retryable } = problem
   const detail = code === 'NO_LEADER' ? noLeaderDetail(problem.detail, node?.edge) : problem.detail
   const leader = node?.members.find(member => member.id === node.leader)
@@ -268,7 +280,7 @@ export function internalErrorReply(node: NodeStatus | null): Reply {
   return problemReply({ status: 500, code: 'INTERNAL', detail, retryable: false }, node)
 }
 
-function headersOf(node: NodeStatus | null): ReplyHeaders {
+function headersOf(node: ReplyStatus | null): ReplyHeaders {
   return node === null ? { 'X-Raft-Served-By': 'agent' } : raftHeaders(node)
 }
 

@@ -38,13 +38,20 @@ export class MemoryIdempotencyStore {
    */
   readonly #results = new Map<string, RecordedResult>()
   readonly #onChange: (key: string, recorded: RecordedResult | null) => void
+  readonly #bytesMax: number
+  #bytes = 0
 
   /**
    * @param onChange called for every result that is stored, and with null for every one that is
    *   deleted
+   * @param bytesMax if the values of all results are larger, the oldest are deleted
    */
-  constructor(onChange: (key: string, recorded: RecordedResult | null) => void = () => undefined) {
+  constructor(
+    onChange: (key: string, recorded: RecordedResult | null) => void = () => undefined,
+    bytesMax = Number.POSITIVE_INFINITY,
+  ) {
     this.#onChange = onChange
+    this.#bytesMax = bytesMax
   }
 
   /** Returns the stored result of this request, or executes it and stores the result. */
@@ -55,20 +62,22 @@ export class MemoryIdempotencyStore {
       return Buffer.compare(stored.requestHash, requestHash) === 0 ? stored.result : KEY_REUSED
     }
     const result = execute()
-    this.#results.delete(key)
+    this.#delete(key)
     const recorded = { requestHash: requestHash.slice(), result: copyOf(result), timeMs: nowMs }
-    this.#results.set(key, recorded)
+    this.add(key, recorded)
     this.#onChange(key, recorded)
     // Two deletions for one insertion: the map shrinks, and no entry takes long.
     this.#deleteOldestIf(({ timeMs }) => timeMs <= expiredUpToMs)
     this.#deleteOldestIf(({ timeMs }) => timeMs <= expiredUpToMs)
     this.#deleteOldestIf(() => this.#results.size > IDEMPOTENCY_KEYS_MAX)
+    while (this.#bytes > this.#bytesMax) this.#deleteOldestIf(() => true)
     return result
   }
 
-  /** Adds a result read from a file. Results have to be added oldest first. */
+  /** Results have to be added oldest first. */
   add(key: string, recorded: RecordedResult): void {
     this.#results.set(key, recorded)
+    this.#bytes += bytesOf(recorded)
   }
 
   writeTo(writer: ByteWriter): void {
@@ -80,8 +89,8 @@ export class MemoryIdempotencyStore {
    * Reads what `writeTo` wrote, and copies it.
    * @throws DecodeError
    */
-  static readFrom(reader: ByteReader): MemoryIdempotencyStore {
-    const store = new MemoryIdempotencyStore()
+  static readFrom(reader: ByteReader, bytesMax?: number): MemoryIdempotencyStore {
+    const store = new MemoryIdempotencyStore(undefined, bytesMax)
     for (let left = reader.u32(); left > 0; left--) {
       store.add(reader.ascii(), readRecordedResult(reader))
     }
@@ -93,9 +102,19 @@ export class MemoryIdempotencyStore {
     if (oldest.done === true) return
     const [key, recorded] = oldest.value
     if (!condition(recorded)) return
-    this.#results.delete(key)
+    this.#delete(key)
     this.#onChange(key, null)
   }
+
+  #delete(key: string): void {
+    const recorded = this.#results.get(key)
+    if (recorded !== undefined) this.#bytes -= bytesOf(recorded)
+    this.#results.delete(key)
+  }
+}
+
+function bytesOf({ result }: RecordedResult): number {
+  return result.kind === 'done' ? (result.value?.length ?? 0) : 0
 }
 
 export function writeRecordedResult(

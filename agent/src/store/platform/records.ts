@@ -40,6 +40,7 @@ export interface RecordReader {
 export type RecordNode = Pick<NodeApi<KvQuery, KvAnswer>, 'query' | 'propose' | 'readBarrier'>
 export type RecordFeed = Pick<ChangeFeed, 'onBatch' | 'reservedKeysVersion'>
 
+const NOTHING = Buffer.alloc(0)
 const PAGE_BYTES = 16 * 1024
 const LEADER_WAIT_MS = 5_000
 const RETRY_MS = 500
@@ -125,10 +126,16 @@ export class Records<Value> {
     return found
   }
 
-  async ids(node: RecordReader): Promise<string[]> {
-    const separator = Buffer.alloc(0)
-    const { keys } = await query(node, { kind: 'keys', prefix: this.#prefixBytes, separator })
-    return this.#whole(keys).map(key => this.#idOf(key))
+  /** @param limit only the first so many */
+  ids(node: RecordReader, limit?: number): Promise<string[]> {
+    const page = limit === undefined ? {} : { page: { after: NOTHING, limit } }
+    return this.#ids(node, { separator: NOTHING, ...page })
+  }
+
+  /** What the ids have before their first slash, each once. */
+  async folders(node: RecordReader): Promise<string[]> {
+    const ids = await this.#ids(node, { separator: Buffer.from('/') })
+    return ids.map(id => id.replace(/\/$/, ''))
   }
 
   /** As of one log index, in the order of their ids. @throws Error above 16 MiB; use `pages` for more */
@@ -175,7 +182,7 @@ export class Records<Value> {
   }
 
   /** Fails a transaction unless the record is still as it was read. */
-  check({ id, index }: Stored<Value>): Operation {
+  check({ id, index }: Pick<Stored<Value>, 'id' | 'index'>): Operation {
     return operation('check-index', this.#key(id), { index })
   }
 
@@ -186,6 +193,14 @@ export class Records<Value> {
   /** At most `DELETE_TREE_KEYS_MAX` records. */
   deleteAll(): Operation {
     return operation('delete-tree', this.#prefixBytes)
+  }
+
+  async #ids(
+    node: RecordReader,
+    which: Pick<Extract<KvQuery, { kind: 'keys' }>, 'separator' | 'page'>,
+  ): Promise<string[]> {
+    const { keys } = await query(node, { kind: 'keys', prefix: this.#prefixBytes, ...which })
+    return this.#whole(keys).map(key => this.#idOf(key))
   }
 
   #key(id: string): Buffer {

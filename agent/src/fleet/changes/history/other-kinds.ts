@@ -102,6 +102,10 @@ const ADVICE: Readonly<Record<string, (id: string) => Advice>> = {
   revocation: () => sameAdvice('a revocation cannot be undone'),
   'key-versions': () => sameAdvice('"raft-nginx kv versions" turns versions on and off'),
   'rollout-default': () => sameAdvice('"raft-nginx rollout default" sets it'),
+  machine: () =>
+    sameAdvice(
+      'the history has no code or state. Run "raft-nginx machine deploy" with the earlier file',
+    ),
   'strict-mode': () => sameAdvice('"raft-nginx strict set" switches it'),
   webhook: () => sameAdvice('the history does not have its URL. Use "raft-nginx webhook"'),
   keys: id => sameAdvice(`"raft-nginx kv rollback ${id} --to …" rolls keys back`),

@@ -16,7 +16,7 @@ import { CLIENT_LEFT } from '../http-metrics.ts'
 import { isRefusal, type Refusal, type Reply, type ReplyHeaders } from '../reply.ts'
 import type { StrictHead } from './strict-head.ts'
 
-/** A request head and the route it asks for. Depends on the bytes alone, never on the time or the state of the node. */
+/** A request head and the route it asks for. It stays valid whatever happens to the node meanwhile. */
 export interface ParsedRequest {
   readonly strictHead: StrictHead
   readonly pipelining: Pipelining
@@ -65,6 +65,7 @@ export function parseFastRequest(
   if (!route.isFast) return null
   // Without an endpoint the request will get 405.
   const rule = endpointOf(route, strictHead.method)?.fast ?? null
+  if (rule?.takes?.(target) === false) return null
   const pipelining = rule === null ? 'alone' : rule.pipelining(head, target)
   return { strictHead, pipelining, parsed: { kind: 'valid', head, target } }
 }

@@ -50,6 +50,7 @@ export class ChangeFeed {
   #since = 0
   #appliedIndex = 0
   #reservedKeysVersion = 0
+  #machineDataVersion = 0
   #logTimeMs = 0
   #publishedBytes = 0
   #deletions = 0
@@ -70,7 +71,12 @@ export class ChangeFeed {
     return this.#appliedIndex
   }
 
-  /** Increases whenever a reserved key may have changed. */
+  /** Increases whenever a key below `MACHINE_DATA` may have changed. */
+  get machineDataVersion(): number {
+    return this.#machineDataVersion
+  }
+
+  /** Increases whenever another reserved key may have changed. */
   get reservedKeysVersion(): number {
     return this.#reservedKeysVersion
   }
@@ -110,6 +116,7 @@ export class ChangeFeed {
   reset(appliedIndex: number, recent: RecentChanges = { since: appliedIndex, entries: [] }): void {
     const before = this.#appliedIndex
     this.#reservedKeysVersion += 1
+    this.#machineDataVersion += 1
     this.#deletions += 1
     this.#segments = []
     this.#keptBytes = 0
@@ -160,12 +167,15 @@ export class ChangeFeed {
   /** Records what a batch did besides the published changes. Call it before `publish`. */
   noteBatch({
     reservedKeysChanged,
+    machineDataChanged = false,
     logTimeMs,
   }: {
     readonly reservedKeysChanged: boolean
+    readonly machineDataChanged?: boolean
     readonly logTimeMs: number
   }): void {
     if (reservedKeysChanged) this.#reservedKeysVersion += 1
+    if (machineDataChanged) this.#machineDataVersion += 1
     this.#logTimeMs = Math.max(this.#logTimeMs, logTimeMs)
   }
 

@@ -30,6 +30,19 @@ export type WatchTarget =
   { readonly kind: 'key' | 'prefix'; readonly bytes: Uint8Array } | { readonly kind: 'sessions' }
 
 /**
+ * The records of deployed state machines begin with this. They change with each of their commands, so they are announced
+ * apart from the other reserved keys, for which half of the agent would wake.
+ */
+export const MACHINE_DATA = 'machine-data/'
+const MACHINE_DATA_KEY = Buffer.from(`\0${MACHINE_DATA}`)
+
+/** Which reserved keys may have changed. */
+export interface ReservedChanges {
+  machineData: boolean
+  others: boolean
+}
+
+/**
  * Collects the changes of one entry while it is executed. Changes of reserved keys are not
  * recorded, only that there were some: watchers must not see access tokens.
  */
@@ -37,7 +50,7 @@ export class ChangeRecorder {
   #changes: Change[] = []
   #sessionsChanged = false
   #lifetimes: Lifetime[] = []
-  #reservedKeysChanged = false
+  readonly #reserved: ReservedChanges = { machineData: false, others: false }
 
   set(key: Uint8Array, row: KvRow): void {
     if (this.#isReserved(key)) return
@@ -80,16 +93,18 @@ export class ChangeRecorder {
     return taken
   }
 
-  /** Whether a reserved key may have changed since the last call. Not reset by `clear`. */
-  takeReservedKeysChanged(): boolean {
-    const taken = this.#reservedKeysChanged
-    this.#reservedKeysChanged = false
+  /** Since the last call. Not reset by `clear`. */
+  takeReservedChanges(): ReservedChanges {
+    const taken = { ...this.#reserved }
+    this.#reserved.machineData = false
+    this.#reserved.others = false
     return taken
   }
 
   #isReserved(key: Uint8Array): boolean {
-    const isReserved = isReservedKey(key)
-    if (isReserved) this.#reservedKeysChanged = true
-    return isReserved
+    if (!isReservedKey(key)) return false
+    const isMachineData = MACHINE_DATA_KEY.equals(key.subarray(0, MACHINE_DATA_KEY.length))
+    this.#reserved[isMachineData ? 'machineData' : 'others'] = true
+    return true
   }
 }

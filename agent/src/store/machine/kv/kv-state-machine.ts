@@ -209,8 +209,12 @@ class KvEngine implements Engine<KvQuery, KvAnswer>, Deferral<KvQuery> {
   }
 
   onApplied({ index }: LogPosition, logTimeMs: number): void {
-    const reservedKeysChanged = this.#recorder.takeReservedKeysChanged()
-    this.#changeFeed.noteBatch({ reservedKeysChanged, logTimeMs })
+    const { others, machineData } = this.#recorder.takeReservedChanges()
+    this.#changeFeed.noteBatch({
+      reservedKeysChanged: others,
+      machineDataChanged: machineData,
+      logTimeMs,
+    })
     this.#changeFeed.publish(index)
   }
 

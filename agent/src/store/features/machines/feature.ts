@@ -1,0 +1,30 @@
+/** Deployed state machines, as a feature of the store. `machines.ts` has the overview. */
+import { refuse } from '../../http/reply.ts'
+import type { Agent, Feature } from '../feature.ts'
+import { DeploymentRefused } from './deployment.ts'
+import { FSM_ROUTE } from './fsm-route.ts'
+import { Healing } from './healing.ts'
+import { Machines } from './machines.ts'
+import { Overtaken } from './records.ts'
+import { Reports } from './reports.ts'
+import { ROUTES, type Service } from './routes.ts'
+
+export const MACHINES = {
+  routes: [...ROUTES, FSM_ROUTE],
+  start(agent) {
+    if (agent.machine.kind !== 'keys') return null
+    const machines = new Machines(agent, agent.machine)
+    return { machines, reports: new Reports(agent, machines), clock: agent.clock }
+  },
+  off: refuse(501, 'NO_KEYS', 'only a cluster with keys has deployed state machines'),
+  replyFor(error) {
+    if (error instanceof Overtaken) return refuse(503, 'NOT_SERVING', error.message)
+    if (!(error instanceof DeploymentRefused)) return null
+    return refuse(422, 'MACHINE_REFUSED', `${error.message}. Nothing was changed`)
+  },
+  serving({ machines, reports, clock }, api) {
+    new Healing(api, clock, machines, reports)
+    api.closing.addEventListener('abort', () => machines.endEventStreams())
+  },
+  close: async ({ machines }) => machines.close(),
+} satisfies Feature<Service & Pick<Agent, 'clock'>>

@@ -1,0 +1,100 @@
+/**
+ * Helps a deployed state machine that cannot go on by itself on this node. One that differs asks the leader for a new
+ * snapshot. On the leader that would spread the difference, so it first hands the leadership to a voter on which all run.
+ */
+import { z } from 'zod'
+import type { Api } from '../../http/exchange.ts'
+import { asNodeId } from '../../raft/types.ts'
+import type { Agent } from '../feature.ts'
+import type { Machine } from './machine.ts'
+import type { Machines } from './machines.ts'
+import type { Reports } from './reports.ts'
+
+export const SNAPSHOT_PATH = '/v1/cluster/machine-snapshot'
+
+export const snapshotRequest = z.strictObject({
+  name: z.string().max(32),
+  deployment: z.string().max(64).describe('Its id, which proves that the sender has the data.'),
+  snapshot: z.string().max(64).describe('The id of the snapshot that has not helped.'),
+})
+
+const EVERY_MS = 500
+const TIMEOUT_MS = 3_000
+/** The leader asks the voters so often. */
+const ASK_MS = 2_000
+/** So a fault that comes with leading moves the leadership seldom. */
+const HANDOVER_MS = 60_000
+
+export class Healing {
+  readonly #api: Api
+  readonly #clock: Agent['clock']
+  readonly #machines: Machines
+  readonly #reports: Reports
+  #isBusy = false
+  #notBefore = { asking: 0, handover: 0 }
+
+  constructor(api: Api, clock: Agent['clock'], machines: Machines, reports: Reports) {
+    this.#api = api
+    this.#clock = clock
+    this.#machines = machines
+    this.#reports = reports
+    api.closing.addEventListener(
+      'abort',
+      clock.every(EVERY_MS, () => void this.#run()),
+    )
+  }
+
+  async #run(): Promise<void> {
+    const ill = this.#machines
+      .deployed()
+      .map(({ machine }) => machine)
+      .filter(({ state }) => state !== 'running' && state !== 'starting')
+    if (this.#isBusy || ill.length === 0) return
+    this.#isBusy = true
+    const differing = ill.filter(({ state }) => state === 'differs')
+    const isLeader = this.#api.node.status().role === 'leader'
+    // Whatever fails is tried again.
+    await Promise.allSettled(
+      isLeader ? [this.#onLeader(differing)] : differing.map(each => this.#askLeader(each)),
+    )
+    this.#isBusy = false
+  }
+
+  async #askLeader({ records, current }: Machine): Promise<void> {
+    const { node, peers } = this.#api
+    const { leader, members } = node.status()
+    const to = members.find(({ id }) => id === leader)
+    const now = current()
+    if (to === undefined || now === null) return
+    const body = { name: records.name, deployment: now.deployment.id, snapshot: now.snapshot.id }
+    const signal = AbortSignal.timeout(TIMEOUT_MS)
+    await peers.send(
+      to,
+      { method: 'POST', path: SNAPSHOT_PATH, headers: {}, signal },
+      JSON.stringify(body),
+    )
+  }
+
+  async #onLeader(differing: readonly Machine[]): Promise<void> {
+    const now = this.#clock.now()
+    if (now < this.#notBefore.asking) return
+    this.#notBefore.asking = now + ASK_MS
+    const { responses } = await this.#reports.ask(null, {
+      members: ({ role }) => role === 'voter',
+      withEdges: false,
+    })
+    const others = responses.flatMap(({ nodes: [node], value }) =>
+      node && value?.machines.length
+        ? [{ node, states: value.machines.map(({ state }) => state) }]
+        : [],
+    )
+    const fit = others.find(({ states }) => states.every(state => state === 'running'))
+    if (fit !== undefined && now >= this.#notBefore.handover) {
+      this.#notBefore.handover = now + HANDOVER_MS
+      const to = fit.node
+      this.#api.log.warn({ to }, 'a state machine does not run here, so another node is to lead')
+      await this.#api.node.transferLeadership(asNodeId(to))
+    } else if (!others.some(({ states }) => states.includes('starting')))
+      for (const machine of differing) machine.accept()
+  }
+}

@@ -1,0 +1,94 @@
+/** The agent's end of a process that runs one version of a deployed state machine: its environment, and its limits. */
+import { STATE_MIB } from '../../../shared/model/machines.ts'
+import type { Clock } from '../../../shared/os/clock.ts'
+import { Child, type Ending } from '../../children/child.ts'
+import type { AgentEnd, ProcessEnd, View } from './protocol.ts'
+
+/** It reports twice a second, and a command or query may take one second. */
+const SILENCE_MS = 3_000
+/** For loading, and for a snapshot or restore of the default size. */
+const LONG_SILENCE_MS = 30_000
+/** Objects take several times the space of their snapshot, and a check needs two copies. */
+const HEAP_PER_STATE = 16
+
+/** The process has ended before it replied. */
+export class ProcessGone extends Error {
+  override readonly name = 'ProcessGone'
+  /** As in `ProcessEnding`. */
+  readonly part: string | null
+
+  constructor(why: string, part: string | null) {
+    super(`the module's process has ended${part === null ? '' : ` in ${part}`}: ${why}`)
+    this.part = part
+  }
+}
+
+export interface ProcessEnding extends Ending {
+  readonly why: string
+  /** What it was doing, if that was no request's work. */
+  readonly part: string | null
+}
+
+export interface ProcessOptions {
+  readonly clock: Clock
+  readonly stateBytesMax: number
+  readonly offers: Omit<AgentEnd, 'working'>
+  view(): View
+  onEnd(ending: ProcessEnding): void
+}
+
+export class MachineProcess {
+  readonly call: Child<ProcessEnd, AgentEnd>['channel']['call']
+  readonly tell: Child<ProcessEnd, AgentEnd>['channel']['tell']
+  readonly #child: Child<ProcessEnd, AgentEnd>
+  #part: string | null = 'load'
+
+  /** @throws if the host has no memory for another process */
+  constructor({ clock, stateBytesMax, offers, view, onEnd }: ProcessOptions) {
+    const stateMib = Math.max(STATE_MIB.default, stateBytesMax / 2 ** 20)
+    const longMs = (LONG_SILENCE_MS * stateMib) / STATE_MIB.default
+    const heapMib = HEAP_PER_STATE * stateMib
+    this.#child = new Child<ProcessEnd, AgentEnd>({
+      entry: 'machine/process',
+      clock,
+      silenceMsMax: longMs,
+      // Buffers are outside the heap.
+      memoryBytesMax: 2 * heapMib * 2 ** 20,
+      nodeOptions: [
+        `--max-old-space-size=${heapMib}`,
+        '--experimental-vm-modules',
+        '--disable-warning=ExperimentalWarning',
+      ],
+      env: environment(),
+      offers: {
+        ...offers,
+        working: part => {
+          this.#part = part
+          this.#child.silenceMsMax = part === null ? SILENCE_MS : longMs
+        },
+      },
+      preface: view,
+      awayError: why => new ProcessGone(why, this.#part),
+      onEnd: (why, ending) => onEnd({ ...ending, why, part: this.#part }),
+    })
+    const { channel } = this.#child
+    this.call = channel.call
+    this.tell = channel.tell.bind(channel)
+  }
+
+  /** For a message that may be left out. */
+  get isCongested(): boolean {
+    return this.#child.channel.isCongested
+  }
+
+  kill(why: string): void {
+    this.#child.kill(why)
+  }
+}
+
+/** The agent's own, without its settings and tokens, and with one time zone and locale on all nodes. */
+function environment(): NodeJS.ProcessEnv {
+  const isForAgent = /^(?:RAFT_NGINX_|NOTIFY_SOCKET$|WATCHDOG_|LC_|LANG)/
+  const kept = Object.entries(process.env).filter(([name]) => !isForAgent.test(name))
+  return { ...Object.fromEntries(kept), TZ: 'UTC', LC_ALL: 'en_US.UTF-8' }
+}

@@ -1,0 +1,248 @@
+/**
+ * One deployed state machine on this node: keeps a process of its current version running, and connects it with the records
+ * and the requests.
+ *
+ *     starting ─► running ◄─► differs          A process that ends is started again at once.
+ *        └─► down ─► starting …                It is `down` if it has ended before it had its state.
+ */
+import { messageOf } from '../../../shared/lib/error-message.ts'
+import type { MachineState } from '../../../shared/model/machines.ts'
+import type { Cancel } from '../../../shared/os/clock.ts'
+import { notServingProblem, type Problem } from '../../http/reply.ts'
+import type { Agent } from '../feature.ts'
+import { SEE_SHOW } from './fsm-problems.ts'
+import { MachineProcess, type ProcessEnding, ProcessGone } from './machine-process.ts'
+import type { NewBatch, Report, View } from './protocol.ts'
+import { RecentOutput } from './recent-output.ts'
+import { type Current, type MachineRecords, readRows } from './records.ts'
+import { Requests } from './requests.ts'
+import { Upkeep } from './upkeep.ts'
+import { Writer } from './writer.ts'
+
+const RESTART = { MS_MIN: 500, MS_MAX: 30_000 }
+/** The process of a replaced version has so long to finish its requests. */
+const RETIRED_MS = 30_000
+
+const NOT_ALLOWED = notServingProblem(
+  'this host does not run deployed state machines, because it lacks the setting allow_machines; nothing was changed',
+)
+const DOWN = notServingProblem(
+  `this state machine does not run on this node; nothing was changed. An operator can ${SEE_SHOW}`,
+)
+const REMOVED: Problem = {
+  status: 404,
+  code: 'NOT_FOUND',
+  detail: 'this state machine was removed',
+  retryable: false,
+}
+
+export type MachineAgent = Pick<Agent, 'config' | 'node' | 'clientNode' | 'clock' | 'logger'>
+
+export class Machine {
+  readonly records: MachineRecords
+  /** What this node has applied; null if the state machine does not exist. */
+  readonly current: () => Current | null
+  readonly requests: Requests
+  readonly upkeep: Upkeep
+  readonly output: RecentOutput
+  state: MachineState = 'starting'
+  readonly #agent: MachineAgent
+  readonly #writer: Writer
+  /** The deployment to which `state` and `#process` belong. */
+  #deployment: string | null = null
+  #process: MachineProcess | null = null
+  /** With the time at which each is killed. */
+  readonly #retired = new Map<MachineProcess, number>()
+  #restartMs = RESTART.MS_MIN
+  #cancelRestart: Cancel = () => {}
+
+  constructor(agent: MachineAgent, records: MachineRecords, current: () => Current | null) {
+    this.#agent = agent
+    this.records = records
+    this.current = current
+    this.requests = new Requests(agent.clock, () => this.#destination())
+    this.upkeep = new Upkeep({ ...agent, records, current, running: () => this.running() })
+    this.output = new RecentOutput(records.name, agent.logger)
+    this.#writer = new Writer(agent.clientNode, records)
+  }
+
+  /** Nothing of it is left on this node. */
+  get isGone(): boolean {
+    return this.current() === null && this.#process === null && this.#retired.size === 0
+  }
+
+  /** The process of the current deployment, if it has its state. */
+  running(): MachineProcess | null {
+    this.#followDeployment()
+    return this.state === 'running' ? this.#process : null
+  }
+
+  /** Call it soon after the records have changed, and a few times a second. */
+  update(): void {
+    this.#followDeployment()
+    if (this.#process?.isCongested === false) this.#process.tell('wake')
+    this.requests.dispatchSoon()
+    if (this.#agent.node.status().role === 'leader') this.upkeep.run()
+    for (const [process, killAt] of this.#retired)
+      if (!this.requests.hasAnyIn(process) || this.#agent.clock.now() > killAt)
+        process.kill('its version was replaced')
+  }
+
+  /** On a leader that differs, if no other node is right: goes on with its own state, and gives it to the others. */
+  accept(): void {
+    this.#process?.tell('accept')
+    this.upkeep.askForSnapshot(this.current()?.snapshot.id ?? '')
+  }
+
+  close(): void {
+    this.#retire()
+    for (const process of this.#retired.keys()) process.kill('the agent stops')
+  }
+
+  #destination(): MachineProcess | Problem | null {
+    const process = this.running()
+    if (this.#deployment === null) return REMOVED
+    if (this.state === 'not-allowed') return NOT_ALLOWED
+    return this.state === 'down' ? DOWN : process
+  }
+
+  #followDeployment(): void {
+    const deployment = this.current()?.deployment.id ?? null
+    if (deployment === this.#deployment) return
+    this.#retire()
+    this.#deployment = deployment
+    this.#restartMs = RESTART.MS_MIN
+    this.upkeep.reset()
+    this.output.clear()
+    this.state = this.#agent.config.allowMachines ? 'starting' : 'not-allowed'
+    this.#start()
+  }
+
+  #retire(): void {
+    const process = this.#process
+    this.#cancelRestart()
+    this.#process = null
+    if (process === null) return
+    this.#retired.set(process, this.#agent.clock.now() + RETIRED_MS)
+    this.requests.endEventStreams(process)
+    process.tell('wake')
+  }
+
+  #start(): void {
+    const first = this.current()
+    if (first?.deployment.id !== this.#deployment || this.state === 'not-allowed') return
+    try {
+      const process = this.#spawn(first)
+      this.#process = process
+      this.#load(process, first).catch(error => {
+        if (!(error instanceof ProcessGone)) process.kill(messageOf(error))
+      })
+    } catch (error) {
+      this.#restart(`it could not be started: ${messageOf(error)}`)
+    }
+  }
+
+  async #load(process: MachineProcess, { deployment }: Current): Promise<void> {
+    const code = await readRows(this.#agent.node, this.records.code(deployment.id))
+    if (code === null) throw new Error('its code is not stored')
+    await process.call('load', code.bytes)
+    process.tell('follow')
+  }
+
+  #spawn(first: Current): MachineProcess {
+    const { node, clock } = this.#agent
+    const { requests } = this
+    let last = first
+    const current = (): Current | null => {
+      const now = this.current()
+      if (now?.deployment.id !== first.deployment.id) return null
+      last = now
+      return now
+    }
+    const process: MachineProcess = new MachineProcess({
+      clock,
+      stateBytesMax: first.deployment.stateBytesMax,
+      offers: {
+        ...this.records.source(node, current),
+        prepare: async request => {
+          const problem = await this.#writer.prove(requests.patienceOf(request))
+          const now = current()
+          return problem ?? (now && this.upkeep.refusal(now))
+        },
+        append: batch => this.#append(current(), batch),
+        respond: responses => requests.respond(process, responses),
+        write: (request, chunk) => requests.write(request, chunk),
+        report: report => this.#onReport(process, report),
+      },
+      view: () => {
+        const isRetired = current() === null
+        const mayRun = this.#writer.isProven && this.upkeep.refusal(last) === null
+        return viewOf(last, node, { isRetired, mayRun })
+      },
+      onEnd: ending => this.#onEnd(process, ending),
+    })
+    return process
+  }
+
+  async #append(current: Current | null, batch: NewBatch): ReturnType<Writer['append']> {
+    this.requests.noteProposals(batch.requests, 1)
+    const outcome = await this.#writer.append(current, batch)
+    if (outcome === 'refused') this.requests.noteProposals(batch.requests, -1)
+    return outcome
+  }
+
+  #onReport(process: MachineProcess, report: Report): void {
+    if (process !== this.#process) return
+    this.output.add(report)
+    // A process that is started again stays `down` until it has its state.
+    if (report.state === 'starting' || report.state === this.state) return
+    this.state = report.state
+    this.#restartMs = RESTART.MS_MIN
+    this.requests.dispatchSoon()
+  }
+
+  #onEnd(process: MachineProcess, ending: ProcessEnding): void {
+    const wasRetired = this.#retired.delete(process)
+    if (!wasRetired) {
+      this.#process = null
+      this.#restart(new ProcessGone(ending.why, ending.part).message)
+    }
+    this.requests.onEnd(process, wasRetired ? null : ending)
+  }
+
+  #restart(message: string): void {
+    const { clock } = this.#agent
+    this.output.addError({ time: clock.wallMs(), part: 'process', message, at: null })
+    const hadState = this.state === 'running' || this.state === 'differs'
+    const waitMs = hadState ? 0 : this.#restartMs
+    // The first failure of a start may have any cause.
+    this.state = waitMs > RESTART.MS_MIN ? 'down' : 'starting'
+    this.#restartMs = Math.min(RESTART.MS_MAX, Math.max(RESTART.MS_MIN, 2 * waitMs))
+    this.#cancelRestart = clock.after(waitMs, () => this.#start())
+  }
+}
+
+export function viewOf(
+  current: Pick<Current, 'head' | 'snapshot'> | null,
+  node: Agent['node'],
+  flags: Pick<View, 'isRetired' | 'mayRun'>,
+): View {
+  const { id, term, leader, appliedIndex, stalenessMs, featureLevel, members, edge } = node.status()
+  const leaders = members.filter(member => member.id === leader)
+  return {
+    sequence: current?.head.sequence ?? 0,
+    marked: current?.head.mark.sequence ?? 0,
+    snapshot: current?.snapshot.id ?? '',
+    ...flags,
+    node: {
+      id,
+      term,
+      leader,
+      appliedIndex,
+      stalenessMs,
+      featureLevel,
+      members: leaders.map(member => ({ id: member.id, address: member.address })),
+      ...(edge && { edge: { parent: edge.parent } }),
+    },
+  }
+}

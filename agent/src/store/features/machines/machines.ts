@@ -1,0 +1,187 @@
+/**
+ * Deployed state machines: users' modules that run beside the keys, each in a process of its own. Decision 0012 has the
+ * design, and storage rules F1 to F6 say what must never happen.
+ *
+ *     fsm-route.ts ─► requests.ts ─► │ process/server.ts ─► the user's route ─► process/runner.ts ─► the user's apply
+ *                                    │                                               │ a batch
+ *     the Raft log ◄─ records.ts ◄─ writer.ts ◄──────────────────────────────────────┘
+ *          └─► on the other nodes: machine.ts ─► │ process/follower.ts
+ *
+ * deployment.ts replaces the code, upkeep.ts stores snapshots, and healing.ts helps a node that differs.
+ */
+import type { Origin } from '../../../shared/model/history/api-types.ts'
+import type { Deployed, DeployRequest } from '../../../shared/model/machines.ts'
+import type { Cancel } from '../../../shared/os/clock.ts'
+import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
+import type { ConfiguredMachine } from '../../machine/registry.ts'
+import { recordChange } from '../../platform/history/record.ts'
+import { cachedUntilChange } from '../../platform/records.ts'
+import { changedObject, DeploymentRun } from './deployment.ts'
+import { Machine, type MachineAgent } from './machine.ts'
+import {
+  Claim,
+  type Current,
+  DEPLOYMENTS,
+  MachineRecords,
+  namesWithData,
+  Overtaken,
+} from './records.ts'
+
+type KeyStore = Extract<ConfiguredMachine, { kind: 'keys' }>
+
+const TICK_MS = 500
+/** A process that no request waits for learns of batches this much later, and so gets several at once. */
+const FOLLOW_MS = 20
+
+export class Machines {
+  readonly #agent: MachineAgent
+  readonly #store: KeyStore
+  readonly #names: () => readonly string[]
+  /** Also those that are being deployed for the first time, or removed. */
+  readonly #machines = new Map<string, Machine>()
+  /** Deployments and removals. */
+  readonly #inTurn = oneAtATime()
+  readonly #stops: Cancel[]
+  #changes = 0
+  #isUpdateDue = false
+  /** The term in which this node has deleted what earlier leaders have left. */
+  #sweptTerm = 0
+
+  constructor(agent: MachineAgent, store: KeyStore) {
+    this.#agent = agent
+    this.#store = store
+    const { machine, changes } = store
+    this.#names = cachedUntilChange(changes, () => DEPLOYMENTS.allNow(machine).map(({ id }) => id))
+    let version = changes.machineDataVersion
+    const onBatch = (): void => {
+      if (version === changes.machineDataVersion) return
+      version = changes.machineDataVersion
+      this.#updateSoon()
+    }
+    this.#stops = [changes.onBatch(onBatch), agent.clock.every(TICK_MS, () => this.#update())]
+    this.#updateSoon()
+  }
+
+  /** False while this node's data is incomplete or in doubt. */
+  get isReadable(): boolean {
+    const { quarantine, needsSnapshot } = this.#agent.node.status()
+    return quarantine === null && !needsSnapshot
+  }
+
+  /** Null unless it is deployed, as far as this node has applied the log. */
+  get(name: string): Machine | null {
+    return this.isReadable && this.#names().includes(name) ? this.#machineOf(name) : null
+  }
+
+  /** In the order of their names. */
+  deployed(): { readonly machine: Machine; readonly current: Current }[] {
+    return (this.isReadable ? this.#names() : []).flatMap(name => {
+      const machine = this.#machineOf(name)
+      const current = machine.current()
+      return current === null ? [] : [{ machine, current }]
+    })
+  }
+
+  /** Works on the leader only. @throws like `DeploymentRun.run` */
+  deploy(request: DeployRequest, origin: Origin): Promise<Omit<Deployed, 'warnings'>> {
+    const context = {
+      agent: this.#agent,
+      all: () => this.deployed().map(({ current }) => current),
+      machineOf: (name: string) => this.#machineOf(name),
+    }
+    return this.#change(() => new DeploymentRun(context, request).run(origin))
+  }
+
+  /** Works on the leader only, also while its disk is nearly full. @returns false if there is none. @throws WriteFailed | Overtaken */
+  remove(name: string, origin: Origin): Promise<boolean> {
+    const { node } = this.#agent
+    const remove = async ({ records, current }: Machine): Promise<boolean> => {
+      const claim = await Claim.take(node, records)
+      const deployment = current()?.deployment
+      if (deployment === undefined) return false
+      const change = { origin, objects: [changedObject(name, deployment, null)] }
+      const deletions = [
+        DEPLOYMENTS.delete(name),
+        records.head.delete(''),
+        records.snapshot.delete(''),
+      ]
+      if ((await recordChange(node, change, [claim.check, ...deletions])) === null)
+        throw new Overtaken()
+      return true
+    }
+    return this.#change(() => {
+      const machine = this.#machineOf(name)
+      return machine.upkeep.exclusively(() => remove(machine))
+    })
+  }
+
+  /** Their clients connect to another node. */
+  endEventStreams(): void {
+    for (const { requests } of this.#machines.values()) requests.endEventStreams()
+  }
+
+  close(): void {
+    for (const stop of this.#stops.splice(0)) stop()
+    for (const machine of this.#machines.values()) machine.close()
+  }
+
+  /** What it leaves behind is swept, whether it has succeeded or not. */
+  #change<Result>(change: () => Promise<Result>): Promise<Result> {
+    this.#changes++
+    return this.#inTurn(change).finally(() => {
+      this.#changes--
+      this.#sweptTerm = 0
+    })
+  }
+
+  #machineOf(name: string): Machine {
+    const known = this.#machines.get(name)
+    if (known !== undefined) return known
+    const { machine: reader, changes } = this.#store
+    const records = new MachineRecords(name)
+    let version = -1
+    let last: Current | null = null
+    // Every change of the deployment changes the head too.
+    const current = (): Current | null => {
+      if (version !== changes.machineDataVersion && this.#stops.length > 0 && this.isReadable) {
+        last = records.now(reader)
+        version = changes.machineDataVersion
+      }
+      return last
+    }
+    const machine = new Machine(this.#agent, records, current)
+    this.#machines.set(name, machine)
+    return machine
+  }
+
+  #updateSoon(): void {
+    if (this.#isUpdateDue) return
+    this.#isUpdateDue = true
+    this.#agent.clock.after(FOLLOW_MS, () => {
+      this.#isUpdateDue = false
+      this.#update()
+    })
+  }
+
+  #update(): void {
+    if (this.#stops.length === 0 || !this.isReadable) return
+    for (const name of this.#names()) this.#machineOf(name)
+    for (const [name, machine] of this.#machines) {
+      machine.update()
+      if (machine.isGone && this.#changes === 0) this.#machines.delete(name)
+    }
+    const { role, term, ready } = this.#agent.node.status()
+    if (role !== 'leader' || !ready || term === this.#sweptTerm || this.#changes > 0) return
+    this.#sweptTerm = term
+    // The next change or leader tries again.
+    this.#inTurn(() => this.#sweep()).catch(() => {})
+  }
+
+  async #sweep(): Promise<void> {
+    const { node } = this.#agent
+    for (const name of await namesWithData(node)) {
+      const { upkeep, records, current } = this.#machineOf(name)
+      await upkeep.exclusively(async () => (await Claim.take(node, records)).sweep(current()))
+    }
+  }
+}

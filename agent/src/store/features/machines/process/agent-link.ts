@@ -1,0 +1,58 @@
+/** The agent, as the process of a state machine sees it. */
+import type { Channel } from '../../../children/channel.ts'
+import { connectToAgent } from '../../../children/parent.ts'
+import type { AgentEnd, ProcessEnd, Report, StateSource, View } from '../protocol.ts'
+import { output } from './output.ts'
+
+const REPORT_MS = 500
+
+export class AgentLink {
+  /** As of the agent's last message. */
+  view!: View
+  readonly call: Channel<AgentEnd, ProcessEnd>['call']
+  readonly tell: Channel<AgentEnd, ProcessEnd>['tell']
+  readonly source: StateSource = {
+    readSnapshot: () => this.call('readSnapshot'),
+    readPart: (snapshot, part) => this.call('readPart', snapshot, part),
+    readBatches: after => this.call('readBatches', after),
+  }
+  #state: Report['state'] = 'starting'
+  #part: string | null = null
+
+  constructor(offers: ProcessEnd) {
+    const channel = connectToAgent<AgentEnd, ProcessEnd>({
+      offers,
+      onError: error => this.end(error),
+      onPreface: (view: View) => {
+        this.view = view
+      },
+    })
+    this.call = channel.call
+    this.tell = channel.tell.bind(channel)
+    setInterval(() => this.report(), REPORT_MS)
+  }
+
+  report(state = this.#state): void {
+    this.#state = state
+    this.tell('report', { state, ...output.take() })
+  }
+
+  /** Runs what has no time limit of its own. The agent waits longer for it, and blames no request if it ends the process. */
+  async atLength<Result>(part: string, act: () => Result | Promise<Result>): Promise<Result> {
+    const outer = this.#part
+    this.#part = part
+    await this.call('working', part)
+    try {
+      return await act()
+    } finally {
+      this.#part = outer
+      this.tell('working', outer)
+    }
+  }
+
+  /** This process cannot go on. The agent starts another one. */
+  end(error: unknown): void {
+    if (!output.hasErrors) output.addError('process', error)
+    void this.call('report', { state: 'starting', ...output.take() }).finally(() => process.exit(1))
+  }
+}

@@ -1,0 +1,148 @@
+/**
+ * Runs routes of the fetch API, such as a Hono app. Hono's adapter for Node.js does that, with stand-ins for the client's
+ * connection. Its `Request` and `Response` cost much less than Node's own.
+ */
+import {
+  type IncomingMessage,
+  type OutgoingHttpHeaders,
+  type ServerResponse,
+  validateHeaderName,
+  validateHeaderValue,
+} from 'node:http'
+import { Writable } from 'node:stream'
+import { getRequestListener } from '@hono/node-server'
+import { HOP_BY_HOP } from '../../../http/hop-by-hop.ts'
+import type { WebApp } from '../../../machine/plugin/api.ts'
+import type { ResponseHeaders } from '../protocol.ts'
+import type { AgentLink } from './agent-link.ts'
+import type { Call } from './calls.ts'
+
+/** A longer body is streamed, so that the agent gets it piece by piece. */
+const CHUNK_BYTES = 1024 * 1024
+
+const calls = new WeakMap<Request, Call>()
+
+export function callOf(request: Request): Call {
+  const call = calls.get(request)
+  if (call !== undefined) return call
+  throw new TypeError('pass the Request object that the route got, not a copy of it')
+}
+
+/** The response, as the adapter writes it. */
+class Outgoing extends Writable {
+  readonly app: WebApp
+  readonly call: Call
+  readonly #agent: AgentLink
+  #head: { readonly status: number; readonly headers: ResponseHeaders } | null = null
+  #isStreamed = false
+  #isComplete = false
+
+  constructor(agent: AgentLink, app: WebApp, call: Call) {
+    super()
+    this.#agent = agent
+    this.app = app
+    this.call = call
+    // The adapter has reported the error.
+    this.on('error', () => {})
+    call.onEnd = why => {
+      const type = String(this.#head?.headers['content-type'])
+      if (why === 'state-dropped' && type.startsWith('text/event-stream')) this.#finish('end')
+      if (why === 'client-left' || this.#isComplete) this.destroy()
+    }
+  }
+
+  get headersSent(): boolean {
+    return this.#isStreamed
+  }
+
+  /** @throws if Node's HTTP server would */
+  writeHead(status: number, given: OutgoingHttpHeaders = {}): void {
+    if (!Number.isInteger(status) || status < 200 || status > 599)
+      throw new RangeError(`${status} is not a status that a route can return`)
+    const headers: ResponseHeaders = {}
+    for (const [givenName, value] of Object.entries(given)) {
+      const name = givenName.toLowerCase()
+      if (HOP_BY_HOP.includes(name)) continue
+      validateHeaderName(name)
+      validateHeaderValue(name, value as string)
+      headers[name] = Array.isArray(value) ? value.map(String) : String(value)
+    }
+    this.#head = { status, headers }
+  }
+
+  flushHeaders(): void {
+    if (this.#isStreamed || this.#head === null) return
+    this.#isStreamed = true
+    this.call.respond(this.#head.status, this.#head.headers, null)
+  }
+
+  override end(body: unknown = ''): this {
+    const whole = body as string | Uint8Array
+    if (this.#isStreamed || this.#head === null || whole.length > CHUNK_BYTES)
+      return super.end(whole)
+    this.#isComplete = true
+    this.call.respond(this.#head.status, this.#head.headers, whole)
+    return super.end()
+  }
+
+  override _write(chunk: Buffer, _encoding: unknown, done: (error?: Error) => void): void {
+    this.flushHeaders()
+    this.#send(chunk).then(() => done(), done)
+  }
+
+  override _final(done: () => void): void {
+    this.#finish('end')
+    done()
+  }
+
+  override _destroy(error: Error | null, done: (error: Error | null) => void): void {
+    this.#finish('cut')
+    this.call.dismiss('gone')
+    done(error)
+  }
+
+  async #send(chunk: Buffer): Promise<void> {
+    // The head leaves with the other responses of this turn, and must be first.
+    await new Promise(setImmediate)
+    for (let at = 0; at < chunk.length && !this.#isComplete; at += CHUNK_BYTES)
+      await this.#agent.call('write', this.call.request.id, chunk.subarray(at, at + CHUNK_BYTES))
+  }
+
+  #finish(how: 'end' | 'cut'): void {
+    if (this.#isStreamed && !this.#isComplete)
+      setImmediate(() => this.#agent.tell('write', this.call.request.id, how))
+    this.#isComplete = true
+  }
+}
+
+/** Replaces the globals `Request` and `Response`, so it must exist before the user's code. */
+const listener = getRequestListener(
+  async (request, { outgoing }) => {
+    const { app, call } = outgoing as unknown as Outgoing
+    calls.set(request, call)
+    try {
+      const response = await app.fetch(request)
+      if (typeof response?.status !== 'number')
+        throw new TypeError('a route must return a Response')
+      return response
+    } catch (error) {
+      return call.errorOf(error).getResponse()
+    }
+  },
+  { autoCleanupIncoming: false },
+)
+
+/** Resolves when the response is complete, or its client has left. */
+export function serveFetch(agent: AgentLink, app: WebApp, call: Call): Promise<void> {
+  const { method, path, search, headers: rawHeaders, body } = call.request
+  const incoming = {
+    method,
+    // As with `--machine`, the URL does not depend on the client's Host header.
+    url: `http://agent${path}${search}`,
+    rawHeaders,
+    rawBody: Buffer.from(body, 'latin1'),
+  }
+  const outgoing = new Outgoing(agent, app, call)
+  void listener(incoming as unknown as IncomingMessage, outgoing as unknown as ServerResponse)
+  return new Promise(resolve => outgoing.once('close', resolve))
+}

@@ -1,0 +1,96 @@
+/**
+ * Evaluates the user's bundle. Each instance has its own evaluation, so that nothing of a failed command stays in a variable
+ * of the module, whatever its `restore` forgets.
+ */
+import { createRequire, isBuiltin } from 'node:module'
+import vm from 'node:vm'
+import type { MachineHost, MemoryMachine, WebApp } from '../../../machine/plugin/api.ts'
+import { createPlugIn } from '../../../machine/plugin/module.ts'
+import { PLAIN_ROUTES, type PlainRoutes } from '../../../machine/plugin/plain-routes.ts'
+import { BUNDLE_NAME } from './output.ts'
+
+export interface Instance {
+  readonly machine: MemoryMachine
+  readonly samples: readonly Uint8Array[]
+  readonly plainRoutes: PlainRoutes | null
+  /** Null if it has `plainRoutes`, or no routes. */
+  readonly app: WebApp | null
+  /** Stops the intervals that it has started while it loaded: they would keep its state in memory. */
+  dispose(): void
+}
+
+/** Returns a new instance with the initial state. @throws what the user's code throws */
+export type Instantiate = () => Promise<Instance>
+
+const requireOwn = createRequire(import.meta.url)
+
+function requireBuiltIn(name: string): Record<string, unknown> {
+  if (isBuiltin(name)) return requireOwn(name)
+  throw new Error(
+    `${name} is not in the bundle: import it by a fixed name. A native addon needs a cluster made with --machine`,
+  )
+}
+
+/** The intervals of the instance that is loading. */
+let intervals: NodeJS.Timeout[] | null = null
+
+/** Call it once. */
+export function instantiatorOf(code: string, host: MachineHost): Instantiate {
+  const startInterval = setInterval
+  Object.assign(globalThis, {
+    require: requireBuiltIn,
+    setInterval: (...args: Parameters<typeof setInterval>) => {
+      const interval = startInterval(...args)
+      intervals?.push(interval)
+      return interval
+    },
+  })
+  return async () => {
+    const own: NodeJS.Timeout[] = []
+    intervals = own
+    try {
+      const parts = partsOf(await evaluate(code), host)
+      return { ...parts, dispose: () => own.forEach(clearInterval) }
+    } finally {
+      intervals = null
+    }
+  }
+}
+
+/** `import` could not do this: it never frees a module. */
+async function evaluate(code: string): Promise<object> {
+  const module = new vm.SourceTextModule(code, {
+    identifier: BUNDLE_NAME,
+    initializeImportMeta: meta => Object.assign(meta, { url: `file:///${BUNDLE_NAME}` }),
+    importModuleDynamically: builtInModule,
+  })
+  await module.link(builtInModule)
+  await module.evaluate()
+  return module.namespace
+}
+
+async function builtInModule(name: string): Promise<vm.Module> {
+  const exports = requireBuiltIn(name)
+  const names = Object.keys(exports).filter(key => key !== 'default')
+  const module = new vm.SyntheticModule([...names, 'default'], () => {
+    for (const key of names) module.setExport(key, exports[key])
+    module.setExport('default', exports)
+  })
+  await module.link(builtInModule)
+  await module.evaluate()
+  return module
+}
+
+function partsOf(exports: object, host: MachineHost): Omit<Instance, 'dispose'> {
+  const machine = createPlugIn('the module', exports, { directory: null })
+  if ('storage' in machine)
+    throw new Error('a state machine with files of its own needs a cluster made with --machine')
+  const samples: unknown = Reflect.get(exports, 'samples') ?? Reflect.get(machine, 'samples') ?? []
+  if (!Array.isArray(samples) || !samples.every(sample => sample instanceof Uint8Array))
+    throw new TypeError('samples must be a list of commands, each a Uint8Array')
+  const plainRoutes: PlainRoutes | null = Reflect.get(machine, PLAIN_ROUTES) ?? null
+  const app = plainRoutes === null && machine.routes ? machine.routes(host) : null
+  if (app !== null && typeof app?.fetch !== 'function')
+    throw new TypeError('routes must return a Hono app, or another object with the method fetch')
+  return { machine, samples, plainRoutes, app }
+}

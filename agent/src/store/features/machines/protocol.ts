@@ -1,0 +1,170 @@
+/** The channel between the agent and the process of a deployed state machine. */
+import type { ConsoleLine, MachineError } from '../../../shared/model/machines.ts'
+import type { Problem, ReplyStatus } from '../../http/reply.ts'
+
+/** What the agent has applied. It is the preface of each of the agent's messages. */
+export interface View {
+  /** The number of the last stored batch. */
+  readonly sequence: number
+  /** The number of the last mark. */
+  readonly marked: number
+  /** The id of the stored snapshot. */
+  readonly snapshot: string
+  /** A batch would probably be stored. Otherwise a command needs `prepare` first. */
+  readonly mayRun: boolean
+  /** Another version is deployed, or none. */
+  readonly isRetired: boolean
+  readonly node: ReplyStatus & { readonly featureLevel: number }
+}
+
+export interface PassedRequest {
+  readonly id: number
+  readonly method: string
+  /** What follows `/fsm/<name>`. */
+  readonly path: string
+  readonly search: string
+  /** Names and values in turn. */
+  readonly headers: readonly string[]
+  /** One character for each byte: the channel copies text much faster than a buffer. */
+  readonly body: string
+  readonly idempotencyKey: string | null
+  /** The accessor of its token. */
+  readonly author: string | null
+  readonly mayWrite: boolean
+}
+
+export type ResponseHeaders = Record<string, string | string[]>
+
+export type PassedResponse =
+  | {
+      readonly id: number
+      readonly kind: 'response'
+      readonly status: number
+      /** Valid, in lower case, and without those about the connection. */
+      readonly headers: ResponseHeaders
+      /** As in `PassedRequest`. Null: it follows by `write`. */
+      readonly body: string | null
+      /** The newest log entry that it shows. */
+      readonly index: number
+    }
+  /** `again`: this process cannot serve the request, which has changed nothing. `gone`: its client has left. */
+  | { readonly id: number; readonly kind: 'again' | 'gone' }
+
+/** A snapshot that a process has taken. */
+export interface Taken {
+  /** The last batch that it includes. */
+  readonly sequence: number
+  readonly commands: number
+  readonly parts: number
+  /** Of all parts before compression, as is `hash`. */
+  readonly bytes: number
+  readonly hash: string
+  /** Of the user's state alone, as is `stateHash`. */
+  readonly stateBytes: number
+  readonly stateHash: string
+}
+
+export interface Snapshot extends Taken {
+  /** Random. With `timeMs`, it is the moment at which `restore` runs. */
+  readonly id: string
+  readonly timeMs: number
+}
+
+export interface StoredBatch {
+  readonly bytes: Uint8Array
+  /** Of its log entry. */
+  readonly index: number
+  /** How long its commands have run on the leader. */
+  readonly ms: number
+}
+
+export interface NewBatch {
+  /** The number of the batch before it. */
+  readonly after: number
+  readonly bytes: Uint8Array
+  readonly ms: number
+  /** The request of each command. */
+  readonly requests: readonly number[]
+  /** Only in a mark. */
+  readonly stateBytes?: number
+}
+
+/** The log index of a batch that is stored. `refused`: it is not, and never will be. */
+export type Appended = number | 'refused' | 'unknown'
+
+export type Failure = Omit<MachineError, 'count'>
+
+/** The process sends one at least twice a second. The lists have what is new. */
+export interface Report {
+  readonly state: 'starting' | 'running' | 'differs'
+  readonly errors: readonly Failure[]
+  readonly lines: readonly ConsoleLine[]
+}
+
+/** Where a process gets a state from. Null means that the record is gone, because a newer one has replaced it. */
+export interface StateSource {
+  readSnapshot(): Promise<Snapshot | null>
+  readPart(snapshot: string, part: number): Promise<Uint8Array | null>
+  /** Some of the batches after this one; at least one. */
+  readBatches(after: number): Promise<StoredBatch[] | null>
+}
+
+export interface AgentEnd extends StateSource {
+  /** Waits until this node can store a batch, or returns why it cannot. */
+  prepare(request: number): Promise<Problem | null>
+  append(batch: NewBatch): Promise<Appended>
+  respond(responses: readonly PassedResponse[]): void
+  /** Resolves when the client can take more. `end` completes the response, and `cut` breaks it off. */
+  write(request: number, chunk: Uint8Array | 'end' | 'cut'): Promise<void>
+  report(report: Report): void
+  /** The process begins work that may keep it silent for long; null: it has finished. */
+  working(part: string | null): void
+}
+
+export interface TrialOptions {
+  /** False for the first version, which begins with its initial state. */
+  readonly hasState: boolean
+  /** The last batch that it has to run after the snapshot. */
+  readonly upTo: number
+  /** Goes on after a command that fails or gives another result. */
+  readonly isLenient: boolean
+  /** Also tests `snapshot` and `restore`, with the module's samples. */
+  readonly isThorough: boolean
+}
+
+export interface Loaded {
+  readonly name: string
+  /** It has `PlainRoutes`. */
+  readonly isPlain: boolean
+  readonly samples: number
+}
+
+/** The message of an error in these calls is for the operator. */
+export interface ProcessEnd {
+  /** The first call. @param packed a `Bundle` */
+  load(packed: Uint8Array): Promise<Loaded>
+  /** Checks new code, and keeps its snapshot for `part`. Such a process never serves. */
+  tryState(options: TrialOptions): Promise<Taken>
+  /** Builds the state, and follows the head from then on. */
+  follow(): void
+  /** The view has changed. */
+  wake(): void
+  serve(requests: readonly PassedRequest[]): void
+  clientLeft(request: number): void
+  /** Tries to store a mark. */
+  mark(): Promise<void>
+  /**
+   * Like `mark`, and keeps the snapshot for `part`. Null if the mark was not stored.
+   * @param isDoubted another node has another state, so this one first builds its own again
+   */
+  markAndKeep(isDoubted: boolean): Promise<Taken | null>
+  /** Keeps a snapshot for `part`, and stores nothing. */
+  keep(): Promise<Taken>
+  /** Compressed. The snapshot is dropped with its last part. */
+  part(part: number): Promise<Uint8Array>
+  /** Resolves when no command runs any more, until `thaw`. */
+  freeze(): Promise<void>
+  thaw(): void
+  /** No node has a state that agrees with the stored hashes, so this one goes on with its own. */
+  accept(): void
+}

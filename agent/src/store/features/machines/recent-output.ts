@@ -1,0 +1,49 @@
+/** The last errors and `console` lines of a deployed state machine on this node. They outlive its processes. */
+import type { Logger } from '../../../shared/lib/logger.ts'
+import type { ConsoleLine, MachineError } from '../../../shared/model/machines.ts'
+import { createErrorLog, type ErrorLog } from '../../../shared/os/error-log.ts'
+import type { Failure, Report } from './protocol.ts'
+
+export const ERRORS_MAX = 10
+export const LINES_MAX = 20
+
+export class RecentOutput {
+  /** Equal errors are listed once. */
+  errors: MachineError[] = []
+  lines: ConsoleLine[] = []
+  errorCount = 0
+  readonly #name: string
+  readonly #log: ErrorLog
+
+  constructor(name: string, logger: Logger) {
+    this.#name = name
+    this.#log = createErrorLog(logger)
+  }
+
+  add({ errors, lines }: Pick<Report, 'errors' | 'lines'>): void {
+    for (const error of errors) this.addError(error)
+    if (lines.length > 0) this.lines = [...this.lines, ...lines].slice(-LINES_MAX)
+  }
+
+  addError(failure: Failure): void {
+    const earlier = this.errors.find(error => keyOfError(error) === keyOfError(failure))
+    const others = this.errors.filter(error => error !== earlier)
+    this.errors = [...others, { ...failure, count: (earlier?.count ?? 0) + 1 }].slice(-ERRORS_MAX)
+    this.errorCount++
+    this.#log(textOfError(failure), `an error in the state machine ${this.#name}`)
+  }
+
+  /** A new version has other lines. */
+  clear(): void {
+    this.errors = []
+    this.lines = []
+  }
+}
+
+export function keyOfError({ part, message, at }: Failure): string {
+  return JSON.stringify([part, message, at])
+}
+
+export function textOfError({ part, message, at }: Failure): string {
+  return `${part}: ${message}${at === null ? '' : ` (${at})`}`
+}

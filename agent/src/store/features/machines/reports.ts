@@ -1,0 +1,243 @@
+/** What this node says about its deployed state machines, and the list that is made of the reports of all nodes. */
+import { groupBy } from '../../../shared/lib/group-by.ts'
+import type { FeatureProblem } from '../../../shared/model/alerts.ts'
+import {
+  MACHINES_MAX,
+  type MachineFacts,
+  type MachineList,
+  type MachineOnNode,
+  type NodeMachines,
+  nodeMachines,
+  STATE_MIB,
+} from '../../../shared/model/machines.ts'
+import { type Query, silentNames } from '../../platform/gather/topic.ts'
+import type { Agent } from '../feature.ts'
+import type { Machine } from './machine.ts'
+import type { Machines } from './machines.ts'
+import { ERRORS_MAX, keyOfError, LINES_MAX, textOfError } from './recent-output.ts'
+import type { Current } from './records.ts'
+import { mibText } from './upkeep.ts'
+
+export const REPORT_PATH = '/v1/cluster/machine-report'
+export const ALLOW_COMMAND = 'sudo raft-nginx host refresh --allow-machines'
+
+const TIMEOUT_MS = 3_000
+/** `status` warns when the state has this share of its limit. */
+const NEARLY_FULL = 0.75
+/** A difference that has healed stays a problem for so long. */
+const DIFFERED_MS = 10 * 60_000
+const RATE_MS = 5_000
+const EDGE_CHARS_MAX = 300
+
+export class Reports {
+  /** Asks all members and edges. */
+  readonly ask: Query<null, NodeMachines>
+  readonly #agent: Pick<Agent, 'config' | 'node' | 'clock'>
+  readonly #machines: Machines
+  /** By name: the number of commands at the last sample, and the rate up to it. */
+  #rates = new Map<string, { readonly commands: number; readonly perSecond: number }>()
+
+  constructor(
+    agent: Pick<Agent, 'config' | 'node' | 'clock' | 'gather' | 'stopping'>,
+    machines: Machines,
+  ) {
+    this.#agent = agent
+    this.#machines = machines
+    const parse = (json: unknown): NodeMachines => nodeMachines.parse(json)
+    this.ask = agent.gather.topic<null, NodeMachines>({
+      own: () => this.own(),
+      members: { request: () => ({ path: REPORT_PATH, timeoutMs: TIMEOUT_MS, parse }) },
+      edges: {
+        name: 'machines',
+        timeoutMs: TIMEOUT_MS,
+        question: () => null,
+        value: json => ofEdge(parse(json)),
+      },
+    })
+    const stop = agent.clock.every(RATE_MS, () => this.#sampleRates())
+    agent.stopping.addEventListener('abort', stop)
+  }
+
+  own(): NodeMachines {
+    const machines = this.#machines.deployed().map(({ machine, current }): MachineOnNode => {
+      // Notices a deployment that this node has just applied.
+      machine.running()
+      const { errors, lines, errorCount } = machine.output
+      return {
+        name: machine.records.name,
+        version: current.deployment.version,
+        state: machine.state,
+        problems: this.#problemsOf(machine, current),
+        errorCount,
+        errors,
+        lines,
+      }
+    })
+    return { isAllowed: this.#agent.config.allowMachines === true, machines }
+  }
+
+  problems(): FeatureProblem[] {
+    return this.own().machines.flatMap(({ problems }) => problems)
+  }
+
+  facts(): MachineFacts[] {
+    return this.#machines.deployed().map(({ machine, current: { deployment, head } }) => {
+      const { name } = machine.records
+      const { version, file, hash, deployedAt, stateBytesMax } = deployment
+      const commandsPerSecond = this.#rates.get(name)?.perSecond ?? 0
+      const usage = { commands: head.commands, commandsPerSecond, stateBytes: head.mark.stateBytes }
+      return { name, version, file, hash, deployedAt, ...usage, stateBytesMax }
+    })
+  }
+
+  /** @param token of the caller */
+  async list(token: string | null): Promise<MachineList> {
+    const facts = this.facts()
+    if (facts.length === 0) return { machines: [], silent: [] }
+    const { responses } = await this.ask(null, { token, members: () => true })
+    const machines = facts.map(each => {
+      const reports = responses.flatMap(({ value, nodes }) => {
+        if (value === null) return []
+        const found = value.machines.find(({ name }) => name === each.name)
+        return [{ ...(found ?? missingOn(value)), nodes: [...nodes] }]
+      })
+      return { ...each, ...merged(reports) }
+    })
+    return { machines, silent: silentNames(responses) }
+  }
+
+  #sampleRates(): void {
+    const rates = this.#machines.deployed().map(({ machine, current }) => {
+      const { name } = machine.records
+      const { commands } = current.head
+      const added = Math.max(0, commands - (this.#rates.get(name)?.commands ?? commands))
+      return [name, { commands, perSecond: (added * 1000) / RATE_MS }] as const
+    })
+    this.#rates = new Map(rates)
+  }
+
+  #problemsOf(machine: Machine, current: Current): FeatureProblem[] {
+    const { name } = machine.records
+    const { role } = this.#agent.node.status()
+    const found = [
+      ...problemsOfNode(machine, this.#agent.clock.wallMs()),
+      ...(role === 'leader' ? problemsOfState(machine, current) : []),
+    ]
+    return found.map(([kind, risk, remedy]) => ({
+      name: `${kind}/${name}`,
+      risk: `the state machine ${name} ${risk}`,
+      remedy,
+    }))
+  }
+}
+
+type Found = readonly [kind: string, risk: string, remedy: string]
+
+const FIX = 'See the errors in "raft-nginx machine show", and deploy a corrected version'
+
+function problemsOfNode({ state, output }: Machine, nowMs: number): Found[] {
+  if (state === 'not-allowed')
+    return [['not-allowed', 'does not run on this host', `If it may, run there: ${ALLOW_COMMAND}`]]
+  if (state === 'down') {
+    const last = output.errors.findLast(({ part }) => part !== 'process') ?? output.errors.at(-1)
+    return [['down', `cannot start${last ? `: ${textOfError(last)}` : ''}`, FIX]]
+  }
+  const differedAt = output.errors.findLast(({ part }) => part === 'comparison')?.time ?? 0
+  if (state === 'differs')
+    return [['differs', "has a state that differs, and waits for the leader's", FIX]]
+  if (nowMs - differedAt > DIFFERED_MS) return []
+  return [['differs', 'had a state that differed from the stored one, and was rebuilt', FIX]]
+}
+
+function problemsOfState({ upkeep }: Machine, { deployment, head }: Current): Found[] {
+  const found: Found[] = []
+  if (upkeep.failure !== null) {
+    const remedy = 'Correct snapshot, and run "raft-nginx machine deploy FILE --replay"'
+    found.push(['snapshot', `cannot store its state: ${upkeep.failure}`, remedy])
+  }
+  const { stateBytes } = head.mark
+  const { stateBytesMax } = deployment
+  if (stateBytes >= NEARLY_FULL * stateBytesMax) {
+    const effect = stateBytes > stateBytesMax ? 'takes no commands' : 'is nearly full'
+    found.push([
+      'size',
+      `${effect}: its state has ${mibText(stateBytes)}, and the limit is ${mibText(stateBytesMax)}`,
+      `Make the state smaller, or run "raft-nginx machine deploy FILE --max-state MIB", with up to ${STATE_MIB.max}`,
+    ])
+  }
+  return found
+}
+
+/** Bounded, and without what would keep the reports of a thousand edges from being equal. */
+function ofEdge({ isAllowed, machines }: NodeMachines): NodeMachines {
+  const cut = (text: string): string => text.slice(0, EDGE_CHARS_MAX)
+  const bounded = machines.slice(0, MACHINES_MAX).map(machine => ({
+    name: cut(machine.name),
+    version: machine.version,
+    state: machine.state,
+    problems: machine.problems
+      .slice(0, 1)
+      .map(({ name, risk, remedy }) => ({ name: cut(name), risk: cut(risk), remedy: cut(remedy) })),
+    errorCount: 0,
+    errors: machine.errors.slice(-1).map(({ time, part, message, at }) => ({
+      time: time - (time % 60_000),
+      part: cut(part),
+      message: cut(message),
+      at: at && cut(at),
+      count: 1,
+    })),
+    lines: [],
+  }))
+  return { isAllowed, machines: bounded }
+}
+
+function missingOn({ isAllowed }: NodeMachines): MachineOnNode {
+  const state = isAllowed ? 'starting' : 'not-allowed'
+  return { name: '', version: 0, state, problems: [], errorCount: 0, errors: [], lines: [] }
+}
+
+interface OnNodes {
+  readonly nodes: string[]
+}
+
+/** Lists equal items once, with all their nodes. */
+function joined<Item extends OnNodes>(
+  items: readonly Item[],
+  keyOf: (item: Item) => string,
+  sumOf: (equal: readonly Item[]) => Partial<Item> = () => ({}),
+): Item[] {
+  return [...groupBy(items, keyOf).values()].map(equal => ({
+    ...(equal[0] as Item),
+    ...sumOf(equal),
+    nodes: equal.flatMap(({ nodes }) => nodes),
+  }))
+}
+
+function merged(reports: readonly (MachineOnNode & OnNodes)[]) {
+  const all = <Item>(pick: (report: MachineOnNode) => readonly Item[]): (Item & OnNodes)[] =>
+    reports.flatMap(report => pick(report).map(item => ({ ...item, nodes: report.nodes })))
+  const byTime = (a: { time: number }, b: { time: number }): number => a.time - b.time
+  const errors = joined(
+    all(report => report.errors),
+    keyOfError,
+    equal => ({
+      count: equal.reduce((sum, { count }) => sum + count, 0),
+      time: Math.max(...equal.map(({ time }) => time)),
+    }),
+  )
+  return {
+    nodes: joined(
+      all(({ version, state }) => [{ version, state }]),
+      ({ version, state }) => `${version} ${state}`,
+    ),
+    problems: joined(
+      all(report => report.problems),
+      ({ risk }) => risk,
+    ),
+    errorCount: reports.reduce((sum, { errorCount }) => sum + errorCount, 0),
+    errors: errors.sort(byTime).slice(-ERRORS_MAX),
+    lines: all(report => report.lines)
+      .sort(byTime)
+      .slice(-LINES_MAX),
+  }
+}

@@ -1,0 +1,54 @@
+/** Stores the batches that the process of a deployed state machine has run (rule F1), and tells it when it may run any. */
+import { OUTCOME_PROBLEMS, outcomeProblem, type Problem } from '../../http/reply.ts'
+import type { Patience } from '../../node/node-api.ts'
+import { commit, WriteFailed } from '../../platform/records.ts'
+import type { Agent } from '../feature.ts'
+import type { Appended, NewBatch } from './protocol.ts'
+import { type Current, commitAt, type MachineRecords } from './records.ts'
+
+export class Writer {
+  readonly #node: Agent['clientNode']
+  readonly #records: MachineRecords
+  /** The term in which the log has last taken a write of this node; null after it has refused one. */
+  #provenTerm: number | null = null
+
+  constructor(node: Agent['clientNode'], records: MachineRecords) {
+    this.#node = node
+    this.#records = records
+  }
+
+  /** A batch that is refused costs a rebuild of the state, so commands run only while this holds. Safety does not depend on it. */
+  get isProven(): boolean {
+    const { role, term } = this.#node.status()
+    return role === 'leader' && term === this.#provenTerm
+  }
+
+  /** Proposes an entry that changes nothing. So a command waits for a leader, and is refused, exactly like the write of a key. */
+  async prove(patience: Patience | undefined): Promise<Problem | null> {
+    if (this.isProven) return null
+    const node = {
+      propose: (command: Uint8Array) => this.#node.propose(command, null, patience),
+    }
+    try {
+      await commit(node, [this.#records.head.check({ id: '', index: 0 })])
+      this.#provenTerm = this.#node.status().term
+      return null
+    } catch (error) {
+      if (!(error instanceof WriteFailed)) throw error
+      const { outcome } = error
+      return outcome.kind === 'unknown' ? OUTCOME_PROBLEMS['no-leader'] : outcomeProblem(outcome)
+    }
+  }
+
+  /** @param current null if the process belongs to another deployment */
+  async append(current: Current | null, batch: NewBatch): Promise<Appended> {
+    if (current?.head.sequence !== batch.after) return 'refused'
+    try {
+      return (await commitAt(this.#node, this.#records.append(current, batch))) ?? 'refused'
+    } catch (error) {
+      if (!(error instanceof WriteFailed)) throw error
+      this.#provenTerm = null
+      return error.outcome.kind === 'unknown' ? 'unknown' : 'refused'
+    }
+  }
+}
