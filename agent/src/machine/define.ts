@@ -54,7 +54,7 @@ function define(definition: AnyDefinition): MemoryMachine {
   const common = {
     routes: webRoutesOf(plainRoutes),
     samples: samplesOf(definition, operations),
-    test: () => testInstance(newInstance(), plainRoutes),
+    test: () => testInstance(instanceOf(definition, operations, new WeakSet()), plainRoutes),
     [PLAIN_ROUTES]: plainRoutes,
     [NEW_INSTANCE]: newInstance,
   }
@@ -74,7 +74,15 @@ function checkFields(definition: AnyDefinition): void {
   }
 }
 
-function instanceOf(definition: AnyDefinition, operations: Operations): MemoryMachine {
+/**
+ * @param earlier for an instance that is restored after each snapshot. An object can then be in two snapshots only if the
+ *   module keeps it, and a restore would cut that link on some nodes only.
+ */
+function instanceOf(
+  definition: AnyDefinition,
+  operations: Operations,
+  earlier?: WeakSet<object>,
+): MemoryMachine {
   const runCommand = runnerOf(operations, 'command')
   const runQuery = runnerOf(operations, 'query')
   const first = firstSnapshot(definition.state())
@@ -83,7 +91,7 @@ function instanceOf(definition: AnyDefinition, operations: Operations): MemoryMa
     name: definition.name,
     apply: (command, context) => encodeResult(runCommand(stored.state, command, context)),
     query: query => encodeResult(runQuery(stored.state, query)),
-    snapshot: () => snapshotOf(stored),
+    snapshot: () => snapshotOf(stored, earlier),
     restore(snapshot) {
       stored = withNewFields(readSnapshot(snapshot), readSnapshot(first))
     },

@@ -111,20 +111,17 @@ interface Refused<Advice> {
 }
 
 /** The arguments that JSON delivers unchanged. */
-type Sent<T> = T extends
-  | bigint
-  | Date
-  | Uint8Array
-  | ReadonlyMap<unknown, unknown>
-  | ReadonlySet<unknown>
-  ? Refused<'JSON has no such value; let a schema make it from a string or an array'>
-  : T extends readonly unknown[]
-    ? T[number][] extends T
-      ? readonly Sent<T[number]>[]
-      : { [At in keyof T]: Sent<T[At]> }
-    : T extends object
-      ? { [Name in keyof T]: Sent<T[Name]> }
-      : T
+type Sent<T> = unknown extends T
+  ? string | number | boolean | object | null | undefined
+  : T extends bigint | Date | Uint8Array | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown>
+    ? Refused<'JSON has no such value; let a schema make it from a string or an array'>
+    : T extends readonly unknown[]
+      ? T[number][] extends T
+        ? readonly Sent<T[number]>[]
+        : { [At in keyof T]: Sent<T[At]> }
+      : T extends object
+        ? { [Name in keyof T]: Sent<T[Name]> }
+        : T
 
 /** The arguments that a URL delivers unchanged. A schema that coerces takes anything. */
 type InUrl<T> = unknown extends T
@@ -155,9 +152,9 @@ export type RoutesOf<Schemas, Commands, Queries> = {
     ArgumentsOf<Commands, Schemas, Name>
   > & { reply: ReplyOf<Commands[Name]> }
 } & {
-  [Name in QueryNames<Queries> as `GET /${Name}`]: WithUrl<
-    ArgumentsOf<Queries, Schemas, Name>
-  > & { reply: ReplyOf<Queries[Name]> }
+  [Name in QueryNames<Queries> as `GET /${Name}`]: WithUrl<ArgumentsOf<Queries, Schemas, Name>> & {
+    reply: ReplyOf<Queries[Name]>
+  }
 } & {
   [Name in QueryNames<Queries> as `POST /${Name}/query`]: WithJson<
     ArgumentsOf<Queries, Schemas, Name>
@@ -170,7 +167,7 @@ export type DefinedMachine<Schemas, Commands, Queries> = MemoryMachine &
     readonly samples: readonly Uint8Array[]
     /**
      * For unit tests: starts a new instance in this process, which is called like `client.machine()`. A call also fails if
-     * it leaves a state that cannot be stored, or if a query or a rejected command has changed the state.
+     * it leaves a state that cannot be stored, or if a query or a rejected command has changed the state. A failed call is undone.
      */
     test(): Machine<RoutesOf<Schemas, Commands, Queries>>
   }

@@ -6,7 +6,7 @@ import { encode } from './cbor/encode.ts'
 import type { Definition, Schema } from './definition.ts'
 
 /** Far below the limit of the state, so that no client can send arguments that are too deep to be stored there. */
-const ARGUMENTS_DEPTH_MAX = 64
+export const ARGUMENTS_DEPTH_MAX = 64
 const NAME = /^[A-Za-z][\w-]{0,63}$/
 
 type Table<Value> = Readonly<Record<string, Value>>
@@ -73,7 +73,7 @@ function notAsync(kind: Operation['kind'], name: string): string {
 export function encodeCall(name: string, args: unknown): Uint8Array {
   const call: Record<string, unknown> = {}
   call[name] = args
-  return encode(call, ARGUMENTS_DEPTH_MAX)
+  return encode(call, { depthMax: ARGUMENTS_DEPTH_MAX })
 }
 
 /** Returns the function that runs an encoded call. Each run gets its own copy of the arguments, so the state may keep them. */

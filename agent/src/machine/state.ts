@@ -13,8 +13,9 @@ export interface Stored {
   readonly state: object
 }
 
-export function snapshotOf({ fields, state }: Stored): Uint8Array {
-  return encode({ fields, state })
+/** @param earlier the objects of earlier snapshots, which are refused */
+export function snapshotOf({ fields, state }: Stored, earlier?: WeakSet<object>): Uint8Array {
+  return encode({ fields, state }, { earlier })
 }
 
 /** A snapshot, so that each instance gets its own copy, even of objects that the module keeps in constants. */

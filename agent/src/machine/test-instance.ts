@@ -1,4 +1,4 @@
-/** `test()` of the short form: an instance without a cluster, behind the same routes. */
+/** `test()` of the short form: an instance without a cluster, behind the same routes. It is restored after each call. */
 import { type Query, withQuery } from '../client/encoding.ts'
 import type { MemoryMachine } from '../store/machine/plugin/api.ts'
 import { applyOrReject } from '../store/machine/plugin/commands.ts'
@@ -12,6 +12,7 @@ interface Input {
 export function testInstance(machine: MemoryMachine, routes: PlainRoutes) {
   let index = 0
   let stored = machine.snapshot()
+  machine.restore(stored)
 
   const requireUnchanged = (problem: string): void => {
     if (Buffer.compare(machine.snapshot(), stored) !== 0) throw new Error(problem)

@@ -9,6 +9,7 @@ import { agentUrl, type NodePlace, ROOT } from '../../../scripts/lib/layout.ts'
 import { machineOf } from '../../../scripts/lib/machine-path.ts'
 import { kill, killGateway, start } from '../../../scripts/lib/operations.ts'
 import { until } from '../../../scripts/lib/until.ts'
+import type definition from '../../examples/4-seats/seats.ts'
 import { type Client, connect } from '../../src/client/client.ts'
 import type { Fleet, FleetHistory } from '../../src/fleet/features/overview/fleet-types.ts'
 import { startCluster, type TestCluster } from '../cluster/harness.ts'
@@ -33,13 +34,26 @@ t.test('three nodes', async t => {
   const cluster = await startCluster(t, { peers: 'tls' })
   const store = connect(cluster.gateways, PATIENT)
   await t.test('the examples print what the page says', async t => {
-    t.equal(EXAMPLES.length, 10)
-    for (const example of EXAMPLES.slice(0, -1)) await runExample(t, example, cluster.gateways)
+    t.equal(EXAMPLES.length, 11)
+    for (const example of EXAMPLES.slice(0, -2)) await runExample(t, example, cluster.gateways)
   })
   await t.test('keys, bytes and flags come back as they were written', t => checkValues(t, store))
   await t.test('a lock is waited for, and its loss is signalled', t => checkLock(t, store))
   await t.test('the histories hold while leaders are killed', t => checkKills(t, cluster))
   await t.test('the fleet shows what has happened', t => checkFleet(t, cluster))
+})
+
+t.test('the example with the short form', async t => {
+  const machine = machineOf(join(ROOT, 'agent/examples/4-seats/seats.ts'))
+  const { gateways } = await startCluster(t, { nodes: 1, machine })
+  await runExample(t, EXAMPLES.at(-2) ?? '', gateways)
+  const seats = connect(gateways, PATIENT).machine<typeof definition>('seats')
+  const taken = seats('POST /reserve', { json: { seat: 'a1', who: 'joker' } })
+  await t.rejects(taken, { status: 422, code: 'TAKEN', inDoubt: false })
+  const nameless = seats('POST /reserve', { json: { seat: 'a2', who: '' } })
+  await t.rejects(nameless, { status: 400, errors: [{ field: 'who' }] })
+  const release = () => seats('POST /release', { json: { seat: 'a1' }, idempotencyKey: 'once' })
+  t.strictSame([await release(), await release()], [true, true])
 })
 
 t.test('the example with a state machine', async t => {

@@ -230,6 +230,29 @@ t.test('a lock that cannot be renewed is given up after one TTL', async t => {
   t.strictSame(urls.slice(3), ['a/v1/session/renew/s', 'a/v1/session/destroy/s'])
 })
 
+t.test('the types refuse a body that cannot be sent, whatever a route declares', t => {
+  interface Routes {
+    'POST /text': { body: string }
+    'POST /bytes': { body?: Uint8Array }
+    'POST /object': { body: { size: number } }
+    'POST /any': { body: unknown }
+    'GET /text': { body: string }
+    'GET /json': { json: number }
+  }
+  const call = scripted([written]).store.machine<Routes>('shop')
+  type Accepts<Route extends keyof Routes, Input> =
+    [Route, Input] extends Parameters<typeof call<Route>> ? true : false
+  true satisfies Accepts<'POST /text', { body: string }>
+  true satisfies Accepts<'POST /bytes', { body: Uint8Array }>
+  true satisfies Accepts<'POST /bytes', object>
+  true satisfies Accepts<'POST /any', { body: string }>
+  false satisfies Accepts<'POST /any', { body: number }>
+  false satisfies Accepts<'POST /object', { body: { size: number } }>
+  false satisfies Accepts<'GET /text', { body: string }>
+  false satisfies Accepts<'GET /json', { json: number }>
+  return t.rejects(call('POST /any', { body: {} as never }), /a string or a Uint8Array/)
+})
+
 t.test("a state machine's routes have the types of its author", async t => {
   interface Routes {
     'PUT /items/:id': { params: { id: string }; json: { size: number }; reply: { count: number } }

@@ -23,7 +23,8 @@ export async function runExample(
     /\[.*\]/,
     JSON.stringify(endpoints),
   )
-  const { code } = transformSync(`${opening}\nexport async function run(console) {\n${example}}`, {
+  const body = example.replace(/^import type .*/, '')
+  const { code } = transformSync(`${opening}\nexport async function run(console) {\n${body}}`, {
     loader: 'ts',
   })
   const { run } = await import(`data:text/javascript,${encodeURIComponent(code)}`)

@@ -9,6 +9,8 @@ import {
   WEIGHT,
 } from '../../src/fleet/model/pools/api-types.ts'
 import { DEFAULT_SHARES } from '../../src/fleet/model/sites/options/shares.ts'
+import { DEPTH_MAX } from '../../src/machine/cbor/encode.ts'
+import { ARGUMENTS_DEPTH_MAX } from '../../src/machine/operations.ts'
 import { DEFAULTS } from '../../src/shared/nginx/render/render.ts'
 import { settings } from '../../src/store/config/settings.ts'
 import { OPERATIONS_MAX } from '../../src/store/features/consul/txn.ts'
@@ -50,6 +52,8 @@ const STORE: Readonly<Record<string, string>> = {
   'rows in one response': bytes(ANSWER_ROWS_BYTES_MAX),
   'key names in one response': bytes(KEY_LIST_BYTES_MAX),
   'headers of a request': bytes(HTTP_LIMITS.headBytesMax),
+  'levels of nesting in the arguments for `defineMachine`': count(ARGUMENTS_DEPTH_MAX),
+  'levels of nesting in its state or a result': count(DEPTH_MAX),
   'concurrent writes at one gateway': count(DEFAULTS.writesInFlight),
   'writes per second of one client address': count(
     numberIn('shared/nginx', "write-rate.*isDropIn \\? '"),

@@ -97,6 +97,8 @@ t.test('the client accepts only arguments that arrive as the function expects th
   false satisfies Accepts<'POST /unchecked', { json: { at: Date } }>
   false satisfies Accepts<'POST /unchecked', { json: { at: string } }>
   true satisfies Accepts<'POST /reset', object>
+  true satisfies Accepts<'POST /page/query', { json: { size: string } }>
+  false satisfies Accepts<'POST /page/query', { json: { size: bigint } }>
   true satisfies Accepts<'GET /find', { query: { item: string } }>
   false satisfies Accepts<'GET /find', { query: { consistent: true } }>
   false satisfies Accepts<'GET /above', { query: { min: number } }>

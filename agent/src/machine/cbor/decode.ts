@@ -1,7 +1,7 @@
 import * as cbor from './format.ts'
 
-/** Up to this length, a loop is faster than a call of Node's decoder. */
-const SHORT_TEXT_MAX = 12
+/** Field names repeat, and a comparison costs less than a new string. By length, first and last byte. */
+const recentNames = new Array<string>(1024).fill('')
 
 /**
  * Reads what `encode` wrote. The result shares no memory with `bytes`.
@@ -92,16 +92,32 @@ class Decoder {
 
   #fields(object: Record<string, unknown>, count: number): Record<string, unknown> {
     for (let left = count; left > 0; left--) {
-      const name = this.#value()
-      if (typeof name !== 'string') this.#fail()
-      setField(object, name, this.#value())
+      setField(object, this.#name(), this.#value())
     }
     return object
   }
 
+  #name(): string {
+    const buffer = this.#buffer
+    const size = (buffer[this.#at] ?? 0) - cbor.TEXT
+    const start = this.#at + 1
+    const slot = (size * 961 + (buffer[start] ?? 0) * 31 + (buffer[start + size - 1] ?? 0)) & 1023
+    const recent = recentNames[slot] as string
+    if (size === recent.length && isAsciiAt(buffer, start, recent)) {
+      this.#at = start + size
+      return recent
+    }
+    const name = this.#value()
+    if (typeof name !== 'string') this.#fail()
+    if (name.length <= cbor.SHORT_MAX) recentNames[slot] = name
+    return name
+  }
+
   #array(count: number): unknown[] {
-    const array: unknown[] = []
-    for (let left = count; left > 0; left--) array.push(this.#value())
+    if (count > this.#buffer.length) this.#fail()
+    // `push` would reserve 17 places for a short array.
+    const array = new Array<unknown>(count)
+    for (let at = 0; at < count; at++) array[at] = this.#value()
     return array
   }
 
@@ -112,9 +128,7 @@ class Decoder {
   }
 
   #text(size: number): string {
-    const start = this.#skip(size)
-    const ascii = size <= SHORT_TEXT_MAX ? asciiOf(this.#buffer, start, this.#at) : null
-    return ascii ?? this.#buffer.toString('utf8', start, this.#at)
+    return this.#buffer.toString(undefined, this.#skip(size), this.#at)
   }
 
   #bigint(): bigint {
@@ -133,7 +147,7 @@ class Decoder {
 
   #argument(first: number): number {
     const info = first & 0x1f
-    if (info < 24) return info
+    if (info <= cbor.SHORT_MAX) return info
     if (info > 27) this.#fail()
     let argument = 0
     for (let left = 1 << (info - 24); left > 0; left--) argument = argument * 256 + this.#byte()
@@ -169,15 +183,12 @@ export function setField(object: Record<string, unknown>, name: string, value: u
   }
 }
 
-/** Null if a byte is not ASCII. */
-function asciiOf(buffer: Buffer, start: number, end: number): string | null {
-  let text = ''
-  for (let at = start; at < end; at++) {
-    const code = buffer[at] as number
-    if (code > 0x7f) return null
-    text += String.fromCharCode(code)
+function isAsciiAt(buffer: Buffer, start: number, text: string): boolean {
+  for (let at = 0; at < text.length; at++) {
+    const code = text.charCodeAt(at)
+    if (code > 0x7f || code !== buffer[start + at]) return false
   }
-  return text
+  return true
 }
 
 /** Rounds the fraction alone: `seconds * 1000` can miss the millisecond of a far date. */

@@ -5,25 +5,31 @@ import * as cbor from './format.ts'
 export const DEPTH_MAX = 500
 
 const STORABLE = 'use plain objects, arrays, Map, Set, Date, BigInt and Uint8Array'
-/** Up to this length, a string's head is one byte. */
-const SHORT_TEXT_MAX = 23
 const LONE_SURROGATE = /\p{Surrogate}/u
+
+export interface EncodeOptions {
+  readonly depthMax?: number
+  /** Gets all objects of the value, and must have none of them yet. */
+  readonly earlier?: WeakSet<object> | undefined
+}
 
 /**
  * @param root its fields begin the paths in errors, and are the first level
  * @throws BadValue
  */
-export function encode(root: Record<string, unknown>, depthMax = DEPTH_MAX): Uint8Array {
-  const first = new Encoder(depthMax, null)
+export function encode(root: Record<string, unknown>, options: EncodeOptions = {}): Uint8Array {
+  const first = new Encoder(options, null)
   const bytes = first.encode(root)
   // The tag of a shared object comes before it, but only a later reference shows that it is shared.
-  return first.repeated === null ? bytes : new Encoder(depthMax, first.repeated).encode(root)
+  if (first.repeated === null) return bytes
+  return new Encoder({ ...options, earlier: undefined }, first.repeated).encode(root)
 }
 
 class Encoder {
   /** The objects that were met more than once. */
   repeated: Set<object> | null = null
   readonly #depthMax: number
+  readonly #earlier: WeakSet<object> | undefined
   /** `repeated` of an earlier pass. */
   readonly #shared: ReadonlySet<object> | null
   readonly #seen = new Set<object>()
@@ -32,7 +38,11 @@ class Encoder {
   #buffer = Buffer.allocUnsafe(128)
   #length = 0
 
-  constructor(depthMax: number, shared: ReadonlySet<object> | null) {
+  constructor(
+    { depthMax = DEPTH_MAX, earlier }: EncodeOptions,
+    shared: ReadonlySet<object> | null,
+  ) {
+    this.#earlier = earlier
     this.#depthMax = depthMax
     this.#shared = shared
   }
@@ -62,6 +72,10 @@ class Encoder {
     if (this.#ancestors.length > this.#depthMax) {
       this.#refuse(value, ` is nested more than ${this.#depthMax} levels deep`)
     }
+    if (this.#earlier?.has(value)) {
+      this.#refuse(value, ' is also kept outside the state, as in a constant; store a copy of it')
+    }
+    this.#earlier?.add(value)
     if (this.#shared?.has(value)) {
       this.#numbers ??= new Map()
       this.#numbers.set(value, this.#numbers.size)
@@ -123,12 +137,13 @@ class Encoder {
     if (Object.getOwnPropertySymbols(object).length > 0) {
       this.#refuseCurrent(' has a symbol as a key, which cannot be stored')
     }
-    const names = Object.keys(object)
+    const names = Object.getOwnPropertyNames(object)
     this.#head(cbor.MAP, names.length)
     for (const name of names) {
       const field = Object.getOwnPropertyDescriptor(object, name) as PropertyDescriptor
-      if (field.get ?? field.set) {
-        this.#refuseCurrent(`${fieldStep(name)} is a getter or setter, which cannot be stored`)
+      if (field.writable === undefined || !field.enumerable) {
+        const kind = field.enumerable ? 'a getter or setter' : 'a field that is not enumerable'
+        this.#refuseCurrent(`${fieldStep(name)} is ${kind}, which cannot be stored`)
       }
       this.#string(name)
       this.#value(field.value)
@@ -160,7 +175,7 @@ class Encoder {
   }
 
   #string(text: string): void {
-    if (text.length <= SHORT_TEXT_MAX && this.#tryAscii(text)) return
+    if (text.length <= cbor.SHORT_MAX && this.#tryAscii(text)) return
     const size = Buffer.byteLength(text)
     if (size !== text.length && LONE_SURROGATE.test(text)) {
       this.#named(cbor.NAMED_UTF16)
@@ -222,7 +237,7 @@ class Encoder {
   #head(major: number, argument: number): void {
     const buffer = this.#room(9)
     const at = this.#length++
-    if (argument < 24) {
+    if (argument <= cbor.SHORT_MAX) {
       buffer[at] = major | argument
     } else if (argument < 2 ** 8) {
       buffer[at] = major | 24

@@ -15,6 +15,9 @@ export const ARRAY = 0x80
 export const MAP = 0xa0
 export const TAG = 0xc0
 
+/** The largest number or length that fits into the first byte. */
+export const SHORT_MAX = 23
+
 export const FALSE = 0xf4
 export const TRUE = 0xf5
 export const NULL = 0xf6

@@ -18,6 +18,7 @@ import { randomLog } from './scenario.ts'
 import { Subject, within } from './subject.ts'
 
 const USAGE = `Checks that a state machine follows the rules that the cluster relies on, and explains each violation.
+These are the rules for --machine. A deployed module may also use Date and random values.
 
 usage: npm run test-machine -- MODULE [--seed S] [--length N]
 
