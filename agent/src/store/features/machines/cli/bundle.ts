@@ -9,7 +9,7 @@ import { unescape as unescapeUrl } from 'node:querystring'
 import { gzipSync } from 'node:zlib'
 import type { BuildFailure, BuildOptions, BuildResult, Message, Metafile } from 'esbuild'
 import { firstLines } from '../../../../cli/changes.ts'
-import { failure } from '../../../../cli/command-error.ts'
+import { CommandError, failure } from '../../../../cli/command-error.ts'
 import { joinLines } from '../../../../cli/context.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import { sizeText } from '../../../../shared/lib/size-text.ts'
@@ -97,8 +97,9 @@ async function build(entry: string, shownDirectory: string): Promise<Built> {
     const stdin = { contents: commonJsExports(name), resolveDir: absWorkingDir }
     return await esbuild.build({ ...options, stdin })
   } catch (error) {
+    if (error instanceof CommandError) throw error
     const { errors } = error as Partial<BuildFailure>
-    if (errors === undefined) throw error
+    if (errors === undefined) throw failure(`esbuild does not run here: ${messageOf(error)}`)
     const lines = errors.map(each => messageText(each, shownDirectory) + advice(each))
     throw failure(joinLines(firstLines(lines, MESSAGES_MAX)))
   }
