@@ -27,6 +27,7 @@ const BENCHMARKS = {
   footprint: () => import('./benchmark/footprint.ts'),
   handshakes: () => import('./benchmark/handshakes.ts'),
   limits: () => import('./benchmark/limits.ts'),
+  machines: () => import('./benchmark/machines.ts'),
   overload: () => import('./benchmark/overload.ts'),
   rolling: () => import('./benchmark/rolling.ts'),
   rules: () => import('./benchmark/rules.ts'),

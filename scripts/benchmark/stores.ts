@@ -33,7 +33,7 @@ const listed = <Name extends string>(
 export const USAGE = `Compares raft-nginx with etcd on this host. Only compare figures of the same run: the host's speed varies between runs.
 
 usage: scripts/bench [options]
-       scripts/bench edge|edges|footprint|handshakes|limits|snapshots|overload|rolling|rules|sites|steady|scale [options]   other benchmarks, each with its own --help
+       scripts/bench edge|edges|footprint|handshakes|limits|machines|snapshots|overload|rolling|rules|sites|steady|scale [options]   other benchmarks, each with its own --help
        scripts/bench compare BASE HEAD [options]                compare two commits or checkouts of this repository
 
   --headline            measure the table of the manual: a million stored keys, 10 or 35 s for each load of writes; about 25 minutes

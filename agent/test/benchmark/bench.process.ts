@@ -192,6 +192,20 @@ t.test('a small tree of edges is measured, and survives the faults', async t => 
   t.same([readdirSync(data), serversIn(data)], [[], []])
 })
 
+t.test('machines measures rates and a state, and leaves nothing behind', async t => {
+  const data = mkdtempSync(join(tmpdir(), 'raft-nginx-bench-'))
+  t.teardown(() => rmSync(data, { recursive: true, force: true }))
+  const size = '--only writes,state --seconds 0.5 --repetitions 1 --megabytes 1 --times 1'
+  const place = ['--data', data, '--base-port', '27100']
+  const { stdout, stderr } = await bench(['machines', ...size.split(' '), ...place])
+  t.match(stdout, /\| Hono routes, deployed +\| +[1-9][\d,]* \|/, stderr)
+  t.match(stdout, /\| the short form, deployed +\| +[1-9][\d,]* \|/)
+  t.match(stdout, /\| state +\| +1 MB \|/)
+  t.match(stdout, /\| a rebuild after a throw, ms +\| +[1-9][\d,]* \|/)
+  t.match(stdout, /\| failed requests +\| +0 \|/)
+  t.same([readdirSync(data), serversIn(data)], [[], []])
+})
+
 t.test('Ctrl-C stops all processes of a benchmark', async t => {
   const data = mkdtempSync(join(tmpdir(), 'raft-nginx-bench-'))
   t.teardown(() => rmSync(data, { recursive: true, force: true }))

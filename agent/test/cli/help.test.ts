@@ -15,7 +15,7 @@ t.setTimeout(150_000)
 
 const PROGRAM = join(ROOT, 'agent/dist/cli/raft-nginx.js')
 const BENCHMARKS =
-  'compare edge footprint handshakes limits overload rolling rules scale sites snapshots steady'.split(
+  'compare edge footprint handshakes limits machines overload rolling rules scale sites snapshots steady'.split(
     ' ',
   )
 

@@ -49,6 +49,8 @@ export interface Job {
   /** uses every so many of the stored keys; default 1 */
   readonly keyStep?: number
   readonly valueBytes: number
+  /** replaces each write of a key; the body is JSON */
+  readonly post?: { readonly path: string; readonly body: string }
   /** consistency of reads; default `local` */
   readonly freshness?: Freshness
   /** query string of reads, such as `?stale`; overrides `freshness` */

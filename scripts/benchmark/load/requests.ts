@@ -1,6 +1,6 @@
 /** Builds the requests of each API before the measurement starts. */
 
-import type { Dialect, Freshness, Job } from './job.ts'
+import type { Freshness, Job } from './job.ts'
 
 /** In a mixed load, one of this many requests is a write. */
 const MIXED_WRITE_EVERY = 10
@@ -48,12 +48,13 @@ function buildRequest(job: Job, at: number): Prepared {
   const writes = job.load === 'writes' || (job.load === 'mixed' && at % MIXED_WRITE_EVERY === 0)
   const method = writes ? PUT : RANGE
   const bytes = writes
-    ? writeRequest(job.dialect, key, valueFor(at, job.valueBytes))
+    ? writeRequest(job, key, valueFor(at, job.valueBytes))
     : readRequest(job, key)
   return { bytes, method, bodyBytesMin: writes ? 0 : job.valueBytes }
 }
 
-function writeRequest(dialect: Dialect, key: string, value: string): Buffer {
+function writeRequest({ dialect, post }: Job, key: string, value: string): Buffer {
+  if (post) return httpRequest(`POST ${post.path}`, { type: 'application/json', text: post.body })
   switch (dialect) {
     case 'etcd-grpc': {
       const fields = [protobufBytes(1, Buffer.from(key)), protobufBytes(2, Buffer.from(value))]

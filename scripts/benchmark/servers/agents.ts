@@ -86,11 +86,11 @@ export class AgentCluster implements Cluster {
   }
 
   async leader(): Promise<Member> {
-    return this.#members[this.#place.nodes.indexOf(await this.#leader())] as Member
+    return this.#members[this.#place.nodes.indexOf(await this.leaderNode())] as Member
   }
 
   async aimAt(target: Target): Promise<Aim> {
-    const leader = await this.#leader()
+    const leader = await this.leaderNode()
     const follower = this.#place.nodes.find(node => node !== leader) ?? leader
     const node = TO_FOLLOWER.includes(target) ? follower : leader
     if (target.startsWith('edge')) await untilFromMemory(node)
@@ -103,7 +103,7 @@ export class AgentCluster implements Cluster {
     return { dialect: 'raft-nginx', endpoint, serverPids }
   }
 
-  #leader(): Promise<NodePlace> {
+  leaderNode(): Promise<NodePlace> {
     return until('an agent leads', () => newestLeader(this.#place.nodes))
   }
 
