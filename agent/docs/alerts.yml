@@ -112,6 +112,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Backups of {{ $labels.job }} are late or fail ({{ $labels.name }}): see raft-nginx backups status"
+      - alert: RaftNginxStateMachine
+        expr: raft_nginx_machine_problems > 0
+        for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: "The state machine {{ $labels.machine }} is in trouble on {{ $labels.instance }}: see raft-nginx machine show"
       - alert: RaftNginxWebhook
         expr: raft_nginx_webhook_problem == 1
         for: 5m

@@ -74,6 +74,7 @@ export async function startStore(agent: Agent): Promise<Required<StoreServices>>
   const excludedPrefix = reservedPrefixOf(agent.config)
   const edges = EDGES.start(agent)
   const backup = await start(BACKUP, undefined)
+  const machines = MACHINES.start(agent)
   const services = {
     tokens,
     edges,
@@ -81,7 +82,7 @@ export async function startStore(agent: Agent): Promise<Required<StoreServices>>
     keys: await start(KEYS, undefined),
     keyVersions: await start(KEY_VERSIONS, undefined),
     consul: null,
-    machines: MACHINES.start(agent),
+    machines,
     strict: null,
     edgeReads: await start(EDGE_READS, { tokens: tokens.source, excludedPrefix }),
     cluster: await start(CLUSTER, edges.registry.roster),
@@ -94,6 +95,7 @@ export async function startStore(agent: Agent): Promise<Required<StoreServices>>
     operators: OPERATORS.start(agent, hasTokens),
     secure: SECURE.start(agent, () => ({
       hasTokens: hasTokens(),
+      hasMachines: (machines?.machines.deployed().length ?? 0) > 0,
       hasReplicas: agent.node.status().members.some(({ role }) => role === 'edge'),
       isReachable: !isLoopback(parseHostPort(agent.config.server.listen)?.host ?? ''),
       followsOpenKey: agent.fleet.facts()?.followsOpenKey ?? false,
@@ -107,6 +109,7 @@ export async function startStore(agent: Agent): Promise<Required<StoreServices>>
       operators: services.operators.problems(),
       secrets: services.rotation?.problems(),
       backups: services.backups?.problems(),
+      machines: machines?.reports.problems(),
       takeover: services.twoHosts?.lookout?.problems(),
     }),
   })

@@ -18,6 +18,8 @@ import type { Clock } from '../../src/shared/os/clock.ts'
 import { type Config, loadConfig } from '../../src/store/config/config.ts'
 import type { Scheduler } from '../../src/store/features/backup/schedule/scheduler.ts'
 import type { EdgeCacheStatus } from '../../src/store/features/edge-reads/status.ts'
+import { addMetrics } from '../../src/store/features/machines/metrics.ts'
+import type { Reports } from '../../src/store/features/machines/reports.ts'
 import { RefusedCallers } from '../../src/store/features/operators/refused-callers.ts'
 import { registerEdgeStatus } from '../../src/store/features/recorder/metrics.ts'
 import type { Rotator } from '../../src/store/features/rotation/rotator.ts'
@@ -97,6 +99,7 @@ async function scrapeAll(t: Test): Promise<Scrape> {
   const shared = { clock: stoppedClock, logger: pino({ level: 'silent' }) }
   collectDefaultMetrics()
   await registerTree()
+  registerMachine()
   withLowDiskGuard(config, node, shared)
   createPeerConnections(config, shared)
   await request(tcp, 'POST /key', { body: '{"a":"b"}' })
@@ -114,6 +117,13 @@ async function registerTree(): Promise<void> {
   const into = new Metrics(register)
   registerEdges(into, view)
   registerEdgeStatus(into, { parent: null, depth: 0, children: 0, problem: null })
+}
+
+function registerMachine(): void {
+  const figures = { version: 1, commands: 1, errorCount: 1, stateBytes: 1, stateBytesMax: 2 }
+  const machines = [{ name: 'seats', problems: [], ...figures }]
+  const reports = { facts: () => machines, own: () => ({ machines }) } as unknown as Reports
+  addMetrics(reports, new Metrics(register))
 }
 
 async function configWithCertificates(directory: string): Promise<Config> {

@@ -12,6 +12,7 @@ import type { Contents } from '../../shared/model/backup-contents.ts'
 import { GATEWAY_KIND, type Labels, labelText } from '../../shared/model/rules/groups.ts'
 import { edgesInBackup } from '../../store/edges/roster/roster.ts'
 import { listLine } from '../../store/features/backup/recovery/report-text.ts'
+import { DEPLOYMENTS } from '../../store/features/machines/records.ts'
 import { query, type RecordReader } from '../../store/platform/records.ts'
 
 const PAGE_KEYS = 10_000
@@ -28,6 +29,8 @@ export async function inspectContents(machine: RecordReader): Promise<Contents> 
   const gateways = await readRulesOfKind<{ labels: Labels }>(machine, GATEWAY_KIND)
   // A session is a client's lease for locking keys. `id: null` selects all sessions.
   const { sessions } = await query(machine, { kind: 'sessions', id: null })
+  const deployments = await DEPLOYMENTS.all(machine)
+  const machines = deployments.map(each => ({ name: each.id, version: each.json().version }))
 
   return {
     counts: {
@@ -35,6 +38,7 @@ export async function inspectContents(machine: RecordReader): Promise<Contents> 
       sites: sites.length,
       certificates: certificates.count,
     },
+    machines,
     keyId: certificates.keyId,
     hasNginxKeys: (await countKeys(machine, 'nginx/')) > 0,
     missing: [
@@ -47,6 +51,10 @@ export async function inspectContents(machine: RecordReader): Promise<Contents> 
       ...listLine('the DNS hook and its credentials, for the renewal of', certificates.byDns),
     ],
     notes: [
+      ...listLine(
+        'these state machines run only on hosts that agree, with --allow-machines of "init", "join" or "host refresh"',
+        machines.map(({ name }) => name),
+      ),
       ...listLine(
         'these edges do not follow the restored cluster. On each, run "host remove --purge" and "join" with a new token',
         await edgesInBackup(machine),

@@ -20,6 +20,7 @@ export type AlertName =
   | 'RaftNginxCallerRefused'
   | 'RaftNginxSecrets'
   | 'RaftNginxBackups'
+  | 'RaftNginxStateMachine'
   | 'RaftNginxWebhook'
   | 'RaftNginxNginxDown'
   | 'RaftNginxPoolDown'
@@ -53,6 +54,7 @@ const FEATURE_ALERTS = {
   operators: 'RaftNginxCallerRefused',
   rollouts: 'RaftNginxRolloutWithdrawn',
   backups: 'RaftNginxBackups',
+  machines: 'RaftNginxStateMachine',
   webhook: 'RaftNginxWebhook',
   certificates: 'RaftNginxSiteCertificateFails',
 } as const

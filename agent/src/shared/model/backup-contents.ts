@@ -1,6 +1,8 @@
 /** What a replayed backup holds, for the report that a restore or `backups verify` prints. */
 export interface Contents {
   readonly counts: { readonly keys: number; readonly sites: number; readonly certificates: number }
+  /** The deployed state machines. */
+  readonly machines: readonly { readonly name: string; readonly version: number }[]
   /**
    * The id of the secret in `certificates.key` that encrypts the certificates' private keys, or
    * null if there is none.

@@ -81,6 +81,15 @@ export type MachineState = (typeof MACHINE_STATES)[number]
 
 const problem = z.object({ name: z.string(), risk: z.string(), remedy: z.string() })
 
+/** The field `machines` of `/status`. */
+export const machinesStatus = z.object({
+  problems: z
+    .array(problem)
+    .describe(
+      'Of the deployed state machines on this node. Empty through a gateway, and for a limited token.',
+    ),
+})
+
 /** One state machine on one node. */
 const machineOnNode = z.object({
   name: z.string(),

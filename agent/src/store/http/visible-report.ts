@@ -50,8 +50,7 @@ const VIEWS: Readonly<Record<string, (whole: never, asker: Asker) => object>> = 
     cameThroughGateway(incoming)
       ? { ...whole, error: hide(whole.error), warning: hide(whole.warning) }
       : whole,
-  certificates: (whole: object, { incoming, caller }) =>
-    cameThroughGateway(incoming) || isLimited(caller) ? NO_PROBLEMS : whole,
+  certificates: (whole: object, asker) => (seesWholeCluster(asker) ? whole : NO_PROBLEMS),
   rollouts: (whole: object, { incoming, caller }) =>
     cameThroughGateway(incoming) || checkPermission(caller, 'monitor', new Map()) !== null
       ? NO_PROBLEMS
@@ -62,6 +61,11 @@ const VIEWS: Readonly<Record<string, (whole: never, asker: Asker) => object>> = 
 /** A field that has no view here is shown to nobody. */
 export function visibleStatus(field: string, whole: object | null, asker: Asker): object | null {
   return (whole && VIEWS[field]?.(whole as never, asker)) ?? null
+}
+
+/** False through a gateway, and for a limited token. */
+export function seesWholeCluster({ incoming, caller }: Asker): boolean {
+  return !cameThroughGateway(incoming) && !isLimited(caller)
 }
 
 /** Whether the caller has a token that may not see the whole cluster. Agents ask each other without one. */

@@ -15,6 +15,8 @@ interface Settings {
 export interface Circumstances {
   /** Whether requests need tokens. */
   readonly hasTokens: boolean
+  /** Whether a state machine is deployed. */
+  readonly hasMachines: boolean
   /** Whether a member is a read replica. */
   readonly hasReplicas: boolean
   /** Whether certificates follow a key that may be written without a token. */

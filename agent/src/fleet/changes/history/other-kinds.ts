@@ -102,10 +102,11 @@ const ADVICE: Readonly<Record<string, (id: string) => Advice>> = {
   revocation: () => sameAdvice('a revocation cannot be undone'),
   'key-versions': () => sameAdvice('"raft-nginx kv versions" turns versions on and off'),
   'rollout-default': () => sameAdvice('"raft-nginx rollout default" sets it'),
-  machine: () =>
-    sameAdvice(
-      'the history has no code or state. Run "raft-nginx machine deploy" with the earlier file',
-    ),
+  machine: id => ({
+    added: `undo never deletes its state. To remove it, run "raft-nginx machine remove ${id}"`,
+    changed: 'the history has no code. Run "raft-nginx machine deploy" with the earlier file',
+    removed: 'only a backup has its state. "raft-nginx machine deploy" starts it with a new one',
+  }),
   'strict-mode': () => sameAdvice('"raft-nginx strict set" switches it'),
   webhook: () => sameAdvice('the history does not have its URL. Use "raft-nginx webhook"'),
   keys: id => sameAdvice(`"raft-nginx kv rollback ${id} --to …" rolls keys back`),

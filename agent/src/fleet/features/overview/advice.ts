@@ -173,6 +173,12 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
       '`raft-nginx backups status` names the cause. The leader tries again by itself once the storage works.',
     manual: ['Monitoring', 'Alerts'],
   },
+  RaftNginxStateMachine: {
+    title: 'A state machine is in trouble on …',
+    tone: 'warn',
+    remedy: '`raft-nginx machine show` has its state on each node, and its last errors.',
+    manual: ['Monitoring', 'Alerts'],
+  },
   RaftNginxWebhook: {
     title: 'Problems cannot be posted by …',
     tone: 'warn',

@@ -77,7 +77,8 @@ export function statusProblems(
           alert: featureAlert(source, problem.name),
           node: id,
           subject: problem.subject ?? problem.name,
-          detail: risk,
+          // These texts lack the node's name, so that those of many edges are equal.
+          detail: source === 'machines' ? `${id}: ${risk}` : risk,
         }),
       ),
     ),

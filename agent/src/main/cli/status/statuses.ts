@@ -27,6 +27,7 @@ export interface Status extends cluster.Status {
   readonly takeover?: { readonly problems: readonly SecretsProblem[] } | null
   /** The state of this gateway's nginx, and the problems that visitors notice. */
   readonly serving?: Serving | null
+  readonly machines?: { readonly problems: readonly FeatureProblem[] } | null
   readonly webhook?: { readonly problems: readonly FeatureProblem[] } | null
   readonly certificates?: { readonly problems: readonly FeatureProblem[] } | null
   readonly health?: { readonly problems: readonly Condition[] } | null

@@ -12,6 +12,8 @@ import { visibleReport } from '../../http/visible-report.ts'
 import { askAgent, type MemberFailed } from '../../platform/gather/members.ts'
 
 const STATUS_MS = 1500
+/** Their problems name sites, certificates and state machines. */
+const FOR_MONITORS_ONLY = { serving: null, certificates: null, rollouts: null, machines: null }
 const anyStatus = z.looseObject({
   me: z.looseObject({ id: z.string() }),
   rules: z.unknown().optional(),
@@ -42,10 +44,10 @@ export const MEMBER_STATUS_ROUTE: RouteOf<unknown> = route('GET /v1/cluster/stat
     if (member === undefined) return refuse(404, 'NOT_FOUND', '?member= must name a member')
 
     // The other member answers this agent with the problems of all sites, which the caller may have
-    // no right to see. So for a caller without the permission `monitor`, remove the sites' problems
-    // (`serving`), and reduce the gateway's report (`rules`) to what the caller may see.
+    // no right to see. So for a caller without the permission `monitor`, remove the fields of
+    // `FOR_MONITORS_ONLY`, and reduce the gateway's report (`rules`) to what the caller may see.
     // `checkPermission` returns null if the caller has the permission.
-    const redactedFields = checkPermission(caller, 'monitor', target.query) && { serving: null }
+    const redactedFields = checkPermission(caller, 'monitor', target.query) && FOR_MONITORS_ONLY
     const parse = (json: unknown) => {
       const status = anyStatus.parse(json)
       const rules = redactedFields && siteNames.safeParse(status.rules).data

@@ -222,7 +222,7 @@ export function changedObject(name: string, before: Deployment | null, after: De
     deployment && {
       version: deployment.version,
       file: deployment.file,
-      hash: deployment.hash,
+      hash: deployment.hash.slice(0, 12),
       maxStateMib: deployment.stateBytesMax / MIB,
     }
   return { kind: 'machine', id: name, before: shown(before), after: shown(after) }

@@ -1,10 +1,13 @@
 /** Deployed state machines, as a feature of the store. `machines.ts` has the overview. */
+import { machinesStatus } from '../../../shared/model/machines.ts'
 import { refuse } from '../../http/reply.ts'
+import { seesWholeCluster } from '../../http/visible-report.ts'
 import type { Agent, Feature } from '../feature.ts'
 import { DeploymentRefused } from './deployment.ts'
 import { FSM_ROUTE } from './fsm-route.ts'
 import { Healing } from './healing.ts'
 import { Machines } from './machines.ts'
+import { addMetrics } from './metrics.ts'
 import { Overtaken } from './records.ts'
 import { Reports } from './reports.ts'
 import { ROUTES, type Service } from './routes.ts'
@@ -27,4 +30,10 @@ export const MACHINES = {
     api.closing.addEventListener('abort', () => machines.endEventStreams())
   },
   close: async ({ machines }) => machines.close(),
+  status: {
+    field: 'machines',
+    schema: machinesStatus,
+    of: ({ reports }, asker) => ({ problems: seesWholeCluster(asker) ? reports.problems() : [] }),
+  },
+  metrics: ({ reports }, into) => addMetrics(reports, into),
 } satisfies Feature<Service & Pick<Agent, 'clock'>>

@@ -3,6 +3,7 @@ import { groupBy } from '../../../shared/lib/group-by.ts'
 import type { FeatureProblem } from '../../../shared/model/alerts.ts'
 import {
   MACHINES_MAX,
+  type MachineError,
   type MachineFacts,
   type MachineList,
   type MachineOnNode,
@@ -14,7 +15,7 @@ import { type Query, silentNames } from '../../platform/gather/topic.ts'
 import type { Agent } from '../feature.ts'
 import type { Machine } from './machine.ts'
 import type { Machines } from './machines.ts'
-import { ERRORS_MAX, keyOfError, LINES_MAX, textOfError } from './recent-output.ts'
+import { ERRORS_MAX, keyOfError, LINES_MAX } from './recent-output.ts'
 import type { Current } from './records.ts'
 import { mibText } from './upkeep.ts'
 
@@ -62,14 +63,14 @@ export class Reports {
     const machines = this.#machines.deployed().map(({ machine, current }): MachineOnNode => {
       // Notices a deployment that this node has just applied.
       machine.running()
-      const { errors, lines, errorCount } = machine.output
+      const { lines, errorCount } = machine.output
       return {
         name: machine.records.name,
         version: current.deployment.version,
         state: machine.state,
         problems: this.#problemsOf(machine, current),
         errorCount,
-        errors,
+        errors: errorsOf(machine, this.#agent.clock.wallMs()),
         lines,
       }
     })
@@ -131,17 +132,24 @@ export class Reports {
   }
 }
 
+/** Storing a snapshot may also fail outside the user's code. */
+function errorsOf(
+  { output: { errors }, upkeep: { failure } }: Machine,
+  time: number,
+): MachineError[] {
+  if (failure === null || errors.some(({ part }) => part === 'snapshot')) return errors
+  return [...errors, { time, part: 'snapshot', message: failure, at: null, count: 1 }]
+}
+
 type Found = readonly [kind: string, risk: string, remedy: string]
 
 const FIX = 'See the errors in "raft-nginx machine show", and deploy a corrected version'
 
+/** Monitors and the webhook get the problems, so none quotes an error: its message may quote the state. */
 function problemsOfNode({ state, output }: Machine, nowMs: number): Found[] {
   if (state === 'not-allowed')
     return [['not-allowed', 'does not run on this host', `If it may, run there: ${ALLOW_COMMAND}`]]
-  if (state === 'down') {
-    const last = output.errors.findLast(({ part }) => part !== 'process') ?? output.errors.at(-1)
-    return [['down', `cannot start${last ? `: ${textOfError(last)}` : ''}`, FIX]]
-  }
+  if (state === 'down') return [['down', 'cannot start', FIX]]
   const differedAt = output.errors.findLast(({ part }) => part === 'comparison')?.time ?? 0
   if (state === 'differs')
     return [['differs', "has a state that differs, and waits for the leader's", FIX]]
@@ -152,16 +160,17 @@ function problemsOfNode({ state, output }: Machine, nowMs: number): Found[] {
 function problemsOfState({ upkeep }: Machine, { deployment, head }: Current): Found[] {
   const found: Found[] = []
   if (upkeep.failure !== null) {
-    const remedy = 'Correct snapshot, and run "raft-nginx machine deploy FILE --replay"'
-    found.push(['snapshot', `cannot store its state: ${upkeep.failure}`, remedy])
+    const remedy =
+      'See the errors in "raft-nginx machine show". If snapshot fails, correct it, and run "raft-nginx machine deploy FILE --replay"'
+    found.push(['snapshot', 'cannot store its state', remedy])
   }
   const { stateBytes } = head.mark
   const { stateBytesMax } = deployment
   if (stateBytes >= NEARLY_FULL * stateBytesMax) {
-    const effect = stateBytes > stateBytesMax ? 'takes no commands' : 'is nearly full'
+    const isFull = stateBytes > stateBytesMax
     found.push([
-      'size',
-      `${effect}: its state has ${mibText(stateBytes)}, and the limit is ${mibText(stateBytesMax)}`,
+      isFull ? 'full' : 'size',
+      `${isFull ? 'takes no commands' : 'is nearly full'}: its state has ${mibText(stateBytes)}, and the limit is ${mibText(stateBytesMax)}`,
       `Make the state smaller, or run "raft-nginx machine deploy FILE --max-state MIB", with up to ${STATE_MIB.max}`,
     ])
   }

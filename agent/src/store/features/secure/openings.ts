@@ -179,9 +179,11 @@ export class Openings {
   #notes(): string[] {
     const { config, hasKeys, circumstances } = this.#options
     const notes: string[] = []
-    if (hasKeys && !circumstances().hasTokens) {
+    const { hasTokens, hasMachines } = circumstances()
+    if (hasKeys && !hasTokens) {
+      const machines = hasMachines ? ', and uses the state machines below /fsm/' : ''
       notes.push(
-        'Whoever reaches a client port reads and writes keys. To require tokens: sudo raft-nginx acl bootstrap',
+        `Whoever reaches a client port reads and writes keys${machines}. To require tokens: sudo raft-nginx acl bootstrap`,
       )
     }
     if (!hasKeys) {

@@ -90,6 +90,7 @@ export function addAclCommands(program: Command): void {
   addTokenOptions(createCommand, 'create').writes(create)
   createCommand.examples(
     'raft-nginx acl add --name app --rule app/=write --rule app/secret/=deny --ttl 720h',
+    'raft-nginx acl add --name viewer --rule /fsm/seats/=read',
     'raft-nginx acl add --name prometheus --role monitor',
     'raft-nginx acl add --name deploy --allow pool:shop --allow site:shop.example',
     "raft-nginx acl add --name fail2ban --allow 'ban:fail2ban.*'",
@@ -128,7 +129,7 @@ function addTokenOptions(command: Command, action: 'create' | 'update'): Command
     )
     .option(
       '--rule <prefix=access>',
-      `access to the keys with a prefix: read, write or deny. Repeat it for several rules; the longest matching prefix decides${effect}`,
+      `access to the keys with a prefix, or with /fsm/NAME/ to a deployed state machine: read, write or deny. Repeat it for several rules; the longest matching prefix decides${effect}`,
       parseRule,
     )
     .option(

@@ -16,6 +16,7 @@ export function openingsOf(config: Config): Openings {
       hasTokens: false,
       hasReplicas: false,
       isReachable: false,
+      hasMachines: false,
       followsOpenKey: false,
     }),
   })

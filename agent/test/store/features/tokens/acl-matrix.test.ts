@@ -102,6 +102,10 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'POST rollouts-promote': 'sa',
   'POST rollouts-abort': 'sa',
   'PUT rollouts-default': 'a',
+  'GET machines': 'ma',
+  'POST machines': 'a',
+  'DELETE machine': 'a',
+  'GET machine-report': 'ma',
   'GET strict': 'sma',
   'PUT strict': 'a',
   'GET openings': 'ma',
@@ -164,6 +168,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'POST enrolment': 'nrwma',
   'POST certificate': 'nrwma',
   'POST ca-key': 'nrwma',
+  'POST machine-snapshot': 'nrwma',
   'GET standing': 'nrwma',
   // The routes themselves refuse all but voters.
   'GET join-tokens': 'a',

@@ -40,7 +40,7 @@ import { StorageError, type StorageLocation, storageLocationText } from '../stor
 import { readCertificatesKey, readRecoveryKeys } from './key-input.ts'
 import { splitOldSettings } from './old-settings.ts'
 import type { RecoveryOptions } from './options.ts'
-import { countsText, listLine } from './report-text.ts'
+import { contentsText, listLine } from './report-text.ts'
 import {
   type ReplayOptions,
   type ReplayResult,
@@ -61,6 +61,7 @@ export interface RecoveryReport {
   readonly index: number
   /** The numbers of keys, sites and certificates, or null if the state machine has no keys. */
   readonly counts: Contents['counts'] | null
+  readonly machines: Contents['machines']
   readonly voters: number
   /** The reasons why newer full backups could not be read. */
   readonly damaged: readonly string[]
@@ -246,11 +247,13 @@ async function describeRecovery(
   }
 
   const moment = momentMs === null ? null : timeText(momentMs)
+  const { counts, machines } = contents ?? { counts: null, machines: [] }
   const report = {
     cluster,
     moment,
     index,
-    counts: contents?.counts ?? null,
+    counts,
+    machines,
     voters: configuration.members.filter(({ role }) => role === 'voter').length,
     damaged: replayed.damaged,
     warnings: [...replayed.warnings, ...(keyFile === null ? [MISSING_KEY_WARNING] : [])],
@@ -268,7 +271,7 @@ async function describeRecovery(
   const time = moment === null ? '' : `${moment}, `
   return {
     report,
-    text: `the cluster ${cluster} as of ${time}log entry ${index}${contents ? `, with ${countsText(contents.counts)}` : ''}`,
+    text: `the cluster ${cluster} as of ${time}log entry ${index}${contents ? `, with ${contentsText(contents)}` : ''}`,
     settings: { ...kept, machine },
     wasSecure: OPENING_NAMES.every(name => isClosed(ledger, name)),
     hadConfigSync: settings === null && contents?.hasNginxKeys ? null : enabled === true,

@@ -2,8 +2,14 @@
 import { countOf, firstLines } from '../../../../cli/changes.ts'
 import type { Contents } from '../../../../shared/model/backup-contents.ts'
 
-export function countsText({ keys, sites, certificates }: Contents['counts']): string {
-  return `${countOf(keys, 'key')}, ${countOf(sites, 'site')} and ${countOf(certificates, 'certificate')}`
+export function contentsText({
+  counts: { keys, sites, certificates },
+  machines,
+}: Contents): string {
+  const counted = `${countOf(keys, 'key')}, ${countOf(sites, 'site')} and ${countOf(certificates, 'certificate')}`
+  if (machines.length === 0) return counted
+  const names = machines.map(({ name, version }) => `${name} (version ${version})`)
+  return `${counted}, and the state machine${names.length > 1 ? 's' : ''} ${names.join(', ')}`
 }
 
 /** Returns one line that lists the items, or no line if there are none. */
