@@ -20,6 +20,9 @@ const LAST_ANSWERS_MS = 60_000
 /** Number of answered requests that are sent again at the end. */
 const REPEATED_MAX = 60
 
+/** In the gateway's response to a module's read that it does not repeat: see njs/src/module-read.ts. */
+const READ_LOST = 'an agent ended or hung while it had this read'
+
 export interface ClientsOptions {
   readonly subject: Subject
   readonly tally: Tally
@@ -129,13 +132,16 @@ export class Clients {
     const answer = await this.#ask(prng, subject.count('?consistent'))
     if (answer.status === 200) tally.read(begun, numberIn(subject, answer))
     else if (endingOf(answer.status) === 'strange' && !this.#mayFail(answer)) {
-      tally.violation(`a consistent read was answered ${answer.status}`)
+      tally.violation(`a consistent read was answered ${answer.status}: ${answer.body}`)
     }
   }
 
-  /** Reads from a failed disk must be answered with an error. */
-  #mayFail({ status }: Answer): boolean {
-    return this.#options.disksFail && status === 500
+  /**
+   * Reads from a failed disk must be answered with an error. So must a read of a user's module whose agent was killed while
+   * it had the read: the gateway cannot know that the read was not the cause.
+   */
+  #mayFail({ status, body }: Answer): boolean {
+    return status === 500 && (this.#options.disksFail || body.includes(READ_LOST))
   }
 
   async #ask(prng: Prng, ask: Ask): Promise<Answer> {

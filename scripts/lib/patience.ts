@@ -60,7 +60,10 @@ export class Patience {
   /** Compares with the highest values so far: a node that starts over again makes no progress. */
   async #sees(node: NodePlace): Promise<boolean> {
     const bytes = bytesIn(node.dataDirectory)
-    const applied = (await agentStatus(node))?.appliedIndex ?? 0
+    const status = await agentStatus(node)
+    // Such a node goes on applying the leader's checks.
+    if (/^(in quarantine|not serving)/.test(status?.notReady ?? '')) return false
+    const applied = status?.appliedIndex ?? 0
     const more = bytes > this.#bytes || applied > this.#applied
     this.#bytes = Math.max(bytes, this.#bytes)
     this.#applied = Math.max(applied, this.#applied)

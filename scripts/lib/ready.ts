@@ -52,6 +52,7 @@ export async function awaitReady(place: Place, awaiting: Awaiting): Promise<read
       const { node, part, started } = dead
       throw new Error(`the ${part} of ${node.id} exited: ${started.ended()}\n${logsOf(node, part)}`)
     }
+    requireNoQuarantine(waiting)
     const { node, part, reason } = waiting
     const what = `the ${part} of ${node.id}: ${reason}`
     if (!(await patience.lasts(part === 'agent' ? node : null, what))) {
@@ -59,6 +60,12 @@ export async function awaitReady(place: Place, awaiting: Awaiting): Promise<read
     }
     await sleep(POLL_MS)
   }
+}
+
+/** A quarantine lasts until the next start, so waiting would not help. */
+function requireNoQuarantine({ node, part, reason }: NotReady): void {
+  if (!reason.includes('in quarantine')) return
+  throw new Error(`the ${part} of ${node.id}: ${reason}\n${logsOf(node, part)}`)
 }
 
 async function refusedOf(nodes: readonly NodePlace[]): Promise<readonly Refused[]> {

@@ -81,8 +81,8 @@ async function createNode(config: Config, context: AgentContext): Promise<AgentN
     const node = new RaftNode({ ...options, machine: configuredMachine.machine })
     return { ...rest, node, http: { node, changeFeed: configuredMachine.changes } }
   }
-  const { name, machine, routes } = configuredMachine
-  const node = new RaftNode({ ...options, machine })
+  const { name, machine, routes, module } = configuredMachine
+  const node = new RaftNode({ ...options, machine, module })
   const plugin = { name, routes, query: (query: Uint8Array) => node.query(query) }
   return { ...rest, node, http: { node: withoutKeyQueries(node), plugin } }
 }

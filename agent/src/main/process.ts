@@ -110,12 +110,15 @@ export function fatalExit(
   }
 }
 
-/** For an agent with a user's module: an uncaught error of its queries or routes is logged, and any other ends the process. */
+/** For an agent with a user's module: an uncaught error of that module is logged, and any other ends the process. */
 export function surviveUsersErrors(logger: Logger): void {
   const logError = createErrorLog(logger)
   containUserCode({
     onUsers: error =>
-      logError(error, 'uncaught error in a query or route of the state machine; the agent goes on'),
+      logError(
+        error,
+        'uncaught error in a promise or timer of the state machine; the agent goes on',
+      ),
     onAgents: error => {
       logger.fatal({ err: error }, `stopped: ${errorMessage(error)}`)
       process.exit(1)

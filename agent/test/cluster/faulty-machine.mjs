@@ -1,4 +1,4 @@
-/** A state machine whose queries and routes have bugs. The path names the bug. */
+/** A state machine whose commands, queries and routes have bugs. The path names the bug. */
 import { EventEmitter } from 'node:events'
 import { Hono } from 'hono'
 
@@ -18,6 +18,13 @@ const QUERIES = {
   exits: () => process.exit(1),
   aborts: () => process.abort(),
   kills: () => process.kill(process.pid, 'SIGKILL'),
+}
+
+const APPLIES = {
+  timer: () => void setTimeout(fail),
+  promise: () => void Promise.reject('the bug'),
+  throws: fail,
+  exits: () => process.exit(1),
 }
 
 /** Each answers 200, and fails afterwards. */
@@ -65,7 +72,7 @@ export function createMachine() {
     name: 'faulty',
     apply(command, { reject }) {
       if (Buffer.from(command).toString() === 'reject') reject('REFUSED')
-      setTimeout(fail)
+      APPLIES[Buffer.from(command).toString()]()
     },
     query: name => QUERIES[Buffer.from(name).toString()](),
     snapshot: () => encode(''),
@@ -80,6 +87,8 @@ export function createMachine() {
           return c.text('fine')
         })
         .get('/body', c => c.body(failingTimerBody()))
-        .post('/apply', async c => c.body(await host.propose(c.req.raw, encode('timer')))),
+        .post('/apply/:bug', async c =>
+          c.body(await host.propose(c.req.raw, encode(c.req.param('bug')))),
+        ),
   }
 }

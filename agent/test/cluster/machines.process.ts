@@ -5,7 +5,6 @@
 
 import { join } from 'node:path'
 import t from 'tap'
-import { agentStatus } from '../../../scripts/lib/agent-server.ts'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 import { machineOf } from '../../../scripts/lib/machine-path.ts'
 import { down, kill, start, up } from '../../../scripts/lib/operations.ts'
@@ -183,7 +182,7 @@ t.test(
   },
 )
 
-t.test('no error of a query or route stops a member or an edge', async t => {
+t.test('no error of a command, query or route stops a member or an edge', async t => {
   const cluster = await startCluster(t, { machine: FAULTY, relay: true }, CALM)
   const edge = await cluster.addEdge('node5')
   const leader = await cluster.leader()
@@ -204,14 +203,16 @@ t.test('no error of a query or route stops a member or an edge', async t => {
       t.equal(await get('query/fine?consistent'), `200 from ${node.id}`, `after ${path}`)
     }
   }
-  await cluster
-    .agent(leader)
-    .ask({ method: 'POST', path: '/fsm/faulty/apply' })
-    .catch(() => null)
-  await until(
-    'an uncaught error of other work still stops the node, although a route has caused that work',
-    async () => (await agentStatus(leader)) === null,
-  )
+  const outcomes = { timer: '200', promise: '200', throws: '500 INTERNAL', exits: '500 INTERNAL' }
+  for (const [bug, expected] of Object.entries(outcomes)) {
+    const path = `/fsm/faulty/apply/${bug}`
+    const answer = await cluster.gateway(leader).ask({ method: 'POST', path })
+    t.equal(answer.status === 200 ? '200' : codeOf(answer), expected, path)
+    for (const node of [leader, edge]) {
+      const read = await cluster.gateway(node).get('/fsm/faulty/query/fine?consistent')
+      t.strictSame([read.status, read.headers['x-raft-node']], [200, node.id], `after ${path}`)
+    }
+  }
 })
 
 function codeOf(answer: Answer | undefined): string {

@@ -23,7 +23,7 @@ export function createErrorLog(logger: Logger): ErrorLog {
 }
 
 /** With the stack and the causes. Any value can be thrown, and the logger's own serializer fails on some. */
-function textOf(error: unknown): string {
+export function textOf(error: unknown): string {
   try {
     return inspect(error).slice(0, ERROR_CHARS_MAX)
   } catch {

@@ -1,5 +1,5 @@
 /**
- * A user's queries and routes run in the agent's process. This file keeps their errors from ending it, also those that no
+ * A user's module runs in the agent's process. This file keeps its errors from ending it, also those that no
  * caller can catch: a promise that nobody awaits, or an error in a timer.
  *
  * Such an error is the user's if it comes from asynchronous work that began inside `runAsUser`. Any other uncaught error still
@@ -14,7 +14,7 @@ interface Context {
 }
 
 const AGENT: Context = { isUsers: false }
-const QUERY_OR_ROUTE: Context = { isUsers: true }
+const CALLED_BY_AGENT: Context = { isUsers: true }
 
 /** Null with a built-in state machine, because tracking makes every promise of the process slower. */
 let contexts: AsyncLocalStorage<Context> | null = null
@@ -24,7 +24,7 @@ function runIn<Result>(context: Context, act: () => Result): Result {
 }
 
 export function runAsUser<Result>(act: () => Result): Result {
-  return runIn(QUERY_OR_ROUTE, act)
+  return runIn(CALLED_BY_AGENT, act)
 }
 
 export function runAsAgent<Result>(act: () => Result): Result {
@@ -71,12 +71,12 @@ function keepContextOfMicrotasks(): void {
   }
 }
 
-/** Some libraries end the process after an error. In a query or route they get an exception instead. */
+/** Some libraries end the process after an error. Inside `runAsUser` they get an exception instead. */
 function refuseToEndProcess(): void {
   const { exit, abort, kill } = process
   const refuse = (call: string): void => {
-    if (contexts?.getStore() !== QUERY_OR_ROUTE) return
-    throw new Error(`a query or route must not end the agent by ${call}`)
+    if (contexts?.getStore() !== CALLED_BY_AGENT) return
+    throw new Error(`a state machine must not end the agent by ${call}`)
   }
   process.exit = (...code) => {
     refuse('process.exit()')

@@ -1,10 +1,12 @@
 /** `/fsm/<name>/…`: the HTTP routes of a state machine that a user wrote. */
 import { type IncomingMessage, type ServerResponse, validateHeaderValue } from 'node:http'
+import { featureLevelOf } from '../../shared/lib/releases.ts'
 import { createErrorLog, type ErrorLog } from '../../shared/os/error-log.ts'
 import { runAsAgent, runAsUser } from '../../shared/os/user-code.ts'
 import { type MachineHost, Unserved, type WebApp } from '../machine/plugin/api.ts'
-import { QueryFailed } from '../machine/state-machine.ts'
+import { COMMAND_FAILED, QueryFailed } from '../machine/state-machine.ts'
 import { NotServing } from '../node/node-api.ts'
+import { hasLevelSoon } from '../platform/feature-level.ts'
 import { readBody } from './body.ts'
 import { type Api, bodyLimits, type Exchange, failureReply, refuseRequest } from './exchange.ts'
 import { HOP_BY_HOP } from './hop-by-hop.ts'
@@ -176,6 +178,7 @@ function hostOf(context: PluginContext): MachineHost {
 
 function agentsHostOf(context: PluginContext): MachineHost {
   const { api, exchanges } = context
+  let firstWait: Promise<unknown> | null = null
   const exchangeOf = (request: Request): PluginExchange => {
     const pluginExchange = exchanges.get(request)
     if (pluginExchange === undefined)
@@ -188,11 +191,19 @@ function agentsHostOf(context: PluginContext): MachineHost {
       // Authors write JavaScript too. An ArrayBuffer or an object would become a malformed log entry.
       if (typeof command?.length !== 'number') throw new TypeError('a command must be a Uint8Array')
       const idempotency = idempotencyOf(pluginExchange.exchange.head.idempotencyKey, requested)
+      const { featureLevel, module } = api.node.status()
+      if (module !== undefined && featureLevel === 0) {
+        // A new cluster needs a moment to reach the level from which a failing command stops no agent.
+        firstWait ??= hasLevelSoon(api.node, featureLevelOf('1.5'))
+        await firstWait
+      }
       const proposal = api.node.propose(command, idempotency, patienceOf(pluginExchange.exchange))
       api.tracer?.proposed(pluginExchange.exchange.incoming, proposal)
       const outcome = await proposal
       if (outcome.kind === 'applied') pluginExchange.shown = outcome.position.index
       if (outcome.kind !== 'applied' || outcome.result.kind !== 'done') {
+        const result = outcome.kind === 'applied' ? outcome.result : null
+        pluginExchange.hasWritten ||= result?.kind === 'rejected' && result.code === COMMAND_FAILED
         throw failure(api, pluginExchange, outcomeReply(outcome, api.node.status()))
       }
       pluginExchange.hasWritten = true

@@ -74,10 +74,9 @@ export async function consistencyProblem(
 }
 
 /** A quarantined node gets `no-leader` from its own Raft core; the client is told the real reason. */
-function readRefusal({ quarantine }: NodeStatus, kind: 'no-leader'): Problem {
-  return quarantine === null
-    ? OUTCOME_PROBLEMS[kind]
-    : notServingProblem(`this node is ${quarantine}`)
+function readRefusal({ quarantine, module }: NodeStatus, kind: 'no-leader'): Problem {
+  const why = quarantine ?? module?.withheld
+  return why ? notServingProblem(`this node is ${why}`) : OUTCOME_PROBLEMS[kind]
 }
 
 /** `consistencyProblem`, as a reply. */

@@ -4,6 +4,7 @@ import { STATUS_CODES } from 'node:http'
 import { unreachable } from '../../shared/lib/assert.ts'
 import type { FieldError } from '../../shared/model/field-errors.ts'
 import type { Finding } from '../../shared/model/rules/guards.ts'
+import { COMMAND_FAILED } from '../machine/state-machine.ts'
 import type { EdgeStatus, MemberStatus, NodeStatus, WriteOutcome } from '../node/node-api.ts'
 
 /** An invalid or forbidden request. It is answered here and never reaches the node. */
@@ -147,6 +148,14 @@ export function notServingProblem(detail: string): Problem {
   return { status: 503, code: 'NOT_SERVING', detail, retryable: true }
 }
 
+const FAILED_COMMAND: Problem = {
+  status: 500,
+  code: 'INTERNAL',
+  detail:
+    "an error in apply of the state machine; what the command had changed until then stays. See this agent's log",
+  retryable: false,
+}
+
 /** The reply to a write. */
 export function outcomeReply(outcome: WriteOutcome, node: NodeStatus): TextReply {
   const problem = outcomeProblem(outcome)
@@ -182,6 +191,7 @@ export function outcomeProblem(outcome: WriteOutcome): Problem | null {
 
 /** For a command that the state machine has rejected with this code. */
 export function rejectionProblem(code: string): Problem {
+  if (code === COMMAND_FAILED) return FAILED_COMMAND
   const detail =
     code === 'KEY_REUSED'
       ? 'this Idempotency-Key was used for a different request before; nothing was changed'

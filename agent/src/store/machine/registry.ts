@@ -7,7 +7,9 @@ import type { ChangeFeed } from './kv/change-feed.ts'
 import { KvStateMachine } from './kv/kv-state-machine.ts'
 import type { KvAnswer, KvQuery } from './kv/query.ts'
 import type { PlugInAnswer, PlugInPlace, Routes } from './plugin/api.ts'
+import { MemoryMachineAdapter } from './plugin/memory-machine-adapter.ts'
 import { asStateMachine, createPlugIn, importModule } from './plugin/module.ts'
+import { type UserModule, withDigest } from './plugin/user-module.ts'
 import type { StateMachine } from './state-machine.ts'
 
 /** The state machine of this node. */
@@ -26,6 +28,8 @@ export type ConfiguredMachine =
       readonly name: string
       readonly machine: StateMachine<Uint8Array, PlugInAnswer>
       readonly routes: Routes | null
+      /** Missing for a built-in state machine. */
+      readonly module?: UserModule
     }
 
 export const DEFAULT_MACHINE = 'sqlite-kv'
@@ -79,12 +83,18 @@ async function createFromModule(path: string, place: PlugInPlace): Promise<Confi
     throw new Error(`machine: there is no built-in state machine "${path}"; ${choices}`)
   }
   if (!existsSync(path)) throw new Error(`machine: there is no module ${path}; ${choices}`)
-  const plugIn = await loadAsUser(async () => createPlugIn(path, await importModule(path), place))
+  const { loaded: plugIn, digest } = await withDigest(path, () =>
+    loadAsUser(async () => createPlugIn(path, await importModule(path), place)),
+  )
   const { name, routes } = plugIn
+  const machine = asStateMachine(plugIn, place)
+  const memory = machine instanceof MemoryMachineAdapter ? machine : null
+  const recordFile = place.directory === null ? null : join(place.directory, `${name}.module`)
   return {
     kind: 'plug-in',
     name,
-    machine: asStateMachine(plugIn, place),
+    machine,
+    module: { digest, recordFile, memory },
     routes: routes === undefined ? null : host => routes.call(plugIn, host),
   }
 }

@@ -113,6 +113,12 @@ export type Result =
   | { readonly kind: 'rejected'; readonly code: string }
 
 /**
+ * Code of the result of a command at which the `apply` of a user's module has failed. Unlike a rejected command, it may
+ * have changed the state. It is stored and hashed, so it has no message. No module can reject with it.
+ */
+export const COMMAND_FAILED = 'failed'
+
+/**
  * The state machine has applied another entry at this index. The node stops and keeps its files.
  */
 export class Divergence extends Error {
@@ -167,7 +173,9 @@ export function toMachineDamaged(error: unknown): unknown {
  * A command that cannot be executed (undecodable, violated constraint, failed comparison) gives a
  * `rejected` result. Every other error (disk full, I/O) must be thrown, and nothing of the batch
  * may stay applied: recorded as a result, an error of one node would make that node differ from the
- * others for good.
+ * others for good. Each error of `apply`, `checkpoint` or `restore` stops the node, which cannot
+ * tell a bug from failing storage, nor what has stayed applied. So catch the errors of your own
+ * logic, roll the command back, and return `rejected`.
  */
 export interface StateMachine<Query, Answer> {
   /**

@@ -10,6 +10,7 @@ import type { StateHashReport } from './divergence.ts'
 import { decodeEnvelope } from './envelope.ts'
 import type { FaultPointHook } from './fault-points.ts'
 import type { Stopwatch } from './metrics.ts'
+import type { ModuleGuard } from './module-guard.ts'
 
 type Apply = Extract<Effect, { kind: 'apply' }>
 type AppliedMachine = Pick<
@@ -54,6 +55,7 @@ export interface ApplierEvents {
   readonly reach: FaultPointHook
   /** Resolves when the log has stored that the queued entries are committed. Membership changes wait for it. */
   readonly commitStored?: () => Promise<void>
+  readonly moduleGuard?: Pick<ModuleGuard, 'beforeApply' | 'stateAt'> | undefined
 }
 
 /** Passes committed entries to the state machine: in order, one batch at a time. */
@@ -173,6 +175,7 @@ export class Applier {
       isSkipped[at] ? withoutCommand(entry) : committed(entry),
     )
     const began = this.#stopwatch.start()
+    this.#events.moduleGuard?.beforeApply(entries)
     this.#events.reach('apply:before')
     const applied = this.#machine.apply(entries, this.#configuration)
     // No `await` for a synchronous result: it would delay the response by a microtask.
@@ -183,7 +186,8 @@ export class Applier {
     this.#events.reach('apply:after')
     this.#stopwatch.stop(began)
     const configurations = changes.map(({ payload }) => decodeConfiguration(payload))
-    const check = taken.at(-1)?.kind === 'check' ? await this.#report() : null
+    const last = taken.at(-1)
+    const check = last?.kind === 'check' ? await this.#report(last) : null
     let commandBytes = 0
     for (const { command } of entries) commandBytes += command?.length ?? 0
     this.#events.onApplied({ entries, results, configurations, check, commandBytes })
@@ -194,8 +198,12 @@ export class Applier {
    * The state hash after a `check` entry. The hash over entries and results does not show whether a
    * command had the same effect on all nodes, so some checks add a hash over a part of the data.
    */
-  async #report(): Promise<StateHashReport> {
+  async #report(check: Entry): Promise<StateHashReport> {
     const { index, term, chainHash } = this.#machine.applied()
+    if (check.payload.length > 0) {
+      const state = await this.#events.moduleGuard?.stateAt(index)
+      return { index, term, stateHash: chainHash, state }
+    }
     const { featureLevel } = decodeConfiguration(this.#configuration)
     const isDue = new Prng(index).next() % CHECKS_PER_CONTENT === 0
     const content =
@@ -226,7 +234,7 @@ export class Applier {
  * read right after it. So does a change of membership: a state machine that commits in the middle of
  * a batch must know the membership at that place.
  */
-function batchEnd(entries: readonly Entry[], at: number): number {
+export function batchEnd(entries: readonly Entry[], at: number): number {
   const most = Math.min(entries.length, at + BATCH_ENTRIES_MAX)
   for (let end = at; end < most; end++) {
     const kind = entries[end]?.kind

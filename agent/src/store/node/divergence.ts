@@ -1,6 +1,7 @@
 import { ByteReader, ByteWriter, DecodeError } from '../../shared/lib/bytes.ts'
 import { type Configuration, isQuorum, voterSetsOf } from '../raft/configuration.ts'
 import { asLogIndex, asTerm, type LogIndex, type LogPosition, type NodeId } from '../raft/types.ts'
+import { type Computed, differenceOf, type ModuleState } from './module-states.ts'
 import { NOTICE } from './notices.ts'
 
 /**
@@ -44,9 +45,7 @@ export function describeQuarantine({ index, own, majority }: Quarantine): string
  * The state hash of one node after a `check` entry. Equal on all nodes that applied the same
  * entries with the same results.
  */
-export interface StateHashReport extends LogPosition {
-  readonly stateHash: Uint8Array
-}
+export interface StateHashReport extends LogPosition, Computed {}
 
 /** Result of the comparison at this node's newest check. */
 export type Verdict =
@@ -178,9 +177,19 @@ export class DivergenceDetector {
     const members = configuration.members.map(({ id }) => id)
     this.#differing = members.filter(id => {
       const report = this.#reportAt(own, id)
-      return report === null ? this.#differing.includes(id) : keyOf(report) !== keyOf(own)
+      return report === null ? this.#differing.includes(id) : keyOf(report, own) !== keyOf(own)
     })
     return this.#differing
+  }
+
+  /** The reports of the voters that have the state of a module at this node's newest check. */
+  reportedStates(configuration: Configuration): ReadonlyMap<NodeId, StateHashReport> {
+    const reports = new Map<NodeId, StateHashReport>()
+    for (const id of everyVoter(configuration)) {
+      const report = this.#own && this.#reportAt(this.#own, id)
+      if (report?.state !== undefined) reports.set(id, report)
+    }
+    return reports
   }
 
   /** Whether a majority of the voters is among `voters` and has confirmed its reports. */
@@ -199,7 +208,9 @@ export class DivergenceDetector {
     for (const id of everyVoter(configuration)) {
       const report = this.#reportAt(own, id)
       if (report === null) continue
-      const key = keyOf(report)
+      const key = keyOf(report, own)
+      // A node that doubts its own state is no evidence against another one.
+      if (report.state?.isTrusted === false && key !== keyOf(own)) continue
       byHash.set(key, (byHash.get(key) ?? new Set()).add(id))
     }
     return byHash
@@ -211,13 +222,17 @@ export class DivergenceDetector {
   }
 }
 
-/** The term is part of the key: another term at the same index means another log. */
-function keyOf({ term, stateHash }: StateHashReport): string {
-  return `${term} ${Buffer.from(stateHash).toString('hex')}`
+/**
+ * Equal for reports that do not differ, or that differ from `own` in the same way. The term is part
+ * of the key: another term at the same index means another log.
+ */
+function keyOf(report: StateHashReport, own = report): string {
+  const hash = differenceOf(report, own) ?? Buffer.from(report.stateHash).toString('hex')
+  return `${report.term} ${hash}`
 }
 
 function isSame(before: StateHashReport | undefined, report: StateHashReport): boolean {
-  return before?.index === report.index && keyOf(before) === keyOf(report)
+  return before?.index === report.index && keyOf(before, report) === keyOf(report)
 }
 
 /** The hash that a majority of the voters has; null: none has one. */
@@ -250,8 +265,11 @@ export function encodeNotice(notice: StateHashNotice): Uint8Array {
   if (notice.kind === 'question') return writer.u8(QUESTION).f64(notice.id).view()
   if (notice.kind === 'answer') writer.u8(ANSWER).f64(notice.id)
   else writer.u8(REPORT)
-  const { index, term, stateHash } = notice.report
-  return writer.f64(index).f64(term).bytes(stateHash).view()
+  const { index, term, stateHash, state } = notice.report
+  writer.f64(index).f64(term).bytes(stateHash)
+  if (state === undefined) return writer.view()
+  writer.ascii(state.hash).ascii(state.digest)
+  return writer.u8(Number(state.hasNewFormat)).u8(Number(state.isTrusted)).view()
 }
 
 /** Null: a notice of another kind. @throws DecodeError */
@@ -266,12 +284,20 @@ export function decodeNotice(notice: Uint8Array): StateHashNotice | null {
   return kind === ANSWER ? { kind: 'answer', id, report } : { kind: 'report', report }
 }
 
+function decodeModuleState(reader: ByteReader): ModuleState {
+  const hash = reader.ascii()
+  const digest = reader.ascii()
+  return { hash, digest, hasNewFormat: reader.u8() === 1, isTrusted: reader.u8() === 1 }
+}
+
 function decodeReport(reader: ByteReader): StateHashReport {
   const index = reader.f64()
   const term = reader.f64()
   const stateHash = reader.bytes().slice()
+  const state = reader.remaining > 0 ? decodeModuleState(reader) : null
   try {
-    return { index: asLogIndex(index), term: asTerm(term), stateHash }
+    const report = { index: asLogIndex(index), term: asTerm(term), stateHash }
+    return state === null ? report : { ...report, state }
   } catch (cause) {
     throw new DecodeError('the state hash report has an invalid position', { cause })
   }

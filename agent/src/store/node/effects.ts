@@ -10,6 +10,7 @@ import { CommitNotices } from './commit-notices.ts'
 import { LogWriter } from './log-writer.ts'
 import type { Membership } from './membership.ts'
 import { type NodeCounters, Stopwatch } from './metrics.ts'
+import type { ModuleGuard } from './module-guard.ts'
 import type { CoreHandle, NodeOptions } from './node-options.ts'
 import type { ClientRequests } from './requests.ts'
 import type { InstallEffect } from './snapshot-installer.ts'
@@ -22,6 +23,7 @@ export interface NodeParts {
   readonly membership: Membership
   readonly counters: NodeCounters
   readonly stateHashes: StateHashChecker
+  readonly moduleGuard?: ModuleGuard | undefined
 }
 
 /**
@@ -52,6 +54,7 @@ export class EffectRunner {
       onDurable: (persists: readonly Persist[]) => this.#onDurable(persists),
       onApplied: (batch: AppliedBatch) => this.#onApplied(batch),
       commitStored: () => this.#logWriter.written(),
+      moduleGuard: parts.moduleGuard,
       reach,
     }
     this.snapshots = new Snapshots(options, core, install => this.#onInstalled(install))

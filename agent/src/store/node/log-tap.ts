@@ -18,7 +18,7 @@ interface SnapshotFile {
 }
 
 export interface LogTap {
-  status(): Pick<NodeStatus, 'role' | 'leader' | 'stalenessMs' | 'links'>
+  status(): Pick<NodeStatus, 'module' | 'role' | 'leader' | 'stalenessMs' | 'links'>
   /** Null while the state machine is being replaced or is quarantined, and after the stop. */
   applied(): Applied | null
   /** The listener runs in the applier: it may only set a timer. */
@@ -61,7 +61,7 @@ export function logTap(options: NodeOptions<never, unknown>, parts: Parts): LogT
     applied() {
       const now = state()
       const isWhole = now?.install === null && !now.needsSnapshot && !now.quarantined
-      return isWhole ? machine.applied() : null
+      return isWhole && !passed.status().module?.withheld ? machine.applied() : null
     },
     async read(after, upTo, bytesMax) {
       const index = asLogIndex(after)

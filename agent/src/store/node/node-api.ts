@@ -99,6 +99,14 @@ export interface CheckStatus {
   readonly verdict: Verdict['kind']
 }
 
+/** How a user's module (`--machine`) fares on a member. */
+export interface ModuleStatus {
+  /** Why no client may see its state, to follow "this node is"; null if clients may. */
+  readonly withheld: string | null
+  /** What is wrong with its snapshots; null: nothing. */
+  readonly snapshotProblem: string | null
+}
+
 /** How an edge hangs in the tree. */
 export interface EdgeStatus {
   /** Null: nobody feeds it. */
@@ -154,6 +162,8 @@ export interface NodeStatus {
   readonly needsSnapshot: boolean
   /** Newest comparison with the other members; null: none since the start. */
   readonly check: CheckStatus | null
+  /** Only on a member that runs a user's module. */
+  readonly module?: ModuleStatus | undefined
   /** Only on an edge. It is none of the `members`, its role is `follower`, and it has no `links`. */
   readonly edge?: EdgeStatus
   /** Connections to the other members. */

@@ -2,6 +2,7 @@ import type { Logger } from '../../shared/lib/logger.ts'
 import type { Clock } from '../../shared/os/clock.ts'
 import type { LogStore } from '../log/log-store.ts'
 import type { SnapshotStore } from '../log/snapshot-store.ts'
+import type { UserModule } from '../machine/plugin/user-module.ts'
 import type { StateMachine } from '../machine/state-machine.ts'
 import type { NodeAddresses, Transport } from '../peers/transport.ts'
 import type { Input } from '../raft/inputs-and-effects.ts'
@@ -66,6 +67,8 @@ export interface NodeOptions<Query, Answer> {
     /** Whether a long `apply` is under way. Requests time out later meanwhile. */
     readonly isApplyingInTurns?: boolean
   }
+  /** Set if `machine` comes from a user's module. */
+  readonly module?: UserModule | undefined
   readonly snapshots: SnapshotOptions
   readonly transport: Transport
   /** Default: agents have no certificates, so no keys are recorded or revoked. */

@@ -5,6 +5,7 @@ import type { Raft } from '../raft/raft.ts'
 import { asLogIndex, type Identity, type LogIndex } from '../raft/types.ts'
 import { describeQuarantine } from './divergence.ts'
 import type { Membership } from './membership.ts'
+import type { ModuleGuard } from './module-guard.ts'
 import type { NodeStatus } from './node-api.ts'
 import type { Snapshots } from './snapshots.ts'
 import type { StateHashChecker } from './state-hash-checker.ts'
@@ -102,6 +103,7 @@ export interface StatusSources {
   readonly transport: Transport
   readonly machine: Pick<StateMachine<never, unknown>, 'applied'>
   readonly stateHashes: StateHashChecker
+  readonly moduleGuard?: ModuleGuard | undefined
   readonly snapshots: Snapshots
   readonly freshness: Freshness
   readonly now: number
@@ -131,6 +133,7 @@ class Status implements NodeStatus {
   readonly quarantine: string | null
   readonly needsSnapshot: boolean
   readonly check: NodeStatus['check']
+  readonly module: NodeStatus['module']
   readonly stalenessMs: number | null
   readonly uptimeMs: number
   readonly #sources: StatusSources
@@ -154,6 +157,7 @@ class Status implements NodeStatus {
     this.quarantine = quarantineOf(sources)
     this.needsSnapshot = state.needsSnapshot
     this.check = stateHashes.status
+    this.module = sources.moduleGuard?.status
     this.stalenessMs = freshness.stalenessMs(now)
     this.uptimeMs = Math.round(now - sources.startedAt)
     this.#sources = sources
@@ -184,18 +188,23 @@ function quarantineOf({ stateHashes }: StatusSources): string | null {
 
 function whyNotReady(sources: StatusSources): string {
   const { raft, membership, transport, freshness, stopping } = sources
-  const { leader, applied, needsSnapshot, install } = raft.state
+  const { leader, needsSnapshot, install } = raft.state
   if (stopping) return 'stopping'
   const quarantine = quarantineOf(sources)
   if (quarantine !== null) return quarantine
   if (needsSnapshot && install === null) return MISSING_SNAPSHOT
+  const withheld = sources.moduleGuard?.withheld ?? null
+  if (withheld !== null && raft.state.quarantined) return withheld
   if (leader === null) {
     const refusing = transport.links().find(link => link.refused)
     if (refusing !== undefined) return `${refusing.peer} ${refusing.lastError}`
     return membership.members.length === 0 ? 'waits to be added to the cluster' : 'no leader known'
   }
   if (install !== null) return 'a snapshot from the leader is being installed'
-  // A new leader sends an old commit index until it has committed an entry of its own.
-  const isCurrent = freshness.caughtUp(applied) && raft.hasAppliedCurrentTerm
-  return isCurrent ? '' : 'catching up with the leader'
+  return isCurrent(raft, freshness) ? (withheld ?? '') : 'catching up with the leader'
+}
+
+/** Whether the node has caught up with its leader. A new leader sends an old commit index until it has committed an entry of its own. */
+export function isCurrent(raft: Raft, freshness: Freshness): boolean {
+  return freshness.caughtUp(raft.state.applied) && raft.hasAppliedCurrentTerm
 }

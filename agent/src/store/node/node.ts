@@ -15,6 +15,7 @@ import { LeadershipTransfers } from './leadership-transfer.ts'
 import { type LogTap, logTap } from './log-tap.ts'
 import { type JoinPeer, Membership, WipedNodeGuard } from './membership.ts'
 import { NodeCounters, type NodeMetrics } from './metrics.ts'
+import { ModuleGuard } from './module-guard.ts'
 import {
   type ChangeOutcome,
   type NodeApi,
@@ -26,7 +27,7 @@ import {
   type WriteOutcome,
 } from './node-api.ts'
 import type { CoreHandle, NodeOptions } from './node-options.ts'
-import { Freshness, MISSING_SNAPSHOT, statusOf } from './node-status.ts'
+import { Freshness, isCurrent, MISSING_SNAPSHOT, statusOf } from './node-status.ts'
 import { recoverNode, tickIntervalMs } from './recovery.ts'
 import { replicaMessages } from './replica-messages.ts'
 import { ClientRequests } from './requests.ts'
@@ -76,6 +77,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
   readonly #membership: Membership
   readonly #wipedNodeGuard: WipedNodeGuard
   readonly #stateHashes: StateHashChecker
+  readonly #moduleGuard: ModuleGuard | undefined
   readonly #transfers: LeadershipTransfers
   readonly #succession: Succession
   readonly #features: FeatureLevels
@@ -124,8 +126,12 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     }
     this.takeover = new Takeover(options.identity.nodeId, options.log, core, this.#keys)
     this.#features = new FeatureLevels(options, core)
-    this.#stateHashes = new StateHashChecker(options, core, () => this.#requests.abandon())
-    const parts = { requests: this.#requests, membership: this.#membership }
+    const isCaughtUp = (): boolean => isCurrent(this.#requireRaft(), this.#freshness)
+    const moduleGuard = options.module && new ModuleGuard(options.module, options, core, isCaughtUp)
+    this.#moduleGuard = moduleGuard
+    const abandon = (): void => this.#requests.abandon()
+    this.#stateHashes = new StateHashChecker(options, core, abandon, moduleGuard)
+    const parts = { requests: this.#requests, membership: this.#membership, moduleGuard }
     const observers = { counters: this.#counters, stateHashes: this.#stateHashes }
     this.#effects = new EffectRunner(options, { ...parts, ...observers }, core)
   }
@@ -139,6 +145,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     this.#effects.start(configuration)
     this.#membership.start(configuration)
     await this.#stateHashes.start()
+    await this.#moduleGuard?.start()
     await transport.start({
       onMessages: (messages, isFromReplica) => {
         if (this.takeover.isFenced) return
@@ -166,6 +173,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     await this.#effects.drained()
     await this.#stateHashes.drained()
     await machine.close()
+    await this.#moduleGuard?.stop()
     await log.close()
   }
 
@@ -175,6 +183,13 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     patience?: Patience,
   ): Promise<WriteOutcome> {
     if (this.#stopped || this.#raft === null) return Promise.resolve({ kind: 'no-leader' })
+    const guard = this.#moduleGuard
+    if (guard?.withheld && this.#raft.state.role.kind === 'leader') {
+      // The result would come from a state that may be wrong.
+      const retry = (): WriteOutcome | Promise<WriteOutcome> =>
+        guard.withheld ? { kind: 'no-leader' } : this.propose(command, idempotency, patience)
+      return guard.awaitComparison().then(retry)
+    }
     this.#schedule()
     const timeMs = Math.round(this.#options.clock.wallMs())
     return this.#requests.propose(encodeEnvelope({ timeMs, idempotency, command }), patience)
@@ -187,6 +202,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
    * @throws QueryFailed if only this query has failed
    */
   async query(query: Query): Promise<Answer> {
+    if (this.#moduleGuard?.withheld) await this.#moduleGuard.awaitComparison()
     this.#stateHashes.requireTrusted()
     if (this.#stateOrNull()?.needsSnapshot === true) throw new NotServing(MISSING_SNAPSHOT)
     try {
@@ -271,6 +287,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
       raft: this.#requireRaft(),
       membership: this.#membership,
       stateHashes: this.#stateHashes,
+      moduleGuard: this.#moduleGuard,
       snapshots: this.#effects.snapshots,
       freshness: this.#freshness,
       now: clock.now(),
@@ -388,6 +405,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     if (!isResting) this.#proveIfDue(false)
     const { role, leader } = this.#requireRaft().state
     this.#transfers.tick(now, leader, this.#requests.uncommitted)
+    this.#moduleGuard?.tick()
     this.#stateHashes.tick()
     this.#features.tick(change => this.changeMembership(change))
     if (role.kind === 'leader') {
@@ -400,6 +418,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     if (this.#stopped) return
     this.#features.onNotice(from, notice)
     this.#stateHashes.onNotice(from, notice)
+    this.#moduleGuard?.onNotice(notice)
     if (!isFromReplica) this.#membership.onNotice(from, notice)
   }
 

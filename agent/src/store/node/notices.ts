@@ -16,6 +16,7 @@ export const NOTICE = {
   ruleZone: 12,
   voterKeys: 13,
   leaderIncarnation: 14,
+  stateCheckRequest: 15,
   logShipped: 20,
   feedKey: 21,
   withoutNginx: 40,

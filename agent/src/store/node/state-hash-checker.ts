@@ -13,6 +13,7 @@ import {
   type StateHashReport,
   type Verdict,
 } from './divergence.ts'
+import type { ModuleGuard } from './module-guard.ts'
 import { type CheckStatus, NotServing } from './node-api.ts'
 import type { CoreHandle, NodeOptions } from './node-options.ts'
 
@@ -36,6 +37,7 @@ export class StateHashChecker {
   /** ends the pending requests of clients, so that none gets a result from a wrong state machine */
   readonly #abandon: () => void
   readonly #detector: DivergenceDetector
+  readonly #moduleGuard: ModuleGuard | undefined
   #verdict: Verdict['kind'] = 'open'
   #quarantined: Quarantine | null = null
   #stored: Promise<void> = Promise.resolve()
@@ -44,7 +46,13 @@ export class StateHashChecker {
   /** divergent members in the last log line */
   #reported = ''
 
-  constructor(options: NodeOptions<never, unknown>, core: CoreHandle, abandon: () => void) {
+  constructor(
+    options: NodeOptions<never, unknown>,
+    core: CoreHandle,
+    abandon: () => void,
+    moduleGuard?: ModuleGuard,
+  ) {
+    this.#moduleGuard = moduleGuard
     this.#options = options
     this.#core = core
     this.#abandon = abandon
@@ -72,10 +80,12 @@ export class StateHashChecker {
     return this.#detector.divergentMembers(this.#core.state().configuration)
   }
 
-  /** @throws NotServing if this node is quarantined */
+  /** @throws NotServing if this node is quarantined, or withholds the state of its module */
   requireTrusted(): void {
     if (this.#quarantined !== null)
       throw new NotServing(`this node is ${describeQuarantine(this.#quarantined)}`)
+    const withheld = this.#moduleGuard?.withheld
+    if (withheld) throw new NotServing(`this node is ${withheld}`)
   }
 
   /** Call it before the Raft core gets its first input. */
@@ -93,6 +103,8 @@ export class StateHashChecker {
 
   /** The last applied entry is a `check`. */
   onCheckApplied(own: StateHashReport): void {
+    // Without a state there is nothing to compare. A quarantine would set the intact file aside.
+    if (this.#options.module?.memory?.restoreError) return
     this.#detector.recordOwn(own, this.#now())
     this.#verdict = 'open'
     for (const { id } of this.#core.state().configuration.members)
@@ -117,28 +129,38 @@ export class StateHashChecker {
 
   /** Call it regularly. */
   tick(): void {
-    if (this.#verdict === 'open') this.#compare()
+    if (this.#verdict === 'open' || this.#moduleGuard?.withheld) this.#compare()
     const intervalMs = this.#options.checkIntervalMs ?? INTERVAL_MS
     const now = this.#now()
     const { role, applied, configuration } = this.#core.state()
-    if (role.kind !== 'leader' || intervalMs === 0) return
-    if (now - this.#proposedAt < intervalMs || configuration.members.length < 2) return
-    // If the last applied entry is the last check, nothing can have changed.
-    if (applied <= (this.#detector.ownReport?.index ?? 0)) return
+    if (role.kind !== 'leader' || intervalMs === 0 || configuration.members.length < 2) return
+    const withState = this.#moduleGuard?.takeDueCheck(intervalMs) ?? false
+    // If the last applied entry is the last check, no result can have changed.
+    const hasNewEntries = applied > (this.#detector.ownReport?.index ?? 0)
+    if (!withState && (now - this.#proposedAt < intervalMs || !hasNewEntries)) return
     this.#proposedAt = now
-    this.#core.post({ kind: 'propose-check', id: NO_REQUEST })
+    this.#core.post({ kind: 'propose-check', id: NO_REQUEST, withState })
   }
 
   #compare(): void {
     const { configuration } = this.#core.state()
     if (this.#quarantined !== null || votersOf(configuration).length === 0) return
-    const verdict = this.#detector.verdict(configuration, this.#now())
+    const verdict = this.#moduleVerdict() ?? this.#detector.verdict(configuration, this.#now())
     const before = this.#verdict
     this.#verdict = verdict.kind
     if (verdict.kind === 'differs') this.#quarantine(verdict.majority)
     else if (verdict.kind === 'undecided' && before !== 'undecided') this.#reportTie()
     else if (verdict.kind === 'agreed') this.#reportDivergentMembers()
     else if (verdict.kind === 'open') this.#askIfDue()
+  }
+
+  /** Null unless a changed module has computed another state than a trusted voter. */
+  #moduleVerdict(): Verdict | null {
+    const own = this.#detector.ownReport
+    if (own?.state === undefined) return null
+    const reports = this.#detector.reportedStates(this.#core.state().configuration)
+    const majority = this.#moduleGuard?.compare(own, reports) ?? null
+    return majority === null ? null : { kind: 'differs', majority }
   }
 
   #askIfDue(): void {
@@ -151,7 +173,7 @@ export class StateHashChecker {
   #quarantine(majority: string): void {
     const { ownReport } = this.#detector
     if (ownReport === null) return
-    const hash = Buffer.from(ownReport.stateHash).toString('hex')
+    const hash = ownReport.state?.hash || Buffer.from(ownReport.stateHash).toString('hex')
     const since = new Date(this.#options.clock.wallMs()).toISOString()
     const quarantined = { index: ownReport.index, own: hash, majority, since }
     this.#quarantined = quarantined

@@ -196,8 +196,9 @@ function decodeEntries(reader: ByteReader, prev: LogPosition, term: Term): reado
     if (entry.index !== before.index + 1) throw new DecodeError('entries with a gap between them')
     if (entry.term < before.term || entry.term < 1)
       throw new DecodeError('entries with decreasing terms')
+    const isFlag = entry.kind === 'check' && entry.payload.length === 1 && entry.payload[0] === 1
     const hasNoPayload = entry.kind === 'no-op' || entry.kind === 'check'
-    if (hasNoPayload && entry.payload.length > 0) {
+    if (hasNoPayload && entry.payload.length > 0 && !isFlag) {
       throw new DecodeError(`a ${entry.kind} entry with a payload`)
     }
     entries.push(entry)

@@ -67,6 +67,8 @@ export interface NodeAlertFacts extends WithFleetState {
   readonly quarantine: string | null
   /** The result of the last comparison of the voters' data. */
   readonly check: { readonly verdict: string } | null
+  /** Set if the node runs a user's module. */
+  readonly module?: NodeStatus['module']
   /** Why this edge does not follow the log. */
   readonly edgeProblem?: string | undefined
   readonly isDiskShort?: boolean
@@ -184,9 +186,14 @@ function testEdgeAlerts({ edgeProblem }: NodeAlertFacts): readonly AlertTest[] {
 function testAllAlerts(facts: NodeAlertFacts): readonly AlertTest[] {
   const { notReady, quarantine, check, leaderChanges = 0, persistP99 = 0 } = facts
   const { certificateDays: days = Number.POSITIVE_INFINITY } = facts
+  const cause = facts.module ? ': probably the state machine is not deterministic' : ''
   return [
     ['RaftNginxQuarantined', quarantine !== null, quarantine ?? ''],
-    ['RaftNginxDataUndecided', check?.verdict === 'undecided', 'no majority has the same data'],
+    [
+      'RaftNginxDataUndecided',
+      check?.verdict === 'undecided',
+      `no majority has the same data${cause}`,
+    ],
     testDiskAlert(facts),
     testFleetAlert(facts),
     [

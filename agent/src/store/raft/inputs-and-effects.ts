@@ -113,7 +113,7 @@ export type Input =
   /** Change the membership (§6). */
   | { readonly kind: 'change'; readonly id: RequestId; readonly change: MembershipChange }
   /** Append an entry at which the nodes compare the hashes of their state machines. */
-  | { readonly kind: 'propose-check'; readonly id: RequestId }
+  | { readonly kind: 'propose-check'; readonly id: RequestId; readonly withState?: boolean }
   /** Transfer the leadership (thesis §3.10); null: to the voter with the most complete log. */
   | { readonly kind: 'transfer'; readonly to: NodeId | null }
   /** A `persist` is durable. Reported in the order in which the writes were issued. */
@@ -147,6 +147,8 @@ export type Input =
    * Holds until the process ends; after a restart it has to be reported again, before other inputs.
    */
   | { readonly kind: 'quarantine' }
+  /** Whether this node leaves the leadership to others for now. */
+  | { readonly kind: 'defer-campaign'; readonly defers: boolean }
   /** The connection to the leader broke: an election may start without waiting for the full timeout. */
   | { readonly kind: 'forget-leader' }
   /** Commits the log, and this encoded configuration after its last entry, without a quorum: see takeover.ts. */

@@ -21,6 +21,8 @@ import { becomeFollower, type Core, type Leader } from './state.ts'
 import { asLogIndex, type Entry, type NodeId, type RequestId } from './types.ts'
 
 const EMPTY = new Uint8Array(0)
+/** The payload of a `check` that also compares the state of a user's module. Needs feature level 7. */
+const WITH_STATE = Uint8Array.of(1)
 
 /**
  * This node has won the election of the current term (§5.2). It appends a no-op, because entries of
@@ -55,8 +57,8 @@ export function onPropose(core: Core, proposals: readonly Proposal[]): void {
 }
 
 /** Appends a `check` entry, within the same limits. */
-export function onProposeCheck(core: Core, id: RequestId): void {
-  proposeWithinLimits(core, 'check', [{ id, payload: EMPTY }])
+export function onProposeCheck(core: Core, id: RequestId, withState = false): void {
+  proposeWithinLimits(core, 'check', [{ id, payload: withState ? WITH_STATE : EMPTY }])
 }
 
 function proposeWithinLimits(

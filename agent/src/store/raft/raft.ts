@@ -162,7 +162,7 @@ export class Raft {
         onChange(core, input.id, input.change)
         break
       case 'propose-check':
-        onProposeCheck(core, input.id)
+        onProposeCheck(core, input.id, input.withState)
         break
       case 'transfer':
         onTransfer(core, input.to)
@@ -187,6 +187,9 @@ export class Raft {
         break
       case 'quarantine':
         onQuarantine(core)
+        break
+      case 'defer-campaign':
+        core.state.defersCampaign = input.defers
         break
       case 'forget-leader':
         onForgetLeader(core)

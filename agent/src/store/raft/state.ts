@@ -159,6 +159,8 @@ export interface State {
    * them, so that it knows the members.
    */
   quarantined: boolean
+  /** This node does not campaign, because its state machine is yet to be compared with the others. */
+  defersCampaign: boolean
   /** the last configuration that was applied */
   configuration: Configuration
   /**
@@ -202,6 +204,7 @@ export function createCore(options: RaftOptions, recovered: RecoveredState): Cor
     install: null,
     needsSnapshot: applied.index < base.index,
     quarantined: false,
+    defersCampaign: false,
     configuration,
     electionElapsed: 0,
     // No other node can lead a cluster of one, so there is no leader to wait for.

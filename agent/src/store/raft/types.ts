@@ -50,7 +50,7 @@ export interface Entry extends LogPosition {
    * - `check`: the nodes compare the hashes of their state machines at this index.
    */
   readonly kind: 'command' | 'no-op' | 'configuration' | 'check'
-  /** A command's bytes mean nothing to the core. Empty for `no-op` and `check`. Never modified. */
+  /** A command's bytes mean nothing to the core. Empty for `no-op`, and for most `check`s. Never modified. */
   readonly payload: Uint8Array
 }
 

@@ -165,7 +165,8 @@ function checkDataComplete(status: NodeStatus): Refusal | null {
   const { quarantine, snapshots, appliedIndex, firstIndex, members } = status
   const refuseBackup = (detail: string) => refuse(503, 'NOT_SERVING', detail)
   // A node is in quarantine if its data differs from that of the majority.
-  if (quarantine !== null) return refuseBackup(`this node is ${quarantine}; try another node`)
+  const why = quarantine ?? status.module?.withheld
+  if (why) return refuseBackup(`this node is ${why}; try another node`)
   // If the log begins after the next entry to apply, only a snapshot can fill the gap.
   if (snapshots.installing || appliedIndex + 1 < firstIndex) {
     return refuseBackup('this node waits for a snapshot from the leader; try another node')

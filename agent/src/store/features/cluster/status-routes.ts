@@ -38,7 +38,7 @@ const getReadyz: Handler = async (api, { target }) => {
   const status = statusOrNull(api)
   if (status === null) return healthReply('[-]node: not started yet', false, null)
   const noleader = target.query.has('noleader')
-  const isNotQuarantined = status.quarantine === null
+  const isServing = status.quarantine === null && !status.module?.withheld
   const maxStaleMs = maxStaleOf(target.query)
 
   // For an invalid duration, `maxStaleOf` returns the error response, which is an object.
@@ -47,7 +47,7 @@ const getReadyz: Handler = async (api, { target }) => {
   // An edge that still needs a snapshot has no data yet.
   const isNodeReady = status.edge
     ? !status.needsSnapshot
-    : status.ready || (noleader && isNotQuarantined && status.leader === null)
+    : status.ready || (noleader && isServing && status.leader === null)
   const checks = api.features.flatMap(feature => feature.readiness() ?? [])
   if (maxStaleMs !== null) checks.push(ageCheck(status, maxStaleMs))
   const failed = checks.find(check => !check.ready)

@@ -41,8 +41,9 @@ export interface MemoryMachine {
   readonly name: string
   /**
    * Changes the state. The return value is sent to the client that sent the command. To refuse a
-   * command, call `context.reject` before changing anything. Any other error stops the node: the
-   * state may be half changed, and would differ from the other nodes.
+   * command, call `context.reject` before changing anything. After any other error the client gets
+   * 500. A deployed module then has its state from before the command. With `--machine`, what the
+   * command has changed until then stays, equally on all nodes.
    */
   apply(command: Uint8Array, context: CommandContext): Uint8Array | undefined
   /** Reads the state without changing it. Must not be async. An error fails this request only. */

@@ -1,8 +1,13 @@
+import { subtle } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { messageOf } from '../../../shared/lib/error-message.ts'
+import { featureLevelOf } from '../../../shared/lib/releases.ts'
+import { textOf } from '../../../shared/os/error-log.ts'
 import { type FileLock, lockExclusively } from '../../../shared/os/file-lock.ts'
 import { readIfExists, replaceDurably, writeSynced } from '../../../shared/os/files.ts'
+import { runAsUser } from '../../../shared/os/user-code.ts'
+import { decodeConfiguration } from '../../raft/codec.ts'
 import { type Identity, type LogPosition, ZERO_POSITION } from '../../raft/types.ts'
 import { MemoryIdempotencyStore } from '../idempotency.ts'
 import { StateHash } from '../state-hash.ts'
@@ -10,6 +15,7 @@ import {
   type Applied,
   type BackupInfo,
   type ClusterStart,
+  COMMAND_FAILED,
   type CommittedEntry,
   countApplied,
   MachineDamaged,
@@ -22,9 +28,14 @@ import {
 import type { MemoryMachine, PlugInAnswer, PlugInPlace } from './api.ts'
 import { applyOrReject } from './commands.ts'
 import { decodeImage, encodeImage, type MachineImage } from './image.ts'
-import { queryMemoryMachine } from './queries.ts'
+import { bytesOf, queryMemoryMachine } from './queries.ts'
+import type { MemoryState, Supervisor } from './user-module.ts'
 
 const DONE: Result = { kind: 'done', value: null }
+const FAILED: Result = { kind: 'rejected', code: COMMAND_FAILED }
+/** Earlier releases stop at a command that fails. Their operators then skip it, which gives another state. */
+const FAILURES_LEVEL = featureLevelOf('1.5')
+const MESSAGE_CHARS_MAX = 300
 /** Size of an entry in the log besides its command, estimated. */
 const ENTRY_OVERHEAD_BYTES = 64
 /** Up to this size, every checkpoint writes the file, so that the log can be compacted early. */
@@ -54,15 +65,17 @@ interface State {
  * one file, `<name>.image`. A checkpoint replaces the whole file. After a crash, the file gives the
  * state at the last checkpoint, and the node applies the log entries after it again.
  */
-export class MemoryMachineAdapter implements StateMachine<Uint8Array, PlugInAnswer> {
+export class MemoryMachineAdapter implements StateMachine<Uint8Array, PlugInAnswer>, MemoryState {
   readonly storage: 'durable' | 'memory'
+  snapshotMs = 0
+  snapshotError: string | null = null
+  restoreError: string | null = null
+  isStored = false
+  #supervisor: Supervisor | null = null
   readonly #author: MemoryMachine
   readonly #file: string | null
   #open: OpenState | null = null
-  /**
-   * Error thrown by the author's `apply`. The state may be half changed, so nothing is served
-   * afterwards.
-   */
+  /** The error at which `apply` has stopped. The state may be half changed, so nothing is served afterwards. */
   #failure: unknown = null
   #durable: LogPosition = ZERO_POSITION
   /** size of the file */
@@ -77,6 +90,15 @@ export class MemoryMachineAdapter implements StateMachine<Uint8Array, PlugInAnsw
     this.#file = directory === null ? null : join(directory, `${author.name}.image`)
   }
 
+  supervise(supervisor: Supervisor): void {
+    this.#supervisor = supervisor
+  }
+
+  async hash(): Promise<Uint8Array | null> {
+    const state = this.#tryAuthorSnapshot()
+    return state === null ? null : new Uint8Array(await subtle.digest('SHA-256', state))
+  }
+
   /** @throws also if another process has the file open, or the file is damaged */
   async open(identity: Identity): Promise<Applied> {
     if (this.#open !== null) throw new Error('the state machine is already open')
@@ -85,7 +107,7 @@ export class MemoryMachineAdapter implements StateMachine<Uint8Array, PlugInAnsw
       const image = this.#file === null ? null : await this.#readIfExists(this.#file)
       if (image !== null) {
         requireSameIdentity(image.identity, identity, this.#file ?? undefined)
-        this.#author.restore(image.state)
+        this.#restoreAuthor(image.state)
       }
       const state = stateOf(image)
       this.#open = { identity, lock, state }
@@ -101,9 +123,13 @@ export class MemoryMachineAdapter implements StateMachine<Uint8Array, PlugInAnsw
     const { state } = this.#opened()
     const skipped = countApplied(state.position, entries)
     if (skipped === entries.length) return entries.map(() => null)
-    state.configuration = configuration
     try {
-      return entries.map((entry, at) => (at < skipped ? null : this.#applyOne(state, entry)))
+      const results = entries.map((entry, at) =>
+        at < skipped ? null : this.#applyOne(state, entry),
+      )
+      // Only now: the commands of a batch precede its change of the feature level.
+      state.configuration = configuration
+      return results
     } catch (error) {
       this.#failure = error
       throw error
@@ -137,7 +163,9 @@ export class MemoryMachineAdapter implements StateMachine<Uint8Array, PlugInAnsw
 
   snapshot(): SnapshotView {
     const open = this.#opened()
-    const bytes = this.#encode(open)
+    const state = this.#tryAuthorSnapshot()
+    if (state === null) throw new Error(`${this.restoreError ?? this.snapshotError}`)
+    const bytes = this.#encode(open, state)
     return {
       applied: appliedOf(open.state),
       writeTo: file => writeSynced(file, bytes),
@@ -176,7 +204,7 @@ export class MemoryMachineAdapter implements StateMachine<Uint8Array, PlugInAnsw
     const image = await this.#read(file)
     requireSameIdentity(image.identity, open.identity, file)
     if (this.#file !== null) await replaceDurably(this.#file, await readFile(file))
-    this.#author.restore(image.state)
+    this.#restoreAuthor(image.state)
     open.state = stateOf(image)
     this.#durable = image.position
     this.#logBytesSince = 0
@@ -190,6 +218,7 @@ export class MemoryMachineAdapter implements StateMachine<Uint8Array, PlugInAnsw
     await Promise.allSettled([this.#checkpoint])
     try {
       if (this.#failure === null) await this.#store(open)
+      this.isStored = this.#failure === null && this.#durable === open.state.position
     } finally {
       this.#open = null
       open.lock?.release()
@@ -210,10 +239,16 @@ export class MemoryMachineAdapter implements StateMachine<Uint8Array, PlugInAnsw
     // Leaders' clocks differ, but the log's time never falls.
     const timeMs = Math.max(state.nowMs, entry.timeMs)
     const execute = (): Result => {
-      if (command === null) return DONE
-      return applyOrReject({ index: position.index, timeMs }, context =>
-        this.#author.apply(command, context),
-      )
+      if (command === null || this.restoreError !== null) return DONE
+      try {
+        return applyOrReject({ index: position.index, timeMs }, context =>
+          runAsUser(() => this.#author.apply(command, context)),
+        )
+      } catch (error) {
+        if (decodeConfiguration(state.configuration).featureLevel < FAILURES_LEVEL) throw error
+        this.#supervisor?.onError('apply', error)
+        return FAILED
+      }
     }
     const result =
       idempotency === null ? execute() : state.idempotency.runOnce(idempotency, timeMs, execute)
@@ -222,6 +257,45 @@ export class MemoryMachineAdapter implements StateMachine<Uint8Array, PlugInAnsw
     state.nowMs = timeMs
     this.#logBytesSince += ENTRY_OVERHEAD_BYTES + (command?.length ?? 0)
     return result
+  }
+
+  #restoreAuthor(state: Uint8Array): void {
+    const supervisor = this.#supervisor
+    try {
+      runAsUser(() => this.#author.restore(state))
+    } catch (error) {
+      if (supervisor === null) throw error
+      this.restoreError = this.#describe('restore', error)
+      supervisor.onError('restore', error)
+    }
+    const again = supervisor && this.#tryAuthorSnapshot()
+    supervisor?.onRestored(again === null || Buffer.compare(again, state) === 0)
+  }
+
+  /** Null if there is no snapshot; `snapshotError` or `restoreError` says why. */
+  #tryAuthorSnapshot(): Uint8Array | null {
+    if (this.restoreError !== null) return null
+    const began = performance.now()
+    const cpuBefore = process.cpuUsage()
+    try {
+      const state: unknown = runAsUser(() => this.#author.snapshot())
+      if (state === undefined || state === null) throw new TypeError('it returned nothing')
+      this.snapshotError = null
+      return bytesOf(state, 'snapshot')
+    } catch (error) {
+      this.snapshotError = this.#describe('snapshot', error)
+      this.#supervisor?.onError('snapshot', error)
+      return null
+    } finally {
+      // A pause of the whole process says nothing about the next snapshot.
+      const { user, system } = process.cpuUsage(cpuBefore)
+      this.snapshotMs = Math.min(performance.now() - began, (user + system) / 1000)
+    }
+  }
+
+  #describe(method: 'snapshot' | 'restore', error: unknown): string {
+    const [message = ''] = textOf(error).slice(0, MESSAGE_CHARS_MAX).split('\n')
+    return `${method} of the state machine ${this.#author.name} fails: ${message}`
   }
 
   #store(open: OpenState): Promise<LogPosition> {
@@ -234,7 +308,10 @@ export class MemoryMachineAdapter implements StateMachine<Uint8Array, PlugInAnsw
   async #writeFile(open: OpenState): Promise<LogPosition> {
     const { position } = open.state
     if (this.#file === null || position === this.#durable) return this.#durable
-    const bytes = this.#encode(open)
+    // Without a new file, the log keeps the entries after the old one.
+    const state = this.#supervisor?.mayStore() === false ? null : this.#tryAuthorSnapshot()
+    if (state === null) return this.#durable
+    const bytes = this.#encode(open, state)
     this.#logBytesSince = 0
     await replaceDurably(this.#file, bytes)
     this.#fileBytes = bytes.length
@@ -242,7 +319,7 @@ export class MemoryMachineAdapter implements StateMachine<Uint8Array, PlugInAnsw
     return position
   }
 
-  #encode({ identity, state }: OpenState): Uint8Array {
+  #encode({ identity, state }: OpenState, authorsState: Uint8Array): Uint8Array {
     const { position, configuration, stateHash, nowMs, idempotency } = state
     return encodeImage({
       machine: this.#author.name,
@@ -252,7 +329,7 @@ export class MemoryMachineAdapter implements StateMachine<Uint8Array, PlugInAnsw
       stateHash: stateHash.bytes(),
       nowMs,
       idempotency,
-      state: this.#author.snapshot(),
+      state: authorsState,
     })
   }
 

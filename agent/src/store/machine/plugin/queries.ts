@@ -55,7 +55,7 @@ function reportsDamage(error: unknown): boolean {
 }
 
 /** Checked at run time, because authors write JavaScript too. Nothing counts as no bytes. */
-function bytesOf(value: unknown): Uint8Array {
+export function bytesOf(value: unknown, method = 'query'): Uint8Array {
   if (value instanceof Uint8Array) return value
   if (value === undefined || value === null) return new Uint8Array(0)
   if (isAnyArrayBuffer(value) || ArrayBuffer.isView(value) || Array.isArray(value)) {
@@ -64,5 +64,5 @@ function bytesOf(value: unknown): Uint8Array {
   // Its rejection would be a second error.
   if (isPromise(value)) value.catch(() => {})
   const found = isPromise(value) ? 'a promise; it must not be async' : typeof value
-  throw new TypeError(`query must return bytes, but returned ${found}`)
+  throw new TypeError(`${method} must return bytes, but returned ${found}`)
 }

@@ -7,7 +7,7 @@ import { mkdir, rm } from 'node:fs/promises'
 import { assert } from '../../../../shared/lib/assert.ts'
 import { type ConfiguredMachine, createStateMachine } from '../../../machine/registry.ts'
 import type { BackupInfo } from '../../../machine/state-machine.ts'
-import { committed } from '../../../node/applier.ts'
+import { batchEnd, committed } from '../../../node/applier.ts'
 import { decodeConfiguration } from '../../../raft/codec.ts'
 import type { Configuration } from '../../../raft/configuration.ts'
 import { asNodeId, type Entry } from '../../../raft/types.ts'
@@ -15,7 +15,6 @@ import { adoptBackup, type CopyToAdopt } from '../restore.ts'
 
 /** A state machine must be opened for some cluster and node. These names are placeholders. */
 const IDENTITY = { clusterId: 'replay', nodeId: asNodeId('replay'), incarnation: 'replay' }
-const BATCH_ENTRIES = 1024
 
 export class Replay {
   /** The name of the cluster that has made the backup. */
@@ -70,8 +69,10 @@ export class Replay {
 
   async apply(entries: readonly Entry[]): Promise<void> {
     const { machine } = this.configured
-    for (let start = 0; start < entries.length; start += BATCH_ENTRIES) {
-      const batch = entries.slice(start, start + BATCH_ENTRIES)
+    for (let start = 0; start < entries.length; ) {
+      // As on a node: the result of a command can depend on the feature level before it.
+      const batch = entries.slice(start, batchEnd(entries, start))
+      start += batch.length
       const membershipChange = batch.findLast(({ kind }) => kind === 'configuration')
       await machine.apply(
         // `committed` converts a log entry into the form that a state machine applies.

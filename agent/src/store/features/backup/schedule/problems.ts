@@ -25,6 +25,13 @@ interface BackupState {
   readonly nowMs: number
 }
 
+/** The snapshots of a user's module are faulty. That spoils each backup, with or without a schedule. */
+export function moduleProblem(risk: string): BackupProblem {
+  const remedy =
+    'Fix snapshot or restore in the module, and restart the agents one by one. Backups, new members and the compaction of the log depend on both.'
+  return { name: 'full', risk, remedy }
+}
+
 /** Returns one problem for each failing task, and one more if the last full backup is overdue. */
 export function listBackupProblems({
   schedule,

@@ -42,7 +42,7 @@ import type { BackupWriter } from '../backup-writer.ts'
 import type { BackupProblem, BackupsStatus, StoredSchedule } from './api-types.ts'
 import { BackupJob } from './backup-job.ts'
 import type { MountCheck } from './own-disk.ts'
-import { listBackupProblems } from './problems.ts'
+import { listBackupProblems, moduleProblem } from './problems.ts'
 import {
   decryptStorageAccess,
   newSeries,
@@ -134,6 +134,11 @@ export class Scheduler {
   }
 
   problems(): BackupProblem[] {
+    const snapshotProblem = this.agent.node.status().module?.snapshotProblem
+    return snapshotProblem ? [moduleProblem(snapshotProblem)] : this.#scheduleProblems()
+  }
+
+  #scheduleProblems(): BackupProblem[] {
     const { identity, clock, node } = this.agent
     const schedule = this.#schedule
     const series = this.#series

@@ -1,0 +1,88 @@
+/** What the node knows about the module that the setting `machine` names. See `node/module-guard.ts`. */
+import { createHash } from 'node:crypto'
+import { readFile } from 'node:fs/promises'
+import { createRequire } from 'node:module'
+import { isAbsolute } from 'node:path'
+import { fileURLToPath } from 'node:url'
+
+export interface UserModule {
+  /** Changes with the module's file, and with each file that it imports while it loads. */
+  readonly digest: string
+  /** Where the node notes which code has computed its state. Null in memory. */
+  readonly recordFile: string | null
+  /** Null for a state machine with files of its own. */
+  readonly memory: MemoryState | null
+}
+
+/** The state of a MemoryMachine. */
+export interface MemoryState {
+  /** Call it before `open`. From then on, a failed `restore` sets `restoreError`, and is not thrown. */
+  supervise(supervisor: Supervisor): void
+  /** SHA-256 of a snapshot. Null if `snapshot` fails. */
+  hash(): Promise<Uint8Array | null>
+  /** How long the last call of `snapshot` has blocked the agent. */
+  readonly snapshotMs: number
+  /** Why the last call of `snapshot` has failed; null if it has not. */
+  readonly snapshotError: string | null
+  /** Why `restore` has failed. The state is unusable then, and only the position advances. */
+  readonly restoreError: string | null
+  /** Whether the file holds all applied entries. */
+  readonly isStored: boolean
+}
+
+export interface Supervisor {
+  /** While it is false, the file keeps its state. */
+  mayStore(): boolean
+  /** @param isUnchanged `snapshot` returns the bytes that `restore` got */
+  onRestored(isUnchanged: boolean): void
+  onError(method: 'apply' | 'snapshot' | 'restore', error: unknown): void
+}
+
+/** By path. A process loads each file once, so a second import would show no files. */
+const digests = new Map<string, string>()
+
+/** Runs `load`, which imports the module at `path`, and returns its result with the module's digest. */
+export async function withDigest<Loaded>(
+  path: string,
+  load: () => Promise<Loaded>,
+): Promise<{ readonly loaded: Loaded; readonly digest: string }> {
+  const files = new Set([path])
+  const { cache } = createRequire(path)
+  const cached = new Set(Object.keys(cache))
+  const stopWatching = await watchScripts(file => files.add(file))
+  const loaded = await load().finally(stopWatching)
+  // JSON files and native addons are no scripts.
+  for (const file of Object.keys(cache)) if (!cached.has(file)) files.add(file)
+  const digest = digests.get(path) ?? (await digestOf(files))
+  digests.set(path, digest)
+  return { loaded, digest }
+}
+
+/** The inspector is the only interface of Node.js 20 that lists ES modules. A session in the process opens no port. */
+async function watchScripts(onFile: (file: string) => void): Promise<() => void> {
+  if (!process.features.inspector) return () => {}
+  const { Session } = await import('node:inspector')
+  const session = new Session()
+  session.connect()
+  // Reports the scripts that are already loaded, before it returns.
+  session.post('Debugger.enable')
+  session.post('Debugger.setSkipAllPauses', { skip: true })
+  session.on('Debugger.scriptParsed', ({ params: { url } }) => {
+    if (url.startsWith('file:///')) onFile(fileURLToPath(url))
+    else if (isAbsolute(url)) onFile(url)
+  })
+  return () => session.disconnect()
+}
+
+/** Of the contents alone, because hosts keep the same code under different paths. */
+async function digestOf(files: ReadonlySet<string>): Promise<string> {
+  const hashes = new Set<string>()
+  for (const file of files) {
+    // A script may give itself the name of a file that does not exist.
+    const content = await readFile(file).catch(() => '')
+    hashes.add(createHash('sha256').update(content).digest('hex'))
+  }
+  return createHash('sha256')
+    .update([...hashes].sort().join())
+    .digest('hex')
+}

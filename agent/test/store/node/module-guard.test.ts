@@ -1,0 +1,262 @@
+/** Whole nodes with a user's module, in one process and with real files. */
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import t, { type Test } from 'tap'
+import { until } from '../../../../scripts/lib/until.ts'
+import { SystemClock } from '../../../src/shared/os/clock.ts'
+import { SegmentLogStore } from '../../../src/store/log/segment-log-store.ts'
+import { SnapshotStore } from '../../../src/store/log/snapshot-store.ts'
+import type { MemoryMachine, PlugInAnswer } from '../../../src/store/machine/plugin/api.ts'
+import { MemoryMachineAdapter } from '../../../src/store/machine/plugin/memory-machine-adapter.ts'
+import { RaftNode } from '../../../src/store/node/node.ts'
+import { asNodeId } from '../../../src/store/raft/types.ts'
+import { MemoryNetwork } from '../peers/memory-transport.ts'
+import { uncompacted } from './uncompacted.ts'
+
+type Node = RaftNode<Uint8Array, PlugInAnswer>
+type Version = 'first' | 'comment' | 'capitals' | 'format' | 'bad restore' | 'lossy'
+
+const UNCOMPACTED = uncompacted()
+const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
+
+/** A list of names. Each version has its own digest. The query `sort` changes the state. */
+function names(version: Version): MemoryMachine {
+  let list: string[] = []
+  return {
+    name: 'names',
+    apply(command) {
+      list.push(version === 'capitals' ? text(command).toUpperCase() : text(command))
+      return undefined
+    },
+    query: query => Buffer.from((text(query) === 'sort' ? list.sort() : list).join()),
+    snapshot() {
+      return Buffer.from(JSON.stringify(list, null, version === 'format' ? 1 : 0))
+    },
+    restore(state) {
+      if (version === 'bad restore') throw new Error('the bug')
+      list = version === 'lossy' ? [] : JSON.parse(text(state))
+    },
+  }
+}
+
+class Cluster {
+  readonly nodes: Node[] = []
+  readonly machines: MemoryMachineAdapter[] = []
+  readonly #running = new Set<Node>()
+  readonly #network = new MemoryNetwork()
+  readonly #root = mkdtempSync(join(tmpdir(), 'module-guard-'))
+  readonly #t: Test
+  readonly #size: number
+
+  constructor(t: Test, size: number) {
+    this.#t = t
+    this.#size = size
+    t.teardown(async () => {
+      for (const node of this.#running) await node.stop()
+      rmSync(this.#root, { recursive: true })
+    })
+  }
+
+  node(at: number): Node {
+    return this.nodes[at] as Node
+  }
+
+  async start(at: number, version: Version, featureLevel = 7): Promise<void> {
+    const contactOf = (each: number) => {
+      const id = asNodeId(`n${each}`)
+      return { id, address: `${id}:8185`, raftBind: `${id}:8186`, gateway: null }
+    }
+    const addresses = contactOf(at)
+    const directory = join(this.#root, addresses.id)
+    mkdirSync(join(directory, 'log'), { recursive: true })
+    const machine = new MemoryMachineAdapter(names(version), { directory })
+    const node = new RaftNode({
+      identity: { clusterId: 'test', nodeId: addresses.id, incarnation: addresses.id },
+      addresses,
+      initialMembers: Array.from({ length: this.#size }, (_, each) => contactOf(each)),
+      log: new SegmentLogStore({ directory: join(directory, 'log') }),
+      machine,
+      module: { digest: version, recordFile: join(directory, 'names.module'), memory: machine },
+      snapshots: {
+        ...UNCOMPACTED,
+        store: new SnapshotStore({ directory: join(directory, 'snapshots'), retain: 2 }),
+      },
+      transport: this.#network.transport({ ...addresses, incarnation: addresses.id }),
+      clock: new SystemClock(),
+      logger: { info: () => {}, warn: () => {}, error: () => {} },
+      seed: at + 1,
+      electionTimeoutMs: 200,
+      heartbeatIntervalMs: 25,
+      commitTimeoutMs: 5_000,
+      checkIntervalMs: 200,
+      featureLevel,
+      onFatal: error => this.#t.fail(`a node has stopped: ${error}`),
+    })
+    this.nodes[at] = node
+    this.machines[at] = machine
+    this.#running.add(node)
+    await node.start()
+  }
+
+  async stop(at: number): Promise<void> {
+    this.#running.delete(this.node(at))
+    await this.node(at).stop()
+  }
+
+  /** Stops the node without storing its state. */
+  kill(at: number): Promise<void> {
+    this.machines[at]?.supervise({ mayStore: () => false, onRestored() {}, onError() {} })
+    return this.stop(at)
+  }
+
+  async write(name: string): Promise<void> {
+    const outcome = await until('a write is accepted', async () => {
+      const leader = [...this.#running].find(node => node.status().role === 'leader')
+      const result = await leader?.propose(Buffer.from(name))
+      return result?.kind === 'applied' && result
+    })
+    for (const node of this.#running) await node.waitApplied(outcome.position.index, 5_000)
+  }
+
+  read(at: number, query = ''): Promise<string> {
+    const answer = this.node(at).query(Buffer.from(query))
+    return answer.then(
+      ({ value }) => text(value),
+      error => `${error}`,
+    )
+  }
+
+  ready(at: number): Promise<unknown> {
+    return until(`n${at} is ready`, () => this.node(at).status().ready)
+  }
+
+  quarantined(at: number): Promise<unknown> {
+    return until(`n${at} is in quarantine`, () => this.node(at).status().quarantine !== null)
+  }
+
+  /** Waits until each running node has agreed with the majority at a new check. */
+  async agreed(): Promise<void> {
+    const running = [...this.#running]
+    const after = Math.max(...running.map(node => node.status().lastIndex))
+    for (const node of running) {
+      await until('the nodes agree', () => {
+        const { check, ready } = node.status()
+        return ready && check?.verdict === 'agreed' && check.index > after
+      })
+    }
+  }
+}
+
+async function startCluster(t: Test, size = 3, version: Version = 'first'): Promise<Cluster> {
+  const cluster = new Cluster(t, size)
+  for (let at = 0; at < size; at++) await cluster.start(at, version)
+  await until('level 7', () => cluster.nodes.every(node => node.status().featureLevel === 7))
+  await cluster.write('robin')
+  await cluster.write('batman')
+  return cluster
+}
+
+t.test('a node whose query has changed the state is quarantined, without a write', async t => {
+  const cluster = await startCluster(t)
+  await cluster.agreed()
+  await cluster.read(2, 'sort')
+  await cluster.quarantined(2)
+  t.equal(await cluster.read(0), 'robin,batman')
+})
+
+t.test('code that rewrites history never answers, and two such nodes are no majority', async t => {
+  const cluster = await startCluster(t)
+  const answers = new Set<string>()
+  for (const at of [2, 1]) {
+    await cluster.kill(at)
+    await cluster.start(at, 'capitals')
+    await until('the node is in quarantine', async () => {
+      answers.add(await cluster.read(at))
+      return cluster.node(at).status().quarantine !== null
+    })
+  }
+  t.notMatch([...answers].join(), /ROBIN/)
+  await cluster.write('alfred')
+  t.equal(await cluster.read(0), 'robin,batman,alfred')
+  for (const at of [2, 1]) {
+    await cluster.stop(at)
+    await cluster.start(at, 'first')
+    await cluster.ready(at)
+    t.equal(await cluster.read(at), 'robin,batman,alfred', 'the earlier code can be put back')
+  }
+})
+
+t.test('a write that was missed during a clean change is compared too', async t => {
+  const cluster = await startCluster(t)
+  await cluster.stop(2)
+  await cluster.write('alfred')
+  await cluster.start(2, 'capitals')
+  await cluster.quarantined(2)
+  t.match(await cluster.read(2), /^NotServing/)
+})
+
+t.test('harmless changes come up, also with a new format of snapshots', async t => {
+  const cluster = await startCluster(t)
+  await cluster.kill(2)
+  await cluster.start(2, 'comment')
+  await cluster.agreed()
+  for (const at of [0, 1, 2]) {
+    await cluster.stop(at)
+    await cluster.write(`${at}`)
+    await cluster.start(at, 'format')
+    await cluster.agreed()
+  }
+  for (const at of [0, 1, 2]) t.equal(await cluster.read(at), 'robin,batman,0,1,2')
+  await cluster.read(2, 'sort')
+  await cluster.quarantined(2)
+})
+
+for (const size of [1, 3]) {
+  t.test(`a cluster of ${size} comes up if all nodes have changed at once`, async t => {
+    const cluster = await startCluster(t, size)
+    for (let at = 0; at < size; at++) await cluster.kill(at)
+    for (let at = 0; at < size; at++) await cluster.start(at, 'capitals')
+    for (let at = 0; at < size; at++) await cluster.ready(at)
+    t.equal(await cluster.read(0), 'ROBIN,BATMAN')
+  })
+}
+
+t.test('a faulty restore stops no node, is named, and loses nothing', async t => {
+  const cluster = await startCluster(t)
+  await cluster.stop(2)
+  await cluster.start(2, 'bad restore')
+  await cluster.write('alfred')
+  t.match(cluster.node(2).status().notReady, /restore of the state machine names fails: .*the bug/)
+  t.match(await cluster.read(2), /^NotServing: .*the bug/)
+  await cluster.stop(2)
+  await cluster.start(2, 'first')
+  await cluster.agreed()
+  t.equal(await cluster.read(2), 'robin,batman,alfred')
+})
+
+t.test('a restore that loses data is named', async t => {
+  const cluster = await startCluster(t, 1, 'lossy')
+  await cluster.stop(0)
+  await cluster.start(0, 'lossy')
+  t.match(cluster.node(0).status().module?.snapshotProblem, /after restore.* differs/)
+})
+
+t.test('states are not compared while a member has an older release', async t => {
+  const cluster = new Cluster(t, 3)
+  for (const at of [0, 1, 2]) await cluster.start(at, 'first', at === 0 ? 6 : 7)
+  await cluster.write('robin')
+  await cluster.write('batman')
+  await cluster.read(2, 'sort')
+  await cluster.write('alfred')
+  await until('the nodes agree on all entries', () =>
+    cluster.nodes.every(node => {
+      const { check, lastIndex } = node.status()
+      return check?.verdict === 'agreed' && check.index === lastIndex
+    }),
+  )
+  t.strictSame(
+    cluster.machines.map(({ snapshotMs }) => snapshotMs),
+    [0, 0, 0],
+  )
+})
