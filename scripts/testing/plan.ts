@@ -10,6 +10,7 @@ import { isQuick } from './quick-tier.ts'
 import type { Output } from './report.ts'
 import { changedFiles, isProcessTest, testFiles, testsOfChange, testsOfPart } from './selection.ts'
 import {
+  ALONE,
   ALSO_NEWEST_LONG,
   ALSO_OLDEST,
   ALSO_OLDEST_LONG,
@@ -42,6 +43,7 @@ export interface Stage {
   /** added to the environment of the tests */
   readonly env: Readonly<Record<string, string>>
   readonly isCalm: boolean
+  readonly isAlone?: boolean
   readonly needsNetwork: boolean
   /** stages with the same lock run one after the other */
   readonly lock: string
@@ -151,7 +153,7 @@ async function changePlan({ long, only }: Wishes): Promise<Stage[]> {
   const ranked = near.map(([file, distance]) => {
     const skip =
       !long && isIn(LONG_ONLY, file) ? 'too slow for two minutes; it runs with --long' : null
-    const stage = { ...fileStage(file), isCalm: false, skip }
+    const stage = { ...fileStage(file), isCalm: false, isAlone: false, skip }
     return { stage, rank: distance + secondsOf(stage) / (2 * QUICK_SECONDS_MAX + secondsOf(stage)) }
   })
   const stages = [...CHECKS, ...ranked.sort((a, b) => a.rank - b.rank).map(({ stage }) => stage)]
@@ -185,6 +187,7 @@ function fileStage(file: string): Stage {
     command: [],
     output: isProcessTest(file) ? 'tap' : 'brief',
     isCalm: isIn(CALM, file),
+    isAlone: isIn(ALONE, file),
     needsNetwork: isIn(NEEDS_NETWORK, file),
     // Two runs of a file would share the folders of `t.testdir`.
     lock: file,

@@ -6,6 +6,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 export interface Job {
   /** runs after all others, and beside at most one more of its kind */
   readonly isCalm: boolean
+  /** runs last, and beside no other */
+  readonly isAlone?: boolean
   /** has a network namespace; the others share this host's ports */
   readonly isolated: boolean
   /** jobs with the same lock run one after the other */
@@ -29,10 +31,12 @@ export async function runJobs<J extends Job>(
   run: (job: J, lane: number) => Promise<void>,
 ): Promise<void> {
   const cores = Math.min(availableParallelism(), 8)
-  const calm = jobs.filter(job => job.isCalm)
-  const others = jobs.filter(job => !job.isCalm)
+  const alone = jobs.filter(job => job.isAlone)
+  const calm = jobs.filter(job => job.isCalm && !job.isAlone)
+  const others = jobs.filter(job => !job.isCalm && !job.isAlone)
   await runGroup(others, { least: cores + 1, most: 3 * cores }, run)
   await runGroup(calm, { least: 1, most: CALM_MAX }, run)
+  await runGroup(alone, { least: 1, most: 1 }, run)
 }
 
 async function runGroup<J extends Job>(
