@@ -127,6 +127,8 @@ export const CALM: readonly string[] = [
   'cluster/gateways.process.ts',
   'consul-go-client.process.ts',
   'consul-programs.process.ts',
+  'machines/bugs.process.ts',
+  'machines/versions.process.ts',
   'nemesis.process.ts',
   'three-hosts.process.ts',
   'guide-hosts.process.ts',

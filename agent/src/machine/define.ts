@@ -8,7 +8,12 @@
  * restored a snapshot behaves differently from one that has run the commands.
  */
 import type { MemoryMachine } from '../store/machine/plugin/api.ts'
-import { NEW_INSTANCE, PLAIN_ROUTES } from '../store/machine/plugin/plain-routes.ts'
+import {
+  COMPARED_STATE,
+  type HasComparedState,
+  NEW_INSTANCE,
+  PLAIN_ROUTES,
+} from '../store/machine/plugin/plain-routes.ts'
 import { quote } from './bad-value.ts'
 import type { CommandsOf, DefinedMachine, Definition, Handlers, Schema } from './definition.ts'
 import {
@@ -21,7 +26,7 @@ import {
 } from './operations.ts'
 import { encodeResult } from './result.ts'
 import { plainRoutesOf, webRoutesOf } from './routes.ts'
-import { firstSnapshot, readSnapshot, snapshotOf, withNewFields } from './state.ts'
+import { firstSnapshot, readSnapshot, snapshotOf, treeOf, withNewFields } from './state.ts'
 import { testInstance } from './test-instance.ts'
 
 const FIELDS = ['name', 'state', 'schemas', 'commands', 'queries', 'samples']
@@ -82,16 +87,24 @@ function instanceOf(
   definition: AnyDefinition,
   operations: Operations,
   earlier?: WeakSet<object>,
-): MemoryMachine {
+): MemoryMachine & HasComparedState {
   const runCommand = runnerOf(operations, 'command')
   const runQuery = runnerOf(operations, 'query')
   const first = firstSnapshot(definition.state())
   let stored = readSnapshot(first)
+  let isShared = false
+  const onShared = (): void => {
+    isShared = true
+  }
   return {
     name: definition.name,
     apply: (command, context) => encodeResult(runCommand(stored.state, command, context)),
     query: query => encodeResult(runQuery(stored.state, query)),
-    snapshot: () => snapshotOf(stored, earlier),
+    snapshot() {
+      isShared = false
+      return snapshotOf(stored, { earlier, onShared })
+    },
+    [COMPARED_STATE]: () => (isShared ? treeOf(stored) : null),
     restore(snapshot) {
       stored = withNewFields(readSnapshot(snapshot), readSnapshot(first))
     },

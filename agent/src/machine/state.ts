@@ -1,7 +1,7 @@
 /** The state of the short form, and its snapshot: `{ fields, state }` in CBOR. */
 import { isPlainObject, kindOf } from './bad-value.ts'
 import { decode, setField } from './cbor/decode.ts'
-import { encode } from './cbor/encode.ts'
+import { type EncodeOptions, encode, encodeAsTree } from './cbor/encode.ts'
 import { badDefinition } from './operations.ts'
 
 export interface Stored {
@@ -13,9 +13,19 @@ export interface Stored {
   readonly state: object
 }
 
-/** @param earlier the objects of earlier snapshots, which are refused */
-export function snapshotOf({ fields, state }: Stored, earlier?: WeakSet<object>): Uint8Array {
-  return encode({ fields, state }, { earlier })
+/** A state that is larger without its sharing is compared by its snapshot. */
+const TREE_BYTES_MAX = 64 * 2 ** 20
+
+export function snapshotOf({ fields, state }: Stored, options: EncodeOptions = {}): Uint8Array {
+  return encode({ fields, state }, options)
+}
+
+/**
+ * The snapshot that the state would have if it shared no object. Entries that hold a constant of the module share it on a node
+ * that has run their commands, but not with those that it has restored. That is no difference between the nodes.
+ */
+export function treeOf({ fields, state }: Stored): Uint8Array | null {
+  return encodeAsTree({ fields, state }, TREE_BYTES_MAX)
 }
 
 /** A snapshot, so that each instance gets its own copy, even of objects that the module keeps in constants. */

@@ -5,6 +5,7 @@ import { defineMachine, type MemoryMachine } from '../../src/machine/author.ts'
 import { readSnapshot } from '../../src/machine/state.ts'
 import { applyOrReject } from '../../src/store/machine/plugin/commands.ts'
 import { createPlugIn } from '../../src/store/machine/plugin/module.ts'
+import { comparedState } from '../../src/store/machine/plugin/plain-routes.ts'
 
 const stateOf = (machine: MemoryMachine): unknown => readSnapshot(machine.snapshot()).state
 
@@ -98,6 +99,33 @@ t.test('versions with other fields lose nothing', async t => {
   )
   t.throws(() => run(ofMap, first.samples), /this version has no command "add"/)
   t.throws(() => first.restore(Uint8Array.of(0xa0)), /not written by defineMachine/)
+})
+
+t.test('a constant of the module in the state makes no difference between nodes', async t => {
+  const ROLES = ['guest']
+  const definition = defineMachine({
+    name: 'users',
+    state: () => ({ users: [] as object[] }),
+    commands: { add: ({ users }) => users.push({ roles: ROLES }) },
+    samples: [['add', {}]],
+  })
+  const create = () =>
+    createPlugIn('users', { default: definition }, { directory: null }) as MemoryMachine
+  const [command] = Reflect.get(definition, 'samples')
+  const add = (machine: MemoryMachine) =>
+    applyOrReject({ index: 1, timeMs: 0 }, context => machine.apply(command, context))
+  const compared = (machine: MemoryMachine) => comparedState(machine, machine.snapshot())
+  const [running, restored] = [create(), create()]
+  add(running)
+  restored.restore(running.snapshot())
+  for (let more = 0; more < 2; more++) {
+    add(running)
+    add(restored)
+    t.strictNotSame(restored.snapshot(), running.snapshot())
+    t.strictSame(compared(restored), compared(running))
+  }
+  ROLES.push('admin')
+  t.strictNotSame(compared(restored), compared(running), 'unless the constant is changed')
 })
 
 t.test('a replaced Date constructor changes nothing', async t => {

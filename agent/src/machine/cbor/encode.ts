@@ -11,7 +11,13 @@ export interface EncodeOptions {
   readonly depthMax?: number
   /** Gets all objects of the value, and must have none of them yet. */
   readonly earlier?: WeakSet<object> | undefined
+  /** Called if the value has two references to one object. */
+  readonly onShared?: () => void
+  /** Writes an object once for each reference to it, and throws `TooLarge` above this size. */
+  readonly treeBytesMax?: number
 }
+
+class TooLarge extends Error {}
 
 /**
  * @param root its fields begin the paths in errors, and are the first level
@@ -22,13 +28,28 @@ export function encode(root: Record<string, unknown>, options: EncodeOptions = {
   const bytes = first.encode(root)
   // The tag of a shared object comes before it, but only a later reference shows that it is shared.
   if (first.repeated === null) return bytes
+  options.onShared?.()
   return new Encoder({ ...options, earlier: undefined }, first.repeated).encode(root)
+}
+
+/** Encodes a value that `encode` accepts as if no object were shared. Null if that is too large. */
+export function encodeAsTree(
+  root: Record<string, unknown>,
+  treeBytesMax: number,
+): Uint8Array | null {
+  try {
+    return new Encoder({ treeBytesMax }, null).encode(root)
+  } catch (error) {
+    if (error instanceof TooLarge || error instanceof BadValue) return null
+    throw error
+  }
 }
 
 class Encoder {
   /** The objects that were met more than once. */
   repeated: Set<object> | null = null
   readonly #depthMax: number
+  readonly #treeBytesMax: number | undefined
   readonly #earlier: WeakSet<object> | undefined
   /** `repeated` of an earlier pass. */
   readonly #shared: ReadonlySet<object> | null
@@ -39,11 +60,12 @@ class Encoder {
   #length = 0
 
   constructor(
-    { depthMax = DEPTH_MAX, earlier }: EncodeOptions,
+    { depthMax = DEPTH_MAX, earlier, treeBytesMax }: EncodeOptions,
     shared: ReadonlySet<object> | null,
   ) {
     this.#earlier = earlier
     this.#depthMax = depthMax
+    this.#treeBytesMax = treeBytesMax
     this.#shared = shared
   }
 
@@ -65,7 +87,9 @@ class Encoder {
 
   #object(value: object): void {
     const seenBefore = this.#seen.size
-    if (this.#seen.add(value).size === seenBefore) {
+    if (this.#treeBytesMax !== undefined) {
+      if (this.#length > this.#treeBytesMax) throw new TooLarge()
+    } else if (this.#seen.add(value).size === seenBefore) {
       this.#reference(value)
       return
     }

@@ -25,7 +25,7 @@ import {
 import type { RouteOf } from '../../http/route.ts'
 import type { Machine } from './machine.ts'
 import type { Machines } from './machines.ts'
-import type { Answer } from './requests.ts'
+import type { Answer, Client } from './requests.ts'
 
 const PREFIX = '/fsm/'
 /** For a body that the fast path has to collect. */
@@ -137,7 +137,8 @@ async function serve(
     author: head.idempotencyKey === null ? null : accessorOf(exchange),
     mayWrite: writeDenied === null,
   }
-  const client = {
+  const client: Client = {
+    kind: isRead ? 'read' : 'write',
     patience: patienceOf(exchange),
     mayRead: () => checkRead(exchange, key) === null,
   }

@@ -23,8 +23,8 @@ const REQUESTS_MAX = 1024
 const REQUEST_BYTES = 32 * 1024
 /** Responses that are being streamed. */
 const STREAMS_MAX = 1024
-/** For a process that can serve. Below nginx's `proxy_read_timeout` of 15 s. */
-const WAIT_MS = 12_000
+/** For a process that can serve. nginx waits 15 s for the response to a read, and 20 s for that to a write. */
+const WAIT_MS = { read: 13_000, write: 18_000 }
 /** A suspect that takes longer holds up the others only while the process is busy. */
 const ALONE_MS = 100
 
@@ -33,6 +33,7 @@ type Response = Extract<PassedResponse, { kind: 'response' }>
 export type Answer = Problem | (Response & { readonly stream: PassThrough | null })
 
 export interface Client {
+  readonly kind: 'read' | 'write'
   readonly patience: Patience
   /** False once its token is revoked. */
   mayRead(): boolean
@@ -172,7 +173,7 @@ export class Requests {
 
   #wait(pending: Pending): void {
     if (pending.waitsUntil === 0 || pending.isSuspect)
-      pending.waitsUntil = this.#clock.now() + WAIT_MS
+      pending.waitsUntil = this.#clock.now() + WAIT_MS[pending.client.kind]
     pending.process = null
     if (pending === this.#alone?.pending) this.#alone.end()
     if (pending.isSuspect) this.#waiting.unshift(pending)

@@ -1,7 +1,7 @@
 /**
- * Routes without `Request` and `Response`, which cost more than all else in a command. `defineMachine` offers them beside its
- * ordinary `routes`. This is no interface for authors. But a deployed bundle has its own copy of `defineMachine`, and is
- * stored, so this interface never changes.
+ * What `defineMachine` offers besides a `MemoryMachine`: above all routes without `Request` and `Response`, which cost more
+ * than all else in a command. This is no interface for authors. But a deployed bundle has its own copy of `defineMachine`,
+ * and is stored, so this interface never changes.
  */
 
 /** The property of a state machine that has its `PlainRoutes`. */
@@ -30,3 +30,15 @@ export interface PlainResponse {
 }
 
 export type PlainRoutes = (request: PlainRequest) => Promise<PlainResponse>
+
+export const COMPARED_STATE: unique symbol = Symbol.for('raft-nginx.compared-state.1')
+
+export interface HasComparedState {
+  /** Called right after `snapshot`. Returns what nodes compare in its place; null: the snapshot itself. */
+  readonly [COMPARED_STATE]?: () => Uint8Array | null
+}
+
+/** What nodes compare of a state machine whose `snapshot` has just returned these bytes. */
+export function comparedState(machine: object, snapshot: Uint8Array): Uint8Array {
+  return (machine as HasComparedState)[COMPARED_STATE]?.() ?? snapshot
+}

@@ -145,7 +145,9 @@ t.test('a stuck module has a way out that keeps its state', async t => {
   t.match(await writeUntilRefused('x'.repeat(200_000)), /exceeds its limit of 1 MiB/)
   t.match(await problems(), [/takes no commands/])
   t.strictSame(allEqual(await operator.everywhere('notes/count')), [stored], 'it can be read')
-  t.match(await operator.tryDeploy('notes.mjs', `${notes('notes')};`), { stderr: /--max-state/ })
+  t.match(await operator.tryDeploy('notes.mjs', notes('notes', 'String(text)')), {
+    stderr: /--max-state/,
+  })
   await operator.deploy('notes.mjs', notes('notes'), '--max-state', '8')
   t.equal((await post(first, 'notes/', { cents: '45' })).status, 200)
   stored++
@@ -198,8 +200,8 @@ t.test('an edge, a new member and a backup have the modules', async t => {
   await down(cluster.place.directory)
   const directory = temporaryDirectory(t)
   t.teardown(() => down(directory))
-  const shape = { ...cluster.place.shape, nodes: 1, edges: [], joined: [], removed: [] }
+  const shape = { ...cluster.place.shape, nodes: 1, edges: [], joined: [], left: [] }
   const [restored] = (await restoreCluster(placeOf(directory, shape), file)).nodes as [NodePlace]
   t.strictSame(JSON.parse((await send(restored, 'seats/all?consistent')).text), expected)
-  t.equal((await post(restored, 'seats/reserve', { seat: 'new', who: 'dick' })).text, '"dick"')
+  t.equal((await post(restored, 'seats/reserve', { seat: 'new', who: 'dick' })).text, '"dick"\n')
 })

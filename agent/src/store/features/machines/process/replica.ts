@@ -4,6 +4,7 @@ import { promisify } from 'node:util'
 import { deflateRaw, inflateRawSync } from 'node:zlib'
 import { ByteWriter } from '../../../../shared/lib/bytes.ts'
 import { applyOrReject } from '../../../machine/plugin/commands.ts'
+import { comparedState } from '../../../machine/plugin/plain-routes.ts'
 import type { Result } from '../../../machine/state-machine.ts'
 import {
   type Batch,
@@ -80,7 +81,7 @@ export class Replica {
       if (result instanceof Uint8Array) return result
       throw new TypeError('snapshot must return bytes, and must not be async')
     })
-    return { bytes, hash: hash('sha256', bytes) }
+    return { bytes, hash: hash('sha256', comparedState(this.instance.machine, bytes)) }
   }
 
   keep(state: State): KeptSnapshot {
