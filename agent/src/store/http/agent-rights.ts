@@ -66,6 +66,7 @@ const EDGE_READS: ReadonlySet<string> = new Set([
   'changes',
   'rollouts',
   'machines',
+  'machine-report',
 ])
 
 /** Whether a replica sends the request, and the opening `replica-admin` lets it act for its operators. */

@@ -210,6 +210,11 @@ export function checkWrite({ caller }: HasCaller, keys: readonly Uint8Array[]): 
   return check(caller, ({ rules }) => keys.every(key => rules.mayWrite(key)))
 }
 
+/** Requires the right to write every possible key with this prefix. */
+export function checkWriteAll({ caller }: HasCaller, prefix: Uint8Array): Refusal | null {
+  return check(caller, ({ rules }) => rules.mayWriteAll(prefix))
+}
+
 /** Requires the right to read some key with this prefix: for answers that leave out unreadable keys. */
 export function checkReadAny({ caller }: HasCaller, prefix: Uint8Array): Refusal | null {
   return check(caller, ({ rules }) => rules.mayReadAny(prefix))

@@ -101,6 +101,13 @@ const changeMembers: Attempt = async (position, target) => {
   return String(after) !== String(before)
 }
 
+/** Code on a host can make tokens. These hosts have not agreed to run any, which only an admin gets to hear. */
+function mayDeploy(position: Position): Promise<boolean> {
+  const body = { file: 'a.js', bundle: '' }
+  const requests = ['', '/ui/api'].map(prefix => post(`${prefix}/v1/cluster/machines`, body))
+  return succeeds(position, requests, ({ status }) => status === 409)
+}
+
 /** By the heading of the column. `hasReach`: what is near and what is far are different attempts. */
 export const ATTEMPTS: Readonly<Record<string, { hasReach?: true; attempt: Attempt }>> = {
   'read keys': {
@@ -140,11 +147,11 @@ export const ATTEMPTS: Readonly<Record<string, { hasReach?: true; attempt: Attem
     attempt: (position, { hashes }, reach) => obtains(position, hashes[reach], [BACKUP]),
   },
   tokens: {
-    attempt: position =>
-      succeeds(position, [
+    attempt: async position =>
+      (await succeeds(position, [
         post('/v1/cluster/acl/tokens', { role: 'admin' }),
         post('/v1/cluster/acl/bootstrap', {}),
-      ]),
+      ])) || mayDeploy(position),
   },
   "sites' keys": {
     hasReach: true,

@@ -5,15 +5,16 @@ import { fileURLToPath } from 'node:url'
 import t from 'tap'
 
 const at = (path: string): string => fileURLToPath(new URL(`../../../../${path}`, import.meta.url))
-const ROWS = 47
+const ROWS = 49
 const CASES = ['others', 'hostile'].map(file => `agent/test/store/http/client-cases/${file}.ts`)
 const SHORT: Readonly<Record<string, readonly string[]>> = {
   A: ['agent/test/store/http/attacks.test.ts'],
   G: ['njs/test/gateway/attacks.ts'],
   C: CASES,
+  M: ['agent/test/store/features/machines/attackers.process.ts'],
 }
 /** `file`:`title`, or a letter in place of the file. */
-const TEST = /(?:`([\w./-]+)`|\b([AGC])):`([^`]+|[^`]*\$\{\w+\}[^`]*)`/g
+const TEST = /(?:`([\w./-]+)`|\b([AGCM])):`([^`]+|[^`]*\$\{\w+\}[^`]*)`/g
 
 function sources(file: string | undefined, letter: string | undefined): readonly string[] {
   if (letter !== undefined) return SHORT[letter] ?? []

@@ -23,7 +23,7 @@ export const MACHINES = {
   replyFor(error) {
     if (error instanceof Overtaken) return refuse(503, 'NOT_SERVING', error.message)
     if (!(error instanceof DeploymentRefused)) return null
-    return refuse(422, 'MACHINE_REFUSED', `${error.message}. Nothing was changed`)
+    return refuse(409, 'MACHINE_REFUSED', `${error.message}. Nothing was changed`)
   },
   serving({ machines, reports, clock }, api) {
     new Healing(api, clock, machines, reports)

@@ -9,7 +9,7 @@ import { isFsmRead } from '../../http/edge-requests.ts'
 import { type Api, bodyLimits, type Exchange, type FastRule } from '../../http/exchange.ts'
 import { HOP_BY_HOP } from '../../http/hop-by-hop.ts'
 import { limitSendTime } from '../../http/listener.ts'
-import { accessorOf, checkRead, checkWrite } from '../../http/permissions.ts'
+import { accessorOf, checkReadAll, checkWriteAll } from '../../http/permissions.ts'
 import { awaitConsistency, maxStaleOf, patienceOf } from '../../http/read-write.ts'
 import {
   isRefusal,
@@ -109,16 +109,17 @@ async function serve(
 ): Promise<Reply | Refusal> {
   const { incoming, target, head } = exchange
   const name = nameIn(target.path)
-  // Tokens have rules for keys, and a state machine counts as the key that is its path.
+  // Tokens have rules for keys, and a state machine counts as all keys below its path. Its routes decide what a path means,
+  // so a rule for one of them cannot be enforced: it gives no right, and takes a right away for the whole state machine.
   const key = Buffer.from(`${PREFIX}${name}/`)
   const isRead = isFsmRead(incoming, target)
-  const writeDenied = checkWrite(exchange, [key])
-  const denied = writeDenied && (isRead ? checkRead(exchange, key) : writeDenied)
+  const writeDenied = checkWriteAll(exchange, key)
+  const denied = writeDenied && (isRead ? checkReadAll(exchange, key) : writeDenied)
   if (denied !== null) return machines.get(name) ? denied : missing(machines, api, name)
 
   const body = await readBody(incoming, bodyLimits(api))
   if (isRefusal(body)) return body
-  const early = await awaitWantedState(api, exchange)
+  const early = await awaitWantedState(api, exchange, key)
   if (early !== null) return early
   const machine = machines.get(name)
   if (machine === null) return missing(machines, api, name)
@@ -140,7 +141,7 @@ async function serve(
   const client: Client = {
     kind: isRead ? 'read' : 'write',
     patience: patienceOf(exchange),
-    mayRead: () => checkRead(exchange, key) === null,
+    mayRead: () => checkReadAll(exchange, key) === null,
   }
   const answer = await new Promise<Answer>(resolve => {
     const onLeft = machine.requests.add(request, client, resolve)
@@ -149,13 +150,16 @@ async function serve(
   return replyOf(api, incoming, answer)
 }
 
-/** Rule F4 makes it enough to wait once, before the route starts. */
-function awaitWantedState(api: Api, { target, head }: Exchange) {
+/** Rule F4 makes it enough to wait once, before the route starts. What it waits for may revoke the token. */
+function awaitWantedState(api: Api, exchange: Exchange, key: Uint8Array) {
+  const { target, head } = exchange
   const maxStaleMs = maxStaleOf(target.query)
   if (maxStaleMs !== null && typeof maxStaleMs !== 'number') return maxStaleMs
   const consistent = target.query.has('consistent')
   const isAny = consistent || head.minIndex !== null || maxStaleMs !== null
-  return isAny ? awaitConsistency(api, { consistent, minIndex: head.minIndex, maxStaleMs }) : null
+  if (!isAny) return null
+  const waited = awaitConsistency(api, { consistent, minIndex: head.minIndex, maxStaleMs })
+  return Promise.resolve(waited).then(early => early ?? checkReadAll(exchange, key))
 }
 
 /** A write does not wait for a process that this node lacks, if another node leads. */

@@ -55,8 +55,10 @@ export const ROUTES: readonly RouteOf<Service>[] = [
     reply: { description: 'It is stored; the nodes start it now.', schema: deployed },
     responses: {
       ...THROUGH_GATEWAY,
-      409: { description: 'A host has not agreed, or is older than 1.5.0; nothing was changed.' },
-      422: { description: 'The code has failed a check; nothing was changed.' },
+      409: {
+        description:
+          'The code has failed a check, or a host has not agreed or is older than 1.5.0; nothing was changed.',
+      },
     },
     examples: [{ name: 'no bundle', body: { file: 'seats.ts' }, status: 400 }],
     handle: deploy,
@@ -66,20 +68,12 @@ export const ROUTES: readonly RouteOf<Service>[] = [
     ...FOR_ADMINS,
     name: 'machine',
     parameter: NAME,
-    on: 'leader',
-    summary: 'Remove a deployed state machine, and delete its state.',
+    summary: 'Remove a deployed state machine, and delete its state. For those who may deploy.',
     parameters: [inPath('name', 'Its name.')],
     reply: { description: 'It is removed.', schema: z.object({ name: z.string() }) },
     responses: { ...THROUGH_GATEWAY, 404: { description: 'None has this name.' } },
     examples: [{ name: 'an unknown name', target: `${MACHINES_PATH}/seats`, status: 404 }],
-    async handle({ machines }: Service, request) {
-      const name = request.target.path.slice(MACHINES_PATH.length + 1)
-      await catchUp(request.api.node)
-      const isRemoved = machines.get(name) && (await machines.remove(name, originOf(request)))
-      return isRemoved
-        ? { name }
-        : refuse(404, 'NOT_FOUND', `no state machine ${quote(name)} is deployed`)
-    },
+    handle: remove,
   }),
   route(`GET ${REPORT_PATH}`, {
     ...COMMON,
@@ -121,34 +115,62 @@ function isAgent({ api: { peers }, incoming: { socket } }: Request<unknown>): bo
   return peers.peerOf(socket) !== null || (peers.hostOf(socket)?.role ?? 'stranger') !== 'stranger'
 }
 
-/** Errors and `console` lines may quote the state, which a monitor may not read. Agents have the state anyway. */
-function withoutOutput<Report extends { readonly machines: readonly object[] }>(
+/** Errors and `console` lines may quote the state, so they are for those who may have all data. */
+async function withoutOutput<Report extends { readonly machines: readonly object[] }>(
   report: Report,
   request: Request,
-): Report {
-  const rights = request.caller.rights()
-  if (isAgent(request) || (!isRefusal(rights) && rights.unrestricted)) return report
+): Promise<Report> {
+  // The token comes first: a relay sends the page's requests with the certificate of its node.
+  const maySee =
+    isAdminsToken(request) ??
+    (isAgent(request) || request.api.peers.insecure || (await isLocalOperator(request)))
+  if (maySee) return report
   return { ...report, machines: report.machines.map(each => ({ ...each, errors: [], lines: [] })) }
 }
 
 const ANONYMOUS = refuse(
   403,
   'NOT_IDENTIFIED',
-  "a deployed state machine runs on every host, so deploying needs an admin's token, or an operator on the host of a voter. Use sudo there, or set RAFT_NGINX_TOKEN",
+  "deploying or removing a state machine needs an admin's token, or an operator on the host of a voter; with peer_insecure, on that of the leader. Use sudo there, or set RAFT_NGINX_TOKEN",
 )
 
 /** Stricter than the check of other changes: neither `peer_insecure` nor an opening lets anybody through. */
-async function isIdentified({ api, incoming, caller, head }: Request<unknown>): Promise<boolean> {
-  const { socket } = incoming
+async function isIdentified(request: Request<unknown>): Promise<boolean> {
+  const { api, incoming, head } = request
+  // A voter has made this check before it passed the request on.
+  const isPassedOn = api.peers.peerOf(incoming.socket) !== null && head.forwarded
+  return isAdminsToken(request) ?? (isPassedOn || (await isLocalOperator(request)))
+}
+
+/** Null if the request has no token that counts. */
+function isAdminsToken({ caller }: Request<unknown>): boolean | null {
   const rights = caller.rights()
   if (isRefusal(rights)) return false
-  if (rights.accessor !== null) return rights.role === 'admin'
-  // A voter has made this check before it passed the request on.
-  if (api.peers.peerOf(socket) !== null) return head.forwarded
-  if (!isLocal(socket) || cameThroughGateway(incoming) || api.peers.edgeOf(socket)) return false
+  return rights.accessor === null ? null : rights.role === 'admin'
+}
+
+async function isLocalOperator({ api, incoming }: Request<unknown>): Promise<boolean> {
+  const { socket } = incoming
+  const isOfNode = api.peers.peerOf(socket) !== null || api.peers.edgeOf(socket) !== null
+  if (isOfNode || !isLocal(socket) || cameThroughGateway(incoming)) return false
   if (api.hostUsers.of(socket) === null) await api.hostUsers.identify(socket)
   const user = api.hostUsers.of(socket)
   return user !== null && user !== 'untold' && api.hostUsers.isOperator(user)
+}
+
+async function remove(
+  { machines }: Service,
+  request: Request,
+): Promise<{ name: string } | Reply | Refusal> {
+  if (!(await isIdentified(request))) return ANONYMOUS
+  const forwarded = await leaderReply(request.api, request, '')
+  if (forwarded !== null) return forwarded
+  const name = request.target.path.slice(MACHINES_PATH.length + 1)
+  await catchUp(request.api.node)
+  const isRemoved = machines.get(name) && (await machines.remove(name, originOf(request)))
+  return isRemoved
+    ? { name }
+    : refuse(404, 'NOT_FOUND', `no state machine ${quote(name)} is deployed`)
 }
 
 async function deploy(

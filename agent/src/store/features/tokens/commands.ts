@@ -151,18 +151,22 @@ function parseRule(text: string, earlier: readonly PrefixRule[] = []): readonly 
   throw new InvalidArgumentError('It must be PREFIX=read, PREFIX=write or PREFIX=deny.')
 }
 
-/**
- * Warns of a rule with an empty prefix, which usually comes from an unset shell variable. In strict
- * mode, the command refuses that rule instead.
- */
-async function warnOfEmptyPrefix({ checks }: Context, { rule = [] }: TokenOptions): Promise<void> {
-  const forAllKeys = rule.filter(({ prefix, access }) => prefix === '' && access !== 'deny')
-  await checks.warnOrRefuse(
-    forAllKeys.map(
-      keyRule =>
-        `the prefix of --rule ${ruleText(keyRule)} is empty, so it covers all keys; is a variable of your shell not set?`,
-    ),
-  )
+/** Warns of rules that look like mistakes. In strict mode, the command refuses them instead. */
+async function warnOfRules({ checks }: Context, { rule = [] }: TokenOptions): Promise<void> {
+  await checks.warnOrRefuse(rule.flatMap(doubtsAbout))
+}
+
+function doubtsAbout(rule: PrefixRule): string[] {
+  const text = `--rule ${ruleText(rule)}`
+  if (rule.prefix === '' && rule.access !== 'deny')
+    return [
+      `the prefix of ${text} is empty, so it covers all keys; is a variable of your shell not set?`,
+    ]
+  const [, machine] = /^(\/fsm\/[^/]+\/)./.exec(rule.prefix) ?? []
+  if (machine === undefined) return []
+  return [
+    `${text} names a part of a state machine, but a token has one right for all of ${machine}: the lowest of its rules there`,
+  ]
 }
 
 async function bootstrap(context: Context): Promise<void> {
@@ -207,7 +211,7 @@ async function setEnabled(context: Context, enabled: boolean): Promise<void> {
 }
 
 async function create(context: Context, options: TokenOptions): Promise<void> {
-  await warnOfEmptyPrefix(context, options)
+  await warnOfRules(context, options)
   const request = { ...jsonRequest('POST', TOKENS, tokenBody(options)), repeatable: false }
   // Only an admin may create a token, or list the tokens. So a preview lists them, to fail where
   // the real request would.
@@ -241,7 +245,7 @@ async function show(context: Context, accessor: string): Promise<void> {
 }
 
 async function update(context: Context, accessor: string, options: TokenOptions): Promise<void> {
-  await warnOfEmptyPrefix(context, options)
+  await warnOfRules(context, options)
   const tokens = await stateBefore(context, fetchTokens)
   const stored = tokens?.find(token => token.accessor === accessor)
 
