@@ -36,14 +36,19 @@ async function printed(...args: string[]): Promise<string> {
   return stdout + stderr
 }
 
+async function undoLast(): Promise<string> {
+  const { changes } = JSON.parse((await agent.get('/v1/changes')).body)
+  return printed('undo', String(changes[0].number))
+}
+
 t.test('the history names each version, and undo says what to do', async t => {
   writeFileSync(file, SOURCE)
   await printed('machine', 'deploy', file)
-  t.match(await printed('undo', '--preview'), /machine seats stays: .*machine remove seats/)
+  t.match(await undoLast(), /machine seats stays: .*machine remove seats/)
   await printed('machine', 'deploy', file, '--max-state', '1')
   const log = await printed('log')
   t.match(log, /deployed version 2 of the state machine seats, from seats.js/)
-  t.match(await printed('undo', '--preview'), /"raft-nginx machine deploy" with the earlier file/)
+  t.match(await undoLast(), /"raft-nginx machine deploy" with the earlier file/)
   t.notMatch(await printed('status'), /state machine/)
   t.match(await printed('secure', 'list'), /uses the state machines below \/fsm\//)
 })
@@ -54,7 +59,7 @@ t.test('status names a state that is nearly full, and each node that differs', a
   const expected = [
     new RegExp(`problem: ${leader.id}: the state machine seats is nearly full`),
     new RegExp(`problem: ${follower.id}: the state machine seats ha[sd] a state that differ`),
-    new RegExp(`(?=.*${edge.id}).*the state machine seats ha[sd] a state that differ`),
+    new RegExp(`in trouble: ${edge.id}\n +the state machine seats ha[sd] a state that differ`),
   ]
   let status = ''
   await until('status has them', async () => {
