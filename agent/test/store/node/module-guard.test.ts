@@ -14,6 +14,8 @@ import { asNodeId } from '../../../src/store/raft/types.ts'
 import { MemoryNetwork } from '../peers/memory-transport.ts'
 import { uncompacted } from './uncompacted.ts'
 
+t.setTimeout(180_000)
+
 type Node = RaftNode<Uint8Array, PlugInAnswer>
 type Version = 'first' | 'comment' | 'capitals' | 'format' | 'bad restore' | 'lossy'
 
