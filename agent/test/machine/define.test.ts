@@ -115,7 +115,8 @@ t.test('a constant of the module in the state makes no difference between nodes'
   const add = (machine: MemoryMachine) =>
     applyOrReject({ index: 1, timeMs: 0 }, context => machine.apply(command, context))
   const compared = (machine: MemoryMachine) => comparedState(machine, machine.snapshot())
-  const [running, restored] = [create(), create()]
+  const running = create()
+  const restored = create()
   add(running)
   restored.restore(running.snapshot())
   for (let more = 0; more < 2; more++) {
