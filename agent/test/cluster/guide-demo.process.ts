@@ -25,7 +25,6 @@ const RUN_MS = 240_000
 const CLUSTERS = [
   { port: 8100, directory: '.cluster' },
   { port: 7100, directory: 'build/redirect' },
-  { port: 7100, directory: 'build/counter' },
 ]
 
 t.setTimeout(timeout)

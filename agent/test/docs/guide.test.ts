@@ -50,7 +50,6 @@ t.test('commands are read with their comments and their output', async t => {
   const page = [
     "```sh\n# on each host\ncat > a <<'END'\nb\n\nEND\nls \\\n  -l\npwd   # on gw1\n```",
     '```sh\necho 1\n# => 1\ntrue\n```',
-    '```js\n// a.mjs\nb()\n```',
     '```yaml\na: b\n```',
   ]
   t.strictSame(commandsIn(page.join('\n\n')), [
@@ -59,7 +58,6 @@ t.test('commands are read with their comments and their output', async t => {
     { text: 'pwd', comment: 'on gw1', shown: [] },
     { text: 'echo 1', comment: '', shown: ['1'] },
     { text: 'true', comment: '', shown: [] },
-    { text: "cat > a.mjs <<'END'\n// a.mjs\nb()\nEND", comment: '', shown: [] },
   ])
 })
 

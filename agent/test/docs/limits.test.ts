@@ -11,6 +11,12 @@ import {
 import { DEFAULT_SHARES } from '../../src/fleet/model/sites/options/shares.ts'
 import { DEPTH_MAX } from '../../src/machine/cbor/encode.ts'
 import { ARGUMENTS_DEPTH_MAX } from '../../src/machine/operations.ts'
+import {
+  CODE_BYTES_MAX,
+  MACHINES_MAX,
+  PACKED_CODE_BYTES_MAX,
+  STATE_MIB,
+} from '../../src/shared/model/machines.ts'
 import { DEFAULTS } from '../../src/shared/nginx/render/render.ts'
 import { settings } from '../../src/store/config/settings.ts'
 import { OPERATIONS_MAX } from '../../src/store/features/consul/txn.ts'
@@ -500,6 +506,25 @@ const WEBHOOK: Readonly<Record<string, string>> = {
   ),
 }
 
+const inMachines = (name: string): number => constantIn('store/features/machines', name)
+
+const MACHINES: Readonly<Record<string, string>> = {
+  'modules in a cluster': count(MACHINES_MAX),
+  'code of a module, with its source map': bytes(CODE_BYTES_MAX),
+  'that code with gzip, in bytes': count(PACKED_CODE_BYTES_MAX),
+  'its snapshot': `${STATE_MIB.default} MiB`,
+  'the same with `--max-state`': `${STATE_MIB.max} MiB`,
+  'time of a command or query': time(inMachines('TIME_LIMIT_MS')),
+  'time for which a route blocks its process': time(inMachines('SILENCE_MS')),
+  'heap of its process, as a multiple of that limit or of the default': count(
+    inMachines('HEAP_PER_STATE'),
+  ),
+  'a command of a module': bytes(inMachines('COMMAND_BYTES_MAX')),
+  'its results that are kept for `Idempotency-Key`': bytes(inMachines('RESULTS_BYTES_MAX')),
+  'its concurrent requests on one node': count(inMachines('REQUESTS_MAX')),
+  'its streamed responses on one node': count(inMachines('STREAMS_MAX')),
+}
+
 const keysZoneMiB = numberIn('shared/nginx', "const DEFAULT_EDGE_SIZE = '")
 
 const ZONES: Readonly<Record<string, string>> = {
@@ -517,6 +542,7 @@ t.test('limits.md lists the limits of the source code, each once', async t => {
   const expected = {
     ...STORE,
     ...SQL,
+    ...MACHINES,
     ...RULES,
     ...SITES,
     ...APPLIED,

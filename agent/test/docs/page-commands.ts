@@ -25,13 +25,11 @@ export function readPage(page: string): string {
   return readFileSync(join(ROOT, page), 'utf8')
 }
 
-/** Those of `sh` blocks. A `js` block that begins with `// NAME.mjs` counts as the command that saves it. */
+/** Those of `sh` blocks. */
 export function commandsIn(markdown: string): readonly PageCommand[] {
-  return [...markdown.matchAll(BLOCK)].flatMap(([, language, code = '']) => {
-    if (language === 'sh') return scriptOf(code)
-    const [, file] = /^\/\/ (\S+\.mjs)\n/.exec(code) ?? []
-    return file === undefined ? [] : [commandOf(`cat > ${file} <<'END'\n${code}END`)]
-  })
+  return [...markdown.matchAll(BLOCK)].flatMap(([, language, code = '']) =>
+    language === 'sh' ? scriptOf(code) : [],
+  )
 }
 
 /**

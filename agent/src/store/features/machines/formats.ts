@@ -8,7 +8,7 @@ const SNAPSHOT_FORMAT = 1
 /** A snapshot travels in parts of this size, each compressed by itself. */
 export const PART_BYTES = 512 * 1024
 /** If the results for `Idempotency-Key` are larger, the oldest are deleted. It changes results, so it is equal on all nodes. */
-const RESULTS_BYTES_MAX = 32 * 2 ** 20
+const RESULTS_BYTES_MAX = 32 * 1024 * 1024
 
 /** What `Date` and the sources of random values give to the user's code. */
 export interface Moment {

@@ -17,7 +17,7 @@ import { output } from './output.ts'
 import type { Runner } from './runner.ts'
 import { type Thrown, TOO_LONG } from './time-limit.ts'
 
-const COMMAND_BYTES_MAX = 4 * 2 ** 20
+const COMMAND_BYTES_MAX = 4 * 1024 * 1024
 const TOO_LARGE: Problem = {
   status: 413,
   code: 'BODY_TOO_LARGE',
