@@ -106,9 +106,10 @@ t.test('the Debian package', { skip: NO_DEBIAN_TOOLS, timeout }, async t => {
     )
   }
 
-  await tryInstalledProgram(t, join(root, 'usr/lib/raft-nginx'))
-  if (existsSync('/usr/bin/esbuild')) await tryBundling(t, join(root, 'usr/lib/raft-nginx'))
-  else await t.rejects(tryBundling(t, join(root, 'usr/lib/raft-nginx')), /apt install esbuild/)
+  const program = join(root, 'usr/lib/raft-nginx')
+  const canBundle = existsSync('/usr/bin/esbuild')
+  await tryInstalledProgram(t, program, { canBundle })
+  if (!canBundle) await t.rejects(tryBundling(t, program), /apt install esbuild/)
 
   await t.test('an upgrade from 1.1.0 keeps the units', t => upgradeKeepsUnits(t, file))
 

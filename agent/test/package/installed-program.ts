@@ -13,7 +13,8 @@ import { speaker } from '../cli/harness.ts'
 import { Client } from '../cluster/client.ts'
 import { freeBasePort, temporaryDirectory } from '../cluster/harness.ts'
 
-const MODULE = `import { cors } from 'hono/cors'
+/** It imports only what needs no installation. */
+export const SEATS_MODULE = `import { cors } from 'hono/cors'
 import { streamSSE } from 'hono/streaming'
 import { defineMachine } from 'raft-nginx/machine'
 export default defineMachine({
@@ -24,10 +25,9 @@ export default defineMachine({
 })
 `
 
-/** Writes a module that imports what needs no installation. */
 function moduleFile(t: Test): string {
   const file = join(temporaryDirectory(t), 'seats.ts')
-  writeFileSync(file, MODULE)
+  writeFileSync(file, SEATS_MODULE)
   return file
 }
 
@@ -50,7 +50,11 @@ export async function tryBundling(t: Test, root: string): Promise<void> {
 }
 
 /** @param root the folder of its package.json, outside of this checkout */
-export async function tryInstalledProgram(t: Test, root: string): Promise<void> {
+export async function tryInstalledProgram(
+  t: Test,
+  root: string,
+  { canBundle = true } = {},
+): Promise<void> {
   const program = join(root, 'agent/dist/cli/raft-nginx.js')
   const directory = temporaryDirectory(t)
   const port = await freeBasePort(DEFAULT_SHAPE)
@@ -93,6 +97,10 @@ export async function tryInstalledProgram(t: Test, root: string): Promise<void> 
       t.equal(await command('kv', 'get', 'user1'), 'batman', 'dev')
       t.equal((await client.get('/v1/sites')).status, 200, "a request to the fleet's process")
       t.match((await client.get('/ui/')).body, '<title>raft-nginx', 'the web page')
+      if (canBundle) {
+        await command('machine', 'deploy', moduleFile(t))
+        t.equal(Number(await post('/fsm/seats/reserve', '{}')), 2, 'a deployed state machine')
+      }
       await t.resolves(
         command('backup', join(directory, 'backup')),
         'a backup, made by a worker thread',

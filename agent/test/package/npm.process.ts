@@ -7,7 +7,7 @@ import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 import { VERSION } from '../../src/shared/os/package-files.ts'
 import { temporaryDirectory } from '../cluster/harness.ts'
-import { tryBundling, tryInstalledProgram } from './installed-program.ts'
+import { tryInstalledProgram } from './installed-program.ts'
 
 const DRIVER = 'node_modules/better-sqlite3/build/Release/better_sqlite3.node'
 const SOURCES = [
@@ -64,5 +64,4 @@ t.test('the npm package runs outside of the checkout', { timeout: TIMEOUT_MS }, 
   )
   t.ok(existsSync(join(root, 'agent/dist/client/client.d.ts')), 'with its types')
   await tryInstalledProgram(t, root)
-  await tryBundling(t, root)
 })

@@ -13,6 +13,7 @@ import { temporaryDirectory } from '../cluster/harness.ts'
 import { fromPage } from '../docs/page-commands.ts'
 import { tryRefresh } from '../host/services.ts'
 import { buildPackage } from './build.ts'
+import { SEATS_MODULE } from './installed-program.ts'
 import { onThreeHosts, type Steps, type Three } from './machines.ts'
 import { tryPolicy } from './policy.ts'
 import { openShop, reopenShop } from './shop.ts'
@@ -42,6 +43,7 @@ async function stepsOf(t: Test, hosts: Three): Promise<Steps> {
   return {
     'the commands of the page make a cluster': t => deploy(t, hosts),
     'a certificate, a rule, a pool and the web page': t => openShop(t, hosts[0], hosts[1]),
+    'a state machine runs where its host agrees': t => deployMachine(t, hosts),
     'an upgrade under load': t => upgrade(t, hosts, installNewer),
     'the site after the upgrade and a restart of nginx': t => reopenShop(t, hosts[0], hosts[1]),
     'the unit': t => tryUnit(t, hosts[1]),
@@ -72,6 +74,20 @@ async function deploy(t: Test, hosts: Three): Promise<void> {
   await first.run(fromPage(INSTALL, 'curl 10.0.0.2'))
   const read = (): Promise<string> => first.run(fromPage(INSTALL, 'curl 10.0.0.3'))
   await until('the value is read', async () => (await read()).includes('batman'))
+}
+
+async function deployMachine(t: Test, [first, second, third]: Three): Promise<void> {
+  await first.run(`cat >seats.ts <<'END'\n${SEATS_MODULE}END`)
+  const command = 'raft-nginx machine deploy seats.ts 2>&1'
+  await t.rejects(first.run(command), /allow.machines/, 'no host has agreed')
+  for (const host of [first, second, third])
+    await host.run('raft-nginx host refresh --allow-machines')
+  t.match(await first.run(command), 'runs on 3 nodes')
+  t.equal((await second.run(`curl -fsS ${GATEWAYS[1]}/fsm/seats/reserve -d '{}'`)).trim(), '2')
+  await third.run('raft-nginx host refresh --no-allow-machines')
+  await t.rejects(first.run(command), /Run on gw3: .*--allow-machines/)
+  t.match(await first.run('raft-nginx machine show'), 'gw3: the host does not allow')
+  await first.run('raft-nginx machine remove seats')
 }
 
 async function upgrade(t: Test, hosts: Three, install: string): Promise<void> {
