@@ -33,6 +33,8 @@ const MIB = 2 ** 20
 /** For the running version to have its state, as after a restart. */
 const RUNNING_WAIT_MS = 30_000
 const POLL_MS = 50
+/** A state that a deployment makes so much smaller has probably not been understood. */
+const SHRUNK = { BYTES_MIN: 1024, SHARE: 0.1 }
 
 /** Nothing was changed. The message is for the operator. */
 export class DeploymentRefused extends Error {
@@ -54,6 +56,7 @@ export class DeploymentRun {
   readonly #trial: MachineProcess
   /** Where the trial gets its state. */
   #source: StateSource | null = null
+  readonly #warnings = new Set<string>()
 
   constructor(context: DeploymentContext, request: DeployRequest) {
     this.#context = context
@@ -81,11 +84,12 @@ export class DeploymentRun {
   }
 
   /** @throws DeploymentRefused | Overtaken | WriteFailed */
-  async run(origin: Origin): Promise<Omit<Deployed, 'warnings'>> {
+  async run(origin: Origin): Promise<Deployed> {
     try {
       const loaded = await refusing(this.#trial.call('load', this.#packed))
       const machine = this.#context.machineOf(loaded.name)
-      return await machine.upkeep.exclusively(() => this.#replace(machine, loaded, origin))
+      const result = await machine.upkeep.exclusively(() => this.#replace(machine, loaded, origin))
+      return { ...result, warnings: [...this.#warnings] }
     } finally {
       this.#trial.kill('the deployment is over')
     }
@@ -117,8 +121,16 @@ export class DeploymentRun {
         machine.update()
       }
     }
+    if (before !== null && !replay) this.#warnIfShrunk(before.head.mark.stateBytes, taken)
     const { version } = deployment
     return { ...summary, version, isChanged: true, stateBytes: taken.stateBytes }
+  }
+
+  #warnIfShrunk(bytesBefore: number, { stateBytes }: Taken): void {
+    if (bytesBefore < SHRUNK.BYTES_MIN || stateBytes > SHRUNK.SHARE * bytesBefore) return
+    this.#warnings.add(
+      `the snapshot has shrunk from ${bytesBefore} to ${stateBytes} bytes: check that restore loses nothing of the earlier version's state`,
+    )
   }
 
   #describe({ name, isPlain }: Loaded, before: Current | null): Deployment {
@@ -149,27 +161,32 @@ export class DeploymentRun {
   ): Promise<Taken> {
     const { replay = false, force = false } = this.#request
     const current = machine.current()
-    const isStored = replay || current?.head.commands === current?.snapshot.commands
+    const isComplete = current?.head.commands === current?.snapshot.commands
+    const isStored = replay || (isComplete && machine.running() === null)
     this.#source = isStored
       ? machine.records.source(this.#context.agent.node, machine.current)
-      : await this.#snapshotOfRunning(machine)
+      : await this.#snapshotOfRunning(machine, isThorough)
     const upTo = replay ? (current?.head.sequence ?? 0) : 0
     const options = { hasState: current !== null, upTo, isLenient: force, isThorough }
-    const taken = await refusing(this.#trial.call('tryState', options))
+    const { taken, loss } = await refusing(this.#trial.call('tryState', options))
+    if (loss !== null) this.#warnings.add(loss)
     if (taken.stateBytes <= stateBytesMax) return taken
     throw new DeploymentRefused(
       `the state has ${mibText(taken.stateBytes)}, above its limit of ${mibText(stateBytesMax)}. Raise that with --max-state, up to ${STATE_MIB.max}, or let restore leave something out`,
     )
   }
 
-  async #snapshotOfRunning(machine: Machine): Promise<StateSource> {
+  async #snapshotOfRunning(machine: Machine, isThorough: boolean): Promise<StateSource> {
     for (let ms = 0; ms < RUNNING_WAIT_MS && machine.state === 'starting'; ms += POLL_MS)
       await pause(POLL_MS)
     try {
       const running = machine.running()
       if (running === null) throw new Error(`on the leader it is in the state "${machine.state}"`)
       const timeMs = this.#context.agent.clock.wallMs()
-      const snapshot = { ...(await running.call('keep')), id: newId(), timeMs }
+      const { taken, loss } = await running.call('keep', isThorough)
+      if (loss !== null && !this.#request.force)
+        throw new Error(`${loss}. --force goes on without that part`)
+      const snapshot = { ...taken, id: newId(), timeMs }
       return {
         readSnapshot: async () => snapshot,
         readPart: (_, part) => running.call('part', part),
@@ -177,7 +194,7 @@ export class DeploymentRun {
       }
     } catch (error) {
       throw new DeploymentRefused(
-        `the running version cannot hand over its state: ${messageOf(error)}. Correct only snapshot and restore, and deploy with --replay: the new code then runs the commands since the last snapshot again`,
+        `the running version cannot hand over its state: ${messageOf(error)}. To keep all of it, correct snapshot and restore, and deploy with --replay: the new code then runs the commands since the last snapshot again`,
       )
     }
   }

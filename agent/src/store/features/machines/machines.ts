@@ -83,7 +83,7 @@ export class Machines {
   }
 
   /** Works on the leader only. @throws like `DeploymentRun.run` */
-  deploy(request: DeployRequest, origin: Origin): Promise<Omit<Deployed, 'warnings'>> {
+  deploy(request: DeployRequest, origin: Origin): Promise<Deployed> {
     const context = {
       agent: this.#agent,
       all: () => this.deployed().map(({ current }) => current),

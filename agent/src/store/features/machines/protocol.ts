@@ -64,6 +64,12 @@ export interface Taken {
   readonly stateHash: string
 }
 
+export interface Checked {
+  readonly taken: Taken
+  /** Why the snapshots of this code seem to lose a part of the state. */
+  readonly loss: string | null
+}
+
 export interface Snapshot extends Taken {
   /** Random. With `timeMs`, it is the moment at which `restore` runs. */
   readonly id: string
@@ -91,6 +97,9 @@ export interface NewBatch {
 
 /** The log index of a batch that is stored. `refused`: it is not, and never will be. */
 export type Appended = number | 'refused' | 'unknown'
+
+/** The `part` of the error about a snapshot that has left something out. */
+export const LOSSY_SNAPSHOT = 'incomplete snapshot'
 
 export type Failure = Omit<MachineError, 'count'>
 
@@ -144,7 +153,7 @@ export interface ProcessEnd {
   /** The first call. @param packed a `Bundle` */
   load(packed: Uint8Array): Promise<Loaded>
   /** Checks new code, and keeps its snapshot for `part`. Such a process never serves. */
-  tryState(options: TrialOptions): Promise<Taken>
+  tryState(options: TrialOptions): Promise<Checked>
   /** Builds the state, and follows the head from then on. */
   follow(): void
   /** The view has changed. */
@@ -158,8 +167,8 @@ export interface ProcessEnd {
    * @param isDoubted another node has another state, so this one first builds its own again
    */
   markAndKeep(isDoubted: boolean): Promise<Taken | null>
-  /** Keeps a snapshot for `part`, and stores nothing. */
-  keep(): Promise<Taken>
+  /** Keeps a snapshot for `part`, and stores nothing. @param isThorough tests `snapshot` and `restore` with the last commands */
+  keep(isThorough: boolean): Promise<Checked>
   /** Compressed. The snapshot is dropped with its last part. */
   part(part: number): Promise<Uint8Array>
   /** Resolves when no command runs any more, until `thaw`. */

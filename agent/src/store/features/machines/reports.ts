@@ -15,6 +15,7 @@ import { type Query, silentNames } from '../../platform/gather/topic.ts'
 import type { Agent } from '../feature.ts'
 import type { Machine } from './machine.ts'
 import type { Machines } from './machines.ts'
+import { LOSSY_SNAPSHOT } from './protocol.ts'
 import { ERRORS_MAX, keyOfError, LINES_MAX } from './recent-output.ts'
 import type { Current } from './records.ts'
 import { mibText } from './upkeep.ts'
@@ -157,13 +158,15 @@ function problemsOfNode({ state, output }: Machine, nowMs: number): Found[] {
   return [['differs', 'had a state that differed from the stored one, and was rebuilt', FIX]]
 }
 
-function problemsOfState({ upkeep }: Machine, { deployment, head }: Current): Found[] {
+function problemsOfState({ upkeep, output }: Machine, { deployment, head }: Current): Found[] {
   const found: Found[] = []
   if (upkeep.failure !== null) {
     const remedy =
       'See the errors in "raft-nginx machine show". If snapshot fails, correct it, and run "raft-nginx machine deploy FILE --replay"'
     found.push(['snapshot', 'cannot store its state', remedy])
   }
+  if (output.errors.some(({ part }) => part === LOSSY_SNAPSHOT))
+    found.push(['loss', 'has a snapshot that loses a part of its state', FIX])
   const { stateBytes } = head.mark
   const { stateBytesMax } = deployment
   if (stateBytes >= NEARLY_FULL * stateBytesMax) {

@@ -197,7 +197,7 @@ async function deploy(
     return refuse(409, 'NOT_ALLOWED', detail)
   }
   const result = await service.machines.deploy(body, originOf(request))
-  return { ...result, warnings: api.peers.insecure ? [INSECURE] : [] }
+  return { ...result, warnings: [...result.warnings, ...(api.peers.insecure ? [INSECURE] : [])] }
 }
 
 const INSECURE =

@@ -118,6 +118,31 @@ t.test('code that fails a check changes nothing', async t => {
   t.equal((await post(first, 'counter/twice')).status, 200)
 })
 
+t.test('a version whose snapshot loses something does not hand that over', async t => {
+  const tickets = (snapshot: string, restore: string) =>
+    moduleOf(
+      'tickets',
+      'let state = { names: new Set(), next: 1 }',
+      `apply(bytes) { state.names.add(decode(bytes)); return encode(state.next++) },
+      query: () => encode([state.names.size, state.next]),
+      snapshot: () => encode(${snapshot}),
+      restore(bytes) { const { names = [], next = 1 } = decode(bytes); state = { names: new Set(${restore}), next } }`,
+    )
+  const whole = tickets('{ ...state, names: [...state.names] }', 'Array.from(names)')
+  const LOSSES: readonly [string, RegExp][] = [
+    [tickets('state', 'Object.keys(names)'), /writes the Set in the field names as \{\}/],
+    [tickets('{ names: [...state.names] }', 'names'), /a recent command answers 2, but after/],
+  ]
+  for (const [source, message] of LOSSES) {
+    await operator.deploy('tickets.mjs', source)
+    for (const name of ['robin', 'alfred']) await post(first, 'tickets/', name)
+    t.match(await operator.tryDeploy('tickets.mjs', whole), { code: 1, stderr: message })
+    await operator.deploy('tickets.mjs', whole, '--replay')
+    t.strictSame(allEqual(await operator.everywhere('tickets/all')), [[2, 3]])
+    await operator.run('machine', 'remove', 'tickets', '--yes')
+  }
+})
+
 t.test('a stuck module has a way out that keeps its state', async t => {
   const notes = (snapshot: string, note = 'text') =>
     moduleOf(
@@ -153,7 +178,10 @@ t.test('a stuck module has a way out that keeps its state', async t => {
   stored++
 
   t.match(await writeUntilRefused('x'.repeat(900_000)), /snapshots fail/)
-  t.match(await problems(), [/cannot store its state: snapshot fails: .*BigInt.*notes\.mjs:\d+/])
+  t.match(await problems(), [/cannot store its state/])
+  t.match((await operator.shown('notes')).errors, [
+    { part: 'snapshot', message: /BigInt/, at: /^notes\.mjs:\d+$/ },
+  ])
   const fixed = 'notes.map(note => String(note).slice(0, 9))'
   t.match(await operator.tryDeploy('notes.mjs', notes(fixed)), { code: 1, stderr: /--replay/ })
   t.match(await operator.tryDeploy('notes.mjs', notes(fixed, 'text + 1'), '--replay'), {

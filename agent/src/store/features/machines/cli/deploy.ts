@@ -2,7 +2,7 @@
 import { basename } from 'node:path'
 import { countOf, did, reportChange } from '../../../../cli/changes.ts'
 import { jsonRequest } from '../../../../cli/client.ts'
-import { CommandError, EXIT, usageError } from '../../../../cli/command-error.ts'
+import { CommandError, EXIT } from '../../../../cli/command-error.ts'
 import { type Context, joinLines } from '../../../../cli/context.ts'
 import { sizeText } from '../../../../shared/lib/size-text.ts'
 import { namesText } from '../../../../shared/model/gateways/progress-text.ts'
@@ -37,7 +37,6 @@ export async function deploy(
   file: string,
   { maxState, replay, force }: DeployOptions,
 ): Promise<void> {
-  if (force && !replay) throw usageError('--force can only be used with --replay')
   const { packedBundle } = await import('./bundle.ts')
   const { packed, warnings } = await packedBundle(file)
   context.checks.warn(warnings)

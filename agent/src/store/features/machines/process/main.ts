@@ -53,7 +53,10 @@ function keep(snapshot: KeptSnapshot): Taken {
 
 const agent: AgentLink = new AgentLink({
   load: packed => agent.atLength('load', () => load(packed)),
-  tryState: async options => keep(await new Trial(agent, instantiate).run(options)),
+  async tryState(options) {
+    const trial = new Trial(agent, instantiate)
+    return { taken: keep(await trial.run(options)), loss: trial.loss }
+  },
   follow() {
     server = new Server(agent, instantiate)
   },
@@ -70,10 +73,13 @@ const agent: AgentLink = new AgentLink({
       const state = await runner.mark(replica)
       return state && keep(await agent.atLength('snapshot', () => replica.keep(state)))
     }),
-  keep: () =>
-    server.runner.task(replica =>
-      agent.atLength('snapshot', () => keep(replica.keep(replica.snapshot()))),
-    ),
+  keep: isThorough =>
+    server.runner.task(async replica => {
+      const trial = new Trial(agent, instantiate)
+      const taken = keep(await trial.keep(replica))
+      if (isThorough) await trial.tryRecent(replica.recent)
+      return { taken, loss: trial.loss }
+    }),
   part(part) {
     const snapshot = kept
     assert(snapshot !== null, 'the agent asks for the parts of a snapshot once')

@@ -19,9 +19,11 @@ import {
 import type { Snapshot, StateSource, Taken } from '../protocol.ts'
 import { atMoment } from './determinism.ts'
 import type { Instance } from './instance.ts'
+import { watchJson } from './json-loss.ts'
 import { muted, output } from './output.ts'
 
 const NO_SEED = new Uint8Array(0)
+const RECENT_COMMANDS = 6
 
 /** The message names the part of the user's code that has failed. */
 export class PartFailed extends Error {
@@ -37,6 +39,8 @@ export class PartFailed extends Error {
 export interface State {
   readonly bytes: Uint8Array
   readonly hash: string
+  /** Says what it has certainly left out. */
+  readonly loss: Error | null
 }
 
 export class Replica {
@@ -49,6 +53,8 @@ export class Replica {
   stateHash: string | null = null
   /** The id of the snapshot from which it was restored. */
   origin = ''
+  /** The last commands that it has run, oldest first. */
+  readonly recent: Uint8Array[] = []
   #progress: Progress = noProgress()
 
   constructor(instance: Instance) {
@@ -76,12 +82,13 @@ export class Replica {
 
   /** @throws PartFailed */
   snapshot(): State {
-    const bytes = callPart('snapshot', { timeMs: this.timeMs, seed: NO_SEED }, () => {
-      const result: unknown = this.instance.machine.snapshot()
-      if (result instanceof Uint8Array) return result
-      throw new TypeError('snapshot must return bytes, and must not be async')
+    const { machine } = this.instance
+    return callPart('snapshot', { timeMs: this.timeMs, seed: NO_SEED }, () => {
+      const { result: bytes, loss } = watchJson((): unknown => machine.snapshot())
+      if (!(bytes instanceof Uint8Array))
+        throw new TypeError('snapshot must return bytes, and must not be async')
+      return { bytes, hash: hash('sha256', comparedState(machine, bytes)), loss }
     })
-    return { bytes, hash: hash('sha256', comparedState(this.instance.machine, bytes)) }
   }
 
   keep(state: State): KeptSnapshot {
@@ -111,6 +118,7 @@ export class Replica {
       const hasValue = result.kind === 'done' && result.value !== null
       return hasValue ? { kind: 'done', value: new Uint8Array(result.value) } : result
     }
+    if (this.recent.push(bytes) > RECENT_COMMANDS) this.recent.shift()
     progress.commands++
     progress.timeMs = timeMs
     this.stateHash = null

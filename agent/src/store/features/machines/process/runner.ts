@@ -9,7 +9,7 @@ import { queryMemoryMachine } from '../../../machine/plugin/queries.ts'
 import type { QueryFailed, Result } from '../../../machine/state-machine.ts'
 import { NotServing } from '../../../node/node-api.ts'
 import { type Command, encodeBatch } from '../formats.ts'
-import type { Appended, NewBatch } from '../protocol.ts'
+import { type Appended, LOSSY_SNAPSHOT, type NewBatch } from '../protocol.ts'
 import type { AgentLink } from './agent-link.ts'
 import { atMoment, realNow, realTime } from './determinism.ts'
 import { Follower } from './follower.ts'
@@ -102,6 +102,7 @@ export class Runner {
   /** Takes a snapshot, and stores its hash. Null if that was not stored. Call it in a task. @throws PartFailed */
   async mark(replica: Replica): Promise<State | null> {
     const state = await this.#agent.atLength('snapshot', () => replica.snapshot())
+    if (state.loss !== null) output.addError(LOSSY_SNAPSHOT, state.loss)
     const hash = Buffer.from(state.hash, 'hex')
     const bytes = encodeBatch({ timeMs: 0, seed: new Uint8Array(0), hash, commands: [] })
     const batch = { bytes, ms: 0, requests: [], stateBytes: state.bytes.length }

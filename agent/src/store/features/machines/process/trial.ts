@@ -12,10 +12,23 @@ import { runSlice } from './time-limit.ts'
 
 /** The initial state goes through a snapshot after each of so many samples. */
 const CUTS_MAX = 20
+/** The id of the snapshot from which a copy comes. */
+const COPY = 'copy'
 const SHOWN_CHARS = 80
 const MOVED = 'the stored state has changed meanwhile; try again'
 
+/** A snapshot and restore have changed the state. */
+class StateLost extends Error {}
+
+interface Sample {
+  /** For the operator. */
+  readonly name: string
+  readonly bytes: Uint8Array
+}
+
 export class Trial {
+  /** Why the snapshots so far seem to lose a part of the state. It may be one that `restore` computes again. */
+  loss: string | null = null
   readonly #agent: AgentLink
   readonly #instantiate: Instantiate
 
@@ -25,29 +38,38 @@ export class Trial {
   }
 
   /** @returns the state, as the new code stores it */
-  async run(options: TrialOptions): Promise<KeptSnapshot> {
-    const replica = await this.#fresh()
-    if (options.hasState) await this.#restore(replica, options)
-    const kept = await this.#keep(replica)
-    if (!options.isThorough) return kept
-
-    const { samples } = replica.instance
-    for (let cut = 1; cut <= Math.min(samples.length, CUTS_MAX); cut++) {
-      const initial = await this.#fresh()
-      const numbers = samples.map((_, at) => (cut + at) % samples.length)
-      answers(initial, [...samples.keys()].slice(0, cut), momentAfter(initial))
-      await this.#compare(initial, await this.#keep(initial), numbers)
-    }
-    await this.#compare(replica, kept, [...samples.keys()])
-    return kept
+  run(options: TrialOptions): Promise<KeptSnapshot> {
+    return this.#withFresh(async replica => {
+      if (options.hasState) await this.#restore(replica, options)
+      const kept = await this.keep(replica)
+      if (!options.isThorough) return kept
+      const samples = replica.instance.samples.map((bytes, at) => ({ name: `samples[${at}]`, bytes }))
+      await this.#tryFromStart(samples)
+      await this.#compare(replica, kept, samples)
+      return kept
+    })
   }
 
-  async #fresh(): Promise<Replica> {
-    return new Replica(await this.#agent.atLength('load', this.#instantiate))
+  /** For the version that hands its state over, which may have no samples. Commands that fail without their state prove nothing. */
+  async tryRecent(commands: readonly Uint8Array[]): Promise<void> {
+    output.isMuted = true
+    await this.#tryFromStart(commands.map(bytes => ({ name: 'a recent command', bytes }))).catch(error => {
+      if (error instanceof StateLost) this.loss ??= error.message
+    })
+    output.isMuted = false
   }
 
-  #keep(replica: Replica): Promise<KeptSnapshot> {
-    return this.#agent.atLength('snapshot', () => replica.keep(replica.snapshot()))
+  keep(replica: Replica): Promise<KeptSnapshot> {
+    return this.#agent.atLength('snapshot', () => {
+      const state = replica.snapshot()
+      this.loss ??= state.loss && output.textOf(state.loss)
+      return replica.keep(state)
+    })
+  }
+
+  async #withFresh<Result>(act: (replica: Replica) => Promise<Result>): Promise<Result> {
+    const instance = await this.#agent.atLength('load', this.#instantiate)
+    return act(new Replica(instance)).finally(instance.dispose)
   }
 
   async #restore(replica: Replica, { upTo, isLenient }: TrialOptions): Promise<void> {
@@ -65,45 +87,55 @@ export class Trial {
     }
   }
 
-  /** A copy that comes from the snapshot must behave like the original, which these samples change. */
-  async #compare(original: Replica, kept: KeptSnapshot, samples: readonly number[]): Promise<void> {
-    const copy = await this.#fresh()
-    const moment = momentAfter(original)
-    const snapshot = { ...kept.taken, id: 'trial', timeMs: moment.timeMs }
-    const { hash } = await this.#agent.atLength('restore', () => {
-      copy.restore(snapshot, kept.encoded)
-      return copy.snapshot()
-    })
-    const expected = answers(original, samples, moment)
-    for (const [at, result] of answers(copy, samples, moment).entries()) {
-      const before = expected[at] as Result
-      if (hashOfResults([result]).equals(hashOfResults([before]))) continue
-      throw new Error(
-        `samples[${samples[at]}] answers ${textOf(before)}, but after a snapshot and restore ${textOf(result)}. So they lose a part of the state, or apply is not deterministic`,
-      )
+  /** Runs the first samples on the initial state, and all others after a snapshot. */
+  async #tryFromStart(samples: readonly Sample[]): Promise<void> {
+    for (let cut = 1; cut <= Math.min(samples.length, CUTS_MAX); cut++) {
+      const before = samples.slice(0, cut)
+      await this.#withFresh(async replica => {
+        await this.#answers(replica, before, momentAfter(replica))
+        await this.#compare(replica, await this.keep(replica), [...samples.slice(cut), ...before])
+      })
     }
-    if (hash !== kept.taken.stateHash)
-      throw new Error(
+  }
+
+  /** A copy that comes from the snapshot must behave like the original, which the samples change. @throws StateLost */
+  #compare(original: Replica, kept: KeptSnapshot, samples: readonly Sample[]): Promise<void> {
+    const moment = momentAfter(original)
+    return this.#withFresh(async copy => {
+      const { hash } = await this.#agent.atLength('restore', () => {
+        copy.restore({ ...kept.taken, id: COPY, timeMs: moment.timeMs }, kept.encoded)
+        return copy.snapshot()
+      })
+      const expected = await this.#answers(original, samples, moment)
+      for (const [at, result] of (await this.#answers(copy, samples, moment)).entries()) {
+        const before = expected[at] as Result
+        if (hashOfResults([result]).equals(hashOfResults([before]))) continue
+        throw new StateLost(
+          `${samples[at]?.name} answers ${textOf(before)}, but after a snapshot and restore ${textOf(result)}. So they lose a part of the state, or apply is not deterministic`,
+        )
+      }
+      if (hash === kept.taken.stateHash) return
+      throw new StateLost(
         'a snapshot differs after a restore, so they lose or change a part of the state. The same state must give the same bytes',
       )
-    original.instance.dispose()
-    copy.instance.dispose()
+    })
+  }
+
+  #answers(replica: Replica, samples: readonly Sample[], moment: Moment): Promise<Result[]> {
+    const run = ({ name, bytes }: Sample): Result[] => {
+      const command = { bytes, idempotency: null }
+      const { results, failure } = runSlice([command], each => replica.apply(each, moment.timeMs))
+      if (failure === null) return results
+      const when = replica.origin === COPY ? ' after a snapshot and restore, which lose something' : ''
+      const message = `apply fails for ${name}${when}: ${output.textOf(failure.thrown)}`
+      throw when === '' ? new Error(message) : new StateLost(message)
+    }
+    return this.#agent.atLength('apply', () => atMoment(moment, () => samples.flatMap(run)))
   }
 }
 
 function momentAfter(replica: Replica): Moment {
   return { timeMs: Math.max(replica.timeMs, realTime()), seed: randomBytes(16) }
-}
-
-/** @param numbers of the samples to run */
-function answers(replica: Replica, numbers: readonly number[], moment: Moment): Result[] {
-  const run = (number: number): Result[] => {
-    const command = { bytes: replica.instance.samples[number] as Uint8Array, idempotency: null }
-    const { results, failure } = runSlice([command], each => replica.apply(each, moment.timeMs))
-    if (failure === null) return results
-    throw new Error(`apply fails for samples[${number}]: ${output.textOf(failure.thrown)}`)
-  }
-  return atMoment(moment, () => numbers.flatMap(run))
 }
 
 /** The hash of a mark does not count: the new code may write other snapshots. */
