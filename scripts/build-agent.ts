@@ -57,8 +57,11 @@ const WARM = [
   'fleet-features',
 ].map(name => `agent/src/main/${name}.ts`)
 
-/** Large chunks for which no command waits. Their code cache would add 200 kB to the package. */
-const UNCACHED = /^(?:openapi\.built|s3)-/
+/**
+ * Large chunks for which no command waits, and that of a state machine's process, whose V8 flags rule a cache out. Their code
+ * cache would add over 200 kB to the package.
+ */
+const UNCACHED = /^(?:openapi\.built|s3|machine-main)-/
 
 const FOR_NODE = {
   absWorkingDir: PACKAGE_ROOT,

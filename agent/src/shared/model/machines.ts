@@ -43,7 +43,9 @@ export const deployRequest = z.strictObject({
   force: z
     .boolean()
     .optional()
-    .describe('Go on although the last snapshot seems incomplete, or replayed commands give other results.'),
+    .describe(
+      'Go on although the last snapshot seems incomplete, or replayed commands give other results.',
+    ),
   dryRun: z.boolean().optional().describe('Run the checks, and store nothing.'),
 })
 export type DeployRequest = Json<typeof deployRequest>

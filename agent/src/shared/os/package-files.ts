@@ -18,7 +18,7 @@ const SOURCES = {
   'gateway/render-main': 'shared/nginx/render-main',
   'machine/author': 'machine/author',
   'machine/kv/commit-worker': 'store/machine/kv/commit-worker',
-  'machine/process': 'store/features/machines/process/main',
+  'machine/process': 'store/features/machines/process/machine-main',
   'machine/sql/query-child': 'store/machine/sql/query-child',
   'machine/sqlite/checkpoint-worker': 'store/machine/sqlite/checkpoint-worker',
   'machine/sqlite/snapshot-worker': 'store/machine/sqlite/snapshot-worker',

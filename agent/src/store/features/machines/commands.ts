@@ -36,7 +36,10 @@ export function addMachineCommands(program: Command): void {
       '--replay',
       'if the running version cannot take a snapshot: start from the last one, and run the commands after it with the new code',
     )
-    .option('--force', 'go on although a snapshot seems incomplete, or --replay gives other results')
+    .option(
+      '--force',
+      'go on although a snapshot seems incomplete, or --replay gives other results',
+    )
     .optionAlias('--dry-run', '--preview')
     .examples('raft-nginx machine deploy seats.ts', 'raft-nginx machine deploy seats.ts --preview')
     .writes(deploy)

@@ -28,6 +28,7 @@ import {
 import type { MemoryMachine, PlugInAnswer, PlugInPlace } from './api.ts'
 import { applyOrReject } from './commands.ts'
 import { decodeImage, encodeImage, type MachineImage } from './image.ts'
+import { comparedState } from './plain-routes.ts'
 import { bytesOf, queryMemoryMachine } from './queries.ts'
 import type { MemoryState, Supervisor } from './user-module.ts'
 
@@ -96,7 +97,8 @@ export class MemoryMachineAdapter implements StateMachine<Uint8Array, PlugInAnsw
 
   async hash(): Promise<Uint8Array | null> {
     const state = this.#tryAuthorSnapshot()
-    return state === null ? null : new Uint8Array(await subtle.digest('SHA-256', state))
+    if (state === null) return null
+    return new Uint8Array(await subtle.digest('SHA-256', comparedState(this.#author, state)))
   }
 
   /** @throws also if another process has the file open, or the file is damaged */

@@ -101,7 +101,10 @@ b: its process is down
 
 t.test('previews and bad input change nothing', async t => {
   const { machine, writes } = await agent(t, listOf())
-  for (const options of [['--max-state', '0'], ['--max-state', '257']])
+  for (const options of [
+    ['--max-state', '0'],
+    ['--max-state', '257'],
+  ])
     t.equal((await machine(['deploy', file, ...options])).code, 2, options.join(' '))
   t.equal((await machine(['deploy', `${file}x`])).code, 1)
   t.match(await machine(['remove', 'saets']), { code: 1, stderr: 'saets; deployed: seats' })

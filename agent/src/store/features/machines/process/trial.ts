@@ -43,7 +43,10 @@ export class Trial {
       if (options.hasState) await this.#restore(replica, options)
       const kept = await this.keep(replica)
       if (!options.isThorough) return kept
-      const samples = replica.instance.samples.map((bytes, at) => ({ name: `samples[${at}]`, bytes }))
+      const samples = replica.instance.samples.map((bytes, at) => ({
+        name: `samples[${at}]`,
+        bytes,
+      }))
       await this.#tryFromStart(samples)
       await this.#compare(replica, kept, samples)
       return kept
@@ -53,9 +56,11 @@ export class Trial {
   /** For the version that hands its state over, which may have no samples. Commands that fail without their state prove nothing. */
   async tryRecent(commands: readonly Uint8Array[]): Promise<void> {
     output.isMuted = true
-    await this.#tryFromStart(commands.map(bytes => ({ name: 'a recent command', bytes }))).catch(error => {
-      if (error instanceof StateLost) this.loss ??= error.message
-    })
+    await this.#tryFromStart(commands.map(bytes => ({ name: 'a recent command', bytes }))).catch(
+      error => {
+        if (error instanceof StateLost) this.loss ??= error.message
+      },
+    )
     output.isMuted = false
   }
 
@@ -126,7 +131,8 @@ export class Trial {
       const command = { bytes, idempotency: null }
       const { results, failure } = runSlice([command], each => replica.apply(each, moment.timeMs))
       if (failure === null) return results
-      const when = replica.origin === COPY ? ' after a snapshot and restore, which lose something' : ''
+      const when =
+        replica.origin === COPY ? ' after a snapshot and restore, which lose something' : ''
       const message = `apply fails for ${name}${when}: ${output.textOf(failure.thrown)}`
       throw when === '' ? new Error(message) : new StateLost(message)
     }
