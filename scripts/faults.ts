@@ -7,6 +7,7 @@ import { messageOf } from '../agent/src/shared/lib/error-message.ts'
 import { Chance } from '../agent/test/store/simulation/chance.ts'
 import { type CounterOptions, type CounterReport, runCounter } from './faults/counter.ts'
 import { whyNoPowerCuts } from './faults/disks.ts'
+import { FORMS, type Form } from './faults/mixed/deployed/deployments.ts'
 import { KINDS, type KindName } from './faults/mixed/nemesis.ts'
 import type { Usage } from './faults/mixed/resources.ts'
 import { type MixedReport, runMixed } from './faults/mixed/run.ts'
@@ -19,7 +20,7 @@ import { inside, isInside, whyNoMachine } from './net/inside.ts'
 
 const USAGE = `Injects faults into a real cluster while clients use it, and checks the responses and the final state.
 
-usage: npm run faults -- --minutes M [--seed S] [--nodes N] [--edges N] [--only KINDS] [--peers HOW] [--from WHAT] [--json]
+usage: npm run faults -- --minutes M [--seed S] [--nodes N] [--edges N] [--only KINDS] [--peers HOW] [--module FORM] [--from WHAT] [--json]
        npm run faults -- counter --kills N [--seed S] [--nodes N] [--machine M] [--json]
        npm run faults -- power-cut --cuts N [--seed S] [--nodes N] [--machine M] [--planted] [--json]
 
@@ -28,6 +29,9 @@ usage: npm run faults -- --minutes M [--seed S] [--nodes N] [--edges N] [--only 
   certificates; upgrades; nginx killed and reloaded. Clients use registers, counters, sets, a bank, locks and
   watches through all gateways. Their history must be linearizable, and all nodes must end with the same state.
   A read without a leader must show the log up to some index, and be no older than it says.
+  Counters of a deployed state machine run beside the keys. New versions are deployed, its processes are killed, and
+  some commands increment and then throw or loop. Each acknowledged increment must count once, and no other that is
+  known to have failed. No node may report a difference.
   As root, each node gets its own network namespace and disk. Otherwise all nodes use loopback, and the output
   lists the faults that were not possible.
 
@@ -42,11 +46,13 @@ power-cut does the same, but the disk of each killed agent also loses power: eve
 
 Options:
   --minutes M    duration of the faults, 0.1 to 1440
-  --only KINDS   with --minutes: inject only these kinds, separated by commas, such as "partition,kill -9"
+  --only KINDS   with --minutes: inject only these kinds, separated by commas, such as "partition,kill -9".
+                 The run begins with each of them, in this order
   --peers HOW    with --minutes: how agents authenticate each other: secret, tls or open
                  (default: secret or tls, chosen by the seed)
+  --module FORM  with --minutes: the deployed state machine: routes (Hono) or short (default: chosen by the seed)
   --from WHAT    with --minutes: another built checkout, or a commit of this repository, which is built first.
-                 All nodes start with it and are upgraded to this one
+                 All nodes start with it and are upgraded to this one. No state machine is deployed
   --keep         with --minutes: keep history, data and logs even if every check passed
   --kills N      number of agents to kill (default 200)
   --cuts N       number of power cuts (default 100)
@@ -82,10 +88,13 @@ async function main(args: readonly string[]): Promise<number> {
   const [command = '', ...more] = positionals
   if (more.length > 0) throw new UsageError(`unexpected arguments: ${more.join(' ')}`)
   if (command === '' && values.minutes !== undefined) return await mixed(values, args)
-  const { minutes, edges, only, peers, from } = values
-  if ([minutes, edges, only, peers, from].some(value => value !== undefined) || values.keep) {
+  const { minutes, edges, only, peers, module, from } = values
+  if (
+    [minutes, edges, only, peers, module, from].some(value => value !== undefined) ||
+    values.keep
+  ) {
     throw new UsageError(
-      `--minutes, --edges, --only, --peers, --from and --keep cannot be used with "${command}"`,
+      `--minutes, --edges, --only, --peers, --module, --from and --keep cannot be used with "${command}"`,
     )
   }
   if (command === 'counter') return await counter(values)
@@ -118,6 +127,7 @@ async function mixed(values: Values, args: readonly string[]): Promise<number> {
   })
   const only = kindsOf(values.only)
   const peers = peersOf(values.peers, seed)
+  const form = formOf(values.module, seed)
   const from = buildAt(values.from)
   if (!isInside() && (await whyNoMachine()) === null) {
     return inside('machine', sameCommand([...args, ...(values.seed ? [] : ['--seed', `${seed}`])]))
@@ -134,6 +144,7 @@ async function mixed(values: Values, args: readonly string[]): Promise<number> {
     edges,
     only,
     peers,
+    form,
     from,
     keep,
     planted,
@@ -161,6 +172,14 @@ function peersOf(text: string | undefined, seed: number): Shape['peers'] {
 }
 
 /** @throws UsageError */
+function formOf(text: string | undefined, seed: number): Form {
+  if (text === undefined) return new Chance(seed, 'module').oneOf(FORMS)
+  const form = FORMS.find(each => each === text)
+  if (form !== undefined) return form
+  throw new UsageError(`--module must be ${FORMS.join(' or ')}, not "${text}"`)
+}
+
+/** @throws UsageError */
 function buildAt(what: string | undefined): string | null {
   if (what === undefined) return null
   const root = existsSync(what) ? resolve(what) : builtCommit(what)
@@ -179,11 +198,13 @@ function builtCommit(name: string): string {
 }
 
 function mixedText(report: MixedReport): string {
-  const { faults, statuses, endings, resources, notTried, why, directory, ...figures } = report
+  const { faults, module, statuses, endings, resources, notTried, why, directory, ...figures } =
+    report
   return [
     listOf(figures).join(', '),
     `answers: ${listOf(statuses).join(', ')}`,
     `faults: ${listOf(faults).join(', ')}`,
+    ...(module === null ? [] : [`deployed counters: ${listOf(module).join(', ')}`]),
     ...resourceLines(resources),
     ...listOf(endings).map(text => `an agent exited as expected: ${text}`),
     ...notTried.map(text => `not possible here: ${text}`),
@@ -199,7 +220,7 @@ function resourceLines(resources: MixedReport['resources']): string[] {
   })
 }
 
-function listOf(of: Readonly<Record<string, unknown>>): string[] {
+function listOf(of: object): string[] {
   return Object.entries(of).map(([name, value]) => `${name} ${value}`)
 }
 
@@ -209,6 +230,7 @@ function parse(args: readonly string[]) {
     edges: { type: 'string' },
     only: { type: 'string' },
     peers: { type: 'string' },
+    module: { type: 'string' },
     from: { type: 'string' },
     kills: { type: 'string' },
     seed: { type: 'string' },

@@ -149,11 +149,15 @@ export interface AgentStatus {
   readonly tree?: { readonly parent?: string | null; readonly depth?: number }
 }
 
-export async function agentStatus(node: NodePlace): Promise<AgentStatus | null> {
-  const open = await probe(`${agentUrl(node)}/status`)
-  const answer =
-    open?.status === 401 ? await askAsNode(node, '/status', { timeoutMs: 2_000 }) : open
-  return answer?.status === 200 ? (JSON.parse(answer.body) as AgentStatus) : null
+export function agentStatus(node: NodePlace): Promise<AgentStatus | null> {
+  return agentJson(node, '/status')
+}
+
+/** Asks with the node's own credentials if the agent wants any. @returns null without a 200 response */
+export async function agentJson<Body>(node: NodePlace, path: string): Promise<Body | null> {
+  const open = await probe(agentUrl(node) + path)
+  const answer = open?.status === 401 ? await askAsNode(node, path, { timeoutMs: 2_000 }) : open
+  return answer?.status === 200 ? (JSON.parse(answer.body) as Body) : null
 }
 
 export function agentPid(node: NodePlace): number | null {

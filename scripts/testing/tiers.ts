@@ -129,6 +129,7 @@ export const CALM: readonly string[] = [
   'consul-programs.process.ts',
   'machines/bugs.process.ts',
   'machines/versions.process.ts',
+  'faults/deployed.process.ts',
   'nemesis.process.ts',
   'three-hosts.process.ts',
   'guide-hosts.process.ts',

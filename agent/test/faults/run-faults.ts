@@ -1,11 +1,12 @@
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import type { Test } from 'tap'
+import type { MixedReport } from '../../../scripts/faults/mixed/run.ts'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 import { oneLine } from '../../../scripts/lib/one-line.ts'
 
 /** The fields of the report of a mixed fault run that tests use. */
-export interface Report {
+export interface Report extends Pick<MixedReport, 'module' | 'directory'> {
   readonly operations: number
   readonly ok: number
   readonly events: number
@@ -22,10 +23,10 @@ export interface Report {
 
 /** Runs `npm run faults` like a user, and fails the test for each check of the run that failed. */
 export async function runFaults(t: Test, args: readonly string[]): Promise<Report> {
-  const { code, output } = await run(t, [...args, '--json'])
-  const report = JSON.parse(output.trimEnd().split('\n').at(-1) ?? '') as Report
+  const { code, report } = await reportOf(t, args)
   const { operations, ok, peers, faults } = report
   t.comment(`peers ${peers}, ${operations} operations, ${ok} ok, ${JSON.stringify(faults)}`)
+  if (report.module !== null) t.comment(`deployed counters: ${JSON.stringify(report.module)}`)
   if (!report.hosts) t.comment('all nodes use loopback')
   for (const text of report.notTried) t.comment(`not possible here: ${text}`)
   // The failures are in the test names, because these remain if the output is shortened.
@@ -38,12 +39,23 @@ export async function runFaults(t: Test, args: readonly string[]): Promise<Repor
   return report
 }
 
+/** Like `runFaults`, without any check. @param root of a built checkout */
+export async function reportOf(
+  t: Test,
+  args: readonly string[],
+  root = ROOT,
+): Promise<{ readonly code: number | null; readonly report: Report }> {
+  const { code, output } = await run(t, [...args, '--json'], root)
+  return { code, report: JSON.parse(output.trimEnd().split('\n').at(-1) ?? '') as Report }
+}
+
 function run(
   t: Test,
   args: readonly string[],
+  root: string,
 ): Promise<{ readonly code: number | null; readonly output: string }> {
   const tsx = join(ROOT, 'node_modules/tsx/dist/loader.mjs')
-  const program = join(ROOT, 'scripts/faults.ts')
+  const program = join(root, 'scripts/faults.ts')
   const child = spawn(process.execPath, ['--import', tsx, program, ...args], {
     stdio: ['ignore', 'pipe', 'inherit'],
   })

@@ -37,9 +37,10 @@ export interface Wishes {
 export async function findAbilities(network: string, wishes: Wishes): Promise<Abilities> {
   const why = new Map<Ability, string>()
   const kinds = wishes.only ?? (Object.keys(KINDS) as KindName[])
-  // Agents may use certificates without any fault.
+  // Agents may use certificates, and clients the module, without any fault.
   const needed = new Set<Ability>([
     'certificates',
+    'module',
     ...kinds.flatMap(kind => [...KINDS[kind].needs]),
   ])
   const hosts = await makeHosts(network, why)
@@ -54,6 +55,7 @@ export async function findAbilities(network: string, wishes: Wishes): Promise<Ab
     certificates: async () =>
       wishes.peers === 'tls' ? null : 'the agents use no certificates: use --peers tls',
     builds: async () => (wishes.from === null ? 'there is no other build: use --from' : null),
+    module: async () => (wishes.from === null ? null : 'a run with --from deploys no module'),
   }
   for (const [ability, test] of Object.entries(tests) as [
     Ability,

@@ -74,7 +74,8 @@ export async function call(base: string, request: Request): Promise<Reply> {
     }
     const { status, body, headers, sent } = once
     // A node that redirects has not executed the request.
-    const conclusion = status === 307 || isInvalidSession(once) ? 'refused' : conclude(status, sent)
+    const isRefused = status === 307 || isInvalidSession(once) || isModuleRefusal(request, once)
+    const conclusion = isRefused ? 'refused' : conclude(status, sent)
     return { status, body, headers, conclusion, called, returned: performance.now(), url: base }
   }
 }
@@ -82,6 +83,11 @@ export async function call(base: string, request: Request): Promise<Reply> {
 /** Consul's response to a lock for a session that has ended. */
 export function isInvalidSession({ status, body }: Pick<Reply, 'status' | 'body'>): boolean {
   return status === 500 && body.startsWith('invalid session')
+}
+
+/** A command of a deployed state machine that has failed, or that finds the state full, leaves no trace. */
+function isModuleRefusal({ path }: Request, { status }: Once): boolean {
+  return path.startsWith('/fsm/') && (status === 500 || status === 507)
 }
 
 /** Without such a header Consul's routes do not tell "did not happen" from "unknown". */

@@ -61,14 +61,14 @@ export class Client {
 
   /**
    * Repeats a request with an Idempotency-Key through any gateway until the state machine has
-   * answered.
+   * answered. It gets a new key unless it has one.
    * @returns null if there is no response within `patienceMs` after the end of the run. `called` is
    * the time of the first attempt
    */
   async once(request: Request, patienceMs: number): Promise<Reply | null> {
     const headers = {
-      ...request.headers,
       'Idempotency-Key': `${this.context.seed}-${this.unique()}`,
+      ...request.headers,
     }
     const called = performance.now()
     let deadline = Number.POSITIVE_INFINITY

@@ -6,6 +6,7 @@
 import { existsSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { IDEMPOTENCY_KEY_LIFETIME_MS } from '../../../agent/src/store/machine/idempotency.ts'
 import type { Chance } from '../../../agent/test/store/simulation/chance.ts'
 import { agentPid } from '../../lib/agent-server.ts'
 import type { NodePlace } from '../../lib/layout.ts'
@@ -13,9 +14,12 @@ import type { Hosts } from '../../net/hosts.ts'
 import type { Disks } from '../disks.ts'
 import type { Agents } from './agents.ts'
 import type { Certificates } from './certificates.ts'
+import type { Deployments } from './deployed/deployments.ts'
 import type { Ledger } from './record.ts'
 
 const POLL_MS = 20
+/** An agent reads its clock's file once a second. */
+const CLOCK_DELAY_MS = 2_000
 
 /** An active fault. */
 export interface Fault {
@@ -44,6 +48,8 @@ export class FaultTargets {
   readonly clocks: Clocks | null
   /** null: the agents use no certificates */
   readonly certificates: Certificates | null
+  /** null: no module is deployed */
+  readonly deployments: Deployments | null
   /** prints and records an event */
   readonly logEvent: (what: string) => void
   /** settings of agents that are added */
@@ -56,6 +62,8 @@ export class FaultTargets {
   changing = false
   /** whether certificates are being replaced */
   rotating = false
+  /** number of processes of modules that were killed */
+  killedModules = 0
   /** number of active disk faults, and when the last one ended */
   readonly #broken = { disks: 0, until: Number.NEGATIVE_INFINITY }
 
@@ -69,6 +77,7 @@ export class FaultTargets {
       | 'disks'
       | 'clocks'
       | 'certificates'
+      | 'deployments'
       | 'settings'
       | 'spare'
       | 'logEvent'
@@ -81,6 +90,7 @@ export class FaultTargets {
     this.disks = parts.disks
     this.clocks = parts.clocks
     this.certificates = parts.certificates
+    this.deployments = parts.deployments
     this.settings = parts.settings
     this.logEvent = parts.logEvent
     this.spare = parts.spare
@@ -161,6 +171,8 @@ export class FaultTargets {
 export class Clocks {
   readonly #library: string
   readonly #directory: string
+  /** by node id: until when its clock was so far ahead that idempotency keys expire */
+  readonly #aheadUntil = new Map<string, number>()
 
   private constructor(library: string, directory: string) {
     this.#library = library
@@ -199,6 +211,15 @@ export class Clocks {
    */
   set({ id }: Pick<NodePlace, 'id'>, seconds: number): void {
     writeFileSync(this.#file(id), `${seconds < 0 ? '' : '+'}${seconds}\n`)
+    if (seconds * 1_000 >= IDEMPOTENCY_KEY_LIFETIME_MS)
+      this.#aheadUntil.set(id, Number.POSITIVE_INFINITY)
+    else if (this.#aheadUntil.get(id) === Number.POSITIVE_INFINITY)
+      this.#aheadUntil.set(id, performance.now() + CLOCK_DELAY_MS)
+  }
+
+  /** Whether a clock was so far ahead since this time that idempotency keys expire. */
+  leapt(since: number): boolean {
+    return [...this.#aheadUntil.values()].some(until => until >= since)
   }
 
   #file(id: string): string {

@@ -147,6 +147,8 @@ export function checkDatabases(nodes: readonly NodePlace[], ledger: Ledger): num
 
 /** Log line of a failed assertion in an agent. */
 const ASSERTION = /assertion failed|AssertionError/i
+/** Log line of a deployed state machine whose state differs. */
+const DIFFERENCE = /"error":"\W*comparison: /
 /** Serious messages of nginx, except those about workers that the run has killed. */
 const NGINX_TROUBLE = /\[(?:alert|emerg)\](?!.*exited on signal 9)/
 
@@ -154,6 +156,7 @@ export function checkLogs(nodes: readonly NodePlace[], ledger: Ledger): void {
   for (const node of nodes) {
     for (const [file, pattern] of [
       [node.agentLog, ASSERTION],
+      [node.agentLog, DIFFERENCE],
       [gatewayErrorLog(node), NGINX_TROUBLE],
     ] as const) {
       if (!existsSync(file)) continue

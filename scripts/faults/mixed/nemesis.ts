@@ -12,6 +12,7 @@ import { rotate } from './kinds/certificates.ts'
 import { clockJump } from './kinds/clocks.ts'
 import { diskFull, diskShort, fsyncError, powerCut, slowDisk } from './kinds/disks.ts'
 import { addAndRemove, bringBack, replace } from './kinds/members.ts'
+import { deploy, killModule } from './kinds/modules.ts'
 import { delay, loss, narrow, partition, unplug } from './kinds/networks.ts'
 import {
   killAgent,
@@ -33,7 +34,15 @@ interface Kind {
 
 /** Requirements of faults that a host or a run may not fulfil. */
 export type Ability =
-  'hosts' | 'shaping' | 'delay' | 'disks' | 'tracing' | 'clocks' | 'certificates' | 'builds'
+  | 'hosts'
+  | 'shaping'
+  | 'delay'
+  | 'disks'
+  | 'tracing'
+  | 'clocks'
+  | 'certificates'
+  | 'builds'
+  | 'module'
 
 export const KINDS = {
   'kill -9': { weight: 20, start: killAgent, needs: [] },
@@ -58,6 +67,8 @@ export const KINDS = {
   'rolling restart': { weight: 3, start: rollingRestart, needs: [] },
   'rolling upgrade': { weight: 4, start: upgrade, needs: ['builds'] },
   'new certificates': { weight: 4, start: rotate, needs: ['certificates'] },
+  deployments: { weight: 16, start: deploy, needs: ['module'] },
+  'kill -9 of modules': { weight: 12, start: killModule, needs: ['module'] },
 } as const satisfies Readonly<Record<string, Kind>>
 
 export type KindName = keyof typeof KINDS
@@ -79,7 +90,7 @@ interface Lasting {
 export interface NemesisOptions {
   readonly targets: FaultTargets
   readonly abilities: ReadonlySet<Ability>
-  /** only these kinds; null: all that are possible */
+  /** only these kinds, at first each once in this order; null: all that are possible */
   readonly only: readonly KindName[] | null
   readonly seed: number
 }
@@ -191,6 +202,8 @@ export class Nemesis {
   #draw(): KindName {
     const { abilities, only } = this.#options
     const kinds = kindsWith(abilities).filter(kind => only === null || only.includes(kind))
+    const due = only?.find(kind => kinds.includes(kind) && !this.counts.has(kind))
+    if (due !== undefined) return due
     const sum = kinds.reduce((all, kind) => all + KINDS[kind].weight, 0)
     let left = this.#chance.within(0, sum - 1)
     for (const kind of kinds) {

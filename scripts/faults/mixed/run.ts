@@ -26,6 +26,9 @@ import { Bank } from './bank.ts'
 import { Certificates } from './certificates.ts'
 import type { ClientContext } from './clients.ts'
 import { Counters } from './counters.ts'
+import { type CounterFigures, DeployedCounters } from './deployed/counters.ts'
+import { Deployments, type Form } from './deployed/deployments.ts'
+import { ModuleNodes } from './deployed/nodes.ts'
 import { diskOf } from './disk-places.ts'
 import { Clocks, FaultTargets } from './fault-targets.ts'
 import { checkDatabases, checkLinearizable, checkLogs, converge, lastReads } from './final.ts'
@@ -75,12 +78,22 @@ export interface MixedOptions {
    * root of another build that all nodes start with, to be upgraded to this one; null: no upgrades
    */
   readonly from: string | null
+  /** of the module that is deployed, unless `from` is given */
+  readonly form: Form
   /** adds a bug that the checks must find: agents do not wait for their disks */
   readonly planted: boolean
   /** keep history, data and logs even if no check failed */
   readonly keep: boolean
   readonly say: (line: string) => void
   readonly signal: AbortSignal | null
+}
+
+interface ModuleFigures extends CounterFigures {
+  readonly form: Form
+  /** the one that runs at the end */
+  readonly version: number
+  /** number of its processes that were killed */
+  readonly killed: number
 }
 
 export interface MixedReport {
@@ -102,6 +115,8 @@ export interface MixedReport {
   /** number of reads without a leader that edges have answered, and whose data and age were checked */
   readonly readsOfEdges: number
   readonly peers: Shape['peers']
+  /** null with `from` */
+  readonly module: ModuleFigures | null
   /** number of nodes that still ran the other build at the end */
   readonly notUpgraded: number
   /** memory and open files of each agent and nginx, at the start and at the end */
@@ -159,6 +174,7 @@ class MixedRun {
   #abilities: Abilities | null = null
   #nemesis: Nemesis | null = null
   #agents: Agents | null = null
+  #targets: FaultTargets | null = null
   #clients: AllClients | null = null
   #databases = 0
   #resources: Compared = {}
@@ -187,6 +203,7 @@ class MixedRun {
     this.#abilities = abilities
     for (const text of abilities.notTried) say(`not possible here: ${text}`)
     const targets = await this.prepare(abilities)
+    this.#targets = targets
     const { agents } = targets
     const { cluster } = agents
     const clients: AllClients = new AllClients(
@@ -197,7 +214,7 @@ class MixedRun {
         isOver: () => clients.isOver,
         disksFailed: since => targets.disksFailed(since),
       },
-      agents,
+      targets,
     )
     this.#clients = clients
     lifetime.teardown(() => clients.end())
@@ -206,6 +223,8 @@ class MixedRun {
     const nemesis = new Nemesis({ targets, abilities: abilities.able, only, seed })
     this.#nemesis = nemesis
     await sleep(CALM_MS)
+    // Among the faults, each deployment may fail.
+    await targets.deployments?.deployWithoutFaults(await cluster.leader())
     await nemesis.injectFaults(minutes * 60_000, signal)
     await repairMembers(targets)
     await sleep(CALM_MS)
@@ -213,6 +232,7 @@ class MixedRun {
     await agents.restartExited()
     const shown = await converge(cluster, ledger)
     say('converged; checking')
+    await clients.checkModule()
     clients.check(shown)
     const { after, beyond } = await grown(agents.hosts, before)
     for (const text of beyond) ledger.violation(text)
@@ -222,6 +242,7 @@ class MixedRun {
 
   summary() {
     return {
+      module: this.#moduleFigures(),
       faults: Object.fromEntries(this.#nemesis?.counts ?? []),
       notTried: this.#abilities?.notTried ?? [],
       calmWithoutLeaderMs: Math.round(this.#nemesis?.leaderlessMs ?? 0),
@@ -272,6 +293,8 @@ class MixedRun {
     })
     this.#agents = agents
     await startAnew(agents, agents.hosts)
+    const deployments = able.has('module') ? new Deployments(this.#options.form, directory) : null
+    await deployments?.deployWithoutFaults(await cluster.leader())
     const chance = new Chance(seed, 'field')
     return new FaultTargets({
       agents,
@@ -281,6 +304,7 @@ class MixedRun {
       disks,
       clocks,
       certificates,
+      deployments,
       settings: SETTINGS,
       logEvent: what => {
         ledger.line({ nemesis: what })
@@ -288,6 +312,14 @@ class MixedRun {
       },
       spare: nodes,
     })
+  }
+
+  #moduleFigures(): ModuleFigures | null {
+    const module = this.#clients?.module
+    if (!module) return null
+    const { form } = this.#options
+    const killed = this.#targets?.killedModules ?? 0
+    return { form, version: module.nodes.version, killed, ...module.counters.figures }
   }
 
   async #checkFiles({ hosts }: Agents): Promise<void> {
@@ -328,10 +360,11 @@ class AllClients {
   readonly locks: Locks
   readonly watches: Watches
   readonly staleReads: StaleReads
+  readonly module: { readonly counters: DeployedCounters; readonly nodes: ModuleNodes } | null
   #running: readonly Promise<void>[] = []
   isOver = false
 
-  constructor(context: ClientContext, agents: Agents) {
+  constructor(context: ClientContext, { agents, clocks, deployments }: FaultTargets) {
     this.#context = context
     this.#registers = new Registers(context)
     this.#counters = new Counters(context)
@@ -344,12 +377,17 @@ class AllClients {
       () => this.#registers.keys,
       () => agents.hosts,
     )
+    this.module = deployments && {
+      counters: new DeployedCounters(context, since => clocks?.leapt(since) ?? false),
+      nodes: new ModuleNodes(context, agents),
+    }
   }
 
   async begin(): Promise<void> {
     await this.#bank.open()
     const all = [this.#registers, this.#counters, this.#sets, this.#bank, this.locks, this.watches]
-    this.#running = [...all, this.staleReads].flatMap(each => each.start())
+    const ofModule = this.module ? [this.module.counters, this.module.nodes] : []
+    this.#running = [...all, this.staleReads, ...ofModule].flatMap(each => each.start())
     for (const run of this.#running) {
       run.catch(error =>
         this.#context.ledger.violation(`a client failed: ${error?.stack ?? error}`),
@@ -363,6 +401,10 @@ class AllClients {
     this.#context.ledger.clientsLeave()
     this.watches.close()
     await Promise.allSettled(this.#running)
+  }
+
+  async checkModule(): Promise<void> {
+    this.module?.counters.check(await this.module.nodes.converge())
   }
 
   check(shown: Parameters<typeof lastReads>[0]): void {

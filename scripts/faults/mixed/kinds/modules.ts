@@ -1,0 +1,59 @@
+/** Faults of a deployed state machine. Both come again and again until they are ended, so that they meet the other faults. */
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { agentPid } from '../../../lib/agent-server.ts'
+import type { NodePlace } from '../../../lib/layout.ts'
+import { childrenOf, commandLine } from '../../../lib/processes.ts'
+import type { Fault, FaultTargets, StartFault } from '../fault-targets.ts'
+
+const TITLE = 'raft-nginx machine'
+const PAUSE_MS = { min: 200, max: 2_500 }
+/** The command would wait for a minute for a node that is paused. */
+const DEPLOY_MS = 15_000
+
+/** Other faults may make a deployment fail. */
+export const deploy: StartFault = async targets =>
+  repeated(targets, 'deployments', async () => {
+    const node = await targets.victim(0.3, 'free')
+    const ended = node && (await targets.deployments?.deployNext(node, DEPLOY_MS))
+    if (ended) targets.logEvent(`deployment at ${node.id}: ${ended.output}`)
+  })
+
+/** Also hits the process that tries a new version, and that of the version before. */
+export const killModule: StartFault = async targets =>
+  repeated(targets, "kill -9 of modules' processes", async () => {
+    const node = await targets.victim()
+    const pids = node === null ? [] : moduleProcesses(node)
+    if (node === null || pids.length === 0) return
+    try {
+      process.kill(targets.chance.oneOf(pids), 'SIGKILL')
+      targets.killedModules++
+      targets.logEvent(`kill -9 of a module's process on ${node.id}`)
+    } catch {
+      // It has exited in the meantime.
+    }
+  })
+
+function moduleProcesses(node: NodePlace): number[] {
+  const agent = agentPid(node)
+  return agent === null ? [] : childrenOf(agent).filter(pid => commandLine(pid).startsWith(TITLE))
+}
+
+function repeated({ chance }: FaultTargets, what: string, act: () => Promise<void>): Fault {
+  let isOver = false
+  const done = (async () => {
+    while (!isOver) {
+      await act()
+      await sleep(chance.within(PAUSE_MS.min, PAUSE_MS.max))
+    }
+  })()
+  // The error is reported by `heal`.
+  done.catch(() => undefined)
+  return {
+    what,
+    heal: () => {
+      isOver = true
+      return done
+    },
+  }
+}
