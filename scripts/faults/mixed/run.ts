@@ -6,6 +6,7 @@
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
+import { messageOf } from '../../../agent/src/shared/lib/error-message.ts'
 import { startCluster } from '../../../agent/test/cluster/harness.ts'
 import { Chance } from '../../../agent/test/store/simulation/chance.ts'
 import { buildOf, useBuild } from '../../lib/builds.ts'
@@ -224,7 +225,9 @@ class MixedRun {
     this.#nemesis = nemesis
     await sleep(CALM_MS)
     // Among the faults, each deployment may fail.
-    await targets.deployments?.deployWithoutFaults(await cluster.leader())
+    await targets.deployments
+      ?.deployWithoutFaults(await cluster.leader())
+      .catch(error => ledger.violation(messageOf(error)))
     await nemesis.injectFaults(minutes * 60_000, signal)
     await repairMembers(targets)
     await sleep(CALM_MS)

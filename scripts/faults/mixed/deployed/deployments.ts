@@ -12,7 +12,7 @@ import { commandIn, serverEnvironment } from '../../../lib/processes.ts'
 export const FORMS = ['routes', 'short'] as const
 export type Form = (typeof FORMS)[number]
 
-const WITHOUT_FAULTS_MS = 120_000
+const WITHOUT_FAULTS_MS = 60_000
 
 const EXPORTS: Readonly<Record<Form, string>> = {
   routes: 'export const createMachine = () =>',

@@ -9,7 +9,7 @@ import type { Fault, FaultTargets, StartFault } from '../fault-targets.ts'
 const TITLE = 'raft-nginx machine'
 const PAUSE_MS = { min: 200, max: 2_500 }
 /** The command would wait for a minute for a node that is paused. */
-const DEPLOY_MS = 15_000
+const DEPLOY_MS = 30_000
 
 /** Other faults may make a deployment fail. */
 export const deploy: StartFault = async targets =>
