@@ -11,6 +11,7 @@ import {
   nodeMachines,
   STATE_MIB,
 } from '../../../shared/model/machines.ts'
+import type { MemberStatus } from '../../node/node-api.ts'
 import { type Query, silentNames } from '../../platform/gather/topic.ts'
 import type { Agent } from '../feature.ts'
 import type { Machine } from './machine.ts'
@@ -34,7 +35,7 @@ const EDGE_CHARS_MAX = 300
 export class Reports {
   /** Asks all members and edges. */
   readonly ask: Query<null, NodeMachines>
-  readonly #agent: Pick<Agent, 'config' | 'node' | 'clock'>
+  readonly #agent: Pick<Agent, 'config' | 'node' | 'clock' | 'gather'>
   readonly #machines: Machines
   /** By name: the number of commands at the last sample, and the rate up to it. */
   #rates = new Map<string, { readonly commands: number; readonly perSecond: number }>()
@@ -96,7 +97,8 @@ export class Reports {
   async list(token: string | null): Promise<MachineList> {
     const facts = this.facts()
     if (facts.length === 0) return { machines: [], silent: [] }
-    const { responses } = await this.ask(null, { token, members: () => true })
+    const members = (member: MemberStatus): boolean => this.#agent.gather.reaches(member)
+    const { responses } = await this.ask(null, { token, members })
     const machines = facts.map(each => {
       const reports = responses.flatMap(({ value, nodes }) => {
         if (value === null) return []

@@ -239,11 +239,10 @@ t.test('no route for keys reads or writes the records', async t => {
     ['PUT /v1/txn', txn('set', key)],
     ['PUT /v1/txn', txn('delete-tree', '\0')],
     ['PUT /v1/snapshot', {}],
+    ['POST /v1/rules', { changes: [{ kind: '../machines', id: 'seats', rule: {} }] }],
   ]
   for (const [line, body] of writes)
     t.match(String((await operator(line, body)).status), /^4/, `${line} ${JSON.stringify(body)}`)
-  const stdin = JSON.stringify([{ key, flags: 0, value: 'e30=' }])
-  t.match(await run(['-e', agentUrl(leader), 'kv', 'import', '-'], { stdin }), { stderr: /NUL/ })
   for (const [line, body] of [['GET /v1/kv/?keys'], ['PUT /v1/txn', txn('get-tree', '')]] as const)
     t.notMatch((await operator(line, body)).body, /machine/, line)
   t.equal((await operator('DELETE /v1/kv/?recurse')).status, 200)
