@@ -63,15 +63,16 @@ export class ModuleNodes {
 
   async #watch(): Promise<void> {
     // A node that is paused or cut off must not delay the questions to the others.
-    const asking = new Set<Promise<unknown>>()
+    const asking = new Map<string, Promise<unknown>>()
     while (!this.#context.isOver()) {
       for (const node of this.#agents.hosts) {
-        const asked = this.#ask(node).finally(() => asking.delete(asked))
-        asking.add(asked)
+        if (asking.has(node.id)) continue
+        const asked = this.#ask(node).finally(() => asking.delete(node.id))
+        asking.set(node.id, asked)
       }
       await sleep(ASK_MS)
     }
-    await Promise.all(asking)
+    await Promise.all(asking.values())
   }
 
   async #ask(node: NodePlace): Promise<MachineOnNode | undefined> {
