@@ -1,8 +1,9 @@
 /**
  * Helps a deployed state machine that cannot go on by itself on this node. One that differs asks the leader for a new
- * snapshot. On the leader that would spread the difference, so it first hands the leadership to a voter on which all run.
+ * snapshot. On the leader that would spread the difference, so it first hands the leadership to a voter that is right.
  */
 import { z } from 'zod'
+import type { NodeMachines } from '../../../shared/model/machines.ts'
 import type { Api } from '../../http/exchange.ts'
 import { asNodeId } from '../../raft/types.ts'
 import type { Agent } from '../feature.ts'
@@ -24,6 +25,8 @@ const TIMEOUT_MS = 3_000
 const ASK_MS = 2_000
 /** So a fault that comes with leading moves the leadership seldom. */
 const HANDOVER_MS = 60_000
+/** How long a leader that differs waits for a silent voter, which may have the right state. */
+const SILENT_MS = 20_000
 
 export class Healing {
   readonly #api: Api
@@ -31,6 +34,7 @@ export class Healing {
   readonly #machines: Machines
   readonly #reports: Reports
   #isBusy = false
+  #illSince = 0
   #notBefore = { asking: 0, handover: 0 }
 
   constructor(api: Api, clock: Agent['clock'], machines: Machines, reports: Reports) {
@@ -49,13 +53,14 @@ export class Healing {
       .deployed()
       .map(({ machine }) => machine)
       .filter(({ state }) => state !== 'running' && state !== 'starting')
+    if (ill.length === 0) this.#illSince = this.#clock.now()
     if (this.#isBusy || ill.length === 0) return
     this.#isBusy = true
     const differing = ill.filter(({ state }) => state === 'differs')
     const isLeader = this.#api.node.status().role === 'leader'
     // Whatever fails is tried again.
     await Promise.allSettled(
-      isLeader ? [this.#onLeader(differing)] : differing.map(each => this.#askLeader(each)),
+      isLeader ? [this.#onLeader(ill)] : differing.map(each => this.#askLeader(each)),
     )
     this.#isBusy = false
   }
@@ -75,7 +80,7 @@ export class Healing {
     )
   }
 
-  async #onLeader(differing: readonly Machine[]): Promise<void> {
+  async #onLeader(ill: readonly Machine[]): Promise<void> {
     const now = this.#clock.now()
     if (now < this.#notBefore.asking) return
     this.#notBefore.asking = now + ASK_MS
@@ -83,18 +88,43 @@ export class Healing {
       members: ({ role }) => role === 'voter',
       withEdges: false,
     })
-    const others = responses.flatMap(({ nodes: [node], value }) =>
-      node && value?.machines.length
-        ? [{ node, states: value.machines.map(({ state }) => state) }]
-        : [],
-    )
-    const fit = others.find(({ states }) => states.every(state => state === 'running'))
-    if (fit !== undefined && now >= this.#notBefore.handover) {
+    const voters = responses.map(({ nodes: [node = ''], value }) => ({ node, report: value }))
+    const names = ill.map(({ records }) => records.name)
+    const to = fittest(voters, names)
+    if (to !== null && now >= this.#notBefore.handover) {
       this.#notBefore.handover = now + HANDOVER_MS
-      const to = fit.node
       this.#api.log.warn({ to }, 'a state machine does not run here, so another node is to lead')
       await this.#api.node.transferLeadership(asNodeId(to))
-    } else if (!others.some(({ states }) => states.includes('starting')))
-      for (const machine of differing) machine.accept()
+      return
+    }
+    const isPatient = now < this.#illSince + SILENT_MS
+    for (const machine of ill)
+      if (machine.state === 'differs' && isNobodyRight(voters, machine.records.name, isPatient))
+        machine.accept()
   }
+}
+
+interface Voter {
+  readonly node: string
+  /** Null if it is silent. */
+  readonly report: NodeMachines | null
+}
+
+/** The voter that runs all these state machines, and the most others. */
+export function fittest(voters: readonly Voter[], names: readonly string[]): string | null {
+  const running = voters.map(({ node, report }) => {
+    const machines = report?.machines.filter(({ state }) => state === 'running') ?? []
+    return { node, names: machines.map(({ name }) => name) }
+  })
+  const able = running.filter(voter => names.every(name => voter.names.includes(name)))
+  return able.sort((a, b) => b.names.length - a.names.length)[0]?.node ?? null
+}
+
+/** Whether no voter has, or may yet have, a state that agrees with the stored hashes. @param isPatient a silent one may */
+export function isNobodyRight(voters: readonly Voter[], name: string, isPatient: boolean): boolean {
+  return voters.every(({ report }) => {
+    if (report === null) return !isPatient
+    const state = report.machines.find(machine => machine.name === name)?.state
+    return state !== 'running' && state !== 'starting'
+  })
 }
