@@ -4,7 +4,8 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Deployed } from '../../../agent/src/shared/model/machines.ts'
 import { type NodePlace, ROOT } from '../../lib/layout.ts'
-import { type Call, send } from '../client.ts'
+import { until } from '../../lib/until.ts'
+import { type Call, succeeds } from '../client.ts'
 import { command } from '../edges/fleet.ts'
 
 export const MODULES = join(ROOT, 'scripts/benchmark/machines/modules')
@@ -56,7 +57,10 @@ export class Orders {
   async #add(orders: number): Promise<void> {
     for (let left = orders; left > 0; left -= ORDERS_PER_COMMAND) {
       const by = Math.min(left, ORDERS_PER_COMMAND)
-      await send((await this.#leader()).httpPort, ordersCommand('grow', { by }))
+      const grow = ordersCommand('grow', { to: this.count + by })
+      // On a busy host, a command may reach its time limit.
+      const isDone = async () => succeeds((await this.#leader()).httpPort, grow)
+      await until('the state has grown', isDone)
       this.count += by
     }
     await this.deployNext()

@@ -12,8 +12,8 @@ export default defineMachine({
   name: 'orders',
   state: () => ({ orders: new Map<string, Order>(), touches: 0 }),
   commands: {
-    grow({ orders }, { by }: { by: number }) {
-      for (let left = by; left > 0; left--) {
+    grow({ orders }, { to }: { to: number }) {
+      while (orders.size < to) {
         const number = 1_000_000 + orders.size
         const order = { customer: `c${number}`, cents: 1_000 + (number % 9_000), isPaid: false }
         orders.set(`o${number}`, order)
