@@ -75,6 +75,7 @@ export const SLOW_UNIT_TESTS: readonly string[] = [
   'machine/sqlite/restore.test.ts',
   'nginx/forward/forwarder.test.ts',
   'node/feature-levels.test.ts',
+  'node/module-guard.test.ts',
   'node/node.test.ts',
   'node/quarantine.test.ts',
   'node/snapshot-chaos.test.ts',

@@ -45,6 +45,8 @@ const NOT_COMPARED =
   'not serving yet: it has applied commands with a module that is new to it, and its state must first be compared with that of the other nodes'
 const RESTORE_DIFFERS =
   "after restore, the state machine's snapshot differs from the restored one, so this node's state is not compared with the others"
+const UNSTABLE =
+  "the state machine's snapshots have differed after the same commands, so this node's state is not compared with the others. If it is not deterministic, this node may have other data"
 
 export class ModuleGuard {
   readonly #module: UserModule
@@ -59,6 +61,9 @@ export class ModuleGuard {
   #hasChanged = false
   #hasNewFormat = false
   #restoreDiffers = false
+  /** see `ModuleRecord` for these two */
+  #isInherited = false
+  #isUnstable = false
   #hasOnlyCaughtUp = false
   #hasAppliedCommands = false
   #hadUnappliedEntries = false
@@ -90,10 +95,13 @@ export class ModuleGuard {
   }
 
   get status(): ModuleStatus {
-    const isUnexplained = this.#restoreDiffers && !this.#hasChanged
-    const snapshotProblem =
-      this.#module.memory?.snapshotError ?? (isUnexplained ? RESTORE_DIFFERS : null)
+    const snapshotProblem = this.#module.memory?.snapshotError ?? this.#whyIncomparable
     return { withheld: this.withheld, snapshotProblem }
+  }
+
+  get #whyIncomparable(): string | null {
+    if (this.#restoreDiffers && !this.#hasChanged) return RESTORE_DIFFERS
+    return this.#isUnstable ? UNSTABLE : null
   }
 
   /** Why no client may see the state; null if clients may. */
@@ -115,6 +123,9 @@ export class ModuleGuard {
     this.#hadUnappliedEntries = log.state().last.index > applied
     const isOfOlderRelease =
       record === null && applied > 0 && configuration.featureLevel < STATES_LEVEL
+    this.#isInherited = isOfOlderRelease || (isSame && record.isInherited)
+    // Otherwise `restore` could not tell such a module from one with a new format.
+    this.#isUnstable = this.#hasChanged && record?.isUnstable === true
     if (isSame || isOfOlderRelease || checkIntervalMs === 0) this.#trust()
     else if (record !== null) void this.#record.write({ ...record, digest: '' })
     await this.#record.drained()
@@ -153,8 +164,15 @@ export class ModuleGuard {
     const { memory, digest } = this.#module
     // The followers must first learn of the commit. Nodes that are blocked together start no election.
     const pauseMs = this.#snapshotMs > heartbeatIntervalMs ? heartbeatIntervalMs : COMMIT_NOTICE_MS
-    await new Promise<void>(resolve => clock.after(pauseMs, resolve))
+    const pause = (): Promise<void> => new Promise(resolve => clock.after(pauseMs, resolve))
+    await pause()
     const hash = await (memory === null ? machine.hashContent?.(index) : memory.hash())
+    const isFirst = this.#firstReportAt === Number.POSITIVE_INFINITY
+    if (hash && memory !== null && isFirst && this.#snapshotMs <= heartbeatIntervalMs) {
+      // A snapshot may contain the time, or random bytes.
+      await pause()
+      this.#isUnstable ||= Buffer.compare(hash, (await memory.hash()) ?? hash) !== 0
+    }
     const isUsable = hash && this.status.snapshotProblem === null
     this.#firstReportAt = Math.min(this.#firstReportAt, this.#now())
     this.#askAt = this.#now() + Math.max(ASK_AGAIN_MS, this.#snapshotMs * REGULAR_GAP)
@@ -183,6 +201,19 @@ export class ModuleGuard {
     const judgement = judgeChangedModule(comparison)
     if (judgement.kind === 'trust') this.#trust()
     return judgement.kind === 'differs' ? judgement.hash : null
+  }
+
+  /**
+   * A majority has the same results as this node, but other snapshots. With an inherited module that only gives a warning:
+   * its bytes may depend on the host or on the time of the last restore, which did no harm before.
+   * @returns whether this node stops comparing its state, instead of going into quarantine
+   */
+  excuseDifference(): boolean {
+    if (!this.#isInherited) return false
+    this.#isUnstable = true
+    this.#options.logger.error({}, UNSTABLE)
+    this.#save(false)
+    return true
   }
 
   /** Ignores notices of other kinds. */
@@ -260,8 +291,13 @@ export class ModuleGuard {
   }
 
   #save(isClosed: boolean): void {
-    const { digest } = this.#module
-    void this.#record.write({ digest, hasNewFormat: this.#hasNewFormat, isClosed })
+    void this.#record.write({
+      digest: this.#module.digest,
+      hasNewFormat: this.#hasNewFormat,
+      isInherited: this.#isInherited,
+      isUnstable: this.#whyIncomparable !== null,
+      isClosed,
+    })
   }
 
   #isOnlyVoter(): boolean {

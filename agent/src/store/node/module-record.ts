@@ -7,6 +7,10 @@ export interface ModuleRecord {
   readonly digest: string
   /** See `ModuleState`. */
   readonly hasNewFormat: boolean
+  /** This code has run here under a release that did not compare states. */
+  readonly isInherited: boolean
+  /** This code does not always write one state as the same bytes. */
+  readonly isUnstable: boolean
   /** The agent has stored all applied entries at its stop. */
   readonly isClosed: boolean
 }
@@ -26,8 +30,14 @@ export class ModuleRecordFile {
     try {
       const bytes = this.#file === null ? null : await readIfExists(this.#file)
       if (bytes === null) return null
-      const { digest, hasNewFormat, isClosed } = JSON.parse(Buffer.from(bytes).toString())
-      return { digest: String(digest), hasNewFormat: !!hasNewFormat, isClosed: !!isClosed }
+      const record = JSON.parse(Buffer.from(bytes).toString())
+      return {
+        digest: String(record.digest),
+        hasNewFormat: !!record.hasNewFormat,
+        isInherited: !!record.isInherited,
+        isUnstable: !!record.isUnstable,
+        isClosed: !!record.isClosed,
+      }
     } catch (err) {
       this.#logger.warn({ err }, `cannot read ${this.#file}, so the module counts as changed`)
       return null

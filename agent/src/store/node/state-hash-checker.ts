@@ -148,7 +148,7 @@ export class StateHashChecker {
     const verdict = this.#moduleVerdict() ?? this.#detector.verdict(configuration, this.#now())
     const before = this.#verdict
     this.#verdict = verdict.kind
-    if (verdict.kind === 'differs') this.#quarantine(verdict.majority)
+    if (verdict.kind === 'differs') this.#onOutvoted(verdict.majority)
     else if (verdict.kind === 'undecided' && before !== 'undecided') this.#reportTie()
     else if (verdict.kind === 'agreed') this.#reportDivergentMembers()
     else if (verdict.kind === 'open') this.#askIfDue()
@@ -168,6 +168,15 @@ export class StateHashChecker {
     const id = this.#detector.ask(configuration, this.#now())
     if (id === null) return
     for (const voter of everyVoter(configuration)) this.#notify(voter, { kind: 'question', id })
+  }
+
+  #onOutvoted(majority: string): void {
+    const own = this.#detector.ownReport
+    const reports = this.#detector.reportedStates(this.#core.state().configuration)
+    const isStateOnly = [...reports.values()].some(({ state }) => state?.hash === majority)
+    if (own?.state !== undefined && isStateOnly && this.#moduleGuard?.excuseDifference()) {
+      this.onCheckApplied({ ...own, state: { ...own.state, hash: '' } })
+    } else this.#quarantine(majority)
   }
 
   #quarantine(majority: string): void {

@@ -17,14 +17,25 @@ import { uncompacted } from './uncompacted.ts'
 t.setTimeout(180_000)
 
 type Node = RaftNode<Uint8Array, PlugInAnswer>
-type Version = 'first' | 'comment' | 'capitals' | 'format' | 'bad restore' | 'lossy'
+type Version =
+  | 'first'
+  | 'comment'
+  | 'capitals'
+  | 'format'
+  | 'bad restore'
+  | 'lossy'
+  | `${'clock' | 'restores'}-${1 | 2}`
 
 const UNCOMPACTED = uncompacted()
 const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
 
-/** A list of names. Each version has its own digest. The query `sort` changes the state. */
+/**
+ * A list of names. Each version has its own digest. The query `sort` changes the state. The snapshots of `clock` differ
+ * at each call, and those of `restores` after each restore.
+ */
 function names(version: Version): MemoryMachine {
   let list: string[] = []
+  let stamp = 0
   return {
     name: 'names',
     apply(command) {
@@ -33,11 +44,13 @@ function names(version: Version): MemoryMachine {
     },
     query: query => Buffer.from((text(query) === 'sort' ? list.sort() : list).join()),
     snapshot() {
-      return Buffer.from(JSON.stringify(list, null, version === 'format' ? 1 : 0))
+      if (version.startsWith('clock')) stamp = performance.now()
+      return Buffer.from(JSON.stringify({ list, stamp }, null, version === 'format' ? 1 : 0))
     },
     restore(state) {
       if (version === 'bad restore') throw new Error('the bug')
-      list = version === 'lossy' ? [] : JSON.parse(text(state))
+      list = version === 'lossy' ? [] : JSON.parse(text(state)).list
+      if (version.startsWith('restores')) stamp = performance.now()
     },
   }
 }
@@ -110,6 +123,11 @@ class Cluster {
   kill(at: number): Promise<void> {
     this.machines[at]?.supervise({ mayStore: () => false, onRestored() {}, onError() {} })
     return this.stop(at)
+  }
+
+  /** Releases before 1.5 leave no record. */
+  deleteRecord(at: number): void {
+    rmSync(join(this.#root, `n${at}`, 'names.module'))
   }
 
   async write(name: string): Promise<void> {
@@ -214,6 +232,24 @@ t.test('harmless changes come up, also with a new format of snapshots', async t 
   await cluster.quarantined(2)
 })
 
+for (const kind of ['clock', 'restores'] as const) {
+  t.test(`a module whose snapshots are not canonical can be changed: ${kind}`, async t => {
+    const cluster = await startCluster(t, 3, `${kind}-1`)
+    await cluster.agreed()
+    for (const version of [1, 2] as const) {
+      for (const at of [0, 1, 2]) {
+        await cluster.stop(at)
+        await cluster.write(`${at}`)
+        await cluster.start(at, `${kind}-${version}`)
+        await cluster.ready(at)
+      }
+    }
+    await cluster.agreed()
+    for (const at of [0, 1, 2]) t.equal(await cluster.read(at), 'robin,batman,0,1,2,0,1,2')
+    t.match(cluster.node(0).status().module?.snapshotProblem, /is not compared/)
+  })
+}
+
 for (const size of [1, 3]) {
   t.test(`a cluster of ${size} comes up if all nodes have changed at once`, async t => {
     const cluster = await startCluster(t, size)
@@ -244,7 +280,7 @@ t.test('a restore that loses data is named', async t => {
   t.match(cluster.node(0).status().module?.snapshotProblem, /after restore.* differs/)
 })
 
-t.test('states are not compared while a member has an older release', async t => {
+t.test('states are compared after an upgrade, and a difference only gives a warning', async t => {
   const cluster = new Cluster(t, 3)
   for (const at of [0, 1, 2]) await cluster.start(at, 'first', at === 0 ? 6 : 7)
   await cluster.write('robin')
@@ -260,5 +296,15 @@ t.test('states are not compared while a member has an older release', async t =>
   t.strictSame(
     cluster.machines.map(({ snapshotMs }) => snapshotMs),
     [0, 0, 0],
+    'no snapshot is taken while a member has an older release',
   )
+  for (const at of [2, 1, 0]) {
+    await cluster.stop(at)
+    cluster.deleteRecord(at)
+    await cluster.start(at, 'first')
+  }
+  const problem = await until('a warning', () => cluster.node(2).status().module?.snapshotProblem)
+  t.match(problem, /snapshots have differed/)
+  await cluster.agreed()
+  t.equal(await cluster.read(2), 'batman,robin,alfred')
 })

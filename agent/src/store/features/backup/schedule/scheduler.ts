@@ -135,7 +135,8 @@ export class Scheduler {
 
   problems(): BackupProblem[] {
     const snapshotProblem = this.agent.node.status().module?.snapshotProblem
-    return snapshotProblem ? [moduleProblem(snapshotProblem)] : this.#scheduleProblems()
+    const problems = this.#scheduleProblems()
+    return snapshotProblem ? [...problems, moduleProblem(snapshotProblem)] : problems
   }
 
   #scheduleProblems(): BackupProblem[] {
