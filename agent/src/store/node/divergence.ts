@@ -182,10 +182,10 @@ export class DivergenceDetector {
     return this.#differing
   }
 
-  /** The reports of the voters that have the state of a module at this node's newest check. */
+  /** The reports of the members that have the state of a module at this node's newest check. */
   reportedStates(configuration: Configuration): ReadonlyMap<NodeId, StateHashReport> {
     const reports = new Map<NodeId, StateHashReport>()
-    for (const id of everyVoter(configuration)) {
+    for (const { id } of configuration.members) {
       const report = this.#own && this.#reportAt(this.#own, id)
       if (report?.state !== undefined) reports.set(id, report)
     }

@@ -118,7 +118,7 @@ export class ModuleGuard {
     const record = await this.#record.read()
     const isSame = record?.digest === this.#module.digest
     this.#hasChanged = record !== null && !isSame
-    this.#hasNewFormat ||= isSame && record.hasNewFormat
+    this.#hasNewFormat ||= record?.hasNewFormat === true
     this.#hasOnlyCaughtUp = record?.isClosed ?? false
     this.#hadUnappliedEntries = log.state().last.index > applied
     const isOfOlderRelease =
@@ -185,16 +185,18 @@ export class ModuleGuard {
   }
 
   /**
-   * @param reports of the voters that have reported a state at the same check as `own`
+   * @param ofMembers the reports of the members that have reported a state at the same check as `own`
    * @returns the hash of a trusted voter if this node must be quarantined; else null
    */
-  compare(own: Computed, reports: ReadonlyMap<NodeId, Computed>): string | null {
-    const { configuration } = this.#core.state()
-    const hasAll = everyVoter(configuration).every(id => reports.has(id))
+  compare(own: Computed, ofMembers: ReadonlyMap<NodeId, Computed>): string | null {
     if (this.#isTrusted) {
-      if (hasAll) this.#endChangeOfFormat(reports)
+      this.#endChangeOfFormat(ofMembers)
       return null
     }
+    const { configuration } = this.#core.state()
+    const voters = everyVoter(configuration)
+    const reports = new Map([...ofMembers].filter(([id]) => voters.includes(id)))
+    const hasAll = reports.size === voters.length
     const isComplete = hasAll || this.#now() - this.#firstReportAt >= REPORTS_WAIT_MS
     const hasOnlyCaughtUp = this.#hasOnlyCaughtUp
     const comparison = { own, reports, configuration, isComplete, hasOnlyCaughtUp }
@@ -276,10 +278,11 @@ export class ModuleGuard {
     this.#hasOnlyCaughtUp = true
   }
 
-  /** Once all voters run this code, the next version is compared with it again. */
+  /** Once all members run this code, the next version is compared with it again. */
   #endChangeOfFormat(reports: ReadonlyMap<NodeId, Computed>): void {
     if (!this.#hasNewFormat) return
-    if ([...reports.values()].some(({ state }) => state?.digest !== this.#module.digest)) return
+    const { members } = this.#core.state().configuration
+    if (members.some(({ id }) => reports.get(id)?.state?.digest !== this.#module.digest)) return
     this.#hasNewFormat = false
     this.#save(false)
   }

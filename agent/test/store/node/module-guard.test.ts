@@ -22,6 +22,7 @@ type Version =
   | 'comment'
   | 'capitals'
   | 'format'
+  | 'format-2'
   | 'bad restore'
   | 'lossy'
   | `${'clock' | 'restores'}-${1 | 2}`
@@ -45,7 +46,9 @@ function names(version: Version): MemoryMachine {
     query: query => Buffer.from((text(query) === 'sort' ? list.sort() : list).join()),
     snapshot() {
       if (version.startsWith('clock')) stamp = performance.now()
-      return Buffer.from(JSON.stringify({ list, stamp }, null, version === 'format' ? 1 : 0))
+      return Buffer.from(
+        JSON.stringify({ list, stamp }, null, version.startsWith('format') ? 1 : 0),
+      )
     },
     restore(state) {
       if (version === 'bad restore') throw new Error('the bug')
@@ -89,7 +92,8 @@ class Cluster {
     const node = new RaftNode({
       identity: { clusterId: 'test', nodeId: addresses.id, incarnation: addresses.id },
       addresses,
-      initialMembers: Array.from({ length: this.#size }, (_, each) => contactOf(each)),
+      initialMembers:
+        at < this.#size ? Array.from({ length: this.#size }, (_, each) => contactOf(each)) : null,
       log: new SegmentLogStore({ directory: join(directory, 'log') }),
       machine,
       module: { digest: version, recordFile: join(directory, 'names.module'), memory: machine },
@@ -230,6 +234,23 @@ t.test('harmless changes come up, also with a new format of snapshots', async t 
   for (const at of [0, 1, 2]) t.equal(await cluster.read(at), 'robin,batman,0,1,2')
   await cluster.read(2, 'sort')
   await cluster.quarantined(2)
+})
+
+t.test('a new format may be corrected on its first node, and reach a replica last', async t => {
+  const cluster = await startCluster(t)
+  await cluster.start(3, 'first')
+  const replica = { kind: 'add', id: asNodeId('n3'), raftBind: 'n3:8186', edge: true } as const
+  await until('the replica is a member', async () => {
+    await cluster.nodes.find(node => node.status().role === 'leader')?.changeMembership(replica)
+    return cluster.node(3).status().ready
+  })
+  for (const [step, at] of [0, 0, 1, 2, 3].entries()) {
+    await cluster.stop(at)
+    await cluster.start(at, step === 0 ? 'format' : 'format-2')
+    await cluster.agreed()
+    await cluster.agreed()
+  }
+  for (const at of [0, 1, 2, 3]) t.equal(await cluster.read(at), 'robin,batman')
 })
 
 for (const kind of ['clock', 'restores'] as const) {
