@@ -136,7 +136,8 @@ export class Scheduler {
   problems(): BackupProblem[] {
     const snapshotProblem = this.agent.node.status().module?.snapshotProblem
     const problems = this.#scheduleProblems()
-    return snapshotProblem ? [...problems, moduleProblem(snapshotProblem)] : problems
+    if (!snapshotProblem) return problems
+    return [...problems, moduleProblem(`${this.agent.identity.nodeId}: ${snapshotProblem}`)]
   }
 
   #scheduleProblems(): BackupProblem[] {
