@@ -45,11 +45,11 @@ export class ClientError extends Error {
   }
 }
 
-/** A gateway says this with 400 of a route that it does not serve. */
+/** A gateway says this of a route that it does not serve: with 403 below `/v1/cluster`, else with 400. */
 export function withPortHint(error: ClientError): ClientError {
   const { message, code, status } = error
-  if (status !== 400 || message !== 'refused by the gateway') return error
-  const hint = "; sites, rules and the cluster need an agent's own port, such as 8185"
+  if (message !== 'refused by the gateway' || (status !== 400 && status !== 403)) return error
+  const hint = "; sites, rules, deployments and the cluster need an agent's own port, such as 8185"
   return new ClientError(message + hint, { code, status })
 }
 

@@ -150,3 +150,13 @@ t.test('--timeout ends a request without an answer; a refusal is printed as it c
   const said = { error: 'there is no member node9', code: 'BAD_CHANGE', status: 409, settled: true }
   t.strictSame(JSON.parse(got.stderr), said)
 })
+
+t.test("at a gateway's port, a command says which port it needs", async t => {
+  const gateway = await speaker(t, ({ line }, answer) => {
+    answer(line.includes('/v1/cluster') ? 403 : 400, problem('REFUSED', 'refused by the gateway'))
+  })
+  for (const command of ['machine show', 'machine remove seats --yes', 'site list']) {
+    const got = await run(['-e', gateway.name, ...command.split(' ')])
+    t.match(got, { code: 1, stderr: /own port, such as 8185/ }, command)
+  }
+})
