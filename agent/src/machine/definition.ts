@@ -37,7 +37,7 @@ export interface Definition<State, Schemas, Commands, Queries> {
    * changes nothing, and is not async.
    */
   readonly queries?: Queries
-  /** Commands with which a deployment tries the code, on a copy of the state. Their arguments do not pass the schemas. */
+  /** Commands with which a deployment tries the code, on a copy of the state. They skip the schemas, so write out the defaults. */
   readonly samples?: readonly NoInfer<Sample<Commands, Schemas>>[]
 }
 
