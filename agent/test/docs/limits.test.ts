@@ -514,6 +514,7 @@ const MACHINES: Readonly<Record<string, string>> = {
   'that code with gzip, in bytes': count(PACKED_CODE_BYTES_MAX),
   'its snapshot': `${STATE_MIB.default} MiB`,
   'the same with `--max-state`': `${STATE_MIB.max} MiB`,
+  'its top-level `await`': time(inMachines('AWAIT_MS')),
   'time of a command or query': time(inMachines('TIME_LIMIT_MS')),
   'time for which a route blocks its process': time(inMachines('SILENCE_MS')),
   'heap of its process, as a multiple of that limit or of the default': count(

@@ -107,11 +107,10 @@ async function serve(
   if (isRefusal(body)) return toResponse(refuseRequest(api, incoming, body))
   const url = `http://agent/${target.path.slice(prefix.length)}${target.search}`
   const hasNoBody = method === 'GET' || method === 'HEAD'
-  const request = new Request(url, {
-    method,
-    headers: headersOf(exchange),
-    ...(hasNoBody ? {} : { body }),
-  })
+  const headers = headersOf(exchange)
+  // Without it, Hono's `bodyLimit` replaces the request with a copy, which the host does not know.
+  if (!hasNoBody) headers.set('content-length', String(body.length))
+  const request = new Request(url, { method, headers, ...(hasNoBody ? {} : { body }) })
   const pluginExchange: PluginExchange = {
     exchange,
     shown: api.node.status().appliedIndex,

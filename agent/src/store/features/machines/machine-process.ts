@@ -58,6 +58,8 @@ export class MachineProcess {
         `--max-old-space-size=${heapMib}`,
         '--experimental-vm-modules',
         '--disable-warning=ExperimentalWarning',
+        // That cache keeps each evaluation of the module, with its variables, until the heap is full.
+        '--no-compilation-cache',
       ],
       env: environment(),
       offers: {

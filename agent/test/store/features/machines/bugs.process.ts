@@ -12,7 +12,8 @@ t.setTimeout(15 * 60_000)
 /** Its state is a variable of the module, and `restore` does not clear it. */
 const BANK = moduleOf(
   'bank',
-  `const accounts = { bruce: 100, count: 0, queue: ['robin', 'batman', 'alfred'] }
+  `import { bodyLimit } from 'hono/body-limit'
+const accounts = { bruce: 100, count: 0, queue: ['robin', 'batman', 'alfred'] }
 let listeners = 0
 const BUGS = {
   throw: () => accounts.nobody.money,
@@ -42,6 +43,7 @@ const BUGS = {
   restore: bytes => void Object.assign(accounts, decode(bytes))`,
   `
     .all('/route/:bug', async c => { await null; return c.json(BUGS[c.req.param('bug')]()) })
+    .delete('/', bodyLimit({ maxSize: 9 }), async c => c.body(await host.propose(c.req.raw, encode({}))))
     .get('/listeners', c => c.json(listeners))
     .get('/cookies', c => { c.header('Set-Cookie', 'a=1', { append: true }); c.header('Set-Cookie', 'b=2', { append: true }); return c.text(c.req.header('x-own')) })
     .get('/large', c => c.body('é'.repeat(1_500_000)))
@@ -101,6 +103,21 @@ t.test('a query or route that fails gets 500 at one node, and changes nothing', 
   )
 })
 
+t.test('a client that repeats an endless query does not keep commands out', async t => {
+  let isDone = false
+  let failures = 0
+  const repeat = async () => {
+    for (; !isDone; failures++) await send(leader, 'bank/loop')
+  }
+  const clients = [repeat(), repeat()]
+  await until('a query has failed', async () => failures > 0)
+  const { status } = await post(leader, 'bank/').finally(() => {
+    isDone = true
+  })
+  await Promise.all(clients)
+  t.equal(status, 200)
+})
+
 t.test('the keys have not noticed', async t => {
   await keys.stop()
   t.strictSame([...keys.statuses.keys()], [200])
@@ -135,6 +152,7 @@ t.test('Idempotency-Key, reject, X-Raft-Min-Index and headers', async t => {
   t.strictSame([cookies.text, cookies.headers.getSetCookie()], ['yes', ['a=1', 'b=2']])
   t.ok((await send(other, 'bank/large')).text === 'é'.repeat(1_500_000))
   t.match(await send(other, 'bank/count', { method: 'HEAD' }), { status: 200, text: '' })
+  t.match(await send(other, 'bank/', { method: 'DELETE' }), { status: 200 }, 'with bodyLimit')
   t.match(await send(other, 'nobody/count'), { status: 404, text: /no state machine/ })
 })
 

@@ -13,7 +13,7 @@ import { Writable } from 'node:stream'
 import { getRequestListener } from '@hono/node-server'
 import { HOP_BY_HOP } from '../../../http/hop-by-hop.ts'
 import type { WebApp } from '../../../machine/plugin/api.ts'
-import type { ResponseHeaders } from '../protocol.ts'
+import type { PassedRequest, ResponseHeaders } from '../protocol.ts'
 import type { AgentLink } from './agent-link.ts'
 import type { Call } from './calls.ts'
 
@@ -132,14 +132,22 @@ const listener = getRequestListener(
   { autoCleanupIncoming: false },
 )
 
+/** Without `Content-Length`, Hono's `bodyLimit` replaces the request with a copy, which `callOf` does not know. */
+function withLength({ method, headers, body }: PassedRequest): readonly string[] {
+  const isLength = (text: string, at: number): boolean =>
+    at % 2 === 0 && text.toLowerCase() === 'content-length'
+  if (method === 'GET' || method === 'HEAD' || headers.some(isLength)) return headers
+  return [...headers, 'content-length', String(body.length)]
+}
+
 /** Resolves when the response is complete, or its client has left. */
 export function serveFetch(agent: AgentLink, app: WebApp, call: Call): Promise<void> {
-  const { method, path, search, headers: rawHeaders, body } = call.request
+  const { method, path, search, body } = call.request
   const incoming = {
     method,
     // As with `--machine`, the URL does not depend on the client's Host header.
     url: `http://agent${path}${search}`,
-    rawHeaders,
+    rawHeaders: withLength(call.request),
     rawBody: Buffer.from(body, 'latin1'),
   }
   const outgoing = new Outgoing(agent, app, call)

@@ -22,6 +22,9 @@ export interface Instance {
 /** Returns a new instance with the initial state. @throws what the user's code throws */
 export type Instantiate = () => Promise<Instance>
 
+/** For a top-level `await`. The process is not silent meanwhile, so the agent would wait for ever. */
+const AWAIT_MS = 20_000
+
 const requireOwn = createRequire(import.meta.url)
 
 function requireBuiltIn(name: string): Record<string, unknown> {
@@ -65,8 +68,16 @@ async function evaluate(code: string): Promise<object> {
     importModuleDynamically: builtInModule,
   })
   await module.link(builtInModule)
-  await module.evaluate()
+  await inTime(module.evaluate())
   return module.namespace
+}
+
+function inTime(evaluation: Promise<void>): Promise<void> {
+  return new Promise((resolve, reject) => {
+    const message = `a top-level await has not ended within ${AWAIT_MS / 1000} s`
+    const timer = setTimeout(() => reject(new Error(message)), AWAIT_MS)
+    evaluation.then(resolve, reject).finally(() => clearTimeout(timer))
+  })
 }
 
 async function builtInModule(name: string): Promise<vm.Module> {

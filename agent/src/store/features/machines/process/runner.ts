@@ -70,6 +70,8 @@ export class Runner {
   /** A query has failed, and may have changed the state before that. */
   #isDoubted = false
   #restoredAt = 0
+  /** The last stored batch when a query has last failed. */
+  #failedAt = -1
 
   constructor(agent: AgentLink, instantiate: Instantiate, onDropped: () => void) {
     this.#agent = agent
@@ -131,8 +133,11 @@ export class Runner {
 
   /** What may have come between the end of a step and the end of the work. */
   get #hasWork(): boolean {
-    const isWaiting = this.#starts.length + this.#queries.length + this.#tasks.length > 0
-    return isWaiting || this.#proposals.some(proposal => this.#isAdmitted(proposal))
+    return this.#starts.length + this.#queries.length > 0 || this.#hasTasksOrCommands
+  }
+
+  get #hasTasksOrCommands(): boolean {
+    return this.#tasks.length > 0 || this.#proposals.some(proposal => this.#isAdmitted(proposal))
   }
 
   /** @returns whether it has done something */
@@ -142,7 +147,9 @@ export class Runner {
     if (this.#isDoubted && realNow() > this.#restoredAt + RESTORE_SHARE * follower.restoreMs)
       this.#drop()
     const { replica } = follower
-    if (replica !== null && this.#read(replica)) return true
+    // Otherwise a client that repeats a failing query would keep out all commands, and the deployment that corrects it.
+    const mayRead = this.#failedAt !== view.sequence || !this.#hasTasksOrCommands
+    if (replica !== null && mayRead && this.#read(replica)) return true
     if (view.isRetired || follower.differs) return this.#giveUp()
     if (replica === null) await this.#restore()
     else if (replica.sequence < view.sequence) await follower.catchUp(replica)
@@ -201,6 +208,7 @@ export class Runner {
     const thrown = isLate ? TOO_LONG : (failure.thrown as QueryFailed).cause
     output.addError('query', thrown)
     ready[results.length]?.settle({ thrown })
+    this.#failedAt = this.#agent.view.sequence
     if (isLate) this.#drop()
     else this.#isDoubted = true
     return true

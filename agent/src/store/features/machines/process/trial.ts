@@ -167,6 +167,8 @@ function replayBatch(replica: Replica, bytes: Uint8Array, isLenient: boolean): v
 
 function textOf(result: Result): string {
   if (result.kind === 'rejected') return result.code
-  const text = Buffer.from(result.value ?? []).toString()
+  const text = Buffer.from(result.value ?? [])
+    .toString()
+    .trim()
   return text === '' ? 'nothing' : text.slice(0, SHOWN_CHARS)
 }
