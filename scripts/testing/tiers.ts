@@ -5,7 +5,7 @@
 
 /** Run only with `--long`. A file can also stay in CI with fewer cases or tests: see agent/test/tier.ts. */
 export const LONG_ONLY: readonly string[] = [
-  'attackers.process.ts',
+  'package/attackers.process.ts',
   'backup/init-from.test.ts',
   'backup/schedule.process.ts',
   'bench.process.ts',
@@ -122,7 +122,7 @@ export const ALSO_NEWEST_LONG: readonly string[] = ['sites/hand-written.process.
  * made, databases must keep their leases, and an agent gives up a stop that takes 1.8 s.
  */
 export const CALM: readonly string[] = [
-  'attackers.process.ts',
+  'package/attackers.process.ts',
   'bench.process.ts',
   'cluster/gateways.process.ts',
   'consul-go-client.process.ts',
@@ -150,7 +150,7 @@ export const ALONE: readonly string[] = ['rolling-upgrade.process.ts']
 
 /** Run in this host's network: they download programs, or need a network interface besides loopback. */
 export const NEEDS_NETWORK: readonly string[] = [
-  'attackers.process.ts',
+  'package/attackers.process.ts',
   'backup/schedule.process.ts',
   'consul-go-client.process.ts',
   'consul-programs.process.ts',
