@@ -57,6 +57,8 @@ export class DeploymentRun {
   /** Where the trial gets its state. */
   #source: StateSource | null = null
   readonly #warnings = new Set<string>()
+  /** The trial's process now runs the new version. */
+  #hasTakenOver = false
 
   constructor(context: DeploymentContext, request: DeployRequest) {
     this.#context = context
@@ -91,7 +93,7 @@ export class DeploymentRun {
       const result = await machine.upkeep.exclusively(() => this.#replace(machine, loaded, origin))
       return { ...result, warnings: [...this.#warnings] }
     } finally {
-      this.#trial.kill('the deployment is over')
+      if (!this.#hasTakenOver) this.#trial.kill('the deployment is over')
     }
   }
 
@@ -111,6 +113,7 @@ export class DeploymentRun {
     let taken = await this.#tryState(machine, deployment, { isThorough: true })
     if (claim !== null) {
       const running = machine.running()
+      machine.successor = { deployment: deployment.id, process: this.#trial }
       try {
         await running?.call('freeze').catch(() => {})
         if ((machine.current()?.head.commands ?? 0) !== taken.commands)
@@ -119,6 +122,8 @@ export class DeploymentRun {
       } finally {
         running?.tell('thaw')
         machine.update()
+        this.#hasTakenOver = machine.successor === null
+        machine.successor = null
       }
     }
     if (before !== null && !replay) this.#warnIfShrunk(before.head.mark.stateBytes, taken)

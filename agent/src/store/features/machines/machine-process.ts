@@ -29,25 +29,40 @@ export interface ProcessEnding extends Ending {
   readonly part: string | null
 }
 
-export interface ProcessOptions {
-  readonly clock: Clock
-  readonly stateBytesMax: number
+/** Who uses the process. */
+export interface Owner {
   readonly offers: Omit<AgentEnd, 'working'>
   view(): View
   onEnd(ending: ProcessEnding): void
 }
 
+interface ProcessOptions extends Owner {
+  readonly clock: Clock
+  readonly stateBytesMax: number
+}
+
 export class MachineProcess {
+  hasEnded = false
   readonly call: Child<ProcessEnd, AgentEnd>['channel']['call']
   readonly tell: Child<ProcessEnd, AgentEnd>['channel']['tell']
   readonly #child: Child<ProcessEnd, AgentEnd>
+  readonly #offers: AgentEnd
+  #owner: Owner
   #part: string | null = 'load'
 
   /** @throws if the host has no memory for another process */
-  constructor({ clock, stateBytesMax, offers, view, onEnd }: ProcessOptions) {
+  constructor({ clock, stateBytesMax, ...owner }: ProcessOptions) {
     const stateMib = Math.max(STATE_MIB.default, stateBytesMax / 2 ** 20)
     const longMs = (LONG_SILENCE_MS * stateMib) / STATE_MIB.default
     const heapMib = HEAP_PER_STATE * stateMib
+    this.#owner = owner
+    this.#offers = {
+      ...owner.offers,
+      working: part => {
+        this.#part = part
+        this.#child.silenceMsMax = part === null ? SILENCE_MS : longMs
+      },
+    }
     this.#child = new Child<ProcessEnd, AgentEnd>({
       entry: 'machine/process',
       clock,
@@ -62,16 +77,13 @@ export class MachineProcess {
         '--no-compilation-cache',
       ],
       env: environment(),
-      offers: {
-        ...offers,
-        working: part => {
-          this.#part = part
-          this.#child.silenceMsMax = part === null ? SILENCE_MS : longMs
-        },
-      },
-      preface: view,
+      offers: this.#offers,
+      preface: () => this.#owner.view(),
       awayError: why => new ProcessGone(why, this.#part),
-      onEnd: (why, ending) => onEnd({ ...ending, why, part: this.#part }),
+      onEnd: (why, ending) => {
+        this.hasEnded = true
+        this.#owner.onEnd({ ...ending, why, part: this.#part })
+      },
     })
     const { channel } = this.#child
     this.call = channel.call
@@ -81,6 +93,11 @@ export class MachineProcess {
   /** For a message that may be left out. */
   get isCongested(): boolean {
     return this.#child.channel.isCongested
+  }
+
+  handTo(owner: Owner): void {
+    this.#owner = owner
+    Object.assign(this.#offers, owner.offers)
   }
 
   kill(why: string): void {

@@ -11,7 +11,7 @@ import type { Cancel } from '../../../shared/os/clock.ts'
 import { notServingProblem, type Problem } from '../../http/reply.ts'
 import type { Agent } from '../feature.ts'
 import { SEE_SHOW } from './fsm-problems.ts'
-import { MachineProcess, type ProcessEnding, ProcessGone } from './machine-process.ts'
+import { MachineProcess, type Owner, type ProcessEnding, ProcessGone } from './machine-process.ts'
 import type { NewBatch, Report, View } from './protocol.ts'
 import { RecentOutput } from './recent-output.ts'
 import { type Current, type MachineRecords, readRows } from './records.ts'
@@ -46,6 +46,8 @@ export class Machine {
   readonly upkeep: Upkeep
   readonly output: RecentOutput
   state: MachineState = 'starting'
+  /** On the leader, the process that has tried a new version goes on to run it, since it has the state already. */
+  successor: { readonly deployment: string; readonly process: MachineProcess } | null = null
   readonly #agent: MachineAgent
   readonly #writer: Writer
   /** The deployment to which `state` and `#process` belong. */
@@ -131,8 +133,19 @@ export class Machine {
   #start(): void {
     const first = this.current()
     if (first?.deployment.id !== this.#deployment || this.state === 'not-allowed') return
+    const { successor } = this
+    if (successor?.deployment === this.#deployment && !successor.process.hasEnded) {
+      this.successor = null
+      this.#process = successor.process
+      successor.process.handTo(this.#ownerOf(() => successor.process, first))
+      successor.process.tell('follow', first.snapshot)
+      return
+    }
     try {
-      const process = this.#spawn(first)
+      const { clock } = this.#agent
+      const { stateBytesMax } = first.deployment
+      const owner = this.#ownerOf(() => process, first)
+      const process: MachineProcess = new MachineProcess({ clock, stateBytesMax, ...owner })
       this.#process = process
       this.#load(process, first).catch(error => {
         if (!(error instanceof ProcessGone)) process.kill(messageOf(error))
@@ -142,15 +155,15 @@ export class Machine {
     }
   }
 
-  async #load(process: MachineProcess, { deployment }: Current): Promise<void> {
+  async #load(process: MachineProcess, { deployment, snapshot }: Current): Promise<void> {
     const code = await readRows(this.#agent.node, this.records.code(deployment.id))
     if (code === null) throw new Error('its code is not stored')
     await process.call('load', code.bytes)
-    process.tell('follow')
+    process.tell('follow', snapshot)
   }
 
-  #spawn(first: Current): MachineProcess {
-    const { node, clock } = this.#agent
+  #ownerOf(process: () => MachineProcess, first: Current): Owner {
+    const { node } = this.#agent
     const { requests } = this
     let last = first
     const current = (): Current | null => {
@@ -159,9 +172,7 @@ export class Machine {
       last = now
       return now
     }
-    const process: MachineProcess = new MachineProcess({
-      clock,
-      stateBytesMax: first.deployment.stateBytesMax,
+    return {
       offers: {
         ...this.records.source(node, current),
         prepare: async request => {
@@ -170,18 +181,17 @@ export class Machine {
           return problem ?? (now && this.upkeep.refusal(now))
         },
         append: batch => this.#append(current(), batch),
-        respond: responses => requests.respond(process, responses),
+        respond: responses => requests.respond(process(), responses),
         write: (request, chunk) => requests.write(request, chunk),
-        report: report => this.#onReport(process, report),
+        report: report => this.#onReport(process(), report),
       },
       view: () => {
         const isRetired = current() === null
         const mayRun = this.#writer.isProven && this.upkeep.refusal(last) === null
         return viewOf(last, node, { isRetired, mayRun })
       },
-      onEnd: ending => this.#onEnd(process, ending),
-    })
-    return process
+      onEnd: ending => this.#onEnd(process(), ending),
+    }
   }
 
   async #append(current: Current | null, batch: NewBatch): ReturnType<Writer['append']> {

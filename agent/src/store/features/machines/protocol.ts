@@ -98,6 +98,8 @@ export interface NewBatch {
 /** The log index of a batch that is stored. `refused`: it is not, and never will be. */
 export type Appended = number | 'refused' | 'unknown'
 
+/** The `part` of the error about a state that differs. */
+export const COMPARISON = 'comparison'
 /** The `part` of the error about a snapshot that has left something out. */
 export const LOSSY_SNAPSHOT = 'incomplete snapshot'
 
@@ -152,10 +154,10 @@ export interface Loaded {
 export interface ProcessEnd {
   /** The first call. @param packed a `Bundle` */
   load(packed: Uint8Array): Promise<Loaded>
-  /** Checks new code, and keeps its snapshot for `part`. Such a process never serves. */
+  /** Checks new code, and keeps its snapshot for `part`. */
   tryState(options: TrialOptions): Promise<Checked>
-  /** Builds the state, and follows the head from then on. */
-  follow(): void
+  /** Builds the state, unless its last trial has left that of this snapshot, and follows the head from then on. */
+  follow(snapshot: Snapshot): void
   /** The view has changed. */
   wake(): void
   serve(requests: readonly PassedRequest[]): void

@@ -2,7 +2,7 @@
 import type { Logger } from '../../../shared/lib/logger.ts'
 import type { ConsoleLine, MachineError } from '../../../shared/model/machines.ts'
 import { createErrorLog, type ErrorLog } from '../../../shared/os/error-log.ts'
-import type { Failure, Report } from './protocol.ts'
+import { COMPARISON, type Failure, LOSSY_SNAPSHOT, type Report } from './protocol.ts'
 
 export const ERRORS_MAX = 10
 export const LINES_MAX = 20
@@ -12,12 +12,18 @@ export class RecentOutput {
   errors: MachineError[] = []
   lines: ConsoleLine[] = []
   errorCount = 0
+  /** When this node last differed, Unix ms; 0 if it never has. Other errors may have pushed that one out of the list. */
+  differedAt = 0
+  hasLossySnapshot = false
   readonly #name: string
   readonly #log: ErrorLog
+  /** Frequent errors must not keep a difference out of the agent's log. */
+  readonly #logDifference: ErrorLog
 
   constructor(name: string, logger: Logger) {
     this.#name = name
     this.#log = createErrorLog(logger)
+    this.#logDifference = createErrorLog(logger)
   }
 
   add({ errors, lines }: Pick<Report, 'errors' | 'lines'>): void {
@@ -30,13 +36,18 @@ export class RecentOutput {
     const others = this.errors.filter(error => error !== earlier)
     this.errors = [...others, { ...failure, count: (earlier?.count ?? 0) + 1 }].slice(-ERRORS_MAX)
     this.errorCount++
-    this.#log(textOfError(failure), `an error in the state machine ${this.#name}`)
+    if (failure.part === COMPARISON) this.differedAt = failure.time
+    this.hasLossySnapshot ||= failure.part === LOSSY_SNAPSHOT
+    const log = failure.part === COMPARISON ? this.#logDifference : this.#log
+    log(textOfError(failure), `an error in the state machine ${this.#name}`)
   }
 
   /** A new version has other lines. */
   clear(): void {
     this.errors = []
     this.lines = []
+    this.differedAt = 0
+    this.hasLossySnapshot = false
   }
 }
 

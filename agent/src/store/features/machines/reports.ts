@@ -16,7 +16,6 @@ import { type Query, silentNames } from '../../platform/gather/topic.ts'
 import type { Agent } from '../feature.ts'
 import type { Machine } from './machine.ts'
 import type { Machines } from './machines.ts'
-import { LOSSY_SNAPSHOT } from './protocol.ts'
 import { ERRORS_MAX, keyOfError, LINES_MAX } from './recent-output.ts'
 import type { Current } from './records.ts'
 import { mibText } from './upkeep.ts'
@@ -153,10 +152,9 @@ function problemsOfNode({ state, output }: Machine, nowMs: number): Found[] {
   if (state === 'not-allowed')
     return [['not-allowed', 'does not run on this host', `If it may, run there: ${ALLOW_COMMAND}`]]
   if (state === 'down') return [['down', 'cannot start', FIX]]
-  const differedAt = output.errors.findLast(({ part }) => part === 'comparison')?.time ?? 0
   if (state === 'differs')
     return [['differs', "has a state that differs, and waits for the leader's", FIX]]
-  if (nowMs - differedAt > DIFFERED_MS) return []
+  if (nowMs - output.differedAt > DIFFERED_MS) return []
   return [['differs', 'had a state that differed from the stored one, and was rebuilt', FIX]]
 }
 
@@ -167,7 +165,7 @@ function problemsOfState({ upkeep, output }: Machine, { deployment, head }: Curr
       'See the errors in "raft-nginx machine show". If snapshot fails, correct it, and run "raft-nginx machine deploy FILE --replay"'
     found.push(['snapshot', 'cannot store its state', remedy])
   }
-  if (output.errors.some(({ part }) => part === LOSSY_SNAPSHOT))
+  if (output.hasLossySnapshot)
     found.push(['loss', 'has a snapshot that loses a part of its state', FIX])
   const { stateBytes } = head.mark
   const { stateBytesMax } = deployment

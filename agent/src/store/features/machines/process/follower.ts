@@ -4,7 +4,7 @@
  *     no replica ─► restored ─► follows the head ─► differs ─► restored again ─► differs again: waits for another snapshot
  */
 import { decodeBatch } from '../formats.ts'
-import type { StoredBatch } from '../protocol.ts'
+import { COMPARISON, type StoredBatch } from '../protocol.ts'
 import type { AgentLink } from './agent-link.ts'
 import { realNow } from './determinism.ts'
 import type { Instantiate } from './instance.ts'
@@ -73,7 +73,7 @@ export class Follower {
     if (difference !== 'gone') {
       const { origin, times } = this.#differed
       this.#differed = { origin: replica.origin, times: origin === replica.origin ? times + 1 : 1 }
-      output.addError('comparison', difference)
+      output.addError(COMPARISON, difference)
     }
     this.drop()
   }
@@ -87,7 +87,7 @@ export class Follower {
   /** Checks that nothing has changed the state since the last mark. */
   async recheck(replica: Replica): Promise<void> {
     if (replica.stateHash === null || (await this.#hashOf(replica)) === replica.stateHash) return
-    output.addError('comparison', CHANGED_STATE)
+    output.addError(COMPARISON, CHANGED_STATE)
     this.drop()
   }
 

@@ -23,6 +23,7 @@ process.on('unhandledRejection', error => output.addError('an unhandled promise'
 let instantiate: Instantiate
 let server: Server
 let kept: KeptSnapshot | null = null
+let tried: Trial['untouched'] = null
 
 const host: MachineHost = {
   propose: async (request, command, requested) => callOf(request).propose(command, requested),
@@ -55,10 +56,15 @@ const agent: AgentLink = new AgentLink({
   load: packed => agent.atLength('load', () => load(packed)),
   async tryState(options) {
     const trial = new Trial(agent, instantiate)
-    return { taken: keep(await trial.run(options)), loss: trial.loss }
+    const taken = keep(await trial.run(options))
+    tried = trial.untouched
+    return { taken, loss: trial.loss }
   },
-  follow() {
+  follow(snapshot) {
     server = new Server(agent, instantiate)
+    if (tried?.hash === snapshot.hash) server.runner.follower.replica = tried.replica.at(snapshot)
+    else tried?.replica.instance.dispose()
+    tried = null
   },
   wake: () => server?.runner.wake(),
   serve(requests) {

@@ -75,9 +75,15 @@ export class Replica {
       if (result instanceof Promise) throw new TypeError('restore must not be async')
     })
     this.#progress = progress
+    this.at(snapshot)
+  }
+
+  /** Notes that its state is that of this snapshot. */
+  at(snapshot: Snapshot): this {
     this.sequence = snapshot.sequence
     this.stateHash = snapshot.stateHash
     this.origin = snapshot.id
+    return this
   }
 
   /** @throws PartFailed */

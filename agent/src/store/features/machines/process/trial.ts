@@ -29,6 +29,8 @@ interface Sample {
 export class Trial {
   /** Why the snapshots so far seem to lose a part of the state. It may be one that `restore` computes again. */
   loss: string | null = null
+  /** The replica of a run without samples, with the hash of its snapshot. */
+  untouched: { readonly replica: Replica; readonly hash: string } | null = null
   readonly #agent: AgentLink
   readonly #instantiate: Instantiate
 
@@ -38,19 +40,19 @@ export class Trial {
   }
 
   /** @returns the state, as the new code stores it */
-  run(options: TrialOptions): Promise<KeptSnapshot> {
-    return this.#withFresh(async replica => {
-      if (options.hasState) await this.#restore(replica, options)
-      const kept = await this.keep(replica)
-      if (!options.isThorough) return kept
-      const samples = replica.instance.samples.map((bytes, at) => ({
-        name: `samples[${at}]`,
-        bytes,
-      }))
-      await this.#tryFromStart(samples)
-      await this.#compare(replica, kept, samples)
+  async run(options: TrialOptions): Promise<KeptSnapshot> {
+    const replica = new Replica(await this.#agent.atLength('load', this.#instantiate))
+    if (options.hasState) await this.#restore(replica, options)
+    const kept = await this.keep(replica)
+    if (!options.isThorough) {
+      this.untouched = { replica, hash: kept.taken.hash }
       return kept
-    })
+    }
+    const samples = replica.instance.samples.map((bytes, at) => ({ name: `samples[${at}]`, bytes }))
+    await this.#tryFromStart(samples)
+    await this.#compare(replica, kept, samples)
+    replica.instance.dispose()
+    return kept
   }
 
   /** For the version that hands its state over, which may have no samples. Commands that fail without their state prove nothing. */
