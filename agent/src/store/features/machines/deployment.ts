@@ -36,6 +36,8 @@ const POLL_MS = 50
 /** A state that a deployment makes so much smaller has probably not been understood. */
 const SHRUNK = { BYTES_MIN: 1024, SHARE: 0.1 }
 
+type Planned = Omit<Deployment, 'deployedAt'>
+
 /** Nothing was changed. The message is for the operator. */
 export class DeploymentRefused extends Error {
   override readonly name = 'DeploymentRefused'
@@ -138,7 +140,7 @@ export class DeploymentRun {
     )
   }
 
-  #describe({ name, isPlain }: Loaded, before: Current | null): Deployment {
+  #describe({ name, isPlain }: Loaded, before: Current | null): Planned {
     if ((BUILT_IN_MACHINES as readonly string[]).includes(name))
       throw new DeploymentRefused(`${name} is the name of a built-in state machine`)
     if (before === null && this.#context.all().length >= MACHINES_MAX)
@@ -152,7 +154,6 @@ export class DeploymentRun {
       version: (before?.deployment.version ?? 0) + 1,
       file,
       hash: hash('sha256', this.#packed),
-      deployedAt: this.#context.agent.clock.wallMs(),
       stateBytesMax: maxStateMib === undefined ? earlierMax : maxStateMib * MIB,
       isPlain,
     }
@@ -161,7 +162,7 @@ export class DeploymentRun {
   /** Gives the present state to the new code, and returns that code's snapshot of it. */
   async #tryState(
     machine: Machine,
-    { stateBytesMax }: Deployment,
+    { stateBytesMax }: Planned,
     { isThorough }: { readonly isThorough: boolean },
   ): Promise<Taken> {
     const { replay = false, force = false } = this.#request
@@ -224,7 +225,7 @@ export class DeploymentRun {
       claim.check,
       records.head.set('', head, { ifIndex: before?.headIndex ?? 0 }),
       records.snapshot.set('', snapshot),
-      DEPLOYMENTS.set(records.name, deployment),
+      DEPLOYMENTS.set(records.name, { ...deployment, deployedAt: clock.wallMs() }),
       ...writeRows(records.code(deployment.id), this.#packed),
     ])
     if (number === null) throw new Overtaken()
@@ -234,13 +235,13 @@ export class DeploymentRun {
 interface Takeover {
   readonly machine: Machine
   readonly claim: Claim
-  readonly deployment: Deployment
+  readonly deployment: Planned
   readonly origin: Origin
 }
 
 /** For the history. */
-export function changedObject(name: string, before: Deployment | null, after: Deployment | null) {
-  const shown = (deployment: Deployment | null) =>
+export function changedObject(name: string, before: Planned | null, after: Planned | null) {
+  const shown = (deployment: Planned | null) =>
     deployment && {
       version: deployment.version,
       file: deployment.file,
@@ -250,7 +251,7 @@ export function changedObject(name: string, before: Deployment | null, after: De
   return { kind: 'machine', id: name, before: shown(before), after: shown(after) }
 }
 
-function isSame(old: Deployment, next: Deployment): boolean {
+function isSame(old: Deployment, next: Planned): boolean {
   return old.hash === next.hash && old.stateBytesMax === next.stateBytesMax
 }
 
