@@ -200,9 +200,14 @@ function replyOf(api: Api, { method }: IncomingRequest, answer: Answer): Reply {
   }
   if (!('cache-control' in headers)) headers['Cache-Control'] = 'no-store'
   if (isSized) headers['Content-Length'] = String(body.length)
-  const reply = { status, headers, body: body ? Buffer.from(body, 'latin1') : '' }
+  const reply = { status, headers, body: bytesOrText(body ?? '') }
   if (stream !== null) streams.set(reply, stream)
   return reply
+}
+
+/** Text leaves together with the head, in one cheap write. @param body one character for each byte */
+function bytesOrText(body: string): string | Buffer {
+  return /[\x80-\xff]/.test(body) ? Buffer.from(body, 'latin1') : body
 }
 
 /** Those of `raftHeaders`. */

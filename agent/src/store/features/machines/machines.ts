@@ -31,7 +31,7 @@ type KeyStore = Extract<ConfiguredMachine, { kind: 'keys' }>
 
 const TICK_MS = 500
 /** A process that no request waits for learns of batches this much later, and so gets several at once. */
-const FOLLOW_MS = 20
+const FOLLOW_MS = 100
 
 export class Machines {
   readonly #agent: MachineAgent
