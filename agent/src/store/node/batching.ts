@@ -1,11 +1,12 @@
 import type { Cancel, Clock } from '../../shared/os/clock.ts'
 import type { State } from '../raft/state.ts'
 
-type BatchKind = 'writes' | 'reads'
-export type Batches = Readonly<Record<BatchKind, Batching>>
+/** `commands`: those of a deployed state machine, which has one batch under way, and several messages for each. */
+type BatchKind = 'writes' | 'reads' | 'commands'
+export type Batches = Readonly<Record<'writes' | 'reads', Batching>>
 
 /** New writes wait while this many are uncommitted. Reads need no limit: the Raft core runs one read round at a time. */
-const BUSY = { writes: 4, reads: Number.POSITIVE_INFINITY }
+const BUSY = { writes: 4, reads: Number.POSITIVE_INFINITY, commands: 4 }
 /** A batch of this size shares its costs well enough. */
 const FULL_REQUESTS = 128
 /** Between distant members a round takes longer, and several are under way. */
@@ -13,7 +14,7 @@ const WAIT_MS_MAX = 5
 /** With so many requests under way at once, further clients are about to send theirs. */
 const CROWD_REQUESTS = 16
 /** A batch then waits for this share of them. The other clients keep nginx busy while it is under way. */
-const CROWD_SHARE = { writes: 0.6, reads: 0.35 }
+const CROWD_SHARE = { writes: 0.6, reads: 0.35, commands: 0.9 }
 /** Share of the peak that is left after each batch. */
 const PEAK_KEPT = 0.99
 
@@ -47,9 +48,13 @@ export class Batching {
     this.#onDue = onDue
   }
 
+  noteConcurrent(requests: number): void {
+    this.#peak = Math.max(this.#peak, requests)
+  }
+
   /** Whether the requests that have arrived wait for more. */
   holds(arrived: number, underWay: number): boolean {
-    this.#peak = Math.max(this.#peak, arrived + underWay)
+    this.noteConcurrent(arrived + underWay)
     const expectsMore =
       this.#peak >= CROWD_REQUESTS && arrived < this.#peak * CROWD_SHARE[this.#kind]
     const isBusy = underWay >= BUSY[this.#kind] || expectsMore

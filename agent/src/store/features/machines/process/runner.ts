@@ -5,8 +5,10 @@
  */
 import { randomBytes } from 'node:crypto'
 import { setImmediate as nextTurn } from 'node:timers/promises'
+import { SystemClock } from '../../../../shared/os/clock.ts'
 import { queryMemoryMachine } from '../../../machine/plugin/queries.ts'
 import type { QueryFailed, Result } from '../../../machine/state-machine.ts'
+import { Batching } from '../../../node/batching.ts'
 import { NotServing } from '../../../node/node-api.ts'
 import { type Command, encodeBatch } from '../formats.ts'
 import { type Appended, LOSSY_SNAPSHOT, type NewBatch } from '../protocol.ts'
@@ -63,6 +65,9 @@ export class Runner {
   #queries: Query[] = []
   #proposals: Proposal[] = []
   readonly #tasks: Task[] = []
+  readonly #batching = new Batching(new SystemClock(), () => this.wake(), 'commands')
+  /** The proposals wait for those of other clients, to share a batch. */
+  #isHeld = false
   #isWorking = false
   #isReported = false
   /** The last batch that anybody has seen. A replica that is built again shows nothing older. */
@@ -133,7 +138,8 @@ export class Runner {
 
   /** What may have come between the end of a step and the end of the work. */
   get #hasWork(): boolean {
-    return this.#starts.length + this.#queries.length > 0 || this.#hasTasksOrCommands
+    const isWaiting = this.#starts.length + this.#queries.length + this.#tasks.length > 0
+    return isWaiting || (!this.#isHeld && this.#hasTasksOrCommands)
   }
 
   get #hasTasksOrCommands(): boolean {
@@ -232,7 +238,8 @@ export class Runner {
   }
 
   async #runCommands(replica: Replica): Promise<boolean> {
-    const taken = this.#takeProposals()
+    this.#isHeld = this.#batching.holds(this.#proposals.length, 0)
+    const taken = this.#isHeld ? [] : this.#takeProposals()
     if (taken.length === 0) return false
     if (!this.#agent.view.mayRun) {
       for (const { settle } of taken) settle('refused')
@@ -258,6 +265,8 @@ export class Runner {
     const requests = commands.map(({ request }) => request)
     const index = await this.#append(replica, { bytes, ms, requests })
     if (typeof index !== 'number') this.#drop()
+    // Their clients count as under way, since they are about to send their next commands.
+    this.#batching.noteConcurrent(this.#proposals.length + commands.length)
     commands.forEach(({ settle }, at) => {
       settle(typeof index === 'number' ? { value: results[at] as Result, index } : index)
     })
