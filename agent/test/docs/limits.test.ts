@@ -521,6 +521,7 @@ const MACHINES: Readonly<Record<string, string>> = {
     inMachines('HEAP_PER_STATE'),
   ),
   'a command of a module': bytes(inMachines('COMMAND_BYTES_MAX')),
+  'a result of the short form': bytes(inMachines('PLAIN_BYTES_MAX')),
   'its results that are kept for `Idempotency-Key`': bytes(inMachines('RESULTS_BYTES_MAX')),
   'its concurrent requests on one node': count(inMachines('REQUESTS_MAX')),
   'its streamed responses on one node': count(inMachines('STREAMS_MAX')),

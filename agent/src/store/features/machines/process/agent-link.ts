@@ -17,7 +17,8 @@ export class AgentLink {
     readBatches: after => this.call('readBatches', after),
   }
   #state: Report['state'] = 'starting'
-  #part: string | null = null
+  /** The calls of `atLength` that are under way. */
+  readonly #works = new Set<{ readonly part: string }>()
 
   constructor(offers: ProcessEnd) {
     const channel = connectToAgent<AgentEnd, ProcessEnd>({
@@ -39,14 +40,14 @@ export class AgentLink {
 
   /** Runs what has no time limit of its own. The agent waits longer for it, and blames no request if it ends the process. */
   async atLength<Result>(part: string, act: () => Result | Promise<Result>): Promise<Result> {
-    const outer = this.#part
-    this.#part = part
+    const work = { part }
+    this.#works.add(work)
     await this.call('working', part)
     try {
       return await act()
     } finally {
-      this.#part = outer
-      this.tell('working', outer)
+      this.#works.delete(work)
+      this.tell('working', [...this.#works].at(-1)?.part ?? null)
     }
   }
 

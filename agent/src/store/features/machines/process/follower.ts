@@ -8,7 +8,7 @@ import { COMPARISON, type StoredBatch } from '../protocol.ts'
 import type { AgentLink } from './agent-link.ts'
 import { realNow } from './determinism.ts'
 import type { Instantiate } from './instance.ts'
-import { output } from './output.ts'
+import { mutedUntil, output } from './output.ts'
 import { fetchSnapshot, PartFailed, Replica } from './replica.ts'
 
 /** Batches that have taken longer on the leader could keep a slow host silent for too long. */
@@ -114,11 +114,7 @@ export class Follower {
     const stored = await fetchSnapshot(this.#agent.source)
     if (stored === null) return null
     return this.#agent.atLength('restore', async () => {
-      output.isMuted = true
-      const instance = await this.#instantiate().finally(() => {
-        output.isMuted = false
-      })
-      const replica = new Replica(instance)
+      const replica = new Replica(await mutedUntil(this.#instantiate))
       replica.restore(stored.snapshot, stored.encoded)
       return replica
     })

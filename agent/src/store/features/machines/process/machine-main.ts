@@ -79,13 +79,16 @@ const agent: AgentLink = new AgentLink({
       const state = await runner.mark(replica)
       return state && keep(await agent.atLength('snapshot', () => replica.keep(state)))
     }),
-  keep: isThorough =>
-    server.runner.task(async replica => {
-      const trial = new Trial(agent, instantiate)
-      const taken = keep(await trial.keep(replica))
-      if (isThorough) await trial.tryRecent(replica.recent)
-      return { taken, loss: trial.loss }
-    }),
+  async keep(isThorough) {
+    const trial = new Trial(agent, instantiate)
+    const { taken, recent } = await server.runner.task(async replica => ({
+      taken: keep(await trial.keep(replica)),
+      recent: [...replica.recent],
+    }))
+    // Outside the task, so that requests go on between its steps.
+    if (isThorough) await trial.tryRecent(recent)
+    return { taken, loss: trial.loss }
+  },
   part(part) {
     const snapshot = kept
     assert(snapshot !== null, 'the agent asks for the parts of a snapshot once')

@@ -17,8 +17,8 @@ const CHARS_MAX = 500
 const ITEMS_MAX = 50
 
 export class Output {
-  /** While the code runs something that it has run before. */
-  isMuted = false
+  /** Above 0 while the code runs something that it has run before. */
+  repetitions = 0
   /** The bundle's source map, as JSON. */
   mapText = ''
   #map: SourceMap | null = null
@@ -42,7 +42,7 @@ export class Output {
     for (const [name, print] of Object.entries(own)) {
       if (typeof print !== 'function') continue
       Reflect.set(console, name, (...args: unknown[]) => {
-        if (this.isMuted) return
+        if (this.repetitions > 0) return
         // Hono reports the error of a route in this way.
         if (name === 'error' && args.length === 1 && args[0] instanceof Error)
           this.addError('route', args[0])
@@ -98,11 +98,16 @@ export const output: Output = new Output()
 
 /** Runs code whose `console` lines are repetitions. */
 export function muted<Result>(act: () => Result): Result {
-  const before = output.isMuted
-  output.isMuted = true
+  output.repetitions++
   try {
     return act()
   } finally {
-    output.isMuted = before
+    output.repetitions--
   }
+}
+
+/** Like `muted`, until the promise has settled. */
+export function mutedUntil<Result>(act: () => Promise<Result>): Promise<Result> {
+  output.repetitions++
+  return act().finally(() => output.repetitions--)
 }

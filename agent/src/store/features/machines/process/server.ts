@@ -20,6 +20,9 @@ const RECHECK = { MS_MIN: 5_000, MS_MAX: 30_000, SHARE: 50 }
 /** A state whose hash takes less is compared even if no request has come: a timer may have changed it. */
 const CHEAP_MS = 20
 
+/** The agent gets such a response in one message. */
+const PLAIN_BYTES_MAX = 16 * 1024 * 1024
+
 export class Server implements CallContext {
   readonly agent: AgentLink
   readonly runner: Runner
@@ -119,6 +122,8 @@ async function servePlain(routes: PlainRoutes, call: Call): Promise<void> {
       propose: (command, requested) => call.propose(command, requested),
       query: query => call.query(query),
     })
+    if (response.body.length > PLAIN_BYTES_MAX)
+      throw new RangeError(`the result exceeds the limit of ${PLAIN_BYTES_MAX / 2 ** 20} MiB`)
     call.respond(response.status, inLowerCase(response.headers), response.body)
   } catch (error) {
     const response = call.errorOf(error).getResponse()

@@ -6,7 +6,7 @@ import type { TrialOptions } from '../protocol.ts'
 import type { AgentLink } from './agent-link.ts'
 import { atMoment, realTime } from './determinism.ts'
 import type { Instantiate } from './instance.ts'
-import { output } from './output.ts'
+import { muted, mutedUntil, output } from './output.ts'
 import { fetchSnapshot, hashOfResults, type KeptSnapshot, Replica } from './replica.ts'
 import { runSlice } from './time-limit.ts'
 
@@ -57,13 +57,11 @@ export class Trial {
 
   /** For the version that hands its state over, which may have no samples. Commands that fail without their state prove nothing. */
   async tryRecent(commands: readonly Uint8Array[]): Promise<void> {
-    output.isMuted = true
     await this.#tryFromStart(commands.map(bytes => ({ name: 'a recent command', bytes }))).catch(
       error => {
         if (error instanceof StateLost) this.loss ??= error.message
       },
     )
-    output.isMuted = false
   }
 
   keep(replica: Replica): Promise<KeptSnapshot> {
@@ -75,7 +73,7 @@ export class Trial {
   }
 
   async #withFresh<Result>(act: (replica: Replica) => Promise<Result>): Promise<Result> {
-    const instance = await this.#agent.atLength('load', this.#instantiate)
+    const instance = await this.#agent.atLength('load', () => mutedUntil(this.#instantiate))
     return act(new Replica(instance)).finally(instance.dispose)
   }
 
@@ -138,7 +136,9 @@ export class Trial {
       const message = `apply fails for ${name}${when}: ${output.textOf(failure.thrown)}`
       throw when === '' ? new Error(message) : new StateLost(message)
     }
-    return this.#agent.atLength('apply', () => atMoment(moment, () => samples.flatMap(run)))
+    return this.#agent.atLength('apply', () =>
+      muted(() => atMoment(moment, () => samples.flatMap(run))),
+    )
   }
 }
 
