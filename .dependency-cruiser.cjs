@@ -18,7 +18,7 @@ const ports = [
   'store/log/snapshot-store\\.ts$',
   'store/peers/transport\\.ts$',
   'store/peers/member-keys\\.ts$',
-  'store/machine/state-machine\\.ts$',
+  'store/machine/(?:state-machine|user-module)\\.ts$',
 ]
 
 /** Commands, queries and their results; never what carries them out. */

@@ -9,8 +9,10 @@ import type { KvAnswer, KvQuery } from './kv/query.ts'
 import type { PlugInAnswer, PlugInPlace, Routes } from './plugin/api.ts'
 import { MemoryMachineAdapter } from './plugin/memory-machine-adapter.ts'
 import { asStateMachine, createPlugIn, importModule } from './plugin/module.ts'
-import { type UserModule, withDigest } from './plugin/user-module.ts'
+import { withDigest } from './plugin/module-digest.ts'
+import { userModuleOf } from './plugin/module-record.ts'
 import type { StateMachine } from './state-machine.ts'
+import type { UserModule } from './user-module.ts'
 
 /** The state machine of this node. */
 export type ConfiguredMachine =
@@ -94,7 +96,7 @@ async function createFromModule(path: string, place: PlugInPlace): Promise<Confi
     kind: 'plug-in',
     name,
     machine,
-    module: { digest, recordFile, memory },
+    module: userModuleOf({ digest, memory }, recordFile),
     routes: routes === undefined ? null : host => routes.call(plugIn, host),
   }
 }

@@ -12,13 +12,11 @@
  */
 import { createHash } from 'node:crypto'
 import { featureLevelOf } from '../../shared/lib/releases.ts'
-import { createErrorLog } from '../../shared/os/error-log.ts'
-import type { UserModule } from '../machine/plugin/user-module.ts'
 import type { CommittedEntry } from '../machine/state-machine.ts'
+import type { ModuleRecordStore, UserModule } from '../machine/user-module.ts'
 import { votersOf } from '../raft/configuration.ts'
 import type { LogIndex, NodeId } from '../raft/types.ts'
 import { everyVoter } from './divergence.ts'
-import { ModuleRecordFile } from './module-record.ts'
 import { type Computed, judgeChangedModule, type ModuleState } from './module-states.ts'
 import type { ModuleStatus } from './node-api.ts'
 import type { CoreHandle, NodeOptions } from './node-options.ts'
@@ -54,7 +52,7 @@ export class ModuleGuard {
   readonly #core: CoreHandle
   /** whether the node has applied all that was committed when it found the leader */
   readonly #isCurrent: () => boolean
-  readonly #record: ModuleRecordFile
+  readonly #record: ModuleRecordStore
   readonly #waiting = new Set<() => void>()
   #isTrusted = false
   /** the record names other code */
@@ -84,8 +82,8 @@ export class ModuleGuard {
     this.#options = options
     this.#core = core
     this.#isCurrent = isCurrent
-    this.#record = new ModuleRecordFile(module.recordFile, options.logger)
-    const logError = createErrorLog(options.logger)
+    this.#record = module.openRecord(options.logger)
+    const logError = module.openErrorLog(options.logger)
     module.memory?.supervise({
       // So the earlier code can be put back.
       mayStore: () => this.#isTrusted,

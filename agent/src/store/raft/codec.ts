@@ -17,6 +17,8 @@ import {
   asLogIndex,
   asNodeId,
   asTerm,
+  CONFIGURATION_VERSION,
+  CONFIGURATION_VERSION_WITH_FEATURES,
   type Entry,
   type NodeId,
   type SnapshotHeader,
@@ -74,10 +76,6 @@ export function decodeSnapshotHeader(reader: ByteReader): SnapshotHeader {
   return { position, configuration: reader.bytes(), id, bytes, sha256 }
 }
 
-/** Without a feature level: what release 1.0.0 writes and reads. */
-const CONFIGURATION_VERSION = 1
-/** The feature level follows the version. */
-const CONFIGURATION_VERSION_WITH_FEATURES = 2
 /** The position in this list is the stored byte: only append to it. */
 const ROLES = ['voter', 'learner', 'edge', 'leaving'] as const satisfies readonly MemberRole[]
 

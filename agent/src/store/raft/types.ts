@@ -1,5 +1,6 @@
 /** Basic types of the consensus core, used by all folders above it. */
 
+import { ByteReader } from '../../shared/lib/bytes.ts'
 import { NODE_ID } from '../../shared/lib/node-id.ts'
 
 declare const brand: unique symbol
@@ -97,3 +98,14 @@ export interface TermStart {
 
 /** Chosen by the node to match a response to its request. Unique until the process ends. */
 export type RequestId = number
+
+/** The first byte of an encoded configuration without a feature level: what release 1.0.0 writes and reads. */
+export const CONFIGURATION_VERSION = 1
+/** The feature level follows the version. */
+export const CONFIGURATION_VERSION_WITH_FEATURES = 2
+
+/** For a state machine, to which the rest of an encoded configuration is opaque. */
+export function featureLevelIn(configuration: Uint8Array): number {
+  const hasLevel = configuration[0] === CONFIGURATION_VERSION_WITH_FEATURES
+  return hasLevel ? new ByteReader(configuration, 1).u32() : 0
+}

@@ -9,6 +9,7 @@ import { SegmentLogStore } from '../../../src/store/log/segment-log-store.ts'
 import { SnapshotStore } from '../../../src/store/log/snapshot-store.ts'
 import type { MemoryMachine, PlugInAnswer } from '../../../src/store/machine/plugin/api.ts'
 import { MemoryMachineAdapter } from '../../../src/store/machine/plugin/memory-machine-adapter.ts'
+import { userModuleOf } from '../../../src/store/machine/plugin/module-record.ts'
 import { RaftNode } from '../../../src/store/node/node.ts'
 import { asNodeId } from '../../../src/store/raft/types.ts'
 import { MemoryNetwork } from '../peers/memory-transport.ts'
@@ -96,7 +97,7 @@ class Cluster {
         at < this.#size ? Array.from({ length: this.#size }, (_, each) => contactOf(each)) : null,
       log: new SegmentLogStore({ directory: join(directory, 'log') }),
       machine,
-      module: { digest: version, recordFile: join(directory, 'names.module'), memory: machine },
+      module: userModuleOf({ digest: version, memory: machine }, join(directory, 'names.module')),
       snapshots: {
         ...UNCOMPACTED,
         store: new SnapshotStore({ directory: join(directory, 'snapshots'), retain: 2 }),

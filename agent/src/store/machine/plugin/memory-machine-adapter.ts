@@ -7,8 +7,7 @@ import { textOf } from '../../../shared/os/error-log.ts'
 import { type FileLock, lockExclusively } from '../../../shared/os/file-lock.ts'
 import { readIfExists, replaceDurably, writeSynced } from '../../../shared/os/files.ts'
 import { runAsUser } from '../../../shared/os/user-code.ts'
-import { decodeConfiguration } from '../../raft/codec.ts'
-import { type Identity, type LogPosition, ZERO_POSITION } from '../../raft/types.ts'
+import { featureLevelIn, type Identity, type LogPosition, ZERO_POSITION } from '../../raft/types.ts'
 import { MemoryIdempotencyStore } from '../idempotency.ts'
 import { StateHash } from '../state-hash.ts'
 import {
@@ -25,12 +24,12 @@ import {
   type SnapshotView,
   type StateMachine,
 } from '../state-machine.ts'
+import type { MemoryState, Supervisor } from '../user-module.ts'
 import type { MemoryMachine, PlugInAnswer, PlugInPlace } from './api.ts'
 import { applyOrReject } from './commands.ts'
 import { decodeImage, encodeImage, type MachineImage } from './image.ts'
 import { comparedState } from './plain-routes.ts'
 import { bytesOf, queryMemoryMachine } from './queries.ts'
-import type { MemoryState, Supervisor } from './user-module.ts'
 
 const DONE: Result = { kind: 'done', value: null }
 const FAILED: Result = { kind: 'rejected', code: COMMAND_FAILED }
@@ -247,7 +246,7 @@ export class MemoryMachineAdapter implements StateMachine<Uint8Array, PlugInAnsw
           runAsUser(() => this.#author.apply(command, context)),
         )
       } catch (error) {
-        if (decodeConfiguration(state.configuration).featureLevel < FAILURES_LEVEL) throw error
+        if (featureLevelIn(state.configuration) < FAILURES_LEVEL) throw error
         this.#supervisor?.onError('apply', error)
         return FAILED
       }

@@ -1,22 +1,20 @@
 /** The file `<name>.module`, which says which code has computed the state of a user's module. A repair sets it aside with the state. */
-import type { Logger } from '../../shared/lib/logger.ts'
-import { readIfExists, replaceDurably } from '../../shared/os/files.ts'
+import type { Logger } from '../../../shared/lib/logger.ts'
+import { createErrorLog } from '../../../shared/os/error-log.ts'
+import { readIfExists, replaceDurably } from '../../../shared/os/files.ts'
+import type { ModuleRecord, ModuleRecordStore, UserModule } from '../user-module.ts'
 
-export interface ModuleRecord {
-  /** `UserModule.digest`. Empty while a changed module awaits its comparison. */
-  readonly digest: string
-  /** See `ModuleState`. */
-  readonly hasNewFormat: boolean
-  /** This code has run here under a release that did not compare states. */
-  readonly isInherited: boolean
-  /** This code does not always write one state as the same bytes. */
-  readonly isUnstable: boolean
-  /** The agent has stored all applied entries at its stop. */
-  readonly isClosed: boolean
+/** @param recordFile null in memory */
+export function userModuleOf(
+  known: Pick<UserModule, 'digest' | 'memory'>,
+  recordFile: string | null,
+): UserModule {
+  const openRecord = (logger: Logger) => new ModuleRecordFile(recordFile, logger)
+  return { ...known, openRecord, openErrorLog: createErrorLog }
 }
 
 /** A lost or outdated record costs a comparison, so no error of this file stops the node. */
-export class ModuleRecordFile {
+class ModuleRecordFile implements ModuleRecordStore {
   readonly #file: string | null
   readonly #logger: Logger
   #written: Promise<void> = Promise.resolve()
@@ -44,7 +42,6 @@ export class ModuleRecordFile {
     }
   }
 
-  /** Writes in the order of the calls. */
   write(record: ModuleRecord): Promise<void> {
     const file = this.#file
     if (file === null) return this.#written

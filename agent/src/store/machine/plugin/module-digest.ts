@@ -1,42 +1,9 @@
-/** What the node knows about the module that the setting `machine` names. See `node/module-guard.ts`. */
+/** Tells whether a module, or a file that it imports, has changed. */
 import { createHash } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { createRequire } from 'node:module'
 import { isAbsolute } from 'node:path'
 import { fileURLToPath } from 'node:url'
-
-export interface UserModule {
-  /** Changes with the module's file, and with each file that it imports while it loads. */
-  readonly digest: string
-  /** Where the node notes which code has computed its state. Null in memory. */
-  readonly recordFile: string | null
-  /** Null for a state machine with files of its own. */
-  readonly memory: MemoryState | null
-}
-
-/** The state of a MemoryMachine. */
-export interface MemoryState {
-  /** Call it before `open`. From then on, a failed `restore` sets `restoreError`, and is not thrown. */
-  supervise(supervisor: Supervisor): void
-  /** SHA-256 of a snapshot. Null if `snapshot` fails. */
-  hash(): Promise<Uint8Array | null>
-  /** How long the last call of `snapshot` has blocked the agent. */
-  readonly snapshotMs: number
-  /** Why the last call of `snapshot` has failed; null if it has not. */
-  readonly snapshotError: string | null
-  /** Why `restore` has failed. The state is unusable then, and only the position advances. */
-  readonly restoreError: string | null
-  /** Whether the file holds all applied entries. */
-  readonly isStored: boolean
-}
-
-export interface Supervisor {
-  /** While it is false, the file keeps its state. */
-  mayStore(): boolean
-  /** @param isUnchanged `snapshot` returns the bytes that `restore` got */
-  onRestored(isUnchanged: boolean): void
-  onError(method: 'apply' | 'snapshot' | 'restore', error: unknown): void
-}
 
 /** By path. A process loads each file once, so a second import would show no files. */
 const digests = new Map<string, string>()
