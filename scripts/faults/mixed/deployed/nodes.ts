@@ -78,11 +78,12 @@ export class ModuleNodes {
   async #ask(node: NodePlace): Promise<MachineOnNode | undefined> {
     const report = (await agentJson<NodeMachines>(node, REPORT_PATH))?.machines[0]
     if (report === undefined) return undefined
-    this.#hasSeenErrors ||= report.errors.length > 0
-    const error = report.errors.find(({ part }) => part === 'comparison')
-    if ((error !== undefined || report.state === 'differs') && !this.#differing.has(node.id)) {
+    // The errors themselves are only for operators of that host.
+    this.#hasSeenErrors ||= report.errorCount > 0
+    const problem = report.problems.find(({ name }) => name.startsWith('differs/'))
+    if (problem !== undefined && !this.#differing.has(node.id)) {
       this.#differing.add(node.id)
-      this.#context.ledger.violation(`${node.id} has reported a difference: ${error?.message}`)
+      this.#context.ledger.violation(`${node.id} has reported a difference: ${problem.risk}`)
     }
     return report
   }

@@ -26,7 +26,7 @@ const STREAMS_MAX = 1024
 /** For a process that can serve. nginx waits 15 s for the response to a read, and 20 s for that to a write. */
 const WAIT_MS = { read: 13_000, write: 18_000 }
 /** A suspect that takes longer holds up the others only while the process is busy. */
-const ALONE_MS = 100
+const ALONE_MS = 1_000
 
 type Response = Extract<PassedResponse, { kind: 'response' }>
 /** `stream` has the body if the response has none. */
