@@ -214,7 +214,8 @@ export class Requests {
     this.#alone = { pending, end }
     void pause(ALONE_MS)
       .then(() => process.call('wake'))
-      .then(end, end)
+      // A process that was killed takes a moment to end, and must get no other suspect meanwhile. `onEnd` goes on.
+      .then(end, () => {})
   }
 
   #beginStream(pending: Pending, response: Response): void {
