@@ -29,6 +29,10 @@ export class Output {
     return this.#errors.length > 0
   }
 
+  get hasNews(): boolean {
+    return this.hasErrors || this.#lines.length > 0
+  }
+
   /** Replaces the global `console`. */
   captureConsole(): void {
     const stdout = new Writable({

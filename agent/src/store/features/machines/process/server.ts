@@ -63,8 +63,8 @@ export class Server implements CallContext {
     if (response.kind !== 'response') this.#calls.delete(response.id)
     if (this.#responses.push(response) > 1) return
     process.nextTick(() => {
-      // Whoever gets a 500 finds its error in `machine show`.
-      if (output.hasErrors) this.agent.report()
+      // Whoever gets a response finds its errors and lines in `machine show`.
+      if (output.hasNews) this.agent.report()
       this.agent.tell('respond', this.#responses.splice(0))
     })
   }
