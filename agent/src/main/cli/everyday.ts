@@ -16,8 +16,7 @@ Change:
   limit, deny  limit request rates, or ban addresses
   cert         list, order and import certificates
   apply        apply sites, pools and rules from a file
-  kv           read, write and watch keys
-  machine      deploy your own replicated state machine
+  kv, machine  read, write and watch keys, or deploy your own state machine
   log, undo    list the changes, or take one back
 Inspect:
   status       show whether the sites are served, and what needs attention
