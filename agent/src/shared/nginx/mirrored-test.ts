@@ -7,7 +7,8 @@
 import { existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { mirrorDirectory, type NginxOutput, runNginxAsync } from './nginx-binary.ts'
-import { type NginxPaths, SEVERE } from './nginx-control.ts'
+import type { NginxPaths } from './nginx-control.ts'
+import { SEVERE } from './reload-errors.ts'
 
 export interface LinkPaths extends NginxPaths {
   /** name of the link, in the directory of the main file, which includes it by this name */

@@ -5,28 +5,23 @@
  * its child processes until new workers have replaced the old ones. It reads both from /proc.
  */
 
-import {
-  closeSync,
-  existsSync,
-  fstatSync,
-  openSync,
-  readFileSync,
-  readSync,
-  statSync,
-} from 'node:fs'
+import { closeSync, existsSync, openSync, readFileSync, writeFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { parsedOrNull } from '../lib/parsed-or-null.ts'
 import { type FileLock, lockFile } from '../os/file-lock.ts'
-import { runNginx } from './nginx-binary.ts'
+import { named, parseDirectives, unescaped } from './config/syntax.ts'
+import { type NginxOutput, runNginx, runNginxAsync } from './nginx-binary.ts'
 import {
   childrenOf,
   commandLineOf,
   isBusy,
   lingeringGenerations,
-  openFilesOf,
+  timesOf,
   type Worker,
   workersOf,
 } from './nginx-processes.ts'
+import { ReloadErrors } from './reload-errors.ts'
 
 export interface NginxPaths {
   readonly binary: string
@@ -54,10 +49,6 @@ const RELOAD_MS = 20_000
 const AFTER_ERROR_MS = 4_000
 /** Longer than a reload may take. A process that hangs with the lock holds up the other one only for this time. */
 const LOCK_MS = 30_000
-const LOG_BYTES_MAX = 64 * 1024
-export const SEVERE = /\[(?:emerg|alert|crit)\]/
-/** Ignored: old workers exit at any time, whether the reload succeeds or not. */
-const WORKER_EXITED = /worker process \d+ exited/
 /** nginx retries after this error. */
 const BIND_FAILED = /bind\(\)/
 
@@ -66,6 +57,8 @@ export class NginxControl {
   readonly #reloadMs: number
   /** output of `nginx -V` */
   #build: string | undefined
+  /** The master that a pid file has named last. */
+  #known: { readonly pid: number; readonly startedAt: number | undefined } | null = null
 
   /** @param reloadMs how long to wait for a reload to succeed */
   constructor(paths: NginxPaths, reloadMs = RELOAD_MS) {
@@ -73,17 +66,20 @@ export class NginxControl {
     this.#reloadMs = reloadMs
   }
 
-  /** Process id of nginx's master; null: nginx is not running. */
+  /** Process id of nginx's master; null: nginx is not running. A master stays known when the `pid` directive changes. */
   masterPid(): number | null {
-    let text: string
-    try {
-      text = readFileSync(this.#pidFile(), 'utf8')
-    } catch {
-      return null
+    const file = parsedOrNull(() => this.#pidFile())
+    const pid = file === null ? null : masterIn(file)
+    if (pid !== null) {
+      if (pid !== this.#known?.pid) this.#known = { pid, startedAt: timesOf(pid)?.startedAt }
+      return pid
     }
-    const pid = Number.parseInt(text, 10)
-    // The pid file of a killed nginx may by now name another process.
-    return pid > 1 && commandLineOf(pid).includes('nginx: master process') ? pid : null
+    const known = this.#known
+    // In a binary upgrade, the old master renames the file.
+    if (known === null || existsSync(`${file}.oldbin`)) return null
+    return isMaster(known.pid) && timesOf(known.pid)?.startedAt === known.startedAt
+      ? known.pid
+      : null
   }
 
   workers(): Worker[] {
@@ -107,16 +103,31 @@ export class NginxControl {
     const deadline = performance.now() + this.#reloadMs
     // A reload that is under way may have read older files, and its workers would pass for those of this one.
     while (isBusy(master) && performance.now() < deadline) await sleep(POLL_MS)
-    return this.masterPid() === master
-      ? this.#signalAndWatch(master, deadline)
-      : { kind: 'stopped' }
+    if (this.masterPid() !== master) return { kind: 'stopped' }
+    const result = await this.#signalAndWatch(master, deadline)
+    this.#restorePidFile()
+    return result
+  }
+
+  /**
+   * If `pid` has changed, nginx writes the new file and deletes the old one, even if the reload then fails. That leaves no file
+   * if both are the same, as `/run/nginx.pid` and `/var/run/nginx.pid` are, and nobody could reload or stop nginx.
+   */
+  #restorePidFile(): void {
+    const master = this.masterPid()
+    if (master === null) return
+    try {
+      if (masterIn(this.#pidFile()) === null) writeFileSync(this.#pidFile(), `${master}\n`)
+    } catch {
+      // The directory may be missing, for which nginx has refused the reload.
+    }
   }
 
   async #signalAndWatch(master: number, until: number): Promise<ReloadResult> {
     let deadline = until
     // A worker that has just started still has the master's title.
     const before = new Set(childrenOf(master))
-    const logs = openLogsOf(master)
+    const errors = new ReloadErrors(master, this.#errorLogs())
     process.kill(master, 'SIGHUP')
     let error: string | null = null
     let hasNewWorkers = false
@@ -126,7 +137,7 @@ export class NginxControl {
       const { started, remaining } = acceptingWorkers(master, before)
       hasNewWorkers = started > 0
       if (error === null) {
-        error = newErrorsIn(logs, master)
+        error = errors.inFiles()
         if (error !== null) deadline = performance.now() + AFTER_ERROR_MS
       }
       // After a refused reload, a new worker only replaces one that has died.
@@ -135,13 +146,16 @@ export class NginxControl {
     // An old worker that hangs, for example in a write to its disk, does not keep the new ones from serving.
     if (hasNewWorkers && error === null) return { kind: 'reloaded' }
     const message =
-      newErrorsIn(logs, master) ?? `nginx started no new workers within ${this.#reloadMs} ms`
+      errors.inFiles() ??
+      (await errors.elsewhere(() => this.#test())) ??
+      `nginx started no new workers within ${this.#reloadMs} ms, and has logged no reason in a file or in the journal: see where "error_log" in ${this.#paths.mainFile} leads`
     return { kind: 'refused', message }
   }
 
   /** Reloads nginx without waiting for the result. */
   signalReload(): void {
     const master = this.masterPid()
+    this.#restorePidFile()
     if (master !== null) process.kill(master, 'SIGHUP')
   }
 
@@ -172,20 +186,50 @@ export class NginxControl {
     return null
   }
 
+  #test(): Promise<NginxOutput> {
+    const { binary, mainFile, prefix } = this.#paths
+    const prefixArgs = prefix === null ? [] : ['-p', prefix]
+    return runNginxAsync(binary, ['-T', ...prefixArgs, '-c', mainFile], RELOAD_MS)
+  }
+
+  /** The files that the main file names for the master's errors. */
+  #errorLogs(): string[] {
+    const main = parsedOrNull(() => parseDirectives(readFileSync(this.#paths.mainFile, 'utf8')))
+    return named(main, 'error_log')
+      .map(({ args: [file = ''] }) => unescaped(file))
+      .filter(file => !/^(?:stderr$|syslog:|memory:)/.test(file))
+      .map(file => this.pathOf(file))
+  }
+
+  /** Resolves a name as nginx does for all but its configuration files: against its prefix. */
+  pathOf(name: string): string {
+    return resolve(this.#paths.prefix ?? this.#buildOption('prefix') ?? '/', name)
+  }
+
+  #buildOption(name: string): string | undefined {
+    this.#build ??= runNginx(this.#paths.binary, ['-V']).text
+    return new RegExp(`--${name}=(\\S+)`).exec(this.#build)?.[1]
+  }
+
   /** From the options, the `pid` directive, or the values with which nginx was built. */
   #pidFile(): string {
-    const { pidFile, mainFile, binary, prefix } = this.#paths
+    const { pidFile, mainFile } = this.#paths
     if (pidFile !== null) return pidFile
     const directive = /^(?:[^#\n]*;)?[ \t]*pid[ \t]+["']?([^;"'\s]+)["']?[ \t]*;/m.exec(
       readFileSync(mainFile, 'utf8'),
     )
-    const buildOption = (name: string) => {
-      this.#build ??= runNginx(binary, ['-V']).text
-      return new RegExp(`--${name}=(\\S+)`).exec(this.#build)?.[1]
-    }
-    const file = directive?.[1] ?? buildOption('pid-path') ?? 'logs/nginx.pid'
-    return resolve(prefix ?? buildOption('prefix') ?? '/', file)
+    return this.pathOf(directive?.[1] ?? this.#buildOption('pid-path') ?? 'logs/nginx.pid')
   }
+}
+
+function masterIn(pidFile: string): number | null {
+  const pid = Number.parseInt(parsedOrNull(() => readFileSync(pidFile, 'utf8')) ?? '', 10)
+  // The pid file of a killed nginx may by now name another process.
+  return pid > 1 && isMaster(pid) ? pid : null
+}
+
+function isMaster(pid: number): boolean {
+  return commandLineOf(pid).includes('nginx: master process')
 }
 
 /** Numbers of new and old workers that accept connections. For about 0.1 s both do. */
@@ -195,48 +239,7 @@ function acceptingWorkers(master: number, before: ReadonlySet<number>) {
   return { started: accepting.length - remaining, remaining }
 }
 
-/** A file that the master has open for writing, and its size before the reload. */
-interface Log {
-  readonly path: string
-  readonly sizeBefore: number
-}
-
-function openLogsOf(master: number): Log[] {
-  const paths = new Set(openFilesOf(master).values())
-  return [...paths].flatMap(path => {
-    const stats = path.startsWith('/') ? statSync(path, { throwIfNoEntry: false }) : undefined
-    return stats?.isFile() ? [{ path, sizeBefore: stats.size }] : []
-  })
-}
-
-/** Errors that the master has logged since the reload; null: none. */
-function newErrorsIn(logs: readonly Log[], master: number): string | null {
-  const lines = logs.flatMap(log => appendedTo(log).split('\n'))
-  const ofMaster = lines.filter(line => line.includes(` ${master}#`))
-  const errors = ofMaster.filter(line => SEVERE.test(line) && !WORKER_EXITED.test(line))
-  return errors.length === 0 ? null : [...new Set(errors.map(withoutTimestamp))].join('\n')
-}
-
 /** Whether nginx has given up. It retries if it only could not bind to an address. */
 function isFinal(error: string | null): boolean {
   return error !== null && !error.split('\n').every(line => BIND_FAILED.test(line))
-}
-
-function withoutTimestamp(line: string): string {
-  return line.replace(/^.*?(\[[a-z]+\]) \d+#\d+: /, '$1 ')
-}
-
-function appendedTo({ path, sizeBefore }: Log): string {
-  try {
-    const fd = openSync(path, 'r')
-    try {
-      const length = Math.min(Math.max(0, fstatSync(fd).size - sizeBefore), LOG_BYTES_MAX)
-      const bytes = Buffer.alloc(length)
-      return bytes.subarray(0, readSync(fd, bytes, 0, length, sizeBefore)).toString('utf8')
-    } finally {
-      closeSync(fd)
-    }
-  } catch {
-    return ''
-  }
 }

@@ -1,9 +1,11 @@
 /** Runs nginx in a temporary directory, where it listens on a unix socket. */
 
 import { execFileSync } from 'node:child_process'
+import { once } from 'node:events'
 import { mkdtempSync, readFileSync, realpathSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { request } from 'node:http'
+import { type AddressInfo, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -16,14 +18,17 @@ import { signalProcess } from '../../cluster/harness.ts'
 import { NGINX } from '../../nginx-program.ts'
 
 const RELOAD_MS = 3_000
+const MAIN = 'pid nginx.pid; error_log error.log;'
 
 class Nginx {
   readonly #directory: string
   readonly #child: Started
+  readonly #main: string
   readonly #workerCount: number
   readonly control: NginxControl
 
-  constructor(owner: Test, workers: number) {
+  constructor(owner: Test, workers: number, top = MAIN) {
+    this.#main = top
     const directory = realpathSync(mkdtempSync(join(tmpdir(), 'control-')))
     this.#directory = directory
     this.#workerCount = workers
@@ -46,9 +51,12 @@ class Nginx {
     return readFileSync(join(this.#directory, 'error.log'), 'utf8')
   }
 
-  configure(workers: number, answer: string, more = ''): void {
-    const text = `worker_processes ${workers}; pid nginx.pid;
-error_log error.log;
+  pathOf(name: string): string {
+    return join(this.#directory, name)
+  }
+
+  configure(workers: number, answer: string, more = '', main = this.#main): void {
+    const text = `worker_processes ${workers}; ${main}
 events {}
 http {
   access_log off;
@@ -156,4 +164,39 @@ t.test('two processes of ours never reload at the same time', async t => {
     })
   await Promise.all([reload('companion'), reload('compiler')])
   t.strictSame(steps, ['companion begins', 'companion ends', 'compiler begins', 'compiler ends'])
+})
+
+t.test('nginx keeps a pid file when the directive changes', async t => {
+  const nginx = new Nginx(t, 1)
+  await nginx.starts()
+  const master = nginx.control.masterPid()
+  for (const pidFile of ['./nginx.pid', 'other.pid', 'nginx.pid']) {
+    nginx.configure(1, pidFile, '', `pid ${pidFile}; error_log error.log;`)
+    t.strictSame(await nginx.control.reload(), { kind: 'reloaded' })
+    t.equal(await nginx.answer(), pidFile)
+    t.equal(readFileSync(nginx.pathOf(pidFile), 'utf8'), `${master}\n`)
+  }
+})
+
+t.test('a failed reload has its reason, wherever nginx logs', async t => {
+  const other = createServer().listen(0, '127.0.0.1')
+  t.teardown(() => other.close())
+  await once(other, 'listening')
+  const taken = `server { listen 127.0.0.1:${(other.address() as AddressInfo).port}; }`
+  const silent = 'pid nginx.pid; error_log /dev/null;'
+  const cases: [before: string, after: string, http: string, reason: RegExp][] = [
+    [silent, silent, 'nonsense;', /unknown directive "nonsense"/],
+    [silent, silent, taken, /cannot listen on 127.0.0.1:\d+ .*another program uses that port/],
+    [MAIN, 'pid nginx.pid; error_log new.log;', taken, /Address already in use/],
+    [MAIN, `${MAIN} working_directory /nowhere;`, '', /chdir\("\/nowhere"\) failed/],
+    [`${MAIN} # deleted`, MAIN, 'nonsense;', /unknown directive "nonsense"/],
+  ]
+  const check = async ([before, after, http, reason]: (typeof cases)[number]) => {
+    const nginx = new Nginx(t, 1, before)
+    await nginx.starts()
+    if (before.endsWith('deleted')) rmSync(nginx.pathOf('error.log'))
+    nginx.configure(1, 'two', http, after)
+    t.match(await nginx.control.reload(), { kind: 'refused', message: reason })
+  }
+  await Promise.all(cases.map(check))
 })

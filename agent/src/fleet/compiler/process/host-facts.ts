@@ -4,13 +4,10 @@ import { existsSync, readFileSync, readlinkSync, realpathSync } from 'node:fs'
 import { isIP, isIPv6 } from 'node:net'
 import { basename, dirname, join } from 'node:path'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
-import { bootId, socketsOf } from '../../../shared/nginx/nginx-processes.ts'
-import { endpointIn, listeningRows } from '../../../shared/os/socket-tables.ts'
+import { bootId } from '../../../shared/nginx/nginx-processes.ts'
 import { ROOT_FILES } from '../../../shared/os/trusted-roots.ts'
 import type { Config } from '../../../store/config/config.ts'
-import type { HostFacts, HostQuestions, Listener } from '../site-renderer.ts'
-
-const UNCONNECTED_STATE = '07'
+import type { HostFacts, HostQuestions } from '../site-renderer.ts'
 
 /** @param folder of nginx's main file */
 export function hostFacts(
@@ -32,25 +29,9 @@ export function hostFacts(
   }
 }
 
-/** @param master process id; null: nginx does not run */
-export async function listenersOfHost(master: number | null): Promise<Listener[]> {
-  const rows = [...['tcp', 'tcp6'].flatMap(listeningRows), ...['udp', 'udp6'].flatMap(boundRows)]
-  const inodes = master === null ? new Set() : await socketsOf(master)
-  const all = rows.map(row => {
-    const isOfNginx = inodes?.has(Number(row[9])) ?? true
-    const transport = row[3] === UNCONNECTED_STATE && { isUdp: true }
-    return JSON.stringify({ ...endpointIn(row[1] ?? ''), ...transport, isOfNginx })
-  })
-  return [...new Set(all)].sort().map(text => JSON.parse(text))
-}
-
 /** Equal for processes that share their ports. */
 export function networkOfHost(): string {
   return `${bootId()} ${parsedOrNull(() => readlinkSync('/proc/self/ns/net')) ?? process.pid}`
-}
-
-function boundRows(table: string): string[][] {
-  return wordsOfLines(`/proc/net/${table}`).filter(row => row[3] === UNCONNECTED_STATE)
 }
 
 function wordsOfLines(file: string): string[][] {

@@ -1,8 +1,8 @@
 /** Who listens on the host's ports. To list them, the kernel walks its whole table of connections, which takes milliseconds. */
 import { isDeepStrictEqual } from 'node:util'
+import { listenersOfHost } from '../../../shared/nginx/host-listeners.ts'
 import { childrenOf } from '../../../shared/nginx/nginx-processes.ts'
 import type { BoundAddress, Listener } from '../site-renderer.ts'
-import { listenersOfHost } from './host-facts.ts'
 
 /** An nginx that starts has its ports before it has a pid file. */
 const STRANGER_MS = 5_000

@@ -3,6 +3,7 @@
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
+import { listenersOfHost } from '../../../shared/nginx/host-listeners.ts'
 import { type LinkPaths, refusalOf, testMirrored } from '../../../shared/nginx/mirrored-test.ts'
 import {
   defaultAccessLog,
@@ -46,7 +47,7 @@ import {
   SERVED_SITES,
   type SitesPart,
 } from './generations.ts'
-import { hostFacts, listenersOfHost, networkOfHost } from './host-facts.ts'
+import { hostFacts, networkOfHost } from './host-facts.ts'
 import { Http2Keeper } from './http2-keeper.ts'
 import { hasOnlyOpened, ListenerWatch } from './listener-watch.ts'
 import { WorkerFiles } from './worker-files.ts'
