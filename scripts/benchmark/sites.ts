@@ -25,6 +25,7 @@ import {
   measureBans,
   measureDownload,
   measureHandshakes,
+  measureOrdinaryLoad,
   measureRules,
   measureSite,
   type Row,
@@ -48,6 +49,7 @@ usage: scripts/bench sites [options]
                           canary         a canary
                           php            PHP; needs php-fpm
                         or of these rows:
+                          ordinary       two backends at 1,000 requests a second; the workers alone
                           download       1 GB from a backend
                           handshake      a full TLS handshake
                           tcp            a TCP site: a connection with one page
@@ -88,7 +90,7 @@ const EXTRAS = {
 } satisfies Record<string, Extra>
 
 const EXTRA_NAMES = Object.keys(EXTRAS) as readonly (keyof typeof EXTRAS)[]
-const NAMES = [...CASE_NAMES, ...EXTRA_NAMES, 'soak'] as const
+const NAMES = ['ordinary', ...CASE_NAMES, ...EXTRA_NAMES, 'soak'] as const
 export type RowName = (typeof NAMES)[number]
 const USUAL: readonly RowName[] = NAMES.filter(name => name !== 'resumed' && name !== 'soak')
 
@@ -173,7 +175,15 @@ function planOf({ only, protocols }: Options): Planned[] {
   if (lacksPhp) console.error('PHP is left out: install php-fpm')
   const cases = CASE_NAMES.filter(name => only.includes(name) && !(name === 'php' && lacksPhp))
   const sites = protocols.flatMap(protocol => cases.map(name => ({ name, protocol })))
+  // First, so that no gateway is still busy with an earlier row.
+  const ordinary = {
+    name: 'ordinary',
+    title: TITLES.http1,
+    site: POOL,
+    measure: measureOrdinaryLoad,
+  }
   return [
+    ...(only.includes('ordinary') ? [ordinary] : []),
     ...sites.map(site => ({
       name: `${site.name}, ${site.protocol}`,
       title: TITLES[site.protocol],

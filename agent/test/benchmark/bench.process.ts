@@ -135,13 +135,22 @@ t.test('scale prints its table and leaves nothing behind', async t => {
 t.test('sites measures its rows, checks their rules, and leaves nothing behind', async t => {
   const data = mkdtempSync(join(tmpdir(), 'b-'))
   t.teardown(() => rmSync(data, { recursive: true, force: true }))
-  const rows = ['--only', 'sticky,bans', '--seconds', '0.3', '--entries', '10', '--no-rivals']
+  const rows = [
+    '--only',
+    'ordinary,sticky,bans',
+    '--seconds',
+    '0.3',
+    '--entries',
+    '10',
+    '--no-rivals',
+  ]
   const { stdout, stderr } = await bench(['sites', ...rows, '--data', data, '--base-port', '27100'])
   t.equal(
     stdout.match(/\| sticky sessions +\| +\d+\.\d\d \| +≤ 1.25 \|/g)?.length,
     2,
     stdout + stderr,
   )
+  t.match(stdout, /\| proxy, workers alone, at ordinary load +\| +\d+\.\d\d \| +≤ 1.15 \|/)
   t.match(stdout, /\| these rules while a ban [^|]+\| +\d+\.\d\d \|/)
   t.same([readdirSync(data), serversIn(data)], [[], []])
 })

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { poll } from '../../lib/until.ts'
 import { thousands } from '../figures.ts'
 import { writeRules } from '../rules/fleet.ts'
-import { CASES, hostOf, type Protocol } from './cases.ts'
+import { CASES, type CaseName, hostOf, type Protocol } from './cases.ts'
 import { type Asker, ask, checkCase, checkRules } from './checks.ts'
 import { compile, gatewayOf, helperPids } from './fleet.ts'
 import { http2Visitor } from './http2-visitor.ts'
@@ -12,7 +12,14 @@ import { CACHED_PATH } from './origin.ts'
 import { RULES_HOST, type WebServer } from './plain.ts'
 import { bannedAddress, HEADER, siteRules } from './rule-sets.ts'
 import type { Site, Stage } from './stage.ts'
-import { type Comparison, compare, compareOthers, type Side, type Visitor } from './turns.ts'
+import {
+  type Comparison,
+  compare,
+  compareAtOrdinaryLoad,
+  compareOthers,
+  type Side,
+  type Visitor,
+} from './turns.ts'
 import { downloadVisitor, handshakeVisitor, helloVisitor, pageVisitor } from './visitors.ts'
 
 /** One line of the results. */
@@ -24,9 +31,13 @@ export interface Row extends Comparison {
   readonly others?: Readonly<Record<string, number>>
 }
 
+type NamedServer = WebServer & { readonly name: string }
+
 export const CONTROL = 'control'
 /** The steps of downloads and handshakes are fewer and less alike than those of pages. */
 const LONGER = 2
+/** At ordinary load a second has only a few turns. */
+const LONGER_WITH_PAUSES = 5
 /** The last ban may still be on its way, because a rule takes up to a second to reach a site. */
 const LAST_BAN_MS = 2_000
 
@@ -55,12 +66,9 @@ function measure(
 }
 
 export async function measureSite(stage: Stage, { name, protocol }: Site): Promise<Row> {
-  const { fleet, plain, control, origin, seconds } = stage
+  const { fleet, plain, origin, seconds } = stage
   const host = hostOf(name, protocol)
-  const others = [
-    ...(control === null ? [] : [{ ...control, name: CONTROL }]),
-    ...stage.rivals.filter(({ cases }) => cases.includes(name)),
-  ]
+  const others = othersOf(stage, name)
   const gateway = { ...gatewayOf(fleet.node), name: 'raft-nginx' }
   const all = [gateway, { ...plain, name: 'plain nginx' }, ...others]
   // A visitor of a sticky site has been there before.
@@ -81,8 +89,38 @@ export async function measureSite(stage: Stage, { name, protocol }: Site): Promi
   for (const proxy of all) await checkCase(proxy.name, name, askerOf(proxy, host, protocol), origin)
   const turns = { plain: sideOf(plain), origin: origin.pids, seconds }
   const ratios = await compareOthers(others.map(sideOf), turns)
-  const byName = Object.fromEntries(others.map((each, at) => [each.name, ratios[at] ?? Number.NaN]))
-  return { label: CASES[name].label, must: CASES[name].must, ...ours, others: byName }
+  return {
+    label: CASES[name].label,
+    must: CASES[name].must,
+    ...ours,
+    others: byName(others, ratios),
+  }
+}
+
+export async function measureOrdinaryLoad(stage: Stage): Promise<Row> {
+  const { fleet, plain, origin, seconds } = stage
+  const others = othersOf(stage, 'pool')
+  const sideOf = ({ pid, ports }: WebServer): Side => ({
+    pid,
+    visitor: () => pageVisitor(ports.http1, { host: POOL_HOST }),
+  })
+  const turns = { plain: sideOf(plain), origin: origin.pids, seconds: seconds * LONGER_WITH_PAUSES }
+  const gateway = sideOf(gatewayOf(fleet.node))
+  const [ours, ...ratios] = await compareAtOrdinaryLoad(gateway, others.map(sideOf), turns)
+  const label = 'proxy, workers alone, at ordinary load'
+  return { label, must: 1.15, ...ours, others: byName(others, ratios) }
+}
+
+/** The control, and the rivals that can do this case. */
+function othersOf({ control, rivals }: Stage, name: CaseName): NamedServer[] {
+  return [
+    ...(control === null ? [] : [{ ...control, name: CONTROL }]),
+    ...rivals.filter(({ cases }) => cases.includes(name)),
+  ]
+}
+
+function byName(others: readonly NamedServer[], ratios: readonly number[]): Record<string, number> {
+  return Object.fromEntries(others.map((each, at) => [each.name, ratios[at] ?? Number.NaN]))
 }
 
 export async function measureDownload(stage: Stage): Promise<Row> {

@@ -66,6 +66,8 @@ const WARM_UP_SECONDS = { full: 3, gateway: 0.5, other: 0.3 }
 /** Under full load, so that the worker has work while the client reads. */
 export const STEPS_AT_ONCE = 3
 const IDLE_MS = 2_000
+/** The pauses of one round at ordinary load. A side then gets about 1,000 pages a second. */
+const ROUND_PAUSE_MS = 200
 
 const STATUS = readFileSync('/proc/self/status', 'utf8')
 const CORES = /^Cpus_allowed_list:\s*(\S+)$/m.exec(STATUS)?.[1] ?? '0'
@@ -93,6 +95,32 @@ export async function compareOthers(sides: readonly Side[], turns: Turns): Promi
     ...Cost[],
   ]
   return costs.map(({ us }) => us / plain.us)
+}
+
+/**
+ * Compares the workers alone, with a pause before each turn.
+ * @returns the gateway's result, and the ratio of each other side to plain nginx
+ */
+export async function compareAtOrdinaryLoad(
+  gateway: Side,
+  others: readonly Side[],
+  turns: Turns,
+): Promise<[Comparison, ...number[]]> {
+  const sides = [gateway, ...others]
+  const paced = (side: Side): Side => withPauses(side, ROUND_PAUSE_MS / (sides.length + 1))
+  const pacedTurns = { ...turns, plain: paced(turns.plain) }
+  const costs = await inTurns(sides.map(paced), pacedTurns, WARM_UP_SECONDS.gateway)
+  const [{ us: plainUs }, { us: workersUs, busy }, ...rest] = costs as [Cost, Cost, ...Cost[]]
+  const ours = { plainUs, workersUs, othersUs: {}, ratio: workersUs / plainUs, busy }
+  return [ours, ...rest.map(({ us }) => us / plainUs)]
+}
+
+function withPauses(side: Side, pauseMs: number): Side {
+  const visitor = (): Visitor => {
+    const own = side.visitor()
+    return { step: () => sleep(pauseMs).then(() => own.step()), close: () => own.close() }
+  }
+  return { pid: side.pid, visitor }
 }
 
 /** How much of a core the workers use without load, 0 to 1. */
