@@ -236,8 +236,8 @@ function askToRollBack(to: number, newest: number): void {
       run={() => rollBack({ to, newest })}
     >
       <p>
-        Every gateway tests these changes and reloads its nginx. They become a new revision, so you
-        can undo them too.
+        Every gateway tests these changes and reloads its nginx at once, without stages. They become
+        a new revision, so you can undo them too.
       </p>
       <Diff query={`from=${newest}&to=${to}`} />
     </Confirm>,

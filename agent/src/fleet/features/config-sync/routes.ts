@@ -209,7 +209,7 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
   route('POST /v1/structure/push', {
     ...CHANGE,
     name: 'structure-push',
-    summary: "Change nginx's configuration, as a new revision.",
+    summary: "Change nginx's configuration, as a new revision. Only `canary` stages it.",
     body: { ...BODY, schema: pushRequest },
     reply: { description: 'Stored.', schema: pushResult },
     examples: [
@@ -233,7 +233,7 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
     ...CHANGE,
     name: 'structure-rollback',
     forPage: true,
-    summary: "Restore an earlier revision of nginx's configuration.",
+    summary: "Restore an earlier revision of nginx's configuration, without stages.",
     body: { ...BODY, schema: rollbackRequest, required: false },
     reply: { description: 'Stored.', schema: changeResult },
     responses: { ...CHANGE.responses, ...NOT_KEPT },

@@ -23,6 +23,6 @@ export function expectationText(signals: readonly Signal[]): string {
 
 export function defaultText({ staged, seconds }: StagingDefault): string {
   return staged
-    ? `changes go out in stages of ${seconds} s, unless they have --no-staged`
+    ? `changes go out in stages of ${seconds} s, unless they have --no-staged; bans, undo, rollback and a config-sync push without --canary are not staged`
     : `changes take effect at once; with --staged, in stages of ${seconds} s`
 }

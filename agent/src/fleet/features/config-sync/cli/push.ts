@@ -48,6 +48,7 @@ import { isNginxFolder, type NginxFolder, readNginxFolder } from './nginx-folder
 import { writeKeys } from './plain-push.ts'
 import { awaitResults, followTrial, reportResults } from './progress.ts'
 import { type ChangeOptions, replacedLines } from './revisions.ts'
+import { warnIfStagesAreDefault } from './unstaged.ts'
 
 /** The default time for which a trial push must stay healthy before all gateways get it. */
 export const HEALTHY_FOR_MS = 30_000
@@ -93,6 +94,7 @@ export async function push(
   const result = await sendPush(context, plan)
 
   printDiff(context, plan)
+  if (reachesAllAtOnce(plan)) await warnIfStagesAreDefault(context, command, 'push')
   // `replaced` lists the changes of other people that this push has overwritten.
   for (const line of replacedLines(result.replaced))
     context.stderr.write(`warning: this push ${harmlessLine(line)}\n`)
@@ -136,6 +138,11 @@ export async function push(
   if (options.wait || plan.source) return reportResults(context, members, wait)
   const json = { index, changes, revision: revision?.number, summary, preview: false }
   printResult(context, json, `${changes.length} changes, index ${index}`)
+}
+
+/** Whether the push changes files, and is no trial push although the agents could run one. */
+function reachesAllAtOnce({ options, status, edits }: Plan): boolean {
+  return options.canary === undefined && status !== null && edits.size > 0
 }
 
 /**

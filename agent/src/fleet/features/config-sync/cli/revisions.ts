@@ -7,6 +7,7 @@
  * through `/v1/kv` instead of a push, and `initial` if they are older than the first push.
  */
 
+import type { Command } from 'commander'
 import { did, firstLines, reportChange } from '../../../../cli/changes.ts'
 import { CommandError, EXIT, failure, usageError } from '../../../../cli/command-error.ts'
 import { type Context, joinLines, printResult } from '../../../../cli/context.ts'
@@ -26,6 +27,7 @@ import { callRevisionRoute, fetchStoredFiles, sendRollback } from './cluster.ts'
 import { readFiles } from './directory.ts'
 import { isNginxFolder, readNginxFolder } from './nginx-folder.ts'
 import { awaitResults, reportResults, trialText } from './progress.ts'
+import { warnIfStagesAreDefault } from './unstaged.ts'
 
 /** Options of both `push` and `rollback`. */
 export interface ChangeOptions {
@@ -125,6 +127,7 @@ export async function rollback(
   context: Context,
   to: number | undefined,
   options: ChangeOptions,
+  command: Command,
 ): Promise<void> {
   if (context.preview) return previewRollback(context, to)
 
@@ -132,6 +135,7 @@ export async function rollback(
   const { author = claimedAuthor(context), message = '' } = options
   const result = await sendRollback(context, { to, author, message })
   const { revision, canary } = result
+  if (revision) await warnIfStagesAreDefault(context, command, 'rollback')
   const lines = [canary && trialText(canary), revision && revisionText(revision, [])]
   const text = lines.filter(Boolean).join('\n') || `no changes: the keys equal revision ${to}`
   if (!options.wait)
