@@ -1,4 +1,4 @@
-/** Formats without a number: this version tells a later one apart as agent/docs/topics/upgrade.md says. */
+/** Formats without a number: this version tells a later one apart as agent/docs/internals/formats.md says. */
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
