@@ -1,4 +1,4 @@
-/** The rows of `agent/docs/reference/limits.md` about edges, for `limits.test.ts`. */
+/** The documented limits of edges, for `limits.test.ts`. */
 import { DEPTH_MAX, HANDOVERS_MAX } from '../../src/store/edges/feed/messages.ts'
 import { HANDSHAKES } from '../../src/store/edges/links/gate.ts'
 import {

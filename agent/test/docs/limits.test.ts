@@ -1,4 +1,4 @@
-/** Checks that `agent/docs/reference/limits.md` has the figures of the source code. */
+/** Checks that `agent/docs/reference/limits.md` and `agent/docs/internals/inner-limits.md` have the figures of the source code. */
 
 import t from 'tap'
 import { RETENTION_LIMITS, type RetentionLimits } from '../../src/fleet/features/history/upkeep.ts'
@@ -197,7 +197,7 @@ const RULES: Readonly<Record<string, string>> = {
   '`rules compile` waits for one gateway': time(
     constantIn('fleet/model/gateways', 'COMPILE_MS_MAX'),
   ),
-  'time for which the [compiled files](../internals/compiled-rules.md#files) lag under a stream of changes':
+  'time for which the [compiled files](compiled-rules.md#files) lag under a stream of changes':
     time(constantIn('fleet/compiler/process', 'PAUSE_MS_MAX')),
   '[old workers](../internals/compiled-rules.md#old-workers) of nginx': count(
     constantIn('fleet/compiler/process', 'OLD_WORKERS_MAX'),
@@ -214,7 +214,7 @@ const RULES: Readonly<Record<string, string>> = {
   'earlier configurations that old workers still run after optional reloads': count(
     numberIn('shared/nginx', 'export const LINGERING_MAX = '),
   ),
-  'header names that nginx sets [without a script](../internals/compiled-rules.md#which-requests-run-njs)':
+  'header names that nginx sets [without a script](compiled-rules.md#which-requests-run-njs)':
     count(constantIn('fleet/features/rules/compiled', 'NAMES_MAX')),
   'combinations of host and path for headers without a script': count(
     constantIn('fleet/features/rules/compiled', 'CELLS_MAX'),
@@ -537,8 +537,10 @@ const ZONES: Readonly<Record<string, string>> = {
   '`raft_certificates`': zoneSize('raft_certificates'),
 }
 
-t.test('limits.md lists the limits of the source code, each once', async t => {
-  const page = read('../../docs/reference/limits.md').replace(/^\|.*\n\| ---.*$/gm, '')
+t.test('the two pages list the limits of the source code, each once', async t => {
+  const pages =
+    read('../../docs/reference/limits.md') + read('../../docs/internals/inner-limits.md')
+  const page = pages.replace(/^\|.*\n\| ---.*$/gm, '')
   const rows = [...page.matchAll(/^\| ([^|*]+) \| ([^|]+) \| /gm)]
   const found = rows.map(([, limit = '', value = '']) => [limit, value] as const)
   const expected = {
