@@ -23,6 +23,8 @@ interface PoolCardProps {
   readonly traffic: PoolTraffic
   /** what the pool is for */
   readonly note?: string | undefined
+  /** A TCP or UDP site uses it, for which a canary has no effect. */
+  readonly isStream?: boolean
   /** It belongs to a site. Then it goes with the site, and whoever may change the site may change it. */
   readonly site?: { readonly mayChange: boolean } | undefined
 }
@@ -31,7 +33,7 @@ function rowOfPool(traffic: PoolTraffic, name: string): TrafficRow | undefined {
   return traffic?.pools.find(row => row.name === name)
 }
 
-export function PoolCard({ pool, traffic, note, site }: PoolCardProps): JSX.Element {
+export function PoolCard({ pool, traffic, note, site, isStream }: PoolCardProps): JSX.Element {
   const { name, servers, check, balance } = pool
   const isOwn = useRights().mayChange('pool', name)
   const mayChange = isOwn || site?.mayChange === true
@@ -67,7 +69,11 @@ export function PoolCard({ pool, traffic, note, site }: PoolCardProps): JSX.Elem
           <small>{facts}</small>
         </>
       }
-      tools={mayChange && <PoolActions pool={pool} mayChangeCanary={isOwn} mayRemove={!site} />}
+      tools={
+        mayChange && (
+          <PoolActions pool={pool} mayChangeCanary={isOwn && !isStream} mayRemove={!site} />
+        )
+      }
     >
       {pool.canary && <Sides pool={pool} traffic={traffic} />}
       {servers.length > 0 ? (

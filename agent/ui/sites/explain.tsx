@@ -8,17 +8,19 @@ import type { Tone } from '../lib/condition.ts'
 import { capitalize, commandWith } from '../lib/format.ts'
 import { Notice, State } from '../parts/basics.tsx'
 
+const FROM_FIELD = {
+  path: 'from',
+  label: 'From address',
+  placeholder: '203.0.113.9',
+  flag: '--from',
+  isHalf: true,
+}
+
 const SECTIONS: readonly Section[] = [
   {
     fields: [
       { path: 'url', label: 'URL', placeholder: 'https://shop.example/login', isRequired: true },
-      {
-        path: 'from',
-        label: 'From address',
-        placeholder: '203.0.113.9',
-        flag: '--from',
-        isHalf: true,
-      },
+      FROM_FIELD,
       { path: 'method', label: 'Method', placeholder: 'GET', flag: '--method', isHalf: true },
     ],
   },
@@ -32,6 +34,16 @@ const SECTIONS: readonly Section[] = [
         placeholder: 'Cookie: beta=1',
         flag: '--header',
       },
+    ],
+  },
+]
+
+/** A TCP or UDP connection has neither a method nor headers. */
+const CONNECTION_SECTIONS: readonly Section[] = [
+  {
+    fields: [
+      { path: 'url', label: 'Address', placeholder: 'tcp://db.example:5432', isRequired: true },
+      FROM_FIELD,
     ],
   },
 ]
@@ -65,12 +77,18 @@ async function explain(values: Values, signal?: AbortSignal): Promise<JSX.Elemen
   )
 }
 
-export function Explain({ url }: { readonly url: string }): JSX.Element {
+export function Explain({
+  url,
+  isStream = false,
+}: {
+  readonly url: string
+  readonly isStream?: boolean
+}): JSX.Element {
   return (
     <Form
-      title="Explain a URL"
+      title={isStream ? 'Explain a connection' : 'Explain a URL'}
       verb="Explain"
-      sections={SECTIONS}
+      sections={isStream ? CONNECTION_SECTIONS : SECTIONS}
       initial={url ? { url } : {}}
       command={commandOf}
       preview={explain}

@@ -65,14 +65,13 @@ export function SiteView({ name }: { readonly name: string }): JSX.Element {
         tag={site && <span class={`tag ${condition.tone}`}>{condition.text}</span>}
         summary={site ? summaryOf(site) : polled.data === false && 'Not a site of the cluster'}
       >
-        {mayExplain && (
-          <Button onClick={() => ask(<Explain url={urlOf(name, site)} />)}>Explain a URL</Button>
-        )}
+        {mayExplain && <ExplainButton url={urlOf(name, site)} isStream={isStream} />}
         {site?.mayChange && <SiteActions site={site} />}
       </Heading>
       <Progress of={polled} />
       <Causes site={name} condition={condition} causes={causesOf(site, condition)} />
       {site && <Parts site={site} />}
+      <AddressLists {...site?.spec.access} />
       {traffic && <Missing {...traffic} />}
       <Card title="Traffic" tools={ranges}>
         {isUnknown ? (
@@ -94,14 +93,22 @@ export function SiteView({ name }: { readonly name: string }): JSX.Element {
       </Card>
       {!isUnknown && polled.data !== null && (
         <>
-          <Pools site={site} traffic={traffic} />
+          <Pools site={site} traffic={traffic} isStream={isStream} />
           <Gateways site={site} rows={traffic?.gateways ?? []} />
           <Groups rows={traffic?.groups} />
           {traffic && <Busiest traffic={traffic} isStream={isStream} />}
-          <RecentRequests site={name} />
+          <RecentRequests site={name} isStream={isStream} />
         </>
       )}
     </>
+  )
+}
+
+function ExplainButton(props: { readonly url: string; readonly isStream: boolean }): JSX.Element {
+  return (
+    <Button onClick={() => ask(<Explain {...props} />)}>
+      {props.isStream ? 'Explain a connection' : 'Explain a URL'}
+    </Button>
   )
 }
 
@@ -179,7 +186,19 @@ function Parts({ site }: { readonly site: SiteInfo }): JSX.Element {
   )
 }
 
+/** The lists of the whole site. Its paths may have their own. */
+function AddressLists({ allow, deny }: NonNullable<SiteInfo['spec']['access']>): JSX.Element | null {
+  if (allow === undefined && deny === undefined) return null
+  return (
+    <Card title="Address lists">
+      {deny && <p class="footnote">Denied: {deny.join(', ')}</p>}
+      {allow && <p class="footnote">Allowed: {allow.join(', ') || 'nobody'}</p>}
+    </Card>
+  )
+}
+
 interface PoolsProps {
+  readonly isStream: boolean
   readonly site: SiteInfo | undefined
   readonly traffic: TrafficDetail | null
 }
@@ -198,7 +217,7 @@ async function loadPools(names: readonly string[], signal: AbortSignal): Promise
   return [...new Map(all.map(pool => [pool.name, pool])).values()]
 }
 
-function Pools({ site, traffic }: PoolsProps): JSX.Element {
+function Pools({ site, traffic, isStream }: PoolsProps): JSX.Element {
   const used = (site?.pools ?? traffic?.pools ?? []).map(({ name }) => name)
   const { data, error } = usePolled(used.toSorted().join(' '), signal => loadPools(used, signal))
   return (
@@ -206,12 +225,14 @@ function Pools({ site, traffic }: PoolsProps): JSX.Element {
       <Failure error={error} />
       {data?.map(pool => {
         const use = site?.pools.find(({ name }) => name === pool.name)
+        const paths = use && !isStream ? `for ${use.paths.join(' ')}` : undefined
         return (
           <PoolCard
             key={pool.name}
             pool={pool}
             traffic={traffic}
-            note={used.includes(pool.name) ? use && `for ${use.paths.join(' ')}` : 'canary'}
+            note={used.includes(pool.name) ? paths : 'canary'}
+            isStream={isStream}
             site={use?.isOwn ? site : undefined}
           />
         )

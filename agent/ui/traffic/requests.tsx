@@ -12,6 +12,8 @@ import { Ranking } from './site-traffic.tsx'
 
 /** By the value of `status`. */
 const FILTERS = { errors: 'Errors', '4xx': '4xx', refused: 'Refused', '': 'All' } as const
+/** The statuses of a TCP or UDP session exist only in the log. */
+const HTTP_ONLY = ['4xx', 'Request', 'Status']
 const REQUESTS_SHOWN = 20
 
 const COLUMNS: readonly Column<LoggedRequest>[] = [
@@ -25,28 +27,40 @@ const COLUMNS: readonly Column<LoggedRequest>[] = [
   { title: 'Duration', kind: 'number', cell: ({ duration }) => formatSeconds(duration) },
 ]
 
-export function RecentRequests({ site }: { readonly site: string }): JSX.Element {
+export function RecentRequests({
+  site,
+  isStream,
+}: {
+  readonly site: string
+  readonly isStream: boolean
+}): JSX.Element {
+  const fits = (name: string): boolean => !isStream || !HTTP_ONLY.includes(name)
   const [status, setStatus] = useState('errors')
   const { data, error } = useJson<SiteRequests>(
     withQuery('/v1/traffic/requests', { site, status: status || undefined, limit: REQUESTS_SHOWN }),
   )
-  const buttons = Object.entries(FILTERS).map(([value, name]) => (
-    <Button key={name} kind="quiet" pressed={value === status} onClick={() => setStatus(value)}>
-      {name}
-    </Button>
-  ))
+  const buttons = Object.entries(FILTERS)
+    .filter(([value]) => fits(value))
+    .map(([value, name]) => (
+      <Button key={name} kind="quiet" pressed={value === status} onClick={() => setStatus(value)}>
+        {name}
+      </Button>
+    ))
   const failing = data?.failingPaths.map(({ path, errors }) => ({ name: path, requests: errors }))
   return (
     <>
       {failing && failing.length > 0 && (
         <Ranking title="Paths with the most errors in the last hour" entries={failing} />
       )}
-      <Card title="Recent requests" tools={<div class="row tight">{buttons}</div>}>
+      <Card
+        title={isStream ? 'Recent connections' : 'Recent requests'}
+        tools={<div class="row tight">{buttons}</div>}
+      >
         <Failure error={error} />
         {data?.requests.length === 0 && <p class="footnote">None of these.</p>}
         {data && data.requests.length > 0 && (
           <Table
-            columns={COLUMNS}
+            columns={COLUMNS.filter(({ title }) => fits(title))}
             rows={data.requests.toReversed()}
             keyOf={({ gateway, id }) => `${gateway} ${id}`}
           />
@@ -69,6 +83,8 @@ export function LatestError({ site }: { readonly site: string }): JSX.Element | 
   const [latest] = data?.requests ?? []
   if (latest === undefined) return null
   const { method, path, status, gateway, cause } = latest
+  // A TCP or UDP session has no path.
+  if (path === '') return <p>{harmless(`The latest error, on ${gateway}: ${cause}.`)}</p>
   return (
     <p>
       {harmless(`The latest error: ${method} ${path} got ${status} on ${gateway}: ${cause}.`)} More

@@ -111,10 +111,7 @@ export async function connectionsTo(
   remotes: readonly HostPort[],
   net: string,
 ): Promise<Connection[]> {
-  const ends = remotes.map(({ host, port }) => {
-    const family = host.includes(':') ? 'ipv6' : 'ipv4'
-    return `${plainAddress(new SocketAddress({ address: host, family }).address)} ${port}`
-  })
+  const ends = remotes.map(({ host, port }) => `${canonicalAddress(host)} ${port}`)
   const ports = new Set(remotes.map(({ port }) => port.toString(16).padStart(4, '0')))
   const pattern = new RegExp(`^.*:(?:${[...ports].join('|')}) 0[12] .*$`, 'gim')
   const found: Connection[] = []
@@ -124,6 +121,31 @@ export async function connectionsTo(
         const [, , remote = '', , , , , uid, , inode] = line.trim().split(/ +/)
         const at = ends.indexOf(parseEnd(remote))
         if (at >= 0) found.push({ at, uid: Number(uid), inode: Number(inode) })
+      }
+    }
+  }
+  return found
+}
+
+/**
+ * Counts the established connections to these ports of this host, by port and by the client's address.
+ * @param address only connections to this IP address count; null for all
+ */
+export async function clientsOfPorts(
+  ports: readonly number[],
+  address: string | null,
+): Promise<Map<number, Map<string, number>>> {
+  const only = address && canonicalAddress(address)
+  const hexPorts = ports.map(port => port.toString(16).padStart(4, '0'))
+  const pattern = new RegExp(`^ *\\d+: (\\w+:(?:${hexPorts.join('|')})) (\\S+) 01 `, 'gim')
+  const found = new Map(ports.map(port => [port, new Map<string, number>()]))
+  for (const table of ports.length > 0 ? TABLES : []) {
+    for await (const text of slicesOf(table)) {
+      for (const [, local = '', remote = ''] of text.matchAll(pattern)) {
+        const [host, port] = parseEnd(local).split(' ')
+        const [client = ''] = parseEnd(remote).split(' ')
+        const counts = host === (only ?? host) ? found.get(Number(port)) : undefined
+        counts?.set(client, (counts.get(client) ?? 0) + 1)
       }
     }
   }
@@ -174,6 +196,12 @@ function parseEnd(text: string): string {
       ? bytes.join('.')
       : new SocketAddress({ address: groups, family: 'ipv6' }).address
   return `${plainAddress(address)} ${Number.parseInt(port, 16)}`
+}
+
+/** An IP address as `parseEnd` writes it. */
+function canonicalAddress(address: string): string {
+  const family = address.includes(':') ? 'ipv6' : 'ipv4'
+  return plainAddress(new SocketAddress({ address, family }).address)
 }
 
 /** Without a zone, and IPv4 without the notation of IPv6 sockets: either end may be such a socket. */

@@ -18,6 +18,11 @@ export interface Impact {
    * represents. Its `target` is set if the request would be redirected.
    */
   readonly sample: readonly (SampledRequest & { readonly target: Effect['target'] })[]
+  /**
+   * Set for a TCP or UDP site: the addresses of the affected clients, the busiest first. `sample` is
+   * then empty, and `requests` and `total` count sessions.
+   */
+  readonly clients?: readonly string[]
   /** The estimated number of these requests in the last hour. */
   readonly requests: number
   /** The number of all successful requests of the site in the last hour. */
@@ -38,7 +43,8 @@ const NAMED_MAX = 3
  * would get 405`.
  */
 export function impactText(impact: Impact): string {
-  const { site, effect, sample } = impact
+  const { site, effect, sample, clients } = impact
+  if (clients) return `${site}: ${firstFew(clients)}, ${shareText(impact)}, ${effect.text}`
   // If the change takes a host name away, the text lists host names. Otherwise it lists paths.
   const labelOf = effect.drops === 'name' ? ({ name }: SampledRequest) => name : pathLabels(sample)
   const labels = Array.from(groupBy(sample, labelOf), ([label, requests]) => ({
@@ -46,12 +52,14 @@ export function impactText(impact: Impact): string {
     count: requests.reduce((sum, request) => sum + request.requests, 0),
   })).sort((a, b) => b.count - a.count)
 
-  const named = labels.slice(0, NAMED_MAX).map(({ label }) => label)
-  const more = labels.length > NAMED_MAX ? ' and others' : ''
-
+  const named = firstFew(labels.map(({ label }) => label))
   const [first] = sample
   const example = first?.target ? `, such as ${first.path} to ${first.target.url}` : ''
-  return `${site}: ${named.join(', ')}${more}, ${shareText(impact)}, ${effect.text}${example}`
+  return `${site}: ${named}, ${shareText(impact)}, ${effect.text}${example}`
+}
+
+function firstFew(labels: readonly string[]): string {
+  return labels.slice(0, NAMED_MAX).join(', ') + (labels.length > NAMED_MAX ? ' and others' : '')
 }
 
 /** Describes an impact for an author who may not see the site's traffic. */
@@ -65,7 +73,7 @@ export function redactedImpactText(impact: Impact): string {
 function shareText(impact: Impact): string {
   const count = thousands(Math.round(impact.requests))
   return impact.seconds === undefined
-    ? `${percentOf(impact)} % of the last hour's requests (about ${count})`
+    ? `${percentOf(impact)} % of the last hour's ${impact.clients ? 'sessions' : 'requests'} (about ${count})`
     : `${percentOf(impact)} % of the latest requests (${count} in ${impact.seconds} s)`
 }
 

@@ -7,7 +7,8 @@
  * requests in their order. replay-effect.ts explains each sampled request with the rules before and
  * after the change; the difference is an `Effect`. replay-latest.ts applies new bans and limits to
  * the latest requests. The requests of a site that have the same effect form an `Impact`. A
- * `SiteUsage` holds both sets of requests for one site.
+ * `SiteUsage` holds both sets of requests for one site. A TCP or UDP site has clients instead, which
+ * replay-streams.ts evaluates.
  *
  * The traffic log has the method, host name, path, address and size of a request, but not its
  * scheme, query or headers. The health of backends is ignored.
@@ -25,6 +26,7 @@ import type { RuleDiff } from '../../changes/guards/guard.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { isWildcard } from '../../model/host-names.ts'
 import { SiteNames } from '../../model/sites/names.ts'
+import type { Site } from '../../model/sites/site.ts'
 import { isStream } from '../../model/sites/streams.ts'
 import { SITE } from '../sites/feature.ts'
 import type { FleetTraffic, LatestRequest, SampledRequest, SiteUsage } from '../traffic/feature.ts'
@@ -105,28 +107,32 @@ export class Replay {
       hostNames => hostNames.length === 0 || hostNames.some(isWildcard),
     )
     const sites = new Set([...namedSites, ...(affectsAllSites ? storedSites.keys() : [])])
-    // TCP and UDP sites ("streams") have no requests to replay.
-    return [...sites]
-      .filter(id => storedSites.has(id) && !isStream(storedSites.get(id) ?? {}))
-      .slice(0, SITES_MAX)
+    const httpSites = [...sites].filter(
+      id => storedSites.has(id) && !isStream(storedSites.get(id) ?? {}),
+    )
+    // A TCP or UDP site ("stream") is replayed only if the site itself changes.
+    return [...streamChangesIn(changes).map(({ id }) => id), ...httpSites].slice(0, SITES_MAX)
   }
 
   /**
    * Replays the requests of these sites, and returns the impacts, the largest first. After an
    * error, the result is an empty list.
    * @param withoutTls the pools whose backends are known not to speak TLS
+   * @param backendFaults by TCP site, why its backends would fail every session
    */
   async run(
     changes: readonly RuleDiff[],
     sites: readonly string[],
     withoutTls: readonly string[] = [],
+    backendFaults: ReadonlyMap<string, string> = new Map(),
   ): Promise<Impact[]> {
     const { book, traffic, clock, logger } = this.#options
     if (sites.length === 0) return []
     const group = commonGroupOf(changes)
     try {
       const usages = await traffic.usage(sites, node => book.groups.isIn(node, group))
-      if (usages.every(({ sample = [] }) => sample.length === 0)) return []
+      const ofStreams = await impactsOfStreams(changes, usages, backendFaults)
+      if (usages.every(({ sample = [] }) => sample.length === 0)) return ofStreams
 
       // `compare` returns the effect on one sampled request, and `refuse` applies the new bans and
       // limits to one of the latest requests.
@@ -143,6 +149,7 @@ export class Replay {
         if (refuse) impacts.push(...(await this.#impactsOfLatest(usage, refuse, deadline)))
       return impacts
         .filter(({ requests }) => Math.round(requests) >= REQUESTS_MIN)
+        .concat(ofStreams)
         .sort((a, b) => b.requests - a.requests)
     } catch (error) {
       logger.warn({ err: error }, 'cannot replay the recent requests against a change')
@@ -236,6 +243,32 @@ export class Replay {
       return { site, effect, sample, seconds, total: latest.length, requests: sample.length }
     })
   }
+}
+
+function streamChangesIn(changes: readonly RuleDiff[]): RuleDiff[] {
+  return changes.filter(
+    change => change.kind === SITE.name && isReplayed(change) && isStream(change.before as Site),
+  )
+}
+
+/** Returns the impacts on the clients of TCP and UDP sites, the largest first. */
+async function impactsOfStreams(
+  changes: readonly RuleDiff[],
+  usages: readonly SiteUsage[],
+  backendFaults: ReadonlyMap<string, string>,
+): Promise<Impact[]> {
+  if (usages.every(({ clients }) => clients === undefined)) return []
+  const { streamImpacts } = await import('./replay-streams.ts')
+  const written = changes.flatMap(
+    ({ kind, after }) => (kind === SITE.name && (after as Site)) || [],
+  )
+  const impacts = streamChangesIn(changes).flatMap(change => {
+    const { id: site, before, after } = change as RuleDiff & Record<'before' | 'after', Site>
+    const { clients = [] } = usages.find(usage => usage.site === site) ?? {}
+    const backendFault = backendFaults.get(site)
+    return streamImpacts({ site, before, after, written, backendFault }, clients)
+  })
+  return impacts.sort((a, b) => b.requests - a.requests)
 }
 
 function isLasting(

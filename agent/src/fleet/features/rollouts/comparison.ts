@@ -6,7 +6,13 @@
  */
 import type { Figures, Progress, Signal } from '../../model/rollouts/api-types.ts'
 import { countOf, percentileOf, type Sums, totalOf } from '../traffic/feature.ts'
-import { type BaselineRate, baselineRateOf, expectedCount, non4xxCount } from './baseline-rate.ts'
+import {
+  type BaselineRate,
+  baselineRateOf,
+  expectedCount,
+  non4xxCount,
+  STEP_SECONDS,
+} from './baseline-rate.ts'
 import { type Finding, STATUS_SIGNALS, type StatusSignal } from './finding.ts'
 import {
   type Evidence,
@@ -15,6 +21,7 @@ import {
   shareOf,
   type TrafficWindow,
 } from './regression.ts'
+import { type StreamSubjects, starvedSessionsIn } from './sessions.ts'
 import { Dispersion } from './statistics.ts'
 
 /**
@@ -55,6 +62,8 @@ export interface Expectations {
    * stage can pass without any visitors.
    */
   readonly hasProbes?: boolean
+  /** The TCP and UDP sites, and their pools. */
+  readonly streams?: StreamSubjects
 }
 
 /** This subject is the sum of all affected traffic. */
@@ -133,7 +142,10 @@ export class TrafficComparison {
 
   /** Returns a description (`Finding`) of a significant regression, or null. */
   regression(): Finding | null {
-    return this.#firstFinding(findRegression)
+    return this.#firstFinding(
+      (evidence, intended, subject) =>
+        findRegression(evidence, intended) ?? this.#starvedSessions(evidence, intended, subject),
+    )
   }
 
   /** Returns a difference in the latest requests that is not significant yet, or null. */
@@ -148,24 +160,36 @@ export class TrafficComparison {
    * so the two pools of a canary, for example, need enough requests only together.
    */
   missingTraffic(subjectLists: readonly (readonly string[])[], seconds: number): string | null {
-    // The signal `rate` means that the changed gateways get fewer requests than expected. If the
-    // user intends that, the requests of the control group count too.
-    const sides = this.#expectations.expect.includes('rate') ? SIDES : SIDES.slice(0, 1)
-    const requestsOf = (subjects: readonly string[], fromAgo: number): number =>
-      subjects
-        .flatMap(subject => sides.map(side => this.#window(subject, fromAgo, 0)[side]))
-        .reduce((sum, sums) => sum + countOf(sums, 'requests'), 0)
-
     const shortfalls = subjectLists.flatMap(subjects => {
-      const all = requestsOf(subjects, seconds)
-      const inLastThird = requestsOf(subjects, seconds / 3)
+      const all = this.#requestsOf(subjects, seconds)
+      const inLastThird = this.#requestsOf(subjects, seconds / 3)
+      const noun = this.hasSessions(subjects) ? 'sessions' : 'requests'
       if (all < REQUESTS_MIN)
-        return `${subjects[0]} had ${all} of the ${REQUESTS_MIN} requests needed`
+        return `${subjects[0]} had ${all} of the ${REQUESTS_MIN} ${noun} needed`
       return inLastThird < LATE_REQUESTS_MIN ? `${subjects[0]} has fallen silent` : []
     })
 
     const more = shortfalls.length > 3 ? `, and ${shortfalls.length - 3} more have too few` : ''
     return shortfalls.length === 0 ? null : shortfalls.slice(0, 3).join(', ') + more
+  }
+
+  /** Whether these subjects are all for TCP or UDP. */
+  hasSessions(subjects: readonly string[]): boolean {
+    return subjects.every(subject => this.#expectations.streams?.has(subject))
+  }
+
+  /**
+   * Returns the requests a second that these subjects will probably get: the highest rate of the
+   * last `seconds`, of the baseline, and of the baseline's newest step.
+   */
+  likelyRate(subjects: readonly string[], seconds: number): number {
+    const steps = subjects.map(subject => this.#baselineSteps(subject, this.#countedSides))
+    const rateOf = (count: number): number => {
+      const sums = totalOf(steps.flatMap(own => own.slice(0, count)))
+      return countOf(sums, 'requests') / (Math.max(1, count) * STEP_SECONDS)
+    }
+    const now = this.#requestsOf(subjects, seconds) / Math.max(1, seconds)
+    return Math.max(now, rateOf(1), rateOf(steps[0]?.length ?? 0))
   }
 
   /** Returns the totals that `rollout show` prints. */
@@ -179,6 +203,53 @@ export class TrafficComparison {
 
   get #elapsedSeconds(): number {
     return this.#times.at(-1) ?? 0
+  }
+
+  /**
+   * The signal `rate` means that the changed gateways get fewer requests than expected. If the user
+   * intends that, the requests of the control group count as traffic too.
+   */
+  get #countedSides(): readonly Side[] {
+    return this.#expectations.expect.includes('rate') ? SIDES : ['changed']
+  }
+
+  #requestsOf(subjects: readonly string[], fromAgo: number): number {
+    return subjects
+      .flatMap(subject => this.#countedSides.map(side => this.#window(subject, fromAgo, 0)[side]))
+      .reduce((sum, sums) => sum + countOf(sums, 'requests'), 0)
+  }
+
+  /** Returns a subject's counters for each step of the baseline, the newest first. */
+  #baselineSteps(subject: string, sides: readonly Side[]): Sums[] {
+    const gateways = sides.flatMap(side => [...this.#lastInterval[side].keys()])
+    const readings = gateways.map(gateway => this.#baseline.get(gateway) ?? [])
+    const length = Math.max(0, ...readings.map(steps => steps.length))
+    return Array.from({ length }, (_, step) =>
+      totalOf(readings.map(steps => steps[step]?.[subject] ?? [])),
+    )
+  }
+
+  #starvedSessions(
+    evidence: Evidence,
+    intended: readonly Signal[],
+    subject: string,
+  ): Finding | null {
+    const transport = this.#expectations.streams?.get(subject)
+    if (transport === undefined || intended.includes('errors')) return null
+    return starvedSessionsIn(evidence, this.#baselineSteps(subject, ['changed']), transport)
+  }
+
+  /** Returns the signals that are not tested for a subject. */
+  #intendedFor(subject: string): Signal[] {
+    const { expect, endings, streams } = this.#expectations
+    const intended = [...expect]
+    // A change may move requests to another pool on purpose, and may change when sessions end.
+    const parts = subject === ALL_TRAFFIC ? [...this.#series.keys()] : [subject]
+    if (isPool(subject) || parts.some(part => streams?.has(part))) intended.push('rate')
+    // When a site is removed, its pool disappears before nginx is reloaded. The site's requests
+    // fail in between, so these errors are intended.
+    if (endings?.get(subject) === 'removed') intended.push('errors')
+    return intended
   }
 
   /** Starts to record a subject's traffic, unless the subject is already recorded. */
@@ -204,8 +275,10 @@ export class TrafficComparison {
    * Runs a test on each subject, and returns the first finding. Sites come before pools, and pools
    * before `ALL_TRAFFIC`.
    */
-  #firstFinding(test: typeof findRegression): Finding | null {
-    const { expect, endings, hasProbes } = this.#expectations
+  #firstFinding(
+    test: (evidence: Evidence, intended: readonly Signal[], subject: string) => Finding | null,
+  ): Finding | null {
+    const { endings, hasProbes } = this.#expectations
     const rankOf = (subject: string): number =>
       subject === ALL_TRAFFIC ? 2 : Number(isPool(subject))
     for (const [subject, series] of [...this.#series].sort(([a], [b]) => rankOf(a) - rankOf(b))) {
@@ -230,14 +303,7 @@ export class TrafficComparison {
         isEnding: ending !== undefined && !hasProbes,
       }
 
-      const intended = [...expect]
-      // A change may move requests to another pool on purpose.
-      if (isPool(subject)) intended.push('rate')
-      // When a site is removed, its pool disappears before nginx is reloaded. The site's requests
-      // fail in between, so these errors are intended.
-      if (ending === 'removed') intended.push('errors')
-
-      const found = test(evidence, intended)
+      const found = test(evidence, this.#intendedFor(subject), subject)
       // A finding's `key` names the requests that it is about: those of one site, or `*` for all.
       const key = subject.startsWith('site ') ? subject.slice('site '.length) : '*'
       if (found !== null) return { ...found, key, text: `${subject}: ${found.text}` }

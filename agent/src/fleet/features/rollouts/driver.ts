@@ -18,18 +18,20 @@ import type { RuleBook } from '../../changes/rule-book.ts'
 import { isUnderWay, type Progress } from '../../model/rollouts/api-types.ts'
 import type { Trial, Trials } from '../../model/rollouts/trials.ts'
 import type { Impact, Replay } from '../explain/feature.ts'
+import { SITE } from '../sites/feature.ts'
 import { audiencesOf, chooseFirstStageGateways } from './audiences.ts'
 import { forecastImpacts, unexpectedRefusals } from './forecast.ts'
 import { intentOf, NO_INTENT } from './intent.ts'
 import type { Initiator, Moves } from './moves.ts'
 import type { ConditionCheck, Observer, TrafficWatch } from './observer.ts'
 import { conditionOf } from './sample.ts'
+import { streamSubjectsOf } from './sessions.ts'
 import { stageSizes } from './stages.ts'
 import type { StoredRollout } from './store.ts'
 
 export interface DriverOptions {
   readonly node: Pick<NodeApi<never, unknown>, 'status'>
-  readonly book: Pick<RuleBook, 'staged' | 'current'>
+  readonly book: Pick<RuleBook, 'staged' | 'current' | 'all'>
   readonly trials: Trials | null
   readonly replay: Replay | null
   readonly moves: Moves
@@ -279,7 +281,8 @@ export class Driver {
       other => other.id === id && other.stage === stage && other.gateways.length > 0,
     )
 
-    const watchSettings = { ...goal, intent, impacts, isTakenOver }
+    const streams = streamSubjectsOf(book.staged, book.all(SITE))
+    const watchSettings = { ...goal, intent, impacts, streams, isTakenOver }
     const watch = await observer.watch(rollout, others, rollouts, watchSettings)
     this.#watches.set(id, { stage, watch })
     return watch

@@ -19,7 +19,7 @@ import {
   redactedImpactText,
 } from '../explain/feature.ts'
 import { POOL, type Pool } from '../pools/feature.ts'
-import { poolsWithoutTls, SITE } from '../sites/feature.ts'
+import { poolsWithoutTls, SITE, tcpBackendFault } from '../sites/feature.ts'
 
 /**
  * `writes` has the new rules by `kind/id`, with null for a deletion. `before` returns a stored
@@ -57,7 +57,33 @@ export async function forecastImpacts(
     )
     .map(change => poolsWithoutTls(change.id, change as Record<'before' | 'after', Site>, poolOf))
 
-  return replay.run(changes, sites, (await Promise.all(tlsChecks)).flat())
+  const [withoutTls, backendFaults] = await Promise.all([
+    Promise.all(tlsChecks),
+    tcpBackendFaults(
+      changes.filter(({ kind, id }) => kind === SITE.name && sites.includes(id)),
+      before,
+      poolOf,
+    ),
+  ])
+  return replay.run(changes, sites, withoutTls.flat(), backendFaults)
+}
+
+/** Returns, for each changed TCP site whose backends would fail its sessions, the reason. */
+async function tcpBackendFaults(
+  changes: readonly RuleDiff[],
+  stored: Write['before'],
+  poolOf: (id: string) => Pool | null,
+): Promise<Map<string, string>> {
+  const faults = changes.map(async ({ id, before, after }) => {
+    const old = before as Site | null
+    const site = after as Site | null
+    const fault = await tcpBackendFault(
+      { site: old, pool: stored(`${POOL.name}/${old?.pool}`) as Pool | null },
+      { site, pool: poolOf(site?.pool ?? '') },
+    )
+    return fault ? [[id, fault.message] as const] : []
+  })
+  return new Map((await Promise.all(faults)).flat())
 }
 
 /**

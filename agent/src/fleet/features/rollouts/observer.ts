@@ -34,6 +34,7 @@ import { type OutcomeSides, PathComparison } from './path-comparison.ts'
 import { createGatewayProber, type GatewayProber, probeAll } from './probes.ts'
 import { RedirectTargets } from './redirect-targets.ts'
 import { isServing, SAMPLE_PATH, type Sample, type Span, sample, siteFaults } from './sample.ts'
+import type { StreamSubjects } from './sessions.ts'
 import { StageJudge, type StageState, type Verdict } from './stage-watch.ts'
 import { type Candidate, isLastStage, rankGateways } from './stages.ts'
 import { StatusCollector } from './statuses.ts'
@@ -211,11 +212,13 @@ export class Observer {
     {
       intent,
       impacts,
+      streams,
       isTakenOver,
       ...goal
     }: Goal & {
       readonly intent: Intent
       readonly impacts: readonly Impact[]
+      readonly streams: StreamSubjects
       readonly isTakenOver: boolean
     },
   ): Promise<TrafficWatch> {
@@ -242,8 +245,13 @@ export class Observer {
       }),
     )
 
+    // A removed TCP or UDP site has no sessions to wait for. forecast.ts has looked for its clients.
+    const isGone = (subject: string): boolean =>
+      streams.has(subject) && intent.endings.get(subject) === 'removed'
     const settings = {
       ...rollout,
+      needs: rollout.needs.filter(subjects => !subjects.every(isGone)),
+      streams,
       hasProbes: rollout.probes.length > 0,
       isTakenOver,
       // With `of: 'files'`, the rollout carries the nginx files of config sync instead of rules.

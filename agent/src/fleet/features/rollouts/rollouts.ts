@@ -12,7 +12,8 @@
  *     collect   observer.ts asks the gateways for a sample of their state and traffic (sample.ts)
  *     test      stage-watch.ts looks for a regression of a site or pool (comparison.ts), of a
  *               host name or path (path-comparison.ts, name-verdict.ts), or of the target of a
- *               redirect (redirect-targets.ts). intent.ts lists the intended differences
+ *               redirect (redirect-targets.ts). intent.ts lists the intended differences,
+ *               and sessions.ts what differs for TCP and UDP
  *     act       moves.ts starts the next stage, stores the change, or withdraws it
  *
  * The baseline is the traffic before the change. The control group consists of gateways without the

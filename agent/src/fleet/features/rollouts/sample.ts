@@ -27,6 +27,7 @@ import { ALL_TRAFFIC, SUBJECTS_MAX, type TrafficReading } from './comparison.ts'
 import { failingNames } from './name-verdict.ts'
 import { type OutcomeReading, outcomeReading, outcomeReadingOf } from './outcomes.ts'
 import { seenStatuses } from './statuses.ts'
+import type { RolloutRecord } from './store.ts'
 
 export const SAMPLE_PATH = '/v1/rollouts/self'
 
@@ -78,12 +79,12 @@ export interface OwnGateway {
  */
 export async function ownSample(
   { config, traffic, gateway }: OwnGateway,
-  { sites, pools }: Pick<Rollout, 'sites' | 'pools'>,
+  { sites, pools, needs }: Pick<RolloutRecord, 'sites' | 'pools' | 'needs'>,
   spans: readonly Span[],
   askedAt: number,
 ): Promise<Sample> {
   const trafficBySpan = await traffic
-    .ownSums({ sites, pools: pools ?? [] }, spans, askedAt)
+    .ownSums({ sites, pools: pools ?? [], named: needs.flat() }, spans, askedAt)
     .catch(() => [])
   // The reading of a span is null if some of its requests may not have been counted: the span has
   // seconds without counts (`lostSeconds`), or this gateway counts no requests at all

@@ -13,7 +13,7 @@
  */
 import type { Progress } from '../../model/rollouts/api-types.ts'
 import type { Condition } from '../../model/rollouts/trials.ts'
-import type { TrafficComparison } from './comparison.ts'
+import { REQUESTS_MIN, type TrafficComparison } from './comparison.ts'
 import { type Finding, textWithRemedy } from './finding.ts'
 import type { NameVerdict } from './name-verdict.ts'
 import type { PathComparison } from './path-comparison.ts'
@@ -57,7 +57,7 @@ export interface StageSettings {
 
 export interface Verdict {
   /**
-   * `hold` means that the time is over, and the stage needs more traffic or a person's decision.
+   * `hold` means that the stage needs more traffic or a person's decision.
    */
   readonly kind: 'watch' | 'hold' | 'pass' | 'withdraw'
   readonly why: string
@@ -90,7 +90,12 @@ const FAILED_PROBES_MAX = 3
  * waits for a person.
  */
 const SUSPICION_MS = 60_000
+/** After this time, a stage tells whether its TCP and UDP sites will have enough sessions. */
+const SESSIONS_FORECAST_MS = 5_000
 const NO_REGRESSION = 'no harm so far'
+const NO_SESSIONS = 'no session has ended yet'
+const TEST_BY_HAND =
+  'A TCP or UDP session counts only when it ends. Test the change with your own client, on a gateway that has it'
 
 export class StageJudge {
   /** Compares the totals of each site and pool at the gateways with and without the change. */
@@ -181,9 +186,25 @@ export class StageJudge {
     const watchedMs = now - Math.max(0, ...ages) - this.#runningSince
     this.#watchedMs = Math.max(0, watchedMs)
     const overtimeMs = watchedMs - 1000 * this.#settings.seconds
-    return overtimeMs < 0
-      ? { kind: 'watch', why: NO_REGRESSION }
-      : this.#conclude(overtimeMs, nameFailure)
+    return overtimeMs < 0 ? this.#interimVerdict() : this.#conclude(overtimeMs, nameFailure)
+  }
+
+  /** Nobody should wait for a verdict that cannot come, as for a database whose connections stay open. */
+  #interimVerdict(): Verdict {
+    const { needs, seconds, hasProbes, passesWithoutTraffic } = this.#settings
+    const { comparison } = this
+    const streams = needs.filter(subjects => comparison.hasSessions(subjects))
+    const isDue = this.#watchedMs >= SESSIONS_FORECAST_MS && !hasProbes && !passesWithoutTraffic
+    const quiet = (isDue ? streams : []).find(
+      subjects =>
+        comparison.likelyRate(subjects, this.#watchedMs / 1000) * seconds < REQUESTS_MIN / 2,
+    )
+    if (quiet && comparison.suspectedRegression() === null) {
+      const why = `the stage cannot judge ${quiet[0]}, which is too quiet for ${REQUESTS_MIN} sessions in ${seconds} s`
+      return { kind: 'hold', why: `${why}. ${TEST_BY_HAND}` }
+    }
+    const isBlind = streams.length > 0 && comparison.figures().changed.requests === 0
+    return { kind: 'watch', why: isBlind ? NO_SESSIONS : NO_REGRESSION }
   }
 
   #regression({ names: nameFailure, brokenRedirect, withStatus }: StageState): Finding | null {
@@ -215,8 +236,14 @@ export class StageJudge {
 
     const missingTraffic = this.comparison.missingTraffic(needs, this.#watchedMs / 1000)
     if (missingTraffic === null) return { kind: 'pass', why: '' }
-    const why = `too little traffic to judge: ${missingTraffic}`
+    const lacksSessions = needs.some(
+      subjects =>
+        this.comparison.hasSessions(subjects) &&
+        this.comparison.missingTraffic([subjects], this.#watchedMs / 1000) !== null,
+    )
+    const why = `too ${lacksSessions ? 'few sessions' : 'little traffic'} to judge: ${missingTraffic}`
     if (hasProbes) return { kind: 'pass', why: `${why}; the probes have passed` }
-    return { kind: passesWithoutTraffic ? 'pass' : 'hold', why }
+    if (passesWithoutTraffic) return { kind: 'pass', why }
+    return { kind: 'hold', why: lacksSessions ? `${why}. ${TEST_BY_HAND}` : why }
   }
 }

@@ -25,6 +25,7 @@ import { Sites } from './sites.ts'
 export { planSite, storedSiteToSpec } from './changes.ts'
 export { poolsWithoutTls } from './checks/backend-trust.ts'
 export { offlineSiteGuard } from './checks/list.ts'
+export { tcpBackendFault } from './checks/tcp-backends.ts'
 export { escapeForUrl } from './render/escapes.ts'
 export { bodySizeOf } from './render/temporary-files.ts'
 export { SITE }

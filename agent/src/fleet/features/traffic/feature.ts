@@ -32,6 +32,7 @@ import { SiteProbes } from './probes/site-probes.ts'
 import { RequestSample } from './request-sample.ts'
 import { RecentLines } from './requests/recent.ts'
 import { TRAFFIC_ROUTES } from './routes.ts'
+import { StreamClients } from './stream-clients.ts'
 import { Totals } from './totals.ts'
 
 export type { OutcomeCounts, SiteCounts } from './by-path.ts'
@@ -39,7 +40,7 @@ export { BROKEN_OFF, requestPage } from './probes/page.ts'
 export { ProbeSchedule } from './probes/schedule.ts'
 export type { Target } from './probes/targets.ts'
 export { countOf, percentileOf, type Sums, slowerThan, totalOf } from './sums.ts'
-export type { LatestRequest, SampledRequest, SiteUsage } from './usage.ts'
+export type { LatestRequest, SampledRequest, SiteUsage, StreamClient } from './usage.ts'
 export { SETTLE_SECONDS } from './window.ts'
 export type { FleetTraffic, SiteProbes }
 
@@ -75,6 +76,7 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
       totals: new Totals(),
       byPath,
       sample: new RequestSample(clock),
+      streamClients: new StreamClients(config.sites.address),
       recent: new RecentLines(clock),
       monitor,
       catalog,

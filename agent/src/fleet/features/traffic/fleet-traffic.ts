@@ -8,6 +8,7 @@
  *     totals.ts           counters for /metrics
  *     by-path.ts          an hour of counts by host name and by path
  *     request-sample.ts   successful requests, which are replayed against a change
+ *     stream-clients.ts   the same for TCP and UDP sites
  *     requests/           the latest requests, for `site logs`
  *     health/             problems for /status and /v1/fleet
  *
@@ -47,6 +48,7 @@ import type { RequestSample } from './request-sample.ts'
 import { FleetRequests } from './requests/fleet-requests.ts'
 import { type ParsedLine, parseLine } from './requests/parse.ts'
 import type { RecentLines } from './requests/recent.ts'
+import type { StreamClients } from './stream-clients.ts'
 import type { Totals } from './totals.ts'
 import { buildOwnUsage, mergeUsage, USAGE_SITES_MAX, type Usage, usageTopic } from './usage.ts'
 import { CallerView, type Query, type Subject } from './view.ts'
@@ -61,6 +63,7 @@ export interface TrafficOptions {
   readonly totals: Totals
   readonly byPath: ByPath
   readonly sample: RequestSample
+  readonly streamClients: StreamClients
   readonly recent: RecentLines
   readonly intake: Pick<Intake, 'problem' | 'catchUp' | 'close'>
   catalog(): Promise<Catalog>
@@ -221,7 +224,8 @@ export class FleetTraffic {
    * Returns this gateway's request counts in each of `spans`. The counts cover the given sites, the
    * given pools, and the sites that use these pools. A rollout uses the counts to decide whether
    * its change does harm.
-   * @param sites null selects all sites
+   * @param sites null selects all HTTP sites
+   * @param named the sites and pools that count even then, as `site NAME` and `pool NAME`
    * @param spans time ranges in Unix seconds, by the clock of the querying member
    * @param askedAt the time of the query in Unix milliseconds, by the same clock
    */
@@ -229,7 +233,12 @@ export class FleetTraffic {
     {
       sites,
       pools,
-    }: { readonly sites: readonly string[] | null; readonly pools: readonly string[] },
+      named = [],
+    }: {
+      readonly sites: readonly string[] | null
+      readonly pools: readonly string[]
+      readonly named?: readonly string[]
+    },
     spans: readonly (readonly [from: number, end: number])[],
     askedAt: number,
   ): Promise<SpanReading[]> {
@@ -241,9 +250,9 @@ export class FleetTraffic {
     const { pools: knownPools, sites: knownSites } = await catalog()
     const isStream = (site: string): boolean => knownSites.get(site)?.isStream === true
 
-    // TCP and UDP sites are left out. A session is logged when it ends, so it may have begun long
-    // before the change that is being judged.
-    const hasOnlyStreamSites = ({ of, name }: { of: string; name: string }): boolean => {
+    // A rule for all hosts does not act on TCP and UDP sites, so their sessions say nothing about it.
+    const isUnaffected = ({ of, name }: { of: string; name: string }): boolean => {
+      if (sites !== null || named.includes(`${of} ${name}`)) return false
       const rowSites = of === 'site' ? [name] : (knownPools.get(name)?.sites ?? [])
       return rowSites.length > 0 && rowSites.every(isStream)
     }
@@ -262,7 +271,7 @@ export class FleetTraffic {
       const sums = await history.read({ window, rows, curve: null, notes: null, isOverview: false })
       readings.push({
         ...sums,
-        rows: sums.rows.filter(row => !hasOnlyStreamSites(row)),
+        rows: sums.rows.filter(row => !isUnaffected(row)),
         span: [window.from, window.end],
       })
     }
@@ -296,7 +305,10 @@ export class FleetTraffic {
 
   async ownUsage(sites: readonly string[]): Promise<Usage> {
     await this.intake.catchUp()
-    return buildOwnUsage(this.#options, sites, Math.floor(this.#options.clock.wallMs() / 1000))
+    const { clock, streamClients, catalog } = this.#options
+    const now = Math.floor(clock.wallMs() / 1000)
+    const clients = await streamClients.of(sites, await catalog(), now)
+    return buildOwnUsage(this.#options, sites, now, clients)
   }
 
   /**

@@ -25,6 +25,7 @@ import type { History } from './history/history.ts'
 import { type Entry, OTHER, type RankingsEntry } from './history/types.ts'
 import type { RequestSample } from './request-sample.ts'
 import type { RecentLines } from './requests/recent.ts'
+import type { StreamClients } from './stream-clients.ts'
 import { sumsOf, totalOf } from './sums.ts'
 import type { Totals } from './totals.ts'
 
@@ -39,6 +40,8 @@ export interface IntakeOptions {
   readonly byPath: ByPath
   /** A sample of successful requests, which is replayed before a site is changed. */
   readonly sample: RequestSample
+  /** The same for TCP and UDP sites. */
+  readonly streamClients: StreamClients
   /** The latest log lines, for `site logs`. */
   readonly recent: RecentLines
   /**
@@ -120,6 +123,7 @@ export class Intake {
         const tallyEntries = toHistoryEntries(tally, catalog)
         byPath.add(tally)
         this.#options.sample.add(tally)
+        this.#options.streamClients.add(tally, catalog)
         recent.add(tally, catalog)
         monitor.add(tally, catalog)
         totals.add(tally, tallyEntries)

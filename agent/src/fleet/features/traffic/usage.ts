@@ -30,6 +30,8 @@ const SAMPLE_MAX = { own: 1_000, merged: 3_000 }
  * `count` from the last `ms`.
  */
 const LATEST = { count: 100, ms: 120_000 }
+/** A TCP or UDP site has at most this many clients in a response. */
+export const CLIENTS_MAX = 200
 /** The outcomes, or classes of results, with which a request counts as having worked. */
 export const SUCCESSES = ['succeededGet', 'succeededOther', 'redirects'] as const
 /** Only printable names and paths are reported, because they are shown to operators. */
@@ -51,6 +53,14 @@ export const sampledRequest = z.object({
 
 const latestRequest = sampledRequest.extend({ ageMs: z.number().min(0) })
 
+/** A client of a TCP or UDP site, at one gateway. */
+const streamClient = z.object({
+  address: z.string().regex(PRINTABLE).max(64),
+  sessions: z.number().min(0).describe('Those of the last hour, with the open ones.'),
+  open: z.number().min(0).describe('Its TCP connections that are open now.'),
+  ageMs: z.number().min(0).describe('The time since its last session.'),
+})
+
 export const usageSites = z.array(z.string().max(253)).max(USAGE_SITES_MAX)
 export const usage = z.object({
   sites: z
@@ -61,6 +71,7 @@ export const usage = z.object({
         paths: ranking,
         sample: z.array(sampledRequest).max(SAMPLE_MAX.merged).optional(),
         latest: z.array(latestRequest).max(SAMPLE_MAX.merged).optional(),
+        clients: z.array(streamClient).max(CLIENTS_MAX).optional(),
       }),
     )
     .max(USAGE_SITES_MAX),
@@ -70,6 +81,7 @@ export type Usage = Json<typeof usage>
 export type SiteUsage = Usage['sites'][number]
 export type SampledRequest = Json<typeof sampledRequest>
 export type LatestRequest = Json<typeof latestRequest>
+export type StreamClient = Json<typeof streamClient>
 type Ranking = SiteUsage['names']
 
 /**
@@ -85,13 +97,17 @@ interface Sources {
 /**
  * Returns the usage of these sites on this gateway.
  * @param now Unix seconds
+ * @param clientsBySite the clients of those sites that are for TCP or UDP
  */
 export function buildOwnUsage(
   { byPath, sample, recent }: Sources,
   sites: readonly string[],
   now: number,
+  clientsBySite?: ReadonlyMap<string, readonly StreamClient[]>,
 ): Usage {
   const usageOfSite = (site: string): SiteUsage => {
+    const clients = clientsBySite?.get(site)
+    if (clients) return { site, names: [], paths: [], clients }
     const { names, paths } = byPath.counts(site, now - USAGE_SECONDS, now + 1)
     // Redirects count as successes, because some sites do nothing but redirect.
     const top = (counts: typeof names): Ranking =>
@@ -139,12 +155,18 @@ export function mergeUsage(all: readonly Usage[], sites: readonly string[]): Usa
       .flatMap(report => report.latest ?? [])
       .sort((a, b) => a.ageMs - b.ageMs)
       .slice(0, limit)
+    // A client keeps one entry for each gateway, because each gateway applies a limit by itself.
+    const clients = reports
+      .flatMap(report => report.clients ?? [])
+      .sort((a, b) => b.sessions - a.sessions)
+      .slice(0, CLIENTS_MAX)
     return {
       site,
       names,
       paths: mergeRankings(reports.flatMap(report => report.paths)),
       sample,
       latest,
+      ...(clients.length > 0 && { clients }),
     }
   }
   return { sites: sites.map(usageOfSite) }

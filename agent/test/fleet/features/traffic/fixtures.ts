@@ -24,6 +24,7 @@ import {
 } from '../../../../src/fleet/features/traffic/intake.ts'
 import { RequestSample } from '../../../../src/fleet/features/traffic/request-sample.ts'
 import { RecentLines } from '../../../../src/fleet/features/traffic/requests/recent.ts'
+import { StreamClients } from '../../../../src/fleet/features/traffic/stream-clients.ts'
 import { Totals } from '../../../../src/fleet/features/traffic/totals.ts'
 import type { GatewayReport } from '../../../../src/fleet/model/gateways/report.ts'
 import type { WorkerUsage } from '../../../../src/shared/model/gateways/capacity-schema.ts'
@@ -226,6 +227,7 @@ export class FakeGateway {
       totals: this.totals,
       byPath: this.byPath,
       sample: new RequestSample(this.#clock),
+      streamClients: new StreamClients(null),
       recent: this.recent,
       intake: { problem: null, catchUp: async () => {}, close: async () => {} },
       catalog: async () => this.catalog,

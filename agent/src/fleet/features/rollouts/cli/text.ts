@@ -31,7 +31,8 @@ export function stateText(rollout: ListedRollout): string {
   if (progress === null) return stageText(rollout)
 
   const { watchedSeconds, changed, note } = progress
-  return `${stageText(rollout)}, ${watchedSeconds} of ${seconds} s, ${changed.requests} requests: ${note}`
+  const requests = changed.requests > 0 ? `, ${changed.requests} requests` : ''
+  return `${stageText(rollout)}, ${watchedSeconds} of ${seconds} s${requests}: ${note}`
 }
 
 /**

@@ -10,6 +10,7 @@
 import { meantBy } from '../../../../shared/lib/nearest.ts'
 import { contains, parseNetwork } from '../../../model/network.ts'
 import { pathKey, pathsAround, type SpecLocation } from '../../../model/sites/parts.ts'
+import { isStream } from '../../../model/sites/streams.ts'
 import {
   inEachLocation,
   locationAt,
@@ -117,10 +118,10 @@ function* refusalsOfSite(site: SpecLocation): Generator<Remark> {
   if (denyAllIndex >= 0)
     yield {
       field: `access.deny.${denyAllIndex}`,
-      message: 'all visitors with IPv4 get 403',
+      message: `all visitors with IPv4 ${isStream(site) ? 'are refused' : 'get 403'}`,
       remedy: 'to admit only some addresses, use allow (--allow) alone',
     }
-  if (protocol.startsWith('grpc')) return
+  if (protocol.startsWith('grpc') || isStream(site)) return
   if (methods && !methods.includes('GET'))
     yield {
       field: 'methods',

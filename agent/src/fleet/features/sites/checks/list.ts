@@ -20,6 +20,7 @@ import { PHP_CHECKS } from './php.ts'
 import { ROUTING_CHECKS } from './routing.ts'
 import { siteGuard, slowSiteGuard } from './site-check.ts'
 import { STREAM_SWITCH_CHECK } from './stream-switch.ts'
+import { IDLE_TIMEOUT_CHECK, TCP_BACKENDS_CHECK } from './tcp-backends.ts'
 import { VARIABLE_CHECK } from './variables.ts'
 
 /**
@@ -30,6 +31,7 @@ import { VARIABLE_CHECK } from './variables.ts'
 export function offlineSiteGuard(listeners: Listeners = { http: 80, https: 443 }): Guard {
   return siteGuard([
     ...ACCESS_CHECKS,
+    IDLE_TIMEOUT_CHECK,
     loopCheck(listeners),
     PROTOCOL_CHECK,
     SHARED_CACHE_CHECK,
@@ -55,6 +57,7 @@ export function siteGuards(sites: Sites): Guard[] {
     LINK_CHECK,
     TRUST_CHECK,
     GRPC_CHECK,
+    TCP_BACKENDS_CHECK,
     deadBackendsCheck(sites),
   ]
   return [offlineSiteGuard(sites.settings), ...slow.map(slowSiteGuard)]

@@ -15,6 +15,8 @@ import { causeInSite } from './site-cause.ts'
 export interface BackendFacts {
   /** False if the site uses TLS to none of its backends. */
   readonly mayUseTls: boolean
+  /** Whether the line is a session of a TCP or UDP site. */
+  readonly isStream?: boolean | undefined
   /** Returns the result of a test connection to the backend at about the time of the request. */
   checkOf(backend: string): ConnectCheck | null
   /** The site's settings at the time of the request, if they are known. */
@@ -63,6 +65,14 @@ const NGINX_CAUSES = new Map([
   [497, 'plain HTTP on a port for HTTPS'],
 ])
 
+/** The statuses that sites/render/streams/stream-block.ts logs for a session without a backend. */
+const SESSION_CAUSES = new Map([
+  [400, 'the TLS handshake failed'],
+  [403, "refused by the site's address lists (--allow, --deny)"],
+  [429, 'over --connections-per-client'],
+  [503, 'over the connection limit of the site'],
+])
+
 /**
  * Explains a request's result, or returns an empty text. A redirect by a rule, or a success after a failed attempt,
  * gets an explanation too. `outcome` is the class of the request's result, such as `notFound`.
@@ -71,6 +81,8 @@ const NGINX_CAUSES = new Map([
 export function causeOf(line: ParsedLine, outcome: Outcome, facts: BackendFacts): string {
   const { status, attempts, rule } = line
   if (rule !== null) return ruleCause(rule.kind, rule.id)
+  const sessionCause = facts.isStream && SESSION_CAUSES.get(status)
+  if (sessionCause) return sessionCause
   if (line.limitedBy === 'limit_req') return 'over a limit_req of nginx'
   if (line.limitedBy === 'upload space') return "over the site's share of disk space for uploads"
 

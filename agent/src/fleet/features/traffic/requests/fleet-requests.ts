@@ -204,7 +204,9 @@ export class FleetRequests {
       bytes,
       backend: last && view.hasPool(line.pool) ? truncate(last.backend) : null,
       backendStatus: last?.hasHeader && last.status <= 999 ? last.status : null,
-      cause: truncate(causeOf(line, outcome, { mayUseTls, checkOf, settings })),
+      cause: truncate(
+        causeOf(line, outcome, { mayUseTls, checkOf, settings, isStream: site?.isStream }),
+      ),
     }
   }
 }
