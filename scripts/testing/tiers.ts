@@ -9,6 +9,7 @@ export const LONG_ONLY: readonly string[] = [
   'backup/init-from.test.ts',
   'backup/schedule.process.ts',
   'bench.process.ts',
+  'rollouts/streams.process.ts',
   'certificates/authorities.process.ts',
   'certificates/files.process.ts',
   'certificates/mixed-releases.process.ts',

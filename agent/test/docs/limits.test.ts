@@ -490,6 +490,9 @@ const STAGES: Readonly<Record<string, string>> = {
   'sites of one change that are checked against recent requests': count(
     constantIn('fleet/features/explain/replay.ts', 'SITES_MAX'),
   ),
+  'clients of a TCP or UDP site that are checked': count(
+    constantIn('fleet/features/traffic/usage.ts', 'CLIENTS_MAX'),
+  ),
   'rollouts that are kept': count(constantIn('fleet/features/rollouts', 'ROLLOUTS_KEPT')),
 }
 

@@ -187,7 +187,10 @@ function Parts({ site }: { readonly site: SiteInfo }): JSX.Element {
 }
 
 /** The lists of the whole site. Its paths may have their own. */
-function AddressLists({ allow, deny }: NonNullable<SiteInfo['spec']['access']>): JSX.Element | null {
+function AddressLists({
+  allow,
+  deny,
+}: NonNullable<SiteInfo['spec']['access']>): JSX.Element | null {
   if (allow === undefined && deny === undefined) return null
   return (
     <Card title="Address lists">
