@@ -46,19 +46,16 @@ function open(node: NodePlace, port: number): Socket {
     .resume()
 }
 
-const [db, replica, web, silent] = [
-  await startTcp(BACKENDS.postgres),
-  await startTcp(BACKENDS.postgres),
-  await startTcp(BACKENDS.http),
-  await startTcp(socket => socket.resume()),
-]
-const [time, mute] = [await startUdp(true), await startUdp(false)]
-const [port, idlePort, udpPort, other] = [
-  await freePort(),
-  await freePort(),
-  await freePort(),
-  await freePort(),
-]
+const db = await startTcp(BACKENDS.postgres)
+const replica = await startTcp(BACKENDS.postgres)
+const web = await startTcp(BACKENDS.http)
+const silent = await startTcp(socket => socket.resume())
+const time = await startUdp(true)
+const mute = await startUdp(false)
+const port = await freePort()
+const idlePort = await freePort()
+const udpPort = await freePort()
+const other = await freePort()
 const dead = `${otherAddress(0)}:${await freePort()}`
 for (const line of [
   `db.example --tcp ${port} --to ${db}`,
