@@ -6,6 +6,7 @@
 import { realpathSync } from 'node:fs'
 import { RAISED_COMMENT, RAISED_LIMITS } from '../shared/nginx/config/raised-limits.ts'
 import {
+  argumentSpans,
   childrenOf,
   type Directive,
   named,
@@ -18,15 +19,13 @@ import type { Host } from './host.ts'
 import { mainFileOf, runningNginx, testNginx } from './nginx.ts'
 import type { Step } from './steps.ts'
 
-type Limit = 'worker_connections' | 'worker_rlimit_nofile'
+const LIMITS = ['worker_connections', 'worker_rlimit_nofile'] as const
+type Limit = (typeof LIMITS)[number]
 
 const WAS = `${RAISED_COMMENT}: was`
 /** For a directive whose line goes on after the semicolon. */
 const LINE_BREAK = ', with this line break'
-const CHANGED = new RegExp(
-  String.raw`(worker_\w+\s+)(\d+); ${WAS} (\d+)(?:${LINE_BREAK}\r?\n)?`,
-  'g',
-)
+const CHANGED = new RegExp(String.raw`^ ${WAS} (\d+)(?:${LINE_BREAK}\r?\n)?`)
 const ADDED = new RegExp(
   String.raw`(?:\r?\n {4}worker_connections|worker_rlimit_nofile) \d+; ${WAS} not set\r?\n`,
   'g',
@@ -80,34 +79,51 @@ export function withLimit(text: string, limit: Limit, least: number): string {
   const value = Math.max(least, Number(former))
   if (value === Number(former) && limit !== 'worker_connections') return text
   const rest = text.slice(line.end)
-  const start = text.lastIndexOf(former, line.end - 1 - former.length)
-  const isQuoted = /['"]/.test(text.charAt(start - 1))
-  const edited = `${text.slice(0, isQuoted ? start - 1 : start)}${value};`
-  if (rest.startsWith(` ${RAISED_COMMENT}`)) return edited + rest
+  const edited = upToEnd(text, line, `${value}`)
+  if (rest.startsWith(` ${WAS} `)) return edited + rest
   const goesOn = !/^(?:[ \t]*\r?\n|[ \t]+#)/.test(rest)
   return `${edited} ${WAS} ${former}${goesOn ? LINE_BREAK + lineEnd : ''}${rest}`
 }
 
+/** The text up to the directive's semicolon, with another value. Quotes and comments in the directive stay. */
+function upToEnd(text: string, line: Directive, value: string): string {
+  const [{ start, end } = line] = argumentSpans(text, line)
+  return text.slice(0, start) + value + text.slice(end, line.end)
+}
+
 /** Adds `worker_connections` at the start of the block `events`, and any other line before that block. */
 function withAdded(text: string, line: string, lineEnd: string): string {
-  const { end = 0 } = find(text, 'events') ?? {}
+  const { start = 0, end = 0 } = find(text, 'events') ?? {}
   const isInside = line.startsWith('worker_connections')
-  const at = isInside ? end : text.lastIndexOf('events', end - 'events{'.length)
+  const at = isInside ? end : start
   return `${text.slice(0, at)}${isInside ? `${lineEnd}    ` : ''}${line}${lineEnd}${text.slice(at)}`
 }
 
 /** Undoes `withLimit`. A value that the operator has raised further stays, without the comment. */
 export function withFormerLimits(text: string): string {
-  const isOurs = (edit: string): boolean => {
-    const most = edit.includes('nofile') ? RAISED_LIMITS.openFiles : RAISED_LIMITS.connections
-    return Number(/\d+/.exec(edit)) <= most
-  }
-  return text
-    .replace(ADDED, edit => (isOurs(edit) ? '' : edit.replace(` ${WAS} not set`, '')))
-    .replace(CHANGED, (edit, name, value, former) => `${name}${isOurs(edit) ? former : value};`)
+  const withoutAdded = text.replace(ADDED, edit =>
+    isOurs(edit, Number(/\d+/.exec(edit))) ? '' : edit.replace(` ${WAS} not set`, ''),
+  )
+  return LIMITS.reduce(withFormerValue, withoutAdded)
+}
+
+function withFormerValue(text: string, limit: Limit): string {
+  const line = text.includes(WAS) ? find(text, limit) : undefined
+  const [comment, former = ''] = CHANGED.exec(text.slice(line?.end)) ?? []
+  if (line === undefined || comment === undefined) return text
+  const [value = ''] = line.args
+  const restored = upToEnd(text, line, isOurs(limit, Number(value)) ? former : value)
+  return restored + text.slice(line.end + comment.length)
+}
+
+/** @param line has the name of the limit */
+function isOurs(line: string, value: number): boolean {
+  return value <= (line.includes('nofile') ? RAISED_LIMITS.openFiles : RAISED_LIMITS.connections)
 }
 
 function find(text: string, name: string): Directive | undefined {
   const top = text.includes(name) ? parseDirectives(text) : []
-  return named([...top, ...named(top, 'events').flatMap(childrenOf)], name)[0]
+  const found = named([...top, ...named(top, 'events').flatMap(childrenOf)], name)
+  // The file of a `map` may have `events` as a key.
+  return found.find(({ block }) => (block !== null) === (name === 'events'))
 }

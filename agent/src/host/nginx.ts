@@ -2,8 +2,10 @@
 
 import { existsSync, realpathSync } from 'node:fs'
 import { join } from 'node:path'
-import { named, parseDirectives } from '../shared/nginx/config/syntax.ts'
-import { findJsModule, runNginx, runNginxAsync } from '../shared/nginx/nginx-binary.ts'
+import { filesOfDump } from '../shared/nginx/config/dump.ts'
+import { mainArguments } from '../shared/nginx/config-files.ts'
+import { testInPlace } from '../shared/nginx/mirrored-test.ts'
+import { findJsModule, runNginx } from '../shared/nginx/nginx-binary.ts'
 import { NginxControl } from '../shared/nginx/nginx-control.ts'
 import { isWithin } from '../store/config/installation-paths.ts'
 import { bytesAsText } from './file-steps.ts'
@@ -41,16 +43,15 @@ export function checkNginx(host: Host): void {
  * @throws Error with the output of nginx if the configuration is invalid
  */
 export async function testNginx(host: Host): Promise<string[]> {
-  const args = ['-T', '-q', '-c', mainFileOf(host)]
-  const { ok, stdout, stderr } = await runNginxAsync(host.nginx, args, TEST_MS)
+  const paths = { binary: host.nginx, mainFile: mainFileOf(host), prefix: null, pidFile: null }
+  const { ok, stdout, stderr } = await testInPlace(paths, '-T', TEST_MS)
   if (!ok) {
     const hint = stderr.includes('unknown directive "js_')
       ? `\nBegin nginx.conf with: load_module ${findJsModule(host.nginx)};`
       : ''
     throw new Error(`nginx rejects its configuration:\n${stderr.trim()}${hint}`)
   }
-  const heads = [...stdout.matchAll(/^# configuration file (.+):$/gm)]
-  return heads.map(([, file = '']) => file).filter(existsSync)
+  return [...filesOfDump(stdout).keys()].filter(existsSync)
 }
 
 /** Whether `file` is one of `files`, under any of its names. */
@@ -58,19 +59,29 @@ export function isAmong(file: string, files: readonly string[]): boolean {
   return files.some(each => realpathSync(each) === realpathSync(file))
 }
 
-/** Workers belong to group www-data in Debian's nginx, and to nginx in nginx.org's. */
+/** Workers belong to group www-data in Debian's nginx, and to nginx in nginx.org's. A host without nginx gets Debian's. */
 export function workerGroup(host: Host): string {
-  return workerGroupIn(bytesAsText(mainFileOf(host)), host.nginx)
+  const mainFile = mainFileOf(host)
+  return existsSync(mainFile) ? workerGroupOf(host.nginx, mainFile) : 'www-data'
 }
 
-/** Without a `user` directive, workers have the group that nginx was built with. @param text of nginx.conf */
-export function workerGroupIn(text: string, binary = '/usr/sbin/nginx'): string {
-  const configured = named(parseDirectives(text), 'user')[0]?.args.at(-1)
-  return configured ?? / --group=(\S+)/.exec(runNginx(binary, ['-V']).text)?.[1] ?? 'www-data'
-}
-
-function mainDirective(host: Host, name: string): readonly string[] {
-  return named(parseDirectives(bytesAsText(mainFileOf(host))), name)[0]?.args ?? []
+/**
+ * Without a `user` directive, workers have the group that nginx was built with. Its default is chosen as in nginx's auto/unix.
+ * @param edited texts that are about to replace files, by path
+ */
+export function workerGroupOf(
+  binary: string,
+  mainFile: string,
+  edited?: ReadonlyMap<string, string>,
+): string {
+  const configured = mainArguments(mainFile, 'user', edited)?.at(-1)
+  if (configured !== undefined) return configured
+  const build = runNginx(binary, ['-V']).text
+  const option = (name: string) => new RegExp(` --${name}='?([^\\s']+)`).exec(build)?.[1]
+  const user = option('user') ?? 'nobody'
+  const groups = bytesAsText('/etc/group')
+  const isNogroup = user === 'nobody' && !/^nobody:/m.test(groups) && /^nogroup:/m.test(groups)
+  return option('group') ?? (isNogroup ? 'nogroup' : user)
 }
 
 /** Null if nginx does not run. */
@@ -81,7 +92,7 @@ export function runningNginx(host: Host): NginxControl | null {
   const pid = control.masterPid()
   if (pid === null) return null
   // A copy of nginx.conf below --root still names the pid file of the host's own nginx.
-  const [pidFile = ''] = mainDirective(host, 'pid')
+  const [pidFile = ''] = mainArguments(paths.mainFile, 'pid') ?? []
   const isOurs =
     root === '' ||
     isWithin(pidFile, root) ||

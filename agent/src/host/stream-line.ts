@@ -42,7 +42,7 @@ export async function streamLineSteps(host: Host): Promise<Step[]> {
 export function withStreamLine(text: string): string {
   const [events] = named(parseDirectives(text), 'events')
   if (events === undefined || text.includes(LINE)) return text
-  const at = text.lastIndexOf('events', events.end - 'events{'.length)
+  const at = events.start
   return `${text.slice(0, at)}${LINE}${text.includes('\r\n') ? '\r\n' : '\n'}${text.slice(at)}`
 }
 

@@ -20,7 +20,7 @@ import { until } from '../../../scripts/lib/until.ts'
 import type { Client } from '../../src/cli/client.ts'
 import { openHost } from '../../src/host/host.ts'
 import { withoutMachineConsent } from '../../src/host/machine-consent.ts'
-import { workerGroupIn } from '../../src/host/nginx.ts'
+import { workerGroupOf } from '../../src/host/nginx.ts'
 import { withFormerLimits, withLimit } from '../../src/host/nginx-limits.ts'
 import { checkPortIsFree, isPrivate, parseListen } from '../../src/host/own-server.ts'
 import { removeHost } from '../../src/host/removal.ts'
@@ -232,11 +232,22 @@ t.test('the companion starts only when no client can have written its keys', asy
 })
 
 t.test('without a user directive, workers have the group that nginx was built with', async t => {
-  const binary = join(temporaryFolder(t), 'nginx')
-  const build = 'configure arguments: --user=web --group=http --with-compat'
-  writeFileSync(binary, `#!/bin/sh\necho '${build}' >&2\n`, { mode: 0o755 })
-  t.equal(workerGroupIn('#user nobody;\nevents {}', binary), 'http')
-  t.equal(workerGroupIn('user nginx;\nevents {}', binary), 'nginx')
+  const folder = temporaryFolder(t)
+  const binary = join(folder, 'nginx')
+  const main = join(folder, 'nginx.conf')
+  writeFileSync(join(folder, 'user.inc'), 'user web "edge";')
+  const nobody = /^nobody:/m.test(readFileSync('/etc/group', 'utf8')) ? 'nobody' : 'nogroup'
+  for (const [build, text, group] of [
+    ['--user=web --group=http', '#user nobody;\nevents {}', 'http'],
+    ['--user=web', 'events {} http { map $a $b { user root; } }', 'web'],
+    ['--with-compat', 'events {}', nobody],
+    ['--group=http', 'user # www-data\n nginx;\nevents {}', 'nginx'],
+    ['--group=http', 'include *.inc; events {}', 'edge'],
+  ] as const) {
+    writeFileSync(binary, `#!/bin/sh\necho 'configure arguments: ${build}' >&2\n`, { mode: 0o755 })
+    writeFileSync(main, text)
+    t.equal(workerGroupOf(binary, main), group, `${build}: ${text}`)
+  }
 })
 
 t.test('the edit of a limit can be undone', async t => {
@@ -255,7 +266,7 @@ t.test('the edit of a limit can be undone', async t => {
     '# events {\nevents {\n    # worker_connections 1;\n    worker_connections 1024; # mine\n}',
   ]) {
     t.equal(raised(raised(text)), raised(text))
-    t.equal(withFormerLimits(raised(text)), text.replace('0 ;', '0;'))
+    t.equal(withFormerLimits(raised(text)), text)
   }
   const changed = raised(debian).replace('16384', '20000')
   t.equal(withFormerLimits(changed), debian.replace('768', '20000'), "the operator's value stays")

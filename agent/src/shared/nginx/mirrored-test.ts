@@ -4,10 +4,16 @@
  * to the original, except that one name.
  */
 
-import { existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
-import { mirrorDirectory, type NginxOutput, runNginxAsync } from './nginx-binary.ts'
-import type { NginxPaths } from './nginx-control.ts'
+import { parsedOrNull } from '../lib/parsed-or-null.ts'
+import { withoutPastedHeadings } from './config/dump.ts'
+import {
+  mirrorDirectory,
+  type NginxOutput,
+  type NginxPaths,
+  runNginxAsync,
+} from './nginx-binary.ts'
 import { SEVERE } from './reload-errors.ts'
 
 export interface LinkPaths extends NginxPaths {
@@ -66,12 +72,15 @@ function foldersAbove(name: string): string[] {
 }
 
 /** Tests the configuration as it is. */
-export function testInPlace(
+export async function testInPlace(
   { binary, mainFile, prefix }: NginxPaths,
   flag: MirroredTest['flag'],
+  timeoutMs: number = TEST_MS,
 ): Promise<NginxOutput> {
   const prefixArgs = prefix === null ? [] : ['-p', prefix]
-  return runNginxAsync(binary, [flag, ...prefixArgs, '-c', mainFile], TEST_MS)
+  const output = await runNginxAsync(binary, [flag, ...prefixArgs, '-c', mainFile], timeoutMs)
+  const textOf = (path: string) => parsedOrNull(() => readFileSync(path, 'utf8'))
+  return { ...output, stdout: withoutPastedHeadings(output.stdout, textOf) }
 }
 
 /** Why nginx has refused a configuration. */

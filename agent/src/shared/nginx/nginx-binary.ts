@@ -20,6 +20,16 @@ const JS_MODULE = 'ngx_http_js_module.so'
 /** Newer versions of njs log this for each block with a `js_import`, whenever nginx reads its configuration. */
 const NJS_NOTICE = /^.*\[notice\] (?:\d+#\d+: )?js vm init .*\n?/gm
 
+export interface NginxPaths {
+  readonly binary: string
+  /** the main configuration file, absolute */
+  readonly mainFile: string
+  /** as for `nginx -p`; null: the one that was set when nginx was built */
+  readonly prefix: string | null
+  /** pid file of the master; null: as in the main configuration file, or as set when nginx was built */
+  readonly pidFile: string | null
+}
+
 /** `text`: what nginx printed, without the notices of njs, or why it could not be started. */
 export type NginxResult = { readonly ok: boolean; readonly text: string }
 

@@ -11,7 +11,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { parsedOrNull } from '../lib/parsed-or-null.ts'
 import { type FileLock, lockFile } from '../os/file-lock.ts'
 import { named, parseDirectives, unescaped } from './config/syntax.ts'
-import { type NginxOutput, runNginx, runNginxAsync } from './nginx-binary.ts'
+import { mainArguments } from './config-files.ts'
+import { testInPlace } from './mirrored-test.ts'
+import { type NginxPaths, runNginx } from './nginx-binary.ts'
 import {
   childrenOf,
   commandLineOf,
@@ -23,15 +25,7 @@ import {
 } from './nginx-processes.ts'
 import { ReloadErrors } from './reload-errors.ts'
 
-export interface NginxPaths {
-  readonly binary: string
-  /** the main configuration file, absolute */
-  readonly mainFile: string
-  /** as for `nginx -p`; null: the one that was set when nginx was built */
-  readonly prefix: string | null
-  /** pid file of the master; null: as in the main configuration file, or as set when nginx was built */
-  readonly pidFile: string | null
-}
+export type { NginxPaths }
 
 export type ReloadResult =
   | { readonly kind: 'reloaded' }
@@ -147,7 +141,7 @@ export class NginxControl {
     if (hasNewWorkers && error === null) return { kind: 'reloaded' }
     const message =
       errors.inFiles() ??
-      (await errors.elsewhere(() => this.#test())) ??
+      (await errors.elsewhere(() => testInPlace(this.#paths, '-T', RELOAD_MS))) ??
       `nginx started no new workers within ${this.#reloadMs} ms, and has logged no reason in a file or in the journal: see where "error_log" in ${this.#paths.mainFile} leads`
     return { kind: 'refused', message }
   }
@@ -186,12 +180,6 @@ export class NginxControl {
     return null
   }
 
-  #test(): Promise<NginxOutput> {
-    const { binary, mainFile, prefix } = this.#paths
-    const prefixArgs = prefix === null ? [] : ['-p', prefix]
-    return runNginxAsync(binary, ['-T', ...prefixArgs, '-c', mainFile], RELOAD_MS)
-  }
-
   /** The files that the main file names for the master's errors. */
   #errorLogs(): string[] {
     const main = parsedOrNull(() => parseDirectives(readFileSync(this.#paths.mainFile, 'utf8')))
@@ -215,10 +203,8 @@ export class NginxControl {
   #pidFile(): string {
     const { pidFile, mainFile } = this.#paths
     if (pidFile !== null) return pidFile
-    const directive = /^(?:[^#\n]*;)?[ \t]*pid[ \t]+["']?([^;"'\s]+)["']?[ \t]*;/m.exec(
-      readFileSync(mainFile, 'utf8'),
-    )
-    return this.pathOf(directive?.[1] ?? this.#buildOption('pid-path') ?? 'logs/nginx.pid')
+    const [configured] = mainArguments(mainFile, 'pid') ?? []
+    return this.pathOf(configured ?? this.#buildOption('pid-path') ?? 'logs/nginx.pid')
   }
 }
 

@@ -1,26 +1,17 @@
 /** Whether the operator's files differ from those that nginx has loaded. Pure. */
-import {
-  type Directive,
-  parseDirectives,
-  tokensOf,
-  unescaped,
-} from '../../../shared/nginx/config/syntax.ts'
+import { type Directive, parseDirectives, unescaped } from '../../../shared/nginx/config/syntax.ts'
 
 /** A digest of each file, by its path. */
 export type Digests = Readonly<Record<string, string>>
 
-/** In such a block, `#` and white space may be part of a program. */
-const FOREIGN_BLOCK = /_by_lua_block$/
-
 /** Equal for texts that differ only in comments, layout and quoting. Empty: the file has no directives. */
 export function meaningOf(text: string): string {
-  const tokens = tokensOf(text)
-  if (tokens.some(token => FOREIGN_BLOCK.test(token))) return text
-  return tokens.length === 0 ? '' : JSON.stringify(parseDirectives(text).map(valuesOf))
+  const directives = parseDirectives(text)
+  return directives.length === 0 ? '' : JSON.stringify(directives.map(valuesOf))
 }
 
-function valuesOf({ name, args, block }: Directive): unknown[] {
-  return [[name, ...args].map(unescaped), block?.map(valuesOf) ?? null]
+function valuesOf({ name, args, block, lua }: Directive): unknown[] {
+  return [[name, ...args].map(unescaped), lua ?? block?.map(valuesOf) ?? null]
 }
 
 /** The first file that only one of them has, or that differs. */

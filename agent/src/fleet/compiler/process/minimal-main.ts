@@ -1,5 +1,7 @@
 /** A main file of our own, to test a generation while nginx refuses the operator's configuration or that lacks the link. */
 import { join } from 'node:path'
+import { expandIncludes, filesOfDump } from '../../../shared/nginx/config/dump.ts'
+import { named } from '../../../shared/nginx/config/syntax.ts'
 import type { LinkPaths } from '../../../shared/nginx/mirrored-test.ts'
 import { findJsModule, runNginx } from '../../../shared/nginx/nginx-binary.ts'
 import { type Files, MAIN } from './generations.ts'
@@ -17,7 +19,9 @@ export function minimalMain(paths: LinkPaths, files: Files, dump: string): strin
   const { binary, workDirectory, linkName } = paths
   const scratch = (name: string) => join(workDirectory, 'check', `.${name}`)
   const build = runNginx(binary, ['-V']).text
-  const module = /^\s*load_module\s+(\S*ngx_http_js_module\.so["']?)\s*;/m.exec(dump)?.[1]
+  const module = named(expandIncludes(filesOfDump(dump)), 'load_module')
+    .map(({ args: [file = ''] }) => file)
+    .find(file => file.endsWith('ngx_http_js_module.so'))
   const jsModule = module ?? findJsModule(binary)
   // The snippets define some of these. nginx lets the generation define the others again.
   const variables = new Set(
@@ -26,7 +30,7 @@ export function minimalMain(paths: LinkPaths, files: Files, dump: string): strin
     ),
   )
   return [
-    jsModule === null ? '' : `load_module ${jsModule};`,
+    jsModule === null ? '' : `load_module "${jsModule}";`,
     `pid ${scratch('pid')};`,
     'error_log stderr;',
     'events {}',

@@ -1,9 +1,56 @@
 /** Reads the output of `nginx -T`: all files of a configuration, the main one first. */
-import { type Directive, parseDirectives } from './syntax.ts'
+import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import { type Directive, flatten, isComplete, named, parseDirectives, unescaped } from './syntax.ts'
 
-/** Text by path. */
+/** nginx prints this line, the file, and a line break. */
+const HEADING = /^# configuration file (.+):\r?\n/gm
+
+/**
+ * People paste the output of `nginx -T` into their files, with its headings. This gives those comments a capital letter, so
+ * that only nginx's own headings are left for `filesOfDump`. All offsets and line numbers stay.
+ * @param textOf reads a file on the host that has made the dump. Without it, the `include` lines decide
+ */
+export function withoutPastedHeadings(
+  output: string,
+  textOf: (path: string) => string | null = () => null,
+): string {
+  const printed = new Set<string>()
+  const patterns = new Set<string>()
+  let folder = ''
+  // The file that is being printed. Its end is known if it could be read.
+  let start = 0
+  let end: number | null = null
+  const beginsFile = (path: string, offset: number): boolean => {
+    if (printed.size === 0) return true
+    if (end !== null) return offset >= end
+    const before = output.slice(start, offset)
+    if (before === '' || printed.has(path) || !isComplete(before)) return false
+    const own = includesOf(before, folder)
+    return [...own, ...patterns].some(pattern => filesMatching([normalized(path)], pattern).length)
+  }
+  return output.replace(HEADING, (heading: string, path: string, offset: number) => {
+    if (!beginsFile(path, offset)) return heading.replace('c', 'C')
+    if (printed.size === 0) folder = folderOf(path)
+    for (const pattern of includesOf(output.slice(start, offset), folder)) patterns.add(pattern)
+    printed.add(path)
+    start = offset + heading.length
+    const text = textOf(path)
+    const fileEnd = start + (text?.length ?? 0) + 1
+    const isAsRead = text !== null && output.slice(start, fileEnd) === `${text}\n`
+    end = isAsRead ? fileEnd : null
+    return heading
+  })
+}
+
+/** The absolute patterns of a file's `include` lines. */
+function includesOf(text: string, folder: string): string[] {
+  const lines = text.includes('include') ? named(flatten(parseDirectives(text)), 'include') : []
+  return lines.map(({ args: [pattern = ''] }) => absolutePattern(pattern, folder))
+}
+
+/** Text by path. @param output from `withoutPastedHeadings` */
 export function filesOfDump(output: string): ReadonlyMap<string, string> {
-  const parts = output.split(/^# configuration file (.+):\n/m)
+  const parts = output.split(HEADING)
   const files = new Map<string, string>()
   for (let at = 1; at < parts.length; at += 2)
     files.set(normalized(parts[at] ?? ''), parts[at + 1] ?? '')
@@ -20,7 +67,7 @@ export function expandIncludes(
   isKept: (pattern: string) => boolean = () => false,
 ): Directive[] {
   const [main = ''] = files.keys()
-  const folder = main.slice(0, main.lastIndexOf('/') + 1)
+  const folder = folderOf(main)
   const expanded = new Map<string, Directive[]>()
   const read = (file: string): Directive[] => {
     if (!expanded.has(file)) {
@@ -35,11 +82,19 @@ export function expandIncludes(
       const { name, args, block: inner } = directive
       const [pattern = ''] = args
       if (name !== 'include' || isKept(pattern))
-        return { ...directive, block: inner && expand(inner) }
-      const absolute = normalized(pattern.startsWith('/') ? pattern : folder + pattern)
-      return filesMatching(files, absolute).flatMap(read)
+        return inner === null ? directive : { ...directive, block: expand(inner) }
+      return filesMatching(files, absolutePattern(pattern, folder)).flatMap(read)
     })
   return read(main)
+}
+
+function folderOf(path: string): string {
+  return path.slice(0, path.lastIndexOf('/') + 1)
+}
+
+/** @param argument of `include` */
+function absolutePattern(argument: string, folder: string): string {
+  return normalized(argument.startsWith('/') ? unescaped(argument) : folder + unescaped(argument))
 }
 
 function normalized(path: string): string {
@@ -51,13 +106,40 @@ function normalized(path: string): string {
   return `/${names.join('/')}`
 }
 
-/** @param glob an absolute argument of `include` */
-export function filesMatching(files: ReadonlyMap<string, string>, glob: string): string[] {
-  if (files.has(glob)) return [glob]
-  const source = glob.replace(/\[[^\]]+\]|[^\w/]/g, part => {
-    if (part.length > 1) return part.replace('[!', '[^')
-    return part === '*' ? '[^/]*' : part === '?' ? '[^/]' : `\\${part}`
+/** Whether nginx takes this argument of `include` as a pattern. */
+export function hasWildcard(path: string): boolean {
+  return /[*?[]/.test(path)
+}
+
+/** As glob(3) finds them: sorted, and a wildcard does not match the dot at the start of a name. */
+export function filesMatching(
+  files: ReadonlyMap<string, unknown> | readonly string[],
+  glob: string,
+): string[] {
+  if (!hasWildcard(glob))
+    return ('has' in files ? files.has(glob) : files.includes(glob)) ? [glob] : []
+  const source = glob.split('/').map(nameSource).join('/')
+  const pattern = parsedOrNull(() => new RegExp(`^${source}$`))
+  const paths = 'has' in files ? [...files.keys()] : files
+  return paths.filter(path => pattern?.test(path)).sort()
+}
+
+const POSIX_CLASSES: Readonly<Record<string, string>> = {
+  digit: '0-9',
+  lower: 'a-z',
+  upper: 'A-Z',
+  alpha: 'A-Za-z',
+  alnum: '0-9A-Za-z',
+}
+
+/** A regular expression for one name of a pattern. */
+function nameSource(name: string): string {
+  const source = name.replace(/\[(?:\[:\w+:\]|[^\]])+\]|\\?\W/g, part => {
+    if (part === '*') return '[^/]*'
+    if (part === '?') return '[^/]'
+    if (part.length <= 2) return `\\${part.at(-1)}`
+    const set = part.replace(/\[:(\w+):\]/g, (_, kind: string) => POSIX_CLASSES[kind] ?? '')
+    return `(?!/)${set.replace('[!', '[^')}`
   })
-  const pattern = new RegExp(`^${source}$`)
-  return [...files.keys()].filter(file => pattern.test(file))
+  return /^[*?[]/.test(name) ? `(?!\\.)${source}` : source
 }

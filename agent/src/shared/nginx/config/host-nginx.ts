@@ -17,7 +17,7 @@ import { childrenOf, type Directive, flatten, named } from './syntax.ts'
 
 /** At the end of a line, it keeps that line out of the findings. */
 const INTENDED = /#\s*raft-nginx:\s*intended\b/
-const EMPTY_HTTP: Directive = { name: 'http', args: [], file: '', end: 0, block: [] }
+const EMPTY_HTTP: Directive = { name: 'http', args: [], file: '', start: 0, end: 0, block: [] }
 
 /** The configuration, with some `include` directives left as they are. */
 export interface ConfigTree {

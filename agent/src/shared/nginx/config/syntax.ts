@@ -1,45 +1,119 @@
-/** Splits nginx configuration into directives. It need not find errors: `nginx -t` does. */
+/** Splits nginx configuration into directives, as ngx_conf_read_token does. It need not find errors: `nginx -t` does. */
 
 export interface Directive {
   readonly name: string
   /** without their quotes, but with their backslashes: see `unescaped` */
   readonly args: readonly string[]
   readonly file: string
+  /** offset of its name */
+  readonly start: number
   /** offset of the first character after its `;` or `{` */
   readonly end: number
   /** null: it ends with `;` */
   readonly block: readonly Directive[] | null
+  /** The program between the braces of a directive such as `content_by_lua_block`. Its `block` is empty. */
+  readonly lua?: string
+}
+
+/** Offsets in a text. `end` is that of the first character after it. */
+export interface Span {
+  readonly start: number
+  readonly end: number
 }
 
 /**
  * A comment, a quoted word, punctuation, or a plain word. As in nginx, `#`, `}` and quotes are special only at the
  * start of a word, and `${` opens no block. Not `\s`, which also matches the byte 0xa0.
  */
-const TOKEN = /#[^\n]*|"((?:\\.|[^"\\])*)"|'((?:\\.|[^'\\])*)'|[;{}]|(?:\\.|\$\{|[^ \t\r\n;{])+/gs
+const TOKEN = /#[^\n]*|"((?:\\.|[^"\\])*)"|'((?:\\.|[^'\\])*)'|[;{}]|(?:\\.|\$\{+|[^ \t\r\n;{])+/gs
 
-/** The words and the punctuation as they are written, without comments. */
-export function tokensOf(text: string): string[] {
-  return (text.match(TOKEN) ?? []).filter(token => !token.startsWith('#'))
-}
+const LUA_BLOCK = /_by_lua_block$/
+/** A brace, a long string or comment, a comment, or a string. As in ngx_http_lua_lex, a quoted string ends on its line. */
+const LUA_TOKEN =
+  /[{}]|(?:--)?\[(=*)\[.*?(?:\]\1\]|$)|--[^\n]*|"(?:\\[^\n]|[^"\n\\])*"|'(?:\\[^\n]|[^'\n\\])*'/gs
 
 export function parseDirectives(text: string, file = ''): Directive[] {
   const top: Directive[] = []
   const open: Directive[][] = []
-  let words: string[] = []
-  for (const match of text.matchAll(TOKEN)) {
-    const [token, doubleQuoted = token, word = doubleQuoted] = match
-    if (token === '}') {
-      open.pop()
-      words = []
-    } else if (token === ';' || token === '{') {
-      const [name = '', ...args] = words.splice(0)
-      const block = token === '{' ? [] : null
-      const parent = open.at(-1) ?? top
-      parent.push({ name, args, file, end: match.index + 1, block })
+  let offset = 0
+  for (let next = statementAt(text, 0); next !== null; next = statementAt(text, offset)) {
+    const { words, start, end, punctuation } = next
+    const name = words[0] ?? ''
+    const block = punctuation === '{' ? [] : null
+    const directive = { name, args: words.slice(1), file, start, end, block }
+    const parent = open.at(-1) ?? top
+    offset = end
+    if (punctuation === '}') open.pop()
+    else if (block !== null && LUA_BLOCK.test(name)) {
+      const brace = luaBlockEnd(text, end)
+      parent.push({ ...directive, lua: text.slice(end, brace) })
+      offset = brace + 1
+    } else {
+      parent.push(directive)
       if (block !== null) open.push(block)
-    } else if (!token.startsWith('#')) words.push(word)
+    }
   }
   return top
+}
+
+interface Statement extends Span {
+  readonly words: readonly string[]
+  readonly punctuation: string
+}
+
+/** The words up to the next `;`, `{` or `}`. Null if none of these follows. */
+function statementAt(text: string, offset: number): Statement | null {
+  const words: string[] = []
+  let match = tokenAt(text, offset)
+  const start = match?.index ?? 0
+  while (match !== null) {
+    const token = match[0]
+    const end = match.index + token.length
+    if (token === ';' || token === '{' || token === '}')
+      return { words, start, end, punctuation: token }
+    words.push(match[1] ?? match[2] ?? token)
+    match = tokenAt(text, end)
+  }
+  return null
+}
+
+/** The first word or punctuation from this offset on. */
+function tokenAt(text: string, offset: number): RegExpExecArray | null {
+  TOKEN.lastIndex = offset
+  let match = TOKEN.exec(text)
+  while (match?.[0].startsWith('#')) match = TOKEN.exec(text)
+  return match
+}
+
+/** The offset of the brace that ends the program, or the end of the text. */
+function luaBlockEnd(text: string, start: number): number {
+  let depth = 1
+  LUA_TOKEN.lastIndex = start
+  for (let match = LUA_TOKEN.exec(text); match !== null; match = LUA_TOKEN.exec(text)) {
+    if (match[0] === '{') depth++
+    if (match[0] === '}') depth--
+    if (depth === 0) return match.index
+  }
+  return text.length
+}
+
+/** Where each argument is in the directive's text, without its quotes. */
+export function argumentSpans(text: string, directive: Directive): Span[] {
+  const spans: Span[] = []
+  let match = tokenAt(text, directive.start)
+  while (match !== null && spans.length <= directive.args.length) {
+    const quote = (match[1] ?? match[2]) === undefined ? 0 : 1
+    const next = match.index + match[0].length
+    spans.push({ start: match.index + quote, end: next - quote })
+    match = tokenAt(text, next)
+  }
+  return spans.slice(1)
+}
+
+/** Whether a file may end like this: outside of any quotes, directive or block. */
+export function isComplete(text: string): boolean {
+  const last = parseDirectives(`${text}\n;`).at(-1)
+  return last?.start === text.length + 1
 }
 
 const ESCAPES: Readonly<Record<string, string>> = { t: '\t', r: '\r', n: '\n' }

@@ -43,7 +43,7 @@ function newHost(enabled: string): void {
   put('../raft-nginx/host.json', JSON.stringify({ nginx: NGINX }))
   put(
     'nginx.conf',
-    `pid ${root}/pid; error_log stderr; events {}
+    `user www-data; pid ${root}/pid; error_log stderr; events {}
     http { access_log off; ${TEMPORARY.join(' ')} include conf.d/*.conf; include ${folder}/sites-enabled/*; }`,
   )
   put('conf.d/raft-structure.conf', 'include raft-structure/http*.conf;')

@@ -84,8 +84,9 @@ export class Host {
   }
 
   async startCompanion(): Promise<void> {
-    const loaded = new LoadedFiles(join(this.folder, 'nginx.conf'), () => this.#loadedAt)
-    const files = new HostFiles(this.folder, this.work, loaded)
+    const mainFile = join(this.folder, 'nginx.conf')
+    const loaded = new LoadedFiles(mainFile, () => this.#loadedAt)
+    const files = new HostFiles({ binary: 'nginx', mainFile, workDirectory: this.work }, loaded)
     this.#loaded = loaded
     loaded.scan()
     this.#sync = new ConfigSync({

@@ -29,11 +29,12 @@ import {
 } from 'node:fs'
 import { dirname, join, relative, resolve } from 'node:path'
 import { fileStep, filesBelow, takeFileStep } from '../../../../host/file-steps.ts'
-import { workerGroupIn } from '../../../../host/nginx.ts'
+import { workerGroupOf } from '../../../../host/nginx.ts'
 import { must } from '../../../../host/programs.ts'
 import { actStep, performAll, type Step } from '../../../../host/steps.ts'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
 import { writeDurable } from '../../../../shared/nginx/linked-directories.ts'
+import type { LinkPaths } from '../../../../shared/nginx/mirrored-test.ts'
 import { isWithin } from '../../../../store/config/installation-paths.ts'
 import type { FileAnswer, FileQuestion } from '../api-types.ts'
 import { hashOf, hasPrivateKey } from '../revisions/files.ts'
@@ -58,6 +59,8 @@ const FILE_DIRECTIVE =
   /(\b(?:include|\w*ssl_\w+|js_import(?:\s+\w+\s+from)?)\s+["']?)(\/[^\s;"']+)/g
 const CONFIG_BYTES_MAX = 2 ** 20
 
+type HostPaths = Pick<LinkPaths, 'binary' | 'mainFile' | 'workDirectory'>
+
 interface StoredState {
   /** `host-files.json`, whose records are keyed by path. */
   readonly records: HostPlan['known']
@@ -65,17 +68,15 @@ interface StoredState {
 }
 
 export class HostFiles {
+  readonly #binary: string
   readonly #folder: string
   readonly #loaded: LoadedFiles
   readonly #recordsFile: string
   readonly #ownFile: string
 
-  /**
-   * @param folder the folder of nginx's main file
-   * @param directory the companion's directory
-   */
-  constructor(folder: string, directory: string, loaded: LoadedFiles) {
-    this.#folder = folder
+  constructor({ binary, mainFile, workDirectory: directory }: HostPaths, loaded: LoadedFiles) {
+    this.#binary = binary
+    this.#folder = dirname(mainFile)
     this.#loaded = loaded
     this.#recordsFile = join(directory, 'host-files.json')
     this.#ownFile = join(directory, 'own-versions.json')
@@ -124,8 +125,10 @@ export class HostFiles {
       own: { ...before.own, paths: Object.fromEntries(paths) },
     })
 
-    const main = contentAfter(join(this.#folder, 'nginx.conf'), edits).bytes.toString('latin1')
-    const group = workerGroupIn(main)
+    const edited = new Map(
+      [...edits.keys()].map(path => [path, contentAfter(path, edits).bytes.toString()]),
+    )
+    const group = workerGroupOf(this.#binary, join(this.#folder, 'nginx.conf'), edited)
     const steps = [...edits]
       .sort(
         ([pathA, entryA], [pathB, entryB]) =>

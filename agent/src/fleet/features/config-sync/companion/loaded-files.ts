@@ -10,7 +10,7 @@
 import { type FSWatcher, lstatSync, readdirSync, watch } from 'node:fs'
 import { dirname, join, relative, resolve } from 'node:path'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
-import { filesMatching } from '../../../../shared/nginx/config/dump.ts'
+import { filesMatching, hasWildcard } from '../../../../shared/nginx/config/dump.ts'
 import { flatten, parseDirectives, unescaped } from '../../../../shared/nginx/config/syntax.ts'
 import { isWithin } from '../../../../store/config/installation-paths.ts'
 import { entryAt, type PathEntry } from './path-entry.ts'
@@ -24,7 +24,6 @@ interface Version {
   readonly refersTo: readonly string[]
 }
 
-const WILDCARD = /[*?[]/
 const ABSENT: Version = { since: 0, entry: null, refersTo: [] }
 /** Changes within this time cause one scan. */
 const SCAN_DELAY_MS = 5
@@ -97,7 +96,7 @@ export class LoadedFiles {
     if (!isWithin(pattern, this.#folder)) return
     for (const path of this.#pathsMatching(pattern)) {
       if (isGenerated(relative(this.#folder, path))) continue
-      if (WILDCARD.test(pattern)) this.#byWildcard.add(path)
+      if (hasWildcard(pattern)) this.#byWildcard.add(path)
       if (visited.has(path)) continue
       visited.add(path)
       for (const next of this.#read(path).refersTo) this.#visit(next, visited)
@@ -110,8 +109,8 @@ export class LoadedFiles {
     const name = relative(dirname(pattern), pattern)
     return this.#pathsMatching(dirname(pattern)).flatMap(directory => {
       this.#patterns.set(directory, (this.#patterns.get(directory) ?? new Set()).add(name))
-      const names = WILDCARD.test(name)
-        ? namesMatching(parsedOrNull(() => readdirSync(directory)) ?? [], name)
+      const names = hasWildcard(name)
+        ? filesMatching(parsedOrNull(() => readdirSync(directory)) ?? [], name)
         : [name]
       return names.map(found => join(directory, found))
     })
@@ -144,7 +143,7 @@ export class LoadedFiles {
     const watched = this.#signal?.aborted === false ? [...this.#patterns] : []
     this.#watchers = watched.flatMap(([directory, patterns]) => {
       const onChange = (_event: string, name: string | null): void => {
-        const matters = [...patterns].some(pattern => namesMatching([name ?? ''], pattern).length)
+        const matters = [...patterns].some(pattern => filesMatching([name ?? ''], pattern).length)
         if (matters) this.#scanSoon()
       }
       // The directory may be missing. Without a watcher, the scan before each push finds the changes.
@@ -160,10 +159,4 @@ export class LoadedFiles {
       this.scan()
     }, SCAN_DELAY_MS).unref()
   }
-}
-
-/** As in nginx, a wildcard does not match a leading dot. */
-function namesMatching(names: readonly string[], pattern: string): string[] {
-  const visible = names.filter(name => !name.startsWith('.') || pattern.startsWith('.'))
-  return parsedOrNull(() => filesMatching(new Map(visible.map(name => [name, ''])), pattern)) ?? []
 }

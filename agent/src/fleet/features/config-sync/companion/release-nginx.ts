@@ -4,7 +4,6 @@
  * Reloading is inherited from `NginxControl`.
  */
 
-import { dirname } from 'node:path'
 import {
   type LinkPaths,
   linesMatching,
@@ -42,7 +41,7 @@ export class ReleaseNginx extends NginxControl {
     super(paths)
     this.#paths = paths
     this.#loaded = new LoadedFiles(paths.mainFile, () => this.#loadedAt())
-    this.#hostFiles = new HostFiles(dirname(paths.mainFile), paths.workDirectory, this.#loaded)
+    this.#hostFiles = new HostFiles(paths, this.#loaded)
   }
 
   /** Follows which versions of its files nginx runs, until the signal aborts. */

@@ -7,7 +7,7 @@
 
 import { CommandError, failure } from '../../../../cli/command-error.ts'
 import { type Context, printResult } from '../../../../cli/context.ts'
-import { filesOfDump } from '../../../../shared/nginx/config/dump.ts'
+import { filesOfDump, withoutPastedHeadings } from '../../../../shared/nginx/config/dump.ts'
 import { awaitFindingsAfterReload } from '../../../changes/cli/findings.ts'
 import { faultLines } from '../../../changes/cli/import.ts'
 import { readInput } from '../../../changes/cli/input.ts'
@@ -103,7 +103,7 @@ async function awaitOwnGateway(context: Context): Promise<VerdictWithFleet | nul
 export async function checkNginxDump(context: Context, file: string): Promise<void> {
   const findings = await readInput(context, file, dump => {
     if (filesOfDump(dump).size === 0) throw new Error('it is not the output of "nginx -T"')
-    return findingsOf(dump, context.ruleKinds, null)
+    return findingsOf(withoutPastedHeadings(dump), context.ruleKinds, null)
   })
   if (findings.length > 0) throw failure(findingLines(findings).join('\n'))
   printResult(context, { findings }, "nothing in nginx's configuration bypasses the rules")
