@@ -2,14 +2,19 @@
  * Turns config sync on for a host: its setting in agent.json, and the line that includes the pushed files.
  *
  * An agent without the setting lets any client write the keys. What must never happen: the companion installs such a key.
+ * So a file in its directory holds the companion back until all members have the setting, and the store has no such key. A
+ * companion that is held does not report: a report tells other hosts that the keys are trusted.
  */
 
+import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { answerError, type Client, parseBody } from '../cli/client.ts'
 import type { Answer } from '../cli/endpoint.ts'
+import { messageOf } from '../shared/lib/error-message.ts'
 import { flatten, named, parseDirectives } from '../shared/nginx/config/syntax.ts'
 import type { Config } from '../store/config/config.ts'
-import { CONFIG_SYNC_CONF } from '../store/config/installation-paths.ts'
+import { CONFIG_SYNC_CONF, installationPaths } from '../store/config/installation-paths.ts'
 import { bytesAsText, fileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
 import { mainFileOf, testNginx } from './nginx.ts'
@@ -31,6 +36,13 @@ interface AgentStatus {
 }
 
 const TURN_ON = 'sudo raft-nginx host refresh --config-sync'
+const NOT_ACTIVE = 'config sync is not active yet'
+/** Its text says what the companion waits for. */
+const HOLD_FILE = 'held'
+const HOLD_POLL_MS = 1_000
+const POLL_MS = 200
+/** Enough for a companion to notice that its wait is over, and to reload nginx. */
+const START_MS = 10_000
 
 /** @param text of a valid agent.json */
 export function withConfigSync(text: string): string {
@@ -62,24 +74,85 @@ export async function checkNoStrayKeys(client: Client, prefix: string): Promise<
   await checkKeys(client, prefix, await fetchStatuses(client))
 }
 
-/** @throws Error unless only operators can write the keys from now on, and nobody else has written any */
-export async function checkKeysAreReserved(client: Client, prefix: string): Promise<void> {
+/** @param directory the companion's */
+export function holdCompanion(directory: string, reason = NOT_ACTIVE): void {
+  mkdirSync(directory, { recursive: true, mode: 0o755 })
+  writeFileSync(join(directory, HOLD_FILE), reason, { mode: 0o644, flush: true })
+}
+
+export function isCompanionHeld(directory: string): boolean {
+  return existsSync(join(directory, HOLD_FILE))
+}
+
+/**
+ * Lets the companion go on if only operators can write the keys from now on, and nobody else has written any.
+ * @returns null if it may go on; otherwise which members it waits for
+ * @throws Error if more is needed than turning config sync on there
+ */
+export async function releaseCompanion(
+  client: Client,
+  prefix: string,
+  directory: string,
+): Promise<string | null> {
   const statuses = await fetchStatuses(client)
   const isInUse = hasCompanion(statuses)
   const open = [...statuses].filter(([, status]) =>
     status === null ? !isInUse : (status.reservedPrefix ?? status.structure?.prefix) !== prefix,
   )
   if (open.length > 0)
-    throw new Error(
-      `config sync is not active yet: on ${open.map(([id]) => id).join(', ')}, clients may still write the keys below ${prefix}. Run this command there, and then here again`,
-    )
+    return `${NOT_ACTIVE}. It starts by itself once this has run on ${open.map(([id]) => id).join(', ')}: ${TURN_ON}`
   const problems = [...statuses.values()].flatMap(status => status?.openings?.problems ?? [])
   if (problems.some(({ name }) => name === 'remote-config'))
     throw new Error(
-      `config sync is not active yet: other hosts may write the keys below ${prefix} without a token. Run "sudo raft-nginx secure close remote-config", and then this command again`,
+      `${NOT_ACTIVE}: other hosts may write the keys below ${prefix} without a token. It starts after "sudo raft-nginx secure close remote-config"`,
     )
   // Only now that no client can write them does the lack of keys last.
   await checkKeys(client, prefix, statuses)
+  rmSync(join(directory, HOLD_FILE), { force: true })
+  return null
+}
+
+interface CompanionWait {
+  readonly directory: string
+  readonly log: (line: string) => void
+  readonly signal: AbortSignal
+}
+
+/** For the companion: returns once it is not held, or when the signal aborts. */
+export async function untilKeysAreReserved(
+  client: Client,
+  prefix: string,
+  { directory, log, signal }: CompanionWait,
+): Promise<void> {
+  let last = ''
+  while (isCompanionHeld(directory) && !signal.aborted) {
+    const reason = await releaseCompanion(client, prefix, directory).catch(messageOf)
+    if (reason === null || !isCompanionHeld(directory)) return
+    if (reason !== last) {
+      holdCompanion(directory, reason.startsWith(NOT_ACTIVE) ? reason : `${NOT_ACTIVE}: ${reason}`)
+      log(reason)
+    }
+    last = reason
+    await sleep(HOLD_POLL_MS, undefined, { signal }).catch(() => {})
+  }
+}
+
+/** Gives the companions of all members a moment to start, so that the next command finds them. */
+export async function untilCompanionsRun(client: Client): Promise<void> {
+  const isStarting = (status: AgentStatus | null) =>
+    ['none', 'starting', 'pending'].includes(status?.structure?.state ?? '')
+  for (const end = performance.now() + START_MS; performance.now() < end; await sleep(POLL_MS)) {
+    const statuses = await fetchStatuses(client).catch(() => null)
+    if (statuses && ![...statuses.values()].some(isStarting)) return
+  }
+}
+
+/** Why the installed companion is held; null if it is not. It may be about to notice that the last member is ready. */
+export async function whyConfigSyncWaits(): Promise<string | null> {
+  const { configSync: directory } = installationPaths('')
+  const end = performance.now() + 3 * HOLD_POLL_MS
+  while (isCompanionHeld(directory) && performance.now() < end) await sleep(POLL_MS)
+  return isCompanionHeld(directory) ? bytesAsText(join(directory, HOLD_FILE)) || NOT_ACTIVE : null
 }
 
 /** For `init` and `join`, which cannot check the keys themselves. @throws Error unless another gateway runs them already */

@@ -30,9 +30,12 @@ import {
 } from './agent-files.ts'
 import { forgetFirstRunStep, generationStep, reloadNotes } from './compiled-files.ts'
 import {
-  checkKeysAreReserved,
   checkNoStrayKeys,
+  holdCompanion,
   includeSteps,
+  isCompanionHeld,
+  releaseCompanion,
+  untilCompanionsRun,
   withConfigSync,
 } from './config-sync.ts'
 import { bytesAsText, fileStep, removeStep } from './file-steps.ts'
@@ -60,13 +63,7 @@ import {
   waitUntilReady,
   writtenFiles,
 } from './services.ts'
-import {
-  type GivenSettings,
-  type HostSettings,
-  installedSettings,
-  mergeSettings,
-  settingsStep,
-} from './settings.ts'
+import { type GivenSettings, type HostSettings, mergeSettings, settingsStep } from './settings.ts'
 import { withoutInclude } from './site.ts'
 import { checkStep, noneRan, type Outcome, outcomeOf, performAll, type Step } from './steps.ts'
 import { streamLineSteps } from './stream-line.ts'
@@ -207,25 +204,28 @@ export async function refreshHost(
     : await setUpHost(host, setUp)
 }
 
-/** First the agent reserves the keys. The companion starts only once all members have done so. */
+/** The agent reserves the keys at once. The companion waits until all members have done so. */
 async function turnOnConfigSync(host: Host, request: SetUp, client?: Client): Promise<Outcome> {
   const text = readConfigText(host.places.config)
   const { structure, withoutNginx } = parseConfig(host, text)
   const config = withMachineConsent(withConfigSync(text), request.settings ?? {})
-  const whole = { ...request, config }
-  const settings = { ...request.settings, configSync: false, structure: false }
-  const isOn = structure.enabled && currentSettings(host)?.structure
-  if (client && !isOn) await checkNoStrayKeys(client, structure.prefix)
-  if (withoutNginx) return await setUpHost(host, { ...whole, settings })
-  if (client === undefined || isOn || host.dryRun) return await setUpHost(host, whole)
-  const first = await setUpHost(host, { ...whole, settings })
-  await checkKeysAreReserved(client, structure.prefix).catch(error => {
-    throw new Error([...first.notes, messageOf(error)].join('\n'))
+  const withoutCompanion = { ...request.settings, configSync: false, structure: false }
+  const whole = { ...request, config, ...(withoutNginx && { settings: withoutCompanion }) }
+  const directory = host.places.configSync
+  const isOn = structure.enabled && currentSettings(host)?.structure && !isCompanionHeld(directory)
+  if (client === undefined || isOn) return await setUpHost(host, whole)
+  await checkNoStrayKeys(client, structure.prefix)
+  if (host.dryRun) return await setUpHost(host, whole)
+
+  if (!withoutNginx) holdCompanion(directory)
+  const outcome = await setUpHost(host, whole)
+  const waiting = await releaseCompanion(client, structure.prefix, directory).catch(error => {
+    if (withoutNginx) return messageOf(error)
+    throw new Error([...outcome.notes, messageOf(error)].join('\n'))
   })
-  const changed = { ...host, installed: installedSettings(host.places) }
-  const second = await setUpHost(changed, { ...whole, settings: { configSync: true } })
-  const steps = [...first.steps, ...second.steps]
-  return { ...second, changed: steps.length > 0, steps }
+  if (waiting !== null) return { ...outcome, notes: [...outcome.notes, waiting] }
+  if (host.systemd.runs) await untilCompanionsRun(client)
+  return { ...outcome, notes: [...outcome.notes, 'config sync is active'] }
 }
 
 interface Plan {

@@ -21,7 +21,7 @@ export interface Step {
   undo(): string | null | Promise<string | null>
   /** reason to skip the step */
   readonly leftOut?: string
-  /** the step does not count as a change of the host */
+  /** the step does not count as a change of the host, and is not printed */
   readonly isCheck?: boolean
 }
 
@@ -76,11 +76,8 @@ function isDue(step: Step, done: readonly Step[], { dryRun, say }: StepOptions):
     say(`skipped: ${step.what} (${step.leftOut})`)
     return false
   }
-  if (step.holds(done)) {
-    if (step.what !== '') say(`nothing to do: ${step.what}`)
-    return false
-  }
-  if (step.what !== '') say(`${dryRun ? 'would ' : ''}${step.what}`)
+  if (step.holds(done)) return false
+  if (step.what !== '' && !step.isCheck) say(`${dryRun ? 'would ' : ''}${step.what}`)
   return true
 }
 

@@ -18,6 +18,7 @@ import t, { type Test } from 'tap'
 import { freePort, NGINX, Nginx, temporaryFolder } from '../../../njs/test/gateway/mock-cluster.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import type { Client } from '../../src/cli/client.ts'
+import { isCompanionHeld } from '../../src/host/config-sync.ts'
 import { openHost } from '../../src/host/host.ts'
 import { withoutMachineConsent } from '../../src/host/machine-consent.ts'
 import { workerGroupOf } from '../../src/host/nginx.ts'
@@ -198,13 +199,10 @@ t.test('neither a voter nor a backup passes the consent on', async t => {
 })
 
 t.test('the companion starts only when no client can have written its keys', async t => {
-  const { folder, setUp, refresh, read } = await createHost(t)
+  const { root, folder, setUp, refresh, read } = await createHost(t)
   await setUp({})
   const reserves = () => JSON.parse(read('../raft-nginx/agent.json')).structure?.enabled === true
-  const runs = () =>
-    ['conf.d/raft-structure.conf', '../systemd/system/raft-nginx-companion.service'].some(name =>
-      existsSync(join(folder, name)),
-    )
+  const isHeld = () => isCompanionHeld(join(root, 'var/lib/raft-nginx-structure'))
   /** @param keys the status of each look at them */
   const turnOn = (other: object | null, ...keys: number[]) => {
     const members = [{ id: 'a' }, { id: 'b' }]
@@ -220,15 +218,17 @@ t.test('the companion starts only when no client can have written its keys', asy
   const on = { reservedPrefix: 'nginx/' }
   await t.rejects(turnOn({}, 200), /the store has keys below nginx/)
   t.notOk(reserves(), "an application's keys stay open to it")
-  await t.rejects(turnOn({ reservedPrefix: null }), /not active yet: on b, clients may still/)
+  const waitsForB = /not active yet. It starts by itself once this has run on b:/
+  t.match((await turnOn({ reservedPrefix: null })).notes.at(-1), waitsForB)
   t.ok(reserves())
-  await t.rejects(turnOn(null), /not active yet: on b/, 'a member that is down')
+  t.ok(existsSync(join(folder, 'conf.d/raft-structure.conf')))
+  t.match((await turnOn(null)).notes.at(-1), waitsForB, 'a member that is down')
   await t.rejects(turnOn(on, 404, 200), /the store has keys/, 'a key of the last moment')
   const openings = { problems: [{ name: 'remote-config' }] }
   await t.rejects(turnOn({ ...on, openings }), /secure close remote-config/)
-  t.notOk(runs())
+  t.ok(isHeld())
   await turnOn({ structure: { prefix: 'nginx/', state: 'ok' } }, 200, 200)
-  t.ok(runs(), 'keys that another gateway runs are trusted')
+  t.notOk(isHeld(), 'keys that another gateway runs are trusted')
 })
 
 t.test('without a user directive, workers have the group that nginx was built with', async t => {

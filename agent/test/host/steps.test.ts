@@ -100,7 +100,6 @@ t.test('a dry run changes nothing, and a skipped step is not evaluated', async t
   const { output, error } = await perform([...steps, failing], true)
   t.equal(error, null)
   t.strictSame(output, [
-    `nothing to do: write ${join(root, 'there')}`,
     `would write ${join(root, 'new')}`,
     'skipped: fail (nobody here)',
     'would fail',
@@ -204,7 +203,7 @@ t.test('a unit is stopped if it exists, and started again when the step is undon
   t.strictSame(recorded(), ['disable --now a.service', 'enable --now a.service'])
   await perform([systemd.stop('a.service')])
   t.strictSame(recorded(), ['disable --now a.service'])
-  t.match((await perform([systemd.stop('a.service')])).output, [/^nothing to do/])
+  t.strictSame((await perform([systemd.stop('a.service')])).output, [])
   t.strictSame(recorded(), [])
 })
 

@@ -2,6 +2,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import t, { type Test } from 'tap'
+import { until } from '../../../scripts/lib/until.ts'
 import type { SystemdHost } from '../../../scripts/net/systemd-host.ts'
 import { messageOf } from '../../src/shared/lib/error-message.ts'
 import { sendRequest } from '../../src/shared/os/http-request.ts'
@@ -69,10 +70,13 @@ async function stepsOf(t: Test, hosts: Three): Promise<Steps> {
       const turnOn = 'raft-nginx host refresh --config-sync 2>&1'
       t.match(await failure(gw1, turnOn), 'the store has keys below nginx/')
       await gw1.run('raft-nginx kv remove nginx/http.d/planted.conf')
-      t.match(await failure(gw1, turnOn), 'not active yet: on gw2')
+      const first = await gw1.run(turnOn)
+      t.comment(first)
+      t.match(first, 'not active yet. It starts by itself once this has run on gw2')
+      t.notMatch(first, /nothing to do|wait until/)
+      t.match(await failure(gw1, PUSH), 'once this has run on gw2')
       t.match(await failure(gw3, `${join} --config-sync 2>&1`), 'config sync is not active yet')
-      await gw2.run(turnOn)
-      await gw1.run(turnOn)
+      t.match(await gw2.run(turnOn), 'config sync is active')
       await gw1.run("timeout 60 sh -c 'until raft-nginx config-sync status; do sleep 1; done'")
       await gw3.run(`${join} --config-sync 2>&1`)
       await gw1.run('raft-nginx site set app.example --respond 202 2>&1')
@@ -123,6 +127,34 @@ async function stepsOf(t: Test, hosts: Three): Promise<Steps> {
       t.match(await served(), [/^200 three/, /^200 three/, /^200 one/])
       await gw3.run(`sed -i /mine/d ${snippet}`)
       await gw1.run('raft-nginx config-sync rollback --wait')
+    },
+    async 'hosts that differ are named, and an excluded file stays their own'(t) {
+      const own = '/etc/nginx/conf.d/own.conf'
+      const status = () => gw1.run('raft-nginx config-sync status')
+      await gw1.run(`echo 'server { listen 10.0.0.1:80; server_name own.example; }' >${own}`)
+      const printed = await gw1.run(PUSH)
+      t.match(printed, /warning: each of gw2.*gw3 lacks the address 10.0.0.1, for "listen/)
+      await gw2.run('systemctl restart raft-nginx-companion')
+      await until('both show it', async () => (await status()).split('lacks').length === 3)
+
+      await gw1.run(`${PUSH} --exclude ${own}`)
+      await gw2.run(`sed -i s/10.0.0.1/10.0.0.2/ ${own}`)
+      await gw3.run(`rm ${own}`)
+      await gw2.run(`echo >>/etc/nginx/snippets/headers.conf; ${PUSH}`)
+      await gw3.run('raft-nginx config-sync rollback --wait')
+      t.strictSame(await onAll(`grep -os '10[.0-9]*' ${own}; rm -f ${own}`), [
+        '10.0.0.1\n',
+        '10.0.0.2\n',
+        '',
+      ])
+      await until('none shows it', async () => !(await status()).includes('lacks'))
+
+      // nginx deletes the old pid file after it has written the new one, which is the same.
+      await gw1.run(`sed -i 's#pid /run/#pid /var/run/#' /etc/nginx/nginx.conf; ${PUSH}`)
+      await onAll('systemctl reload nginx')
+      await gw1.run("sed -i 's#pid /var/run/nginx#pid /run/other#' /etc/nginx/nginx.conf")
+      t.match(await gw1.run(`${PUSH} --preview`), 'nginx.service waits for /run/nginx.pid')
+      await gw1.run("sed -i 's#pid /run/other#pid /var/run/nginx#' /etc/nginx/nginx.conf")
     },
     async 'a site that is taken over on one host reaches the others'(t) {
       await gw1.run(`exec 2>&1

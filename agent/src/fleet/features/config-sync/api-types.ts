@@ -95,6 +95,7 @@ const gateway = z.strictObject({
 export const edgeState = gateway.omit({ id: true, revision: true }).extend({
   tried: index.nullable().describe('Log index of the newest keys that were tried.'),
   runsCanaries: z.boolean().describe('Whether the edge can run a trial push.'),
+  warning: text.optional().describe('What the edge lacks for the files, and what nginx warns of.'),
 })
 
 /** A group of edges that report the same state. */
@@ -133,9 +134,21 @@ export const changeResult = z.strictObject({
 /** The result of a push. It repeats `replaced`, because a preview or trial push has no revision. */
 export const pushResult = changeResult.extend({ replaced })
 
-const PATHS_MAX = 5_000
+export const PATHS_MAX = 5_000
 const path = text.max(4_096)
 const paths = z.array(path).max(PATHS_MAX)
+
+/** Something that a directive expects of its host. */
+const hostNeed = z.object({
+  kind: text.max(32).describe('address, port, path, backend, user or pid.'),
+  values: z.array(path).max(4),
+  source: text.max(5_000).describe('The directive and its file.'),
+})
+
+const hostDifference = z.object({
+  kind: hostNeed.shape.kind,
+  text: text.max(10_000).describe('A sentence without its subject, the host.'),
+})
 
 /** Asks a gateway about the files on its host, before a push of /etc/nginx. */
 export const fileQuestion = z.object({
@@ -144,11 +157,13 @@ export const fileQuestion = z.object({
     .array(z.strictObject({ path, sha256: text.max(64) }))
     .max(PATHS_MAX)
     .describe('The files that the push adds. For a symbolic link, the target path is hashed.'),
+  needs: z.array(hostNeed).max(PATHS_MAX).optional().describe('What the files expect of a host.'),
 })
 
 export const fileAnswer = z.object({
   lacks: paths,
   differs: paths.describe('The paths in `added` that exist with another content.'),
+  unmet: z.array(hostDifference).max(PATHS_MAX).optional().describe('Missing before version 1.5.'),
   error: text.max(400).nullable().describe('Why the gateway could not check its files.'),
 })
 
@@ -165,6 +180,8 @@ export const reportReply = z.strictObject({
     .describe('A file check, which the companion answers in its next report.'),
 })
 
+export type HostNeed = Json<typeof hostNeed>
+export type HostDifference = Json<typeof hostDifference>
 export type FileQuestion = Json<typeof fileQuestion>
 export type FileAnswer = Json<typeof fileAnswer>
 export type FileCheckReply = Json<typeof fileCheckReply>

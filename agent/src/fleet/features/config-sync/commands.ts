@@ -77,6 +77,11 @@ function addPush(configSync: Command): void {
       '/etc/nginx, or a directory with nginx configuration, whose hidden files are skipped',
     )
     .option('--delete', 'delete keys that have no file in the directory')
+    .option(
+      '--exclude <path>',
+      "with /etc/nginx: this file or directory stays each host's own from now on; may be repeated",
+      (path: string, earlier: readonly string[] = []) => [...earlier, path],
+    )
     .optionAlias('--dry-run', '--preview')
     .option(
       '--force',

@@ -17,6 +17,7 @@ import t from 'tap'
 import { NGINX, temporaryFolder } from '../../../../../njs/test/gateway/mock-cluster.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { requireValidLayout } from '../../../../src/fleet/features/config-sync/cli/directory.ts'
+import { readSharedFiles } from '../../../../src/fleet/features/config-sync/cli/exclude.ts'
 import { readNginxFolder } from '../../../../src/fleet/features/config-sync/cli/nginx-folder.ts'
 import type { ReleaseHistory } from '../../../../src/fleet/features/config-sync/companion/own-versions.ts'
 import { ReleaseNginx } from '../../../../src/fleet/features/config-sync/companion/release-nginx.ts'
@@ -207,6 +208,33 @@ t.test('a rollback leaves what a real nginx ran, although it was edited for the 
   }))
   t.equal(await arrive(first, { index: 3, revisions }), 'installed')
   t.strictSame(['conf.d/own.conf', 'conf.d/new.conf'].map(read), ['# ran', null])
+})
+
+t.test('an excluded file is left out with its link and with what only it names', async t => {
+  newHost('own')
+  put('sites-available/own', 'auth_basic_user_file own.passwords;')
+  put('own.passwords', '')
+  put('conf.d/a.conf', 'include local/bind.conf;')
+  put('local/bind.conf', '')
+  const shared = (stored: Files, ...exclude: string[]) =>
+    readSharedFiles(folder, stored, { exclude })
+  const first = await shared(new Map(), 'sites-enabled/own', at('local/bind.conf'))
+  const names = (local: string) => [
+    'etc/nginx/conf.d/a.conf',
+    'etc/nginx/nginx.conf',
+    `excluded/nginx/${local}`,
+    'excluded/nginx/sites-available/own',
+    'excluded/nginx/sites-enabled/own',
+    'links/nginx/sites-enabled/default',
+  ]
+  t.strictSame([...first.files.keys()].sort(), names('local/bind.conf'))
+  t.strictSame([...new Set([...first.needs.values()].flat())].sort(), [root, at('local/bind.conf')])
+  t.strictSame((await shared(first.files)).files, first.files, 'without the option')
+  t.strictSame([...(await shared(first.files, 'local/')).files.keys()].sort(), names('local'))
+  await t.rejects(shared(new Map(), 'conf.d/b.conf'), /there is no .*b.conf/)
+  await t.rejects(shared(new Map(), 'conf.d/*'), /patterns are not expanded/)
+  for (const outside of ['/etc/passwd', '.', '..'])
+    await t.rejects(shared(new Map(), outside), /name a file or directory in/)
 })
 
 t.test('a key cannot name any other file', async t => {

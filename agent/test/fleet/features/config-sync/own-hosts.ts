@@ -141,7 +141,8 @@ export interface Fleet {
   readonly a: Host
   readonly b: Host
   addHost(): Host
-  push(): Promise<void>
+  /** @param excluded a name that the push excludes; earlier exclusions stay */
+  push(excluded?: string): Promise<void>
   /** Runs a command, and lets the companions apply the result. @returns its stdout */
   command(...args: string[]): Promise<string>
   rollback(to?: number): Promise<string>
@@ -166,12 +167,15 @@ export async function ownHosts(t: Test, root: string): Promise<Fleet> {
   const a = addHost()
   const b = addHost()
 
-  const push = async () => {
+  const exclusions: string[] = []
+  const push = async (excluded?: string) => {
+    if (excluded) exclusions.push(excluded)
     const { rows } = await agent.fetchKeys(null, 0)
     const files = new Map<string, string | null>(rows.map(({ key }) => [key.slice(6), null]))
     for (const name of ['nginx.conf', ...a.names([...ACTIVE, 'sites-available'])]) {
       const path = join(a.folder, name)
-      if (lstatSync(path).isSymbolicLink())
+      if (exclusions.includes(name)) files.set(`excluded/nginx/${name}`, '')
+      else if (lstatSync(path).isSymbolicLink())
         files.set(`links/nginx/${name}`, btoa(readlinkSync(path)))
       else files.set(`etc/nginx/${name}`, readFileSync(path, 'base64'))
     }

@@ -41,6 +41,29 @@ const SCENARIOS: Record<string, Scenario> = {
     await fleet.rollback()
     expect('a one', 'a one')
   },
+  async 'an excluded file through pushes, rollbacks, undo and a late join'(fleet, expect, t) {
+    const { a, b } = fleet
+    await pushSaved(fleet, 'conf.d/own', 'shared')
+    a.save('conf.d/own', 'a').save('conf.d/base', 'two')
+    await fleet.push('conf.d/own')
+    expect('a two', 'shared two', 'the exclusion changes no file')
+    b.save('conf.d/own', 'b')
+    const [{ number }] = JSON.parse(await fleet.command('log', '--json')).changes
+    await fleet.command('undo', `${number}`)
+    expect('a one', 'b one', 'undo')
+    for (const revision of [3, 2, 3, 1]) {
+      await fleet.rollback(revision)
+      const base = revision === 3 ? 'two' : 'one'
+      expect(`a ${base}`, `b ${base}`, `rollback to ${revision}`)
+    }
+    await fleet.command('kv', 'set', 'nginx/etc/nginx/conf.d/own', 'as a key')
+    await pushSaved(fleet, 'conf.d/base', 'three')
+    expect('a three', 'b three', 'a later push')
+    const late = fleet.addHost().save('conf.d/own', 'c')
+    await late.startCompanion()
+    await late.apply()
+    t.equal(late.runs, 'c three')
+  },
   async 'a file on one host only'(fleet, expect) {
     await takeAlong(fleet, null)
     expect('a two', 'a two')

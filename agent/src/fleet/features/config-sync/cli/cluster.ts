@@ -16,7 +16,7 @@ import { TOO_OLD_FOR } from '../../../../shared/model/upgrade-messages.ts'
 import { fetchMemberStatuses } from '../../../../store/features/cluster/commands.ts'
 import type { ChangeResult, FleetStatus } from '../api-types.ts'
 import { type KvRow, readPrefix } from '../companion/agent.ts'
-import { isHostFile } from '../companion/release-files.ts'
+import { isOfNginxFolder } from '../companion/release-files.ts'
 import type { Files } from '../revisions/files.ts'
 import type { RollbackRequest } from '../revisions/requests.ts'
 import type { ConfigSyncStatus } from '../status.ts'
@@ -79,8 +79,7 @@ export async function fetchStoredFiles(
   const prefix = requirePrefix(await fetchMembers(context))
   const { index, rows } = await readPrefix(context.client, prefix)
   const allFiles = rows.map(({ key, value }) => [key.slice(prefix.length), value] as const)
-  // A "host file" is one that came from a push of /etc/nginx.
-  const files = new Map(allFiles.filter(([name]) => isHostFile(name) === ofNginxFolder))
+  const files = new Map(allFiles.filter(([name]) => isOfNginxFolder(name) === ofNginxFolder))
   return { prefix, index, rows, files }
 }
 

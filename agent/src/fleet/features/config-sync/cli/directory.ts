@@ -12,7 +12,7 @@ import { failure } from '../../../../cli/command-error.ts'
 import type { Context } from '../../../../cli/context.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import { codeOf, decodeText } from '../../../../shared/os/files.ts'
-import { isHostFile, layOutRelease, type ReleaseLayout } from '../companion/release-files.ts'
+import { isOfNginxFolder, layOutRelease, type ReleaseLayout } from '../companion/release-files.ts'
 import type { Files, Manifest } from '../revisions/files.ts'
 import { isNginxFolder } from './nginx-folder.ts'
 
@@ -42,7 +42,7 @@ export function readFiles(directory: string): Files {
     )
   const files = readVisibleFiles(directory)
   // Names below `etc/`, `links/` and the like are reserved for the files of a pushed /etc/nginx.
-  const misplaced = [...files.keys()].find(isHostFile)
+  const misplaced = [...files.keys()].find(isOfNginxFolder)
   if (misplaced !== undefined)
     throw failure(`cannot read ${resolve(directory)}: ${misplaced}: push /etc/nginx itself instead`)
   return files

@@ -1,26 +1,32 @@
 /**
- * Checks the other gateways before `config-sync push /etc/nginx` stores anything. The push is
- * refused if its files refer to a path that a gateway lacks, such as a `root` directory. The
- * command prints a warning if the push replaces a gateway's own file.
+ * Checks the gateways before `config-sync push` stores anything. A push of /etc/nginx is refused if its files refer to a path
+ * that a gateway lacks, such as a `root` directory. The command warns if the push replaces a gateway's own file, and of the
+ * other differences between hosts that ../companion/host-needs.ts lists.
  */
 
+import { readFileSync, realpathSync } from 'node:fs'
 import { CommandError, failure } from '../../../../cli/command-error.ts'
 import type { Context } from '../../../../cli/context.ts'
+import { harmlessLine } from '../../../../shared/lib/harmless.ts'
 import { namesText } from '../../../../shared/model/gateways/progress-text.ts'
-import type { FileCheckReply, FileQuestion } from '../api-types.ts'
-import { hostPathOf } from '../companion/release-files.ts'
+import { type FileCheckReply, type FileQuestion, type HostNeed, PATHS_MAX } from '../api-types.ts'
+import { distinctNeeds, needsOf } from '../companion/host-needs.ts'
+import { hostPathOf, isHostFile } from '../companion/release-files.ts'
 import { type Edits, type Files, hashOf } from '../revisions/files.ts'
 import { type StoredFiles, tryRevisionRoute } from './cluster.ts'
 import type { NginxFolder } from './nginx-folder.ts'
 
 interface Push {
-  /** The pushed /etc/nginx. It is null for a push of any other directory, which needs no check. */
+  /** The pushed /etc/nginx. It is null for a push of any other directory. */
   readonly source: NginxFolder | null
   /** The files that the cluster has now. */
   readonly stored: StoredFiles
   /** The new content of each changed file, by name. Null deletes the file. */
   readonly edits: Edits
 }
+
+/** If no gateway has such a thing, the hosts do not differ: it may come after the push. */
+const MAY_FOLLOW = new Set(['path', 'backend'])
 
 /**
  * Asks the gateways about the files of a push. Only changed files are checked, so that a missing
@@ -32,24 +38,16 @@ export async function checkGatewayFiles(
   { source, stored, edits }: Push,
   isForced: boolean,
 ): Promise<void> {
-  if (source === null) return
+  if (source === null) return checkDirectory(context, edits, isForced)
   const question = buildFileQuestion(source, stored.files, edits)
-  if (question.needed.length + question.added.length === 0) return
+  if (question.needed.length + question.added.length + question.needs.length === 0) return
 
   const warn = (line: string) => context.stderr.write(`warning: ${line}\n`)
-  // The check is a POST that changes nothing, so `mayWrite` allows it even in a preview.
-  const checkContext = {
-    ...context,
-    client: context.client.with({ mayWrite: true, timeoutMs: 20_000 }),
-  }
-  // This calls `/v1/structure/check`. The result is null if the agent lacks that route.
-  const reply = await tryRevisionRoute<FileCheckReply>(checkContext, 'check', question).catch(
-    error => {
-      if (!(error instanceof CommandError) || error.status !== 403) throw error
-      warn("the files of the other gateways were not checked: that needs an administrator's token")
-      return { gateways: [] }
-    },
-  )
+  const reply = await askGateways(context, question).catch(error => {
+    if (!(error instanceof CommandError) || error.status !== 403) throw error
+    warn("the files of the other gateways were not checked: that needs an administrator's token")
+    return { gateways: [] }
+  })
   if (reply === null)
     throw failure(
       `to push ${source.folder}, run "sudo raft-nginx host refresh --config-sync" on every host, with version 1.4 or later`,
@@ -64,11 +62,62 @@ export async function checkGatewayFiles(
     return lacks.map(path => `${names} lacks ${path}`)
   })
 
-  if (lacking.length > 0 && !isForced)
+  const differences = differencesIn(reply)
+  if (lacking.length > 0 && !isForced) {
+    context.checks.warn(differences)
     throw failure(
       `the files refer to others that are not pushed:\n  ${lacking.join('\n  ')}\nNothing was stored. Create them there, or push with --force`,
     )
+  }
   for (const line of lacking) warn(line)
+  await nameDifferences(context, differences, isForced)
+}
+
+/** The check takes seconds and an administrator's token. So it is made only for a single address or a path, and may fail. */
+async function checkDirectory(context: Context, edits: Edits, isForced: boolean): Promise<void> {
+  const all = [...edits]
+    .filter(([name]) => /^(?:http|stream)\.d\//.test(name))
+    .flatMap(([name, content]) => needsOf(content?.toString() ?? '', name))
+  const needs = distinctNeeds(all)
+    .filter(({ values }) => !values[0]?.includes('{{dir}}'))
+    .slice(0, PATHS_MAX)
+  const isWorthAsking = ({ kind, values }: HostNeed) =>
+    kind === 'path' || (kind === 'address' && values[0] !== '::')
+  if (!needs.some(isWorthAsking)) return
+  const reply = await askGateways(context, { needed: [], added: [], needs }).catch(() => null)
+  if (reply !== null) await nameDifferences(context, differencesIn(reply), isForced)
+}
+
+/** Null if the agent lacks the route. */
+function askGateways(context: Context, question: FileQuestion): Promise<FileCheckReply | null> {
+  // The check is a POST that changes nothing, so `mayWrite` allows it even in a preview.
+  const client = context.client.with({ mayWrite: true, timeoutMs: 20_000 })
+  return tryRevisionRoute<FileCheckReply>({ ...context, client }, 'check', question)
+}
+
+/** One line for each difference, with the gateways that have it. */
+function differencesIn({ gateways }: FileCheckReply): string[] {
+  const compared = gateways.filter(({ unmet }) => unmet !== undefined)
+  const total = compared.flatMap(({ nodes }) => nodes).length
+  const found = new Map<string, { readonly kind: string; readonly nodes: string[] }>()
+  for (const { nodes, unmet = [] } of compared)
+    for (const { kind, text } of unmet)
+      found.set(text, { kind, nodes: [...(found.get(text)?.nodes ?? []), ...nodes] })
+  return [...found]
+    .filter(([, { kind, nodes }]) => nodes.length < total || !MAY_FOLLOW.has(kind))
+    .map(([text, { nodes }]) => {
+      const subject = nodes.length > 1 ? `each of ${namesText(nodes)}` : namesText(nodes)
+      return harmlessLine(`${subject} ${text}`)
+    })
+}
+
+async function nameDifferences(
+  { checks }: Context,
+  differences: readonly string[],
+  isForced: boolean,
+): Promise<void> {
+  if (isForced) checks.warn(differences)
+  else await checks.warnOrRefuse(differences, '--force')
 }
 
 /** Lists the paths that the changed files need, and the files that are new to the cluster. */
@@ -76,12 +125,20 @@ function buildFileQuestion(
   { needs, folder }: NginxFolder,
   stored: Files,
   edits: Edits,
-): FileQuestion {
+): FileQuestion & { readonly needs: readonly HostNeed[] } {
   const needed = new Set([...edits.keys()].flatMap(name => needs.get(name) ?? []))
   const added = [...edits].flatMap(([name, content]) =>
-    content === null || stored.has(name)
+    content === null || stored.has(name) || !isHostFile(name)
       ? []
       : { path: hostPathOf(name, folder), sha256: hashOf(content) },
   )
-  return { needed: [...needed], added }
+  // `needs` has the names of the files that nginx reads as configuration, and of the links to them.
+  const changed = [...edits.keys()].filter(name => needs.has(name))
+  const files = new Set(changed.map(name => realpathSync(hostPathOf(name, folder))))
+  const others = distinctNeeds(
+    [...files].flatMap(path => needsOf(readFileSync(path, 'utf8'), path)),
+  )
+    .filter(({ kind, values: [path = ''] }) => kind !== 'path' || !needed.has(path))
+    .slice(0, PATHS_MAX)
+  return { needed: [...needed], added, needs: others }
 }

@@ -53,11 +53,13 @@ export function isNginxFolder(directory: string): boolean {
  * Reads the files to push from nginx's folder.
  * @param stored the file names in the cluster. A stored file that still exists here is pushed again
  * even if nginx no longer reads it. Otherwise the push would delete it on all hosts.
+ * @param isExcluded whether a file is each host's own
  * @throws CommandError if nginx rejects the files
  */
 export async function readNginxFolder(
   directory: string,
   stored: Iterable<string>,
+  isExcluded: (path: string) => boolean = () => false,
 ): Promise<NginxFolder> {
   const folder = resolve(directory)
   const mainFile = join(folder, 'nginx.conf')
@@ -73,7 +75,7 @@ export async function readNginxFolder(
 
   // The dump is the output of `nginx -T`: the text of each file that nginx has read, by path.
   const dump = filesOfDump(output.stdout)
-  const collector = new FileCollector(folder, dump)
+  const collector = new FileCollector(folder, dump, isExcluded)
   for (const [path, text] of dump) collector.addConfiguration(path, text)
   // `hostPathOf` turns a pushed name such as `etc/nginx/a.conf` into its path on this host.
   for (const name of stored) collector.add(hostPathOf(name, folder))
@@ -90,11 +92,17 @@ class FileCollector {
   readonly files = new Map<string, Buffer>()
   readonly needs = new Map<string, string[]>()
   readonly #folder: string
+  readonly #isExcluded: (path: string) => boolean
   readonly #certbotFolder: string
   readonly #dump: ReadonlyMap<string, string>
 
   /** @param dump the files that nginx has read */
-  constructor(folder: string, dump: ReadonlyMap<string, string>) {
+  constructor(
+    folder: string,
+    dump: ReadonlyMap<string, string>,
+    isExcluded: (path: string) => boolean,
+  ) {
+    this.#isExcluded = isExcluded
     this.#dump = dump
     this.#folder = folder
     this.#certbotFolder = hostPathOf('etc/letsencrypt', folder)
@@ -119,7 +127,7 @@ class FileCollector {
    * @returns the names of the file and of the links that lead to it; none if it cannot be pushed
    */
   add(path: string): string[] {
-    if (!isFile(path) || this.#isGeneratedFile(path)) return []
+    if (!isFile(path) || this.#isGeneratedFile(path) || this.#isExcluded(path)) return []
     if (isWithin(path, this.#certbotFolder))
       return [this.#setFile(`letsencrypt/${relative(this.#certbotFolder, path)}`, path)]
     if (!isWithin(path, this.#folder)) return []
@@ -156,7 +164,7 @@ class FileCollector {
       // A glob pattern is expanded to the files that it matches on this host, so that each file is pushed or checked.
       // nginx accepts a pattern that matches nothing, so a gateway without those files would silently run without their
       // `server` blocks.
-      return filesMatching(this.#dump, path)
+      return filesMatching(this.#dump, path).filter(file => !this.#isExcluded(file))
     }
     if (READS_PATH.test(name) && isAbsolute(first)) return [first]
     if (WRITES_PATH.test(name) && isAbsolute(first)) return [dirname(first)]

@@ -11,6 +11,7 @@
 
 import { CommandError, EXIT, failure } from '../../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../../cli/context.ts'
+import { whyConfigSyncWaits } from '../../../../host/config-sync.ts'
 import { activeLines, namesText } from '../../../../shared/model/gateways/progress-text.ts'
 import { condition, EDGE_OFFLINE } from '../../../../shared/model/gateways/reasons.ts'
 import { configSyncText } from '../../../../store/features/cluster/commands.ts'
@@ -19,6 +20,7 @@ import { POLICIES } from '../../../model/gateways/policies.ts'
 import { type Finding, finding, type Obstacle } from '../../../model/gateways/progress.ts'
 import { type Verdict, verdictOn } from '../../../model/gateways/verdict.ts'
 import type { EdgesState, FleetStatus, TrialPush } from '../api-types.ts'
+import type { GatewayReport } from '../revisions/gateway-report.ts'
 import type { MemberStatus } from './cluster.ts'
 import { callRevisionRoute, fetchFleetStatus, fetchMembers, requirePrefix } from './cluster.ts'
 
@@ -46,13 +48,18 @@ interface GatewayStatuses {
 
 /** Runs `config-sync status`. The exit status is 1 unless every nginx runs the newest files. */
 export async function status(context: Context): Promise<void> {
+  const waiting = context.installed && (await whyConfigSyncWaits())
   // A token that may read /status may lack the right to read the revisions.
   const [nodes, fleet] = await Promise.all([
     fetchMembers(context),
     fetchFleetStatus(context, true).catch(() => null),
   ])
   const edges = fleet?.edges ?? []
-  printStatus(context, { members: nodes, edges }, { canary: fleet?.canary })
+  printStatus(
+    context,
+    { members: nodes, edges },
+    { canary: fleet?.canary, lines: waiting ? [waiting] : [] },
+  )
 
   // This throws if config sync is off on every node.
   requirePrefix(nodes)
@@ -79,7 +86,7 @@ function printStatus(
     const configSync = status.structure
     if (!configSync) return [id, 'off', '', '']
     const since = configSync.since === 0 ? '-' : new Date(configSync.since).toISOString()
-    const message = (configSync.error ?? configSync.warning ?? '').replaceAll('\n', '; ')
+    const message = messageOf(configSync)
     return [id, configSyncText(configSync), since, message]
   })
 
@@ -89,7 +96,7 @@ function printStatus(
       namesText(group.nodes, 0, 2),
       group.state === 'silent' ? group.state : configSyncText(group),
       '',
-      group.error ?? '',
+      messageOf(group),
     ])
   const others = edges.slice(EDGE_ROWS_MAX).flatMap(group => group.nodes)
   if (others.length > 0) edgeRows.push([namesText(others, 0, 2), 'see --json', '', ''])
@@ -101,6 +108,10 @@ function printStatus(
     ...(canary ? [trialText(canary)] : []),
     ...lines,
   ])
+}
+
+function messageOf(report: Pick<GatewayReport, 'error' | 'warning'>): string {
+  return [report.error, report.warning].filter(Boolean).join('\n').replaceAll('\n', '; ')
 }
 
 /** Describes the state of a trial push in one line. */

@@ -12,7 +12,7 @@ import { failure } from '../../../../cli/command-error.ts'
 import { type Context, printResult } from '../../../../cli/context.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import type { FileChange } from '../api-types.ts'
-import { isHostFile } from '../companion/release-files.ts'
+import { isOfNginxFolder } from '../companion/release-files.ts'
 import {
   changesBetween,
   diffFiles,
@@ -50,7 +50,7 @@ export async function pull(
       `${directory} is the folder of an nginx. The companion keeps it up to date; "pull" brings only the files of a pushed directory`,
     ])
   const found = existsSync(directory) ? readVisibleFiles(directory) : []
-  const local: Files = new Map([...found].filter(([name]) => !isHostFile(name)))
+  const local: Files = new Map([...found].filter(([name]) => !isOfNginxFolder(name)))
   const localHashes = manifestOf(local)
   const clusterHashes = manifestOf(files)
   const base = readBase(directory, history)?.files

@@ -18,6 +18,7 @@ import { did, PREVIEW_NOTICE } from '../../../../cli/changes.ts'
 import { CommandError, failure, usageError } from '../../../../cli/command-error.ts'
 import { type Context, printResult } from '../../../../cli/context.ts'
 import { claimedAuthor } from '../../../../cli/notes.ts'
+import { whyConfigSyncWaits } from '../../../../host/config-sync.ts'
 import { harmlessLine } from '../../../../shared/lib/harmless.ts'
 import type { FileDiff, FleetStatus, PushResult, Revision } from '../api-types.ts'
 import { readPrefix } from '../companion/agent.ts'
@@ -43,8 +44,14 @@ import {
   tryRevisionRoute,
 } from './cluster.ts'
 import { type Base, readBase, readFiles, requireValidLayout, writeBase } from './directory.ts'
+import {
+  checkMembersKnowExclusions,
+  type ExcludeOptions,
+  excludedPaths,
+  readSharedFiles,
+} from './exclude.ts'
 import { checkGatewayFiles } from './gateway-files.ts'
-import { isNginxFolder, type NginxFolder, readNginxFolder } from './nginx-folder.ts'
+import { isNginxFolder, type NginxFolder } from './nginx-folder.ts'
 import { writeKeys } from './plain-push.ts'
 import { awaitResults, followTrial, reportResults } from './progress.ts'
 import { type ChangeOptions, replacedLines } from './revisions.ts'
@@ -55,7 +62,7 @@ export const HEALTHY_FOR_MS = 30_000
 /** How long a push without --wait waits for the gateways to report conflicts of server names. */
 const NAME_CHECK_MS = 10_000
 
-interface PushOptions extends ChangeOptions {
+interface PushOptions extends ChangeOptions, ExcludeOptions {
   readonly delete?: boolean
   readonly force?: boolean
   readonly base?: number
@@ -184,8 +191,14 @@ async function makePlan(context: Context, directory: string, options: PushOption
   }
 
   const isFolder = isNginxFolder(directory)
+  if (options.exclude && !isFolder)
+    throw usageError(`--exclude is for /etc/nginx. Move the file out of ${directory} instead`)
+  if (options.exclude) await checkMembersKnowExclusions(context)
+  // Keys that are stored now could be anybody's, so they would keep config sync from starting.
+  const waiting = context.installed && (await whyConfigSyncWaits())
+  if (waiting) throw failure(waiting)
   const stored = await fetchStoredFiles(context, isFolder)
-  const source = isFolder ? await readNginxFolder(directory, stored.files.keys()) : null
+  const source = isFolder ? await readSharedFiles(directory, stored.files, options) : null
   const local = source?.files ?? readFiles(directory)
   // This call throws if a file is invalid, so the push is refused before anything is written.
   requireValidLayout(local, stored.prefix)
@@ -298,9 +311,12 @@ function buildPushRequest(
   }
 }
 
-function printDiff({ stderr, json }: Context, { diff, stored, local, edits }: Plan): void {
+function printDiff({ stderr, json }: Context, { diff, stored, local, edits, source }: Plan): void {
   if (json) return
   if (diff.length > 0) stderr.write(`${formatDiff(diff)}\n`)
+  const excluded = source === null ? [] : excludedPaths(source)
+  if (excluded.length > 0)
+    stderr.write(`excluded, so each host keeps what it has: ${harmlessLine(excluded.join(', '))}\n`)
   const kept = [...stored.files.keys()].filter(name => !local.has(name) && !edits.has(name))
   if (kept.length === 0) return
   const names = kept.length > 10 ? `${kept.length} files` : kept.join(', ')

@@ -21,11 +21,13 @@ import type {
   RevisionDiff,
   RevisionList,
 } from '../api-types.ts'
+import { excludedAmong } from '../revisions/exclusions.ts'
 import { diffFiles, formatDiff } from '../revisions/files.ts'
 import { mayChangeOwnFiles } from '../revisions/own-files.ts'
 import { callRevisionRoute, fetchStoredFiles, sendRollback } from './cluster.ts'
 import { readFiles } from './directory.ts'
-import { isNginxFolder, readNginxFolder } from './nginx-folder.ts'
+import { readSharedFiles } from './exclude.ts'
+import { isNginxFolder } from './nginx-folder.ts'
 import { awaitResults, reportResults, trialText } from './progress.ts'
 import { warnIfStagesAreDefault } from './unstaged.ts'
 
@@ -115,7 +117,7 @@ async function fetchDiff(
       )
     const { files } = await fetchStoredFiles(context, isNginxFolder(first))
     if (!isNginxFolder(first)) return diffFiles(files, readFiles(first))
-    return diffFiles(files, (await readNginxFolder(first, files.keys())).files)
+    return diffFiles(files, (await readSharedFiles(first, files)).files)
   }
 
   const query = second === undefined ? `?to=${first}` : `?from=${first}&to=${second}`
@@ -137,7 +139,8 @@ export async function rollback(
   const { revision, canary } = result
   if (revision) await warnIfStagesAreDefault(context, command, 'rollback')
   const lines = [canary && trialText(canary), revision && revisionText(revision, [])]
-  const text = lines.filter(Boolean).join('\n') || `no changes: the keys equal revision ${to}`
+  const unchanged = to === undefined ? 'excluded files stay' : `the keys equal revision ${to}`
+  const text = lines.filter(Boolean).join('\n') || `no changes: ${unchanged}`
   if (!options.wait)
     return reportChange(context, { summary: [text], lines: text.split('\n'), json: result })
 
@@ -165,7 +168,9 @@ async function previewRollback(context: Context, requested: number | undefined):
 
   // Without a number, a rollback withdraws the running trial push, or else goes back one revision.
   const to = requested ?? (trial ? from : from - 1)
-  const { files } = await callRevisionRoute<RevisionDiff>(context, `diff?from=${from}&to=${to}`)
+  const whole = await callRevisionRoute<RevisionDiff>(context, `diff?from=${from}&to=${to}`)
+  const isExcluded = excludedAmong((await fetchStoredFiles(context, true)).files.keys())
+  const files = whole.files.filter(({ name }) => !isExcluded(name))
   const { revisions } = await callRevisionRoute<RevisionList>(context, 'log')
   const summary = [
     ...(trial ? [`${did(context, 'withdraw')} the trial push on ${trial.node}`] : []),

@@ -9,7 +9,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { answerError, Client, jsonRequest, parseBody } from '../../../../cli/client.ts'
 import type { Answer, Endpoint } from '../../../../cli/endpoint.ts'
 import { oneAtATime } from '../../../../shared/os/one-at-a-time.ts'
-import type { ReportReply, Revision, RevisionList } from '../api-types.ts'
+import type { HostDifference, HostNeed, ReportReply, Revision, RevisionList } from '../api-types.ts'
 import type { ConfigSyncReport } from '../status.ts'
 import type { ConfigKeys } from './config-sync.ts'
 import { answerFileQuestion } from './host-files.ts'
@@ -26,6 +26,8 @@ interface RowJson {
 export interface LocalAgentOptions {
   readonly endpoint: Endpoint
   readonly signal: AbortSignal
+  /** Compares this host with what the files of a push need. */
+  readonly compare?: (needs: readonly HostNeed[]) => Promise<HostDifference[]>
 }
 
 /**
@@ -128,8 +130,10 @@ export class LocalAgent implements SyncAgent {
 
     // Before a push of /etc/nginx, the reply contains a question about this host's files. The
     // answer is sent at once, in another report.
-    if (question)
-      await this.#send({ ...report, answer: { id: question.id, ...answerFileQuestion(question) } })
+    if (!question) return
+    const unmet = (await this.#options.compare?.(question.needs ?? [])) ?? []
+    const found = { id: question.id, ...answerFileQuestion(question), unmet }
+    await this.#send({ ...report, answer: found })
   }
 }
 

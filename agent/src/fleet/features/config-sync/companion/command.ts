@@ -17,6 +17,7 @@ import { failure, usageError } from '../../../../cli/command-error.ts'
 import { type Context, secondsOption } from '../../../../cli/context.ts'
 import { parseEndpoint } from '../../../../cli/endpoint.ts'
 import { agentEnvironment } from '../../../../cli/installed-service.ts'
+import { untilKeysAreReserved } from '../../../../host/config-sync.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import { PLAIN_PATH } from '../../../../shared/nginx/linked-directories.ts'
 import { lockFile } from '../../../../shared/os/file-lock.ts'
@@ -113,9 +114,9 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
   if (typeof onCrashPoint === 'string') throw usageError(onCrashPoint)
 
   const signal = context.interrupt()
-  const { store, nginx } = createStoreAndNginx(options)
   const log = (line: string) => context.stderr.write(`companion: ${line}\n`)
   const config = agentConfig(context, options)
+  const { store, nginx } = createStoreAndNginx(options, config)
   // The owner of the data directory is the agent's user. The connections refuse a listener that
   // belongs to an untrusted user.
   const agentUid = () => config && agentUidOf(config.raftDir)
@@ -123,7 +124,7 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
     ...localEndpoint(context, config),
     connections: createTrustedConnections(agentUid),
   }
-  const agent = new LocalAgent({ endpoint, signal })
+  const agent = new LocalAgent({ endpoint, signal, compare: needs => nginx.compare(needs) })
 
   const changes = changeNotifier()
   const directory = resolve(options.dir)
@@ -162,6 +163,8 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
 
     const { interval: reloadGapMs, retry: retryMs } = options
     const client = new Client({ endpoints: [endpoint], timeoutMs: context.client.timeoutMs })
+    if (config)
+      await untilKeysAreReserved(client, config.structure.prefix, { directory, log, signal })
     /** Returns the directory of the release that nginx runs, or null if nginx is stopped. */
     const running = () => (nginx.masterPid() === null ? null : (store.active()?.directory ?? null))
     const loop: SyncLoopOptions = {
@@ -198,7 +201,10 @@ async function syncWhenAccepted(loop: SyncLoopOptions, agent: LocalAgent): Promi
 }
 
 /** Checks the path options, and returns the store of releases and the control of nginx. */
-function createStoreAndNginx({ dir, main, link, nginx, prefix, pid }: CompanionOptions) {
+function createStoreAndNginx(
+  { dir, main, link, nginx, prefix, pid }: CompanionOptions,
+  config: Config | null,
+) {
   const directory = resolve(dir)
   if (!PLAIN_PATH.test(directory)) {
     throw usageError(
@@ -217,7 +223,7 @@ function createStoreAndNginx({ dir, main, link, nginx, prefix, pid }: CompanionO
     workDirectory: directory,
   }
   const store = new ReleaseStore(directory, join(resolve(main, '..'), link))
-  return { store, nginx: new ReleaseNginx(paths) }
+  return { store, nginx: new ReleaseNginx(paths, config?.sites) }
 }
 
 /**

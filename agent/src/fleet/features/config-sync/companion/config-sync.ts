@@ -9,6 +9,7 @@
  *       release-store.ts   writes releases to disk, switches the link
  *       host-files.ts      installs the files of a pushed /etc/nginx at their own paths
  *       release-nginx.ts   tests a release with nginx -T, reloads nginx
+ *       host-needs.ts      lists what the files expect of a host; host-differences.ts compares that with this one
  *       taken-names.ts     finds servers that would take a name of this host's own servers
  *
  * How a change gets into nginx: an operator writes the key `nginx/http.d/shop.conf`. All keys as of that log index are
@@ -53,6 +54,8 @@ export interface NginxProcess {
   hasHostFiles?(): boolean
   /** Whether `install` would change a file. A rollback can do that without a change of the keys. */
   needsInstall?(directory: string, history: ReleaseHistory): boolean
+  /** Says what this host lacks for the installed release. */
+  differences?(): Promise<readonly string[]>
   reload(): Promise<ReloadResult>
   signalReload(): void
   /**
@@ -115,6 +118,9 @@ export class ConfigSync {
   #hasNames = false
   /** nginx's warning about the running release. */
   #checkWarning: string | null = null
+  /** What this host lacks for the running release. It is added to the warning of `#report`. */
+  #differences: readonly string[] = []
+  #comparisons = 0
 
   constructor(options: ConfigSyncOptions) {
     this.#options = options
@@ -128,7 +134,20 @@ export class ConfigSync {
    * `blocked` if something else keeps them from being applied.
    */
   report(): ConfigSyncReport {
-    return this.#report
+    if (this.#differences.length === 0) return this.#report
+    const { warning } = this.#report
+    const lines = [firstErrors(this.#differences), ...(warning === null ? [] : [warning])]
+    return { ...this.#report, warning: lines.join('\n').slice(0, MESSAGE_CHARS_MAX) }
+  }
+
+  /** Compares this host with the running files again. Never rejects. */
+  async refreshDifferences(): Promise<void> {
+    if (this.#confirmed === null) return
+    const comparison = ++this.#comparisons
+    const found = (await this.#options.nginx.differences?.().catch(() => null)) ?? this.#differences
+    if (comparison !== this.#comparisons || found.join() === this.#differences.join()) return
+    this.#differences = found
+    this.#options.onChange()
   }
 
   /** Whether the same keys should be tried again, because DNS or the host may have changed. */
@@ -334,6 +353,7 @@ export class ConfigSync {
     }
     this.#confirm({ release: release.name, index })
     onCrashPoint('confirmed')
+    await this.refreshDifferences()
     this.#reportRunning(warning === null ? null : this.#withKeyNames(warning, release))
   }
 

@@ -48,7 +48,7 @@ import {
 } from './own-versions.ts'
 import { entryAt, type FileAccess, hasAccessOf, type PathEntry } from './path-entry.ts'
 import { MODE_BY_READERS, readersOfKey } from './readers.ts'
-import { HOST_FOLDERS, hostPathOf } from './release-files.ts'
+import { EXCLUDED_FOLDER, HOST_FOLDERS, hostPathOf } from './release-files.ts'
 
 /**
  * Matches a directive that names a file by its absolute path. Only directives that resolve a
@@ -87,16 +87,34 @@ export class HostFiles {
     return existsSync(this.#recordsFile)
   }
 
+  /** Returns a test of whether a path is pushed or excluded. @param release the directory of the installed release */
+  managedBy(release: string): (path: string) => boolean {
+    const { records } = this.#read()
+    const isExcluded = this.#excludedBy(release)
+    return path => Object.hasOwn(records, path) || isExcluded(path)
+  }
+
+  #excludedBy(release: string): (path: string) => boolean {
+    const excluded = filesBelow(join(release, EXCLUDED_FOLDER)).map(file =>
+      hostPathOf(relative(release, file), this.#folder),
+    )
+    return path => excluded.some(each => isWithin(path, each))
+  }
+
   /**
    * Works out what installing a release would change on this host, without changing anything.
    * @param release the directory of the release
    * @param history without it, the release counts as the one that was installed last
    */
   plan(release: string, history?: ReleaseHistory): HostPlan {
-    const pushed = this.#entriesOf(release)
+    // An excluded path is left out of the plan, so it stays as it is, and the host forgets that it was pushed.
+    const isExcluded = this.#excludedBy(release)
+    const isShared = (path: string) => !isExcluded(path)
+    const pushed = new Map([...this.#entriesOf(release)].filter(([path]) => isShared(path)))
     const { records, own } = this.#read()
     const paths = new Set([...pushed.keys(), ...Object.keys(records), ...Object.keys(own.paths)])
     const local = [...paths]
+      .filter(isShared)
       .map(path => [path, entryAt(path, this.#folder)] as const)
       .filter(([path, entry]) => !isCertbotLink(path, entry))
     const { index, revisions } = history ?? { index: own.index, revisions: [] }

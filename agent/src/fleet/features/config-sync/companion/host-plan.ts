@@ -71,7 +71,9 @@ export function planHostFiles(inputs: PlanInputs): HostPlan {
   const conflicts: string[] = []
   const keptOwn: string[] = []
   const known: Record<string, PathRecord> = {}
-  const paths: Record<string, OwnPath> = {}
+  // What the host had of its own at a path that the plan leaves out is not lost.
+  const untouched = Object.entries(own.paths).filter(([path]) => !inputs.local.has(path))
+  const paths: Record<string, OwnPath> = Object.fromEntries(untouched)
 
   for (const state of states) {
     const { path, local, record = { original: local } } = state

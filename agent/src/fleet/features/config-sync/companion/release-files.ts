@@ -7,6 +7,7 @@
  *     nginx/upstreams/app.json    → upstreams/app.conf, an `upstream` block
  *     nginx/certs/shop.key        → certs/shop.key, which only root can read
  *     nginx/etc/nginx/nginx.conf  → a host file: part of a pushed /etc/nginx
+ *     nginx/excluded/nginx/a.conf → an empty file, which says that /etc/nginx/a.conf is each host's own
  */
 
 import { createHash } from 'node:crypto'
@@ -48,9 +49,11 @@ const NAME = /^[A-Za-z0-9_][A-Za-z0-9._-]*$/
  * symbolic links.
  */
 export const HOST_FOLDERS = [...Object.values(FOLDER_BY_READERS), 'links'] as const
+/** The top folder of the exclusions: see ../revisions/exclusions.ts. */
+export const EXCLUDED_FOLDER = 'excluded'
 /** Matches a host file's name: a valid top folder, then 1 to 8 parts other than `.` and `..`. */
 const HOST_FILE_NAME =
-  /^(?:etc(?:-root|-workers)?\/(?:nginx|letsencrypt)|links\/nginx)(?:\/(?!\.\.?(?:\/|$))[^/\p{Cc}]{1,200}){1,8}$/u
+  /^(?:(?:etc(?:-root|-workers)?|excluded)\/(?:nginx|letsencrypt)|links\/nginx)(?:\/(?!\.\.?(?:\/|$))[^/\p{Cc}]{1,200}){1,8}$/u
 /** Matches the files that raft-nginx writes into nginx's folder. They differ between hosts. */
 const GENERATED =
   /^(?:raft-(?:compiled|structure)|snippets\/raft-nginx)(?:\/|$)|(?:^|\/)(?:(?:0-|zzz-)?raft-nginx(?:-server|-sites)?|raft-structure)\.conf$/
@@ -111,6 +114,15 @@ export function isHostFile(name: string): boolean {
   return HOST_FOLDERS.some(folder => name.startsWith(`${folder}/`))
 }
 
+export function isExclusion(name: string): boolean {
+  return name.startsWith(`${EXCLUDED_FOLDER}/`)
+}
+
+/** Tells whether a push of /etc/nginx maintains this name, and not a push of another directory. */
+export function isOfNginxFolder(name: string): boolean {
+  return isHostFile(name) || isExclusion(name)
+}
+
 /** Tells whether raft-nginx writes this file itself. @param name relative to nginx's folder */
 export function isGenerated(name: string): boolean {
   return GENERATED.test(name)
@@ -140,7 +152,7 @@ function hostFile(name: string, bytes: Buffer): FileResult {
 }
 
 function fileForKey(path: string, value: Buffer): FileResult {
-  if (isHostFile(path)) return hostFile(path, value)
+  if (isOfNginxFolder(path)) return hostFile(path, value)
   const names = path.split('/')
   const invalid = names.find(name => !NAME.test(name) || name.length > LIMITS.nameBytes)
   if (invalid !== undefined) {

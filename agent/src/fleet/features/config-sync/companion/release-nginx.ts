@@ -4,17 +4,24 @@
  * Reloading is inherited from `NginxControl`.
  */
 
+import { dirname, join } from 'node:path'
 import {
   type LinkPaths,
   linesMatching,
   refusalOf,
+  testInPlace,
   testMirrored,
 } from '../../../../shared/nginx/mirrored-test.ts'
-import { NginxControl } from '../../../../shared/nginx/nginx-control.ts'
+import { NginxControl, type ReloadResult } from '../../../../shared/nginx/nginx-control.ts'
 import { bootTimeMs, ROUNDING_MS, timesOf } from '../../../../shared/nginx/nginx-processes.ts'
+import { isWithin } from '../../../../store/config/installation-paths.ts'
+import type { HostDifference, HostNeed } from '../api-types.ts'
+import { type ComparedHost, comparedHost, differencesOf } from './host-differences.ts'
 import { HostFiles } from './host-files.ts'
 import { LoadedFiles } from './loaded-files.ts'
 import type { ReleaseHistory } from './own-versions.ts'
+import { compiledLinkOf, type NeedsByFile, needsInDump, RunningNeeds } from './running-needs.ts'
+import { type SitePorts, untilSitesFit } from './site-sockets.ts'
 import { findTakenNames } from './taken-names.ts'
 
 export type CheckResult =
@@ -36,9 +43,17 @@ export class ReleaseNginx extends NginxControl {
   /** Installs the files of a pushed /etc/nginx at their own paths. */
   readonly #hostFiles: HostFiles
   readonly #loaded: LoadedFiles
+  readonly #host: ComparedHost
+  readonly #sitePorts: SitePorts | undefined
+  /** The new release that has passed its test last. */
+  #tested: { readonly directory: string; readonly needs: NeedsByFile } | null = null
+  /** Of the installed release; null until they are known. */
+  #needs: RunningNeeds | null = null
 
-  constructor(paths: LinkPaths) {
+  constructor(paths: LinkPaths, sitePorts?: SitePorts) {
     super(paths)
+    this.#host = comparedHost(this, dirname(paths.mainFile))
+    this.#sitePorts = sitePorts
     this.#paths = paths
     this.#loaded = new LoadedFiles(paths.mainFile, () => this.#loadedAt())
     this.#hostFiles = new HostFiles(paths, this.#loaded)
@@ -61,8 +76,45 @@ export class ReleaseNginx extends NginxControl {
    * Installs the release's files that belong in /etc/nginx.
    * @returns a function that undoes the installation
    */
-  install(directory: string, history?: ReleaseHistory): Promise<() => Promise<void>> {
-    return this.#hostFiles.install(this.#hostFiles.plan(directory, history))
+  async install(directory: string, history?: ReleaseHistory): Promise<() => Promise<void>> {
+    const undo = await this.#hostFiles.install(this.#hostFiles.plan(directory, history))
+    const before = this.#needs
+    const tested = this.#tested?.directory === directory ? this.#tested.needs : null
+    this.#needs = tested && this.#follow(tested, directory)
+    return async () => {
+      await undo()
+      this.#needs = before
+    }
+  }
+
+  override async reload(): Promise<ReloadResult> {
+    if (this.#sitePorts && this.#needs && this.masterPid() !== null)
+      await untilSitesFit(compiledLinkOf(this.#paths), this.#sitePorts, this.#needs.listens)
+    return super.reload()
+  }
+
+  /** Compares this host with the needs of a push. */
+  compare(needs: readonly HostNeed[]): Promise<HostDifference[]> {
+    return differencesOf(needs, this.#host)
+  }
+
+  /** Says what this host lacks for the pushed and the excluded files. */
+  async differences(): Promise<string[]> {
+    const known = this.#needs
+    // A test binds nginx's ports for a moment, which would delay an nginx that is about to start.
+    if ((known === null || known.isOutdated) && this.masterPid() !== null) {
+      const { ok, stdout } = await testInPlace(this.#paths, '-T')
+      const release = join(dirname(this.#paths.mainFile), this.#paths.linkName)
+      if (ok && this.#needs === known)
+        this.#needs = this.#follow(needsInDump(stdout, this.#paths), release)
+    }
+    return (await this.#needs?.unmetOn(this.#host)) ?? []
+  }
+
+  #follow(needs: NeedsByFile, release: string): RunningNeeds {
+    const isManaged = this.#hostFiles.managedBy(release)
+    const { workDirectory } = this.#paths
+    return new RunningNeeds(needs, path => isManaged(path) || isWithin(path, workDirectory))
   }
 
   /** Tests nginx's whole configuration as if this release were active. */
@@ -76,6 +128,13 @@ export class ReleaseNginx extends NginxControl {
     const output = await testMirrored(this.#paths, { directory, flag: '-T', replaced })
     if (!output.ok) return { kind: 'refused', message: refusalOf(output) }
     if (!output.isIncluded) return { kind: 'unincluded' }
+    const needs = needsInDump(output.stdout, this.#paths)
+    // `nginx -t` and a reload accept another pid file, but the next start would fail.
+    const changed = [...plan.edits.keys()].flatMap(path => needs.get(path) ?? [])
+    const [fatal] = await this.compare(changed.filter(({ kind }) => kind === 'pid'))
+    if (fatal) return { kind: 'refused', message: `this host ${fatal.text}` }
+    // Without a history, the release is only compared with a new one.
+    if (history) this.#tested = { directory, needs }
     const taken = findTakenNames(output.stdout, directory)
     const warnings = [
       plan.keptOwn.length > 0 &&

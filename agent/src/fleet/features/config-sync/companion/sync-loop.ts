@@ -55,6 +55,8 @@ export const DEFAULT_INTERVALS: SyncIntervals = {
 const WAIT_MS = 30_000
 const ERROR_PAUSE_MS = 500
 const REPORT_GAP_MS = 50
+/** How often the host is compared with what its files need. */
+const COMPARE_MS = 9_000
 
 export interface SyncLoopOptions {
   readonly configSync: ConfigSync
@@ -179,8 +181,15 @@ export async function runReportLoop({
   readonly changed: () => Promise<void>
 }): Promise<void> {
   let lastError = ''
+  let compareAt = 0
   while (!signal.aborted) {
     configSync.refreshNginxState()
+    if (performance.now() >= compareAt && configSync.report().state !== 'pending') {
+      compareAt = Number.POSITIVE_INFINITY
+      void configSync.refreshDifferences().then(() => {
+        compareAt = performance.now() + COMPARE_MS
+      })
+    }
     const next = changed()
     try {
       await agent.sendReport(configSync.report())

@@ -23,6 +23,7 @@ export interface GatewayReport extends Pick<ConfigSyncStatus, 'index' | 'tried' 
    * if the agent does not respond.
    */
   readonly state: string
+  readonly warning?: string | null | undefined
   /**
    * The age of the companion's report in ms. When all edges are queried, they omit the age, so that
    * otherwise equal responses can be merged.
@@ -79,10 +80,14 @@ function reportInStatus(json: unknown): GatewayReport {
  * different message, and the combined response must stay small.
  */
 function edgeStateOf(json: unknown): z.infer<typeof edgeState> {
-  const { state, index, tried, error, runsCanaries = false } = json as ConfigSyncStatus
-  const short = error?.replace(/\p{Cc}+/gu, '; ').slice(0, ERROR_CHARS_MAX) ?? null
+  const { state, index, tried, error, warning, runsCanaries = false } = json as ConfigSyncStatus
+  const short = (text: string) => text.replace(/\p{Cc}+/gu, '; ').slice(0, ERROR_CHARS_MAX)
   const report = { state: z.enum(CONFIG_SYNC_STATES).parse(state), index, tried, runsCanaries }
-  return edgeState.parse({ ...report, error: short })
+  const messages = {
+    error: error ? short(error) : null,
+    ...(warning && { warning: short(warning) }),
+  }
+  return edgeState.parse({ ...report, ...messages })
 }
 
 function emptyReport(state: string, error: string | null = null): GatewayReport {

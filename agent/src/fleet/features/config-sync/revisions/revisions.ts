@@ -28,7 +28,9 @@
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { assert } from '../../../../shared/lib/assert.ts'
+import { featureLevelOf } from '../../../../shared/lib/releases.ts'
 import { oneAtATime } from '../../../../shared/os/one-at-a-time.ts'
+import { hasLevelSoon, needsUpgrade } from '../../../../store/platform/feature-level.ts'
 import { catchUp } from '../../../../store/platform/records.ts'
 import type {
   ChangeResult,
@@ -38,8 +40,9 @@ import type {
   RevisionDiff,
   TrialPush,
 } from '../api-types.ts'
-import { isHostFile } from '../companion/release-files.ts'
+import { isExclusion, isHostFile } from '../companion/release-files.ts'
 import { checkConflicts } from './conflicts.ts'
+import { EXCLUSION, withoutExcluded } from './exclusions.ts'
 import {
   changesBetween,
   diffFiles,
@@ -130,11 +133,12 @@ export class Revisions {
       }))
     const edges = reports
       .filter(({ role }) => role === 'edge')
-      .map(({ nodes, state, index, tried, error, runsCanaries = false }) => ({
+      .map(({ nodes, state, index, tried, error, warning, runsCanaries = false }) => ({
         state,
         index,
         tried,
         error,
+        ...(warning && { warning }),
         runsCanaries,
         nodes,
         revision: revisionOf(nodes[0], index),
@@ -181,6 +185,10 @@ export class Revisions {
         content === null ? null : Buffer.from(content, 'base64'),
       ]),
     )
+
+    const excludes = [...requestedEdits].some(([name, content]) => content && isExclusion(name))
+    if (excludes && !(await hasLevelSoon(this.#node, featureLevelOf(EXCLUSION.since))))
+      throw new ConfigSyncRefusal('CONFLICT', needsUpgrade(EXCLUSION))
 
     // `replaced` lists the changes of other people that this push overwrites.
     let replaced: PushResult['replaced'] = []
@@ -319,10 +327,10 @@ export class Revisions {
     const manifest = await this.store.manifest(number)
     const files = await this.store.contents(manifest)
     assert(files.size === manifest.size, 'a kept revision has all its contents')
-    const edits = editsBetween(state.files, files)
+    const edits = withoutExcluded(editsBetween(state.files, files), state.files)
     if (edits.size > 0 || !mayChangeOwnFiles(await this.store.revisions(), number)) return edits
     // Only a write of a key reaches the companions, so one file is written again.
-    return new Map([...files].filter(([name]) => isHostFile(name)).slice(0, 1))
+    return new Map([...state.files].filter(([name]) => isHostFile(name)).slice(0, 1))
   }
 
   #requireRights(edits: Edits, requester: Requester): void {

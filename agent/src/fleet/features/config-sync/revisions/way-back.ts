@@ -13,6 +13,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { ChangedObject } from '../../../../shared/model/history/api-types.ts'
 import { authorText } from '../../../../shared/model/history/words.ts'
 import type { HistoryClient, UndoHandler, UndoPlan } from '../../../changes/history/other-kinds.ts'
+import { excludedAmong } from './exclusions.ts'
 import {
   changesBetween,
   diffFiles,
@@ -31,6 +32,7 @@ import {
   type StoredTrial,
 } from './store.ts'
 
+const STAYS_EXCLUDED = 'excluded nginx files, and their exclusions, stay as they are'
 const NOT_KEPT = 'config sync no longer keeps that content'
 /**
  * The default message of an undo's revision. Without a message, the revision would look like an
@@ -58,11 +60,14 @@ export class FilesInHistory implements UndoHandler {
     backToMs?: number,
   ): Promise<UndoPlan | string> {
     const store = this.#store
-    const objects = touched.filter(({ before, after }) => !isDeepStrictEqual(before, after))
+    const state = await store.state()
+    const isExcluded = excludedAmong(state.files.keys())
+    const changedObjects = touched.filter(({ before, after }) => !isDeepStrictEqual(before, after))
+    const objects = changedObjects.filter(({ id }) => !isExcluded(id))
+    const left = objects.length < changedObjects.length ? [STAYS_EXCLUDED] : []
     const denied = objects.find(({ id }) => !client.may('write', this.#prefix + id))
     if (denied) return `Permission denied: you may not write ${this.#prefix}${denied.id}`
 
-    const state = await store.state()
     // `newest` is the number of the newest revision. `canary` is a trial push, which only one
     // gateway runs; the undo withdraws it.
     const { newest, canary } = state.head
@@ -85,7 +90,7 @@ export class FilesInHistory implements UndoHandler {
     if (edits.size === 0) {
       // The history records no change without objects, so nothing would reach the companions.
       const note = `a host's own nginx files that pushes have deleted stay deleted; "raft-nginx config-sync rollback ${withOwnFiles}" gives them back`
-      return { operations: [], objects: [], left: withOwnFiles === null ? [] : [note] }
+      return { operations: [], objects: [], left: withOwnFiles === null ? left : [...left, note] }
     }
 
     // `author` is the identity that the agent has verified, and `claimed` is the unverified name that the client
@@ -112,7 +117,7 @@ export class FilesInHistory implements UndoHandler {
       edits,
       withdrawn,
     )
-    return { operations, objects: changed, left: [] }
+    return { operations, objects: changed, left }
   }
 
   /**
@@ -127,7 +132,8 @@ export class FilesInHistory implements UndoHandler {
     if (number === undefined || !mayChangeOwnFiles(revisions, number)) return null
     // They differ if automatic changes stay.
     const differences = changesBetween(await this.#store.manifest(number), manifestOf(files))
-    return differences.length === 0 ? number : null
+    const isExcluded = excludedAmong(files.keys())
+    return differences.every(({ name }) => isExcluded(name)) ? number : null
   }
 
   /**

@@ -1,0 +1,110 @@
+/**
+ * Lists what a file of nginx's configuration expects of its host: addresses, free ports, paths, local backends, a user and
+ * the pid file. Hosts differ in these, and `nginx -t` accepts many of the differences. This file does no I/O;
+ * host-differences.ts compares the needs with a host.
+ */
+
+import { isIP } from 'node:net'
+import { dirname } from 'node:path'
+import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
+import { ANY_IPV4, normalAddress, parseListen } from '../../../../shared/nginx/config/listen.ts'
+import {
+  type Directive,
+  parseDirectives,
+  shown,
+  unescaped,
+} from '../../../../shared/nginx/config/syntax.ts'
+import type { HostNeed } from '../api-types.ts'
+
+type Need = Pick<HostNeed, 'kind' | 'values'>
+
+/** Directives whose first argument is a path that must exist. A relative one is below nginx's prefix. */
+const READS_PATH = /^(?:root|alias|load_module|working_directory)$/
+/** The same for an absolute path. A relative one is in nginx's folder, and is pushed. */
+const READS_ABSOLUTE_PATH = /^(?:auth_basic_user_file|js_path|geoip_\w+)$/
+/** nginx creates these files and directories, but not their parents. */
+const WRITES_PATH = /^(?:(?:access|error)_log|\w+_(?:cache|temp)_path|lock_file|pid)$/
+const NO_FILE = /^(?:off$|stderr$|syslog:|memory:)/
+const NAMES_BACKEND = /^(?:server|\w+_pass)$/
+const LOCAL_BACKEND = /^(?:\w+:\/\/)?(localhost|127(?:\.\d+){3}|\[::1\]):(\d+)(?:\/|$)/
+/** The lines of these blocks are data, even if they look like directives. */
+const TABLES = /^(?:map|geo|types|split_clients|charset_map|\w+_by_lua_block)$/
+
+/** @param file the name by which messages call the file */
+export function needsOf(text: string, file: string): HostNeed[] {
+  const directives = directivesIn(parsedOrNull(() => parseDirectives(text)) ?? [])
+  return directives.flatMap(directive =>
+    needsOfDirective(directive).map(need => ({
+      ...need,
+      source: `${shown(directive)} in ${file}`,
+    })),
+  )
+}
+
+/** Keeps the first of equal needs, and omits the backends that nginx itself provides. */
+export function distinctNeeds(needs: readonly HostNeed[]): HostNeed[] {
+  const ownPorts = new Set(needs.flatMap(({ kind, values }) => (kind === 'port' ? values[2] : [])))
+  const distinct = new Map<string, HostNeed>()
+  for (const need of needs) {
+    const key = JSON.stringify([need.kind, need.values])
+    const isOwn = need.kind === 'backend' && ownPorts.has(need.values[1])
+    if (!isOwn && !distinct.has(key)) distinct.set(key, need)
+  }
+  return [...distinct.values()]
+}
+
+function directivesIn(block: readonly Directive[]): Directive[] {
+  return block.flatMap(directive => [
+    directive,
+    ...(TABLES.test(directive.name) ? [] : directivesIn(directive.block ?? [])),
+  ])
+}
+
+function needsOfDirective(directive: Directive): Need[] {
+  const { name, args } = directive
+  const words = args.map(unescaped)
+  const [first = ''] = words
+  if (first === '' || first.includes('$')) return []
+  if (name === 'listen') return needsOfListen(directive)
+  if (name === 'user') return [{ kind: 'user', values: [first, words[1] ?? first] }]
+  if (name.endsWith('_bind'))
+    return words.includes('transparent') ? [] : addressNeeds(withoutPort(first))
+  if (NAMES_BACKEND.test(name)) return words.includes('down') ? [] : needsOfBackend(first)
+  const needs: Need[] = pathsOf(name, first).map(path => ({ kind: 'path', values: [path] }))
+  return name === 'pid' ? [...needs, { kind: 'pid', values: [first] }] : needs
+}
+
+function pathsOf(name: string, path: string): string[] {
+  if (READS_PATH.test(name)) return [path]
+  if (WRITES_PATH.test(name)) return NO_FILE.test(path) ? [] : [dirname(path)]
+  if (!path.startsWith('/')) return []
+  if (READS_ABSOLUTE_PATH.test(name)) return [path]
+  // nginx accepts a pattern that matches nothing.
+  const isPattern = name === 'include' && /[*?[]/.test(path) && !/\/etc\/nginx\/|raft-/.test(path)
+  return isPattern ? [dirname(path.replace(/[*?[].*/, '*'))] : []
+}
+
+function needsOfListen(directive: Directive): Need[] {
+  return parseListen(directive).flatMap(({ transport, address, port }): Need[] => {
+    if (transport === 'unix') return [{ kind: 'path', values: [dirname(address)] }]
+    return [...addressNeeds(address), { kind: 'port', values: [transport, address, `${port}`] }]
+  })
+}
+
+function needsOfBackend(target: string): Need[] {
+  const socket = /^(?:\w+:\/\/)?unix:(\/[^:]+)/.exec(target)?.[1]
+  if (socket !== undefined) return [{ kind: 'path', values: [socket] }]
+  const [, host, port] = LOCAL_BACKEND.exec(target) ?? []
+  return host && port ? [{ kind: 'backend', values: [host, port] }] : []
+}
+
+/** A host may lack IPv6, but none lacks IPv4's wildcard or loopback. */
+function addressNeeds(host: string): Need[] {
+  const address = normalAddress(host)
+  const isEverywhere = address === ANY_IPV4 || address.startsWith('127.')
+  return isIP(address) && !isEverywhere ? [{ kind: 'address', values: [address] }] : []
+}
+
+function withoutPort(text: string): string {
+  return isIP(text) ? text : text.replace(/:\d+$/, '')
+}
