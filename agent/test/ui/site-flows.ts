@@ -91,6 +91,24 @@ export async function traffic(t: Test, scene: SiteScene): Promise<void> {
   await tab.picture(t, 'sites')
 }
 
+export async function tcpSite(t: Test, scene: SiteScene): Promise<void> {
+  const { tab, open, putSite, shell, backends } = scene
+  const access = { allow: ['10.0.0.0/8'], deny: ['10.0.0.9'] }
+  // The gateways share one address, so they could not all open the port.
+  await putSite('db.example', { tcp: 5432, to: [backends[0].address], access, off: true })
+  await open('sites?site=db.example')
+  await tab.sees('Allowed: 10.0.0.0/8')
+  await tab.sees('Denied: 10.0.0.9')
+  await tab.sees('Recent connections')
+  await tab.sees(backends[0].address)
+  t.notMatch(await tab.page.locator('main').innerText(), /canary|URL|4xx/)
+  await tab.inspect(t, 'tcp-site')
+  await tab.button('Explain a connection').press('Enter')
+  await tab.sees('the site db.example is switched off', tab.page.getByRole('dialog'))
+  t.equal(await tab.field('Method').count(), 0)
+  await shell('raft-nginx site remove db.example --yes')
+}
+
 export async function questions(
   t: Test,
   { tab, open, shell, backends, cluster }: SiteScene,

@@ -13,6 +13,7 @@ import {
   questions,
   ruleForms,
   siteTokens,
+  tcpSite,
   traffic,
 } from './site-flows.ts'
 import { type SiteScene, withSites } from './site-scene.ts'
@@ -22,6 +23,7 @@ const TIMEOUT_MS = 14 * 60_000
 const FLOWS: Readonly<Record<string, (t: Test, scene: SiteScene) => Promise<void>>> = {
   'the first site': firstSite,
   'its traffic': traffic,
+  'a TCP site': tcpSite,
   'explain and export': questions,
   'edits, also by two at once': edits,
   'a drain and a canary': canaries,

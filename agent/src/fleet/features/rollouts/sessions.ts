@@ -14,6 +14,7 @@ import { poolsOf } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { isStream, type Transport } from '../../model/sites/streams.ts'
 import { countOf, type Sums } from '../traffic/feature.ts'
+import { STEP_SECONDS } from './baseline-rate.ts'
 import type { Finding } from './finding.ts'
 import type { Evidence } from './regression.ts'
 
@@ -69,7 +70,10 @@ export function starvedSessionsIn(
     const now = averageBytes(thirds.map(({ changed }) => changed))
     // The gateways may have different clients, so the control group alone proves nothing.
     if (now.length < thirds.length || before.length === 0) continue
-    const usual = Math.min(...before, ...averageBytes(thirds.map(({ unchanged }) => unchanged)))
+    const control = averageBytes(thirds.map(({ unchanged }) => unchanged))
+    // Between two real clients, a load balancer's empty checks may fill a window that is shorter than a step.
+    if (3 * third < STEP_SECONDS && control.length < thirds.length) continue
+    const usual = Math.min(...before, ...control)
     const most = Math.max(...now)
     if (most >= BYTES_SHARE_MIN[transport] * usual) continue
     const text = `for ${3 * third} s, a session got ${Math.round(most)} bytes from its backend on average, and usually at least ${Math.round(usual)}`

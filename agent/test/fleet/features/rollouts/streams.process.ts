@@ -90,7 +90,7 @@ await until('sessions are counted', async () => (await counted('time.example')) 
 t.test('bad changes are named', async t => {
   const cases: readonly (readonly [string, RegExp])[] = [
     [`set db.example --tcp ${other}`, /sessions .* would find TCP port \d+ closed/],
-    [`set time.example --no-udp --tcp ${udpPort}`, /would find UDP port \d+ closed/],
+    [`set time.example --unset udp --tcp ${udpPort}`, /would find UDP port \d+ closed/],
     ['remove idle.example', /\(about 5\), would find TCP port \d+ closed/],
     [`set idle.example --allow ${otherAddress(9)}`, /refused by the site's address lists/],
     ['set time.example --deny 127.0.0.0/8', /refused by the site's address lists/],
