@@ -19,7 +19,7 @@ export async function warnIfStagesAreDefault(
   command: Command,
   change: keyof typeof WARNINGS,
 ): Promise<void> {
-  if (command.optsWithGlobals().staged === false) return
+  if (command.optsWithGlobals<{ staged?: boolean }>().staged === false) return
   // An older agent has no rollouts, and a token for keys alone may not read them.
   const rollouts = await client.get<RolloutList>(ROLLOUTS_PATH).catch(() => null)
   if (rollouts?.default?.staged) stderr.write(`warning: ${WARNINGS[change]}\n`)
