@@ -7,8 +7,11 @@ import {
   poolRow,
   poolState,
 } from '../pool.ts'
+import followsPool from './follows-pool.inner.ts'
 import setCookie from './pool-cookie.ts'
 import otherServer from './pool-server.ts'
+import withPresentRules from './present-rules.inner.ts'
+import hasWholeBody from './whole-body.inner.ts'
 
 interface Failure {
   readonly status: '502' | '504'
@@ -37,7 +40,9 @@ function outcomeOf(r: NginxHTTPRequest): string {
     (variables.upstream_addr || '').split(' : ').length === failed.tried.split(',').length
   const isSafe = (!failure.wasSent && isFirstLocation) || /^(?:GET|HEAD|OPTIONS)$/.test(r.method)
   if (!isSafe || !hasWholeBody(r)) return failure.status
-  const next = failed.pool ? nextAttempt(r, failed, failure) : fallbackAgain(r, failed, failure)
+  const next = failed.pool
+    ? attemptInPresentPool(r, failed, failure) || nextAttempt(r, failed, failure)
+    : fallbackAgain(r, failed, failure)
   if (next === null) return failure.status
   const uri = validUtf8(next.uri)
   const args = validUtf8(next.args)
@@ -108,18 +113,6 @@ function failedAttempt(r: NginxHTTPRequest): Attempt | null {
   }
 }
 
-/** With `proxy_request_buffering off`, nginx forgets a body while it sends it. */
-function hasWholeBody(r: NginxHTTPRequest): boolean {
-  const length = r.variables.content_length
-  if (!length) {
-    // In HTTP/2 no header announces a body of unknown length.
-    if (r.httpVersion.startsWith('1')) return !r.variables.http_transfer_encoding
-    return !/^(?:POST|PUT|PATCH)$/.test(r.method)
-  }
-  if (r.variables.request_body_file) return true
-  return (r.rawVariables.request_body?.length ?? 0) === Number(length)
-}
-
 /** The operator's upstream block avoids the server that has failed, if it has another. */
 function fallbackAgain(r: NginxHTTPRequest, failed: Attempt, failure: Failure): Attempt | null {
   const addresses = (r.variables.upstream_addr || '').split(/, | : /)
@@ -127,6 +120,18 @@ function fallbackAgain(r: NginxHTTPRequest, failed: Attempt, failure: Failure): 
     addresses.indexOf(addresses[addresses.length - 1] as string) < addresses.length - 1
   if (failure.hasResponded || isRepeated || addresses.length >= ATTEMPTS_MAX) return null
   return Object.assign({}, failed, { tried: `${failed.tried}${failed.server},` })
+}
+
+/** Null unless the pools have changed since the request began. */
+function attemptInPresentPool(
+  r: NginxHTTPRequest,
+  failed: Attempt,
+  failure: Failure,
+): Attempt | null {
+  const isPlainSite = Boolean(r.variables.raft_hits)
+  return withPresentRules(r, () =>
+    isPlainSite && !followsPool(r, failed.home) ? null : nextAttempt(r, failed, failure),
+  )
 }
 
 function nextAttempt(r: NginxHTTPRequest, failed: Attempt, failure: Failure): Attempt | null {

@@ -6,6 +6,7 @@ import http2 from 'node:http2'
 import https from 'node:https'
 import { type AddressInfo, createServer, type Server } from 'node:net'
 import { dirname, join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import t from 'tap'
 import { compilerServer, launchCompiler } from '../../../../../scripts/lib/compiler-server.ts'
 import { ensureStreamModule } from '../../../../../scripts/lib/matrix.ts'
@@ -175,8 +176,8 @@ function workers(): string {
   return all.flatMap(({ pid, isDraining }) => (isDraining ? [] : pid)).join()
 }
 
-async function saveEdit(text = 'map $host $later { default 1; }'): Promise<() => void> {
-  const file = gateway.save(`${node.id}/nginx/sites/later.conf`, text)
+async function saveEdit(content = 'map $host $later { default 1; }'): Promise<() => void> {
+  const file = gateway.save(`${node.id}/nginx/sites/later.conf`, content)
   await until('the compiler sees the edit', async () => {
     const { hasEdit, problem } = await gateway.report()
     return hasEdit || problem !== ''
@@ -220,6 +221,42 @@ t.test('without shared memory, a drain fails', { skip: hasMemory && 'it has some
   t.match((await cli([node], 'status')).stdout, /later\.conf has changed/)
   undo()
   await becomes('shop', 'b')
+})
+
+t.test('an upload outlives all backends of the time when it began', WITH_MEMORY, async t => {
+  const gone = await Promise.all([freeAddress(), freeAddress()])
+  const kinds = ['http', 'https', 'socket', 'path', 'hash', 'sticky', 'cached', 'php', 'uwsgi']
+  const names = kinds.filter(name => name in KINDS)
+  const uploads = [...names, 'own'].flatMap(name =>
+    ['POST', 'PUT'].map(method => ({ name, method })),
+  )
+  for (const backends of [gone.slice(1), gone]) {
+    const servers = backends.map(address => ({ address }))
+    const pools = names.map(name => {
+      const balance = name === 'hash' ? { balance: 'ip' } : KINDS[name]?.pool
+      return [`pool/${name}`, { ...balance, servers }]
+    })
+    await gateway.write(Object.fromEntries(pools))
+    await run('rules compile')
+    await settled()
+    // nginx sends 100 Continue when it has chosen the upstream block, and waits for the body.
+    const headers = { Expect: '100-continue', 'Content-Length': '4' }
+    const requests = uploads.map(({ name, method }) => {
+      const path = name === 'php' ? '/index.php' : (KINDS[name]?.path ?? '/')
+      return gateway.open(`http://${name}.example${path}`, { method, headers })
+    })
+    await Promise.all(requests.map(request => once(request, 'continue')))
+    await gateway.write(poolsWithOnly(1))
+    for (const [at, request] of requests.entries()) {
+      const [response] = await once(request.end('body'), 'response')
+      const what = `${backends.length} backends: ${JSON.stringify(uploads[at])}`
+      t.strictSame([response.statusCode, await text(response)], [200, 'b'], what)
+      if (uploads[at]?.name === 'path') t.equal(response.headers['x-url'], '/a%2Fb')
+    }
+  }
+  await gateway.write(poolsWithOnly(0))
+  await run('rules compile')
+  await settled()
 })
 
 t.test('beside an unloaded edit', WITH_MEMORY, async t => {

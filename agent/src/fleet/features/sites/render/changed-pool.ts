@@ -6,19 +6,27 @@
  * Each location with a pool has one `if`. It applies while the pool in nginx's shared memory differs
  * from the pool in the `upstream` block. The scripts of the snippet form then choose the backend,
  * and retry (njs/src/pools/pool.ts). The `if` block inherits all other settings of its location.
+ *
+ * A request that began before the change keeps its `upstream` block. nginx connects only when it has
+ * the whole body, and by then all backends of that block may have stopped. So after a failed attempt,
+ * a script may name a successor: a backend of the pool as it is now.
  */
 import {
   comment,
   type Directive,
   directive,
+  entry,
   ifBlock,
+  map,
   type Statements,
   set,
   sharedFile,
+  VOLATILE,
   when,
 } from '../../../compiler/output/directives.ts'
-import { type Value, verbatim } from '../../../compiler/output/values.ts'
+import { type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import { includeSnippet, type SiteContext, type SiteScope } from './context.ts'
+import { namedMap, settableVariable } from './variables.ts'
 
 /**
  * `1` while the pool `$raft_pool_name` has changed. A script of the snippets computes it, unless the
@@ -33,6 +41,30 @@ const CHOICE = sharedFile('changed-pool.conf', [
   set('raft_chosen', '$raft_choice'),
   set('raft_stage', ':$raft_entry'),
 ])
+
+const SUCCESSOR = variable('rn_successor', [
+  comment(
+    'After a failed attempt: another backend, if the failed one has left the pool meanwhile.',
+  ),
+  map('', 'rn_successor', [VOLATILE]),
+  directive('js_set', '$rn_successor', 'raft_site.more.pools.poolSuccessor'),
+])
+const RETRY_BLOCK = settableVariable('rn_retry_block')
+const RETRY_TARGET = namedMap('rn_retry_to', SUCCESSOR, [
+  VOLATILE,
+  entry('', RETRY_BLOCK),
+  entry('default', SUCCESSOR),
+])
+
+/** Returns where a further attempt goes: to the successor, or else to this `upstream` block. */
+export function successorOr(upstream: Value): { lines: Statements; target: Value } {
+  return { lines: [directive('set', RETRY_BLOCK, upstream)], target: RETRY_TARGET }
+}
+
+/** Returns a variable that is empty if the request has a successor, and otherwise `value`. */
+export function unlessSuccessor(name: string, value: Value): Value {
+  return namedMap(name, SUCCESSOR, [VOLATILE, entry('', value)])
+}
 
 /** Whether nginx has shared memory for the rules, and the installed snippets have the script. */
 export function canFollowPools({ inherited }: Pick<SiteContext, 'inherited'>): boolean {

@@ -7,7 +7,7 @@
  * backend. That script also serves a plain site whose pool has changed (changed-pool.ts).
  *
  * `moduleOf` returns the prefix of a location's directives: `proxy`, `grpc`, `fastcgi` or `uwsgi`.
- * `scope.inherited` has the directives of the operator's `http {}`. A "transport" is the protocol
+ * A "transport" is the protocol
  * and the TLS settings for a pool's backends; each transport has its own `upstream` block, named
  * with its own suffix.
  */
@@ -37,7 +37,13 @@ import { backendTls } from './backend-tls.ts'
 import { grpcBuffer, responseBuffers } from './buffers.ts'
 import { canaryCookie, chosenPool } from './canary.ts'
 import { cgiDefaults } from './cgi.ts'
-import { canFollowPools, ifPoolChanged, scriptedChoice, scriptedRetry } from './changed-pool.ts'
+import {
+  canFollowPools,
+  ifPoolChanged,
+  scriptedChoice,
+  scriptedRetry,
+  successorOr,
+} from './changed-pool.ts'
 import { includeSnippet, type SiteContext, type SiteScope } from './context.ts'
 import { backendFailurePages } from './error-pages.ts'
 import { routeFor } from './form.ts'
@@ -77,9 +83,6 @@ export function proxyDefaults(scope: SiteScope): Statements {
     ...when(
       scope.locations.some(location => moduleOf(location) === 'grpc'),
       ...grpcBuffer(scope),
-    ),
-    ...['proxy_cache', 'proxy_intercept_errors'].flatMap(name =>
-      when(scope.inherited.has(name), directive(name, 'off')),
     ),
     ...cgiDefaults(scope),
   ]
@@ -149,7 +152,7 @@ export function retryPassDirectives(
 ): Statements {
   return [
     ...backendFailurePages(scope),
-    ...retryDirectives(route, moduleOf(location)),
+    ...retryDirectives(route, moduleOf(location), canFollowPools(scope)),
     ...passAgain(route, location, scope, upstreamOf(route, transportOf(location, scope))),
   ]
 }
@@ -205,13 +208,17 @@ function passAgain(
   upstream: Value,
 ): Statements {
   const stripLines = runsPhp(location) ? [] : stripDirectives(location, scope)
+  const { lines, target } = canFollowPools(scope)
+    ? successorOr(upstream)
+    : { lines: [], target: upstream }
   return [
     ...when(route.canary, set(POOL_NAME, text(route.pool))),
     ...responseRewriting(location),
     // The option `strip` has already changed the path. Only its `proxy_*` lines, which change the
     // response, are repeated.
     ...stripLines.filter(line => line.type === 'directive' && line.name.startsWith('proxy_')),
-    passTo(upstream, location),
+    ...lines,
+    passTo(target, location),
   ]
 }
 

@@ -28,6 +28,7 @@ import {
 import { hashKey } from '../../../compiler/output/upstreams.ts'
 import { template, type Value, verbatim } from '../../../compiler/output/values.ts'
 import type { Route } from '../../../model/pools/route.ts'
+import { unlessSuccessor } from './changed-pool.ts'
 import { escapeRegex } from './escapes.ts'
 import { hasAlternativeBackend } from './form.ts'
 import { jump } from './handover.ts'
@@ -76,6 +77,7 @@ const SINGLE_BACKEND_FINAL_STATUS = namedMap(
     entry('default', '$upstream_status'),
   ],
 )
+const FINAL_WITHOUT_SUCCESSOR = unlessSuccessor('rn_sole_final', SINGLE_BACKEND_FINAL_STATUS)
 
 /**
  * Returns the directives for a location that makes one attempt.
@@ -97,10 +99,14 @@ export function handOverToRetry(retry: Value): Statements {
   ]
 }
 
-/** Returns the directives for the retry location. */
-export function retryDirectives(route: Route, module: Module): Statements {
+/**
+ * Returns the directives for the retry location.
+ * @param followsPools true if a backend that has left the pool may have a successor (changed-pool.ts)
+ */
+export function retryDirectives(route: Route, module: Module, followsPools: boolean): Statements {
+  const ofSoleBackend = followsPools ? FINAL_WITHOUT_SUCCESSOR : SINGLE_BACKEND_FINAL_STATUS
   // `hasAlternativeBackend` is true if the pool has a second backend, a backup or a canary.
-  const failure = hasAlternativeBackend(route) ? FINAL_FAILURE_STATUS : SINGLE_BACKEND_FINAL_STATUS
+  const failure = hasAlternativeBackend(route) ? FINAL_FAILURE_STATUS : ofSoleBackend
   return [
     comment(`${module}_next_upstream alone would send a PUT or DELETE twice.`),
     ifBlock([failure, '~', '504$'], [directive('return', 504)]),
