@@ -11,6 +11,10 @@ import { DRIVERS } from './libraries.ts'
 import { includeNode, isNodeSelfContained, nodeLicence } from './node-binary.ts'
 import { copyManual, copyProgram, filesIn, putFile, setInterpreter } from './program-files.ts'
 
+/** Node.js 26 is linked against it, and minimal installations lack it. */
+const LIBATOMIC = 'libatomic.so.1'
+const REQUIREMENT = /(?:GLIBC(?:XX)?_\d[\d.]*|libatomic\.so\.1)(?=\0)/g
+
 interface ArchiveOptions {
   /** where the archive is put */
   readonly directory: string
@@ -56,11 +60,11 @@ function addProgram(root: string, version: string): void {
   copyManual(join(root, 'agent/docs'))
 }
 
-/** The newest symbol versions that the binaries ask of the host's C and C++ libraries. */
+/** The host's libraries that the binaries need, with the newest symbol versions that they ask for. */
 function requirementsOf(root: string): string {
   const binaries = filesIn(root, '.').filter(file => /[./]node$/.test(file))
   const symbols = binaries.flatMap(
-    file => readFileSync(join(root, file), 'latin1').match(/GLIBC(?:XX)?_\d[\d.]*(?=\0)/g) ?? [],
+    file => readFileSync(join(root, file), 'latin1').match(REQUIREMENT) ?? [],
   )
   symbols.sort((a, b) => b.localeCompare(a, 'en', { numeric: true }))
   const newest = (prefix: string): string => {
@@ -69,7 +73,8 @@ function requirementsOf(root: string): string {
     return found
   }
   const glibc = newest('GLIBC_').replace('GLIBC_', 'glibc ')
-  return `Linux on ${process.arch}, ${glibc} or later, libstdc++ with ${newest('GLIBCXX_')}`
+  const atomic = symbols.includes(LIBATOMIC) ? `, ${LIBATOMIC}` : ''
+  return `Linux on ${process.arch}, ${glibc} or later, libstdc++ with ${newest('GLIBCXX_')}${atomic}`
 }
 
 function addInstaller(root: string, needs: string): void {
