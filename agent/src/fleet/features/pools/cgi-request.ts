@@ -2,6 +2,7 @@
  * Encodes the request of a health check for FastCGI and uwsgi, and finds the head of the response.
  * The request has no body. checks/exchange.ts sends it.
  */
+import { SCRIPT_UNKNOWN } from '../../model/pools/details.ts'
 import {
   CheckFailure,
   type Exchange,
@@ -23,6 +24,8 @@ const PACKET_BYTES_MAX = 0xffff
 const FASTCGI = { version: 1, begin: 1, params: 4, stdin: 5, stdout: 6, headBytes: 8 } as const
 /** The body of FCGI_BEGIN_REQUEST: the role FCGI_RESPONDER, without keep-alive. */
 const AS_RESPONDER = Buffer.from([0, 1, 0, 0, 0, 0, 0, 0])
+/** php-fpm's own response for a script that is missing, or that it may not read. Its logging may be off. */
+const FPM_NO_SCRIPT = /\r\n\r\n(?:File not found|No input file specified)\.\n/
 const EMPTY = Buffer.alloc(0)
 
 const CODECS: Readonly<Record<CgiProtocol, Codec>> = {
@@ -40,6 +43,7 @@ const CODECS: Readonly<Record<CgiProtocol, Codec>> = {
         fastcgiRecord(FASTCGI.stdin, EMPTY),
       ]),
     headOf: received => headIn(decodeFastcgiStdout(Buffer.from(received, 'latin1'))),
+    causeOf: received => (FPM_NO_SCRIPT.test(received) ? SCRIPT_UNKNOWN : undefined),
   },
   uwsgi: {
     closedText: 'connection closed without a response in uwsgi',

@@ -55,7 +55,7 @@ export { DIRECTORIES_MAX, type DirectoryStates } from './local/every-gateway.ts'
 export type { DirectoryState } from './local/this-host.ts'
 export { OWN_FAULTS, type ServerProbe } from './probe.ts'
 export type { Pool, PoolServer } from './schema.ts'
-export { SiteRequests } from './site-requests.ts'
+export { SiteRequests, startPageCheckOf } from './site-requests.ts'
 export { serverStatuses, serversOfPool } from './status.ts'
 export type { EveryGateway, LocalChecks }
 

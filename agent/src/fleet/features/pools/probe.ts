@@ -222,11 +222,11 @@ interface CheckResponse extends ResponseHead {
   readonly refusal?: string
 }
 
-function resultOf({ status, refusal }: CheckResponse, check: Check): ProbeResult {
+function resultOf({ status, refusal, cause }: CheckResponse, check: Check): ProbeResult {
   if (refusal !== undefined) return { passed: false, detail: refusal }
   const passed =
     check.status === undefined ? status >= 200 && status < 400 : status === check.status
-  return { passed, detail: `status ${status}` }
+  return { passed, detail: cause ? `status ${status}: ${cause}` : `status ${status}` }
 }
 
 /**

@@ -15,7 +15,14 @@ import type { Site } from '../../model/sites/site.ts'
 import { isStream } from '../../model/sites/streams.ts'
 import { cgiSettingsFor } from './cgi-check.ts'
 import { CANARY, HEALTH, POOL, REGISTERED, SITE } from './kinds.ts'
-import { type Check, type Pool, type SiteCheck, type SiteRequest, sendsRequest } from './schema.ts'
+import {
+  type Check,
+  checkSchema,
+  type Pool,
+  type SiteCheck,
+  type SiteRequest,
+  sendsRequest,
+} from './schema.ts'
 
 /**
  * The client address in a check's headers. Applications expect such an address, and their allow
@@ -163,6 +170,13 @@ interface SiteLocation {
   readonly id: string
   readonly site: Site
   readonly location: ResolvedLocation
+}
+
+/** Returns a request for the start page of a location with PHP, or null if no script handles it. */
+export function startPageCheckOf(place: SiteLocation): SiteCheck | null {
+  const check = checkSchema.parse({ path: '/' })
+  const cgi = cgiSettingsFor(place.location, check.path)
+  return cgi && { ...check, request: { ...requestOf(place, check), cgi, mayRedirect: true } }
 }
 
 /** Returns the headers and TLS settings that nginx uses for a request to this location. */

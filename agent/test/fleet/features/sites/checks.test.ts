@@ -5,6 +5,7 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import t from 'tap'
 import { stringify } from 'yaml'
+import { siteCertificate } from '../../../../../scripts/lib/site-certificate.ts'
 import { type ClientError, connect } from '../../../../src/client/client.ts'
 import { commandWords } from '../../../../src/fleet/model/sites/command-words.ts'
 import type { SiteSpec } from '../../../../src/fleet/model/sites/site.ts'
@@ -107,6 +108,24 @@ t.test('the port of a backend suggests its protocol', async t => {
   ] as const) {
     const text = stringify({ sites: { 'a.example': spec } })
     t.equal(codesOf(await findingsOf(['apply', '-', '--check'], text)), `BACKEND_PROTOCOL ${field}`)
+  }
+})
+
+t.test('trusted CAs need a valid root', async t => {
+  const { ca: root, certificate: issued } = await siteCertificate(['a.example'])
+  const { ca: expired } = await siteCertificate(['a.example'], new Date(2020, 0))
+  const tls = (ca: string) => ({ protocol: 'https', serverTls: { ca } })
+  for (const [options, expected] of [
+    [{ clientCertificates: { ca: root } }, ''],
+    [{ clientCertificates: { ca: issued + root } }, ''],
+    [{ clientCertificates: { ca: expired + root } }, ''],
+    [{ clientCertificates: { ca: issued } }, 'CA_WITHOUT_ROOT clientCertificates.ca'],
+    [{ clientCertificates: { ca: expired } }, 'CA_WITHOUT_ROOT clientCertificates.ca'],
+    [tls(root), ''],
+    [tls(issued), 'CA_WITHOUT_ROOT serverTls.ca'],
+  ] as const) {
+    const text = stringify({ sites: { 'a.example': { to: ['app:8443'], ...options } } })
+    t.equal(codesOf(await findingsOf(['apply', '-', '--check'], text)), expected)
   }
 })
 

@@ -38,6 +38,10 @@ export function knownMistakes({ backends, application }: Surroundings): Mistake[
     to,
     paths: [{ path, pattern, compress: false }],
   })
+  const capturing = (pattern: string, options: object): SiteSpec => ({
+    to,
+    paths: [{ path: '/', pattern, ...options }],
+  })
   const asking = (signIn: string) => ({ service: { url: `http://${backends.http}/`, signIn } })
   const admin = { path: '/admin', access: { allow: ['127.0.0.0/8'] } }
   return [
@@ -113,6 +117,13 @@ export function knownMistakes({ backends, application }: Surroundings): Mistake[
     ['', { to, rewriteLocation: { 'http://app/': '/', 'http://': 'https://', '/a': '/b' } }],
     ['COOKIE_REJECTED cookieFlags.id', { to, cookieFlags: { id: ['samesite=none'] } }],
     ['NGINX_VARIABLE redirect', { redirect: 'https://other.example$request_uri' }],
+    ['NGINX_VARIABLE paths.0.redirect', capturing('^/(\\w+)/admin$', { redirect: '/$1/admin/' })],
+    ['NGINX_VARIABLE paths.0.redirect', capturing('^/a/(.*)', { redirect: '/b/$2x' })],
+    ['NGINX_VARIABLE paths.0.directory', capturing('^/a/(.*)', { directory: `${directory}/$1` })],
+    ['NGINX_VARIABLE paths.0.headers.X-A', capturing('^/a/(.*)', { headers: { 'X-A': '$1' } })],
+    ['NGINX_VARIABLE redirect', { redirect: 'https://other.example/$1' }],
+    ['', { to, headers: { 'X-Price': '$5' } }],
+    ['', capturing('^/a/(.*)', { rewrite: '/b/$1' })],
     ['NGINX_VARIABLE params.A', { ...php('a.sock'), params: { A: '$document_root' } }],
     [
       'PHP_SETTINGS_SHARED params.PHP_VALUE',

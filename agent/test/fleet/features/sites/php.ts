@@ -8,7 +8,7 @@ import { createGunzip } from 'node:zlib'
 import type { Test } from 'tap'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { hashPassword } from '../../../../src/fleet/model/sites/passwords.ts'
-import { succeed } from '../certificates/sites.ts'
+import { cli, succeed } from '../certificates/sites.ts'
 import { freeAddress, startPhp, startUwsgi } from './cgi-backends.ts'
 import type { Served, Visit } from './served.ts'
 
@@ -58,6 +58,17 @@ export async function testPhp(t: Test, gateway: Served): Promise<void> {
   const directory = join(second, '../current')
   symlinkSync('one', directory)
   const php = { directory, pool: 'php', protocol: 'fastcgi' } as const
+  await t.test('a directory that php-fpm does not find is named', async t => {
+    const warningsOf = async (flags: string): Promise<string> => {
+      const words = `site set box.example --no-tls --directory ${directory} --preview ${flags}`
+      return (await cli([gateway.node], ...words.split(' '))).stderr
+    }
+    for (const address of [tcp, socket]) {
+      t.equal(await warningsOf(`--php ${address}`), '')
+      const named = /php-fpm at \S+ does not find \/elsewhere\/index\.php.* --php-root/
+      t.match(await warningsOf(`--php ${address} --php-root /elsewhere`), named)
+    }
+  })
   const denied = { deny: ['127.0.0.0/8'] }
   await gateway.write({
     'pool/php': { servers: [{ address: await freeAddress() }, { address: tcp }] },

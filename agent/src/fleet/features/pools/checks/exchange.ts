@@ -20,6 +20,8 @@ export interface Protocol {
    * @throws CheckFailure if the bytes belong to another protocol
    */
   headOf(received: string): string | undefined
+  /** Returns the cause of an error that the backend's server sends in place of the application. */
+  causeOf?(received: string): string | undefined
 }
 
 export interface Exchange {
@@ -31,6 +33,8 @@ export interface Exchange {
 
 export interface ResponseHead {
   readonly status: number
+  /** See `Protocol.causeOf`. */
+  readonly cause?: string | undefined
   readonly location?: string | undefined
   /** The values of the `Set-Cookie` headers. */
   readonly cookies?: readonly string[] | undefined
@@ -132,8 +136,9 @@ export function exchange(
         if ((head ?? received).length > HEAD_BYTES_MAX)
           throw new CheckFailure('the headers of the response are too long')
         if (head === undefined) return true
+        const cause = protocol.causeOf?.(received)
         received = null
-        resolve(parseHead(head))
+        resolve(parseHead(head, cause))
       } catch (error) {
         close(error as Error)
       }
@@ -153,9 +158,14 @@ export function exchange(
 }
 
 /** Parses the head as nginx does: the status comes from a status line, or else from the CGI header `Status`. */
-function parseHead(head: string): ResponseHead {
+function parseHead(head: string, cause: string | undefined): ResponseHead {
   const cookies = head.match(/(?<=^set-cookie:).*/gim)?.map(line => line.trim())
   const location = /^location:[ \t]*(.*)/im.exec(head)?.[1]
   const status = (/^HTTP\/\S+ +(\d{3})/.exec(head) ?? /^status:[ \t]*(\d{3})/im.exec(head))?.[1]
-  return { status: Number(status ?? (location === undefined ? 200 : 302)), location, cookies }
+  return {
+    status: Number(status ?? (location === undefined ? 200 : 302)),
+    location,
+    cookies,
+    cause,
+  }
 }

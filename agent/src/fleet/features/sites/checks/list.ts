@@ -17,6 +17,8 @@ import { HEADER_CHECKS } from './headers.ts'
 import { KEPT_POOL_CHECK, keptCertificateCheck } from './leftovers.ts'
 import { LINK_CHECK } from './links.ts'
 import { PHP_CHECKS } from './php.ts'
+import { phpRootCheck } from './php-root.ts'
+import { ROOT_CHECK } from './roots.ts'
 import { ROUTING_CHECKS } from './routing.ts'
 import { siteGuard, slowSiteGuard } from './site-check.ts'
 import { STREAM_SWITCH_CHECK } from './stream-switch.ts'
@@ -38,6 +40,7 @@ export function offlineSiteGuard(listeners: Listeners = { http: 80, https: 443 }
     ...FILE_CHECKS,
     ...HEADER_CHECKS,
     ...PHP_CHECKS,
+    ROOT_CHECK,
     ...ROUTING_CHECKS,
     EFFECT_CHECK,
     STREAM_SWITCH_CHECK,
@@ -59,6 +62,7 @@ export function siteGuards(sites: Sites): Guard[] {
     GRPC_CHECK,
     TCP_BACKENDS_CHECK,
     deadBackendsCheck(sites),
+    phpRootCheck(sites.prober),
   ]
   return [offlineSiteGuard(sites.settings), ...slow.map(slowSiteGuard)]
 }

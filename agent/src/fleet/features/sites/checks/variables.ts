@@ -1,5 +1,5 @@
 /**
- * A site check that reports nginx variables, such as `$host`, in a site's options. Options are
+ * A site check that reports nginx variables, such as `$host`, and captures, such as `$1`, in a site's options. Options are
  * plain text, so these variables are not expanded. That surprises users who come from an nginx
  * file.
  */
@@ -17,12 +17,23 @@ const VARIABLE = new RegExp(String.raw`\$\{?((?:${VARIABLE_PREFIXES})_\w+|${NAME
 type Text = readonly [field: string, subject: string, text: string | undefined, remedy: string]
 
 const USE_LITERAL_REMEDY = 'write the value itself'
+const REDIRECT_RULE_REMEDY =
+  "keepPath (--keep-path) appends the path; for captures, use a rule: raft-nginx redirect set '~PATTERN' TARGET --host NAME"
+/** These fields are prose or opaque values, in which `$5` may be a price. */
+const FREE_TEXT = /^(?:respond|headers|requestHeaders|params)\./
 
 export const VARIABLE_CHECK: SiteCheck = {
   reason: 'NGINX_VARIABLE',
   severity: 'inform',
   check: inEachLocation(function* (location) {
     for (const [field, subject, text = '', remedy] of textsOf(location)) {
+      const capture = captureIn(text, field, location)
+      if (capture !== undefined)
+        yield {
+          field,
+          message: `${subject} has the text ${capture}, which is not replaced: only a rewrite has captures`,
+          remedy: field === 'redirect' ? REDIRECT_RULE_REMEDY : USE_LITERAL_REMEDY,
+        }
       const [, name] = VARIABLE.exec(text) ?? []
       if (name === undefined) continue
       yield {
@@ -32,6 +43,18 @@ export const VARIABLE_CHECK: SiteCheck = {
       }
     }
   }),
+}
+
+/** Returns the first reference to a capture, by number or by a name from the location's pattern. */
+function captureIn(
+  text: string,
+  field: string,
+  { pattern = '' }: SpecLocation,
+): string | undefined {
+  if (FREE_TEXT.test(field) && !pattern.includes('(')) return undefined
+  const references = [...text.matchAll(/\$\{?([1-9](?!\d)|[a-z_]\w*)\}?/gi)]
+  const isCapture = (name = ''): boolean => /^\d/.test(name) || pattern.includes(`<${name}>`)
+  return references.find(([, name]) => isCapture(name))?.[0]
 }
 
 /** Returns all texts of a location in which users may try a variable. */
