@@ -20,9 +20,11 @@ import { onThreeHosts, type Steps, type Three } from './machines.ts'
 const SHARE = '/var/backups/raft-nginx'
 /** The number of a change in changes.md, which the reader replaces with the newest one of `log`. */
 const CHANGE = / 412$/
+/** The hosts have no sshd, so each makes the static site's files, and copies them to itself. */
+const STATIC_FILES = /\bpublic\//
 const ATTEMPTS = 4
 
-await onThreeHosts(t, ['trixie', 'trixie', 'trixie'], stepsOf, WORDPRESS_PACKAGES)
+await onThreeHosts(t, ['trixie', 'trixie', 'trixie'], stepsOf, [...WORDPRESS_PACKAGES, 'rsync'])
 
 async function stepsOf(t: Test, hosts: Three): Promise<Steps> {
   const directory = temporaryDirectory(t)
@@ -51,9 +53,11 @@ function shellOf(hosts: Three, directory: string): Shell {
     const newest = printed.match(/(?<=^CHANGE .*\n)\d+/gm)?.at(-1)
     const command = withJoinToken(withoutNfs(text), printed)
       .replace(CHANGE, ` ${newest}`)
+      .replace('root@$host:', '')
       .replace('amd64', '$(dpkg --print-architecture)')
     const results: Ran[] = []
-    for (const host of hostsOf(comment, hosts)) results.push(await runOn(host, command))
+    const places = STATIC_FILES.test(text) ? hosts : hostsOf(comment, hosts)
+    for (const host of places) results.push(await runOn(host, command))
     printed += results.map(({ output }) => output).join('')
     return results
   }
