@@ -17,6 +17,7 @@ import {
   FINDINGS_MS,
   FINDINGS_PATH,
   findingText,
+  INHERITED_TOPIC,
   type MemberFindings,
 } from '../../model/rules/findings.ts'
 import { NOT_ON_EVERY_GATEWAY, notActiveError } from './verdict-text.ts'
@@ -39,6 +40,18 @@ export async function awaitFindingsAfterReload(
     waitMs: ({ isReloading }) => (isReloading ? RELOAD_MS : 0),
     pollMs: POLL_MS,
   })
+}
+
+/**
+ * Returns the lines that may harm sites, on the gateway that the command talks to. The list is
+ * empty if that gateway cannot tell, or if the token may not ask.
+ */
+export async function inheritedLines({ client }: Context): Promise<string[]> {
+  const audit = await client.get<MemberFindings>(FINDINGS_PATH).catch(() => null)
+  const findings = audit?.findings?.filter(({ topic }) => topic === INHERITED_TOPIC) ?? []
+  return findings.map(
+    finding => `${findingText(finding)}, or end the line with "# raft-nginx: intended"`,
+  )
 }
 
 /**

@@ -165,8 +165,8 @@ export class Neighbours {
   }
 
   /** For `rules check`. None if the line is marked as intended. */
-  findingAt(line: Directive, problem: string, remedy: string): Finding[] {
-    return findingAt(this.#nginx, line, { topic: 'listen', problem, remedy })
+  findingAt(line: Directive, problem: string, remedy: string, topic = 'listen'): Finding[] {
+    return findingAt(this.#nginx, line, { topic, problem, remedy })
   }
 
   #overlapping(name: string, ports: readonly number[]): Name[] {

@@ -6,6 +6,8 @@ import type { HostNginx } from '../../../shared/nginx/config/host-nginx.ts'
 import type { Directive } from '../../../shared/nginx/config/syntax.ts'
 
 export const FINDINGS_PATH = '/v1/rules/findings'
+/** Of a line in `http {}` or `stream {}` that may harm the sites, which inherit it. */
+export const INHERITED_TOPIC = 'inherited'
 export const FINDINGS_MAX = 100
 const FINDING_CHARS_MAX = 600
 /** How long an agent waits for its compiler to read the configuration. */
@@ -18,7 +20,9 @@ export const finding = z
     topic: z
       .string()
       .max(20)
-      .describe('placement, pool, traffic, listen, or proxy for the address of visitors.'),
+      .describe(
+        'placement, pool, traffic, listen, inherited, or proxy for the address of visitors.',
+      ),
     file: text,
     line: z.int().min(1),
     problem: text,

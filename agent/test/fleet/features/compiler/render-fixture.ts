@@ -18,6 +18,7 @@ import type { Gateway, HostFacts } from '../../../../src/fleet/compiler/site-ren
 import { parseSpec, planSite } from '../../../../src/fleet/features/sites/changes.ts'
 import { SITE_RENDERER } from '../../../../src/fleet/features/sites/render/gateway.ts'
 import { isStreamKey, routeOf } from '../../../../src/fleet/model/pools/route.ts'
+import { findingText } from '../../../../src/fleet/model/rules/findings.ts'
 import type { Site } from '../../../../src/fleet/model/sites/site.ts'
 import { RULE_KINDS } from '../../../../src/main/rule-kinds.ts'
 import { HostNginx } from '../../../../src/shared/nginx/config/host-nginx.ts'
@@ -133,6 +134,7 @@ function generate(fixture: Fixture): Map<string, string> {
   )
   return new Map([
     ['problems', problems.join('\n')],
+    ['findings', sites.findings.map(findingText).join('\n')],
     ['end of http.conf', print(sites.config?.nameSizes ?? [])],
     ...(sites.config ? gatewayFiles(printGateway(sites.config), slots) : []),
     ...[...sites.files].map(([name, text]) => [`${PATHS.files}/${name}`, text] as const),

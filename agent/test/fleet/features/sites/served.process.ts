@@ -20,6 +20,7 @@ import {
 } from './beside.ts'
 import { PHP_FPM, UWSGI } from './cgi-backends.ts'
 import { compareWithHandWritten } from './hand-written/comparison.ts'
+import { inheritedLines } from './inherited.ts'
 import { exactHits, purgesOnBothWays } from './own-checks.ts'
 import { deletedLogs, logFormats, logRotation } from './own-logs.ts'
 import { testPhp, testUwsgi } from './php.ts'
@@ -494,6 +495,7 @@ t.test('a plain site retries, and follows a change of its pool', async t => {
 
 t.test('a site changes beside one with a cache', t => unrelatedChange(t, gateway))
 t.test("the operator's cache lines store nothing personal", t => inheritedCacheLines(t, gateway))
+t.test("the operator's other lines do no harm, or are named", t => inheritedLines(t, gateway))
 t.test("a site's own access log", t => logFormats(t, gateway))
 t.test('its rotation loses no line', t => logRotation(t, gateway))
 t.test('it comes back after it was deleted', t => deletedLogs(t, gateway))

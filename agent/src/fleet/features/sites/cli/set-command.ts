@@ -11,6 +11,7 @@ import { did, reportChange } from '../../../../cli/changes.ts'
 import type { Command } from '../../../../cli/command.ts'
 import { CommandError, EXIT, failure, usageError } from '../../../../cli/command-error.ts'
 import { type Context, parseSeconds } from '../../../../cli/context.ts'
+import { inheritedLines } from '../../../changes/cli/findings.ts'
 import { readInput } from '../../../changes/cli/input.ts'
 import type { SiteChanged } from '../../../model/sites/api-types.ts'
 import type { AccountBinding } from '../../../model/sites/certificate.ts'
@@ -231,6 +232,8 @@ async function awaitAndReport(
     ...undo,
   ]
   if (!context.json) context.checks.warn(warningLines(changed))
+  const isNewlyServed = changed.result === 'added' && !preview && site.gateways.serving > 0
+  if (isNewlyServed && !context.json) context.checks.warn(await inheritedLines(context))
   reportChange(context, {
     summary,
     // `lacking` lists the gateways that do not serve the change yet.

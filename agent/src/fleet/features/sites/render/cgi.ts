@@ -11,19 +11,6 @@ import type { SiteScope } from './context.ts'
 import { moduleOf } from './protocols.ts'
 
 const MODULES = ['fastcgi', 'uwsgi'] as const
-/**
- * A site relies on nginx's default values for these directives. So if the operator's `http {}` sets
- * one of them, the site resets it. `keep_conn` must be off because an idle connection would occupy
- * a worker of php-fpm.
- */
-const OVERRIDDEN = [
-  ['cache', 'off'],
-  ['store', 'off'],
-  ['intercept_errors', 'off'],
-  ['keep_conn', 'off'],
-  ['pass_request_headers', 'on'],
-  ['pass_request_body', 'on'],
-] as const
 
 /** Returns the server block's lines for each of the two modules that the site uses. */
 export function cgiDefaults(scope: SiteScope): Statements {
@@ -41,9 +28,6 @@ export function cgiDefaults(scope: SiteScope): Statements {
     ...when(
       module === 'fastcgi' && scope.inherited.has('ignore_invalid_headers'),
       directive('ignore_invalid_headers', 'on'),
-    ),
-    ...OVERRIDDEN.flatMap(([name, value]) =>
-      when(scope.inherited.has(`${module}_${name}`), directive(`${module}_${name}`, value)),
     ),
   ])
 }

@@ -45,6 +45,10 @@ export interface SiteContext {
   readonly hasSessionCache: boolean
   /** The arguments of all directives in the operator's `http {}`, by directive name. */
   readonly inherited: ReadonlyMap<string, readonly string[]>
+  /** The lines that restore nginx's defaults where `http {}` has changed them: see inherited/table.ts. */
+  readonly resets: Statements
+  /** What stands for the `expires` of `http {}`, if it has one: see inherited/expires.ts. */
+  readonly operatorExpires: Statements | null
   /**
    * The `add_header` lines at http level, by header name: the operator's own, and those from the
    * cluster's header rules. In nginx, a block with an `add_header` line of its own inherits none of

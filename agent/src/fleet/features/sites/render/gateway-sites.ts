@@ -43,6 +43,8 @@ import type { SiteContext } from './context.ts'
 import type { SharedDefaults } from './defaults.ts'
 import { chooseSiteForm, type SiteForm } from './form.ts'
 import { lengthFault } from './hash-sizes.ts'
+import { guardedExpires } from './inherited/expires.ts'
+import { Inheritance } from './inherited/treatments.ts'
 import { type Endpoint, Listeners } from './listeners.ts'
 import { type Module, moduleOf } from './protocols.ts'
 import { poolUseOf } from './proxy.ts'
@@ -68,7 +70,7 @@ export interface ServedSite {
   readonly cachingModules: readonly Module[]
   /** The reasons why parts of the site are missing. */
   readonly problems: readonly Condition[]
-  /** Notes for the operator about how the site affects the operator's own server blocks. */
+  /** Notes for the operator about how the site and the operator's own lines affect each other. */
   readonly findings: readonly Finding[]
 }
 
@@ -145,6 +147,7 @@ export class GatewaySites {
   >
   /** The shared default lines, for each set of defaults. */
   readonly #defaults: Readonly<Record<Defaults, SharedDefaults>>
+  readonly #inheritance: Inheritance
   readonly #rendered = new WeakMap<Site, CachedRendering>()
 
   constructor(gateway: Gateway, budget: SiteBudget) {
@@ -152,8 +155,11 @@ export class GatewaySites {
     const inherited = argumentsByName(neighbours.http)
     this.gateway = gateway
     this.listeners = new Listeners(gateway, inherited)
+    this.#inheritance = new Inheritance('http', neighbours.http)
     this.shared = {
       inherited,
+      resets: this.#inheritance.resets,
+      operatorExpires: guardedExpires(neighbours.http),
       protocols: this.listeners.protocols,
       hasTraffic: host.hasTraffic,
       hasSiteSnippets: host.hasSiteSnippets,
@@ -310,7 +316,10 @@ export class GatewaySites {
         ...this.#problemsOf(locations, hasTls),
         ...when(rivals.hasAllLogs, TOO_MANY_LOGS),
       ],
-      findings: names.flatMap(name => neighbours.findingsOfName(name, ports)),
+      findings: [
+        ...names.flatMap(name => neighbours.findingsOfName(name, ports)),
+        ...this.#inheritance.findings(site, statements, neighbours),
+      ],
     }
   }
 

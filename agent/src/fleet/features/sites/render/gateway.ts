@@ -13,6 +13,7 @@
  *     defaults.ts        moves the lines that sites share into files
  *     locations.ts       writes the `location` blocks, with their targets
  *     settings.ts        writes the directives that locations inherit
+ *     inherited/         deals with what sites inherit from the operator's configuration
  *     streams/           writes the sites for TCP and UDP
  *
  * Each site has a share of the gateway's connections and disk, computed from the `SiteBudget`. The
@@ -42,6 +43,7 @@ import type {
 import { siteProblemFields } from '../../../legacy/model/older-agents.ts'
 import { type SiteBudget, siteBudget } from '../../../model/gateways/capacity.ts'
 import type { SiteProblem } from '../../../model/rules/compiled.ts'
+import { type Finding, findingText } from '../../../model/rules/findings.ts'
 import { usesAcme } from '../../../model/sites/options/tls.ts'
 import { namesOf } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
@@ -101,6 +103,11 @@ function formsOf(sites: ReadonlyMap<string, ServedSite>, followsPools: boolean):
     plainPools: Object.fromEntries(routes.map(route => [route.pool, digestOfRoute(route)])),
     snippetSites: Object.fromEntries(reasons),
   }
+}
+
+/** Many sites may inherit the same line. */
+function distinct(findings: readonly Finding[]): Finding[] {
+  return [...new Map(findings.map(finding => [findingText(finding), finding])).values()]
 }
 
 /** One run of the renderer over all sites. */
@@ -163,7 +170,9 @@ class Rendering {
       problems: [...this.#problems.values()],
       findings: [
         ...this.#sites.listeners.findings(endpointsOf(served)),
-        ...served.flatMap(({ findings }) => findings),
+        ...distinct(
+          [...served, ...this.#streams.served.values()].flatMap(({ findings }) => findings),
+        ),
       ],
       // `names` lists the host names that need certificates. `secureStreams` lists the TCP sites
       // with TLS.

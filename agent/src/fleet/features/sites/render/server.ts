@@ -145,9 +145,7 @@ function basics(scope: SiteScope): Statements {
     ...scope.protocols,
     ...tlsCiphers(scope),
     directive('absolute_redirect', 'off'),
-    // Resets `add_header_inherit` if the operator has set it. With the value `merge`, a path could
-    // not replace a header of its site. With `off`, a path would lose the site's headers.
-    ...when(scope.inherited.has('add_header_inherit'), directive('add_header_inherit', 'on')),
+    ...scope.resets,
     ...headerParsingDirectives(scope, scope.site.tls !== 'off'),
     ...accessLogs(scope),
   ]

@@ -21,6 +21,7 @@ import { compression, noTransform } from './compression.ts'
 import { connectionLimits } from './connection-limit.ts'
 import type { SiteScope } from './context.ts'
 import { locationErrorPages } from './error-pages.ts'
+import { expiresLines } from './inherited/expires.ts'
 import { timeouts } from './proxy.ts'
 import { requestHeaders } from './request-headers.ts'
 import { hiddenResponseHeaders, responseHeaders } from './response-headers.ts'
@@ -45,6 +46,7 @@ interface SettingsGroup {
 const GROUPS: readonly SettingsGroup[] = [
   { render: bodySizeDirectives },
   { render: compression },
+  { render: expiresLines },
   { render: noTransform },
   { render: timeouts, needsPool: true, mayComeFromPath: true },
   { render: requestBuffering, needsPool: true, mayComeFromPath: true },

@@ -107,6 +107,8 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
     // These fields describe the operator's `http {}` and server blocks, which are assumed to have
     // only an access log.
     inherited: new Map(),
+    resets: [],
+    operatorExpires: null,
     hiddenHeaders: new Map(),
     keepsSlashes: false,
     sharesTlsWithProxy: false,

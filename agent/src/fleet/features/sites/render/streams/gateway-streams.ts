@@ -22,9 +22,11 @@ import type { BoundAddress, Gateway, SiteSelection } from '../../../../compiler/
 import { requestLimitOf, type SiteBudget } from '../../../../model/gateways/capacity.ts'
 import { type Backends, streamKeyOf } from '../../../../model/pools/route.ts'
 import { COMPILED_LINK } from '../../../../model/rules/compiled.ts'
+import type { Finding } from '../../../../model/rules/findings.ts'
 import type { Site } from '../../../../model/sites/site.ts'
 import { portText, type StreamPort, streamPortsOf } from '../../../../model/sites/streams.ts'
 import { STREAM_ZONE, zoneResizer } from '../backend-zone.ts'
+import { Inheritance } from '../inherited/treatments.ts'
 import { streamBlockFiles } from './stream-block.ts'
 import { streamSite } from './stream-site.ts'
 
@@ -33,6 +35,7 @@ interface ServedStream {
   readonly backends: Backends
   readonly sockets: readonly BoundAddress[]
   readonly statements: Statements
+  readonly findings: readonly Finding[]
 }
 
 export class GatewayStreams {
@@ -40,6 +43,7 @@ export class GatewayStreams {
   readonly #gateway: Gateway
   readonly #selection: SiteSelection
   readonly #budget: SiteBudget
+  readonly #inheritance: Inheritance
   /** The id of the site that uses each port. The keys come from `portText`. */
   readonly #siteByPort = new Map<string, string>()
 
@@ -47,6 +51,7 @@ export class GatewayStreams {
     this.#gateway = gateway
     this.#selection = selection
     this.#budget = budget
+    this.#inheritance = new Inheritance('stream', gateway.neighbours.stream.ownBlock?.block ?? [])
   }
 
   /** Records a port from the option `ports` of an HTTP site, so that no stream site takes it. */
@@ -95,6 +100,7 @@ export class GatewayStreams {
         sockets,
         pem: `${COMPILED_LINK}/certificates/${streamFolderOf(id)}/tls.pem`,
         inherited: new Set((ownBlock ? childrenOf(ownBlock) : []).map(({ name }) => name)),
+        resets: this.#inheritance.resets,
         // `hasTraffic` is true if the gateway writes the logs from which the agent counts sessions.
         fleet: {
           hasTraffic: host.hasTraffic,
@@ -105,7 +111,8 @@ export class GatewayStreams {
     ]
 
     for (const port of ports) this.#siteByPort.set(portText(port), id)
-    this.served.set(id, { site, backends, sockets, statements })
+    const findings = this.#inheritance.findings(site, statements, neighbours)
+    this.served.set(id, { site, backends, sockets, statements, findings })
   }
 
   get sockets(): BoundAddress[] {
@@ -179,6 +186,7 @@ export function streamTakeOverText(
     sockets: socketsOf(streamPortsOf(site), address, true),
     pem: `${siteFileName(id)}.pem`,
     inherited: new Set(),
+    resets: [],
     fleet: null,
   })
   return print([notes, ...blocks])

@@ -7,6 +7,7 @@
 import {
   block,
   comment,
+  contains,
   directive,
   type Statements,
   set,
@@ -34,6 +35,8 @@ export interface StreamContext {
   readonly pem: string
   /** The names of the directives in the operator's own `stream` block. */
   readonly inherited: ReadonlySet<string>
+  /** The lines that restore nginx's defaults where that block has changed them. */
+  readonly resets: Statements
   /**
    * The settings for the traffic log and the connection limit. Null for the output of `site show
    * --nginx`, which must work without the shared lines of stream-block.ts.
@@ -43,11 +46,6 @@ export interface StreamContext {
 
 const DNS_PORT = 53
 const DEFAULT_TIMEOUTS = { connect: '2s', tcp: '1h', udp: '30s', dns: '5s' } as const
-/**
- * A site turns these directives off if the operator's `stream` block sets them, because they change
- * what the site's clients or backends have to send.
- */
-const NOT_INHERITED = ['proxy_protocol', 'proxy_ssl', 'ssl_preread']
 
 export function streamSite(context: StreamContext): Statements {
   const servers = streamPortsOf(context.site).flatMap(({ transport }) => {
@@ -92,14 +90,14 @@ function serverBlockLines(
   sockets: readonly BoundAddress[],
   context: StreamContext,
 ): Statements {
-  const { site, inherited } = context
+  const { site, resets } = context
   const { allow, deny = [] } = site.access ?? {}
-  const switchedOff = NOT_INHERITED.filter(
-    name => inherited.has(name) && !(name === 'proxy_protocol' && site.proxyProtocol),
+  const switchedOff = resets.filter(
+    line => !(site.proxyProtocol && contains([line], 'proxy_protocol')),
   )
   return [
     ...(transport === 'tcp' ? tcpLines(sockets, context) : udpLines(sockets, site)),
-    ...switchedOff.map(name => directive(name, 'off')),
+    ...switchedOff,
     ...deny.map(network => directive('deny', verbatim(network))),
     ...(allow ?? []).map(network => directive('allow', verbatim(network))),
     ...when(allow, directive('deny', 'all')),

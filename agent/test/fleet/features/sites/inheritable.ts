@@ -1,0 +1,124 @@
+/** The directives that nginx 1.31.5 allows both at the top of a block and in its servers or locations, by its tables of commands. */
+export const INHERITABLE = {
+  http: `absolute_redirect access_log add_after_body add_before_body add_header add_header_inherit
+    add_trailer add_trailer_inherit addition_types aio aio_write allow ancient_browser
+    ancient_browser_value auth_basic auth_basic_user_file auth_delay auth_request auth_request_set
+    autoindex autoindex_exact_size autoindex_format autoindex_localtime charset charset_types
+    chunked_transfer_encoding client_body_buffer_size client_body_early_read client_body_in_file_only
+    client_body_in_single_buffer client_body_temp_path client_body_timeout client_header_buffer_size
+    client_header_timeout client_max_body_size connection_pool_size create_full_put_path dav_access
+    dav_methods default_type degrade deny directio directio_alignment disable_symlinks early_hints
+    error_log error_page etag expires fastcgi_bind fastcgi_buffer_size fastcgi_buffering fastcgi_buffers
+    fastcgi_busy_buffers_size fastcgi_cache fastcgi_cache_background_update fastcgi_cache_bypass
+    fastcgi_cache_key fastcgi_cache_lock fastcgi_cache_lock_age fastcgi_cache_lock_timeout
+    fastcgi_cache_max_range_offset fastcgi_cache_methods fastcgi_cache_min_uses fastcgi_cache_revalidate
+    fastcgi_cache_use_stale fastcgi_cache_valid fastcgi_catch_stderr fastcgi_connect_timeout
+    fastcgi_force_ranges fastcgi_hide_header fastcgi_ignore_client_abort fastcgi_ignore_headers
+    fastcgi_index fastcgi_intercept_errors fastcgi_keep_conn fastcgi_limit_rate
+    fastcgi_max_temp_file_size fastcgi_next_upstream fastcgi_next_upstream_timeout
+    fastcgi_next_upstream_tries fastcgi_no_cache fastcgi_param fastcgi_pass_header
+    fastcgi_pass_request_body fastcgi_pass_request_headers fastcgi_read_timeout
+    fastcgi_request_buffering fastcgi_send_lowat fastcgi_send_timeout fastcgi_socket_keepalive
+    fastcgi_socket_rcvbuf fastcgi_socket_sndbuf fastcgi_split_path_info fastcgi_store
+    fastcgi_store_access fastcgi_temp_file_write_size fastcgi_temp_path grpc_bind grpc_buffer_size
+    grpc_connect_timeout grpc_hide_header grpc_ignore_headers grpc_intercept_errors grpc_next_upstream
+    grpc_next_upstream_timeout grpc_next_upstream_tries grpc_pass_header grpc_read_timeout
+    grpc_send_timeout grpc_set_header grpc_socket_keepalive grpc_socket_rcvbuf grpc_socket_sndbuf
+    grpc_ssl_certificate grpc_ssl_certificate_cache grpc_ssl_certificate_key grpc_ssl_ciphers
+    grpc_ssl_conf_command grpc_ssl_crl grpc_ssl_name grpc_ssl_password_file grpc_ssl_protocols
+    grpc_ssl_server_name grpc_ssl_session_reuse grpc_ssl_trusted_certificate grpc_ssl_verify
+    grpc_ssl_verify_depth gunzip gunzip_buffers gzip gzip_buffers gzip_comp_level gzip_disable gzip_hash
+    gzip_http_version gzip_min_length gzip_no_buffer gzip_proxied gzip_static gzip_types gzip_vary
+    gzip_window http2 http2_body_preread_size http2_chunk_size http2_idle_timeout
+    http2_max_concurrent_pushes http2_max_concurrent_streams http2_max_field_size http2_max_header_size
+    http2_max_requests http2_pool_size http2_push http2_push_preload http2_recv_timeout
+    http2_streams_index_size http3 http3_hq http3_max_concurrent_streams http3_stream_buffer_size
+    if_modified_since ignore_invalid_headers image_filter_buffer image_filter_interlace
+    image_filter_jpeg_quality image_filter_sharpen image_filter_transparency image_filter_webp_quality
+    index keepalive_disable keepalive_min_timeout keepalive_requests keepalive_time keepalive_timeout
+    large_client_header_buffers limit_conn limit_conn_dry_run limit_conn_log_level limit_conn_status
+    limit_rate limit_rate_after limit_req limit_req_dry_run limit_req_log_level limit_req_status
+    lingering_close lingering_time lingering_timeout log_not_found log_subrequest max_headers max_ranges
+    memcached_bind memcached_buffer_size memcached_connect_timeout memcached_gzip_flag
+    memcached_next_upstream memcached_next_upstream_timeout memcached_next_upstream_tries
+    memcached_read_timeout memcached_send_timeout memcached_socket_keepalive merge_slashes
+    min_delete_depth mirror mirror_request_body modern_browser modern_browser_value mp4_buffer_size
+    mp4_max_buffer_size mp4_start_key_frame msie_padding msie_refresh open_file_cache
+    open_file_cache_errors open_file_cache_events open_file_cache_min_uses open_file_cache_valid
+    open_log_file_cache output_buffers override_charset port_in_redirect post_action postpone_gzipping
+    postpone_output proxy_bind proxy_buffer_size proxy_buffering proxy_buffers proxy_busy_buffers_size
+    proxy_cache proxy_cache_background_update proxy_cache_bypass proxy_cache_convert_head
+    proxy_cache_key proxy_cache_lock proxy_cache_lock_age proxy_cache_lock_timeout
+    proxy_cache_max_range_offset proxy_cache_methods proxy_cache_min_uses proxy_cache_revalidate
+    proxy_cache_use_stale proxy_cache_valid proxy_connect_timeout proxy_cookie_domain proxy_cookie_flags
+    proxy_cookie_path proxy_force_ranges proxy_headers_hash_bucket_size proxy_headers_hash_max_size
+    proxy_hide_header proxy_http_version proxy_ignore_client_abort proxy_ignore_headers
+    proxy_intercept_errors proxy_limit_rate proxy_max_temp_file_size proxy_method proxy_next_upstream
+    proxy_next_upstream_timeout proxy_next_upstream_tries proxy_no_cache proxy_pass_header
+    proxy_pass_request_body proxy_pass_request_headers proxy_pass_trailers proxy_read_timeout
+    proxy_redirect proxy_request_buffering proxy_send_lowat proxy_send_timeout proxy_set_body
+    proxy_set_header proxy_socket_keepalive proxy_socket_rcvbuf proxy_socket_sndbuf
+    proxy_ssl_certificate proxy_ssl_certificate_cache proxy_ssl_certificate_key proxy_ssl_ciphers
+    proxy_ssl_conf_command proxy_ssl_crl proxy_ssl_name proxy_ssl_password_file proxy_ssl_protocols
+    proxy_ssl_server_name proxy_ssl_session_reuse proxy_ssl_trusted_certificate proxy_ssl_verify
+    proxy_ssl_verify_depth proxy_store proxy_store_access proxy_temp_file_write_size proxy_temp_path
+    quic_active_connection_id_limit quic_gso quic_host_key quic_retry read_ahead real_ip_header
+    real_ip_recursive recursive_error_pages request_pool_size reset_timedout_connection resolver
+    resolver_timeout rewrite_log root satisfy scgi_bind scgi_buffer_size scgi_buffering scgi_buffers
+    scgi_busy_buffers_size scgi_cache scgi_cache_background_update scgi_cache_bypass scgi_cache_key
+    scgi_cache_lock scgi_cache_lock_age scgi_cache_lock_timeout scgi_cache_max_range_offset
+    scgi_cache_methods scgi_cache_min_uses scgi_cache_revalidate scgi_cache_use_stale scgi_cache_valid
+    scgi_connect_timeout scgi_force_ranges scgi_hide_header scgi_ignore_client_abort scgi_ignore_headers
+    scgi_intercept_errors scgi_limit_rate scgi_max_temp_file_size scgi_next_upstream
+    scgi_next_upstream_timeout scgi_next_upstream_tries scgi_no_cache scgi_param scgi_pass_header
+    scgi_pass_request_body scgi_pass_request_headers scgi_read_timeout scgi_request_buffering
+    scgi_send_timeout scgi_socket_keepalive scgi_socket_rcvbuf scgi_socket_sndbuf scgi_store
+    scgi_store_access scgi_temp_file_write_size scgi_temp_path secure_link secure_link_md5
+    secure_link_secret send_lowat send_timeout sendfile sendfile_max_chunk server_name_in_redirect
+    server_tokens set_real_ip_from slice source_charset ssi ssi_ignore_recycled_buffers
+    ssi_last_modified ssi_min_file_chunk ssi_silent_errors ssi_types ssi_value_length ssl_buffer_size
+    ssl_certificate ssl_certificate_cache ssl_certificate_compression ssl_certificate_key ssl_ciphers
+    ssl_client_certificate ssl_conf_command ssl_crl ssl_dhparam ssl_early_data ssl_ecdh_curve
+    ssl_ech_file ssl_ocsp ssl_ocsp_cache ssl_ocsp_responder ssl_password_file ssl_prefer_server_ciphers
+    ssl_protocols ssl_reject_handshake ssl_session_cache ssl_session_ticket_key ssl_session_tickets
+    ssl_session_timeout ssl_stapling ssl_stapling_file ssl_stapling_responder ssl_stapling_verify
+    ssl_trusted_certificate ssl_verify_client ssl_verify_depth sub_filter sub_filter_last_modified
+    sub_filter_once sub_filter_types subrequest_output_buffer_size tcp_nodelay tcp_nopush tunnel_bind
+    tunnel_buffer_size tunnel_connect_timeout tunnel_next_upstream tunnel_next_upstream_timeout
+    tunnel_next_upstream_tries tunnel_read_timeout tunnel_send_lowat tunnel_send_timeout
+    tunnel_socket_keepalive tunnel_socket_rcvbuf tunnel_socket_sndbuf types types_hash_bucket_size
+    types_hash_max_size underscores_in_headers uninitialized_variable_warn userid userid_domain
+    userid_expires userid_flags userid_mark userid_name userid_p3p userid_path userid_service uwsgi_bind
+    uwsgi_buffer_size uwsgi_buffering uwsgi_buffers uwsgi_busy_buffers_size uwsgi_cache
+    uwsgi_cache_background_update uwsgi_cache_bypass uwsgi_cache_key uwsgi_cache_lock
+    uwsgi_cache_lock_age uwsgi_cache_lock_timeout uwsgi_cache_max_range_offset uwsgi_cache_methods
+    uwsgi_cache_min_uses uwsgi_cache_revalidate uwsgi_cache_use_stale uwsgi_cache_valid
+    uwsgi_connect_timeout uwsgi_force_ranges uwsgi_hide_header uwsgi_ignore_client_abort
+    uwsgi_ignore_headers uwsgi_intercept_errors uwsgi_limit_rate uwsgi_max_temp_file_size
+    uwsgi_modifier1 uwsgi_modifier2 uwsgi_next_upstream uwsgi_next_upstream_timeout
+    uwsgi_next_upstream_tries uwsgi_no_cache uwsgi_param uwsgi_pass_header uwsgi_pass_request_body
+    uwsgi_pass_request_headers uwsgi_read_timeout uwsgi_request_buffering uwsgi_send_timeout
+    uwsgi_socket_keepalive uwsgi_socket_rcvbuf uwsgi_socket_sndbuf uwsgi_ssl_certificate
+    uwsgi_ssl_certificate_cache uwsgi_ssl_certificate_key uwsgi_ssl_ciphers uwsgi_ssl_conf_command
+    uwsgi_ssl_crl uwsgi_ssl_name uwsgi_ssl_password_file uwsgi_ssl_protocols uwsgi_ssl_server_name
+    uwsgi_ssl_session_reuse uwsgi_ssl_trusted_certificate uwsgi_ssl_verify uwsgi_ssl_verify_depth
+    uwsgi_store uwsgi_store_access uwsgi_string uwsgi_temp_file_write_size uwsgi_temp_path xml_entities
+    xml_external_entities xslt_last_modified xslt_param xslt_string_param xslt_types`,
+  stream: `access_log allow deny error_log limit_conn limit_conn_dry_run limit_conn_log_level
+    open_log_file_cache preread_buffer_size preread_timeout proxy_bind proxy_buffer_size
+    proxy_connect_timeout proxy_download_rate proxy_downstream_buffer proxy_half_close
+    proxy_next_upstream proxy_next_upstream_timeout proxy_next_upstream_tries proxy_protocol
+    proxy_protocol_timeout proxy_requests proxy_responses proxy_socket_keepalive proxy_socket_rcvbuf
+    proxy_socket_sndbuf proxy_ssl proxy_ssl_alpn proxy_ssl_certificate proxy_ssl_certificate_cache
+    proxy_ssl_certificate_key proxy_ssl_ciphers proxy_ssl_conf_command proxy_ssl_crl proxy_ssl_name
+    proxy_ssl_password_file proxy_ssl_protocols proxy_ssl_server_name proxy_ssl_session_reuse
+    proxy_ssl_trusted_certificate proxy_ssl_verify proxy_ssl_verify_depth proxy_timeout
+    proxy_upload_rate proxy_upstream_buffer resolver resolver_timeout set_real_ip_from ssl_alpn
+    ssl_certificate ssl_certificate_cache ssl_certificate_compression ssl_certificate_key ssl_ciphers
+    ssl_client_certificate ssl_conf_command ssl_crl ssl_dhparam ssl_ecdh_curve ssl_ech_file
+    ssl_handshake_timeout ssl_ocsp ssl_ocsp_cache ssl_ocsp_responder ssl_password_file
+    ssl_prefer_server_ciphers ssl_preread ssl_protocols ssl_reject_handshake ssl_session_cache
+    ssl_session_ticket_key ssl_session_tickets ssl_session_timeout ssl_stapling ssl_stapling_file
+    ssl_stapling_responder ssl_stapling_verify ssl_trusted_certificate ssl_verify_client
+    ssl_verify_depth tcp_nodelay`,
+}
