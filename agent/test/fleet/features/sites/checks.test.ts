@@ -124,7 +124,7 @@ t.test('trusted CAs need a valid root', async t => {
     [tls(root), ''],
     [tls(issued), 'CA_WITHOUT_ROOT serverTls.ca'],
   ] as const) {
-    const text = stringify({ sites: { 'a.example': { to: ['app:8443'], ...options } } })
+    const text = stringify({ sites: { 'a.example': { to: ['app:3000'], ...options } } })
     t.equal(codesOf(await findingsOf(['apply', '-', '--check'], text)), expected)
   }
 })

@@ -31,7 +31,7 @@ export interface Named {
 
 export type Treatment =
   | { readonly kind: 'harmless' | 'replaced' }
-  | { readonly kind: 'reset'; readonly value: string; readonly by?: string }
+  | { readonly kind: 'reset'; readonly value: string; readonly by: string | undefined }
   | Named
 
 type Row = readonly [names: string, ...treatments: Treatment[]]
