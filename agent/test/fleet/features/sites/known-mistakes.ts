@@ -77,6 +77,11 @@ export function knownMistakes({ backends, application }: Surroundings): Mistake[
     ['BACKEND_NOT_TRUSTED to', { to: [backends.http], protocol: 'https' }],
     ['NO_HEALTHY_BACKEND paths.0.to', { to, paths: [{ path: '/a', to: [backends.closed] }] }],
     ['INDEX_IS_SCRIPT directory', { directory: application }],
+    ['', { to, paths: [{ path: '/', suffixes: ['.css'], directory: application }] }],
+    [
+      '',
+      { ...php('e.sock'), directory: application, paths: [{ path: '/a', directory: application }] },
+    ],
     ['LINK_NOT_FOLLOWED directory', { directory: `${application}/linked` }],
     ['', { directory: `${application}/linked`, followLinks: true }],
     ['FILE_NOT_SERVED fallback', { directory, fallback: '/index.php' }],

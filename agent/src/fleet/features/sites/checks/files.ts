@@ -177,9 +177,13 @@ export const INDEX_CHECK: SlowSiteCheck = {
   check({ after }) {
     if (after === null) return []
     const fields = new Map<string, string>()
-    for (const { directory = '', serveScripts, fallback, owner } of staticDirectoriesOf(after))
-      if (!serveScripts && !fallback)
-        fields.set(directory, fullFieldName(after, owner, 'directory'))
+    // An application may serve only its assets from the directory, and leave the index to backends.
+    const withBackends = after.locations.flatMap(({ directory, pool }) => (pool && directory) || [])
+    for (const location of staticDirectoriesOf(after)) {
+      const { directory = '', serveScripts, fallback, owner, suffixes, exact } = location
+      if (serveScripts || fallback || suffixes || exact || withBackends.includes(directory)) continue
+      fields.set(directory, fullFieldName(after, owner, 'directory'))
+    }
     if (fields.size === 0) return []
     const remarks = [...fields].map(([directory, field]) => checkIndex(directory, field))
     return Promise.all(remarks).then(all => all.flat())
