@@ -37,6 +37,8 @@ export type Replies = {
       readonly address: string | null
       /** Equal for gateways that share the ports of one host. */
       readonly network: string
+      /** Those of its host. */
+      readonly addresses?: ReadonlyArray<string> | undefined
     } | null | undefined
   }
   readonly 'POST /v1/pools/round': {
@@ -211,6 +213,8 @@ export type Bodies = {
       readonly timeoutMs?: number | undefined
       readonly fall?: number | undefined
       readonly rise?: number | undefined
+      /** default: the backend's port */
+      readonly port?: number | undefined
       /** the headers and TLS settings with which the pool's site sends requests */
       readonly request?: {
         readonly headers: Readonly<Record<string, string>>
@@ -617,8 +621,10 @@ type SiteRule = {
   readonly clientCertificates?: SiteRuleClientCertificates | undefined
   /** Pass TCP connections on this port to the backends, and serve no HTTP. tls is then off by default. */
   readonly tcp?: number | undefined
-  /** Pass UDP datagrams on this port to the backends. */
+  /** Pass UDP datagrams on this port to the backends. After each reload of nginx, a backend sees its clients at new source ports. */
   readonly udp?: number | undefined
+  /** The responses to each datagram, after which its session ends: 0 for syslog, 1 for NTP. With "any", a session ends when it is idle. Default: any; 1 on port 53. */
+  readonly udpResponses?: number | 'any' | undefined
   /** With tcp: the backends get the client's address by the PROXY protocol. */
   readonly proxyProtocol?: boolean | undefined
   /** A pool that exists. */
@@ -697,7 +703,7 @@ type SiteRule = {
   readonly bufferRequests?: boolean | undefined
   /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site has the defaults of 1.3. */
   readonly bufferResponses?: boolean | undefined
-  /** Requests of one address that each gateway processes at a time; further ones get 429. */
+  /** Requests of one address that each gateway processes at a time; further ones get 429. For TCP and UDP: its connections and sessions. */
   readonly connectionsPerClient?: number | false | undefined
   /** Write query strings to the access log, also that of Referer. Default: on. */
   readonly logQuery?: boolean | undefined
@@ -815,7 +821,7 @@ type SiteRule = {
     readonly bufferRequests?: boolean | undefined
     /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site has the defaults of 1.3. */
     readonly bufferResponses?: boolean | undefined
-    /** Requests of one address that each gateway processes at a time; further ones get 429. */
+    /** Requests of one address that each gateway processes at a time; further ones get 429. For TCP and UDP: its connections and sessions. */
     readonly connectionsPerClient?: number | false | undefined
     /** Write query strings to the access log, also that of Referer. Default: on. */
     readonly logQuery?: boolean | undefined
@@ -852,6 +858,8 @@ type PoolRule = {
     readonly timeoutMs: number
     readonly fall: number
     readonly rise: number
+    /** default: the backend's port */
+    readonly port?: number | undefined
   } | undefined
   /** How a backend is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
   readonly balance?: string | undefined
@@ -1077,8 +1085,10 @@ type SiteRuleInput = {
   readonly clientCertificates?: SiteRuleClientCertificates | undefined
   /** Pass TCP connections on this port to the backends, and serve no HTTP. tls is then off by default. */
   readonly tcp?: number | undefined
-  /** Pass UDP datagrams on this port to the backends. */
+  /** Pass UDP datagrams on this port to the backends. After each reload of nginx, a backend sees its clients at new source ports. */
   readonly udp?: number | undefined
+  /** The responses to each datagram, after which its session ends: 0 for syslog, 1 for NTP. With "any", a session ends when it is idle. Default: any; 1 on port 53. */
+  readonly udpResponses?: number | 'any' | undefined
   /** With tcp: the backends get the client's address by the PROXY protocol. */
   readonly proxyProtocol?: boolean | undefined
   /** A pool that exists. */
@@ -1157,7 +1167,7 @@ type SiteRuleInput = {
   readonly bufferRequests?: boolean | undefined
   /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site has the defaults of 1.3. */
   readonly bufferResponses?: boolean | undefined
-  /** Requests of one address that each gateway processes at a time; further ones get 429. */
+  /** Requests of one address that each gateway processes at a time; further ones get 429. For TCP and UDP: its connections and sessions. */
   readonly connectionsPerClient?: number | false | undefined
   /** Write query strings to the access log, also that of Referer. Default: on. */
   readonly logQuery?: boolean | undefined
@@ -1275,7 +1285,7 @@ type SiteRuleInput = {
     readonly bufferRequests?: boolean | undefined
     /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site has the defaults of 1.3. */
     readonly bufferResponses?: boolean | undefined
-    /** Requests of one address that each gateway processes at a time; further ones get 429. */
+    /** Requests of one address that each gateway processes at a time; further ones get 429. For TCP and UDP: its connections and sessions. */
     readonly connectionsPerClient?: number | false | undefined
     /** Write query strings to the access log, also that of Referer. Default: on. */
     readonly logQuery?: boolean | undefined
@@ -1312,6 +1322,8 @@ type PoolRuleInput = {
     readonly timeoutMs?: number | undefined
     readonly fall?: number | undefined
     readonly rise?: number | undefined
+    /** default: the backend's port */
+    readonly port?: number | undefined
   } | undefined
   /** How a backend is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
   readonly balance?: string | undefined
@@ -1447,8 +1459,10 @@ type SiteSpecInput = {
   readonly clientCertificates?: SiteRuleClientCertificates | undefined
   /** Pass TCP connections on this port to the backends, and serve no HTTP. tls is then off by default. */
   readonly tcp?: number | undefined
-  /** Pass UDP datagrams on this port to the backends. */
+  /** Pass UDP datagrams on this port to the backends. After each reload of nginx, a backend sees its clients at new source ports. */
   readonly udp?: number | undefined
+  /** The responses to each datagram, after which its session ends: 0 for syslog, 1 for NTP. With "any", a session ends when it is idle. Default: any; 1 on port 53. */
+  readonly udpResponses?: number | 'any' | undefined
   /** With tcp: the backends get the client's address by the PROXY protocol. */
   readonly proxyProtocol?: boolean | undefined
   /** A pool that exists. */
@@ -1527,7 +1541,7 @@ type SiteSpecInput = {
   readonly bufferRequests?: boolean | undefined
   /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site has the defaults of 1.3. */
   readonly bufferResponses?: boolean | undefined
-  /** Requests of one address that each gateway processes at a time; further ones get 429. */
+  /** Requests of one address that each gateway processes at a time; further ones get 429. For TCP and UDP: its connections and sessions. */
   readonly connectionsPerClient?: number | false | undefined
   /** Write query strings to the access log, also that of Referer. Default: on. */
   readonly logQuery?: boolean | undefined
@@ -1552,9 +1566,11 @@ type SiteSpecInput = {
   readonly to?: ReadonlyArray<string> | undefined
   /** Path of their health check, or tcp or udp. false: none. Default: a connection every 5 s. */
   readonly check?: string | false | undefined
+  /** Send the health check to this port of each backend. Default: the backend's port. */
+  readonly checkPort?: number | undefined
   /** Backends that get requests only while the others are unavailable. */
   readonly backup?: ReadonlyArray<string> | undefined
-  /** How a backend is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
+  /** How a backend is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin; a UDP session returns to its backend. */
   readonly balance?: string | undefined
   /** A backend that is new or back reaches its weight in this time. */
   readonly slowStart?: string | undefined
@@ -1659,7 +1675,7 @@ type SiteSpecInput = {
     readonly bufferRequests?: boolean | undefined
     /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site has the defaults of 1.3. */
     readonly bufferResponses?: boolean | undefined
-    /** Requests of one address that each gateway processes at a time; further ones get 429. */
+    /** Requests of one address that each gateway processes at a time; further ones get 429. For TCP and UDP: its connections and sessions. */
     readonly connectionsPerClient?: number | false | undefined
     /** Write query strings to the access log, also that of Referer. Default: on. */
     readonly logQuery?: boolean | undefined
@@ -1673,9 +1689,11 @@ type SiteSpecInput = {
     readonly to?: ReadonlyArray<string> | undefined
     /** Path of their health check, or tcp or udp. false: none. Default: a connection every 5 s. */
     readonly check?: string | false | undefined
+    /** Send the health check to this port of each backend. Default: the backend's port. */
+    readonly checkPort?: number | undefined
     /** Backends that get requests only while the others are unavailable. */
     readonly backup?: ReadonlyArray<string> | undefined
-    /** How a backend is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
+    /** How a backend is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin; a UDP session returns to its backend. */
     readonly balance?: string | undefined
     /** A backend that is new or back reaches its weight in this time. */
     readonly slowStart?: string | undefined

@@ -85,6 +85,7 @@ export const POOL_FORM: KindForm = {
     {
       title: 'Details of the check',
       fields: [
+        { path: 'check.port', label: 'Port', input: 'number', flag: '--check-port', ...OF_CHECK },
         { path: 'check.host', label: 'Host header', flag: '--check-host', ...OF_CHECK },
         {
           path: 'check.status',

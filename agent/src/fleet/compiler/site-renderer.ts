@@ -28,6 +28,8 @@ export interface HostQuestions {
   readonly hostNames: readonly string[]
   /** besides those of the settings */
   readonly ports: readonly number[]
+  /** Whether a site is for TCP or UDP, and so needs `ownAddresses`. */
+  readonly hasStreams?: boolean
 }
 
 export interface BoundAddress {
@@ -49,6 +51,8 @@ export interface HostFacts {
   readonly agentPorts: readonly number[]
   readonly capacity: HostCapacity
   readonly hasIpv6: boolean
+  /** of the host's network interfaces */
+  readonly ownAddresses: readonly string[]
   readonly http2: Http2Way
   readonly hasHttp3: boolean
   readonly hasTraffic: boolean

@@ -213,6 +213,8 @@ export interface PoolRow extends ServerGroup {
   readonly backups?: readonly ServerGroup[] | undefined
   /** Missing: the servers take turns. */
   readonly balance?: Balance | undefined
+  /** The pool names round-robin. That is the default anyway, except for UDP sessions. */
+  readonly isInTurn?: true | undefined
   /** Only while a server starts slowly. */
   readonly ramp?: Ramp | undefined
   /** Its hash is nginx's, and the row `ring NAME` has the points. `checked`: it also has a health check. */

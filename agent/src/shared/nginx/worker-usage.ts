@@ -3,6 +3,7 @@ import { readdir, stat } from 'node:fs/promises'
 import { isIPv6 } from 'node:net'
 import { BACKENDS_REPORTED_MAX, type WorkerUsage } from '../model/gateways/capacity-schema.ts'
 import {
+  connectedUdpSockets,
   endpointIn,
   TCP_STATES,
   tcpSockets,
@@ -20,7 +21,9 @@ export async function usageOf(master: number): Promise<WorkerUsage | null> {
   if (!ofWorkers.every(inodes => inodes !== null)) return null
   const unix = await unixSockets()
   // For its TCP table, the kernel walks every bucket, which takes milliseconds even if they are empty.
-  const table = (await mayHaveTcpConnections(master, ofWorkers, unix)) ? await tcpSockets() : []
+  const hasConnections = await mayHaveIpConnections(master, ofWorkers, unix)
+  const table = hasConnections ? await tcpSockets() : []
+  const udp = hasConnections ? await connectedUdpSockets() : []
   const listening = table.filter(({ state }) => state === TCP_STATES.listen)
   const ownPorts = new Set(listening.map(({ local }) => portOf(local)))
   const byInode = new Map(table.map(socket => [socket.inode, socket]))
@@ -31,8 +34,10 @@ export async function usageOf(master: number): Promise<WorkerUsage | null> {
   for (const inodes of ofWorkers) {
     const sockets = [...inodes].flatMap(inode => byInode.get(inode) ?? [])
     const incoming = sockets.filter(({ local }) => ownPorts.has(portOf(local)))
-    const outgoing = sockets.filter(({ local }) => !ownPorts.has(portOf(local)))
-    usage.sockets = Math.max(usage.sockets, inodes.size)
+    const sessions = udp.filter(({ inode }) => inodes.has(inode))
+    const outgoing = [...sockets.filter(({ local }) => !ownPorts.has(portOf(local))), ...sessions]
+    // The client of a UDP session takes one of the worker's connections, but no socket.
+    usage.sockets = Math.max(usage.sockets, inodes.size + sessions.length)
     usage.abandoned += incoming.filter(({ state }) => state === TCP_STATES.closeWait).length
     for (const [remote, count] of countsOf(outgoing.map(each => each.remote))) {
       const { total = 0, most = 0, address = addressOf(remote) } = backends.get(remote) ?? {}
@@ -47,7 +52,7 @@ export async function usageOf(master: number): Promise<WorkerUsage | null> {
 }
 
 /** Workers have their listening sockets from the master. */
-async function mayHaveTcpConnections(
+async function mayHaveIpConnections(
   master: number,
   ofWorkers: readonly ReadonlySet<number>[],
   unix: readonly UnixSocket[],

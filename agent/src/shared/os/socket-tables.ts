@@ -10,7 +10,7 @@ export const TCP_STATES = { closeWait: '08', listen: '0A' } as const
 const ACCEPTS = '00010000'
 const CHUNK_BYTES = 16_384
 
-export interface TcpSocket {
+export interface IpSocket {
   /** as the table has them: see `endpointIn` */
   readonly local: string
   readonly remote: string
@@ -18,8 +18,17 @@ export interface TcpSocket {
   readonly inode: number
 }
 
-export async function tcpSockets(): Promise<TcpSocket[]> {
-  const rows = [...(await rowsOf('tcp')), ...(await rowsOf('tcp6'))]
+export function tcpSockets(): Promise<IpSocket[]> {
+  return ipSockets('tcp')
+}
+
+/** The UDP sockets that send to one address, as those of nginx's sessions do. */
+export async function connectedUdpSockets(): Promise<IpSocket[]> {
+  return (await ipSockets('udp')).filter(({ remote }) => !remote.endsWith(':0000'))
+}
+
+async function ipSockets(table: 'tcp' | 'udp'): Promise<IpSocket[]> {
+  const rows = [...(await rowsOf(table)), ...(await rowsOf(`${table}6`))]
   return rows.map(row => {
     const [, local = '', remote = '', state = ''] = row
     return { local, remote, state, inode: Number(row[9]) }

@@ -11,6 +11,7 @@ export type PortFacts = Pick<Gateway, 'settings' | 'neighbours'> & {
 }
 
 const TAKEN_MAX = 10_000
+const ADDRESSES_MAX = 1_000
 const OTHER_PORT = 'give the site another port'
 
 export const streamChances = z.object({
@@ -22,11 +23,20 @@ export const streamChances = z.object({
     .max(TAKEN_MAX),
   address: z.string().max(50).nullable().describe('The setting sites.address.'),
   network: z.string().max(200).describe('Equal for gateways that share the ports of one host.'),
+  addresses: z
+    .array(z.string().max(50))
+    .max(ADDRESSES_MAX)
+    .optional()
+    .describe('Those of its host.'),
 })
 export type StreamChances = z.infer<typeof streamChances>
 
 /** @param facts with all listeners of the host */
-export function streamChancesOf(facts: PortFacts, network: string): StreamChances {
+export function streamChancesOf(
+  facts: PortFacts,
+  network: string,
+  addresses: readonly string[] = [],
+): StreamChances {
   const { settings, neighbours, host } = facts
   const lines = [neighbours.tcp, neighbours.udp].flatMap(each => [
     ...each.listens,
@@ -43,7 +53,13 @@ export function streamChancesOf(facts: PortFacts, network: string): StreamChance
     }),
   )
   const obstacle = moduleFault(facts) ?? (mayGetLine(facts) ? null : lineFault(facts))
-  return { obstacle, taken, address: settings.address, network }
+  return {
+    obstacle,
+    taken,
+    address: settings.address,
+    network,
+    addresses: addresses.slice(0, ADDRESSES_MAX),
+  }
 }
 
 export function moduleFault({ neighbours, host }: PortFacts): string | null {

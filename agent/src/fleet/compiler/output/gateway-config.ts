@@ -95,5 +95,7 @@ export function withResizedCounters(gateway: PrintedGateway): PrintedGateway {
   const http = gateway.http.map(part =>
     typeof part === 'string' ? part.replace(COUNTER_ZONE, resize) : part,
   )
-  return { ...gateway, http }
+  const sharedFiles = Object.entries(gateway.shared ?? {})
+  const shared = sharedFiles.map(([name, text]) => [name, text.replace(COUNTER_ZONE, resize)])
+  return { ...gateway, http, ...(gateway.shared && { shared: Object.fromEntries(shared) }) }
 }

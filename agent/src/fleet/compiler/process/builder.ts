@@ -147,7 +147,8 @@ export class Builder {
     const { active, activeFiles } = this.#options.generations
     const isResized = !(running ?? active)?.hasResizedCounters
     this.#hasResizedCounters = isResized
-    const hasCounters = activeFiles.get(SITES)?.includes('limit_conn_zone') === true
+    const hasCounters =
+      activeFiles.get(SITES)?.includes('limit_conn_zone') === true || this.#options.sites.hasStreams
     return hasCounters && isResized !== (active?.hasResizedCounters ?? false)
   }
 

@@ -2,6 +2,7 @@
 
 import { existsSync, readFileSync, readlinkSync, realpathSync } from 'node:fs'
 import { isIP, isIPv6 } from 'node:net'
+import { networkInterfaces } from 'node:os'
 import { basename, dirname, join } from 'node:path'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import { bootId } from '../../../shared/nginx/nginx-processes.ts'
@@ -11,7 +12,7 @@ import type { HostFacts, HostQuestions } from '../site-renderer.ts'
 
 /** @param folder of nginx's main file */
 export function hostFacts(
-  { directories, hostNames }: HostQuestions,
+  { directories, hostNames, hasStreams }: HostQuestions,
   { roots }: Config['sites'],
   folder: string,
 ): Omit<
@@ -20,6 +21,7 @@ export function hostFacts(
 > {
   return {
     hasIpv6: existsSync('/proc/net/tcp6'),
+    ownAddresses: hasStreams ? addressesOfHost() : [],
     hasTraffic: countsTraffic(join(folder, 'snippets/raft-nginx/traffic-only.conf')),
     hasSiteSnippets: existsSync(join(folder, 'snippets/raft-nginx/acme-site.conf')),
     roots: ROOT_FILES.find(existsSync) ?? ROOT_FILES[0],
@@ -27,6 +29,13 @@ export function hostFacts(
     addresses: addressesOf(hostNames),
     directories: directoryFaults(directories, roots),
   }
+}
+
+export function addressesOfHost(): string[] {
+  const interfaces = Object.values(parsedOrNull(networkInterfaces) ?? {})
+  const all = interfaces.flatMap(addresses => addresses ?? [])
+  // A backend cannot be a link-local address, and each container adds one.
+  return all.flatMap(({ address, scopeid }) => (scopeid ? [] : address)).sort()
 }
 
 /** Equal for processes that share their ports. */

@@ -47,7 +47,7 @@ import {
   SERVED_SITES,
   type SitesPart,
 } from './generations.ts'
-import { hostFacts, networkOfHost } from './host-facts.ts'
+import { addressesOfHost, hostFacts, networkOfHost } from './host-facts.ts'
 import { Http2Keeper } from './http2-keeper.ts'
 import { hasOnlyOpened, ListenerWatch } from './listener-watch.ts'
 import { WorkerFiles } from './worker-files.ts'
@@ -205,7 +205,7 @@ export class SiteBuilder {
     const neighbours = this.#neighboursOf(configuration.survey)
     const listeners = await listenersOfHost(master)
     const host = { listeners, agentPorts, streamModule: this.#streamModule() }
-    return streamChancesOf({ settings, neighbours, host }, networkOfHost())
+    return streamChancesOf({ settings, neighbours, host }, networkOfHost(), addressesOfHost())
   }
 
   #streamModule(): StreamModule {

@@ -50,6 +50,11 @@ export function hasHostName(address: string): boolean {
   return socketPathOf(address) === null && isIP(parseHostPort(address)?.host ?? '') === 0
 }
 
+/** Returns the address with the port of a health check. A socket and an SRV name stay as they are. */
+export function withPort(address: string, port: number | undefined): string {
+  return port === undefined ? address : address.replace(/:\d+$/, `:${port}`)
+}
+
 /** Returns the spelling in which an address is stored: lower case, unless it is a socket path. */
 export function normalizeAddress(address: string): string {
   return socketPathOf(address) === null ? address.toLowerCase() : address

@@ -39,7 +39,7 @@ import { Rounds } from './rounds.ts'
 import { POOL_ROUTES } from './routes.ts'
 import { SERVER_ROUTES } from './server-routes.ts'
 
-export { isLocal, parseServerWord } from './addresses.ts'
+export { hasHostName, isLocal, parseServerWord } from './addresses.ts'
 export {
   checkWithShortTimeout,
   findFailingBackends,
@@ -53,7 +53,8 @@ export type { Probe, SetProbes } from './checks/scheduler.ts'
 export { CANARY, HEALTH, hasOtherHashThanNew, POOL, REGISTERED, SITE } from './kinds.ts'
 export { DIRECTORIES_MAX, type DirectoryStates } from './local/every-gateway.ts'
 export type { DirectoryState } from './local/this-host.ts'
-export { OWN_FAULTS, type ServerProbe } from './probe.ts'
+export { OWN_FAULTS, resolveOrEmpty, type ServerProbe } from './probe.ts'
+export { RING_WEIGHT_MAX } from './ring.ts'
 export type { Pool, PoolServer } from './schema.ts'
 export { SiteRequests, startPageCheckOf } from './site-requests.ts'
 export { serverStatuses, serversOfPool } from './status.ts'

@@ -17,7 +17,7 @@ import { RULE_NAME, type RuleKind, wholeCompiler } from '../../model/rules/kind.
 import { isPoolNameOf } from '../../model/sites/pool-names.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { isStream } from '../../model/sites/streams.ts'
-import { socketPathOf, srvNameOf } from './addresses.ts'
+import { socketPathOf, srvNameOf, withPort } from './addresses.ts'
 import { poolFindings } from './findings.ts'
 import { nativePools } from './native.ts'
 import { poolCompiler } from './pool-compiler.ts'
@@ -56,11 +56,13 @@ export const POOL: RuleKind<Pool> = {
   // A token with the scope `site:NAME` may manage the pools of that site.
   scope: { kind: 'site', names: (_, { site }) => (site === undefined ? [] : [site]) },
   // `servers` returns the addresses to which the rule sends requests.
-  servers: ({ servers }) => servers.map(({ address }) => address),
+  servers: ({ servers, check }) => [
+    ...new Set(servers.flatMap(({ address }) => [address, withPort(address, check?.port)])),
+  ],
   summary: ({ servers, check, balance, slowStartMs }) =>
     [
       servers.map(describeServer).join(' ') || 'only backends that register',
-      check && `check ${check.path}`,
+      check && `check ${check.path}${check.port ? ` on port ${check.port}` : ''}`,
       balance && `balance ${balance}`,
       slowStartMs && `slow start ${slowStartMs / 1000}s`,
     ]
@@ -76,6 +78,7 @@ export const POOL: RuleKind<Pool> = {
   // Lists the features of this pool that older releases cannot read. The leader refuses the pool
   // until all nodes are upgraded.
   newParts(pool) {
+    if (pool.check?.port !== undefined) return [{ since: '1.5', what: 'the port of a check' }]
     if (pool.check?.path === 'udp') return [{ since: '1.4', what: 'a udp check' }]
     const what = featureOfRelease12(pool)
     return what === null ? [] : [{ since: '1.2', what }]
@@ -86,6 +89,9 @@ export const POOL: RuleKind<Pool> = {
       return `its name does not match its site ${site}`
     const duplicate = duplicateError(servers)
     if (duplicate !== null) return duplicate
+    const socket = servers.find(({ address }) => socketPathOf(address) !== null)
+    if (socket && check?.port !== undefined)
+      return `its check cannot have a port, because ${socket.address} has none`
     const hasHttpOptions = check?.host !== undefined || check?.status !== undefined || check?.tls
     return check && !sendsRequest(check) && hasHttpOptions
       ? `a ${check.path} check cannot have host, status or tls`

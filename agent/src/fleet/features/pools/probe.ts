@@ -8,7 +8,7 @@
  * `User-Agent`, and is for pools without a site and for backends that refuse the site's request.
  *
  * `check.path` is the path to request, or the word `tcp` or `udp`. `check.status` is the only
- * status that passes; without it, 200 to 399 pass.
+ * status that passes; without it, 200 to 399 pass. `check.port` replaces the backend's port.
  */
 
 import { isIP } from 'node:net'
@@ -18,7 +18,7 @@ import { type HostPort, parseHostPort } from '../../../shared/os/sockets.ts'
 import { trustedRoots } from '../../../shared/os/trusted-roots.ts'
 import { OWN_SOCKETS } from '../../model/pools/details.ts'
 import { merged } from '../../model/sites/options/headers.ts'
-import { hasHostName, socketPathOf, srvNameOf } from './addresses.ts'
+import { hasHostName, socketPathOf, srvNameOf, withPort } from './addresses.ts'
 import { buildCgiParams } from './cgi-check.ts'
 import { sendCgi } from './cgi-request.ts'
 import {
@@ -33,6 +33,7 @@ import {
   tryConnection,
 } from './checks/exchange.ts'
 import { atDeadline, deadlineIn } from './checks/listening.ts'
+import { mysqlFarewell } from './checks/mysql.ts'
 import { resolveBackendName } from './host-names.ts'
 import {
   type Check,
@@ -87,7 +88,7 @@ export async function probe(address: string, check: SiteCheck, name: string): Pr
     if (sendsRequest(check)) return await probeHttp(http, check.request)
     if (check.path === 'udp' && 'port' in http.server)
       return { passed: true, detail: await probeUdp(http.server, check.timeoutMs) }
-    await tryConnection(http)
+    await tryConnection(http, mysqlFarewell(http.server, check))
     return { passed: true, detail: 'connected' }
   } catch (error) {
     const isLate = error instanceof NoResponse
@@ -113,8 +114,9 @@ export async function statusOf(address: string, check: SiteCheck): Promise<numbe
 }
 
 function httpProbeOf(address: string, check: Check, name: string): HttpProbe {
-  const host = hostHeaderFor(name, check)
-  return { server: endpointOf(address), check, host, deadline: deadlineIn(check.timeoutMs) }
+  const host = hostHeaderFor(withPort(name, check.port), check)
+  const server = endpointOf(withPort(address, check.port))
+  return { server, check, host, deadline: deadlineIn(check.timeoutMs) }
 }
 
 function endpointOf(address: string): Endpoint {

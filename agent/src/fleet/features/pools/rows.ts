@@ -121,6 +121,7 @@ function backendFields(pool: Pool, health: Health | undefined, balancing: Balanc
     idle: idle.length > 0 ? idle : undefined,
     backups: backups.length > 0 ? backups.map(group => serverListOf(group, balancing)) : undefined,
     balance: balancing.balance,
+    isInTurn: pool.balance === 'round-robin' || undefined,
     ramp: slowStartField(pool, servers, health),
     ring: balancing.hasNativeHash && fitsRing ? ring : undefined,
   }

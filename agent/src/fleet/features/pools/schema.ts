@@ -57,6 +57,7 @@ export const checkSchema = z.strictObject({
   timeoutMs: z.int().min(100).max(60_000).default(2_000),
   fall: z.int().min(1).max(100).default(3),
   rise: z.int().min(1).max(100).default(2),
+  port: z.int().min(1).max(65_535).optional().describe("default: the backend's port"),
 })
 
 /** What a health check needs in order to look like a visitor's request to the pool's site. */
@@ -165,6 +166,11 @@ export type SiteCheck = z.infer<typeof siteCheckSchema> & {
    * listening. The field is never sent to another agent.
    */
   readonly isPassive?: boolean
+  /**
+   * For a `tcp` check: the backend is that of a TCP site, and may be MySQL (checks/mysql.ts). The
+   * field is never sent to another agent.
+   */
+  readonly mayBeMysql?: boolean
 }
 export type SiteRequest = z.infer<typeof siteRequest>
 export type Canary = z.infer<typeof canarySchema>

@@ -47,7 +47,7 @@ function probeShared(
   name: string,
 ): Promise<ProbeResult> {
   if (check.path !== 'tcp') return run(address, check, name)
-  const key = `${address} ${check.timeoutMs} ${check.isPassive}`
+  const key = `${address} ${check.port} ${check.timeoutMs} ${check.isPassive} ${check.mayBeMysql}`
   const result =
     connecting.get(key) ?? run(address, check, name).finally(() => connecting.delete(key))
   connecting.set(key, result)

@@ -61,7 +61,8 @@ export class SiteRequests {
     // The pool of a canary has no site of its own. So it is checked like the stable pool, which is
     // the pool from which the canary takes requests.
     const pool = this.#sitesOf(name).length > 0 ? name : this.#stablePoolOf(name)
-    const siteIds = this.#sitesOf(pool)
+    // The backends of a TCP site may have a health path, but they get no headers from nginx.
+    const siteIds = this.#sitesOf(pool).filter(id => !this.#isStream(id))
 
     // If several sites share a pool, the check uses the site that owns the pool, or no site at all.
     // Otherwise one broken site could fail the check, and so take the backends out for all sites.
@@ -73,8 +74,6 @@ export class SiteRequests {
     // check only connects.
     const connectOnly = { ...check, path: 'tcp' }
     if (id === undefined || !site || !location) return this.#usesCgi(pool) ? connectOnly : check
-    // The backends of a TCP site may have a health path, but they get no headers from nginx.
-    if (isStream(site)) return check
 
     // `cgiSettingsFor` returns null if no script handles the check's path.
     const cgi = usesCgi(location) ? cgiSettingsFor(location, check.path) : undefined
@@ -91,9 +90,10 @@ export class SiteRequests {
    */
   periodicCheckOf(name: string, pool: Pick<Pool, 'check' | 'site'>): SiteCheck | undefined {
     const check = this.checkOf(name, pool)
-    const isPassive =
-      check?.path === 'tcp' && (this.#usesCgi(name) || this.#usesCgi(this.#stablePoolOf(name)))
-    return isPassive ? { ...check, isPassive } : check
+    if (check?.path !== 'tcp' || check.port !== undefined) return check
+    if (this.#usesCgi(name) || this.#usesCgi(this.#stablePoolOf(name)))
+      return { ...check, isPassive: true }
+    return this.hasStreamSite(name) ? { ...check, mayBeMysql: true } : check
   }
 
   /**
@@ -123,6 +123,11 @@ export class SiteRequests {
     return sites.some(site => site?.udp !== undefined && site.tcp === undefined)
   }
 
+  /** Whether a TCP or UDP site uses the pool. */
+  hasStreamSite(name: string): boolean {
+    return this.#sitesOf(name).some(id => this.#isStream(id))
+  }
+
   /** Whether a site sends requests to the pool, directly or through a canary. */
   hasSite(name: string): boolean {
     return this.#sitesOf(name).length > 0 || this.#sitesOf(this.#stablePoolOf(name)).length > 0
@@ -145,6 +150,10 @@ export class SiteRequests {
       }
     }
     return this.#sitesByPool.get(pool) ?? []
+  }
+
+  #isStream(id: string): boolean {
+    return isStream(this.#rules.all(SITE).get(id) ?? {})
   }
 
   #usesCgi(pool: string): boolean {

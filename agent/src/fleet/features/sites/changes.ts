@@ -266,7 +266,8 @@ function buildSiteRule(
     // `buildOwnPool` returns the pool and its `transport` (the protocol and TLS settings for
     // reaching the backends), or a list of errors. `stream` is the first port of a TCP or UDP site.
     const stream = streamPortsOf(spec)[0]
-    const result = buildOwnPool(location, { site: name, old, oldTransport: before, stream })
+    const hasUdp = spec.udp !== undefined
+    const result = buildOwnPool(location, { site: name, old, oldTransport: before, stream, hasUdp })
     if (Array.isArray(result)) {
       errors.push(...result.map(error => ({ ...error, field: prefix + error.field })))
       return fields

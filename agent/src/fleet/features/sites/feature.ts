@@ -15,6 +15,7 @@ import type { FleetTraffic } from '../traffic/feature.ts'
 import { BadSite } from './changes.ts'
 import { directoryGuard } from './checks/directories.ts'
 import { siteGuards } from './checks/list.ts'
+import { streamLoopGuard } from './checks/stream-loops.ts'
 import { streamPortGuard } from './checks/stream-ports.ts'
 import { poolSwitchGuard } from './guard.ts'
 import { SITE } from './kind.ts'
@@ -64,6 +65,7 @@ export const SITES: Feature<Sites, Needs> = {
       poolSwitchGuard(prober),
       directoryGuard(pools.everyGateway),
       streamPortGuard(pools.everyGateway),
+      streamLoopGuard(pools.everyGateway),
       ...siteGuards(sites),
     ])
 

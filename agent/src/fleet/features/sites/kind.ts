@@ -116,6 +116,8 @@ export const SITE: RuleKind<Site> = {
  */
 export function newPartsOf(site: SiteSpec): NewPart[] {
   const parts: NewPart[] = [{ since: '1.2', what: 'a site' }]
+  if (isStream(site) && site.connectionsPerClient !== undefined)
+    parts.push({ since: '1.5', what: 'connectionsPerClient for TCP or UDP' })
   for (const [, location] of locationsOf(site)) {
     const routing = routingNeedingRelease13(site, location)
     if (routing !== null) parts.push({ since: '1.3', what: routing })

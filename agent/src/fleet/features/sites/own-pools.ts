@@ -20,7 +20,7 @@ type Protocol = NonNullable<SpecLocation['protocol']>
 type Transport = Pick<SpecLocation, 'protocol' | 'serverTls'>
 export type BackendSpecFields = Pick<
   SpecLocation,
-  'to' | 'php' | 'backup' | 'check' | 'balance' | 'slowStart'
+  'to' | 'php' | 'backup' | 'check' | 'checkPort' | 'balance' | 'slowStart'
 >
 
 /**
@@ -50,6 +50,8 @@ interface OwnPoolContext {
    * health check uses TCP or UDP as this port does.
    */
   readonly stream?: StreamPort | undefined
+  /** A UDP site stores `round-robin` if the spec names it, because its default differs. */
+  readonly hasUdp?: boolean
   /** The protocol and TLS settings with which the site reached the old pool. */
   readonly oldTransport: Transport
 }
@@ -84,6 +86,7 @@ export function buildOwnPool(
   const transport = { protocol: protocol === 'http' ? undefined : protocol, serverTls }
 
   const { old, site } = context
+  const check = buildHealthCheck(location.check, transport, context)
   const states = new Map(old?.servers.map(({ address, state }) => [address, state]))
   // `IN_PLAIN_WORDS` makes the schema's error messages readable for users.
   const parsed = POOL.schema.safeParse(
@@ -91,8 +94,8 @@ export function buildOwnPool(
       ...old,
       site,
       servers: servers.map(server => ({ ...server, state: states.get(server.address) ?? 'up' })),
-      check: buildHealthCheck(location.check, transport, context),
-      balance: location.balance === 'round-robin' ? undefined : location.balance,
+      check: check && { ...check, port: location.checkPort },
+      balance: storedBalance(location, context),
       slowStartMs:
         location.slowStart === undefined ? undefined : millisecondsOf(location.slowStart),
     },
@@ -134,6 +137,7 @@ export function poolToSpecFields(
       : { to: wordsOf(false) }),
     backup: backup.length > 0 ? backup : undefined,
     check: healthCheckToSpec(pool.check, stream),
+    checkPort: pool.check?.port,
     balance: pool.balance,
     slowStart: pool.slowStartMs === undefined ? undefined : durationOf(pool.slowStartMs),
     ...(isImplied && { serverTls: Object.keys(rest).length > 0 ? rest : undefined }),
@@ -175,6 +179,10 @@ function sharedHostName(servers: readonly PoolServer[]): string | undefined {
   const names = new Set(servers.map(({ address }) => /^([a-z\d.-]+?)\.?:\d+$/.exec(address)?.[1]))
   const [name] = names
   return names.size === 1 && name !== undefined && isIP(name) === 0 ? name : undefined
+}
+
+function storedBalance({ balance }: SpecLocation, { hasUdp }: OwnPoolContext): string | undefined {
+  return balance === 'round-robin' && !hasUdp ? undefined : balance
 }
 
 function defaultCheckOf(stream: StreamPort | undefined): Pick<Check, 'path' | 'intervalMs'> {

@@ -92,6 +92,12 @@ export function requestLimitOf(share: Site['connectionShare'], budget: SiteBudge
   return asLimit((budget.requests * (share ?? budget.connectionShare)) / 100)
 }
 
+/** The same for a TCP or UDP site, each of whose sessions takes two connections. */
+export function sessionLimitOf(share: Site['connectionShare'], budget: SiteBudget): number | null {
+  const limit = requestLimitOf(share, budget)
+  return limit && Math.min(limit, budget.requests)
+}
+
 /** Then `requestLimitOf` assumes streams of HTTP/2. Of the requests that have a connection to themselves, only `requests` fit. */
 export function leavesOnlyReserves(share: Site['connectionShare'], budget: SiteBudget): boolean {
   return share === undefined && !hasDefaultShares(budget)

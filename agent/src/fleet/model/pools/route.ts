@@ -6,6 +6,7 @@ export interface Backends extends ServerGroup {
   readonly pool: string
   readonly backups?: ServerGroup | undefined
   readonly balance?: PoolRow['balance']
+  readonly isInTurn?: PoolRow['isInTurn']
 }
 
 /** Equal if its JSON is. */
@@ -55,8 +56,8 @@ export function routeOf(pool: string, rows: Rows): Route | string {
 
 /** No script can serve a stream, so what an `upstream` block cannot express, such as a canary, has no effect. */
 export function streamBackendsOf(pool: string, rows: Rows): Backends {
-  const { servers = [], weights = [], backups, balance } = rowOf(pool, rows) ?? {}
-  return { pool, servers, weights, backups: backups?.[0], balance }
+  const { servers = [], weights = [], backups, balance, isInTurn } = rowOf(pool, rows) ?? {}
+  return { pool, servers, weights, backups: backups?.[0], balance, isInTurn }
 }
 
 function rowOf(pool: string, rows: Rows): PoolRow | null {

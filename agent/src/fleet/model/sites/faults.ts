@@ -96,7 +96,8 @@ function ofSite(site: SiteSpec, name: string): Candidate[] {
 function ofTarget(location: SpecLocation): Candidate[] {
   const [first = '', ...others] = targetsOf(location)
   const second = others.find(other => !canCombine(first, other)) ?? ''
-  const { check } = location
+  const { check, checkPort } = location
+  const requestsPath = typeof check === 'string' && check !== 'tcp'
   const protocol = protocolOf(location) ?? 'http'
   return [
     [second, second && `cannot be combined with ${first}: give only one target`],
@@ -104,7 +105,7 @@ function ofTarget(location: SpecLocation): Candidate[] {
       'serverTls',
       location.serverTls && !protocol.endsWith('s') && 'needs the protocol https or grpcs',
     ],
-    ['check', protocol.startsWith('grpc') && check && check !== 'tcp' && 'must be tcp for gRPC'],
+    ['check', protocol.startsWith('grpc') && requestsPath && !checkPort && 'must be tcp for gRPC'],
   ]
 }
 

@@ -33,9 +33,12 @@ export const PATH = parsedBy(text => {
   if (/\/\/|\/\.\.?(?:\/|$)/.test(path)) throw new Error('must be a path without //, /./ and /../')
   return path
 })
-const DURATION = z
-  .string()
-  .regex(/^[1-9]\d{0,5}[smhd]$/, 'must be a whole number with s, m, h or d, such as 90s')
+const DURATION = z.string().regex(/^[1-9]\d{0,5}[smhd]$/, {
+  error: ({ input }) =>
+    /^0+[smhd]?$/.test(String(input))
+      ? 'must be at least 1s: 0 does not mean "no limit", so give a long time, such as 365d'
+      : 'must be a whole number with s, m, h or d, such as 90s',
+})
 const SIZE = z
   .string()
   .regex(/^(?:0|[1-9]\d{0,5}[kmg])$/, 'must be a size such as 512k, 20m or 1g, or 0 for no limit')

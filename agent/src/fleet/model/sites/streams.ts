@@ -16,6 +16,7 @@ export interface StreamPort {
 
 /** The name becomes part of the names of files. */
 const NAME_CHARS_MAX = 200
+const DNS_PORT = 53
 const BALANCES: readonly unknown[] = [undefined, 'round-robin', 'least-conn', 'ip']
 const ONLY_HTTP = 'is only for HTTP, and this site has a TCP or UDP port'
 
@@ -34,6 +35,21 @@ export function portText({ transport, port }: StreamPort): string {
 
 export function isSamePort(one: StreamPort, other: StreamPort): boolean {
   return one.transport === other.transport && one.port === other.port
+}
+
+/** How many responses to each datagram end a UDP session. With `any`, only its timeout does. */
+export function udpResponsesOf(site: Pick<SiteSpec, 'udp' | 'udpResponses'>): number | 'any' {
+  return site.udpResponses ?? (site.udp === DNS_PORT ? 1 : 'any')
+}
+
+/** Whether the site keeps each UDP client's session until it is idle. */
+export function keepsUdpSessions(site: Pick<SiteSpec, 'udp' | 'udpResponses'>): boolean {
+  return site.udp !== undefined && udpResponsesOf(site) === 'any'
+}
+
+/** Whether each UDP session is one DNS query, which nobody awaits for long. */
+export function servesDnsQueries(site: Pick<SiteSpec, 'udp' | 'udpResponses'>): boolean {
+  return site.udp === DNS_PORT && !keepsUdpSessions(site)
 }
 
 /** Everywhere else a site without `tls` has TLS. So a site for TCP or UDP is stored with the word `off`. */
@@ -56,7 +72,7 @@ export function httpOnlyFaults(site: SiteSpec): FieldError[] {
 
 export function streamFaults(site: SiteSpec, name: string): FieldError[] {
   if (!isStream(site)) return []
-  const { tcp, udp, tls = 'off', balance, check, proxyProtocol } = site
+  const { tcp, udp, tls = 'off', balance, check, checkPort, proxyProtocol } = site
   const sockets = backendFields(site).filter(([, word]) => word.startsWith('unix:'))
   const candidates: (readonly [field: string, message: string | false])[] = [
     ['name', name.length > NAME_CHARS_MAX && `must have at most ${NAME_CHARS_MAX} characters`],
@@ -69,8 +85,9 @@ export function streamFaults(site: SiteSpec, name: string): FieldError[] {
     [
       'check',
       proxyProtocol === true &&
+        checkPort === undefined &&
         String(check).startsWith('/') &&
-        'cannot be a path, because a check does not send the PROXY protocol: use --check tcp',
+        'cannot be a path, because a check does not send the PROXY protocol: use --check tcp, or another port (--check-port)',
     ],
     ...sockets.map(([field]) => [field, udp !== undefined && 'must be HOST:PORT for UDP'] as const),
   ]

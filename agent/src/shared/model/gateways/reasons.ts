@@ -31,6 +31,7 @@ export const REASONS = {
   'site-refused': 'problem',
   'site-outdated': 'problem',
   'alias-refused': 'problem',
+  'backend-refused': 'problem',
   'directory-missing': 'problem',
   'directory-forbidden': 'problem',
   'port-unavailable': 'problem',

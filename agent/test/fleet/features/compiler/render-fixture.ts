@@ -61,6 +61,7 @@ const HOST: HostFacts = {
   agentPorts: [8200, 8300],
   capacity: { workers: 2, ...RAISED_LIMITS, isRaised: true, temporaryMb: 20_000 },
   hasIpv6: true,
+  ownAddresses: [],
   http2: 'server',
   hasHttp3: true,
   hasTraffic: true,

@@ -17,6 +17,7 @@ const HOST: HostFacts = {
   listeners: [],
   agentPorts: [8200, 8300],
   hasIpv6: true,
+  ownAddresses: [],
   http2: 'server',
   hasHttp3: true,
   hasTraffic: true,

@@ -96,10 +96,17 @@ export function causeOf(error: unknown): string {
   return ERROR_TEXTS[code.startsWith('ERR_SSL_') ? 'EPROTO' : code] ?? code
 }
 
-/** Opens a connection and closes it. @throws NoResponse, or the error of the socket */
-export function tryConnection({ server, deadline }: Exchange): Promise<void> {
+/**
+ * Opens a connection and closes it.
+ * @param close gets the open connection, and has until the deadline. The result does not wait for it
+ * @throws NoResponse, or the error of the socket
+ */
+export function tryConnection(
+  { server, deadline }: Exchange,
+  close = (socket: Socket): void => void socket.destroy(),
+): Promise<void> {
   return new Promise((resolve, reject) => {
-    const socket = connect(server, () => resolve(void socket.destroy()))
+    const socket = connect(server, () => resolve(close(socket)))
     const cancel = atDeadline(deadline, () => socket.destroy(new NoResponse()))
     socket.on('error', reject).on('close', cancel)
   })

@@ -64,7 +64,8 @@ function describePool(summary: PoolSummary): string {
     ruleMode(pool) !== 'on' && ruleMode(pool),
     pool.balance && `balance ${pool.balance}`,
     pool.slowStartMs && `slow start ${pool.slowStartMs / 1000}s`,
-    pool.check && `${pool.check.path} is checked by ${health?.checker ?? 'no member yet'}`,
+    pool.check &&
+      `${pool.check.path}${pool.check.port ? ` on port ${pool.check.port}` : ''} is checked by ${health?.checker ?? 'no member yet'}`,
     pool.expires && `ends ${pool.expires}`,
     pool.reason,
   ]

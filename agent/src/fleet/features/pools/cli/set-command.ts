@@ -17,6 +17,7 @@ import { type CommonOptions, commonFields } from '../../../changes/cli/kind-comm
 import { BALANCE, SLOW_START_MS } from '../../../model/pools/api-types.ts'
 import { BALANCE_WORDS } from '../../../model/pools/balance.ts'
 import { BACKENDS_UNRESOLVED, POOL_EXPIRES } from '../../../model/pools/reasons.ts'
+import type { Site } from '../../../model/sites/site.ts'
 import { BACKEND_SYNTAX } from '../addresses.ts'
 import type { Pool, PoolServer } from '../schema.ts'
 import { type GuardOptions, guardSettingsForReplace } from './guards.ts'
@@ -26,6 +27,7 @@ import { wordingWithUndo } from './undo.ts'
 interface SetOptions extends CommonOptions, GuardOptions {
   /** The path of the health check, or false for `--no-check`. */
   readonly check?: string | false
+  readonly checkPort?: number
   readonly checkHost?: string
   readonly checkStatus?: number
   readonly checkTls?: boolean
@@ -59,6 +61,7 @@ export function withPoolOptions(command: Command): Command {
       'check each backend by GET of this path; "tcp" and "udp" only try the port',
     )
     .option('--no-check', 'stop checking')
+    .option('--check-port <port>', "port of the check (default: the backend's)", parseCount)
     .option('--check-host <name>', 'Host header of the check')
     .option('--check-status <code>', 'the status that passes (default: 200 to 399)', parseCount)
     .option('--check-tls', 'check by HTTPS')
@@ -106,10 +109,9 @@ export function setPool(
       }
 
       const servers = serversFromArguments(id, words, options, old)
-      const balance = options.balance ?? old?.balance
       const settings = {
         check: healthCheckFromOptions(options, old),
-        balance: balance === 'round-robin' ? undefined : balance,
+        balance: await balanceFromOptions(context, options, old),
         slowStartMs: (options.slowStart ?? old?.slowStartMs) || undefined,
         relay: options.relay ?? old?.relay,
         reason: old?.reason,
@@ -154,12 +156,25 @@ function serversFromArguments(
   )
 }
 
+/** The default is not stored, except in the pool of a UDP site, whose default differs. */
+async function balanceFromOptions(
+  context: Context,
+  { balance }: SetOptions,
+  old: Pool | null,
+): Promise<string | undefined> {
+  if (balance !== 'round-robin') return balance ?? old?.balance
+  if (old?.site === undefined) return undefined
+  const { rule: site } = await readRule<Site>(context, 'site', old.site)
+  return site?.udp === undefined ? undefined : balance
+}
+
 /**
  * Returns the pool's new health check, or undefined for none. With `--check`, the health check
  * starts from the defaults. Without `--check`, options such as `--fall` modify the stored check.
  */
 function healthCheckFromOptions(options: SetOptions, old: Pool | null): object | undefined {
   const given = Object.entries({
+    port: options.checkPort,
     host: options.checkHost,
     status: options.checkStatus,
     tls: options.checkTls,

@@ -87,6 +87,7 @@ function checkOptions(check: Check): string[] {
     check[field] === defaults[field] ? [] : [name, `${check[field]}${unit}`]
   return [
     ...['--check', check.path],
+    ...option('--check-port', 'port'),
     ...option('--check-host', 'host'),
     ...option('--check-status', 'status'),
     ...(check.tls ? ['--check-tls'] : []),

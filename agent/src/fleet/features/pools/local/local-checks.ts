@@ -69,8 +69,9 @@ export class LocalChecks {
    * Checks whether a backend, which need not be local, accepts a connection from this gateway.
    * Returns null if the agent cannot tell.
    */
-  connect(address: string): Promise<ProbeResult | null> {
-    return this.#options.host.checkBackend(address, CONNECT_CHECK)
+  connect(address: string, pools: readonly string[] = []): Promise<ProbeResult | null> {
+    const mayBeMysql = pools.some(pool => this.#requests.hasStreamSite(pool))
+    return this.#options.host.checkBackend(address, { ...CONNECT_CHECK, mayBeMysql })
   }
 
   /**

@@ -7,6 +7,7 @@
  * refuses the change in strict mode, and `inform` never does. With `isReportedOnce`, a remark is
  * omitted if the stored site gets the same remark.
  */
+
 import { meantBy } from '../../../../shared/lib/nearest.ts'
 import { contains, parseNetwork } from '../../../model/network.ts'
 import { pathKey, pathsAround, type SpecLocation } from '../../../model/sites/parts.ts'

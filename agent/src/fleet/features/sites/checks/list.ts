@@ -21,6 +21,7 @@ import { phpRootCheck } from './php-root.ts'
 import { ROOT_CHECK } from './roots.ts'
 import { ROUTING_CHECKS } from './routing.ts'
 import { siteGuard, slowSiteGuard } from './site-check.ts'
+import { UDP_SESSIONS_CHECK } from './stream-sessions.ts'
 import { STREAM_SWITCH_CHECK } from './stream-switch.ts'
 import { IDLE_TIMEOUT_CHECK, TCP_BACKENDS_CHECK } from './tcp-backends.ts'
 import { VARIABLE_CHECK } from './variables.ts'
@@ -44,6 +45,7 @@ export function offlineSiteGuard(listeners: Listeners = { http: 80, https: 443 }
     ...ROUTING_CHECKS,
     EFFECT_CHECK,
     STREAM_SWITCH_CHECK,
+    UDP_SESSIONS_CHECK,
     VARIABLE_CHECK,
   ])
 }

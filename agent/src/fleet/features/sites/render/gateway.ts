@@ -87,6 +87,7 @@ function hostQuestions(sites: readonly Site[]): HostQuestions {
       ...(site.ports ?? []),
       ...streamPortsOf(site).map(({ port }) => port),
     ]),
+    hasStreams: sites.some(isStream),
   }
 }
 
@@ -138,16 +139,19 @@ class Rendering {
     const ids = [...new Set([...sites.keys(), ...refused.keys()])].sort()
     const isStreamSite = (id: string): boolean => isStream(sites.get(id) ?? {})
 
-    // HTTP sites are added first. So if an HTTP site and a TCP site want the same port, the HTTP
-    // site gets it.
-    for (const id of [...ids.filter(id => !isStreamSite(id)), ...ids.filter(isStreamSite)]) {
+    // Sites of two groups may want the same port, and the first to be added gets it. So a TCP or UDP
+    // site that keeps its ports comes first, then the HTTP sites, and then the other TCP and UDP sites.
+    const rankOf = (id: string): number =>
+      this.#keepsStreamPorts(id) ? 0 : isStreamSite(id) ? 2 : 1
+    for (const id of ids.toSorted((one, other) => rankOf(one) - rankOf(other))) {
       const fault = refused.get(id) ?? this.#tryToAdd(id, sites.get(id) as Site)
       if (fault !== null) this.#keepEarlier(id, fault)
     }
+    this.#addChallengeServers()
 
     const served = [...this.#served.values()]
 
-    // `#tryToAddStream` may have added an empty HTTP site with the id of a TCP site, for ACME
+    // `#addChallengeServers` may have added an empty HTTP site with the id of a TCP site, for ACME
     // challenges. In this map, the TCP site replaces that HTTP site.
     const versions = new Map(
       [...this.#served, ...this.#streams.served].map(([id, { site }]) => [id, site]),
@@ -245,6 +249,13 @@ class Rendering {
     }
   }
 
+  /** Whether this is a TCP or UDP site that the gateway already serves on all its ports. */
+  #keepsStreamPorts(id: string): boolean {
+    const ports = streamPortsOf(this.#selection.sites.get(id) ?? {})
+    const earlier = this.#selection.earlier?.get(id)
+    return ports.length > 0 && ports.every(({ transport, port }) => earlier?.[transport] === port)
+  }
+
   /** Adds this version of a site. Returns null, or the reason why it cannot be served. */
   #tryToAdd(id: string, site: Site): string | null {
     return isStream(site) ? this.#tryToAddStream(id, site) : this.#tryToAddServer(id, site)
@@ -252,20 +263,28 @@ class Rendering {
 
   #tryToAddStream(id: string, site: Site): string | null {
     try {
-      this.#streams.add(id, site)
+      const fault = this.#streams.add(id, site)
+      if (fault !== null) this.#addProblem(id, true, condition('backend-refused', fault))
+      return null
     } catch (error) {
       return messageOf(error)
     }
-    if (!usesAcme(site) || site.acme?.dns) return null
+  }
 
-    // A TCP site with an ACME certificate needs an HTTP server for the CA's HTTP-01 challenges, so
-    // an empty HTTP site is added. A failure is ignored here, because the certificate order then
-    // fails and reports the problem.
-    this.#tryToAddServer(id, { aliases: site.aliases, tls: 'off', defaults: site.defaults })
-    return null
+  /**
+   * A TCP site with an ACME certificate needs an HTTP server for the CA's HTTP-01 challenges, so an
+   * empty HTTP site is added. A failure is ignored here, because the certificate order then fails
+   * and reports the problem.
+   */
+  #addChallengeServers(): void {
+    for (const [id, { site }] of this.#streams.served)
+      if (usesAcme(site) && !site.acme?.dns)
+        this.#tryToAddServer(id, { aliases: site.aliases, tls: 'off', defaults: site.defaults })
   }
 
   #tryToAddServer(id: string, site: Site): string | null {
+    const conflict = this.#streams.conflictWith(site.ports ?? [])
+    if (conflict !== null) return conflict
     const folder = siteFileName(id)
     const hasFolder = site.tls !== 'off' && this.#selection.certificates?.has(folder) !== false
     try {

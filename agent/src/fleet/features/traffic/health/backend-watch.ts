@@ -178,7 +178,9 @@ export class BackendWatch {
   }
 
   async #connect(address: string, backends: readonly Backend[]): Promise<void> {
-    const { passed, detail } = (await this.#checks.connect(address)) ?? { passed: true, detail: '' }
+    const pools = backends.map(({ pool }) => pool)
+    const result = await this.#checks.connect(address, pools)
+    const { passed, detail } = result ?? { passed: true, detail: '' }
     this.#unexplained.delete(address)
     if (OWN_FAULTS.has(detail)) return
     this.#remember(address, passed, detail)

@@ -16,7 +16,9 @@ import {
   connectionRemedy,
   requestLimitOf,
   type SiteBudget,
+  sessionLimitOf,
 } from '../../../model/gateways/capacity.ts'
+import { keepsUdpSessions } from '../../../model/sites/streams.ts'
 import type { Backend } from '../../pools/feature.ts'
 import { type Catalog, type KnownSite, passesPathCheck } from '../catalog.ts'
 import type { BackendWatch } from './backend-watch.ts'
@@ -184,13 +186,27 @@ function siteShortOfConnections(
   if (budget === undefined || open.sites.length > 1 || open.maxPerWorker < NEARLY_FULL * limit)
     return null
 
-  const usageText = `site ${name} has ${Math.min(open.maxPerWorker, limit)} requests open in a worker of ${node}, and may have ${limit}`
-  const remedy = `Check whether the site's backends are slow. If the site needs so many connections, raise its --connection-share, or the limits of nginx. ${connectionRemedy(budget)}`
+  const what = site.isStream ? 'connections or sessions' : 'requests'
+  const usageText = `site ${name} has ${Math.min(open.maxPerWorker, limit)} ${what} open in a worker of ${node}, and may have ${limit}`
+  const remedy = `${streamShareRemedy(name, site) ?? "Check whether the site's backends are slow"}. If the site needs so many connections, raise its --connection-share, or the limits of nginx. ${connectionRemedy(budget)}`
   const common = { site: name, remedy, waitMs: LASTING_MS }
   if (open.maxPerWorker < limit) return { ...common, alert: 'RaftNginxCapacity', detail: usageText }
-  const problem = 'it has used up its share of the connections, so further requests get 503'
-  const detail = `${usageText}: further ones get 503`
+  const fate = site.isStream ? 'are refused' : 'get 503'
+  const problem = `it has used up its share of the connections, so further ${site.isStream ? 'clients' : 'requests'} ${fate}`
+  const detail = `${usageText}: further ones ${fate}`
   return { ...common, alert: 'RaftNginxSiteErrors', detail, fault: { problem, isDown: false } }
+}
+
+/** Returns what helps a TCP or UDP site that has too many connections. Null for an HTTP site. */
+export function streamShareRemedy(
+  name: string,
+  { isStream, settings = {} }: KnownSite,
+): string | null {
+  if (!isStream) return null
+  const command = `raft-nginx site set ${name}`
+  return keepsUdpSessions(settings)
+    ? `Each UDP client keeps its session until --server-timeout. If the backends send no response, as for syslog, run "${command} --udp-responses 0". If they send one, as for NTP, give it 1`
+    : `If one client leaves its connections open, limit it: "${command} --connections-per-client COUNT"`
 }
 
 /**
@@ -222,8 +238,9 @@ function workerShortOfResources(
 }
 
 /** Returns the site's share as a limit: how many requests it may have open in one worker. */
-function siteRequestLimit({ budget }: CapacityFacts, { connectionShare }: KnownSite): number {
-  return (budget && requestLimitOf(connectionShare, budget)) ?? Number.POSITIVE_INFINITY
+function siteRequestLimit({ budget }: CapacityFacts, site: KnownSite): number {
+  const limitOf = site.isStream ? sessionLimitOf : requestLimitOf
+  return (budget && limitOf(site.connectionShare, budget)) ?? Number.POSITIVE_INFINITY
 }
 
 /** Returns the sites that use each of these backends. */

@@ -27,7 +27,12 @@ import { type KnownBackend, type KnownPool, passesPathCheck } from '../catalog.t
 import type { SiteProbeFailures } from '../probes/site-probes.ts'
 import { backendCausesText } from './backend-faults.ts'
 import type { BackendWatch } from './backend-watch.ts'
-import { type CapacityFacts, capacitySuspicions, connectionsBySite } from './capacity.ts'
+import {
+  type CapacityFacts,
+  capacitySuspicions,
+  connectionsBySite,
+  streamShareRemedy,
+} from './capacity.ts'
 import type { LostPagesState } from './lost-pages.ts'
 import type { NginxVerdict } from './nginx-watch.ts'
 import type { PathFailure } from './path-failures.ts'
@@ -238,9 +243,11 @@ function siteErrors(facts: HealthFacts, poolsDown: readonly Suspicion[]): Suspic
     const pool = known?.pools.find(name => down.has(name))
     const errorCount = `${errors} of its last ${requests} requests on ${facts.node} got a 5xx status or broke off`
     const cause = pool === undefined ? '' : `, and its pool ${pool} has no healthy backend`
+    // Sessions end all the time, so a site that refuses clients need not be at its share just now.
+    const ofShare = known && streamShareRemedy(site, known)
     const remedy =
       down.get(pool) ??
-      `"raft-nginx top ${site}" shows which backends fail. "raft-nginx site logs ${site} --status errors" shows which requests fail, and why`
+      `"raft-nginx top ${site}" shows which backends fail. "raft-nginx site logs ${site} --status errors" shows which requests fail, and why${ofShare ? `. With the status 503, the site has too many connections. ${ofShare}` : ''}`
     const detail = `site ${site} answers errors: ${errorCount}${cause}`
 
     const causedBy = pool && problemId({ alert: 'RaftNginxPoolDown', node: null, pool })

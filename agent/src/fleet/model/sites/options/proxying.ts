@@ -71,7 +71,7 @@ export const PROXYING = {
       since: '1.3',
       type: orOff(integer(({ z }) => z.int().min(1).max(65_535))),
       flag: '--connections-per-client <count>',
-      help: 'requests of one address that each gateway processes at a time; further ones get 429',
+      help: 'requests of one address that each gateway processes at a time; further ones get 429. For TCP and UDP: its connections and sessions',
       negation: 'no limit for this path',
       form: { label: 'Requests of one address at a time', placeholder: '20', isHalf: true },
       example: 20,

@@ -1,14 +1,23 @@
 /** A site with `tcp` or `udp` passes connections or datagrams to its backends, in nginx's `stream` block. It serves no HTTP. */
 import { type Fields, type OptionGroup, option } from './option.ts'
-import { PORT, SWITCH } from './value-types.ts'
+import { integer, PORT, SWITCH, scalar } from './value-types.ts'
 
 /** The options that such a site may have, by their path. An object stands for all its fields. All others are only for HTTP. */
 const STREAM_FIELDS: readonly string[] = [
-  ...['tcp', 'udp', 'proxyProtocol', 'aliases', 'tls', 'acme'],
-  ...['to', 'pool', 'check', 'backup', 'balance'],
-  ...['access.allow', 'access.deny', 'timeout', 'connectTimeout', 'connectionShare'],
+  ...['tcp', 'udp', 'udpResponses', 'proxyProtocol', 'aliases', 'tls', 'acme'],
+  ...['to', 'pool', 'check', 'checkPort', 'backup', 'balance'],
+  ...['access.allow', 'access.deny', 'timeout', 'connectTimeout'],
+  ...['connectionShare', 'connectionsPerClient'],
   ...['off', 'expires', 'reason', 'group', 'defaults'],
 ]
+
+const BAD_RESPONSES = 'must be a number from 0 to 100, or any'
+const RESPONSE_COUNT = integer(({ z }) => z.int().min(0, BAD_RESPONSES).max(100, BAD_RESPONSES))
+const RESPONSES = scalar(
+  schemas =>
+    schemas.z.union([RESPONSE_COUNT.schema(schemas), schemas.z.literal('any')], BAD_RESPONSES),
+  text => RESPONSE_COUNT.read(text.toLowerCase()),
+)
 
 interface StreamPorts {
   readonly tcp?: unknown
@@ -45,10 +54,33 @@ export const STREAMS = {
       since: '1.4',
       type: PORT,
       flag: '--udp <port>',
-      help: 'pass UDP datagrams on this port to the backends',
+      help: 'pass UDP datagrams on this port to the backends. After each reload of nginx, a backend sees its clients at new source ports',
       admin: port => `the UDP port ${port}`,
-      form: { label: 'UDP port', placeholder: '53', isHalf: true },
+      form: {
+        label: 'UDP port',
+        placeholder: '53',
+        hint: 'After each reload of nginx, a backend sees its clients at new source ports.',
+        isHalf: true,
+      },
       example: 53,
+    }),
+    udpResponses: option({
+      scope: 'site',
+      since: '1.5',
+      type: RESPONSES,
+      flag: '--udp-responses <count>',
+      help: 'the responses to each datagram, after which its session ends: 0 for syslog, 1 for NTP. With "any", a session ends when it is idle',
+      default: 'any; 1 on port 53',
+      fault: (_, { udp }) => udp === undefined && 'needs a UDP port (--udp)',
+      form: {
+        label: 'Responses to each datagram',
+        placeholder: 'any',
+        hint: '0 for syslog, 1 for DNS or NTP. With any, a session ends when it is idle.',
+        isHalf: true,
+        when: ({ udp }) => udp !== undefined,
+      },
+      exampleWith: { udp: 514 },
+      example: 0,
     }),
     proxyProtocol: option({
       scope: 'site',

@@ -1,17 +1,18 @@
 /**
  * Renders the stream sites of one gateway: the sites with the option `tcp` or `udp`, which nginx
  * serves in its `stream` block. gateway.ts adds them one by one, and then takes their files. This
- * file checks their ports and does no I/O. Two other files write the directives:
+ * file checks their ports and does no I/O. Three other files write the directives:
  *
  *     stream-site.ts     the `upstream` and `server` blocks of one site
+ *     stream-limits.ts   the limits of connections
  *     stream-block.ts    the `stream` block around them, the bans and the traffic log
  *
  * Unlike HTTP sites, stream sites never use njs, so their backends always change by a reload.
  */
 
+import type { ServerGroup } from '../../../../../shared/model/njs-types.ts'
 import { ANY_IPV4, ANY_IPV6, normalAddress } from '../../../../../shared/nginx/config/listen.ts'
 import { childrenOf } from '../../../../../shared/nginx/config/syntax.ts'
-import { parseHostPort } from '../../../../../shared/os/sockets.ts'
 import type { Config } from '../../../../../store/config/config.ts'
 import { siteFileName, streamFolderOf } from '../../../../compiler/generation-part.ts'
 import { lineFault, moduleFault, portFault } from '../../../../compiler/operator/stream-ports.ts'
@@ -19,11 +20,12 @@ import { comment, type Statements, when } from '../../../../compiler/output/dire
 import { print } from '../../../../compiler/output/print.ts'
 import { digestOfRoute, type PlainPools } from '../../../../compiler/plain-pools.ts'
 import type { BoundAddress, Gateway, SiteSelection } from '../../../../compiler/site-renderer.ts'
-import { requestLimitOf, type SiteBudget } from '../../../../model/gateways/capacity.ts'
+import type { SiteBudget } from '../../../../model/gateways/capacity.ts'
 import { type Backends, streamKeyOf } from '../../../../model/pools/route.ts'
 import { COMPILED_LINK } from '../../../../model/rules/compiled.ts'
 import type { Finding } from '../../../../model/rules/findings.ts'
 import type { Site } from '../../../../model/sites/site.ts'
+import { findLoops, type Hop, loopText } from '../../../../model/sites/stream-loops.ts'
 import { portText, type StreamPort, streamPortsOf } from '../../../../model/sites/streams.ts'
 import { STREAM_ZONE, zoneResizer } from '../backend-zone.ts'
 import { Inheritance } from '../inherited/treatments.ts'
@@ -38,20 +40,32 @@ interface ServedStream {
   readonly findings: readonly Finding[]
 }
 
+const NO_SERVERS: ServerGroup = { servers: [], weights: [] }
+
 export class GatewayStreams {
-  readonly served = new Map<string, ServedStream>()
+  readonly #served = new Map<string, ServedStream>()
   readonly #gateway: Gateway
   readonly #selection: SiteSelection
   readonly #budget: SiteBudget
   readonly #inheritance: Inheritance
   /** The id of the site that uses each port. The keys come from `portText`. */
   readonly #siteByPort = new Map<string, string>()
+  readonly #hops: Hop[] = []
 
   constructor(gateway: Gateway, selection: SiteSelection, budget: SiteBudget) {
     this.#gateway = gateway
     this.#selection = selection
     this.#budget = budget
     this.#inheritance = new Inheritance('stream', gateway.neighbours.stream.ownBlock?.block ?? [])
+  }
+
+  /** Returns why an HTTP site cannot have one of these ports, or null. */
+  conflictWith(ports: readonly number[]): string | null {
+    const wanted = ports.map((port): StreamPort => ({ transport: 'tcp', port }))
+    const isOfStream = (port: StreamPort): boolean =>
+      this.#served.has(this.#siteByPort.get(portText(port)) ?? '')
+    const taken = wanted.find(isOfStream)
+    return taken ? this.#faultOf(taken) : null
   }
 
   /** Records a port from the option `ports` of an HTTP site, so that no stream site takes it. */
@@ -61,9 +75,10 @@ export class GatewayStreams {
 
   /**
    * Renders a site, and claims its ports.
+   * @returns why the site is served without some of its backends, or null
    * @throws Error if the site cannot be served
    */
-  add(id: string, site: Site): void {
+  add(id: string, site: Site): string | null {
     const { settings, neighbours, host } = this.#gateway
     const ports = streamPortsOf(site)
     // nginx needs the stream module, and its configuration needs the line that includes our files.
@@ -82,37 +97,45 @@ export class GatewayStreams {
     const sockets = socketsOf(open, settings.address, host.hasIpv6)
 
     const backends = this.#backendsOf(site.pool ?? '')
-    const loop = findLoopingBackend(backends, sockets)
-    if (loop !== undefined)
-      throw new Error(
-        `the backend ${loop} is this site's own port, so nginx would connect to itself: name the application's port`,
-      )
+    const network = { id: '', address: settings.address, addresses: host.ownAddresses }
+    const hop = { site: id, network, ports: open, backends: addressesOf(backends) }
+    const loops = findLoops(hop, this.#hops)
+    const usable = without(
+      backends,
+      loops.map(({ backend }) => backend),
+    )
+    const loopFault = loops[0]
+      ? `${loopText(loops[0])}: name the application's address and port`
+      : null
+    if (loopFault !== null && usable.servers.length === 0) throw new Error(loopFault)
 
     // `ownBlock` is the operator's own `stream` block, if there is one.
     const { ownBlock } = neighbours.stream
-    const limit = requestLimitOf(site.connectionShare, this.#budget)
     const statements = [
       ...when(lacksCertificate, comment('The TCP port opens when the site has its certificate.')),
       ...streamSite({
         id,
         site,
-        backends,
+        backends: usable,
         sockets,
         pem: `${COMPILED_LINK}/certificates/${streamFolderOf(id)}/tls.pem`,
         inherited: new Set((ownBlock ? childrenOf(ownBlock) : []).map(({ name }) => name)),
         resets: this.#inheritance.resets,
         // `hasTraffic` is true if the gateway writes the logs from which the agent counts sessions.
-        fleet: {
-          hasTraffic: host.hasTraffic,
-          // `limit` is null if the site has no limit of connections.
-          connectionsMax: limit && Math.min(limit, this.#budget.requests),
-        },
+        fleet: { hasTraffic: host.hasTraffic, budget: this.#budget },
       }),
     ]
 
     for (const port of ports) this.#siteByPort.set(portText(port), id)
     const findings = this.#inheritance.findings(site, statements, neighbours)
-    this.served.set(id, { site, backends, sockets, statements, findings })
+    this.#served.set(id, { site, backends, sockets, statements, findings })
+    this.#hops.push({ ...hop, backends: addressesOf(usable) })
+    return loopFault
+  }
+
+  /** Sorted by id, so that the order in which sites were added causes no reload. */
+  get served(): ReadonlyMap<string, ServedStream> {
+    return new Map([...this.#served].sort(([one], [other]) => (one < other ? -1 : 1)))
   }
 
   get sockets(): BoundAddress[] {
@@ -192,30 +215,19 @@ export function streamTakeOverText(
   return print([notes, ...blocks])
 }
 
-/**
- * Returns a backend whose address is a socket of the site itself, if there is one. Such a backend
- * would pass its health checks. But for a single client, nginx would connect to itself again and
- * again, until the site has no connections left.
- */
-function findLoopingBackend(
-  { servers, backups }: Backends,
-  sockets: readonly BoundAddress[],
-): string | undefined {
-  return [...servers, ...(backups?.servers ?? [])].find(server => {
-    const backend = parseHostPort(server)
-    if (backend === null) return false
-    const host = normalAddress(backend.host)
-    const wildcard = wildcardForLoopback(host)
-    return sockets.some(
-      ({ address, port }) => port === backend.port && [host, wildcard].includes(address),
-    )
+/** Returns the backends without these. If only backups are left, they become the backends. */
+function without(backends: Backends, unwanted: readonly string[]): Backends {
+  const keep = ({ servers, weights }: ServerGroup): ServerGroup => ({
+    servers: servers.filter(server => !unwanted.includes(server)),
+    weights: weights.filter((_, at) => !unwanted.includes(servers[at] ?? '')),
   })
+  const groups = [backends, ...(backends.backups ? [backends.backups] : [])].map(keep)
+  const [first = NO_SERVERS, backups] = groups.filter(({ servers }) => servers.length > 0)
+  return { ...backends, ...first, backups }
 }
 
-/** Returns the wildcard address that also receives connections to this loopback address. */
-function wildcardForLoopback(host: string): string | null {
-  if (host === '::1') return ANY_IPV6
-  return host.startsWith('127.') ? ANY_IPV4 : null
+function addressesOf({ servers, backups }: Backends): string[] {
+  return [...servers, ...(backups?.servers ?? [])]
 }
 
 /** @param onlyAddress the setting `sites.address` */

@@ -1,5 +1,5 @@
 /**
- * Renders nginx's `stream` block, and the lines in it that all TCP and UDP sites share: the zone
+ * Renders nginx's `stream` block, and the lines in it that all TCP and UDP sites share: the zones
  * for connection limits, the cluster-wide address bans, and the format of the traffic log.
  * stream-site.ts renders each site's `server` block, which sets `$raft_site` and has `proxy_pass
  * $raft_upstream`.
@@ -21,8 +21,8 @@ import {
 import { verbatim } from '../../../../compiler/output/values.ts'
 import type { Gateway } from '../../../../compiler/site-renderer.ts'
 import { COMPILED_LINK, streamListFileOf } from '../../../../model/rules/compiled.ts'
+import { LIMIT_ZONES } from './stream-limits.ts'
 
-export const CONNECTIONS_ZONE = 'raft_stream_connections'
 /**
  * A connection tries at most this many backends. The map `$raft_attempts` below has one entry for
  * each number of attempts up to this limit.
@@ -77,7 +77,9 @@ const TRAFFIC: Statements = [
   map('$rn_t0', 'rn_t1', [entry('', 'on')]),
   map('$raft_ban', 'raft_rule', [entry('', ''), entry('default', 'deny')]),
   comment("A failed TLS handshake has the status 500, but is the client's mistake."),
-  map('$raft_rule$status', 'raft_status', [
+  map('$raft_rule$rn_refusal$status', 'raft_status', [
+    entry('client503', 429),
+    entry('denyclient503', 403),
     entry('500', 400),
     entry('deny500', 403),
     entry('deny502', 403),
@@ -112,10 +114,7 @@ export function streamBlockFiles(
   const contents = [
     comment('The TCP and UDP sites of raft-nginx. Do not edit: use "raft-nginx site set".'),
     BLANK_LINE,
-    comment(
-      "Counts a site's sessions in each worker, so that it cannot take all worker_connections.",
-    ),
-    directive('limit_conn_zone', '$pid:$raft_site', `zone=${CONNECTIONS_ZONE}:8m`),
+    ...LIMIT_ZONES,
     BLANK_LINE,
     ...BANS,
     BLANK_LINE,

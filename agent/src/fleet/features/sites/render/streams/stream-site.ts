@@ -16,15 +16,24 @@ import {
 import { AVOID_AFTER_FAILURE } from '../../../../compiler/output/upstreams.ts'
 import { verbatim } from '../../../../compiler/output/values.ts'
 import type { BoundAddress } from '../../../../compiler/site-renderer.ts'
+import type { SiteBudget } from '../../../../model/gateways/capacity.ts'
 import type { Backends } from '../../../../model/pools/route.ts'
 import type { Site } from '../../../../model/sites/site.ts'
-import { streamPortsOf, type Transport } from '../../../../model/sites/streams.ts'
+import {
+  keepsUdpSessions,
+  servesDnsQueries,
+  streamPortsOf,
+  type Transport,
+  udpResponsesOf,
+} from '../../../../model/sites/streams.ts'
+import { RING_WEIGHT_MAX } from '../../../pools/feature.ts'
 import { STREAM_ZONE } from '../backend-zone.ts'
 import { includeSnippet } from '../context.ts'
 import { listenText } from '../sockets.ts'
 import { CIPHERS } from '../tls.ts'
 import { serverLines } from '../upstreams.ts'
-import { ATTEMPTS_MAX, CONNECTIONS_ZONE, NO_BACKEND, upstreamNameOf } from './stream-block.ts'
+import { ATTEMPTS_MAX, NO_BACKEND, upstreamNameOf } from './stream-block.ts'
+import { ownClientLimit, streamLimits } from './stream-limits.ts'
 
 export interface StreamContext {
   readonly id: string
@@ -41,10 +50,14 @@ export interface StreamContext {
    * The settings for the traffic log and the connection limit. Null for the output of `site show
    * --nginx`, which must work without the shared lines of stream-block.ts.
    */
-  readonly fleet: { readonly hasTraffic: boolean; readonly connectionsMax: number | null } | null
+  readonly fleet: { readonly hasTraffic: boolean; readonly budget: SiteBudget } | null
 }
 
-const DNS_PORT = 53
+/**
+ * nginx probes a client that has been silent for 2 minutes, and gives it up after 2 more. A backend
+ * cannot do that, because its probes end at the gateway. The kernel's default would wait for 2 hours.
+ */
+const KEEPALIVE = 'so_keepalive=2m:15s:8'
 const DEFAULT_TIMEOUTS = { connect: '2s', tcp: '1h', udp: '30s', dns: '5s' } as const
 
 export function streamSite(context: StreamContext): Statements {
@@ -56,10 +69,36 @@ export function streamSite(context: StreamContext): Statements {
     )
   })
   const name = verbatim(upstreamNameOf(context.id))
-  return [block('upstream', [name], upstreamLines(context.backends)), ...servers]
+  return [
+    ...when(context.fleet === null, ...ownClientLimit(context).zone),
+    block('upstream', [name], upstreamLines(context)),
+    ...servers,
+  ]
 }
 
-function upstreamLines(backends: Backends): Statements {
+/**
+ * Whether a hash of the client's address and port chooses the backend of a UDP session. Each reload
+ * ends all sessions, and round robin would then give their next datagrams to other backends.
+ */
+function hashesSessions({ site, backends }: StreamContext): boolean {
+  const { servers, balance, isInTurn } = backends
+  return keepsUdpSessions(site) && servers.length > 1 && balance === undefined && !isInTurn
+}
+
+/**
+ * nginx refuses `backup` in the lines that follow `hash`, so this must be last. When the hash finds no
+ * available backend, nginx goes on by round robin, which includes the backups.
+ */
+function sessionHashLines({ weights }: Backends): Statements {
+  const fitsRing = weights.reduce((sum, weight) => sum + weight, 0) <= RING_WEIGHT_MAX
+  return [
+    comment('A UDP client returns to its backend after a reload. TCP has no key, and takes turns.'),
+    directive('hash', '$rn_session', ...when(fitsRing, 'consistent' as const)),
+  ]
+}
+
+function upstreamLines(context: StreamContext): Statements {
+  const { backends } = context
   const { servers, backups, balance } = backends
   if (servers.length === 0) return [comment('No backend is up.'), NO_BACKEND]
   if (servers.length === 1 && backups === undefined) return serverLines(backends)
@@ -82,6 +121,7 @@ function upstreamLines(backends: Backends): Statements {
     ...serverLines(backends, ...AVOID_AFTER_FAILURE),
     ...when(!backups, comment('If all have just failed, nginx tries them anyway.')),
     ...serverLines(backups ?? backends, 'backup', 'max_fails=0'),
+    ...when(hashesSessions(context), ...sessionHashLines(backends)),
   ]
 }
 
@@ -96,12 +136,12 @@ function serverBlockLines(
     line => !(site.proxyProtocol && contains([line], 'proxy_protocol')),
   )
   return [
-    ...(transport === 'tcp' ? tcpLines(sockets, context) : udpLines(sockets, site)),
+    ...(transport === 'tcp' ? tcpLines(sockets, context) : udpLines(sockets, context)),
     ...switchedOff,
     ...deny.map(network => directive('deny', verbatim(network))),
     ...(allow ?? []).map(network => directive('allow', verbatim(network))),
     ...when(allow, directive('deny', 'all')),
-    ...passLines(context),
+    ...passLines(transport, context),
   ]
 }
 
@@ -109,7 +149,8 @@ function tcpLines(sockets: readonly BoundAddress[], context: StreamContext): Sta
   const { site } = context
   const hasTls = site.tls !== 'off'
   return [
-    ...sockets.map(socket => listen(socket, ...when(hasTls, 'ssl'))),
+    ...sockets.map(socket => listen(socket, ...when(hasTls, 'ssl'), KEEPALIVE)),
+    directive('proxy_socket_keepalive', 'on'),
     // `proxy_half_close` is used only without TLS. With TLS, it would make nginx omit the alert
     // `close_notify`, which clients expect.
     ...(hasTls ? tlsLines(context) : [directive('proxy_half_close', 'on')]),
@@ -119,17 +160,16 @@ function tcpLines(sockets: readonly BoundAddress[], context: StreamContext): Sta
   ]
 }
 
-function udpLines(sockets: readonly BoundAddress[], { udp, timeout }: Site): Statements {
-  const isDns = udp === DNS_PORT
+function udpLines(sockets: readonly BoundAddress[], context: StreamContext): Statements {
+  const { site } = context
+  const responses = udpResponsesOf(site)
+  const timeout = site.timeout ?? DEFAULT_TIMEOUTS[servesDnsQueries(site) ? 'dns' : 'udp']
   return [
     comment('With reuseport, all datagrams of a client reach the same worker.'),
     ...sockets.map(socket => listen(socket, 'udp', 'reuseport')),
-    ...when<Statements[number]>(
-      isDns,
-      comment('A DNS query has one response, which ends the session.'),
-      directive('proxy_responses', 1),
-    ),
-    directive('proxy_timeout', verbatim(timeout ?? DEFAULT_TIMEOUTS[isDns ? 'dns' : 'udp'])),
+    ...(responses === 'any' ? [] : [directive('proxy_responses', responses)]),
+    directive('proxy_timeout', verbatim(timeout)),
+    ...when(hashesSessions(context), set('rn_session', verbatim('$remote_addr:$remote_port'))),
   ]
 }
 
@@ -144,13 +184,15 @@ function tlsLines({ pem, inherited }: StreamContext): Statements {
 
 /**
  * Returns `proxy_pass`, with the lines for the connection limit, the bans and the traffic log. The
- * output of `site show --nginx` has only `proxy_pass`.
+ * output of `site show --nginx` has only `proxy_pass` and the limit for each client.
  */
-function passLines({ id, backends, fleet }: StreamContext): Statements {
-  if (fleet === null) return [directive('proxy_pass', verbatim(upstreamNameOf(id)))]
-  const { hasTraffic, connectionsMax } = fleet
+function passLines(transport: Transport, context: StreamContext): Statements {
+  const { id, site, backends, fleet } = context
+  if (fleet === null)
+    return [...ownClientLimit(context).limit, directive('proxy_pass', verbatim(upstreamNameOf(id)))]
+  const { hasTraffic, budget } = fleet
   return [
-    ...(connectionsMax === null ? [] : [directive('limit_conn', CONNECTIONS_ZONE, connectionsMax)]),
+    ...streamLimits(site, transport, budget),
     directive('proxy_next_upstream_tries', ATTEMPTS_MAX),
     comment("$raft_upstream is this site's upstream, unless the client is banned."),
     set('raft_site', verbatim(id)),
