@@ -10,6 +10,7 @@ import { POLICIES } from '../../model/gateways/policies.ts'
 import type { SiteChanged, SiteInfo } from '../../model/sites/api-types.ts'
 import { siteGateways, siteVerdict } from '../../model/sites/gateways.ts'
 import type { Site, SiteSpec } from '../../model/sites/site.ts'
+import { isStream } from '../../model/sites/streams.ts'
 import { serversOfPool } from '../pools/feature.ts'
 import type { Sites, Survey } from './sites.ts'
 
@@ -24,8 +25,8 @@ interface CommittedChange {
   readonly wait?: boolean | undefined
 }
 
-/** The longest wait for the DNS lookup of backends that are given by host name. */
-const LOOKUP_MS = 2_000
+/** The longest wait for the health checker's first lookups and verdicts. */
+const CHECKER_MS = 2_000
 const POLL_MS = 75
 
 /**
@@ -50,10 +51,12 @@ export async function awaitActivation(
   // A backend may be given by host name. Gateways cannot use that backend until the health checker
   // has looked up the name and stored its addresses, so the first wait is for that lookup.
   // `waitFor` starts with the value `first`, and polls `read` for as long as `waitMs` allows.
+  const awaitsChecker = (): boolean =>
+    hasPendingDnsLookup(sites, spec, probes) || hasPendingVerdict(sites, spec, probes)
   await waitFor({
-    first: hasPendingDnsLookup(sites, spec, probes),
-    read: async () => hasPendingDnsLookup(sites, spec, probes),
-    waitMs: isLookupPending => allowedWait(isLookupPending ? LOOKUP_MS : 0),
+    first: awaitsChecker(),
+    read: async () => awaitsChecker(),
+    waitMs: isPending => allowedWait(isPending ? CHECKER_MS : 0),
     pollMs: POLL_MS,
     startedAt,
   })
@@ -124,6 +127,26 @@ function hasPendingDnsLookup(
       results.some(probe => probe.address === name && probe.passed)
     return serversOfPool(book, pool).some(
       ({ name, address }) => address === null && (isUnprobedUdp || hasPassed(name)),
+    )
+  })
+}
+
+/**
+ * Returns true if a TCP or UDP site has a backend that has failed its first health check, and still
+ * gets connections because that verdict is not stored yet. It may be a replica beside the primary,
+ * and a client would keep its connection to it.
+ */
+function hasPendingVerdict(
+  { book }: Sites,
+  spec: SiteSpec | null,
+  probes: NonNullable<Survey['probes']>,
+): boolean {
+  if (spec === null || !isStream(spec)) return false
+  return [...probes].some(([pool, results]) => {
+    const failed = results.filter(({ passed }) => !passed).map(({ address }) => address)
+    if (failed.length === results.length) return false
+    return serversOfPool(book, pool).some(
+      ({ name, healthy, share }) => failed.includes(name) && healthy === null && share > 0,
     )
   })
 }

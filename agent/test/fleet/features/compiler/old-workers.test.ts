@@ -141,6 +141,12 @@ t.test('every limit_conn zone of the sites can be reset', async t => {
   t.equal(resized('limit_conn_zone $a zone=b:8m;\n'), 'limit_conn_zone $a zone=b:8196k;\n')
   t.equal(resized('limit_conn_zone $a zone=b:1M;'), 'limit_conn_zone $a zone=b:1028k;')
   t.equal(resized('limit_conn_zone $a zone=b:65536;'), 'limit_conn_zone $a zone=b:68k;')
+  const shared = { 'stream-sites.conf': 'limit_conn_zone $a zone=b:8m;' }
+  t.strictSame(
+    withResizedCounters({ http: [], servers: [], sizesVariables: false, shared }).shared,
+    { 'stream-sites.conf': 'limit_conn_zone $a zone=b:8196k;' },
+    'those of TCP and UDP sites too',
+  )
   const folder = join(import.meta.dirname, 'fixtures')
   const zones = readdirSync(folder)
     .filter(name => name.endsWith('.conf'))

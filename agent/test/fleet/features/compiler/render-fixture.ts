@@ -34,6 +34,7 @@ const fixtureSchema = z.strictObject({
   earlier: z.array(z.string()).default([]).describe('The sites that were created before 1.4.0.'),
   rules: z.record(z.string(), fields).default({}).describe('Other stored rules, by `kind/id`.'),
   nginx: z.string().default('').describe("The operator's lines in `http {}`."),
+  served: fields.default({}).describe('The stored sites that the gateway has served so far.'),
   obstacle: z.string().optional().describe('Why the gateway cannot reload for backends.'),
   sharedMemory: z.boolean().default(true),
   settings: fields.default({}).describe('Overrides SETTINGS.'),
@@ -120,7 +121,8 @@ function generate(fixture: Fixture): Map<string, string> {
   })
   const routes = (pool: string) =>
     (isStreamKey(pool) ? undefined : fixture.obstacle) ?? routeOf(pool, rules.rowsOf('pool').rows)
-  const sites = renderSites({ sites: rules.all<Site>('site'), routes, refused: new Map() })
+  const earlier = new Map(Object.entries(fixture.served as Record<string, Site>))
+  const sites = renderSites({ sites: rules.all<Site>('site'), routes, refused: new Map(), earlier })
   const surroundings = withSites(surroundingsOf(nginx), sites)
   const { files, slots } = rules.render({
     index: 1,

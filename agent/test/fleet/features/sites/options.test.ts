@@ -42,6 +42,7 @@ const NOT_RENDERED: Readonly<Record<string, string>> = {
   'acme.email': 'orders the certificate',
   'acme.dns': 'orders the certificate',
   check: 'the agents run it',
+  checkPort: 'the agents run it',
   slowStart: 'the agents raise the weight',
   expires: 'the leader removes the site',
   reason: 'a note',

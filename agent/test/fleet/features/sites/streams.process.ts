@@ -1,8 +1,9 @@
 /** Sites for TCP and UDP on two gateways, with small backends. real-streams.process.ts has PostgreSQL and a DNS server. */
 import { execFileSync } from 'node:child_process'
-import { createSocket } from 'node:dgram'
+import { createSocket, type Socket as UdpSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { createServer as createHttpServer } from 'node:http'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
@@ -53,10 +54,10 @@ async function startBackend(name: string, host = otherAddress(0), own = 0) {
   return { server, address: `${host}:${(server.address() as AddressInfo).port}` }
 }
 
-async function startUdpBackend(name: string, host = otherAddress(0)) {
+async function startUdpBackend(name: string, host = otherAddress(0), own = 0) {
   const socket = createSocket('udp4').unref()
   socket.on('message', (data, from) => data.length && socket.send(name, from.port, from.address))
-  await once(socket.bind(0, host), 'listening')
+  await once(socket.bind(own, host), 'listening')
   return { socket, address: `${host}:${socket.address().port}` }
 }
 
@@ -74,15 +75,18 @@ async function exchange(socket: Socket): Promise<string> {
   return `${(await once(socket, 'data'))[0]}`
 }
 
-async function askUdp(node: NodePlace, to = port): Promise<string> {
+function askUdp(node: NodePlace, to = port): Promise<string> {
   const socket = createSocket('udp4')
+  return exchangeUdp(socket, node, to).finally(() => socket.close())
+}
+
+/** Returns an empty text if no response arrives. */
+function exchangeUdp(socket: UdpSocket, node: NodePlace, to: number): Promise<string> {
   socket.send('hi', to, addressOf(node))
-  return once(socket, 'message', { signal: AbortSignal.timeout(2_000) })
-    .then(
-      ([data]) => `${data}`,
-      () => '',
-    )
-    .finally(() => socket.close())
+  return once(socket, 'message', { signal: AbortSignal.timeout(2_000) }).then(
+    ([data]) => `${data}`,
+    () => '',
+  )
 }
 
 /** The sorted answers of so many questions in a row. */
@@ -186,7 +190,7 @@ t.test('UDP, from a file', async t => {
   const one = await startUdpBackend('one')
   const two = await startUdpBackend('two')
   const file = join(first.directory, 'sites.yaml')
-  const site = { udp: port, to: [one.address, two.address], timeout: '1s' }
+  const site = { udp: port, to: [one.address, two.address], timeout: '1s', udpResponses: 1 }
   writeFileSync(file, JSON.stringify({ sites: { 'game.example': site } }))
   await succeed(nodes, 'apply', file)
   t.match(await succeed(nodes, 'apply', file), /^unchanged/)
@@ -198,6 +202,100 @@ t.test('UDP, from a file', async t => {
   const isGone = () => !readFileSync(generated('streams/game.example.conf')).includes(one.address)
   await until('the backend leaves the file', isGone)
   await succeed(nodes, 'site', 'remove', 'game.example', '--yes')
+})
+
+t.test('a UDP client returns to its backend after a reload, and TCP takes turns', async t => {
+  const own = await freePort()
+  const hosts = { one: otherAddress(4), two: otherAddress(5), spare: otherAddress(6) }
+  const starting = Object.entries(hosts).map(async ([name, host]) => {
+    await startBackend(name, host, own)
+    return (await startUdpBackend(name, host, own)).socket
+  })
+  const [one, two] = await Promise.all(starting)
+  const backends = ['--to', hosts.one, hosts.two, '--backup', hosts.spare, '--no-check']
+  await set('voice.example', '--udp', own, '--tcp', own, ...backends)
+  const turns = await answersOf(() => ask(open(first, own)))
+  t.strictSame(turns, ['one hi', 'one hi', 'two hi', 'two hi'])
+
+  const clients = Array.from({ length: 30 }, () => createSocket('udp4'))
+  t.teardown(() => {
+    for (const socket of clients) socket.close()
+  })
+  const backendsOf = async (sockets: readonly UdpSocket[]): Promise<string[]> => {
+    const names: string[] = []
+    for (const socket of sockets) {
+      await until('a response', async () => {
+        const name = await exchangeUdp(socket, first, own)
+        return name !== '' && names.push(name) > 0
+      })
+    }
+    return names
+  }
+  const before = await backendsOf(clients)
+  t.strictSame([...new Set(before)].sort(), ['one', 'two'])
+  await set('voice.example', '--server-timeout', '2s')
+  // In the same order, round robin would give each client the same backend too.
+  t.strictSame((await backendsOf(clients.toReversed())).reverse(), before)
+
+  one?.close()
+  two?.close()
+  await until('the backup responds', async () => (await askUdp(first, own)) === 'spare')
+  await succeed(nodes, 'site', 'remove', 'voice.example', '--yes')
+})
+
+t.test('a check on another port finds the primary, and a client has its limit', async t => {
+  const own = await freePort()
+  const checkPort = await freePort()
+  const hosts = { replica: otherAddress(4), primary: otherAddress(5) }
+  for (const [name, host] of Object.entries(hosts)) {
+    await startBackend(name, host, own)
+    const status = name === 'primary' ? 200 : 503
+    const api = createHttpServer((_, response) => response.writeHead(status).end())
+    await once(api.listen(checkPort, host).unref(), 'listening')
+  }
+  const check = ['--check', '/primary', '--check-port', checkPort]
+  const backends = ['--to', ...Object.values(hosts), ...check]
+  await set('pg.example', '--tcp', own, ...backends, '--connections-per-client', 2)
+  const fromPrimary = async () => (await answersOf(() => ask(open(first, own)), 2)).join()
+  await until(
+    'only the primary serves',
+    async () => (await fromPrimary()) === 'primary hi,primary hi',
+  )
+  t.match(await succeed(nodes, 'export'), `checkPort: ${checkPort}`)
+
+  const held = [open(second, own), open(second, own)]
+  for (const socket of held) await exchange(socket)
+  t.equal(await ask(open(second, own)), '', 'a third connection')
+  t.equal(await ask(open(second, own, STRANGER)), 'primary hi', 'another client')
+  const logs = () => succeed(nodes, 'site', 'logs', 'pg.example')
+  await until("it is logged as the client's mistake", async () => / 429 /.test(await logs()))
+  for (const socket of held) socket.destroy()
+
+  const loop = await cli(nodes, 'site', 'set', 'pg.example', '--backup', addressOf(second))
+  t.match(loop.stderr, `${addressOf(second)}:${own} is this site's own port on a gateway`)
+  await succeed(nodes, 'site', 'remove', 'pg.example', '--yes')
+})
+
+t.test('a client that leaks half-closed connections leaves room for others', async t => {
+  const own = await freePort()
+  const server = createServer(socket => socket.on('error', () => {}).end('bye')).unref()
+  await once(server.listen(own, otherAddress(4)), 'listening')
+  await set('leak.example', '--tcp', own, '--to', otherAddress(4), '--connection-share', 1)
+  const leaked: Socket[] = []
+  const leak = async (): Promise<boolean> => {
+    const options = { host: addressOf(first), port: own, localAddress: CLIENT, allowHalfOpen: true }
+    const socket = connect(options).resume()
+    leaked.push(socket)
+    await once(socket, 'end')
+    return socket.bytesRead > 0
+  }
+  // Each worker counts for itself.
+  for (let refusals = 0; refusals < 20 && leaked.length < 2_000; )
+    refusals = (await leak()) ? 0 : refusals + 1
+  t.ok(leaked.length < 2_000, 'the client is stopped')
+  t.strictSame(await answersOf(() => ask(open(first, own, STRANGER)), 2), ['bye', 'bye'])
+  for (const socket of leaked) socket.destroy()
+  await succeed(nodes, 'site', 'remove', 'leak.example', '--yes')
 })
 
 t.test('TLS and the PROXY protocol', async t => {

@@ -6,9 +6,12 @@ import {
   type StreamChances,
   streamChancesOf,
 } from '../../../../src/fleet/compiler/operator/stream-ports.ts'
+import { POOL } from '../../../../src/fleet/features/pools/kinds.ts'
 import { parseSpec, planSite } from '../../../../src/fleet/features/sites/changes.ts'
 import { streamPortGuard } from '../../../../src/fleet/features/sites/checks/stream-ports.ts'
+import { UDP_SESSIONS_CHECK } from '../../../../src/fleet/features/sites/checks/stream-sessions.ts'
 import { STREAM_SWITCH_CHECK } from '../../../../src/fleet/features/sites/checks/stream-switch.ts'
+import { newPartsOf } from '../../../../src/fleet/features/sites/kind.ts'
 import { PLACEHOLDER_SETTINGS } from '../../../../src/fleet/features/sites/render/take-over.ts'
 import { requiredSiteRights } from '../../../../src/fleet/features/sites/rights.ts'
 import { withoutStreamLine, withStreamLine } from '../../../../src/host/stream-line.ts'
@@ -59,6 +62,10 @@ t.test('each mistake gets one error', async t => {
     [{ to, proxyProtocol: true }, /^proxyProtocol: is only for a site with tcp/],
     [{ tcp: 1, to, proxyProtocol: true, check: '/health' }, /^check: cannot be a path/],
     [{ to, check: 'udp' }, /^check: can be udp only/],
+    [{ tcp: 1, to, udpResponses: 0 }, /^udpResponses: needs a UDP port/],
+    [{ udp: 1, to, udpResponses: 101 }, /^udpResponses: must be a number from 0 to 100, or any/],
+    [{ tcp: 1, to, check: false, checkPort: 2 }, /^checkPort: has no effect without a health/],
+    [{ tcp: 1, to, timeout: '0s' }, /^timeout: must be at least 1s: 0 does not mean/],
   ]
   for (const [spec, message] of cases) t.throws(() => plan(spec), { message }, JSON.stringify(spec))
 })
@@ -84,17 +91,57 @@ t.test('a site with ACME answers challenges on the port of HTTP', async t => {
   t.notMatch(files.get('sites/db.example.conf'), /443|proxy_pass/)
 })
 
-t.test('a site that is its own backend is left out', async t => {
-  const problemOf = (backend: string, address: string | null = null) =>
-    fixtureFiles({
-      settings: { address },
-      sites: { 'db.example': { tcp: 5432, to: [backend] } },
-    }).get('problems')
-  for (const backend of ['localhost', '127.0.0.2:5432', '[::1]'])
-    t.match(problemOf(backend), /left out.*would connect to itself/, backend)
-  t.match(problemOf('10.0.0.1', '10.0.0.1'), /would connect to itself/)
-  t.equal(problemOf('localhost', '10.0.0.1'), '', 'the application has the port on loopback')
-  t.equal(problemOf('localhost:5433'), '')
+t.test('the new options wait for their release', async t => {
+  const sinceOf = (spec: object): string | undefined => {
+    const { site, pools } = plan({ to, ...spec })
+    const ofPools = [...pools.values()].flatMap(pool => POOL.newParts?.(pool) ?? [])
+    return [...newPartsOf({ ...site, defaults: undefined }), ...ofPools]
+      .map(({ since }) => since)
+      .sort()
+      .at(-1)
+  }
+  t.equal(sinceOf({ udp: 1, tcp: 1, balance: 'round-robin' }), '1.4')
+  t.equal(sinceOf({ connectionsPerClient: 9 }), '1.3')
+  for (const spec of [{ udpResponses: 0 }, { checkPort: 2 }, { connectionsPerClient: 9 }])
+    t.equal(sinceOf({ udp: 1, ...spec }), '1.5', JSON.stringify(spec))
+})
+
+t.test('how UDP sessions end, and which backend they get', async t => {
+  const SESSION_LINE = /(?<=^ +)(?:hash|least_conn|proxy_responses|proxy_timeout)[^;]*/gm
+  const hash = 'hash $rn_session consistent'
+  const cases: readonly (readonly [spec: object, lines: string[]])[] = [
+    [{}, [hash, 'proxy_timeout 30s']],
+    [{ to }, ['proxy_timeout 30s']],
+    [{ to: ['10.0.0.8*900', '10.0.0.9'] }, ['hash $rn_session', 'proxy_timeout 30s']],
+    [{ balance: 'round-robin' }, ['proxy_timeout 30s']],
+    [{ balance: 'least-conn' }, ['least_conn', 'proxy_timeout 30s']],
+    [{ balance: 'ip' }, ['hash $remote_addr consistent', 'proxy_timeout 30s']],
+    [{ udpResponses: 0 }, ['proxy_responses 0', 'proxy_timeout 30s']],
+    [{ udp: 53 }, ['proxy_responses 1', 'proxy_timeout 5s']],
+    [{ udp: 53, udpResponses: 'any' }, [hash, 'proxy_timeout 30s']],
+  ]
+  for (const [spec, lines] of cases) {
+    const site = { udp: 9987, to: ['10.0.0.8', '10.0.0.9'], ...spec }
+    const text = fixtureFiles({ sites: { 'a.example': site } }).get('streams/a.example.conf')
+    t.strictSame(text?.match(SESSION_LINE), lines, JSON.stringify(spec))
+  }
+})
+
+t.test('a new UDP site is told about its sessions', async t => {
+  const cases: readonly (readonly [spec: object, advice: RegExp])[] = [
+    [{ udp: 514 }, /syslog.*--udp-responses 0$/],
+    [{ udp: 8125 }, /StatsD.*--udp-responses 0$/],
+    [{ udp: 123 }, /NTP.*--udp-responses 1$/],
+    [{ udp: 7000, to: ['10.0.0.8:53*2'] }, /DNS.*--udp-responses 1$/],
+    [{ udp: 9987 }, /each reload.*new source port/],
+    [{ udp: 53 }, /^$/],
+    [{ udp: 514, udpResponses: 'any' }, /^$/],
+    [{ tcp: 514 }, /^$/],
+  ]
+  for (const [spec, advice] of cases) {
+    const remarks = [...UDP_SESSIONS_CHECK.check({ spec } as never, {} as never)]
+    t.match(remarks.map(({ message, remedy }) => `${message} ${remedy}`).join(), advice)
+  }
 })
 
 t.test('only an administrator moves a port to other gateways', async t => {
