@@ -142,7 +142,7 @@ async function stepsOf(t: Test, hosts: Three): Promise<Steps> {
       await gw3.run(`rm ${own}`)
       await gw2.run(`echo >>/etc/nginx/snippets/headers.conf; ${PUSH}`)
       await gw3.run('raft-nginx config-sync rollback --wait')
-      t.strictSame(await onAll(`grep -os '10[.0-9]*' ${own}; rm -f ${own}`), [
+      t.strictSame(await onAll(`grep -os '10[.0-9]*' ${own} || true; rm -f ${own}`), [
         '10.0.0.1\n',
         '10.0.0.2\n',
         '',
