@@ -27,14 +27,14 @@ const GATEWAY_COLUMNS: readonly Column<GatewayState>[] = [
   { title: 'Gateway', cell: ({ id }) => id },
   {
     title: 'State',
-    cell: ({ state, error }) => (
-      <State tone={state === 'ok' ? 'good' : error ? 'bad' : 'warn'}>
+    cell: ({ state, error, warning }) => (
+      <State tone={state === 'ok' && !warning ? 'good' : error ? 'bad' : 'warn'}>
         {state === 'none' ? 'no companion' : state}
       </State>
     ),
   },
   { title: 'Runs', cell: ({ revision }) => (revision === null ? NONE : `revision ${revision}`) },
-  { title: 'Error', kind: 'text', cell: ({ error }) => error ?? NONE },
+  { title: 'Problem', kind: 'text', cell: ({ error, warning }) => error ?? warning ?? NONE },
 ]
 
 export function ConfigSyncView(): JSX.Element {

@@ -89,13 +89,13 @@ const gateway = z.strictObject({
       'The revision that nginx runs. Null if nginx runs none, a trial push, or a revision that is no longer kept.',
     ),
   error: text.nullable(),
+  warning: text.optional().describe('What the host lacks for the files, and what nginx warns of.'),
 })
 
 /** What the nginx of one edge runs. */
 export const edgeState = gateway.omit({ id: true, revision: true }).extend({
   tried: index.nullable().describe('Log index of the newest keys that were tried.'),
   runsCanaries: z.boolean().describe('Whether the edge can run a trial push.'),
-  warning: text.optional().describe('What the edge lacks for the files, and what nginx warns of.'),
 })
 
 /** A group of edges that report the same state. */

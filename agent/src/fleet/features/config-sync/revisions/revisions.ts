@@ -124,11 +124,12 @@ export class Revisions {
 
     const gateways = reports
       .filter(({ role }) => role === 'member')
-      .map(({ nodes: [id = ''], state, index, error }) => ({
+      .map(({ nodes: [id = ''], state, index, error, warning }) => ({
         id,
         state,
         index,
         error,
+        ...(warning && { warning }),
         revision: revisionOf(id, index),
       }))
     const edges = reports
