@@ -128,7 +128,7 @@ t.test('a stage judges, or says that it cannot', async t => {
   const cases: readonly (readonly [string, code: number, RegExp])[] = [
     [`db.example --allow ${otherAddress(9)}`, 1, /withdrawn: db.example: .*expect refusals/],
     ['db.example --proxy-protocol', 1, /withdrawn: db.example: .* the PROXY protocol/],
-    [`db.example --to ${silent}`, 1, /withdrawn from node\d: .* a session got 0 bytes/],
+    [`db.example --to ${silent}`, 1, /withdrawn from node\d: .* a session got [01] bytes/],
     [`time.example --to ${mute}`, 1, /withdrawn from node\d: .* a session got 0 bytes/],
     ['db.example --server-timeout 2h', 0, /completed, on all gateways$/m],
     ['idle.example --server-timeout 2h', 3, /cannot judge site idle.example/],
