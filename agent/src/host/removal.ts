@@ -3,7 +3,8 @@
 import { existsSync, realpathSync, statSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import { messageOf } from '../shared/lib/error-message.ts'
-import { flatten, parseDirectives } from '../shared/nginx/config/syntax.ts'
+import { flatten, named, parseDirectives } from '../shared/nginx/config/syntax.ts'
+import { findScripts, withImports } from '../shared/nginx/script-imports.ts'
 import { SITES_LINE_FILE } from '../shared/nginx/sites-line.ts'
 import { STREAM_LINE_FILE } from '../shared/nginx/stream-line.ts'
 import { readConfig } from '../store/config/config.ts'
@@ -235,7 +236,6 @@ function cleaning(host: Host, { purge, copy = [] }: Removal): Step[] {
 /** Directives whose file nginx opens when it starts. */
 const OPENS_FILE =
   /^(?:include|js_import|js_preload_object|load_module|(?:access|error)_log|\w+_(?:certificate|certificate_key|crl))$/
-const JS_IMPORT = /^[ \t]*import\b[^'"]*['"]([^'"]+)['"]/gm
 
 interface Configuration {
   /** directory of nginx.conf */
@@ -264,34 +264,16 @@ function dependentsOf({ folder, files }: Configuration, doomed: readonly string[
         file,
       }))
     })
-  const scriptFolders = [
-    folder,
-    ...directives
-      .filter(({ name }) => name === 'js_path')
-      .map(({ args }) => resolve(folder, args[0] ?? '')),
-  ]
+  const njs = named(directives, 'js_path').map(({ args }) => resolve(folder, args[0] ?? ''))
+  const search = { folder, njs, lua: [] }
   const needs = directives
     .filter(({ name }) => OPENS_FILE.test(name))
     .flatMap(({ name, args, file }) => {
       const paths = name.startsWith('js_')
-        ? [...scriptsOf(args.at(-1) ?? '', scriptFolders)]
+        ? withImports('njs', findScripts(args.at(-1) ?? '', search), search)
         : [resolve(folder, args[0] ?? '')]
       const needed = paths.find(isDoomed)
       return needed === undefined ? [] : [`${file}: "${name} ${args.join(' ')}" needs ${needed}`]
     })
   return [...links.map(file => `${file} is a link to ${realpathSync(file)}`), ...needs]
-}
-
-/** A script and all that it imports, directly or not. */
-function scriptsOf(
-  name: string,
-  folders: readonly string[],
-  found = new Set<string>(),
-): Set<string> {
-  const file = folders.map(folder => resolve(folder, name)).find(isFile)
-  if (file === undefined || found.has(file)) return found
-  found.add(file)
-  for (const [, imported = ''] of bytesAsText(file).matchAll(JS_IMPORT))
-    scriptsOf(imported, [dirname(file), ...folders], found)
-  return found
 }

@@ -316,10 +316,12 @@ const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
     constantIn('fleet/features/certificates', 'ALIASES_MAX'),
   ),
   'time of the DNS hook': time(constantIn('fleet/features/certificates', 'HOOK_MS')),
-  files: count(numberIn('fleet/features/config-sync', 'LIMITS = { files: ')),
-  'size of all files': bytes(numberIn('fleet/features/config-sync', 'LIMITS = {.* bytes: ')),
+  files: count(numberIn('fleet/features/config-sync', 'LIMITS = {\\s+files: ')),
+  'size of one file': bytes(numberIn('fleet/features/config-sync', 'LIMITS = {[^}]* fileBytes: ')),
+  'size of all files': bytes(numberIn('fleet/features/config-sync', 'LIMITS = {[^}]* bytes: ')),
+  'large files of all revisions': bytes(constantIn('fleet/features/config-sync', 'KEPT_BYTES_MAX')),
   "characters of a file's name": count(
-    numberIn('fleet/features/config-sync', 'LIMITS = {.* nameBytes: '),
+    numberIn('fleet/features/config-sync', 'LIMITS = {[^}]* nameBytes: '),
   ),
 }
 

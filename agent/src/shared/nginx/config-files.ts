@@ -4,7 +4,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import { parsedOrNull } from '../lib/parsed-or-null.ts'
 import { filesMatching, hasWildcard } from './config/dump.ts'
-import { type Directive, parseDirectives, unescaped } from './config/syntax.ts'
+import { type Directive, flatten, named, parseDirectives, unescaped } from './config/syntax.ts'
 
 /** Texts that are about to replace files, by path. */
 type Edited = ReadonlyMap<string, string>
@@ -32,11 +32,22 @@ export function mainArguments(
   edited: Edited = UNEDITED,
 ): string[] | undefined {
   const isRelevant = (text: string) => text.includes(wanted) || text.includes('include')
-  const lines = walk(mainFile, edited, (text, path) =>
+  const files = walk(mainFile, edited, (text, path) =>
     isRelevant(text) ? mainLines(text, path) : [],
   )
-  for (const { name, args } of lines) if (name === wanted) return args.map(unescaped)
+  for (const { directives } of files) {
+    const [found] = named(directives, wanted)
+    if (found !== undefined) return found.args.map(unescaped)
+  }
   return undefined
+}
+
+/** Text by path, the main file first, as in `filesOfDump`. */
+export function readConfigFiles(mainFile: string, edited: Edited): Map<string, string> {
+  const files = walk(mainFile, edited, text =>
+    text.includes('include') ? flatten(parseDirectives(text)) : [],
+  )
+  return new Map(Array.from(files, ({ path, text }) => [path, text]))
 }
 
 /** By path. The pid file is looked up every few seconds, and the main file may hold a large table. */
@@ -50,19 +61,19 @@ function mainLines(text: string, path: string): readonly Directive[] {
   return lines
 }
 
-/** Yields what `select` finds in the main file, and in the files that the selected `include` lines lead to. */
+/** Yields the main file with the directives that `select` finds, and then the files that their `include` lines lead to. */
 function* walk(
   mainFile: string,
   edited: Edited,
   select: (text: string, path: string) => readonly Directive[],
-): Generator<Directive> {
+): Generator<{ path: string; text: string; directives: readonly Directive[] }> {
   const paths = new Set([mainFile])
   for (const path of paths) {
     const read = () => readFileSync(path, 'utf8')
     const text = edited.get(path) ?? (path === mainFile ? read() : parsedOrNull(read)) ?? ''
-    for (const directive of select(text, path)) {
-      yield directive
-      if (directive.name !== 'include') continue
+    const directives = select(text, path)
+    yield { path, text, directives }
+    for (const directive of named(directives, 'include')) {
       const pattern = resolve(dirname(mainFile), unescaped(directive.args[0] ?? ''))
       for (const found of [...pathsMatching(pattern), ...filesMatching(edited, pattern)])
         paths.add(found)

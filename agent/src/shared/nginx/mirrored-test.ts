@@ -41,7 +41,7 @@ export async function testMirrored(
   { directory, flag, replaced = new Map() }: MirroredTest,
 ): Promise<NginxOutput & { readonly isIncluded: boolean }> {
   const { mainFile, linkName, workDirectory } = paths
-  const mirror = join(workDirectory, 'check')
+  const mirror = mirrorIn(workDirectory)
   const original = dirname(mainFile)
   const mirroredMain = join(mirror, basename(mainFile))
   rmSync(mirror, { recursive: true, force: true })
@@ -63,6 +63,10 @@ export async function testMirrored(
   } finally {
     rmSync(mirror, { recursive: true, force: true })
   }
+}
+
+export function mirrorIn(workDirectory: string): string {
+  return join(workDirectory, 'check')
 }
 
 /** `a/b/c.conf` → `a/b`, `a` */

@@ -101,6 +101,11 @@ export function optionalModules(binary: string): string[] {
   return runNginx(binary, ['-V']).text.match(/(?<=--with-http_)\w+(?=_module(?!=))/g) ?? []
 }
 
+/** The directory against which nginx resolves the relative names of logs, content and Lua files. */
+export function prefixOf(binary: string): string {
+  return /--prefix=(\S+)/.exec(runNginx(binary, ['-V']).text)?.[1] ?? '/usr/local/nginx'
+}
+
 /** Whether this nginx has `ssl_certificate_cache`. */
 export function hasCertificateCache(binary: string): boolean {
   const version = /\bnginx\/([\d.]+)/.exec(runNginx(binary, ['-v']).text)?.[1] ?? '0'

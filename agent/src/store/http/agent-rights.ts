@@ -39,6 +39,7 @@ const ADMINISTRATION: ReadonlySet<string> = new Set([
   'acl-token',
   'acl-bootstrap',
   'structure-push',
+  'structure-parts',
   'structure-rollback',
 ])
 

@@ -70,6 +70,8 @@ const FOR_OPERATORS: readonly (readonly [string, string?])[] = [
   ['GET /v1/watch'],
   ['GET /v1/structure/release'],
   ['GET /v1/structure/diff'],
+  ['GET /v1/structure/parts'],
+  ['POST /v1/structure/parts', '{"parts":[]}'],
 ]
 
 t.test('a service is refused all that operators do, and keeps what clients do', async t => {

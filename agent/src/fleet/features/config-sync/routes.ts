@@ -51,6 +51,7 @@ import {
 import { FILE_CHECK_PATH, type FileCheck } from './file-check.ts'
 import {
   type PushRequest,
+  partsRequest,
   pushRequest,
   type Requester,
   rollbackRequest,
@@ -138,6 +139,12 @@ const BODY = { large: true, checksType: true }
 
 /** Returns the files of an example push in the API documentation. */
 const exampleFiles = (content: string) => [{ name: 'files/motd', content: btoa(content) }]
+
+const EXAMPLE_PART = {
+  sha256: 'ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb',
+  number: 0,
+  content: 'SwQA',
+}
 
 export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
   // This route requires the right to read all configuration keys. A companion that could not see a
@@ -228,6 +235,43 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
     handle: (service, request) =>
       checkFiles(request.api, service.revisions, request.body) ??
       service.revisions.push(request.body, requesterOf(service, request)),
+  }),
+  route('POST /v1/structure/parts', {
+    ...CHANGE,
+    name: 'structure-parts',
+    summary: 'For the command line: store parts of large files before a push.',
+    body: { ...BODY, schema: partsRequest },
+    reply: { description: 'Stored.', schema: z.strictObject({}) },
+    examples: [{ name: 'a part', body: { parts: [EXAMPLE_PART] }, status: 200 }],
+    async handle({ revisions }, { body }) {
+      await revisions.storeParts(body)
+      return {}
+    },
+  }),
+  route('GET /v1/structure/parts', {
+    ...READ,
+    name: 'structure-parts',
+    summary: 'For the companion and the command line: a part of a large file.',
+    parameters: [
+      query('sha256', 'Of the whole file.', z.string()),
+      query('number', 'Counts from 0.', index),
+    ],
+    reply: {
+      description: 'The part in base64; null if it is not stored.',
+      schema: z.strictObject({ content: z.string().nullable() }),
+    },
+    examples: [{ name: 'no such part', status: 200 }],
+    // Only the file's key and its history tell the hash.
+    guard: createGuard(checkReadAny),
+    async handle({ revisions }, request) {
+      const numbers = numberParameters(request, 'number')
+      if (isRefusal(numbers)) return numbers
+      const read = () =>
+        revisions.store.parts.read(request.target.query.get('sha256') ?? '', numbers[0] ?? 0)
+      // This node may be behind the one that has shown the key.
+      const part = (await read()) ?? (await request.api.node.readBarrier(LEADER_WAIT_MS).then(read))
+      return { content: part?.toString('base64') ?? null }
+    },
   }),
   route('POST /v1/structure/rollback', {
     ...CHANGE,

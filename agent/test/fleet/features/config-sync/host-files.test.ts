@@ -23,6 +23,8 @@ import type { ReleaseHistory } from '../../../../src/fleet/features/config-sync/
 import { ReleaseNginx } from '../../../../src/fleet/features/config-sync/companion/release-nginx.ts'
 import { ReleaseStore } from '../../../../src/fleet/features/config-sync/companion/release-store.ts'
 import type { Files } from '../../../../src/fleet/features/config-sync/revisions/files.ts'
+import { findJsModule } from '../../../../src/shared/nginx/nginx-binary.ts'
+import { STREAM_LINE_FILE, STREAM_LINE_TEXT } from '../../../../src/shared/nginx/stream-line.ts'
 
 const root = temporaryFolder(t)
 const folder = join(root, 'etc/nginx')
@@ -247,4 +249,41 @@ t.test('a key cannot name any other file', async t => {
     'etc/nginx/raft-compiled/sites.conf',
   ])
     t.throws(() => requireValidLayout(new Map([[name, Buffer.from('a')]]), ''), { message: name })
+})
+
+t.test('scripts and chosen certificates work on another host, and our files stay', async t => {
+  const ours = `modules-enabled/${STREAM_LINE_FILE}`
+  const newHostWithScripts = (): void => {
+    rmSync(work, { recursive: true })
+    store.open()
+    newHost('default')
+    put(ours, STREAM_LINE_TEXT)
+    const modules = `load_module ${findJsModule(NGINX)}; include modules-enabled/*.conf;`
+    put('nginx.conf', modules + read('nginx.conf'))
+  }
+  newHostWithScripts()
+  put('njs/main.js', `import a from 'lib/a.js'; import b from '${at('b.js')}'; export default {}`)
+  for (const name of ['njs/lib/a.js', 'b.js', 'njs/unused.js']) put(name, 'export default {}')
+  const keys = ['ssl/shop.key', 'ssl/other.key']
+  for (const name of keys) put(name, '-----BEGIN PRIVATE KEY-----')
+  put(
+    'conf.d/a.conf',
+    `js_path # scripts\n ${at('njs/')}; js_import main.js; map $ssl_server_name $name { default shop; }
+    server { listen unix:${root}/tls ssl; ssl_certificate ssl/$name.key; ssl_certificate_key ssl/$name.key; }`,
+  )
+  const { files, needs } = await readNginxFolder(folder, ['etc/nginx/ssl/other.key'])
+  t.strictSame(
+    [...files.keys()].filter(name => /\.js$|\.key$|zzz/.test(name)),
+    ['b.js', 'njs/lib/a.js', 'njs/main.js', ...keys.toSorted()].map(name => `etc/nginx/${name}`),
+  )
+  t.strictSame(needs.get('etc/nginx/conf.d/a.conf'), [])
+
+  newHostWithScripts()
+  const ofOlderPush = new Map([...files, [`etc/nginx/${ours}`, Buffer.from('# other')]])
+  if (process.getuid?.() !== 0) return
+  t.equal(await arrive(ofOlderPush), 'installed')
+  const modes = execFileSync('stat', ['-c', '%a %G', ...keys.map(at)], { encoding: 'utf8' })
+  t.equal(modes, '640 www-data\n600 root\n', 'workers read only the key that a variable chooses')
+  t.equal(await arrive(files), 'installed')
+  t.equal(read(ours), STREAM_LINE_TEXT)
 })

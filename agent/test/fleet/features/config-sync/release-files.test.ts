@@ -88,7 +88,11 @@ t.test('every invalid key is reported, all at once', async t => {
   t.match(faults(row('files/a'), row('files/a/b')), [/nginx\/files\/a is a file/])
   const many = Array.from({ length: LIMITS.files + 1 }, (_, at) => row(`files/${at}`))
   t.match(faults(...many), [/more than 2000 keys/])
-  t.match(faults(row('files/a', Buffer.alloc(LIMITS.bytes + 1))), [/more than 8388608 bytes/])
+  const largest = Buffer.alloc(LIMITS.fileBytes)
+  t.match(faults(row('files/a', largest), row('files/b', largest), row('files/c', 'c')), [
+    /more than 67108864 bytes/,
+  ])
+  t.match(faults(row('files/a', Buffer.alloc(LIMITS.fileBytes + 1))), [/larger than 32 MiB/])
 })
 
 t.test(

@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto'
 import {
   cpSync,
   existsSync,
@@ -9,7 +10,10 @@ import {
 } from 'node:fs'
 import { dirname, join } from 'node:path'
 import t, { type Test } from 'tap'
+import { parseEndpoint } from '../../../../src/cli/endpoint.ts'
+import { LocalAgent } from '../../../../src/fleet/features/config-sync/companion/agent.ts'
 import { findTakenNames } from '../../../../src/fleet/features/config-sync/companion/taken-names.ts'
+import { stubOf } from '../../../../src/fleet/features/config-sync/revisions/parts.ts'
 import { conditionOf } from '../../../../src/fleet/features/config-sync/revisions/trials.ts'
 import { run } from '../../../cli/harness.ts'
 import { realAgent } from '../../../store/http/real-agent.ts'
@@ -54,6 +58,50 @@ function write(directory: string, name: string, content: string | Buffer): void 
   mkdirSync(dirname(join(directory, name)), { recursive: true })
   writeFileSync(join(directory, name), content)
 }
+
+t.test('files that exceed a request are stored in parts', async t => {
+  const { base, a, b, sync, send, stored } = await twoColleagues(t)
+  const companion = new LocalAgent({
+    endpoint: parseEndpoint(base),
+    signal: new AbortController().signal,
+  })
+  await companion.sendReport({
+    state: 'ok',
+    index: 1,
+    tried: 1,
+    error: null,
+    warning: null,
+    since: 1,
+  })
+  const installed = async (name: string) =>
+    (await companion.fetchKeys(null, 0)).rows.find(({ key }) => key === `nginx/${name}`)?.value
+  const first = randomBytes(1_500_000)
+  const second = Buffer.alloc(9_000_000, '10.0.0.0/8 DE;\n')
+  write(a, 'files/geo', first)
+  t.match(await sync('push', a, '--preview'), { code: 0 })
+  t.match(await sync('push', a), { code: 0, stderr: '(not shown: large)' })
+  t.ok((await stored('files/geo')).length < 200, 'the key is small')
+  t.ok((await installed('files/geo'))?.equals(first))
+  t.match(await sync('push', a), { code: 0, stdout: /^0 changes/ })
+  t.match(await sync('pull', b), { code: 0, stdout: /^added files.geo$/m })
+  t.ok(readFileSync(join(b, 'files/geo')).equals(first))
+  write(b, 'files/geo', second)
+  t.match(await sync('push', b), { code: 0 })
+  t.ok((await installed('files/geo'))?.equals(second))
+  t.match(await sync('push', a), { code: 1, stderr: 'started from index' })
+  t.match(await sync('rollback'), { code: 0 })
+  t.ok((await installed('files/geo'))?.equals(first))
+
+  const lines = (name: number) => `# ${name}\n`.repeat(5_000)
+  for (let name = 100; name < 140; name++) write(a, `files/${name}`, lines(name))
+  t.match(await sync('push', a), { code: 0, stdout: /^40 changes/ })
+  t.equal(`${await installed('files/100')}`, lines(100))
+  write(a, 'files/100', `${lines(100)}new\n`)
+  t.match(await sync('push', a), { code: 0, stderr: /^ # 100\n\+new$/m }, 'a diff has the lines')
+
+  const files = [{ name: 'files/lost', content: stubOf(Buffer.from('lost')).toString('base64') }]
+  t.match(await send('POST', 'structure/push', { files }), { status: 409, text: 'are missing' })
+})
 
 t.test("a push does not undo a colleague's change, unless it is forced", async t => {
   const { a, b, sync, send, stored } = await twoColleagues(t)

@@ -131,6 +131,8 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'PUT structure': 'rwa',
   'POST structure-check': 'a',
   'POST structure-push': 'wa',
+  'POST structure-parts': 'wa',
+  'GET structure-parts': 'rwa',
   'POST structure-rollback': 'wa',
   'GET structure-status': 'rwma',
   'GET structure-log': 'rwma',

@@ -101,7 +101,6 @@ export async function tryRevisionRoute<T>(
   if (answer.status === 200) return parseBody<T>(answer)
 
   const error = answerError(answer)
-  if (error.code === 'BODY_TOO_LARGE') throw filesTooLargeError()
 
   // These responses mean that the route is not available: nginx has refused the path itself, config
   // sync is off, or the agent is too old.

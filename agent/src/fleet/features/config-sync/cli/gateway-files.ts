@@ -9,6 +9,7 @@ import { CommandError, failure } from '../../../../cli/command-error.ts'
 import type { Context } from '../../../../cli/context.ts'
 import { harmlessLine } from '../../../../shared/lib/harmless.ts'
 import { namesText } from '../../../../shared/model/gateways/progress-text.ts'
+import { isWithin } from '../../../../store/config/installation-paths.ts'
 import { type FileCheckReply, type FileQuestion, type HostNeed, PATHS_MAX } from '../api-types.ts'
 import { distinctNeeds, needsOf } from '../companion/host-needs.ts'
 import { hostPathOf, isHostFile } from '../companion/release-files.ts'
@@ -39,6 +40,13 @@ export async function checkGatewayFiles(
   isForced: boolean,
 ): Promise<void> {
   if (source === null) return checkDirectory(context, edits, isForced)
+  const ofEdits = (lists: NginxFolder['needs']) =>
+    new Set([...edits.keys()].flatMap(name => lists.get(name) ?? []))
+  for (const directive of ofEdits(source.unknown))
+    context.stderr.write(
+      `warning: no file is pushed for ${harmlessLine(directive)}: a variable chooses it, and none was found. Copy such files to the gateways yourself\n`,
+    )
+  const required = ofEdits(source.needs)
   const question = buildFileQuestion(source, stored.files, edits)
   if (question.needed.length + question.added.length + question.needs.length === 0) return
 
@@ -59,7 +67,9 @@ export async function checkGatewayFiles(
     const names = namesText(nodes)
     if (error !== null) warn(`the files of ${names} were not checked: ${error}`)
     for (const path of differs) warn(`this push replaces ${path} on ${names}`)
-    return lacks.map(path => `${names} lacks ${path}`)
+    for (const path of lacks.filter(each => !required.has(each)))
+      warn(`${names} lacks ${path}, which nginx uses here and which is not pushed`)
+    return lacks.filter(path => required.has(path)).map(path => `${names} lacks ${path}`)
   })
 
   const differences = differencesIn(reply)
@@ -122,11 +132,14 @@ async function nameDifferences(
 
 /** Lists the paths that the changed files need, and the files that are new to the cluster. */
 function buildFileQuestion(
-  { needs, folder }: NginxFolder,
+  { needs, mayNeed, folder, files: pushed }: NginxFolder,
   stored: Files,
   edits: Edits,
 ): FileQuestion & { readonly needs: readonly HostNeed[] } {
-  const needed = new Set([...edits.keys()].flatMap(name => needs.get(name) ?? []))
+  const all = [needs, mayNeed].flatMap(lists =>
+    [...edits.keys()].flatMap(name => lists.get(name) ?? []),
+  )
+  const needed = new Set([...new Set(all)].slice(0, PATHS_MAX))
   const added = [...edits].flatMap(([name, content]) =>
     content === null || stored.has(name) || !isHostFile(name)
       ? []
@@ -135,10 +148,13 @@ function buildFileQuestion(
   // `needs` has the names of the files that nginx reads as configuration, and of the links to them.
   const changed = [...edits.keys()].filter(name => needs.has(name))
   const files = new Set(changed.map(name => realpathSync(hostPathOf(name, folder))))
+  const paths = [...pushed.keys()].map(name => hostPathOf(name, folder))
+  const isCovered = (path: string) =>
+    needed.has(path) || paths.some(each => isWithin(each, path.replace(/(?<=.)\/+$/, '')))
   const others = distinctNeeds(
     [...files].flatMap(path => needsOf(readFileSync(path, 'utf8'), path)),
   )
-    .filter(({ kind, values: [path = ''] }) => kind !== 'path' || !needed.has(path))
+    .filter(({ kind, values: [path = ''] }) => kind !== 'path' || !isCovered(path))
     .slice(0, PATHS_MAX)
   return { needed: [...needed], added, needs: others }
 }

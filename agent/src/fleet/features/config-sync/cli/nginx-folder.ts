@@ -1,6 +1,6 @@
 /**
  * Collects the files for `config-sync push /etc/nginx`: the files that this host's nginx reads
- * according to `nginx -T`, their symbolic links, and certbot's certificates. A file may refer to a
+ * according to `nginx -T`, the files that they name (references.ts), their symbolic links, and certbot's certificates. A file may refer to a
  * path that cannot be pushed, such as a `root` directory. Those paths are collected in `needs`. The
  * first folder of a pushed name says how the file is installed:
  *
@@ -9,40 +9,48 @@
  *     links/nginx/sites-enabled/shop              a symbolic link; its value is the target
  */
 
-import { existsSync, lstatSync, readFileSync, readlinkSync } from 'node:fs'
-import { dirname, isAbsolute, join, relative, resolve } from 'node:path'
+import { lstatSync, readFileSync, readlinkSync, statSync } from 'node:fs'
+import { basename, dirname, join, relative, resolve } from 'node:path'
 import { failure } from '../../../../cli/command-error.ts'
 import { isFile, isThere } from '../../../../host/file-steps.ts'
 import { installedSettings } from '../../../../host/settings.ts'
-import { filesMatching, filesOfDump } from '../../../../shared/nginx/config/dump.ts'
+import {
+  expandIncludes,
+  filesMatching,
+  filesOfDump,
+  hasWildcard,
+} from '../../../../shared/nginx/config/dump.ts'
+import { directivesIn } from '../../../../shared/nginx/config/file-arguments.ts'
 import {
   type Directive,
   flatten,
+  named,
   parseDirectives,
+  shown,
   unescaped,
 } from '../../../../shared/nginx/config/syntax.ts'
 import { refusalOf, testInPlace } from '../../../../shared/nginx/mirrored-test.ts'
+import { prefixOf } from '../../../../shared/nginx/nginx-binary.ts'
+import { STREAM_LINE_FILE, STREAM_LINE_TEXT } from '../../../../shared/nginx/stream-line.ts'
 import { installationPaths, isWithin } from '../../../../store/config/installation-paths.ts'
 import { COMPANION_DEFAULTS } from '../companion/command.ts'
 import { isInCertbotFolder } from '../companion/host-files.ts'
 import { FOLDER_BY_READERS, readersOfFile } from '../companion/readers.ts'
-import { hostPathOf, isGenerated } from '../companion/release-files.ts'
+import { FILE_TOO_LARGE, hostPathOf, isGenerated, LIMITS } from '../companion/release-files.ts'
 import type { Files } from '../revisions/files.ts'
+import { ReferenceFinder, type References } from './references.ts'
 
 export interface NginxFolder {
   readonly folder: string
   readonly files: Files
   /** Maps each file name to the paths that the file needs and that are not pushed. */
   readonly needs: ReadonlyMap<string, readonly string[]>
+  /** The same for paths without which nginx still starts. */
+  readonly mayNeed: ReadonlyMap<string, readonly string[]>
+  /** By file name, the directives whose file cannot be told. */
+  readonly unknown: ReadonlyMap<string, readonly string[]>
 }
 
-/** Directives whose last argument is a file, which is relative to nginx's folder. */
-const READS_FILE =
-  /^(?:include|auth_basic_user_file|js_import|js_preload_object|\w*ssl_(?:\w*certificate(?:_key)?|crl|dhparam|\w+_file|session_ticket_key))$/
-/** Directives whose first argument is a file or directory that must exist. */
-const READS_PATH = /^(?:root|alias|load_module|js_path|geoip_\w+)$/
-/** nginx creates these files and directories, but not their parents. */
-const WRITES_PATH = /^(?:(?:access|error)_log|\w+_(?:cache|temp)_path)$/
 const DEFAULT_SITE = 'sites-enabled/default'
 
 export function isNginxFolder(directory: string): boolean {
@@ -76,21 +84,35 @@ export async function readNginxFolder(
   // The dump is the output of `nginx -T`: the text of each file that nginx has read, by path.
   const dump = filesOfDump(output.stdout)
   const collector = new FileCollector(folder, dump, isExcluded)
+  const main = expandIncludes(dump)
+  const finder = new ReferenceFinder(main, { folder, prefix: prefixOf(binary) })
   for (const [path, text] of dump) collector.addConfiguration(path, text)
-  // `hostPathOf` turns a pushed name such as `etc/nginx/a.conf` into its path on this host.
-  for (const name of stored) collector.add(hostPathOf(name, folder))
+  for (const directive of directivesIn(main))
+    collector.addReferences(directive, () => finder.referencesOf(directive))
+  for (const name of stored) {
+    // `hostPathOf` turns a pushed name such as `etc/nginx/a.conf` into its path on this host.
+    collector.add(hostPathOf(name, folder))
+    // Version 1.4 has pushed this file of ours. If the key went, its companions would remove the file, and all TCP sites with it.
+    if (basename(name) === STREAM_LINE_FILE)
+      collector.files.set(name, Buffer.from(STREAM_LINE_TEXT))
+  }
 
   // Debian enables its default site on every new host, where it would conflict with the operator's
   // default server. If the default site is disabled here, an empty value removes its link on the
   // other hosts too.
   if (isFile(join(folder, 'sites-available/default')) && !isThere(join(folder, DEFAULT_SITE)))
     collector.files.set(`links/nginx/${DEFAULT_SITE}`, Buffer.alloc(0))
-  return { folder, files: new Map([...collector.files].sort()), needs: collector.needs }
+  const { files, needs, mayNeed, unknown } = collector
+  return { folder, files: new Map([...files].sort()), needs, mayNeed, unknown }
 }
 
 class FileCollector {
   readonly files = new Map<string, Buffer>()
   readonly needs = new Map<string, string[]>()
+  readonly mayNeed = new Map<string, string[]>()
+  readonly unknown = new Map<string, string[]>()
+  /** The result of `add`, by path. */
+  readonly #names = new Map<string, string[]>()
   readonly #folder: string
   readonly #isExcluded: (path: string) => boolean
   readonly #certbotFolder: string
@@ -108,18 +130,34 @@ class FileCollector {
     this.#certbotFolder = hostPathOf('etc/letsencrypt', folder)
   }
 
-  /**
-   * Adds a configuration file and the files that it refers to, and records in `needs` the paths
-   * that cannot be pushed.
-   */
+  /** Adds a configuration file, and records in `needs` the included files that cannot be pushed. */
   addConfiguration(path: string, text: string): void {
     const names = this.add(path)
-    if (names.length === 0) return
-    const paths = flatten(parseDirectives(text)).flatMap(directive => this.#pathsIn(directive))
-    const outside = paths.filter(
-      referenced => existsSync(referenced) && !this.#isCovered(referenced),
-    )
-    for (const name of names) this.#addNeeds(name, outside)
+    const lines = names.length > 0 && text.includes('include') ? flatten(parseDirectives(text)) : []
+    const outside = named(lines, 'include')
+      .flatMap(line => this.#includedBy(line))
+      .filter(included => !this.#isCovered(included))
+    for (const name of names) append(this.needs, name, outside)
+  }
+
+  /** Adds the files that a directive of a pushed file refers to, and records the paths that cannot be pushed. */
+  addReferences(directive: Directive, find: () => References | null): void {
+    const names = this.add(directive.file)
+    const references = names.length > 0 ? find() : null
+    if (references === null) return
+    const { paths, imports = [], role, isRequired, isUnknown } = references
+    const isPushed = (path: string) =>
+      role === 'reads' ? this.#isCovered(path) : role === 'searches' && isWithin(path, this.#folder)
+    const outside = paths.filter(path => !this.#isGeneratedFile(path) && !isPushed(path))
+    for (const name of names) {
+      append(isRequired ? this.needs : this.mayNeed, name, outside)
+      if (isUnknown) append(this.unknown, name, [`${shown(directive)} in ${directive.file}`])
+    }
+    const outsideImports = imports.filter(path => !this.#isCovered(path))
+    if (outsideImports.length === 0) return
+    // A script may get a new import while the directive stays as it is.
+    const scripts = [...paths, ...imports].flatMap(path => this.add(path))
+    for (const name of [...names, ...scripts]) append(this.mayNeed, name, outsideImports)
   }
 
   /**
@@ -127,6 +165,12 @@ class FileCollector {
    * @returns the names of the file and of the links that lead to it; none if it cannot be pushed
    */
   add(path: string): string[] {
+    const names = this.#names.get(path) ?? this.#addNew(path)
+    this.#names.set(path, names)
+    return names
+  }
+
+  #addNew(path: string): string[] {
     if (!isFile(path) || this.#isGeneratedFile(path) || this.#isExcluded(path)) return []
     if (isWithin(path, this.#certbotFolder))
       return [this.#setFile(`letsencrypt/${relative(this.#certbotFolder, path)}`, path)]
@@ -140,7 +184,7 @@ class FileCollector {
     const link = this.#set(`links/${name}`, readlinkSync(path, 'buffer'))
     const target = resolve(dirname(path), readlinkSync(path))
     const targetNames = this.add(target)
-    if (targetNames.length === 0) this.#addNeeds(link, [target])
+    if (targetNames.length === 0) append(this.needs, link, [target])
     return [link, ...targetNames]
   }
 
@@ -154,22 +198,14 @@ class FileCollector {
     return isWithin(path, this.#folder) && isGenerated(relative(this.#folder, path))
   }
 
-  /** Returns the paths that a directive refers to. Arguments with variables are ignored. */
-  #pathsIn({ name, args }: Directive): string[] {
-    const words = args.map(unescaped).filter(word => !word.includes('$'))
-    const [first = ''] = words
-    if (READS_FILE.test(name)) {
-      const path = resolve(this.#folder, words.at(-1) ?? '')
-      if (!/[*?[]/.test(path)) return words.length > 0 ? [path] : []
-      // A glob pattern is expanded to the files that it matches on this host, so that each file is pushed or checked.
-      // nginx accepts a pattern that matches nothing, so a gateway without those files would silently run without their
-      // `server` blocks.
-      return filesMatching(this.#dump, path).filter(file => !this.#isExcluded(file))
-    }
-    if (READS_PATH.test(name) && isAbsolute(first)) return [first]
-    if (WRITES_PATH.test(name) && isAbsolute(first)) return [dirname(first)]
-    const socket = /^(?:\w+:\/\/)?unix:(\/[^:]+)/.exec(first)?.[1]
-    return socket === undefined || name === 'listen' ? [] : [socket]
+  /**
+   * A pattern is expanded to the files that it matches on this host, so that each file is pushed or checked. nginx accepts a
+   * pattern that matches nothing, so a gateway without those files would silently run without their `server` blocks.
+   */
+  #includedBy({ args: [pattern = ''] }: Directive): string[] {
+    const path = resolve(this.#folder, unescaped(pattern))
+    const files = filesMatching(this.#dump, path)
+    return hasWildcard(path) ? files.filter(file => !this.#isExcluded(file)) : files
   }
 
   /**
@@ -178,6 +214,8 @@ class FileCollector {
    */
   #setFile(name: string, path: string): string {
     const top = FOLDER_BY_READERS[readersOfFile(path, this.#folder)]
+    // A database of several GB need not be read to be refused.
+    if (statSync(path).size > LIMITS.fileBytes) throw failure(`${path}: ${FILE_TOO_LARGE}`)
     return this.#set(`${top}/${name}`, readFileSync(path))
   }
 
@@ -185,8 +223,10 @@ class FileCollector {
     this.files.set(name, content)
     return name
   }
+}
 
-  #addNeeds(name: string, paths: readonly string[]): void {
-    this.needs.set(name, [...(this.needs.get(name) ?? []), ...paths])
-  }
+function append(lists: Map<string, string[]>, name: string, items: readonly string[]): void {
+  const list = lists.get(name) ?? []
+  for (const item of items) list.push(item)
+  lists.set(name, list)
 }

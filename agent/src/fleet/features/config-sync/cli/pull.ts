@@ -12,6 +12,7 @@ import { failure } from '../../../../cli/command-error.ts'
 import { type Context, printResult } from '../../../../cli/context.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import type { FileChange } from '../api-types.ts'
+import { fetchWhole, partReader } from '../companion/agent.ts'
 import { isOfNginxFolder } from '../companion/release-files.ts'
 import {
   changesBetween,
@@ -64,7 +65,9 @@ export async function pull(
     .filter(name => localHashes.get(name) !== base?.get(name))
 
   if (conflicts.length > 0 && !force && !keep) {
-    const diff = (await diffFiles(local, files)).filter(({ name }) => conflicts.includes(name))
+    const diff = (await diffFiles(local, files, partReader(context.client))).filter(({ name }) =>
+      conflicts.includes(name),
+    )
     throw failure(
       `these files were changed both in ${directory} (-) and in the cluster (+):\n${formatDiff(diff)}\nNo file was written. Merge the changes by hand and pull with --keep, or take the cluster's version with --force`,
     )
@@ -78,6 +81,10 @@ export async function pull(
   if (summary.length === 0) summary.push(`unchanged: ${directory}`)
   if (context.preview) return reportChange(context, { summary, json: { index, changes } })
 
+  for (const { name } of changes) {
+    const value = files.get(name)
+    if (value !== undefined) files.set(name, await fetchWhole(context.client, name, value))
+  }
   try {
     writeFiles(directory, changes, files)
   } catch (error) {

@@ -21,7 +21,7 @@ import { claimedAuthor } from '../../../../cli/notes.ts'
 import { whyConfigSyncWaits } from '../../../../host/config-sync.ts'
 import { harmlessLine } from '../../../../shared/lib/harmless.ts'
 import type { FileDiff, FleetStatus, PushResult, Revision } from '../api-types.ts'
-import { readPrefix } from '../companion/agent.ts'
+import { partReader, readPrefix } from '../companion/agent.ts'
 import { TAKEN_NAME_MESSAGE } from '../companion/taken-names.ts'
 import {
   diffFiles,
@@ -51,6 +51,7 @@ import {
   readSharedFiles,
 } from './exclude.ts'
 import { checkGatewayFiles } from './gateway-files.ts'
+import { sendEdits } from './large-files.ts'
 import { isNginxFolder, type NginxFolder } from './nginx-folder.ts'
 import { writeKeys } from './plain-push.ts'
 import { awaitResults, followTrial, reportResults } from './progress.ts'
@@ -214,7 +215,7 @@ async function makePlan(context: Context, directory: string, options: PushOption
     local,
     source,
     edits: editsBetween(stored.files, desired),
-    diff: await diffFiles(stored.files, desired),
+    diff: await diffFiles(stored.files, desired, partReader(context.client)),
     base: isFolder
       ? await fetchRunningBase(context, stored, options)
       : readBase(directory, status?.history ?? null),
@@ -260,9 +261,13 @@ async function sendPush(context: Context, plan: Plan): Promise<PushResult> {
     // A preview normally forbids write requests, and `mayWrite` lifts that ban. This is safe, because in a preview the
     // request has `dryRun`, which every agent that has this route understands.
     const writeContext = { ...context, client: context.client.with({ mayWrite: true }) }
-    const result =
-      plan.status &&
-      (await tryRevisionRoute<PushResult>(writeContext, 'push', buildPushRequest(context, plan)))
+    const send = (sent: Edits) =>
+      tryRevisionRoute<PushResult>(
+        writeContext,
+        'push',
+        buildPushRequest(context, { ...plan, edits: sent }),
+      )
+    const result = plan.status && (await sendEdits(writeContext, plan, send))
     if (result) return result
   } catch (error) {
     // A preview or an empty push must work with a read-only token. It then skips the conflict
@@ -355,8 +360,10 @@ async function awaitNameCheck(
   plan: Plan,
   index: number,
 ): Promise<readonly MemberStatus[]> {
-  const mayTakeName = plan.diff.some(({ patch }) =>
-    /^\+.*\b(?:server_name|listen|include)\b/m.test(patch),
+  const mayTakeName = plan.diff.some(
+    ({ name, patch, hidden }) =>
+      (hidden === 'large' && name.endsWith('.conf')) ||
+      /^\+.*\b(?:server_name|listen|include)\b/m.test(patch),
   )
   if (!mayTakeName || plan.status === null) return []
   // `skipsAbsent` does not wait for members whose agent or companion is down.

@@ -21,6 +21,7 @@ import type {
   RevisionDiff,
   RevisionList,
 } from '../api-types.ts'
+import { partReader } from '../companion/agent.ts'
 import { excludedAmong } from '../revisions/exclusions.ts'
 import { diffFiles, formatDiff } from '../revisions/files.ts'
 import { mayChangeOwnFiles } from '../revisions/own-files.ts'
@@ -116,8 +117,9 @@ async function fetchDiff(
         'give a directory, or one or two revisions, but not a directory and a revision together',
       )
     const { files } = await fetchStoredFiles(context, isNginxFolder(first))
-    if (!isNginxFolder(first)) return diffFiles(files, readFiles(first))
-    return diffFiles(files, (await readSharedFiles(first, files)).files)
+    const read = partReader(context.client)
+    if (!isNginxFolder(first)) return diffFiles(files, readFiles(first), read)
+    return diffFiles(files, (await readSharedFiles(first, files)).files, read)
   }
 
   const query = second === undefined ? `?to=${first}` : `?from=${first}&to=${second}`

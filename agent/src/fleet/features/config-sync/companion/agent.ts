@@ -7,9 +7,11 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { answerError, Client, jsonRequest, parseBody } from '../../../../cli/client.ts'
+import { failure } from '../../../../cli/command-error.ts'
 import type { Answer, Endpoint } from '../../../../cli/endpoint.ts'
 import { oneAtATime } from '../../../../shared/os/one-at-a-time.ts'
 import type { HostDifference, HostNeed, ReportReply, Revision, RevisionList } from '../api-types.ts'
+import { type PartReader, parseStub, wholeContent } from '../revisions/parts.ts'
 import type { ConfigSyncReport } from '../status.ts'
 import type { ConfigKeys } from './config-sync.ts'
 import { answerFileQuestion } from './host-files.ts'
@@ -54,6 +56,8 @@ export class LocalAgent implements SyncAgent {
   readonly #oneAtATime = oneAtATime()
   /** The agent's reason for refusing the last report. */
   #refusal = ''
+  /** The files in parts that the last keys had, by hash. */
+  #largeFiles = new Map<string, Buffer>()
   #onPrefixKnown = (): void => {}
   /** Resolves when the agent has accepted the first report, or when the signal is aborted. */
   readonly prefixKnown: Promise<void>
@@ -93,7 +97,23 @@ export class LocalAgent implements SyncAgent {
     // The report is repeated as a check of the token. If the token has lost a right meanwhile,
     // `keys` may be incomplete; the agent then refuses the report, and this call fails.
     if (this.#latestReport !== null) await this.sendReport(this.#latestReport)
-    return keys
+    return { ...keys, rows: await this.#withWholeFiles(keys.rows) }
+  }
+
+  async #withWholeFiles(rows: readonly KvRow[]): Promise<KvRow[]> {
+    const { endpoint, signal } = this.#options
+    const client = new Client({ endpoints: [endpoint], timeoutMs: EXTRA_WAIT_MS })
+    const files = new Map<string, Buffer>()
+    const whole: KvRow[] = []
+    for (const row of rows) {
+      const hash = parseStub(row.value)?.sha256
+      const known = hash === undefined ? row.value : (files.get(hash) ?? this.#largeFiles.get(hash))
+      const value = known ?? (await fetchWhole(client, row.key, row.value, signal))
+      if (hash !== undefined) files.set(hash, value)
+      whole.push({ ...row, value })
+    }
+    this.#largeFiles = files
+    return whole
   }
 
   /** Returns the revisions, newest first. An older agent keeps none. */
@@ -157,6 +177,29 @@ export async function readPrefix(
   const path = `/v1/kv/${encodeURIComponent(prefix)}?recurse${block}`
   const request = { method: 'GET', path, repeatable: true } as const
   return rowsOf(await client.send({ ...request, ...(signal && { signal }) }))
+}
+
+export function partReader(client: Client, signal?: AbortSignal): PartReader {
+  return async (sha256, number) => {
+    const path = `/v1/structure/parts?sha256=${sha256}&number=${number}`
+    const request = { method: 'GET', path, repeatable: true } as const
+    const answer = await client.send({ ...request, ...(signal && { signal }) })
+    if (answer.status !== 200) throw answerError(answer)
+    const { content } = parseBody<{ content: string | null }>(answer)
+    return content === null ? null : Buffer.from(content, 'base64')
+  }
+}
+
+/** Returns the file for a key's value, which may be a stub. @throws CommandError */
+export async function fetchWhole(
+  client: Client,
+  name: string,
+  value: Buffer,
+  signal?: AbortSignal,
+): Promise<Buffer> {
+  const content = await wholeContent(value, partReader(client, signal))
+  if (content !== null) return content
+  throw failure(`the store lacks parts of ${name}; delete that key, and push the file again`)
 }
 
 function rowsOf(answer: Answer): { readonly index: number; readonly rows: readonly KvRow[] } {

@@ -34,12 +34,14 @@ import { must } from '../../../../host/programs.ts'
 import { actStep, performAll, type Step } from '../../../../host/steps.ts'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
 import { writeDurable } from '../../../../shared/nginx/linked-directories.ts'
-import type { LinkPaths } from '../../../../shared/nginx/mirrored-test.ts'
+import { type LinkPaths, mirrorIn } from '../../../../shared/nginx/mirrored-test.ts'
+import { prefixOf } from '../../../../shared/nginx/nginx-binary.ts'
 import { isWithin } from '../../../../store/config/installation-paths.ts'
 import type { FileAnswer, FileQuestion } from '../api-types.ts'
 import { hashOf, hasPrivateKey } from '../revisions/files.ts'
 import { ENABLING_FOLDERS, type HostPlan, planHostFiles } from './host-plan.ts'
 import type { LoadedFiles } from './loaded-files.ts'
+import { withMirrorPaths } from './mirror-paths.ts'
 import {
   NO_OWN_VERSIONS,
   type OwnVersions,
@@ -48,15 +50,9 @@ import {
 } from './own-versions.ts'
 import { entryAt, type FileAccess, hasAccessOf, type PathEntry } from './path-entry.ts'
 import { MODE_BY_READERS, readersOfKey } from './readers.ts'
-import { EXCLUDED_FOLDER, HOST_FOLDERS, hostPathOf } from './release-files.ts'
+import { EXCLUDED_FOLDER, HOST_FOLDERS, hostPathOf, isGenerated } from './release-files.ts'
+import { pathsOfWorkers } from './worker-keys.ts'
 
-/**
- * Matches a directive that names a file by its absolute path. Only directives that resolve a
- * relative path against nginx's folder are matched, because `contentsForMirror` makes the path
- * relative.
- */
-const FILE_DIRECTIVE =
-  /(\b(?:include|\w*ssl_\w+|js_import(?:\s+\w+\s+from)?)\s+["']?)(\/[^\s;"']+)/g
 const CONFIG_BYTES_MAX = 2 ** 20
 
 type HostPaths = Pick<LinkPaths, 'binary' | 'mainFile' | 'workDirectory'>
@@ -69,6 +65,7 @@ interface StoredState {
 
 export class HostFiles {
   readonly #binary: string
+  readonly #mirror: string
   readonly #folder: string
   readonly #loaded: LoadedFiles
   readonly #recordsFile: string
@@ -76,6 +73,7 @@ export class HostFiles {
 
   constructor({ binary, mainFile, workDirectory: directory }: HostPaths, loaded: LoadedFiles) {
     this.#binary = binary
+    this.#mirror = mirrorIn(directory)
     this.#folder = dirname(mainFile)
     this.#loaded = loaded
     this.#recordsFile = join(directory, 'host-files.json')
@@ -115,6 +113,7 @@ export class HostFiles {
     const paths = new Set([...pushed.keys(), ...Object.keys(records), ...Object.keys(own.paths)])
     const local = [...paths]
       .filter(isShared)
+      .filter(path => !isGenerated(relative(this.#folder, path)))
       .map(path => [path, entryAt(path, this.#folder)] as const)
       .filter(([path, entry]) => !isCertbotLink(path, entry))
     const { index, revisions } = history ?? { index: own.index, revisions: [] }
@@ -147,12 +146,14 @@ export class HostFiles {
       [...edits.keys()].map(path => [path, contentAfter(path, edits).bytes.toString()]),
     )
     const group = workerGroupOf(this.#binary, join(this.#folder, 'nginx.conf'), edited)
+    const keys = this.#keysOfWorkers(known, edited)
     const steps = [...edits]
       .sort(
         ([pathA, entryA], [pathB, entryB]) =>
           this.#installOrder(pathA, entryA) - this.#installOrder(pathB, entryB),
       )
       .flatMap(([path, entry]) => stepsFor(path, entry, this.#folder, group))
+      .concat(keys.map(path => openToWorkersStep(path, this.#folder, group)))
 
     // Each step is one action on a file, and can be undone. `say` discards the progress messages.
     const done = await performAll(steps, { dryRun: false, say: () => {} })
@@ -163,26 +164,37 @@ export class HostFiles {
     }
   }
 
+  /** The pushed private keys that nginx's workers need, and that they could read on the pushing host. */
+  #keysOfWorkers(known: HostPlan['known'], edited: ReadonlyMap<string, string>): string[] {
+    const pushed = new Map(Object.entries(known).map(([path, { installed }]) => [path, installed]))
+    const keys = [...pushed].flatMap(([path, entry]) => {
+      const isOpen = entry !== null && 'readers' in entry && entry.readers !== 'root'
+      return isOpen && hasPrivateKey(path, Buffer.from(entry.base64, 'base64')) ? [path] : []
+    })
+    if (keys.length === 0) return []
+    const needed = pathsOfWorkers(join(this.#folder, 'nginx.conf'), edited, pushed)
+    return keys.filter(path => needed.has(path))
+  }
+
   /**
    * nginx tests a plan in a mirror: a temporary copy of nginx's folder. This method returns the
    * files whose content must differ in the mirror, by relative name. Absolute paths inside the
-   * files are made relative, so that they point into the mirror. A deleted file becomes empty.
+   * files are changed to lead into the mirror. A deleted file becomes empty.
    */
   contentsForMirror({ edits }: HostPlan): Map<string, Buffer> {
     const texts = new Map<string, Buffer>()
     if (edits.size === 0) return texts
-    const nameOf = (path: string): string => {
+    const nameOf = (path: string): string | null => {
       if (isWithin(path, this.#folder)) return relative(this.#folder, path)
-      return edits.has(path) ? `.outside${path}` : path
+      return edits.has(path) ? `.outside${path}` : null
     }
+    const mirror = { directory: this.#mirror, prefix: prefixOf(this.#binary), nameOf }
     for (const path of new Set([...edits.keys(), ...configFilesIn(this.#folder)])) {
       const { bytes, isEdited } = contentAfter(path, edits)
       const text = bytes.toString('latin1')
-      const rewritten = text.replace(
-        FILE_DIRECTIVE,
-        (_, directive, filePath) => directive + nameOf(filePath),
-      )
-      if (isEdited || rewritten !== text) texts.set(nameOf(path), Buffer.from(rewritten, 'latin1'))
+      const rewritten = withMirrorPaths(path, text, mirror)
+      if (isEdited || rewritten !== text)
+        texts.set(nameOf(path) ?? path, Buffer.from(rewritten, 'latin1'))
     }
     return texts
   }
@@ -278,18 +290,36 @@ function stepsFor(path: string, entry: PathEntry, folder: string, group: string)
   // Anything else at the path is removed first, so nothing is written through a link.
   if (local !== null && 'readers' in local && hasAccessOf(local, { ...entry, readers }))
     return [write]
-  if (access) return [takeFileStep(path), write, accessStep(path, access)]
+  if (access) return [takeFileStep(path), write, actStep('', () => setAccess(path, access))]
   // `actStep` makes a step without an undo, and `must` runs a program and throws if it fails.
   const giveToWorkers = actStep('', () => must('chgrp', ['--', group, path]))
   return [takeFileStep(path), write, ...(readers === 'workers' ? [giveToWorkers] : [])]
 }
 
+/** Lets the workers read a file that only root can read. */
+function openToWorkersStep(path: string, folder: string, group: string): Step {
+  let before: FileAccess | undefined
+  return {
+    what: '',
+    holds: () => false,
+    perform: () => {
+      const entry = entryAt(path, folder)
+      if (entry === null || 'link' in entry || entry.readers !== 'root') return
+      before = entry.access
+      must('chgrp', ['--', group, path])
+      chmodSync(path, MODE_BY_READERS.workers)
+    },
+    undo: () => {
+      if (before) setAccess(path, before)
+      return null
+    },
+  }
+}
+
 /** Gives a host's own file its owner and mode back. */
-function accessStep(path: string, { mode, uid, gid }: FileAccess): Step {
-  return actStep('', () => {
-    chownSync(path, uid, gid)
-    chmodSync(path, mode)
-  })
+function setAccess(path: string, { mode, uid, gid }: FileAccess): void {
+  chownSync(path, uid, gid)
+  chmodSync(path, mode)
 }
 
 function linkStep(path: string, target: string): Step {

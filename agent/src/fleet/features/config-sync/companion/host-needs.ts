@@ -7,6 +7,7 @@
 import { isIP } from 'node:net'
 import { dirname } from 'node:path'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
+import { directivesIn } from '../../../../shared/nginx/config/file-arguments.ts'
 import { ANY_IPV4, normalAddress, parseListen } from '../../../../shared/nginx/config/listen.ts'
 import {
   type Directive,
@@ -27,8 +28,6 @@ const WRITES_PATH = /^(?:(?:access|error)_log|\w+_(?:cache|temp)_path|lock_file|
 const NO_FILE = /^(?:off$|stderr$|syslog:|memory:)/
 const NAMES_BACKEND = /^(?:server|\w+_pass)$/
 const LOCAL_BACKEND = /^(?:\w+:\/\/)?(localhost|127(?:\.\d+){3}|\[::1\]):(\d+)(?:\/|$)/
-/** The lines of these blocks are data, even if they look like directives. */
-const TABLES = /^(?:map|geo|types|split_clients|charset_map|\w+_by_lua_block)$/
 
 /** @param file the name by which messages call the file */
 export function needsOf(text: string, file: string): HostNeed[] {
@@ -51,13 +50,6 @@ export function distinctNeeds(needs: readonly HostNeed[]): HostNeed[] {
     if (!isOwn && !distinct.has(key)) distinct.set(key, need)
   }
   return [...distinct.values()]
-}
-
-function directivesIn(block: readonly Directive[]): Directive[] {
-  return block.flatMap(directive => [
-    directive,
-    ...(TABLES.test(directive.name) ? [] : directivesIn(directive.block ?? [])),
-  ])
 }
 
 function needsOfDirective(directive: Directive): Need[] {

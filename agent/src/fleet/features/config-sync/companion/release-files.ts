@@ -11,9 +11,10 @@
  */
 
 import { createHash } from 'node:crypto'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import { harmlessLine } from '../../../../shared/lib/harmless.ts'
+import { STREAM_LINE_FILE } from '../../../../shared/nginx/stream-line.ts'
 import { decodeText } from '../../../../shared/os/files.ts'
 import { FOLDER_BY_READERS } from './readers.ts'
 import { upstreamBlock } from './upstream.ts'
@@ -38,7 +39,16 @@ export type ReleaseLayout =
   /** All errors, one line each, beginning with the key. */
   | { readonly kind: 'faults'; readonly faults: readonly string[] }
 
-export const LIMITS = { files: 2_000, bytes: 8 * 1024 * 1024, segments: 8, nameBytes: 100 } as const
+export const LIMITS = {
+  files: 2_000,
+  fileBytes: 32 * 1024 * 1024,
+  bytes: 64 * 1024 * 1024,
+  /** Of the files that the keys hold whole. A companion of version 1.4 takes no more. */
+  keyBytes: 8 * 1024 * 1024,
+  segments: 8,
+  nameBytes: 100,
+} as const
+export const FILE_TOO_LARGE = `is larger than ${LIMITS.fileBytes / 2 ** 20} MiB, the limit for one file. Split it, or exclude it and copy it to each host yourself`
 
 /** A name has no leading dot or dash, so that no file is hidden or mistaken for an option. */
 const NAME = /^[A-Za-z0-9_][A-Za-z0-9._-]*$/
@@ -56,7 +66,7 @@ const HOST_FILE_NAME =
   /^(?:(?:etc(?:-root|-workers)?|excluded)\/(?:nginx|letsencrypt)|links\/nginx)(?:\/(?!\.\.?(?:\/|$))[^/\p{Cc}]{1,200}){1,8}$/u
 /** Matches the files that raft-nginx writes into nginx's folder. They differ between hosts. */
 const GENERATED =
-  /^(?:raft-(?:compiled|structure)|snippets\/raft-nginx)(?:\/|$)|(?:^|\/)(?:(?:0-|zzz-)?raft-nginx(?:-server|-sites)?|raft-structure)\.conf$/
+  /^(?:raft-(?:compiled|structure)|snippets\/raft-nginx)(?:\/|$)|(?:^|\/)(?:(?:0-|zzz-)?raft-nginx(?:-server|-sites|-streams)?|raft-structure)\.conf$/
 
 const PUBLIC = 0o644
 /** Only root can read private keys. nginx's master reads them before it starts the workers. */
@@ -146,12 +156,14 @@ function hostFile(name: string, bytes: Buffer): FileResult {
     return {
       fault: 'must be a path of at most 8 names below etc/nginx, etc/letsencrypt or links/nginx',
     }
-  if (isGenerated(name.split('/').slice(2).join('/')))
+  // Version 1.4 has pushed that one. The companion does not install it.
+  if (basename(name) !== STREAM_LINE_FILE && isGenerated(name.split('/').slice(2).join('/')))
     return { fault: 'is a file that raft-nginx writes on each host' }
   return { path: name, file: { bytes, mode: PRIVATE, hasPlaceholders: false } }
 }
 
 function fileForKey(path: string, value: Buffer): FileResult {
+  if (value.length > LIMITS.fileBytes) return { fault: FILE_TOO_LARGE }
   if (isOfNginxFolder(path)) return hostFile(path, value)
   const names = path.split('/')
   const invalid = names.find(name => !NAME.test(name) || name.length > LIMITS.nameBytes)

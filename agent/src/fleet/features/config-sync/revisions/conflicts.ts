@@ -100,7 +100,7 @@ async function conflictRefusal(
       ? 'this push is not based on a pull, and would delete these files that others have pushed:'
       : `this push started from index ${base.index}, and would undo these changes of others:`,
     ...names.map(name => harmlessLine(`  ${name}: ${describeLastChange(lastChanges.get(name))}`)),
-    formatDiff(await diffFiles(before, onlyConflicting(state.files))),
+    formatDiff(await diffFiles(before, onlyConflicting(state.files), store.parts.read)),
     'Nothing was written. Fetch these changes with "config-sync pull", or overwrite them with --force',
   ]
   return new ConfigSyncRefusal('CONFLICT', lines.join('\n'))

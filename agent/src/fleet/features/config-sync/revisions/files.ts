@@ -8,6 +8,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { harmlessLine } from '../../../../shared/lib/harmless.ts'
 import { decodeAsciiText } from '../../../../shared/os/files.ts'
 import type { FileChange, FileDiff } from '../api-types.ts'
+import { type PartReader, parseStub, wholeContent } from './parts.ts'
 
 /** The content of each file, by name. */
 export type Files = ReadonlyMap<string, Buffer>
@@ -24,8 +25,9 @@ const SHOWN_BYTES_MAX = 256 * 1024
  */
 const EDIT_LINES_MAX = 400
 
+/** A stub has the hash of its file. */
 export function hashOf(content: Uint8Array): string {
-  return createHash('sha256').update(content).digest('hex')
+  return parseStub(content)?.sha256 ?? createHash('sha256').update(content).digest('hex')
 }
 
 export function manifestOf(files: Files): Manifest {
@@ -61,12 +63,21 @@ export function editsBetween(before: Files, after: Files): Edits {
 /**
  * Returns the diff of each changed file. A diff is hidden if either version of the file has a
  * private key.
+ * @param read without it, the diff of a file in parts is hidden
  */
-export async function diffFiles(before: Files, after: Files): Promise<FileDiff[]> {
+export async function diffFiles(
+  before: Files,
+  after: Files,
+  read?: PartReader,
+): Promise<FileDiff[]> {
+  const shownOf = async (content: Buffer = EMPTY): Promise<Buffer> => {
+    const isShown = read !== undefined && (parseStub(content)?.bytes ?? 0) <= SHOWN_BYTES_MAX
+    return (isShown && (await wholeContent(content, read))) || content
+  }
   const diffs: FileDiff[] = []
   for (const change of changesBetween(manifestOf(before), manifestOf(after))) {
-    const old = before.get(change.name) ?? EMPTY
-    const next = after.get(change.name) ?? EMPTY
+    const old = await shownOf(before.get(change.name))
+    const next = await shownOf(after.get(change.name))
     const hidden = whyHidden(change.name, old) ?? whyHidden(change.name, next)
     const patch = hidden === null ? await patchOf(decodeAsciiText(old), decodeAsciiText(next)) : ''
     diffs.push({ ...change, hidden, patch })
@@ -85,7 +96,7 @@ export function hasPrivateKey(name: string, content: Buffer): boolean {
 }
 
 function whyHidden(name: string, content: Buffer): FileDiff['hidden'] {
-  if (content.length > SHOWN_BYTES_MAX) return 'large'
+  if (content.length > SHOWN_BYTES_MAX || parseStub(content) !== null) return 'large'
   if (hasPrivateKey(name, content)) return 'private key'
   return /[\0\ufffd]/.test(decodeAsciiText(content)) ? 'binary' : null
 }

@@ -56,6 +56,21 @@ export const pushRequest = commonFields.extend({
     .optional(),
 })
 
+export const partsRequest = commonFields.pick({ id: true }).extend({
+  parts: z
+    .array(
+      z.strictObject({
+        sha256: z
+          .string()
+          .regex(/^[0-9a-f]{64}$/)
+          .describe('Of the whole file.'),
+        number: count.max(127).describe('Each part but the last has 256 KiB of the file.'),
+        content: z.base64().max(400_000).describe('Compressed with deflate, without a header.'),
+      }),
+    )
+    .max(100),
+})
+
 export const rollbackRequest = commonFields.extend({
   to: count
     .optional()
@@ -64,6 +79,7 @@ export const rollbackRequest = commonFields.extend({
 })
 
 export type PushRequest = z.infer<typeof pushRequest>
+export type PartsRequest = z.infer<typeof partsRequest>
 export type RollbackRequest = z.infer<typeof rollbackRequest>
 
 /** The client of a request. */

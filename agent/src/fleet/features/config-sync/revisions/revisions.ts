@@ -6,6 +6,7 @@
  *
  *     conflicts.ts   checks whether a push would undo somebody's change
  *     store.ts       writes a revision in one transaction with the configuration keys
+ *     parts.ts       stores large files in parts
  *     recording.ts   enters a revision in the cluster's history; way-back.ts undoes such an entry
  *     upkeep.ts      records plain writes in the background
  *     trials.ts      lets features/rollouts watch a trial push, and promote or withdraw it
@@ -53,9 +54,11 @@ import {
 } from './files.ts'
 import { Gateways, type GatewaysOptions } from './gateways.ts'
 import { mayChangeOwnFiles } from './own-files.ts'
+import { FILE_IN_PARTS, parseStub, wholeContent } from './parts.ts'
 import { PlainWriters, withNotes } from './recording.ts'
 import {
   ConfigSyncRefusal,
+  type PartsRequest,
   type PushRequest,
   type Requester,
   type RollbackRequest,
@@ -166,12 +169,26 @@ export class Revisions {
     const to = requestedTo ?? numbers[0] ?? 0
     const from = requestedFrom ?? numbers.find(number => number < to) ?? 0
     const filesOf = async (number: number) => this.store.contents(await this.store.manifest(number))
-    return { from, to, files: await diffFiles(await filesOf(from), await filesOf(to)) }
+    const files = await diffFiles(await filesOf(from), await filesOf(to), this.store.parts.read)
+    return { from, to, files }
   }
 
   /** Makes a revision of keys that were written without a push. */
   recordPlainWrites(): Promise<void> {
     return this.#change(async () => {})
+  }
+
+  /** Stores parts of the large files that a push is going to name. */
+  async storeParts({ parts }: PartsRequest): Promise<void> {
+    if (!(await hasLevelSoon(this.#node, featureLevelOf(FILE_IN_PARTS.since))))
+      throw new ConfigSyncRefusal('CONFLICT', needsUpgrade(FILE_IN_PARTS))
+    const decoded = parts.map(part => ({ ...part, content: Buffer.from(part.content, 'base64') }))
+    await this.#oneAtATime(async () => {
+      await catchUp(this.#node)
+      const used = await this.store.usedHashes((await this.store.head()).head)
+      await this.store.parts.keepOnly(async () => used)
+      await this.store.parts.write(decoded, used)
+    })
   }
 
   /** Stores the request's files as a new revision, or starts a trial push with them. */
@@ -217,6 +234,7 @@ export class Revisions {
       replaced = draft.replaced
 
       if (edits.size === 0 || request.dryRun) return
+      await this.#requireParts(edits)
       if (canary === undefined) return this.store.commit(state, draft, edits, null)
       const node = await this.gateways.chooseForTrial(canary.node, requester.secret)
       const trial: StoredTrial = {
@@ -334,6 +352,15 @@ export class Revisions {
     return new Map([...state.files].filter(([name]) => isHostFile(name)).slice(0, 1))
   }
 
+  async #requireParts(edits: Edits): Promise<void> {
+    for (const [name, content] of edits) {
+      if (content === null || parseStub(content) === null) continue
+      if ((await wholeContent(content, this.store.parts.read)) !== null) continue
+      const problem = `parts of ${name} are missing, for example because the leader has changed; nothing was written, push again`
+      throw new ConfigSyncRefusal('CONFLICT', problem)
+    }
+  }
+
   #requireRights(edits: Edits, requester: Requester): void {
     const name = [...edits.keys()].find(edited => !requester.mayWrite(edited))
     if (name === undefined) return
@@ -370,7 +397,11 @@ export class Revisions {
    * `change` sees equal the newest revision.
    */
   #change<T>(change: (state: RevisionStoreState) => Promise<T>): Promise<T> {
-    return this.#oneAtATime(async () => change(await this.#recordedState()))
+    return this.#oneAtATime(async () => {
+      const state = await this.#recordedState()
+      await this.store.parts.keepOnly(() => this.store.usedHashes(state.head))
+      return change(state)
+    })
   }
 
   /**

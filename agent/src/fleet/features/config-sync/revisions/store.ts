@@ -7,6 +7,7 @@
  *     revisions/7       who made revision 7, when and why
  *     manifests/7       the name and hash of each of its files
  *     contents/<hash>   a file's content, stored once for all revisions
+ *     parts/<hash>/0    a part of a large file, whose content above is a stub: see parts.ts
  *     trials/<node>     the edits of a trial push, which only this node runs; empty afterwards
  *
  * Every change compares and sets `head`, so a former leader cannot write on the basis of an old
@@ -29,6 +30,7 @@ import {
   manifestOf,
   withEdits,
 } from './files.ts'
+import { PartStore } from './part-store.ts'
 import { fileObjects, looksAutomated } from './recording.ts'
 import { ConfigSyncRefusal } from './requests.ts'
 
@@ -126,10 +128,12 @@ const CONTENTS = new Records<Buffer>('structure/contents/')
 const TRIALS = new Records<[name: string, base64: string | null][]>('structure/trials/')
 
 export class RevisionStore {
+  readonly parts: PartStore
   readonly #node: RevisionNode
   readonly #prefix: string
 
   constructor(node: RevisionNode, prefix: string) {
+    this.parts = new PartStore(node)
     this.#node = node
     this.#prefix = prefix
   }
@@ -186,6 +190,13 @@ export class RevisionStore {
       if (record !== null) files.set(name, record.bytes)
     }
     return files
+  }
+
+  /** The hashes of the files of all kept revisions and of the running trial push. */
+  async usedHashes({ canary }: HeadRecord): Promise<Set<string>> {
+    const edits = canary?.state === 'running' ? await this.trialEdits(canary.node) : new Map()
+    const tried = manifestOf(withEdits(new Map(), edits))
+    return new Set([...(await CONTENTS.ids(this.#node)), ...tried.values()])
   }
 
   /**
@@ -279,12 +290,16 @@ export class RevisionStore {
       ...(edits.size === 0 && { index: state.index }),
     }
 
-    // Drop the revisions beyond `REVISIONS_KEPT`.
+    // Drop the revisions beyond `REVISIONS_KEPT`, and those whose large files take too much room.
     const all = [revision, ...(await this.revisions())]
     const pushes = all.filter(({ kind }) => kind !== 'keys').slice(0, REVISIONS_KEPT)
-    const kept = all.filter(
+    const recent = all.filter(
       (entry, position) => position < REVISIONS_KEPT || pushes.includes(entry),
     )
+    const manifests = recent.map(
+      entry => async () => (entry === revision ? manifest : this.manifest(entry.number)),
+    )
+    const kept = recent.slice(0, Math.max(2, await this.parts.countFitting(manifests)))
     const dropped = all.filter(entry => !kept.includes(entry))
 
     // Remember the last change of a deleted file only while a kept revision mentions it.

@@ -168,7 +168,7 @@ export class FilesInHistory implements UndoHandler {
     const before = await this.#store.contents(old)
     const after = await this.#store.contents(next)
     if (before.size < old.size || after.size < next.size) return `(not shown: ${NOT_KEPT})`
-    const [diff] = await diffFiles(before, after)
+    const [diff] = await diffFiles(before, after, this.#store.parts.read)
     return diff?.hidden ? `(not shown: ${diff.hidden})` : (diff?.patch ?? '')
   }
 }

@@ -1,0 +1,81 @@
+/** What files in parts cost the store. revisions.test.ts has the commands and the companion. */
+import { randomBytes } from 'node:crypto'
+import t from 'tap'
+import type { Context } from '../../../../src/cli/context.ts'
+import { sendEdits } from '../../../../src/fleet/features/config-sync/cli/large-files.ts'
+import { hashOf } from '../../../../src/fleet/features/config-sync/revisions/files.ts'
+import { wholeContent } from '../../../../src/fleet/features/config-sync/revisions/parts.ts'
+import {
+  partsRequest,
+  pushRequest,
+} from '../../../../src/fleet/features/config-sync/revisions/requests.ts'
+import { Revisions } from '../../../../src/fleet/features/config-sync/revisions/revisions.ts'
+import { SimulatedNode } from '../../../store/http/simulated-node.ts'
+import { longTest } from '../../../tier.ts'
+
+t.setTimeout(300_000)
+
+const MIB = 2 ** 20
+
+class MeasuredNode extends SimulatedNode {
+  largestEntry = 0
+  level = 7
+
+  override propose(command: Uint8Array) {
+    this.largestEntry = Math.max(this.largestEntry, command.length)
+    return super.propose(command)
+  }
+
+  override status() {
+    return { ...super.status(), featureLevel: this.level }
+  }
+}
+
+function leader() {
+  const node = new MeasuredNode()
+  const gather = { topic: () => {} }
+  const revisions = new Revisions('nginx/', { node, gather } as never)
+  const origin = { author: { kind: 'unknown', name: '', host: 'a' } } as const
+  const requester = { origin, tokenName: null, secret: null, mayWrite: () => true }
+  const send = async ({ body }: { body: string }) => {
+    await revisions.storeParts(partsRequest.parse(JSON.parse(body)))
+    return { status: 200, headers: {}, body: Buffer.from('{}') }
+  }
+  const context = { client: { send } } as unknown as Context
+  const push = (content: Buffer) => {
+    const stored = { prefix: 'nginx/', index: 0, rows: [], files: new Map() }
+    return sendEdits(context, { stored, edits: new Map([['files/a', content]]) }, edits => {
+      const files = [...edits].map(([name, value]) => ({
+        name,
+        content: value?.toString('base64'),
+      }))
+      return revisions.push(pushRequest.parse({ files, force: true }), requester)
+    })
+  }
+  return { node, revisions, push }
+}
+
+t.test('no log entry is large, and older members get no parts', async t => {
+  const { node, revisions, push } = leader()
+  const first = randomBytes(7 * MIB)
+  await push(first)
+  const stub = (await revisions.store.keys()).files.get('files/a') ?? Buffer.alloc(0)
+  t.ok((await wholeContent(stub, revisions.store.parts.read))?.equals(first))
+  t.ok(node.largestEntry < 300_000, `${node.largestEntry} bytes`)
+
+  node.level = 6
+  await t.rejects(push(first), /needs version 1\.5 on all members/)
+})
+
+longTest('old revisions with large files are dropped, and their parts', async t => {
+  const { revisions, push } = leader()
+  const first = Buffer.alloc(7 * MIB, 'first')
+  await push(first)
+  for (let version = 0; version < 9; version++) await push(Buffer.alloc(32 * MIB, version))
+  await revisions.recordPlainWrites()
+  t.strictSame(
+    (await revisions.log()).map(({ number }) => number),
+    [10, 9, 8, 7, 6, 5, 4, 3],
+  )
+  t.equal(await revisions.store.parts.read(hashOf(first), 0), null)
+})
