@@ -6,7 +6,6 @@
 import { parseHostPort } from '../../../../shared/os/sockets.ts'
 import type { Guard, GuardContext, Observation, RuleDiff } from '../../../changes/guards/guard.ts'
 import type { Site } from '../../../model/sites/site.ts'
-import { findLoops, type Hop, loopText } from '../../../model/sites/stream-loops.ts'
 import { isStream, streamPortsOf } from '../../../model/sites/streams.ts'
 import {
   type EveryGateway,
@@ -17,6 +16,7 @@ import {
   upAddresses,
 } from '../../pools/feature.ts'
 import { SITE } from '../kind.ts'
+import { findLoops, type Hop, loopText } from '../loops.ts'
 import { remarkToObservation } from './site-check.ts'
 
 const BACKEND_LOOP = 'BACKEND_LOOP'

@@ -6,7 +6,7 @@
 import { isIPv6 } from 'node:net'
 import { ANY_IPV4, ANY_IPV6, normalAddress } from '../../../shared/nginx/config/listen.ts'
 import { parseHostPort } from '../../../shared/os/sockets.ts'
-import type { StreamPort, Transport } from './streams.ts'
+import type { StreamPort, Transport } from '../../model/sites/streams.ts'
 
 /** Where a gateway listens. */
 interface Network {
