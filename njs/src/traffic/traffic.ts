@@ -15,7 +15,7 @@ declare const njsFs: {
   writeFileSync(path: string, text: string): void
 }
 
-/** A busy nginx writes to each log every 5 s. If a log is older, nginx may be writing to a deleted file instead. */
+/** A busy nginx writes to its log twice a second. If the log is older, nginx may be writing to a deleted file instead. */
 const WRITTEN_MS = 15000
 /** A regular file with `TRAFFIC_MODES.log`. */
 const LOG_MODE = 0o100660
@@ -29,7 +29,7 @@ function bound(r: NginxHTTPRequest): string {
   const bytesMax = Number(words[0])
   const logs = [`${words[1]}/0.log`, `${words[1]}/1.log`]
   try {
-    const mayBeDeleted = logs.some(log => (statsOf(log)?.mtimeMs ?? 0) < Date.now() - WRITTEN_MS)
+    const mayBeDeleted = (statsOf(logs[0] as string)?.mtimeMs ?? 0) < Date.now() - WRITTEN_MS
     logs.concat(mayBeDeleted ? deletedLogs() : []).forEach(log => {
       if ((statsOf(log)?.size ?? 0) > bytesMax) njsFs.writeFileSync(log, `#${Date.now()}\n`)
     })

@@ -1,4 +1,4 @@
-/** The two files into which nginx writes a line for each request. features/traffic/collect/collector.ts has the overview. */
+/** The log into which nginx writes a line for each request. features/traffic/collect/collector.ts has the overview. */
 import {
   chmodSync,
   chownSync,
@@ -10,8 +10,6 @@ import {
 } from 'node:fs'
 import { dirname, join } from 'node:path'
 
-/** As in traffic-http.conf: the first log gets the lines of the first turn after Unix time 0. */
-export const TURN_MS = 2_500
 /** nginx holds a line back for at most this long. */
 export const FLUSH_MS = 500
 
@@ -21,13 +19,14 @@ export const FLUSH_MS = 500
  */
 export const TRAFFIC_MODES = { directory: 0o750, log: 0o660, lines: 0o640 } as const
 
-export function trafficLogs(directory: string): string[] {
+/** The log that nginx writes, and its name after a rotation. */
+export function trafficLogs(directory: string): [current: string, rotated: string] {
   return [join(directory, '0.log'), join(directory, '1.log')]
 }
 
 /**
- * The file with the `access_log` lines. It lies beside the logs and is included only if it is there, since nginx would not
- * start with these lines and without their directory.
+ * The file with the `access_log` line. It lies beside the logs and is included only if it is there, since nginx would not
+ * start with that line and without its directory.
  */
 export const TRAFFIC_LINES = 'count-traffic.conf'
 
@@ -41,13 +40,11 @@ export interface TrafficFile {
 /** In the order in which to create them. */
 export function trafficFiles(directory: string): TrafficFile[] {
   const logs = trafficLogs(directory)
-  const lines = logs.map(
-    (log, turn) =>
-      `access_log ${log} raft_traffic buffer=128k flush=${FLUSH_MS}ms if=$rn_t${turn};`,
-  )
+  // Reading $rn_t0 checks the log's size. The snippets of earlier releases leave it empty for some requests, hence the `on`.
+  const line = `access_log ${logs[0]} raft_traffic buffer=128k flush=${FLUSH_MS}ms if=on$rn_t0;`
   return [
     ...logs.map(path => ({ path, mode: TRAFFIC_MODES.log, text: '' })),
-    { path: join(directory, TRAFFIC_LINES), mode: TRAFFIC_MODES.lines, text: lines.join(' ') },
+    { path: join(directory, TRAFFIC_LINES), mode: TRAFFIC_MODES.lines, text: line },
   ]
 }
 
@@ -78,9 +75,4 @@ export function mendTrafficFiles(directory: string, group: number | null): boole
 export function trafficGroupOf(socket: string): number | null {
   if (process.getuid?.() !== 0) return null
   return statSync(dirname(socket), { throwIfNoEntry: false })?.gid ?? null
-}
-
-/** The directory with a marker for each site whose successful requests nginx samples. */
-export function busyMarkersOf(agentSocket: string): string {
-  return `${agentSocket}.busy`
 }

@@ -65,6 +65,7 @@ const REST_MS_MIN = 10
 /** How often the operator's files are looked at, at least and for each file. */
 const FILES_MS = 2_000
 const FILES_MS_EACH = 20
+const TRAFFIC_LOG_MS = 500
 const RETRY_MS = 5_000
 /** Without dynamic rules a generation is built for each reload, whatever it costs. */
 const ONLY_WAY_GAP_MS = 1_000
@@ -148,6 +149,11 @@ export class Compiler {
     this.#reloader.cleanUp()
     signal.addEventListener('abort', () => this.#wakeUp())
     const following = this.#agent.follow(signal)
+    // A step may take seconds, in which a busy nginx would fill the log.
+    const limiting = setInterval(
+      () => this.#logs.limitTrafficLogs(() => this.#control.masterPid()),
+      TRAFFIC_LOG_MS,
+    ).unref()
     const bootEnd = performance.now() + (this.#generations.active === null ? 0 : BOOT_MS)
     while (!signal.aborted) {
       const isBooting = performance.now() < bootEnd && this.#control.masterPid() === null
@@ -157,6 +163,7 @@ export class Compiler {
       this.#report()
       await this.#rest(Math.min(LOOK_MS, Math.max(REST_MS_MIN, at - performance.now())))
     }
+    clearInterval(limiting)
     await following
     if (this.#dirtyAt !== null) await this.#compile()
     this.#report()
@@ -228,7 +235,6 @@ export class Compiler {
     if (isAsked || performance.now() > this.#filesAt + intervalMs) {
       this.#report()
       this.#logs.look(this.#control.masterPid(), this.#sites.logs)
-      if (this.#sites.hasStreams) this.#logs.boundTrafficLogs()
       await (isAsked ? configuration.refresh(isOrdered) : configuration.refreshAfterEdits())
       this.#filesAt = performance.now()
       if (isOrdered && this.#build.failure !== '') this.#builder.forgetTests()

@@ -3,10 +3,9 @@
  * their directories.
  *
  * It brings them back after somebody has deleted them, or after a boot without systemd. nginx would otherwise fill deleted files,
- * which nobody can empty, or log nothing. It also rotates the logs of sites. The traffic logs need no rotation, because the agent
- * empties them when it has read them.
+ * which nobody can empty, or log nothing. It also rotates them.
  */
-import { existsSync, statSync, writeFileSync } from 'node:fs'
+import { existsSync, renameSync, statSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { uptimeMs } from '../../../shared/nginx/nginx-processes.ts'
@@ -25,6 +24,9 @@ export interface LogKeeperOptions {
   readonly agentSocket: string
   readonly log: (text: string, level?: 'warning') => void
 }
+
+/** The traffic log is rotated at this share of its limit. The rest is room for the time until the agent has read it. */
+const ROTATED_AT = 1 / 8
 
 export class LogKeeper {
   readonly #options: LogKeeperOptions
@@ -62,14 +64,25 @@ export class LogKeeper {
     })
   }
 
-  /** While no agent reads the logs, a script of HTTP requests empties them (njs/src/traffic). Sites for TCP and UDP run no script. */
-  boundTrafficLogs(): void {
-    const { trafficDirectory: directory } = this.#options
+  /**
+   * Rotates a large traffic log, once the agent has read and emptied the one before. Without an agent, it empties a log that is
+   * beyond its limit. A script does that too (njs/src/traffic), but sites for TCP and UDP run none.
+   */
+  limitTrafficLogs(masterPid: () => number | null): void {
+    const { trafficDirectory: directory, agentSocket } = this.#options
     if (directory === null) return
     this.#attempt('limit the size of the traffic logs', () => {
+      const [current, rotated] = trafficLogs(directory)
+      const size = statSync(current, { throwIfNoEntry: false })?.size
+      if (!size) return
       const { logBytesMax } = trafficOptions(directory)
-      for (const log of trafficLogs(directory))
-        if (statSync(log).size > logBytesMax) writeFileSync(log, `#${Date.now()}\n`)
+      const isDue = size >= ROTATED_AT * logBytesMax && statSync(rotated).size === 0
+      const master = isDue ? masterPid() : null
+      if (master !== null) {
+        renameSync(current, rotated)
+        mendTrafficFiles(directory, trafficGroupOf(agentSocket))
+        process.kill(master, 'SIGUSR1')
+      } else if (size > logBytesMax) writeFileSync(current, `#${Date.now()}\n`)
     })
   }
 

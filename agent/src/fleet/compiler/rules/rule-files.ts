@@ -13,7 +13,6 @@
  * What must never happen: a request that a rule concerns passes without njs, or users' text becomes nginx's syntax.
  */
 
-import { busyMarkersOf } from '../../../shared/nginx/traffic-logs.ts'
 import { RuleSet } from '../../changes/active/rule-set.ts'
 import { markerDirectory, type RowsOfKind, shortDigest } from '../../changes/active/versions.ts'
 import { parseId } from '../../changes/plan/validation.ts'
@@ -38,7 +37,7 @@ import {
 import { print, type SlotContents } from '../output/print.ts'
 import { computed, rowTable } from '../output/tables.ts'
 import { verbatim } from '../output/values.ts'
-import { GATE, GATE_FILE, gateMarkers, gateOfSite, gateVariables } from './site-gate.ts'
+import { GATE, GATE_FILE, gateMarker, gateOfSite, gateVariables } from './site-gate.ts'
 import { compileTriggers, type KindTrigger } from './triggers.ts'
 
 export interface RenderRequest {
@@ -226,7 +225,6 @@ export class RuleFiles {
     const look = [...parts.map(part => part.look ?? ''), triggersLook].join('')
     const hasMarkers = PLAIN_PATH.test(agentSocket ?? '')
     const markers = markerDirectory(agentSocket ?? '', versions)
-    const busy = busyMarkersOf(agentSocket ?? '')
     const marker = hasMarkers && !surroundings.cachesFiles ? `${markers}/$pid.$raft_sample` : ''
     const lookOfMost = parts.map(part => part.lookOfMost ?? part.look ?? '').join('')
     const main = [
@@ -241,7 +239,7 @@ export class RuleFiles {
       jsVar('raft_marker', verbatim(marker)),
       ...computed('raft_native', verbatim(look)),
       jsVar('rn_n0', verbatim(lookOfMost + triggersLook)),
-      ...when(gate.text, ...gateMarkers(hasMarkers ? { current: markers, busy } : null)),
+      ...when(gate.text, ...gateMarker(hasMarkers ? markers : null)),
       ...NEWER_VARIABLES,
       ...when(surroundings.needsCaptures, FILTER_WITHOUT_EXPRESSIONS),
       ...[...files.keys()].map(name => quotedInclude(`{{dir}}/${name}`)),

@@ -39,17 +39,15 @@ export const GATE: Statements = [
   include(`${COMPILED_LINK}/server*.conf`),
   BLANK_LINE,
   comment(
-    'The agent signals by two directories. nginx looks for them once a second. Locations that open files turn this cache off.',
+    'The agent signals by a directory. nginx looks for it once a second. Locations that open files turn this cache off.',
   ),
   directive('open_file_cache', 'max=4'),
   directive('open_file_cache_valid', '1s'),
   directive('open_file_cache_errors', 'on'),
   comment(
-    'This one goes when a rule changes. From then until the next reload, scripts read the rules and pools from shared memory.',
+    'The directory goes when a rule changes. From then until the next reload, scripts read the rules and pools from shared memory.',
   ),
   ifBlock(['-d', '$raft_current'], [set('raft_weight', 0), set('rn_changed', '')]),
-  comment('With this one, the traffic log has only a sample of the successful requests.'),
-  ifBlock(['-d', '$raft_busy_dir'], [set('raft_busy', 'on')]),
   BLANK_LINE,
   ifBlock(
     ['$raft_gate'],
@@ -75,12 +73,11 @@ export const GATE: Statements = [
   ]),
 ]
 
-/** @param directories of the markers for current workers, and of those for busy sites; null: there are none */
-export function gateMarkers(directories: { current: string; busy: string } | null): Statements {
+/** @param directory of the markers for current workers; null: there are none */
+export function gateMarker(directory: string | null): Statements {
   return [
-    comment(`The directories that ${GATE_FILE} looks for.`),
-    jsVar('raft_current', verbatim(directories ? `${directories.current}/$pid` : '')),
-    jsVar('raft_busy_dir', verbatim(directories ? `${directories.busy}/$server_name` : '')),
+    comment(`The directory that ${GATE_FILE} looks for.`),
+    jsVar('raft_current', verbatim(directory ? `${directory}/$pid` : '')),
   ]
 }
 

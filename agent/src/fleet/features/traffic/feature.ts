@@ -19,7 +19,6 @@ import { type Agent, type Feature, untilStopping } from '../feature.ts'
 import { type LocalChecks, Observations } from '../pools/feature.ts'
 import { ByPath } from './by-path.ts'
 import { createCatalogReader } from './catalog.ts'
-import { BusySites } from './collect/busy-sites.ts'
 import { FleetTraffic } from './fleet-traffic.ts'
 import { Monitor, type MonitorOptions } from './health/monitor.ts'
 import { NginxWatch } from './health/nginx-watch.ts'
@@ -97,7 +96,6 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
     if (needs.rules) untilStopping(agent, needs.rules.onChange(onRulesChanged))
 
     const { directory } = config.traffic
-    const { socket } = config.server
     return new FleetTraffic({
       ...shared,
       gather,
@@ -107,7 +105,6 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
       intake: new Intake({
         ...shared,
         directory,
-        busySites: socket === null ? null : new BusySites(socket, clock),
         onHits: hits => needs.rules?.addHits(hits),
         logger,
       }),

@@ -17,7 +17,6 @@ import type { Count } from '../../../shared/model/njs-types.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
 import type { ByPath } from './by-path.ts'
 import { type Catalog, EMPTY_CATALOG } from './catalog.ts'
-import type { BusySites } from './collect/busy-sites.ts'
 import { Collector } from './collect/collector.ts'
 import type { Batch, Tally } from './collect/tally.ts'
 import type { Monitor } from './health/monitor.ts'
@@ -44,11 +43,6 @@ export interface IntakeOptions {
   readonly streamClients: StreamClients
   /** The latest log lines, for `site logs`. */
   readonly recent: RecentLines
-  /**
-   * Tells nginx which sites are busy enough to log only a sample. Null if this agent has no socket
-   * for nginx.
-   */
-  readonly busySites: BusySites | null
   /** Receives the hits of rules that the log shows: how many requests each rule has acted on. */
   readonly onHits?: (hits: readonly Count[]) => void
   catalog(): Promise<Catalog>
@@ -97,7 +91,6 @@ export class Intake {
   async close(): Promise<void> {
     await this.#started
     await this.#collector?.close()
-    this.#options.busySites?.clear()
     await this.#commit().catch(() => {})
     await this.#options.history.close()
   }
@@ -116,7 +109,6 @@ export class Intake {
 
   async #onBatch({ tallies, gaps, position }: Batch): Promise<void> {
     const { history, monitor, totals, byPath, recent, clock } = this.#options
-    this.#options.busySites?.add(tallies)
     if (tallies.length + gaps.length > 0) {
       const catalog = await this.#options.catalog()
       const entries = tallies.flatMap(tally => {
@@ -137,7 +129,7 @@ export class Intake {
 
     this.#position = position
     const dueAt = this.#committedAt + (this.#isDirty ? COMMIT_MS : IDLE_COMMIT_MS)
-    // The collector asks for an early commit if it could then empty a large log.
+    // The collector asks for an early commit if it could then empty a log.
     if (clock.now() >= dueAt || this.#collector?.wantsRelease) await this.#commit()
   }
 

@@ -35,7 +35,7 @@ const FIELDS = [
   // An agent of 1.2 rejects a line with a further field, but ignores a further item of this list.
   `$upstream_response_time, "${DETAILS.join('"')}`,
   '$server_name',
-  '$status$rn_sampled',
+  '$status',
   '$raft_rule',
   '$rn_id',
   '$raft_pool_name',

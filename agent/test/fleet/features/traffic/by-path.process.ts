@@ -81,9 +81,6 @@ function writeSite(gateway: Gateway, backend: string): void {
       proxy_http_version 1.1; gzip on;
       location /buffered/ { ${pass} }
       location /direct/ { ${pass} proxy_buffering off; }
-      location /busy/ { ${pass} set $raft_busy on; }
-      location = /busy/own { set $raft_busy on; return 200 own; }
-      location /busy-half/ { proxy_pass http://half; set $raft_busy on; }
       location /hasty/ { ${pass} proxy_buffering off; proxy_read_timeout 300ms; }
       location /paged/ { ${pass} proxy_intercept_errors on; error_page 500 /own; }
       location /dead/ { proxy_pass http://unix:${gateway.path('dead')}; }
@@ -278,29 +275,6 @@ t.test('requests through a real nginx', async t => {
     t.notMatch(text, 'secret')
     t.ok(lines.every(line => line.length < 500))
     t.strictSame(new Set(lines.map(line => line.split('\t').length)), new Set([14]), 'as in 1.2')
-  })
-
-  await t.test('a busy site logs a sample of its successes, and all else', async t => {
-    const exact = ['sized-none', 'sized-half', 'chunked-none', 'missing', 'broken']
-      .map(name => `/busy/${name}`)
-      .concat('/busy/gzip/chunked-half', '/busy-half/sized')
-    const sampled = ['sized', 'chunked', 'gzip/sized', 'not-modified', 'own'].map(
-      name => `/busy/${name}`,
-    )
-    for (const path of [...sampled, ...exact]) {
-      const headers = { 'accept-encoding': path.includes('gzip') ? 'gzip' : 'identity' }
-      for (let turn = 0; turn < 60; turn++) await visitByHttp1(gateway, { path, headers })
-    }
-    const statusesOf = (path: string): string[] =>
-      trafficLogs(gateway.path('traffic'))
-        .flatMap(log => readFileSync(log, 'utf8').split('\n'))
-        .flatMap(line => (line.includes(`${path}\t`) ? line.split('\t')[8] : []))
-    await until('the others are all logged', () =>
-      exact.every(path => statusesOf(path).filter(status => status.length === 3).length === 60),
-    )
-    const statuses = sampled.flatMap(statusesOf)
-    t.ok(statuses.length > 0 && statuses.length < 40, `${statuses.length} of 300`)
-    t.ok(statuses.every(status => /^(?:200|304)x20$/.test(status)))
   })
 })
 

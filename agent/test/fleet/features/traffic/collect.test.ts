@@ -1,6 +1,14 @@
 /** From the lines in the traffic logs to tallies. logs.process.ts has the real nginx. */
 
-import { appendFileSync, mkdtempSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs'
+import {
+  appendFileSync,
+  mkdtempSync,
+  renameSync,
+  rmSync,
+  statSync,
+  utimesSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
@@ -21,11 +29,21 @@ function logsOf(t: Test) {
   const clock = { wallMs: () => time.ms, now: () => time.ms, every: () => () => {} }
   const counted = new Counted({ directory, clock })
   const log = join(directory, '0.log')
+  const rotated = join(directory, '1.log')
+  const append = (file: string, text: string): void => {
+    appendFileSync(file, text)
+    utimesSync(file, time.ms / 1000, time.ms / 1000)
+  }
   const write = (...lines: string[]): Promise<void> => {
-    appendFileSync(log, lines.join(''))
+    append(log, lines.join(''))
     return counted.collector.collect()
   }
-  return { directory, log, time, counted, write }
+  const rotate = (): void => {
+    renameSync(log, rotated)
+    mendTrafficFiles(directory, null)
+    utimesSync(directory, time.ms / 1000, time.ms / 1000)
+  }
+  return { directory, log, rotated, time, counted, append, write, rotate }
 }
 
 t.test('attempts count for their servers, and a request once for its pool', async t => {
@@ -92,7 +110,7 @@ t.test('refusals, texts, and what is no latency', async t => {
   })
 })
 
-t.test('a log is emptied only outside its turn, and only when its lines are stored', async t => {
+t.test('a log is emptied only while nginx pauses, and only when its lines are stored', async t => {
   const { counted, write, log, time } = logsOf(t)
   const many = line().repeat(20_000)
   await write(many, line().slice(0, 30))
@@ -100,18 +118,51 @@ t.test('a log is emptied only outside its turn, and only when its lines are stor
   counted.isStoring = false
   await write(line().slice(30))
   t.equal(counted.collector.wantsRelease, false)
-  time.ms += 3_500
+  time.ms += 1_000
   await counted.collector.collect()
   t.equal(counted.collector.wantsRelease, true)
-  time.ms += 1_500
-  await counted.start().collect()
   t.equal(statSync(log).size, many.length + line().length)
-  time.ms += 3_500
-  await counted.collector.collect()
+  await counted.start().collect()
   t.equal(statSync(log).size, 0)
   counted.start()
   await write(line({}, START + 10).repeat(30_000))
   t.strictSame([counted.requests('shop'), counted.gaps], [50_001, []])
+})
+
+t.test('a rotation loses no line, and counts none twice', async t => {
+  for (const moment of ['between reads', 'during a read', 'while no agent runs', 'in the open']) {
+    const { counted, append, write, rotate, directory, log, rotated, time } = logsOf(t)
+    await write(line().repeat(10))
+    append(log, line().repeat(10_000))
+    if (moment === 'in the open') renameSync(log, rotated)
+    const reading = /during|open/.test(moment) && counted.collector.collect()
+    if (moment === 'in the open') mendTrafficFiles(directory, null)
+    else rotate()
+    await reading
+    if (moment === 'while no agent runs') counted.start()
+    // One worker has not reopened the log yet, and then the disk was full.
+    append(rotated, line() + line().slice(0, 30))
+    await write(line({}, START + 1))
+    t.not(statSync(rotated).size, 0)
+    time.ms += 1_000
+    await counted.collector.collect()
+    await counted.start().collect()
+    t.strictSame(
+      [counted.requests('shop'), counted.gaps, counted.collector.problem, statSync(rotated).size],
+      [10_012, [], null, 0],
+      moment,
+    )
+  }
+})
+
+t.test('the two logs of release 1.4 are read, with their samples', async t => {
+  const { counted, append, write, rotated } = logsOf(t)
+  append(rotated, line({ status: '200x20' }) + line({ status: '500' }))
+  await write(line({ status: '304x20' }))
+  append(rotated, line({}, START + 3))
+  await counted.start().collect()
+  t.hasStrict(counted.counts.get('shop'), { requests: 42, statuses: [0, 21, 20, 0, 1] })
+  t.strictSame(counted.gaps, [])
 })
 
 t.test('lost lines become gaps', async t => {

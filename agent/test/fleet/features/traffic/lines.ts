@@ -2,7 +2,7 @@
 import { LineCounter } from '../../../../src/fleet/features/traffic/collect/lines.ts'
 import type { Tally } from '../../../../src/fleet/features/traffic/collect/tally.ts'
 
-/** The turn of the first log begins. */
+/** A Unix second. */
 export const START = 1_800_000_000
 
 const FIELDS = {

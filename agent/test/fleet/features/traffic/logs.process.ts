@@ -61,9 +61,6 @@ function writeConfiguration(gateway: Gateway): void {
       .replace('conf.d/raft-nginx.conf', 'conf.d/*.conf')
       .replace('worker_processes 1', 'worker_processes 2'),
   )
-  edit(gateway.path('snippets/raft-nginx/traffic-http.conf'), all =>
-    all.replace(/(?<=\$rn_td ")\d+/, `${LOG_BYTES_MAX}`),
-  )
 }
 
 /** Sends them on one connection. @returns how many were answered */
@@ -171,10 +168,9 @@ t.test('the traffic of a real nginx', async t => {
     writeFileSync(gateway.path('nginx.conf'), main)
   })
 
-  await t.test('reloads, rotation and a crash of the agent lose nothing', async t => {
+  await t.test('rotations, reloads and a crash of the agent lose nothing', async t => {
+    const rotator = gateway.startCompiler()
     let sent = 16
-    let emptied = 0
-    let sizes = [0, 0]
     const restart = async (): Promise<void> => {
       counted.isStoring = false
       await counted.collector.close()
@@ -183,20 +179,33 @@ t.test('the traffic of a real nginx', async t => {
     const signal = (name: 'SIGHUP' | 'SIGUSR1') => () =>
       signalProcess(gatewayPid(gateway.node) ?? 0, name)
     const events = [signal('SIGUSR1'), restart, signal('SIGHUP')]
-    await until('both logs were emptied', async () => {
-      sent += await send(gateway, '/own/many', 5)
-      await events.shift()?.()
-      const now = logs.map(log => statSync(log).size)
-      emptied += now.filter((size, at) => size < (sizes[at] ?? 0)).length
-      sizes = now
-      return emptied >= 2 && events.length === 0
-    })
+    let rotations = 0
+    let { ino } = statSync(logs[1])
+    await until(
+      'the log was rotated twice',
+      async () => {
+        const sums = await Promise.all([1, 2].map(() => send(gateway, '/own/many', 1_000)))
+        sent += sums.reduce((sum, count) => sum + count)
+        await events.shift()?.()
+        const before = ino
+        ino = statSync(logs[1]).ino
+        if (ino !== before) rotations++
+        return rotations >= 2 && events.length === 0
+      },
+      120_000,
+    )
     await counts(sent)
     t.strictSame([counted.requests(site), counted.gaps], [sent, []])
+    await until('the rotated log is emptied', () => statSync(logs[1]).size === 0)
+    await rotator.end()
   })
 
   await t.test('without an agent, nginx bounds the logs, and that is a gap', async t => {
     await counted.collector.close()
+    edit(gateway.path('snippets/raft-nginx/traffic-http.conf'), all =>
+      all.replace(/(?<=\$rn_td ")\d+/, `${LOG_BYTES_MAX}`),
+    )
+    signalProcess(gatewayPid(gateway.node) ?? 0, 'SIGHUP')
     const isCut = (log: string): boolean => readFileSync(log, 'latin1').startsWith('#')
     await until(
       'nginx has emptied a log',
@@ -220,10 +229,10 @@ t.test('the traffic of a real nginx', async t => {
     const deleted = readdirSync(open)
       .map(descriptor => `${open}/${descriptor}`)
       .filter(path => /\/[01]\.log \(deleted\)$/.test(readlinkSync(path)))
-    t.equal(deleted.length, 2)
+    t.equal(deleted.length, 1)
     for (const path of deleted) writeFileSync(path, Buffer.alloc(LOG_BYTES_MAX + 1))
     await until(
-      'nginx has emptied the deleted logs',
+      'nginx has emptied the deleted log',
       async () =>
         (await send(gateway, '/own/many', 3_000)) &&
         deleted.every(path => readFileSync(path, 'latin1').startsWith('#')),

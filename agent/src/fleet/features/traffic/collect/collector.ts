@@ -4,10 +4,10 @@
  *
  *     nginx ─► 0.log, 1.log ─► log-file.ts ─► lines.ts ─► second.ts ─► onBatch
  *
- * nginx writes a line for each request, or for a sample of them (busy-sites.ts). A log cannot be
- * emptied without loss while workers append to it, so nginx switches between two logs, once every
- * 2.5 seconds. The log that nginx is not writing to is *idle*. The collector empties the idle log
- * once intake.ts has stored all counts from that log and has called `release`.
+ * nginx appends a line for each request to 0.log. The collector empties a log once nginx has stopped
+ * writing to it, and intake.ts has stored all its counts and has called `release`. A busy nginx
+ * never stops, so the compiler rotates a large 0.log to 1.log, if that is empty (log-keeper.ts).
+ * The collector reads both, and its cursor follows the renamed file.
  *
  * While no agent runs, a script in nginx (njs/src/traffic) empties a log that has grown too large,
  * and says so in the log's new first line. The collector reports such a loss as a *gap*: a period
@@ -17,9 +17,10 @@
  * a gap; counting blocks the event loop for longer than one read of `SLICE_BYTES` takes.
  */
 import { statfsSync, statSync } from 'node:fs'
+import { setTimeout as pause } from 'node:timers/promises'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import type { Logger } from '../../../../shared/lib/logger.ts'
-import { FLUSH_MS, TURN_MS, trafficLogs } from '../../../../shared/nginx/traffic-logs.ts'
+import { FLUSH_MS, trafficLogs } from '../../../../shared/nginx/traffic-logs.ts'
 import type { Cancel, Clock } from '../../../../shared/os/clock.ts'
 import { LineCounter } from './lines.ts'
 import { type Cursor, LogFile } from './log-file.ts'
@@ -47,8 +48,8 @@ export interface CollectorOptions {
  */
 interface Position {
   /**
-   * When the logs were created, in Unix milliseconds, or 0 if they were never seen. A reboot
-   * creates new logs.
+   * When a log was last created, in Unix milliseconds, or 0 if the logs were never seen. A reboot
+   * creates new logs, and so does a rotation.
    */
   readonly created: number
   readonly cursors: readonly Cursor[]
@@ -64,12 +65,14 @@ const SLICE_BYTES = 2 ** 18
 const BATCH_BYTES = 2 ** 23
 const BATCH_CELLS = 2_000
 /**
- * Once a log has this size, the collector asks intake.ts to store the counts early
- * (`wantsRelease`), so that the log can be emptied.
+ * The log that nginx has open is emptied only from this size on. A write in the microseconds between
+ * the last check and the truncation would be lost, so that should be rare.
  */
 const LARGE_LOG_BYTES = 2 ** 19
-/** The safety margin between a worker's write and the truncation of the same log. */
+/** How much later than `FLUSH_MS` a worker may write. */
 const MARGIN_MS = 200
+/** A rotation is over after this time. */
+const ROTATION_MS = 50
 /** How long `close` goes on reading a backlog. */
 const CLOSE_MS = 500
 
@@ -77,7 +80,7 @@ export class Collector {
   /** Why requests are not counted or the logs cannot be emptied. Null if all is well. */
   problem: string | null = null
   readonly #options: CollectorOptions
-  readonly #logs: readonly LogFile[]
+  readonly #logs: readonly [current: LogFile, rotated: LogFile]
   readonly #buffer = Buffer.allocUnsafeSlow(SLICE_BYTES)
   readonly #cancel: Cancel
   #created: number
@@ -93,23 +96,20 @@ export class Collector {
     this.#options = options
     this.#created = created
     this.#stored = cursors
-    this.#logs = trafficLogs(options.directory).map(
-      (path, logIndex) => new LogFile(path, cursors[logIndex] ?? start),
-    )
+    const [current, rotated] = trafficLogs(options.directory)
+    this.#logs = [
+      new LogFile(current, cursors[0] ?? start),
+      new LogFile(rotated, cursors[1] ?? start),
+    ]
     this.#cancel = options.clock.every(POLL_MS, () => void this.collect())
   }
 
   /**
-   * Whether a large log could be emptied now, if the last batch were stored. intake.ts reads this value after each
+   * Whether a log could be emptied now, if the last batch were stored. intake.ts reads this value after each
    * batch, and stores the counts at once if it is true.
    */
   get wantsRelease(): boolean {
-    return this.#logs.some(
-      ({ cursor }, logIndex) =>
-        this.#isIdle(logIndex, 0) &&
-        cursor.offset >= LARGE_LOG_BYTES &&
-        !isSameCursor(cursor, this.#stored[logIndex]),
-    )
+    return this.#logs.some(log => this.#isDueToEmpty(log) && !this.#isStored(log))
   }
 
   /** Notes that the batches up to this position are stored, so their lines may be deleted. */
@@ -137,8 +137,12 @@ export class Collector {
     const { clock, logger } = this.#options
     let problem: string | null = null
     try {
-      while ((await this.#readBatch()) && clock.now() < this.#endsAt) await this.#emptyStoredLogs()
-      await this.#emptyStoredLogs()
+      let hasMore = true
+      while (hasMore) {
+        hasMore = (await this.#readBatch()) && clock.now() < this.#endsAt
+        for (const log of this.#logs)
+          if (this.#isDueToEmpty(log) && this.#isStored(log)) log.empty()
+      }
     } catch (error) {
       problem = `cannot use the traffic logs: ${messageOf(error)}`
       // If the logs have never existed, nginx is probably not set up yet. That does not deserve a
@@ -146,6 +150,7 @@ export class Collector {
       const level = this.#created === 0 ? 'info' : 'warn'
       if (problem !== this.problem) logger[level]({ err: error }, 'cannot use the traffic logs')
     }
+    for (const log of this.#logs) log.close()
     this.problem = problem
   }
 
@@ -158,9 +163,12 @@ export class Collector {
     // nginx buffers its log for up to `FLUSH_MS`. So all lines from before `second` have reached
     // the files by now.
     const second = Math.floor((clock.wallMs() - FLUSH_MS - MARGIN_MS) / 1000)
-    let waiting = this.#logs
+    let waiting: readonly LogFile[] = this.#logs
     try {
-      gaps.push(...this.#gapsOfDirectory(second))
+      const opening = this.#open(second).catch(() =>
+        pause(ROTATION_MS).then(() => this.#open(second)),
+      )
+      gaps.push(...(await opening))
 
       // Read the logs alternately, one slice at a time, until both end or the batch is full.
       for (
@@ -190,48 +198,37 @@ export class Collector {
   }
 
   /**
-   * Returns a gap if lines were lost because the directory was recreated or its file system is
-   * full.
+   * Opens both logs, so that a rotation cannot disturb the batch. Returns a gap if lines were lost
+   * because the directory was recreated or its file system is full.
+   * @throws Error if a log is missing, as it is for a moment during a rotation
    */
-  #gapsOfDirectory(second: number): Gap[] {
+  async #open(second: number): Promise<Gap[]> {
     const { directory } = this.#options
-    const from = Math.min(...this.#logs.map(log => log.cursor.second))
-    const createdBefore = this.#created
-    this.#created = statSync(directory).mtimeMs
+    const [current, rotated] = this.#logs
+    const from = Math.min(current.cursor.second, rotated.cursor.second)
+    const created = statSync(directory).mtimeMs
+    for (const log of this.#logs) log.open()
+    if (statSync(directory).mtimeMs !== created) throw new Error('they are being replaced')
+
+    const wasRotated = rotated.takeOverFrom(current)
+    const wasReplaced = this.#created !== 0 && this.#created !== created && !wasRotated
+    this.#created = created
     const { blocks, bavail } = statfsSync(directory)
     if (blocks > 0 && bavail === 0) return [{ from: Math.min(from, second), to: second + 1 }]
-
-    // A new modification time of the directory means that its logs were created anew.
-    const to = Math.floor(this.#created / 1000)
-    return createdBefore === 0 || createdBefore === this.#created
-      ? []
-      : [{ from: Math.min(from, to), to }]
+    const to = Math.floor(created / 1000)
+    return wasReplaced ? [{ from: Math.min(from, to), to }] : []
   }
 
-  /** Empties each log that is idle, and whose lines are all counted and stored. */
-  async #emptyStoredLogs(): Promise<void> {
-    for (const [logIndex, log] of this.#logs.entries()) {
-      const stored = this.#stored[logIndex]
-      const isIdle = (): boolean => this.#isIdle(logIndex, MARGIN_MS)
-      if (stored?.offset && isSameCursor(log.cursor, stored) && isIdle())
-        await log.empty(stored, isIdle)
-    }
+  /** Whether the log has been read to its end, and nginx has stopped writing to it. */
+  #isDueToEmpty(log: LogFile): boolean {
+    const bytesMin = log === this.#logs[0] ? LARGE_LOG_BYTES : 1
+    const quietSince = this.#options.clock.wallMs() - FLUSH_MS - MARGIN_MS
+    return log.sizeAtEnd >= bytesMin && log.writtenAt < quietSince
   }
 
-  /**
-   * Whether nginx is writing to the other log now, and the workers have flushed their buffers for
-   * this one. nginx switches logs every `TURN_MS` by the wall clock, so the agent can tell from the
-   * time which log is idle.
-   */
-  #isIdle(logIndex: number, marginMs: number): boolean {
-    // This is the time since nginx last switched away from this log.
-    const idleMs = (this.#options.clock.wallMs() + (logIndex === 0 ? TURN_MS : 0)) % (2 * TURN_MS)
-    return idleMs > FLUSH_MS + marginMs && idleMs < TURN_MS - MARGIN_MS
+  #isStored({ cursor }: LogFile): boolean {
+    return this.#stored.some(({ head, offset }) => head === cursor.head && offset === cursor.offset)
   }
-}
-
-function isSameCursor(cursor: Cursor, other: Cursor | undefined): boolean {
-  return cursor.head === other?.head && cursor.offset === other.offset
 }
 
 function parsePosition(text: string | null): Position {

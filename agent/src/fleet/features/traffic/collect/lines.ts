@@ -12,8 +12,7 @@
  *
  * An *attempt* is one try of a request on a backend. An *outcome* is a class of results, such as
  * `notFound`. A *gap* is a period in which requests may be missing, and a *tally* has the finished
- * counts of one second. nginx may log only a sample of the requests, so each line stands for
- * `cell.weight` requests.
+ * counts of one second. Each line stands for `cell.weight` requests.
  */
 import { PROBE_ADDRESS } from '../probes/targets.ts'
 import type { OutcomeCounter } from './by-path-tally.ts'

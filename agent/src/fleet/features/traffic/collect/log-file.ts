@@ -1,10 +1,10 @@
 /**
- * Reads one of nginx's two traffic logs in slices, and empties it when collector.ts says so. A
+ * Reads nginx's traffic log, or the rotated one, in slices, and empties it when collector.ts says so. A
  * cursor records how far the log has been read. If lines were lost, because somebody else emptied
  * or truncated the file, `read` reports a gap: the period in which requests may be missing.
  */
-import { fstatSync, statSync } from 'node:fs'
-import { type FileHandle, open } from 'node:fs/promises'
+import { closeSync, fstatSync, ftruncateSync, openSync, readSync } from 'node:fs'
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Gap } from './tally.ts'
 
 /** How far a log has been read. */
@@ -25,16 +25,46 @@ export interface Cursor {
  */
 const HEAD_BYTES = 14
 const LINE_BREAK = 10
+const CLOSED = -1
 
 export class LogFile {
   cursor: Cursor
+  /** The modification time at the last read, in Unix milliseconds. */
+  writtenAt = 0
+  /** The size of the file if the last read has reached its end, and otherwise 0. */
+  sizeAtEnd = 0
   readonly #path: string
-  /** The size and modification time of the file when it was last read to its end. */
-  #stateAtEnd = ''
+  #descriptor = CLOSED
 
   constructor(path: string, cursor: Cursor) {
     this.#path = path
     this.cursor = cursor
+  }
+
+  /** Opens the file that has the log's name now. The other methods use that file. */
+  open(): void {
+    this.close()
+    this.sizeAtEnd = 0
+    this.#descriptor = openSync(this.#path, 'r')
+  }
+
+  close(): void {
+    if (this.#descriptor !== CLOSED) closeSync(this.#descriptor)
+    this.#descriptor = CLOSED
+  }
+
+  /**
+   * Continues at the other log's cursor if that log was renamed to this one.
+   * @returns whether this log has begun anew since the last read, as it does by a rotation
+   */
+  takeOverFrom(other: LogFile): boolean {
+    const head = this.#head()
+    if (head === '' || head === this.cursor.head) return false
+    if (head === other.cursor.head && head !== other.#head()) {
+      this.cursor = other.cursor
+      other.#restart('')
+    }
+    return true
   }
 
   /**
@@ -45,20 +75,13 @@ export class LogFile {
     buffer: Buffer,
     second: number,
   ): Promise<{ lines: Buffer; gap?: Gap; hasMore: boolean }> {
-    const { size, mtimeMs } = statSync(this.#path)
-    const state = `${size} ${mtimeMs}`
+    await nextTurn()
+    const { size, mtimeMs } = fstatSync(this.#descriptor)
     const noLines = buffer.subarray(0, 0)
-    if (state === this.#stateAtEnd) {
-      this.cursor = { ...this.cursor, second }
-      return { lines: noLines, hasMore: false }
-    }
-
-    const { bytes, head } = await this.#withFile('r', async file => {
-      const { bytesRead } = await file.read(buffer, 0, buffer.length, this.cursor.offset)
-      // The head is read after the bytes, so an unchanged head proves that the file was not emptied
-      // in between.
-      return { bytes: buffer.subarray(0, bytesRead), head: await readFileHead(file) }
-    })
+    const bytesRead = readSync(this.#descriptor, buffer, 0, buffer.length, this.cursor.offset)
+    // The head is read after the bytes, so an unchanged head proves that the file was not emptied
+    // in between.
+    const head = this.#head()
     if (head !== this.cursor.head) return { lines: noLines, ...this.#restart(head), hasMore: true }
     if (size < this.cursor.offset) {
       // A power failure has truncated the file.
@@ -67,30 +90,32 @@ export class LogFile {
       return { lines: noLines, gap, hasMore: true }
     }
 
-    const hasMore = bytes.length === buffer.length
+    const bytes = buffer.subarray(0, bytesRead)
+    const hasMore = bytesRead === buffer.length
 
     // Stop after the last line break. A full buffer without any line break means that the file is
     // damaged, because nginx writes no line of that length. Such a buffer is returned whole, and
     // lines.ts reports it as a gap.
     const length = bytes.lastIndexOf(LINE_BREAK) + 1 || (hasMore ? bytes.length : 0)
     const offset = this.cursor.offset + length
+    this.sizeAtEnd = hasMore ? 0 : this.cursor.offset + bytesRead
     this.cursor = { head, offset, second: hasMore ? this.cursor.second : second }
-    if (!hasMore) this.#stateAtEnd = state
+    this.writtenAt = mtimeMs
     return { lines: bytes.subarray(0, length), hasMore }
   }
 
-  /**
-   * Empties the file, unless it has lines beyond the cursor `stored`, whose counts would be lost.
-   * Call this only while no worker writes to this log.
-   */
-  async empty(stored: Cursor, isStillIdle: () => boolean): Promise<void> {
-    await this.#withFile('r+', async file => {
-      if ((await readFileHead(file)) !== stored.head) return
-      // Nothing may be awaited between this check and the truncation.
-      if (!isStillIdle() || fstatSync(file.fd).size !== stored.offset) return
-      await file.truncate()
+  /** Empties the file, unless it has been renamed or has grown since the last read. */
+  empty(): void {
+    const writable = openSync(this.#path, 'r+')
+    try {
+      const opened = fstatSync(this.#descriptor)
+      const { ino, size } = fstatSync(writable)
+      if (ino !== opened.ino || size !== this.sizeAtEnd) return
+      ftruncateSync(writable)
       this.#restart('')
-    })
+    } finally {
+      closeSync(writable)
+    }
   }
 
   /**
@@ -101,25 +126,13 @@ export class LogFile {
     const { second } = this.cursor
     const wasEmptiedByNginx = head.startsWith('#')
     this.cursor = { head, offset: wasEmptiedByNginx ? HEAD_BYTES + 1 : 0, second }
-    this.#stateAtEnd = ''
+    this.sizeAtEnd = 0
     const to = Math.floor(Number(head.slice(1)) / 1000)
     return wasEmptiedByNginx && to > 0 ? { gap: { from: Math.min(second, to), to } } : {}
   }
 
-  async #withFile<Result>(
-    flags: string,
-    use: (file: FileHandle) => Promise<Result>,
-  ): Promise<Result> {
-    const file = await open(this.#path, flags)
-    try {
-      return await use(file)
-    } finally {
-      await file.close()
-    }
+  #head(): string {
+    const head = Buffer.alloc(HEAD_BYTES)
+    return head.toString('latin1', 0, readSync(this.#descriptor, head, 0, HEAD_BYTES, 0))
   }
-}
-
-async function readFileHead(file: FileHandle): Promise<string> {
-  const { buffer, bytesRead } = await file.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0)
-  return buffer.toString('latin1', 0, bytesRead)
 }

@@ -148,8 +148,8 @@ export class Cell {
   /** The number of attempts that each of these requests had. */
   readonly attempts: number
   /**
-   * The number of requests that each line stands for. nginx logs only a sample of a busy site's
-   * requests, and the status `200x20` then means 20 requests with the status 200.
+   * The number of requests that each line stands for. It is 1, except in the lines of release 1.4,
+   * which logged a sample of a busy site: its status `200x20` means 20 requests with the status 200.
    */
   readonly weight: number
   /**

@@ -67,14 +67,12 @@ const FIELDS = [
 
 /**
  * Defines the format of the traffic log, from which the agent counts sessions, and the variables in
- * it. nginx alternates between two log files every 2.5 seconds. Exactly one of `$rn_t0` and
- * `$rn_t1` is set at any time, and selects the file. `$raft_attempts` imitates HTTP's
- * `$upstream_status`, with one status for each attempt.
+ * it. `$raft_attempts` imitates HTTP's `$upstream_status`, with one status for each attempt.
  */
 const TRAFFIC: Statements = [
-  comment('The agent counts sessions from two logs, which take turns of 2.5 s.'),
-  map('$msec', 'rn_t0', [entry(String.raw`~^\d{9}(?:[0156]\.|[27]\.[0-4])`, 'on')]),
-  map('$rn_t0', 'rn_t1', [entry('', 'on')]),
+  comment('The conditions of the traffic log, as in traffic-http.conf.'),
+  map('', 'rn_t0', [entry('default', 'on')]),
+  map('', 'rn_t1', []),
   map('$raft_ban', 'raft_rule', [entry('', ''), entry('default', 'deny')]),
   comment("A failed TLS handshake has the status 500, but is the client's mistake."),
   map('$raft_rule$rn_refusal$status', 'raft_status', [
