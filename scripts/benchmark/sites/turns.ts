@@ -61,7 +61,7 @@ interface Cost {
   readonly busy: number
 }
 
-/** A gateway needs up to 3 s of full load until it samples the log of a busy site. */
+/** A gateway needs up to 3 s of full load until V8 has optimized the reader of the traffic log. */
 const WARM_UP_SECONDS = { full: 3, gateway: 0.5, other: 0.3 }
 /** Under full load, so that the worker has work while the client reads. */
 export const STEPS_AT_ONCE = 3

@@ -16,7 +16,7 @@ import t, { type Test } from 'tap'
 import { gatewayErrorLog, gatewayPid } from '../../../../../scripts/lib/gateway-server.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { latencyQuantile } from '../../../../src/fleet/features/traffic/collect/latency.ts'
-import { trafficLogs } from '../../../../src/shared/nginx/traffic-logs.ts'
+import { TRAFFIC_LINES, trafficLogs } from '../../../../src/shared/nginx/traffic-logs.ts'
 import { SystemClock } from '../../../../src/shared/os/clock.ts'
 import { signalProcess } from '../../../cluster/harness.ts'
 import { type Gateway, renderedGateway } from '../compiler/gateway.ts'
@@ -166,6 +166,15 @@ t.test('the traffic of a real nginx', async t => {
     )
     t.ok(gateway.passesTest())
     writeFileSync(gateway.path('nginx.conf'), main)
+  })
+
+  await t.test('nginx accepts the two access_log lines that release 1.4 has left', async t => {
+    const lines = logs.map((log, turn) => `access_log ${log} raft_traffic if=$rn_t${turn};`)
+    const file = gateway.path(`traffic/${TRAFFIC_LINES}`)
+    const text = readFileSync(file, 'utf8')
+    writeFileSync(file, lines.join(' '))
+    t.ok(gateway.passesTest())
+    writeFileSync(file, text)
   })
 
   await t.test('rotations, reloads and a crash of the agent lose nothing', async t => {
