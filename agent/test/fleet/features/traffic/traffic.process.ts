@@ -165,7 +165,10 @@ t.test('a site on three gateways', { timeout: TIMEOUT_MS }, async t => {
     const status = await cli('status --json')
     t.equal(status.code, 0, 'scripts rely on the exit status')
     t.match(status.stdout, '"name":"RaftNginxPoolDown"')
-    t.match((await cli('top')).stdout, /^shop.example +failing/m)
+    // Each gateway finds the dead pool by itself, and the site fails once all have.
+    await until('top shows it', async () =>
+      /^shop.example +failing/m.test((await cli('top')).stdout),
+    )
     const { samples } = parseMetrics(await (await fetch(`${url}/metrics`)).text())
     t.equal(samples.get(`raft_nginx_server_healthy{pool="${SITE}",server="${servers[0]}"}`), 0)
     await Promise.all(backends.map(backend => backend.start()))
