@@ -25,7 +25,7 @@ import {
   set,
   VOLATILE,
 } from '../../compiler/output/directives.ts'
-import { template, type Value, variable, verbatim } from '../../compiler/output/values.ts'
+import { template, type Value, verbatim } from '../../compiler/output/values.ts'
 import {
   type CompiledSite,
   LIMIT_MARK,
@@ -56,8 +56,6 @@ const HOST = /^(?:\*\.)?[\w-]+(?:\.[\w-]+)*$/
 const FIELDS_MAX = 4
 /** The maximum length of the names in one regular expression. */
 const NAMES_BYTES_MAX = 600
-/** This variable is `on` in the server of a site that has exactly one limit. */
-const HAS_ONE_LIMIT = 'raft_one_limit'
 
 /**
  * The positions of some elements in the tuple `CompiledLimit`. `BUCKET_PREFIX` is the start of the
@@ -151,9 +149,8 @@ function singleLimitMark(
   // `jsVar` writes a `js_var` directive. `SITE_LIMIT_VARIABLE` becomes `LIMIT_MARK` in the `server`
   // block of a site with one limit, and is empty elsewhere.
   const variables = [
-    jsVar(HAS_ONE_LIMIT),
-    map(variable(HAS_ONE_LIMIT), 'rn_limit_mark', [entry('on', LIMIT_MARK)]),
-    jsVar(SITE_LIMIT_VARIABLE, '$rn_limit_mark'),
+    jsVar('raft_rate'),
+    map('$raft_rate', SITE_LIMIT_VARIABLE, [entry('', ''), entry('default', LIMIT_MARK)]),
   ]
   return hasSites ? [`\${${SITE_LIMIT_VARIABLE}}`, ...variables] : ['']
 }
@@ -187,7 +184,6 @@ function siteDirectives(limit: CompiledLimit): Statements {
     ),
     set('raft_bucket', bucketKeyOf(limit)),
     set('raft_rate', packedRateOf(limit)),
-    set(HAS_ONE_LIMIT, 'on'),
   ]
 }
 
