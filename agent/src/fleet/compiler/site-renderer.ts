@@ -73,6 +73,8 @@ export interface Gateway {
   readonly settings: Config['sites']
   readonly neighbours: Neighbours
   readonly host: HostFacts
+  /** true: neither the fleet nor the operator's configuration trusts a proxy */
+  readonly isDirect?: boolean
   readonly paths: {
     /** the directory for files that nginx's workers read */
     readonly files: string

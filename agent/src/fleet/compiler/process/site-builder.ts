@@ -285,7 +285,7 @@ export class SiteBuilder {
     if (survey?.includesLink !== true || refusal !== null || this.#nginx === null) return null
     if (this.#lookedAt !== this.changes) this.#lookAtFiles(this.#nginx)
     const { routes, backendReloads } = this.#options
-    const own = `${this.changes} ${survey.digest} ${this.hostKey} ${this.#siftings}`
+    const own = `${this.changes} ${survey.digest} ${this.hostKey} ${this.#siftings} ${this.#isDirect(survey)}`
     const from = `${own} ${routes.version} ${backendReloads.key}`
     if (this.#last?.from !== from) this.#last = { from, rendered: this.#render(survey, {}) }
     const present = certificates && new Set(Object.keys(certificates.folders ?? {}))
@@ -409,7 +409,8 @@ export class SiteBuilder {
     const host = this.#host
     if (host === null) throw new Error("the compiler has not inspected this host's nginx yet")
     const { listeners, ...otherFacts } = host
-    const from = `${survey.digest} ${JSON.stringify(otherFacts)}`
+    const isDirect = this.#isDirect(survey)
+    const from = `${survey.digest} ${JSON.stringify(otherFacts)} ${isDirect}`
     const used = this.#options.generations.active?.sites?.sockets ?? []
     if (
       this.#renderer?.from !== from ||
@@ -425,7 +426,7 @@ export class SiteBuilder {
       this.#renderer = {
         from,
         listeners,
-        render: siteRenderer.forGateway({ settings, neighbours, host, paths }),
+        render: siteRenderer.forGateway({ settings, neighbours, host, paths, isDirect }),
       }
     }
     const earlier = new Map([...this.#earlier].filter(([, site]) => !this.#verdicts.has(site)))
@@ -434,6 +435,10 @@ export class SiteBuilder {
       this.#options.routes.of(pool)
     const refused = this.#refused()
     return this.#renderer.render({ sites: this.#sites, routes, refused, earlier, ...own })
+  }
+
+  #isDirect({ surroundings }: Survey): boolean {
+    return this.#options.rules.all('proxy').size === 0 && !surroundings.realIp?.hasNetworks
   }
 
   #refused(): Map<string, string> {

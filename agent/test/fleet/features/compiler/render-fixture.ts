@@ -118,6 +118,7 @@ function generate(fixture: Fixture): Map<string, string> {
     neighbours: new Neighbours(nginx),
     host: { ...HOST, ...fixture.host },
     paths: PATHS,
+    isDirect: rules.all('proxy').size === 0 && !surroundingsOf(nginx).realIp?.hasNetworks,
   })
   const routes = (pool: string) =>
     (isStreamKey(pool) ? undefined : fixture.obstacle) ?? routeOf(pool, rules.rowsOf('pool').rows)

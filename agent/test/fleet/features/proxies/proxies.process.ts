@@ -188,6 +188,25 @@ t.test('one setting gives rules the address and the URL of the visitor', async t
   t.notMatch(gateway.errorLog(), /\[(?:emerg|alert|warn)\]/)
 })
 
+t.test("a site's backends get what a proxy reports only while it is trusted", async t => {
+  const { gateway, application, cli, write } = await startSite(t, 'auto')
+  const succeed = async (line: string) => t.hasStrict(await cli(line), { code: 0 }, line)
+  const forwarded = async () => {
+    const headers = { host: 'site.example', 'x-forwarded-proto': 'https', ...from(VISITOR) }
+    const port = gateway.node.sitePorts?.http ?? 0
+    return (await send({ port, localAddress: BALANCER, path: '/', headers, method: 'GET' })).body
+  }
+  await succeed(`site set site.example --no-tls --to 127.0.0.1:${application}`)
+  t.equal(await forwarded(), `${BALANCER} http`)
+  await succeed(`proxy set ${BALANCER}`)
+  t.equal(await forwarded(), `${VISITOR} https`)
+  await succeed('proxy remove')
+  t.equal(await forwarded(), `${BALANCER} http`)
+  write(`set_real_ip_from ${BALANCER}; real_ip_header X-Forwarded-For;`)
+  await succeed('rules compile')
+  t.equal(await forwarded(), `${VISITOR} https`, "by the operator's own lines")
+})
+
 t.test('with automatic reloads; and ACME challenges pass, but nothing else does', async t => {
   const { gateway, cli, see } = await startSite(t, 'auto')
   t.match(await cli(`proxy set ${BALANCER} --scheme CF-Visitor`), { code: 0 })

@@ -185,7 +185,7 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
     ),
     directive(`${module}_buffering`, 'on'),
     directive(`${module}_cache`, verbatim(zone)),
-    comment('A purge changes $raft_cache_generation.'),
+    comment('A purge changes $raft_cache_generation. $rn_fa is the host from a trusted proxy.'),
     directive(`${module}_cache_key`, key),
     ...(time === null ? [] : [directive(`${module}_cache_valid`, verbatim(time))]),
     ...inheritedCacheOverrides(module, inherited, time !== null),

@@ -55,6 +55,8 @@ export interface SiteContext {
    * these lines, so it must repeat them.
    */
   readonly hiddenHeaders: ReadonlyMap<string, Statements>
+  /** True if the gateway is known to trust no proxy. */
+  readonly isDirect?: boolean | undefined
   /** True if nginx may leave `//` in a path, because of `merge_slashes off`. */
   readonly keepsSlashes: boolean
   /**

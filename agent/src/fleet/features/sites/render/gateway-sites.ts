@@ -164,6 +164,7 @@ export class GatewaySites {
       hasTraffic: host.hasTraffic,
       hasSiteSnippets: host.hasSiteSnippets,
       isGenerated: true,
+      isDirect: gateway.isDirect,
       sharesTlsWithProxy: neighbours.setsHeadersOn(gateway.settings.https),
       hasSessionCache: neighbours.hasSessionCache,
       operatorTypes: neighbours.types,

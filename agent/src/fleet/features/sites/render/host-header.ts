@@ -2,7 +2,7 @@
  * Defines the nginx variables for the headers `Host` and `X-Forwarded-Host` that backends get.
  * nginx's own `$host` lacks the port, which applications need to build links.
  */
-import { comment, entry, jsVar, map, VOLATILE } from '../../../compiler/output/directives.ts'
+import { comment, entry, map, VOLATILE } from '../../../compiler/output/directives.ts'
 import { type Value, variable } from '../../../compiler/output/values.ts'
 
 /**
@@ -29,19 +29,11 @@ export const HOST: Value = variable('rn_host', [
   map('$http_host', 'rn_host', [VOLATILE, entry('~:', HOST_WITH_PORT), entry('default', '$host')]),
 ])
 
-/**
- * The host that a trusted proxy in front of the gateway has reported. Empty without such a proxy.
- */
-export const PROXY_HOST: Value = variable('rn_proxy_host', [
-  comment(
-    'The host that a trusted proxy has named, if any. rules-http.conf has it by its older name.',
-  ),
-  // The rules for trusted proxies put that host into `$rn_fa`. This line gives it a readable name.
-  jsVar('rn_proxy_host', '$rn_fa'),
-])
+/** The host that a trusted proxy has reported, or empty. features/proxies/native.ts defines it. */
+export const PROXY_HOST: Value = variable('rn_fa')
 
 /** The value of `X-Forwarded-Host`: `PROXY_HOST` if there is one, and otherwise `HOST`. */
 export const FORWARDED_HOST: Value = variable('rn_first_host', [
-  comment('The host that the visitor has named, also behind a trusted proxy.'),
+  comment('The host that the visitor has named. $rn_fa has it if a trusted proxy reports it.'),
   map(PROXY_HOST, 'rn_first_host', [entry('', HOST), entry('default', PROXY_HOST)]),
 ])

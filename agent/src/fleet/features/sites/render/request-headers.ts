@@ -106,13 +106,12 @@ function headersOf(location: SiteLocation, scope: SiteScope): Header[] {
   ]
   return [
     ['Host', HOST],
-    ['X-Forwarded-Host', FORWARDED_HOST],
+    ['X-Forwarded-Host', scope.isDirect ? HOST : FORWARDED_HOST],
     ...when(module === 'proxy', ...upgradeHeaders(location)),
     ['X-Real-IP', variable('remote_addr')],
-    // `$rn_fwd_for` and `$raft_scheme` are like `$proxy_add_x_forwarded_for` and `$scheme`. Behind
-    // a trusted proxy, they have the values that the proxy reports.
-    ['X-Forwarded-For', variable('rn_fwd_for')],
-    ['X-Forwarded-Proto', variable('raft_scheme')],
+    // Our variables have the values that a trusted proxy reports.
+    ['X-Forwarded-For', variable(scope.isDirect ? 'proxy_add_x_forwarded_for' : 'rn_fwd_for')],
+    ['X-Forwarded-Proto', variable(scope.isDirect ? 'scheme' : 'raft_scheme')],
     ...when(location.forwardedFor === 'replace', ...replacedForwarding()),
     ...when(cache, ...NOT_IN_CACHE_KEY).map((name): Header => [name, REMOVED]),
     // The option `strip` removes the location's path from the URL, so a header tells the backend

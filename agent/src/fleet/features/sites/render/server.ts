@@ -111,10 +111,8 @@ export function buildSharedDefaults(context: SiteContext, defaults: Defaults): S
     },
     {
       name: 'forwarding-headers',
-      title: [
-        'The headers that backends get. Behind a trusted proxy, the host, the address and the scheme are those that it reports;',
-        'otherwise $rn_fwd_for is $proxy_add_x_forwarded_for, and $raft_scheme is $scheme. Only WebSockets may upgrade.',
-      ].join('\n'),
+      title:
+        'The headers that backends get, with what a trusted proxy reports. Only WebSockets may upgrade.',
       statements: requestHeaders(location, scope),
     },
     { name: 'compression', title: 'Compression.', statements: compression(location) },
