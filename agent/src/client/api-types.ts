@@ -1570,7 +1570,7 @@ type SiteSpecInput = {
   readonly checkPort?: number | undefined
   /** Backends that get requests only while the others are unavailable. */
   readonly backup?: ReadonlyArray<string> | undefined
-  /** How a backend is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin; a UDP session returns to its backend. */
+  /** How a backend is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Without it, a UDP session returns to its backend. Default: round-robin. */
   readonly balance?: string | undefined
   /** A backend that is new or back reaches its weight in this time. */
   readonly slowStart?: string | undefined
@@ -1693,7 +1693,7 @@ type SiteSpecInput = {
     readonly checkPort?: number | undefined
     /** Backends that get requests only while the others are unavailable. */
     readonly backup?: ReadonlyArray<string> | undefined
-    /** How a backend is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin; a UDP session returns to its backend. */
+    /** How a backend is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Without it, a UDP session returns to its backend. Default: round-robin. */
     readonly balance?: string | undefined
     /** A backend that is new or back reaches its weight in this time. */
     readonly slowStart?: string | undefined
