@@ -17,6 +17,7 @@ import {
   latencyBucketIndex,
   latencyQuantile,
 } from '../../../../src/fleet/features/traffic/collect/latency.ts'
+import { trafficOptions } from '../../../../src/shared/nginx/render/traffic.ts'
 import { mendTrafficFiles } from '../../../../src/shared/nginx/traffic-logs.ts'
 import { Counted } from './counted.ts'
 import { line, START } from './lines.ts'
@@ -127,6 +128,17 @@ t.test('a log is emptied only while nginx pauses, and only when its lines are st
   counted.start()
   await write(line({}, START + 10).repeat(30_000))
   t.strictSame([counted.requests('shop'), counted.gaps], [50_001, []])
+})
+
+t.test('without a compiler, a busy log is emptied before it reaches its limit', async t => {
+  const { counted, write, log, directory } = logsOf(t)
+  const count = Math.ceil(trafficOptions(directory).logBytesMax / 4 / line().length)
+  await write(line().repeat(count))
+  t.equal(statSync(log).size, count * line().length)
+  await write(line().repeat(count))
+  t.equal(statSync(log).size, 0)
+  await write(line({}, START + 1))
+  t.strictSame([counted.requests('shop'), counted.gaps], [2 * count + 1, []])
 })
 
 t.test('a rotation loses no line, and counts none twice', async t => {

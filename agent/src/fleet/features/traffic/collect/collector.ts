@@ -20,6 +20,7 @@ import { statfsSync, statSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import type { Logger } from '../../../../shared/lib/logger.ts'
+import { trafficOptions } from '../../../../shared/nginx/render/traffic.ts'
 import { FLUSH_MS, trafficLogs } from '../../../../shared/nginx/traffic-logs.ts'
 import type { Cancel, Clock } from '../../../../shared/os/clock.ts'
 import { LineCounter } from './lines.ts'
@@ -69,6 +70,8 @@ const BATCH_CELLS = 2_000
  * the last check and the truncation would be lost, so that should be rare.
  */
 const LARGE_LOG_BYTES = 2 ** 19
+/** At this share of its limit, a log is emptied between two writes of a busy nginx. At the limit, nginx would drop unread lines. */
+const UNROTATED_AT = 1 / 2
 /** How much later than `FLUSH_MS` a worker may write. */
 const MARGIN_MS = 200
 /** A rotation is over after this time. */
@@ -219,11 +222,12 @@ export class Collector {
     return wasReplaced ? [{ from: Math.min(from, to), to }] : []
   }
 
-  /** Whether the log has been read to its end, and nginx has stopped writing to it. */
+  /** Whether the log has been read to its end, and nginx has stopped writing to it or no compiler rotates it. */
   #isDueToEmpty(log: LogFile): boolean {
-    const bytesMin = log === this.#logs[0] ? LARGE_LOG_BYTES : 1
-    const quietSince = this.#options.clock.wallMs() - FLUSH_MS - MARGIN_MS
-    return log.sizeAtEnd >= bytesMin && log.writtenAt < quietSince
+    const { clock, directory } = this.#options
+    if (log.sizeAtEnd < (log === this.#logs[0] ? LARGE_LOG_BYTES : 1)) return false
+    if (log.writtenAt < clock.wallMs() - FLUSH_MS - MARGIN_MS) return true
+    return log.sizeAtEnd >= UNROTATED_AT * trafficOptions(directory).logBytesMax
   }
 
   #isStored({ cursor }: LogFile): boolean {
