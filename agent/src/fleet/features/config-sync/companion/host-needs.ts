@@ -7,7 +7,8 @@
 import { isIP } from 'node:net'
 import { dirname } from 'node:path'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
-import { directivesIn } from '../../../../shared/nginx/config/file-arguments.ts'
+import { hasWildcard } from '../../../../shared/nginx/config/dump.ts'
+import { directivesIn, fileArgumentOf } from '../../../../shared/nginx/config/file-arguments.ts'
 import { ANY_IPV4, normalAddress, parseListen } from '../../../../shared/nginx/config/listen.ts'
 import {
   type Directive,
@@ -19,13 +20,8 @@ import type { HostNeed } from '../api-types.ts'
 
 type Need = Pick<HostNeed, 'kind' | 'values'>
 
-/** Directives whose first argument is a path that must exist. A relative one is below nginx's prefix. */
-const READS_PATH = /^(?:root|alias|load_module|working_directory)$/
-/** The same for an absolute path. A relative one is in nginx's folder, and is pushed. */
-const READS_ABSOLUTE_PATH = /^(?:auth_basic_user_file|js_path|geoip_\w+)$/
-/** nginx creates these files and directories, but not their parents. */
-const WRITES_PATH = /^(?:(?:access|error)_log|\w+_(?:cache|temp)_path|lock_file|pid)$/
-const NO_FILE = /^(?:off$|stderr$|syslog:|memory:)/
+/** nginx reads these paths, but `nginx -t` may pass without them. */
+const MISSED_BY_TEST = /^(?:auth_basic_user_file|js_path|geoip_\w+)$/
 const NAMES_BACKEND = /^(?:server|\w+_pass)$/
 const LOCAL_BACKEND = /^(?:\w+:\/\/)?(localhost|127(?:\.\d+){3}|\[::1\]):(\d+)(?:\/|$)/
 
@@ -62,30 +58,40 @@ function needsOfDirective(directive: Directive): Need[] {
   if (name.endsWith('_bind'))
     return words.includes('transparent') ? [] : addressNeeds(withoutPort(first))
   if (NAMES_BACKEND.test(name)) return words.includes('down') ? [] : needsOfBackend(first)
-  const needs: Need[] = pathsOf(name, first).map(path => ({ kind: 'path', values: [path] }))
-  return name === 'pid' ? [...needs, { kind: 'pid', values: [first] }] : needs
+  if (name === 'working_directory') return [pathNeed(first)]
+  if (name === 'pid') return [pathNeed(dirname(first)), { kind: 'pid', values: [first] }]
+  return pathsOf(directive).map(pathNeed)
 }
 
-function pathsOf(name: string, path: string): string[] {
-  if (READS_PATH.test(name)) return [path]
-  if (WRITES_PATH.test(name)) return NO_FILE.test(path) ? [] : [dirname(path)]
+function pathNeed(path: string): Need {
+  return { kind: 'path', values: [path] }
+}
+
+/** A relative path that nginx reads is in its folder, and is pushed. The other relative paths are below its prefix. */
+function pathsOf(directive: Directive): string[] {
+  const argument = fileArgumentOf(directive)
+  if (argument === null) return []
+  const path = unescaped(directive.args[argument.index] ?? '')
+  if (path.includes('$')) return []
+  if (argument.role === 'uses') return [path]
+  if (argument.role === 'creates') return [dirname(path)]
   if (!path.startsWith('/')) return []
-  if (READS_ABSOLUTE_PATH.test(name)) return [path]
+  if (MISSED_BY_TEST.test(directive.name)) return [path]
   // nginx accepts a pattern that matches nothing.
-  const isPattern = name === 'include' && /[*?[]/.test(path) && !/\/etc\/nginx\/|raft-/.test(path)
+  const isPattern = hasWildcard(path) && !/\/etc\/nginx\/|raft-/.test(path)
   return isPattern ? [dirname(path.replace(/[*?[].*/, '*'))] : []
 }
 
 function needsOfListen(directive: Directive): Need[] {
   return parseListen(directive).flatMap(({ transport, address, port }): Need[] => {
-    if (transport === 'unix') return [{ kind: 'path', values: [dirname(address)] }]
+    if (transport === 'unix') return [pathNeed(dirname(address))]
     return [...addressNeeds(address), { kind: 'port', values: [transport, address, `${port}`] }]
   })
 }
 
 function needsOfBackend(target: string): Need[] {
   const socket = /^(?:\w+:\/\/)?unix:(\/[^:]+)/.exec(target)?.[1]
-  if (socket !== undefined) return [{ kind: 'path', values: [socket] }]
+  if (socket !== undefined) return [pathNeed(socket)]
   const [, host, port] = LOCAL_BACKEND.exec(target) ?? []
   return host && port ? [{ kind: 'backend', values: [host, port] }] : []
 }
