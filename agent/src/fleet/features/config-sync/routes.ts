@@ -261,7 +261,7 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
       schema: z.strictObject({ content: z.string().nullable() }),
     },
     examples: [{ name: 'no such part', status: 200 }],
-    // Only the file's key and its history tell the hash.
+    // Only a caller who may read the file learns its hash, from the key or the history.
     guard: createGuard(checkReadAny),
     async handle({ revisions }, request) {
       const numbers = numberParameters(request, 'number')

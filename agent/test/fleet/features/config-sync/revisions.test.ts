@@ -15,6 +15,7 @@ import { LocalAgent } from '../../../../src/fleet/features/config-sync/companion
 import { findTakenNames } from '../../../../src/fleet/features/config-sync/companion/taken-names.ts'
 import { stubOf } from '../../../../src/fleet/features/config-sync/revisions/parts.ts'
 import { conditionOf } from '../../../../src/fleet/features/config-sync/revisions/trials.ts'
+import { FilesInHistory } from '../../../../src/fleet/features/config-sync/revisions/way-back.ts'
 import { run } from '../../../cli/harness.ts'
 import { realAgent } from '../../../store/http/real-agent.ts'
 
@@ -22,6 +23,7 @@ t.setTimeout(300_000)
 
 const pem = (secret: string) =>
   `-----BEGIN PRIVATE KEY-----\n${secret}\n-----END PRIVATE KEY-----\n`
+const HASHED = { sha256: 'a'.repeat(64) }
 const file = (name: string, text: string) => ({ name, content: btoa(text) })
 
 /** An agent with `files/one`, and two copies of the directory that has pushed it. */
@@ -261,6 +263,19 @@ t.test('a token changes and sees only its own keys', async t => {
     const { text } = await send('GET', `structure/${path}`, undefined, secret)
     t.strictSame([text.includes('upstreams/a'), text.includes('files/one')], [true, false])
   }
+})
+
+t.test('a token does not learn the hash of a file that it may not read', async t => {
+  const hashed = (id: string) => ({ kind: 'nginx-file', id, before: HASHED, after: HASHED })
+  const store = { contents: async () => new Map() }
+  const client = { may: (_access: string, key: string) => key === 'nginx/files/own' }
+  const [own, other] = await new FilesInHistory(store as never, 'nginx/').reveal(
+    [hashed('files/own'), hashed('certs/shop.key')],
+    client as never,
+  )
+  t.match(own, { before: HASHED, after: HASHED })
+  t.strictSame(other?.before, {})
+  t.strictSame(other?.after, { patch: '(not shown: you may not read this file)' })
 })
 
 t.test('a dry run needs only the right to read', async t => {

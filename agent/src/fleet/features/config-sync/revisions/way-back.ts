@@ -33,6 +33,7 @@ import {
 } from './store.ts'
 
 const STAYS_EXCLUDED = 'excluded nginx files, and their exclusions, stay as they are'
+const NOT_READABLE = '(not shown: you may not read this file)'
 const NOT_KEPT = 'config sync no longer keeps that content'
 /**
  * The default message of an undo's revision. Without a message, the revision would look like an
@@ -149,15 +150,19 @@ export class FilesInHistory implements UndoHandler {
     return 0
   }
 
-  /** Adds a unified diff to each changed file that the client may read. */
+  /**
+   * Adds a unified diff to each changed file that the client may read. The other files lose their hashes, because a hash is
+   * enough to fetch a file's parts, or to write a stub for it (parts.ts).
+   */
   async reveal(objects: readonly ChangedObject[], client: HistoryClient): Promise<ChangedObject[]> {
     const revealed: ChangedObject[] = []
     for (const object of objects) {
-      const patch = client.may('read', this.#prefix + object.id)
-        ? await this.#patchOf(object)
-        : '(not shown: you may not read this file)'
-      const side = object.after === null ? 'before' : 'after'
-      revealed.push({ ...object, [side]: { ...object[side], patch } })
+      const mayRead = client.may('read', this.#prefix + object.id)
+      const patch = mayRead ? await this.#patchOf(object) : NOT_READABLE
+      const { before, after } = object
+      const shown = mayRead ? object : { ...object, before: before && {}, after: after && {} }
+      const side = after === null ? 'before' : 'after'
+      revealed.push({ ...shown, [side]: { ...shown[side], patch } })
     }
     return revealed
   }
