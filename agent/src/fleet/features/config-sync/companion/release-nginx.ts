@@ -5,6 +5,8 @@
  */
 
 import { dirname, join } from 'node:path'
+import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
+import { mainArguments } from '../../../../shared/nginx/config-files.ts'
 import {
   type LinkPaths,
   linesMatching,
@@ -130,8 +132,11 @@ export class ReleaseNginx extends NginxControl {
     if (!output.isIncluded) return { kind: 'unincluded' }
     const needs = needsInDump(output.stdout, this.#paths)
     // `nginx -t` and a reload accept another pid file, but the next start would fail.
-    const changed = [...plan.edits.keys()].flatMap(path => needs.get(path) ?? [])
-    const [fatal] = await this.compare(changed.filter(({ kind }) => kind === 'pid'))
+    const [present] = parsedOrNull(() => mainArguments(this.#paths.mainFile, 'pid')) ?? []
+    const moved = [...plan.edits.keys()]
+      .flatMap(path => needs.get(path) ?? [])
+      .filter(({ kind, values: [file] }) => kind === 'pid' && file !== present)
+    const [fatal] = await this.compare(moved)
     if (fatal) return { kind: 'refused', message: `this host ${fatal.text}` }
     // Without a history, the release is only compared with a new one.
     if (history) this.#tested = { directory, needs }
