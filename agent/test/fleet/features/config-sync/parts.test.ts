@@ -67,6 +67,17 @@ t.test('no log entry is large, and older members get no parts', async t => {
   await t.rejects(push(first), /needs version 1\.5 on all members/)
 })
 
+t.test('small parts that no push uses are limited by their number', async t => {
+  const { revisions } = leader()
+  const upload = async () => {
+    for (let request = 0; request < 52; request++) {
+      const part = () => ({ sha256: randomBytes(32).toString('hex'), number: 0, content: 'SwQA' })
+      await revisions.storeParts({ parts: Array.from({ length: 100 }, part) })
+    }
+  }
+  await t.rejects(upload(), /5000 parts/)
+})
+
 longTest('old revisions with large files are dropped, and their parts', async t => {
   const { revisions, push } = leader()
   const first = Buffer.alloc(7 * MIB, 'first')

@@ -12,6 +12,8 @@ const PARTS = new Records<Buffer>('structure/parts/')
 const KEPT_BYTES_MAX = 256 * 1024 * 1024
 /** Parts that no push has used stay for this time. */
 const UPLOAD_MS = 600_000
+/** A push has at most 2,000 files, and 256 further parts. */
+const UNUSED_PARTS_MAX = 5_000
 const DELETIONS_PER_ENTRY = 8
 
 export interface Part {
@@ -41,8 +43,9 @@ export class PartStore {
     const idOf = ({ sha256, number }: Part) => `${sha256}/${number}`
     const wanted = parts.filter(part => !used.has(part.sha256) || !stored.has(idOf(part)))
     if (wanted.length === 0) return
-    if (bytesOf([...stored], hash => !used.has(hash)) > KEPT_BYTES_MAX) {
-      const problem = `unfinished pushes have left more than ${KEPT_BYTES_MAX / 2 ** 20} MiB of files, which are deleted after ${UPLOAD_MS / 60_000} minutes; push again then`
+    const unused = [...stored].filter(id => !used.has(hashIn(id)))
+    if (unused.length > UNUSED_PARTS_MAX || bytesOf(unused, () => true) > KEPT_BYTES_MAX) {
+      const problem = `unfinished pushes have left more than ${KEPT_BYTES_MAX / 2 ** 20} MiB or ${UNUSED_PARTS_MAX} parts of files, which are deleted after ${UPLOAD_MS / 60_000} minutes; push again then`
       throw new ConfigSyncRefusal('CONFLICT', problem)
     }
     for (const { sha256 } of wanted) this.#uploadedAt.set(sha256, performance.now())

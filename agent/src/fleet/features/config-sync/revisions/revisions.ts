@@ -353,8 +353,11 @@ export class Revisions {
   }
 
   async #requireParts(edits: Edits): Promise<void> {
+    // Any number of files may have the same stub, and each check reads up to 32 MiB.
+    const checked = new Set<string>()
     for (const [name, content] of edits) {
-      if (content === null || parseStub(content) === null) continue
+      if (content === null || parseStub(content) === null || checked.has(`${content}`)) continue
+      checked.add(`${content}`)
       if ((await wholeContent(content, this.store.parts.read)) !== null) continue
       const problem = `parts of ${name} are missing, for example because the leader has changed; nothing was written, push again`
       throw new ConfigSyncRefusal('CONFLICT', problem)
