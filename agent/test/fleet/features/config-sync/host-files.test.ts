@@ -10,6 +10,7 @@ import {
   readlinkSync,
   rmSync,
   symlinkSync,
+  truncateSync,
   writeFileSync,
 } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -20,8 +21,10 @@ import { requireValidLayout } from '../../../../src/fleet/features/config-sync/c
 import { readSharedFiles } from '../../../../src/fleet/features/config-sync/cli/exclude.ts'
 import { readNginxFolder } from '../../../../src/fleet/features/config-sync/cli/nginx-folder.ts'
 import type { ReleaseHistory } from '../../../../src/fleet/features/config-sync/companion/own-versions.ts'
+import { LIMITS } from '../../../../src/fleet/features/config-sync/companion/release-files.ts'
 import { ReleaseNginx } from '../../../../src/fleet/features/config-sync/companion/release-nginx.ts'
 import { ReleaseStore } from '../../../../src/fleet/features/config-sync/companion/release-store.ts'
+import { pathsOfWorkers } from '../../../../src/fleet/features/config-sync/companion/worker-keys.ts'
 import type { Files } from '../../../../src/fleet/features/config-sync/revisions/files.ts'
 import { findJsModule } from '../../../../src/shared/nginx/nginx-binary.ts'
 import { STREAM_LINE_FILE, STREAM_LINE_TEXT } from '../../../../src/shared/nginx/stream-line.ts'
@@ -239,6 +242,17 @@ t.test('an excluded file is left out with its link and with what only it names',
     await t.rejects(shared(new Map(), outside), /name a file or directory in/)
 })
 
+t.test('a file that is too large is needed and not pushed, unless it is stored', async t => {
+  newHost('default')
+  put('conf.d/a.conf', 'auth_basic_user_file large;')
+  put('large', '')
+  truncateSync(at('large'), LIMITS.fileBytes + 1)
+  const { files, needs } = await readNginxFolder(folder, [])
+  t.notOk(files.has('etc/nginx/large'))
+  t.strictSame(needs.get('etc/nginx/conf.d/a.conf'), [at('large')])
+  await t.rejects(readNginxFolder(folder, ['etc/nginx/large']), /the limit for one file/)
+})
+
 t.test('a key cannot name any other file', async t => {
   for (const name of [
     'etc/passwd',
@@ -249,6 +263,14 @@ t.test('a key cannot name any other file', async t => {
     'etc/nginx/raft-compiled/sites.conf',
   ])
     t.throws(() => requireValidLayout(new Map([[name, Buffer.from('a')]]), ''), { message: name })
+})
+
+t.test("a variable for a backend's certificate does not open the server's own key", async t => {
+  const text = `http { server { ssl_certificate own.crt; ssl_certificate_key own.key;
+    proxy_ssl_certificate clients/$host.crt; proxy_ssl_certificate_key client.key; } }`
+  const pushed = new Map(['own.key', 'client.key'].map(name => [at(name), null]))
+  const paths = pathsOfWorkers(at('nginx.conf'), new Map([[at('nginx.conf'), text]]), pushed)
+  t.strictSame([...paths], [at('client.key')])
 })
 
 t.test('scripts and chosen certificates work on another host, and our files stay', async t => {

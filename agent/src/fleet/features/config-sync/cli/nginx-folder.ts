@@ -146,17 +146,19 @@ class FileCollector {
     const references = names.length > 0 ? find() : null
     if (references === null) return
     const { paths, imports = [], role, isRequired, isUnknown } = references
+    // A file that is too large to push, such as a GeoIP database, is each host's own.
+    const isCovered = (path: string) => !isTooLarge(path) && this.#isCovered(path)
     const isPushed = (path: string) =>
-      role === 'reads' ? this.#isCovered(path) : role === 'searches' && isWithin(path, this.#folder)
+      role === 'reads' ? isCovered(path) : role === 'searches' && isWithin(path, this.#folder)
     const outside = paths.filter(path => !this.#isGeneratedFile(path) && !isPushed(path))
     for (const name of names) {
       append(isRequired ? this.needs : this.mayNeed, name, outside)
       if (isUnknown) append(this.unknown, name, [`${shown(directive)} in ${directive.file}`])
     }
-    const outsideImports = imports.filter(path => !this.#isCovered(path))
+    const outsideImports = imports.filter(path => !isCovered(path))
     if (outsideImports.length === 0) return
     // A script may get a new import while the directive stays as it is.
-    const scripts = [...paths, ...imports].flatMap(path => this.add(path))
+    const scripts = [...paths, ...imports].filter(isCovered).flatMap(path => this.add(path))
     for (const name of [...names, ...scripts]) append(this.mayNeed, name, outsideImports)
   }
 
@@ -214,8 +216,7 @@ class FileCollector {
    */
   #setFile(name: string, path: string): string {
     const top = FOLDER_BY_READERS[readersOfFile(path, this.#folder)]
-    // A database of several GB need not be read to be refused.
-    if (statSync(path).size > LIMITS.fileBytes) throw failure(`${path}: ${FILE_TOO_LARGE}`)
+    if (isTooLarge(path)) throw failure(`${path}: ${FILE_TOO_LARGE}`)
     return this.#set(`${top}/${name}`, readFileSync(path))
   }
 
@@ -223,6 +224,10 @@ class FileCollector {
     this.files.set(name, content)
     return name
   }
+}
+
+function isTooLarge(path: string): boolean {
+  return isFile(path) && statSync(path).size > LIMITS.fileBytes
 }
 
 function append(lists: Map<string, string[]>, name: string, items: readonly string[]): void {

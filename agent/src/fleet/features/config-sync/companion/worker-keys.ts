@@ -11,7 +11,8 @@ import { VariableValues } from '../../../../shared/nginx/config/variable-values.
 import { readConfigFiles } from '../../../../shared/nginx/config-files.ts'
 import type { PathEntry } from './path-entry.ts'
 
-const NAMES_KEY = /ssl_certificate(?:_key)?$/
+/** Each of these and its `_key` form a pair. */
+const PAIRS = ['', 'proxy_', 'grpc_', 'uwsgi_'].map(module => `${module}ssl_certificate`)
 
 /**
  * Returns the pushed paths that nginx's workers open for a handshake, and the targets of the links among them.
@@ -25,11 +26,13 @@ export function pathsOfWorkers(
   const main = expandIncludes(readConfigFiles(mainFile, edited))
   const variables = new VariableValues(main)
   // If either of a pair has a variable, nginx loads both in the worker.
-  const words = [{ block: main }, ...directivesIn(main)].flatMap(({ block }) => {
-    const pairs = (block ?? []).filter(({ name }) => NAMES_KEY.test(name))
-    const all = pairs.map(({ args: [word = ''] }) => unescaped(word))
-    return all.some(word => word.includes('$')) ? all : []
-  })
+  const words = [{ block: main }, ...directivesIn(main)].flatMap(({ block }) =>
+    PAIRS.flatMap(pair => {
+      const lines = (block ?? []).filter(({ name }) => name === pair || name === `${pair}_key`)
+      const all = lines.map(({ args: [word = ''] }) => unescaped(word))
+      return all.some(word => word.includes('$')) ? all : []
+    }),
+  )
   const patterns = [...new Set(words)]
     .flatMap(word => variables.patternsOf(word))
     .filter(pattern => /[^*/]/.test(pattern))
