@@ -181,7 +181,8 @@ export const INDEX_CHECK: SlowSiteCheck = {
     const withBackends = after.locations.flatMap(({ directory, pool }) => (pool && directory) || [])
     for (const location of staticDirectoriesOf(after)) {
       const { directory = '', serveScripts, fallback, owner, suffixes, exact } = location
-      if (serveScripts || fallback || suffixes || exact || withBackends.includes(directory)) continue
+      if (serveScripts || fallback || suffixes || exact || withBackends.includes(directory))
+        continue
       fields.set(directory, fullFieldName(after, owner, 'directory'))
     }
     if (fields.size === 0) return []
