@@ -137,6 +137,13 @@ t.test('a new UDP site is told about its sessions', async t => {
     [{ udp: 53 }, /^$/],
     [{ udp: 514, udpResponses: 'any' }, /^$/],
     [{ tcp: 514 }, /^$/],
+    [{ udp: 53, udpResponses: 0 }, /DNS.*clients get none.*--udp-responses 1$/],
+    [{ udp: 7000, to: ['10.0.0.8:123'], udpResponses: 0 }, /NTP.*clients get none/],
+    [{ udp: 53, udpResponses: 2 }, /DNS.*never come.*--udp-responses 1$/],
+    [{ udp: 514, udpResponses: 1 }, /syslog.*never come.*--udp-responses 0$/],
+    [{ udp: 514, udpResponses: 0 }, /^$/],
+    [{ udp: 123, udpResponses: 1 }, /^$/],
+    [{ udp: 9987, udpResponses: 0 }, /^$/],
   ]
   for (const [spec, advice] of cases) {
     const remarks = [...UDP_SESSIONS_CHECK.check({ spec } as never, {} as never)]

@@ -1,10 +1,11 @@
 /**
  * A site check that tells the user of a new UDP site how its sessions end. nginx cannot tell from a
- * datagram whether a response will follow, so the well-known ports suggest `--udp-responses`.
+ * datagram whether a response will follow, so the well-known ports suggest `--udp-responses`, and
+ * question another number.
  */
 
 import { keepsUdpSessions } from '../../../model/sites/streams.ts'
-import type { SiteCheck } from './site-check.ts'
+import type { Remark, SiteCheck } from './site-check.ts'
 
 /** Protocols with many short-lived clients, and a fixed number of responses to each datagram. */
 const PROTOCOLS = [
@@ -28,12 +29,15 @@ export const UDP_SESSIONS_CHECK: SiteCheck = {
   severity: 'inform',
   isReportedOnce: true,
   *check({ spec }) {
-    if (!keepsUdpSessions(spec) || spec.udpResponses !== undefined) return
+    const { udp, udpResponses } = spec
+    if (udp === undefined || udpResponses === 'any') return
     const backendPorts = (spec.to ?? []).map(word => Number(/:(\d+)(?:\*\d+)?$/.exec(word)?.[1]))
-    const protocol = [spec.udp ?? 0, ...backendPorts]
+    const protocol = [udp, ...backendPorts]
       .map(port => PROTOCOLS.find(({ ports }) => ports.includes(port)))
       .find(Boolean)
-    if (protocol)
+    if (!keepsUdpSessions(spec)) {
+      if (protocol && udpResponses !== undefined) yield* wrongCount(protocol, udpResponses)
+    } else if (protocol)
       yield {
         field: 'udp',
         message: `this looks like ${protocol.name}. Each client keeps a session until the timeout, so datagrams are lost when many clients come`,
@@ -47,4 +51,19 @@ export const UDP_SESSIONS_CHECK: SiteCheck = {
         remedy: 'if each datagram gets a fixed number of responses, give that as --udp-responses',
       }
   },
+}
+
+function wrongCount({ name, responses }: (typeof PROTOCOLS)[number], given: number): Remark[] {
+  if (given === responses) return []
+  const effect =
+    given < responses
+      ? 'nginx ends each session before the response, so clients get none'
+      : 'nginx waits for responses that never come, and counts that as a failure of the backend'
+  return [
+    {
+      field: 'udpResponses',
+      message: `this looks like ${name}. With --udp-responses ${given}, ${effect}`,
+      remedy: `use --udp-responses ${responses}`,
+    },
+  ]
 }
