@@ -1,7 +1,7 @@
 /**
  * Checks the gateways before `config-sync push` stores anything. A push of /etc/nginx is refused if its files refer to a path
  * that a gateway lacks, such as a `root` directory. The command warns if the push replaces a gateway's own file, and of the
- * other differences between hosts that ../companion/host-needs.ts lists.
+ * other differences between hosts that ../companion/host-needs.ts lists. It also warns of certificates that clients refuse.
  */
 
 import { readFileSync, realpathSync } from 'node:fs'
@@ -46,6 +46,8 @@ export async function checkGatewayFiles(
     context.stderr.write(
       `warning: no file is pushed for ${harmlessLine(directive)}: a variable chooses it, and none was found. Copy such files to the gateways yourself\n`,
     )
+  const certificateFaults = [...ofEdits(source.certificateFaults)].map(text => harmlessLine(text))
+  await warnOrRefuse(context, certificateFaults, isForced)
   const required = ofEdits(source.needs)
   const question = buildFileQuestion(source, stored.files, edits)
   if (question.needed.length + question.added.length + question.needs.length === 0) return
@@ -80,7 +82,7 @@ export async function checkGatewayFiles(
     )
   }
   for (const line of lacking) warn(line)
-  await nameDifferences(context, differences, isForced)
+  await warnOrRefuse(context, differences, isForced)
 }
 
 /** The check takes seconds and an administrator's token. So it is made only for a single address or a path, and may fail. */
@@ -95,7 +97,7 @@ async function checkDirectory(context: Context, edits: Edits, isForced: boolean)
     kind === 'path' || (kind === 'address' && values[0] !== '::')
   if (!needs.some(isWorthAsking)) return
   const reply = await askGateways(context, { needed: [], added: [], needs }).catch(() => null)
-  if (reply !== null) await nameDifferences(context, differencesIn(reply), isForced)
+  if (reply !== null) await warnOrRefuse(context, differencesIn(reply), isForced)
 }
 
 /** Null if the agent lacks the route. */
@@ -121,13 +123,13 @@ function differencesIn({ gateways }: FileCheckReply): string[] {
     })
 }
 
-async function nameDifferences(
+async function warnOrRefuse(
   { checks }: Context,
-  differences: readonly string[],
+  warnings: readonly string[],
   isForced: boolean,
 ): Promise<void> {
-  if (isForced) checks.warn(differences)
-  else await checks.warnOrRefuse(differences, '--force')
+  if (isForced) checks.warn(warnings)
+  else await checks.warnOrRefuse(warnings, '--force')
 }
 
 /** Lists the paths that the changed files need, and the files that are new to the cluster. */

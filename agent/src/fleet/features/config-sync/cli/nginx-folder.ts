@@ -39,6 +39,7 @@ import { FOLDER_BY_READERS, readersOfFile } from '../companion/readers.ts'
 import { FILE_TOO_LARGE, hostPathOf, isGenerated, LIMITS } from '../companion/release-files.ts'
 import type { Files } from '../revisions/files.ts'
 import { ReferenceFinder, type References } from './references.ts'
+import { findCertificateFaults } from './served-certificates.ts'
 
 export interface NginxFolder {
   readonly folder: string
@@ -49,6 +50,8 @@ export interface NginxFolder {
   readonly mayNeed: ReadonlyMap<string, readonly string[]>
   /** By file name, the directives whose file cannot be told. */
   readonly unknown: ReadonlyMap<string, readonly string[]>
+  /** By file name, why clients refuse a certificate that the file holds or uses. */
+  readonly certificateFaults: ReadonlyMap<string, readonly string[]>
 }
 
 const DEFAULT_SITE = 'sites-enabled/default'
@@ -102,8 +105,14 @@ export async function readNginxFolder(
   // other hosts too.
   if (isFile(join(folder, 'sites-available/default')) && !isThere(join(folder, DEFAULT_SITE)))
     collector.files.set(`links/nginx/${DEFAULT_SITE}`, Buffer.alloc(0))
+
+  const certificateFaults = new Map<string, string[]>()
+  const faults = findCertificateFaults(main, folder, Date.now())
+  for (const { text, paths } of faults)
+    for (const name of paths.flatMap(path => collector.namesOf(path)))
+      append(certificateFaults, name, [text])
   const { files, needs, mayNeed, unknown } = collector
-  return { folder, files: new Map([...files].sort()), needs, mayNeed, unknown }
+  return { folder, files: new Map([...files].sort()), needs, mayNeed, unknown, certificateFaults }
 }
 
 class FileCollector {
@@ -170,6 +179,11 @@ class FileCollector {
     const names = this.#names.get(path) ?? this.#addNew(path)
     this.#names.set(path, names)
     return names
+  }
+
+  /** The result of an earlier `add`. */
+  namesOf(path: string): readonly string[] {
+    return this.#names.get(path) ?? []
   }
 
   #addNew(path: string): string[] {
