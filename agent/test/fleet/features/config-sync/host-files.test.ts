@@ -26,8 +26,19 @@ import { ReleaseNginx } from '../../../../src/fleet/features/config-sync/compani
 import { ReleaseStore } from '../../../../src/fleet/features/config-sync/companion/release-store.ts'
 import { pathsOfWorkers } from '../../../../src/fleet/features/config-sync/companion/worker-keys.ts'
 import type { Files } from '../../../../src/fleet/features/config-sync/revisions/files.ts'
-import { findJsModule } from '../../../../src/shared/nginx/nginx-binary.ts'
-import { STREAM_LINE_FILE, STREAM_LINE_TEXT } from '../../../../src/shared/nginx/stream-line.ts'
+import {
+  findJsModule,
+  findStreamModule,
+  runNginx,
+} from '../../../../src/shared/nginx/nginx-binary.ts'
+import {
+  STREAM_BLOCK_FILE,
+  STREAM_BLOCK_LINE,
+  STREAM_LINE_FILE,
+  STREAM_LINE_TEXT,
+  STREAM_SITES_FILE,
+  STREAM_SITES_LINE,
+} from '../../../../src/shared/nginx/stream-line.ts'
 
 const root = temporaryFolder(t)
 const folder = join(root, 'etc/nginx')
@@ -308,4 +319,51 @@ t.test('scripts and chosen certificates work on another host, and our files stay
   t.equal(modes, '640 www-data\n600 root\n', 'workers read only the key that a variable chooses')
   t.equal(await arrive(files), 'installed')
   t.equal(read(ours), STREAM_LINE_TEXT)
+})
+
+t.test('a file that the workers cannot read is named', async t => {
+  if (process.getuid?.() !== 0) return t.pass('not run', { skip: 'needs root' })
+  newHost('default')
+  put('conf.d/a.conf', 'auth_basic_user_file users;')
+  put('users', 'ann:x')
+  const faultsOf = async (name: string) => (await readNginxFolder(folder, [])).faults.get(name)
+  t.equal(await faultsOf('etc/nginx/conf.d/a.conf'), undefined)
+  chmodSync(at('users'), 0o600)
+  for (const name of ['etc/nginx/conf.d/a.conf', 'etc-root/nginx/users'])
+    t.match(`${await faultsOf(name)}`, /^only root can read \S+users, so requests that need "auth_/)
+  put('nginx.conf', `${read('nginx.conf')}`.replace('www-data', 'root'))
+  t.equal(await faultsOf('etc/nginx/conf.d/a.conf'), undefined)
+})
+
+t.test("a pushed stream block takes the place of the compiler's", async t => {
+  const module = findStreamModule(NGINX, runNginx(NGINX, ['-V']).text)
+  if (module === null) return t.pass('not run', { skip: 'nginx lacks the stream module' })
+  rmSync(work, { recursive: true })
+  store.open()
+  newHost('default')
+  const load = module.file ? `load_module ${module.file};` : ''
+  put('nginx.conf', `${load} ${STREAM_BLOCK_LINE} ${read('nginx.conf')} include own.d/*.conf;`)
+  const ours = `raft-compiled/${STREAM_BLOCK_FILE}`
+  const compile = () => put(ours, `stream { ${STREAM_SITES_LINE} }`)
+  put(`raft-compiled/${STREAM_SITES_FILE}`, '')
+  compile()
+  const { files } = await readNginxFolder(folder, [])
+  const withBlock = (text: string) =>
+    new Map(files).set('etc/nginx/own.d/a.conf', Buffer.from(`stream { ${text} }`))
+
+  t.match(await arrive(withBlock('')), /own.d\/a.conf would end all TCP and UDP sites. Add this/)
+  const steps = [
+    { pushed: withBlock(STREAM_SITES_LINE), hasBlock: true, follow: () => rmSync(at(ours)) },
+    { pushed: files, hasBlock: false, follow: compile },
+  ]
+  for (const [index, { pushed, hasBlock, follow }] of steps.entries()) {
+    const result = arrive(pushed, { index, revisions: [] })
+    const events: string[] = []
+    void result.then(text => events.push(text))
+    await until('the files are installed', () => existsSync(at('own.d/a.conf')) === hasBlock)
+    events.push('compiled')
+    follow()
+    await result
+    t.strictSame(events, ['compiled', 'installed'], 'the reload waits for the compiler')
+  }
 })

@@ -1,7 +1,8 @@
 /**
  * Checks the gateways before `config-sync push` stores anything. A push of /etc/nginx is refused if its files refer to a path
  * that a gateway lacks, such as a `root` directory. The command warns if the push replaces a gateway's own file, and of the
- * other differences between hosts that ../companion/host-needs.ts lists. It also warns of certificates that clients refuse.
+ * other differences between hosts that ../companion/host-needs.ts lists. It also warns of the
+ * mistakes in the changed files that `nginx -t` accepts.
  */
 
 import { readFileSync, realpathSync } from 'node:fs'
@@ -46,8 +47,8 @@ export async function checkGatewayFiles(
     context.stderr.write(
       `warning: no file is pushed for ${harmlessLine(directive)}: a variable chooses it, and none was found. Copy such files to the gateways yourself\n`,
     )
-  const certificateFaults = [...ofEdits(source.certificateFaults)].map(text => harmlessLine(text))
-  await warnOrRefuse(context, certificateFaults, isForced)
+  const faults = [...ofEdits(source.faults)].map(text => harmlessLine(text))
+  await warnOrRefuse(context, faults, isForced)
   const required = ofEdits(source.needs)
   const question = buildFileQuestion(source, stored.files, edits)
   if (question.needed.length + question.added.length + question.needs.length === 0) return

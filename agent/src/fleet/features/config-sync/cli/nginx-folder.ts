@@ -40,6 +40,7 @@ import { FILE_TOO_LARGE, hostPathOf, isGenerated, LIMITS } from '../companion/re
 import type { Files } from '../revisions/files.ts'
 import { ReferenceFinder, type References } from './references.ts'
 import { findCertificateFaults } from './served-certificates.ts'
+import { findUnreadableFiles } from './worker-files.ts'
 
 export interface NginxFolder {
   readonly folder: string
@@ -50,8 +51,8 @@ export interface NginxFolder {
   readonly mayNeed: ReadonlyMap<string, readonly string[]>
   /** By file name, the directives whose file cannot be told. */
   readonly unknown: ReadonlyMap<string, readonly string[]>
-  /** By file name, why clients refuse a certificate that the file holds or uses. */
-  readonly certificateFaults: ReadonlyMap<string, readonly string[]>
+  /** By file name, the mistakes that `nginx -t` accepts and that an edit of the file can cause. */
+  readonly faults: ReadonlyMap<string, readonly string[]>
 }
 
 const DEFAULT_SITE = 'sites-enabled/default'
@@ -106,13 +107,15 @@ export async function readNginxFolder(
   if (isFile(join(folder, 'sites-available/default')) && !isThere(join(folder, DEFAULT_SITE)))
     collector.files.set(`links/nginx/${DEFAULT_SITE}`, Buffer.alloc(0))
 
-  const certificateFaults = new Map<string, string[]>()
-  const faults = findCertificateFaults(main, folder, Date.now())
-  for (const { text, paths } of faults)
-    for (const name of paths.flatMap(path => collector.namesOf(path)))
-      append(certificateFaults, name, [text])
+  const faults = new Map<string, string[]>()
+  const found = [
+    ...findCertificateFaults(main, folder, Date.now()),
+    ...findUnreadableFiles(main, folder, line => finder.referencesOf(line)?.paths ?? []),
+  ]
+  for (const { text, paths } of found)
+    for (const name of paths.flatMap(path => collector.namesOf(path))) append(faults, name, [text])
   const { files, needs, mayNeed, unknown } = collector
-  return { folder, files: new Map([...files].sort()), needs, mayNeed, unknown, certificateFaults }
+  return { folder, files: new Map([...files].sort()), needs, mayNeed, unknown, faults }
 }
 
 class FileCollector {

@@ -12,7 +12,8 @@ import {
   unescaped,
 } from '../../../../shared/nginx/config/syntax.ts'
 
-export interface CertificateFault {
+/** A mistake that `nginx -t` accepts. */
+export interface FileFault {
   readonly text: string
   /** The files in which an edit can cause the fault. */
   readonly paths: readonly string[]
@@ -35,7 +36,7 @@ export function findCertificateFaults(
   main: readonly Directive[],
   folder: string,
   now: number,
-): CertificateFault[] {
+): FileFault[] {
   // Thousands of servers may share one certificate.
   const leaves = new Map<string, X509Certificate | null>()
   const read = (directive: Directive): Served | null => {
@@ -57,12 +58,12 @@ export function findCertificateFaults(
   )
 }
 
-function faultsOf(server: Server, served: readonly Served[], now: number): CertificateFault[] {
+function faultsOf(server: Server, served: readonly Served[], now: number): FileFault[] {
   const names = server.names.filter(({ text }) => HOST_NAME.test(text))
   // A server for unknown names often has a placeholder.
   if (names.length === 0) return []
   const sources = served.flatMap(({ directive, path }) => [directive.file, path])
-  const faults: CertificateFault[] = served
+  const faults: FileFault[] = served
     .filter(({ leaf }) => Date.parse(leaf.validTo) <= now)
     .map(({ path, leaf }) => ({
       text: `the certificate ${path} expired at ${new Date(leaf.validTo).toISOString()}`,

@@ -12,7 +12,6 @@ import {
   linesMatching,
   refusalOf,
   testInPlace,
-  testMirrored,
 } from '../../../../shared/nginx/mirrored-test.ts'
 import { NginxControl, type ReloadResult } from '../../../../shared/nginx/nginx-control.ts'
 import { bootTimeMs, ROUNDING_MS, timesOf } from '../../../../shared/nginx/nginx-processes.ts'
@@ -23,7 +22,8 @@ import { HostFiles } from './host-files.ts'
 import { LoadedFiles } from './loaded-files.ts'
 import type { ReleaseHistory } from './own-versions.ts'
 import { compiledLinkOf, type NeedsByFile, needsInDump, RunningNeeds } from './running-needs.ts'
-import { type SitePorts, untilSitesFit } from './site-sockets.ts'
+import { type SitePorts, untilCompiled, untilSitesFit } from './site-sockets.ts'
+import { hasOwnStreamBlock, streamBlockFits, testWithOneStreamBlock } from './stream-block.ts'
 import { findTakenNames } from './taken-names.ts'
 
 export type CheckResult =
@@ -40,6 +40,12 @@ export type CheckResult =
   /** nginx's configuration does not include the release. */
   | { readonly kind: 'unincluded' }
 
+interface TestedRelease {
+  readonly directory: string
+  readonly needs: NeedsByFile
+  readonly hasStreamBlock: boolean
+}
+
 export class ReleaseNginx extends NginxControl {
   readonly #paths: LinkPaths
   /** Installs the files of a pushed /etc/nginx at their own paths. */
@@ -48,7 +54,7 @@ export class ReleaseNginx extends NginxControl {
   readonly #host: ComparedHost
   readonly #sitePorts: SitePorts | undefined
   /** The new release that has passed its test last. */
-  #tested: { readonly directory: string; readonly needs: NeedsByFile } | null = null
+  #tested: TestedRelease | null = null
   /** Of the installed release; null until they are known. */
   #needs: RunningNeeds | null = null
 
@@ -81,8 +87,9 @@ export class ReleaseNginx extends NginxControl {
   async install(directory: string, history?: ReleaseHistory): Promise<() => Promise<void>> {
     const undo = await this.#hostFiles.install(this.#hostFiles.plan(directory, history))
     const before = this.#needs
-    const tested = this.#tested?.directory === directory ? this.#tested.needs : null
-    this.#needs = tested && this.#follow(tested, directory)
+    const tested = this.#tested?.directory === directory ? this.#tested : null
+    this.#needs = tested && this.#follow(tested.needs, directory)
+    if (tested) await untilCompiled(() => streamBlockFits(this.#paths, tested.hasStreamBlock))
     return async () => {
       await undo()
       this.#needs = before
@@ -127,7 +134,7 @@ export class ReleaseNginx extends NginxControl {
     // nginx tests a mirror: a temporary copy of its folder, in which the link leads to this release
     // and the files in `replaced` have their new content.
     const replaced = this.#hostFiles.contentsForMirror(plan)
-    const output = await testMirrored(this.#paths, { directory, flag: '-T', replaced })
+    const output = await testWithOneStreamBlock(this.#paths, { directory, flag: '-T', replaced })
     if (!output.ok) return { kind: 'refused', message: refusalOf(output) }
     if (!output.isIncluded) return { kind: 'unincluded' }
     const needs = needsInDump(output.stdout, this.#paths)
@@ -139,7 +146,8 @@ export class ReleaseNginx extends NginxControl {
     const [fatal] = await this.compare(moved)
     if (fatal) return { kind: 'refused', message: `this host ${fatal.text}` }
     // Without a history, the release is only compared with a new one.
-    if (history) this.#tested = { directory, needs }
+    if (history)
+      this.#tested = { directory, needs, hasStreamBlock: hasOwnStreamBlock(output.stdout) }
     const taken = findTakenNames(output.stdout, directory)
     const warnings = [
       plan.keptOwn.length > 0 &&

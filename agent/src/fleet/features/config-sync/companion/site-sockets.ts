@@ -41,6 +41,11 @@ export async function untilSitesFit(
       .filter(port => sockets.some(socket => socket.port === port))
       .every(port => singleAddresses(sockets, port) === singleAddresses(listens, port))
   }
+  await untilCompiled(fits)
+}
+
+/** Waits for a limited time until the compiler's newest generation fits the installed files. */
+export async function untilCompiled(fits: () => boolean): Promise<void> {
   const deadline = performance.now() + WAIT_MS
   while (!fits() && performance.now() < deadline) await sleep(POLL_MS)
 }
