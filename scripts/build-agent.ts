@@ -26,6 +26,15 @@ const ownSources: Plugin = {
     }),
 }
 
+/** tsyringe, which the X.509 library uses, needs `reflect-metadata` first. The bundler keeps that order only if tsyringe imports it. */
+const reflectionFirst: Plugin = {
+  name: 'reflection first',
+  setup: bundler =>
+    bundler.onLoad({ filter: /\/tsyringe\/dist\/\w+\/index\.js$/ }, ({ path }) => ({
+      contents: `import 'reflect-metadata'\n${readFileSync(path, 'utf8')}`,
+    })),
+}
+
 /** Replaces a module `*.built.ts` by the values of its exports, which must be plain data. */
 const builtValues: Plugin = {
   name: 'built values',
@@ -101,7 +110,7 @@ const { outputFiles, metafile } = await build({
     '@aws-sdk/client-s3': '@aws-sdk/client-s3/dist-es/index.js',
   },
   inject: ['scripts/packaging/node-globals.ts'],
-  plugins: [builtValues, ownSources, providedByLoader(inLoader)],
+  plugins: [builtValues, ownSources, reflectionFirst, providedByLoader(inLoader)],
 })
 const chunks = await Promise.all(
   outputFiles.map(async ({ path, text }) => ({ path, contents: await asScript(path, text) })),

@@ -12,6 +12,7 @@ export const QUICK_PROCESS_TESTS: readonly string[] = ['cluster/journey.process.
 /** Unit tests that need git, openssl, or several versions of nginx. */
 export const NEEDS_PROGRAMS: readonly string[] = [
   'backup/s3.test.ts',
+  'certificates/acme-signing.test.ts',
   'certificates/import.test.ts',
   'docs/links.test.ts',
   'host/own-nginx.test.ts',

@@ -1,7 +1,4 @@
-/**
- * The X.509 library fails to load without `reflect-metadata`. The bundler keeps the order of two imports only within one chunk,
- * so every user of the library imports it from here.
- */
+/** The X.509 library fails to load without `reflect-metadata`, so every user of the library imports it from here. */
 import 'reflect-metadata'
 
 export {
@@ -14,6 +11,7 @@ export {
   KeyUsageFlags,
   KeyUsagesExtension,
   PemConverter,
+  Pkcs10CertificateRequestGenerator,
   PublicKey,
   SubjectAlternativeNameExtension,
   SubjectKeyIdentifierExtension,

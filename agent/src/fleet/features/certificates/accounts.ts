@@ -17,6 +17,7 @@ import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
 import type { StoreKey } from '../../../store/platform/key-file.ts'
 import { AcmeClient, locationOf } from './acme.ts'
 import { AcmeProblem, nullIfPermanentRefusal } from './acme-problem.ts'
+import { publicJwk, signedBinding, signedMessage } from './acme-signing.ts'
 import { accountForCa } from './replacing.ts'
 import { nextRetry } from './schedule.ts'
 import {
@@ -187,9 +188,7 @@ async function findAccount(acme: AcmeClient, url: string | null): Promise<boolea
  */
 async function createAccount(acme: AcmeClient, binding: AccountOptions['binding']): Promise<void> {
   const { newAccount, meta } = await acme.directory()
-  const externalAccountBinding =
-    binding &&
-    acme.createSignedHmacBody(binding.hmacKey, newAccount, acme.getJwk(), { kid: binding.kid })
+  const externalAccountBinding = binding && (await signedBinding(acme.key, newAccount, binding))
   const send = (payload: object) => acme.post(newAccount, { ...payload, externalAccountBinding })
 
   const created = await send({ termsOfServiceAgreed: true, ...contactOf(acme) }).catch(
@@ -219,7 +218,8 @@ async function createAccount(acme: AcmeClient, binding: AccountOptions['binding'
 async function changeKey(old: AcmeClient, next: AcmeClient): Promise<boolean> {
   const { keyChange } = await old.directory()
   if (!keyChange) return false
-  const inner = next.createSignedBody(keyChange, { account: old.account, oldKey: old.getJwk() })
+  const change = { account: old.account, oldKey: publicJwk(old.key) }
+  const inner = await signedMessage(next.key, { url: keyChange }, change)
   if ((await old.post(keyChange, inner, false).catch(nullIfPermanentRefusal)) === null) return false
   next.account = old.account
   return true

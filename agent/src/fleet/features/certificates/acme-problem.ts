@@ -2,9 +2,17 @@
  * Interprets the error responses of ACME CAs (RFC 8555, 6.7), so that callers can decide whether to
  * retry a request, wait or give up. Boulder is the CA software of Let's Encrypt.
  */
-import type { Response } from 'acme-client/src/http.js'
 
 const RETRY_AFTER_MS_MAX = 8 * 86_400_000
+
+export interface AcmeResponse<Body = unknown> {
+  readonly status: number
+  readonly headers: Partial<
+    Record<'location' | 'link' | 'date' | 'retry-after' | 'replay-nonce', string>
+  >
+  /** The parsed body if it is JSON, else its text. */
+  readonly data: Body
+}
 
 /** An error response from the CA. */
 export class AcmeProblem extends Error {
@@ -14,7 +22,7 @@ export class AcmeProblem extends Error {
   readonly type: string
   readonly retryAfterMs: number | null
 
-  constructor(response: Response) {
+  constructor(response: AcmeResponse) {
     super(`the CA answered: ${problemDetailText(response.data) ?? `HTTP ${response.status}`}`)
     this.status = response.status
     this.type = String(Object(response.data).type ?? '').replace('urn:ietf:params:acme:error:', '')
@@ -72,7 +80,7 @@ export function problemDetailText(problem: unknown): string | null {
 }
 
 /** Returns `Retry-After` in ms. A date is compared with the CA's own clock. */
-export function retryAfterMs({ headers }: Response): number | null {
+export function retryAfterMs({ headers }: AcmeResponse): number | null {
   const text = headers['retry-after'] ?? ''
   const now = Date.parse(headers.date ?? '') || Date.now()
   const ms = /^\d+$/.test(text) ? Number(text) * 1000 : Date.parse(text) - now

@@ -1,34 +1,23 @@
-/// <reference path="./acme-client.d.ts" />
 /**
  * Sends requests to an ACME CA (RFC 8555), with nonces, short retries and proxies. Accounts, orders
  * and revocations all use the class `AcmeClient`.
  *
- * The library `acme-client` only signs the requests and creates certificate signing requests. Its
- * ready-made order flow is not used, because that flow cannot be resumed by another process, hides
- * `Retry-After`, and fetches a nonce for each request. The library is slow to load, so import this
- * file on demand.
+ * The order flows of ACME libraries cannot be resumed by another process, and hide `Retry-After`.
+ * The X.509 library is slow to load, so import this file on demand.
  */
-// This import must precede acme-client, which loads the X.509 library too.
-import '../../../shared/os/x509.ts'
 import type { Agent } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
-import axios from 'acme-client/src/axios.js'
-import acmeCrypto from 'acme-client/src/crypto/index.js'
-import HttpClient, { type Response } from 'acme-client/src/http.js'
 import { z } from 'zod'
 import { messageOf } from '../../../shared/lib/error-message.ts'
-import { codeOf } from '../../../shared/os/files.ts'
+import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
+import { sendRequest, targetOf } from '../../../shared/os/http-request.ts'
+import { VERSION } from '../../../shared/os/package-files.ts'
 import { agentFor, proxyFor } from '../../../shared/os/proxy.ts'
 import { isUnknownCa } from '../../../shared/os/trusted-roots.ts'
 import { AuthorityKeyIdentifierExtension, X509Certificate } from '../../../shared/os/x509.ts'
-import { AcmeProblem, nullIfPermanentRefusal } from './acme-problem.ts'
+import { AcmeProblem, type AcmeResponse, nullIfPermanentRefusal } from './acme-problem.ts'
+import { signedMessage } from './acme-signing.ts'
 import type { CaAddress } from './store.ts'
-
-// By default the library sleeps when a CA reports a rate limit, and then retries. The interceptors
-// that do this are removed, so that the caller gets the error and can store the time of the next
-// attempt.
-axios.interceptors.request.clear()
-axios.interceptors.response.clear()
 
 const REQUEST_MS = 60_000
 const RESPONSE_BYTES_MAX = 1024 * 1024
@@ -40,6 +29,8 @@ const FIRST_PAUSE_MS = 250
 /** Idle connections are closed after this time, because some servers close them after 5 s. */
 const IDLE_MS = 4_000
 const PROXY_REFUSED = 407
+/** RFC 8555, 6.1 and 6.2, requires both. */
+const HEADERS = { 'User-Agent': `raft-nginx/${VERSION}`, 'Content-Type': 'application/jose+json' }
 
 const directorySchema = z.object({
   newNonce: z.string(),
@@ -56,6 +47,8 @@ const directorySchema = z.object({
     })
     .default({}),
 })
+
+type Directory = z.infer<typeof directorySchema>
 
 export interface AcmeOptions {
   readonly authority: CaAddress
@@ -74,8 +67,9 @@ interface Route {
 }
 
 /** An ACME client that sends one request at a time. */
-export class AcmeClient extends HttpClient {
+export class AcmeClient {
   readonly authority: CaAddress
+  readonly key: string
   /**
    * The account's URL. While the URL is null, signed requests identify the account by its public
    * key.
@@ -86,11 +80,11 @@ export class AcmeClient extends HttpClient {
   readonly #routes = new Map<string, Route>()
   /** The nonce from the last response. */
   #nonce: string | null = null
+  #directory: Directory | null = null
 
   constructor({ authority, key, signal }: AcmeOptions) {
-    const { directory } = authority
-    super(directory, key)
     this.authority = authority
+    this.key = key
     this.#signal = signal
   }
 
@@ -98,7 +92,7 @@ export class AcmeClient extends HttpClient {
    * Sends an unsigned request.
    * @throws AcmeProblem
    */
-  override request(url: string, method: string): Promise<Response> {
+  request(url: string, method: 'GET' | 'HEAD' = 'GET'): Promise<AcmeResponse> {
     return this.#withRetries(
       () => this.#send(url, method),
       ({ status }) => status >= 500,
@@ -106,10 +100,11 @@ export class AcmeClient extends HttpClient {
   }
 
   /** Fetches the CA's directory: the URLs of its operations, and its metadata. */
-  async directory(): Promise<z.infer<typeof directorySchema>> {
-    const answer = await this.getDirectory().catch(nullIfPermanentRefusal)
-    const { data } = directorySchema.safeParse(answer)
-    if (data !== undefined) return data
+  async directory(): Promise<Directory> {
+    if (this.#directory !== null) return this.#directory
+    const response = await this.request(this.authority.directory).catch(nullIfPermanentRefusal)
+    this.#directory = directorySchema.safeParse(response?.data).data ?? null
+    if (this.#directory !== null) return this.#directory
     throw new Error(
       `${this.authority.directory} is not an ACME directory; check the URL in the CA's documentation`,
     )
@@ -125,7 +120,7 @@ export class AcmeClient extends HttpClient {
     url: string,
     payload: object | null = null,
     mayLag = this.account !== null,
-  ): Promise<Response<Body>> {
+  ): Promise<AcmeResponse<Body>> {
     // Only these errors are safe to retry. After any other error, the CA may have acted on the
     // request.
     const isSafeToRetry = ({ status, mayBeLag }: AcmeProblem) =>
@@ -133,14 +128,14 @@ export class AcmeClient extends HttpClient {
     return (await this.#withRetries(
       () => this.#sendSigned(url, payload),
       isSafeToRetry,
-    )) as Response<Body>
+    )) as AcmeResponse<Body>
   }
 
   /** Calls `send`, and retries with growing pauses after a safe error or a short rate limit. */
   async #withRetries(
-    send: () => Promise<Response>,
+    send: () => Promise<AcmeResponse>,
     isSafeToRetry: (problem: AcmeProblem) => boolean,
-  ): Promise<Response> {
+  ): Promise<AcmeResponse> {
     for (let pauseMs = FIRST_PAUSE_MS, leftMs = RETRY_FOR_MS; ; pauseMs *= 2) {
       try {
         return await send()
@@ -155,16 +150,16 @@ export class AcmeClient extends HttpClient {
     }
   }
 
-  async #sendSigned(url: string, payload: object | null): Promise<Response> {
+  async #sendSigned(url: string, payload: object | null): Promise<AcmeResponse> {
     for (let badNonces = 0; ; badNonces++) {
-      if (this.#nonce === null) await this.request((await this.directory()).newNonce, 'head')
+      if (this.#nonce === null) await this.request((await this.directory()).newNonce, 'HEAD')
       const nonce = this.#nonce
       if (nonce === null) throw new Error('the CA has sent no nonce')
       this.#nonce = null
 
-      const data = this.createSignedBody(url, payload, { nonce, kid: this.account })
+      const message = await signedMessage(this.key, { url, nonce, kid: this.account }, payload)
       try {
-        return await this.#send(url, 'post', data)
+        return await this.#send(url, 'POST', JSON.stringify(message))
       } catch (error) {
         const isBadNonce = error instanceof AcmeProblem && error.type === 'badNonce'
         if (!isBadNonce || badNonces === BAD_NONCES_MAX) throw error
@@ -172,17 +167,30 @@ export class AcmeClient extends HttpClient {
     }
   }
 
-  async #send(url: string, method: string, data?: object): Promise<Response> {
-    const signal = this.#signal
-    const limits = { timeout: REQUEST_MS, maxContentLength: RESPONSE_BYTES_MAX, maxRedirects: 0 }
-    const { agent, note } = this.#routeTo(new URL(url).origin)
-    // `proxy: false` keeps the library from reading the proxy variables, which `#routeTo` handles.
-    const options = { data, ...limits, signal, proxy: false, httpAgent: agent, httpsAgent: agent }
-    const response = await super.request(url, method, options).catch(error => {
-      const reason = signal.aborted ? 'no response in time' : messageOf(error) || codeOf(error)
+  async #send(url: string, method: string, body?: string): Promise<AcmeResponse> {
+    const target = new URL(url)
+    const { ca } = this.authority
+    const { agent, note } = this.#routeTo(target.origin)
+    const received = await sendRequest({
+      ...targetOf(target),
+      ...(body !== undefined && { body }),
+      ...(ca !== null && { ca }),
+      method,
+      headers: HEADERS,
+      agent,
+      signal: this.#signal,
+      timeoutMs: REQUEST_MS,
+      bytesMax: RESPONSE_BYTES_MAX,
+    }).catch(error => {
       const advice = isUnknownCa(error) ? '. Give its root certificate with --directory-ca' : ''
-      throw new Error(`cannot reach ${url}: ${reason}${advice}${note}`)
+      throw new Error(`cannot reach ${url}: ${messageOf(error)}${advice}${note}`)
     })
+    const text = new TextDecoder().decode(received.body)
+    const response: AcmeResponse = {
+      status: received.status,
+      headers: received.headers as AcmeResponse['headers'],
+      data: parsedOrNull(() => JSON.parse(text)) ?? text,
+    }
 
     if (response.status === PROXY_REFUSED)
       throw new Error(`cannot reach ${url}: the user or password in HTTPS_PROXY was refused${note}`)
@@ -205,24 +213,9 @@ export class AcmeClient extends HttpClient {
   }
 }
 
-export function locationOf({ headers: { location } }: Response): string {
+export function locationOf({ headers: { location } }: AcmeResponse): string {
   if (location === undefined) throw new Error('the response of the CA has no Location header')
   return location
-}
-
-/** Returns a new private key in PEM. */
-export async function newPrivateKey(type: 'ecdsa' | 'rsa'): Promise<string> {
-  const key = type === 'rsa' ? acmeCrypto.createPrivateRsaKey() : acmeCrypto.createPrivateEcdsaKey()
-  return String(await key)
-}
-
-/** Returns a certificate signing request as DER in base64url. */
-export async function signingRequest(names: readonly string[], key: string): Promise<string> {
-  // A common name has at most 64 characters.
-  const commonName = names.find(name => name.length <= 64)
-  const subject = { altNames: [...names], ...(commonName && { commonName }) }
-  const [, request] = await acmeCrypto.createCsr(subject, key)
-  return acmeCrypto.getPemBodyAsB64u(request)
 }
 
 /** Identifies a certificate in requests for renewal information (RFC 9773, 4.1). */

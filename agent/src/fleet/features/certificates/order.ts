@@ -9,8 +9,9 @@
  * is abandoned. After any other error the order stays stored, and the next attempt resumes it.
  */
 import { messageOf } from '../../../shared/lib/error-message.ts'
-import { type AcmeClient, locationOf, newPrivateKey, signingRequest } from './acme.ts'
+import { type AcmeClient, locationOf } from './acme.ts'
 import { AcmeProblem, nullIfPermanentRefusal } from './acme-problem.ts'
+import { newPrivateKey, signingRequest } from './acme-signing.ts'
 import {
   type DecryptedOrder,
   type OrderContext,

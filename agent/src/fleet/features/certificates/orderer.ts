@@ -237,7 +237,7 @@ export async function updateRenewalWindow(
     const acme = new AcmeClient({ authority, key: '', signal: orderer.signal })
     const base = (await acme.directory()).renewalInfo?.replace(/\/$/, '')
     if (!base) throw new Error('the CA no longer suggests renewal times')
-    const response = await acme.request(`${base}/${advice.id}`, 'get')
+    const response = await acme.request(`${base}/${advice.id}`)
 
     const suggested = Object(Object(response.data).suggestedWindow)
     const start = Date.parse(suggested.start)

@@ -1,8 +1,6 @@
 /**
  * Orders against pebble, behind a proxy that behaves as real CAs do. Each test names its source: Boulder
  * (letsencrypt/boulder), which is Let's Encrypt, or step-ca (smallstep/certificates).
- *
- * Run it with scripts/test. tsx loads the X.509 library a second time for acme-client, and that copy cannot encode a request.
  */
 import { createPublicKey, X509Certificate } from 'node:crypto'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
