@@ -157,7 +157,8 @@ t.test('the gateway is installed into a running nginx and uninstalled again', as
   const again = install()
   t.equal(again.status, 0, again.text)
   t.strictSame(contents(root), installed, 'a second installation changes nothing')
-  t.match(again.text, 'nothing to do: copy the package')
+  t.notMatch(again.text, 'copy the package', 'it prints no step that holds')
+  t.match(again.text, 'done: unchanged')
   t.match(again.text, `running already: process ${agent.pid}\n`)
   await until(
     'the gateway still accepts writes',
