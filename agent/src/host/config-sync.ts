@@ -42,7 +42,7 @@ const HOLD_FILE = 'held'
 const HOLD_POLL_MS = 1_000
 const POLL_MS = 200
 /** Enough for a companion to notice that its wait is over, and to reload nginx. */
-const START_MS = 10_000
+const START_MS = 15_000
 
 /** @param text of a valid agent.json */
 export function withConfigSync(text: string): string {
@@ -138,12 +138,23 @@ export async function untilKeysAreReserved(
 }
 
 /** Gives the companions of all members a moment to start, so that the next command finds them. */
-export async function untilCompanionsRun(client: Client): Promise<void> {
-  const isStarting = (status: AgentStatus | null) =>
+export function untilCompanionsRun(client: Client): Promise<void> {
+  return untilNoneStarts(async () => [...(await fetchStatuses(client)).values()])
+}
+
+interface CompanionStatus {
+  readonly structure?: { readonly state: string } | null
+}
+
+/** Returns once none of these nodes has a companion that is about to reload nginx for the first time, or after `START_MS`. */
+export async function untilNoneStarts(
+  fetch: () => Promise<readonly (CompanionStatus | null)[]>,
+): Promise<void> {
+  const isStarting = (status: CompanionStatus | null) =>
     ['none', 'starting', 'pending'].includes(status?.structure?.state ?? '')
   for (const end = performance.now() + START_MS; performance.now() < end; await sleep(POLL_MS)) {
-    const statuses = await fetchStatuses(client).catch(() => null)
-    if (statuses && ![...statuses.values()].some(isStarting)) return
+    const statuses = await fetch().catch(() => null)
+    if (statuses && !statuses.some(isStarting)) return
   }
 }
 

@@ -46,6 +46,7 @@ import {
   setUpAgain,
   setUpNewNode,
   waitForLabels,
+  waitForConfigSync,
   waitUntilVoter,
 } from './new-node.ts'
 
@@ -99,6 +100,7 @@ export async function join(
   }
 
   outcome = await waitUntilVoter(host, outcome, options.wait)
+  if (options.configSync) await waitForConfigSync(host, outcome)
   reportNode(context, host, await waitForLabels(host, outcome, options))
 }
 

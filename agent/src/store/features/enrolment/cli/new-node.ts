@@ -18,7 +18,7 @@ import { requireConfig } from '../../../../cli/local-agent.ts'
 import type { FirstData, HostFile } from '../../../../host/agent-files.ts'
 import { printOutcome, type SetUpOptions } from '../../../../host/commands.ts'
 import { AUTO_RELOAD } from '../../../../host/compiled-files.ts'
-import { checkIsInUse } from '../../../../host/config-sync.ts'
+import { checkIsInUse, untilNoneStarts } from '../../../../host/config-sync.ts'
 import type { Host } from '../../../../host/host.ts'
 import { isWildcard, overlaps } from '../../../../host/own-server.ts'
 import { checkHost, setUpHost } from '../../../../host/set-up.ts'
@@ -243,6 +243,13 @@ export async function waitUntilVoter(
     if (performance.now() > deadline) return { ...outcome, ready: false, reason }
     await sleep(POLL_MS)
   }
+}
+
+/** Waits a moment for the first reload by config sync. Until then, the gateway would hold a change of sites back. */
+export async function waitForConfigSync(host: Host, { ready }: NodeOutcome): Promise<void> {
+  if (ready !== true || !host.systemd.runs) return
+  const config = requireConfig(host.places.config)
+  await untilNoneStarts(async () => [await fetchStatusAsNode(config)])
 }
 
 /** Warns if there are exactly two voters, because such a cluster loses its majority when either one fails. */
