@@ -45,8 +45,8 @@ import {
   reportNode,
   setUpAgain,
   setUpNewNode,
-  waitForLabels,
   waitForConfigSync,
+  waitForLabels,
   waitUntilVoter,
 } from './new-node.ts'
 
