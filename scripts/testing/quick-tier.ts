@@ -14,6 +14,7 @@ export const NEEDS_PROGRAMS: readonly string[] = [
   'backup/s3.test.ts',
   'certificates/acme-signing.test.ts',
   'certificates/import.test.ts',
+  'config-sync/served-certificates.test.ts',
   'docs/links.test.ts',
   'host/own-nginx.test.ts',
   'nginx/nginx-control.test.ts',
