@@ -43,7 +43,8 @@ export class Freshness {
   onMessage(message: Message): void {
     // A heartbeat does not have the leader's full commit index: there it is limited to what this node holds.
     if (message.kind === 'append-entries') {
-      this.#committedAtStart ??= message.commit
+      // Nor does a probe, whose commit index is 0.
+      if (message.commit > 0) this.#committedAtStart ??= message.commit
       this.#latestCommit = Math.max(this.#latestCommit, message.commit)
     } else if (message.kind === 'read-index-reply') {
       // An idle leader sends no entries to a follower that has lost it for a moment.

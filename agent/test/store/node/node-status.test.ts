@@ -39,6 +39,21 @@ class Reads {
     })
 }
 
+t.test('only a message with the whole commit index says how far a node must apply', async t => {
+  const reply = { ...heartbeat(0), kind: 'read-index-reply', index: index(10) } as Message
+  const cases: Record<string, [messages: Message[], caughtUpAt: number | null]> = {
+    'a heartbeat': [[heartbeat(3)], null],
+    'a probe': [[append(0)], null],
+    'a probe, then entries': [[append(0), heartbeat(3), append(10), append(12)], 10],
+    'a probe, then the index of a read': [[append(0), reply], 10],
+  }
+  for (const [name, [messages, caughtUpAt]] of Object.entries(cases)) {
+    const freshness = new Freshness(100)
+    for (const message of messages) freshness.onMessage(message)
+    t.equal([0, 3, 9, 10, 12].find(at => freshness.caughtUp(index(at))) ?? null, caughtUpAt, name)
+  }
+})
+
 t.test('the age counts from the begin of the last successful read', async t => {
   const freshness = new Freshness(100)
   const reads = new Reads()
