@@ -84,7 +84,7 @@ function sendProblem(r: NginxHTTPRequest, problem: Problem): void {
   r.return(problem.status, `${JSON.stringify(body)}\n`)
 }
 
-const FRESH_STATUS = '/_raft/status_fresh'
+const AGENT_STATUS = '/_raft/status_fresh'
 const RELAY_STATUS = '/_raft/status_relay'
 
 /**
@@ -92,7 +92,7 @@ const RELAY_STATUS = '/_raft/status_relay'
  * upstream, or with a body of unknown length.
  */
 async function write(r: NginxHTTPRequest): Promise<void> {
-  await route(r, '/_raft/status', r.variables.raft_write_mode || 'proxy', '')
+  await route(r, r.variables.raft_write_mode || 'proxy', '')
 }
 
 /** The agent answered 421: it is not the leader and has not applied the write. Asks for the leader again. */
@@ -145,7 +145,7 @@ async function awaitAgent(r: NginxHTTPRequest): Promise<void> {
     agentDown(r)
     return
   }
-  while (!(await askStatus(r, FRESH_STATUS)) && !(await askRelay(r))) {
+  while (!(await askStatus(r, AGENT_STATUS)) && !(await askRelay(r))) {
     if (r.variables.raft_fallback || !mayWait(r, begin, 1)) {
       agentDown(r)
       return
@@ -237,24 +237,17 @@ function failedLeader(r: NginxHTTPRequest): string {
 
 /** @param detail why the write fails if it has been routed too often */
 async function routeAgain(r: NginxHTTPRequest, detail: string): Promise<void> {
-  if (countReroute(r)) await route(r, FRESH_STATUS, 'proxy', failedLeader(r))
+  if (countReroute(r)) await route(r, 'proxy', failedLeader(r))
   else giveUp(r, 'NO_LEADER', detail)
 }
 
 /** @param failed the node that has just failed as leader: waits until the agent knows better. Empty: none */
-async function route(
-  r: NginxHTTPRequest,
-  statusUri: string,
-  mode: string,
-  failed: string,
-): Promise<void> {
+async function route(r: NginxHTTPRequest, mode: string, failed: string): Promise<void> {
   const begin = ageOf(r)
-  let target = await chooseRoute(r, statusUri, mode)
-  // Never redirect on a cached response: two gateways with outdated responses would redirect the client to each other.
-  if (target.kind === 'redirect') target = await chooseRoute(r, FRESH_STATUS, mode)
+  let target = await chooseRoute(r, mode)
   while (shouldWait(r, target, failed)) {
     await pause(r, begin)
-    target = await chooseRoute(r, FRESH_STATUS, mode)
+    target = await chooseRoute(r, mode)
   }
   // After the client's time is up, only another leader is worth one more attempt.
   const isNewLeader = target.kind === 'upstream' && target.to !== '' && target.to !== failed
@@ -334,13 +327,8 @@ async function askRelay(r: NginxHTTPRequest): Promise<BriefStatus | null> {
   return isRenderedForOlderRelease(r) ? null : askStatus(r, RELAY_STATUS)
 }
 
-/** @param statusUri internal location that asks the agent on this host who leads */
-async function chooseRoute(
-  r: NginxHTTPRequest,
-  statusUri: string,
-  mode: string,
-): Promise<WriteRoute> {
-  const status = await askStatus(r, statusUri)
+async function chooseRoute(r: NginxHTTPRequest, mode: string): Promise<WriteRoute> {
+  const status = await askStatus(r, AGENT_STATUS)
   if (!status) return askRelay(r).then(routeByRelay)
   return routeWrite({
     status: status,

@@ -26,24 +26,18 @@ class Request {
   readonly variables: Record<string, string | undefined>
   /** leaders in the next answers; after them, those given to the constructor */
   answers: unknown[] = []
-  readonly #cached: Reply
-  readonly #fresh: Reply
+  readonly #status: Reply
 
-  /**
-   * @param leader in the cached status
-   * @param fresh leader in the answer to a new status request
-   */
-  constructor(leader: unknown, variables: Record<string, string> = {}, fresh = leader) {
+  constructor(leader: unknown, variables: Record<string, string> = {}) {
     const members = { raft_members: 'node1=10.0.0.1:1', request_uri: '/key?x', raft_uri: 'post' }
     this.variables = { ...members, raft_write_mode: 'proxy', ...variables }
-    this.#cached = replyOf(leader)
-    this.#fresh = replyOf(fresh)
+    this.#status = replyOf(leader)
   }
 
   async subrequest(uri: string) {
     this.asked.push(uri)
     if (this.answers.length > 0) return replyOf(this.answers.shift())
-    return uri === '/_raft/status_fresh' ? this.#fresh : this.#cached
+    return this.#status
   }
 
   internalRedirect(uri: string): void {
@@ -57,10 +51,10 @@ class Request {
 
 const LEADER = { id: 'node1', http: '10.0.0.1:1', gateway: 'http://one.example' }
 
-t.test('a write is forwarded to the leader in the cached status', async t => {
+t.test('a write is forwarded to the leader that the agent names', async t => {
   const r = new Request(LEADER)
   await handlers.write(r)
-  t.strictSame(r.asked, ['/_raft/status'])
+  t.strictSame(r.asked, ['/_raft/status_fresh'])
   t.strictSame(r.redirected, ['@raft_forward'])
   t.equal(r.variables.raft_upstream, 'raft_to_node1')
   t.equal(r.variables.raft_leader, 'node1')
@@ -75,18 +69,14 @@ t.test('in redirect mode a write gets a 307 that must not be cached', async t =>
   t.strictSame(r.redirected, [])
 })
 
-t.test(
-  'a redirect is checked with a new status, so that two gateways cannot redirect to each other',
-  async t => {
-    const self = { id: 'node0', http: '10.0.0.0:1', gateway: 'http://zero.example' }
-    const r = new Request(LEADER, { raft_write_mode: 'redirect' }, self)
-    await handlers.write(r)
-    t.strictSame(r.asked, ['/_raft/status', '/_raft/status_fresh'])
-    t.strictSame(r.returned, [])
-    t.equal(r.variables.raft_upstream, 'raft_local')
-    t.strictSame(r.redirected, ['@raft_forward'])
-  },
-)
+t.test('in redirect mode the gateway of the leader redirects no write', async t => {
+  const self = { id: 'node0', http: '10.0.0.0:1', gateway: 'http://zero.example' }
+  const r = new Request(self, { raft_write_mode: 'redirect' })
+  await handlers.write(r)
+  t.strictSame(r.returned, [])
+  t.equal(r.variables.raft_upstream, 'raft_local')
+  t.strictSame(r.redirected, ['@raft_forward'])
+})
 
 t.test(
   'after a 421 the write is forwarded three times more, in redirect mode too, and then fails',
@@ -131,10 +121,10 @@ t.test('without a leader the agent on this host holds the write', async t => {
   t.equal(election.variables.raft_leader, '')
 })
 
-t.test('in redirect mode a write waits if the agent has died since the cached status', async t => {
+t.test('in redirect mode a write waits until the agent answers again', async t => {
   const waiting = { raft_agent_wait: '7000', request_time: '0.1' }
   const r = new Request(LEADER, { ...waiting, raft_write_mode: 'redirect' })
-  r.answers = [LEADER, undefined]
+  r.answers = [undefined, undefined]
   await handlers.write(r)
   t.strictSame(r.returned, [[307, 'http://one.example/key?x']])
 })

@@ -110,12 +110,10 @@ async function renderFiles(
 
 /** Writes the rendered files, and deletes those that only an earlier rendering had. */
 function renderStep(host: Host, files: ReadonlyMap<string, string>): Step {
-  const { nginx, caches } = host.places
+  const { nginx } = host.places
   const outdated = filesBelow(join(nginx, SNIPPETS)).filter(
     file => !files.has(relative(nginx, file)),
   )
-  // nginx creates its cache even when it only tests its configuration.
-  const newCaches = caches.filter(cache => !existsSync(cache))
   // CONF comes last, because it includes the others.
   const sorted = [...files].sort(([a], [b]) => Number(a === CONF) - Number(b === CONF))
   const parts = [
@@ -134,7 +132,6 @@ function renderStep(host: Host, files: ReadonlyMap<string, string>): Step {
       await betweenReloads(host, async () => {
         for (const part of done.reverse()) await part.undo()
       })
-      for (const cache of newCaches) rmSync(cache, { recursive: true, force: true })
       return `${existsSync(join(nginx, CONF)) ? 'restore' : 'remove'} ${names}`
     },
   }

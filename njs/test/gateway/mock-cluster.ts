@@ -7,9 +7,11 @@ import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { pino } from 'pino'
 import { main } from '../../../agent/src/shared/nginx/render-main.ts'
+import { SystemClock } from '../../../agent/src/shared/os/clock.ts'
 import { relaySocketPath } from '../../../agent/src/shared/os/sockets.ts'
 import { plainLink } from '../../../agent/src/store/nginx/relay/agent-link.ts'
 import { startRelay } from '../../../agent/src/store/nginx/relay/relay-server.ts'
+import { Signs } from '../../../agent/src/store/nginx/signs.ts'
 import { asNodeId } from '../../../agent/src/store/raft/types.ts'
 import { NGINX } from '../../../agent/test/nginx-program.ts'
 import { childrenOf, commandLine, launch, type Started } from '../../../scripts/lib/processes.ts'
@@ -107,6 +109,21 @@ export async function startRelayOf(
       })),
   })
   t.teardown(() => relay.close())
+}
+
+/** Keeps real signs for the agent beside nginx, which does not forward writes. */
+export function showSigns(t: TestScope, { folder, localAgent }: MockCluster): void {
+  const signs = new Signs({
+    socket: path.join(folder, 'node0.sock'),
+    leadership: () => ({
+      id: 'node0',
+      leader: localAgent.status.leader?.id ?? null,
+      forwards: false,
+    }),
+    clock: new SystemClock(),
+    logger: pino({ level: 'silent' }),
+  })
+  t.teardown(() => signs.remove())
 }
 
 export function leaderStatus(agent: MockAgent): {

@@ -8,7 +8,13 @@ import {
   type MockAgent,
   neverAnswer,
 } from './mock-agent.ts'
-import { GATEWAYS, leaderStatus, type MockCluster, startMockCluster } from './mock-cluster.ts'
+import {
+  GATEWAYS,
+  leaderStatus,
+  type MockCluster,
+  showSigns,
+  startMockCluster,
+} from './mock-cluster.ts'
 import { type RawAnswer, request, send } from './raw-client.ts'
 
 const BODY = '{"k":"v"}'
@@ -25,15 +31,34 @@ export function writes(t: Test): void {
     t.strictSame(cluster.nginx.loggedErrors(), [])
   })
 
-  t.test('nginx asks for the leader once a second, however many writes there are', async t => {
-    const cluster = await startMockCluster(t)
-    const begun = Date.now()
-    for (let i = 0; i < 50; i++) t.equal((await post(cluster)).status, 200)
-    const seconds = Math.ceil((Date.now() - begun) / 1000)
-    t.ok(
-      cluster.localAgent.statusRequests <= seconds + 1,
-      `asked ${cluster.localAgent.statusRequests} times in ${seconds} s`,
-    )
+  const signed = [
+    { mode: 'proxy', leader: 'agent1', target: '/key' },
+    { mode: 'proxy', leader: 'agent1', target: '/key?token=secret' },
+    { mode: 'proxy', leader: 'localAgent', target: '/key' },
+    { mode: 'redirect', leader: 'localAgent', target: '/key' },
+    { mode: 'redirect', leader: 'localAgent', target: '/key?token=secret' },
+  ] as const
+  for (const { mode, leader, target } of signed) {
+    t.test(`with signs, nginx does not ask who leads: ${mode}, ${leader}, ${target}`, async t => {
+      const cluster = await startMockCluster(t, '--write-mode', mode, '--agent-wait', '0')
+      cluster.setLeader(cluster[leader])
+      showSigns(t, cluster)
+      const write = () => send(cluster.port, request('POST', target, 'Content-Length: 0'))
+      for (let i = 0; i < 50; i++) t.equal((await write()).status, 200)
+      t.equal(cluster[leader].requests.length, 50)
+      t.equal(cluster.localAgent.statusRequests, 0)
+
+      cluster[leader].behaviour = closeUnanswered
+      t.equal((await write()).status, 504)
+      t.notMatch(cluster.nginx.log('error'), 'secret')
+    })
+  }
+
+  t.test("in redirect mode a follower's signs forward no write", async t => {
+    const cluster = await startMockCluster(t, '--write-mode', 'redirect')
+    showSigns(t, cluster)
+    t.equal((await post(cluster)).status, 307)
+    t.equal(cluster.localAgent.statusRequests, 1)
   })
 
   t.test('a leader on the same host is reached by its unix socket', async t => {

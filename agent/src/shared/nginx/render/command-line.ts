@@ -28,8 +28,8 @@ Where to install:
   --drop-in DIR        an existing nginx, usually /etc/nginx: installs conf.d/raft-nginx.conf and
                        snippets/raft-nginx/. Then add to a server:
                        include snippets/raft-nginx/server.conf;
-  --cache DIR          directory in which nginx caches who leads (default: cache in the prefix, or raft in
-                       nginx's own cache or state directory)
+  --cache DIR          without shared memory, rate limits count in DIR-limits (default: cache in the prefix, or
+                       raft in nginx's own cache or state directory)
   --traffic DIR        directory of the logs from which the agent counts traffic; must equal the agent's
                        traffic.directory (default: that setting in the file, else nothing is counted)
   --nginx FILE         nginx's binary (default: /usr/sbin/nginx, else nginx in PATH)

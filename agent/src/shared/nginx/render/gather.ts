@@ -146,7 +146,7 @@ export function readTemplates(): Map<string, string> {
 }
 
 /**
- * Directory for nginx's cache. nginx creates it, but not its parent: nginx's official packages create /var/cache/nginx,
+ * See `RenderOptions.cache`. nginx creates no parent of its directories: nginx's official packages create /var/cache/nginx,
  * Debian's create /var/lib/nginx.
  */
 function systemCache(): string {

@@ -24,7 +24,7 @@ export interface RenderOptions {
   readonly prefix: string
   /** directory with further `*.conf` files of http level; it need not exist */
   readonly sites: string
-  /** directory for the cached status; its parent must exist */
+  /** with `-limits` appended, the directory in which limits count without shared memory; its parent must exist */
   readonly cache: string
   /** JavaScript engine for the bundles; `qjs` (QuickJS) needs njs 1.0.1 or later */
   readonly engine: 'njs' | 'qjs'

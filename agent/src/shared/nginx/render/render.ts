@@ -108,7 +108,6 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ['access_log', accessLogOf(options)],
     ['listen', options.listen],
     ...importsOf(options),
-    ['cache', options.cache],
     ['socket', options.socket],
     ['forwarder', forwarderSocketPath(options.socket)],
     ['relay', relaySocketPath(options.socket)],
@@ -130,6 +129,8 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ['body_filters', options.modules.flatMap(name => BODY_FILTERS_OFF.get(name) ?? []).join('\n')],
     ['node', input.self],
     ['write_mode', options.writeMode],
+    // The limits on writes, which @raft_direct applies, are those of proxy mode.
+    ['after_sign', options.writeMode === 'proxy' ? '@raft_direct' : '@raft_$raft_forward'],
     ['agent_wait', String(options.agentWaitMs)],
     ['forward_timeout', `${options.forwardTimeoutMs}ms`],
     ['resolver', resolverOf(options)],

@@ -110,7 +110,7 @@ const getStatus: Handler = async (api, exchange) => {
 
     // `X-Raft-Relay` tells nginx to send writes to this agent's forwarder.
     if (api.forwardsWrites) reply.headers['X-Raft-Relay'] = 'yes'
-    // nginx caches this reply for up to 2 s. A reply without a leader must not be cached, or nginx
+    // A gateway rendered before 1.5 caches this reply for up to 2 s. A reply without a leader must not be cached, or nginx
     // would notice the next leader late.
     return status.leader === null ? noStore(reply) : reply
   }
