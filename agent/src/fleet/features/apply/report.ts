@@ -21,6 +21,7 @@ import type { Pool } from '../pools/feature.ts'
 import {
   awaitRemoval,
   awaitSites,
+  awaitTlsPorts,
   requireActive,
   siteStatusLines,
   toRuleView,
@@ -106,6 +107,12 @@ export async function reportApplyResult(
   if (context.preview) return reportChange(context, { summary, json })
   await reportAndConfirm(context, { summary, json }, async countingContext => {
     requireActive(sites.filter(site => !excused.includes(site)))
+    const before = plan.before('site')
+    const after = plan.after('site')
+    await awaitTlsPorts(
+      countingContext,
+      [...changed].map(name => [before.get(name)?.rule, after.get(name)?.rule]),
+    )
     await confirmRest(countingContext, outcome)
   })
 }

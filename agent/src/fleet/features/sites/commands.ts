@@ -27,7 +27,7 @@ import { awaitGateways, awaitRemoval } from './cli/wait.ts'
 export { BadSite, planSite } from './changes.ts'
 export { offlineSiteGuard } from './checks/list.ts'
 export { siteStatusLines } from './cli/report.ts'
-export { awaitRemoval, awaitSites, requireActive } from './cli/wait.ts'
+export { awaitRemoval, awaitSites, awaitTlsPorts, requireActive } from './cli/wait.ts'
 
 export function addSiteCommands(program: Command): Command {
   const site = program.command('site').description('serve host names on all gateways')

@@ -298,26 +298,31 @@ t.test('a client that leaks half-closed connections leaves room for others', asy
   await succeed(nodes, 'site', 'remove', 'leak.example', '--yes')
 })
 
-t.test('TLS and the PROXY protocol', async t => {
-  const secure = await freePort()
-  await set(
-    'mq.internal',
-    '--tcp',
-    secure,
-    '--to',
-    spare.address,
-    '--tls',
-    'auto',
-    '--proxy-protocol',
-  )
-  const ca = await succeed(nodes, 'cert', 'root')
-  for (const node of nodes) {
-    const socket = connectTls({ socket: open(node, secure), servername: 'mq.internal', ca })
-    t.match(await exchange(socket), `spare PROXY TCP4 ${CLIENT} ${addressOf(node)} `)
-    socket.destroy()
-  }
-  await succeed(nodes, 'site', 'remove', 'mq.internal', '--yes')
-})
+const TLS_SITE_COMMANDS: Record<string, (name: string, tcp: number) => Promise<unknown>> = {
+  'site set': (name, tcp) =>
+    set(name, '--tcp', tcp, '--to', spare.address, '--tls', 'auto', '--proxy-protocol'),
+  apply(name, tcp) {
+    const file = join(first.directory, 'tls.yaml')
+    const site = { tcp, to: [spare.address], tls: 'auto', proxyProtocol: true }
+    writeFileSync(file, JSON.stringify({ sites: { [name]: site } }))
+    return succeed(nodes, 'apply', file)
+  },
+}
+
+for (const [at, [command, create]] of Object.entries(TLS_SITE_COMMANDS).entries()) {
+  t.test(`TLS and the PROXY protocol work as soon as ${command} ends`, async t => {
+    const servername = `mq${at}.internal`
+    const secure = await freePort()
+    await create(servername, secure)
+    const ca = await succeed(nodes, 'cert', 'root')
+    for (const node of nodes) {
+      const socket = connectTls({ socket: open(node, secure), servername, ca })
+      t.match(await exchange(socket), `spare PROXY TCP4 ${CLIENT} ${addressOf(node)} `)
+      socket.destroy()
+    }
+    await succeed(nodes, 'site', 'remove', servername, '--yes')
+  })
+}
 
 t.test('a ban arrives with the next reload', async t => {
   await succeed(nodes, 'deny', 'add', `${otherAddress(0)}/30`)

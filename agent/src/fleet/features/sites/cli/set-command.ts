@@ -18,7 +18,6 @@ import type { AccountBinding } from '../../../model/sites/certificate.ts'
 import { commandLine } from '../../../model/sites/command-words.ts'
 import { locationsOf } from '../../../model/sites/parts.ts'
 import type { SiteSpec } from '../../../model/sites/site.ts'
-import { awaitAllServed } from '../../certificates/commands.ts'
 import { editSpec } from './edit.ts'
 import { readInputs } from './inputs.ts'
 import { awaitLocalTargets } from './local-targets.ts'
@@ -31,7 +30,7 @@ import {
   warningLines,
   writeSite,
 } from './requests.ts'
-import { awaitGateways, awaitSites, requireActive } from './wait.ts'
+import { awaitGateways, awaitSites, awaitTlsPorts, requireActive } from './wait.ts'
 
 interface Options extends YesOption {
   readonly force?: boolean
@@ -248,12 +247,7 @@ async function awaitAndReport(
   // without asking the gateways. But if a backend is given by host name, a gateway may not have
   // received that backend's addresses yet. So the gateways are asked now.
   if (status === changed.site) await awaitGateways(context, changed)
-  // The port opens with the reload that brings the certificate, which may follow that of the site.
-  if (isTcpWithTls(site.spec) && !isTcpWithTls(before)) await awaitAllServed(context)
-}
-
-function isTcpWithTls(spec: SiteChanged['before']): boolean {
-  return spec?.tcp !== undefined && !spec.off && (spec.tls ?? 'off') !== 'off'
+  await awaitTlsPorts(context, [[before, site.spec]])
 }
 
 /** Returns the first lines of the output, which list the changes. They share a line if they fit. */

@@ -41,6 +41,8 @@ const POLL_MS = 100
 /** The timeout grows by this much for each site, because a gateway needs time to render it. */
 const MS_PER_SITE = 25
 
+type Listener = { readonly [Key in 'tcp' | 'off' | 'tls']?: unknown }
+
 /**
  * Waits while a change or a certificate of these sites is pending, and returns their last status.
  * @param known the status of the sites, if the leader has already waited for them during a write
@@ -95,6 +97,20 @@ export async function awaitSites(
   // A new certificate must also reach every gateway.
   if (sawCertificateOrder) await awaitAllServed(context)
   return last
+}
+
+/**
+ * Waits for the ports of the TCP sites that get TLS. Such a port opens with the reload that brings the certificate, which may
+ * follow that of the site.
+ */
+export async function awaitTlsPorts(
+  context: Context,
+  changes: readonly (readonly [before: Listener | null | undefined, after: Listener | undefined])[],
+): Promise<void> {
+  const hasTlsPort = (site: Listener | null | undefined): boolean =>
+    site?.tcp !== undefined && !site.off && (site.tls ?? 'off') !== 'off'
+  if (changes.some(([before, after]) => hasTlsPort(after) && !hasTlsPort(before)))
+    await awaitAllServed(context)
 }
 
 /**
