@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { filesOfDump } from '../shared/nginx/config/dump.ts'
 import { mainArguments } from '../shared/nginx/config-files.ts'
 import { testInPlace } from '../shared/nginx/mirrored-test.ts'
-import { findJsModule, runNginx } from '../shared/nginx/nginx-binary.ts'
+import { buildOption, findJsModule, runNginx } from '../shared/nginx/nginx-binary.ts'
 import { NginxControl } from '../shared/nginx/nginx-control.ts'
 import { isWithin } from '../store/config/installation-paths.ts'
 import { bytesAsText } from './file-steps.ts'
@@ -77,11 +77,10 @@ export function workerGroupOf(
   const configured = mainArguments(mainFile, 'user', edited)?.at(-1)
   if (configured !== undefined) return configured
   const build = runNginx(binary, ['-V']).text
-  const option = (name: string) => new RegExp(` --${name}='?([^\\s']+)`).exec(build)?.[1]
-  const user = option('user') ?? 'nobody'
+  const user = buildOption(build, 'user') ?? 'nobody'
   const groups = bytesAsText('/etc/group')
   const isNogroup = user === 'nobody' && !/^nobody:/m.test(groups) && /^nogroup:/m.test(groups)
-  return option('group') ?? (isNogroup ? 'nogroup' : user)
+  return buildOption(build, 'group') ?? (isNogroup ? 'nogroup' : user)
 }
 
 /** Null if nginx does not run. */

@@ -76,6 +76,11 @@ export function findJsModule(binary: string): string | null {
 /** Without `file` it is built in. Null: this nginx lacks it. */
 export type StreamModule = { readonly file?: string } | null
 
+/** The value of an option of nginx's `configure`, such as `prefix`. @param build the output of `nginx -V` */
+export function buildOption(build: string, name: string): string | undefined {
+  return new RegExp(` --${name}='?([^\\s']+)`).exec(build)?.[1]
+}
+
 /** @param build the output of `nginx -V` */
 export function findStreamModule(binary: string, build: string): StreamModule {
   if (/--with-stream(?:\s|$)/.test(build)) return {}
@@ -84,7 +89,7 @@ export function findStreamModule(binary: string, build: string): StreamModule {
 }
 
 function findModule(name: string, binary: string, build: string): string | null {
-  const modulesPath = /--modules-path=(\S+)/.exec(build)?.[1]
+  const modulesPath = buildOption(build, 'modules-path')
   // An nginx in a directory of its own usually has its modules there too, so look there first.
   const nearBinary = path.resolve(path.dirname(binary), '../lib/nginx/modules')
   const folders = [nearBinary, modulesPath, '/usr/lib/nginx/modules', '/usr/lib64/nginx/modules']
@@ -103,7 +108,7 @@ export function optionalModules(binary: string): string[] {
 
 /** The directory against which nginx resolves the relative names of logs, content and Lua files. */
 export function prefixOf(binary: string): string {
-  return /--prefix=(\S+)/.exec(runNginx(binary, ['-V']).text)?.[1] ?? '/usr/local/nginx'
+  return buildOption(runNginx(binary, ['-V']).text, 'prefix') ?? '/usr/local/nginx'
 }
 
 /** Whether this nginx has `ssl_certificate_cache`. */

@@ -13,7 +13,7 @@ import { type FileLock, lockFile } from '../os/file-lock.ts'
 import { named, parseDirectives, unescaped } from './config/syntax.ts'
 import { mainArguments } from './config-files.ts'
 import { testInPlace } from './mirrored-test.ts'
-import { type NginxPaths, runNginx } from './nginx-binary.ts'
+import { buildOption, type NginxPaths, runNginx } from './nginx-binary.ts'
 import {
   childrenOf,
   commandLineOf,
@@ -196,7 +196,7 @@ export class NginxControl {
 
   #buildOption(name: string): string | undefined {
     this.#build ??= runNginx(this.#paths.binary, ['-V']).text
-    return new RegExp(`--${name}=(\\S+)`).exec(this.#build)?.[1]
+    return buildOption(this.#build, name)
   }
 
   /** From the options, the `pid` directive, or the values with which nginx was built. */

@@ -19,6 +19,11 @@ export function parseHostPort(text: string): HostPort | null {
   return port > 65535 ? null : { host: match[1] ?? match[2] ?? '', port }
 }
 
+/** The inverse of `parseHostPort`. */
+export function addressText({ host, port }: HostPort): string {
+  return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
+}
+
 const FORWARDER_SUFFIX = '.relay'
 
 /**

@@ -7,6 +7,7 @@ import path from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { PACKAGE_ROOT } from '../../os/package-files.ts'
 import {
+  buildOption,
   findJsModule,
   hasCertificateCache,
   hasSharedDict,
@@ -133,7 +134,7 @@ function mainErrorLog(file: string, binary: string): string {
   const text = existsSync(file) ? readFileSync(file, 'utf8').replace(/#.*/g, '') : ''
   const [topLevel = ''] = text.split('{', 1)
   const given = /(?:^|[;\s])error_log\s+("[^"]*"|'[^']*'|[^\s;]+)/.exec(topLevel)?.[1]
-  const built = /--error-log-path=(\S+)/.exec(runNginx(binary, ['-V']).text)?.[1]
+  const built = buildOption(runNginx(binary, ['-V']).text, 'error-log-path')
   return given ?? built ?? 'logs/error.log'
 }
 

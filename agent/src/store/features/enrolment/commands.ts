@@ -17,7 +17,7 @@ import { join } from './cli/join.ts'
 import { withCommandErrors } from './cli/reporting.ts'
 import { addTokenCommands, parseLabel } from './cli/token-commands.ts'
 
-export { addressText, parseAddress } from './cli/addresses.ts'
+export { parseAddress } from './cli/addresses.ts'
 export { sendApplication } from './cli/apply.ts'
 export { requireJoinToken } from './cli/join.ts'
 export { reportNode, waitUntilVoter } from './cli/new-node.ts'

@@ -4,6 +4,7 @@
  * sets the node's old data aside, and joins the surviving cluster through `MEMBER`. nginx keeps
  * serving meanwhile. After an interruption at any step, running the command again completes it.
  */
+
 import { existsSync } from 'node:fs'
 import { failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
@@ -16,10 +17,11 @@ import { setUpHost } from '../../../host/set-up.ts'
 import { actStep, checkStep, outcomeOf, performAll, type Step } from '../../../host/steps.ts'
 import { isActive } from '../../../host/systemd.ts'
 import type { HostPort } from '../../../shared/os/sockets.ts'
+import { addressText } from '../../../shared/os/sockets.ts'
 import type { Config } from '../../config/config.ts'
 import { UNIT, UNITS } from '../../config/installation-paths.ts'
 import { fetchStatusAsNode } from '../cluster/commands.ts'
-import { addressText, reportNode, waitUntilVoter } from '../enrolment/commands.ts'
+import { reportNode, waitUntilVoter } from '../enrolment/commands.ts'
 import { isSetAside, planRejoin, setDataAside } from './rejoin-files.ts'
 import { createStandingAsker } from './standing.ts'
 

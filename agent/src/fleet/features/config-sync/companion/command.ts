@@ -23,7 +23,7 @@ import { PLAIN_PATH } from '../../../../shared/nginx/linked-directories.ts'
 import { lockFile } from '../../../../shared/os/file-lock.ts'
 import { withPriority } from '../../../../shared/os/journal.ts'
 import { plannedCrash } from '../../../../shared/os/planned-crash.ts'
-import { parseHostPort } from '../../../../shared/os/sockets.ts'
+import { addressText, parseHostPort } from '../../../../shared/os/sockets.ts'
 import { type Config, readConfig } from '../../../../store/config/config.ts'
 import { agentUidOf } from '../../../../store/platform/agent-user.ts'
 import { LocalAgent } from './agent.ts'
@@ -252,7 +252,7 @@ function localEndpoint({ client }: Context, config: Config | null) {
   }
   const { host, port } = parseHostPort(config.server.listen) ?? { host: '', port: 0 }
   const reachable = reachableHost(host)
-  const address = reachable.includes(':') ? `[${reachable}]:${port}` : `${reachable}:${port}`
+  const address = addressText({ host: reachable, port })
   return parseEndpoint(address, client.token)
 }
 

@@ -11,7 +11,7 @@
  */
 import { connect } from 'node:net'
 import { parseDays } from '../../../../shared/lib/duration.ts'
-import { type HostPort, parseHostPort } from '../../../../shared/os/sockets.ts'
+import { addressText, type HostPort, parseHostPort } from '../../../../shared/os/sockets.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import { POOL, type Pool, PROBE_MS_MAX, upAddresses } from '../../pools/feature.ts'
 import type { Remark, SiteCheck, SlowSiteCheck } from './site-check.ts'
@@ -122,7 +122,7 @@ async function refusesHeader(backend: HostPort): Promise<Remark | null> {
   if (!isCutOff && !COMPLAINT.test(proxied.text)) return null
   return {
     field: 'proxyProtocol',
-    message: `${textOf(backend)} does not accept the PROXY protocol`,
+    message: `${addressText(backend)} does not accept the PROXY protocol`,
     remedy: 'turn it on at the backend, or give --proxy-protocol off',
   }
 }
@@ -136,7 +136,7 @@ async function requiresHeader(backend: HostPort): Promise<Remark | null> {
     return null
   return {
     field: 'proxyProtocol',
-    message: `${textOf(backend)} closes connections without the PROXY protocol`,
+    message: `${addressText(backend)} closes connections without the PROXY protocol`,
     remedy: 'turn it off at the backend, or give --proxy-protocol',
   }
 }
@@ -150,17 +150,13 @@ async function differentKinds(old: HostPort, moved: HostPort): Promise<Remark | 
   if (oldKind === undefined || kind === undefined || kind === oldKind) return null
   return {
     field: 'to',
-    message: `${textOf(moved)} is ${kind}, but the present backend ${textOf(old)} is ${oldKind}`,
+    message: `${addressText(moved)} is ${kind}, but the present backend ${addressText(old)} is ${oldKind}`,
     remedy: 'check the port',
   }
 }
 
 function isSilentClose({ text, isClosed }: Reaction): boolean {
   return isClosed && text === ''
-}
-
-function textOf({ host, port }: HostPort): string {
-  return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 }
 
 /**

@@ -9,7 +9,7 @@ import { hostname } from 'node:os'
 import { InvalidArgumentError } from 'commander'
 import { CommandError, EXIT, failure } from '../../../../cli/command-error.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
-import { type HostPort, listen, parseHostPort } from '../../../../shared/os/sockets.ts'
+import { addressText, type HostPort, listen, parseHostPort } from '../../../../shared/os/sockets.ts'
 import { isLoopback } from '../../../config/cross-checks.ts'
 import { describeError } from '../../../peers/connector.ts'
 
@@ -32,10 +32,6 @@ export function parseAddress(text: string): HostPort {
     throw new InvalidArgumentError('It must be an address that other hosts can connect to.')
   }
   return { host, port }
-}
-
-export function addressText({ host, port }: HostPort): string {
-  return `${isIPv6(host) ? `[${host}]` : host}:${port}`
 }
 
 /** Returns the address at which agents connect to each other: the port after the HTTP port. */

@@ -12,12 +12,11 @@ import { createServer } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { InvalidArgumentError } from 'commander'
 import { CommandError, EXIT } from '../../../../cli/command-error.ts'
-import { type HostPort, listen, parseHostPort } from '../../../../shared/os/sockets.ts'
+import { addressText, type HostPort, listen, parseHostPort } from '../../../../shared/os/sockets.ts'
 import { isLoopback } from '../../../config/cross-checks.ts'
 import { FEED_PORT } from '../../../config/tree.ts'
 import type { EdgeApplication, EdgeWelcome } from '../edge-messages.ts'
 import {
-  addressText,
   checkCanListen,
   connectAndGetLocalIp,
   parseAddress,

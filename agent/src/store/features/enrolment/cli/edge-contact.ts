@@ -6,6 +6,7 @@
  * A `ProvenMessage` is a text with its signature (`proof`). The voter's response, the "welcome", is
  * signed by the cluster's CA. `EXIT.unsettled` is exit status 3: the outcome is not known.
  */
+
 import { type KeyObject, randomInt } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from 'node:tls'
@@ -14,6 +15,7 @@ import { messageOf } from '../../../../shared/lib/error-message.ts'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
 import { publicKeyText } from '../../../../shared/os/key-pairs.ts'
 import type { HostPort } from '../../../../shared/os/sockets.ts'
+import { addressText } from '../../../../shared/os/sockets.ts'
 import { FEED_PORT } from '../../../config/tree.ts'
 import { problemDetail, sendToOperatorPort } from '../../../platform/agent-client.ts'
 import { JOIN_PROTOCOL } from '../../../platform/gather/tree.ts'
@@ -27,7 +29,7 @@ import {
 } from '../edge-messages.ts'
 import { type JoinToken, readTokenFacts, tokenProof } from '../join-token.ts'
 import { ENROLMENT_PATH, type ProvenMessage, provenMessage } from '../messages.ts'
-import { addressText, connectAndGetLocalIp, DEFAULT_PORT, unreachableReason } from './addresses.ts'
+import { connectAndGetLocalIp, DEFAULT_PORT, unreachableReason } from './addresses.ts'
 import { verifiedWelcome } from './apply.ts'
 import { timeText } from './invitation.ts'
 

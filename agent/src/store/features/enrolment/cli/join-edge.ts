@@ -9,6 +9,7 @@
  * is the `welcome`. `host.dryRun` is set with `--preview`, and `host.say` prints a step.
  * `EXIT.unsettled` is exit status 3: the outcome is not known yet.
  */
+
 import type { KeyObject } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, rmdirSync, rmSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -27,13 +28,14 @@ import { replaceDurably } from '../../../../shared/os/files.ts'
 import { sendRequest } from '../../../../shared/os/http-request.ts'
 import { keyText, publicKeyText } from '../../../../shared/os/key-pairs.ts'
 import type { HostPort } from '../../../../shared/os/sockets.ts'
+import { addressText } from '../../../../shared/os/sockets.ts'
 import type { Config } from '../../../config/config.ts'
 import { isEdge } from '../../../config/tree.ts'
 import { FOLLOWS } from '../../../edges/roster/api-types.ts'
 import { createTreeKey, readTreeKey } from '../../../edges/roster/keys.ts'
 import type { EdgeWelcome } from '../edge-messages.ts'
 import type { JoinToken } from '../join-token.ts'
-import { addressText, DEFAULT_PORT, defaultNodeNames } from './addresses.ts'
+import { DEFAULT_PORT, defaultNodeNames } from './addresses.ts'
 import { checkAndProbe, type FeedChoice, type FeedSettings, reachVoters } from './edge-addresses.ts'
 import { EdgeContact } from './edge-contact.ts'
 import {

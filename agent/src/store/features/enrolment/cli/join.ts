@@ -20,7 +20,7 @@ import { gatewayOptionIn } from '../../../../host/without-nginx.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import { TOO_OLD_FOR } from '../../../../shared/model/upgrade-messages.ts'
 import { createKeyPair, keyText } from '../../../../shared/os/key-pairs.ts'
-import { type HostPort, parseHostPort } from '../../../../shared/os/sockets.ts'
+import { addressText, type HostPort, parseHostPort } from '../../../../shared/os/sockets.ts'
 import type { Config } from '../../../config/config.ts'
 import { isEdge } from '../../../config/tree.ts'
 import { unwrapKeyFile } from '../../../platform/key-file.ts'
@@ -28,13 +28,7 @@ import { memberReportsRemoval } from '../../cluster/commands.ts'
 import { readCertificates } from '../ca.ts'
 import { isTokenForCa, type JoinToken, parseJoinToken, readTokenFacts } from '../join-token.ts'
 import type { Welcome } from '../messages.ts'
-import {
-  addressText,
-  connectAndGetLocalIp,
-  defaultNodeNames,
-  joiningAddress,
-  raftAddress,
-} from './addresses.ts'
+import { connectAndGetLocalIp, defaultNodeNames, joiningAddress, raftAddress } from './addresses.ts'
 import { sendApplication, type VoterContact } from './apply.ts'
 import { type EdgeOptions, joinAsEdge } from './join-edge.ts'
 import {

@@ -26,13 +26,13 @@ import type { Outcome } from '../../../../host/steps.ts'
 import { type Labels, labelText, selects } from '../../../../shared/model/rules/groups.ts'
 import { toleranceOf } from '../../../../shared/model/tolerance.ts'
 import { keyText } from '../../../../shared/os/key-pairs.ts'
-import { type HostPort, parseHostPort } from '../../../../shared/os/sockets.ts'
+import { addressText, type HostPort, parseHostPort } from '../../../../shared/os/sockets.ts'
 import type { Config } from '../../../config/config.ts'
 import { isLoopback } from '../../../config/cross-checks.ts'
 import type { RawSettings } from '../../../config/overrides.ts'
 import { isEdge } from '../../../config/tree.ts'
 import { fetchStatusAsNode } from '../../cluster/commands.ts'
-import { addressText, checkOwnAddress, raftAddress } from './addresses.ts'
+import { checkOwnAddress, raftAddress } from './addresses.ts'
 
 /** The setting `peer_tls` of a new node. The paths are relative to `agent.json`. */
 const PEER_TLS_FILES = {
