@@ -27,7 +27,7 @@ for (const peers of ['tls', 'open'] as const) {
     const leader = await cluster.leader()
     for (const node of cluster.nodes) {
       const gateway = cluster.gateway(node)
-      await until(`${node.id} writes for longer than nginx caches a status`, async () => {
+      await until(`${node.id} writes for longer than a sign lasts`, async () => {
         const before = await statusRequests(cluster, node)
         for (const end = performance.now() + 2_200; performance.now() < end; await pause(50)) {
           const { status, headers } = await gateway.write({ a: node.id })
