@@ -1,6 +1,5 @@
 /** What nginx's workers have open, from /proc. model/gateways/capacity.ts has the overview. */
 import { readdir, stat } from 'node:fs/promises'
-import { isIPv6 } from 'node:net'
 import { BACKENDS_REPORTED_MAX, type WorkerUsage } from '../model/gateways/capacity-schema.ts'
 import {
   connectedUdpSockets,
@@ -10,6 +9,7 @@ import {
   type UnixSocket,
   unixSockets,
 } from '../os/socket-tables.ts'
+import { addressText } from '../os/sockets.ts'
 import { socketsOf, workersOf } from './nginx-processes.ts'
 
 type Backend = WorkerUsage['backends'][number]
@@ -95,7 +95,7 @@ function portOf(endpoint: string): string {
 /** As pools write it. */
 function addressOf(endpoint: string): string {
   const { address, port } = endpointIn(endpoint)
-  return isIPv6(address) ? `[${address}]:${port}` : `${address}:${port}`
+  return addressText({ host: address, port })
 }
 
 function countsOf(texts: readonly string[]): Map<string, number> {

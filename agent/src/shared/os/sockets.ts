@@ -1,6 +1,6 @@
 import { chmodSync } from 'node:fs'
 import { lstat, unlink } from 'node:fs/promises'
-import { connect, type ListenOptions, type Server, type Socket } from 'node:net'
+import { connect, isIPv6, type ListenOptions, type Server, type Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises'
 
@@ -22,6 +22,11 @@ export function parseHostPort(text: string): HostPort | null {
 /** The inverse of `parseHostPort`. */
 export function addressText({ host, port }: HostPort): string {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
+}
+
+/** Puts an IPv6 address in brackets, as URLs and nginx need it. Other text stays. */
+export function bracketed(address: string): string {
+  return isIPv6(address) ? `[${address}]` : address
 }
 
 const FORWARDER_SUFFIX = '.relay'

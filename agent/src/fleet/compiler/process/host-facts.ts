@@ -1,11 +1,12 @@
 /** What the compiler finds out about its host for sites. */
 
 import { existsSync, readFileSync, readlinkSync, realpathSync } from 'node:fs'
-import { isIP, isIPv6 } from 'node:net'
+import { isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { basename, dirname, join } from 'node:path'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import { bootId } from '../../../shared/nginx/nginx-processes.ts'
+import { bracketed } from '../../../shared/os/sockets.ts'
 import { ROOT_FILES } from '../../../shared/os/trusted-roots.ts'
 import type { Config } from '../../../store/config/config.ts'
 import type { HostFacts, HostQuestions } from '../site-renderer.ts'
@@ -46,10 +47,6 @@ export function networkOfHost(): string {
 function wordsOfLines(file: string): string[][] {
   const text = parsedOrNull(() => readFileSync(file, 'utf8')) ?? ''
   return text.split('\n').map(line => line.replace(/#.*/, '').trim().split(/\s+/))
-}
-
-function bracketed(address: string): string {
-  return isIPv6(address) ? `[${address}]` : address
 }
 
 function resolvers(): string[] {

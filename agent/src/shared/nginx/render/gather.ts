@@ -6,6 +6,7 @@ import { networkInterfaces, userInfo } from 'node:os'
 import path from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { PACKAGE_ROOT } from '../../os/package-files.ts'
+import { bracketed } from '../../os/sockets.ts'
 import {
   buildOption,
   findJsModule,
@@ -16,7 +17,6 @@ import {
 } from '../nginx-binary.ts'
 import { type CommandLine, type MemberFile, readMemberFile } from './command-line.ts'
 import { type GatewayMember, parseAddress, type RenderInput, type RenderOptions } from './input.ts'
-import { bracketed } from './render.ts'
 import { readRuleSteps } from './rule-steps.ts'
 import { trafficOptions } from './traffic.ts'
 

@@ -12,9 +12,14 @@
  * Templates contain `{{name}}`. Each name is defined in `valuesOf`.
  */
 
-import { isIPv6 } from 'node:net'
 import { dirname, join } from 'node:path'
-import { forwarderSocketPath, notedFilePath, relaySocketPath, signsPath } from '../../os/sockets.ts'
+import {
+  bracketed,
+  forwarderSocketPath,
+  notedFilePath,
+  relaySocketPath,
+  signsPath,
+} from '../../os/sockets.ts'
 import { RAISED_LIMITS } from '../config/raised-limits.ts'
 import { openFilesMaxOf } from '../file-limits.ts'
 import {
@@ -183,11 +188,6 @@ function pageRule(origin: string): string {
 /** The njs script compares this with the leader's address in the agent's response. */
 function idAndAddress({ id, address }: GatewayMember): string {
   return `${id}=${address}`
-}
-
-/** nginx requires brackets around IPv6 addresses. */
-export function bracketed(address: string): string {
-  return isIPv6(address) ? `[${address}]` : address
 }
 
 function upstream(id: string, server: string, options: RenderOptions): string {

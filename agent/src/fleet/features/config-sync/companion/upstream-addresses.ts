@@ -8,7 +8,7 @@
 
 import { readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { isIP } from 'node:net'
-import { bracketed } from '../../../../shared/nginx/render/render.ts'
+import { bracketed } from '../../../../shared/os/sockets.ts'
 import type { ReleaseFile, ReleaseFiles } from './release-files.ts'
 
 /** Returns the addresses of a name, and throws if it has none. */

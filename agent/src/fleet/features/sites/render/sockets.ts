@@ -20,6 +20,7 @@
 
 import { isIPv6 } from 'node:net'
 import { ANY_IPV4, ANY_IPV6, normalAddress } from '../../../../shared/nginx/config/listen.ts'
+import { addressText } from '../../../../shared/os/sockets.ts'
 import type { OperatorListen, OperatorSockets } from '../../../compiler/operator/neighbours.ts'
 import type { Listener } from '../../../compiler/site-renderer.ts'
 
@@ -242,5 +243,5 @@ function faultOf({ address, port, shared }: Socket, request: PortRequest): strin
 /** Returns the first argument of `listen`, such as `80`, `10.0.0.1:80` or `[::]:80`. */
 export function listenText({ address, port }: Pick<Socket, 'address' | 'port'>): string {
   if (address === ANY_IPV4) return `${port}`
-  return `${isIPv6(address) ? `[${address}]` : address}:${port}`
+  return addressText({ host: address, port })
 }

@@ -13,6 +13,7 @@ import { messageOf } from '../../../../shared/lib/error-message.ts'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
 import { codeOf } from '../../../../shared/os/files.ts'
 import { type HttpRequest, openRequest, readResponse } from '../../../../shared/os/http-request.ts'
+import { bracketed } from '../../../../shared/os/sockets.ts'
 import { PROBE_PATH, type ProbeSocket, probeResponse } from '../../../compiler/site-probe.ts'
 import { atDeadline, deadlineIn } from '../../pools/feature.ts'
 import { BROKEN_OFF, PROBE_TIMEOUT_MS, requestPage } from './page.ts'
@@ -158,7 +159,7 @@ async function checkProbeResponse(
 ): Promise<string | null> {
   const incoming = await openRequest({
     path: PROBE_PATH,
-    headers: { Host: isIPv6(host) ? `[${host}]` : host, 'User-Agent': USER_AGENT },
+    headers: { Host: bracketed(host), 'User-Agent': USER_AGENT },
     timeoutMs: null,
     signal,
     connect: connectVia(socket),

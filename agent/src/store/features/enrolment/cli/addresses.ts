@@ -4,12 +4,18 @@
  */
 import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
-import { connect, createServer, isIP, isIPv6 } from 'node:net'
+import { connect, createServer, isIP } from 'node:net'
 import { hostname } from 'node:os'
 import { InvalidArgumentError } from 'commander'
 import { CommandError, EXIT, failure } from '../../../../cli/command-error.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
-import { addressText, type HostPort, listen, parseHostPort } from '../../../../shared/os/sockets.ts'
+import {
+  addressText,
+  bracketed,
+  type HostPort,
+  listen,
+  parseHostPort,
+} from '../../../../shared/os/sockets.ts'
 import { isLoopback } from '../../../config/cross-checks.ts'
 import { describeError } from '../../../peers/connector.ts'
 
@@ -18,7 +24,7 @@ const CONNECT_MS = 5_000
 
 /** Parses `10.0.0.1`, `fd00::1`, `gw1.example`, or one of them with a port, such as `[fd00::1]:9185`. */
 export function parseAddress(text: string): HostPort {
-  const withPort = `${isIPv6(text) ? `[${text}]` : text}:${DEFAULT_PORT}`
+  const withPort = `${bracketed(text)}:${DEFAULT_PORT}`
   const { host = '', port = 0 } = parseHostPort(text) ?? parseHostPort(withPort) ?? {}
   // A host of only digits and dots, or with a colon, must be a valid IP address. The highest port
   // is 65534, because Raft uses the next port.
