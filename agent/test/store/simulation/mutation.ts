@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { runChild } from '../../child.ts'
 import { SourceCopy } from '../../source-copy.ts'
-import type { Mutant } from './mutants/mutant.ts'
+import { type Mutant, SCENARIOS } from './mutants/mutant.ts'
 import { FIRST_SEED, MUTANTS } from './mutants.ts'
 
 type Verdict =
@@ -86,7 +86,7 @@ class Bench {
    * @throws RangeError if the file ends without a test result: then its failure says nothing
    */
   async #scenario(file: string): Promise<string | null> {
-    const { code, output } = await runChild([join(this.#copy.agent, 'test', file)])
+    const { code, output } = await runChild([join(this.#copy.agent, SCENARIOS, file)])
     if (code === 0) return null
     const failed = /^not ok \d+ - (.*?)(?: # time=.*)?$/m.exec(output)
     if (failed?.[1] !== undefined) return failed[1].replaceAll('\\', '')

@@ -1,3 +1,6 @@
+/** The folder of the tests that have to notice a mutant, below agent/. */
+export const SCENARIOS = 'test/store'
+
 /** A changed line of the source that a test or the simulator has to notice. */
 export interface Mutant {
   readonly id: string
@@ -8,7 +11,7 @@ export interface Mutant {
   /** occurs exactly once in the file */
   readonly find: string
   readonly replace: string
-  /** a test file below agent/test; null: only the simulator can find it */
+  /** a test file below `SCENARIOS`; null: only the simulator can find it */
   readonly scenario: string | null
   /** number of seeds that may be needed at most; 0: only the test file can find it */
   readonly seeds: number
