@@ -320,7 +320,8 @@ longTest(
 longTest(
   'a running node stops when it reads a damaged value, and is repaired at the next start',
   async t => {
-    const cluster = await startCluster(t)
+    // To fill nginx's copy, a starting agent would read all values into SQLite's cache.
+    const cluster = await startCluster(t, {}, { edge: undefined })
     const load = cluster.load({ prefix: 'running', writersPerUrl: 2 })
     await cluster.grows(load, 300)
     await load.stop()
