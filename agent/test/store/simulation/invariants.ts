@@ -31,6 +31,8 @@ export class Invariants {
   readonly #voters = new Map<string, Set<NodeId>>()
   /** by leader, its start and term, and peer */
   readonly #matches = new Map<string, LogIndex>()
+  /** each acknowledgement that was sent: its follower, term and index */
+  readonly #acknowledged = new Set<string>()
   readonly #positions = new Map<string, PrefixId>()
   /** by index - 1: the committed entry, and the term in which it was committed first */
   readonly #committed: {
@@ -93,6 +95,8 @@ export class Invariants {
     if (message.kind === 'request-vote' && message.preVote) return
     if (message.kind === 'request-vote-reply' && message.preVote && message.granted) return
     must(hardState.term >= message.term, 'A1: a term is durable before it is sent')
+    if (message.kind === 'append-entries-reply')
+      this.#acknowledged.add(`${node.id}/${message.term}/${message.match}`)
     if (message.kind === 'timeout-now') this.#handsOver(node, message.to)
     const candidate = voteIn(message)
     if (candidate === null) return
@@ -110,7 +114,12 @@ export class Invariants {
   /** Nothing is appended during a transfer, so the last entry stays the last one. */
   #handsOver({ raft }: SimulatedNode, to: NodeId): void {
     const successor = this.#nodes.find(({ id }) => id === to)
-    must(successor?.everHeld(raft.last) === true, 'Transfers: the target has every entry')
+    const { term } = raft.state
+    const rule = 'Transfers: the target has every entry'
+    must(this.#acknowledged.has(`${to}/${term}/${raft.last.index}`), rule)
+    // A later leader may have replaced the entry since. The target then ignores this message.
+    if (successor !== undefined && successor.disk.image.hardState.term > term) return
+    must(successor?.everHeld(raft.last) === true, rule)
   }
 
   applied(node: SimulatedNode, entry: Entry): void {

@@ -23,6 +23,10 @@ t.test('a lagging node follows a member that it last saw join again as a learner
   t.equal(simulate(162105011).violation, null)
 })
 
+t.test('a deposed leader hands over to a node whose entries were replaced', async t => {
+  t.equal(simulate(149700976).violation, null)
+})
+
 t.test('the same seed gives the same run', async t => {
   for (let seed = 0; seed < 20; seed++) t.equal(simulate(seed).hash, simulate(seed).hash)
   t.not(simulate(0).hash, simulate(1).hash)
