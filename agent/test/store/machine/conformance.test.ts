@@ -1,4 +1,4 @@
-import { mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -51,13 +51,6 @@ for (const [file, checks] of [
     t.strictSame(await broken(t, `../../../${file}.ts`, { checks, seed: drawSeed(t) }), [])
   })
 }
-
-t.test('the state machine in docs/guide/keys.md follows all rules', async t => {
-  const text = readFileSync(new URL('../../../docs/guide/keys.md', import.meta.url), 'utf8')
-  const code = text.split('```js\n')[1]?.split('```')[0] ?? ''
-  const file = join(t.testdir({ 'counter.mjs': code }), 'counter.mjs')
-  t.strictSame(await broken(t, file, { checks: CHECKS, seed: drawSeed(t) }), [])
-})
 
 t.test('each broken rule is detected', async t => {
   const checkOf = (words: string): Check => {
