@@ -25,7 +25,7 @@ const SOURCES = [
     name => `scripts/${name}.ts`,
   ),
   ...BENCHMARKS.map(name => `scripts/bench.ts ${name}`),
-  ...['simulation', 'fuzz', 'machine/conformance'].map(name => `agent/test/${name}/run.ts`),
+  ...['store/simulation', 'fuzz', 'store/machine/conformance'].map(name => `agent/test/${name}/run.ts`),
 ]
 
 /** Command lines in scripts/, with a part of their help. */

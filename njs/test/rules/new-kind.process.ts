@@ -40,7 +40,7 @@ function addKind(copy: SourceCopy): void {
   writeFileSync(join(copy.agent, HANDLER_FILE), handler)
   const file = 'src/main/rule-kinds.ts'
   const list = '/** Every kind'
-  const imported = "import { LOGIN } from '../features/rules/kinds/login.ts'"
+  const imported = "import { LOGIN } from '../fleet/features/rules/kinds/login.ts'"
   copy.patch({ file, find: list, replace: `${imported}\n${list}` })
   copy.patch({ file, find: '  LIMIT,\n', replace: '  LIMIT,\n  LOGIN,\n' })
 }

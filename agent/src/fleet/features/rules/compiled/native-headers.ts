@@ -219,7 +219,7 @@ function cellsOf(simple: readonly SimpleRule[]): Cell[] {
 
 /**
  * Returns the headers of a cell, followed by the ids of its rules. If several rules set the same
- * header, the one with the lowest `order` wins, as in njs/src/rules/handlers/header-patterns.ts.
+ * header, the one with the lowest `order` wins, as in njs/src/rules/handlers/header.ts.
  */
 function headersOfCell(simple: readonly SimpleRule[], cell: Cell): FixedHeaders {
   const covers = ({ host, type, text }: SimpleRule): boolean =>
