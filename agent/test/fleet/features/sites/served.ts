@@ -113,7 +113,16 @@ export class Served {
         )
         .finally(() => socket.destroy())
     }
-    for (const name of names) await until(`${name} has a certificate`, () => shakesHands(name))
+    // The agent issues them in an order of its own, so the time limit begins again with each one.
+    const missing = new Set(names)
+    while (missing.size > 0) {
+      const { size } = missing
+      const [first] = missing
+      await until(`${first} or one of ${size - 1} other names has a certificate`, async () => {
+        for (const name of missing) if (await shakesHands(name)) missing.delete(name)
+        return missing.size < size
+      })
+    }
   }
 
   /** The request is not ended. */
