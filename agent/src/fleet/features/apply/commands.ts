@@ -38,7 +38,7 @@ export function addApplyCommands(program: Command): void {
     .option('--allow-removal', 'accept a file that is empty, or removes most of what it owns')
     .option(
       '--wait <seconds>',
-      'longest wait for new backends that replace working ones (default: 10), and for certificates (120)',
+      'longest wait for new backends that replace working ones (default: 10), and for gateways and certificates (120)',
       parseSeconds,
     )
     .option('--force', 'replace working backends even if the new ones do not answer')

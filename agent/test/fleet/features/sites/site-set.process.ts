@@ -124,8 +124,9 @@ t.test('a socket or directory that comes after the change only gives a warning',
     const stderr = /^warning: .*does not exist/m
     t.match(await cli(`${line} --preview`), { code: 0, stderr }, 'a preview')
     // `site set --to` and `pool set` are accepted at a terminal, the others run as in a script.
-    const accepted = await (name < 'c' ? cli(line, 'y\n', true) : cli(line))
-    t.match(accepted, { code: create === copy ? 3 : 0, stderr }, 'stored')
+    // A short --wait would also end the wait for the gateways.
+    const accepted = await (name < 'c' ? cli(command, 'y\n', true) : cli(command))
+    t.match(accepted, { code: create === copy ? 3 : 0, stderr }, `stored: ${command}`)
     await create(name)
     await until(`${name} is served`, async () => (await body()) === name)
   }

@@ -68,7 +68,7 @@ export function addSetCommand(parent: Command): void {
     .argument('[alias...]', 'all its other names')
     .option(
       '--wait <seconds>',
-      'longest wait for new backends that replace working ones (default: 10), and for the certificate (120)',
+      'longest wait for new backends that replace working ones (default: 10), and for gateways and certificates (120)',
       parseSeconds,
     )
     .option('--force', 'replace working backends even if the new ones do not answer')
