@@ -24,7 +24,6 @@ export class FullDisk {
    * @param buffersResponses whether nginx may write the site's responses to temporary files
    */
   add(site: string, at: number, { outcomes }: SiteTally, buffersResponses: boolean): void {
-    if (this.#space === 'enough') return
     const isFull = this.#space === 'full'
     const errors = outcomes.get('serverErrors')?.lines.slice(-LINES_MAX).map(parseLine) ?? []
     const uploads = errors.filter(
@@ -49,6 +48,8 @@ export class FullDisk {
       const lasts = this.#space === 'full' && failures >= FAILURES_MIN
       if (hasGainedRoom || (now - at > QUIET_SECONDS && !lasts)) this.#bySite.delete(site)
     }
+    // Failures from a time without a report wait for the next one.
+    if (this.#space === 'enough') return []
     return [...this.#bySite].flatMap(([site, { failures }]) =>
       failures < FAILURES_MIN ? [] : site,
     )
