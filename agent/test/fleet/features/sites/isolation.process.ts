@@ -30,23 +30,31 @@ const LARGE_CACHE = join(gateway.node.directory, 'compiled/site-caches/cache-pro
 async function crowd(
   visit: (at: number) => Promise<Visitor>,
   admitted: (visitors: readonly Visitor[]) => number,
+  batch = BATCH,
 ): Promise<Visitor[]> {
   const visitors: Visitor[] = []
   while (visitors.length < VISITORS) {
-    for (let at = 0; at < BATCH; at++) visitors.push(await visit(visitors.length))
+    for (let at = 0; at < batch; at++) visitors.push(await visit(visitors.length))
     const decided = () => admitted(visitors) + countWith(visitors, 503)
     await until('nginx has taken or refused each', () => decided() >= visitors.length)
   }
   return visitors
 }
 
-async function hang(t: Test, name: string, site: Site, most = SHARE): Promise<Visitor[]> {
+async function hang(
+  t: Test,
+  name: string,
+  site: Site,
+  most = SHARE,
+  batch = BATCH,
+): Promise<Visitor[]> {
   await host.add(t, name, site)
   let visitors: Visitor[] = []
   await host.beside(t, async () => {
     visitors = await crowd(
       at => host.visit(name, `GET /${at}`),
       () => host.waiting.size,
+      batch,
     )
   })
   t.equal(host.waiting.size, most, 'the site has its whole share, and no more')
@@ -170,7 +178,8 @@ t.test("with Debian's limits, a site takes as many streams of HTTP/2 as nginx ca
 longTest("with Debian's limits, a hung site leaves a reserve to the store", async t => {
   await withConnections(768)
   t.teardown(() => withConnections(limits.connections))
-  await hang(t, 'reserve.example', { pool: 'hung' }, limits.workers * 344)
+  // Visitors that nginx has yet to refuse take from the reserve, which is 32 connections.
+  await hang(t, 'reserve.example', { pool: 'hung' }, limits.workers * 344, 8)
 })
 
 longTest('clients that stop reading', async t => {
