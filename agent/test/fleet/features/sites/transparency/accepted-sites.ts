@@ -21,6 +21,7 @@ import type { Served } from '../served.ts'
 import { SiteGenerator } from './site-generator.ts'
 
 const SITES_PER_RUN = sized(8, 25)
+const FIRST_STREAM_PORT = 5_000
 const NGINX_MS_MAX = 120_000
 const CAPACITY = { workers: 2, connections: 768, openFiles: 1_024, temporaryMb: 20_000 }
 /** The operator's lines in `http {}`, for one run each. */
@@ -37,10 +38,15 @@ export async function testAcceptedSites(t: Test, gateway: Served, seed: number):
   for (let run = 0; run < sized(2, 12); run++) {
     const names = Array.from({ length: SITES_PER_RUN }, (_, at) => `site-${at}.example`)
     const generated = new Map(names.map(name => [name, generator.next(name)]))
-    // Names of different sites must differ.
-    const sites = [...generated].map(([name, { site }]): [string, Site] => [
+    // Names and ports of different sites must differ.
+    const sites = [...generated].map(([name, { site }], index): [string, Site] => [
       name,
-      { ...site, aliases: site.aliases?.map((_, at) => `*.${at}.${name}`) },
+      {
+        ...site,
+        aliases: site.aliases?.map((_, at) => `*.${at}.${name}`),
+        ...(site.tcp && { tcp: FIRST_STREAM_PORT + index }),
+        ...(site.udp && { udp: FIRST_STREAM_PORT + index }),
+      },
     ])
     const httpLines = HTTP_LINES[run % HTTP_LINES.length] ?? ''
     t.equal(
