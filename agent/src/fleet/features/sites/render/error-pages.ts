@@ -56,7 +56,7 @@ export function serverErrorPages(scope: SiteScope): Statements {
  * `error_page` from the server block, so the lines are repeated.
  */
 export function locationErrorPages(location: ResolvedLocation, scope: SiteScope): Statements {
-  const { pool, access, errorPages = {}, interceptErrors } = location
+  const { pool, access, errorPages = {} } = location
   const sets = pageSetsOf(scope)
   const position = sets.findIndex(pages => isDeepStrictEqual(pages, errorPages))
   const statuses = Object.keys(errorPages)
@@ -66,11 +66,22 @@ export function locationErrorPages(location: ResolvedLocation, scope: SiteScope)
   return [
     ...when(sets.length > 1, directive('set', PAGE_SET, position)),
     ...(pool !== undefined || access?.service ? notRetried.map(errorPage) : []),
-    ...when(
-      pool !== undefined && interceptErrors && statuses.length > 0,
-      directive(`${moduleOf(location)}_intercept_errors`, 'on'),
-    ),
+    ...when(intercepts(location), directive(`${moduleOf(location)}_intercept_errors`, 'on')),
   ]
+}
+
+/**
+ * Whether the location intercepts errors, but has to pass on a backend's own 502 or 504. With the
+ * defaults of 1.3 it never does.
+ */
+export function interceptsOnlyOthers(location: ResolvedLocation, scope: SiteScope): boolean {
+  const withPage = statusesOf(scope)
+  const lacksPage = RETRIED_STATUSES.some(status => !withPage.includes(status))
+  return intercepts(location) && lacksPage && defaultsOf(scope.site) === '1.4'
+}
+
+function intercepts({ pool, interceptErrors, errorPages = {} }: ResolvedLocation): boolean {
+  return pool !== undefined && interceptErrors === true && Object.keys(errorPages).length > 0
 }
 
 /**

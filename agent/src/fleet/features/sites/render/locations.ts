@@ -23,6 +23,7 @@ import {
   when,
 } from '../../../compiler/output/directives.ts'
 import { type Value, verbatim } from '../../../compiler/output/values.ts'
+import type { Route } from '../../../model/pools/route.ts'
 import { locationFor, type ResolvedLocation } from '../../../model/sites/locations.ts'
 import { defaultsOf } from '../../../model/sites/options/defaults.ts'
 import { hasMatcher, methodsOf } from '../../../model/sites/parts.ts'
@@ -33,6 +34,7 @@ import { lengthGuard, responseBuffering } from './buffering.ts'
 import { cacheBypassVariable, cacheDirectives, usesCache, withoutCache } from './cache.ts'
 import type { SiteScope } from './context.ts'
 import { locationCors } from './cors.ts'
+import { interceptsOnlyOthers } from './error-pages.ts'
 import {
   missingFileDirectives,
   needsLookup,
@@ -41,7 +43,7 @@ import {
 } from './file-lookup.ts'
 import { directoryDirectives } from './files.ts'
 import { fixedResponse } from './fixed-response.ts'
-import { routeFor } from './form.ts'
+import { hasAlternativeBackend, routeFor } from './form.ts'
 import { handOverStreams, handOverUncached, handOverWholeRange } from './handover.ts'
 import { locationRegex } from './matchers.ts'
 import { phpDirectives, scriptGuard } from './php.ts'
@@ -56,7 +58,7 @@ import {
 import { passedRangeDirectives, wholeRangeDirectives, wholeRangeVariable } from './ranges.ts'
 import { redirectDirectives } from './redirect.ts'
 import { ALLOWED_METHODS } from './response-headers.ts'
-import { needsResendLocation } from './retry.ts'
+import { needsResendLocation, nginxRetryDirectives } from './retry.ts'
 import { rewriteDirectives } from './rewrites.ts'
 import type { BlockSettings } from './settings.ts'
 import { finalSlashRedirect } from './strip.ts'
@@ -237,15 +239,28 @@ class Locations {
     // `route` describes the pool's `upstream` block. It is undefined if an njs script chooses the
     // site's backends.
     const route = routeFor(location, this.#scope.form)
-    if (route === undefined || moduleOf(location) === 'grpc')
-      return passToPool(location, this.#scope, settings)
+    const module = moduleOf(location)
+    if (route === undefined || module === 'grpc') return passToPool(location, this.#scope, settings)
+    // nginx's own retries cannot leave a canary, or the backend of a sticky session.
+    if (route.canary || route.balance?.cookie || !interceptsOnlyOthers(location, this.#scope))
+      return this.#passWithRetries(route, location, prefix, settings)
 
+    const pass = passToPool(location, this.#scope, settings)
+    const writeLines = hasAlternativeBackend(route)
+      ? this.#passWithRetries(route, location, prefix, settings)
+      : [directive(`${module}_next_upstream`, 'off'), ...pass]
+    const write = this.#addAttempt(location, `${prefix}write`, settings, writeLines)
+    return [...nginxRetryDirectives(module, write), ...pass]
+  }
+
+  #passWithRetries(
+    route: Route,
+    location: ResolvedLocation,
+    prefix: string,
+    settings: Statements,
+  ): Statements {
     const addAttempt = (kind: string, lines: Statements): Value =>
-      this.#addNamed(location, prefix + kind, [
-        ...settings,
-        ...when(runsPhp(location), scriptGuard()),
-        ...lines,
-      ])
+      this.#addAttempt(location, prefix + kind, settings, lines)
     const retry = addAttempt('retry', retryPassDirectives(route, location, this.#scope))
     if (!needsResendLocation(route)) return passToPool(location, this.#scope, settings, retry)
 
@@ -256,6 +271,16 @@ class Locations {
     const names = { resend, retry, rehash }
     addAttempt('resend', resendPassDirectives(route, location, this.#scope, names))
     return passToPool(location, this.#scope, settings, resend)
+  }
+
+  #addAttempt(
+    location: ResolvedLocation,
+    purpose: string,
+    settings: Statements,
+    lines: Statements,
+  ): Value {
+    const guard = when(runsPhp(location), scriptGuard())
+    return this.#addNamed(location, purpose, [...settings, ...guard, ...lines])
   }
 
   /**

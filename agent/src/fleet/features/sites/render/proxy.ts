@@ -101,7 +101,7 @@ export function timeouts(location: SiteLocation): Statements {
 /**
  * Returns the lines for a request's first attempt.
  * @param settings the other lines of the location
- * @param retry the named location for retries (retry.ts). gRPC and the snippet form have none.
+ * @param retry the named location for retries (retry.ts), unless nginx or a script retries
  */
 export function passToPool(
   location: ResolvedLocation,

@@ -11,6 +11,9 @@
  *     rehash location   gets such a request if a hash would choose the unreachable backend again
  *     retry location    ends a request that is not safe to repeat, and leaves the others to nginx
  *
+ * With `proxy_intercept_errors`, a backend's own 502 or 504 would lead there too, and lose its body.
+ * Such a location leaves retries to nginx, and first hands a request such as a PUT to a named location.
+ *
  * gRPC has no such locations, because only `grpc_next_upstream` can retry a call. Each call is a
  * POST, which nginx does not repeat once it is sent.
  *
@@ -38,6 +41,8 @@ import { namedMap } from './variables.ts'
 const ATTEMPTS = 3
 /** Matches a text that begins with a read-only HTTP method. */
 const READ_METHOD_REGEX = '^(?:GET|HEAD|OPTIONS) '
+/** The same for the methods that nginx does not repeat once they are sent. */
+const UNREPEATED_METHOD_REGEX = '^(?:POST|PATCH|LOCK) '
 /**
  * Decides whether a failed request is retried. This variable is empty if the request may be sent
  * again, because its method is GET, HEAD or OPTIONS, or because no byte was sent. Otherwise, and
@@ -60,7 +65,7 @@ const FINAL_FAILURE_STATUS = namedMap(
  */
 const IS_FOR_RETRY = namedMap('rn_for_retry', template`$request_method ${FINAL_FAILURE_STATUS}`, [
   VOLATILE,
-  entry(`~${READ_METHOD_REGEX}|^(?:POST|PATCH|LOCK) | .`, 1),
+  entry(`~${READ_METHOD_REGEX}|${UNREPEATED_METHOD_REGEX}| .`, 1),
 ])
 /**
  * Like `FINAL_FAILURE_STATUS`, but for a pool with one backend. There, a retry helps only if the
@@ -88,6 +93,23 @@ export function singleAttemptDirectives(module: Module, next: Value): Statements
     directive(`${module}_next_upstream`, 'off'),
     directive('recursive_error_pages', 'on'),
     directive('error_page', 502, 504, '=', next),
+  ]
+}
+
+/**
+ * Returns the directives for a location that leaves retries to nginx.
+ * @param write the named location for the requests that nginx must not repeat
+ */
+export function nginxRetryDirectives(module: Module, write: Value): Statements {
+  const isRepeatedWrite = namedMap('rn_like_put', template`$request_method `, [
+    VOLATILE,
+    entry(`~${READ_METHOD_REGEX}|${UNREPEATED_METHOD_REGEX}`, ''),
+    entry('default', 1),
+  ])
+  return [
+    comment(`${module}_next_upstream would send a PUT or DELETE twice.`),
+    ifBlock([isRepeatedWrite], jump(write)),
+    ...nextUpstream(module, ATTEMPTS),
   ]
 }
 
