@@ -62,7 +62,10 @@ t.test('on a small host, no heap may', async t => {
   t.ok(Number(factor) < 2, `the factor is ${factor}`)
 })
 
-/** The size of the young generation, MiB, after a thread has started and many objects have survived. */
+/**
+ * The size of the young generation, MiB, after a thread has started and many objects have survived for a while. If all
+ * stayed, a newer V8 would mostly collect the whole heap, which does not make the young generation grow.
+ */
 function youngMiBAfter(call: string): number {
   const script = `
     import { once } from 'node:events'
@@ -72,7 +75,8 @@ function youngMiBAfter(call: string): number {
     const everyTick = { every: (_ms, run) => run() }
     heap.${call}
     await once(new Worker('', { eval: true, execArgv: [] }), 'exit')
-    globalThis.held = Array.from({ length: 1_000_000 }, (_, at) => ({ at }))
+    globalThis.held = []
+    for (let at = 0; at < 20_000_000; at++) held[at % 20_000] = { at }
     console.log(getHeapSpaceStatistics().find(space => space.space_name === 'new_space').space_size)`
   const args = ['--import', 'tsx', '--input-type=module', '--eval', script]
   return Number(execFileSync(process.execPath, args, { encoding: 'utf8' })) / 2 ** 20
