@@ -25,7 +25,9 @@ const SOURCES = [
     name => `scripts/${name}.ts`,
   ),
   ...BENCHMARKS.map(name => `scripts/bench.ts ${name}`),
-  ...['store/simulation', 'fuzz', 'store/machine/conformance'].map(name => `agent/test/${name}/run.ts`),
+  ...['store/simulation', 'fuzz', 'store/machine/conformance'].map(
+    name => `agent/test/${name}/run.ts`,
+  ),
 ]
 
 /** Command lines in scripts/, with a part of their help. */

@@ -45,8 +45,7 @@ async function hang(
   t: Test,
   name: string,
   site: Site,
-  most = SHARE,
-  batch = BATCH,
+  { most = SHARE, batch = BATCH } = {},
 ): Promise<Visitor[]> {
   await host.add(t, name, site)
   let visitors: Visitor[] = []
@@ -153,7 +152,12 @@ t.test('two sites that hang at once', async t => {
 })
 
 longTest('a smaller share', async t => {
-  await hang(t, 'small.example', { pool: 'hung', connectionShare: 25 }, limits.workers * 464)
+  await hang(
+    t,
+    'small.example',
+    { pool: 'hung', connectionShare: 25 },
+    { most: limits.workers * 464 },
+  )
 })
 
 t.test("with Debian's limits, a site takes as many streams of HTTP/2 as nginx can", async t => {
@@ -179,7 +183,7 @@ longTest("with Debian's limits, a hung site leaves a reserve to the store", asyn
   await withConnections(768)
   t.teardown(() => withConnections(limits.connections))
   // Visitors that nginx has yet to refuse take from the reserve, which is 32 connections.
-  await hang(t, 'reserve.example', { pool: 'hung' }, limits.workers * 344, 8)
+  await hang(t, 'reserve.example', { pool: 'hung' }, { most: limits.workers * 344, batch: 8 })
 })
 
 longTest('clients that stop reading', async t => {
