@@ -1,6 +1,7 @@
 /** A site with `interceptErrors` replaces only the statuses that have a page, and retries like any other site. */
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { dirname } from 'node:path'
 import t from 'tap'
 import type { Site } from '../../../../src/fleet/model/sites/site.ts'
 import { listen } from '../../../../src/shared/os/sockets.ts'
@@ -21,10 +22,12 @@ const SITE: Site = {
 }
 
 let closed = 0
+let logins = 0
 
 /** It responds with the status in the path, and closes the connection of `/close`. */
 async function startBackend(): Promise<{ address: string }> {
   const server = createServer((request, response) => {
+    if (request.url === '/login') logins++
     if (request.url === '/close') {
       closed++
       request.socket.destroy()
@@ -74,6 +77,23 @@ t.test('a write that a backend has received is not repeated', async t => {
       closed = 0
       const response = await ask(method, pool, 'close')
       t.strictSame([response, closed], ['502 nginx', 1], `${method} to ${pool}`)
+    }
+  }
+})
+
+t.test('the login service is asked once', async t => {
+  const directory = dirname(gateway.save('www/app/index.html', ''))
+  const access = { service: { url: `http://${b.address}/login` } }
+  const paths = [
+    { path: '/files', directory, pool: 'one' },
+    { path: '/buffered', directory, pool: 'one', bufferResponses: true },
+  ]
+  await gateway.write({ 'site/login.example': { ...SITE, pool: 'one', access, paths } })
+  for (const path of ['a', 'files/a', 'buffered/a']) {
+    for (const method of ['POST', 'PUT']) {
+      logins = 0
+      const response = await ask(method, 'login', path)
+      t.strictSame([response, logins], ['200 backend', 1], `${method} /${path}`)
     }
   }
 })

@@ -164,14 +164,16 @@ class Locations {
    * `Range: bytes=0-` (ranges.ts).
    */
   #poolLines(location: ResolvedLocation): Statements {
-    if (!breaksStreaming(location)) return this.#passLines(location, '')
+    const settings = this.#settings.of(location)
+    // A request for a directory has passed the access checks before it gets here.
+    const ownSettings = this.#settings.of(location, location.directory !== undefined)
+    if (!breaksStreaming(location)) return this.#passLines(location, '', settings, ownSettings)
 
     const uncachedLocation = withoutCache(location)
     const buffering = [
       ...responseBuffering(uncachedLocation, this.#scope),
       ...tempFileSizeDirectives(uncachedLocation, this.#scope),
     ]
-    const settings = this.#settings.of(location)
     const addVariant = (purpose: string, lines: Statements): Value =>
       this.#addNamed(location, purpose, [
         ...lines,
@@ -205,7 +207,7 @@ class Locations {
         ? addVariant('range', [...settings, ...common, ...wholeRangeDirectives(location)])
         : null
     const lines = wholeRangeName ? [...common, ...passedRangeDirectives(location)] : common
-    const pass = this.#passLines(location, '', [...settings, ...lines])
+    const pass = this.#passLines(location, '', [...settings, ...lines], [...ownSettings, ...lines])
 
     // The jump to a named location is done with `error_page`, and that location may need
     // `error_page` again. So `recursive_error_pages` must be on. It already is if the location has
@@ -230,11 +232,13 @@ class Locations {
    * Passes requests to the pool, and adds the named locations for retries (retry.ts).
    * @param prefix begins their names
    * @param settings the settings of these named locations
+   * @param ownSettings those of the first attempt
    */
   #passLines(
     location: ResolvedLocation,
     prefix: string,
-    settings = this.#settings.of(location),
+    settings: Statements,
+    ownSettings = settings,
   ): Statements {
     // `route` describes the pool's `upstream` block. It is undefined if an njs script chooses the
     // site's backends.
@@ -249,7 +253,7 @@ class Locations {
     const writeLines = hasAlternativeBackend(route)
       ? this.#passWithRetries(route, location, prefix, settings)
       : [directive(`${module}_next_upstream`, 'off'), ...pass]
-    const write = this.#addAttempt(location, `${prefix}write`, settings, writeLines)
+    const write = this.#addAttempt(location, `${prefix}write`, ownSettings, writeLines)
     return [...nginxRetryDirectives(module, write), ...pass]
   }
 
