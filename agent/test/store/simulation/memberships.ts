@@ -26,6 +26,8 @@ export class Memberships {
   readonly #committed: Committed[]
   /** configurations after the last committed one, on any node; some may have been overwritten */
   #open: Written[] = []
+  /** configurations that a paused node was asked for, and may append when it resumes */
+  #queued: { readonly node: SimulatedNode; readonly configuration: Configuration }[] = []
 
   constructor(nodes: readonly SimulatedNode[], first: Configuration) {
     this.#nodes = nodes
@@ -35,6 +37,10 @@ export class Memberships {
   /** The newest committed configuration. */
   get latest(): Configuration {
     return this.#committed.at(-1)?.configuration ?? this.#first
+  }
+
+  requested(node: SimulatedNode, configuration: Configuration): void {
+    if (node.paused) this.#queued.push({ node, configuration })
   }
 
   /** Called when a leader appends a membership change. */
@@ -98,7 +104,9 @@ export class Memberships {
    * Whether the other nodes could still decide without this disk. Nothing is promised beyond that.
    */
   mayLose(node: SimulatedNode): boolean {
-    return this.possible().every(configuration => {
+    this.#queued = this.#queued.filter(each => each.node.paused)
+    const queued = this.#queued.map(each => each.configuration)
+    return [...this.possible(), ...queued].every(configuration => {
       const gone = this.#nodes.filter(
         each => each === node || isGone(each) || isReplacedSince(configuration, each),
       )

@@ -127,6 +127,7 @@ export class Operators {
     if (plan.kind === 'changed') {
       if (!memberships.canDecide(plan.configuration)) return
       if (allVotersOf(plan.configuration).length > VOTERS_MAX) return
+      memberships.requested(node, plan.configuration)
     }
     faults.add(`change asked for: ${change.kind}`)
     node.step({ kind: 'change', id: nextId(), change })

@@ -27,6 +27,10 @@ t.test('a deposed leader hands over to a node whose entries were replaced', asyn
   t.equal(simulate(149700976).violation, null)
 })
 
+t.test('no disk is damaged that a change in the queue of a paused leader needs', async t => {
+  t.equal(simulate(12194160).violation, null)
+})
+
 t.test('the same seed gives the same run', async t => {
   for (let seed = 0; seed < 20; seed++) t.equal(simulate(seed).hash, simulate(seed).hash)
   t.not(simulate(0).hash, simulate(1).hash)
