@@ -45,7 +45,7 @@ cp --remove-destination /etc/resolv.conf /etc/hosts "$folder/etc"
 printf '#!/bin/sh\\nexit 101\\n' >"$folder/usr/sbin/policy-rc.d"
 chmod 755 "$folder/usr/sbin/policy-rc.d"
 echo force-unsafe-io >"$folder/etc/dpkg/dpkg.cfg.d/unsafe-io"
-DEBIAN_FRONTEND=noninteractive LC_ALL=C unshare --pid --fork --mount-proc --root "$folder" sh -ec '
+TMPDIR=/tmp DEBIAN_FRONTEND=noninteractive LC_ALL=C unshare --pid --fork --mount-proc --root "$folder" sh -ec '
   dpkg --configure --pending
   apt-get update -qq
   apt-get install -qqy --no-install-recommends $*

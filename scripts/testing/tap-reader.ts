@@ -53,6 +53,7 @@ export function readTap(output: string): TapReport {
   parser.on('plan', ({ end, comment }) => {
     if (end === 0 && /^skip\b/i.test(comment))
       report.skips.push({ path: ['all tests'], text: comment.replace(/^skip\W*/i, '') })
+    else if (end === 0 && comment) report.comments.push(`# ${comment}`)
   })
   parser.end(output)
   return report
