@@ -16,6 +16,7 @@ import type { Agents } from './agents.ts'
 import type { Certificates } from './certificates.ts'
 import type { Deployments } from './deployed/deployments.ts'
 import type { Ledger } from './record.ts'
+import type { Usages } from './resources.ts'
 
 const POLL_MS = 20
 /** An agent reads its clock's file once a second. */
@@ -64,6 +65,8 @@ export class FaultTargets {
   rotating = false
   /** number of processes of modules that were killed */
   killedModules = 0
+  /** of each server when its present build had started; leaks are measured from here */
+  firstUsages: Usages = new Map()
   /** number of active disk faults, and when the last one ended */
   readonly #broken = { disks: 0, until: Number.NEGATIVE_INFINITY }
 

@@ -30,13 +30,21 @@ const POLL_MS = 250
 const MB = 1024 * 1024
 
 export function usages(nodes: readonly NodePlace[]): Usages {
-  const servers = nodes.flatMap(node => [
-    { name: `agent of ${node.id}`, pid: agentPid(node) },
-    { name: `nginx of ${node.id}`, pid: gatewayPid(node) },
-  ])
   return new Map(
-    servers.flatMap(({ name, pid }) => (pid === null ? [] : [[name, usage(pid)] as const])),
+    nodes.flatMap(node => [
+      ...agentUsage(node),
+      ...serverUsage(`nginx of ${node.id}`, gatewayPid(node)),
+    ]),
   )
+}
+
+export function agentUsage(node: NodePlace): Usages {
+  return serverUsage(`agent of ${node.id}`, agentPid(node))
+}
+
+/** Empty if the server does not run. */
+function serverUsage(name: string, pid: number | null): Usages {
+  return new Map(pid === null ? [] : [[name, usage(pid)]])
 }
 
 /**

@@ -219,7 +219,7 @@ class MixedRun {
     )
     this.#clients = clients
     lifetime.teardown(() => clients.end())
-    const before = usages(agents.hosts)
+    targets.firstUsages = usages(agents.hosts)
     await clients.begin()
     const nemesis = new Nemesis({ targets, abilities: abilities.able, only, seed })
     this.#nemesis = nemesis
@@ -237,9 +237,9 @@ class MixedRun {
     say('converged; checking')
     await clients.checkModule()
     clients.check(shown)
-    const { after, beyond } = await grown(agents.hosts, before)
+    const { after, beyond } = await grown(agents.hosts, targets.firstUsages)
     for (const text of beyond) ledger.violation(text)
-    this.#resources = compared(before, after)
+    this.#resources = compared(targets.firstUsages, after)
     await this.#checkFiles(agents)
   }
 

@@ -5,6 +5,7 @@ import { gatewayPid } from '../../../lib/gateway-server.ts'
 import { type NodePlace, ROOT } from '../../../lib/layout.ts'
 import { reloadGateway } from '../../../lib/operations.ts'
 import type { FaultTargets, StartFault } from '../fault-targets.ts'
+import { agentUsage } from '../resources.ts'
 
 const READY_MS = 10_000
 /** Probability of upgrading only one node, so that two versions run together for a long time. */
@@ -35,10 +36,13 @@ export const upgrade: StartFault = async targets => {
   return { what: `upgrade of ${nodes.map(({ id }) => id).join(' ')}`, heal: () => done }
 }
 
-async function upgradeOne({ agents }: FaultTargets, node: NodePlace): Promise<void> {
+async function upgradeOne(targets: FaultTargets, node: NodePlace): Promise<void> {
+  const { agents } = targets
   await agents.stop(node)
   useBuild(node, ROOT)
   await agents.start(node)
   await agents.becomesReady(node, READY_MS)
+  // Builds differ in their number of processes.
+  targets.firstUsages = new Map([...targets.firstUsages, ...agentUsage(node)])
   if (gatewayPid(node) !== null) await reloadGateway(agents.cluster.place, node)
 }
