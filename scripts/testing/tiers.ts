@@ -143,11 +143,13 @@ export const CALM: readonly string[] = [
   'upgrade.process.ts',
 ]
 
-/**
- * They need both cores by themselves. A released agent that stops gives the writes that pass through it one second, and the
- * test allows no write to fail.
- */
-export const ALONE: readonly string[] = ['rolling-upgrade.process.ts']
+/** They need both cores by themselves. */
+export const ALONE: readonly string[] = [
+  // It runs four clusters at once, and an election during a load ends a benchmark.
+  'bench.process.ts',
+  // A released agent that stops gives the writes that pass through it one second, and the test allows no write to fail.
+  'rolling-upgrade.process.ts',
+]
 
 /** Run in this host's network: they download programs, or need a network interface besides loopback. */
 export const NEEDS_NETWORK: readonly string[] = [
