@@ -23,6 +23,8 @@ type SelectedRow = Omit<StoredRow, 'flags'> & { readonly flags: string; readonly
 
 /** Rows that one statement of `sizeOf` measures. */
 const MEASURED_ROWS = 4096
+/** Rows that one statement of `deleteTree` deletes. Few, because each may have a large value. */
+const DELETED_ROWS = 32
 
 const COLUMNS = `key, value, create_index AS createIndex, modify_index AS modifyIndex, checksum, flags,
   lock_index AS lockIndex, session, ttl_ms AS ttlMs, content_type AS contentType`
@@ -50,6 +52,7 @@ export class KvTable {
     [Uint8Array, Uint8Array, number, number, number, string, number, string, number, string]
   >
   readonly #delete: Statement<[Uint8Array]>
+  readonly #deleteRange: Statement<[Uint8Array, Uint8Array]>
   readonly #selectHeldBy: Statement<[string, Uint8Array], SelectedRow>
   readonly #countHeldBy: Statement<[string], { readonly count: number }>
   readonly #selectAfter: Statement<[Uint8Array], SelectedRow>
@@ -66,6 +69,7 @@ export class KvTable {
     this.#select = db.prepare(`SELECT ${COLUMNS} FROM kv WHERE key = ?`)
     this.#replace = db.prepare('INSERT OR REPLACE INTO kv VALUES(?, ?, ?, ?, ?, ?, ?, ?, ?, ?)')
     this.#delete = db.prepare('DELETE FROM kv WHERE key = ?')
+    this.#deleteRange = db.prepare('DELETE FROM kv WHERE key BETWEEN ? AND ?')
     const held = "FROM kv WHERE session = ? AND session <> ''"
     this.#selectHeldBy = db.prepare(`SELECT ${COLUMNS} ${held} AND key > ? ORDER BY key LIMIT 1`)
     this.#countHeldBy = db.prepare(`SELECT count(*) AS count ${held}`)
@@ -140,7 +144,8 @@ export class KvTable {
 
   /** @returns false if the key does not exist */
   delete(key: Uint8Array, index: number): boolean {
-    if (!this.#remove(key)) return false
+    this.#beforeDelete(key)
+    if (this.#delete.run(key).changes === 0) return false
     if (!isReservedKey(key)) this.tombstones.add({ kind: 'key', bytes: key }, index)
     return true
   }
@@ -156,9 +161,11 @@ export class KvTable {
     if (keys.length > DELETE_TREE_KEYS_MAX) return null
     // Enough, because buffer and cache have no other keys with this prefix: all buffered rows are
     // flushed.
-    for (const key of keys) {
-      this.#remove(key)
-      yield 1
+    for (let at = 0; at < keys.length; at += DELETED_ROWS) {
+      const part = keys.slice(at, at + DELETED_ROWS)
+      for (const key of part) this.#beforeDelete(key)
+      this.#deleteRange.run(part[0] as Uint8Array, part.at(-1) as Uint8Array)
+      yield part.length
     }
     if (keys.length > 0) this.tombstones.add({ kind: 'prefix', bytes: prefix }, index)
     return keys
@@ -222,10 +229,9 @@ export class KvTable {
     return row === undefined ? null : this.#checked(row)
   }
 
-  #remove(key: Uint8Array): boolean {
+  #beforeDelete(key: Uint8Array): void {
     this.beforeChange?.(key)
     this.#forget(key)
-    return this.#delete.run(key).changes > 0
   }
 
   #forget(key: Uint8Array): void {

@@ -113,6 +113,18 @@ for (const [name, [before, long]] of Object.entries(CASES)) {
   })
 }
 
+for (const count of [0, 1, 31, 32, 33, 64, KEYS]) {
+  t.test(`delete-tree of ${count} keys leaves exactly their neighbours`, async t => {
+    const neighbours = ['service', 'service.', 'service0'].map(text)
+    const all = [...keys.slice(0, count), ...neighbours]
+    const written = all.map((key): KvCommand => ({ kind: 'set', pairs: [{ key, value: key }] }))
+    const { machine, next } = await prepared(t, written)
+    await machine.apply([next(transaction(DELETE_TREE))], NONE)
+    const left = all.filter(key => machine.query({ kind: 'get', key }).row !== null)
+    t.strictSame(left, neighbours)
+  })
+}
+
 t.test('a batch of many writes is applied in parts, the membership with the last', async t => {
   const { machine, model, next } = await prepared(t, [])
   const pairs = keys.slice(0, 1_000).map(key => ({ key, value: key }))
