@@ -29,29 +29,29 @@ export const EDGES = {
   'fleet-wide queries each second that a voter accepts from edges': count(
     QUESTIONS_FROM_EDGES.perSecond,
   ),
-  '[edges](../topics/edges.md), and uses of a join token for them': count(
+  '[edges](../topics/edges.md) in a cluster': count(
     constantIn('store/edges/roster/roster.ts', 'EDGES_MAX'),
   ),
-  'edges, with a state machine other than key-value': count(
+  'edges in a cluster that was made with `init --machine`': count(
     constantIn('store/edges/roster/roster.ts', 'EDGES_IN_LEDGER_MAX'),
   ),
   'edges that one request adds': count(constantIn('store/edges/roster', 'EDGES_PER_REQUEST_MAX')),
   'edges that wait to join at one voter': count(
     constantIn('store/features/enrolment', 'WAITING_MAX'),
   ),
-  'different visitors a second that one edge reports for rate limits': count(
+  'visitors whose counts for rate limits one edge reports each second': count(
     constantIn('fleet/features/limits', 'EDGE_COSTS_PER_SECOND'),
   ),
-  'visitors a second that a feeder reports': count(
+  'visitors whose counts a feeder reports each second': count(
     constantIn('fleet/features/limits', 'FEEDER_COSTS_PER_SECOND'),
   ),
-  'visitors a second that all children of one host report': count(
+  'visitors whose counts a parent accepts from all its children each second': count(
     constantIn('fleet/features/limits', 'ALL_CHILDREN_COSTS_PER_SECOND'),
   ),
   'visitors near a limit who are announced to all edges each second': count(
     constantIn('fleet/features/limits', 'DEBTS_PER_SECOND'),
   ),
-  'rules of a kind whose hits on edges are listed': count(
+  'rules of one kind for which the edges report hits': count(
     constantIn('fleet/features/limits', 'RULES_PER_KIND'),
   ),
   'edges with a row of their own in the traffic': count(

@@ -6,10 +6,14 @@ const FOLDER = 'machine/database'
 export const HANDLERS: Readonly<Record<string, string>> = {
   'result of a command or query with a database': bytes(constantIn(FOLDER, 'RESULT_BYTES_MAX')),
   'message and data of a `reject`': bytes(constantIn(FOLDER, 'REJECTION_BYTES_MAX')),
-  'bytes of a result that count as one `Idempotency-Key`': count(constantIn(FOLDER, 'SLOT_BYTES')),
+  'bytes of a stored result that count as one `Idempotency-Key`': count(
+    constantIn(FOLDER, 'SLOT_BYTES'),
+  ),
   'arguments of a timer': bytes(constantIn(FOLDER, 'TIMER_ARGUMENTS_BYTES_MAX')),
   'delay of a timer, in days': count(constantIn(FOLDER, 'DELAY_DAYS_MAX')),
   'time of an action': time(constantIn(FOLDER, 'ACTION_MS_MAX')),
-  'actions of a module that run their first attempt': count(numberIn(FOLDER, ', action: ')),
-  'actions of a module that run a later attempt': count(numberIn(FOLDER, "'action-retry': ")),
+  'concurrent actions of a module in their first attempt': count(numberIn(FOLDER, ', action: ')),
+  'concurrent actions of a module that are tried again': count(
+    numberIn(FOLDER, "'action-retry': "),
+  ),
 }

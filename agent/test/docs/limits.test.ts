@@ -61,7 +61,7 @@ const STORE: Readonly<Record<string, string>> = {
   'keys in one `POST /key`': count(HTTP_LIMITS.pairsMax),
   'operations in one transaction': count(OPERATIONS_MAX),
   'keys deleted by one `DELETE ?recurse`': count(DELETE_TREE_KEYS_MAX),
-  'rows in one response': bytes(ANSWER_ROWS_BYTES_MAX),
+  'keys with their values in one response': bytes(ANSWER_ROWS_BYTES_MAX),
   'key names in one response': bytes(KEY_LIST_BYTES_MAX),
   'headers of a request': bytes(HTTP_LIMITS.headBytesMax),
   'levels of nesting in the arguments for `defineMachine`': count(ARGUMENTS_DEPTH_MAX),
@@ -74,8 +74,10 @@ const STORE: Readonly<Record<string, string>> = {
   'uncommitted writes at the leader': bytes(DEFAULT_LIMITS.uncommittedBytesMax),
   'concurrent `?consistent` reads at the leader': count(DEFAULT_LIMITS.readsMax),
   "request bodies in an agent's memory": bytes(HTTP_LIMITS.bodiesBytesMax),
-  "long responses in an agent's memory": bytes(HTTP_LIMITS.repliesBytesMax),
-  'requests that wait for the fleet': count(constantIn('store/boundary', 'WAITING_MAX')),
+  'long responses that clients have not read yet': bytes(HTTP_LIMITS.repliesBytesMax),
+  'requests about sites and rules that wait for the site manager': count(
+    constantIn('store/boundary', 'WAITING_MAX'),
+  ),
   'watches and blocking queries': count(HTTP_LIMITS.watchersMax),
   'HTTP connections on one port or socket': count(HTTP_LIMITS.connectionsMax),
   'unanswered requests on one connection': count(
@@ -114,16 +116,22 @@ const STORE: Readonly<Record<string, string>> = {
   '[join tokens](../topics/security.md#join-tokens) that have not expired': count(
     constantIn('store/features/enrolment', 'TOKENS_MAX'),
   ),
-  'uses of a join token': count(constantIn('store/features/enrolment', 'MEMBER_USES_MAX')),
+  'uses of a join token for members': count(
+    constantIn('store/features/enrolment', 'MEMBER_USES_MAX'),
+  ),
   'lifetime of a join token': time(constantIn('store/features/enrolment', 'TOKEN_TTL_MS_MAX')),
   'hosts that `join-token list` names for one token': count(
     constantIn('store/features/enrolment', 'JOINED_MAX'),
   ),
-  'rules of a token': count(constantIn('store/features/tokens', 'RULES_MAX')),
+  'key rules of a token': count(constantIn('store/features/tokens', 'RULES_MAX')),
   'scopes of a token': count(constantIn('store/features/tokens', 'SCOPES_MAX')),
   'characters of a scope': count(constantIn('store/features/tokens', 'SCOPE_CHARS_MAX')),
-  'free space': bytes(constantIn('shared/lib/disk-reserve.ts', 'RESERVE_BYTES')),
-  'repairs in `raft_dir/damaged/`': count(constantIn('store/repair', 'REPAIRS_MAX')),
+  'free disk space that a node needs': bytes(
+    constantIn('shared/lib/disk-reserve.ts', 'RESERVE_BYTES'),
+  ),
+  'earlier repairs whose files are still in `raft_dir/damaged/`': count(
+    constantIn('store/repair', 'REPAIRS_MAX'),
+  ),
 }
 
 const SQL: Readonly<Record<string, string>> = {
@@ -197,7 +205,7 @@ const RULES: Readonly<Record<string, string>> = {
     constantIn('fleet/features/proxies', 'PREFIX_BITS_MIN'),
   ),
   'findings that `rules check` names': count(constantIn('fleet/model/rules', 'FINDINGS_MAX')),
-  'rules of one kind with a metric series each': count(
+  'rules of one kind that have their own series in `/metrics`': count(
     constantIn('fleet/features', 'SERIES_PER_KIND'),
   ),
   '`rules compile` waits for one gateway': time(
@@ -230,10 +238,11 @@ const RULES: Readonly<Record<string, string>> = {
   'regular expressions that are indexed by a text in the middle of the path': count(
     constantIn('fleet/compiler/rules', 'PARTS_MAX'),
   ),
-  'bytes of one compiled row, such as all limits for one host and path': count(
-    constantIn('fleet/model/rules', 'ROW_BYTES_MAX') *
-      constantIn('fleet/model/rules', 'WORD_BYTES_MAX'),
-  ),
+  'bytes of the rules that nginx looks up together, such as all limits for one host and path':
+    count(
+      constantIn('fleet/model/rules', 'ROW_BYTES_MAX') *
+        constantIn('fleet/model/rules', 'WORD_BYTES_MAX'),
+    ),
   "combinations of one limit's `--match` values that are indexed": count(
     constantIn('fleet/features/limits', 'COPIES_PER_LIMIT_MAX'),
   ),
@@ -243,7 +252,7 @@ const RULES: Readonly<Record<string, string>> = {
   'rate, in requests a second': count(constantIn('fleet/model/rules', 'PER_SECOND_MAX')),
   burst: count(constantIn('fleet/model/rules', 'BURST_MAX')),
   'conditions of one limit': count(maximumOf('fleet/features/limits', 'match')),
-  'memory for visitors that is rationed': bytes(
+  'last part of the memory for visitors, which is rationed among limits and networks': bytes(
     constantIn('../../njs/src/limits', 'RESERVE_BYTES'),
   ),
   'new visitors from one network while memory is rationed, in each interval of the rate': count(
@@ -306,7 +315,7 @@ const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
   'description of your own `server` blocks for `explain`': bytes(
     constantIn('fleet/compiler/operator/own-servers.ts', 'BYTES_MAX'),
   ),
-  'folders in `raft-compiled/certificates`': count(
+  'folders below `raft-compiled/certificates` that your own `server` blocks name': count(
     constantIn('fleet/features/certificates', 'FOLDERS_MAX'),
   ),
   'names of one ordered certificate': count(
@@ -344,7 +353,7 @@ const SITES: Readonly<Record<string, string>> = {
   "characters of a label's name, and of its value": count(
     constantIn('store/config/labels.ts', 'WORD_CHARS_MAX'),
   ),
-  'rules of a running rollout that later bans and purges may override': count(
+  'staged rules that later bans and purges may replace while their rollout runs': count(
     constantIn('fleet/changes/staging/staged-writer.ts', 'SKIPPED_MAX'),
   ),
   'names of one site': count(inOption('tls.ts', 'aliases', 'max: ') + 1),
@@ -358,9 +367,9 @@ const SITES: Readonly<Record<string, string>> = {
     constantIn('shared/nginx/site-logs.ts', 'SITE_LOGS_MAX'),
   ),
   'paths of one site': count(constantIn('fleet/model/sites/site.ts', 'PATHS_MAX')),
-  'headers, error pages and cookie flags of a site, counted again for each path and suffix or pattern that inherits them': `${constantIn('fleet/model/sites/size.ts', 'REPEATED_BYTES_MAX') / 1e6} MB`,
+  'size of the headers, error pages and cookie flags of a site': `${constantIn('fleet/model/sites/size.ts', 'REPEATED_BYTES_MAX') / 1e6} MB`,
   'nginx configuration of one site': `${constantIn('fleet/features/sites/site-text.ts', 'TEXT_BYTES_MAX') / 1e6} MB`,
-  'characters of all patterns of a site, with counts in `{ }` written out': count(
+  'characters of all patterns of a site': count(
     constantIn('fleet/model/sites/size.ts', 'PATTERN_STEPS_MAX'),
   ),
   'characters of the name of a TCP or UDP site': count(
@@ -372,7 +381,7 @@ const SITES: Readonly<Record<string, string>> = {
   'passwords in one change of a site': count(
     constantIn('fleet/model/sites/size.ts', 'PASSWORDS_MAX'),
   ),
-  'values in one rule or site, where an object counts as 10': count(
+  'JSON values in one rule or site': count(
     constantIn('fleet/model/rules/value-count.ts', 'VALUES_MAX'),
   ),
   'time to check a large site or an imported certificate': time(
@@ -388,7 +397,7 @@ const SITES: Readonly<Record<string, string>> = {
   ),
   "characters of a header's name": count(numberIn(SCHEMAS, 'header, of at most ')),
   "characters of a header's value": count(numberIn(SCHEMAS, 'HEADER_VALUE = LINE\\.max\\(')),
-  'users, and networks of each address list, of a site or path': count(
+  'users of a site or path, and networks in each of its address lists': count(
     constantIn('fleet/model/sites', 'USERS_MAX'),
   ),
   'characters of a password': count(inOption('access.ts', 'passwords', '\\.max\\(')),
@@ -396,8 +405,8 @@ const SITES: Readonly<Record<string, string>> = {
   'characters of a maintenance page, or of a file of root certificates': count(
     numberIn('fleet/model/sites/options/value-types.ts', 'const HTML\\b[^]*?\\.max\\('),
   ),
-  '[requests of one site](../topics/sites.md#connections) at a time, as a share of a worker with raised limits': `${DEFAULT_SHARES.connections} %`,
-  '[temporary files of one site](../topics/sites.md#temporary-files), of the free disk space': `${DEFAULT_SHARES.disk} %`,
+  "share of nginx's [connections](../topics/sites.md#connections) that one of several sites may use": `${DEFAULT_SHARES.connections} %`,
+  "share of the free disk space that one site's [temporary files](../topics/sites.md#temporary-files) may use": `${DEFAULT_SHARES.disk} %`,
   'sites in one `GET /v1/sites`': count(constantIn('fleet/features/sites', 'PAGE_SITES_MAX')),
 }
 
@@ -407,11 +416,11 @@ const bound = ({ bytes: size, days }: RetentionLimits['people']): string =>
   `${bytes(size)}, ${days} days`
 
 const CHANGES: Readonly<Record<string, string>> = {
-  'changes made by people': bound(RETENTION_LIMITS.people),
+  'history of the changes that people have made': bound(RETENTION_LIMITS.people),
   'file of `--recovery-key` or `--certificates-key`': bytes(
     constantIn('store/features/backup', 'KEY_FILE_BYTES_MAX'),
   ),
-  'automatic changes': bound(RETENTION_LIMITS.programs),
+  'history of automatic changes, such as the bans of a program': bound(RETENTION_LIMITS.programs),
   'replaced secrets that the history keeps': `${constantIn('fleet/changes/history', 'FORMER_SECRETS_DAYS')} days`,
   'characters of a message, or of a claimed author': count(
     constantIn('shared/model/history', 'NOTE_LENGTH_MAX'),
@@ -453,12 +462,14 @@ const HISTORY: Readonly<Record<string, string>> = {
   'history of traffic in memory, on a node without a disk': bytes(
     constantIn(TRAFFIC_CODE, 'MEMORY_BYTES_MAX'),
   ),
-  'busiest paths, and addresses, of a site in one interval': count(
+  "entries in a site's lists of busiest paths and addresses, for one interval": count(
     constantIn(TRAFFIC_CODE, 'RANKED_MAX'),
   ),
-  'rules in the refusals of a site': count(constantIn(TRAFFIC_CODE, 'REFUSALS_MAX')),
+  "rules that are listed as having refused a site's requests": count(
+    constantIn(TRAFFIC_CODE, 'REFUSALS_MAX'),
+  ),
   "sites, pools or backends in a member's traffic": count(constantIn(TRAFFIC_CODE, 'ROWS_MAX')),
-  '[recent requests](../topics/monitoring.md#recent-requests) of a site on one gateway, with a 5xx status; the same number for aborted requests':
+  '[recent requests](../topics/monitoring.md#recent-requests) with a 5xx status, for each site and gateway':
     count(constantIn(`${TRAFFIC_CODE}/requests`, 'ERRORS_MAX')),
   'recent requests with each other outcome, such as 404, redirect or refusal': count(
     constantIn(`${TRAFFIC_CODE}/requests`, 'OTHERS_MAX'),
@@ -473,7 +484,7 @@ const HISTORY: Readonly<Record<string, string>> = {
   'counters for host names and paths that one gateway keeps for the last hour': count(
     constantIn(`${TRAFFIC_CODE}/by-path.ts`, 'ENTRIES_MAX'),
   ),
-  'different concurrent queries for traffic': count(
+  'concurrent queries for traffic; equal queries count once': count(
     constantIn(TRAFFIC_CODE, 'TRAFFIC_QUERIES_MAX'),
   ),
   'sites, pools or backends in `/metrics`, each': count(
@@ -524,33 +535,41 @@ const MACHINES: Readonly<Record<string, string>> = {
   'secrets of a module, with their names, as JSON': bytes(ENV_BYTES_MAX),
   'the file of `--env-file`': bytes(inMachines('ENV_FILE_BYTES_MAX')),
   'code of a module, with its source map': bytes(CODE_BYTES_MAX),
-  'bytes of that code after gzip': count(PACKED_CODE_BYTES_MAX),
-  'snapshot of a module in memory': `${STATE_MIB.default} MiB`,
+  'code of a module after gzip, in bytes': count(PACKED_CODE_BYTES_MAX),
+  'state in memory, measured as the size of its snapshot': `${STATE_MIB.default} MiB`,
   'largest `--max-state` for a module in memory': `${STATE_MIB.max} MiB`,
   'database of a module, without free pages': `${DATABASE_MIB.default} MiB`,
   'largest `--max-state` for a database': `${DATABASE_MIB.max} MiB`,
-  'the pages that one command changes': bytes(inMachines('TRANSACTION_BYTES_MAX')),
+  'size of the database pages that one command changes': bytes(inMachines('TRANSACTION_BYTES_MAX')),
   'time of the migrations of one deployment': time(MIGRATIONS_MS),
   'characters of the statement of `machine query`': count(SELECT_LIMITS.chars),
   'time of `machine query`': time(SELECT_LIMITS.ms),
   'rows of `machine query`': count(SELECT_LIMITS.rows),
   'result of `machine query`': bytes(SELECT_LIMITS.resultBytes),
-  'pause within an export or upload': time(inMachines('TRANSFER_IDLE_MS')),
+  'pause of the client during `machine export` or `machine deploy --from`': time(
+    inMachines('TRANSFER_IDLE_MS'),
+  ),
   'time of the top-level `await` of a module': time(inMachines('AWAIT_MS')),
   'time of a command or query': time(inMachines('TIME_LIMIT_MS')),
-  'time for which a route blocks its process': time(inMachines('SILENCE_MS')),
+  "time for which other code, such as a loop in a route, blocks the module's process": time(
+    inMachines('SILENCE_MS'),
+  ),
   'JavaScript heap of a module, by default': `${inMachines('HEAP_PER_STATE') * STATE_MIB.default} MiB`,
-  'share of that heap for a state in memory': `${Math.round(100 * HEAP_SHARE.FULL)} %`,
-  'time for which the process of a module makes no progress': time(inMachines('STALL_MS')),
-  'size of one command': bytes(inMachines('COMMAND_BYTES_MAX')),
+  "share of the module's JavaScript heap that its state may fill": `${Math.round(100 * HEAP_SHARE.FULL)} %`,
+  "time for which the module's process runs, but gets none of its work done": time(
+    inMachines('STALL_MS'),
+  ),
+  'size of a command that a route makes': bytes(inMachines('COMMAND_BYTES_MAX')),
   'result of a command or query of `defineMachine` in memory': bytes(inMachines('PLAIN_BYTES_MAX')),
   'results that a module in memory keeps for `Idempotency-Key`': bytes(
     inMachines('RESULTS_BYTES_MAX'),
   ),
   'concurrent requests for one module on one node': count(inMachines('REQUESTS_MAX')),
-  'streamed responses of one module on one node': count(inMachines('STREAMS_MAX')),
+  "streamed responses of one module's routes on one node": count(inMachines('STREAMS_MAX')),
   'watchers of all modules on one node': count(inMachines('WATCHERS_MAX')),
-  'life of a watch with `authenticate` or a user': time(inMachines('WATCH_LIFETIME_MS_MAX')),
+  'duration of a watch, if the module has `authenticate` or the caller has a `user`': time(
+    inMachines('WATCH_LIFETIME_MS_MAX'),
+  ),
   'arguments and headers of a watched query': bytes(inMachines('WATCHED_ARGUMENTS_BYTES_MAX')),
   'result of a watched query': bytes(inMachines('WATCHED_BYTES_MAX')),
   'results that the watchers of one node have not read': bytes(inMachines('UNREAD_BYTES_MAX')),
@@ -562,11 +581,13 @@ const VISITORS: Readonly<Record<string, string>> = {
   "visitors' connections to one agent, with watchers": count(VISITOR_LIMITS.connections),
   "visitors' concurrent requests for one module on one node": count(VISITOR_LIMITS.requests),
   'long responses that visitors have not read yet': bytes(VISITOR_LIMITS.repliesBytes),
-  "visitors' requests that one node has at the leader": count(VISITOR_LIMITS.leaderRequests),
-  'requests of visitors that a member has at the leader for one module': count(
+  "visitors' requests that one node forwards to the leader at a time": count(
+    VISITOR_LIMITS.leaderRequests,
+  ),
+  "visitors' requests that a member forwards for one module at a time": count(
     VISITOR_LIMITS.leaderRequestsOfMember,
   ),
-  'streamed responses that one node gets from the leader': count(VISITOR_LIMITS.leaderStreams),
+  'streamed responses to forwarded requests, on one node': count(VISITOR_LIMITS.leaderStreams),
   "a visitor's wait for a leader": time(VISITOR_LIMITS.leaderWaitMs),
   "time until the leader's response to a visitor begins": time(VISITOR_LIMITS.leaderResponseMs),
   'time of `authenticate`': time(VISITOR_LIMITS.authenticateMs),
