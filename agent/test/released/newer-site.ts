@@ -7,17 +7,20 @@ import { featureLevelOf, releaseOf } from '../../src/shared/lib/releases.ts'
 import { run } from '../cli/harness.ts'
 
 const NAME = 'newer.example'
-const PLAIN_SITE = { directory: '/var/www/shop', tls: 'off' }
+/** The rest of a site with an option of this scope. */
+const BASE_BY_SCOPE: Partial<Record<string, object>> = {
+  inherited: { directory: '/var/www/shop', tls: 'off' },
+  target: { tls: 'off' },
+}
 
 /** Undefined: no option of sites has been added since that version. */
 export function siteNewerThan(version: string): object | undefined {
   const level = featureLevelOf(releaseOf(version) ?? '1.0')
-  const newer = FIELDS.filter(
-    ({ option, top }) =>
-      option === top && top.scope === 'inherited' && featureLevelOf(option.since) > level,
-  )
-  return newer
-    .map(({ path, option }) => ({ ...PLAIN_SITE, ...option.exampleWith, [path]: option.example }))
+  return FIELDS.filter(({ option, top }) => option === top && featureLevelOf(option.since) > level)
+    .flatMap(({ path, option }) => {
+      const base = BASE_BY_SCOPE[option.scope]
+      return base ? [{ ...base, ...option.exampleWith, [path]: option.example }] : []
+    })
     .find(site => SITE.schema.safeParse(site).success && SITE.fault?.(site as Site, NAME) === null)
 }
 
