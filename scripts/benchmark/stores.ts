@@ -37,7 +37,7 @@ usage: scripts/bench [options]
        scripts/bench compare BASE HEAD [options]                compare two commits or checkouts of this repository
 
   --headline            measure the table of the manual: a million stored keys, 10 or 35 s for each load of writes; about 25 minutes
-  --bursts              measure its table of a small, idle store that gets loads of 2 s without a warm-up; about 6 minutes
+  --bursts              measure its table of a small, idle store that gets loads of 2 s without a warm-up, and the scenario "distant"; about 7 minutes
   --nginx               the former name of --bursts
   --quick               measure only writes, reads and failover against etcd, in less than 5 minutes
   --wrk                 send HTTP loads with wrk (apt install wrk); its latencies include opening the connections

@@ -14,7 +14,7 @@ import { childrenOf, commandLine, processIds } from '../../../scripts/lib/proces
 
 const BENCH = join(ROOT, 'scripts/bench')
 
-t.setTimeout(240_000)
+t.setTimeout(330_000)
 
 const SHORT = 'disk,failover,watchers'
 
@@ -216,6 +216,31 @@ t.test('machines measures rates and a state, and leaves nothing behind', async t
   t.match(stdout, /\| state +\| +1 MB \|/)
   t.match(stdout, /\| a rebuild after a throw, ms +\| +[1-9][\d,]* \|/)
   t.match(stdout, /\| failed requests +\| +0 \|/)
+  t.same([readdirSync(data), serversIn(data)], [[], []])
+})
+
+t.test('overload follows redirects, prints its table, and leaves nothing behind', async t => {
+  const data = mkdtempSync(join(tmpdir(), 'b-'))
+  t.teardown(() => rmSync(data, { recursive: true, force: true }))
+  const size = '--through follower-redirect --seconds 1 --base-port 27100'
+  const { code, stdout, stderr } = await bench(['overload', ...size.split(' '), '--data', data])
+  t.equal(code, 0, stderr)
+  t.match(stdout, /\| refused, of as many commands of a module +\| +[\d,]+ \|/)
+  const { capacity } = JSON.parse(stdout.trimEnd().split('\n').at(-1) ?? '')
+  t.ok(capacity.goodput > 0, 'the figures of a single way are at the top level')
+  t.equal(capacity.byStatus[307], undefined)
+  t.same([readdirSync(data), serversIn(data)], [[], []])
+})
+
+t.test('no write between distant members is quicker than their round trip', async t => {
+  const data = mkdtempSync(join(tmpdir(), 'b-'))
+  t.teardown(() => rmSync(data, { recursive: true, force: true }))
+  const size = '--targets gateway --scenarios distant --repetitions 1 --base-port 27100 --json'
+  const { code, stdout, stderr } = await bench([...size.split(' '), '--loads', '', '--data', data])
+  t.equal(code, 0, stderr)
+  const { results } = JSON.parse(stdout.trimEnd().split('\n').at(-1) ?? '')
+  t.match(results, [{ scenario: 'distant-writes' }, { scenario: 'distant-commands' }])
+  for (const { median } of results) t.ok(median > 0 && median <= 64 / 0.05, `${median} a second`)
   t.same([readdirSync(data), serversIn(data)], [[], []])
 })
 

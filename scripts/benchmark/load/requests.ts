@@ -53,7 +53,11 @@ function buildRequest(job: Job, at: number): Prepared {
   return { bytes, method, bodyBytesMin: writes ? 0 : job.valueBytes }
 }
 
-function writeRequest({ dialect, post }: Job, key: string, value: string): Buffer {
+export function writeRequest(
+  { dialect, post }: Pick<Job, 'dialect' | 'post'>,
+  key: string,
+  value: string,
+): Buffer {
   if (post) return httpRequest(`POST ${post.path}`, { type: 'application/json', text: post.body })
   switch (dialect) {
     case 'etcd-grpc': {

@@ -5,11 +5,14 @@ import { agentServer, newestLeader, startAgent, writeAgentConfig } from '../../l
 import { useBuild } from '../../lib/builds.ts'
 import { gatewayServer } from '../../lib/gateway-server.ts'
 import {
+  DEFAULT_SHAPE,
   gatewayUrl,
+  memberList,
   type NodePlace,
   type Place,
   placeOf,
   ROOT,
+  type Shape,
   savePlace,
 } from '../../lib/layout.ts'
 import { type Server, withDescendants } from '../../lib/processes.ts'
@@ -29,12 +32,17 @@ import {
   type Target,
   WRITTEN,
 } from './cluster.ts'
+import { BEHIND_WIRE, delayPorts } from './long-links.ts'
 
 const TO_FOLLOWER: readonly Target[] = ['gateway-follower', 'edge', 'edge-pipelined']
+/** Added to the Raft ports that are delayed: a cluster does not start unless its usual ports are free. */
+const WIRE_PORTS = 100
 
 export interface AgentsOptions extends ClusterOptions {
   /** read replicas without nginx, which join after the voters */
   readonly learners?: number
+  /** between any two voters; default: no delay. It replaces `settings`. */
+  readonly roundTripMs?: number | undefined
 }
 
 export class AgentCluster implements Cluster {
@@ -52,8 +60,10 @@ export class AgentCluster implements Cluster {
   }
 
   static async start(session: Session, options: AgentsOptions): Promise<AgentCluster> {
-    const { learners = 0, ...voters } = options
-    const place = await startCluster(session, { ...voters, packedPorts: true })
+    const { learners = 0, roundTripMs, ...rest } = options
+    const voters = { ...rest, packedPorts: true } as const
+    const delayed = roundTripMs ? await behindWire(session, voters, roundTripMs) : {}
+    const place = await startCluster(session, { ...voters, ...delayed })
     const cluster = new AgentCluster(place, options)
     for (let count = 0; count < learners; count++) {
       await cluster.addLearner()
@@ -120,6 +130,25 @@ export class AgentCluster implements Cluster {
     })
     this.#members.push(member)
     return member
+  }
+}
+
+/** Delays the Raft ports of a cluster that is about to start. @returns the settings that its agents need for that */
+async function behindWire(
+  session: Session,
+  shape: Partial<Shape>,
+  roundTripMs: number,
+): Promise<Pick<ClusterOptions, 'settings'>> {
+  const { directory, basePort } = session
+  const usual = placeOf(directory, { ...DEFAULT_SHAPE, basePort, ...shape })
+  const portOf = ({ raftPort }: NodePlace): number => raftPort + WIRE_PORTS
+  const moved = usual.nodes.map(node => ({ ...node, raftPort: portOf(node) }))
+  await delayPorts(session, usual.nodes.map(portOf), roundTripMs)
+  return {
+    settings: node => ({
+      nodes: memberList({ ...usual, nodes: moved }, node),
+      transport: { address: `${BEHIND_WIRE}:${portOf(node)}` },
+    }),
   }
 }
 

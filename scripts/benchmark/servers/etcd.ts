@@ -12,6 +12,7 @@ import { loopback } from '../load/job.ts'
 import { KNOWN } from '../load/requests.ts'
 import type { Session } from '../session.ts'
 import { type Cluster, type Member, memberOf, WRITTEN } from './cluster.ts'
+import { BEHIND_WIRE, delayPorts } from './long-links.ts'
 import { buildGo, UNPACKED, unpackDebian } from './packages.ts'
 
 /** A member's port for the other members, counted from that for clients. */
@@ -65,11 +66,16 @@ export interface EtcdOptions {
   /** member N serves clients on `basePort + N` */
   readonly basePort: number
   readonly nodes: number
+  /** between any two members; default: no delay */
+  readonly roundTripMs?: number | undefined
 }
 
 /** Starts etcd with default settings, but with more room, and with TLS between its members if the session has it. */
 export async function startEtcd(session: Session, options: EtcdOptions): Promise<Cluster> {
-  const members = Array.from({ length: options.nodes }, (_, at) => etcdMember(session, options, at))
+  const { basePort, nodes, roundTripMs } = options
+  const peerPorts = Array.from({ length: nodes }, (_, at) => basePort + PEER_PORT + at)
+  if (roundTripMs) await delayPorts(session, peerPorts, roundTripMs)
+  const members = Array.from({ length: nodes }, (_, at) => etcdMember(session, options, at))
   for (const member of members) await member.startAgain()
   const leader = () =>
     until('the members of etcd agree on a leader', () => leaderOf(members)).catch(error => {
@@ -90,12 +96,12 @@ export async function startEtcd(session: Session, options: EtcdOptions): Promise
 
 function etcdMember(
   session: Session,
-  { program, basePort, nodes }: EtcdOptions,
+  { program, basePort, nodes, roundTripMs }: EtcdOptions,
   at: number,
 ): Member {
   const isTls = session.peers === 'tls'
-  const peerUrl = (n: number) =>
-    `${isTls ? 'https' : 'http'}://127.0.0.1:${basePort + PEER_PORT + n}`
+  const peerUrl = (n: number, host = '127.0.0.1') =>
+    `${isTls ? 'https' : 'http'}://${host}:${basePort + PEER_PORT + n}`
   const port = basePort + at
   const data = join(session.directory, `etcd${at}`)
   const settings = {
@@ -103,7 +109,7 @@ function etcdMember(
     'data-dir': data,
     'listen-client-urls': `http://127.0.0.1:${port}`,
     'advertise-client-urls': `http://127.0.0.1:${port}`,
-    'listen-peer-urls': peerUrl(at),
+    'listen-peer-urls': roundTripMs ? peerUrl(at, BEHIND_WIRE) : peerUrl(at),
     'initial-advertise-peer-urls': peerUrl(at),
     'initial-cluster': Array.from({ length: nodes }, (_, n) => `etcd${n}=${peerUrl(n)}`).join(','),
     'initial-cluster-token': 'raft-nginx-bench',

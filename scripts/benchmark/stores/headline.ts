@@ -2,6 +2,7 @@
 
 import { figure, table } from '../figures.ts'
 import type { Target } from '../servers/cluster.ts'
+import { ROUND_TRIP_MS } from './distant.ts'
 import { comparedAs, type LoadName, USUAL_CONCURRENCY } from './loads.ts'
 import { ratiosOf } from './ratios.ts'
 import type { Run } from './summary.ts'
@@ -18,14 +19,22 @@ interface Row {
   readonly latency?: 'p50' | 'p99'
   /** the ratio that is required: at least this for a rate, at most for a latency */
   readonly must?: number
+  /** the same in short bursts; default 1, so that no row is behind etcd */
+  readonly mustInBursts?: number
 }
 
 /** What a target adds to the name of a ratio. */
 const PATHS = { gateway: '-nginx', 'gateway-follower': '-nginx-follower', edge: '' } as const
 
 const ROWS: readonly Row[] = [
-  { text: 'writes/s, 100 bytes', load: 'writes', must: 2.5 },
-  { text: "the same at a follower's gateway", load: 'writes', ours: 'gateway-follower', must: 2.5 },
+  { text: 'writes/s, 100 bytes', load: 'writes', must: 2.5, mustInBursts: 2.5 },
+  {
+    text: "the same at a follower's gateway",
+    load: 'writes',
+    ours: 'gateway-follower',
+    must: 2.5,
+    mustInBursts: 2.3,
+  },
   { text: 'their p99 at the leader, ms', load: 'writes', latency: 'p99' },
   { text: 'writes/s to 250,000 keys', load: 'writes-spread' },
   { text: 'writes/s, 1 KiB', load: 'writes-1k', must: 2 },
@@ -38,7 +47,7 @@ const ROWS: readonly Row[] = [
     latency: 'p50',
     must: 0.7,
   },
-  { text: 'linearizable reads/s', load: 'linearizable-reads', must: 3.5 },
+  { text: 'linearizable reads/s', load: 'linearizable-reads', must: 3.5, mustInBursts: 3.5 },
   { text: 'local reads/s', load: 'local-reads', must: 4 },
   { text: 'memory reads/s, against local reads', load: 'edge-reads', ours: 'edge' },
   {
@@ -51,6 +60,8 @@ const ROWS: readonly Row[] = [
 ]
 
 const SCENARIO_ROWS = [
+  { text: `writes/s with round trips of ${ROUND_TRIP_MS} ms`, scenario: 'distant-writes' },
+  { text: "a module's commands/s there, against etcd's writes", scenario: 'distant-commands' },
   { text: 'failover after `kill -9` of the leader, ms', scenario: 'failover' },
   { text: 'memory of a member with a million keys, MiB', scenario: 'memory-1m' },
   { text: 'restart of a member with a million keys, ms', scenario: 'restart-1m' },
@@ -74,8 +85,7 @@ export function headlineText(
       ]
     }
     const name = `${load}${PATHS[ours]}${latency ? `-${latency}` : ''}/c${concurrency}/${theirs}`
-    // In bursts, no row may be behind etcd.
-    const goal = selection === 'bursts' ? { ...row, must: 1 } : row
+    const goal = selection === 'bursts' ? { ...row, must: row.mustInBursts ?? 1 } : row
     return cellsOf(goal, [figureOf(ours, load), figureOf(theirs, comparedAs(load)), ratios[name]])
   })
   const scenarioRows = SCENARIO_ROWS.map(({ text, scenario }) => {

@@ -20,7 +20,7 @@ import { LOAD_NAMES } from './loads.ts'
 import { SELECTIONS } from './selections.ts'
 
 /** In the order in which they run. */
-export const SCENARIO_NAMES = ['disk', 'failover', 'watchers', 'million'] as const
+export const SCENARIO_NAMES = ['disk', 'failover', 'watchers', 'distant', 'million'] as const
 export type ScenarioName = (typeof SCENARIO_NAMES)[number]
 
 const REMOVED_SCENARIOS = {
@@ -73,7 +73,7 @@ const USUAL = {
 }
 const USUAL_OF = {
   headline: { stored: 1_000_000, seconds: 10, scenarios: ['disk', 'failover'] },
-  bursts: { repetitions: 5, idle: 2, scenarios: [] },
+  bursts: { repetitions: 5, idle: 2, scenarios: ['distant'] },
   quick: { seconds: 1.25, failovers: 5, scenarios: ['disk', 'failover'] },
 } as const
 

@@ -9,6 +9,7 @@ import { memoryOf } from '../host.ts'
 import type { Cluster } from '../servers/cluster.ts'
 import { within } from '../session.ts'
 import { measureDisk } from './disk.ts'
+import { DISTANT_TARGETS, measureDistant, ROUND_TRIP_MS } from './distant.ts'
 import { type Options, SCENARIO_NAMES, type ScenarioName } from './options.ts'
 import { measureFailover, measureRestart } from './restarts.ts'
 import { type Bench, FILLING_CLIENTS, writeEachKey } from './run.ts'
@@ -19,7 +20,9 @@ import { measureWatchers, watchAgent, watchEtcd } from './watchers.ts'
 interface Scenario {
   readonly text: string
   /** Clusters of its own, which start after those of the loads have stopped. */
-  readonly shape?: Pick<Options, 'nodes' | 'learners' | 'targets'>
+  readonly shape?: Pick<Options, 'nodes' | 'learners' | 'targets'> & {
+    readonly roundTripMs?: number
+  }
   measure(bench: Bench, name: string): Promise<Sample[]>
 }
 
@@ -54,6 +57,11 @@ export const SCENARIOS = {
         ]
       }),
   },
+  distant: {
+    text: `writes of keys and a module's commands through nginx, with round trips of ${ROUND_TRIP_MS} ms between the members`,
+    shape: { nodes: 3, learners: 0, targets: DISTANT_TARGETS, roundTripMs: ROUND_TRIP_MS },
+    measure: measureDistant,
+  },
   million: {
     text: 'with a million keys: memory of a member, and time from its restart to a linearizable read',
     shape: { nodes: 3, learners: 0, targets: ['agent', 'etcd'] },
@@ -75,7 +83,7 @@ export async function measureScenarios(
     if (shaped !== (shape !== undefined)) continue
     try {
       const run = (on: Bench) => measure(on, what)
-      samples.push(...(await (shape ? withShape(bench, shape, run) : run(bench))))
+      samples.push(...(await (shape ? withShape(bench, what, shape, run) : run(bench))))
     } catch (error) {
       failed.push({ what, reason: `failed: ${messageOf(error)}` })
       console.log(`${what} failed: ${messageOf(error)}`)
@@ -86,13 +94,19 @@ export async function measureScenarios(
 
 function withShape(
   bench: Bench,
-  shape: NonNullable<Scenario['shape']>,
+  name: ScenarioName,
+  { roundTripMs, ...shape }: NonNullable<Scenario['shape']>,
   measure: (bench: Bench) => Promise<Sample[]>,
 ): Promise<Sample[]> {
   const targets = bench.options.targets.filter(target => shape.targets.includes(target))
   const options = { ...bench.options, ...shape, targets }
-  return within(bench.session, `${shape.nodes}+${shape.learners}`, async session =>
-    measure({ ...bench, options, session, servers: await startServers(session, options) }),
+  return within(bench.session, name, async session =>
+    measure({
+      ...bench,
+      options,
+      session,
+      servers: await startServers(session, options, roundTripMs),
+    }),
   )
 }
 

@@ -39,7 +39,12 @@ export interface Servers {
   readonly setup: Setup
 }
 
-export async function startServers(session: Session, options: Options): Promise<Servers> {
+/** @param roundTripMs between the members of our cluster, and between those of etcd */
+export async function startServers(
+  session: Session,
+  options: Options,
+  roundTripMs?: number,
+): Promise<Servers> {
   const nginx = options.targets.some(isThroughNginx) ? findNginx() : null
   const skipped: Skipped[] = []
   const wanted = options.targets.filter(target => {
@@ -62,7 +67,7 @@ export async function startServers(session: Session, options: Options): Promise<
   const agents = { nodes, learners, nodeArgs, nginx: nginx !== null }
   await start('ours', async basePort => {
     const build = options.agent ?? ROOT
-    const cluster = await AgentCluster.start(session, { ...agents, basePort, build })
+    const cluster = await AgentCluster.start(session, { ...agents, basePort, build, roundTripMs })
     stores.set(OURS, cluster)
     return cluster
   })
@@ -72,7 +77,12 @@ export async function startServers(session: Session, options: Options): Promise<
     )
   }
   if (etcd !== null) {
-    const cluster = await startEtcd(session, { ...etcd, basePort: portOf('etcd'), nodes })
+    const cluster = await startEtcd(session, {
+      ...etcd,
+      basePort: portOf('etcd'),
+      nodes,
+      roundTripMs,
+    })
     stores.set('etcd', cluster)
     aimers.set('etcd', cluster)
     await start('nginx-etcd', port => startBeforeEtcd(session, port, cluster))

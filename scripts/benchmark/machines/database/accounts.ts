@@ -32,6 +32,11 @@ export function writeAccounts({ directory }: Session, megabytes: number): string
   return file
 }
 
+/** Deploys the module with a small database. */
+export async function deployAccounts(session: Session, leader: NodePlace): Promise<void> {
+  await deployVersion(leader, 'accounts.ts', 1, ['--from', writeAccounts(session, SMALL_MB)])
+}
+
 export function processesOf(node: NodePlace): number[] {
   return [agentServer(node), gatewayServer(node)].flatMap(familyOf)
 }
