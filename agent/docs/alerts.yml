@@ -40,7 +40,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "The process for sites and rules has failed on {{ $labels.instance }}"
+          summary: "The site manager has failed on {{ $labels.instance }}"
       - alert: RaftNginxNoSpareVoter
         expr: max by (job) (raft_nginx_spare_voters) == 0 and max by (job) (raft_nginx_voters) > 1
         for: 15m

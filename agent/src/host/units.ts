@@ -132,7 +132,7 @@ StateDirectoryMode=0700
 WatchdogSec=30
 WatchdogSignal=SIGKILL
 NotifyAccess=all
-# The agent stops its child process, the fleet, and starts it again if the kernel has killed it for lack of memory.
+# The agent stops its child process, the site manager, and starts it again if the kernel has killed it for lack of memory.
 KillMode=mixed
 OOMPolicy=continue
 `

@@ -1,4 +1,4 @@
-/** The fleet's process, which the agent of a member starts: see store/boundary/interface.ts. */
+/** The site manager: the process of `fleet/`, which the agent of a member starts: see store/boundary/interface.ts. */
 
 import { setDefaultResultOrder } from 'node:dns'
 import { messageOf } from '../shared/lib/error-message.ts'
@@ -16,7 +16,7 @@ const fleet = new FleetProcess({
   prepare({ config }) {
     const logger = agentLogger(config).child({ process: 'fleet' })
     process.on('uncaughtException', error => {
-      logger.fatal({ err: error }, `the fleet stops: ${messageOf(error)}`)
+      logger.fatal({ err: error }, `the site manager stops: ${messageOf(error)}`)
       process.exit(1)
     })
     return { version: VERSION, clock: new SystemClock(), logger }

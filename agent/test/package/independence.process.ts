@@ -193,8 +193,8 @@ async function withFailingFleet(t: Test, host: SystemdHost): Promise<void> {
     t.equal(await property(host, 'MainPID'), agent, 'the agent has kept running')
   }
   const journal = (priority: string) => host.run(`journalctl -u raft-nginx -o cat -p ${priority}`)
-  t.match(await journal('crit..crit'), /^\{.*"the fleet stops: a planned fault"/m, 'its last line')
-  t.match(await journal('err..err'), /^\{.*"the fleet has ended: it was killed/m, "the agent's")
+  t.match(await journal('crit..crit'), /^\{.*"the site manager stops: a planned fault"/m, 'its last line')
+  t.match(await journal('err..err'), /^\{.*"the site manager has ended: it was killed/m, "the agent's")
   const scores = `cat /proc/${agent}/oom_score /proc/${await fleetPid(host)}/oom_score`
   const [ofAgent = 0, ofFleet = 0] = (await host.run(scores)).split('\n').map(Number)
   t.ok(ofFleet > ofAgent + 100, `the kernel would kill the fleet first (${ofFleet}, ${ofAgent})`)
@@ -237,7 +237,7 @@ function fleetPid(host: SystemdHost): Promise<string> {
 }
 
 async function untilStatus(host: SystemdHost, words: string): Promise<void> {
-  const pattern = new RegExp(`${host.name}.* its fleet, .*${words}`)
+  const pattern = new RegExp(`${host.name}.* its site manager .*${words}`)
   let status = ''
   const says = async () => {
     status = await host.run('raft-nginx status 2>&1 || true')

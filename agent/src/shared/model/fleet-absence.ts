@@ -1,5 +1,5 @@
 /**
- * Reads the field `fleet` of `/status`. While a member's fleet is away, the fields `rules`, `serving`, `structure`,
+ * Reads the field `fleet` of `/status`. While a member's site manager is away, the fields `rules`, `serving`, `structure`,
  * `rollouts`, `certificates` and `webhook` there are the last copy, or null. They say nothing about the present.
  */
 
@@ -11,12 +11,12 @@ export interface WithFleetState {
   } | null
 }
 
-export const ITS_FLEET = 'its fleet, which manages sites and rules,'
+export const ITS_SITE_MANAGER = 'its site manager'
 
-/** Returns why the member's fleet does not work, or null if it does. */
+/** Returns why the member's site manager does not work, or null if it does. */
 export function fleetAbsence({ fleet }: WithFleetState): string | null {
   if (!fleet || fleet.state === 'running') return null
-  if (fleet.state === 'stalled') return `${ITS_FLEET} does not respond`
-  if (fleet.lastFailure) return `${ITS_FLEET} is down: ${fleet.lastFailure}`
-  return `${ITS_FLEET} is ${fleet.state}`
+  if (fleet.state === 'stalled') return `${ITS_SITE_MANAGER} does not respond`
+  if (fleet.lastFailure) return `${ITS_SITE_MANAGER} is down: ${fleet.lastFailure}`
+  return `${ITS_SITE_MANAGER} is ${fleet.state}`
 }

@@ -199,7 +199,7 @@ export class FleetChild implements Fleet {
     if (stopping.aborted) return
     logger.error(
       { waitMs },
-      `the fleet has ended: ${why}. The store serves on, nginx keeps its sites and bans, and the agent starts the fleet again`,
+      `the site manager has ended: ${why}. The store serves on, nginx keeps its sites and bans, and the agent starts the site manager again`,
     )
     this.#cancelRestart = clock.after(waitMs, () => this.#startProcess(services))
   }

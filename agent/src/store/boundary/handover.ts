@@ -29,7 +29,7 @@ async function handOver(agent: Leader, watch: FleetWatch): Promise<void> {
     watch.noteHandover()
     agent.logger.warn(
       { to },
-      'handed the leadership over, because the fleet of this node stays down',
+      'handed the leadership over, because the site manager of this node stays down',
     )
     return
   }

@@ -4,7 +4,8 @@
  *     fleet ── Store: propose, query, changes, requests to other agents, `StoreOffers` ──► store
  *     store ── Fleet: requests for the fleet's routes, `FleetOffers`, `FleetFacts`     ──► fleet
  *
- * On a member the fleet is a child process (`fleet-child.ts`, `remote-store.ts`). Calls then travel on one ordered channel,
+ * On a member the fleet is a child process (`fleet-child.ts`, `remote-store.ts`). Messages and the manual call it the site
+ * manager, because to a user "the fleet" means all gateways. Calls then travel on one ordered channel,
  * with structured clones of their arguments and results. What a synchronous method returns is a copy, which the store sends
  * before every reply and request that depends on it. An edge has no election to lose, and runs both halves in one process.
  *

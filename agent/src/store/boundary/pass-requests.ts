@@ -32,12 +32,12 @@ const REQUEST_BYTES = 64 * 1024
 const TOO_MANY = refuse(
   503,
   'OVERLOADED',
-  'too many requests are waiting for the fleet, which serves sites and rules; nothing was changed. Try again',
+  'too many requests are waiting for the site manager; nothing was changed. Try again',
 )
 const OUTCOME_UNKNOWN = refuse(
   504,
   'COMMIT_UNKNOWN',
-  'the fleet, which serves sites and rules, has ended before it responded; the change may have taken effect. The same request can be sent again',
+  'the site manager has ended before it responded; the change may have taken effect. The same request can be sent again',
 )
 
 /** A record, so that the type checker notices a new field. */

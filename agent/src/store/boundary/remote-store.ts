@@ -166,7 +166,7 @@ export class RemoteStore {
 
   #topic(name: string): TreeTopic<unknown, unknown> {
     const topic = this.#topics.get(name)
-    assert(topic !== undefined, 'the store asks only about the topics that the fleet has added')
+    assert(topic !== undefined, 'the store asks only about the topics that the site manager has added')
     return topic
   }
 }

@@ -44,7 +44,7 @@ export function storeCalls(agent: LentAgent, connection: Connection) {
     },
     send(id, way, { to, body, ...request }) {
       const send = way === 'tree' ? tree.send : peers.send
-      assert(send !== null, 'without credentials, the fleet sends its requests itself')
+      assert(send !== null, 'without credentials, the site manager sends its requests itself')
       const cancelled = new AbortController()
       running.set(id, () => cancelled.abort())
       return send(to, { ...request, signal: cancelled.signal }, body).finally(() =>

@@ -12,7 +12,7 @@ import {
   PROBLEM_SOURCES,
   type ProblemSource,
 } from '../../shared/model/alerts.ts'
-import { fleetAbsence, ITS_FLEET, type WithFleetState } from '../../shared/model/fleet-absence.ts'
+import { fleetAbsence, ITS_SITE_MANAGER, type WithFleetState } from '../../shared/model/fleet-absence.ts'
 import type { Reason } from '../../shared/model/gateways/reasons.ts'
 import type { Condition } from '../../shared/model/recording.ts'
 import type { NodeStatus } from '../node/node-api.ts'
@@ -178,7 +178,7 @@ function testFleetAlert(facts: NodeAlertFacts): AlertTest {
   return [
     'RaftNginxFleetDown',
     absence !== null || fleetFailedMinutes < ALERT_LIMITS.fleetRestartMinutes,
-    absence ?? `${ITS_FLEET} runs again after a failure: ${fleet?.lastFailure}`,
+    absence ?? `${ITS_SITE_MANAGER} runs again after a failure: ${fleet?.lastFailure}`,
   ]
 }
 

@@ -238,7 +238,7 @@ t.test('a fleet that is away is one problem, also through a gateway', async t =>
     t.equal(lines[0], 'sites: served by 2 of 3 gateways; state unknown on gw2')
     t.strictSame(
       lines.filter(line => /^(?:problem|warning)/.test(line)),
-      [`problem: gw2: its fleet, which manages sites and rules, is down${cause}`],
+      [`problem: gw2: its site manager is down${cause}`],
     )
     t.match(lines[3], 'nginx keeps its sites and bans, and the store serves on')
   }

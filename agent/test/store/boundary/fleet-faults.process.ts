@@ -155,7 +155,7 @@ t.test('a leader whose fleet stays dead hands over', async t => {
   await until('another node leads', async () => (await cluster.leader()).id !== first.id, 60_000)
   if ((await cluster.leader()).id !== third.id) await command(third, 'leader', 'set', third.id)
   const agent = cluster.agent(first)
-  t.match(await agent.get('/v1/sites'), { status: 503, body: /the fleet/ }, 'not 404')
+  t.match(await agent.get('/v1/sites'), { status: 503, body: /the site manager/ }, 'not 404')
   t.equal((await agent.get('/v1/no-such-route')).status, 404)
   t.match(await command(first, 'backup', join(first.directory, 'backup')), /contains everything/)
   t.match(
@@ -163,7 +163,7 @@ t.test('a leader whose fleet stays dead hands over', async t => {
     /app/,
     'tokens too',
   )
-  t.match(await command(first, 'status'), /fleet/)
+  t.match(await command(first, 'status'), /site manager/)
   t.strictSame(await visits(first), [200, 403])
   await command(third, 'deny', 'add', '127.0.0.68')
   await until('bans work', async () => (await visits(second, '127.0.0.68'))[1] === 403)
@@ -176,7 +176,7 @@ t.test('members get the keys of the key file from a node whose fleet is dead', a
   t.strictSame(JSON.parse(answer.body), { key: key.line() })
 })
 
-const IS_DOWN = 'its fleet, which manages sites and rules, is down'
+const IS_DOWN = 'its site manager is down'
 
 t.test('commands and the page name the gateway whose fleet is dead', async t => {
   for (const asked of [first, second]) {
@@ -192,7 +192,7 @@ t.test('commands and the page name the gateway whose fleet is dead', async t => 
   t.strictSame(Object.keys(fleet).sort(), ['restarts', 'since', 'state'])
 
   for (const line of [`site set ${SHOP} --to ${app}`, 'site list', 'top --once'])
-    t.match(await command(second, ...line.split(' ')), new RegExp(`${first.id}.*fleet`), line)
+    t.match(await command(second, ...line.split(' ')), new RegExp(`${first.id}.*site manager`), line)
 })
 
 t.test('if it fails on all nodes, the store keeps one leader', async t => {

@@ -29,7 +29,7 @@ import { commit } from '../../../src/store/platform/records.ts'
 import { realAgent } from '../http/real-agent.ts'
 import { ABSENT_FLEET } from './absent-fleet.ts'
 
-const AWAY = /the fleet, .* is not available on this node/
+const AWAY = /the site manager is not available on this node/
 
 function senderTo(base: string) {
   return async (method: string, path: string, body?: object) => {

@@ -70,11 +70,11 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     manual: ['Troubleshooting', 'A member does not answer'],
   },
   RaftNginxFleetDown: {
-    title: 'The process for sites and rules has failed on …',
+    title: 'The site manager has failed on …',
     tone: 'bad',
     remedy:
-      'nginx keeps its sites and bans, and the store serves on. The agent starts the fleet again by itself; until then, changes do not reach this gateway. `journalctl -u raft-nginx` on its host shows the cause.',
-    manual: ['Troubleshooting', 'The fleet is down'],
+      'nginx keeps its sites and bans, and the store serves on. The agent starts the site manager again by itself; until then, changes do not reach this gateway. `journalctl -u raft-nginx` on its host shows the cause.',
+    manual: ['Troubleshooting', 'The site manager is down'],
   },
   RaftNginxRulesNotInForce: {
     title: 'The newest rules are not active on …',

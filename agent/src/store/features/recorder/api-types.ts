@@ -46,7 +46,7 @@ export const fleetState = z
       .describe('Why it last ended. Missing if the request came through a gateway.'),
   })
   .describe(
-    'The process that manages sites and rules. Unless it is running, the fields about them are out of date, or null.',
+    'The site manager, which is the process for sites and rules. Unless it is running, the fields about them are out of date, or null.',
   )
 
 export type TreeStatus = Json<typeof treeStatus>

@@ -35,7 +35,7 @@ export function recorderFeature(reportSchema: z.ZodType) {
     metrics({ requests, edgeStatus, fleetState: { state, restarts } }, metrics) {
       metrics.gauge(
         'fleet_up',
-        '1 while the process that manages sites and rules runs.',
+        '1 while the site manager, the process for sites and rules, runs.',
         Number(state === 'running'),
       )
       metrics.counter('fleet_restarts_total', 'Restarts of that process by this agent.', restarts)

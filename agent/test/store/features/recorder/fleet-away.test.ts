@@ -13,7 +13,7 @@ import { RUNNING, recorderOf } from '../../http/recorder-fixture.ts'
 import { SimulatedNode } from '../../http/simulated-node.ts'
 import { gatherOf } from '../../platform/gather-fixture.ts'
 
-const ITS = 'its fleet, which manages sites and rules,'
+const ITS = 'its site manager'
 const FAILED = { restarts: 1, lastFailure: 'it was killed' }
 const node = new SimulatedNode()
 t.teardown(() => node.machine.close())

@@ -50,7 +50,7 @@ async function problemsOn(host: EnrolledHost): Promise<unknown[]> {
   let problems: { name: string; risk: string }[] = []
   await host.until('all fleets have started', async () => {
     problems = (await json(host, 'status')).problems
-    return !problems.some(({ risk }) => /its fleet.* is starting$/.test(risk))
+    return !problems.some(({ risk }) => /its site manager is starting$/.test(risk))
   })
   const unrelated = /^RaftNginx(?:NginxDown|ConfigSync|AgentDown|NotReady|NoLeader)$/
   return problems.filter(({ name }: { name: string }) => !unrelated.test(name))
