@@ -167,7 +167,12 @@ export type RoutesOf<Schemas, Commands, Queries> = {
   > & { query?: Consistency; reply: ReplyOf<Queries[Name]> }
 }
 
-/** What `defineMachine` returns. The fields named like routes exist only in the type, for `client.machine<typeof seats>()`. */
+/**
+ * What `defineMachine` returns. The fields named like routes exist only in the type, for `client.machine<typeof seats>()`.
+ * @example
+ * const callTally = client.machine<typeof tally>('tally')
+ * assert.equal(await tally.test()('POST /add'), 1)
+ */
 export type DefinedMachine<Schemas, Commands, Queries> = MemoryMachine &
   RoutesOf<Schemas, Commands, Queries> & {
     readonly samples: readonly Uint8Array[]

@@ -1,25 +1,23 @@
 // tier: rest
 // runs: from-source
 
-/** Runs the code of `agent/docs/topics/modules.md`. */
+/** Runs the code of the manual's pages about modules. watched-queries.process.ts runs that of module-watching.md. */
 
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { exportJWK, generateKeyPair, SignJWT } from 'jose'
 import t from 'tap'
+import { readEnvFile } from '../../src/store/features/modules/cli/env-file.ts'
+import { codeBelow, commandsIn, readPage } from './page-commands.ts'
 
-const PAGE = readFileSync(new URL('../../docs/topics/modules.md', import.meta.url), 'utf8')
 const LIBRARY = new URL('../../src/machine/author.ts', import.meta.url).href
 
 const folder = mkdtempSync(join(tmpdir(), 'modules-page-'))
 writeFileSync(join(folder, 'package.json'), '{"type": "module"}')
 t.teardown(() => rmSync(folder, { recursive: true }))
 
-function codeBelow(heading: string): string {
-  const code = new RegExp(`^#+ ${heading}\\n[^]*?\`{3}ts\\n([^]*?)^\`{3}`, 'm').exec(PAGE)?.[1]
-  if (code === undefined) throw new Error(`the page has no code below "${heading}"`)
-  return code
-}
+const recipe = (heading: string): string => codeBelow('modules.md', heading, 'ts')
 
 function load(name: string, code: string) {
   const file = join(folder, `${name}.ts`)
@@ -27,22 +25,23 @@ function load(name: string, code: string) {
   return import(file)
 }
 
-async function instanceOf(name: string, fields: string, env = {}) {
+async function instanceOf(name: string, fields: string, env = {}, before = '') {
   const code = `import { defineMachine } from 'raft-nginx/machine'
     import { Hono } from '${import.meta.resolve('hono')}'
+    ${before}
     export default defineMachine({ name: '${name}', ${fields} })`
   return (await load(name, code)).default.test({ env })
 }
 
 t.test("the first module passes the page's own test", async t => {
-  await load('seats', codeBelow('Modules with a database'))
-  await t.resolves(load('seats-test', codeBelow('Tests')))
+  await load('seats', recipe('Modules with a database'))
+  await t.resolves(load('seats-test', recipe('Tests')))
 })
 
 t.test('the migrations add a column', async t => {
   const call = await instanceOf(
     'tickets',
-    `${codeBelow('Migrations')}
+    `${recipe('Migrations')}
     commands: { add: db => db.prepare("INSERT INTO seats VALUES ('a1', 't') RETURNING *").get() }`,
   )
   t.strictSame(await call('POST /add'), { seat: 'a1', ticket: 't' })
@@ -53,7 +52,7 @@ t.test('the sweep repeats itself', async t => {
     'sessions',
     `migrations: ['CREATE TABLE sessions (expires)'],
     commands: {
-      ${codeBelow('Timers')}
+      ${recipe('Timers')}
       add: (db, _, { timeMs }) => db.prepare('INSERT INTO sessions VALUES (?)').run(timeMs + 5_000_000),
     },
     queries: { count: db => db.prepare('SELECT count(*) FROM sessions').pluck().get() }`,
@@ -76,7 +75,7 @@ t.test('the action is repeated with the same key until it succeeds', async t => 
     'shop',
     `migrations: ['CREATE TABLE sent (id TEXT PRIMARY KEY)'],
     queries: { sent: db => db.prepare('SELECT id FROM sent').pluck().all() },
-    ${codeBelow('Actions')}`,
+    ${recipe('Actions')}`,
     { WAREHOUSE_TOKEN: 'token' },
   )
   await call('POST /order', { json: { item: 'tea' } })
@@ -94,10 +93,109 @@ t.test('the routes take a form, and redirect', async t => {
       add: (db, { url }) => db.prepare("INSERT INTO links VALUES ('c1', ?) RETURNING code").pluck().get(url),
       follow: (db, { code }) => db.prepare('SELECT url FROM links WHERE code = ?').pluck().get(code),
     },
-    ${codeBelow('Routes')}`,
+    ${recipe('Routes')}`,
   )
   const url = 'https://shop.example/'
   const added = await call.fetch('/', { method: 'POST', body: new URLSearchParams({ url }) })
   t.match(await added.text(), /\/c1$/)
   t.equal((await call.fetch('/c1')).headers.get('Location'), url)
+})
+
+t.test('a route counts the requests of a site, and refuses them beyond the quota', async t => {
+  const call = await instanceOf(
+    'apikeys',
+    `migrations: ['CREATE TABLE uses (key)'],
+    commands: {
+      use(db, { key }, { reject }) {
+        if (db.prepare('SELECT 1 FROM uses WHERE key = ?').get(key)) reject('QUOTA_USED', { status: 429 })
+        db.prepare('INSERT INTO uses VALUES (?)').run(key)
+      },
+    },
+    ${recipe("Decide a site's requests")}`,
+  )
+  const visitor = call.as({ isVisitor: true })
+  const statuses: number[] = []
+  for (const key of ['a', 'a', 'b'])
+    statuses.push((await visitor.fetch('/check', { headers: { 'X-Api-Key': key } })).status)
+  t.strictSame(statuses, [204, 429, 204])
+})
+
+t.test('the errors have the promised status, code and data', async t => {
+  const call = await instanceOf(
+    'stock',
+    `migrations: ["CREATE TABLE stock (item TEXT PRIMARY KEY, count INTEGER); INSERT INTO stock VALUES ('tea', 3)"],
+    commands: { ${recipe('Refuse a request')} }`,
+  )
+  const take = (count: number) => call('POST /take', { json: { item: 'tea', count } })
+  const refusal = { status: 409, code: 'TOO_FEW', message: 'not enough tea', data: { missing: 2 } }
+  await t.rejects(take(5), refusal)
+  t.equal(await take(3), 0, 'the rejection has undone the update')
+})
+
+t.test('visitors reach only what is public, with their address', async t => {
+  const code = codeBelow('module-visitors.md', 'Modules and their visitors', 'js')
+  const call = (await load('visited', code)).default.test()
+  const visitor = call.as({ isVisitor: true, address: '192.0.2.7' })
+  await visitor('POST /hold', { json: { seat: 'a1' } })
+  await t.rejects(visitor('POST /reset'), { status: 404 })
+  t.strictSame(await visitor('GET /taken'), ['a1'])
+  await call('POST /reset')
+  t.strictSame(await visitor('GET /taken'), [])
+})
+
+t.test('authenticate admits only a visitor with a valid JWT', async t => {
+  const { publicKey, privateKey } = await generateKeyPair('ES256')
+  t.capture(globalThis, 'fetch', async () => Response.json({ keys: [await exportJWK(publicKey)] }))
+  const [imports, field] = codeBelow('module-visitors.md', 'The caller', 'js')
+    .replace("'jose'", `'${import.meta.resolve('jose')}'`)
+    .split(/^\/\/ In defineMachine.*/m)
+  const fields = `migrations: [], public: ['me'], ${field}
+    commands: { me: (db, _, { caller }) => caller.auth?.sub }`
+  const call = await instanceOf('login', fields, {}, imports)
+  const visit = async (aud: string) => {
+    const jwt = new SignJWT({ sub: 'ann', aud }).setProtectedHeader({ alg: 'ES256' })
+    const headers = { authorization: `Bearer ${await jwt.sign(privateKey)}` }
+    return call.as({ isVisitor: true, headers })('POST /me')
+  }
+  t.equal(await visit('seats'), 'ann')
+  await t.rejects(visit('another service'), { status: 401 })
+  await t.rejects(call.as({ isVisitor: true })('POST /me'), { status: 401 })
+  t.equal(await call('POST /me'), null, 'a client of the store needs none')
+})
+
+t.test('the module in memory counts', async t => {
+  const tally = await load('tally', codeBelow('machines.md', 'Modules in memory', 'js'))
+  const call = tally.default.test()
+  t.strictSame([await call('POST /add'), await call('GET /count')], [1, 1])
+})
+
+t.test('the migration takes over an exported state, and also works without one', async t => {
+  const migration = codeBelow('module-operations.md', 'From memory to a database', 'sql')
+  const upload = `CREATE TABLE imported (json TEXT); INSERT INTO imported VALUES ('{"taken":[["a1","ann"]]}')`
+  for (const [name, migrations, rows] of [
+    ['imported', [upload, migration], [{ seat: 'a1', who: 'ann' }]],
+    ['fresh', [migration], []],
+  ] as const) {
+    const call = await instanceOf(
+      name,
+      `migrations: ${JSON.stringify(migrations)},
+      commands: { all: db => db.prepare('SELECT * FROM seats').all() }`,
+    )
+    t.strictSame(await call('POST /all'), rows, name)
+  }
+})
+
+t.test('the file of secrets is read as the page says', async t => {
+  const page = readPage('agent/docs/topics/module-secrets.md')
+  const file = join(folder, 'secrets.env')
+  const read = (text: string) => {
+    writeFileSync(file, text)
+    return readEnvFile(file)
+  }
+  const written = commandsIn(page)[0]?.text.split('\n').slice(1, -1).join('\n') ?? ''
+  t.strictSame(Object.keys(await read(written)), ['WAREHOUSE_TOKEN'])
+  const values: unknown[] = []
+  for (const [, line = ''] of page.matchAll(/`((?:export )?A ?=[^`]*)`/g))
+    values.push((await read(line)).A)
+  t.strictSame(values, ['text', 'text', 'p#ss', 'text', 'one\ntwo', '$B'])
 })

@@ -63,3 +63,11 @@ function scriptOf(code: string): readonly PageCommand[] {
 function commandOf(line: string, opening = ''): PageCommand {
   return { text: line.replace(COMMENT, ''), comment: COMMENT.exec(line)?.[1] ?? opening, shown: [] }
 }
+
+/** The first block in this language below a heading of a page in `agent/docs/topics`. */
+export function codeBelow(page: string, heading: string, language: string): string {
+  const block = new RegExp(`^#+ ${heading}\\n[^]*?\`{3}${language}\\n([^]*?)^\`{3}`, 'm')
+  const code = block.exec(readPage(`agent/docs/topics/${page}`))?.[1]
+  if (code === undefined) throw new Error(`${page} has no code below "${heading}"`)
+  return code
+}

@@ -14,13 +14,22 @@
 import type { StateMachine } from '../../store/engines/state-machine.ts'
 import type { LogPosition } from '../../store/raft/types.ts'
 
-/** Where a state machine may keep its files. */
+/**
+ * Where a state machine may keep its files.
+ * @example
+ * const fileIn = ({ directory }: PlugInPlace) =>
+ *   directory === null ? ':memory:' : join(directory, 'votes.db')
+ */
 export interface PlugInPlace {
   /** An existing directory; null if everything has to stay in memory. */
   readonly directory: string | null
 }
 
-/** What a module exports as `createMachine`. Must return a new state machine at each call. */
+/**
+ * What a module exports as `createMachine`. Must return a new state machine at each call.
+ * @example
+ * export const createMachine: CreateMachine = () => ({ ...createNote(), routes: noteRoutes })
+ */
 export type CreateMachine = (place: PlugInPlace) => MemoryMachine | DurableMachine
 
 /**
@@ -32,6 +41,14 @@ export type CreateMachine = (place: PlugInPlace) => MemoryMachine | DurableMachi
  * results on every node. So `apply` must not use files, the network or the environment, and must not
  * await anything. A deployed module gets the same `Date` and random values on every node. With
  * `--machine` it must use neither, but only its state, the command and the context.
+ * @example
+ * function createNote(): MemoryMachine {
+ *   let note = new Uint8Array(0)
+ *   const replace = (bytes: Uint8Array): undefined => {
+ *     note = Uint8Array.from(bytes)
+ *   }
+ *   return { name: 'note', apply: replace, query: () => note, snapshot: () => note, restore: replace }
+ * }
  */
 export interface MemoryMachine {
   /**
@@ -56,7 +73,13 @@ export interface MemoryMachine {
   readonly routes?: Routes
 }
 
-/** What a command may depend on besides the state: equal on every node. */
+/**
+ * What a command may depend on besides the state: equal on every node.
+ * @example
+ * function requireOpen(endsMs: number, { timeMs, reject }: CommandContext): void {
+ *   if (timeMs >= endsMs) reject('AUCTION_ENDED')
+ * }
+ */
 export interface CommandContext {
   /**
    * A number that grows with each command. With `--machine` it is the index in the Raft log; a
@@ -75,20 +98,33 @@ export interface CommandContext {
 /**
  * A state machine that keeps files of its own, with the applied position in them. `StateMachine` is
  * the contract, and agent/docs/topics/engines.md has an example.
+ * @example
+ * async function votesFor(name: string, engine: DurableMachine): Promise<number> {
+ *   const { value } = await engine.query(Buffer.from(name))
+ *   return Number(Buffer.from(value).toString())
+ * }
  */
 export interface DurableMachine extends StateMachine<Uint8Array, PlugInAnswer> {
   readonly name: string
   readonly routes?: Routes
 }
 
-/** Answer to a query. */
+/**
+ * Answer to a query.
+ * @example
+ * const answerOf = (applied: Applied, text: string): PlugInAnswer => ({ applied, value: Buffer.from(text) })
+ */
 export interface PlugInAnswer {
   /** position of the last entry that the response takes into account */
   readonly applied: LogPosition
   readonly value: Uint8Array
 }
 
-/** A Hono app, or any other object that answers a Request. */
+/**
+ * A Hono app, or any other object that answers a Request.
+ * @example
+ * const hello: WebApp = { fetch: () => new Response('hello') }
+ */
 export interface WebApp {
   fetch(request: Request): Response | Promise<Response>
 }
@@ -97,10 +133,22 @@ export interface WebApp {
  * Creates the app for `/fsm/<name>/`. The app sees paths without that prefix. nginx sends GET,
  * HEAD, and every POST whose path ends in `/query`, to the agent beside it, and all other requests
  * to the leader.
+ * @example
+ * const noteRoutes: Routes = host =>
+ *   new Hono()
+ *     .get('/', async c => c.body(await host.query(c.req.raw, new Uint8Array(0))))
+ *     .put('/', c => proposeBody(host, c.req.raw))
  */
 export type Routes = (host: MachineHost) => WebApp
 
-/** What an app under `/fsm/<name>/` can do with its node. */
+/**
+ * What an app under `/fsm/<name>/` can do with its node.
+ * @example
+ * async function proposeBody(host: MachineHost, request: Request): Promise<Response> {
+ *   const command = new Uint8Array(await request.arrayBuffer())
+ *   return new Response(await host.propose(request, command))
+ * }
+ */
 export interface MachineHost {
   /**
    * Puts a command into the Raft log and returns what `apply` returned for it on this node, once a
@@ -127,6 +175,11 @@ export interface MachineHost {
   status(): HostStatus
 }
 
+/**
+ * What a node knows of its place in the cluster.
+ * @example
+ * const isLeader = ({ node, leader }: HostStatus) => leader === node
+ */
 export interface HostStatus {
   readonly node: string
   /** Null if this node knows no leader. */

@@ -3,7 +3,7 @@
 /**
  * Who has sent a request. A timer, an action and a sample have no headers, and null in the other fields.
  * @example
- * mine: (db, _, { caller }) => db.prepare('SELECT seat FROM seats WHERE who = ?').all(caller.user)
+ * const nameOf = ({ user, token, address }: Caller) => user ?? token ?? address ?? 'unknown'
  */
 export interface Caller<Auth = unknown> {
   /** The request has come through a site. */

@@ -33,6 +33,9 @@ type Awaitable<T> = T | Promise<T>
 /**
  * Position of the last applied entry. Stored in one transaction with the data, and part of every
  * snapshot.
+ * @example
+ * const advance = (before: Applied, { position }: CommittedEntry, chainHash: Uint8Array): Applied =>
+ *   ({ ...position, configuration: before.configuration, chainHash })
  */
 export interface Applied extends LogPosition {
   /**
@@ -50,6 +53,12 @@ export interface Applied extends LogPosition {
 /**
  * The whole state at one position. It does not change while further entries are applied. Must be
  * released.
+ * @example
+ * const viewOf = (applied: Applied, copyOfState: Uint8Array): SnapshotView => ({
+ *   applied,
+ *   writeTo: file => writeFile(file, gzipSync(copyOfState), { flush: true }),
+ *   release() {},
+ * })
  */
 export interface SnapshotView {
   readonly applied: Applied
@@ -78,7 +87,12 @@ export interface ClusterStart {
   readonly configuration: Uint8Array
 }
 
-/** A committed log entry. It is durable on this node. */
+/**
+ * A committed log entry. It is durable on this node.
+ * @example
+ * const commandsIn = (entries: readonly CommittedEntry[]) =>
+ *   entries.map(({ command }) => command).filter(command => command !== null)
+ */
 export interface CommittedEntry {
   readonly position: LogPosition
   /**
@@ -96,7 +110,12 @@ export interface CommittedEntry {
   readonly idempotency: Idempotency | null
 }
 
-/** Identifies one client request, so that it takes effect once even if the client repeats it. */
+/**
+ * Identifies one client request, so that it takes effect once even if the client repeats it.
+ * @example
+ * const isRetry = (first: Idempotency, next: Idempotency) =>
+ *   first.key === next.key && Buffer.compare(first.requestHash, next.requestHash) === 0
+ */
 export interface Idempotency {
   /** The client's `Idempotency-Key`: 1–255 printable ASCII characters. */
   readonly key: string
@@ -107,6 +126,9 @@ export interface Idempotency {
 /**
  * Result of an entry, equal on every replica. `rejected`: the command could not be executed and
  * changed nothing. The rejection is recorded like any result, and the applied position advances.
+ * @example
+ * const resultOfSale = (stock: number): Result =>
+ *   stock > 0 ? { kind: 'done', value: null } : { kind: 'rejected', code: 'SOLD_OUT' }
  */
 export type Result =
   | { readonly kind: 'done'; readonly value: Uint8Array | null }
@@ -120,6 +142,9 @@ export const COMMAND_FAILED = 'failed'
 
 /**
  * The state machine has applied another entry at this index. The node stops and keeps its files.
+ * @example
+ * const appliedInTerm2 = entryAt({ index: 7, term: 2 }).position
+ * assert.throws(() => countApplied(appliedInTerm2, [entryAt({ index: 7, term: 3 })]), Divergence)
  */
 export class Divergence extends Error {
   override readonly name = 'Divergence'
@@ -128,6 +153,9 @@ export class Divergence extends Error {
 /**
  * An entry between the applied position and the next entry is missing. The node stops and keeps its
  * files.
+ * @example
+ * const appliedUpTo7 = entryAt({ index: 7, term: 2 }).position
+ * assert.throws(() => countApplied(appliedUpTo7, [entryAt({ index: 9, term: 2 })]), Gap)
  */
 export class Gap extends Error {
   override readonly name = 'Gap'
@@ -137,6 +165,15 @@ export class Gap extends Error {
  * Bytes of a file have changed or are missing. Nothing from the file may be served or sent to
  * peers; the other nodes have the data. Not for files of another cluster, node, schema version or
  * kind of state machine: they are intact, and get a plain Error.
+ * @example
+ * async function readState(file: string): Promise<Uint8Array> {
+ *   const packed = await readFile(file)
+ *   try {
+ *     return gunzipSync(packed)
+ *   } catch (cause) {
+ *     throw new MachineDamaged(file, 'it cannot be unpacked', { cause })
+ *   }
+ * }
  */
 export class MachineDamaged extends Error {
   override readonly name = 'MachineDamaged'
@@ -176,6 +213,12 @@ export function toMachineDamaged(error: unknown): unknown {
  * others for good. Each error of `apply`, `checkpoint` or `restore` stops the node, which cannot
  * tell a bug from failing storage, nor what has stayed applied. So catch the errors of your own
  * logic, roll the command back, and return `rejected`.
+ * @example
+ * // As a node does after a restart. Entries that the machine already has change nothing.
+ * async function replay(log: readonly CommittedEntry[], machine: StateMachine<never, unknown>) {
+ *   await machine.apply(log, machine.applied().configuration)
+ *   return machine.checkpoint()
+ * }
  */
 export interface StateMachine<Query, Answer> {
   /**
@@ -288,6 +331,9 @@ export function rejectRollback(applied: LogPosition, snapshot: LogPosition): voi
  * this is the last guard.
  * @throws Divergence if an entry at or below `applied` belongs to another history
  * @throws Gap if an index is missing or a term decreases
+ * @example
+ * const stillToApply = (applied: Applied, entries: readonly CommittedEntry[]) =>
+ *   entries.slice(countApplied(applied, entries))
  */
 export function countApplied(applied: LogPosition, entries: readonly CommittedEntry[]): number {
   let skipped = 0
