@@ -35,7 +35,7 @@ import { type Site, type Stage, startStage } from './sites/stage.ts'
 import { measureTcp } from './sites/tcp.ts'
 
 export const USAGE = `Measures sites made by "site set": the CPU time of all processes of a gateway, divided by that of a hand-written nginx that
-does the same and writes an access log. Takes about 5 minutes. The exit status is 1 if a ratio is higher than it must be.
+does the same and writes an access log. Takes about 15 minutes. The exit status is 1 if a ratio is higher than it must be.
 
 usage: scripts/bench sites [options]
 
@@ -61,7 +61,8 @@ usage: scripts/bench sites [options]
                           soak           a ban every second, beside keepalive clients, WebSockets and downloads
   --protocols LIST      for the sites: http1 is HTTP/1.1 from one address, http2 is HTTPS from many (default: both)
   --minutes N           length of the soak (default 60)
-  --seconds N           time of each part of a measurement (default 2)
+  --seconds N           time for which the proxies of a row take turns (default 2)
+  --load-seconds N      time of each row's full load, which gives the share of agent, relay and compiler (default 30)
   --entries N           denied networks, and redirects (default 10000)
   --no-rivals           leave out HAProxy, Caddy, Traefik, and the second plain nginx that shows the method's error
   --install             only fetch these three, from Debian and with micromamba from conda-forge, to /var/tmp
@@ -119,6 +120,7 @@ const OPTIONS = {
   only: option(listOf(rowName), USUAL),
   protocols: option(listOf(oneOf(PROTOCOLS)), PROTOCOLS),
   seconds: option(positive, 2),
+  loadSeconds: option(positive, 30),
   entries: option(whole(1, 100_000), 10_000),
   minutes: option(whole(1, 600), 60),
   noRivals: FLAG,
@@ -157,7 +159,9 @@ async function show(session: Session, options: Options): Promise<Report[]> {
     const soaked = within(session, 'soak', own => soak(own, options))
     reports.push(await soaked.catch(error => failureOf('soak', error)))
   }
-  const conditions = setupText({ ...setup, versions: { ...setup.versions, ...versions } })
+  const host = setupText({ ...setup, versions: { ...setup.versions, ...versions } })
+  const times = `${options.seconds} s of turns and ${options.loadSeconds} s of full load for each row`
+  const conditions = options.only.join() === 'soak' ? host : `${host}\n${times}`
   const text = [...reports.map(report => report.text), lineBreaks(conditions)].join('\n\n')
   console.log(text)
   const marker = options.writeDocs ? markerOf(options) : null

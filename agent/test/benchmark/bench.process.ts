@@ -142,6 +142,8 @@ t.test('sites measures its rows, checks their rules, and leaves nothing behind',
   const rows = [
     '--only',
     'ordinary,sticky,bans',
+    '--load-seconds',
+    '0.3',
     '--seconds',
     '0.3',
     '--entries',

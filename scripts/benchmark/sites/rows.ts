@@ -50,7 +50,7 @@ function askerOf({ ports }: WebServer, host: string, protocol: Protocol = 'http1
 
 /** @param visitorOf gives the load of a proxy @param flood see `Side` */
 function measure(
-  { fleet, plain, origin, seconds }: Stage,
+  { fleet, plain, origin, seconds, loadSeconds }: Stage,
   visitorOf: (proxy: WebServer) => Visitor,
   flood?: (proxy: WebServer) => Visitor,
 ): Promise<Comparison> {
@@ -62,7 +62,7 @@ function measure(
     ...(flood && { flood: () => flood(gateway) }),
   }
   const side = { pid: plain.pid, visitor: () => visitorOf(plain) }
-  return compare(measured, { plain: side, origin: origin.pids, seconds })
+  return compare(measured, { plain: side, origin: origin.pids, seconds }, loadSeconds)
 }
 
 export async function measureSite(stage: Stage, { name, protocol }: Site): Promise<Row> {

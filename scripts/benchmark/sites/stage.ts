@@ -10,11 +10,17 @@ import { type Origin, phpProgram, startOrigin } from './origin.ts'
 import { PORTS, startPlain, type WebServer } from './plain.ts'
 import { type Rival, startRivals } from './rivals.ts'
 
-export interface Stage {
-  readonly session: Session
+interface Sizes {
+  /** for which the proxies take turns */
   readonly seconds: number
+  /** for which the gateway alone is under full load */
+  readonly loadSeconds: number
   /** denied networks, and redirects */
   readonly entries: number
+}
+
+export interface Stage extends Sizes {
+  readonly session: Session
   readonly origin: Origin
   readonly fleet: Fleet
   readonly plain: WebServer
@@ -31,7 +37,7 @@ export interface Site {
 export async function startStage(
   session: Session,
   sites: readonly Site[],
-  { seconds, entries, noRivals }: { seconds: number; entries: number; noRivals: boolean },
+  { seconds, loadSeconds, entries, noRivals }: Sizes & { readonly noRivals: boolean },
 ): Promise<Stage> {
   const { certificate, ca, key } = await siteCertificate([hostOf('*', 'http2')])
   const pemFile = join(session.directory, 'site.pem')
@@ -45,7 +51,7 @@ export async function startStage(
   const fleet = await startFleet(session)
   for (const site of sites) await createSite(fleet, origin, site)
   await compile(fleet, [])
-  return { session, seconds, entries, origin, fleet, plain, control, rivals }
+  return { session, seconds, loadSeconds, entries, origin, fleet, plain, control, rivals }
 }
 
 async function createSite(

@@ -48,7 +48,7 @@ export async function measureTcp(stage: Stage, work: keyof typeof WORK): Promise
   const sideOf = ({ pid, port }: Proxy): Side => ({ pid, visitor: () => visitorOf(port) })
   const turns = { plain: sideOf(proxies.plain), origin: stage.origin.pids, seconds: stage.seconds }
   const helpers = helperPids(stage.fleet.node)
-  const ours = await compare({ ...sideOf(proxies.gateway), helpers }, turns)
+  const ours = await compare({ ...sideOf(proxies.gateway), helpers }, turns, stage.loadSeconds)
   const [ratio] = await compareOthers(proxies.haproxy ? [sideOf(proxies.haproxy)] : [], turns)
   return { label, must: MUST, ...ours, ...(ratio !== undefined && { others: { HAProxy: ratio } }) }
 }

@@ -49,7 +49,7 @@ export interface Turns {
   readonly plain: Side
   /** the servers behind all sides */
   readonly origin: readonly number[]
-  /** of each of the two parts */
+  /** of the turns */
   readonly seconds: number
 }
 
@@ -73,10 +73,18 @@ const STATUS = readFileSync('/proc/self/status', 'utf8')
 const CORES = /^Cpus_allowed_list:\s*(\S+)$/m.exec(STATUS)?.[1] ?? '0'
 const LAST_CORE = /\d+$/.exec(CORES)?.[0] ?? '0'
 
-export async function compare(gateway: Gateway, turns: Turns): Promise<Comparison> {
+/**
+ * @param loadSeconds of the full load. The compiler reads the kernel's table of connections only now and then, and that can take
+ *   half a second. Whether one such reading falls into this time must hardly matter
+ */
+export async function compare(
+  gateway: Gateway,
+  turns: Turns,
+  loadSeconds: number,
+): Promise<Comparison> {
   await underFullLoad(gateway, WARM_UP_SECONDS.full)
   const [plain, ours] = (await inTurns([gateway], turns, WARM_UP_SECONDS.gateway)) as [Cost, Cost]
-  const full = await underFullLoad(gateway, turns.seconds)
+  const full = await underFullLoad(gateway, loadSeconds)
   const idle = gateway.flood ? await idleShareOf(gateway) : 0
   const workersUs = ours.us * (1 - idle / ours.busy)
   const shares =
