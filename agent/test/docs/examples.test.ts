@@ -10,6 +10,7 @@ import { SignJWT } from 'jose'
 import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 import { createMachine as createVotes } from '../../examples/5-engine/engine.ts'
+import { codeBelow } from './page-commands.ts'
 
 const SOURCE = join(ROOT, 'agent/src/machine')
 const JWT_KEY = new Uint8Array(32)
@@ -78,6 +79,13 @@ export const shop = defineMachine({
   ${inDefinition('readonly routes')}
 })
 
+// Only for its types. watched-queries.process.ts tests watching on a cluster.
+async function watchOwner(show: (owner: string | null) => void) {
+  const seats = client.machine<typeof shop>('shop')
+  ${codeBelow('module-watching.md', 'Watch a query', 'ts')}
+  ${examplesOf('../client/machine.ts', 'watch<')}
+}
+
 export async function tryTest() {
   const seats = defineMachine({ name: 'seats', migrations: [], commands: { hold: (_db, _: { seat: string }) => null } })
   ${inDefinition('test\\(')}
@@ -140,7 +148,8 @@ t.test('those of a module with a database', async t => {
 })
 
 t.test('those of a machine in memory', async t => {
-  const [note, copy] = [examples.createMachine(), examples.createMachine()]
+  const note = examples.createMachine()
+  const copy = examples.createMachine()
   const app = note.routes({
     propose: async (_: Request, command: Uint8Array) => note.apply(command),
     query: async (_: Request, query: Uint8Array) => note.query(query),

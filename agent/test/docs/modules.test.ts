@@ -1,7 +1,7 @@
 // tier: rest
 // runs: from-source
 
-/** Runs the code of the manual's pages about modules. watched-queries.process.ts runs that of module-watching.md. */
+/** Runs the code of the manual's pages about modules. */
 
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

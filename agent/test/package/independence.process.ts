@@ -193,8 +193,16 @@ async function withFailingFleet(t: Test, host: SystemdHost): Promise<void> {
     t.equal(await property(host, 'MainPID'), agent, 'the agent has kept running')
   }
   const journal = (priority: string) => host.run(`journalctl -u raft-nginx -o cat -p ${priority}`)
-  t.match(await journal('crit..crit'), /^\{.*"the site manager stops: a planned fault"/m, 'its last line')
-  t.match(await journal('err..err'), /^\{.*"the site manager has ended: it was killed/m, "the agent's")
+  t.match(
+    await journal('crit..crit'),
+    /^\{.*"the site manager stops: a planned fault"/m,
+    'its last line',
+  )
+  t.match(
+    await journal('err..err'),
+    /^\{.*"the site manager has ended: it was killed/m,
+    "the agent's",
+  )
   const scores = `cat /proc/${agent}/oom_score /proc/${await fleetPid(host)}/oom_score`
   const [ofAgent = 0, ofFleet = 0] = (await host.run(scores)).split('\n').map(Number)
   t.ok(ofFleet > ofAgent + 100, `the kernel would kill the fleet first (${ofFleet}, ${ofAgent})`)

@@ -166,7 +166,10 @@ export class RemoteStore {
 
   #topic(name: string): TreeTopic<unknown, unknown> {
     const topic = this.#topics.get(name)
-    assert(topic !== undefined, 'the store asks only about the topics that the site manager has added')
+    assert(
+      topic !== undefined,
+      'the store asks only about the topics that the site manager has added',
+    )
     return topic
   }
 }

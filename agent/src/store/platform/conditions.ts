@@ -12,7 +12,11 @@ import {
   PROBLEM_SOURCES,
   type ProblemSource,
 } from '../../shared/model/alerts.ts'
-import { fleetAbsence, ITS_SITE_MANAGER, type WithFleetState } from '../../shared/model/fleet-absence.ts'
+import {
+  fleetAbsence,
+  ITS_SITE_MANAGER,
+  type WithFleetState,
+} from '../../shared/model/fleet-absence.ts'
 import type { Reason } from '../../shared/model/gateways/reasons.ts'
 import type { Condition } from '../../shared/model/recording.ts'
 import type { NodeStatus } from '../node/node-api.ts'

@@ -192,7 +192,11 @@ t.test('commands and the page name the gateway whose fleet is dead', async t => 
   t.strictSame(Object.keys(fleet).sort(), ['restarts', 'since', 'state'])
 
   for (const line of [`site set ${SHOP} --to ${app}`, 'site list', 'top --once'])
-    t.match(await command(second, ...line.split(' ')), new RegExp(`${first.id}.*site manager`), line)
+    t.match(
+      await command(second, ...line.split(' ')),
+      new RegExp(`${first.id}.*site manager`),
+      line,
+    )
 })
 
 t.test('if it fails on all nodes, the store keeps one leader', async t => {

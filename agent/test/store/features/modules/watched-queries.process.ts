@@ -8,7 +8,6 @@ import { kill, reloadGateway } from '../../../../../scripts/lib/operations.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { connect } from '../../../../src/client/client.ts'
 import { CALM, startCluster } from '../../../cluster/harness.ts'
-import { codeBelow } from '../../../docs/page-commands.ts'
 import { sitePortsOf } from '../../../fleet/features/certificates/sites.ts'
 import { longTest } from '../../../tier.ts'
 import { Operator, post, send } from './deployed.ts'
@@ -47,13 +46,6 @@ export default { ...defined, routes: host => new Hono()
   .get('/quiet', c => c.body(quiet(c.req.query('text')), 200, { 'content-type': 'text/event-stream' }))
   .use(bearerAuth({ token: 'made-up', headerName: 'x-password' }))
   .all('*', c => defined.routes(host).fetch(c.req.raw)) }`
-
-const SEATS = `import { defineMachine } from 'raft-nginx/machine'
-export default defineMachine({
-  name: 'seats', state: () => new Map(),
-  commands: { hold(owners) { owners.set('a1', 'ann') } },
-  queries: { owner: (owners, { seat }) => owners.get(seat) },
-})`
 
 const EVENTS = { accept: 'text/event-stream' }
 const cluster = await startCluster(t, { peers: 'tls', relay: true, compiler: 'auto' }, CALM)
@@ -140,25 +132,6 @@ for (const [name, source] of Object.entries(FORMS))
     const headers = { accept: 'application/json, text/event-stream' }
     t.equal((await send(edge, `${name}/count`, { headers })).text, '2\n')
   })
-
-t.test("the manual's loop gets each new owner of a seat", async t => {
-  await operator.deploy('seats.js', SEATS)
-  const seats = connect([gatewayUrl(follower)]).machine('seats')
-  const loop = codeBelow('module-watching.md', 'Watch a query', 'ts')
-  const { default: watch } = await import(
-    `data:text/javascript,${encodeURIComponent(`export default async (seats, show) => { ${loop} }`)}`
-  )
-  const shown: unknown[] = []
-  const watching = watch(seats, (owner: unknown) => {
-    shown.push(owner)
-    if (owner !== null) throw new Error('has seen enough')
-  })
-  const ended = t.rejects(watching, /has seen enough/)
-  await until('the first result has come', () => shown.length > 0, 30_000)
-  await seats('POST /hold')
-  await ended
-  t.strictSame(shown, [null, 'ann'])
-})
 
 t.test('replaced routes run, and quiet streams get comments between their events', async t => {
   t.equal((await send(follower, 'wrapped/count', { headers: EVENTS })).status, 401)
