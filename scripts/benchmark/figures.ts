@@ -4,11 +4,14 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT } from '../lib/layout.ts'
 
-/** Every report in full, for contributors. */
+/** Every report, for contributors. */
 export const REPORTS_PAGE = join(ROOT, 'scripts/benchmark/reports.md')
 /** Has an excerpt of some reports. */
 export const MANUAL_PAGE = join(ROOT, 'agent/docs/reference/benchmarks.md')
 const END = '<!-- end of figures -->'
+const TABLE = /^\|.*(?:\n\|.*)+/gm
+/** A cell of the column beside "must". It is empty in a row without a target. */
+const VERDICT = /^(?:$|holds|\*\*missed\*\*)/
 
 /** NaN if a value is NaN or there are no values. */
 export function median(values: readonly number[]): number {
@@ -99,20 +102,33 @@ export function lineBreaks(text: string): string {
 /** Replaces the report of this command, and its excerpt if the manual has one. */
 export function writeFigures(command: string, report: string): void {
   const reports = readFileSync(REPORTS_PAGE, 'utf8')
-  writeFileSync(REPORTS_PAGE, withFigures(REPORTS_PAGE, reports, report, command))
+  writeFileSync(REPORTS_PAGE, withFigures(REPORTS_PAGE, reports, withoutTargets(report), command))
   const manual = readFileSync(MANUAL_PAGE, 'utf8')
   if (!manual.includes(markerOf(command))) return
   writeFileSync(MANUAL_PAGE, withFigures(MANUAL_PAGE, manual, excerptOf(report), command))
 }
 
-/** A report's first table and its last paragraph, the set-up. The columns "must", its verdict and "control" are left out. */
+/** The pages have only figures. A run prints its targets and their verdicts, and they decide its exit status. */
+export function withoutTargets(report: string): string {
+  const isTarget = ([head = '', ...cells]: readonly string[]): boolean =>
+    head.startsWith('must') || (head === '' && cells.every(cell => VERDICT.test(cell)))
+  return report.replace(TABLE, text => withoutColumns(text, isTarget))
+}
+
+/** A report's first table without targets and the column "control", and its last paragraph, the set-up. */
 export function excerptOf(report: string): string {
-  if (report === '') return ''
-  const paragraphs = report.trim().split('\n\n')
-  const [head = [], , ...rows] = (paragraphs[0] ?? '').split('\n').map(cellsOf)
-  const isShown = (_: string, column: number): boolean =>
-    !['must', '', 'control'].includes(head[column] ?? '')
-  return `${table([head, ...rows].map(cells => cells.filter(isShown)))}\n\n${paragraphs.at(-1)}`
+  const [first] = withoutTargets(report).match(TABLE) ?? []
+  if (first === undefined) return ''
+  const setup = report.trim().split('\n\n').at(-1)
+  return `${withoutColumns(first, ([head]) => head === 'control')}\n\n${setup}`
+}
+
+/** @param isLeftOut gets the cells of a column, beginning with its heading */
+function withoutColumns(text: string, isLeftOut: (column: readonly string[]) => boolean): string {
+  const [head = [], , ...body] = text.split('\n').map(cellsOf)
+  const rows = [head, ...body]
+  const isKept = head.map((_, column) => !isLeftOut(rows.map(cells => cells[column] ?? '')))
+  return table(rows.map(cells => cells.filter((_, column) => isKept[column])))
 }
 
 function cellsOf(line: string): string[] {

@@ -45,7 +45,7 @@ usage: scripts/bench rolling [options]
   --keys N              size of the large database whose start is timed (default 1000000)
   --no-etcd             measure only raft-nginx
   --etcd PROGRAM        etcd to use (default: the latest release, built with Go; without Go, Debian's)
-  --write-docs          write the tables into scripts/benchmark/reports.md
+  --write-docs          write the tables into scripts/benchmark/reports.md and the manual
   --base-port N         first of 300 loopback ports (default 19700)
 ${COMMON_HELP}
 `

@@ -2,7 +2,12 @@
 
 import { readFileSync } from 'node:fs'
 import t from 'tap'
-import { excerptOf, MANUAL_PAGE, REPORTS_PAGE } from '../../../scripts/benchmark/figures.ts'
+import {
+  excerptOf,
+  MANUAL_PAGE,
+  REPORTS_PAGE,
+  withoutTargets,
+} from '../../../scripts/benchmark/figures.ts'
 
 const FIGURES = /<!-- figures: (.+) --write-docs -->\n([\s\S]*?)<!-- end of figures -->/g
 
@@ -24,4 +29,18 @@ t.test('an excerpt has the first table without targets, and the set-up', async t
   const first = '| load | ratio | must | |\n|---|---|---|---|\n| reads | 2.9 | ≥ 3.5 | **missed** |'
   const excerpt = excerptOf(`${first}\n\n| second | table |\n\n2 cores\n`)
   t.equal(excerpt, '| load  | ratio |\n| ----- | ----: |\n| reads |   2.9 |\n\n2 cores')
+})
+
+t.test('a stored report loses its targets, and keeps all figures', async t => {
+  const judged =
+    '| load | ratio | must | |\n|-|-|-|-|\n| a | 2.9 | ≥ 3 | **missed** |\n| b | 1 | | |'
+  const untitled = '| delay | |\n|-|-|\n| purge | 48 ms |'
+  t.equal(
+    withoutTargets(`${judged}\n\n${untitled}\n\n2 cores`),
+    [
+      '| load | ratio |\n| ---- | ----: |\n| a    |   2.9 |\n| b    |     1 |',
+      '| delay |       |\n| ----- | ----: |\n| purge | 48 ms |',
+      '2 cores',
+    ].join('\n\n'),
+  )
 })
