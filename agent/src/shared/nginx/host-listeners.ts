@@ -1,7 +1,9 @@
 /** Which sockets listen on this host, and whether they are nginx's. */
 
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
-import { isIPv6 } from 'node:net'
+import { createServer, isIPv6 } from 'node:net'
 import { parsedOrNull } from '../lib/parsed-or-null.ts'
 import { endpointIn, listeningRows } from '../os/socket-tables.ts'
 import { ANY_IPV4, ANY_IPV6, type Listen } from './config/listen.ts'
@@ -39,6 +41,30 @@ export function listenersAt(
       return other.address === ANY_IPV6 && !other.isOfNginx
     return other.address === address || isWildcard(address) || isWildcard(other.address)
   })
+}
+
+/**
+ * Whether Linux would give nginx this socket now. Beside another program, that depends on options of its socket which /proc
+ * does not show. So this function binds as nginx does, with SO_REUSEADDR and IPV6_V6ONLY, and closes the socket at once.
+ */
+export async function couldNginxBind({
+  address,
+  port,
+  isUdp,
+}: Omit<HostListener, 'isOfNginx'>): Promise<boolean> {
+  const ipv6Only = isIPv6(address)
+  const type = ipv6Only ? 'udp6' : 'udp4'
+  const socket = isUdp
+    ? createSocket({ type, ipv6Only, reuseAddr: true }).bind(port, address)
+    : createServer(connection => connection.destroy()).listen({ host: address, port, ipv6Only })
+  try {
+    await once(socket, 'listening')
+    return true
+  } catch {
+    return false
+  } finally {
+    socket.close()
+  }
 }
 
 export function isWildcard(address: string): boolean {

@@ -4,7 +4,7 @@ import { z } from 'zod'
 import { ANY_IPV4, ANY_IPV6, normalAddress } from '../../../shared/nginx/config/listen.ts'
 import { STREAM_BLOCK_LINE, STREAM_SITES_LINE } from '../../../shared/nginx/stream-line.ts'
 import { portText, type StreamPort } from '../../model/sites/streams.ts'
-import type { Gateway, HostFacts } from '../site-renderer.ts'
+import type { Gateway, HostFacts, Listener } from '../site-renderer.ts'
 
 export type PortFacts = Pick<Gateway, 'settings' | 'neighbours'> & {
   readonly host: Pick<HostFacts, 'listeners' | 'agentPorts' | 'streamModule'>
@@ -95,9 +95,12 @@ export function portFault(wanted: StreamPort, facts: PortFacts): string | null {
   const { listens, otherListens } = neighbours[transport]
   const line = [...listens, ...otherListens].find(isInTheWay)
   if (line) return usedBy(`the server in ${line.position}`)
-  const stranger = host.listeners
-    .filter(({ isOfNginx, isUdp = false }) => !isOfNginx && isUdp === (transport === 'udp'))
-    .find(isInTheWay)
+  const onPort = host.listeners.filter(
+    each => each.port === port && (each.isUdp ? 'udp' : 'tcp') === transport,
+  )
+  const stranger = onPort.find(
+    each => !each.isOfNginx && isInTheWay(each) && !servesBeside(each, onPort, settings.address),
+  )
   if (stranger === undefined) return null
   const isOnOneAddress = settings.address === null && !isAny(stranger.address)
   return isOnOneAddress
@@ -106,6 +109,21 @@ export function portFault(wanted: StreamPort, facts: PortFacts): string | null {
         `stop it, set sites.address, or ${OTHER_PORT}`,
       )
     : usedBy('another program', `stop it, or ${OTHER_PORT}`)
+}
+
+/**
+ * Whether nginx has the site's socket although this program has the port too, as Linux allows for UDP. A reload keeps
+ * that socket. Only a program on the very same address takes its datagrams away.
+ * @param own null: all addresses
+ */
+function servesBeside(
+  stranger: Listener,
+  onPort: readonly Listener[],
+  own: string | null,
+): boolean {
+  const address = normalAddress(own ?? (isIPv6(stranger.address) ? ANY_IPV6 : ANY_IPV4))
+  const isOpen = onPort.some(each => each.isOfNginx && each.address === address)
+  return isOpen && stranger.address !== address
 }
 
 /** Whether two sockets with these addresses cannot have the same port. @param own null: all addresses */

@@ -1,11 +1,15 @@
 /** Who listens on the host's ports. To list them, the kernel walks its whole table of connections, which takes milliseconds. */
 import { isDeepStrictEqual } from 'node:util'
-import { listenersOfHost } from '../../../shared/nginx/host-listeners.ts'
+import {
+  couldNginxBind,
+  listenersAt,
+  listenersOfHost,
+} from '../../../shared/nginx/host-listeners.ts'
 import { childrenOf } from '../../../shared/nginx/nginx-processes.ts'
 import type { BoundAddress, Listener } from '../site-renderer.ts'
 
 /** An nginx that starts has its ports before it has a pid file. */
-const STRANGER_MS = 5_000
+export const STRANGER_MS = 5_000
 
 export class ListenerWatch {
   /** The last look has given an earlier result. */
@@ -37,16 +41,26 @@ export class ListenerWatch {
     const found = known ?? (await this.#read(master))
     this.isAssumed = known !== null
     this.#last = { processes, found }
-    const isUsed = (socket: BoundAddress) => used.some(each => isSamePort(each, socket))
-    const hasStranger = found.some(each => !each.isOfNginx && isUsed(each))
+    const areTaken = await Promise.all(used.map(socket => isTaken(socket, found)))
+    const hasStranger = areTaken.includes(true)
     this.#strangerAt = hasStranger ? (this.#strangerAt ?? performance.now()) : null
     const isSure = performance.now() > (this.#strangerAt ?? Number.NaN) + STRANGER_MS
-    if (isSure || (found.some(each => each.isOfNginx) && !hasStranger)) return found
+    if (found.some(each => each.isOfNginx) && (isSure || !hasStranger)) return found
+    const own = used.filter((_, at) => !(isSure && areTaken[at]))
     return [
-      ...found.filter(each => !isUsed(each)),
-      ...used.map(each => ({ ...each, isOfNginx: true })),
+      ...found.filter(each => !own.some(socket => isSameSocket(socket, each))),
+      ...own.map(each => ({ ...each, isOfNginx: true })),
     ]
   }
+}
+
+/** Whether another program keeps nginx from serving on this socket. One on another address of the port may do no harm. */
+async function isTaken(socket: BoundAddress, found: readonly Listener[]): Promise<boolean> {
+  const transport = socket.isUdp ? 'udp' : 'tcp'
+  const others = listenersAt({ ...socket, transport }, found)
+  const atSameAddress = others.filter(each => each.address === socket.address)
+  if (atSameAddress.length > 0) return atSameAddress.some(each => !each.isOfNginx)
+  return others.some(each => !each.isOfNginx) && !(await couldNginxBind(socket))
 }
 
 /**
@@ -63,7 +77,7 @@ export function hasOnlyOpened(
   const isForSites = (one: Listener): boolean =>
     one.isOfNginx &&
     !before.some(each => isSamePort(each, one)) &&
-    used.some(each => each.address === one.address && isSamePort(each, one))
+    used.some(each => isSameSocket(each, one))
   return (
     before.every(one => isIn(now, one)) && now.every(one => isIn(before, one) || isForSites(one))
   )
@@ -71,4 +85,8 @@ export function hasOnlyOpened(
 
 function isSamePort(one: BoundAddress, other: BoundAddress): boolean {
   return one.port === other.port && one.isUdp === other.isUdp
+}
+
+function isSameSocket(one: BoundAddress, other: BoundAddress): boolean {
+  return one.address === other.address && isSamePort(one, other)
 }
