@@ -1,7 +1,7 @@
 // runs: network
 
 /**
- * Three voters of the last release are upgraded one by one, while clients send commands to two modules that the release has
+ * Three voters of the last release are upgraded one by one, while clients send commands to three modules that the release has
  * deployed. Each version leads while the other follows, and one node goes back, so each reads what the other has stored.
  */
 
@@ -37,6 +37,9 @@ export default defineMachine({
   commands: { add: ({ rows }, { id }) => ${APPEND} },
   queries: { all: ({ rows }) => rows },
 })`
+/** 1.5.0 has deployed this, and ignored the replacement. Today only its deployment is refused. */
+const REPLACED = `${SHORT_FORM.replace("'short'", "'replaced'").replace('export default', 'const rows =')}
+export default { ...rows, apply() { throw new Error('this never runs') } }`
 const WITH_ROUTES = moduleOf(
   'routed',
   `let rows = []\nconst add = ({ id }) => ${APPEND}`,
@@ -48,6 +51,7 @@ const WITH_ROUTES = moduleOf(
 const MODULES = [
   { name: 'short', source: SHORT_FORM, path: 'short/add', acknowledged: [] },
   { name: 'routed', source: WITH_ROUTES, path: 'routed/', acknowledged: [] },
+  { name: 'replaced', source: REPLACED, path: 'replaced/add', acknowledged: [] },
 ]
 
 const released = buildOfCommit(RELEASES[LAST_RELEASE])
@@ -138,8 +142,10 @@ t.test('the commands outlast kill -9 of all agents', async t => {
 })
 
 t.test('a new version takes over the state', async t => {
+  t.match(await operator.tryDeploy('replaced.mjs', REPLACED), { code: 1, stderr: /replaces apply/ })
   for (const { name, source, path, acknowledged } of MODULES) {
-    await operator.deploy(`${name}.mjs`, source.replace('crypto.randomUUID()', "'new'"))
+    const corrected = source.replace(/{ \.\.\.rows, apply.*/, 'rows')
+    await operator.deploy(`${name}.mjs`, corrected.replace('crypto.randomUUID()', "'new'"))
     acknowledged.push(await add(second, path, 'last'))
     t.equal(acknowledged.at(-1).code, 'new')
   }

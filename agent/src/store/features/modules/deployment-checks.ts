@@ -66,9 +66,12 @@ export function stateLimitOf(
   { hasDatabase }: Loaded,
   before: Current | null,
 ): number {
+  // Status and code are those of 1.5.0, whose schema had this maximum.
   if (!hasDatabase && (maxStateMib ?? 0) > STATE_MIB.max)
     throw new DeploymentRefused(
       `a state in memory may have ${STATE_MIB.max} MiB at most; more needs a database`,
+      'BAD_BODY',
+      400,
     )
   if (maxStateMib !== undefined) return maxStateMib * MIB
   if (before !== null && hasDatabase === (before.head.database !== undefined))

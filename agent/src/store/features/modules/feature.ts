@@ -38,7 +38,7 @@ export const MACHINES = {
   replyFor(error) {
     if (error instanceof Overtaken) return refuse(503, 'NOT_SERVING', error.message)
     if (!(error instanceof DeploymentRefused)) return null
-    return refuse(409, error.code, `${error.message}. Nothing was changed`)
+    return refuse(error.status, error.code, `${error.message}. Nothing was changed`)
   },
   serving({ machines, reports, clock, visitorServer }, api) {
     visitorServer

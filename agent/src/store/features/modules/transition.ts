@@ -35,10 +35,12 @@ export interface Transition extends Subject {
 export class DeploymentRefused extends Error {
   override readonly name = 'DeploymentRefused'
   readonly code: string
+  readonly status: 400 | 409
 
-  constructor(message: string, code = 'MACHINE_REFUSED') {
+  constructor(message: string, code = 'MACHINE_REFUSED', status: 400 | 409 = 409) {
     super(message)
     this.code = code
+    this.status = status
   }
 }
 

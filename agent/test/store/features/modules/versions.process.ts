@@ -168,6 +168,10 @@ t.test('a stuck module has a way out that keeps its state', async t => {
     )
   const problems = async () => (await operator.shown('notes')).problems.map(({ risk }) => risk)
 
+  t.match(await operator.tryDeploy('notes.mjs', notes('notes'), '--max-state', '257'), {
+    code: 2,
+    stderr: /--max-state 257: a state in memory may have 256 MiB at most/,
+  })
   await operator.deploy('notes.mjs', notes('notes'), '--max-state', '1')
   t.match(await writeUntilRefused('x'.repeat(200_000)), /exceeds its limit of 1 MiB/)
   t.match(await problems(), [/takes no commands/])

@@ -4,7 +4,7 @@ import { basename } from 'node:path'
 import { askTerminal, mayAsk, type YesOption } from '../../../../cli/ask.ts'
 import { countOf, did, reportChange } from '../../../../cli/changes.ts'
 import { jsonRequest } from '../../../../cli/client.ts'
-import { CommandError, EXIT } from '../../../../cli/command-error.ts'
+import { CommandError, EXIT, usageError } from '../../../../cli/command-error.ts'
 import { type Context, joinLines } from '../../../../cli/context.ts'
 import { sizeText } from '../../../../shared/lib/size-text.ts'
 import { namesText } from '../../../../shared/model/gateways/progress-text.ts'
@@ -15,6 +15,7 @@ import {
   type DeployRequest,
   MACHINES_PATH,
   type MachineList,
+  STATE_MIB,
 } from '../../../../shared/model/machines.ts'
 import { waitFor } from '../../../platform/wait.ts'
 import { readEnvFile } from './env-file.ts'
@@ -63,7 +64,11 @@ export async function deploy(
     ...(from !== undefined && { from: await upload(context, from), replace: yes === true }),
     ...(context.preview && { dryRun: true }),
   }
+  const isLarge = (maxState ?? 0) > STATE_MIB.max
   const deployed = await send(context, request).catch(async (error: unknown) => {
+    // Only the leader can tell whether the module has a database, and so which maximum applies.
+    if (error instanceof CommandError && error.code === 'BAD_BODY' && isLarge)
+      throw usageError(`--max-state ${maxState}: ${error.message}`)
     await agreeToReplace(context, error)
     return send(context, { ...request, replace: true })
   })
