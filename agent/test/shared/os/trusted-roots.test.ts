@@ -1,12 +1,15 @@
+// runs: own-process
+
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
+import { get } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { connect, createServer, type SecureContext } from 'node:tls'
 import t, { type Test } from 'tap'
 import { siteCertificate } from '../../../../scripts/lib/site-certificate.ts'
 import { sendRequest } from '../../../src/shared/os/http-request.ts'
-import { trustedRoots } from '../../../src/shared/os/trusted-roots.ts'
+import { trustedRoots, trustHostRoots } from '../../../src/shared/os/trusted-roots.ts'
 
 const HOST = '127.0.0.1'
 
@@ -57,4 +60,21 @@ t.test("NODE_EXTRA_CA_CERTS counts beside the system's roots", async t => {
   t.equal(await accepts(roots, extra.port), true)
   // Node.js itself reads the variable only when it starts.
   t.equal((await sendRequest(request)).status, 204, 'requests use these roots')
+})
+
+t.test("after trustHostRoots, other people's clients use the host's roots", async t => {
+  const ours = await privateServer(t)
+  const other = await privateServer(t)
+  const directory = t.testdir({ 'ca.crt': ours.ca })
+  const url = `https://${HOST}:${ours.port}`
+  const statusWith = async (options: object) =>
+    (await once(get(url, { ...options, agent: false }), 'response'))[0].statusCode
+  trustHostRoots()
+  setExtraRoots(t, join(directory, 'ca.crt'))
+  t.equal((await fetch(url)).status, 204)
+  t.equal(await statusWith({}), 204)
+  t.equal(await statusWith({ maxVersion: 'TLSv1.2' }), 204)
+  await t.rejects(statusWith({ maxVersion: 'TLSv1' }), /protocol/, 'its other options count')
+  await t.rejects(statusWith({ ca: other.ca }), /certificate/, 'its own CA is the only one')
+  await t.rejects(fetch(`https://${HOST}:${other.port}`), { cause: { message: /certificate/ } })
 })

@@ -2,7 +2,6 @@
 
 import { STATE_MIB } from '../../../shared/model/machines.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import { extraRootsFile } from '../../../shared/os/trusted-roots.ts'
 import { Child, type Ending } from '../../children/child.ts'
 import type { AgentEnd, ProcessEnd, Snapshot, View } from './protocol.ts'
 import { StallWatch } from './stall-watch.ts'
@@ -135,13 +134,12 @@ export class ModuleProcess {
   }
 }
 
-/** The agent's own, without its settings and tokens, with the host's CAs, and with one time zone and locale on all nodes. */
+/** The agent's own, without its settings and tokens, and with one time zone and locale on all nodes. */
 function environment(): NodeJS.ProcessEnv {
   const isForAgent = /^(?:RAFT_NGINX_|NOTIFY_SOCKET$|WATCHDOG_|LC_|LANG)/
   const kept = Object.entries(process.env).filter(([name]) => !isForAgent.test(name))
   return {
     ...Object.fromEntries(kept),
-    NODE_EXTRA_CA_CERTS: extraRootsFile(),
     TZ: 'UTC',
     LC_ALL: 'en_US.UTF-8',
   }

@@ -20,7 +20,11 @@ const vault = (fields = '') => `import { hash } from 'node:crypto'
 import { defineMachine } from 'raft-nginx/machine'
 export default defineMachine({
   name: 'vault', migrations: ['CREATE TABLE a (b)'], public: ['proof'], ${fields}
-  commands: { careless(db, args, { env }) { console.log(env); throw new Error('bad token ' + env.TOKEN) } },
+  commands: { careless(db, args, { env }) {
+    console.log(env)
+    process.stdout.write('out ' + env.TOKEN + '\\n')
+    process.stderr.write(Buffer.from('err ' + env.TOKEN + '\\n'))
+    throw new Error('bad token ' + env.TOKEN) } },
   queries: { proof: (db, args, { env }) => hash('sha256', env.TOKEN ?? 'none') },
 })`
 
@@ -79,6 +83,7 @@ t.test('no output has a value', async t => {
   await until('the error is shown', async () => (await operator.shown('vault')).errorCount > 0)
   const shown = await run('machine show')
   t.match(shown, /secrets +TOKEN.*bad token \[secret\].*TOKEN: '\[secret\]'/s)
+  t.match(readFileSync(leader.agentLog, 'utf8'), /^out \[secret\]\nerr \[secret\]$/m)
   const refused = await operator.tryDeploy(
     'vault.mjs',
     vault("samples: [['careless', {}]],"),

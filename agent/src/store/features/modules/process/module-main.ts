@@ -5,6 +5,7 @@ import { definitionIn } from '../../../../machine/database/define.ts'
 import { DatabaseMachine } from '../../../../machine/database/machine.ts'
 import { assert } from '../../../../shared/lib/assert.ts'
 import { WHOLE_DATABASE_MS } from '../../../../shared/model/machine-data.ts'
+import { trustHostRoots } from '../../../../shared/os/trusted-roots.ts'
 import { ignoredOverrides } from '../../../engines/plugin/short-form.ts'
 import { DatabaseModule } from '../database/database-module.ts'
 import { copyDatabase } from '../database/new-file.ts'
@@ -15,7 +16,7 @@ import { MemoryModule } from '../memory/memory-module.ts'
 import { watchPrototypes } from '../memory/prototype-watch.ts'
 import { PartFailed } from '../memory/replica.ts'
 import type { Loaded } from '../protocol.ts'
-import { maskOf } from '../secrets/mask.ts'
+import { maskOf, maskWrites } from '../secrets/mask.ts'
 import { AgentLink } from './agent-link.ts'
 import { adoptBuiltIns } from './built-ins.ts'
 import { evaluatorOf, type Instance, type Instantiate, partsOf } from './instance.ts'
@@ -45,6 +46,9 @@ async function load(packed: Uint8Array): Promise<Loaded> {
     if (definition === null) return partsOf(exports, host)
     const env = await agent.call('readEnv', definition.name)
     output.mask = maskOf(env)
+    // These go to the agent's log.
+    if (Object.keys(env).length > 0)
+      for (const stream of [process.stdout, process.stderr]) maskWrites(stream, output.mask)
     return { database: new DatabaseMachine(definition, env) }
   }).catch(error => {
     throw new PartFailed('loading', error)
@@ -117,6 +121,7 @@ const agent: AgentLink = new AgentLink({
 })
 
 output.captureConsole()
+trustHostRoots()
 replaceClocksAndRandomness()
 guardNetwork()
 watchPrototypes()

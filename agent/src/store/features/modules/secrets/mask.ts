@@ -1,5 +1,6 @@
-/** Keeps the values of `--env-file` out of a module's errors and `console` lines. */
+/** Keeps the values of `--env-file` out of a module's errors, `console` lines and other output. */
 
+import type { Writable } from 'node:stream'
 import { inspect } from 'node:util'
 import type { Env } from '../../../../machine/contract/caller.ts'
 
@@ -18,6 +19,16 @@ export function maskOf(env: Env): (text: string) => string {
   const longestFirst = [...new Set(forms)].sort((a, b) => b.length - a.length)
   return text =>
     longestFirst.reduce((parts, form) => parts.flatMap(part => part.split(form)), [text]).join(MASK)
+}
+
+/** Masks each write to this stream by itself. */
+export function maskWrites(stream: Writable, mask: (text: string) => string): void {
+  const write = stream.write
+  stream.write = (chunk: unknown, ...rest: unknown[]) => {
+    const text = chunk instanceof Uint8Array ? Buffer.from(chunk).toString() : chunk
+    const masked = typeof text === 'string' ? mask(text) : text
+    return Reflect.apply(write, stream, [masked === text ? chunk : masked, ...rest])
+  }
 }
 
 function spellingsOf(value: string): string[] {
