@@ -123,12 +123,31 @@ t.test(
   'timers that fail are shown, hold up no other, and run with a corrected version',
   async t => {
     const fixed = { text: 'fixed' }
-    await later([0, 'note', { text: 'beside' }], [0, 'deadly', fixed], [0, 'buggy', fixed])
+    const { timeMs } = await later(
+      [0, 'note', { text: 'beside' }],
+      [0, 'deadly', fixed],
+      [0, 'buggy', fixed],
+    )
     await noted('beside', 1)
     await timersAre('both fail', timers => timers?.failing.length === 2)
     t.match(await operator.run('machine', 'show'), /timer buggy at notes.mjs:\d+: a bug/)
+    const { errors } = await operator.shown('notes')
+    t.strictSame(
+      errors.filter(({ part }) => part === 'command'),
+      [],
+      'each throw is listed once',
+    )
     await until('status names them', async () =>
       /that fail: buggy, deadly/.test((await cli(cluster.nodes, 'status')).stdout),
+    )
+    const waiting = async () => {
+      const sql = "SELECT due FROM _raft_timers WHERE name = 'deadly' AND attempts >= 3"
+      return (await operator.run('machine', 'query', 'notes', sql).catch(() => '')).match(/\d{13}/)
+    }
+    const [due] = await until('a third attempt', waiting, 60_000)
+    t.ok(
+      Number(due) - timeMs >= 1_000 + 2_000 + 4_000,
+      'the backoff outlasts the process, and grows',
     )
     const dropped = await operator.tryDeploy('notes.mjs', source('deadly: note'), '--dry-run')
     t.match(dropped.stdout + dropped.stderr, /no command or action buggy, for which 1 timer waits/)

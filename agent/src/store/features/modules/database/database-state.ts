@@ -55,13 +55,13 @@ export class DatabaseState implements ModuleState {
     try {
       if (this.#machine.needsNewConnection) this.#copy.disconnect()
       this.#attach(this.#copy.reader())
-      const { results, failure } = runSlice(queries, ({ bytes, caller }) =>
-        attempt('query', () => this.#machine.query(bytes, caller)),
+      const { results, failure } = runSlice(queries, query =>
+        attempt('query', query, () => this.#machine.query(query.bytes, query.caller)),
       )
       if (failure?.thrown === TOO_LONG) this.#machine.recover()
       this.#copy.file.requireUntouched()
       if (failure === null) return results
-      this.#onFailure('query', failure)
+      this.#onFailure('query', queries[results.length] as Query, failure)
       return [...results, failure]
     } catch (error) {
       this.#copy.onDamage(asDamage(error))
@@ -111,8 +111,9 @@ export class DatabaseState implements ModuleState {
       this.#machine.recover()
       this.discard()
       this.#copy.file.requireUntouched()
-      this.#failed.set(commands[results.length] as Command, failure)
-      this.#onFailure('command', failure)
+      const failed = commands[results.length] as Command
+      this.#failed.set(failed, failure)
+      this.#onFailure('command', failed, failure)
       return NOTHING_RAN
     }
     const frames = writer.frames()
@@ -130,17 +131,17 @@ export class DatabaseState implements ModuleState {
   }
 
   #command(command: Command, at: Moment): Result | Thrown {
-    const outcome = attempt('command', () => this.#machine.command(command, at))
+    const outcome = attempt('command', command, () => this.#machine.command(command, at))
     // Only a command that has returned was checked.
     if ('thrown' in outcome || outcome.kind === 'rejected') repairBuiltIns()
     return 'thrown' in outcome && codeOf(outcome.thrown) === 'SQLITE_FULL' ? DISK_FULL : outcome
   }
 
   /** After the time limit, or damage that SQLite has found. */
-  #onFailure(part: string, { thrown }: Thrown): void {
+  #onFailure(part: string, call: Command | Query, { thrown }: Thrown): void {
     const error = asDamage(thrown)
     if (error instanceof FileDamaged) this.#copy.onDamage(error)
-    else output.addError(part, thrown)
+    else if (!call.isOfTimer) output.addError(part, thrown)
   }
 
   #attach(connection: Database.Database): void {
@@ -150,12 +151,12 @@ export class DatabaseState implements ModuleState {
 }
 
 /** The author's errors stay with their request. @throws only for damage */
-function attempt<Value>(part: string, act: () => Value): Value | Thrown {
+function attempt<Value>(part: string, call: Command | Query, act: () => Value): Value | Thrown {
   try {
     return act()
   } catch (thrown) {
     if (asDamage(thrown) instanceof FileDamaged) throw thrown
-    output.addError(part, thrown)
+    if (!call.isOfTimer) output.addError(part, thrown)
     return { thrown }
   }
 }

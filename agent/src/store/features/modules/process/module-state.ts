@@ -11,9 +11,11 @@ export interface Command {
   readonly bytes: Uint8Array
   readonly idempotency: Idempotency | null
   readonly caller?: () => Caller
+  /** A timer or an action has sent it, and lists its error under its own name. */
+  readonly isOfTimer?: true
 }
 
-export interface Query {
+export interface Query extends Pick<Command, 'isOfTimer'> {
   readonly bytes: Uint8Array
   /** Call it only if the query reads its caller. Otherwise watchers share the result. */
   readonly caller?: () => Caller

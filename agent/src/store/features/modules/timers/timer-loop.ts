@@ -5,7 +5,7 @@ import type { AgentLink } from '../process/agent-link.ts'
 import { output } from '../process/output.ts'
 import { realNow, realTime } from '../process/real-clocks.ts'
 import type { Runner } from '../process/runner.ts'
-import { NO_REQUEST, timerChannel } from './timer-channel.ts'
+import { NO_REQUEST, NotServed, timerChannel } from './timer-channel.ts'
 
 /** The role and the time can change without notice. */
 const SLEEP_MS_MAX = 500
@@ -42,8 +42,8 @@ export class TimerLoop {
           await this.#summarize()
           sleepMs = Math.min(sleepMs, this.#dueMs - realTime())
         }
-      } catch {
-        // The cluster stores nothing at present, which `status` shows.
+      } catch (error) {
+        if (!(error instanceof NotServed)) output.addError('timers', error)
         this.#expect(0)
       }
       await this.#sleep(Math.max(0, sleepMs))
