@@ -60,12 +60,11 @@ export async function startAsEdge(config: Config, running: Process): Promise<Run
       quarantine: new AbortController().signal,
     },
     http,
-    forwarder: await startForwarding(config, edge.node, () => ({
+    forwarder: await startForwarding(config, edge.node, {
       // After a restart nginx may still remember the leader. If it gets no stream, it asks again, and this agent refuses the write.
       openStream: (to, onStream) =>
         config.tree.writes ? links.openStream(to, onStream) : onStream(null),
-      close() {},
-    })),
+    }),
     serve: server => links.attachHttp(server),
     leave: async () => stopUpkeep(),
     finish: async () => edge.node.stopAwaitingLeader(),

@@ -4,7 +4,7 @@ import type { Config } from '../store/config/config.ts'
 import { Roster } from '../store/edges/roster/roster.ts'
 import type { EdgeLevel } from '../store/node/node-options.ts'
 import type { NodeAddresses } from '../store/peers/transport.ts'
-import { sendToOperatorPort, startJoining } from '../store/platform/agent-client.ts'
+import { alsoInStreams, sendToOperatorPort, startJoining } from '../store/platform/agent-client.ts'
 import { Ledger } from '../store/platform/ledger.ts'
 import { type AgentContext, type AgentNode, startNode } from './agent-node.ts'
 import { startMemberTree } from './member-tree.ts'
@@ -27,6 +27,8 @@ export async function startMember(config: Config, process: Process): Promise<Run
   const ledger = new Ledger(node, listener => raftNode.onConfiguration(listener), config.secure)
   const roster = new Roster({ machine, ledger })
   const tree = startMemberTree(config, context, { agent, ledger, roster })
+  const pool = peers.createStreamPool(node)
+  const toMembers = peers.sendToAgent && pool && alsoInStreams(peers.sendToAgent, pool)
   let stopJoining = () => {}
   return {
     core: {
@@ -42,7 +44,7 @@ export async function startMember(config: Config, process: Process): Promise<Run
       takeover: raftNode.takeover,
       clientNode: withLowDiskGuard(config, node, process),
       peers: {
-        send: peers.sendToAgent && tree.links.alsoToEdges(peers.sendToAgent),
+        send: toMembers && tree.links.alsoToEdges(toMembers),
         reloadCredentials: peers.reloadCredentials,
         notify: (to, notice) => transport.notify(to, notice),
         onNotice: listener => transport.onNotice(listener),
@@ -52,7 +54,7 @@ export async function startMember(config: Config, process: Process): Promise<Run
       quarantine: quarantine.signal,
     },
     http,
-    forwarder: await startForwarding(config, node, () => peers.createStreamPool(node)),
+    forwarder: await startForwarding(config, node, pool),
     serve(server) {
       peers.attachHttp(server)
       tree.links.attachHttp(server)
@@ -69,7 +71,10 @@ export async function startMember(config: Config, process: Process): Promise<Run
       raftNode.stopAwaitingLeader()
       await finished
     },
-    stop: () => raftNode.stop(),
+    stop() {
+      pool?.close()
+      return raftNode.stop()
+    },
   }
 }
 

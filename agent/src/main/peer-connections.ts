@@ -24,6 +24,7 @@ import type { KeySource } from '../store/node/key-keeper.ts'
 import type { NodeApi, NodeStatus } from '../store/node/node-api.ts'
 import { type Connector, type PeerProtocol, PLAIN_TCP } from '../store/peers/connector.ts'
 import { type Credentials, readCredentials } from '../store/peers/credentials.ts'
+import { HTTP_STREAM } from '../store/peers/stream.ts'
 import { StreamMultiplexer } from '../store/peers/stream-multiplexer.ts'
 import { StreamPool } from '../store/peers/stream-pool.ts'
 import type { TcpTransport } from '../store/peers/tcp-transport.ts'
@@ -132,7 +133,7 @@ export interface PeerConnections {
   createStreamPool(node: StatusSource): StreamPool | null
 }
 
-type PeerHttp = Pick<HttpServer, 'acceptPeer' | 'acceptForwarded'>
+type PeerHttp = Pick<HttpServer, 'acceptPeer' | 'acceptForwarded' | 'acceptPeerStream'>
 
 /** @throws Error for the operator if the certificates or the secret are invalid */
 export function createPeerConnections(config: Config, { clock, logger }: Shared): PeerConnections {
@@ -147,9 +148,14 @@ export function createPeerConnections(config: Config, { clock, logger }: Shared)
     multiplexer.socket.once('close', () => accepted.delete(multiplexer))
     if (isFinishing) multiplexer.renew()
   }
-  const onStream = (stream: Duplex): void => {
-    if (http === null) misdirect(stream)
-    else http.acceptForwarded(stream)
+  const serveStreams = (socket: Socket, peer: NodeId): void => {
+    const onStream = (stream: Duplex, label: string): void => {
+      if (http === null) misdirect(stream)
+      else if (label === HTTP_STREAM)
+        http.acceptPeerStream(stream, { socket, peer, judge: connector })
+      else http.acceptForwarded(stream)
+    }
+    track(acceptStreams(socket, onStream, { connector, clock }))
   }
   return {
     connector,
@@ -159,7 +165,7 @@ export function createPeerConnections(config: Config, { clock, logger }: Shared)
       if (files !== null) tls?.replaceCredentials(readCredentials(files, { clusterId, nodeId }))
     },
     onHttp: (socket, peer, protocol) => {
-      if (protocol === 'gateway') track(acceptStreams(socket, onStream, { connector, clock }))
+      if (protocol === 'gateway') serveStreams(socket, peer)
       else if (protocol === 'tree' && tree !== null) tree.acceptMember(socket, peer)
       else if (protocol === 'tree' || http === null) socket.destroy()
       else http.acceptPeer(socket, peer, connector)
@@ -220,10 +226,10 @@ function keySourceOf(
   }
 }
 
-/** Serves the requests that another agent forwards from its nginx, each on a stream of this connection. */
+/** Serves the requests that another agent forwards, each on a stream of this connection. */
 function acceptStreams(
   socket: Socket,
-  onStream: (stream: Duplex) => void,
+  onStream: (stream: Duplex, label: string) => void,
   { connector, clock }: { readonly connector: Connector; readonly clock: Clock },
 ): StreamMultiplexer {
   const multiplexer = new StreamMultiplexer(socket, { clock, onStream })
@@ -249,11 +255,10 @@ type StatusSource = Pick<NodeApi<never, unknown>, 'status'>
 export async function startForwarding(
   { server: { socket, socketMode } }: Config,
   node: Pick<NodeApi<never, unknown>, 'status'>,
-  createPool: () => Pick<StreamPool, 'openStream' | 'close'> | null,
+  pool: Pick<StreamPool, 'openStream'> | null,
 ): Promise<Forwarder | null> {
-  const pool = socket === null ? null : createPool()
   if (socket === null || pool === null) return null
-  const forwarder = await startForwarder({
+  return startForwarder({
     path: forwarderSocketPath(socket),
     mode: socketMode,
     leader: () => {
@@ -265,13 +270,6 @@ export async function startForwarding(
       else onStream(null)
     },
   })
-  return {
-    ...forwarder,
-    async close() {
-      await forwarder.close()
-      pool.close()
-    },
-  }
 }
 
 /** No members while the node has no status yet; addresses are then taken from the configuration. */

@@ -584,9 +584,6 @@ const VISITORS: Readonly<Record<string, string>> = {
   "visitors' requests that one node forwards to the leader at a time": count(
     VISITOR_LIMITS.leaderRequests,
   ),
-  "visitors' requests that a member forwards for one module at a time": count(
-    VISITOR_LIMITS.leaderRequestsOfMember,
-  ),
   'streamed responses to forwarded requests, on one node': count(VISITOR_LIMITS.leaderStreams),
   "a visitor's wait for a leader": time(VISITOR_LIMITS.leaderWaitMs),
   "time until the leader's response to a visitor begins": time(VISITOR_LIMITS.leaderResponseMs),

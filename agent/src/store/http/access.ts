@@ -24,8 +24,15 @@ import { type Refusal, refuse } from './reply.ts'
 /** Tells what the credentials of a connection are worth now. */
 export type PeerJudge = Pick<Connector, 'trust' | 'isTrusted'>
 
-/** Connections to the agents' port. The role of the other end may change while they are open. */
-const agentSockets = new WeakMap<Socket, { peer: NodeId; judge: PeerJudge | undefined }>()
+/** A connection to the agents' port. The role of the other end may change while it is open. */
+export interface AgentConnection {
+  readonly socket: Socket
+  readonly peer: NodeId
+  readonly judge: PeerJudge | undefined
+}
+
+/** By the connection's socket, or by one of its streams. */
+const agentSockets = new WeakMap<Duplex, AgentConnection>()
 
 /** Streams from the tunnels of edges, with the name of the edge. */
 const edgeStreams = new WeakMap<Duplex, string>()
@@ -46,12 +53,18 @@ export class PeerSockets {
 
   /** Records that the other end of this connection has authenticated as `peer`. */
   authenticate(socket: Socket, peer: NodeId, judge?: PeerJudge): void {
-    agentSockets.set(socket, { peer, judge })
+    agentSockets.set(socket, { socket, peer, judge })
+  }
+
+  /** Gives a stream the rights of the connection that carries it. */
+  authenticateStream(stream: Duplex, connection: AgentConnection): void {
+    agentSockets.set(stream, connection)
   }
 
   /** Whether this agent has replaced the CA or the secret by which the other end has authenticated. */
   isDistrusted(socket: Socket): boolean {
-    return agentSockets.get(socket)?.judge?.isTrusted(socket) === false
+    const agent = agentSockets.get(socket)
+    return agent?.judge?.isTrusted(agent.socket) === false
   }
 
   markAsEdge(stream: Duplex, edge: string): void {
@@ -73,7 +86,8 @@ export class PeerSockets {
 
   /** The agent at the other end, whatever its role; null unless it has sent a certificate. */
   hostOf(socket: Socket): Agent | null {
-    return agentSockets.get(socket)?.judge?.trust?.hostOf(socket) ?? null
+    const agent = agentSockets.get(socket)
+    return agent?.judge?.trust?.hostOf(agent.socket) ?? null
   }
 }
 

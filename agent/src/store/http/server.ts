@@ -30,9 +30,10 @@ import type { AddressInfo, ListenOptions, Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { useDirectIo, verifyDirectIo } from '../../shared/os/direct-io.ts'
 import { clearSocketPath, listen, parseHostPort } from '../../shared/os/sockets.ts'
+import { asSocket } from '../peers/stream.ts'
 import type { AcknowledgedWrites } from '../platform/acknowledged-writes.ts'
 import type { NodeId } from '../raft/types.ts'
-import type { PeerJudge } from './access.ts'
+import type { AgentConnection, PeerJudge } from './access.ts'
 import { type ApiOptions, apiOf } from './api.ts'
 import { Connections } from './connections.ts'
 import type { Api } from './exchange.ts'
@@ -74,6 +75,8 @@ export interface HttpServer {
    * stream that ended without a response would leave the client not knowing whether its write took effect.
    */
   acceptForwarded(stream: Duplex): void
+  /** Like `acceptForwarded`, for a request of the other agent itself, with its rights. */
+  acceptPeerStream(stream: Duplex, connection: AgentConnection): void
   /** Serves a stream from a tunnel, with the rights of an edge. Without a `remoteAddress` it comes from that edge's nginx. */
   acceptEdge(stream: Duplex, edge: string): void
   /** Accepts no more connections, lets running requests finish for `closeGraceMs`, then closes what is left. */
@@ -156,6 +159,10 @@ export async function startHttp(options: HttpOptions): Promise<HttpServer> {
         tcp.emit('connection', socket)
       },
       acceptForwarded,
+      acceptPeerStream(stream, connection) {
+        api.peers.authenticateStream(stream, connection)
+        acceptForwarded(asSocket(stream, connection.peer))
+      },
       acceptEdge(stream, edge) {
         api.peers.markAsEdge(stream, edge)
         acceptForwarded(stream)

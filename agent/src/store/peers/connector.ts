@@ -8,7 +8,7 @@ import type { Trust } from './trust.ts'
  * What a connection between agents carries:
  * - `raft`: the frames of `frame.ts`
  * - `http`: HTTP requests of one agent to another, such as a join
- * - `gateway`: many streams (`stream-multiplexer.ts`), each with HTTP requests that nginx forwards to the leader
+ * - `gateway`: many streams (`stream-multiplexer.ts`), each with HTTP requests that nginx or the agent forwards to the leader
  * - `tree`: questions for edges and their tunnels (`edges/links/`)
  */
 export type PeerProtocol = 'raft' | 'http' | 'gateway' | 'tree'

@@ -29,13 +29,18 @@ const SILENT_CHECKS_MAX = 12
 /** Receives a stream to a node; null if the node cannot be reached, in which case nothing was sent. */
 type OnStream = (stream: Duplex | null) => void
 
+interface Caller {
+  readonly onStream: OnStream
+  readonly label: string
+}
+
 interface PooledConnection {
   readonly peer: NodeId
   socket: Socket | null
   /** null until the connection is open */
   multiplexer: StreamMultiplexer | null
   /** callers that wait for the connection to open */
-  readonly waiting: OnStream[]
+  readonly waiting: Caller[]
   idleChecks: number
   /** of the socket at the last check for silence */
   bytesRead: number
@@ -76,11 +81,14 @@ export class StreamPool {
     ]
   }
 
-  /** @param onStream called exactly once, possibly before this returns */
-  openStream(peer: NodeId, onStream: OnStream): void {
+  /**
+   * @param onStream called exactly once, possibly before this returns
+   * @param label as in `StreamMultiplexer.open`
+   */
+  openStream(peer: NodeId, onStream: OnStream, label = ''): void {
     const connection = this.#connections.get(peer) ?? this.#connect(peer)
-    if (connection.multiplexer === null) connection.waiting.push(onStream)
-    else onStream(this.#streamOn(connection, connection.multiplexer))
+    if (connection.multiplexer === null) connection.waiting.push({ onStream, label })
+    else onStream(this.#streamOn(connection, connection.multiplexer, label))
   }
 
   close(): void {
@@ -104,8 +112,8 @@ export class StreamPool {
     if (protocol !== 'gateway') {
       // An older version of raft-nginx does not support streams: each caller gets a connection of its own.
       this.#connections.delete(connection.peer)
-      waiting.shift()?.(socket)
-      for (const onStream of waiting) this.#dialFor(connection.peer, onStream)
+      waiting.shift()?.onStream(socket)
+      for (const { onStream } of waiting) this.#dialFor(connection.peer, onStream)
       return
     }
     const { clock } = this.#options
@@ -113,12 +121,13 @@ export class StreamPool {
     const multiplexer = new StreamMultiplexer(socket, { clock, onStream: null, onRenew })
     connection.multiplexer = multiplexer
     socket.on('close', () => this.#remove(connection))
-    for (const onStream of waiting) onStream(this.#streamOn(connection, multiplexer))
+    for (const { onStream, label } of waiting)
+      onStream(this.#streamOn(connection, multiplexer, label))
   }
 
   #onFailed(connection: PooledConnection): void {
     this.#remove(connection)
-    for (const onStream of connection.waiting.splice(0)) onStream(null)
+    for (const { onStream } of connection.waiting.splice(0)) onStream(null)
   }
 
   #dialFor(peer: NodeId, onStream: OnStream): void {
@@ -168,8 +177,12 @@ export class StreamPool {
     return socket
   }
 
-  #streamOn(connection: PooledConnection, multiplexer: StreamMultiplexer): Duplex | null {
-    const stream = multiplexer.open()
+  #streamOn(
+    connection: PooledConnection,
+    multiplexer: StreamMultiplexer,
+    label: string,
+  ): Duplex | null {
+    const stream = multiplexer.open(label)
     stream?.on('close', () => {
       if (this.#retired.has(connection)) this.#closeIfUnused(connection)
     })

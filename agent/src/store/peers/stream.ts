@@ -1,3 +1,4 @@
+import type { Socket } from 'node:net'
 import { Duplex } from 'node:stream'
 
 /** Bytes that may be under way in one direction of a stream, sent but not yet read by the receiver. */
@@ -5,6 +6,9 @@ export const STREAM_WINDOW_BYTES = 256 * 1024
 /** Longest piece of data in one frame; other streams wait for no more than this. */
 export const DATA_BYTES_MAX = 64 * 1024
 const BUFFER_BYTES = 64 * 1024
+
+/** The label of a stream with a request of the agent itself, and not of its nginx. On the wire. */
+export const HTTP_STREAM = 'http'
 
 /** The multiplexer, as a stream sees it. */
 export interface StreamCarrier {
@@ -146,4 +150,9 @@ export class PeerStream extends Duplex {
     this.#receiveCredit = STREAM_WINDOW_BYTES
     this.#carrier.credit(this.id, used)
   }
+}
+
+/** The HTTP server takes a stream without an address for one from nginx, and an encrypted one never for a local user's. */
+export function asSocket(stream: Duplex, peer: string): Socket {
+  return Object.assign(stream, { remoteAddress: peer, encrypted: true }) as Duplex as Socket
 }

@@ -4,8 +4,9 @@
  *
  *     sendToOperatorPort   over the agent's own TCP port, where agents do not authenticate each other
  *     sendToPeerPort       over an authenticated connection to the Raft port
+ *     alsoInStreams        in a stream of the one connection on which nginx's writes are forwarded
  *
- * Both reuse connections: see `kept-connections.ts`.
+ * The first two reuse connections: see `kept-connections.ts`.
  */
 
 import type { IncomingMessage } from 'node:http'
@@ -21,6 +22,8 @@ import { type HostPort, parseHostPort } from '../../shared/os/sockets.ts'
 import type { JoinPeer } from '../node/membership.ts'
 import type { NodeApi } from '../node/node-api.ts'
 import type { Connector } from '../peers/connector.ts'
+import { HTTP_STREAM } from '../peers/stream.ts'
+import type { StreamPool } from '../peers/stream-pool.ts'
 import { asNodeId, type NodeId } from '../raft/types.ts'
 import { KeptConnections } from './kept-connections.ts'
 
@@ -49,6 +52,8 @@ export interface AgentRequest
   readonly signal: AbortSignal
   /** Reads a response that may be binary, or a stream. `AgentResponse` then has no body. */
   readonly read?: (incoming: IncomingMessage) => Promise<void>
+  /** It is one of many that clients cause, so it gets no connection of its own. Only a member of 1.6 knows its sender then. */
+  readonly isForClient?: true
 }
 
 /** Far above the largest response that one agent asks of another. */
@@ -108,6 +113,23 @@ export function sendToPeerPort(
       connections.open({ ...whole, connect, isCurrent, destination: `${raftBind} ${peer ?? ''}` }),
     )
   }
+}
+
+/** For a member: sends the requests for clients in the streams of `pool`, and all others with `send`. */
+export function alsoInStreams(
+  send: SendToAgent,
+  pool: Pick<StreamPool, 'openStream'>,
+): SendToAgent {
+  const open = (peer: NodeId) =>
+    new Promise<Duplex>((resolve, reject) => {
+      const onStream = (stream: Duplex | null) =>
+        stream === null ? reject(new Error(`${peer} cannot be reached`)) : resolve(stream)
+      pool.openStream(peer, onStream, HTTP_STREAM)
+    })
+  return (to, request, body) =>
+    request.isForClient && to.id !== undefined
+      ? sendOnConnection(open(asNodeId(to.id)), request, body)
+      : send(to, request, body)
 }
 
 /** Sends a request on a connection that is being opened, such as a stream of a tunnel, and closes that afterwards. */

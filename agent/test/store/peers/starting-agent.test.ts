@@ -21,14 +21,19 @@ t.test('a starting agent answers forwarded writes with 421 until it serves HTTP'
     sender.socket.destroy()
     server.close()
   })
-  const forward = async () => {
-    const stream = sender.open()
+  const forward = async (label = '') => {
+    const stream = sender.open(label)
     if (stream === null) throw new Error('no stream')
     stream.write('DELETE /key/a HTTP/1.1\r\nHost: a\r\n\r\n')
     return String((await Promise.race([once(stream, 'data'), once(stream, 'close')]))[0])
   }
 
   t.match(await forward(), /^HTTP\/1.1 421/)
-  peers.attachHttp({ acceptPeer: () => {}, acceptForwarded: stream => stream.write('served') })
+  peers.attachHttp({
+    acceptPeer: () => {},
+    acceptForwarded: stream => stream.write('served'),
+    acceptPeerStream: (stream, { peer }) => stream.write(peer),
+  })
   t.equal(await forward(), 'served', 'the same connection then carries requests')
+  t.equal(await forward('http'), 'node1', "only a stream with this label has the agent's rights")
 })

@@ -23,7 +23,7 @@ import { throttled } from '../../../shared/lib/allowance.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import { type HostPort, misdirect } from '../../../shared/os/sockets.ts'
 import type { ReadOutcome } from '../../node/node-api.ts'
-import type { PeerStream } from '../../peers/stream.ts'
+import { asSocket, HTTP_STREAM, type PeerStream } from '../../peers/stream.ts'
 import { type SendToAgent, sendOnConnection } from '../../platform/agent-client.ts'
 import type { AskTree, NoticeListener, Tree, TreeTopic } from '../../platform/gather/tree.ts'
 import { asNodeId, type LogIndex, type NodeId } from '../../raft/types.ts'
@@ -41,8 +41,7 @@ import { type Request, within } from './requests.ts'
 import { ASK_BRANCH_SHAPE, ASK_FLEET_SHAPE, Shape } from './shape.ts'
 import { NEAREST_VOTER, Tunnels } from './tunnels.ts'
 
-/** Labels of the streams in a tunnel. On the wire. */
-const HTTP_STREAM = 'http'
+/** Besides `HTTP_STREAM`, the label of a stream in a tunnel. On the wire. */
 const FORWARDED_STREAM = 'forwarded'
 /** Each tier keeps this much of a request's time for itself, beside the round trip. */
 const TIER_MS = 50
@@ -295,9 +294,4 @@ export class Links implements FeedLinks {
 /** How long this host may take, so that its reply arrives in time. */
 function timeLeft({ withinMs }: Request, { roundTripMs }: Connection): number {
   return Math.max(withinMs - roundTripMs - TIER_MS, 0)
-}
-
-/** The HTTP server takes a stream without an address for one from nginx, and an encrypted one never for a local user's. */
-function asSocket(stream: Duplex, peer: string): Socket {
-  return Object.assign(stream, { remoteAddress: peer, encrypted: true }) as Duplex as Socket
 }

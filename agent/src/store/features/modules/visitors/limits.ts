@@ -15,8 +15,6 @@ export const VISITOR_LIMITS = {
   requestBytes: 32 * 1024,
   /** Requests on their way to the leader, which the modules share equally. An edge's tunnel has 256 streams. */
   leaderRequests: 128,
-  /** On a member, each needs a TLS connection, and so many stay open. */
-  leaderRequestsOfMember: 32,
   leaderStreams: 64,
   authenticateMs: 10_000,
   leaderWaitMs: 7_000,

@@ -53,6 +53,7 @@ export class LeaderLink {
         headers: token === null ? {} : { 'X-Consul-Token': token },
         maxHeaderSize: VISITOR_LIMITS.headBytes,
         signal: late.signal,
+        isForClient: true as const,
         read: (incoming: IncomingMessage) => this.#read(incoming, request, resolve),
       }
       api.peers
