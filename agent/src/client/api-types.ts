@@ -1813,6 +1813,8 @@ type SiteStatus = {
   readonly pools: ReadonlyArray<SiteInfoPools>
   /** A backend or access service is the store's own port, so its tokens apply. */
   readonly usesStore?: true | undefined
+  /** The deployed state machines that it names, if any. */
+  readonly machines?: ReadonlyArray<string> | undefined
   readonly certificate: SiteCertificate
   readonly gateways: SiteInfoGateways
 }

@@ -13,7 +13,7 @@ export function storeOffersOf(
     ...keyFileOffersOf(agent),
     ownReport: after => recorder.report(after),
     absences: () => recorder.absences,
-    moduleStates: () => machines?.visitors.states() ?? null,
+    moduleStates: () => machines?.visitors.states(agent.node.status().leader !== null) ?? null,
   }
 }
 

@@ -18,5 +18,5 @@ export type Purpose = 'target' | 'access'
 export const ACCESS_STATUSES: readonly number[] = [429, 503]
 export const STATUS_HEADER = 'x-raft-status'
 
-/** `private`: it runs, but offers nothing to visitors. */
-export type ModuleState = MachineState | 'private'
+/** `private`: it runs, but offers nothing to visitors. `no-leader`: it runs, but this node knows no leader for its commands. */
+export type ModuleState = MachineState | 'private' | 'no-leader'

@@ -25,6 +25,7 @@ import { type Backends, streamBackendsOf } from '../../model/pools/route.ts'
 import type { SiteInfo, SiteStatus } from '../../model/sites/api-types.ts'
 import type { SiteCertificates } from '../../model/sites/certificate.ts'
 import { siteGateways } from '../../model/sites/gateways.ts'
+import { modulesOf } from '../../model/sites/modules.ts'
 import { maskSecrets } from '../../model/sites/options/values.ts'
 import { locationsOf, namesOf, pathKey, poolsOf } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
@@ -210,6 +211,7 @@ export class Sites {
     const { gateways, faults } = facts
     const { state, problems } = siteHealth({ ...facts, certificate })
     const uses = usesOfStore(site, pool => storedPool(pool, survey.stored), this.storeUrls)
+    const machines = new Set(locationsOf(site).flatMap(([, location]) => modulesOf(location)))
     return {
       name,
       names: namesOf(name, site),
@@ -221,6 +223,7 @@ export class Sites {
         withSocketHealth(pool, faults, gateways.serving),
       ),
       ...(uses.length > 0 && { usesStore: true }),
+      ...(machines.size > 0 && { machines: [...machines] }),
       certificate,
       gateways,
     }

@@ -55,6 +55,7 @@ const siteStatus = z
       .literal(true)
       .optional()
       .describe("A backend or access service is the store's own port, so its tokens apply."),
+    machines: texts.optional().describe('The deployed state machines that it names, if any.'),
     certificate: siteCertificate,
     gateways: z.strictObject({
       serving: count.describe('Gateways that serve the site as it is stored.'),

@@ -8,11 +8,12 @@
 
 import { InvalidArgumentError } from 'commander'
 import { askTerminal, YES_OPTION, type YesOption } from '../../../cli/ask.ts'
-import { did, reportChange } from '../../../cli/changes.ts'
+import { did, reportChange, stateBefore } from '../../../cli/changes.ts'
 import { answerError } from '../../../cli/client.ts'
 import type { Command } from '../../../cli/command.ts'
 import type { Context } from '../../../cli/context.ts'
 import { sizeText } from '../../../shared/lib/size-text.ts'
+import { namesText } from '../../../shared/model/gateways/progress-text.ts'
 import { DATABASE_MIB, MACHINES_PATH, STATE_MIB } from '../../../shared/model/machines.ts'
 import { exportData, query } from './cli/data.ts'
 import { deploy } from './cli/deploy.ts'
@@ -92,8 +93,22 @@ function parseMib(text: string): number {
   )
 }
 
+/** Modules work without the sites, so this never fails, not even in a preview. */
+async function warnOfSites(context: Context, name: string): Promise<void> {
+  type SiteList = { sites?: { name: string; machines?: string[] }[] }
+  const list = await stateBefore({ ...context, preview: false }, ({ client }) =>
+    client.get<SiteList>('/v1/sites'),
+  )
+  const sites = (list?.sites ?? []).filter(site => site.machines?.includes(name))
+  if (sites.length === 0) return
+  context.checks.warn([
+    `without the state machine ${name}, the visitors of ${namesText(sites.map(site => site.name))} get errors. Change that by "site set" or "site remove"`,
+  ])
+}
+
 async function remove(context: Context, name: string, options: YesOption): Promise<void> {
   const { version, stateBytes } = requireMachine(await fetchMachines(context), name)
+  await warnOfSites(context, name)
   const question = `Remove the state machine ${name}? Its state is deleted on all nodes.`
   await askTerminal(context, question, options)
   if (!context.preview) {

@@ -9,7 +9,6 @@ import t from 'tap'
 import { agentPid } from '../../../../../scripts/lib/agent-server.ts'
 import { agentUrl, gatewayUrl, type NodePlace } from '../../../../../scripts/lib/layout.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
-import { VISITOR_LIMITS } from '../../../../src/store/features/modules/visitors/limits.ts'
 import { CALM, signalProcess, startCluster } from '../../../cluster/harness.ts'
 import { cli } from '../../../fleet/features/certificates/sites.ts'
 import { Served } from '../../../fleet/features/sites/served.ts'
@@ -324,16 +323,12 @@ t.test('events pass at once, and a visitor reads their own write', async t => {
 t.test('each write counts once while the leader changes', async t => {
   const before = (await visit(leader, 'GET /api/orders')).json()
   let written = 0
-  let refused = 0
   let isChanged = false
   const write = async (node: NodePlace) => {
     while (!isChanged) {
       const headers = { 'Idempotency-Key': `change-${written++}` }
-      const start = performance.now()
       const { status, text } = await visit(node, 'POST /api/order', { headers })
-      // A busy host can reach the stated limit. Such a write must not count.
-      if (status === 503 && performance.now() - start >= VISITOR_LIMITS.leaderWaitMs) refused++
-      else if (status !== 200) throw new Error(text)
+      if (status !== 200) throw new Error(text)
     }
   }
   const change = async () => {
@@ -345,7 +340,7 @@ t.test('each write counts once while the leader changes', async t => {
     change(),
     ...gateways.flatMap(node => Array.from({ length: 40 }, () => write(node))),
   ])
-  t.equal((await visit(edge, 'GET /api/orders?consistent')).json(), before + written - refused)
+  t.equal((await visit(edge, 'GET /api/orders?consistent')).json(), before + written)
   for (const node of gateways) t.equal((await visit(node, 'POST /api/order')).status, 200)
 })
 
@@ -376,8 +371,27 @@ longTest('Chromium tries again until the limit is gone', async t => {
   t.match(await page.evaluate('seen.join()'), /^(error,){2,}message/)
 })
 
+t.test('machine remove warns of the sites that name the module', async t => {
+  t.match(
+    await printed('machine remove shop --preview'),
+    /warning: .* of .*own.example, shop.example/,
+  )
+  t.match(
+    await printed('machine remove tally --yes'),
+    /removed the state machine tally.*warning: .* of shop.example get errors/s,
+  )
+})
+
+t.test('without a leader, a site is not live', async t => {
+  await listed(/own.example +live/)
+  signalProcess(agentPid(leader), 'SIGKILL')
+  await listed(/shop takes no commands without a leader/)
+  t.match(await printed('site list'), /own.example +degraded/)
+  t.equal((await visit(follower, 'GET /api/orders')).status, 200)
+})
+
 t.test('without a leader, a request for events gets no success', async t => {
-  for (const node of [leader, follower]) signalProcess(agentPid(node), 'SIGKILL')
+  signalProcess(agentPid(follower), 'SIGKILL')
   const headers = { ...EVENTS, 'X-Consul-Token': admin }
   const [plain, ofStore] = await Promise.all([
     visit(edge, 'GET /api/orders?consistent'),

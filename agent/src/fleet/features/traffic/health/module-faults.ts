@@ -4,8 +4,12 @@ import { MODULE_FAULTS } from '../../../model/health/module.ts'
 import { type Catalog, isOpenOn } from '../catalog.ts'
 import type { Suspicion } from './suspicion.ts'
 
-/** Each deployment starts a module anew, and requests wait for that. */
-const STARTING_WAIT_MS = 10_000
+/** Each deployment starts a module anew. Requests wait for that, and for an election. */
+const WAIT_MS: { [State in ModuleState | 'missing']?: number } = {
+  starting: 10_000,
+  'no-secrets': 10_000,
+  'no-leader': 5_000,
+}
 
 export function moduleFaults(
   node: string,
@@ -18,6 +22,8 @@ export function moduleFaults(
       if (state === 'running' || !isOpenOn(node, known)) return []
       const [what, remedy] = MODULE_FAULTS[state]
       const problem = `the state machine ${name} ${what}`
+      // Queries still work then, and the missing leader has its own alert.
+      const lacksLeader = state === 'no-leader'
       return [
         {
           alert: 'RaftNginxSiteNotServed',
@@ -25,8 +31,9 @@ export function moduleFaults(
           subject: name,
           detail: `${site} needs the state machine ${name}, which ${what}`,
           remedy,
-          waitMs: state === 'starting' || state === 'no-secrets' ? STARTING_WAIT_MS : 0,
-          fault: { problem, isDown: isMain },
+          waitMs: WAIT_MS[state] ?? 0,
+          fault: { problem, isDown: isMain && !lacksLeader },
+          isWeak: lacksLeader,
         },
       ]
     }),

@@ -61,12 +61,16 @@ export class Visitors {
   }
 
   /** For the health of sites. */
-  states(): Map<string, ModuleState> | null {
+  states(hasLeader: boolean): Map<string, ModuleState> | null {
     if (!this.#modules.isReadable) return null
-    const states = this.#modules.deployed().map(({ machine }) => {
-      const isPrivate = machine.running() !== null && !machine.isPublic
-      return [machine.records.name, isPrivate ? 'private' : machine.state] as const
-    })
+    const stateOf = (module: Module): ModuleState => {
+      if (module.running() === null) return module.state
+      if (!module.isPublic) return 'private'
+      return hasLeader ? 'running' : 'no-leader'
+    }
+    const states = this.#modules
+      .deployed()
+      .map(({ machine }) => [machine.records.name, stateOf(machine)] as const)
     return new Map(states)
   }
 
@@ -112,7 +116,7 @@ export class Visitors {
       const answer =
         api.node.status().role === 'leader'
           ? await askHere(module, asking)
-          : await this.#inTurn(api, module, async () =>
+          : await this.#inTurn(module, async () =>
               isWanted() ? this.#forward(api, module, asking) : BUSY,
             )
       if (isProblem(answer, OUTCOME_PROBLEMS.unknown) && request.idempotencyKey !== null)
@@ -131,11 +135,10 @@ export class Visitors {
     return this.#link.send(api, to, { name: records.name, request, token })
   }
 
-  async #inTurn(api: Api, module: Module, forward: () => Promise<Answer>): Promise<Answer> {
+  async #inTurn(module: Module, forward: () => Promise<Answer>): Promise<Answer> {
     const usage = this.#usageOf(module)
     const share = VISITOR_LIMITS.leaderRequests / this.#modules.deployed().length
-    const max = api.isEdge ? share : Math.min(share, VISITOR_LIMITS.leaderRequestsOfMember)
-    if (usage.forwarded < max) usage.forwarded++
+    if (usage.forwarded < share) usage.forwarded++
     else await new Promise<void>(resolve => usage.waiting.push(resolve))
     try {
       return await forward()
