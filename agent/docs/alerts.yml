@@ -19,6 +19,11 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has other data than the majority and has stopped serving"
+      - alert: RaftNginxNodeCopy
+        expr: raft_nginx_copy_problems > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has gone back in time, or sees two agents run as one node: see raft-nginx status"
       - alert: RaftNginxDataUndecided
         expr: raft_nginx_machine_check{verdict="undecided"} == 1
         labels: { severity: critical }

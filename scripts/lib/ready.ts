@@ -27,7 +27,10 @@ export interface Awaiting {
   readonly signal: AbortSignal | null
 }
 
-/** A node that the other members refuse. It will not become ready by waiting. */
+/** Part of the reason that a node gives if it runs on an old copy of its data. */
+const GONE_BACK = 'it has gone back in time'
+
+/** A node that the other members refuse, or that has gone back in time. It will not become ready by waiting. */
 export interface Refused {
   readonly node: NodePlace
   readonly reason: string
@@ -52,7 +55,7 @@ export async function awaitReady(place: Place, awaiting: Awaiting): Promise<read
       const { node, part, started } = dead
       throw new Error(`the ${part} of ${node.id} exited: ${started.ended()}\n${logsOf(node, part)}`)
     }
-    requireNoQuarantine(waiting)
+    requireHope(waiting)
     const { node, part, reason } = waiting
     const what = `the ${part} of ${node.id}: ${reason}`
     if (!(await patience.lasts(part === 'agent' ? node : null, what))) {
@@ -62,15 +65,17 @@ export async function awaitReady(place: Place, awaiting: Awaiting): Promise<read
   }
 }
 
-/** A quarantine lasts until the next start, so waiting would not help. */
-function requireNoQuarantine({ node, part, reason }: NotReady): void {
-  if (!reason.includes('in quarantine')) return
+/** A quarantine lasts until the next start, and an old copy stays one, so waiting would not help. */
+function requireHope({ node, part, reason }: NotReady): void {
+  if (!reason.includes('in quarantine') && !reason.includes(GONE_BACK)) return
   throw new Error(`the ${part} of ${node.id}: ${reason}\n${logsOf(node, part)}`)
 }
 
 async function refusedOf(nodes: readonly NodePlace[]): Promise<readonly Refused[]> {
   const statuses = await Promise.all(nodes.map(agentStatus))
   return nodes.flatMap((node, at) => {
+    const notReady = statuses[at]?.notReady ?? ''
+    if (notReady.includes(GONE_BACK)) return [{ node, reason: notReady }]
     const link = statuses[at]?.links.find(({ stranger }) => stranger)
     return link === undefined ? [] : [{ node, reason: link.lastError ?? 'refused' }]
   })

@@ -12,7 +12,7 @@ import { TcpTransport } from '../store/peers/tcp-transport.ts'
 import type { NodeAddresses } from '../store/peers/transport.ts'
 import { sendToOperatorPort } from '../store/platform/agent-client.ts'
 import { createRepair } from '../store/repair/repair.ts'
-import { QuarantineFile } from '../store/repair/repair-files.ts'
+import { OldCopyFile, QuarantineFile } from '../store/repair/repair-files.ts'
 import type { PeerConnections } from './peer-connections.ts'
 import { fatalExit, version } from './process.ts'
 import type { Process } from './running-node.ts'
@@ -120,7 +120,11 @@ function nodeOptions(
     skippedEntries: config.skippedEntries,
     edgeLevel: context.edgeLevel,
     onQuarantine: () => quarantine.abort(),
-    ...(config.inMemory ? {} : { quarantineStore: new QuarantineFile(config.raftDir) }),
+    ...(!config.inMemory && {
+      quarantineStore: new QuarantineFile(config.raftDir),
+      oldCopyStore: new OldCopyFile(config.raftDir),
+    }),
+    takesJoinTokens: config.caKey !== undefined,
     onFatal: fatalExit(config, { logger, version }),
     reach,
   }

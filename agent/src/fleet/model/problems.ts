@@ -52,6 +52,7 @@ const SITES_NAMED_MAX = 5
 /** Several gateways report these about the same thing, which is one problem of the cluster. */
 const OF_CLUSTER: ReadonlySet<string> = new Set([
   'RaftNginxTakeover',
+  'RaftNginxNodeCopy',
   'RaftNginxDataUndecided',
   'RaftNginxLeaderChanges',
   'RaftNginxOpening',

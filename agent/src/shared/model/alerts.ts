@@ -5,6 +5,7 @@ export type AlertName =
   | 'RaftNginxNoLeader'
   | 'RaftNginxTakeover'
   | 'RaftNginxQuarantined'
+  | 'RaftNginxNodeCopy'
   | 'RaftNginxDataUndecided'
   | 'RaftNginxDiskNearlyFull'
   | 'RaftNginxAgentDown'
@@ -74,4 +75,9 @@ export function featureAlert(source: ProblemSource, name: string): FeatureAlert 
   if (source === 'certificates' && name.startsWith('expires/'))
     return 'RaftNginxSiteCertificateExpires'
   return FEATURE_ALERTS[source]
+}
+
+/** The `subject` of `RaftNginxNodeCopy` for a node that has gone back in time. */
+export function oldCopySubject(node: string): string {
+  return `old ${node}`
 }

@@ -12,6 +12,7 @@ import type { Membership } from './membership.ts'
 import { type NodeCounters, Stopwatch } from './metrics.ts'
 import type { ModuleGuard } from './module-guard.ts'
 import type { CoreHandle, NodeOptions } from './node-options.ts'
+import type { OldCopyGuard } from './old-copy.ts'
 import type { ClientRequests } from './requests.ts'
 import type { InstallEffect } from './snapshot-installer.ts'
 import { Snapshots } from './snapshots.ts'
@@ -23,6 +24,7 @@ export interface NodeParts {
   readonly membership: Membership
   readonly counters: NodeCounters
   readonly stateHashes: StateHashChecker
+  readonly oldCopy: OldCopyGuard
   readonly moduleGuard?: ModuleGuard | undefined
 }
 
@@ -109,6 +111,9 @@ export class EffectRunner {
         break
       case 'install-snapshot':
         this.snapshots.install(effect)
+        break
+      case 'old-copy':
+        this.#parts.oldCopy.onFound(effect, this.#core.fail)
         break
       case 'read-ready':
         requests.readReady(effect, this.#core.state().applied)

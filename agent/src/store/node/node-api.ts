@@ -3,6 +3,7 @@ import type { Idempotency, Result } from '../engines/state-machine.ts'
 import type { MemberRole, MembershipChange } from '../raft/configuration.ts'
 import type { LedgerLines } from '../raft/ledger.ts'
 import type { LogIndex, LogPosition, NodeId, Term } from '../raft/types.ts'
+import type { CopyProblem } from './copy-problems.ts'
 import type { Verdict } from './divergence.ts'
 import type { NodeMetrics } from './metrics.ts'
 
@@ -172,6 +173,10 @@ export interface NodeStatus {
   readonly quarantine: string | null
   /** The state machine ends before the log begins, as after a repair: `query` rejects until the leader's snapshot is in. */
   readonly needsSnapshot: boolean
+  /** The node has gone back in time, and takes no part until it is replaced (rule B18). Missing on an edge. */
+  readonly isOldCopy?: boolean
+  /** What this node knows of copies of itself or of its peers. Missing in the fleet's process. */
+  readonly copies?: readonly CopyProblem[]
   /** Newest comparison with the other members; null: none since the start. */
   readonly check: CheckStatus | null
   /** Only on a member that runs a user's module. */

@@ -14,6 +14,7 @@ import type { FaultPointHook } from './fault-points.ts'
 import type { Recording } from './flight-recorder.ts'
 import type { KeySource } from './key-keeper.ts'
 import type { MemberAddress } from './node-api.ts'
+import type { OldCopyStore } from './old-copy.ts'
 
 /** How the parts of a node reach its Raft core. */
 export interface CoreHandle {
@@ -103,6 +104,10 @@ export interface NodeOptions<Query, Answer> {
   readonly edgeLevel?: EdgeLevel
   /** Keeps a quarantine over a restart. Default: it is forgotten. */
   readonly quarantineStore?: QuarantineStore
+  /** Keeps over a restart that this node has gone back in time. Default: it is forgotten. */
+  readonly oldCopyStore?: OldCopyStore
+  /** Whether hosts join this cluster with a join token; only for advice to the operator. Default: false. */
+  readonly takesJoinTokens?: boolean
   /** Called when this node is quarantined. Stop serving data that were read from its state machine. */
   readonly onQuarantine?: () => void
   /** Called at each fault point, where tests end the process. Default: nothing. */

@@ -3,10 +3,12 @@ import type { NodeAddresses, Transport } from '../peers/transport.ts'
 import type { Message } from '../raft/messages.ts'
 import type { Raft } from '../raft/raft.ts'
 import { asLogIndex, type Identity, type LogIndex } from '../raft/types.ts'
+import { type CopyProblem, duplicateProblem } from './copy-problems.ts'
 import { describeQuarantine } from './divergence.ts'
 import type { Membership } from './membership.ts'
 import type { ModuleGuard } from './module-guard.ts'
 import type { ClockStatus, NodeStatus } from './node-api.ts'
+import { GONE_BACK, type OldCopyGuard } from './old-copy.ts'
 import type { Snapshots } from './snapshots.ts'
 import type { StateHashChecker } from './state-hash-checker.ts'
 import type { VoterClocks } from './voter-clocks.ts'
@@ -105,6 +107,7 @@ export interface StatusSources {
   readonly transport: Transport
   readonly machine: Pick<StateMachine<never, unknown>, 'applied'>
   readonly stateHashes: StateHashChecker
+  readonly oldCopy: Pick<OldCopyGuard, 'problem'>
   readonly moduleGuard?: ModuleGuard | undefined
   readonly snapshots: Snapshots
   readonly freshness: Freshness
@@ -135,6 +138,7 @@ class Status implements NodeStatus {
   readonly notReady: string
   readonly quarantine: string | null
   readonly needsSnapshot: boolean
+  readonly isOldCopy: boolean
   readonly check: NodeStatus['check']
   readonly module: NodeStatus['module']
   readonly stalenessMs: number | null
@@ -159,6 +163,7 @@ class Status implements NodeStatus {
     this.ready = this.notReady === ''
     this.quarantine = quarantineOf(sources)
     this.needsSnapshot = state.needsSnapshot
+    this.isOldCopy = state.isOldCopy
     this.check = stateHashes.status
     this.module = sources.moduleGuard?.status
     this.stalenessMs = freshness.stalenessMs(now)
@@ -184,6 +189,15 @@ class Status implements NodeStatus {
     return this.#sources.clocks.status()
   }
 
+  get copies(): readonly CopyProblem[] {
+    const { oldCopy, transport } = this.#sources
+    const { problem } = oldCopy
+    if (problem !== null) return [problem]
+    // A node that lags may not know yet that a member was replaced.
+    const known = transport.duplicates().filter(({ kind }) => this.ready || kind !== 'other-data')
+    return known.map(duplicateProblem)
+  }
+
   get links(): NodeStatus['links'] {
     return this.#sources.transport.links()
   }
@@ -194,21 +208,24 @@ function quarantineOf({ stateHashes: { quarantined }, moduleGuard }: StatusSourc
 }
 
 function whyNotReady(sources: StatusSources): string {
-  const { raft, membership, transport, freshness, stopping } = sources
+  const { raft, freshness, stopping } = sources
   const { leader, needsSnapshot, install } = raft.state
   if (stopping) return 'stopping'
+  if (raft.state.isOldCopy) return GONE_BACK
   const quarantine = quarantineOf(sources)
   if (quarantine !== null) return quarantine
   if (needsSnapshot && install === null) return MISSING_SNAPSHOT
   const withheld = sources.moduleGuard?.withheld ?? null
   if (withheld !== null && raft.state.quarantined) return withheld
-  if (leader === null) {
-    const refusing = transport.links().find(link => link.refused)
-    if (refusing !== undefined) return `${refusing.peer} ${refusing.lastError}`
-    return membership.members.length === 0 ? 'waits to be added to the cluster' : 'no leader known'
-  }
+  if (leader === null) return whyNoLeader(sources)
   if (install !== null) return 'a snapshot from the leader is being installed'
   return isCurrent(raft, freshness) ? (withheld ?? '') : 'catching up with the leader'
+}
+
+function whyNoLeader({ transport, membership }: StatusSources): string {
+  const refusing = transport.links().find(link => link.refused)
+  if (refusing !== undefined) return `${refusing.peer} ${refusing.lastError}`
+  return membership.members.length === 0 ? 'waits to be added to the cluster' : 'no leader known'
 }
 
 /** Whether the node has caught up with its leader. A new leader sends an old commit index until it has committed an entry of its own. */

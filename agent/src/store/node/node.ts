@@ -28,6 +28,7 @@ import {
 } from './node-api.ts'
 import type { CoreHandle, NodeOptions } from './node-options.ts'
 import { Freshness, isCurrent, MISSING_SNAPSHOT, statusOf } from './node-status.ts'
+import { OldCopyGuard } from './old-copy.ts'
 import { recoverNode, tickIntervalMs } from './recovery.ts'
 import { replicaMessages } from './replica-messages.ts'
 import { ClientRequests } from './requests.ts'
@@ -77,6 +78,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
   readonly #effects: EffectRunner
   readonly #membership: Membership
   readonly #wipedNodeGuard: WipedNodeGuard
+  readonly #oldCopy: OldCopyGuard
   readonly #stateHashes: StateHashChecker
   readonly #moduleGuard: ModuleGuard | undefined
   readonly #transfers: LeadershipTransfers
@@ -104,6 +106,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     this.#membership = new Membership(options)
     const isReplica = (id: NodeId) => this.#membership.isReplica(id)
     this.#wipedNodeGuard = new WipedNodeGuard(options.transport, isReplica)
+    this.#oldCopy = new OldCopyGuard(options, () => this.#membership.members)
     this.#keys = options.keys ? new KeyKeeper(options.keys) : null
     this.#transfers = new LeadershipTransfers(options, input => this.#post(input))
     this.#succession = new Succession(options.identity.nodeId)
@@ -135,18 +138,23 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     const abandon = (): void => this.#requests.abandon()
     this.#stateHashes = new StateHashChecker(options, core, abandon, moduleGuard)
     const parts = { requests: this.#requests, membership: this.#membership, moduleGuard }
-    const observers = { counters: this.#counters, stateHashes: this.#stateHashes }
+    const observers = {
+      counters: this.#counters,
+      stateHashes: this.#stateHashes,
+      oldCopy: this.#oldCopy,
+    }
     this.#effects = new EffectRunner(options, { ...parts, ...observers }, core)
   }
 
   /** Recovers log and state machine, then connects to the cluster. Rejects if the files must not be used. */
   async start(): Promise<void> {
     const { transport } = this.#options
-    const { raft, configuration, isFresh } = await recoverNode(this.#options)
+    const { raft, configuration, isFresh, oldCopy } = await recoverNode(this.#options)
     this.#raft = raft
     this.#wipedNodeGuard.start(isFresh)
     this.#effects.start(configuration)
     this.#membership.start(configuration)
+    this.#oldCopy.start(oldCopy)
     await this.#stateHashes.start()
     await this.#moduleGuard?.start()
     await transport.start({
@@ -176,6 +184,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     await transport.close()
     await this.#effects.drained()
     await this.#stateHashes.drained()
+    await this.#oldCopy.drained()
     await machine.close()
     await this.#moduleGuard?.stop()
     await log.close()
@@ -291,6 +300,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
       raft: this.#requireRaft(),
       membership: this.#membership,
       stateHashes: this.#stateHashes,
+      oldCopy: this.#oldCopy,
       moduleGuard: this.#moduleGuard,
       snapshots: this.#effects.snapshots,
       freshness: this.#freshness,
@@ -317,7 +327,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
 
   #isServing(): boolean {
     const { state } = this.#requireRaft()
-    const isComplete = !state.quarantined && !state.needsSnapshot
+    const isComplete = !state.quarantined && !state.needsSnapshot && !state.isOldCopy
     return isComplete && !this.#wipedNodeGuard.mustStaySilent(state)
   }
 

@@ -30,6 +30,7 @@ import {
 } from '../raft/types.ts'
 import type { MemberAddress } from './node-api.ts'
 import type { NodeOptions } from './node-options.ts'
+import type { OldCopyRecord } from './old-copy.ts'
 import { restoreReceived, restoreStored } from './snapshot-installer.ts'
 
 /** What a starting node finds on its disks. */
@@ -285,6 +286,8 @@ export interface RecoveredNode {
   readonly configuration: Configuration
   /** log and state machine were empty */
   readonly isFresh: boolean
+  /** null unless an earlier process has found that the node has gone back in time */
+  readonly oldCopy: OldCopyRecord | null
 }
 
 /** Interval at which the core receives `tick`. */
@@ -300,6 +303,7 @@ export async function recoverNode(options: NodeOptions<never, unknown>): Promise
   const { identity, initialMembers, logger } = options
   const { log: found, applied } = await recoverStorage(options)
   const configuration = configurationAt(applied, initialMembers, logger)
+  const oldCopy = (await options.oldCopyStore?.read()) ?? null
   const raft = new Raft(
     {
       ...DEFAULT_LIMITS,
@@ -310,7 +314,7 @@ export async function recoverNode(options: NodeOptions<never, unknown>): Promise
       electionTicks: Math.round(options.electionTimeoutMs / tickIntervalMs(options)),
       heartbeatTicks: TICKS_PER_HEARTBEAT,
     },
-    { ...found, applied, configuration },
+    { ...found, applied, configuration, isOldCopy: oldCopy !== null },
   )
   const { index, term } = applied
   logger.info(
@@ -324,5 +328,5 @@ export async function recoverNode(options: NodeOptions<never, unknown>): Promise
     },
     'recovered',
   )
-  return { raft, configuration, isFresh: index === 0 && found.last.index === 0 }
+  return { raft, configuration, isFresh: index === 0 && found.last.index === 0, oldCopy }
 }

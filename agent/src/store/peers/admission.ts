@@ -172,6 +172,8 @@ export class Admission {
   readonly #identities: PeerIdentities
   #members: ReadonlyMap<NodeId, TransportMember> = new Map()
   #mayBeStale = false
+  /** why every peer is refused; null: this node takes part */
+  #withdrawal: string | null = null
   #vouchedLeader: VouchedLeader | undefined
   /** Raft address at which each name was last identified, also after its removal */
   readonly #lastAddresses = new Map<NodeId, string>()
@@ -204,6 +206,15 @@ export class Admission {
     this.#identities.keepOnly(new Set(stayed)).catch(onError)
   }
 
+  get hasWithdrawn(): boolean {
+    return this.#withdrawal !== null
+  }
+
+  /** From now on every peer is refused with this reason. */
+  withdraw(reason: string): void {
+    this.#withdrawal = reason
+  }
+
   isMember(id: NodeId): boolean {
     return this.#members.has(id)
   }
@@ -214,6 +225,7 @@ export class Admission {
    * @param raftBind the address that the node announces, if it has just connected
    */
   rejectionReason(id: NodeId, provisionalMembers: number, raftBind = ''): string | null {
+    if (this.#withdrawal !== null) return this.#withdrawal
     const member = this.#members.get(id)
     if (member !== undefined) {
       // A removed node that still runs would connect first, and take the place of a new one with its name.

@@ -9,6 +9,7 @@ import {
   type PeerListener,
   type PeerProtocol,
 } from './connector.ts'
+import { Duplicates } from './duplicates.ts'
 import {
   decodeHandshake,
   type Greeting,
@@ -54,6 +55,7 @@ export interface InboundHandler {
  * one replaces it.
  */
 export class InboundConnections {
+  readonly duplicates: Duplicates
   readonly #context: TcpContext
   readonly #handler: InboundHandler
   readonly #listener: PeerListener
@@ -72,7 +74,11 @@ export class InboundConnections {
     this.#context = context
     this.#handler = handler
     this.#log = new RejectionLog(context)
-    const { connector, clock, limits, admission } = context
+    const { self, connector, clock, limits, admission } = context
+    this.duplicates = new Duplicates(
+      () => clock.now(),
+      id => id === self.nodeId || admission.isMember(id),
+    )
     this.#http = new HttpConnections(id => admission.isMember(id))
     this.#listener = connector.createListener(
       {
@@ -121,6 +127,7 @@ export class InboundConnections {
   recheckMembership(): void {
     const { admission } = this.#context
     this.#http.closeStrangers(this.#context)
+    this.duplicates.recheckMembership()
     for (const connection of this.#replaced.keys()) connection.socket.destroy()
     for (const [peer, connection] of this.#peers) {
       const reason = admission.rejectionReason(peer, 0) ?? this.#distrust(connection)
@@ -304,6 +311,7 @@ export class InboundConnections {
     const reason = greetingRejectionReason(hello, self, rejection)
     // Lines about peers of other clusters do not count by node: they could flood the log with invented ids.
     const named = hello.clusterId === self.clusterId ? hello.from : null
+    if (named === self.nodeId) this.duplicates.note('same-id', named, [connection.address])
     if (reason !== null) {
       this.#refuse(connection, named, reason)
       return
@@ -312,6 +320,7 @@ export class InboundConnections {
     admission.verify(hello.from, hello.incarnation).then(
       mismatch => {
         if (connection.socket.destroyed) return
+        if (mismatch !== null) this.duplicates.note('other-data', hello.from, [connection.address])
         // The membership may have changed meanwhile.
         const late = mismatch ?? rejection(hello.from)
         if (late === null) this.#accept(connection, hello)
@@ -337,6 +346,7 @@ export class InboundConnections {
     connection.reader.bodyBytesMax = this.#context.limits.bodyBytesMax
     connection.socket.write(greetingFrame('welcome', this.#context.self, id))
     this.#log.acceptedPeer(id)
+    this.duplicates.onAccepted(id)
     this.#handler.onAccepted({ id, incarnation, address, raftBind, gateway })
   }
 
@@ -348,6 +358,7 @@ export class InboundConnections {
         older.address,
         `${id} has connected again from ${newer.address}, so its older connection is closed. If this repeats, check whether two agents run as ${id}`,
       )
+      this.duplicates.note('clone', id, [older.address, newer.address])
       older.socket.destroy()
       return
     }

@@ -47,6 +47,7 @@ import { type LinkHandler, OutboundLink } from './outbound-link.ts'
 import { TCP_LIMITS, type TcpContext, type TcpLimits, type TransportLog } from './tcp-context.ts'
 import type {
   ChunkAnswer,
+  Duplicate,
   KnownPeer,
   Membership,
   NodeAddresses,
@@ -154,6 +155,15 @@ export class TcpTransport implements Transport {
     this.#admission.setMembership(membership, error =>
       this.#context.log('warn', `removed members are not forgotten yet: ${describeError(error)}`),
     )
+    this.#recheckConnections()
+  }
+
+  withdraw(reason: string): void {
+    this.#admission.withdraw(reason)
+    if (!this.#isClosed) this.#recheckConnections()
+  }
+
+  #recheckConnections(): void {
     for (const [id, link] of this.#links) {
       const reason = this.#admission.rejectionReason(id, 0)
       if (reason === null) link.recheckMembership()
@@ -194,6 +204,10 @@ export class TcpTransport implements Transport {
 
   links(): readonly PeerLink[] {
     return [...this.#links.values()].map(link => link.status())
+  }
+
+  duplicates(): readonly Duplicate[] {
+    return this.#inbound.duplicates.current()
   }
 
   /** Fingerprints of the keys with which a peer is connected, in either direction. */
@@ -248,6 +262,7 @@ export class TcpTransport implements Transport {
   /** Keeps a link that uses one of the peer's addresses. */
   #openLink(id: NodeId, raftBind: string): void {
     hostPort(raftBind)
+    if (this.#admission.hasWithdrawn) return
     const addresses = [...new Set([raftBind, ...(this.#otherAddresses.get(id) ?? [])])]
     if (this.#links.get(id)?.useAddresses(addresses)) return
     this.#closeLink(id, null)

@@ -113,6 +113,19 @@ export interface PeerLink {
   readonly stranger: boolean
 }
 
+/** A second agent that has lately connected under the name of a member. */
+export interface Duplicate {
+  readonly id: NodeId
+  /**
+   * - `clone`: both have the member's incarnation, so each connection displaces the other's.
+   * - `other-data`: it has another incarnation.
+   * - `same-id`: it uses the name of this node.
+   */
+  readonly kind: 'clone' | 'other-data' | 'same-id'
+  /** from where the connections came */
+  readonly hosts: readonly string[]
+}
+
 /**
  * Carries messages between the nodes of a cluster. Delivery is not guaranteed: a message arrives at most once, and Raft
  * repeats what was lost. A slow peer cannot use up memory: its queue is bounded, and messages that do not fit are dropped
@@ -141,5 +154,11 @@ export interface Transport {
    */
   notify(to: NodeId, notice: Uint8Array): void
   links(): readonly PeerLink[]
+  duplicates(): readonly Duplicate[]
+  /**
+   * Ends all connections that carry Raft, for good, and refuses new ones with this reason. Agents can still send HTTP
+   * requests to this one. May be called before `start`.
+   */
+  withdraw(reason: string): void
   close(): Promise<void>
 }

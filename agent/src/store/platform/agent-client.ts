@@ -239,7 +239,9 @@ export function startJoining(options: JoinOptions): Cancel {
   }
   const askAll = async (): Promise<void> => {
     for (const address of agents) {
-      if (stop.signal.aborted || node.status().appliedIndex > 0) return
+      if (stop.signal.aborted) return
+      const { appliedIndex, isOldCopy } = node.status()
+      if (appliedIndex > 0 || isOldCopy) return
       const failure = await requestJoin(options, address, stop.signal)
       if (failure === null) {
         logAdded(address)

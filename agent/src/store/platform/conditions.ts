@@ -39,6 +39,7 @@ export const ALERT_LIMITS = {
  */
 export const HEALTH_ALERTS: ReadonlySet<AlertName> = new Set([
   'RaftNginxQuarantined',
+  'RaftNginxNodeCopy',
   'RaftNginxDataUndecided',
   'RaftNginxDiskNearlyFull',
   'RaftNginxLeaderChanges',
@@ -76,6 +77,8 @@ export interface NodeAlertFacts extends WithFleetState {
   /** Set if the node runs a user's module. */
   readonly module?: NodeStatus['module']
   readonly clock?: NodeStatus['clock']
+  readonly isOldCopy?: NodeStatus['isOldCopy']
+  readonly copies?: NodeStatus['copies']
   /** Why this edge does not follow the log. */
   readonly edgeProblem?: string | undefined
   readonly isDiskShort?: boolean
@@ -191,6 +194,10 @@ function testClockAlerts({ clock }: NodeAlertFacts): readonly AlertTest[] {
   return problems.map(({ subject, detail }) => ['RaftNginxClock', true, detail, { subject }])
 }
 
+function testCopyAlerts({ copies = [] }: NodeAlertFacts): readonly AlertTest[] {
+  return copies.map(({ detail, ...rest }) => ['RaftNginxNodeCopy', true, detail, rest])
+}
+
 function testEdgeAlerts({ edgeProblem }: NodeAlertFacts): readonly AlertTest[] {
   return edgeProblem ? [['RaftNginxEdgeNotFollowing', true, edgeProblem]] : []
 }
@@ -210,7 +217,7 @@ function testAllAlerts(facts: NodeAlertFacts): readonly AlertTest[] {
     testFleetAlert(facts),
     [
       'RaftNginxNotReady',
-      notReady !== '' && quarantine === null && !facts.edgeProblem,
+      notReady !== '' && quarantine === null && !facts.isOldCopy && !facts.edgeProblem,
       notReady,
       facts.notReadyReason && { reason: facts.notReadyReason },
     ],
@@ -230,6 +237,7 @@ function testAllAlerts(facts: NodeAlertFacts): readonly AlertTest[] {
       `its certificate for peers ${days < 0 ? 'has expired' : `expires in ${days.toFixed(1)} days`}`,
     ],
     ...testClockAlerts(facts),
+    ...testCopyAlerts(facts),
     ...testEdgeAlerts(facts),
     ...testFeatureAlerts(facts.features ?? {}),
   ]

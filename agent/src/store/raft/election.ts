@@ -54,7 +54,7 @@ export function onTimeoutNow(core: Core): void {
  */
 function mayLead({ options, state, log }: Core): boolean {
   if (state.install !== null || state.needsSnapshot || state.quarantined) return false
-  if (state.defersCampaign) return false
+  if (state.defersCampaign || state.isOldCopy) return false
   if (!isVoter(state.configuration, options.id)) return false
   const own = memberOf(state.configuration, options.id)
   if (own === null || !isOwnIncarnation(options, own.incarnation)) return false

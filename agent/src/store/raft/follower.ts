@@ -1,6 +1,7 @@
 /** What a follower does with the messages of its leader. For snapshots see snapshot.ts. */
 import { assert } from '../../shared/lib/assert.ts'
 import type { AppendEntries, Heartbeat, InstallSnapshot, Message } from './messages.ts'
+import { isKnownToMatch, provesOldCopy, withdrawOldCopy } from './old-copy.ts'
 import { advanceCommit } from './replication.ts'
 import { becomeFollower, type Core } from './state.ts'
 import { asLogIndex, type LogIndex, type LogPosition, ZERO_POSITION } from './types.ts'
@@ -38,11 +39,11 @@ export function onAppendEntries(core: Core, message: AppendEntries): void {
 /** The leader is alive, and knows that this node has all entries up to `message.commit`. */
 export function onHeartbeat(core: Core, message: Heartbeat): void {
   becomeFollower(core, message.term, message.from)
-  assert(
-    message.commit <= core.log.last.index,
-    'a heartbeat commits only entries that this node has',
-  )
-  advanceCommit(core, message.commit)
+  if (provesOldCopy(core, message)) {
+    withdrawOldCopy(core, message)
+    return
+  }
+  if (isKnownToMatch(core, message)) advanceCommit(core, message.commit)
   core.outbox.sendOnceVoteDurable({
     kind: 'heartbeat-reply',
     from: core.options.id,
@@ -104,7 +105,7 @@ export function acceptUpTo(
   message: AppendEntries | InstallSnapshot,
   match: LogIndex,
 ): void {
-  state.acceptedUpTo = match
+  if (match > state.acceptedUpTo) state.acceptedUpTo = match
   outbox.sendOnceLogDurable(
     {
       kind: 'append-entries-reply',

@@ -88,6 +88,16 @@ export type Effect =
       /** Messages to send only after the installed snapshot is durable. */
       readonly whenInstalled: readonly Message[]
     }
+  /**
+   * This node had acknowledged entries up to `acknowledged` to the leader of `term`, and has lost them. Store that, and
+   * report it at every later start as `RecoveredState.isOldCopy`.
+   */
+  | {
+      readonly kind: 'old-copy'
+      readonly leader: NodeId
+      readonly term: Term
+      readonly acknowledged: LogIndex
+    }
   /** The proposals `ids` were appended at consecutive positions, beginning with `first`. */
   | { readonly kind: 'accepted'; readonly first: LogPosition; readonly ids: readonly RequestId[] }
   /** The configuration is as the change asks for already. */

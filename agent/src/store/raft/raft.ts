@@ -16,8 +16,8 @@
  * 4. every node: `apply` as soon as the entry is committed and durable there (`#applyCommitted`).
  *
  * election.ts chooses leaders, membership.ts changes the members, reads.ts serves linearizable reads,
- * snapshot.ts helps nodes whose entries were compacted. state.ts defines the state they share, log.ts
- * the log, progress.ts what a leader knows of each peer.
+ * snapshot.ts helps nodes whose entries were compacted, old-copy.ts finds one that has gone back in time.
+ * state.ts defines the state they share, log.ts the log, progress.ts what a leader knows of each peer.
  *
  * What must never happen is that two nodes apply different entries at one index. Example with three
  * nodes: leader `a` counts its own copy of entry 7 and that of `b`, commits it and answers the client.
@@ -228,6 +228,7 @@ export class Raft {
     const core = this.#core
     const { state } = core
     assert(message.to === core.options.id, 'a message reaches only its receiver')
+    if (state.isOldCopy) return
     if (message.kind === 'request-vote') {
       onRequestVote(core, message)
       return

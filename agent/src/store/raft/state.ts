@@ -69,6 +69,8 @@ export interface RecoveredState {
   readonly applied: LogPosition
   /** the active configuration at `applied`; `EMPTY_CONFIGURATION` if the node has not joined yet */
   readonly configuration: Configuration
+  /** An earlier process has reported the effect `old-copy`. Default: false. */
+  readonly isOldCopy?: boolean
 }
 
 export type Role =
@@ -133,12 +135,14 @@ export interface Install {
 export interface State {
   /** never decreases */
   term: Term
+  /** the stored term when this process started */
+  readonly termAtStart: Term
   /** set at most once per term */
   vote: NodeId | null
   /** the leader of `term`, this node included; null if not known */
   leader: NodeId | null
   role: Role
-  /** highest `match` that this node has reported, or will report once durable, in `term`; 0: none */
+  /** highest `match` that this process has reported, or will report once durable, in `term`; 0: none */
   acceptedUpTo: LogIndex
   /** never decreases; ≤ log.last.index */
   commit: LogIndex
@@ -159,6 +163,8 @@ export interface State {
    * them, so that it knows the members.
    */
   quarantined: boolean
+  /** This node has lost entries that it had acknowledged. It ignores all messages, and does not campaign (B18). */
+  isOldCopy: boolean
   /** This node does not campaign, because its state machine is yet to be compared with the others. */
   defersCampaign: boolean
   /** the last configuration that was applied */
@@ -194,6 +200,7 @@ export function createCore(options: RaftOptions, recovered: RecoveredState): Cor
   const isAlone = isQuorum(configuration, id => id === options.id)
   const state: State = {
     term: hardState.term,
+    termAtStart: hardState.term,
     vote: hardState.vote,
     leader: null,
     role: { kind: 'follower' },
@@ -204,6 +211,7 @@ export function createCore(options: RaftOptions, recovered: RecoveredState): Cor
     install: null,
     needsSnapshot: applied.index < base.index,
     quarantined: false,
+    isOldCopy: recovered.isOldCopy ?? false,
     defersCampaign: false,
     configuration,
     electionElapsed: 0,

@@ -2,12 +2,14 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { z } from 'zod'
+import { NODE_ID } from '../../shared/lib/node-id.ts'
 import { codeOf, UnreadableFile } from '../../shared/os/files.ts'
 import { type Disk, systemDisk, writeFileDurably } from '../log/disk.ts'
 import { UnusableData } from '../log/log-store.ts'
 import type { Quarantine, QuarantineStore } from '../node/divergence.ts'
+import type { OldCopy, OldCopyRecord, OldCopyStore } from '../node/old-copy.ts'
 import { type Configuration, memberOf } from '../raft/configuration.ts'
-import { asLogIndex, type NodeId } from '../raft/types.ts'
+import { asLogIndex, asNodeId, type NodeId } from '../raft/types.ts'
 
 const FILE_BYTES_MAX = 1024 * 1024
 
@@ -121,6 +123,35 @@ export function recordDamage(dataDir: string, problem: string): void {
     writeFileSync(join(dataDir, QUARANTINE_FILE), text, { mode: 0o600, flush: true })
   } catch {
     // A failed disk may refuse the write. The damage is then found again, and the caller logs why the node stops.
+  }
+}
+
+/** Exists in a data directory that was found to be an old copy. No repair removes it. */
+export const OLD_COPY_FILE = 'old-copy.json'
+
+const oldCopyRecord = z.object({
+  leader: z.string().regex(NODE_ID).transform(asNodeId),
+  term: z.int().min(0),
+  acknowledged: z.int().min(0),
+})
+
+/** Keeps a node that has gone back in time from voting after a restart. */
+export class OldCopyFile implements OldCopyStore {
+  readonly #file: string
+  readonly #disk: Disk
+
+  constructor(dataDir: string, disk: Disk = systemDisk) {
+    this.#file = join(dataDir, OLD_COPY_FILE)
+    this.#disk = disk
+  }
+
+  read(): Promise<OldCopyRecord | null> {
+    return readJsonFile(this.#disk, this.#file, oldCopyRecord)
+  }
+
+  write({ leader, term, acknowledged }: OldCopy): Promise<void> {
+    const text = JSON.stringify({ leader, term, acknowledged })
+    return writeFileDurably(this.#disk, this.#file, Buffer.from(text))
   }
 }
 

@@ -31,6 +31,8 @@ import { EMPTY_CONFIGURATION } from '../raft/configuration.ts'
 import { asNodeId, type Identity } from '../raft/types.ts'
 import {
   type KnownCluster,
+  OLD_COPY_FILE,
+  OldCopyFile,
   planRejoin,
   QUARANTINE_FILE,
   REJOIN_FILE,
@@ -159,6 +161,11 @@ export class Repair {
   /** After the loss of the log: has the cluster remove this node, and prepares it to join as a new member. */
   async #replaceMember(error: unknown, { identity, stateMachine }: FailedStart): Promise<void> {
     const { known, clock, log, ask: send = sendToOperatorPort } = this.#options
+    if ((await new OldCopyFile(this.#options.paths.dataDir, this.#disk).read()) !== null) {
+      const why =
+        'Not repaired, since this data directory is an old copy: a clone would have its original removed. If no other host runs as this node, replace it'
+      throw new Error(`${String(error)}. ${why}`, { cause: error })
+    }
     const configuration = await storedConfiguration(stateMachine, identity)
     const { via: agents, voter } = planRejoin({ ...known, configuration })
     if (agents.length === 0) {
@@ -231,6 +238,7 @@ const RESERVED_NAMES = [
   'damaged',
   'identity.json',
   'peers.json',
+  OLD_COPY_FILE,
   REJOIN_FILE,
 ]
 

@@ -73,6 +73,7 @@ export class MemoryTransport implements Transport {
   readonly #network: MemoryNetwork
   #peers: ReadonlySet<NodeId> = new Set()
   #mayBeStale = false
+  #hasWithdrawn = false
   readonly #provisionalMembers = new Set<NodeId>()
   /** last incarnation of each peer for which `onPeerConnected` was called */
   readonly #incarnations = new Map<NodeId, string>()
@@ -147,6 +148,14 @@ export class MemoryTransport implements Transport {
     })
   }
 
+  duplicates(): readonly [] {
+    return []
+  }
+
+  withdraw(): void {
+    this.#hasWithdrawn = true
+  }
+
   async close(): Promise<void> {
     this.#handler = null
     this.#network.detach(this)
@@ -205,7 +214,7 @@ export class MemoryTransport implements Transport {
   }
 
   #accept(from: KnownPeer): TransportHandler | null {
-    if (this.#handler === null) return null
+    if (this.#handler === null || this.#hasWithdrawn) return null
     if (!this.#peers.has(from.id)) {
       if (!this.#mayBeStale) return null
       this.#provisionalMembers.add(from.id)
@@ -218,6 +227,7 @@ export class MemoryTransport implements Transport {
   }
 
   #sendsTo(peer: NodeId): boolean {
+    if (this.#hasWithdrawn) return false
     return this.#peers.has(peer) || this.#provisionalMembers.has(peer)
   }
 

@@ -89,6 +89,8 @@ export class Member {
   /** the configuration at the last applied entry */
   #configuration: Configuration
   #boot = 0
+  /** the core has reported the effect `old-copy`, which survives a crash */
+  #isOldCopy = false
 
   /** @param first the configuration in force before the log contains one */
   constructor(options: RaftOptions, first: Configuration, start: Start) {
@@ -236,7 +238,8 @@ export class Member {
   #start(): Raft {
     const seed = this.options.seed + 1000 * this.#boot++
     const applied = this.applied.at(-1) ?? ZERO_POSITION
-    return new Raft({ ...this.options, seed }, this.image.recovered(applied, this.#configuration))
+    const recovered = this.image.recovered(applied, this.#configuration)
+    return new Raft({ ...this.options, seed }, { ...recovered, isOldCopy: this.#isOldCopy })
   }
 
   #carryOut(effect: Effect): string[] {
@@ -245,6 +248,7 @@ export class Member {
     if (effect.kind === 'load') this.loads.push(effect)
     if (effect.kind === 'install-snapshot') this.installs.push(effect)
     if (effect.kind === 'send-snapshot') this.snapshotRequests.push(effect.to)
+    if (effect.kind === 'old-copy') this.#isOldCopy = true
     if (effect.kind !== 'apply') return []
     const entries = effect.entries ?? this.image.slice(effect.from, effect.upTo)
     for (const entry of entries) {

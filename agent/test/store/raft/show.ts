@@ -104,6 +104,8 @@ function showEffect(effect: Effect): string[] {
         `install ${position(effect.header.position)}`,
         ...effect.whenInstalled.map(each => `  then ${showMessage(each)}`),
       ]
+    case 'old-copy':
+      return [`old copy: ${effect.leader} t${effect.term} has match ${effect.acknowledged}`]
     case 'unchanged':
       return [`unchanged: ${effect.id}`]
     case 'read-ready':

@@ -115,7 +115,7 @@ t.test('A10 an install waits for writes and applies under way', async t => {
   const c = follower({ log: [1, 1], term: 3, commit: 1 })
   const told = c.raft.step({
     kind: 'receive',
-    message: heartbeat({ from: 'b', term: 3, commit: 2 }),
+    message: appendEntries({ from: 'b', term: 3, prev: [2, 1], commit: 2 }),
   })
   t.equal(told.find(({ kind }) => kind === 'apply')?.kind, 'apply')
   c.raft.step({ kind: 'receive', message: snapshot('b', 3, covering(1, 1, 3)) })

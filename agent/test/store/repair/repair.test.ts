@@ -10,6 +10,7 @@ import { type Configuration, initialConfiguration } from '../../../src/store/raf
 import { asLogIndex, asNodeId, asTerm } from '../../../src/store/raft/types.ts'
 import { damagedPart, Repair, type RepairOptions } from '../../../src/store/repair/repair.ts'
 import {
+  OldCopyFile,
   planRejoin,
   QuarantineFile,
   readQuarantine,
@@ -214,6 +215,19 @@ t.test('a damaged log stays in place if no other member is known', async t => {
     message: /offset 9/,
   })
   t.strictSame(contents(disk), before)
+})
+
+t.test('an old copy is not replaced by a repair, and no repair removes its record', async t => {
+  const disk = await stoppedNode()
+  const record = new OldCopyFile(DATA, disk)
+  const found = { leader: asNodeId('node0'), term: 2, acknowledged: 7 }
+  await record.write(found)
+  const before = contents(disk)
+  const { repair, failedStart } = repairOn(disk, { agents: [await serve(t)] })
+  await t.rejects(repair.afterFailedStart(logDamage(), failedStart), /offset 9.*is an old copy/)
+  t.strictSame(contents(disk), before)
+  await repair.afterFailedStart(stateMachineDamage(), failedStart)
+  t.strictSame(await record.read(), found)
 })
 
 t.test('a damaged log is set aside only after the cluster has removed the node', async t => {

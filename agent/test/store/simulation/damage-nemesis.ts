@@ -3,11 +3,14 @@ import { ELECTION_TICKS, type FaultMix } from './fault-mix.ts'
 import type { Memberships } from './memberships.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { SimulatedNode } from './node.ts'
+import { DataCopies } from './old-copies.ts'
 import type { Tally } from './tally.ts'
 
 interface Parts {
   readonly mix: FaultMix['damage']
   readonly chance: Chance
+  /** separate from `chance`, so that old copies do not shift the other faults */
+  readonly copying: Chance
   readonly network: SimulatedNetwork
   readonly nodes: readonly SimulatedNode[]
   readonly memberships: Memberships
@@ -19,14 +22,16 @@ interface Parts {
 const SLOW_TICKS = 200
 
 /**
- * Faults besides crashes and partitions: slow, damaged and lost disks, lost and diverged state
+ * Faults besides crashes and partitions: slow, damaged and lost disks, old copies of disks, lost and diverged state
  * machines, held-back messages.
  */
 export class DamageNemesis {
   readonly #parts: Parts
+  readonly #copies: DataCopies
 
   constructor(parts: Parts) {
     this.#parts = parts
+    this.#copies = new DataCopies(parts.copying)
   }
 
   tick(): void {
@@ -38,6 +43,24 @@ export class DamageNemesis {
     if (chance.happens(mix.machine)) this.#loseMachine()
     if (chance.happens(mix.diverge)) this.#diverge()
     if (chance.happens(mix.repair)) this.#replaceMachine()
+    if (this.#parts.copying.happens(mix.oldCopy)) this.#copyOrPutBack()
+  }
+
+  /** A copy that was found is restarted instead. */
+  #copyOrPutBack(): void {
+    const { copying, nodes, faults, restartLater } = this.#parts
+    const node = copying.oneOf(nodes)
+    if (node.up && node.raft.state.isOldCopy) {
+      node.crash()
+      restartLater(node)
+    }
+    if (!this.#mayLose(node) || node.hasLostMachine) return
+    const copy = this.#copies.takeOrMake(node)
+    if (copy === null) return
+    faults.add('old copy put back')
+    if (node.up) node.crash()
+    node.putBack(copy)
+    restartLater(node)
   }
 
   #diverge(): void {

@@ -95,6 +95,20 @@ export class SimulatedDisk {
     this.image.reset(header.position)
   }
 
+  /** Fills an empty disk with a copy of another one. */
+  load({ hardState, base, entries }: DurableImage): void {
+    const write = { sync: true, hardState, truncateFrom: null, entries }
+    if (base.index > 0) {
+      const start = { ...write, hardState: { ...hardState, commit: asLogIndex(0) }, entries: [] }
+      this.#file.append({ ...start, floor: asLogIndex(0) })
+      const file = { configuration: new Uint8Array(), id: 'copy', bytes: 0, sha256: '0'.repeat(64) }
+      this.reset({ ...file, position: base })
+    }
+    const commit = asLogIndex(Math.max(hardState.commit, base.index))
+    this.#file.append({ ...write, hardState: { ...hardState, commit }, floor: base.index })
+    this.open()
+  }
+
   /** Loses the last writes that are not complete. The first lost record may be torn. */
   crash(): void {
     const { chance, damage, faults } = this.#parts

@@ -48,6 +48,8 @@ export interface FaultMix {
     readonly rot: number
     /** a node comes back with an empty disk */
     readonly wipe: number
+    /** the files of a node are copied, or it comes back with such a copy */
+    readonly oldCopy: number
     /** a node comes back without its state machine; log and vote are complete */
     readonly machine: number
     /** a state machine diverges from the others */
@@ -151,6 +153,7 @@ export function drawFaultMix(seed: number, nodes: number | null): FaultMix {
       clog: damage.happens(0.5) ? 0.02 * damage.share() : 0,
       rot: damage.happens(0.25) ? 0.004 : 0,
       wipe: damage.happens(0.15) ? 0.004 : 0,
+      oldCopy: new Chance(seed, 'old copies').happens(0.15) ? 0.02 : 0,
       machine: machines.happens(0.4) ? 0.02 * machines.share() : 0,
       ...divergence,
     },

@@ -2,6 +2,7 @@ import { ELECTION_MUTANTS } from './mutants/elections.ts'
 import { LOG_MUTANTS } from './mutants/log.ts'
 import { MEMBERSHIP_MUTANTS } from './mutants/membership.ts'
 import type { Mutant } from './mutants/mutant.ts'
+import { OLD_COPY_MUTANTS } from './mutants/old-copies.ts'
 import { READ_MUTANTS } from './mutants/reads.ts'
 import { REPLICATION_MUTANTS } from './mutants/replication.ts'
 import { SESSION_MUTANTS } from './mutants/sessions.ts'
@@ -20,4 +21,5 @@ export const MUTANTS: readonly Mutant[] = [
   ...MEMBERSHIP_MUTANTS,
   ...SNAPSHOT_MUTANTS,
   ...LOG_MUTANTS,
+  ...OLD_COPY_MUTANTS,
 ]

@@ -15,6 +15,7 @@ interface Parts {
   readonly transfers: Chance
   readonly pauses: Chance
   readonly damage: Chance
+  readonly copying: Chance
   readonly scheduler: Scheduler
   readonly network: SimulatedNetwork
   readonly nodes: readonly SimulatedNode[]
@@ -46,6 +47,7 @@ export class Nemesis {
     this.#damage = new DamageNemesis({
       mix: mix.damage,
       chance: damage,
+      copying: parts.copying,
       network,
       nodes,
       memberships,

@@ -13,10 +13,12 @@ import type { Packet } from './network.ts'
 import { isRaftMessage, type NodeMessage } from './node-messages.ts'
 import type { NodeParts } from './node-parts.ts'
 import { NodeSnapshots } from './node-snapshots.ts'
+import type { DataCopy } from './old-copies.ts'
 import { PeerFilter } from './peer-filter.ts'
 import { StateHashComparison } from './state-hash-comparison.ts'
 import { SimulatedStateMachine } from './state-machine.ts'
 import { TaskQueue } from './task-queue.ts'
+import { must } from './violation.ts'
 
 type Load = Extract<Effect, { kind: 'load' }>
 
@@ -42,6 +44,11 @@ export class SimulatedNode {
   hasLostMachine = false
   /** The state machine differs from the majority's. This survives restarts. */
   quarantined = false
+  /**
+   * Whether the node runs on an old copy of its files, and whether its core has found that out. Until then Raft promises
+   * nothing if the node takes part, so it only listens. Afterwards the core itself has to keep silent (B18).
+   */
+  #oldCopy: 'no' | 'unnoticed' | 'found' = 'no'
   readonly #parts: NodeParts
   readonly #formerDisks = new FormerDisks()
   readonly #peerFilter: PeerFilter
@@ -117,7 +124,7 @@ export class SimulatedNode {
 
   /** Ticks at the rate of the node's own clock. A paused node misses its ticks. */
   tick(): void {
-    if (this.paused) return
+    if (this.paused || this.#oldCopy === 'unnoticed') return
     for (this.#time += this.#rate; this.#time >= 1; this.#time--) {
       this.step({ kind: 'tick' })
       this.#peerFilter.identifyMembers()
@@ -151,6 +158,9 @@ export class SimulatedNode {
   receive({ message, fromIncarnation, toIncarnation }: Packet): void {
     if (!this.up || toIncarnation !== this.incarnation) return
     if (!this.#peerFilter.acceptsFrom(message.from, fromIncarnation)) return
+    if (this.#oldCopy === 'unnoticed' && message.kind === 'timeout-now') return
+    if (this.#oldCopy === 'found' && message.kind === 'request-vote')
+      this.#parts.reached.add('old copy ignores a candidate')
     if (message.kind === 'notice') this.#tasks.now(() => this.#stateHashes.heard(message))
     else if (!isRaftMessage(message)) this.#tasks.now(() => this.#snapshots.receive(message))
     // Without its file, an install-snapshot is ignored.
@@ -167,6 +177,8 @@ export class SimulatedNode {
       return
     }
     const effects = this.raft.step(input)
+    if (this.#oldCopy === 'found')
+      must(!effects.some(hasMessage), 'B18: an old copy sends nothing once it is found')
     if (input.kind === 'snapshot-installed') this.log = this.#createMirror()
     this.#peerFilter.stepped(input, this.raft)
     for (const effect of effects) if (effect.kind === 'persist') this.log.follow(effect)
@@ -196,6 +208,7 @@ export class SimulatedNode {
     this.#applier = this.#createApplier()
     this.raft = this.#createRaft()
     this.log = this.#createMirror()
+    if (this.#oldCopy === 'found') this.#parts.reached.add('old copy restarted')
     if (this.quarantined) this.step({ kind: 'quarantine' })
   }
 
@@ -204,6 +217,18 @@ export class SimulatedNode {
     assert(!this.up, 'only the disk of a stopped node is replaced')
     this.#formerDisks.lost = this.disk
     this.#replaceDisk()
+  }
+
+  /** Replaces the files by an earlier copy of them while the node is down. The incarnation stays. */
+  putBack({ image, machine, before }: DataCopy): void {
+    assert(!this.up, 'only the disk of a stopped node is replaced')
+    this.#formerDisks.lost = this.disk
+    this.#snapshots.forget()
+    this.disk = this.#createDisk()
+    this.disk.load(image)
+    this.machine = machine
+    this.before = before
+    this.#oldCopy = 'unnoticed'
   }
 
   /** Removes the state machine. Log and vote are complete. */
@@ -253,6 +278,7 @@ export class SimulatedNode {
     this.before = []
     this.hasLostMachine = false
     this.quarantined = false
+    this.#oldCopy = 'no'
   }
 
   #createDisk(): SimulatedDisk {
@@ -297,9 +323,10 @@ export class SimulatedNode {
     const seed = chance.within(0, 0xffff_fffe)
     const { machineConfiguration: current } = this
     const own = { seed, isInitialMember: this.isInitialMember, incarnation: this.incarnation }
+    const recovered = this.disk.image.recovered(this.machine.position, current)
     const raft = new Raft(
       { ...options, ...own },
-      this.disk.image.recovered(this.machine.position, current),
+      { ...recovered, isOldCopy: this.#oldCopy === 'found' },
     )
     this.#peerFilter.started(raft)
     return raft
@@ -340,6 +367,11 @@ export class SimulatedNode {
         break
       case 'unchanged':
         break
+      case 'old-copy':
+        must(this.#oldCopy === 'unnoticed', 'B18: only an old copy is taken for one')
+        this.#oldCopy = 'found'
+        this.#parts.reached.add('old copy found')
+        break
       case 'send-snapshot':
         this.#snapshots.send(effect.to, effect.atLeast)
         break
@@ -356,6 +388,7 @@ export class SimulatedNode {
   }
 
   #send(message: NodeMessage): void {
+    if (this.#oldCopy !== 'no') return
     if (isRaftMessage(message)) this.#parts.observer.sends(this, message)
     const toIncarnation = this.#parts.incarnationOf(message.to)
     if (!this.#peerFilter.maySend(message, toIncarnation)) return
@@ -409,4 +442,8 @@ export class SimulatedNode {
   #later(happen: () => void): void {
     this.#tasks.after(this.#parts.chance.within(0, 2), happen)
   }
+}
+
+function hasMessage(effect: Effect): boolean {
+  return effect.kind === 'send' || (effect.kind === 'persist' && effect.whenDurable.length > 0)
 }

@@ -36,6 +36,7 @@ const CHANGES: readonly Change[] = [
   part('damage', { clog: 0 }),
   part('damage', { rot: 0 }),
   part('damage', { wipe: 0 }),
+  part('damage', { oldCopy: 0 }),
   part('damage', { machine: 0 }),
   part('damage', { diverge: 0 }),
   part('disk', { error: 0 }),

@@ -144,6 +144,7 @@ class World {
       transfers: chance('transfers'),
       pauses: chance('pauses'),
       damage: chance('nemesis of disks and paths'),
+      copying: chance('copying'),
       scheduler,
       network: this.#network,
       nodes: this.#nodes,

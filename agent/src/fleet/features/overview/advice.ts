@@ -48,6 +48,13 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
       "A node goes into quarantine when its data differ from the majority's. In quarantine it answers no reads and cannot be the leader, and it deletes the copy of its data from nginx's shared memory. The node still votes and keeps the log. Restart this agent. It then fetches all data again. If the node is quarantined again after the restart, replace the node.",
     manual: ['Troubleshooting', 'Different data'],
   },
+  RaftNginxNodeCopy: {
+    title: 'A node has gone back in time, or runs twice',
+    tone: 'bad',
+    remedy:
+      'If two hosts run as one node, stop the copy. Otherwise replace the node: `raft-nginx status` has the commands.',
+    manual: ['Troubleshooting', 'Copies of a node'],
+  },
   RaftNginxDataUndecided: {
     title: 'The voters have different data, and no version has a majority',
     tone: 'bad',

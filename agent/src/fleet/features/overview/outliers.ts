@@ -59,6 +59,7 @@ const TROUBLE_OF: Partial<Record<AlertName, Trouble>> = {
   RaftNginxDiskNearlyFull: 'host',
   RaftNginxSlowDisk: 'host',
   RaftNginxClock: 'host',
+  RaftNginxNodeCopy: 'host',
   RaftNginxStateMachine: 'host',
 }
 

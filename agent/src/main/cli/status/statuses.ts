@@ -3,7 +3,7 @@
 import type { RolloutProblem } from '../../../fleet/features/rollouts/commands.ts'
 import type { GatewayReport } from '../../../fleet/model/gateways/report.ts'
 import type { Serving } from '../../../fleet/model/traffic/problems.ts'
-import type { FeatureProblem } from '../../../shared/model/alerts.ts'
+import { type FeatureProblem, oldCopySubject } from '../../../shared/model/alerts.ts'
 import { fleetAbsence } from '../../../shared/model/fleet-absence.ts'
 import type { Condition } from '../../../shared/model/recording.ts'
 import type { SecretsProblem } from '../../../shared/model/rotation/api-types.ts'
@@ -48,11 +48,12 @@ export function isCutOffEdge({ me, tree }: Status, nodes: readonly MemberStatus[
 /**
  * Returns true if the node needs no "not ready" warning. Either it is ready, or the command already
  * lists the cause as a separate problem: the node is quarantined because its data differs from the
- * majority's, or is an edge that does not follow the log.
+ * majority's, has gone back in time, or is an edge that does not follow the log.
  */
-export function isReadyOrExplained({ ready, notReady, health, tree }: Status): boolean {
+export function isReadyOrExplained({ me, ready, notReady, health, tree }: Status): boolean {
   const isQuarantined = health?.problems.some(({ alert }) => alert === 'RaftNginxQuarantined')
-  return ready || isQuarantined || notReady === tree?.problem?.message
+  const isOldCopy = health?.problems.some(({ subject }) => subject === oldCopySubject(me.id))
+  return ready || isQuarantined || isOldCopy || notReady === tree?.problem?.message
 }
 
 /** Removes the fields that are only the last copy from a fleet that is away. */

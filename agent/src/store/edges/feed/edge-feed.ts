@@ -41,6 +41,8 @@ const RECENT_BYTES = 512 * 1024
 const READ_BYTES = 256 * 1024
 /** Stands for the voter in the path of an edge that has had no parent since its start. */
 const UNKNOWN_VOTER = '?'
+/** An edge whose link is displaced this often shares its key with another host. */
+const CLONE = { displacements: 3, withinMs: 60_000 }
 
 export class EdgeFeed implements EdgeFeedApi {
   readonly #options: EdgeFeedOptions
@@ -61,6 +63,8 @@ export class EdgeFeed implements EdgeFeedApi {
   #cancelTicks: Cancel | null = null
   #isHandling = false
   #isRemoved = false
+  /** the last times at which a parent has closed the link for another one under this edge's name */
+  #displacedAt: readonly number[] = []
   /** what the parent was last told */
   #hasRoom = false
 
@@ -157,8 +161,14 @@ export class EdgeFeed implements EdgeFeedApi {
       depth: this.#uplink === null ? 0 : this.#path.length,
       children: this.#feeder.size,
       problem: this.#problem,
+      hasClone: this.#hasClone(),
       counts: { ...this.#counts },
     }
+  }
+
+  #hasClone(): boolean {
+    const since = this.#options.clock.now() - CLONE.withinMs
+    return this.#displacedAt.filter(at => at > since).length === CLONE.displacements
   }
 
   /** The addresses that `join` has found stay in use: the ledger may have one that only the core reaches. */
@@ -294,6 +304,10 @@ export class EdgeFeed implements EdgeFeedApi {
     const parent = uplink.host.name
     this.#uplink = null
     this.#isRemoved = reason.code === 'removed'
+    if (reason.code === 'replaced')
+      this.#displacedAt = [...this.#displacedAt, this.#options.clock.now()].slice(
+        -CLONE.displacements,
+      )
     this.#search.refusals.clear()
     this.#search.refusals.set(parent, reason)
     if (rejected !== null) this.#counts.rejected++

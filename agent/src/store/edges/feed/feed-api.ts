@@ -133,6 +133,8 @@ export interface FeedStatus {
   readonly children: number
   /** Null while it follows the log, and while it catches up. */
   readonly problem: FeedProblem | null
+  /** Another host keeps connecting to its parents under its name. */
+  readonly hasClone: boolean
   /** Since the start. */
   readonly counts: {
     readonly batches: number

@@ -9,10 +9,12 @@
  * What must never happen: an edge answers from a state that it merely passes through. A new edge that replays the log would
  * otherwise serve the time before the first token, and give nginx the rules of last year. So it serves nothing until `hasData`.
  */
+
 import { Histogram } from '../../../shared/lib/histogram.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
 import { clusterClock } from '../../../shared/os/cluster-clock.ts'
 import { type Idempotency, QueryFailed, type StateMachine } from '../../engines/state-machine.ts'
+import { type CopyProblem, edgeCloneProblem } from '../../node/copy-problems.ts'
 import { memberStatuses } from '../../node/membership.ts'
 import type { NodeMetrics } from '../../node/metrics.ts'
 import {
@@ -271,6 +273,10 @@ class Status implements NodeStatus {
 
   get clock(): ClockStatus {
     return { offsetMs: clusterClock.hostOffsetMs(), storedAheadMs: 0, disputedBy: [] }
+  }
+
+  get copies(): readonly CopyProblem[] {
+    return this.#sources.upstream.status().hasClone ? [edgeCloneProblem(this.id)] : []
   }
 
   get ledger(): NodeStatus['ledger'] {

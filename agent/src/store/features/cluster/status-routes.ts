@@ -38,7 +38,7 @@ const getReadyz: Handler = async (api, { target }) => {
   const status = statusOrNull(api)
   if (status === null) return healthReply('[-]node: not started yet', false, null)
   const noleader = target.query.has('noleader')
-  const isServing = status.quarantine === null && !status.module?.withheld
+  const isServing = status.quarantine === null && !status.module?.withheld && !status.isOldCopy
   const maxStaleMs = maxStaleOf(target.query)
 
   // For an invalid duration, `maxStaleOf` returns the error response, which is an object.
@@ -78,7 +78,8 @@ function nodeChecks(status: NodeStatus, noleader: boolean): string {
   if (status.edge) return `[+]process\n${status.needsSnapshot ? '[-]data: none yet' : '[+]data'}`
 
   const hasLeader = status.leader !== null
-  const withoutLeader = noleader ? '[+]leader: skipped' : `[-]leader: ${whyNoLeader(status)}`
+  const isSkipped = noleader && !status.isOldCopy
+  const withoutLeader = isSkipped ? '[+]leader: skipped' : `[-]leader: ${whyNoLeader(status)}`
   const leader = hasLeader ? '[+]leader' : withoutLeader
   // The check `caught-up` also passes without a leader or in a quarantine, because another line
   // already reports that cause.

@@ -192,6 +192,7 @@ export class Recorder {
       // On an edge, `notReady` is a getter, so `...status` above does not copy it.
       notReady: status.notReady,
       clock: status.clock,
+      copies: status.copies,
       // Here `edge` is set only if this node is an edge.
       edgeProblem: status.edge?.problem?.message,
       isDiskShort: diskShort === 1,

@@ -25,7 +25,7 @@ export function addTakeoverCommands(program: Command): void {
   const command = program
     .command('rejoin')
     .description(
-      'after a takeover has removed this node: set its data aside and join again, while nginx goes on serving; --token is a join token',
+      'after a takeover has removed this node, or it has gone back in time: set its data aside and join again, while nginx goes on serving; --token is a join token',
     )
     .argument('<member>', 'HOST[:PORT] of a voter of the cluster that goes on', parseAddress)
     .option('--config <file>', 'of an agent that you stop and start yourself')

@@ -23,7 +23,7 @@ import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import { askAgent } from '../../platform/gather/members.ts'
 import { unwrapKeyFile } from '../../platform/key-file.ts'
 import type { Identity } from '../../raft/types.ts'
-import { REJOIN_FILE } from '../../repair/repair-files.ts'
+import { OLD_COPY_FILE, REJOIN_FILE } from '../../repair/repair-files.ts'
 import { requireJoinToken, sendApplication, type Welcome } from '../enrolment/commands.ts'
 import { STANDING_PATH, standing } from './api-types.ts'
 import { incarnationDigest } from './declarations.ts'
@@ -96,7 +96,7 @@ async function planWithToken(
 /**
  * Plans a rejoin in a cluster without join tokens. Without a token, nothing shows that the operator has named the right
  * cluster. To prevent a mistake, the data is set aside only if the voter at `via` confirms that a takeover has removed
- * this node.
+ * this node, or if the data is known to be an old copy.
  */
 async function planWithoutToken(config: Config, via: string): Promise<RejoinPlan> {
   const request = { path: STANDING_PATH, timeoutMs: 5_000, parse: standing.parse }
@@ -110,9 +110,9 @@ async function planWithoutToken(config: Config, via: string): Promise<RejoinPlan
     incarnation === null ||
     voterState.takeovers.some(({ lost }) => lost.includes(incarnationDigest(incarnation)))
   if (!voterState.hasLeader) throw failure(`${via} has no leader. Nothing was changed`)
-  if (!isRemoved)
+  if (!isRemoved && !existsSync(join(config.raftDir, OLD_COPY_FILE)))
     throw failure(
-      `rejoin is only for a node that a takeover has removed, and ${via} knows of no such takeover. Nothing was changed`,
+      `rejoin is only for a node that has gone back in time, or that a takeover has removed, and ${via} knows of no such takeover. Nothing was changed`,
     )
 
   const role = config.join?.voter === false ? ' --replica' : ''

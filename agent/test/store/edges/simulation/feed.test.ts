@@ -38,6 +38,17 @@ for (const [name, lie] of Object.entries(LIES).slice(0, sized(1, undefined))) {
   })
 }
 
+t.test('an edge that is displaced again and again reports a clone', async t => {
+  const { world, leaf } = await smallTree()
+  for (const expected of [false, false, true]) {
+    world.network.displace(leaf.host.name)
+    await world.run(8_000)
+    t.equal(leaf.feed.status().hasClone, expected)
+  }
+  await world.run(60_000)
+  t.equal(leaf.feed.status().hasClone, false, 'the clone was stopped')
+})
+
 t.test('an edge that cannot read a new feature level stays connected, and says so', async t => {
   const { world, feeder, leaves } = await smallTree()
   const { log } = world.core

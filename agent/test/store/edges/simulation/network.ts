@@ -194,6 +194,14 @@ export class Network {
     for (const end of port.ends) end.close(LOST)
   }
 
+  /** Does to the edge's links what a second host with its key would, by connecting to the same parents. */
+  displace(name: string): void {
+    for (const end of [...this.#ports.values()].flatMap(({ ends }) => [...ends])) {
+      if (end.peer === name && accepted.has(end))
+        end.close({ code: 'replaced', message: 'the edge has connected again' })
+    }
+  }
+
   darken(name: string): void {
     this.dark.add(name)
     for (const end of this.#ports.get(name)?.ends ?? []) end.sever()

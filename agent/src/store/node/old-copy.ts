@@ -1,0 +1,87 @@
+/**
+ * Keeps a node out of its cluster once the core has found that it runs on an old copy of its data (`raft/old-copy.ts`).
+ * The agent goes on running, so that `status` can say why.
+ *
+ * The node does not replace itself, as one with a damaged log does. It cannot tell whether it is a clone, and a clone would
+ * have its original removed.
+ */
+import type { NodeId } from '../raft/types.ts'
+import { type CopyProblem, oldCopyProblem } from './copy-problems.ts'
+import type { MemberStatus } from './node-api.ts'
+import type { NodeOptions } from './node-options.ts'
+
+/** How the old copy was found. */
+export interface OldCopy {
+  /** the leader that has counted on the lost entries, and its term */
+  readonly leader: NodeId
+  readonly term: number
+  /** the node had acknowledged the log at least up to this index */
+  readonly acknowledged: number
+}
+
+/** `unreadable`: the record exists but is damaged, which is no reason to vote again. */
+export type OldCopyRecord = OldCopy | 'unreadable'
+
+export interface OldCopyStore {
+  /** Null if the node was never found to be an old copy. */
+  read(): Promise<OldCopyRecord | null>
+  /** Durable when it resolves. */
+  write(found: OldCopy): Promise<void>
+}
+
+/** Why the node is not ready. */
+export const GONE_BACK =
+  'it has gone back in time: its data directory is an old copy, so it does not vote until it is replaced'
+
+export class OldCopyGuard {
+  readonly #options: NodeOptions<never, unknown>
+  readonly #members: () => readonly MemberStatus[]
+  #record: OldCopyRecord | null = null
+  #stored: Promise<void> = Promise.resolve()
+
+  constructor(options: NodeOptions<never, unknown>, members: () => readonly MemberStatus[]) {
+    this.#options = options
+    this.#members = members
+  }
+
+  /** Null unless this node is an old copy. */
+  get problem(): CopyProblem | null {
+    if (this.#record === null) return null
+    const { identity, addresses, takesJoinTokens = false } = this.#options
+    return oldCopyProblem({
+      id: identity.nodeId,
+      raftBind: addresses.raftBind,
+      found: this.#record === 'unreadable' ? null : this.#record,
+      members: this.#members(),
+      takesJoinTokens,
+    })
+  }
+
+  /** Call it before the transport starts. @param record what an earlier process has stored */
+  start(record: OldCopyRecord | null): void {
+    if (record !== null) this.#withdraw(record)
+  }
+
+  /** @param fail stops the node, which must not go on if it would vote again after a restart */
+  onFound(found: OldCopy, fail: (error: unknown) => void): void {
+    const { oldCopyStore } = this.#options
+    const stored = oldCopyStore?.write(found) ?? Promise.resolve()
+    this.#stored = stored.then(
+      () => this.#withdraw(found),
+      cause => fail(new Error(`${GONE_BACK}. That cannot be recorded on its disk`, { cause })),
+    )
+  }
+
+  /** Resolves when a finding is on the disk, or its write has failed. */
+  drained(): Promise<void> {
+    return this.#stored
+  }
+
+  #withdraw(record: OldCopyRecord): void {
+    const { identity, transport, logger } = this.#options
+    this.#record = record
+    // If this is a clone, its connections would displace those of the original.
+    transport.withdraw(`${identity.nodeId} has gone back in time, and must be replaced`)
+    logger.error({}, `${this.problem?.detail}. ${this.problem?.remedy}`)
+  }
+}
