@@ -16,11 +16,20 @@ import { DEFAULT_SHAPE, type NodePlace, nodePlace } from '../../../scripts/lib/l
 import { until } from '../../../scripts/lib/until.ts'
 import { inside, isInside } from '../../../scripts/net/inside.ts'
 import { run } from '../../../scripts/net/tools.ts'
+import { Operator, post, send } from '../store/features/modules/deployed.ts'
 import { startCluster, temporaryDirectory } from './harness.ts'
 
 /** Size of each disk. The agent reserves 6.4 MiB of it. */
 const DISK = '128m'
 const LEFT_BYTES = 5 * 1024 * 1024
+
+const NOTES = `import { defineMachine } from 'raft-nginx/machine'
+export default defineMachine({
+  name: 'notes',
+  migrations: ['CREATE TABLE notes (text)'],
+  commands: { add: db => db.prepare("INSERT INTO notes VALUES ('a')").run() },
+  queries: { count: db => db.prepare('SELECT count(*) FROM notes').pluck().get() },
+})`
 
 t.setTimeout(180_000)
 
@@ -88,17 +97,39 @@ function tests(): void {
       t.strictSame(cluster.nodes.map(agentPid), pids)
     },
   )
+
+  t.test("the only voter refuses a module's commands as it does writes, and stays up", async t => {
+    const cluster = await clusterOnDisks(t, 1)
+    const node = await cluster.leader()
+    await new Operator(t, cluster).deploy('notes.mjs', NOTES)
+    const pid = agentPid(node)
+    let acknowledged = 0
+    const add = async () => {
+      const got = await post(node, 'notes/add')
+      if (got.status === 200) acknowledged++
+      return got
+    }
+    await fill(node)
+    await until('a command is refused', async () => (await add()).status !== 200)
+    t.match(await add(), { status: 503, text: /"NO_SPACE"/ })
+    t.match(await cluster.gateway(node).write({ a: 'b' }), { status: 503, body: /"NO_SPACE"/ })
+    t.equal(Number((await send(node, 'notes/count')).text), acknowledged)
+    rmSync(fillOf(node))
+    await until('commands succeed again', async () => (await add()).status === 200)
+    t.equal(Number((await send(node, 'notes/count')).text), acknowledged)
+    t.equal(agentPid(node), pid)
+  })
 }
 
-async function clusterOnDisks(t: Test) {
+async function clusterOnDisks(t: Test, nodes = 3) {
   const directory = temporaryDirectory(t)
-  for (const at of [0, 1, 2]) {
+  for (let at = 0; at < nodes; at++) {
     const { dataDirectory } = nodePlace(directory, DEFAULT_SHAPE, at)
     mkdirSync(dataDirectory, { recursive: true })
     await run('mount', ['-t', 'tmpfs', '-o', `size=${DISK}`, 'tmpfs', dataDirectory])
     t.teardown(() => run('umount', [dataDirectory]))
   }
-  return startCluster(t, {}, {}, directory)
+  return startCluster(t, { nodes }, {}, directory)
 }
 
 async function fill(node: NodePlace): Promise<void> {
