@@ -22,13 +22,18 @@ import {
   type Statements,
   when,
 } from '../../../compiler/output/directives.ts'
-import { type Value, verbatim } from '../../../compiler/output/values.ts'
+import { concat, template, type Value, verbatim } from '../../../compiler/output/values.ts'
 import type { Route } from '../../../model/pools/route.ts'
 import { locationFor, type ResolvedLocation } from '../../../model/sites/locations.ts'
 import { defaultsOf } from '../../../model/sites/options/defaults.ts'
 import { hasMatcher, methodsOf } from '../../../model/sites/parts.ts'
 import { runsPhp } from '../../../model/sites/php.ts'
-import { accelRedirectGuard, emptyServerRoot } from './accel-redirect.ts'
+import {
+  accelRedirectGuard,
+  emptyServerRoot,
+  UNREACHABLE_COMMENT,
+  UNREACHABLE_SUFFIX,
+} from './accel-redirect.ts'
 import { restrictsAccess } from './access.ts'
 import { signInErrorPage } from './access-service.ts'
 import { lengthGuard, responseBuffering } from './buffering.ts'
@@ -60,7 +65,7 @@ import {
 import { passedRangeDirectives, wholeRangeDirectives, wholeRangeVariable } from './ranges.ts'
 import { redirectDirectives } from './redirect.ts'
 import { ALLOWED_METHODS } from './response-headers.ts'
-import { needsResendLocation, nginxRetryDirectives } from './retry.ts'
+import { needsResendLocation, nginxRetryDirectives, RETRY_OR_RESEND } from './retry.ts'
 import { rewriteDirectives } from './rewrites.ts'
 import type { BlockSettings } from './settings.ts'
 import { finalSlashRedirect } from './strip.ts'
@@ -277,15 +282,15 @@ class Locations {
     const retry = addAttempt('retry', retryPassDirectives(route, location, this.#scope))
     if (!needsResendLocation(route)) return passToPool(location, this.#scope, settings, retry)
 
-    const resend = verbatim(this.#nameOf(location, `${prefix}resend`))
+    const next = this.#attemptName(location, concat([verbatim(prefix), RETRY_OR_RESEND]))
     const rehash = route.balance?.hash
       ? addAttempt('rehash', rehashPassDirectives(route, location, this.#scope))
       : undefined
-    const names = { resend, retry, rehash }
-    addAttempt('resend', resendPassDirectives(route, location, this.#scope, names))
-    return passToPool(location, this.#scope, settings, resend)
+    addAttempt('resend', resendPassDirectives(route, location, this.#scope, { next, rehash }))
+    return passToPool(location, this.#scope, settings, next)
   }
 
+  /** Adds a named location that passes a request to the pool, and returns its name. */
   #addAttempt(
     location: ResolvedLocation,
     purpose: string,
@@ -293,7 +298,14 @@ class Locations {
     lines: Statements,
   ): Value {
     const guard = when(runsPhp(location), scriptGuard())
-    return this.#addNamed(location, purpose, [...settings, ...guard, ...lines])
+    const name = this.#attemptName(location, verbatim(purpose))
+    const statements = [UNREACHABLE_COMMENT, ...settings, ...guard, ...lines]
+    this.#named.set(name.source, locationBlock({ named: name.source }, statements))
+    return name
+  }
+
+  #attemptName(location: ResolvedLocation, purpose: Value): Value {
+    return concat([this.#nameOf(location, purpose), verbatim(UNREACHABLE_SUFFIX)])
   }
 
   /**
@@ -308,13 +320,13 @@ class Locations {
   }
 
   /** The name ends with the number of the site's location that needs it, as in `@retry-2`. */
-  #nameOf(location: ResolvedLocation, purpose: string): string {
-    return `@${purpose}-${this.#scope.locations.indexOf(location) + 1}`
+  #nameOf(location: ResolvedLocation, purpose: Value): Value {
+    return template`@${purpose}-${this.#scope.locations.indexOf(location) + 1}`
   }
 
   /** Adds a named location, and returns its name. */
   #addNamed(location: ResolvedLocation, purpose: string, statements: Statements): Value {
-    const named = this.#nameOf(location, purpose)
+    const named = this.#nameOf(location, verbatim(purpose)).source
     // `accelRedirectGuard` keeps a backend from sending a request here by X-Accel-Redirect.
     const guarded = [...accelRedirectGuard(this.#scope), ...statements]
     this.#named.set(named, locationBlock({ named }, guarded))

@@ -51,13 +51,7 @@ import { routeFor } from './form.ts'
 import { frontControllerQuery } from './php.ts'
 import { moduleOf } from './protocols.ts'
 import { responseRewriting } from './response-rewriting.ts'
-import {
-  handOverHashed,
-  handOverToRetry,
-  nextUpstream,
-  retryDirectives,
-  singleAttemptDirectives,
-} from './retry.ts'
+import { handOverHashed, nextUpstream, retryDirectives, singleAttemptDirectives } from './retry.ts'
 import { stripDirectives, strippedTarget } from './strip.ts'
 import { stickyCookie, transportOf, upstreamOf, withoutKeepalive } from './upstreams.ts'
 
@@ -160,22 +154,21 @@ export function retryPassDirectives(
 
 /**
  * Returns the directives for the resend location (retry.ts).
- * @param names of the named locations. Only a pool with a hash has `rehash`.
+ * @param names of the named locations: `next` gets a failed request. Only a pool with a hash has `rehash`.
  */
 export function resendPassDirectives(
   route: Route,
   location: ResolvedLocation,
   scope: SiteScope,
-  names: { readonly resend: Value; readonly retry: Value; readonly rehash: Value | undefined },
+  names: { readonly next: Value; readonly rehash: Value | undefined },
 ): Statements {
-  const { resend, retry, rehash } = names
+  const { next, rehash } = names
   const { cookie, hash } = route.balance ?? {}
   // A sticky cookie would choose the unreachable backend again.
   const backends = cookie ? { ...route, balance: undefined } : route
   return [
-    ...handOverToRetry(retry),
     ...(hash && rehash ? handOverHashed(route.pool, hash, rehash) : []),
-    ...singleAttemptDirectives(moduleOf(location), resend),
+    ...singleAttemptDirectives(moduleOf(location), next),
     ...passAgain(route, location, scope, upstreamOf(backends, transportOf(location, scope))),
   ]
 }

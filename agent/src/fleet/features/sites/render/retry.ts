@@ -4,15 +4,18 @@
  * nginx's `proxy_next_upstream` repeats a PUT or DELETE that a backend may already have carried
  * out. So a site decides in named locations, which a request reaches only after a failure:
  *
- *     first attempt     has `proxy_next_upstream off`; a 502 or 504 leads to the resend location,
- *                       or to the retry location if the pool needs no resend location
+ *     first attempt     has `proxy_next_upstream off`; a 502 or 504 leads to the resend location
+ *                       or to the retry location
  *     resend location   sends a request such as a DELETE, whose backend was unreachable, to one
- *                       more backend at a time. It hands all other requests to the retry location
+ *                       more backend at a time
  *     rehash location   gets such a request if a hash would choose the unreachable backend again
  *     retry location    ends a request that is not safe to repeat, and leaves the others to nginx
  *
  * With `proxy_intercept_errors`, a backend's own 502 or 504 would lead there too, and lose its body.
  * Such a location leaves retries to nginx, and first hands a request such as a PUT to a named location.
+ *
+ * Each `location` and each `if` costs nginx memory in every site. So a variable in `error_page`
+ * chooses the next location, and these locations need no guard against X-Accel-Redirect.
  *
  * gRPC has no such locations, because only `grpc_next_upstream` can retry a call. Each call is a
  * POST, which nginx does not repeat once it is sent.
@@ -60,13 +63,20 @@ const FINAL_FAILURE_STATUS = namedMap(
   ],
 )
 /**
- * This variable is 1 if a request has failed for good, or if nginx's own retries are safe for it:
- * its method only reads, or nginx does not repeat that method once it is sent.
+ * The word in the name of the location that gets a failed request. It is `retry` if the request has
+ * failed for good, or if nginx's own retries are safe for it: its method only reads, or nginx does
+ * not repeat that method once it is sent.
  */
-const IS_FOR_RETRY = namedMap('rn_for_retry', template`$request_method ${FINAL_FAILURE_STATUS}`, [
-  VOLATILE,
-  entry(`~${READ_METHOD_REGEX}|${UNREPEATED_METHOD_REGEX}| .`, 1),
-])
+export const RETRY_OR_RESEND = namedMap(
+  'rn_next_try',
+  template`$request_method ${FINAL_FAILURE_STATUS}`,
+  [
+    comment('Only a request such as a PUT or DELETE is resent, and only if nothing was sent.'),
+    VOLATILE,
+    entry(`~${READ_METHOD_REGEX}|${UNREPEATED_METHOD_REGEX}| .`, 'retry'),
+    entry('default', 'resend'),
+  ],
+)
 /**
  * Like `FINAL_FAILURE_STATUS`, but for a pool with one backend. There, a retry helps only if the
  * backend has just closed a keepalive connection. So a request is repeated only if it has a
@@ -110,14 +120,6 @@ export function nginxRetryDirectives(module: Module, write: Value): Statements {
     comment(`${module}_next_upstream would send a PUT or DELETE twice.`),
     ifBlock([isRepeatedWrite], jump(write)),
     ...nextUpstream(module, ATTEMPTS),
-  ]
-}
-
-/** Returns the `if` block that sends a request from the resend location to the retry location. */
-export function handOverToRetry(retry: Value): Statements {
-  return [
-    comment('Only a request such as a PUT or DELETE stays here, and only if nothing was sent.'),
-    ifBlock([IS_FOR_RETRY], jump(retry)),
   ]
 }
 
