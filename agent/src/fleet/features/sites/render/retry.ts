@@ -14,8 +14,9 @@
  * With `proxy_intercept_errors`, a backend's own 502 or 504 would lead there too, and lose its body.
  * Such a location leaves retries to nginx, and first hands a request such as a PUT to a named location.
  *
- * Each `location` and each `if` costs nginx memory in every site. So a variable in `error_page`
- * chooses the next location, and these locations need no guard against X-Accel-Redirect.
+ * Each `location` and each `if` costs nginx about 9 kB in every site, and twice that after a reload.
+ * So a variable in `error_page` chooses the next location, and the names of these locations keep
+ * X-Accel-Redirect out (accel-redirect.ts). Only an `if` can end a request with its status.
  *
  * gRPC has no such locations, because only `grpc_next_upstream` can retry a call. Each call is a
  * POST, which nginx does not repeat once it is sent.
