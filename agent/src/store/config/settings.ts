@@ -333,7 +333,7 @@ export const settings = z.strictObject({
   election_timeout_ms: whole(50, 600_000)
     .default(600)
     .describe(
-      'Milliseconds without a leader after which a node starts an election; each wait is random, between one and two times this value. Use at least ten times the slowest fsync. The default is 1000 if heartbeat_interval_ms is above 100.',
+      'Milliseconds without a leader after which a node starts an election; each wait is random, between one and two times this value. Raise it if leaders change although all agents run. The default is 1000 if heartbeat_interval_ms is above 100.',
     ),
   heartbeat_interval_ms: whole(5, 200_000)
     .default(100)

@@ -6,6 +6,10 @@
  *     no leader for [E, 2E) ticks → pre-votes of a quorum → new term, votes of a quorum → becomeLeader
  *
  * Without them, a node that was cut off would come back with a higher term and depose the leader.
+ *
+ * An election needs two writes in a row, the candidate's and a voter's. On slow disks they take longer than any timeout, so
+ * timeouts do not end an election that only waits for disks (B19). The extra time belongs to one election: the next one
+ * is as quick as ever if the disks have recovered.
  */
 import { isQuorum, isVoter, memberOf } from './configuration.ts'
 import { becomeLeader } from './leader.ts'
@@ -13,13 +17,59 @@ import type { RequestVote, RequestVoteReply } from './messages.ts'
 import { advanceCommit, commitPosition } from './replication.ts'
 import {
   becomeFollower,
+  type Candidate,
   type Core,
   enterTerm,
   hasLiveLeader,
   type RaftOptions,
   restartElectionTimer,
 } from './state.ts'
-import { asTerm, type LogPosition } from './types.ts'
+import { asTerm, type LogPosition, type NodeId } from './types.ts'
+
+/** A node waits for the disks of other voters for at most so many further election timeouts. By default that is 2.4 s. */
+const DISK_TIMEOUTS_MAX = 4
+
+/**
+ * A tick of a follower or candidate. Its timer stands still while it writes its vote, and then allows the other voters as
+ * much time for theirs (B19). A slow node that began the next term too early would depose the winner only seconds later.
+ */
+export function tickElection(core: Core): void {
+  const { options, state } = core
+  if (isWritingVote(core)) {
+    state.voteTicks++
+    if (state.voteTicks % options.heartbeatTicks === 0) askForPatience(core)
+    return
+  }
+  state.electionElapsed++
+  const forDisks = Math.min(state.voteTicks, DISK_TIMEOUTS_MAX * options.electionTicks)
+  if (state.electionElapsed >= state.electionTimeout + forDisks) onElectionTimeout(core)
+}
+
+/** Whether this node has voted in an election that it knows no winner of, and the vote is not durable yet. */
+function isWritingVote({ state, outbox }: Core): boolean {
+  if (state.leader !== null || state.vote === null) return false
+  return outbox.durableVote.term !== state.term || outbox.durableVote.vote !== state.vote
+}
+
+/**
+ * Whether the election of the current term may still succeed, and has waited for this node's disk. A pre-vote would then
+ * start the next election just as this one ends. After a slow write that holds until this node's own timeout: a candidate of
+ * a release before 1.6 never wins on slow disks, so this node has to get its turn.
+ */
+function delaysElection(core: Core): boolean {
+  const { options, state } = core
+  return isWritingVote(core) || state.voteTicks >= options.electionTicks / 2
+}
+
+/**
+ * Tells the leader that has asked for this campaign to go on waiting for it. If that leader took writes again, its log would
+ * be longer than the candidate's. The message is a pre-vote, because that promises nothing and need not wait for the disk.
+ */
+function askForPatience(core: Core): void {
+  const { role, term } = core.state
+  if (role.kind !== 'candidate' || role.predecessor === undefined) return
+  core.outbox.sendNow(voteRequest(core, role.predecessor, { term, preVote: true, transfer: true }))
+}
 
 /** No leader was heard for an election timeout: begins with the pre-votes. */
 export function onElectionTimeout(core: Core): void {
@@ -27,24 +77,29 @@ export function onElectionTimeout(core: Core): void {
   restartElectionTimer(core)
   state.leader = null
   if (!mayLead(core)) return
-  state.role = { kind: 'candidate', preVote: true, granted: new Set([options.id]) }
-  if (hasWon(core)) campaign(core, false)
+  const lateVotes = state.role.kind === 'candidate' ? votesOf(state.role) : undefined
+  const granted = new Set([options.id])
+  state.role = { kind: 'candidate', preVote: true, granted, lateVotes }
+  if (hasWon(core, granted)) campaign(core)
   else requestVotes(core, { preVote: true, transfer: false })
 }
 
-/** Begins a new term. The candidate's own vote counts once it is durable: see `onVoteDurable`. */
-function campaign(core: Core, transfer: boolean): void {
+/**
+ * Begins a new term. The candidate's own vote counts once it is durable: see `onVoteDurable`.
+ * @param predecessor the leader that transfers its leadership
+ */
+function campaign(core: Core, predecessor?: NodeId): void {
   const { options, state } = core
   enterTerm(core, asTerm(state.term + 1))
   state.vote = options.id
-  state.role = { kind: 'candidate', preVote: false, granted: new Set() }
+  state.role = { kind: 'candidate', preVote: false, granted: new Set(), predecessor }
   restartElectionTimer(core)
-  requestVotes(core, { preVote: false, transfer })
+  requestVotes(core, { preVote: false, transfer: predecessor !== undefined })
 }
 
 /** The leader transfers its leadership to this node, which skips the pre-votes (thesis §3.10). */
-export function onTimeoutNow(core: Core): void {
-  if (core.state.role.kind === 'follower' && mayLead(core)) campaign(core, true)
+export function onTimeoutNow(core: Core, from: NodeId): void {
+  if (core.state.role.kind === 'follower' && mayLead(core)) campaign(core, from)
 }
 
 /**
@@ -99,7 +154,7 @@ export function onVoteDurable(core: Core): void {
   if (state.role.kind !== 'candidate' || state.role.preVote) return
   if (outbox.durableVote.term !== state.term || outbox.durableVote.vote !== options.id) return
   state.role.granted.add(options.id)
-  if (hasWon(core)) becomeLeader(core)
+  if (hasWon(core, state.role.granted)) becomeLeader(core)
 }
 
 /** Grants or refuses a vote (§5.2, §5.4.1). Granting a pre-vote changes nothing on this node. */
@@ -116,7 +171,7 @@ export function onRequestVote(core: Core, message: RequestVote): void {
   if (!message.preVote && message.term > state.term) becomeFollower(core, message.term, null)
   const isVoteFree = state.vote === null ? state.leader === null : state.vote === message.from
   const isFutureTerm = message.preVote && message.term > state.term
-  const mayGrant = message.term === state.term ? isVoteFree : isFutureTerm
+  const mayGrant = message.term === state.term ? isVoteFree : isFutureTerm && !delaysElection(core)
   const granted = mayGrant && atLeastAsUpToDate(message.last, core.log.last)
   if (granted && !message.preVote) {
     state.vote = message.from
@@ -129,14 +184,25 @@ export function onRequestVote(core: Core, message: RequestVote): void {
 export function onRequestVoteReply(core: Core, message: RequestVoteReply): void {
   const { state } = core
   learnCommit(core, message.commit)
-  if (state.role.kind !== 'candidate' || state.role.preVote !== message.preVote) return
+  if (state.role.kind !== 'candidate') return
+  const granted = message.preVote ? preVotesOf(state.role) : votesOf(state.role)
+  if (granted === undefined) return
   const term = message.preVote ? state.term + 1 : state.term
   if (!message.granted || message.term !== term) return
   if (!isVoter(state.configuration, message.from)) return
-  state.role.granted.add(message.from)
-  if (!hasWon(core)) return
-  if (message.preVote) campaign(core, false)
+  granted.add(message.from)
+  if (!hasWon(core, granted)) return
+  if (message.preVote) campaign(core)
   else becomeLeader(core)
+}
+
+/** The votes of the current term. They count until the term ends, however late they are (B19). */
+function votesOf({ preVote, granted, lateVotes }: Candidate): Set<NodeId> | undefined {
+  return preVote ? lateVotes : granted
+}
+
+function preVotesOf({ preVote, granted }: Candidate): Set<NodeId> | undefined {
+  return preVote ? granted : undefined
 }
 
 /** §5.4.1: the log with the later last term is more up to date; with equal terms, the longer one. */
@@ -145,30 +211,38 @@ function atLeastAsUpToDate(theirs: LogPosition, ours: LogPosition): boolean {
   return theirs.index >= ours.index
 }
 
-function hasWon({ state }: Core): boolean {
-  const { role, configuration } = state
-  return role.kind === 'candidate' && isQuorum(configuration, id => role.granted.has(id))
+function hasWon({ state }: Core, granted: ReadonlySet<NodeId>): boolean {
+  return isQuorum(state.configuration, id => granted.has(id))
 }
 
 function requestVotes(
   core: Core,
   { preVote, transfer }: { readonly preVote: boolean; readonly transfer: boolean },
 ): void {
-  const { options, state, log, outbox } = core
+  const { options, state, outbox } = core
   const term = preVote ? asTerm(state.term + 1) : state.term
-  for (const { id: to, incarnation } of state.configuration.members) {
+  for (const { id: to } of state.configuration.members) {
     if (to === options.id || !isVoter(state.configuration, to)) continue
-    outbox.sendOnceVoteDurable({
-      kind: 'request-vote',
-      from: options.id,
-      to,
-      term,
-      preVote,
-      transfer,
-      incarnation,
-      last: log.last,
-      commit: commitPosition(core),
-    })
+    outbox.sendOnceVoteDurable(voteRequest(core, to, { term, preVote, transfer }))
+  }
+}
+
+function voteRequest(
+  core: Core,
+  to: NodeId,
+  { term, preVote, transfer }: Pick<RequestVote, 'term' | 'preVote' | 'transfer'>,
+): RequestVote {
+  const { options, state, log } = core
+  return {
+    kind: 'request-vote',
+    from: options.id,
+    to,
+    term,
+    preVote,
+    transfer,
+    incarnation: memberOf(state.configuration, to)?.incarnation ?? '',
+    last: log.last,
+    commit: commitPosition(core),
   }
 }
 

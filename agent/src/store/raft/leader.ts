@@ -23,6 +23,8 @@ import { asLogIndex, type Entry, type NodeId, type RequestId } from './types.ts'
 const EMPTY = new Uint8Array(0)
 /** The payload of a `check` that also compares the state of a user's module. Needs feature level 7. */
 const WITH_STATE = Uint8Array.of(1)
+/** The longest transfer, in election timeouts. By default that is 7.2 s, enough for three writes of 2 s on the target. */
+export const TRANSFER_TIMEOUTS_MAX = 12
 
 /**
  * This node has won the election of the current term (§5.2). It appends a no-op, because entries of
@@ -132,6 +134,7 @@ export function onHeartbeatReply(core: Core, message: HeartbeatReply): void {
   if (found === null) return
   const { leader, peer } = found
   confirmRound(core, message)
+  if (isTargetStoring(core, leader, message.from)) prolongTransfer(core, message.from)
   sendTimeoutNowIfCaughtUp(core, message.from)
   peer.neededSnapshot = message.neededSnapshot
   sendNeededSnapshot(core, message.from, peer)
@@ -248,8 +251,8 @@ function recordContact(core: Core, from: NodeId): { leader: Leader; peer: Progre
 /**
  * Begins to transfer the leadership (thesis §3.10). Proposals are rejected until the target has the
  * whole log; then it is told to campaign at once. After one election timeout the leader gives up and
- * takes proposals again. Further requests meanwhile are ignored, since each of them would block
- * writes for another timeout.
+ * takes proposals again, unless the target only waits for its disk. Further requests meanwhile are
+ * ignored, since each of them would block writes for another timeout.
  * @param wanted null: the reachable voter with the most complete log
  */
 export function onTransfer(core: Core, wanted: NodeId | null): void {
@@ -257,9 +260,25 @@ export function onTransfer(core: Core, wanted: NodeId | null): void {
   if (role.kind !== 'leader' || role.transfer !== null) return
   const voters = votersOf(configuration)
   const to = wanted ?? bestSuccessor(role, voters)
-  if (to === null || !role.progress.has(to) || !voters.includes(to)) return
-  role.transfer = { to, ticks: 0 }
+  const peer = to === null ? undefined : role.progress.get(to)
+  if (to === null || peer === undefined || !voters.includes(to)) return
+  role.transfer = { to, match: peer.match, ticks: 0, age: 0 }
   sendTimeoutNowIfCaughtUp(core, to)
+}
+
+/** `from` responds, and waits for its disk. If it is the target of a transfer, the timeout begins again (B19). */
+export function prolongTransfer({ state: { role } }: Core, from: NodeId): void {
+  if (role.kind === 'leader' && role.transfer?.to === from) role.transfer.ticks = 0
+}
+
+/**
+ * Whether `id` is the target of a transfer, and has yet to store entries that it was sent. A target that stores entries quickly,
+ * but is far behind, is not waited for.
+ */
+function isTargetStoring({ log }: Core, { transfer, progress }: Leader, id: NodeId): boolean {
+  const peer = progress.get(id)
+  if (transfer?.to !== id || peer === undefined || peer.idle) return false
+  return peer.next > log.last.index || peer.match === transfer.match
 }
 
 /**
@@ -290,11 +309,13 @@ export function sendTimeoutNowIfCaughtUp(
   outbox.sendNow({ kind: 'timeout-now', from: options.id, to: from, term: state.term })
 }
 
-/** Called with every tick: gives up a transfer that takes longer than an election timeout. */
+/** Called with every tick: gives up a transfer that takes too long. */
 export function tickTransfer({ options }: Core, leader: Leader): void {
   if (leader.transfer === null) return
   leader.transfer.ticks++
-  if (leader.transfer.ticks >= options.electionTicks) leader.transfer = null
+  leader.transfer.age++
+  const isTooOld = leader.transfer.age >= TRANSFER_TIMEOUTS_MAX * options.electionTicks
+  if (isTooOld || leader.transfer.ticks >= options.electionTicks) leader.transfer = null
 }
 
 /**

@@ -12,7 +12,10 @@ interface Envelope {
 export interface RequestVote extends Envelope {
   readonly kind: 'request-vote'
   readonly preVote: boolean
-  /** The leader asked for this campaign, so a voter that hears the leader may grant its vote (thesis §3.10). */
+  /**
+   * The leader asked for this campaign, so a voter that hears the leader may grant its vote (thesis §3.10).
+   * With `preVote` it tells that leader that the candidate is still writing its vote, and needs no reply.
+   */
   readonly transfer: boolean
   /** The voter's incarnation in the candidate's configuration; '' if it is not recorded there yet. */
   readonly incarnation: string

@@ -34,6 +34,7 @@ import {
   onRequestVoteReply,
   onTimeoutNow,
   onVoteDurable,
+  tickElection,
 } from './election.ts'
 import { answerStaleLeader, onAppendEntries, onHeartbeat } from './follower.ts'
 import type { Effect, Input, Receipt } from './inputs-and-effects.ts'
@@ -47,6 +48,7 @@ import {
   onQuarantine,
   onTransfer,
   onUnreachable,
+  prolongTransfer,
   stepDownIfQuarantined,
   tickTransfer,
 } from './leader.ts'
@@ -211,12 +213,12 @@ export class Raft {
   #tick(): void {
     const core = this.#core
     const { options, state } = core
-    state.electionElapsed++
     if (state.role.kind !== 'leader') {
-      if (state.electionElapsed >= state.electionTimeout) onElectionTimeout(core)
+      tickElection(core)
       retryReads(core)
       return
     }
+    state.electionElapsed++
     state.heartbeatElapsed++
     tickTransfer(core, state.role)
     if (state.electionElapsed % options.heartbeatTicks === 0) promoteLearners(core)
@@ -230,7 +232,8 @@ export class Raft {
     assert(message.to === core.options.id, 'a message reaches only its receiver')
     if (state.isOldCopy) return
     if (message.kind === 'request-vote') {
-      onRequestVote(core, message)
+      if (message.preVote && message.transfer) prolongTransfer(core, message.from)
+      else onRequestVote(core, message)
       return
     }
     if (message.term < state.term) {
@@ -276,7 +279,7 @@ export class Raft {
         onInstallSnapshot(core, message)
         break
       case 'timeout-now':
-        onTimeoutNow(core)
+        onTimeoutNow(core, message.from)
         break
       default:
         unreachable(message)

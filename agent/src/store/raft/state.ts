@@ -73,11 +73,29 @@ export interface RecoveredState {
   readonly isOldCopy?: boolean
 }
 
-export type Role =
-  | { readonly kind: 'follower' }
-  /** With `preVote` it asks whether a campaign would succeed, and keeps its term (thesis §9.6). */
-  | { readonly kind: 'candidate'; readonly preVote: boolean; readonly granted: Set<NodeId> }
-  | Leader
+export type Role = { readonly kind: 'follower' } | Candidate | Leader
+
+export interface Candidate {
+  readonly kind: 'candidate'
+  /** It asks whether a campaign would succeed, and keeps its term (thesis §9.6). */
+  readonly preVote: boolean
+  readonly granted: Set<NodeId>
+  /** With `preVote`: the votes of its campaign in the current term, which has timed out. More may arrive. */
+  readonly lateVotes?: Set<NodeId> | undefined
+  /** the leader that has asked for this campaign */
+  readonly predecessor?: NodeId | undefined
+}
+
+/** A leadership transfer that is under way. */
+export interface Transfer {
+  readonly to: NodeId
+  /** the target's `match` at the start */
+  readonly match: LogIndex
+  /** ticks since the start, or since the last sign that the target only waits for its disk */
+  ticks: number
+  /** ticks since the start */
+  age: number
+}
 
 export interface Leader {
   readonly kind: 'leader'
@@ -88,8 +106,8 @@ export interface Leader {
   uncommittedBytes: number
   /** The last membership change may be at this index. No other one is appended before it is applied. */
   pendingConfIndex: LogIndex
-  /** A leadership transfer is under way: proposals are rejected. */
-  transfer: { readonly to: NodeId; ticks: number } | null
+  /** During a transfer, proposals are rejected. */
+  transfer: Transfer | null
 }
 
 /** A read that waits for its read index: of this node's client, or of a follower. */
@@ -176,6 +194,8 @@ export interface State {
   electionElapsed: number
   /** drawn at random from [E, 2E) for each wait */
   electionTimeout: number
+  /** Ticks of this wait in which the node's vote was being written. They are not in `electionElapsed`. */
+  voteTicks: number
   heartbeatElapsed: number
   readonly reads: Reads
 }
@@ -217,6 +237,7 @@ export function createCore(options: RaftOptions, recovered: RecoveredState): Cor
     electionElapsed: 0,
     // No other node can lead a cluster of one, so there is no leader to wait for.
     electionTimeout: isAlone ? 1 : drawElectionTimeout(options, prng),
+    voteTicks: 0,
     heartbeatElapsed: 0,
     reads: {
       lastRoundId: prng.next() * ROUND_IDS_PER_START,
@@ -238,6 +259,7 @@ function drawElectionTimeout(options: RaftOptions, prng: Prng): number {
 
 export function restartElectionTimer({ options, state, prng }: Core): void {
   state.electionElapsed = 0
+  state.voteTicks = 0
   state.electionTimeout = drawElectionTimeout(options, prng)
 }
 
@@ -322,16 +344,21 @@ function copyReads({ reads }: Pick<State, 'reads'>): State['reads'] {
 
 function roleImage(role: Role): RoleImage {
   if (role.kind === 'follower') return role
-  if (role.kind === 'candidate') return { ...role, granted: new Set(role.granted) }
+  if (role.kind === 'candidate') return copyOfCandidate(role)
   const progress = [...role.progress].map(([id, peer]) => [id, peer.image()] as const)
   return { ...role, ...copyOfLeader(role), progress }
 }
 
 function roleFromImage(role: RoleImage): Role {
   if (role.kind === 'follower') return role
-  if (role.kind === 'candidate') return { ...role, granted: new Set(role.granted) }
+  if (role.kind === 'candidate') return copyOfCandidate(role)
   const progress = new Map(role.progress.map(([id, peer]) => [id, Progress.from(peer)]))
   return { ...role, ...copyOfLeader(role), progress }
+}
+
+function copyOfCandidate(role: Candidate): Candidate {
+  const copy = { ...role, granted: new Set(role.granted) }
+  return role.lateVotes ? { ...copy, lateVotes: new Set(role.lateVotes) } : copy
 }
 
 function copyOfLeader({ uncommitted, transfer }: Pick<Leader, 'uncommitted' | 'transfer'>) {

@@ -50,7 +50,8 @@ export class SimulatedDisk {
   #waiting: Persist[] = []
   /** number of the write under way; the completion of an older one is ignored */
   #number = 0
-  #calm = false
+  /** duration of every write once the faults have ended; null before */
+  #calmTicks: number | null = null
   #slowUntil = 0
 
   constructor(parts: Parts) {
@@ -141,10 +142,10 @@ export class SimulatedDisk {
     this.#slowUntil = this.#parts.scheduler.now + ticks
   }
 
-  /** From now on each write takes one tick, including the one under way, and none fails. */
-  calm(): void {
-    this.#calm = true
-    if (this.#outstanding.length > 0) this.#finishLater(1)
+  /** From now on each sync takes so many ticks, including the one under way, and none fails. */
+  calm(ticks = 1): void {
+    this.#calmTicks = ticks
+    if (this.#outstanding.length > 0) this.#finishLater(this.#ticks())
   }
 
   #start(): void {
@@ -162,7 +163,7 @@ export class SimulatedDisk {
 
   #finish(): void {
     const { mix, damage, failed, completed } = this.#parts
-    if (!this.#calm && damage.happens(mix.error)) {
+    if (this.#calmTicks === null && damage.happens(mix.error)) {
       failed()
       return
     }
@@ -198,7 +199,8 @@ export class SimulatedDisk {
 
   #ticks(): number {
     const { mix, chance, faults, scheduler } = this.#parts
-    if (this.#calm) return 1
+    if (this.#calmTicks !== null)
+      return this.#outstanding.some(({ sync }) => sync) ? this.#calmTicks : 1
     const slower = scheduler.now < this.#slowUntil ? SLOWER : 1
     if (!chance.happens(mix.stuck)) return chance.within(0, mix.ticksMax) * slower
     faults.add('write stuck')

@@ -8,6 +8,7 @@ import type { Memberships } from './memberships.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { SimulatedNode } from './node.ts'
 import { hasMajority } from './quorums.ts'
+import { SlowDisks } from './slow-disks.ts'
 import type { Tally } from './tally.ts'
 import { must } from './violation.ts'
 
@@ -34,6 +35,8 @@ interface Parts {
 const LEADER_WITHIN = 20 * ELECTION_TICKS
 /** round trip including the writes, at its slowest */
 const ROUND_TRIP_TICKS = 24
+/** share of the runs that end with slow disks */
+const SLOW_DISKS_SHARE = 0.3
 
 /**
  * After the faults have ended, the cluster must recover and stay stable, whatever has happened
@@ -64,6 +67,7 @@ export class Liveness {
     this.#checkTransfer()
     this.#checkPausedLeader()
     this.#checkIsolatedLeader()
+    if (this.#parts.chance.happens(SLOW_DISKS_SHARE)) this.#checkSlowDisks()
     clients.check(this.#membersAmong(nodes))
   }
 
@@ -251,6 +255,23 @@ export class Liveness {
     this.#parts.network.heal()
     this.#checkClientsServed('Live: every client has its answer after a change of leader')
     this.#checkConvergence(this.#parts.nodes, 'Live: all logs equal after a change of leader')
+  }
+
+  /** The cluster works on slow disks. Once they have recovered, it is as quick as before. */
+  #checkSlowDisks(): void {
+    const { nodes, chance, clients, reached } = this.#parts
+    new SlowDisks({
+      members: this.#membersAmong(nodes),
+      chance,
+      clients,
+      reached,
+      leader: () => this.#leader(),
+      canSpare: node => this.#canSpare(node),
+      tickUntil: (done, ticks) => this.#tickUntil(done, ticks),
+    }).check()
+    this.#checkConvergence(nodes, 'Live: all logs equal after slow disks')
+    this.#checkTransfer()
+    this.#checkIsolatedLeader()
   }
 
   #checkClientsServed(promise: string): void {
