@@ -70,7 +70,6 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.instance }} differs from the voters' clocks, or is behind the stored time"
       - alert: RaftNginxSlowDisk
-        # A sixth of election_timeout_ms, which is 600 by default.
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(raft_nginx_log_persist_duration_seconds_bucket[5m]))) > 0.1
         for: 5m
         labels: { severity: warning }

@@ -7,6 +7,7 @@ import type { Effect, Persist } from '../raft/inputs-and-effects.ts'
 import type { Message } from '../raft/messages.ts'
 import { type AppliedBatch, Applier } from './applier.ts'
 import { CommitNotices } from './commit-notices.ts'
+import type { DiskWatch } from './disk-watch.ts'
 import { LogWriter } from './log-writer.ts'
 import type { Membership } from './membership.ts'
 import { type NodeCounters, Stopwatch } from './metrics.ts'
@@ -23,6 +24,7 @@ export interface NodeParts {
   readonly requests: ClientRequests
   readonly membership: Membership
   readonly counters: NodeCounters
+  readonly disk: DiskWatch
   readonly stateHashes: StateHashChecker
   readonly oldCopy: OldCopyGuard
   readonly moduleGuard?: ModuleGuard | undefined
@@ -57,6 +59,7 @@ export class EffectRunner {
       onApplied: (batch: AppliedBatch) => this.#onApplied(batch),
       commitStored: () => this.#logWriter.written(),
       moduleGuard: parts.moduleGuard,
+      disk: parts.disk,
       reach,
     }
     this.snapshots = new Snapshots(options, core, install => this.#onInstalled(install))

@@ -1,6 +1,7 @@
 import type { Clock } from '../../shared/os/clock.ts'
 import { isVoter, votersOf } from '../raft/configuration.ts'
 import type { Input } from '../raft/inputs-and-effects.ts'
+import { TRANSFER_TIMEOUTS_MAX } from '../raft/leader.ts'
 import type { State } from '../raft/state.ts'
 import type { Identity, NodeId } from '../raft/types.ts'
 import type { TransferOutcome } from './node-api.ts'
@@ -11,8 +12,13 @@ export interface LeadershipTransferOptions {
   readonly electionTimeoutMs: number
 }
 
+/** The longest wait for the new leader, in election timeouts: for the Raft core's transfer, and then for the votes. */
+const WAIT_TIMEOUTS_MAX = TRANSFER_TIMEOUTS_MAX + 4
+
 interface PendingTransfer {
-  readonly deadline: number
+  deadline: number
+  /** `prolong` does not go beyond it */
+  readonly latest: number
   /** also wait until this node's pending writes are settled */
   readonly afterWrites: boolean
   /** called with the new leader; null: timeout */
@@ -52,7 +58,7 @@ export class LeadershipTransfers {
     const { clock, electionTimeoutMs } = this.#options
     this.#post({ kind: 'transfer', to })
     this.#resigning = { againAt: clock.now() + electionTimeoutMs, to }
-    await this.#newLeader(timeoutMs, true)
+    await this.#newLeader({ withinMs: timeoutMs, maxMs: timeoutMs }, true)
     this.#resigning = null
   }
 
@@ -69,9 +75,19 @@ export class LeadershipTransfers {
       return { kind: 'refused', why: 'the cluster has no other voter' }
     }
     this.#post({ kind: 'transfer', to })
-    // The Raft core gives up a transfer after one election timeout.
-    const successor = await this.#newLeader(2 * this.#options.electionTimeoutMs, false)
+    // The Raft core gives up a transfer after one election timeout, unless it waits for a disk.
+    const { electionTimeoutMs } = this.#options
+    const wait = { withinMs: 2 * electionTimeoutMs, maxMs: WAIT_TIMEOUTS_MAX * electionTimeoutMs }
+    const successor = await this.#newLeader(wait, false)
     return successor === null ? { kind: 'failed' } : { kind: 'done', leader: successor }
+  }
+
+  /** The transfer, or the election after it, is still under way. */
+  prolong(now: number): void {
+    for (const pending of this.#pending) {
+      const wanted = Math.min(now + this.#options.electionTimeoutMs, pending.latest)
+      pending.deadline = Math.max(pending.deadline, wanted)
+    }
   }
 
   /** @param uncommitted number of this node's writes that are not settled */
@@ -98,10 +114,13 @@ export class LeadershipTransfers {
     this.#post({ kind: 'transfer', to: this.#resigning.to })
   }
 
-  #newLeader(withinMs: number, afterWrites: boolean): Promise<NodeId | null> {
-    const deadline = this.#options.clock.now() + withinMs
+  #newLeader(
+    { withinMs, maxMs }: { readonly withinMs: number; readonly maxMs: number },
+    afterWrites: boolean,
+  ): Promise<NodeId | null> {
+    const now = this.#options.clock.now()
     return new Promise(done => {
-      this.#pending.push({ deadline, afterWrites, done })
+      this.#pending.push({ deadline: now + withinMs, latest: now + maxMs, afterWrites, done })
     })
   }
 

@@ -1,6 +1,7 @@
 import type { LogBatch, LogStore } from '../log/log-store.ts'
 import type { Persist } from '../raft/inputs-and-effects.ts'
 import { asLogIndex, type Entry, type LogIndex } from '../raft/types.ts'
+import type { DiskWatch } from './disk-watch.ts'
 import type { FaultPointHook } from './fault-points.ts'
 import type { Stopwatch } from './metrics.ts'
 
@@ -10,6 +11,7 @@ export interface WriterEvents {
   /** A write failed. The node must stop. */
   onError(error: unknown): void
   readonly reach: FaultPointHook
+  readonly disk: Pick<DiskWatch, 'onWriteStart' | 'onWriteEnd'>
 }
 
 /**
@@ -81,7 +83,9 @@ export class LogWriter {
     this.#committed = batch.hardState.commit
     const began = this.#stopwatch.start()
     this.#events.reach('persist:before')
+    this.#events.disk.onWriteStart()
     await this.#log.persist(batch)
+    this.#events.disk.onWriteEnd()
     this.#events.reach('persist:after')
     this.#stopwatch.stop(began)
   }

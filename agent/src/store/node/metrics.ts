@@ -6,6 +6,8 @@ import type { NodeId } from '../raft/types.ts'
 export interface NodeMetrics {
   /** duration of one write to the log, fsync included */
   readonly persistSeconds: Histogram
+  /** duration of the last write to the log if the disk is slow now: see `DiskWatch` */
+  readonly slowWriteMs?: number | null
   /** duration of one batch in the state machine */
   readonly applySeconds: Histogram
   /** elections in which this node was a candidate; pre-votes do not count */

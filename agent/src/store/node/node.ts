@@ -6,6 +6,7 @@ import type { Raft } from '../raft/raft.ts'
 import type { State } from '../raft/state.ts'
 import type { LogIndex, NodeId } from '../raft/types.ts'
 import { type Batches, batchesOf, uncommittedIn } from './batching.ts'
+import { DiskWatch } from './disk-watch.ts'
 import { EffectRunner } from './effects.ts'
 import { encodeEnvelope, stamp } from './envelope.ts'
 import { FeatureLevels } from './feature-levels.ts'
@@ -88,6 +89,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
   readonly #keys: KeyKeeper | null
   readonly #recorder = new FlightRecorder()
   readonly #counters = new NodeCounters()
+  readonly #disk: DiskWatch
   readonly #roles: RoleWatch
   readonly #startedAt: number
   readonly #ticker: Ticker
@@ -103,6 +105,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     this.#freshness = new Freshness(options.heartbeatIntervalMs)
     this.#batches = batchesOf(options.clock, () => this.#schedule())
     this.#roles = new RoleWatch(this.#freshness, this.#counters, options.logger)
+    this.#disk = new DiskWatch(options, tickIntervalMs(options))
     this.#membership = new Membership(options)
     const isReplica = (id: NodeId) => this.#membership.isReplica(id)
     this.#wipedNodeGuard = new WipedNodeGuard(options.transport, isReplica)
@@ -140,6 +143,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     const parts = { requests: this.#requests, membership: this.#membership, moduleGuard }
     const observers = {
       counters: this.#counters,
+      disk: this.#disk,
       stateHashes: this.#stateHashes,
       oldCopy: this.#oldCopy,
     }
@@ -317,6 +321,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     const progress = state.role.kind === 'leader' ? [...state.role.progress] : []
     return {
       ...this.#counters.values(),
+      slowWriteMs: this.#disk.slowWriteMs,
       compactions: snapshots.compactions,
       snapshots: snapshots.metrics(),
       logBytes: this.#options.log.bytesAfter(base.index),
@@ -396,15 +401,17 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
 
   #hasWork(inputs: readonly Input[]): boolean {
     if (inputs.some(input => input.kind !== 'receive' || !isIdleMessage(input.message))) return true
+    if (this.#disk.isWriting) return true
     const { proposals, uncommitted, reads, indexes } = this.#requests.queued
     const proofs = this.#freshness.isProving ? 1 : 0
     return proposals + uncommitted + indexes > 0 || reads > proofs || this.#transfers.isPending
   }
 
   #proveIfDue(isEarly: boolean): void {
-    const { clock, electionTimeoutMs } = this.#options
+    const { clock, commitTimeoutMs } = this.#options
     const now = clock.now()
-    this.#freshness.proveIfDue(now, () => this.#requests.read(now + electionTimeoutMs), isEarly)
+    // The read waits until this node has stored the committed entries, which takes as long as a write.
+    this.#freshness.proveIfDue(now, () => this.#requests.read(now + commitTimeoutMs), isEarly)
   }
 
   #onTimer(isSilenced: boolean): void {
@@ -414,11 +421,14 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     const now = this.#options.clock.now()
     this.#requests.expire(this.#options.machine.isApplyingInTurns ? now - LONG_APPLY_MS : now)
     if (this.#requests.retryLeaderless()) this.#schedule()
+    this.#disk.tick()
     if (isSilenced) return
     if (this.#succession.tick(this.#requireRaft().state)) this.#step({ kind: 'campaign' })
     this.#effects.snapshots.tick(now)
     if (!isResting) this.#proveIfDue(false)
     const { role, leader } = this.#requireRaft().state
+    if (role.kind === 'leader' ? role.transfer !== null : leader === null)
+      this.#transfers.prolong(now)
     this.#transfers.tick(now, leader, this.#requests.uncommitted)
     this.#moduleGuard?.tick()
     this.#stateHashes.tick()

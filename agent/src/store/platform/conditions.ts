@@ -87,6 +87,8 @@ export interface NodeAlertFacts extends WithFleetState {
   readonly leaderChanges?: number
   /** The 99th percentile of the time for a write to the Raft log, in seconds. */
   readonly persistP99?: number
+  /** The time of the last write to the Raft log, if the disk is slow right now. */
+  readonly slowWriteMs?: number | null | undefined
   /** The days until the certificate for peers expires. */
   readonly certificateDays?: number
   readonly notReadyReason?: Reason
@@ -178,6 +180,13 @@ function testDiskAlert({ isDiskShort = false, freeBytes, directories }: NodeAler
   return ['RaftNginxDiskNearlyFull', isDiskShort, detail, { remedy }]
 }
 
+/** The percentile needs minutes, so a disk that is very slow is also recognised by its last writes. */
+function testSlowDiskAlert({ slowWriteMs, persistP99 = 0 }: NodeAlertFacts): AlertTest {
+  const time = slowWriteMs ? `${slowWriteMs} ms` : `${Math.round(persistP99 * 1000)} ms (p99)`
+  const isSlow = Boolean(slowWriteMs) || persistP99 > ALERT_LIMITS.persistSeconds
+  return ['RaftNginxSlowDisk', isSlow, `its disk is slow: a write to its log takes ${time}`]
+}
+
 /** The first start of the fleet is no problem. */
 function testFleetAlert(facts: NodeAlertFacts): AlertTest {
   const { fleet, fleetFailedMinutes = Number.POSITIVE_INFINITY } = facts
@@ -203,7 +212,7 @@ function testEdgeAlerts({ edgeProblem }: NodeAlertFacts): readonly AlertTest[] {
 }
 
 function testAllAlerts(facts: NodeAlertFacts): readonly AlertTest[] {
-  const { notReady, quarantine, check, leaderChanges = 0, persistP99 = 0 } = facts
+  const { notReady, quarantine, check, leaderChanges = 0 } = facts
   const { certificateDays: days = Number.POSITIVE_INFINITY } = facts
   const cause = facts.module ? ': probably the state machine is not deterministic' : ''
   return [
@@ -226,11 +235,7 @@ function testAllAlerts(facts: NodeAlertFacts): readonly AlertTest[] {
       leaderChanges > ALERT_LIMITS.leaderChanges,
       `${leaderChanges} changes of the leader in ${ALERT_LIMITS.leaderChangesMinutes} minutes`,
     ],
-    [
-      'RaftNginxSlowDisk',
-      persistP99 > ALERT_LIMITS.persistSeconds,
-      `a write to its log takes ${Math.round(persistP99 * 1000)} ms (p99)`,
-    ],
+    testSlowDiskAlert(facts),
     [
       'RaftNginxCertificateExpires',
       days < ALERT_LIMITS.certificateDays,

@@ -109,7 +109,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     title: 'Slow disk on …',
     tone: 'warn',
     remedy:
-      'Find out what else uses the disk, give the log a disk of its own (`log.log_dir`), or raise `election_timeout_ms` to ten times the disk latency that the alert reports.',
+      'Find out what else uses the disk, for example with `iostat -x 1`, or give the log a disk of its own (`log.log_dir`).',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxCertificateExpires: {

@@ -193,6 +193,7 @@ export class Recorder {
       notReady: status.notReady,
       clock: status.clock,
       copies: status.copies,
+      slowWriteMs: this.#options.node.metrics().slowWriteMs,
       // Here `edge` is set only if this node is an edge.
       edgeProblem: status.edge?.problem?.message,
       isDiskShort: diskShort === 1,
