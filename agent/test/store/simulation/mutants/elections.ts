@@ -85,7 +85,7 @@ export const ELECTION_MUTANTS: readonly Mutant[] = [
     seeds: 50,
   },
   {
-    id: 'M90',
+    id: 'M100',
     change: 'late votes do not count',
     file: 'src/store/raft/election.ts',
     find: 'return preVote ? lateVotes : granted',
@@ -94,7 +94,7 @@ export const ELECTION_MUTANTS: readonly Mutant[] = [
     seeds: 60,
   },
   {
-    id: 'M91',
+    id: 'M101',
     change: 'pre-votes count as late votes',
     file: 'src/store/raft/election.ts',
     find: 'return preVote ? lateVotes : granted',
@@ -103,7 +103,7 @@ export const ELECTION_MUTANTS: readonly Mutant[] = [
     seeds: 0,
   },
   {
-    id: 'M92',
+    id: 'M102',
     change: 'the election timer runs while a vote is written',
     file: 'src/store/raft/election.ts',
     find: '  if (isWritingVote(core)) {',
@@ -112,7 +112,7 @@ export const ELECTION_MUTANTS: readonly Mutant[] = [
     seeds: 60,
   },
   {
-    id: 'M93',
+    id: 'M103',
     change: 'a slow voter grants pre-votes',
     file: 'src/store/raft/election.ts',
     find: 'isFutureTerm && !delaysElection(core)',
@@ -121,7 +121,7 @@ export const ELECTION_MUTANTS: readonly Mutant[] = [
     seeds: 0,
   },
   {
-    id: 'M96',
+    id: 'M106',
     change: 'a slow node does not wait for the disks of the others',
     file: 'src/store/raft/election.ts',
     find: 'state.electionTimeout + forDisks',

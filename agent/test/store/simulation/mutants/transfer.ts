@@ -76,7 +76,7 @@ export const TRANSFER_MUTANTS: readonly Mutant[] = [
     seeds: 100,
   },
   {
-    id: 'M94',
+    id: 'M104',
     change: 'a transfer does not wait for a slow disk',
     file: 'src/store/raft/leader.ts',
     find: 'role.transfer?.to === from) role.transfer.ticks = 0',
@@ -85,7 +85,7 @@ export const TRANSFER_MUTANTS: readonly Mutant[] = [
     seeds: 60,
   },
   {
-    id: 'M95',
+    id: 'M105',
     change: 'a transfer waits for a slow disk for ever',
     file: 'src/store/raft/leader.ts',
     find: '  leader.transfer.age++\n',
