@@ -383,9 +383,6 @@ t.test('a backend cannot name a location', async t => {
     'raft-gate',
   ])
     await check(t, 'named', [['/', '404', { headers: { 'Reply-X-Accel-Redirect': name } }]])
-  // The location for retries has a line break in its name, so these names are all unknown.
-  for (const name of ['@unknown', '@retry-1', '@retry-1%0A', String.raw`@retry-1\n`])
-    await check(t, 'named', [['/', '500', { headers: { 'Reply-X-Accel-Redirect': name } }]])
 })
 
 t.test("a path's own headers win over the options that it inherits", async t => {

@@ -3,8 +3,8 @@
  * which makes nginx serve another URI of the site.
  *
  * A value such as `/files/a.pdf` is safe, because the request then passes the checks of that path's
- * location. A value without a leading slash, such as `@stream-1`, would skip them, so the directives
- * of this file make it end in an error.
+ * location. A value without a leading slash, such as `@retry-1`, would skip them, so the directives
+ * of this file make it end in a 404.
  */
 import {
   comment,
@@ -15,15 +15,6 @@ import {
 } from '../../../compiler/output/directives.ts'
 import { isProxied } from '../../../model/sites/modules.ts'
 import type { SiteScope } from './context.ts'
-
-/**
- * No header can contain a line break. So a named location whose name ends with one needs no
- * `accelRedirectGuard`: nginx responds with 500 to a backend that tries, as for any unknown name.
- */
-export const UNREACHABLE_SUFFIX = '\n'
-export const UNREACHABLE_COMMENT = comment(
-  'No backend can send a request here by name, because a header cannot contain the \\n.',
-)
 
 /**
  * Sets an empty root for the server block. An X-Accel-Redirect without a leading slash matches no

@@ -28,12 +28,7 @@ import { locationFor, type ResolvedLocation } from '../../../model/sites/locatio
 import { defaultsOf } from '../../../model/sites/options/defaults.ts'
 import { hasMatcher, methodsOf } from '../../../model/sites/parts.ts'
 import { runsPhp } from '../../../model/sites/php.ts'
-import {
-  accelRedirectGuard,
-  emptyServerRoot,
-  UNREACHABLE_COMMENT,
-  UNREACHABLE_SUFFIX,
-} from './accel-redirect.ts'
+import { accelRedirectGuard, emptyServerRoot } from './accel-redirect.ts'
 import { restrictsAccess } from './access.ts'
 import { signInErrorPage } from './access-service.ts'
 import { lengthGuard, responseBuffering } from './buffering.ts'
@@ -282,7 +277,7 @@ class Locations {
     const retry = addAttempt('retry', retryPassDirectives(route, location, this.#scope))
     if (!needsResendLocation(route)) return passToPool(location, this.#scope, settings, retry)
 
-    const next = this.#attemptName(location, concat([verbatim(prefix), RETRY_OR_RESEND]))
+    const next = this.#nameOf(location, concat([verbatim(prefix), RETRY_OR_RESEND]))
     const rehash = route.balance?.hash
       ? addAttempt('rehash', rehashPassDirectives(route, location, this.#scope))
       : undefined
@@ -298,14 +293,7 @@ class Locations {
     lines: Statements,
   ): Value {
     const guard = when(runsPhp(location), scriptGuard())
-    const name = this.#attemptName(location, verbatim(purpose))
-    const statements = [UNREACHABLE_COMMENT, ...settings, ...guard, ...lines]
-    this.#named.set(name.source, locationBlock({ named: name.source }, statements))
-    return name
-  }
-
-  #attemptName(location: ResolvedLocation, purpose: Value): Value {
-    return concat([this.#nameOf(location, purpose), verbatim(UNREACHABLE_SUFFIX)])
+    return this.#addNamed(location, purpose, [...settings, ...guard, ...lines])
   }
 
   /**

@@ -15,8 +15,8 @@
  * Such a location leaves retries to nginx, and first hands a request such as a PUT to a named location.
  *
  * Each `location` and each `if` costs nginx about 9 kB in every site, and twice that after a reload.
- * So a variable in `error_page` chooses the next location, and the names of these locations keep
- * X-Accel-Redirect out (accel-redirect.ts). Only an `if` can end a request with its status.
+ * So a variable in `error_page` chooses the next location. Only an `if` can end a request with its
+ * status, or keep X-Accel-Redirect out of a named location (accel-redirect.ts).
  *
  * gRPC has no such locations, because only `grpc_next_upstream` can retry a call. Each call is a
  * POST, which nginx does not repeat once it is sent.
