@@ -16,7 +16,8 @@ export interface CheckpointOptions {
 }
 
 /**
- * - `pin`: limits the next `copy` to what is committed now.
+ * - `pin`: limits `copy` to what is committed now. Until `restart` it also keeps the writer from starting the WAL over,
+ *   which would cost an fsync on the event loop.
  * - `copy`: moves committed pages from the WAL into the database. The writer may go on.
  * - `restart`: moves the rest and makes the WAL start over. Nobody may write meanwhile.
  * - `close`: closes the connections.
@@ -75,7 +76,6 @@ export class CheckpointSteps {
     },
     copy: () => {
       const { frames } = this.#checkpoint('PASSIVE')
-      this.#unpin()
       // SQLite syncs the database only when the whole WAL is moved, which is while writes wait.
       this.#descriptor ??= openSync(this.#options.file, 'r')
       fdatasyncSync(this.#descriptor)

@@ -34,7 +34,7 @@ export class Checkpointer {
     this.#file = file
   }
 
-  /** Limits the next `copyToDatabase` to what is committed now. */
+  /** Limits `copyToDatabase` to what is committed now, until the next call or `restartWal`. */
   async pin(): Promise<void> {
     await this.#send('pin')
   }

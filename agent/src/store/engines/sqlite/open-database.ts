@@ -85,6 +85,7 @@ export class OpenDatabase<Query, Answer> {
   /** Must precede `replace`. Queries still work afterwards, writes do not. */
   async prepareReplacement(): Promise<void> {
     this.store.commit()
+    await this.checkpointer?.pin()
     await this.verifier?.record()
     await this.store.closeReaders()
     await this.store.walSynced()

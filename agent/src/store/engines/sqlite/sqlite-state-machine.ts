@@ -326,6 +326,7 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
 
   #start(store: SqliteStore<Query, Answer>): Applied {
     const isDurable = this.#file !== null && store.checkpointNow()
+    if (isDurable) store.beginWal()
     this.#durable = isDurable ? store.position : ZERO_POSITION
     return store.applied()
   }

@@ -10,6 +10,7 @@ import { CommitPolicy } from './commit-policy.ts'
 import { CommitThread } from './commit-thread.ts'
 import { comparedTables, hashRows } from './content-hash.ts'
 import type { Engine, EngineDefinition } from './engine.ts'
+import { isDiskFull } from './error-codes.ts'
 import { type ProgressRow, ProgressTable } from './progress-table.ts'
 import { schemaQuery } from './schema.ts'
 import { WalSyncer } from './wal-syncer.ts'
@@ -331,6 +332,23 @@ export class SqliteStore<Query, Answer> {
   checkpointNow(): boolean {
     const [row] = this.#db.pragma('wal_checkpoint(FULL)') as [CheckpointRow]
     return row.busy === 0 && row.log === row.checkpointed
+  }
+
+  /**
+   * Call it after `checkpointNow`. The first commit into a WAL fsyncs its header. Later that would hold up the event loop of a
+   * node that may lead by then, so this commits the page of `_raft` as it is.
+   */
+  beginWal(): void {
+    const add = this.#db.prepare('UPDATE _raft SET schema_version = schema_version + ?')
+    try {
+      this.#db.transaction(() => {
+        add.run(1)
+        add.run(-1)
+      })()
+    } catch (error) {
+      // A node with a full disk still serves reads.
+      if (!isDiskFull(error)) throw error
+    }
   }
 
   /** See `StateMachine.hashContent`. */

@@ -19,7 +19,9 @@ export function createFile(directory: string, migrate: (db: Database.Database) =
   assert(file !== null, 'no other process knows a new database')
   if (file.bytes === 0)
     file.change(() =>
-      new Database(file.path).exec(`PRAGMA page_size = ${PAGE_BYTES}; VACUUM`).close(),
+      new Database(file.path)
+        .exec(`PRAGMA synchronous = OFF; PRAGMA page_size = ${PAGE_BYTES}; VACUUM`)
+        .close(),
     )
   for (let part = 0; part < file.parts; part++) file.scanPart(part)
   if (!canBeReplicated(file.read(0), file.bytes))
