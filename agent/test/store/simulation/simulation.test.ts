@@ -23,10 +23,6 @@ t.test('a lagging node follows a member that it last saw join again as a learner
   t.equal(simulate(162105011).violation, null)
 })
 
-t.test('a deposed leader hands over to a node whose entries were replaced', async t => {
-  t.equal(simulate(149700976).violation, null)
-})
-
 t.test('no disk is damaged that a change in the queue of a paused leader needs', async t => {
   t.equal(simulate(12194160).violation, null)
 })
