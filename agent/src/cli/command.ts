@@ -1,4 +1,5 @@
 import { Command as Commander, type Option, type OptionValues } from 'commander'
+import { askClusterTime } from './cluster-time.ts'
 import { usageError } from './command-error.ts'
 import type { Context } from './context.ts'
 
@@ -38,6 +39,8 @@ export class Command extends Commander {
   readonly #contextOf: ContextFactory
   #isOffline = false
   #isForHost = false
+  /** the name of the option that `countsFromNow` has marked */
+  #durationOption: string | null = null
   /** By `--flag` or `<argument>`. An empty note does no harm, and a ban must not fail for it. */
   readonly #whenEmpty = new Map<string, EmptyValue>([['--reason', 'accept']])
   readonly #warnings: string[] = []
@@ -70,6 +73,12 @@ export class Command extends Commander {
   get #actsOnHost(): boolean {
     const { parent } = this
     return this.#isForHost || (parent instanceof Command && parent.#actsOnHost)
+  }
+
+  /** If this option is given, `clusterClock` has the cluster's time when the action runs. */
+  countsFromNow(optionName: string): this {
+    this.#durationOption = optionName
+    return this
   }
 
   /** Without the program's name. */
@@ -119,8 +128,16 @@ export class Command extends Commander {
         ...this.#warnings,
         ...(lacksEndpoint ? [EMPTY_ENDPOINT] : []),
       ])
+      await this.#askTimeIfNeeded(context)
       return action(context, ...(args as Args))
     })
+  }
+
+  async #askTimeIfNeeded({ client }: Context): Promise<void> {
+    const options = this.opts<{ check?: unknown }>()
+    const hasDuration = this.#durationOption !== null && this.#durationOption in options
+    // `--check` of a file needs no agent.
+    if (hasDuration && options.check !== true) await askClusterTime(client)
   }
 
   /** Exempts values that may be empty from `refuseEmptyArguments`. @param names such as `--except` or `<pool>` */

@@ -1,8 +1,10 @@
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { existsSync, readdirSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Test } from 'tap'
 import { agentStatus, startAgent } from '../../../scripts/lib/agent-server.ts'
-import type { NodePlace, Shape } from '../../../scripts/lib/layout.ts'
+import { agentUrl, type NodePlace, ROOT, type Shape } from '../../../scripts/lib/layout.ts'
 import { stop } from '../../../scripts/lib/operations.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import type { Answer } from './client.ts'
@@ -17,6 +19,7 @@ function library(): string | null {
   return null
 }
 
+const CLI = join(ROOT, 'agent/dist/cli/raft-nginx.js')
 const LIBRARY = library()
 export const skip = LIBRARY === null ? 'not run: libfaketime is missing' : false
 
@@ -62,17 +65,28 @@ export class Clocks {
   async boot(node: NodePlace, offsetS: number): Promise<void> {
     await stop(node)
     this.set(node, offsetS)
-    await startAgent(node, {
-      LD_PRELOAD: LIBRARY ?? '',
-      FAKETIME_TIMESTAMP_FILE: this.#file(node),
-      FAKETIME_CACHE_DURATION: '1',
-      FAKETIME_DONT_FAKE_MONOTONIC: '1',
-    })
+    await startAgent(node, this.#environment(node))
     await until(`${node.id} is ready again`, async () => (await agentStatus(node))?.ready === true)
+  }
+
+  /** Runs `raft-nginx` with the node's clock, whatever its exit status is. */
+  async type(node: NodePlace, ...args: readonly string[]): Promise<void> {
+    const line = [CLI, '--endpoint', agentUrl(node), ...args]
+    const env = { ...process.env, ...this.#environment(node) }
+    await once(spawn(process.execPath, line, { env, stdio: 'ignore' }), 'close')
   }
 
   put(node: NodePlace, path: string, body = ''): Promise<Answer> {
     return this.cluster.agent(node).ask({ method: 'PUT', path, body })
+  }
+
+  #environment(node: NodePlace): Record<string, string> {
+    return {
+      LD_PRELOAD: LIBRARY ?? '',
+      FAKETIME_TIMESTAMP_FILE: this.#file(node),
+      FAKETIME_CACHE_DURATION: '1',
+      FAKETIME_DONT_FAKE_MONOTONIC: '1',
+    }
   }
 
   #file({ id }: NodePlace): string {

@@ -22,12 +22,16 @@ export default defineMachine({
 const TIMERS = `import { defineMachine } from 'raft-nginx/machine'
 export default defineMachine({
   name: 'timers',
-  migrations: ['CREATE TABLE rings (name, timeMs)'],
+  migrations: ['CREATE TABLE rings (name, timeMs)', 'CREATE TABLE stamps (at DEFAULT CURRENT_TIMESTAMP)'],
   commands: {
+    stamp: db => db.prepare("INSERT INTO stamps DEFAULT VALUES RETURNING strftime('%FT%TZ', at), strftime('%FT%TZ')").raw().get(),
     set: (db, args, { after }) => [after(100, 'ring', 'soon'), after(3_600_000, 'ring', 'late')],
     ring: (db, name, { timeMs }) => db.prepare('INSERT INTO rings VALUES (?, ?)').run(name, timeMs),
   },
-  queries: { rings: db => db.prepare('SELECT * FROM rings').all() },
+  queries: {
+    rings: db => db.prepare('SELECT * FROM rings').all(),
+    time: db => db.prepare("SELECT strftime('%FT%TZ', 'now')").pluck().get(),
+  },
 })`
 
 function timesIn(text) {
@@ -89,6 +93,8 @@ t.test('a leader stores no wrong time, and deletes nothing by it', { skip }, asy
   const TABLE = [
     ["a module's command", async () => hoursIn(await call('/fsm/clock/stamp')), [0]],
     ["a module's query", async () => hoursIn(await get('/fsm/clock/time')), [0]],
+    ["the SQL of a module's command", async () => hoursIn(await call('/fsm/timers/stamp')), [0]],
+    ["the SQL of a module's query", async () => hoursIn(await get('/fsm/timers/time')), [0]],
     [
       "a module's timers",
       async round => {
@@ -104,6 +110,19 @@ t.test('a leader stores no wrong time, and deletes nothing by it', { skip }, asy
     ["a module's idempotency key", () => once('POST', '/fsm/clock/count'), '1'],
     ["the store's idempotency key", () => once('PUT', '/v1/kv/once?cas=0'), 'true'],
     ['a ban', async () => (await run('deny list')).includes(BAN), true],
+    [
+      "--for, typed on the leader's host",
+      async round => {
+        const ban = `192.0.2.${round}`
+        const site = `for${round}.example`
+        await clocks.type(leader, 'deny', 'add', ban, '--for', '1h')
+        await clocks.type(leader, 'site', 'set', site, '--respond', '200', '--for', '1h')
+        const shown = [await run(`deny show ${ban}`), await get(`/v1/sites/${site}`)]
+        // A site also names the end of its certificate.
+        return shown.map(text => Math.max(...hoursIn(text).filter(hours => hours !== 90 * 24)))
+      },
+      [1, 1],
+    ],
     [
       'tokens',
       async round => {

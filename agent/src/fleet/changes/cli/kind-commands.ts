@@ -10,6 +10,7 @@ import { failure } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
 import { parseDays } from '../../../shared/lib/duration.ts'
 import { ALL_GATEWAYS } from '../../../shared/model/rules/groups.ts'
+import { clusterClock } from '../../../shared/os/cluster-clock.ts'
 import type { ListedRule, RuleFields } from '../../model/rules/api-types.ts'
 import { kindNamed } from '../plan/validation.ts'
 import { fieldTexts, ruleMode } from './change-text.ts'
@@ -38,6 +39,7 @@ export function withCommonOptions(command: Command): Command {
       'end the rule after this time, such as 30m, 2h or 7d',
       parseLifetime,
     )
+    .countsFromNow('for')
     .option(...GROUP_OPTION)
     .option('--reason <text>', 'a note for operators')
     .option('--count-only', 'store the rule and count its hits, but change no response')
@@ -57,7 +59,7 @@ export function parseLifetime(text: string): number {
 export function commonFields({ for: ms, reason, group, countOnly }: CommonOptions): RuleFields {
   return {
     ...(countOnly && { dryRun: true }),
-    ...(ms !== undefined && { expires: new Date(Date.now() + ms).toISOString() }),
+    ...(ms !== undefined && { expires: new Date(clusterClock.ms() + ms).toISOString() }),
     ...(reason !== undefined && { reason }),
     ...(group !== undefined && { group: group === ALL_GATEWAYS ? undefined : group }),
   }

@@ -9,6 +9,7 @@
  */
 
 import { z } from 'zod'
+import { clusterClock } from '../../../shared/os/cluster-clock.ts'
 import { UNFIT_HEADER } from '../../boundary/handover.ts'
 import { type Api, type Exchange, type Handler, statusOrNull } from '../../http/exchange.ts'
 import { ALONE } from '../../http/fast/pipelining.ts'
@@ -106,6 +107,7 @@ const STATES = { leader: 'Leader', follower: 'Follower', candidate: 'Candidate' 
 const getStatus: Handler = async (api, exchange) => {
   const status = api.node.status()
   if (exchange.target.query.get('brief') === '1') {
+    if (exchange.target.query.has('time')) return briefWithTime(status, api.forwardsWrites)
     if (api.refusesWrites) return briefWithoutLeader(status)
     const reply = jsonReply(briefStatus(status, api.forwardsWrites), status)
 
@@ -116,6 +118,12 @@ const getStatus: Handler = async (api, exchange) => {
     return status.leader === null ? noStore(reply) : reply
   }
   return noStore(jsonReply(fullStatus(api, status, exchange), status))
+}
+
+/** Adds the cluster's time, unless this agent has only its own clock so far. */
+function briefWithTime(status: NodeStatus, forwardsWrites: boolean): Reply {
+  const timeMs = clusterClock.isMeasured ? clusterClock.ms() : undefined
+  return noStore(jsonReply({ ...briefStatus(status, forwardsWrites), timeMs }, status))
 }
 
 /**
@@ -252,6 +260,7 @@ const briefSchema = z
     relay: z
       .boolean()
       .describe('Whether this agent forwards the writes of its nginx to the leader, encrypted.'),
+    timeMs: z.number().optional().describe("With `time`: the cluster's time in Unix ms."),
   })
   .meta({ id: 'BriefStatus' })
 
@@ -273,6 +282,7 @@ export const STATUS_ROUTES: readonly RouteOf<unknown>[] = [
     summary: 'The status of this node and of its cluster.',
     parameters: [
       query('brief', 'With the value 1, the response says only who leads.', z.literal('1')),
+      query('time', "Adds the cluster's time to a brief response. Has no value."),
     ],
     responses: fields => ({
       200: {

@@ -7,6 +7,7 @@ import { createInterface } from 'node:readline'
 import { Writable } from 'node:stream'
 import { failure, usageError } from '../../../../cli/command-error.ts'
 import type { Context } from '../../../../cli/context.ts'
+import { clusterClock } from '../../../../shared/os/cluster-clock.ts'
 import { readInput } from '../../../changes/cli/input.ts'
 import { parseLifetime } from '../../../changes/cli/kind-commands.ts'
 import { FLAGS } from '../../../model/sites/options/table.ts'
@@ -39,7 +40,7 @@ async function resolveStepInput(
     return readInput(context, value, (text): FlagStep[] => [[name, text]])
   switch (name) {
     case 'for':
-      return [['until', new Date(Date.now() + lifetimeOf(value)).toISOString()]]
+      return [['until', new Date(clusterClock.ms() + lifetimeOf(value)).toISOString()]]
     case 'htpasswd':
       return readInput(context, value, htpasswdToSteps)
     case 'user':

@@ -77,6 +77,7 @@ export function addSetCommand(parent: Command): void {
     .option('--eab-key-file <file>', 'its key')
   const takeSteps = addSiteFlags(command)
   command
+    .countsFromNow('for')
     .addHelpText(
       'after',
       '\n--no-NAME is --NAME off. The exit status is 3 if the site is stored, but a gateway or the certificate is missing.',

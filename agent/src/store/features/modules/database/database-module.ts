@@ -34,6 +34,7 @@ import type { PageFile } from './page-file.ts'
 import { writePosition } from './position.ts'
 import type { DatabaseCalls, FilePart, FileSummary, Migrated, Place } from './protocol.ts'
 import { select } from './select.ts'
+import { sqlClock } from './sql-clock.ts'
 
 /** The file is verified in the background, at 2 MiB a second. */
 const SCRUB = { MS: 1_000, PARTS: 4 }
@@ -124,7 +125,9 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
   select(sql: string): Promise<SqlRows> {
     const read = (): SqlRows => {
       this.#copy.file.requireUntouched()
-      return select(this.#copy.reader(), sql)
+      const db = this.#copy.reader()
+      sqlClock.set(db)
+      return select(db, sql)
     }
     return this.#server.runner.task(() =>
       this.#agent.atLength('machine query', () => this.#verifying(read), SELECT_LIMITS.ms),
@@ -165,6 +168,7 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
     const { database, indexBase } = this.#agent.view
     const index = indexBase + (database?.commands ?? 0) + 1
     try {
+      sqlClock.set(db)
       this.#machine.attach(db)
       const migrated = this.#machine.migrate({ force })
       muted(() => this.#machine.trySamples({ index, timeMs: realTime() }, runInTime))

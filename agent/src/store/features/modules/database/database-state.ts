@@ -15,6 +15,7 @@ import { PAGE_BYTES } from './formats.ts'
 import type { LocalCopy } from './local-copy.ts'
 import { FileDamaged } from './page-file.ts'
 import { DISK_FULL, growthCheck, TOO_LARGE, TRANSACTION_BYTES_MAX } from './size-limits.ts'
+import { sqlClock } from './sql-clock.ts'
 import type { WalBatch } from './wal-batch.ts'
 
 const DAMAGE = /^SQLITE_(?:CORRUPT|NOTADB|IOERR_(?:READ|SHORT_READ|CORRUPTFS))$/
@@ -145,6 +146,7 @@ export class DatabaseState implements ModuleState {
   }
 
   #attach(connection: Database.Database): void {
+    sqlClock.set(connection)
     if (connection !== this.#attached) this.#machine.attach(connection)
     this.#attached = connection
   }
