@@ -3,6 +3,7 @@
 import type { Config } from '../store/config/config.ts'
 import { Roster } from '../store/edges/roster/roster.ts'
 import type { EdgeLevel } from '../store/node/node-options.ts'
+import { HTTP_STREAM } from '../store/peers/stream.ts'
 import type { NodeAddresses } from '../store/peers/transport.ts'
 import { alsoInStreams, sendToOperatorPort, startJoining } from '../store/platform/agent-client.ts'
 import { Ledger } from '../store/platform/ledger.ts'
@@ -28,7 +29,10 @@ export async function startMember(config: Config, process: Process): Promise<Run
   const roster = new Roster({ machine, ledger })
   const tree = startMemberTree(config, context, { agent, ledger, roster })
   const pool = peers.createStreamPool(node)
-  const toMembers = peers.sendToAgent && pool && alsoInStreams(peers.sendToAgent, pool)
+  const toMembers =
+    peers.sendToAgent &&
+    pool &&
+    alsoInStreams(peers.sendToAgent, (to, onStream) => pool.openStream(to, onStream, HTTP_STREAM))
   let stopJoining = () => {}
   return {
     core: {

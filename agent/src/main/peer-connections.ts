@@ -24,7 +24,7 @@ import type { KeySource } from '../store/node/key-keeper.ts'
 import type { NodeApi, NodeStatus } from '../store/node/node-api.ts'
 import { type Connector, type PeerProtocol, PLAIN_TCP } from '../store/peers/connector.ts'
 import { type Credentials, readCredentials } from '../store/peers/credentials.ts'
-import { HTTP_STREAM } from '../store/peers/stream.ts'
+import { asSocket, HTTP_STREAM } from '../store/peers/stream.ts'
 import { StreamMultiplexer } from '../store/peers/stream-multiplexer.ts'
 import { StreamPool } from '../store/peers/stream-pool.ts'
 import type { TcpTransport } from '../store/peers/tcp-transport.ts'
@@ -152,7 +152,7 @@ export function createPeerConnections(config: Config, { clock, logger }: Shared)
     const onStream = (stream: Duplex, label: string): void => {
       if (http === null) misdirect(stream)
       else if (label === HTTP_STREAM)
-        http.acceptPeerStream(stream, { socket, peer, judge: connector })
+        http.acceptPeerStream(asSocket(stream, peer), { socket, peer, judge: connector })
       else http.acceptForwarded(stream)
     }
     track(acceptStreams(socket, onStream, { connector, clock }))

@@ -30,7 +30,6 @@ import type { AddressInfo, ListenOptions, Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { useDirectIo, verifyDirectIo } from '../../shared/os/direct-io.ts'
 import { clearSocketPath, listen, parseHostPort } from '../../shared/os/sockets.ts'
-import { asSocket } from '../peers/stream.ts'
 import type { AcknowledgedWrites } from '../platform/acknowledged-writes.ts'
 import type { NodeId } from '../raft/types.ts'
 import type { AgentConnection, PeerJudge } from './access.ts'
@@ -76,7 +75,7 @@ export interface HttpServer {
    */
   acceptForwarded(stream: Duplex): void
   /** Like `acceptForwarded`, for a request of the other agent itself, with its rights. */
-  acceptPeerStream(stream: Duplex, connection: AgentConnection): void
+  acceptPeerStream(stream: Socket, connection: AgentConnection): void
   /** Serves a stream from a tunnel, with the rights of an edge. Without a `remoteAddress` it comes from that edge's nginx. */
   acceptEdge(stream: Duplex, edge: string): void
   /** Accepts no more connections, lets running requests finish for `closeGraceMs`, then closes what is left. */
@@ -161,7 +160,7 @@ export async function startHttp(options: HttpOptions): Promise<HttpServer> {
       acceptForwarded,
       acceptPeerStream(stream, connection) {
         api.peers.authenticateStream(stream, connection)
-        acceptForwarded(asSocket(stream, connection.peer))
+        acceptForwarded(stream)
       },
       acceptEdge(stream, edge) {
         api.peers.markAsEdge(stream, edge)

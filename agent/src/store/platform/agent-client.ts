@@ -22,8 +22,6 @@ import { type HostPort, parseHostPort } from '../../shared/os/sockets.ts'
 import type { JoinPeer } from '../node/membership.ts'
 import type { NodeApi } from '../node/node-api.ts'
 import type { Connector } from '../peers/connector.ts'
-import { HTTP_STREAM } from '../peers/stream.ts'
-import type { StreamPool } from '../peers/stream-pool.ts'
 import { asNodeId, type NodeId } from '../raft/types.ts'
 import { KeptConnections } from './kept-connections.ts'
 
@@ -115,16 +113,16 @@ export function sendToPeerPort(
   }
 }
 
-/** For a member: sends the requests for clients in the streams of `pool`, and all others with `send`. */
+/** For a member: sends the requests for clients in streams, and all others with `send`. */
 export function alsoInStreams(
   send: SendToAgent,
-  pool: Pick<StreamPool, 'openStream'>,
+  openStream: (peer: NodeId, onStream: (stream: Duplex | null) => void) => void,
 ): SendToAgent {
   const open = (peer: NodeId) =>
     new Promise<Duplex>((resolve, reject) => {
       const onStream = (stream: Duplex | null) =>
         stream === null ? reject(new Error(`${peer} cannot be reached`)) : resolve(stream)
-      pool.openStream(peer, onStream, HTTP_STREAM)
+      openStream(peer, onStream)
     })
   return (to, request, body) =>
     request.isForClient && to.id !== undefined
