@@ -6,6 +6,8 @@ import type { NodeId } from '../raft/types.ts'
 import type { FleetWatch } from './fleet-watch.ts'
 
 const CHECK_MS = 1_000
+/** After a transfer that has failed. Writes wait during each, for seconds if the target's disk hangs. */
+const PAUSE_MS = 30_000
 
 /** In a response of `/readyz`: `mayLead` is false. An agent before 1.5.0 responds only if both its halves work. On the wire. */
 export const UNFIT_HEADER = 'x-raft-unfit-to-lead'
@@ -13,26 +15,30 @@ export const UNFIT_HEADER = 'x-raft-unfit-to-lead'
 type Leader = Pick<Agent, 'node' | 'peers' | 'clock' | 'logger'>
 
 export function startHandovers(agent: Leader, watch: FleetWatch): Cancel {
-  let isTrying = false
-  return agent.clock.every(CHECK_MS, () => {
-    if (isTrying || !watch.isHopeless || agent.node.status().role !== 'leader') return
-    isTrying = true
-    void handOver(agent, watch).finally(() => {
-      isTrying = false
+  const { clock, node } = agent
+  let nextTryAt = Number.NEGATIVE_INFINITY
+  return clock.every(CHECK_MS, () => {
+    if (clock.now() < nextTryAt || !watch.isHopeless || node.status().role !== 'leader') return
+    nextTryAt = Number.POSITIVE_INFINITY
+    void handOver(agent, watch).then(pauseMs => {
+      nextTryAt = clock.now() + pauseMs
     })
   })
 }
 
-async function handOver(agent: Leader, watch: FleetWatch): Promise<void> {
-  for (const to of await fitVoters(agent)) {
+/** @returns how long to wait before the next attempt, in ms */
+async function handOver(agent: Leader, watch: FleetWatch): Promise<number> {
+  const voters = await fitVoters(agent)
+  for (const to of voters) {
     if ((await agent.node.transferLeadership(to)).kind !== 'done') continue
     watch.noteHandover()
     agent.logger.warn(
       { to },
       'handed the leadership over, because the site manager of this node stays down',
     )
-    return
+    return 0
   }
+  return voters.length === 0 ? 0 : PAUSE_MS
 }
 
 /** Asks `/readyz`, because agents that do not authenticate each other have no token for `/status`. */
