@@ -4,6 +4,7 @@ import { existsSync, mkdtempSync, realpathSync, rmSync, writeFileSync } from 'no
 import { tmpdir } from 'node:os'
 import { join, relative } from 'node:path'
 import { messageOf } from '../shared/lib/error-message.ts'
+import type { WorkerLimits } from '../shared/nginx/config/raised-limits.ts'
 import { fitHttp2File } from '../shared/nginx/http2-file.ts'
 import { renderDropIn } from '../shared/nginx/render-main.ts'
 import { parseHostPort } from '../shared/os/sockets.ts'
@@ -26,6 +27,8 @@ export interface GatewayInput {
   readonly config: string
   /** further changes of nginx's files */
   readonly edits: readonly Step[]
+  /** what these raise nginx's limits to; null: they stay */
+  readonly raisedLimits: WorkerLimits | null
 }
 
 export interface GatewaySteps {
@@ -80,7 +83,7 @@ export async function gatewaySteps(host: Host, input: GatewayInput): Promise<Gat
 
 async function renderFiles(
   { places, nginx }: Host,
-  { settings, program, config }: GatewayInput,
+  { settings, program, config, raisedLimits }: GatewayInput,
 ): Promise<Map<string, string>> {
   // agent.json is not installed yet.
   const folder = mkdtempSync(join(tmpdir(), 'raft-nginx-render-'))
@@ -101,6 +104,7 @@ async function renderFiles(
     writeFileSync(options.config, config)
     const files = await renderDropIn(
       Object.entries(options).map(([name, value]) => `--${name}=${value}`),
+      raisedLimits,
     )
     return files.set(CONF, `${files.get(CONF)}# Scripts: ${fingerprint(['build/njs'])}\n`)
   } finally {

@@ -4,7 +4,11 @@
  */
 
 import { realpathSync } from 'node:fs'
-import { RAISED_COMMENT, RAISED_LIMITS } from '../shared/nginx/config/raised-limits.ts'
+import {
+  RAISED_COMMENT,
+  RAISED_LIMITS,
+  type WorkerLimits,
+} from '../shared/nginx/config/raised-limits.ts'
 import {
   argumentSpans,
   childrenOf,
@@ -32,7 +36,7 @@ const ADDED = new RegExp(
 )
 
 /** One step for each limit. A limit that is higher already stays. */
-export async function limitSteps(host: Host): Promise<Step[]> {
+export async function limitSteps(host: Host): Promise<{ steps: Step[]; limits: WorkerLimits }> {
   // nginx may reject files of ours that are about to be replaced.
   const read = await testNginx(host).catch(() => [mainFileOf(host)])
   const files = read.map(file => realpathSync(file)).filter(file => isWithin(file, host.root))
@@ -47,10 +51,12 @@ export async function limitSteps(host: Host): Promise<Step[]> {
     const file = fileWith(limit) ?? fileWith('events')
     return file === undefined ? [] : [limitStep(file, limit, least)]
   }
-  return [
+  const { connections } = RAISED_LIMITS
+  const steps = [
     ...stepsFor('worker_rlimit_nofile', openFiles),
-    ...stepsFor('worker_connections', RAISED_LIMITS.connections),
+    ...stepsFor('worker_connections', connections),
   ]
+  return { steps, limits: { connections, openFiles } }
 }
 
 /** The step reads the file when it runs, because an earlier step may have edited it. */

@@ -40,6 +40,7 @@ import {
 } from './config-sync.ts'
 import { bytesAsText, fileStep, removeStep } from './file-steps.ts'
 import {
+  type GatewayInput,
   type GatewaySteps,
   gatewayNotes,
   gatewaySteps,
@@ -254,7 +255,7 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
     data: request.data,
   })
   const edits = await editSteps(host, config, request.settings ?? {})
-  const gateway = await gatewaySteps(host, { settings, program, config: text, edits })
+  const gateway = await gatewaySteps(host, { settings, program, config: text, ...edits })
   const services = {
     places,
     program,
@@ -278,14 +279,20 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
 }
 
 /** An upgrade leaves the operator's files alone, and so does a first set-up that must not raise the limits. */
-async function editSteps(host: Host, config: Config, given: GivenSettings): Promise<Step[]> {
+async function editSteps(
+  host: Host,
+  config: Config,
+  given: GivenSettings,
+): Promise<Pick<GatewayInput, 'edits' | 'raisedLimits'>> {
   const isFirst = host.installed === null || !hasGateway(host)
   const raisesLimits = given.raiseLimits ?? isFirst
-  return [
-    ...(raisesLimits ? await limitSteps(host) : []),
+  const raised = raisesLimits ? await limitSteps(host) : null
+  const edits = [
+    ...(raised?.steps ?? []),
     ...(isFirst && raisesLimits ? await streamLineSteps(host) : []),
     ...(given.configSync ? await includeSteps(host, config) : []),
   ]
+  return { edits, raisedLimits: raised?.limits ?? null }
 }
 
 /** An edge has no relay: that needs a member's credentials, and a way to the other members. */

@@ -21,6 +21,7 @@ import {
   STATE_MIB,
 } from '../../src/shared/model/machines.ts'
 import { DEFAULTS } from '../../src/shared/nginx/render/render.ts'
+import { WRITES_AT_GATEWAY, writesOfWorker } from '../../src/shared/nginx/render/write-limits.ts'
 import { settings } from '../../src/store/config/settings.ts'
 import {
   IDEMPOTENCY_KEY_LIFETIME_MS,
@@ -36,6 +37,7 @@ import { DEFAULT_BOUNDS } from '../../src/store/features/key-versions/api-types.
 import { HEAP_SHARE } from '../../src/store/features/modules/memory/problems.ts'
 import { VISITOR_LIMITS } from '../../src/store/features/modules/visitors/limits.ts'
 import { HTTP_LIMITS } from '../../src/store/http/limits.ts'
+import { WAITING_LIMITS } from '../../src/store/node/write-queue.ts'
 import { DEFAULT_LIMITS } from '../../src/store/raft/state.ts'
 import { EDGES } from './limits-of-edges.ts'
 import { HANDLERS } from './limits-of-handlers.ts'
@@ -66,11 +68,26 @@ const STORE: Readonly<Record<string, string>> = {
   'headers of a request': bytes(HTTP_LIMITS.headBytesMax),
   'levels of nesting in the arguments for `defineMachine`': count(ARGUMENTS_DEPTH_MAX),
   'levels of nesting in a state in memory, or in a result': count(DEPTH_MAX),
-  'concurrent writes at one gateway': count(DEFAULTS.writesInFlight),
+  '[waiting writes](../topics/guarantees.md#bursts-and-overload) at the leader': bytes(
+    WAITING_LIMITS.bytes,
+  ),
+  'concurrent writes at one gateway': count(WRITES_AT_GATEWAY.all),
+  'concurrent writes in one worker of nginx, with [raised limits](../topics/sites.md#connections)':
+    count(writesOfWorker(DEFAULTS.workerLimits)),
+  "the same with Debian's 768 connections": count(
+    writesOfWorker({ connections: 768, openFiles: 1_024 }),
+  ),
+  'concurrent writes of 100 kB or more at one gateway': count(WRITES_AT_GATEWAY.large),
+  'a write waits for its turn at the leader': time(WAITING_LIMITS.ms),
+  "requests that an agent's fast path starts in one turn of its event loop": count(
+    constantIn('store/http/fast/turn-queue.ts', 'REQUESTS_PER_TURN'),
+  ),
   'writes per second of one client address': count(
     numberIn('shared/nginx', "write-rate.*isDropIn \\? '"),
   ),
-  'concurrent writes at the leader': count(constantIn('store/node/requests.ts', 'WRITES_MAX')),
+  "writes in the leader's log that are not yet applied": count(
+    constantIn('store/node/requests.ts', 'WRITES_IN_LOG'),
+  ),
   'uncommitted writes at the leader': bytes(DEFAULT_LIMITS.uncommittedBytesMax),
   'concurrent `?consistent` reads at the leader': count(DEFAULT_LIMITS.readsMax),
   "request bodies in an agent's memory": bytes(HTTP_LIMITS.bodiesBytesMax),
@@ -564,7 +581,8 @@ const MACHINES: Readonly<Record<string, string>> = {
   'results that a module in memory keeps for `Idempotency-Key`': bytes(
     inMachines('RESULTS_BYTES_MAX'),
   ),
-  'concurrent requests for one module on one node': count(inMachines('REQUESTS_MAX')),
+  'unanswered requests for one module on one node': bytes(WAITING_LIMITS.bytes),
+  'writes in the process of a module': count(inMachines('WRITES_IN_PROCESS')),
   "streamed responses of one module's routes on one node": count(inMachines('STREAMS_MAX')),
   'watchers of all modules on one node': count(inMachines('WATCHERS_MAX')),
   'duration of a watch, if the module has `authenticate` or the caller has a `user`': time(
@@ -579,7 +597,7 @@ const VISITORS: Readonly<Record<string, string>> = {
   "body of a visitor's request": bytes(VISITOR_LIMITS.bodyBytes),
   "headers of a visitor's request": bytes(VISITOR_LIMITS.headBytes),
   "visitors' connections to one agent, with watchers": count(VISITOR_LIMITS.connections),
-  "visitors' concurrent requests for one module on one node": count(VISITOR_LIMITS.requests),
+  "visitors' part of the unanswered requests for one module": bytes(VISITOR_LIMITS.requestsBytes),
   'long responses that visitors have not read yet': bytes(VISITOR_LIMITS.repliesBytes),
   "visitors' requests that one node forwards to the leader at a time": count(
     VISITOR_LIMITS.leaderRequests,

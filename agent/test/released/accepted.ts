@@ -3,9 +3,13 @@
 /** A health check may now also be `udp`. The new pattern takes all that the old one took. */
 const UDP_CHECK = /\.check(?:\.path)?: pattern \^\(\?:tcp\|(\S+) is now \^\(\?:tcp\|udp\|\1$/
 
+/** The default now depends on nginx's connections, and is never lower. */
+const WRITES_IN_FLIGHT = /^raft-nginx nginx render --writes-in-flight: default 256 is now missing$/
+
 /** By version: patterns for the lines of the comparers. */
 export const ACCEPTED: Readonly<Record<string, readonly RegExp[]>> = {
   '1.0.0': [
+    WRITES_IN_FLIGHT,
     // 1.1.0 has changed these defaults.
     /^raft-nginx --timeout: default 5 is now 10$/,
     /^raft-nginx nginx render --forward-timeout: default 15000 is now 20000$/,
@@ -23,13 +27,17 @@ export const ACCEPTED: Readonly<Record<string, readonly RegExp[]>> = {
     /^snippets\/raft-nginx\/pool-choice\.conf: \$raft_pool_pass vanished;/,
     /^snippets\/raft-nginx\/rules(?:-base)?\.conf: \$raft_allowed, \$raft_cache_generation, \$raft_cache_tags vanished;/,
     UDP_CHECK,
+    WRITES_IN_FLIGHT,
   ],
-  '1.2.0': [UDP_CHECK],
+  '1.2.0': [UDP_CHECK, WRITES_IN_FLIGHT],
   '1.3.0': [
+    WRITES_IN_FLIGHT,
     UDP_CHECK,
     // New sites buffer the responses of PHP and uwsgi, as nginx does. A stored site keeps the default with which it was created.
     /^raft-nginx site set --buffer-responses: default off is now missing$/,
   ],
+  '1.4.0': [WRITES_IN_FLIGHT],
+  '1.5.0': [WRITES_IN_FLIGHT],
 }
 
 /** What `promtool check metrics` says of released names. These are gauges of prom-client. */

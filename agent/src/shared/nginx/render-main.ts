@@ -5,6 +5,7 @@ import path from 'node:path'
 import { messageWithCauses } from '../lib/error-message.ts'
 import { entryFile } from '../os/package-files.ts'
 import { COMPILED_LINK } from './config/includes.ts'
+import type { WorkerLimits } from './config/raised-limits.ts'
 import { fitHttp2File } from './http2-file.ts'
 import { hasSharedDict, type NginxResult, runNginx } from './nginx-binary.ts'
 import { type CommandLine, parseCommandLine, USAGE } from './render/command-line.ts'
@@ -55,14 +56,23 @@ export async function main(
 
 /**
  * The files that a command line with `--drop-in` would install: name relative to nginx's directory → text.
+ * @param raised the limits that nginx.conf is about to get, unless it has higher ones
  * @throws Error with all faults of the input
  */
-export async function renderDropIn(args: readonly string[]): Promise<Map<string, string>> {
+export async function renderDropIn(
+  args: readonly string[],
+  raised: WorkerLimits | null,
+): Promise<Map<string, string>> {
   const line = parseCommandLine(args)
   const input = await inputFrom(line, required(line.nginx, '--nginx'))
   // This version's scripts will be beside the bundle, but an installation copies them only later.
   const ownScripts = path.dirname(input.options.bundle)
-  const rendering = render({ ...input, options: { ...input.options, ownScripts } })
+  const { connections, openFiles } = input.options.workerLimits
+  const workerLimits = {
+    connections: Math.max(connections, raised?.connections ?? 0),
+    openFiles: Math.max(openFiles, raised?.openFiles ?? 0),
+  }
+  const rendering = render({ ...input, options: { ...input.options, ownScripts, workerLimits } })
   if (rendering.kind === 'rejected') throw new Error(rendering.faults.join('\n'))
   return new Map([...rendering.files].filter(([name]) => name !== MAIN_FILE))
 }

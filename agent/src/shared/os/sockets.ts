@@ -65,6 +65,9 @@ export function signsPath(socket: string): string {
   return `${socket}.signs`
 }
 
+/** Thousands of writers or watchers may connect at once, and nginx gets an error from a unix socket whose backlog is full. */
+const BACKLOG = 4096
+
 /**
  * `server.listen` as a promise, which rejects if the address cannot be used.
  * @param mode of a unix socket. It is set in the same turn, because nginx is refused until then.
@@ -72,7 +75,7 @@ export function signsPath(socket: string): string {
 export async function listen(server: Server, where: ListenOptions, mode?: number): Promise<void> {
   await new Promise<void>((resolve, reject) => {
     server.once('error', reject)
-    server.listen(where, () => {
+    server.listen({ backlog: BACKLOG, ...where }, () => {
       server.off('error', reject)
       resolve()
     })
@@ -148,16 +151,13 @@ export async function closeListener(server: Server): Promise<void> {
   server.close()
 }
 
-/** Node's default for the length of a listener's backlog. */
-const BACKLOG_MAX = 511
-
 /** Resolves after a turn of the event loop without a new connection. Node accepts one connection in each turn. */
 export async function acceptBacklog(server: Server): Promise<void> {
   let accepted = 0
   const count = () => accepted++
   server.on('connection', count)
   await nextTurn()
-  for (let before = -1; before < accepted && accepted <= BACKLOG_MAX; await nextTurn()) {
+  for (let before = -1; before < accepted && accepted <= BACKLOG; await nextTurn()) {
     before = accepted
   }
   server.off('connection', count)

@@ -82,9 +82,6 @@ export interface HttpServer {
   close(): Promise<void>
 }
 
-/** Thousands of watchers connect at once after a deployment or a reload. */
-const BACKLOG = 4096
-
 const NO_DIRECT_IO = `direct socket I/O does not work with Node.js ${process.version}, so requests from nginx take more CPU time`
 
 /**
@@ -126,7 +123,7 @@ export async function startHttp(options: HttpOptions): Promise<HttpServer> {
         })
       : null
     if (isForNginx && fast) server.prependListener('connection', useDirectIo)
-    await listen(server, { ...where, backlog: BACKLOG }, mode)
+    await listen(server, where, mode)
     listeners.push({ server, fastPath })
     return server
   }

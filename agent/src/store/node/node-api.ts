@@ -197,7 +197,7 @@ export interface NodeStatus {
   }[]
 }
 
-/** How long the client of a write waits while nobody leads. */
+/** How long the client of a write waits for a leader, or for room in the log. */
 export interface Patience {
   /** null: as long as the node allows, which is also the upper limit */
   readonly waitMs: number | null

@@ -55,7 +55,7 @@ const LONG_APPLY_MS = 30_000
  * the returned effects together, so that all writes of a tick share one fsync. A write passes these
  * files:
  *
- * 1. node.ts `propose`: envelope.ts encodes the command, requests.ts queues it until the next tick.
+ * 1. node.ts `propose`: envelope.ts encodes the command, requests.ts queues it until the log has room.
  * 2. The core appends it to the log. effects.ts sends it to the followers, while log-writer.ts
  *    writes it.
  * 3. A majority has it on disk. applier.ts passes it to the state machine.
@@ -124,6 +124,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
       {
         leader: () => this.#requireRaft().state.leader,
         isServing: () => this.#isServing(),
+        isLeader: () => this.#requireRaft().state.role.kind === 'leader',
         now: () => options.clock.now(),
       },
     )
@@ -420,7 +421,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     if (!isSilenced && !isResting) this.#step({ kind: 'tick' })
     const now = this.#options.clock.now()
     this.#requests.expire(this.#options.machine.isApplyingInTurns ? now - LONG_APPLY_MS : now)
-    if (this.#requests.retryLeaderless()) this.#schedule()
+    if (this.#requests.retry()) this.#schedule()
     this.#disk.tick()
     if (isSilenced) return
     if (this.#succession.tick(this.#requireRaft().state)) this.#step({ kind: 'campaign' })
@@ -472,7 +473,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
   #observeRole(raft: Raft): void {
     const { leader, applied } = raft.state
     const hasNewLeader = this.#roles.observe(raft) && leader !== null
-    if (hasNewLeader && this.#requests.retryLeaderless()) this.#schedule()
+    if (hasNewLeader && this.#requests.retry()) this.#schedule()
     this.#membership.setLeader(leader, leader !== null && this.#freshness.caughtUp(applied))
   }
 

@@ -1,22 +1,17 @@
 import type { CommittedEntry, Result } from '../engines/state-machine.ts'
 import type { MembershipChange } from '../raft/configuration.ts'
-import type { Effect, Input, Proposal, RejectReason } from '../raft/inputs-and-effects.ts'
+import type { Effect, Input, RejectReason } from '../raft/inputs-and-effects.ts'
 import { asLogIndex, type LogIndex, type NodeId, type RequestId } from '../raft/types.ts'
 import type { Batches } from './batching.ts'
 import type { NodeMetrics } from './metrics.ts'
 import type { ChangeOutcome, Patience, ReadOutcome, WriteOutcome } from './node-api.ts'
 import { IndexWaiters, PendingReads, PendingWrites, type Settle } from './pending-requests.ts'
+import { isOverdue, WAITING_LIMITS, type WaitingWrite, WriteQueue } from './write-queue.ts'
 
 type Accepted = Extract<Effect, { kind: 'accepted' }>
 type ReadReady = Extract<Effect, { kind: 'read-ready' }>
 type Reject = Extract<Effect, { kind: 'reject' }>
 type SettleChange = (outcome: ChangeOutcome) => void
-
-/** The client of a write that is not in the log yet. */
-interface Proposer {
-  readonly settle: Settle
-  readonly patience: Patience | undefined
-}
 
 interface Change {
   readonly settle: SettleChange
@@ -25,11 +20,10 @@ interface Change {
 }
 
 /**
- * Maximum number of writes from their arrival until this node has applied them. More writes would
- * not raise the throughput, and each would wait longer. It also bounds the entries that are
- * committed but not applied.
+ * How many writes a leader has in its log and not yet applied. More would not raise the throughput.
+ * Further writes wait in the `WriteQueue`.
  */
-const WRITES_MAX = 512
+const WRITES_IN_LOG = 512
 
 interface Limits {
   /** A write that is in the log but not applied within this time is settled with `unknown`. */
@@ -43,12 +37,8 @@ interface NodeView {
   readonly leader: () => NodeId | null
   /** False if this node answers nobody, whoever leads. Its requests then need not wait for a leader. */
   readonly isServing: () => boolean
+  readonly isLeader: () => boolean
   readonly now: () => number
-}
-
-interface ClientProposal extends Proposal {
-  /** when a write that waits for a leader is rejected; 0: it has not waited yet */
-  readonly waitsUntil: number
 }
 
 /**
@@ -57,7 +47,8 @@ interface ClientProposal extends Proposal {
  *
  * The core rejects writes and reads while the cluster has no leader that can commit: during an
  * election or a transfer of the leadership. They wait here and are given to the core again with
- * each timer tick. That cannot apply a write twice, since a rejected write is not in the log.
+ * each timer tick. So do writes that exceed the core's limit of uncommitted bytes. That cannot
+ * apply a write twice, since a rejected write is not in the log.
  */
 export class ClientRequests {
   readonly #limits: Limits
@@ -65,14 +56,15 @@ export class ClientRequests {
   readonly #pendingWrites: PendingWrites
   readonly #pendingReads = new PendingReads()
   readonly #waiters = new IndexWaiters()
+  readonly #queue = new WriteQueue()
+  /** Why the core has rejected the first writes of the queue. It gets no more until something has changed. */
+  #blockedBy: RejectReason | null = null
+  /** The writes of the last `collect`, until the core has accepted or rejected them. */
+  readonly #offered = new Map<RequestId, WaitingWrite>()
   /** for the Raft core, in the next tick */
-  #proposals: ClientProposal[] = []
   #reads: RequestId[] = []
-  /** the proposals of the last `collect`; the core names those that it rejects by id only */
-  #offered: readonly ClientProposal[] = []
-  /** requests that wait for a leader */
-  #leaderless: { proposals: ClientProposal[]; reads: RequestId[] } = { proposals: [], reads: [] }
-  readonly #proposers = new Map<RequestId, Proposer>()
+  /** reads that wait for a leader */
+  #leaderlessReads: RequestId[] = []
   #changes: Extract<Input, { kind: 'change' }>[] = []
   readonly #changeSettlers = new Map<RequestId, Change>()
   #awaitsLeader: boolean
@@ -93,7 +85,7 @@ export class ClientRequests {
   /** Queue lengths for `NodeMetrics`. */
   get queued(): Omit<NodeMetrics['queued'], 'persists'> {
     return {
-      proposals: this.#proposals.length + this.#leaderless.proposals.length,
+      proposals: this.#queue.length,
       uncommitted: this.#pendingWrites.size,
       reads: this.#pendingReads.size,
       indexes: this.#waiters.size,
@@ -101,14 +93,9 @@ export class ClientRequests {
   }
 
   propose(payload: Uint8Array, patience?: Patience): Promise<WriteOutcome> {
-    const waiting = this.#proposals.length + this.#leaderless.proposals.length
-    if (waiting + this.#pendingWrites.size >= WRITES_MAX) {
-      return Promise.resolve({ kind: 'overloaded' })
-    }
     return new Promise(settle => {
-      const id = this.#nextId++
-      this.#proposals.push({ id, payload, waitsUntil: 0 })
-      this.#proposers.set(id, { settle, patience })
+      const arrivedAt = this.#node.now()
+      this.#queue.add({ id: this.#nextId++, payload, settle, patience, arrivedAt })
     })
   }
 
@@ -137,15 +124,26 @@ export class ClientRequests {
   collect(batches?: Batches, uncommitted = 0): Input[] {
     const inputs: Input[] = this.#changes
     this.#changes = []
-    this.#offered = batches?.writes.holds(this.#proposals.length, uncommitted)
-      ? []
-      : this.#proposals.splice(0)
-    if (this.#offered.length > 0) inputs.push({ kind: 'propose', proposals: this.#offered })
+    const due = Math.min(this.#queue.length, this.#room)
+    if (!batches?.writes.holds(due, uncommitted) && due > 0) inputs.push(this.#offer(due))
     if (batches?.reads.holds(this.#reads.length, this.#pendingReads.size - this.#reads.length))
       return inputs
     if (this.#reads.length > 0) inputs.push({ kind: 'read', ids: this.#reads })
     this.#reads = []
     return inputs
+  }
+
+  /** How many writes the core may get now. A node that does not lead only learns from it why they are rejected. */
+  get #room(): number {
+    if (this.#blockedBy !== null) return 0
+    return Math.max(0, WRITES_IN_LOG - (this.#node.isLeader() ? this.#pendingWrites.size : 0))
+  }
+
+  #offer(count: number): Input {
+    const writes = this.#queue.take(count)
+    for (const write of writes) this.#offered.set(write.id, write)
+    // Plain data, because the flight recorder keeps the core's inputs.
+    return { kind: 'propose', proposals: writes.map(({ id, payload }) => ({ id, payload })) }
   }
 
   accepted({ first, ids }: Accepted, now: number): void {
@@ -163,64 +161,51 @@ export class ClientRequests {
   }
 
   rejected({ ids, reason }: Reject): void {
-    if (reason === 'no-leader' && this.#awaitsLeader && this.#node.isServing()) {
-      this.#awaitLeader(ids)
-      return
+    const awaitsLeader = reason === 'no-leader' && this.#awaitsLeader && this.#node.isServing()
+    const writes: WaitingWrite[] = []
+    for (const id of ids) {
+      const write = this.#offered.get(id)
+      this.#offered.delete(id)
+      if (write !== undefined) writes.push(write)
+      else if (awaitsLeader && this.#pendingReads.has(id)) this.#leaderlessReads.push(id)
+      else this.#reject(id, reason)
     }
-    this.#reject(ids, reason)
+    if (writes.length === 0) return
+    this.#queue.putBack(writes)
+    // The writes behind these would be rejected for the same reason.
+    if (awaitsLeader) this.#refuseOverdue(reason, this.#limits.leaderWaitMs)
+    else if (reason !== 'overloaded') this.#queue.refuse(this.#rejection(reason))
+    this.#blockedBy = this.#queue.length > 0 ? reason : null
   }
 
   stopAwaitingLeader(): void {
     this.#awaitsLeader = false
   }
 
-  #reject(ids: readonly RequestId[], reason: RejectReason): void {
-    for (const id of ids) {
-      const change = this.#changeSettlers.get(id)
-      change?.settle(this.#changeRejection(reason, change))
-      this.#changeSettlers.delete(id)
-      this.#proposers.get(id)?.settle(this.#rejection(reason))
-      this.#proposers.delete(id)
-    }
-    this.#pendingReads.reject(ids)
+  /** Rejects a read or a membership change. */
+  #reject(id: RequestId, reason: RejectReason): void {
+    const change = this.#changeSettlers.get(id)
+    change?.settle(this.#changeRejection(reason, change))
+    this.#changeSettlers.delete(id)
+    this.#pendingReads.reject([id])
   }
 
-  /** Keeps writes and reads until the next timer tick. Membership changes do not wait. */
-  #awaitLeader(ids: readonly RequestId[]): void {
+  /** @param spared so many of the first writes need not wait any more */
+  #refuseOverdue(kind: 'no-leader' | 'overloaded', limitMs: number, spared = 0): void {
     const now = this.#node.now()
-    const rejected = new Set(ids)
-    for (const proposal of this.#offered) {
-      if (!rejected.has(proposal.id)) continue
-      const patience = this.#proposers.get(proposal.id)?.patience
-      const waitMs = Math.min(
-        this.#limits.leaderWaitMs,
-        patience?.waitMs ?? Number.POSITIVE_INFINITY,
-      )
-      const waitsUntil = proposal.waitsUntil || now + waitMs
-      if (waitsUntil <= now || patience?.connection.destroyed) continue
-      this.#leaderless.proposals.push({ ...proposal, waitsUntil })
-      rejected.delete(proposal.id)
-    }
-    for (const id of rejected) {
-      if (!this.#pendingReads.has(id)) continue
-      this.#leaderless.reads.push(id)
-      rejected.delete(id)
-    }
-    this.#reject([...rejected], 'no-leader')
+    this.#queue.refuse({ kind }, (write, at) => at >= spared && isOverdue(write, now, limitMs))
   }
 
   /**
-   * Queues everything again that waits for a leader. Called with each timer tick, and when a leader is found.
-   * @returns false if nothing waits
+   * Lets the next `collect` return what the core has rejected. Called with each timer tick, and when a leader is found.
+   * @returns false if nothing waits for that
    */
-  retryLeaderless(): boolean {
-    const { proposals, reads } = this.#leaderless
-    if (proposals.length + reads.length === 0) return false
-    this.#leaderless = { proposals: [], reads: [] }
+  retry(): boolean {
+    const reads = this.#leaderlessReads.splice(0).filter(id => this.#pendingReads.has(id))
     // They came before the new ones.
-    this.#proposals = [...proposals, ...this.#proposals]
-    this.#reads = [...reads.filter(id => this.#pendingReads.has(id)), ...this.#reads]
-    return true
+    if (reads.length > 0) this.#reads = [...reads, ...this.#reads]
+    this.#blockedBy = null
+    return reads.length > 0 || this.#queue.length > 0
   }
 
   readReady({ ids, index }: ReadReady, applied: LogIndex): void {
@@ -230,6 +215,7 @@ export class ClientRequests {
   /** Settles the writes that were applied in this batch. */
   settleWrites(entries: readonly CommittedEntry[], results: readonly (Result | null)[]): void {
     this.#pendingWrites.settle(entries, results)
+    this.#blockedBy = null
   }
 
   /** A snapshot up to `index` was installed. The results of writes up to there are unknown on this node. */
@@ -247,25 +233,30 @@ export class ClientRequests {
     this.#pendingWrites.expire(now)
     this.#pendingReads.expire(now)
     this.#waiters.expire(now)
+    // Without a leader, `rejected` ends the waits.
+    if (this.#queue.length === 0 || this.#blockedBy === 'no-leader') return
+    // Writes that have waited through a long election get their turn.
+    const limitMs = Math.max(WAITING_LIMITS.ms, this.#limits.leaderWaitMs)
+    this.#refuseOverdue('overloaded', limitMs, this.#room)
   }
 
   /** The node stops. Writes that are not in the log did not happen; the outcome of the others is unknown. */
   abandon(): void {
-    for (const { settle } of this.#proposers.values()) settle({ kind: 'no-leader' })
+    for (const { settle } of this.#offered.values()) settle({ kind: 'no-leader' })
+    this.#queue.refuse({ kind: 'no-leader' })
     for (const { settle } of this.#changeSettlers.values()) settle({ kind: 'no-leader' })
-    this.#proposers.clear()
+    this.#offered.clear()
     this.#changeSettlers.clear()
-    this.#proposals = []
-    this.#leaderless = { proposals: [], reads: [] }
+    this.#leaderlessReads = []
     this.#changes = []
     this.expire(Number.POSITIVE_INFINITY)
   }
 
   /** Removes and returns the callback of a write or a membership change. */
   #takeSettler(id: RequestId): Settle | null {
-    const settle = this.#proposers.get(id)?.settle
+    const settle = this.#offered.get(id)?.settle
     if (settle !== undefined) {
-      this.#proposers.delete(id)
+      this.#offered.delete(id)
       return settle
     }
     const change = this.#changeSettlers.get(id)

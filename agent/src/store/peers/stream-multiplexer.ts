@@ -108,8 +108,8 @@ const QUEUE_BYTES_MAX = 1024 * 1024
  * sends frames and reads no responses could otherwise use up memory.
  */
 const UNSENT_BYTES_MAX = 4 * QUEUE_BYTES_MAX
-/** Open streams of one connection, so that a peer cannot use up memory. */
-export const STREAMS_MAX = 4096
+/** Open streams of one connection, so that a peer cannot use up memory. Each connection from nginx to a forwarder has one. */
+export const STREAMS_MAX = 12_288
 const PING_MS = 1_000
 /** Pings are counted and not timed, so that a stall of this process closes no connection. */
 const SILENT_PINGS_MAX = 5

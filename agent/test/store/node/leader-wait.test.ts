@@ -56,7 +56,7 @@ t.test('without a leader the wait ends, and the write did not happen', async t =
   t.strictSame(await cluster.converged(2), ['a', 'c'])
 })
 
-t.test('a write waits no longer than its client, and only 512 wait', async t => {
+t.test('a write waits no longer than its client', async t => {
   const cluster = await InProcessCluster.start(3, { leaderWaitMs: 3_600_000 })
   t.teardown(() => cluster.stop())
   const { id, node } = await cluster.leader()
@@ -67,13 +67,11 @@ t.test('a write waits no longer than its client, and only 512 wait', async t => 
   t.strictSame(await write(0), { kind: 'no-leader' })
   t.strictSame(await write(30), { kind: 'no-leader' })
 
-  const waiting = Array.from({ length: 512 }, () => write(null))
+  const waiting = Array.from({ length: 2_000 }, () => write(null))
   await node.readBarrier(30)
-  t.strictSame(await write(null), { kind: 'overloaded' })
   connection.destroyed = true
   const dropped = (await Promise.all(waiting)).filter(({ kind }) => kind === 'no-leader')
-  // Entries that the former leader has proposed by itself take some of the places.
-  t.ok(dropped.length > 500, 'the writes of a closed connection are dropped')
+  t.equal(dropped.length, 2_000, 'the writes of a closed connection are dropped')
 
   const last = node.propose(bytes('b'))
   node.stopAwaitingLeader()

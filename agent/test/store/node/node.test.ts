@@ -209,23 +209,13 @@ t.test('a leader that resigns asks again after a transfer has failed', async t =
   t.equal(requests, 2)
 })
 
-t.test(
-  'writes above the limit are rejected at once as overloaded, and the others are applied',
-  async t => {
-    const cluster = await InProcessCluster.start(3)
-    t.teardown(() => cluster.stop())
-    // A write of the cluster itself would take one of the places.
-    await cluster.identified()
-    await cluster.write('first')
-    const { node } = await cluster.leader()
-    const outcomes = await Promise.all(
-      Array.from({ length: 700 }, (_, at) => node.propose(bytes(`${at}`))),
-    )
-    const count = (kind: WriteOutcome['kind']) =>
-      outcomes.filter(outcome => outcome.kind === kind).length
-    t.equal(count('applied'), 512)
-    t.equal(count('overloaded'), 188)
-    await cluster.converged(513)
-    t.equal((await node.propose(bytes('again'))).kind, 'applied', 'writes are accepted again')
-  },
-)
+t.test('a burst of writes waits, and is applied in its order', async t => {
+  const cluster = await InProcessCluster.start(3)
+  t.teardown(() => cluster.stop())
+  await cluster.write('first')
+  const { node } = await cluster.leader()
+  const commands = Array.from({ length: 3_000 }, (_, at) => `${at}`)
+  const outcomes = await Promise.all(commands.map(command => node.propose(bytes(command))))
+  t.strictSame(new Set(outcomes.map(({ kind }) => kind)), new Set(['applied']))
+  t.strictSame(await cluster.converged(3_001), ['first', ...commands])
+})

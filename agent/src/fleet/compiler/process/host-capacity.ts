@@ -5,7 +5,7 @@ import { availableParallelism, cpus } from 'node:os'
 import { dirname, isAbsolute, resolve } from 'node:path'
 import { reservedBytes } from '../../../shared/lib/disk-reserve.ts'
 import type { HostNginx } from '../../../shared/nginx/config/host-nginx.ts'
-import { RAISED_COMMENT } from '../../../shared/nginx/config/raised-limits.ts'
+import { RAISED_COMMENT, UNSET_LIMITS } from '../../../shared/nginx/config/raised-limits.ts'
 import {
   childrenOf,
   type Directive,
@@ -18,9 +18,7 @@ import { freeSpace } from '../../../shared/os/files.ts'
 import type { HostCapacity } from '../../model/gateways/capacity.ts'
 import { MIB } from '../../model/sites/sizes.ts'
 
-const NGINX_DEFAULTS = { workers: '1', connections: 512, bodies: 'client_body_temp' } as const
-/** What systemd and most shells give a process. */
-const USUAL_OPEN_FILES = 1_024
+const NGINX_DEFAULTS = { workers: '1', bodies: 'client_body_temp' } as const
 
 const IS_RAISED = new RegExp(`^[ \\t]*${RAISED_COMMENT}\\b`)
 
@@ -31,7 +29,7 @@ const IS_RAISED = new RegExp(`^[ \\t]*${RAISED_COMMENT}\\b`)
 export function workerLimits(
   { main, files }: Pick<HostNginx, 'main' | 'files'>,
   master: number | null,
-  knownFiles = USUAL_OPEN_FILES,
+  knownFiles = UNSET_LIMITS.openFiles,
 ): Omit<HostCapacity, 'temporaryMb'> {
   const workers = argumentOf(main, 'worker_processes') ?? NGINX_DEFAULTS.workers
   const events = named(main, 'events').flatMap(childrenOf)
@@ -43,7 +41,7 @@ export function workerLimits(
   return {
     // nginx counts all processors, also those that it may not use.
     workers: Number(workers) || cpus().length || availableParallelism(),
-    connections: Number(argumentOf(events, 'worker_connections')) || NGINX_DEFAULTS.connections,
+    connections: Number(argumentOf(events, 'worker_connections')) || UNSET_LIMITS.connections,
     openFiles: getsWantedFiles ? wantedFiles : (fileLimitsOf(master)[0] ?? knownFiles),
     ...(isRaised && { isRaised }),
   }

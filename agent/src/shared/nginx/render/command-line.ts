@@ -42,7 +42,8 @@ Writes:
                        the leader's gateway
   --write-rate N       writes per second for each client address; 0 = no limit
                        (default: 0 with --prefix, 1000 with --drop-in)
-  --writes-in-flight N concurrent writes of all clients; further ones get 503 (default: 256)
+  --writes-in-flight N concurrent writes of all clients; further ones get 503 (default: up to 4096,
+                       depending on nginx's worker_connections)
   --forward-timeout MS timeout of a forwarded write (default: 20000)
   --agent-wait MS      how long reads and writes wait for the agent on this host while it restarts, and for
                        a new leader; 0 = answer 503 at once (default: 7000)
@@ -83,7 +84,7 @@ const OPTIONS = {
   'drop-in': { type: 'string' },
   'write-mode': { type: 'string', default: 'proxy' },
   'write-rate': { type: 'string' },
-  'writes-in-flight': { type: 'string', default: '256' },
+  'writes-in-flight': { type: 'string' },
   resolver: { type: 'string' },
   resolve: { type: 'string', default: '0' },
   cache: { type: 'string' },

@@ -19,6 +19,7 @@ import { type CommandLine, type MemberFile, readMemberFile } from './command-lin
 import { type GatewayMember, parseAddress, type RenderInput, type RenderOptions } from './input.ts'
 import { readRuleSteps } from './rule-steps.ts'
 import { trafficOptions } from './traffic.ts'
+import { configuredLimits, ownLimits } from './worker-limits.ts'
 
 /** In a container, the agent's settings often come from the environment. */
 const { RAFT_NGINX_TRACING__ENDPOINT: TRACING_ENDPOINT } = process.env
@@ -54,16 +55,14 @@ export async function inputFrom(line: CommandLine, binary: string): Promise<Rend
     user: workerUser(line),
     workers: line.workers === 'auto' ? 'auto' : Number(line.workers),
     writeRate: writeRateOf(line['write-rate'] ?? (isDropIn ? '1000' : '0')),
-    writesInFlight: Number(line['writes-in-flight']),
+    writesInFlight: numberOrNull(line['writes-in-flight']),
     keepalive: 256,
     forwardTimeoutMs: Number(line['forward-timeout']),
     agentWaitMs: Number(line['agent-wait']),
     accessLog: line['access-log'],
     pageOrigins: file.pageOrigins,
     tracing: [file.tracing, TRACING_ENDPOINT].some(Boolean),
-    errorLog: isDropIn
-      ? mainErrorLog(path.resolve(line['drop-in'] ?? '', MAIN_FILE), binary)
-      : path.join(prefix, 'logs/error.log'),
+    ...mainSettingsFrom(line, prefix, binary),
     resolvers,
     resolveIpv6: await someHaveOnlyIpv6(hostNames, resolvers),
     addresses: await lookUp(hostNames, Number(line.resolve) * 1000),
@@ -78,6 +77,22 @@ export async function inputFrom(line: CommandLine, binary: string): Promise<Rend
     members: file.members,
     options,
   }
+}
+
+/** What nginx.conf says. With `--drop-in` it is the operator's. */
+function mainSettingsFrom(
+  line: CommandLine,
+  prefix: string,
+  binary: string,
+): Pick<RenderOptions, 'errorLog' | 'workerLimits'> {
+  if (line['drop-in'] === undefined)
+    return { errorLog: path.join(prefix, 'logs/error.log'), workerLimits: ownLimits() }
+  const file = path.resolve(line['drop-in'], MAIN_FILE)
+  return { errorLog: mainErrorLog(file, binary), workerLimits: configuredLimits(file) }
+}
+
+function numberOrNull(option: string | undefined): number | null {
+  return option === undefined ? null : Number(option)
 }
 
 function trafficFrom(line: CommandLine, file: MemberFile): Pick<RenderOptions, 'traffic'> {

@@ -6,6 +6,7 @@
 import { isIP, isIPv6 } from 'node:net'
 import { NODE_ID } from '../../lib/node-id.ts'
 import { AGENT_SOCKET_BYTES_MAX, SOCKET_PATH_BYTES_MAX } from '../../os/sockets.ts'
+import type { WorkerLimits } from '../config/raised-limits.ts'
 import type { RuleStep } from './rule-steps.ts'
 
 /** The part of a member that nginx needs. */
@@ -41,8 +42,9 @@ export interface RenderOptions {
   readonly workers: number | 'auto'
   /** writes per second for each client address; null: no limit */
   readonly writeRate: number | null
-  /** concurrent writes of all clients; further ones get 503 from nginx */
-  readonly writesInFlight: number
+  /** concurrent writes of all clients; further ones get 503 from nginx. null: as many as `workerLimits` allow */
+  readonly writesInFlight: number | null
+  readonly workerLimits: WorkerLimits
   /** idle connections to each agent, per worker */
   readonly keepalive: number
   /** timeout of a forwarded write; must be longer than the agent's commit deadline */
@@ -188,7 +190,8 @@ function validateOptions(options: RenderOptions): string[] {
     const isValid = isInteger(options.writeRate, 1, 1_000_000)
     check(isValid, `write rate ${options.writeRate}: must be 0 to 1000000 writes per second`)
   }
-  checkRange('writes in flight', options.writesInFlight, 65_535)
+  if (options.writesInFlight !== null)
+    checkRange('writes in flight', options.writesInFlight, 65_535)
   checkRange('keepalive connections', options.keepalive, 65_535)
   checkRange('forward timeout (ms)', options.forwardTimeoutMs, 3_600_000)
   const waitMs = options.agentWaitMs

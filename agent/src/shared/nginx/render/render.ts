@@ -21,7 +21,6 @@ import {
   signsPath,
 } from '../../os/sockets.ts'
 import { RAISED_LIMITS } from '../config/raised-limits.ts'
-import { openFilesMaxOf } from '../file-limits.ts'
 import {
   type GatewayMember,
   parseAddress,
@@ -31,6 +30,7 @@ import {
 } from './input.ts'
 import { ruleValues, STEP_SNIPPET, stepValues } from './rule-steps.ts'
 import { trafficValues } from './traffic.ts'
+import { writeLimitValues } from './write-limits.ts'
 
 export type Rendering =
   | { readonly kind: 'rendered'; readonly files: ReadonlyMap<string, string> }
@@ -41,7 +41,8 @@ export const DEFAULTS = {
   writeMode: 'proxy',
   workers: 1,
   writeRate: null,
-  writesInFlight: 256,
+  writesInFlight: null,
+  workerLimits: RAISED_LIMITS,
   keepalive: 256,
   forwardTimeoutMs: 20_000,
   agentWaitMs: 7_000,
@@ -105,8 +106,8 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ['load_module', options.jsModule === null ? '' : `load_module ${options.jsModule};`],
     ['user', options.user === null ? '' : `user ${options.user};`],
     ['workers', String(options.workers)],
-    ['connections', String(RAISED_LIMITS.connections)],
-    ['open_files', String(Math.min(RAISED_LIMITS.openFiles, openFilesMaxOf(process.pid)))],
+    ['connections', String(options.workerLimits.connections)],
+    ['open_files', String(options.workerLimits.openFiles)],
     ['multi_accept', options.workers === 1 ? 'on' : 'off'],
     ['prefix', options.prefix],
     ['sites', options.sites],
@@ -134,14 +135,10 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ['body_filters', options.modules.flatMap(name => BODY_FILTERS_OFF.get(name) ?? []).join('\n')],
     ['node', input.self],
     ['write_mode', options.writeMode],
-    // The limits on writes, which @raft_direct applies, are those of proxy mode.
-    ['after_sign', options.writeMode === 'proxy' ? '@raft_direct' : '@raft_$raft_forward'],
     ['agent_wait', String(options.agentWaitMs)],
     ['forward_timeout', `${options.forwardTimeoutMs}ms`],
     ['resolver', resolverOf(options)],
-    ['limit_zone', limitZoneOf(options)],
-    ['limit', limitOf(options)],
-    ['writes_in_flight', String(options.writesInFlight)],
+    ...writeLimitValues(options),
     ...edgeValues(options.edge),
     ...certificateValues(options),
     ...ruleValues(input.ruleSteps),
@@ -267,19 +264,6 @@ function importsOf({ engine, bundle, edge, ownScripts }: RenderOptions): [string
 
 function jsImport(engine: RenderOptions['engine'], name: string, file: string): string {
   return `${engine === 'qjs' ? 'js_engine qjs; ' : ''}js_import ${name} from ${file};`
-}
-
-function limitZoneOf(options: RenderOptions): string {
-  if (options.writeRate === null) return ''
-  return [
-    'map $raft_is_write $raft_writer { default ""; 1 $binary_remote_addr; }',
-    `limit_req_zone $raft_writer zone=raft_writes:1m rate=${options.writeRate}r/s;`,
-  ].join('\n')
-}
-
-function limitOf(options: RenderOptions): string {
-  if (options.writeRate === null) return '# no limit per client: rendered without --write-rate'
-  return `limit_req zone=raft_writes burst=${2 * options.writeRate} nodelay; limit_req_dry_run off; limit_req_status 429; limit_req_log_level info;`
 }
 
 /** Parsing a certificate and its key takes longer than the rest of a handshake. A changed text is a new entry. */

@@ -36,6 +36,8 @@ const URGENT: ReadonlySet<string> = new Set(['removed', 'unknown', 'malformed'])
 /** What the other end may use. */
 export interface ConnectionLimits {
   readonly streams: number
+  /** The same in releases before 1.6, if it was lower. Their welcome does not state it. */
+  readonly formerStreams?: number
   /** of a reply */
   readonly messageBytes: number
 }
@@ -60,7 +62,7 @@ export interface ConnectionListener {
 
 /** On the wire, as JSON. */
 type Signal =
-  | { readonly type: 'welcome'; readonly messageBytes: number }
+  | { readonly type: 'welcome'; readonly messageBytes: number; readonly streams?: number }
   | { readonly type: 'attach'; readonly roundTripMs: number }
   | ({ readonly type: 'close' } & CloseReason)
 
@@ -81,6 +83,8 @@ export class Connection {
   #onWelcome: (() => void) | null = null
   /** of the time limit for the current phase: the welcome, the last streams, or the socket's end */
   #cancelTimeout: Cancel
+  /** The other end would reset a further stream, and its request would count as lost. */
+  #streamsMaxThere = Number.POSITIVE_INFINITY
   #isEnding = false
   /** The other end opens no more streams. */
   #isClosedThere = false
@@ -147,7 +151,8 @@ export class Connection {
 
   /** Null if the connection is closed or has too many streams. */
   open(...label: readonly string[]): PeerStream | null {
-    const stream = this.#reason === null ? this.#multiplexer.open(label.join(' ')) : null
+    if (this.#reason !== null || this.#streams.size >= this.#streamsMaxThere) return null
+    const stream = this.#multiplexer.open(label.join(' '))
     if (stream !== null) this.#track(stream)
     return stream
   }
@@ -239,6 +244,8 @@ export class Connection {
     } else if (signal?.type === 'welcome' && this.#requests !== null && this.#onWelcome !== null) {
       this.#cancelTimeout()
       this.#requests.sendBytesMax = numberOr0(signal.messageBytes)
+      const { streams, formerStreams = streams } = this.#options.limits
+      this.#streamsMaxThere = numberOr0(signal.streams) || formerStreams
       this.#onWelcome()
       this.#onWelcome = null
     }
@@ -253,7 +260,8 @@ export class Connection {
     } else if (label === REQUESTS) {
       this.#cancelTimeout()
       this.#serveRequests(stream)
-      this.#signal({ type: 'welcome', messageBytes: this.#options.limits.messageBytes })
+      const { messageBytes, streams } = this.#options.limits
+      this.#signal({ type: 'welcome', messageBytes, streams })
     } else
       this.close({
         code: 'malformed',

@@ -19,17 +19,20 @@ import { MemoryBudget } from '../../http/memory-budget.ts'
 import { consistencyProblem, LINEARIZABLE } from '../../http/read-write.ts'
 import { notServingProblem, OUTCOME_PROBLEMS, type Problem } from '../../http/reply.ts'
 import type { Patience } from '../../node/node-api.ts'
+import { isOverdue, WAITING_LIMITS } from '../../node/write-queue.ts'
 import { bugProblem } from './fsm-problems.ts'
 import type { ModuleProcess, ProcessEnding } from './module-process.ts'
 import type { NewRequest, PassedRequest, PassedResponse } from './protocol.ts'
 import { Streams } from './streams.ts'
 import { headerOf, wantsEvents } from './watching/event-source.ts'
 
-const REQUESTS_MAX = 1024
-/** A request with a longer body counts as several. */
-const REQUEST_BYTES = 32 * 1024
-/** The same for a watcher: thousands of them come at once after a deployment. */
-const WATCHER_BYTES = 2 * 1024
+/**
+ * What a request counts as at least, against `WAITING_LIMITS.bytes`. A read goes to the process at once. Most writes of a burst
+ * only wait here, and thousands of watchers come at once after a deployment.
+ */
+const BYTES_MIN = { read: 32 * 1024, write: 4 * 1024, watcher: 2 * 1024 }
+/** Further writes wait here, where they can still be refused. */
+const WRITES_IN_PROCESS = 1024
 /** For a process that can serve. Our client waits 15 s, and nginx 20 s for the response to a write. */
 const WAIT_MS = { read: 13_000, write: 18_000 }
 /** A suspect that takes longer holds up the others only while the process is busy. */
@@ -53,6 +56,7 @@ interface Pending {
   answer: (answer: Answer) => void
   /** Null while it waits. */
   process: ModuleProcess | null
+  readonly arrivedAt: number
   waitsUntil: number
   /** Its commands that are stored, or may be. */
   proposals: number
@@ -73,9 +77,10 @@ export class Requests {
   readonly #clock: Clock
   readonly #destination: Destination
   readonly #all = new ShortLived<Pending>()
-  readonly #budget = new MemoryBudget(REQUESTS_MAX * REQUEST_BYTES)
+  readonly #budget = new MemoryBudget(WAITING_LIMITS.bytes)
   /** Suspects come first. */
   #waiting: Pending[] = []
+  #writesInProcess = 0
   #nextId = 0
   #isScheduled = false
   /** The suspect that is alone in the process, and what lets the others go on. */
@@ -96,6 +101,7 @@ export class Requests {
       client,
       answer,
       process: null,
+      arrivedAt: this.#clock.now(),
       waitsUntil: 0,
       proposals: 0,
       isSuspect: false,
@@ -175,7 +181,7 @@ export class Requests {
   #wait(pending: Pending): void {
     if (pending.waitsUntil === 0 || pending.isSuspect)
       pending.waitsUntil = this.#clock.now() + WAIT_MS[pending.client.kind]
-    pending.process = null
+    this.#moveTo(null, pending)
     if (pending === this.#alone?.pending) this.#alone.end()
     if (pending.isSuspect) this.#waiting.unshift(pending)
     else this.#waiting.push(pending)
@@ -198,13 +204,34 @@ export class Requests {
     })
     const [first] = this.#waiting
     if (!isProcess || first === undefined || this.#alone !== null) return
-    const sent = this.#waiting.splice(0, first.isSuspect ? 1 : this.#waiting.length)
-    for (const pending of sent) pending.process = destination
+    const sent = first.isSuspect ? this.#waiting.splice(0, 1) : this.#takeDue(now)
+    if (sent.length === 0) return
+    for (const pending of sent) this.#moveTo(destination, pending)
     destination.tell(
       'serve',
       sent.map(({ request }) => request),
     )
     if (first.isSuspect) this.#leaveAlone(first, destination)
+  }
+
+  /** Removes all reads, and the writes for which the process has room. Refuses other writes if they have waited too long. */
+  #takeDue(now: number): Pending[] {
+    let room = WRITES_IN_PROCESS - this.#writesInProcess
+    const due: Pending[] = []
+    for (const pending of this.#waiting.splice(0)) {
+      const { arrivedAt, client } = pending
+      if (client.kind === 'read' || room-- > 0) due.push(pending)
+      else if (isOverdue({ arrivedAt, patience: client.patience }, now, WAITING_LIMITS.ms))
+        this.#finish(pending, OUTCOME_PROBLEMS.overloaded)
+      else this.#waiting.push(pending)
+    }
+    return due
+  }
+
+  #moveTo(process: ModuleProcess | null, pending: Pending): void {
+    if (pending.client.kind === 'write')
+      this.#writesInProcess += Number(process !== null) - Number(pending.process !== null)
+    pending.process = process
   }
 
   #leaveAlone(pending: Pending, process: ModuleProcess): void {
@@ -248,7 +275,7 @@ export class Requests {
     this.#all.delete(pending.request.id)
     pending.request = { ...pending.request, id: this.#nextId++ }
     this.#all.set(pending.request.id, pending)
-    pending.process = null
+    this.#moveTo(null, pending)
     pending.seenIndex = 0
     const problem = isBehind
       ? await consistencyProblem({ node, limits: HTTP_LIMITS }, LINEARIZABLE)
@@ -265,6 +292,8 @@ export class Requests {
   #finish(pending: Pending, answer: Answer): void {
     this.#all.delete(pending.request.id)
     this.#budget.release(pending)
+    this.#moveTo(null, pending)
+    this.dispatchSoon()
     if (pending === this.#alone?.pending) this.#alone.end()
     pending.answer(answer)
     // The client's connection keeps `pending`, and would keep a second copy of the body.
@@ -281,8 +310,8 @@ function wantsToWatch(request: NewRequest, { kind }: Client): boolean {
 /** The bytes that an unanswered request counts as. */
 export function weightOf(request: NewRequest, client: Client): number {
   const { body, search, headers } = request
-  if (!wantsToWatch(request, client)) return Math.max(body.length, REQUEST_BYTES)
-  return Math.max(body.length + search.length + headers.join().length, WATCHER_BYTES)
+  const bytes = headers.reduce((sum, { length }) => sum + length, body.length + search.length)
+  return Math.max(bytes, BYTES_MIN[wantsToWatch(request, client) ? 'watcher' : client.kind])
 }
 
 const NOT_READY = notServingProblem(

@@ -9,8 +9,8 @@ const REQUESTS_MAX = 64
 /** Size of the unsent requests of a connection together. A single larger request is allowed. */
 const REQUEST_BYTES_MAX = 64 * 1024
 /**
- * Pipelined requests of all connections together, without the first one of each: half of the writes that may be pending on
- * a node. Above it each connection runs one request at a time, like clients that do not pipeline.
+ * Pipelined requests of all connections together, without the first one of each: half of the writes that a leader has
+ * in its log. Above it each connection runs one request at a time, like clients that do not pipeline.
  */
 const PIPELINED_MAX = 256
 /** Size of the replies that a connection keeps while its client does not read. A single larger reply is allowed. */

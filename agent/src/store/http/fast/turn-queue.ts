@@ -1,3 +1,6 @@
+/** Further requests run in the next turn, so that a burst does not hold up heartbeats and commits. */
+const REQUESTS_PER_TURN = 256
+
 /**
  * Runs the requests of one turn of the event loop together, after all sockets are read. System calls between them would displace
  * their code from the CPU's caches, which makes a read cost the agent a seventh more.
@@ -18,8 +21,9 @@ export class TurnQueue {
   }
 
   readonly #onTurnEnd = (): void => {
-    const waiting = this.#waiting ?? []
-    this.#waiting = null
-    for (const run of waiting) run()
+    const due = this.#waiting?.splice(0, REQUESTS_PER_TURN) ?? []
+    if (this.#waiting?.length) setImmediate(this.#onTurnEnd)
+    else this.#waiting = null
+    for (const run of due) run()
   }
 }

@@ -28,6 +28,7 @@ import {
   MISDIRECTED,
   waitUntilEmpty,
 } from '../../../shared/os/sockets.ts'
+import { HTTP_LIMITS } from '../../http/limits.ts'
 import type { AcknowledgedWrites } from '../../platform/acknowledged-writes.ts'
 import { indexOfResponse, withNotedHeader } from './noted-response.ts'
 import { parseRequestHead, RequestFraming, type RequestHead } from './request-framing.ts'
@@ -278,8 +279,6 @@ export interface Forwarder {
   close(): Promise<void>
 }
 
-/** More than all nginx workers together open. */
-const CONNECTIONS_MAX = 4096
 /** An agent exits within 2 s of its signal. */
 const CLOSE_GRACE_MS = 1_200
 
@@ -297,7 +296,7 @@ export async function startForwarder(options: ForwarderOptions): Promise<Forward
     nginx.on('close', () => open.delete(connection))
     if (isClosing) connection.closeWhenAnswered()
   })
-  server.maxConnections = CONNECTIONS_MAX
+  server.maxConnections = HTTP_LIMITS.connectionsMax
   await clearSocketPath(path)
   await listen(server, { path }, mode)
   return {

@@ -31,6 +31,7 @@ import {
   MISDIRECTED,
   waitUntilEmpty,
 } from '../../../shared/os/sockets.ts'
+import { HTTP_LIMITS } from '../../http/limits.ts'
 import { AgentFinder, type AgentFinderOptions } from './agent-finder.ts'
 import { type Delivery, endToEndHeaders, type RelayedRequest } from './agent-link.ts'
 
@@ -57,7 +58,6 @@ const ATTEMPTS_MAX = 16
 /** nginx lets no more than these pass. */
 const BODY_BYTES_MAX = 1024 * 1024
 const HEAD_BYTES_MAX = 64 * 1024
-const CONNECTIONS_MAX = 4096
 /** Longer than nginx keeps idle connections. */
 const KEEPALIVE_MS = 75_000
 const CLOSE_GRACE_MS = 3_000
@@ -74,7 +74,7 @@ export async function startRelay(options: RelayOptions): Promise<Relay> {
   const reads = new Set<ServerResponse>()
   let loggedAt = Number.NEGATIVE_INFINITY
   const server = createServer({ maxHeaderSize: HEAD_BYTES_MAX, keepAliveTimeout: KEEPALIVE_MS })
-  server.maxConnections = CONNECTIONS_MAX
+  server.maxConnections = HTTP_LIMITS.connectionsMax
   server.on('connection', socket => keepWhileOpen(connections, socket))
   server.on('request', (incoming, outgoing) => {
     if (performance.now() - loggedAt > LOG_INTERVAL_MS) {

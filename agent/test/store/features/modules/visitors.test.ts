@@ -107,7 +107,7 @@ function leaderWith(answer) {
     const visit = read('POST /hold', headers)
     return visitors.serve(api, visit, {
       request: visit.request,
-      client: { patience: { connection: {} } },
+      client: { kind: visit.kind, patience: { connection: {} } },
     })
   }
 }
@@ -134,12 +134,13 @@ t.test('a write that may have been applied is repeated only with a key', async t
 t.test("visitors get only their share of a module's requests", async t => {
   const held = []
   const write = leaderWith(resolve => held.push(resolve))
-  const [first] = Array.from({ length: VISITOR_LIMITS.requests }, () => write())
+  const smallWrites = VISITOR_LIMITS.requestsBytes / 4_096
+  const [first] = Array.from({ length: smallWrites }, () => write())
   t.equal(await write(), BUSY)
   held[0]({ status: 200 })
   await first
   void write()
-  t.equal(held.length, VISITOR_LIMITS.requests + 1)
+  t.equal(held.length, smallWrites + 1)
 })
 
 t.test('a module in memory never skips authenticate', async t => {

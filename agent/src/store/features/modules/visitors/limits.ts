@@ -9,11 +9,9 @@ export const VISITOR_LIMITS = {
   bodiesBytes: 32 * 2 ** 20,
   /** For the long responses that nginx has not taken yet. */
   repliesBytes: 128 * 2 ** 20,
-  /** Unanswered requests for each module, which takes 1,024 in all. */
-  requests: 768,
-  /** A request with a longer body counts as several. */
-  requestBytes: 32 * 1024,
-  /** Requests on their way to the leader, which the modules share equally. An edge's tunnel has 256 streams. */
+  /** For the unanswered requests to each module, which takes 32 MiB in all. `weightOf` says what a request counts as. */
+  requestsBytes: 24 * 2 ** 20,
+  /** Requests on their way to the leader, which the modules share equally. */
   leaderRequests: 128,
   leaderStreams: 64,
   authenticateMs: 10_000,

@@ -23,8 +23,6 @@ import { readVisit, type Visit } from './visit.ts'
 import type { Visitors } from './visitors.ts'
 
 const CLOSE_GRACE_MS = 1_000
-/** All watchers connect at once after a reload, and nginx gives 502 if the backlog is full. */
-const BACKLOG = 4096
 
 export class VisitorServer {
   readonly #visitors: Visitors
@@ -52,7 +50,7 @@ export class VisitorServer {
     server.maxConnections = VISITOR_LIMITS.connections
     server.on('request', (incoming, outgoing) => void this.#serve(api, incoming, outgoing))
     this.#server = server
-    await listen(server, { path, backlog: BACKLOG }, socketMode)
+    await listen(server, { path }, socketMode)
   }
 
   async close(): Promise<void> {

@@ -152,7 +152,7 @@ export class Visitors {
   #usageOf(module: Module): Usage {
     const known = this.#usage.get(module)
     if (known !== undefined) return known
-    const budget = new MemoryBudget(VISITOR_LIMITS.requests * VISITOR_LIMITS.requestBytes)
+    const budget = new MemoryBudget(VISITOR_LIMITS.requestsBytes)
     const usage = { budget, forwarded: 0, waiting: [] }
     this.#usage.set(module, usage)
     return usage
