@@ -43,7 +43,7 @@ function burst(url: string, ask: Ask, clients = CLIENTS) {
 }
 
 t.test('proxy mode', async t => {
-  const cluster = await startCluster(t, { peers: 'tls' }, SETTINGS)
+  const cluster = await startCluster(t, { peers: 'tls', relay: true }, SETTINGS)
   const operator = new Operator(t, cluster)
   await operator.deploy('counter.mjs', COUNTER)
   const leader = await cluster.leader()
@@ -78,11 +78,8 @@ for (const shape of [
     await operator.run('site', 'set', 'counter.example', '--machine', 'counter', '--tls', 'off')
     const leader = await cluster.leader()
     const [follower = leader] = cluster.others(leader)
-    const succeeds = async (url: string, ask: Ask, what: string) => {
-      const began = performance.now()
+    const succeeds = async (url: string, ask: Ask, what: string) =>
       t.strictSame(await burst(url, ask).done, { 200: CLIENTS }, `${ask.path} ${what}`)
-      t.comment(`${Math.round(performance.now() - began)} ms`)
-    }
     const visit = { ...COMMAND, path: '/add', headers: { Host: 'counter.example' } }
     for (const node of [leader, follower, ...edges]) {
       for (const ask of [KEY, COMMAND]) await succeeds(gatewayUrl(node), ask, `at ${node.id}`)

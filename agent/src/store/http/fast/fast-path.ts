@@ -121,7 +121,10 @@ export function startFastPath(server: Server, options: FastPathOptions): FastPat
     for (const connection of open) checkTimeouts(connection, limits, now)
     firstRequests.check(now)
   }
-  server.on('connection', socket => open.add(new FastConnection(socket, context)))
+  server.on('connection', socket => {
+    context.turn.noteConnection()
+    open.add(new FastConnection(socket, context))
+  })
   server.once('close', onBeat(checkEveryMs, check))
   return {
     closeIdle() {
