@@ -20,6 +20,7 @@ import {
   AGENT_DOWN,
   type BriefStatus,
   parseBriefStatus,
+  routeByRefusal,
   routeByRelay,
   routeWrite,
   type WriteRoute,
@@ -97,10 +98,23 @@ async function write(r: NginxHTTPRequest): Promise<void> {
 
 /** The agent answered 421: it is not the leader and has not applied the write. Asks for the leader again. */
 async function relearn(r: NginxHTTPRequest): Promise<void> {
+  const named = routeToNamedLeader(r)
+  if (named && countReroute(r)) {
+    follow(r, named)
+    return
+  }
   await routeAgain(
     r,
     'the leader changed again while the write was forwarded; the write was not applied',
   )
+}
+
+/** After an election the agent refuses all writes that have waited for it. Thousands of subrequests at once could time out. */
+function routeToNamedLeader(r: NginxHTTPRequest): WriteRoute | null {
+  const variables = r.variables
+  if (!variables.raft_forwards || variables.raft_upstream !== 'raft_local') return null
+  if (variables.raft_in_doubt) return null
+  return routeByRefusal(variables.upstream_http_x_raft_node, variables.upstream_http_x_raft_leader)
 }
 
 /**
@@ -337,6 +351,8 @@ async function askRelay(r: NginxHTTPRequest): Promise<BriefStatus | null> {
 async function chooseRoute(r: NginxHTTPRequest, mode: string): Promise<WriteRoute> {
   const status = await askStatus(r, AGENT_STATUS)
   if (!status) return askRelay(r).then(routeByRelay)
+  // A configuration that an older release has rendered lacks the variable.
+  if (status.forwards && r.variables.raft_forwards !== undefined) r.variables.raft_forwards = '1'
   return routeWrite({
     status: status,
     mode: mode,

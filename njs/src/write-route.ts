@@ -82,6 +82,16 @@ export function routeWrite(input: RoutingInput): WriteRoute {
   return upstream(rendered ? `raft_to_${leader.id}` : leader.http, leader.id)
 }
 
+/**
+ * Where a write goes that the agent on this host has refused with 421, if that agent forwards writes.
+ * @param node `X-Raft-Node` of its response
+ * @param leader `X-Raft-Leader` of its response
+ * @returns null if they name no other node
+ */
+export function routeByRefusal(node: unknown, leader: unknown): WriteRoute | null {
+  return matches(ID, leader) && leader !== node ? upstream('raft_forwarder', leader) : null
+}
+
 /** Where a write goes while the agent on this host is down. @param status the relay's response; null: it reaches no agent */
 export function routeByRelay(status: BriefStatus | null): WriteRoute {
   if (!status) return { kind: 'none', code: 'AGENT_DOWN', detail: AGENT_DOWN }

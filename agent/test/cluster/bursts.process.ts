@@ -43,7 +43,7 @@ function burst(url: string, ask: Ask, clients = CLIENTS) {
 }
 
 t.test('proxy mode', async t => {
-  const cluster = await startCluster(t, { peers: 'tls', relay: true }, SETTINGS)
+  const cluster = await startCluster(t, { peers: 'tls' }, SETTINGS)
   const operator = new Operator(t, cluster)
   await operator.deploy('counter.mjs', COUNTER)
   const leader = await cluster.leader()
