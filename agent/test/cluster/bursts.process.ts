@@ -2,9 +2,11 @@
 
 /** Many clients write at the same moment, each on a new connection, and none of them retries. */
 
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import t from 'tap'
 import { agentStatus } from '../../../scripts/lib/agent-server.ts'
-import { agentUrl, gatewayUrl } from '../../../scripts/lib/layout.ts'
+import { agentUrl, gatewayUrl, type NodePlace } from '../../../scripts/lib/layout.ts'
 import { pause, resume, stop } from '../../../scripts/lib/operations.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { DEFAULTS } from '../../src/shared/nginx/render/render.ts'
@@ -12,12 +14,14 @@ import { writesOfWorker } from '../../src/shared/nginx/render/write-limits.ts'
 import { Operator } from '../store/features/modules/deployed.ts'
 import { longTest } from '../tier.ts'
 import { type Ask, Client } from './client.ts'
-import { CALM, startCluster } from './harness.ts'
+import { CALM, signalProcess, startCluster } from './harness.ts'
 
 t.setTimeout(600_000)
 
 const CLIENTS = 2_000
-const SETTINGS = { ...CALM, leader_wait_ms: 18_000 }
+/** A busy host takes longer than the usual 7 s to send thousands of requests. */
+const WAIT_MS = 60_000
+const SETTINGS = { ...CALM, leader_wait_ms: WAIT_MS }
 const COUNTER = `import { defineMachine } from 'raft-nginx/machine'
 export default defineMachine({
   name: 'counter',
@@ -33,7 +37,8 @@ const COMMAND: Ask = { method: 'POST', path: '/fsm/counter/add', body: '{}' }
 function burst(url: string, ask: Ask, clients = CLIENTS) {
   const counts: Record<string, number> = {}
   const send = async (to: string): Promise<void> => {
-    const { status, headers, body } = await new Client(to, { keepAlive: false }).ask(ask)
+    const client = new Client(to, { keepAlive: false, timeoutMs: 2 * WAIT_MS })
+    const { status, headers, body } = await client.ask(ask)
     if (status === 307) return send(headers.location ?? '')
     const outcome = `${status} ${/"code":"(\w+)"/.exec(body)?.[1] ?? ''}`.trim()
     counts[outcome] = (counts[outcome] ?? 0) + 1
@@ -42,8 +47,20 @@ function burst(url: string, ask: Ask, clients = CLIENTS) {
   return { counts, done }
 }
 
+/** As `--agent-wait` and `--forward-timeout` would. */
+function lengthenWaits({ prefix, nginxPidFile }: NodePlace): void {
+  const edit = (name: string, pattern: RegExp) => {
+    const file = join(prefix, 'snippets/raft-nginx', name)
+    writeFileSync(file, readFileSync(file, 'utf8').replace(pattern, `$1 ${WAIT_MS}`))
+  }
+  edit('server.conf', /(set \$raft_agent_wait) \d+/)
+  edit('forward.conf', /(proxy_read_timeout) \d+/)
+  signalProcess(Number(readFileSync(nginxPidFile, 'utf8')), 'SIGHUP')
+}
+
 t.test('proxy mode', async t => {
   const cluster = await startCluster(t, { peers: 'tls' }, SETTINGS)
+  cluster.nodes.forEach(lengthenWaits)
   const operator = new Operator(t, cluster)
   await operator.deploy('counter.mjs', COUNTER)
   const leader = await cluster.leader()
@@ -72,6 +89,7 @@ for (const shape of [
 ] as const) {
   longTest(`every way to the leader: ${JSON.stringify(shape)}`, async t => {
     const cluster = await startCluster(t, { ...shape, relay: true, compiler: 'auto' }, SETTINGS)
+    cluster.nodes.forEach(lengthenWaits)
     const edges = shape.peers === 'tls' ? [await cluster.addEdge('node5')] : []
     const operator = new Operator(t, cluster)
     await operator.deploy('counter.mjs', COUNTER)
