@@ -12,7 +12,7 @@ import { until } from '../../../scripts/lib/until.ts'
 import { DEFAULTS } from '../../src/shared/nginx/render/render.ts'
 import { writesOfWorker } from '../../src/shared/nginx/render/write-limits.ts'
 import { Operator } from '../store/features/modules/deployed.ts'
-import { longTest } from '../tier.ts'
+import { IS_SHORT_RUN, longTest } from '../tier.ts'
 import { type Ask, Client } from './client.ts'
 import { CALM, signalProcess, startCluster } from './harness.ts'
 
@@ -79,6 +79,7 @@ t.test('proxy mode', async t => {
       return waiting
     })
     .finally(() => cluster.others(follower).forEach(resume))
+  if (IS_SHORT_RUN) return
   t.strictSame(await waiting.done, { 200: share, '503 OVERLOADED': 100 }, 'after an election')
 })
 
