@@ -76,8 +76,3 @@ export function featureAlert(source: ProblemSource, name: string): FeatureAlert 
     return 'RaftNginxSiteCertificateExpires'
   return FEATURE_ALERTS[source]
 }
-
-/** The `subject` of `RaftNginxNodeCopy` for a node that has gone back in time. */
-export function oldCopySubject(node: string): string {
-  return `old ${node}`
-}

@@ -1,8 +1,6 @@
 /** What the log and `status` say about copies of a node: an old one, and two that run at the same time. */
-import { oldCopySubject } from '../../shared/model/alerts.ts'
 import type { Duplicate } from '../peers/transport.ts'
 import type { NodeId } from '../raft/types.ts'
-import type { MemberStatus } from './node-api.ts'
 
 export interface CopyProblem {
   /** The same on every node that reports the problem. */
@@ -18,8 +16,17 @@ export interface OldCopyFacts {
   /** Null if its record is damaged. */
   readonly found: { readonly leader: NodeId; readonly acknowledged: number } | null
   /** as far as the old data know them */
-  readonly members: readonly Pick<MemberStatus, 'id' | 'role' | 'address'>[]
+  readonly members: readonly {
+    readonly id: NodeId
+    readonly role: string
+    readonly address: string
+  }[]
   readonly takesJoinTokens: boolean
+}
+
+/** The `subject` of `RaftNginxNodeCopy` for a node that has gone back in time. */
+export function oldCopySubject(node: string): string {
+  return `old ${node}`
 }
 
 export function oldCopyProblem(facts: OldCopyFacts): CopyProblem {

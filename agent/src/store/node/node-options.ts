@@ -14,7 +14,7 @@ import type { FaultPointHook } from './fault-points.ts'
 import type { Recording } from './flight-recorder.ts'
 import type { KeySource } from './key-keeper.ts'
 import type { MemberAddress } from './node-api.ts'
-import type { OldCopyStore } from './old-copy.ts'
+import type { OldCopyStore } from './old-copy-store.ts'
 
 /** How the parts of a node reach its Raft core. */
 export interface CoreHandle {

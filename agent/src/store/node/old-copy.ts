@@ -5,29 +5,10 @@
  * The node does not replace itself, as one with a damaged log does. It cannot tell whether it is a clone, and a clone would
  * have its original removed.
  */
-import type { NodeId } from '../raft/types.ts'
 import { type CopyProblem, oldCopyProblem } from './copy-problems.ts'
 import type { MemberStatus } from './node-api.ts'
 import type { NodeOptions } from './node-options.ts'
-
-/** How the old copy was found. */
-export interface OldCopy {
-  /** the leader that has counted on the lost entries, and its term */
-  readonly leader: NodeId
-  readonly term: number
-  /** the node had acknowledged the log at least up to this index */
-  readonly acknowledged: number
-}
-
-/** `unreadable`: the record exists but is damaged, which is no reason to vote again. */
-export type OldCopyRecord = OldCopy | 'unreadable'
-
-export interface OldCopyStore {
-  /** Null if the node was never found to be an old copy. */
-  read(): Promise<OldCopyRecord | null>
-  /** Durable when it resolves. */
-  write(found: OldCopy): Promise<void>
-}
+import type { OldCopy, OldCopyRecord } from './old-copy-store.ts'
 
 /** Why the node is not ready. */
 export const GONE_BACK =

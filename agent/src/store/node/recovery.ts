@@ -30,7 +30,7 @@ import {
 } from '../raft/types.ts'
 import type { MemberAddress } from './node-api.ts'
 import type { NodeOptions } from './node-options.ts'
-import type { OldCopyRecord } from './old-copy.ts'
+import type { OldCopyRecord } from './old-copy-store.ts'
 import { restoreReceived, restoreStored } from './snapshot-installer.ts'
 
 /** What a starting node finds on its disks. */

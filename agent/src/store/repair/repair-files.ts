@@ -7,7 +7,7 @@ import { codeOf, UnreadableFile } from '../../shared/os/files.ts'
 import { type Disk, systemDisk, writeFileDurably } from '../log/disk.ts'
 import { UnusableData } from '../log/log-store.ts'
 import type { Quarantine, QuarantineStore } from '../node/divergence.ts'
-import type { OldCopy, OldCopyRecord, OldCopyStore } from '../node/old-copy.ts'
+import type { OldCopy, OldCopyRecord, OldCopyStore } from '../node/old-copy-store.ts'
 import { type Configuration, memberOf } from '../raft/configuration.ts'
 import { asLogIndex, asNodeId, type NodeId } from '../raft/types.ts'
 

@@ -3,7 +3,7 @@
 import type { RolloutProblem } from '../../../fleet/features/rollouts/commands.ts'
 import type { GatewayReport } from '../../../fleet/model/gateways/report.ts'
 import type { Serving } from '../../../fleet/model/traffic/problems.ts'
-import { type FeatureProblem, oldCopySubject } from '../../../shared/model/alerts.ts'
+import type { FeatureProblem } from '../../../shared/model/alerts.ts'
 import { fleetAbsence } from '../../../shared/model/fleet-absence.ts'
 import type { Condition } from '../../../shared/model/recording.ts'
 import type { SecretsProblem } from '../../../shared/model/rotation/api-types.ts'
@@ -11,6 +11,7 @@ import type * as cluster from '../../../store/features/cluster/commands.ts'
 import type { RefusedCaller } from '../../../store/features/operators/feature.ts'
 import type { TreeStatus } from '../../../store/features/recorder/feature.ts'
 import type { OwnOpenings } from '../../../store/features/secure/commands.ts'
+import { oldCopySubject } from '../../../store/node/copy-problems.ts'
 
 /** An older member lacks some of the optional fields. */
 export interface Status extends cluster.Status {
