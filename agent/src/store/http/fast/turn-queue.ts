@@ -11,14 +11,13 @@ const ACCEPTING_TURNS_MAX = 64
  * their code from the CPU's caches, which makes a read cost the agent a seventh more.
  */
 export class TurnQueue {
-  /** null: this turn has had no request and no new connection */
+  /** null: this turn has had no request */
   #waiting: (() => void)[] | null = null
   #hasAccepted = false
   #acceptingTurns = 0
 
   noteConnection(): void {
     this.#hasAccepted = true
-    if (this.#waiting === null) this.#beginTurn()
   }
 
   /** The first request of a turn runs at once: on an idle server no other follows. @returns whether `run` has to wait */
@@ -27,13 +26,9 @@ export class TurnQueue {
       this.#waiting.push(run)
       return true
     }
-    this.#beginTurn()
-    return false
-  }
-
-  #beginTurn(): void {
     this.#waiting = []
     setImmediate(this.#onTurnEnd)
+    return false
   }
 
   readonly #onTurnEnd = (): void => {
