@@ -67,6 +67,8 @@ export function signsPath(socket: string): string {
 
 /** Thousands of writers or watchers may connect at once, and nginx gets an error from a unix socket whose backlog is full. */
 const BACKLOG = 4096
+/** Open connections of each listener that nginx connects to. */
+export const CONNECTIONS_MAX = 12_288
 
 /**
  * `server.listen` as a promise, which rejects if the address cannot be used.

@@ -1,3 +1,5 @@
+import { CONNECTIONS_MAX } from '../../shared/os/sockets.ts'
+
 /** Limits for the clients of one agent. Sizes in bytes, times in ms. */
 export interface HttpLimits {
   readonly keyBytesMax: number
@@ -54,7 +56,7 @@ export const HTTP_LIMITS: HttpLimits = {
   headTimeoutMs: 8000,
   requestTimeoutMs: 8900,
   keepAliveMs: 75_000,
-  connectionsMax: 12_288,
+  connectionsMax: CONNECTIONS_MAX,
   watchersMax: 2048,
   sendStallMs: 30_000,
   closeGraceMs: 1200,

@@ -21,6 +21,7 @@ import type { Duplex } from 'node:stream'
 import { NODE_ID } from '../../../shared/lib/node-id.ts'
 import { useDirectIo, verifyDirectIo, writeAtOnce } from '../../../shared/os/direct-io.ts'
 import {
+  CONNECTIONS_MAX,
   clearSocketPath,
   closeListener,
   dismiss,
@@ -28,7 +29,6 @@ import {
   MISDIRECTED,
   waitUntilEmpty,
 } from '../../../shared/os/sockets.ts'
-import { HTTP_LIMITS } from '../../http/limits.ts'
 import type { AcknowledgedWrites } from '../../platform/acknowledged-writes.ts'
 import { indexOfResponse, withNotedHeader } from './noted-response.ts'
 import { parseRequestHead, RequestFraming, type RequestHead } from './request-framing.ts'
@@ -296,7 +296,7 @@ export async function startForwarder(options: ForwarderOptions): Promise<Forward
     nginx.on('close', () => open.delete(connection))
     if (isClosing) connection.closeWhenAnswered()
   })
-  server.maxConnections = HTTP_LIMITS.connectionsMax
+  server.maxConnections = CONNECTIONS_MAX
   await clearSocketPath(path)
   await listen(server, { path }, mode)
   return {

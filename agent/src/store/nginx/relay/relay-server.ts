@@ -25,13 +25,13 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Logger } from '../../../shared/lib/logger.ts'
 import { endWithWorker, WORKER_HEADER } from '../../../shared/nginx/old-workers.ts'
 import {
+  CONNECTIONS_MAX,
   clearSocketPath,
   closeListener,
   listen,
   MISDIRECTED,
   waitUntilEmpty,
 } from '../../../shared/os/sockets.ts'
-import { HTTP_LIMITS } from '../../http/limits.ts'
 import { AgentFinder, type AgentFinderOptions } from './agent-finder.ts'
 import { type Delivery, endToEndHeaders, type RelayedRequest } from './agent-link.ts'
 
@@ -74,7 +74,7 @@ export async function startRelay(options: RelayOptions): Promise<Relay> {
   const reads = new Set<ServerResponse>()
   let loggedAt = Number.NEGATIVE_INFINITY
   const server = createServer({ maxHeaderSize: HEAD_BYTES_MAX, keepAliveTimeout: KEEPALIVE_MS })
-  server.maxConnections = HTTP_LIMITS.connectionsMax
+  server.maxConnections = CONNECTIONS_MAX
   server.on('connection', socket => keepWhileOpen(connections, socket))
   server.on('request', (incoming, outgoing) => {
     if (performance.now() - loggedAt > LOG_INTERVAL_MS) {
