@@ -5,7 +5,7 @@ import { UsageError } from '../lib/command-line.ts'
 import { grouped } from '../lib/grouped.ts'
 import { until } from '../lib/until.ts'
 import { jsonAt } from './client.ts'
-import { lineBreaks, thousands, writeFigures } from './figures.ts'
+import { lineBreaks, writeFigures } from './figures.ts'
 import { describeSetup, setupText } from './host.ts'
 import type { Job } from './load/job.ts'
 import { keyAt, valueFor, writeRequest } from './load/requests.ts'
@@ -22,15 +22,8 @@ import {
   readOptions,
   type Values,
 } from './options.ts'
-import { Clients, WRITES_MAX } from './overload/clients.ts'
-import {
-  BURST_WRITES,
-  BURSTS,
-  CLOSED,
-  measureRates,
-  type Overload,
-  worstBurst,
-} from './overload/loads.ts'
+import { Clients } from './overload/clients.ts'
+import { BURSTS, measureRates, type Overload, worstBurst } from './overload/loads.ts'
 import { type Column, ETCD, overloadTable } from './overload/report.ts'
 import { AgentCluster } from './servers/agents.ts'
 import type { Aim, Cluster, Target } from './servers/cluster.ts'
@@ -40,10 +33,10 @@ import { inSession, requireNginx, type Session, within } from './session.ts'
 import { compile } from './sites/fleet.ts'
 
 export const USAGE = `Measures what happens when clients send more writes than the cluster can handle, beside etcd behind nginx. It takes
-about 4 minutes. First, ${thousands(BURST_WRITES)} clients write at the same moment: keys, and commands of a module with a database.
-Then ${CLOSED} clients that wait for each response show the capacity. Then keys are written at fixed rates: half of the
+about 4 minutes. First, 2,000 clients write at the same moment: keys, and commands of a module with a database.
+Then 256 clients that wait for each response show the capacity. Then keys are written at fixed rates: half of the
 capacity, a multiple of it, and half again. Clients follow redirects, and repeat nothing.
-The load generator is a single process on the same host, with at most ${thousands(WRITES_MAX)} writes under way. The last line is JSON.
+The load generator is a single process on the same host, with at most 6,000 writes under way. The last line is JSON.
 
 usage: scripts/bench overload [options]
 

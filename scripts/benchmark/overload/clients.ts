@@ -7,7 +7,7 @@ import { parseAnswer } from '../load/http-loop.ts'
 /** The status of a write that has got no response. */
 const UNANSWERED = 0
 /** If so many writes are under way, further ones wait in the load generator. */
-export const WRITES_MAX = 6_000
+const WRITES_MAX = 6_000
 const DRAIN_MS_MAX = 30_000
 const DRAIN_STEP_MS = 20
 const REDIRECT = 307

@@ -10,7 +10,7 @@ export const BURST_WRITES = 2_000
 export const BURSTS = 3
 const BURST_PAUSE_MS = 500
 /** Most throughput of a closed loop. More clients only wait longer. */
-export const CLOSED = 256
+const CLOSED = 256
 const TICK_MS = 2
 const EASY = 0.5
 const PHASE_MS = 5_000
