@@ -25,6 +25,7 @@ import { HostNginx } from '../../../../src/shared/nginx/config/host-nginx.ts'
 import { RAISED_LIMITS } from '../../../../src/shared/nginx/config/raised-limits.ts'
 import { readTemplates } from '../../../../src/shared/nginx/render/gather.ts'
 import { DEFAULTS, render } from '../../../../src/shared/nginx/render/render.ts'
+import { ownLimits } from '../../../../src/shared/nginx/render/worker-limits.ts'
 import { readRuleSteps } from '../../../../src/shared/nginx/render/rule-steps.ts'
 import { asNodeId } from '../../../../src/store/raft/types.ts'
 
@@ -184,6 +185,7 @@ export function ownFiles(
     members: [{ id: asNodeId('node0'), address: '127.0.0.1:8185' }],
     options: {
       ...DEFAULTS,
+      workerLimits: ownLimits(),
       listen: '8100',
       socket: AGENT_SOCKET,
       prefix: '/etc/nginx',
