@@ -25,8 +25,8 @@ import { HostNginx } from '../../../../src/shared/nginx/config/host-nginx.ts'
 import { RAISED_LIMITS } from '../../../../src/shared/nginx/config/raised-limits.ts'
 import { readTemplates } from '../../../../src/shared/nginx/render/gather.ts'
 import { DEFAULTS, render } from '../../../../src/shared/nginx/render/render.ts'
-import { ownLimits } from '../../../../src/shared/nginx/render/worker-limits.ts'
 import { readRuleSteps } from '../../../../src/shared/nginx/render/rule-steps.ts'
+import { ownLimits } from '../../../../src/shared/nginx/render/worker-limits.ts'
 import { asNodeId } from '../../../../src/store/raft/types.ts'
 
 const fields = z.record(z.string(), z.unknown())
