@@ -7,8 +7,8 @@ import { featureLevelOf, releaseOf } from '../../src/shared/lib/releases.ts'
 import { run } from '../cli/harness.ts'
 
 const NAME = 'newer.example'
-/** The rest of a site with an option of this scope. */
-const BASE_BY_SCOPE: Partial<Record<string, object>> = {
+/** The rest of a site with an option of this scope. Targets come last: the last release must know the site for the one before it. */
+const BASE_BY_SCOPE = {
   inherited: { directory: '/var/www/shop', tls: 'off' },
   target: { tls: 'off' },
 }
@@ -16,11 +16,15 @@ const BASE_BY_SCOPE: Partial<Record<string, object>> = {
 /** Undefined: no option of sites has been added since that version. */
 export function siteNewerThan(version: string): object | undefined {
   const level = featureLevelOf(releaseOf(version) ?? '1.0')
-  return FIELDS.filter(({ option, top }) => option === top && featureLevelOf(option.since) > level)
-    .flatMap(({ path, option }) => {
-      const base = BASE_BY_SCOPE[option.scope]
-      return base ? [{ ...base, ...option.exampleWith, [path]: option.example }] : []
-    })
+  const newer = FIELDS.filter(
+    ({ option, top }) => option === top && featureLevelOf(option.since) > level,
+  )
+  return Object.entries(BASE_BY_SCOPE)
+    .flatMap(([scope, base]) =>
+      newer
+        .filter(({ option }) => option.scope === scope)
+        .map(({ path, option }) => ({ ...base, ...option.exampleWith, [path]: option.example })),
+    )
     .find(site => SITE.schema.safeParse(site).success && SITE.fault?.(site as Site, NAME) === null)
 }
 
