@@ -256,11 +256,14 @@ t.test('a check on another port finds the primary, and a client has its limit', 
   const check = ['--check', '/primary', '--check-port', checkPort]
   const backends = ['--to', ...Object.values(hosts), ...check]
   await set('pg.example', '--tcp', own, ...backends, '--connections-per-client', 2)
-  const fromPrimary = async () => (await answersOf(() => ask(open(first, own)), 2)).join()
-  await until(
-    'only the primary serves',
-    async () => (await fromPrimary()) === 'primary hi,primary hi',
-  )
+  // Each gateway takes the replica out with a reload of its own.
+  for (const node of nodes) {
+    const answers = async () => (await answersOf(() => ask(open(node, own)), 2)).join()
+    await until(
+      'only the primary serves',
+      async () => (await answers()) === 'primary hi,primary hi',
+    )
+  }
   t.match(await succeed(nodes, 'export'), `checkPort: ${checkPort}`)
 
   const held = [open(second, own), open(second, own)]
