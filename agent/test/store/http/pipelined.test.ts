@@ -106,6 +106,8 @@ t.test(
       if (at === 0) {
         while (node.proposals === 0) await turn()
         accepted.at(-1)?.on('data', onData)
+        // Directly after a new connection, the server holds further requests back for a turn: see `TurnQueue`.
+        await someTicks()
       }
       while (node.proposals <= at) await turn()
       if (at > 0) t.equal(seen, at + 1, bytes)
