@@ -24,8 +24,8 @@ export type Compared = Readonly<Record<string, readonly [Usage | null, Usage]>>
 
 /** Allowed growth. It is large, because the check looks for leaks only. */
 const MORE: Usage = { processes: 0, residentMb: 400, files: 64 }
-/** Time for connections and old workers to end, ms. */
-const SETTLED_MS = 15_000
+/** Time for connections and old workers to end, ms. nginx keeps an idle connection to an agent for 55 s. */
+const SETTLED_MS = 70_000
 const POLL_MS = 250
 const MB = 1024 * 1024
 
