@@ -3,6 +3,7 @@ import {
   type BriefStatus,
   parseBriefStatus,
   type RoutingInput,
+  routeByRefusal,
   routeByRelay,
   routeWrite,
   wasNotSent,
@@ -65,6 +66,12 @@ t.test('while nobody leads, the agent on this host gets the write and holds it',
   t.strictSame(routeWrite(input({ status: election })), held)
   t.strictSame(routeWrite(input({ status: { ...election, forwards: true } })), held)
   t.strictSame(routeWrite(input({ status: election, mode: 'redirect' })), held)
+})
+
+t.test('a refusal sends the write to the forwarder if it names another node', async t => {
+  t.match(routeByRefusal('node0', 'node1'), { name: 'raft_forwarder', to: 'node1' })
+  for (const named of ['node0', '', undefined, 'node1;', 'node1, node2'])
+    t.equal(routeByRefusal('node0', named), null, `${named}`)
 })
 
 t.test('without an agent there is no route', async t => {
