@@ -1,12 +1,13 @@
 /** The gateway in an nginx whose http {} is set up for other sites. */
 
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import type { ServerResponse } from 'node:http'
 import path from 'node:path'
 import type { Test } from 'tap'
 import { until } from '../../../scripts/lib/until.ts'
 import { startMockEdgeCluster } from '../edge-reads/mock-edge-cluster.ts'
 import { answerNotLeader, closeUnanswered } from './mock-agent.ts'
-import { type MockCluster, startMockCluster, startRelayOf } from './mock-cluster.ts'
+import { type MockCluster, showSigns, startMockCluster, startRelayOf } from './mock-cluster.ts'
 import { request, send } from './raw-client.ts'
 
 function directives(folder: string): string {
@@ -96,6 +97,28 @@ export function inherited(t: Test): void {
     const watch = () => send(port, request('GET', '/v1/watch'))
     await until('the relay answers', async () => (await watch()).body === 'relayed')
   })
+
+  for (const hasSigns of [true, false]) {
+    t.test(
+      `in redirect mode a limit_conn in http {} counts writes, signs: ${hasSigns}`,
+      async t => {
+        const cluster = await startMockCluster(t, '--write-mode', 'redirect')
+        const { localAgent, port } = cluster
+        cluster.setLeader(localAgent)
+        if (hasSigns) showSigns(t, cluster)
+        const zone = 'limit_conn_zone $http_x_user zone=users:1m;'
+        await inherit(cluster, `${zone} limit_conn users 1; limit_conn_status 429;`)
+        const held: ServerResponse[] = []
+        localAgent.behaviour = (_, response) => void held.push(response)
+        const write = (user: string) => send(port, request('DELETE', '/key/a', `X-User: ${user}`))
+        const writes = [write('ann'), write('bob')]
+        await until('both writes wait', () => held.length === 2)
+        t.equal((await write('ann')).status, 429)
+        for (const response of held) response.end()
+        t.match(await Promise.all(writes), [{ status: 200 }, { status: 200 }])
+      },
+    )
+  }
 
   t.test('access rules in http {} protect reads and writes', async t => {
     const cluster = await startMockCluster(t)

@@ -136,6 +136,17 @@ export function writes(t: Test): void {
 }
 
 function redirects(t: Test): void {
+  for (const hasSigns of [true, false]) {
+    t.test(`in redirect mode a write is routed four times at most, signs: ${hasSigns}`, async t => {
+      const cluster = await startMockCluster(t, '--write-mode', 'redirect', '--agent-wait', '0')
+      cluster.setLeader(cluster.localAgent)
+      if (hasSigns) showSigns(t, cluster)
+      cluster.localAgent.behaviour = answerNotLeader
+      isProblem(t, await post(cluster), 503, 'NO_LEADER')
+      t.equal(cluster.localAgent.requests.length, 4)
+    })
+  }
+
   t.test(
     'in redirect mode a write gets a 307 to the leader’s public URL with an unchanged target',
     async t => {

@@ -32,7 +32,7 @@ export function writeLimitValues(options: RenderOptions): [string, string][] {
   ].join(' ')
   const counts = writesInFlight === null ? share : `limit_conn raft_writing ${writesInFlight};`
   return [
-    ['after_sign', writeMode === 'proxy' ? '@raft_direct' : '@raft_share'],
+    ['write_entry', writeMode === 'proxy' ? '@raft_write' : '@raft_inherit'],
     ['write_counts', counts],
     ['write_share', share],
     ['limit_zone', rateZoneOf(writeRate)],
