@@ -36,7 +36,7 @@ function settledLeader(limits = {}) {
 /** @returns the ticks until the transfer is given up, if `sign` is called after each */
 function transferTicks(a, sign) {
   let ticks = 0
-  for (; isTransferring(a); ticks++) {
+  for (; isTransferring(a) && ticks < 1_000 * ELECTION_TICKS; ticks++) {
     a.tick()
     a.receive(heartbeatReply('c', 2))
     sign()
