@@ -1,11 +1,12 @@
 /** The warnings of one command: see platform/strict.ts. */
-import { harmlessLine } from '../shared/lib/harmless.ts'
+
 import {
   firstWarnings,
   STRICT_PATH,
   type StrictSetting,
   strictRefusal,
-} from '../store/platform/strict.ts'
+} from '../framework/platform/strict.ts'
+import { harmlessLine } from '../shared/lib/harmless.ts'
 import { answerError, type Client, parseBody } from './client.ts'
 import { failure } from './command-error.ts'
 

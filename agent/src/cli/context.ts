@@ -2,11 +2,11 @@
 
 import type { Readable } from 'node:stream'
 import { InvalidArgumentError, Option } from 'commander'
+import type { Config } from '../framework/config/config.ts'
+import type { RecordReader } from '../framework/platform/records.ts'
 import { harmlessLine } from '../shared/lib/harmless.ts'
 import type { Contents } from '../shared/model/backup-contents.ts'
 import type { ScopeKind } from '../shared/model/scope-text.ts'
-import type { Config } from '../store/config/config.ts'
-import type { RecordReader } from '../store/platform/records.ts'
 import type { Checks } from './checks.ts'
 import type { Client } from './client.ts'
 

@@ -1,11 +1,11 @@
 /** The agent that is installed on this host, as commands find it. */
 
+import { type Config, readConfig } from '../framework/config/config.ts'
+import { type SendToAgent, sendToPeerPort } from '../framework/platform/agent-client.ts'
 import { messageOf } from '../shared/lib/error-message.ts'
 import { parsedOrNull } from '../shared/lib/parsed-or-null.ts'
-import { type Config, readConfig } from '../store/config/config.ts'
 import { readCredentials } from '../store/peers/credentials.ts'
 import { TlsConnector } from '../store/peers/tls-connector.ts'
-import { type SendToAgent, sendToPeerPort } from '../store/platform/agent-client.ts'
 import { failure } from './command-error.ts'
 
 /** @throws CommandError with all errors of the file */

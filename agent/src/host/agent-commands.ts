@@ -4,8 +4,8 @@ import type { Command } from '../cli/command.ts'
 import { failure } from '../cli/command-error.ts'
 import { type Context, printResult } from '../cli/context.ts'
 import { agentEnvironment } from '../cli/installed-service.ts'
-import { readConfig } from '../store/config/config.ts'
-import { settingShape } from '../store/config/shape.ts'
+import { readConfig } from '../framework/config/config.ts'
+import { settingShape } from '../framework/config/shape.ts'
 import { dev } from './dev.ts'
 
 export interface Services {

@@ -2,8 +2,8 @@
 
 import { rmSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Config } from '../store/config/config.ts'
-import { COMPILER_UNIT, type InstallationPaths } from '../store/config/installation-paths.ts'
+import type { Config } from '../framework/config/config.ts'
+import { COMPILER_UNIT, type InstallationPaths } from '../framework/config/installation-paths.ts'
 import { isThere, takeFileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
 import { writtenFiles } from './services.ts'

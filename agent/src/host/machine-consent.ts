@@ -3,8 +3,8 @@
  * `allow_machines`. A new node takes that setting from neither the cluster nor a backup.
  */
 
-import type { Config } from '../store/config/config.ts'
-import type { RawSettings } from '../store/config/overrides.ts'
+import type { Config } from '../framework/config/config.ts'
+import type { RawSettings } from '../framework/config/overrides.ts'
 import type { Host } from './host.ts'
 import type { GivenSettings } from './settings.ts'
 

@@ -4,6 +4,7 @@
  */
 
 import { realpathSync } from 'node:fs'
+import { isWithin } from '../framework/config/installation-paths.ts'
 import {
   RAISED_COMMENT,
   RAISED_LIMITS,
@@ -17,7 +18,6 @@ import {
   parseDirectives,
 } from '../shared/nginx/config/syntax.ts'
 import { openFilesMaxOf } from '../shared/nginx/file-limits.ts'
-import { isWithin } from '../store/config/installation-paths.ts'
 import { bytesAsText, fileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
 import { mainFileOf, runningNginx, testNginx } from './nginx.ts'

@@ -2,12 +2,12 @@
 
 import { existsSync, realpathSync } from 'node:fs'
 import { join } from 'node:path'
+import { isWithin } from '../framework/config/installation-paths.ts'
 import { filesOfDump } from '../shared/nginx/config/dump.ts'
 import { mainArguments } from '../shared/nginx/config-files.ts'
 import { testInPlace } from '../shared/nginx/mirrored-test.ts'
 import { buildOption, findJsModule, runNginx } from '../shared/nginx/nginx-binary.ts'
 import { NginxControl } from '../shared/nginx/nginx-control.ts'
-import { isWithin } from '../store/config/installation-paths.ts'
 import { bytesAsText } from './file-steps.ts'
 import type { Host } from './host.ts'
 import { actStep, afterUndo, type Step } from './steps.ts'

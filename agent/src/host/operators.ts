@@ -5,6 +5,7 @@ import { did, reportChange } from '../cli/changes.ts'
 import type { Command } from '../cli/command.ts'
 import { failure } from '../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../cli/context.ts'
+import { installationPaths, USER } from '../framework/config/installation-paths.ts'
 import { messageOf } from '../shared/lib/error-message.ts'
 import { codeOf } from '../shared/os/files.ts'
 import {
@@ -14,7 +15,6 @@ import {
   readOperatorsText,
 } from '../shared/os/operators-file.ts'
 import { findUser } from '../shared/os/users.ts'
-import { installationPaths, USER } from '../store/config/installation-paths.ts'
 import { fileStep } from './file-steps.ts'
 import type { Step } from './steps.ts'
 

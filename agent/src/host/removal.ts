@@ -2,12 +2,7 @@
 
 import { existsSync, realpathSync, statSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
-import { messageOf } from '../shared/lib/error-message.ts'
-import { flatten, named, parseDirectives } from '../shared/nginx/config/syntax.ts'
-import { findScripts, withImports } from '../shared/nginx/script-imports.ts'
-import { SITES_LINE_FILE } from '../shared/nginx/sites-line.ts'
-import { STREAM_LINE_FILE } from '../shared/nginx/stream-line.ts'
-import { readConfig } from '../store/config/config.ts'
+import { readConfig } from '../framework/config/config.ts'
 import {
   COMPANION_UNIT,
   COMPILER_UNIT,
@@ -21,7 +16,12 @@ import {
   UNIT,
   UNITS,
   USER,
-} from '../store/config/installation-paths.ts'
+} from '../framework/config/installation-paths.ts'
+import { messageOf } from '../shared/lib/error-message.ts'
+import { flatten, named, parseDirectives } from '../shared/nginx/config/syntax.ts'
+import { findScripts, withImports } from '../shared/nginx/script-imports.ts'
+import { SITES_LINE_FILE } from '../shared/nginx/sites-line.ts'
+import { STREAM_LINE_FILE } from '../shared/nginx/stream-line.ts'
 import { endedStep, removeUserStep } from './account.ts'
 import { serviceEnvironment } from './agent-files.ts'
 import {

@@ -3,10 +3,7 @@
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { Client } from '../cli/client.ts'
-import { messageOf } from '../shared/lib/error-message.ts'
-import { LEFT_OUT } from '../shared/nginx/render-main.ts'
-import { parseHostPort } from '../shared/os/sockets.ts'
-import type { Config } from '../store/config/config.ts'
+import type { Config } from '../framework/config/config.ts'
 import {
   COMPANION_UNIT,
   COMPILER_UNIT,
@@ -16,8 +13,11 @@ import {
   UNIT,
   UNITS,
   type Unit,
-} from '../store/config/installation-paths.ts'
-import { isEdge } from '../store/config/tree.ts'
+} from '../framework/config/installation-paths.ts'
+import { isEdge } from '../framework/config/tree.ts'
+import { messageOf } from '../shared/lib/error-message.ts'
+import { LEFT_OUT } from '../shared/nginx/render-main.ts'
+import { parseHostPort } from '../shared/os/sockets.ts'
 import { userStep } from './account.ts'
 import {
   type AgentFileSteps,

@@ -3,9 +3,9 @@
  * `modules-enabled` needs that. Texts have one character for each byte of the file.
  */
 import { realpathSync } from 'node:fs'
+import { isWithin } from '../framework/config/installation-paths.ts'
 import { named, parseDirectives } from '../shared/nginx/config/syntax.ts'
 import { STREAM_BLOCK_LINE, streamPlaceOf } from '../shared/nginx/stream-line.ts'
-import { isWithin } from '../store/config/installation-paths.ts'
 import { bytesAsText, fileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
 import { mainFileOf, testNginx } from './nginx.ts'

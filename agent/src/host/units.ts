@@ -4,10 +4,6 @@
  */
 
 import { dirname, join } from 'node:path'
-import { http2FileIn, LACKS_HTTP2_COMMAND } from '../shared/nginx/http2-file.ts'
-import { TRAFFIC_MODES, trafficFiles } from '../shared/nginx/traffic-logs.ts'
-import { SAVING_ENVIRONMENT } from '../shared/os/heap-growth.ts'
-import { isSmallHost } from '../shared/os/host-memory.ts'
 import {
   COMPANION_UNIT,
   COMPILER_UNIT,
@@ -18,7 +14,11 @@ import {
   UNITS,
   type Unit,
   USER,
-} from '../store/config/installation-paths.ts'
+} from '../framework/config/installation-paths.ts'
+import { http2FileIn, LACKS_HTTP2_COMMAND } from '../shared/nginx/http2-file.ts'
+import { TRAFFIC_MODES, trafficFiles } from '../shared/nginx/traffic-logs.ts'
+import { SAVING_ENVIRONMENT } from '../shared/os/heap-growth.ts'
+import { isSmallHost } from '../shared/os/host-memory.ts'
 import type { Program } from './program.ts'
 
 /** How all files of ours begin, also those of version 1.0. */

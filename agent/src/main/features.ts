@@ -1,12 +1,12 @@
 /** Both halves in one process, for an edge. A member has the fleet in a child process: see `startHalves` in agent.ts. */
 
 import { sentReport } from '../fleet/features/overview/feature.ts'
+import type { MountedFeature } from '../framework/http/exchange.ts'
+import { visibleStatus } from '../framework/http/visible-report.ts'
 import { FleetAway } from '../store/boundary/fleet-away.ts'
 import type { Fleet } from '../store/boundary/interface.ts'
 import { localCalls } from '../store/children/calls.ts'
 import type { Agent } from '../store/features/feature.ts'
-import type { MountedFeature } from '../store/http/exchange.ts'
-import { visibleStatus } from '../store/http/visible-report.ts'
 import { type FleetServices, mountFleet, startFleet } from './fleet-features.ts'
 import { factsOf, fleetOffersOf } from './fleet-offers.ts'
 import { type Mounted, mountStore, type StoreServices, startStore } from './store-features.ts'

@@ -18,8 +18,8 @@ import { rulesFeature } from '../fleet/features/rules/feature.ts'
 import { SITES } from '../fleet/features/sites/feature.ts'
 import { TRAFFIC } from '../fleet/features/traffic/feature.ts'
 import { WEBHOOK } from '../fleet/features/webhook/feature.ts'
+import type { MountedFeature } from '../framework/http/exchange.ts'
 import type { Store } from '../store/boundary/interface.ts'
-import type { MountedFeature } from '../store/http/exchange.ts'
 import { mountAll, type ServicesOf, starterOf } from './half.ts'
 import { RULE_KINDS } from './rule-kinds.ts'
 
@@ -116,7 +116,7 @@ async function startMonitoring(store: Store, services: FleetServices) {
   return { fleet, webhook }
 }
 
-/** Their fields of `/status` hide nothing: see `store/http/visible-report.ts`. */
+/** Their fields of `/status` hide nothing: see `framework/http/visible-report.ts`. */
 export function mountFleet(services: FleetServices, isEdge: boolean): MountedFeature[] {
   return mountAll(FEATURES, services, isEdge ? FOR_MEMBERS : [])
 }

@@ -1,8 +1,8 @@
 /** What the lists of features of both halves have in common. */
 
+import type { MountedFeature } from '../framework/http/exchange.ts'
+import { refuse } from '../framework/http/reply.ts'
 import { type Feature, mount } from '../store/features/feature.ts'
-import type { MountedFeature } from '../store/http/exchange.ts'
-import { refuse } from '../store/http/reply.ts'
 
 type AnyFeature = Pick<Feature<never, never, never>, 'routes'> & {
   readonly start?: (...args: never) => unknown

@@ -17,12 +17,12 @@
  */
 
 import { setDefaultResultOrder } from 'node:dns'
+import { isEdge } from '../framework/config/tree.ts'
 import { SystemClock } from '../shared/os/clock.ts'
 import { createFilesPrivately } from '../shared/os/files.ts'
 import { growHeapWhileBusy, saveMemory } from '../shared/os/heap-growth.ts'
 import { sqliteDriverProblem } from '../shared/os/sqlite-driver.ts'
 import { feedWatchdog } from '../shared/os/watchdog.ts'
-import { isEdge } from '../store/config/tree.ts'
 import { agentLogger } from './agent-logger.ts'
 import { configFromCommandLine, errorMessage, plannedCrash } from './process.ts'
 

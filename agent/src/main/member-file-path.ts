@@ -1,5 +1,5 @@
 import { join } from 'node:path'
-import type { Config } from '../store/config/config.ts'
+import type { Config } from '../framework/config/config.ts'
 import type { MemberFile } from '../store/nginx/relay/member-file.ts'
 
 /** Where the agent lists the members for the relay: with its data, which outlive a reboot; or else beside its socket. */

@@ -1,10 +1,10 @@
 /** Builds the relay from the agent's configuration: its socket, the members that it asks, and how it connects to them. */
 
+import type { Config } from '../framework/config/config.ts'
 import { messageOf } from '../shared/lib/error-message.ts'
 import type { Logger } from '../shared/lib/logger.ts'
 import { SystemClock } from '../shared/os/clock.ts'
 import { parseHostPort, relaySocketPath } from '../shared/os/sockets.ts'
-import type { Config } from '../store/config/config.ts'
 import { type AgentLink, authenticatedLink, plainLink } from '../store/nginx/relay/agent-link.ts'
 import {
   type KnownMember,

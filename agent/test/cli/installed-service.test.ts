@@ -1,8 +1,8 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import t from 'tap'
+import { installationPaths, UNIT } from '../../src/framework/config/installation-paths.ts'
 import { packagedUnits } from '../../src/host/units.ts'
-import { installationPaths, UNIT } from '../../src/store/config/installation-paths.ts'
 import { realAgent } from '../store/http/real-agent.ts'
 import { run } from './harness.ts'
 

@@ -9,6 +9,13 @@ import {
   WEIGHT,
 } from '../../src/fleet/model/pools/api-types.ts'
 import { DEFAULT_SHARES } from '../../src/fleet/model/sites/options/shares.ts'
+import { settings } from '../../src/framework/config/settings.ts'
+import { HTTP_LIMITS } from '../../src/framework/http/limits.ts'
+import {
+  ANSWER_ROWS_BYTES_MAX,
+  DELETE_TREE_KEYS_MAX,
+  KEY_LIST_BYTES_MAX,
+} from '../../src/framework/store-api/kv/row.ts'
 import { DEPTH_MAX } from '../../src/machine/cbor/encode.ts'
 import { ARGUMENTS_DEPTH_MAX } from '../../src/machine/operations.ts'
 import { MIGRATIONS_MS, SELECT_LIMITS } from '../../src/shared/model/machine-data.ts'
@@ -22,21 +29,14 @@ import {
 } from '../../src/shared/model/machines.ts'
 import { DEFAULTS } from '../../src/shared/nginx/render/render.ts'
 import { WRITES_AT_GATEWAY, writesOfWorker } from '../../src/shared/nginx/render/write-limits.ts'
-import { settings } from '../../src/store/config/settings.ts'
 import {
   IDEMPOTENCY_KEY_LIFETIME_MS,
   IDEMPOTENCY_KEYS_MAX,
 } from '../../src/store/engines/idempotency.ts'
-import {
-  ANSWER_ROWS_BYTES_MAX,
-  DELETE_TREE_KEYS_MAX,
-  KEY_LIST_BYTES_MAX,
-} from '../../src/store/engines/kv/row.ts'
 import { OPERATIONS_MAX } from '../../src/store/features/consul/txn.ts'
 import { DEFAULT_BOUNDS } from '../../src/store/features/key-versions/api-types.ts'
 import { HEAP_SHARE } from '../../src/store/features/modules/memory/problems.ts'
 import { VISITOR_LIMITS } from '../../src/store/features/modules/visitors/limits.ts'
-import { HTTP_LIMITS } from '../../src/store/http/limits.ts'
 import { WAITING_LIMITS } from '../../src/store/node/write-queue.ts'
 import { DEFAULT_LIMITS } from '../../src/store/raft/state.ts'
 import { EDGES } from './limits-of-edges.ts'
@@ -365,10 +365,10 @@ const inOption = (file: string, name: string, before: string): number =>
 
 const SITES: Readonly<Record<string, string>> = {
   'labels of one gateway, or of one group': count(
-    constantIn('store/config/labels.ts', 'LABELS_MAX'),
+    constantIn('framework/config/labels.ts', 'LABELS_MAX'),
   ),
   "characters of a label's name, and of its value": count(
-    constantIn('store/config/labels.ts', 'WORD_CHARS_MAX'),
+    constantIn('framework/config/labels.ts', 'WORD_CHARS_MAX'),
   ),
   'staged rules that later bans and purges may replace while their rollout runs': count(
     constantIn('fleet/changes/staging/staged-writer.ts', 'SKIPPED_MAX'),

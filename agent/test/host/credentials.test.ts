@@ -2,8 +2,8 @@ import { createPublicKey } from 'node:crypto'
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
+import { type Config, loadConfig } from '../../src/framework/config/config.ts'
 import { credentialFiles } from '../../src/host/agent-files.ts'
-import { type Config, loadConfig } from '../../src/store/config/config.ts'
 import {
   createCaCertificate,
   issueNodeCertificate,

@@ -2,11 +2,11 @@
 import { randomUUID } from 'node:crypto'
 import t from 'tap'
 import { z } from 'zod'
+import { problemReply } from '../../src/framework/http/reply.ts'
 import { defineMachine } from '../../src/machine/author.ts'
 import type { MachineHost } from '../../src/machine/contract/api.ts'
 import { applyOrReject } from '../../src/machine/contract/commands.ts'
 import { encodeResult } from '../../src/machine/result.ts'
-import { problemReply } from '../../src/store/http/reply.ts'
 
 const machine = defineMachine({
   name: 'echo',

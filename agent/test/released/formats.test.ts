@@ -7,9 +7,14 @@ import { RuleSet } from '../../src/fleet/changes/active/rule-set.ts'
 import { RULES } from '../../src/fleet/changes/store/storage.ts'
 import { CertificateStore } from '../../src/fleet/features/certificates/store.ts'
 import { RevisionStore } from '../../src/fleet/features/config-sync/revisions/store.ts'
+import {
+  addToKeyFile,
+  ownKey,
+  readKeyFile,
+  StoreKey,
+} from '../../src/framework/platform/key-file.ts'
+import { commit, Records } from '../../src/framework/platform/records.ts'
 import { RULE_KINDS } from '../../src/main/rule-kinds.ts'
-import { addToKeyFile, ownKey, readKeyFile, StoreKey } from '../../src/store/platform/key-file.ts'
-import { commit, Records } from '../../src/store/platform/records.ts'
 import { SimulatedNode } from '../store/http/simulated-node.ts'
 
 /** A node with these hidden keys. */

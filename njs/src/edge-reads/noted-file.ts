@@ -1,6 +1,6 @@
 /**
  * In a flood of writes the agent notes their log indexes in a file, and nginx runs no script for them.
- * agent/src/store/platform/acknowledged-writes.ts has the steps.
+ * agent/src/framework/platform/acknowledged-writes.ts has the steps.
  */
 
 import { addPending, FILE_MARK, pendingZone, storeZone } from './pending.ts'

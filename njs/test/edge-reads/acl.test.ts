@@ -3,6 +3,7 @@
 import { equal } from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
+import { commit } from '../../../agent/src/framework/platform/records.ts'
 import {
   createPublicAccessReader,
   encodeKey,
@@ -19,7 +20,6 @@ import {
   ANONYMOUS,
   PrefixRules,
 } from '../../../agent/src/store/features/tokens/token.ts'
-import { commit } from '../../../agent/src/store/platform/records.ts'
 import { SimulatedNode } from '../../../agent/test/store/http/simulated-node.ts'
 import { mayAnswer, sendsToken } from '../../src/edge-reads/acl.ts'
 

@@ -1,8 +1,8 @@
 import { deepEqual, equal } from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
+import { rowJson as agentRowJson } from '../../../agent/src/framework/http/consul-reply.ts'
 import { encodeRow } from '../../../agent/src/store/features/edge-reads/rows.ts'
-import { rowJson as agentRowJson } from '../../../agent/src/store/http/consul-reply.ts'
 import {
   metadataOf,
   rawValue,

@@ -1,12 +1,12 @@
 import { deepEqual, equal, ok } from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
+import { NOTICE_MS as AGENT_NOTICE_MS } from '../../../agent/src/framework/platform/acknowledged-writes.ts'
 import {
   CACHE_FORMAT,
   type Batch as Sent,
 } from '../../../agent/src/store/features/edge-reads/batch.ts'
 import { encodeKey, encodeRow } from '../../../agent/src/store/features/edge-reads/rows.ts'
-import { NOTICE_MS as AGENT_NOTICE_MS } from '../../../agent/src/store/platform/acknowledged-writes.ts'
 import { applyBatch, type Batch } from '../../src/edge-reads/batch.ts'
 import {
   addPending,

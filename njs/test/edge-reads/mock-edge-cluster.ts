@@ -1,15 +1,15 @@
 /** A mock cluster with edge reads. The agent's real cache filler copies a store that the test writes. */
 
 import path from 'node:path'
+import { CacheClient } from '../../../agent/src/framework/platform/nginx-memory.ts'
+import type { KeyedRow, KvRow } from '../../../agent/src/framework/store-api/kv/row.ts'
 import { SystemClock } from '../../../agent/src/shared/os/clock.ts'
-import type { KeyedRow, KvRow } from '../../../agent/src/store/engines/kv/row.ts'
 import { CacheFiller } from '../../../agent/src/store/features/edge-reads/filler.ts'
 import type { PublicAccess } from '../../../agent/src/store/features/edge-reads/rows.ts'
 import type {
   CacheSource,
   EntryChange,
 } from '../../../agent/src/store/features/edge-reads/source.ts'
-import { CacheClient } from '../../../agent/src/store/platform/nginx-memory.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import {
   type MockCluster,

@@ -3,10 +3,10 @@
  * stored as a rule of the kind `gateway`, so they take the same path as any other change.
  */
 
+import { WriteFailed } from '../../framework/platform/records.ts'
+import type { Operation } from '../../framework/store-api/kv/transaction.ts'
 import { GATEWAY_KIND, type Labels } from '../../shared/model/rules/groups.ts'
 import type { FleetOffers, LabelChange } from '../../store/boundary/offers.ts'
-import type { Operation } from '../../store/engines/kv/transaction.ts'
-import { WriteFailed } from '../../store/platform/records.ts'
 import { GATEWAY } from './active/group-kinds.ts'
 import type { RuleBook } from './rule-book.ts'
 import { CLUSTER_AUTHOR, type RuleWriteResult } from './rule-writer.ts'

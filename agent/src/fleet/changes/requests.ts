@@ -6,6 +6,19 @@
  * mode off for one request.
  */
 
+import { originOf } from '../../framework/http/origin.ts'
+import { accessorOf } from '../../framework/http/permissions.ts'
+import {
+  isRefusal,
+  outcomeReply,
+  type Refusal,
+  type Reply,
+  refuse,
+} from '../../framework/http/reply.ts'
+import type { Request } from '../../framework/http/route.ts'
+import { isStrict } from '../../framework/http/strict-mode.ts'
+import { hasLevelSoon, withOlderEdges } from '../../framework/platform/feature-level.ts'
+import { ROUTE_OVERRIDE, strictRefusal } from '../../framework/platform/strict.ts'
 import { OUTDATED_INDEX } from '../../shared/model/field-errors.ts'
 import {
   type Finding,
@@ -14,19 +27,6 @@ import {
   messagesOf,
 } from '../../shared/model/rules/guards.ts'
 import { STAGING_HEADER } from '../../shared/model/staging-header.ts'
-import { originOf } from '../../store/http/origin.ts'
-import { accessorOf } from '../../store/http/permissions.ts'
-import {
-  isRefusal,
-  outcomeReply,
-  type Refusal,
-  type Reply,
-  refuse,
-} from '../../store/http/reply.ts'
-import type { Request } from '../../store/http/route.ts'
-import { isStrict } from '../../store/http/strict-mode.ts'
-import { hasLevelSoon, withOlderEdges } from '../../store/platform/feature-level.ts'
-import { ROUTE_OVERRIDE, strictRefusal } from '../../store/platform/strict.ts'
 import type { RuleChanges, RulesChanged } from '../model/rules/api-types.ts'
 import { Forbidden, RuleRights } from './plan/rights.ts'
 import type { RuleBook } from './rule-book.ts'

@@ -31,20 +31,20 @@
  */
 
 import { randomUUID } from 'node:crypto'
+import {
+  followChanges,
+  type RecordFeed,
+  type RecordNode,
+  WriteFailed,
+} from '../../framework/platform/records.ts'
+import type { Operation } from '../../framework/store-api/kv/transaction.ts'
+import { NotServing } from '../../framework/store-api/node-api.ts'
 import { CLOCK_TOLERANCE_MS } from '../../shared/lib/cluster-time.ts'
 import type { Logger } from '../../shared/lib/logger.ts'
 import type { Count } from '../../shared/model/njs-types.ts'
 import type { Cancel, Clock } from '../../shared/os/clock.ts'
 import { oneAtATime } from '../../shared/os/one-at-a-time.ts'
 import { finishInTurns } from '../../shared/os/turns.ts'
-import type { Operation } from '../../store/engines/kv/transaction.ts'
-import { NotServing } from '../../store/node/node-api.ts'
-import {
-  followChanges,
-  type RecordFeed,
-  type RecordNode,
-  WriteFailed,
-} from '../../store/platform/records.ts'
 import type {
   CommonFields,
   ImportPart,

@@ -16,6 +16,11 @@
  * applied, and each of its log entries is proposed only in the plan's term (`#fenced`).
  */
 
+import { commitChange, type PreparedChange } from '../../framework/platform/history/record.ts'
+import { catchUp, commit, type RecordNode, WriteFailed } from '../../framework/platform/records.ts'
+import { firstWarnings, ROUTE_OVERRIDE, strictRefusal } from '../../framework/platform/strict.ts'
+import type { Operation } from '../../framework/store-api/kv/transaction.ts'
+import type { WriteOutcome } from '../../framework/store-api/node-api.ts'
 import { featureLevelOf } from '../../shared/lib/releases.ts'
 import { finish } from '../../shared/lib/work.ts'
 import type { FieldError } from '../../shared/model/field-errors.ts'
@@ -24,11 +29,6 @@ import type { Finding } from '../../shared/model/rules/guards.ts'
 import type { Clock } from '../../shared/os/clock.ts'
 import { oneAtATime } from '../../shared/os/one-at-a-time.ts'
 import { finishInTurns, forEachInTurns } from '../../shared/os/turns.ts'
-import type { Operation } from '../../store/engines/kv/transaction.ts'
-import type { WriteOutcome } from '../../store/node/node-api.ts'
-import { commitChange, type PreparedChange } from '../../store/platform/history/record.ts'
-import { catchUp, commit, type RecordNode, WriteFailed } from '../../store/platform/records.ts'
-import { firstWarnings, ROUTE_OVERRIDE, strictRefusal } from '../../store/platform/strict.ts'
 import { asLogIndex } from '../../store/raft/types.ts'
 import {
   CHANGES_MAX,

@@ -1,9 +1,9 @@
 /** How the compiler gets the configuration of sites. features/sites/render has the renderer, and main/ hands it over. */
 
+import type { Config } from '../../framework/config/config.ts'
 import type { Http2Way } from '../../shared/nginx/http2-file.ts'
 import type { StreamModule } from '../../shared/nginx/nginx-binary.ts'
 import type { SiteLog } from '../../shared/nginx/site-logs.ts'
-import type { Config } from '../../store/config/config.ts'
 import type { HostCapacity, SiteBudget } from '../model/gateways/capacity.ts'
 import type { Routes } from '../model/pools/route.ts'
 import type { PoolUse, SiteProblem } from '../model/rules/compiled.ts'

@@ -1,13 +1,13 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { bytesAsText } from '../../host/file-steps.ts'
 import {
   COMPANION_UNIT,
   CONF,
   type InstallationPaths,
   SNIPPETS,
   UNIT,
-} from '../../store/config/installation-paths.ts'
+} from '../../framework/config/installation-paths.ts'
+import { bytesAsText } from '../../host/file-steps.ts'
 
 /** Version 1.0 wrote no host.json, so its options are read from the files that it rendered. */
 export function optionsOfFirstRelease({ nginx, units }: InstallationPaths): object | null {

@@ -1,7 +1,7 @@
+import { type Config, reservedPrefixOf } from '../../framework/config/config.ts'
+import { HostUsers } from '../../framework/http/host-users.ts'
 import { operatorsFileOf } from '../../shared/os/operators-file.ts'
-import { type Config, reservedPrefixOf } from '../config/config.ts'
 import type { ApiOptions } from '../http/api.ts'
-import { HostUsers } from '../http/host-users.ts'
 
 /** The settings that decide what a request may do. The handlers of both halves must get the same. */
 export function accessOptionsOf(config: Config) {

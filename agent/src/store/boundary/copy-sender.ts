@@ -1,10 +1,11 @@
 /** Makes the prefaces with which the store keeps the copy of one process of the fleet up to date. store-copy.ts receives them. */
+
+import { cachedUntilChange } from '../../framework/platform/records.ts'
+import type { KvAnswer, KvQuery } from '../../framework/store-api/kv/query.ts'
 import { parsedOrNull } from '../../shared/lib/parsed-or-null.ts'
 import type { Cancel } from '../../shared/os/clock.ts'
 import { clusterClock } from '../../shared/os/cluster-clock.ts'
-import type { KvAnswer, KvQuery } from '../engines/kv/query.ts'
 import type { Agent } from '../features/feature.ts'
-import { cachedUntilChange } from '../platform/records.ts'
 import type { Store } from './interface.ts'
 import type { StoreCopy } from './protocol.ts'
 

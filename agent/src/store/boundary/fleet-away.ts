@@ -1,4 +1,4 @@
-import { NotServing } from '../node/node-api.ts'
+import { NotServing } from '../../framework/store-api/node-api.ts'
 
 /** The fleet's process does not run, or has ended before it responded. A route that throws it responds with 503. */
 export class FleetAway extends NotServing {

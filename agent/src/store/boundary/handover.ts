@@ -1,7 +1,8 @@
 /** A leader whose fleet stays dead passes the leadership to a voter whose fleet works. If there is none, it goes on leading. */
+
+import { sendToOperatorPort } from '../../framework/platform/agent-client.ts'
 import type { Cancel } from '../../shared/os/clock.ts'
 import type { Agent } from '../features/feature.ts'
-import { sendToOperatorPort } from '../platform/agent-client.ts'
 import type { NodeId } from '../raft/types.ts'
 import type { FleetWatch } from './fleet-watch.ts'
 

@@ -12,10 +12,10 @@
  * What must never happen: the store waits for the fleet before it serves keys, members, tokens, backups or `/status`.
  */
 
+import type { Tokens } from '../../framework/http/permissions.ts'
 import type { Calls } from '../children/calls.ts'
 import type { ChangeFeed } from '../engines/kv/change-feed.ts'
 import type { Agent } from '../features/feature.ts'
-import type { Tokens } from '../http/permissions.ts'
 import type { StoreOffers } from './offers.ts'
 
 export type StoreNode = Pick<

@@ -1,11 +1,11 @@
 /** The functions that each half lets the other call. Arguments and results must survive a structured clone. */
 
+import type { SharedKey } from '../../framework/platform/module-secrets.ts'
+import type { Operation } from '../../framework/store-api/kv/transaction.ts'
 import type { ChangedObject, Origin } from '../../shared/model/history/api-types.ts'
 import type { Item } from '../../shared/model/rotation/api-types.ts'
 import type { Labels } from '../../shared/model/rules/groups.ts'
 import type { ModuleState } from '../../shared/model/visitors.ts'
-import type { Operation } from '../engines/kv/transaction.ts'
-import type { SharedKey } from '../platform/module-secrets.ts'
 
 /** Only the store writes the key file (platform/key-file.ts), or two writers would lose a key. A key travels as its line. */
 export type StoreOffers = {

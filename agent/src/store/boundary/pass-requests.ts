@@ -3,20 +3,20 @@
  * build has made, and reads its body. serve-requests.ts runs the handler in the fleet's process.
  */
 import type { ServerResponse } from 'node:http'
-import type { Channel } from '../children/channel.ts'
-import { cameThroughGateway, isTreatedAsOperator } from '../http/access.ts'
-import { readBody } from '../http/body.ts'
+import { cameThroughGateway, isTreatedAsOperator } from '../../framework/http/access.ts'
+import { readBody } from '../../framework/http/body.ts'
 import {
   type Api,
   bodyLimits,
   type Exchange,
   type Handlers,
   type RouteHead,
-} from '../http/exchange.ts'
-import { MemoryBudget } from '../http/memory-budget.ts'
-import type { OperationDoc } from '../http/operation.ts'
+} from '../../framework/http/exchange.ts'
+import { MemoryBudget } from '../../framework/http/memory-budget.ts'
+import type { OperationDoc } from '../../framework/http/operation.ts'
+import { isRefusal, type Refusal, type Reply, refuse } from '../../framework/http/reply.ts'
+import type { Channel } from '../children/channel.ts'
 import { isRead } from '../http/page-requests.ts'
-import { isRefusal, type Refusal, type Reply, refuse } from '../http/reply.ts'
 import { FleetAway } from './fleet-away.ts'
 import type { FleetEnd, PassedRequest, StoreEnd } from './protocol.ts'
 

@@ -1,15 +1,20 @@
 /** What travels on the channel between the store and the fleet's process. Both run the same build, so it may change freely. */
+
+import type { Config } from '../../framework/config/config.ts'
+import type { Exchange, Target } from '../../framework/http/exchange.ts'
+import type { HostUser } from '../../framework/http/host-users.ts'
+import type { Refusal, Reply, ReplyHeaders } from '../../framework/http/reply.ts'
+import type {
+  AgentAddress,
+  AgentRequest,
+  AgentResponse,
+} from '../../framework/platform/agent-client.ts'
+import type { Tree, TreeResult } from '../../framework/platform/gather/tree.ts'
+import type { WatchTarget } from '../../framework/store-api/kv/change.ts'
+import type { KvAnswer } from '../../framework/store-api/kv/query.ts'
+import type { Host, NodeStatus, WriteOutcome } from '../../framework/store-api/node-api.ts'
 import type { Origin } from '../../shared/model/history/api-types.ts'
-import type { Config } from '../config/config.ts'
 import type { Edge } from '../edges/roster/roster.ts'
-import type { WatchTarget } from '../engines/kv/change.ts'
-import type { KvAnswer } from '../engines/kv/query.ts'
-import type { Exchange, Target } from '../http/exchange.ts'
-import type { HostUser } from '../http/host-users.ts'
-import type { Refusal, Reply, ReplyHeaders } from '../http/reply.ts'
-import type { Host, NodeStatus, WriteOutcome } from '../node/node-api.ts'
-import type { AgentAddress, AgentRequest, AgentResponse } from '../platform/agent-client.ts'
-import type { Tree, TreeResult } from '../platform/gather/tree.ts'
 import type { NodeId } from '../raft/types.ts'
 import type { Store, StoreNode } from './interface.ts'
 import type { FleetOffers, StoreOffers } from './offers.ts'

@@ -1,12 +1,18 @@
 /** The `Store` of the fleet's process: its calls go to store-end.ts, and its synchronous methods read store-copy.ts. */
+
+import { type SendToAgent, sendToOperatorPort } from '../../framework/platform/agent-client.ts'
+import { Gather } from '../../framework/platform/gather/gather.ts'
+import type {
+  AskTree,
+  NoticeListener,
+  Tree,
+  TreeTopic,
+} from '../../framework/platform/gather/tree.ts'
 import { assert } from '../../shared/lib/assert.ts'
 import { RequestFailed } from '../../shared/os/http-request.ts'
 import type { Channel } from '../children/channel.ts'
 import type { Listener } from '../engines/kv/listeners.ts'
 import { Acl, aclSource, NO_ACL } from '../features/tokens/acl.ts'
-import { type SendToAgent, sendToOperatorPort } from '../platform/agent-client.ts'
-import { Gather } from '../platform/gather/gather.ts'
-import type { AskTree, NoticeListener, Tree, TreeTopic } from '../platform/gather/tree.ts'
 import type { Store, StoreFeed, StoreNode } from './interface.ts'
 import type { FleetEnd, FleetSettings, StoreEnd } from './protocol.ts'
 import type { CopyOfStore } from './store-copy.ts'

@@ -1,9 +1,10 @@
 /** Sends the store what it must know of the fleet without asking. Each report is also the fleet's sign of life. */
+
+import { NotServing } from '../../framework/store-api/node-api.ts'
 import type { Logger } from '../../shared/lib/logger.ts'
 import type { Cancel } from '../../shared/os/clock.ts'
 import { createErrorLog, type ErrorLog } from '../../shared/os/error-log.ts'
 import type { Channel } from '../children/channel.ts'
-import { NotServing } from '../node/node-api.ts'
 import type { Store } from './interface.ts'
 import type { FleetEnd, StoreEnd } from './protocol.ts'
 

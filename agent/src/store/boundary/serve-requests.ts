@@ -5,13 +5,13 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { Writable } from 'node:stream'
+import { type PeerJudge, treatAsOperator } from '../../framework/http/access.ts'
+import { BufferedRequest } from '../../framework/http/body.ts'
+import type { Api, Exchange } from '../../framework/http/exchange.ts'
+import { callerOf } from '../../framework/http/permissions.ts'
+import type { Refusal, Reply, ReplyHeaders } from '../../framework/http/reply.ts'
 import { assert } from '../../shared/lib/assert.ts'
 import type { Channel } from '../children/channel.ts'
-import { type PeerJudge, treatAsOperator } from '../http/access.ts'
-import { BufferedRequest } from '../http/body.ts'
-import type { Api, Exchange } from '../http/exchange.ts'
-import { callerOf } from '../http/permissions.ts'
-import type { Refusal, Reply, ReplyHeaders } from '../http/reply.ts'
 import type { FleetEnd, PassedRequest, StoreEnd } from './protocol.ts'
 
 type ToStore = Pick<Channel<StoreEnd, FleetEnd>, 'call' | 'tell'>

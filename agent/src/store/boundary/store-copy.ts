@@ -1,11 +1,12 @@
 /** What the fleet's process knows of the store without asking, from the prefaces that copy-sender.ts makes. */
+
+import type { KvAnswer, KvQuery } from '../../framework/store-api/kv/query.ts'
+import { type NodeStatus, NotServing } from '../../framework/store-api/node-api.ts'
 import { assert } from '../../shared/lib/assert.ts'
 import { bufferOf } from '../../shared/os/buffers.ts'
 import type { Cancel } from '../../shared/os/clock.ts'
 import { clusterClock } from '../../shared/os/cluster-clock.ts'
 import type { Edge } from '../edges/roster/roster.ts'
-import type { KvAnswer, KvQuery } from '../engines/kv/query.ts'
-import { type NodeStatus, NotServing } from '../node/node-api.ts'
 import type { StoreCopy } from './protocol.ts'
 
 export class CopyOfStore {

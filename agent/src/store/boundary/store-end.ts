@@ -1,9 +1,10 @@
 /** Carries out the calls of one process of the fleet (remote-store.ts), and ends what that process leaves behind. */
+
+import type { AskTree, Notices } from '../../framework/platform/gather/tree.ts'
 import { assert } from '../../shared/lib/assert.ts'
 import type { Cancel } from '../../shared/os/clock.ts'
 import type { Channel } from '../children/channel.ts'
 import type { Agent } from '../features/feature.ts'
-import type { AskTree, Notices } from '../platform/gather/tree.ts'
 import type { FleetEnd, StoreEnd } from './protocol.ts'
 
 export interface Connection {

@@ -19,12 +19,12 @@
  * a stolen feeder reads or changes what passes through a tunnel.
  */
 import type { KeyObject } from 'node:crypto'
+import { Ledger } from '../../framework/platform/ledger.ts'
 import type { ClusterClock } from '../../shared/lib/cluster-time.ts'
 import type { Logger } from '../../shared/lib/logger.ts'
 import type { Clock } from '../../shared/os/clock.ts'
 import type { ConfiguredMachine } from '../engines/registry.ts'
 import type { StateMachine } from '../engines/state-machine.ts'
-import { Ledger } from '../platform/ledger.ts'
 import type { Identity, NodeId } from '../raft/types.ts'
 import { entriesOf } from './feed/batch.ts'
 import { EdgeFeed } from './feed/edge-feed.ts'

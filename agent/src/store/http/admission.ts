@@ -5,21 +5,16 @@
 
 import type { IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
-import { SCOPED_MARK } from '../../shared/model/scopes.ts'
-import type { KeyScope } from '../engines/kv/query.ts'
-import { NotServing } from '../node/node-api.ts'
 import {
   cameThroughGateway,
   checkOperator,
   hasToken,
   isLocal,
   isTreatedAsOperator,
-} from './access.ts'
-import { checkAgent, checkEdge } from './agent-rights.ts'
-import { checkBodyLength, type IncomingRequest } from './body.ts'
-import { checkPlace, forConsulClient } from './consul-errors.ts'
-import { isPreflight, PREFLIGHT } from './cors.ts'
-import { admitOnEdge } from './edge-requests.ts'
+} from '../../framework/http/access.ts'
+import { checkAgent, checkEdge } from '../../framework/http/agent-rights.ts'
+import { checkBodyLength, type IncomingRequest } from '../../framework/http/body.ts'
+import { checkPlace, forConsulClient } from '../../framework/http/consul-errors.ts'
 import {
   type Api,
   type Endpoint,
@@ -32,17 +27,29 @@ import {
   refuseRequest,
   statusOrNull,
   type Target,
-} from './exchange.ts'
-import { checkPage } from './foreign-pages.ts'
-import { type Head, readHead } from './head.ts'
+} from '../../framework/http/exchange.ts'
+import { checkPage } from '../../framework/http/foreign-pages.ts'
+import { type Head, readHead } from '../../framework/http/head.ts'
+import { type Caller, callerOf, checkPermission } from '../../framework/http/permissions.ts'
+import {
+  isRefusal,
+  type Problem,
+  problemReply,
+  type Refusal,
+  type Reply,
+  refuse,
+} from '../../framework/http/reply.ts'
+import { checkReservedKeys, includesReserved } from '../../framework/http/reserved-keys.ts'
+import { isStrict } from '../../framework/http/strict-mode.ts'
+import type { KeyScope } from '../../framework/store-api/kv/query.ts'
+import { NotServing } from '../../framework/store-api/node-api.ts'
+import { SCOPED_MARK } from '../../shared/model/scopes.ts'
+import { isPreflight, PREFLIGHT } from './cors.ts'
+import { admitOnEdge } from './edge-requests.ts'
 import { checkTlsRequest, isOverTls } from './operator-tls.ts'
 import { checkPageRequest, UI_API, withForwarding } from './page-requests.ts'
 import { checkParameters } from './parameters.ts'
-import { type Caller, callerOf, checkPermission } from './permissions.ts'
-import { isRefusal, type Problem, problemReply, type Refusal, type Reply, refuse } from './reply.ts'
 import { reserveReply } from './reply-memory.ts'
-import { checkReservedKeys, includesReserved } from './reserved-keys.ts'
-import { isStrict } from './strict-mode.ts'
 
 type Parsed = Pick<Exchange, 'head' | 'target'>
 export type Received = Exchange<IncomingMessage> | Refusal

@@ -1,14 +1,15 @@
 /** Builds the `Api` that every route gets, in the store's process and in the fleet's. */
+
+import { PeerSockets } from '../../framework/http/access.ts'
+import type { Api } from '../../framework/http/exchange.ts'
+import { HostUsers } from '../../framework/http/host-users.ts'
+import { HttpMetrics } from '../../framework/http/http-metrics.ts'
+import { HTTP_LIMITS, type HttpLimits } from '../../framework/http/limits.ts'
+import { MemoryBudget } from '../../framework/http/memory-budget.ts'
+import type { SendToAgent } from '../../framework/platform/agent-client.ts'
+import { Ledger } from '../../framework/platform/ledger.ts'
 import type { Logger } from '../../shared/lib/logger.ts'
 import { ChangeFeed } from '../engines/kv/change-feed.ts'
-import type { SendToAgent } from '../platform/agent-client.ts'
-import { Ledger } from '../platform/ledger.ts'
-import { PeerSockets } from './access.ts'
-import type { Api } from './exchange.ts'
-import { HostUsers } from './host-users.ts'
-import { HttpMetrics } from './http-metrics.ts'
-import { HTTP_LIMITS, type HttpLimits } from './limits.ts'
-import { MemoryBudget } from './memory-budget.ts'
 
 /** `Api` in `exchange.ts` explains the fields that both have. */
 export interface ApiOptions extends Pick<Api, 'node' | 'features' | 'acl'> {

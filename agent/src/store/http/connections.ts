@@ -1,6 +1,6 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { Socket } from 'node:net'
-import { cameThroughGateway } from './access.ts'
+import { cameThroughGateway } from '../../framework/http/access.ts'
 
 /** With this many requests queued on a connection, no more are read from it until the first ones are answered. */
 const QUEUED_MAX = 64

@@ -8,10 +8,15 @@
  * There is no `Access-Control-Allow-Credentials`: browsers then send no cookies, certificates or passwords of their own. Pages
  * send their token in a header.
  */
-import { type Api, type Endpoint, type Handler, statusOrNull } from './exchange.ts'
+import {
+  type Api,
+  type Endpoint,
+  type Handler,
+  statusOrNull,
+} from '../../framework/http/exchange.ts'
+import { isAllowedOrigin } from '../../framework/http/foreign-pages.ts'
+import { type ReplyHeaders, raftHeaders } from '../../framework/http/reply.ts'
 import { ALONE } from './fast/pipelining.ts'
-import { isAllowedOrigin } from './foreign-pages.ts'
-import { type ReplyHeaders, raftHeaders } from './reply.ts'
 
 /** How long a browser may remember the response to a preflight. */
 const MAX_AGE_SEC = 600

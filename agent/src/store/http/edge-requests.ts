@@ -6,12 +6,12 @@
  * - With `tree.writes: false` it refuses writes.
  * - Until it has the cluster's data it does not know the tokens either, so it serves no keys, not even as a watch.
  */
-import { cameThroughGateway } from './access.ts'
-import type { IncomingRequest } from './body.ts'
-import type { Api, Exchange, Target } from './exchange.ts'
-import { READ_ONLY } from './leader-forwarding.ts'
+import { cameThroughGateway } from '../../framework/http/access.ts'
+import type { IncomingRequest } from '../../framework/http/body.ts'
+import type { Api, Exchange, Target } from '../../framework/http/exchange.ts'
+import { READ_ONLY } from '../../framework/http/leader-forwarding.ts'
+import { type Refusal, refuse } from '../../framework/http/reply.ts'
 import { forwardWrite, isRead } from './page-requests.ts'
-import { type Refusal, refuse } from './reply.ts'
 
 /** As `$raft_is_write` in nginx's configuration. */
 const PLUGIN_QUERY = /^\/fsm\/.+\/query$/

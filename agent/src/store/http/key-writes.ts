@@ -1,14 +1,14 @@
 /** How a client's change of keys gets into the log: with its author, if the keys have versions. */
 import type { Socket } from 'node:net'
-import { encodeCommand, type KvCommand, withAuthor } from '../engines/kv/command.ts'
-import type { KeyScope } from '../engines/kv/query.ts'
-import { isWrite } from '../engines/kv/transaction.ts'
-import type { WriteOutcome } from '../node/node-api.ts'
-import { cameThroughGateway, hasToken, isLocal } from './access.ts'
-import type { Api, Exchange } from './exchange.ts'
-import { originOf } from './origin.ts'
-import { propose } from './read-write.ts'
-import { includesReserved } from './reserved-keys.ts'
+import { cameThroughGateway, hasToken, isLocal } from '../../framework/http/access.ts'
+import type { Api, Exchange } from '../../framework/http/exchange.ts'
+import { originOf } from '../../framework/http/origin.ts'
+import { propose } from '../../framework/http/read-write.ts'
+import { includesReserved } from '../../framework/http/reserved-keys.ts'
+import { encodeCommand, type KvCommand, withAuthor } from '../../framework/store-api/kv/command.ts'
+import type { KeyScope } from '../../framework/store-api/kv/query.ts'
+import { isWrite } from '../../framework/store-api/kv/transaction.ts'
+import type { WriteOutcome } from '../../framework/store-api/node-api.ts'
 
 type Sender = Pick<Exchange, 'head' | 'caller' | 'incoming'>
 

@@ -1,17 +1,17 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { Socket } from 'node:net'
-import { type Received, receiveRequest, runHandler } from './admission.ts'
-import type { Connections } from './connections.ts'
-import { corsHeaders } from './cors.ts'
 import {
   type Api,
   type Exchange,
   failureReply,
   refuseRequest,
   type StreamHandler,
-} from './exchange.ts'
-import { CLIENT_LEFT } from './http-metrics.ts'
-import { isRefusal, type Reply, refuse } from './reply.ts'
+} from '../../framework/http/exchange.ts'
+import { CLIENT_LEFT } from '../../framework/http/http-metrics.ts'
+import { isRefusal, type Reply, refuse } from '../../framework/http/reply.ts'
+import { type Received, receiveRequest, runHandler } from './admission.ts'
+import type { Connections } from './connections.ts'
+import { corsHeaders } from './cors.ts'
 
 /** Serves `/fsm/` in a cluster made with `--machine`. */
 export type PluginHandler = (

@@ -2,10 +2,10 @@
 import { type IncomingMessage, type Server, STATUS_CODES } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import { discardInput } from './body.ts'
+import { discardInput } from '../../framework/http/body.ts'
+import { type Api, statusOrNull } from '../../framework/http/exchange.ts'
+import { type Refusal, type Reply, refusalReply, refuse } from '../../framework/http/reply.ts'
 import type { Connections } from './connections.ts'
-import { type Api, statusOrNull } from './exchange.ts'
-import { type Refusal, type Reply, refusalReply, refuse } from './reply.ts'
 
 /** Node's error code for a request that arrives too slowly. */
 export const REQUEST_TIMEOUT = 'ERR_HTTP_REQUEST_TIMEOUT'

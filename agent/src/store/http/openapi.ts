@@ -1,6 +1,11 @@
 import { z } from 'zod'
-import type { Api } from './exchange.ts'
-import { type OperationDoc, type Parameter, problem, type ResponseDoc } from './operation.ts'
+import type { Api } from '../../framework/http/exchange.ts'
+import {
+  type OperationDoc,
+  type Parameter,
+  problem,
+  type ResponseDoc,
+} from '../../framework/http/operation.ts'
 
 const TAGS = {
   keys: 'Keys and values as JSON, and changes as a stream of events.',

@@ -8,9 +8,9 @@
  */
 import { Socket } from 'node:net'
 import { type SecureContext, TLSSocket } from 'node:tls'
-import type { Api, Exchange } from './exchange.ts'
-import { BAD_TOKEN, presentedRights } from './permissions.ts'
-import { isRefusal, type Refusal, refuse } from './reply.ts'
+import type { Api, Exchange } from '../../framework/http/exchange.ts'
+import { BAD_TOKEN, presentedRights } from '../../framework/http/permissions.ts'
+import { isRefusal, type Refusal, refuse } from '../../framework/http/reply.ts'
 
 /** The type of TLS's first record (RFC 8446, 5.1). No HTTP request begins with this byte. */
 const HANDSHAKE = 0x16

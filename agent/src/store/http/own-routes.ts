@@ -1,10 +1,10 @@
 /** The routes of the server itself. They come after those of the features. */
 import { z } from 'zod'
-import { type Handler, statusOrNull } from './exchange.ts'
+import { type Handler, statusOrNull } from '../../framework/http/exchange.ts'
+import { THROUGH_GATEWAY } from '../../framework/http/operation.ts'
+import { contentReply, noStore, refusalReply, refuse } from '../../framework/http/reply.ts'
+import { fallback, type RouteOf, route } from '../../framework/http/route.ts'
 import { openApi } from './openapi.ts'
-import { THROUGH_GATEWAY } from './operation.ts'
-import { contentReply, noStore, refusalReply, refuse } from './reply.ts'
-import { fallback, type RouteOf, route } from './route.ts'
 
 const notFound: Handler = async api =>
   refusalReply(refuse(404, 'NOT_FOUND', 'no route has this path'), statusOrNull(api))

@@ -9,13 +9,13 @@
  * What must never happen: a request through a gateway is served without such a token, be it because tokens are off.
  */
 import type { IncomingMessage } from 'node:http'
-import { cameThroughGateway, treatAsOperator } from './access.ts'
-import { readBody } from './body.ts'
-import { type Api, bodyLimits, type Exchange, type Handler } from './exchange.ts'
-import { forwardToLeader } from './leader-forwarding.ts'
+import { cameThroughGateway, treatAsOperator } from '../../framework/http/access.ts'
+import { readBody } from '../../framework/http/body.ts'
+import { type Api, bodyLimits, type Exchange, type Handler } from '../../framework/http/exchange.ts'
+import { forwardToLeader } from '../../framework/http/leader-forwarding.ts'
+import { callerOf, checkPermission } from '../../framework/http/permissions.ts'
+import { isRefusal, outcomeReply, type Refusal, refuse } from '../../framework/http/reply.ts'
 import { isOverTls } from './operator-tls.ts'
-import { callerOf, checkPermission } from './permissions.ts'
-import { isRefusal, outcomeReply, type Refusal, refuse } from './reply.ts'
 
 export const UI_API = '/ui/api'
 

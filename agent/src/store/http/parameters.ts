@@ -2,9 +2,10 @@
  * Query parameters that are probably mistyped. `PUT /v1/kv/lock?tll=30s` would create a key that never ends. All other unknown
  * parameters are ignored, as in Consul.
  */
+
+import type { Endpoint, Route } from '../../framework/http/exchange.ts'
+import { quote, type Refusal, refuse } from '../../framework/http/reply.ts'
 import { meantBy } from '../../shared/lib/nearest.ts'
-import type { Endpoint, Route } from './exchange.ts'
-import { quote, type Refusal, refuse } from './reply.ts'
 
 /** Parameters of Consul that look like others: it accepts this misspelling itself. */
 const ACCEPTED: ReadonlySet<string> = new Set(['seperator'])

@@ -2,7 +2,7 @@
  * `If-Match` and `If-None-Match` (RFC 9110, 13.1). A key's ETag is its modify index in quotes. nginx's gzip marks ETags as
  * weak (`W/"42"`); the index still names one version of the key, so both forms count as equal.
  */
-import type { Head } from './head.ts'
+import type { Head } from '../../framework/http/head.ts'
 
 const LIST = /^(?:W\/)?"[^"]*"(?:[ \t]*,[ \t]*(?:W\/)?"[^"]*")*$/
 const TAG = /"([^"]*)"/g

@@ -1,7 +1,7 @@
 /** Limits the memory of long responses whose clients have not read them yet. */
-import type { IncomingRequest } from './body.ts'
-import type { Api } from './exchange.ts'
-import { type Refusal, refuse } from './reply.ts'
+import type { IncomingRequest } from '../../framework/http/body.ts'
+import type { Api } from '../../framework/http/exchange.ts'
+import { type Refusal, refuse } from '../../framework/http/reply.ts'
 
 /** Shorter replies are not counted: there are many of them, and connections limit their memory. */
 export const LONG_REPLY_BYTES = 64 * 1024

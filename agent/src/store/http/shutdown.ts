@@ -12,10 +12,10 @@ import type { Server } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { setTimeout as pause } from 'node:timers/promises'
+import type { HttpLimits } from '../../framework/http/limits.ts'
 import { acceptBacklog, dismiss, waitUntilEmpty, withdrawSocket } from '../../shared/os/sockets.ts'
 import type { Connections } from './connections.ts'
 import type { FastPath } from './fast/fast-path.ts'
-import type { HttpLimits } from './limits.ts'
 
 export interface Listening {
   readonly server: Server

@@ -3,11 +3,17 @@
  * would take `//x/v1` for a host, resolve dot segments, and throw on some input.
  */
 import { TrieRouter } from 'hono/router/trie-router'
+import type {
+  Endpoint,
+  MountedFeature,
+  Route,
+  RouteTable,
+  Target,
+} from '../../framework/http/exchange.ts'
+import { checkKey, hasDotSegment } from '../../framework/http/key-names.ts'
+import { type Refusal, refuse } from '../../framework/http/reply.ts'
 import { assert } from '../../shared/lib/assert.ts'
 import { percentDecode } from '../../shared/os/buffers.ts'
-import type { Endpoint, MountedFeature, Route, RouteTable, Target } from './exchange.ts'
-import { checkKey, hasDotSegment } from './key-names.ts'
-import { type Refusal, refuse } from './reply.ts'
 
 type TargetLimits = Parameters<RouteTable['parse']>[1]
 type Definition = MountedFeature['routes'][number]

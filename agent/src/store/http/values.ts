@@ -1,6 +1,7 @@
 /** Parsing of values that several of Consul's routes take in their query or JSON body. */
+
+import { quote } from '../../framework/http/reply.ts'
 import { meantBy } from '../../shared/lib/nearest.ts'
-import { quote } from './reply.ts'
 
 const UINT64_END = 1n << 64n
 

@@ -1,8 +1,8 @@
+import { NOTICE } from '../../framework/store-api/notices.ts'
 import { ByteReader, ByteWriter, DecodeError } from '../../shared/lib/bytes.ts'
 import { type Computed, differenceOf, type ModuleState } from '../engines/module-states.ts'
 import { type Configuration, isQuorum, voterSetsOf } from '../raft/configuration.ts'
 import { asLogIndex, asTerm, type LogIndex, type LogPosition, type NodeId } from '../raft/types.ts'
-import { NOTICE } from './notices.ts'
 
 /**
  * Why a node is quarantined: after a `check` entry its state hash differed from that of a majority

@@ -1,9 +1,9 @@
+import { NOTICE } from '../../framework/store-api/notices.ts'
 import { ByteReader, ByteWriter, DecodeError } from '../../shared/lib/bytes.ts'
 import { FEATURE_LEVEL, type MembershipChange } from '../raft/configuration.ts'
 import { LEDGER_LEVEL, UPGRADED_AT } from '../raft/ledger.ts'
 import type { NodeId } from '../raft/types.ts'
 import type { CoreHandle, NodeOptions } from './node-options.ts'
-import { NOTICE } from './notices.ts'
 
 const ANNOUNCE_MS = 1_000
 /** Older announcements do not count: the host may have lost its power, which no connection tells. */

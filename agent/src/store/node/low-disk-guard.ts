@@ -1,9 +1,3 @@
-import { reservedBytes } from '../../shared/lib/disk-reserve.ts'
-import type { Cancel, Clock } from '../../shared/os/clock.ts'
-import type { Idempotency } from '../engines/state-machine.ts'
-import type { MembershipChange } from '../raft/configuration.ts'
-import type { LogIndex, NodeId } from '../raft/types.ts'
-import type { NodeMetrics } from './metrics.ts'
 import type {
   ChangeOutcome,
   NodeApi,
@@ -12,7 +6,13 @@ import type {
   ReadOutcome,
   TransferOutcome,
   WriteOutcome,
-} from './node-api.ts'
+} from '../../framework/store-api/node-api.ts'
+import { reservedBytes } from '../../shared/lib/disk-reserve.ts'
+import type { Cancel, Clock } from '../../shared/os/clock.ts'
+import type { Idempotency } from '../engines/state-machine.ts'
+import type { MembershipChange } from '../raft/configuration.ts'
+import type { LogIndex, NodeId } from '../raft/types.ts'
+import type { NodeMetrics } from './metrics.ts'
 
 /** A low disk counts as usable again when its free space is 1.25 times the reserve, so that the state does not flap. */
 const RECOVERY_FACTOR = 1.25

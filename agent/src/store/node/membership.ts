@@ -1,3 +1,5 @@
+import type { MemberAddress, MemberStatus } from '../../framework/store-api/node-api.ts'
+import { NOTICE } from '../../framework/store-api/notices.ts'
 import { ByteReader, ByteWriter, decodeOrNull } from '../../shared/lib/bytes.ts'
 import type { Cancel } from '../../shared/os/clock.ts'
 import type {
@@ -17,8 +19,6 @@ import {
 import { WITHOUT_NGINX } from '../raft/ledger.ts'
 import type { State } from '../raft/state.ts'
 import type { Identity, NodeId } from '../raft/types.ts'
-import type { MemberAddress, MemberStatus } from './node-api.ts'
-import { NOTICE } from './notices.ts'
 import { decodeLeader, decodeVoterKeys, encodeLeader, encodeVoterKeys } from './vouching.ts'
 
 /**

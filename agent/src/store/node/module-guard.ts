@@ -11,6 +11,8 @@
  * capitals, and applies the entry again. Its results are those of the others, but it tells the client "BATMAN".
  */
 import { createHash } from 'node:crypto'
+import type { ModuleStatus } from '../../framework/store-api/node-api.ts'
+import { NOTICE } from '../../framework/store-api/notices.ts'
 import { featureLevelOf } from '../../shared/lib/releases.ts'
 import { type Computed, judgeChangedModule, type ModuleState } from '../engines/module-states.ts'
 import type { CommittedEntry } from '../engines/state-machine.ts'
@@ -18,9 +20,7 @@ import type { ModuleRecordStore, UserModule } from '../engines/user-module.ts'
 import { votersOf } from '../raft/configuration.ts'
 import type { LogIndex, NodeId } from '../raft/types.ts'
 import { everyVoter } from './divergence.ts'
-import type { ModuleStatus } from './node-api.ts'
 import type { CoreHandle, NodeOptions } from './node-options.ts'
-import { NOTICE } from './notices.ts'
 
 const STATES_LEVEL = featureLevelOf('1.5')
 /** Regular comparisons are at least so many times as far apart as a snapshot takes. */

@@ -1,3 +1,4 @@
+import type { MemberAddress } from '../../framework/store-api/node-api.ts'
 import type { ClusterClock } from '../../shared/lib/cluster-time.ts'
 import type { Logger } from '../../shared/lib/logger.ts'
 import type { Clock } from '../../shared/os/clock.ts'
@@ -13,7 +14,6 @@ import type { QuarantineStore } from './divergence.ts'
 import type { FaultPointHook } from './fault-points.ts'
 import type { Recording } from './flight-recorder.ts'
 import type { KeySource } from './key-keeper.ts'
-import type { MemberAddress } from './node-api.ts'
 import type { OldCopyStore } from './old-copy-store.ts'
 
 /** How the parts of a node reach its Raft core. */

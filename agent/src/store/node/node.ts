@@ -1,3 +1,13 @@
+import {
+  type ChangeOutcome,
+  type NodeApi,
+  type NodeStatus,
+  NotServing,
+  type Patience,
+  type ReadOutcome,
+  type TransferOutcome,
+  type WriteOutcome,
+} from '../../framework/store-api/node-api.ts'
 import { type Idempotency, QueryFailed } from '../engines/state-machine.ts'
 import { type MembershipChange, planChange, votersOf } from '../raft/configuration.ts'
 import type { Input } from '../raft/inputs-and-effects.ts'
@@ -17,16 +27,6 @@ import { type LogTap, logTap } from './log-tap.ts'
 import { type JoinPeer, Membership, WipedNodeGuard } from './membership.ts'
 import { NodeCounters, type NodeMetrics } from './metrics.ts'
 import { ModuleGuard } from './module-guard.ts'
-import {
-  type ChangeOutcome,
-  type NodeApi,
-  type NodeStatus,
-  NotServing,
-  type Patience,
-  type ReadOutcome,
-  type TransferOutcome,
-  type WriteOutcome,
-} from './node-api.ts'
 import type { CoreHandle, NodeOptions } from './node-options.ts'
 import { Freshness, isCurrent, MISSING_SNAPSHOT, statusOf } from './node-status.ts'
 import { OldCopyGuard } from './old-copy.ts'

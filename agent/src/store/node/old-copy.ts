@@ -5,8 +5,9 @@
  * The node does not replace itself, as one with a damaged log does. It cannot tell whether it is a clone, and a clone would
  * have its original removed.
  */
+
+import type { MemberStatus } from '../../framework/store-api/node-api.ts'
 import { type CopyProblem, oldCopyProblem } from './copy-problems.ts'
-import type { MemberStatus } from './node-api.ts'
 import type { NodeOptions } from './node-options.ts'
 import type { OldCopy, OldCopyRecord } from './old-copy-store.ts'
 

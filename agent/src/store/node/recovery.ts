@@ -12,6 +12,8 @@
  * n3 could elect a leader, and the entries 91 to 100 would be lost. The state machine of n1 still
  * has entry 100, so the start is refused.
  */
+
+import type { MemberAddress } from '../../framework/store-api/node-api.ts'
 import { unreachable } from '../../shared/lib/assert.ts'
 import type { Logger } from '../../shared/lib/logger.ts'
 import { type Applied, MachineDamaged, toMachineDamaged } from '../engines/state-machine.ts'
@@ -28,7 +30,6 @@ import {
   type SnapshotHeader,
   ZERO_POSITION,
 } from '../raft/types.ts'
-import type { MemberAddress } from './node-api.ts'
 import type { NodeOptions } from './node-options.ts'
 import type { OldCopyRecord } from './old-copy-store.ts'
 import { restoreReceived, restoreStored } from './snapshot-installer.ts'

@@ -1,10 +1,15 @@
+import type {
+  ChangeOutcome,
+  Patience,
+  ReadOutcome,
+  WriteOutcome,
+} from '../../framework/store-api/node-api.ts'
 import type { CommittedEntry, Result } from '../engines/state-machine.ts'
 import type { MembershipChange } from '../raft/configuration.ts'
 import type { Effect, Input, RejectReason } from '../raft/inputs-and-effects.ts'
 import { asLogIndex, type LogIndex, type NodeId, type RequestId } from '../raft/types.ts'
 import type { Batches } from './batching.ts'
 import type { NodeMetrics } from './metrics.ts'
-import type { ChangeOutcome, Patience, ReadOutcome, WriteOutcome } from './node-api.ts'
 import { IndexWaiters, PendingReads, PendingWrites, type Settle } from './pending-requests.ts'
 import { isOverdue, WAITING_LIMITS, type WaitingWrite, WriteQueue } from './write-queue.ts'
 

@@ -1,3 +1,4 @@
+import { type CheckStatus, NotServing } from '../../framework/store-api/node-api.ts'
 import { DecodeError } from '../../shared/lib/bytes.ts'
 import { votersOf } from '../raft/configuration.ts'
 import type { NodeId } from '../raft/types.ts'
@@ -14,7 +15,6 @@ import {
   type Verdict,
 } from './divergence.ts'
 import type { ModuleGuard } from './module-guard.ts'
-import { type CheckStatus, NotServing } from './node-api.ts'
 import type { CoreHandle, NodeOptions } from './node-options.ts'
 
 /** Default time between two checks. */

@@ -1,3 +1,5 @@
+import type { ClockStatus } from '../../framework/store-api/node-api.ts'
+import { NOTICE } from '../../framework/store-api/notices.ts'
 import { ByteReader, ByteWriter, decodeOrNull } from '../../shared/lib/bytes.ts'
 import {
   CLOCK_TOLERANCE_MS,
@@ -7,9 +9,7 @@ import {
 } from '../../shared/lib/cluster-time.ts'
 import { majority } from '../raft/configuration.ts'
 import type { NodeId } from '../raft/types.ts'
-import type { ClockStatus } from './node-api.ts'
 import type { NodeOptions } from './node-options.ts'
-import { NOTICE } from './notices.ts'
 
 const ASK_MS = 2_000
 const VALID_MS = 5_000

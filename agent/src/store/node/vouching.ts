@@ -1,11 +1,11 @@
 /** What a voter tells its peers, so that one that has missed changes of the membership accepts the leader. */
 
+import { NOTICE } from '../../framework/store-api/notices.ts'
 import { ByteReader, ByteWriter } from '../../shared/lib/bytes.ts'
 import { keysOf } from '../peers/member-keys.ts'
 import { NOTICE_BYTES_MAX, type VouchedLeader } from '../peers/transport.ts'
 import { type Configuration, memberOf } from '../raft/configuration.ts'
 import type { NodeId } from '../raft/types.ts'
-import { NOTICE } from './notices.ts'
 
 /** Null if no key is recorded. Voters that do not fit into a notice are left out. */
 export function encodeVoterKeys({ members, ledger }: Configuration): Uint8Array | null {

@@ -16,16 +16,20 @@
  * old node1. Until then nothing on its disk is touched.
  */
 import { basename, dirname, join, relative, sep } from 'node:path'
+import type { Config } from '../../framework/config/config.ts'
+import {
+  leaveCluster,
+  type SendToAgent,
+  sendToOperatorPort,
+} from '../../framework/platform/agent-client.ts'
 import type { Logger } from '../../shared/lib/logger.ts'
 import type { Clock } from '../../shared/os/clock.ts'
 import { signsPath } from '../../shared/os/sockets.ts'
-import type { Config } from '../config/config.ts'
 import { dataFilePrefixIn } from '../engines/registry.ts'
 import { isDamageError } from '../engines/sqlite/error-codes.ts'
 import { MachineDamaged, type StateMachine } from '../engines/state-machine.ts'
 import { type Disk, systemDisk } from '../log/disk.ts'
 import { UnusableData } from '../log/log-store.ts'
-import { leaveCluster, type SendToAgent, sendToOperatorPort } from '../platform/agent-client.ts'
 import { decodeConfiguration } from '../raft/codec.ts'
 import { EMPTY_CONFIGURATION } from '../raft/configuration.ts'
 import { asNodeId, type Identity } from '../raft/types.ts'

@@ -3,6 +3,11 @@ import t from 'tap'
 import type { EdgeFleet } from '../../../src/fleet/features/overview/commands.ts'
 import type { GatewayReport } from '../../../src/fleet/model/gateways/report.ts'
 import type { Serving, ServingProblem } from '../../../src/fleet/model/traffic/problems.ts'
+import {
+  evaluateAlerts,
+  HEALTH_ALERTS,
+  type NodeAlertFacts,
+} from '../../../src/framework/platform/conditions.ts'
 import { problemLines, statusProblems } from '../../../src/main/cli/status/problems.ts'
 import { sitesLine } from '../../../src/main/cli/status/sites-line.ts'
 import { statusText } from '../../../src/main/cli/status/status-text.ts'
@@ -12,11 +17,6 @@ import {
   withoutStaleFields,
 } from '../../../src/main/cli/status/statuses.ts'
 import { toleranceOf } from '../../../src/shared/model/tolerance.ts'
-import {
-  evaluateAlerts,
-  HEALTH_ALERTS,
-  type NodeAlertFacts,
-} from '../../../src/store/platform/conditions.ts'
 
 const IDS = ['gw0', 'gw1', 'gw2']
 const SERVING: Serving = { nginx: 'up', hasSites: true, problems: [] }

@@ -8,13 +8,13 @@ import {
   NOTHING_SHARED,
   readShared,
 } from '../../../src/fleet/features/certificates/edges/records.ts'
+import { type RecordReader, Records } from '../../../src/framework/platform/records.ts'
 import { parsedOrNull } from '../../../src/shared/lib/parsed-or-null.ts'
 import { SystemClock } from '../../../src/shared/os/clock.ts'
 import { publicKeyText } from '../../../src/shared/os/key-pairs.ts'
 import { startEdge } from '../../../src/store/edges/edge.ts'
 import { createTreeKey } from '../../../src/store/edges/roster/keys.ts'
 import { createStateMachine } from '../../../src/store/engines/registry.ts'
-import { type RecordReader, Records } from '../../../src/store/platform/records.ts'
 import { asNodeId } from '../../../src/store/raft/types.ts'
 import { temporaryDirectory } from '../../cluster/harness.ts'
 import type { Position, Send } from './positions.ts'

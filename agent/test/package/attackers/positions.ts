@@ -6,9 +6,9 @@ import { join } from 'node:path'
 import { until } from '../../../../scripts/lib/until.ts'
 import type { SystemdHost } from '../../../../scripts/net/systemd-host.ts'
 import { requireConfig, sendAsNode } from '../../../src/cli/local-agent.ts'
+import type { Config } from '../../../src/framework/config/config.ts'
 import { assert } from '../../../src/shared/lib/assert.ts'
 import { createKeyPair, keyText } from '../../../src/shared/os/key-pairs.ts'
-import type { Config } from '../../../src/store/config/config.ts'
 import {
   certifyNodeKey,
   readCa,

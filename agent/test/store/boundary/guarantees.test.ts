@@ -1,6 +1,9 @@
 /** What one thread guaranteed by itself still holds across the channel: both of its ends, with a real state machine. */
 
 import t from 'tap'
+import { NO_TREE } from '../../../src/framework/platform/gather/tree.ts'
+import { Ledger } from '../../../src/framework/platform/ledger.ts'
+import { cachedUntilChange, commit, Records } from '../../../src/framework/platform/records.ts'
 import { SystemClock } from '../../../src/shared/os/clock.ts'
 import { CopySender } from '../../../src/store/boundary/copy-sender.ts'
 import { RemoteStore } from '../../../src/store/boundary/remote-store.ts'
@@ -9,9 +12,6 @@ import { storeCalls } from '../../../src/store/boundary/store-end.ts'
 import { Channel } from '../../../src/store/children/channel.ts'
 import { Roster } from '../../../src/store/edges/roster/roster.ts'
 import { switchWrite, TOKENS } from '../../../src/store/features/tokens/acl.ts'
-import { NO_TREE } from '../../../src/store/platform/gather/tree.ts'
-import { Ledger } from '../../../src/store/platform/ledger.ts'
-import { cachedUntilChange, commit, Records } from '../../../src/store/platform/records.ts'
 import { portPair } from '../children/ports.ts'
 import { SimulatedNode } from '../http/simulated-node.ts'
 

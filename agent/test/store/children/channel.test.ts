@@ -1,9 +1,9 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import t from 'tap'
+import { WriteFailed } from '../../../src/framework/platform/records.ts'
+import { NotServing } from '../../../src/framework/store-api/node-api.ts'
 import { RequestFailed } from '../../../src/shared/os/http-request.ts'
 import { Channel } from '../../../src/store/children/channel.ts'
-import { NotServing } from '../../../src/store/node/node-api.ts'
-import { WriteFailed } from '../../../src/store/platform/records.ts'
 import { portPair } from './ports.ts'
 
 function connect(offers, options = {}) {

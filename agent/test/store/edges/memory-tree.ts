@@ -4,7 +4,7 @@ import type {
   Tree,
   TreePosition,
   TreeTopic,
-} from '../../../src/store/platform/gather/tree.ts'
+} from '../../../src/framework/platform/gather/tree.ts'
 
 interface Host {
   readonly parent: string | null

@@ -1,9 +1,9 @@
 import { subscribe } from 'node:diagnostics_channel'
 import { connect, type NetConnectOpts, Server, Socket } from 'node:net'
 import { setImmediate as tick } from 'node:timers/promises'
+import { HTTP_LIMITS } from '../../../src/framework/http/limits.ts'
 import { mayWaitForBody, parseFastRequest } from '../../../src/store/http/fast/fast-request.ts'
 import { StrictHead } from '../../../src/store/http/fast/strict-head.ts'
-import { HTTP_LIMITS } from '../../../src/store/http/limits.ts'
 import { type Harness, serve } from './harness.ts'
 import { TABLE } from './routes.ts'
 

@@ -1,6 +1,10 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import type { KvAnswer, KvQuery } from '../../../src/store/engines/kv/query.ts'
-import type { NodeStatus, ReadOutcome, WriteOutcome } from '../../../src/store/node/node-api.ts'
+import type { KvAnswer, KvQuery } from '../../../src/framework/store-api/kv/query.ts'
+import type {
+  NodeStatus,
+  ReadOutcome,
+  WriteOutcome,
+} from '../../../src/framework/store-api/node-api.ts'
 import { asLogIndex, asTerm, type LogIndex } from '../../../src/store/raft/types.ts'
 import { SimulatedNode } from './simulated-node.ts'
 

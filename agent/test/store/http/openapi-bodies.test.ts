@@ -4,11 +4,11 @@
 import fc from 'fast-check'
 import t from 'tap'
 import { z } from 'zod'
+import { checkKey } from '../../../src/framework/http/key-names.ts'
+import { isRefusal } from '../../../src/framework/http/reply.ts'
 import { parseSession, sessionBody } from '../../../src/store/features/consul/sessions.ts'
 import { parseTransaction, transactionBody } from '../../../src/store/features/consul/txn.ts'
 import { pairsBodySchema, parsePairs } from '../../../src/store/features/keys/pairs.ts'
-import { checkKey } from '../../../src/store/http/key-names.ts'
-import { isRefusal } from '../../../src/store/http/reply.ts'
 
 const { SEED = Date.now() % 2 ** 31 } = process.env
 const seed = Number(SEED)

@@ -1,5 +1,5 @@
 import t from 'tap'
-import type { Api } from '../../../src/store/http/exchange.ts'
+import type { Api } from '../../../src/framework/http/exchange.ts'
 import { serve, WAYS } from './harness.ts'
 import { request } from './raw-client.ts'
 

@@ -1,6 +1,6 @@
 import type { NetConnectOpts } from 'node:net'
 import t from 'tap'
-import { encodeCommand } from '../../../src/store/engines/kv/command.ts'
+import { encodeCommand } from '../../../src/framework/store-api/kv/command.ts'
 import { serve, WAYS } from './harness.ts'
 import { type Answer, request, untilClosed } from './raw-client.ts'
 

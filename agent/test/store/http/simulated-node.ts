@@ -1,8 +1,4 @@
-import { Histogram } from '../../../src/shared/lib/histogram.ts'
-import { KvStateMachine } from '../../../src/store/engines/kv/kv-state-machine.ts'
-import type { KvAnswer, KvQuery } from '../../../src/store/engines/kv/query.ts'
-import type { Idempotency } from '../../../src/store/engines/state-machine.ts'
-import type { NodeMetrics } from '../../../src/store/node/metrics.ts'
+import type { KvAnswer, KvQuery } from '../../../src/framework/store-api/kv/query.ts'
 import {
   type ChangeOutcome,
   type MemberStatus,
@@ -13,7 +9,11 @@ import {
   type ReadOutcome,
   type TransferOutcome,
   type WriteOutcome,
-} from '../../../src/store/node/node-api.ts'
+} from '../../../src/framework/store-api/node-api.ts'
+import { Histogram } from '../../../src/shared/lib/histogram.ts'
+import { KvStateMachine } from '../../../src/store/engines/kv/kv-state-machine.ts'
+import type { Idempotency } from '../../../src/store/engines/state-machine.ts'
+import type { NodeMetrics } from '../../../src/store/node/metrics.ts'
 import { FEATURE_LEVEL } from '../../../src/store/raft/configuration.ts'
 import { asLogIndex, asNodeId, asTerm, type LogIndex } from '../../../src/store/raft/types.ts'
 

@@ -1,9 +1,9 @@
 import fc from 'fast-check'
 import t from 'tap'
+import type { Route } from '../../../src/framework/http/exchange.ts'
+import { checkKey } from '../../../src/framework/http/key-names.ts'
+import { isRefusal } from '../../../src/framework/http/reply.ts'
 import { endpointOf } from '../../../src/store/http/admission.ts'
-import type { Route } from '../../../src/store/http/exchange.ts'
-import { checkKey } from '../../../src/store/http/key-names.ts'
-import { isRefusal } from '../../../src/store/http/reply.ts'
 import { parseTarget } from './routes.ts'
 
 const LIMITS = { keyBytesMax: 512, headBytesMax: 16 * 1024 }

@@ -4,10 +4,13 @@ import { strictEqual } from 'node:assert/strict'
 import Database from 'better-sqlite3'
 import fc from 'fast-check'
 import t from 'tap'
+import { encodeCommand } from '../../../src/framework/store-api/kv/command.ts'
+import {
+  ANSWER_ROWS_BYTES_MAX,
+  DELETE_TREE_KEYS_MAX,
+} from '../../../src/framework/store-api/kv/row.ts'
 import { finish } from '../../../src/shared/lib/work.ts'
-import { encodeCommand } from '../../../src/store/engines/kv/command.ts'
 import { KeyListing } from '../../../src/store/engines/kv/key-ranges.ts'
-import { ANSWER_ROWS_BYTES_MAX, DELETE_TREE_KEYS_MAX } from '../../../src/store/engines/kv/row.ts'
 import { type Harness, serve } from './harness.ts'
 import { request } from './raw-client.ts'
 

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
+import type { WriteOutcome } from '../../../src/framework/store-api/node-api.ts'
 import { LeadershipTransfers } from '../../../src/store/node/leadership-transfer.ts'
-import type { WriteOutcome } from '../../../src/store/node/node-api.ts'
 import { asLogIndex, asNodeId } from '../../../src/store/raft/types.ts'
 import { InProcessCluster } from './in-process-cluster.ts'
 

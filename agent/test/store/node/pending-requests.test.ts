@@ -1,6 +1,6 @@
 import t from 'tap'
+import type { WriteOutcome } from '../../../src/framework/store-api/node-api.ts'
 import type { Result } from '../../../src/store/engines/state-machine.ts'
-import type { WriteOutcome } from '../../../src/store/node/node-api.ts'
 import { PendingWrites } from '../../../src/store/node/pending-requests.ts'
 import { asLogIndex, asTerm } from '../../../src/store/raft/types.ts'
 

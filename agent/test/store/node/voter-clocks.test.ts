@@ -1,7 +1,7 @@
 import t from 'tap'
+import { NOTICE } from '../../../src/framework/store-api/notices.ts'
 import { SystemClock } from '../../../src/shared/os/clock.ts'
 import { decodeEnvelope } from '../../../src/store/node/envelope.ts'
-import { NOTICE } from '../../../src/store/node/notices.ts'
 import { VoterClocks } from '../../../src/store/node/voter-clocks.ts'
 import { InProcessCluster } from './in-process-cluster.ts'
 

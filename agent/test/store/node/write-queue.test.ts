@@ -1,7 +1,7 @@
 /** The waiting of writes, with a stand-in for the Raft core. */
 
 import t from 'tap'
-import type { Patience } from '../../../src/store/node/node-api.ts'
+import type { Patience } from '../../../src/framework/store-api/node-api.ts'
 import { ClientRequests } from '../../../src/store/node/requests.ts'
 import { WAITING_LIMITS } from '../../../src/store/node/write-queue.ts'
 import type { RejectReason } from '../../../src/store/raft/inputs-and-effects.ts'

@@ -1,10 +1,10 @@
 // tier: rest
 
 import t from 'tap'
+import { leaveCluster } from '../../../src/framework/platform/agent-client.ts'
 import { SystemClock } from '../../../src/shared/os/clock.ts'
 import { MachineDamaged } from '../../../src/store/engines/state-machine.ts'
 import { UnusableData } from '../../../src/store/log/log-store.ts'
-import { leaveCluster } from '../../../src/store/platform/agent-client.ts'
 import { encodeConfiguration } from '../../../src/store/raft/codec.ts'
 import { type Configuration, initialConfiguration } from '../../../src/store/raft/configuration.ts'
 import { asLogIndex, asNodeId, asTerm } from '../../../src/store/raft/types.ts'

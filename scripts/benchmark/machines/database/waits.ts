@@ -3,7 +3,7 @@
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import Database from 'better-sqlite3'
-import { MACHINE_DATA } from '../../../../agent/src/store/engines/kv/change.ts'
+import { MACHINE_DATA } from '../../../../agent/src/framework/store-api/kv/change.ts'
 import { snapshotDueAt } from '../../../../agent/src/store/features/modules/database/database-chores.ts'
 import type { Head, StoredSnapshot } from '../../../../agent/src/store/features/modules/records.ts'
 import { gatewayUrl, type NodePlace } from '../../../lib/layout.ts'

@@ -6,9 +6,9 @@
  */
 
 import { z } from 'zod'
+import { LABELS } from '../../../framework/config/labels.ts'
 import { NODE_ID } from '../../../shared/lib/node-id.ts'
 import { GATEWAY_KIND, GROUP_KIND, labelText } from '../../../shared/model/rules/groups.ts'
-import { LABELS } from '../../../store/config/labels.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import { COMMON_FIELDS, GROUP_NAME, type RuleKind, wholeCompiler } from '../../model/rules/kind.ts'
 

@@ -12,8 +12,8 @@
  * does not leave the thread, so long reads call `nextTurn` to let other work run.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises'
+import type { RecordFeed, RecordReader, Stored } from '../../../framework/platform/records.ts'
 import { forEachInTurns } from '../../../shared/os/turns.ts'
-import type { RecordFeed, RecordReader, Stored } from '../../../store/platform/records.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import { readStaged } from '../staging/stored-stage.ts'
 import { type Head, type JournalEntry, RULES, readHead, readJournal } from '../store/storage.ts'

@@ -10,9 +10,9 @@
  * the cost of the last step.
  */
 
+import type { Stored } from '../../../framework/platform/records.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import type { Work } from '../../../shared/lib/work.ts'
-import type { Stored } from '../../../store/platform/records.ts'
 import type { CommonFields, RuleFault } from '../../model/rules/api-types.ts'
 import { introduce, type Reviewer, type RuleKind, type RuleView } from '../../model/rules/kind.ts'
 import { kindNamed, parseRule, splitName } from '../plan/validation.ts'

@@ -7,9 +7,9 @@
  */
 
 import type { Context } from '../../../cli/context.ts'
+import { waitFor } from '../../../framework/platform/wait.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { membersFor, type RuleVersion } from '../../../shared/model/rules/groups.ts'
-import { waitFor } from '../../../store/platform/wait.ts'
 import { RELOAD_MS } from '../../model/gateways/policies.ts'
 import { type FleetRules, GATEWAYS_PATH } from '../../model/gateways/report.ts'
 import type { RuleChange } from '../../model/rules/api-types.ts'

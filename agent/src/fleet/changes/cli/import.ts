@@ -13,9 +13,9 @@ import { firstLines } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'
 import { failure } from '../../../cli/command-error.ts'
 import { type Context, printResult } from '../../../cli/context.ts'
+import { firstWarnings, strictRefusal } from '../../../framework/platform/strict.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { finish } from '../../../shared/lib/work.ts'
-import { firstWarnings, strictRefusal } from '../../../store/platform/strict.ts'
 import type {
   CommonFields,
   ListedRule,

@@ -12,6 +12,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { askTerminal, mayAsk, type YesOption } from '../../../cli/ask.ts'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
+import { strictRefusal } from '../../../framework/platform/strict.ts'
 import {
   type Finding,
   findingText,
@@ -21,7 +22,6 @@ import {
   type Severities,
   severitiesOf,
 } from '../../../shared/model/rules/guards.ts'
-import { strictRefusal } from '../../../store/platform/strict.ts'
 import {
   isPreviewWithoutLeader,
   isUnjudged,

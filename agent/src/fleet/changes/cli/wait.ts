@@ -6,8 +6,8 @@
 
 import { CommandError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
+import { waitFor } from '../../../framework/platform/wait.ts'
 import { isReason } from '../../../shared/model/gateways/reasons.ts'
-import { waitFor } from '../../../store/platform/wait.ts'
 import { type Policy, RELOAD_MS, withTimeout } from '../../model/gateways/policies.ts'
 import { type FleetRules, GATEWAYS_PATH, WITH_EDGES_PATH } from '../../model/gateways/report.ts'
 import { allGateways } from '../../model/gateways/state.ts'

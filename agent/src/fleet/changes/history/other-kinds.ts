@@ -5,8 +5,8 @@
  * `UndoHandler`. For all remaining kinds, `whyNotUndone` tells the user what to do instead.
  */
 
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 import type { ChangedObject, Origin } from '../../../shared/model/history/api-types.ts'
-import type { Operation } from '../../../store/engines/kv/transaction.ts'
 
 /** The client of a request to the history. */
 export interface HistoryClient {

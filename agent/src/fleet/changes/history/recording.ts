@@ -3,12 +3,13 @@
  * rule as an object with its state before and after, and without its secrets (secrets.ts).
  * restoring.ts does the reverse, for `undo`.
  */
+
+import { type PreparedChange, prepareChange } from '../../../framework/platform/history/record.ts'
+import type { RecordedObject } from '../../../framework/platform/history/storage.ts'
+import { commit, type RecordNode } from '../../../framework/platform/records.ts'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 import type { Change, Origin } from '../../../shared/model/history/api-types.ts'
 import { forEachInTurns } from '../../../shared/os/turns.ts'
-import type { Operation } from '../../../store/engines/kv/transaction.ts'
-import { type PreparedChange, prepareChange } from '../../../store/platform/history/record.ts'
-import type { RecordedObject } from '../../../store/platform/history/storage.ts'
-import { commit, type RecordNode } from '../../../store/platform/records.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import type { RuleSet } from '../active/rule-set.ts'
 import { splitName } from '../plan/validation.ts'

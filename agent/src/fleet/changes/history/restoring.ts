@@ -7,9 +7,9 @@
  * holds the state of one self-registered backend, and its id is `POOL ADDRESS`.
  */
 import { isDeepStrictEqual } from 'node:util'
+import type { RecordedObject } from '../../../framework/platform/history/storage.ts'
+import type { RecordReader } from '../../../framework/platform/records.ts'
 import { forEachInTurns } from '../../../shared/os/turns.ts'
-import type { RecordedObject } from '../../../store/platform/history/storage.ts'
-import type { RecordReader } from '../../../store/platform/records.ts'
 import type { RuleChange, RuleFields } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
 import type { RuleRights } from '../plan/rights.ts'

@@ -11,7 +11,7 @@
  *     \0rules-former-secrets/DIGEST    ["$6$…","Bearer …"]    for 7 days after a change has replaced them
  */
 import { hash } from 'node:crypto'
-import { Records } from '../../../store/platform/records.ts'
+import { Records } from '../../../framework/platform/records.ts'
 import { HIDDEN, SECRET_HEADER } from '../../model/sites/secrets.ts'
 
 export const FORMER_SECRETS = new Records<readonly string[]>('rules-former-secrets/')

@@ -13,6 +13,7 @@
  * that can pause at each `yield`. The yielded number estimates the cost of the last step.
  */
 
+import { needsUpgrade } from '../../../framework/platform/feature-level.ts'
 import {
   featureLevelOf,
   type NewPart,
@@ -20,7 +21,6 @@ import {
   THIS_RELEASE,
 } from '../../../shared/lib/releases.ts'
 import type { Work } from '../../../shared/lib/work.ts'
-import { needsUpgrade } from '../../../store/platform/feature-level.ts'
 import {
   CHANGES_MAX,
   type CommonFields,

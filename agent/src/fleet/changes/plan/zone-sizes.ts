@@ -9,8 +9,8 @@
  *     bytes 6-9   free space in KiB
  */
 
+import { NOTICE } from '../../../framework/store-api/notices.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import { NOTICE } from '../../../store/node/notices.ts'
 import type { NodeId } from '../../../store/raft/types.ts'
 import type { RuleRoom } from '../../model/rules/api-types.ts'
 import { DEFAULT_CAPACITY } from './room.ts'

@@ -17,13 +17,13 @@
  */
 
 import { createHash, randomUUID } from 'node:crypto'
+import { needsUpgrade } from '../../../framework/platform/feature-level.ts'
+import { catchUp, commit, type RecordNode } from '../../../framework/platform/records.ts'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import { featureLevelOf } from '../../../shared/lib/releases.ts'
 import { GATEWAY_KIND, GROUP_KIND } from '../../../shared/model/rules/groups.ts'
 import { finishInTurns, forEachInTurns } from '../../../shared/os/turns.ts'
-import type { Operation } from '../../../store/engines/kv/transaction.ts'
-import { needsUpgrade } from '../../../store/platform/feature-level.ts'
-import { catchUp, commit, type RecordNode } from '../../../store/platform/records.ts'
 import type { CommonFields, RuleChange, RulesChanged } from '../../model/rules/api-types.ts'
 import type { RuleSet } from '../active/rule-set.ts'
 import { storedRule } from '../history/recording.ts'

@@ -7,7 +7,7 @@
  * staged-writer.ts stores the change. The rollout feature provides the `Stager`, which decides
  * which writes are staged, and for which gateways.
  */
-import type { Operation } from '../../../store/engines/kv/transaction.ts'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 import type { CommonFields, RulesChanged } from '../../model/rules/api-types.ts'
 
 /** Rules by `kind/id`. Null deletes a rule. */

@@ -10,9 +10,9 @@
  */
 
 import { setImmediate as nextTurn } from 'node:timers/promises'
+import { type RecordReader, Records, type Stored } from '../../../framework/platform/records.ts'
 import type { Origin } from '../../../shared/model/history/api-types.ts'
 import { forEachInTurns } from '../../../shared/os/turns.ts'
-import { type RecordReader, Records, type Stored } from '../../../store/platform/records.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
 import { kindNamed, parseRule, splitName } from '../plan/validation.ts'

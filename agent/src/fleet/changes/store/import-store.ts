@@ -7,10 +7,11 @@
  *
  * The caller lets only one write of rules run at a time, except for `writeParts`.
  */
+
+import { commit, type RecordNode } from '../../../framework/platform/records.ts'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
+import type { NodeApi } from '../../../framework/store-api/node-api.ts'
 import { featureLevelOf } from '../../../shared/lib/releases.ts'
-import type { Operation } from '../../../store/engines/kv/transaction.ts'
-import type { NodeApi } from '../../../store/node/node-api.ts'
-import { commit, type RecordNode } from '../../../store/platform/records.ts'
 import { headOperations, readHead, ruleOperations } from './storage.ts'
 import { IMPORT, PARTS, type RuleWrites, readPackedImport, readPart } from './stored-import.ts'
 

@@ -4,8 +4,8 @@
  * between, so that operators' writes go first.
  */
 
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import type { Operation } from '../../../store/engines/kv/transaction.ts'
 import type { RuleChange } from '../../model/rules/api-types.ts'
 import { URGENT_CHANGES_MAX } from '../plan/room.ts'
 import type { RuleWriteResult } from '../rule-writer.ts'

@@ -12,8 +12,9 @@
  * many are stored. stored-import.ts defines the records of writes that are too large for one log
  * entry.
  */
-import type { Operation } from '../../../store/engines/kv/transaction.ts'
-import { type RecordReader, Records } from '../../../store/platform/records.ts'
+
+import { type RecordReader, Records } from '../../../framework/platform/records.ts'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 
 /** The rules, by `kind/id`. */

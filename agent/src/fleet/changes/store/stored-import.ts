@@ -16,8 +16,9 @@
  *
  * A later write of a rule first unpacks the part that holds it.
  */
-import type { Operation } from '../../../store/engines/kv/transaction.ts'
-import { type RecordReader, Records, type Stored } from '../../../store/platform/records.ts'
+
+import { type RecordReader, Records, type Stored } from '../../../framework/platform/records.ts'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 import type { CommonFields, RulesChanged } from '../../model/rules/api-types.ts'
 
 export interface ImportRecord {

@@ -1,9 +1,9 @@
 /** Makes a generation: renders it, writes it, lets nginx test it, and switches the link. */
 import { basename } from 'node:path'
+import { agentUidOf } from '../../../framework/platform/agent-user.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { type LinkPaths, refusalOf, testMirrored } from '../../../shared/nginx/mirrored-test.ts'
 import { VERSION } from '../../../shared/os/package-files.ts'
-import { agentUidOf } from '../../../store/platform/agent-user.ts'
 import { isStreamKey, poolOfKey } from '../../model/pools/route.ts'
 import type { SiteProblem, Surroundings } from '../../model/rules/compiled.ts'
 import { FINDINGS_MAX, type Finding } from '../../model/rules/findings.ts'

@@ -4,11 +4,11 @@ import { existsSync, readFileSync, readlinkSync, realpathSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { basename, dirname, join } from 'node:path'
+import type { Config } from '../../../framework/config/config.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import { bootId } from '../../../shared/nginx/nginx-processes.ts'
 import { bracketed } from '../../../shared/os/sockets.ts'
 import { ROOT_FILES } from '../../../shared/os/trusted-roots.ts'
-import type { Config } from '../../../store/config/config.ts'
 import type { HostFacts, HostQuestions } from '../site-renderer.ts'
 
 /** @param folder of nginx's main file */

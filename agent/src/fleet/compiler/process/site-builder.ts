@@ -2,6 +2,7 @@
 
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
+import type { Config } from '../../../framework/config/config.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import { listenersOfHost } from '../../../shared/nginx/host-listeners.ts'
 import { type LinkPaths, refusalOf, testMirrored } from '../../../shared/nginx/mirrored-test.ts'
@@ -23,7 +24,6 @@ import {
   STREAM_SITES_FILE,
 } from '../../../shared/nginx/stream-line.ts'
 import { visitorSocketPath } from '../../../shared/os/sockets.ts'
-import type { Config } from '../../../store/config/config.ts'
 import { readReleasedSites, withReleasedChecks } from '../../legacy/compiler/released-sites.ts'
 import { isStreamKey } from '../../model/pools/route.ts'
 import type { Finding } from '../../model/rules/findings.ts'

@@ -8,10 +8,10 @@
  * node first applies every acknowledged write.
  */
 import { z } from 'zod'
+import { THROUGH_GATEWAY } from '../../../framework/http/operation.ts'
+import { refuse } from '../../../framework/http/reply.ts'
+import { FOR_ADMINS, route } from '../../../framework/http/route.ts'
 import { inJobThread } from '../../../shared/os/job-thread.ts'
-import { THROUGH_GATEWAY } from '../../../store/http/operation.ts'
-import { refuse } from '../../../store/http/reply.ts'
-import { FOR_ADMINS, route } from '../../../store/http/route.ts'
 import type { RuleFields } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
 import type { Feature } from '../feature.ts'

@@ -3,9 +3,9 @@
  * check of the sites' TLS that two of these routes run before sites are written.
  */
 
+import { isRefusal, type Refusal, refuse } from '../../../framework/http/reply.ts'
+import type { Request } from '../../../framework/http/route.ts'
 import { errorText, type FieldError } from '../../../shared/model/field-errors.ts'
-import { isRefusal, type Refusal, refuse } from '../../../store/http/reply.ts'
-import type { Request } from '../../../store/http/route.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { SiteCertificates } from '../../model/sites/certificate.ts'
 import { namesOf } from '../../model/sites/parts.ts'

@@ -11,10 +11,10 @@
  * key, which `secretsOf` returns in encrypted form.
  */
 import { isDeepStrictEqual } from 'node:util'
+import type { StoreKey } from '../../../framework/platform/key-file.ts'
 import { assert } from '../../../shared/lib/assert.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
-import type { StoreKey } from '../../../store/platform/key-file.ts'
 import { AcmeClient, locationOf } from './acme.ts'
 import { AcmeProblem, nullIfPermanentRefusal } from './acme-problem.ts'
 import { publicJwk, signedBinding, signedMessage } from './acme-signing.ts'

@@ -21,21 +21,21 @@
  * certificate away.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { FeatureProblem } from '../../../shared/model/alerts.ts'
-import type { Cancel } from '../../../shared/os/clock.ts'
-import { clusterClock } from '../../../shared/os/cluster-clock.ts'
-import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
-import type { StoreFeed } from '../../../store/boundary/interface.ts'
-import { type JobLease, startClusterJob } from '../../../store/platform/cluster-job.ts'
-import type { Gather } from '../../../store/platform/gather/gather.ts'
+import { type JobLease, startClusterJob } from '../../../framework/platform/cluster-job.ts'
+import type { Gather } from '../../../framework/platform/gather/gather.ts'
 import {
   byRole,
   type Gathered,
   type Query,
   type Scope,
   type Silence,
-} from '../../../store/platform/gather/topic.ts'
-import { followChanges } from '../../../store/platform/records.ts'
+} from '../../../framework/platform/gather/topic.ts'
+import { followChanges } from '../../../framework/platform/records.ts'
+import type { FeatureProblem } from '../../../shared/model/alerts.ts'
+import type { Cancel } from '../../../shared/os/clock.ts'
+import { clusterClock } from '../../../shared/os/cluster-clock.ts'
+import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
+import type { StoreFeed } from '../../../store/boundary/interface.ts'
 import { asLogIndex } from '../../../store/raft/types.ts'
 import type { CertificateInfo, CertificateList } from './api-types.ts'
 import { edgesLosingCertificate, type Placement } from './edges/audiences.ts'

@@ -3,9 +3,9 @@
  * defines its routes, its field in `/status` and its metrics. `certificates.ts` has the overview.
  */
 
-import { refuse } from '../../../store/http/reply.ts'
-import type { Metrics } from '../../../store/platform/metrics.ts'
-import { isClosed } from '../../../store/platform/openings.ts'
+import { refuse } from '../../../framework/http/reply.ts'
+import type { Metrics } from '../../../framework/platform/metrics.ts'
+import { isClosed } from '../../../framework/platform/openings.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import { Certificates } from './certificates.ts'

@@ -12,15 +12,15 @@
  * In njs/src/certificates/, certificates-fill.ts stores the rows, and rows.ts reads them.
  */
 import { randomUUID } from 'node:crypto'
-import type { CertificatesRequest } from '../../../shared/model/njs-types.ts'
-import type { Clock } from '../../../shared/os/clock.ts'
-import type { StoreKey } from '../../../store/platform/key-file.ts'
+import type { StoreKey } from '../../../framework/platform/key-file.ts'
 import {
   FillRefused,
   MemoryFiller,
   type Send,
   splitUpdates,
-} from '../../../store/platform/nginx-memory.ts'
+} from '../../../framework/platform/nginx-memory.ts'
+import type { CertificatesRequest } from '../../../shared/model/njs-types.ts'
+import type { Clock } from '../../../shared/os/clock.ts'
 import { bestCertificateByHost } from './choice.ts'
 import {
   accountThumbprintOf,

@@ -1,8 +1,8 @@
-/** Does for the keys of modules' secrets (`store/platform/module-secrets.ts`) what this feature does for private keys. */
+/** Does for the keys of modules' secrets (`framework/platform/module-secrets.ts`) what this feature does for private keys. */
 
-import type { StoreKey } from '../../../store/platform/key-file.ts'
-import { MODULE_SECRETS, type SharedKey } from '../../../store/platform/module-secrets.ts'
-import { commit, type RecordNode } from '../../../store/platform/records.ts'
+import type { StoreKey } from '../../../framework/platform/key-file.ts'
+import { MODULE_SECRETS, type SharedKey } from '../../../framework/platform/module-secrets.ts'
+import { commit, type RecordNode } from '../../../framework/platform/records.ts'
 import type { Certificates } from './certificates.ts'
 import { audiencesOfEdge, audiencesOfModule } from './edges/audiences.ts'
 import { EdgeCertificateStore } from './edges/opener.ts'

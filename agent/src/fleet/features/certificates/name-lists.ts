@@ -13,9 +13,9 @@
  * is the current certificate. Either may be null.
  */
 import { isDeepStrictEqual } from 'node:util'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { decodeText } from '../../../shared/os/files.ts'
-import type { Operation } from '../../../store/engines/kv/transaction.ts'
 import { hostNames } from '../../model/host-names.ts'
 import { emptyCertificate, renewalTime, withWanted } from './schedule.ts'
 import {

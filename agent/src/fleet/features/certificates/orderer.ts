@@ -9,10 +9,11 @@
  * the CA's suggestion of when to renew. `leftOut` has the names of a site that have failed
  * validation, and that the next order omits.
  */
+
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 import { assert } from '../../../shared/lib/assert.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { clusterClock } from '../../../shared/os/cluster-clock.ts'
-import type { Operation } from '../../../store/engines/kv/transaction.ts'
 import { type AccountSession, openAccount } from './accounts.ts'
 import { AcmeClient, renewalId } from './acme.ts'
 import { AcmeProblem, nullIfPermanentRefusal, retryAfterMs } from './acme-problem.ts'

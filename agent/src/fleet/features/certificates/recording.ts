@@ -5,10 +5,10 @@
  * encrypted one.
  */
 
+import { type ChangeDraft, recordChange } from '../../../framework/platform/history/record.ts'
+import { commit, type RecordNode } from '../../../framework/platform/records.ts'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 import { BY_THE_CLUSTER, type ChangedObject } from '../../../shared/model/history/api-types.ts'
-import type { Operation } from '../../../store/engines/kv/transaction.ts'
-import { type ChangeDraft, recordChange } from '../../../store/platform/history/record.ts'
-import { commit, type RecordNode } from '../../../store/platform/records.ts'
 import {
   type Certificate,
   type CertificateStore,

@@ -12,10 +12,10 @@
  * server.
  */
 import { createHash } from 'node:crypto'
+import type { StoreKey } from '../../../framework/platform/key-file.ts'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 import { clusterClock } from '../../../shared/os/cluster-clock.ts'
 import { createKeyPair, keyText } from '../../../shared/os/key-pairs.ts'
-import type { Operation } from '../../../store/engines/kv/transaction.ts'
-import type { StoreKey } from '../../../store/platform/key-file.ts'
 import { certificatesIn } from './pem.ts'
 import { withOrderRestarted } from './schedule.ts'
 import { LETS_ENCRYPT } from './staging.ts'

@@ -11,13 +11,13 @@
  */
 
 import { randomUUID } from 'node:crypto'
+import { StoreKey } from '../../../framework/platform/key-file.ts'
+import { ROUTE_OVERRIDE, strictRefusal } from '../../../framework/platform/strict.ts'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 import { featureLevelOf } from '../../../shared/lib/releases.ts'
 import { BadFields } from '../../../shared/model/field-errors.ts'
 import { clusterClock } from '../../../shared/os/cluster-clock.ts'
 import { inJobThread } from '../../../shared/os/job-thread.ts'
-import type { Operation } from '../../../store/engines/kv/transaction.ts'
-import { StoreKey } from '../../../store/platform/key-file.ts'
-import { ROUTE_OVERRIDE, strictRefusal } from '../../../store/platform/strict.ts'
 import { isWildcard } from '../../model/host-names.ts'
 import type { ImportedName, RemovedName, RevokedName, TrialInfo } from './api-types.ts'
 import type { Certificates } from './certificates.ts'

@@ -7,8 +7,8 @@
  * gateways. A revocation's `authorities` are the CAs that may have issued the certificate.
  */
 import { X509Certificate } from 'node:crypto'
+import { waitFor } from '../../../framework/platform/wait.ts'
 import { clusterClock } from '../../../shared/os/cluster-clock.ts'
-import { waitFor } from '../../../store/platform/wait.ts'
 import { POLICIES } from '../../model/gateways/policies.ts'
 import { openAccount } from './accounts.ts'
 import { AcmeClient } from './acme.ts'

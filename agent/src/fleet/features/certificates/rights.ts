@@ -5,9 +5,9 @@
  * order only from a CA that an admin has already set up.
  */
 
+import type { Caller } from '../../../framework/http/permissions.ts'
+import { isRefusal } from '../../../framework/http/reply.ts'
 import type { Scopes } from '../../../shared/model/scopes.ts'
-import type { Caller } from '../../../store/http/permissions.ts'
-import { isRefusal } from '../../../store/http/reply.ts'
 import type { CertificateList } from './api-types.ts'
 import type { IssueRequest } from './messages.ts'
 import { orderSettingsFor } from './requests.ts'

@@ -11,16 +11,16 @@
  */
 
 import { X509Certificate } from 'node:crypto'
+import { index, inPath, query, TEXT } from '../../../framework/http/operation.ts'
+import { originOf } from '../../../framework/http/origin.ts'
+import { checkReadAll } from '../../../framework/http/permissions.ts'
+import { awaitConsistency, LINEARIZABLE } from '../../../framework/http/read-write.ts'
+import { contentReply, noStore, type Refusal, refuse } from '../../../framework/http/reply.ts'
+import { FOR_ADMINS, type Request, type RouteOf, route } from '../../../framework/http/route.ts'
+import { isStrict, WITH_STRICT_MODE } from '../../../framework/http/strict-mode.ts'
+import { commit, WriteFailed } from '../../../framework/platform/records.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { BadFields } from '../../../shared/model/field-errors.ts'
-import { index, inPath, query, TEXT } from '../../../store/http/operation.ts'
-import { originOf } from '../../../store/http/origin.ts'
-import { checkReadAll } from '../../../store/http/permissions.ts'
-import { awaitConsistency, LINEARIZABLE } from '../../../store/http/read-write.ts'
-import { contentReply, noStore, type Refusal, refuse } from '../../../store/http/reply.ts'
-import { FOR_ADMINS, type Request, type RouteOf, route } from '../../../store/http/route.ts'
-import { isStrict, WITH_STRICT_MODE } from '../../../store/http/strict-mode.ts'
-import { commit, WriteFailed } from '../../../store/platform/records.ts'
 import { normalName } from '../../model/host-names.ts'
 import {
   certificateList,

@@ -12,12 +12,12 @@
  */
 
 import { X509Certificate } from 'node:crypto'
+import { keyFromFile, type StoreKey } from '../../../framework/platform/key-file.ts'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 import type { Item } from '../../../shared/model/rotation/api-types.ts'
 import { clusterClock } from '../../../shared/os/cluster-clock.ts'
 import { fingerprintOf } from '../../../shared/os/key-pairs.ts'
 import type { SiteSecrets as Offered, SiteSecretsProgress } from '../../../store/boundary/offers.ts'
-import type { Operation } from '../../../store/engines/kv/transaction.ts'
-import { keyFromFile, type StoreKey } from '../../../store/platform/key-file.ts'
 import type { Certificates } from './certificates.ts'
 import { reencryptModuleKeys } from './module-secrets.ts'
 import { CLUSTER_AS_AUTHOR, createWriteWithHistory } from './recording.ts'

@@ -7,8 +7,7 @@
  * `StoreKey`. That is a symmetric key, which each member keeps in a local file outside the store. A
  * CA is identified by `directory`, the URL of its ACME directory.
  */
-import type { KvRow } from '../../../store/engines/kv/row.ts'
-import type { Operation } from '../../../store/engines/kv/transaction.ts'
+
 import {
   cachedUntilChange,
   query,
@@ -16,7 +15,9 @@ import {
   type RecordReader,
   Records,
   type Stored,
-} from '../../../store/platform/records.ts'
+} from '../../../framework/platform/records.ts'
+import type { KvRow } from '../../../framework/store-api/kv/row.ts'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 
 /** The cluster's ACME account key and the id of its `StoreKey`, stored at `\0certs/secrets/`. */
 export interface Secrets {

@@ -11,8 +11,8 @@
  * CA's suggestion of when to renew.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
-import type { Operation } from '../../../store/engines/kv/transaction.ts'
 import type { OrdererContext } from './order-context.ts'
 import { backOffMs, isSameAttempt, nextOrderAt } from './schedule.ts'
 import {

@@ -7,8 +7,8 @@
  * with which they ask all gateways of the fleet which rules they run.
  */
 
+import { refuse } from '../../../framework/http/reply.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
-import { refuse } from '../../../store/http/reply.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { PartSource } from '../../compiler/generation-part.ts'
 import { compilerSocketPath } from '../../compiler/protocol.ts'

@@ -12,12 +12,7 @@
  * gateway is this node, `gather` calls the request's function `own` instead of sending anything.
  */
 
-import type { WorkerUsage } from '../../../shared/model/gateways/capacity-schema.ts'
-import { condition } from '../../../shared/model/gateways/reasons.ts'
-import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
-import type { Clock } from '../../../shared/os/clock.ts'
-import type { MemberStatus, NodeApi } from '../../../store/node/node-api.ts'
-import { type Gather, isGateway } from '../../../store/platform/gather/gather.ts'
+import { type Gather, isGateway } from '../../../framework/platform/gather/gather.ts'
 import {
   byRole,
   type Outcome,
@@ -25,7 +20,12 @@ import {
   type Scope,
   type Silence,
   silent,
-} from '../../../store/platform/gather/topic.ts'
+} from '../../../framework/platform/gather/topic.ts'
+import type { MemberStatus, NodeApi } from '../../../framework/store-api/node-api.ts'
+import type { WorkerUsage } from '../../../shared/model/gateways/capacity-schema.ts'
+import { condition } from '../../../shared/model/gateways/reasons.ts'
+import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
+import type { Clock } from '../../../shared/os/clock.ts'
 import type { OwnServer } from '../../compiler/operator/own-servers.ts'
 import type { StreamChances } from '../../compiler/operator/stream-ports.ts'
 import type { ProbeSocket } from '../../compiler/site-probe.ts'

@@ -3,7 +3,7 @@
  * values come from the report that `/status` shows too.
  */
 
-import type { Metrics } from '../../../store/platform/metrics.ts'
+import type { Metrics } from '../../../framework/platform/metrics.ts'
 import { type GatewayReport, RULES_STATES } from '../../model/gateways/report.ts'
 import { hasProblem } from '../../model/gateways/state.ts'
 

@@ -13,18 +13,18 @@
  * own port.
  */
 import { z } from 'zod'
-import { NODE_ID } from '../../../shared/lib/node-id.ts'
-import { index, query, THROUGH_GATEWAY } from '../../../store/http/operation.ts'
-import { checkPermission } from '../../../store/http/permissions.ts'
-import { isRefusal, type Refusal, refuse } from '../../../store/http/reply.ts'
+import { index, query, THROUGH_GATEWAY } from '../../../framework/http/operation.ts'
+import { checkPermission } from '../../../framework/http/permissions.ts'
+import { isRefusal, type Refusal, refuse } from '../../../framework/http/reply.ts'
 import {
   FOR_ADMINS,
   FOR_MONITORS,
   type Request,
   type RouteOf,
   route,
-} from '../../../store/http/route.ts'
-import { visibleReport } from '../../../store/http/visible-report.ts'
+} from '../../../framework/http/route.ts'
+import { visibleReport } from '../../../framework/http/visible-report.ts'
+import { NODE_ID } from '../../../shared/lib/node-id.ts'
 import {
   COMPILE_MS_DEFAULT,
   COMPILE_MS_MAX,

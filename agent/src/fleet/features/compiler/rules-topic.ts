@@ -5,8 +5,8 @@
  * the equal responses of its children. gateways.ts registers and uses this topic.
  */
 import { z } from 'zod'
-import { requireFleet } from '../../../store/platform/gather/members.ts'
-import type { GatewayRequest, Topic } from '../../../store/platform/gather/topic.ts'
+import { requireFleet } from '../../../framework/platform/gather/members.ts'
+import type { GatewayRequest, Topic } from '../../../framework/platform/gather/topic.ts'
 import { type GatewayReport, gatewayReport } from '../../model/gateways/report.ts'
 import { type ReportedFaults, serving, siteFaults } from '../../model/traffic/problems.ts'
 

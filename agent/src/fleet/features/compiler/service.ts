@@ -16,6 +16,7 @@
  */
 
 import { hash, randomUUID } from 'node:crypto'
+import type { NodeApi, NodeStatus } from '../../../framework/store-api/node-api.ts'
 import {
   CONDITION_LIMITS,
   type Condition,
@@ -23,7 +24,6 @@ import {
   messagesOf,
 } from '../../../shared/model/gateways/reasons.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import type { NodeApi, NodeStatus } from '../../../store/node/node-api.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { PartSource } from '../../compiler/generation-part.ts'
 import { PoolRoutes } from '../../compiler/plain-pools.ts'

@@ -6,8 +6,8 @@
  * and its settings, routes and metrics keep that name.
  */
 
-import { refuse } from '../../../store/http/reply.ts'
-import type { Metrics } from '../../../store/platform/metrics.ts'
+import { refuse } from '../../../framework/http/reply.ts'
+import type { Metrics } from '../../../framework/platform/metrics.ts'
 import type { UndoHandler } from '../../changes/history/other-kinds.ts'
 import type { Feature } from '../feature.ts'
 import { FileCheck } from './file-check.ts'

@@ -8,8 +8,8 @@
  * answer lists the paths that a host `lacks`, and those whose content `differs`.
  */
 import { z } from 'zod'
-import type { Gather } from '../../../store/platform/gather/gather.ts'
-import type { Query } from '../../../store/platform/gather/topic.ts'
+import type { Gather } from '../../../framework/platform/gather/gather.ts'
+import type { Query } from '../../../framework/platform/gather/topic.ts'
 import {
   type FileAnswer,
   type FileCheckReply,

@@ -9,11 +9,11 @@
  * log.
  */
 import { z } from 'zod'
-import { blockingRead } from '../../../store/http/blocking-query.ts'
-import { type Api, type Exchange, uncachedJson } from '../../../store/http/exchange.ts'
-import { checkKey } from '../../../store/http/key-names.ts'
-import { index, query, THROUGH_GATEWAY } from '../../../store/http/operation.ts'
-import { originOf } from '../../../store/http/origin.ts'
+import { blockingRead } from '../../../framework/http/blocking-query.ts'
+import { type Api, type Exchange, uncachedJson } from '../../../framework/http/exchange.ts'
+import { checkKey } from '../../../framework/http/key-names.ts'
+import { index, query, THROUGH_GATEWAY } from '../../../framework/http/operation.ts'
+import { originOf } from '../../../framework/http/origin.ts'
 import {
   accessorOf,
   checkPermission,
@@ -22,18 +22,24 @@ import {
   checkReadAny,
   checkSessionUse,
   checkWrite,
-} from '../../../store/http/permissions.ts'
-import { awaitConsistency, LINEARIZABLE } from '../../../store/http/read-write.ts'
-import { isRefusal, quote, type Refusal, type Reply, refuse } from '../../../store/http/reply.ts'
-import { checkReservedKeys } from '../../../store/http/reserved-keys.ts'
+} from '../../../framework/http/permissions.ts'
+import { awaitConsistency, LINEARIZABLE } from '../../../framework/http/read-write.ts'
+import {
+  isRefusal,
+  quote,
+  type Refusal,
+  type Reply,
+  refuse,
+} from '../../../framework/http/reply.ts'
+import { checkReservedKeys } from '../../../framework/http/reserved-keys.ts'
 import {
   FOR_ADMINS,
   FOR_KEYS,
   type Request,
   type RouteOf,
   route,
-} from '../../../store/http/route.ts'
-import { restoredIndex } from '../../../store/platform/restored.ts'
+} from '../../../framework/http/route.ts'
+import { restoredIndex } from '../../../framework/platform/restored.ts'
 import type { Agent } from '../feature.ts'
 import {
   changeResult,

@@ -7,10 +7,10 @@
  * requests the change would affect.
  */
 
+import { type Refusal, refuse } from '../../../framework/http/reply.ts'
+import { FOR_ADMINS, route } from '../../../framework/http/route.ts'
+import type { Gather } from '../../../framework/platform/gather/gather.ts'
 import { BadFields } from '../../../shared/model/field-errors.ts'
-import { type Refusal, refuse } from '../../../store/http/reply.ts'
-import { FOR_ADMINS, route } from '../../../store/http/route.ts'
-import type { Gather } from '../../../store/platform/gather/gather.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { EXPLAIN_PATH, type Explanation, explainRequest, explanation } from '../../model/explain.ts'
 import { hasReached } from '../../model/gateways/progress.ts'

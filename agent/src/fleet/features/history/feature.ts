@@ -14,11 +14,11 @@
  * An undo must never overwrite a later change, or make a change for which the caller has no rights.
  */
 
+import { refuse } from '../../../framework/http/reply.ts'
+import { followChanges, WriteFailed } from '../../../framework/platform/records.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import type { Cancel } from '../../../shared/os/clock.ts'
 import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
-import { refuse } from '../../../store/http/reply.ts'
-import { followChanges, WriteFailed } from '../../../store/platform/records.ts'
 import type { UndoHandler } from '../../changes/history/other-kinds.ts'
 import { Forbidden } from '../../changes/plan/rights.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'

@@ -5,9 +5,9 @@
  * the stored record of one change.
  */
 import { isDeepStrictEqual } from 'node:util'
+import type { Entry, RecordedObject } from '../../../framework/platform/history/storage.ts'
 import type { Change, ChangedObject, Difference } from '../../../shared/model/history/api-types.ts'
 import { countsOf } from '../../../shared/model/history/words.ts'
-import type { Entry, RecordedObject } from '../../../store/platform/history/storage.ts'
 import { HIDDEN } from '../../model/sites/secrets.ts'
 import type { History } from './reader.ts'
 

@@ -4,10 +4,10 @@
  * object, the feature must check the caller's rights on the object's key.
  */
 
-import { originOf } from '../../../store/http/origin.ts'
-import { checkRead, checkWrite } from '../../../store/http/permissions.ts'
-import { checkReservedKeys } from '../../../store/http/reserved-keys.ts'
-import type { Request } from '../../../store/http/route.ts'
+import { originOf } from '../../../framework/http/origin.ts'
+import { checkRead, checkWrite } from '../../../framework/http/permissions.ts'
+import { checkReservedKeys } from '../../../framework/http/reserved-keys.ts'
+import type { Request } from '../../../framework/http/route.ts'
 import type { HistoryClient } from '../../changes/history/other-kinds.ts'
 
 /** Returns who has sent the request, and a test of whether that caller may read or write a key. */

@@ -8,9 +8,9 @@
  * says which objects the caller may see: `all`, `some` or `none` of each kind.
  */
 import { z } from 'zod'
+import { type Entry, LANES } from '../../../framework/platform/history/storage.ts'
 import type { Change, ChangeList, Difference } from '../../../shared/model/history/api-types.ts'
 import { authorText, outlineOf, totalOf } from '../../../shared/model/history/words.ts'
-import { type Entry, LANES } from '../../../store/platform/history/storage.ts'
 import { summaryBySite } from '../../model/history/site-parts.ts'
 import { differencePage, foldChanges, isChanged } from './fold.ts'
 import { type History, isAfter, NotInHistory } from './reader.ts'

@@ -8,7 +8,6 @@
  * to just before `next`. An `Entry` is the stored record of one change.
  */
 import { inflateRawSync } from 'node:zlib'
-import type { Change } from '../../../shared/model/history/api-types.ts'
 import {
   ENTRIES,
   type Entry,
@@ -18,8 +17,9 @@ import {
   PARTS,
   type RecordedObject,
   readHead,
-} from '../../../store/platform/history/storage.ts'
-import type { RecordReader } from '../../../store/platform/records.ts'
+} from '../../../framework/platform/history/storage.ts'
+import type { RecordReader } from '../../../framework/platform/records.ts'
+import type { Change } from '../../../shared/model/history/api-types.ts'
 
 /** The history does not have the requested change or time. The message is for the operator. */
 export class NotInHistory extends Error {

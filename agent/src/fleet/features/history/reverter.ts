@@ -9,6 +9,9 @@
  * restores. `left` has a note for each object that is not restored.
  */
 
+import { type Refusal, type Reply, refuse } from '../../../framework/http/reply.ts'
+import type { Request } from '../../../framework/http/route.ts'
+import { catchUp } from '../../../framework/platform/records.ts'
 import type {
   Change,
   Reverted,
@@ -18,9 +21,6 @@ import type {
 import type { GuardRequest } from '../../../shared/model/rules/guards.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
 import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
-import { type Refusal, type Reply, refuse } from '../../../store/http/reply.ts'
-import type { Request } from '../../../store/http/route.ts'
-import { catchUp } from '../../../store/platform/records.ts'
 import type { UndoHandler, UndoPlan } from '../../changes/history/other-kinds.ts'
 import { mayAccess, RuleRestorer } from '../../changes/history/restoring.ts'
 import { authorOf, authorWithChecks, writeFailureResponse } from '../../changes/requests.ts'

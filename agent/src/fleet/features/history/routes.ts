@@ -8,6 +8,23 @@
  */
 
 import { z } from 'zod'
+import { checkOperator } from '../../../framework/http/access.ts'
+import {
+  header,
+  query,
+  THROUGH_GATEWAY,
+  index as wholeNumberSchema,
+} from '../../../framework/http/operation.ts'
+import { isRefusal, type Refusal, type Reply, refuse } from '../../../framework/http/reply.ts'
+import {
+  FOR_ADMINS,
+  firstFault,
+  parseQuery,
+  type Request,
+  type RouteOf,
+  route,
+} from '../../../framework/http/route.ts'
+import { WITH_STRICT_MODE } from '../../../framework/http/strict-mode.ts'
 import {
   CHANGES_PATH,
   type ChangedObject,
@@ -21,23 +38,6 @@ import {
   UNDO_PATH,
   undoRequest,
 } from '../../../shared/model/history/api-types.ts'
-import { checkOperator } from '../../../store/http/access.ts'
-import {
-  header,
-  query,
-  THROUGH_GATEWAY,
-  index as wholeNumberSchema,
-} from '../../../store/http/operation.ts'
-import { isRefusal, type Refusal, type Reply, refuse } from '../../../store/http/reply.ts'
-import {
-  FOR_ADMINS,
-  firstFault,
-  parseQuery,
-  type Request,
-  type RouteOf,
-  route,
-} from '../../../store/http/route.ts'
-import { WITH_STRICT_MODE } from '../../../store/http/strict-mode.ts'
 import type { UndoHandler } from '../../changes/history/other-kinds.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
 import { historyClientOf } from './history-client.ts'

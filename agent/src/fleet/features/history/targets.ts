@@ -12,10 +12,14 @@
  * changes on each object into a `NetChange`, whose `by` is the last of these changes.
  */
 
+import {
+  type Entry,
+  LANES,
+  type RecordedObject,
+} from '../../../framework/platform/history/storage.ts'
 import type { Change, RollbackRequest } from '../../../shared/model/history/api-types.ts'
 import { authorText } from '../../../shared/model/history/words.ts'
 import { forEachInTurns } from '../../../shared/os/turns.ts'
-import { type Entry, LANES, type RecordedObject } from '../../../store/platform/history/storage.ts'
 import { whyNotUndone } from '../../changes/history/other-kinds.ts'
 import type { RuleRestorer } from '../../changes/history/restoring.ts'
 import { SITE_PART_KINDS, siteOf } from '../../model/history/site-parts.ts'

@@ -9,9 +9,6 @@
  * each lane's size, and the range of its positions, from `first` to just before `next`.
  */
 
-import type { Logger } from '../../../shared/lib/logger.ts'
-import { authorText, titleOf } from '../../../shared/model/history/words.ts'
-import type { Operation } from '../../../store/engines/kv/transaction.ts'
 import {
   ENTRIES,
   type Entry,
@@ -22,8 +19,11 @@ import {
   PARTS,
   readHead,
   UNCOMMITTED_PARTS,
-} from '../../../store/platform/history/storage.ts'
-import { commit, type RecordNode, type RecordReader } from '../../../store/platform/records.ts'
+} from '../../../framework/platform/history/storage.ts'
+import { commit, type RecordNode, type RecordReader } from '../../../framework/platform/records.ts'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
+import type { Logger } from '../../../shared/lib/logger.ts'
+import { authorText, titleOf } from '../../../shared/model/history/words.ts'
 import { History } from './reader.ts'
 
 export type RetentionLimits = Readonly<

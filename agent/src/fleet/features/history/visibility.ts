@@ -6,9 +6,9 @@
  * site or a token.
  */
 
-import { checkPermission } from '../../../store/http/permissions.ts'
-import type { Request } from '../../../store/http/route.ts'
-import type { RecordedObject } from '../../../store/platform/history/storage.ts'
+import { checkPermission } from '../../../framework/http/permissions.ts'
+import type { Request } from '../../../framework/http/route.ts'
+import type { RecordedObject } from '../../../framework/platform/history/storage.ts'
 import { mayAccess } from '../../changes/history/restoring.ts'
 import { authorOf } from '../../changes/requests.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'

@@ -27,11 +27,11 @@
  */
 
 import { randomInt } from 'node:crypto'
+import { CacheClient } from '../../../framework/platform/nginx-memory.ts'
 import { decodeOrNull } from '../../../shared/lib/bytes.ts'
 import type { Logger } from '../../../shared/lib/logger.ts'
 import type { Collected, CollectRequest, Count } from '../../../shared/model/njs-types.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import { CacheClient } from '../../../store/platform/nginx-memory.ts'
 import type { NodeId } from '../../../store/raft/types.ts'
 import { Budget } from './budget.ts'
 import { Crowding } from './crowding.ts'

@@ -5,9 +5,9 @@
  * is a pair of a rule's key and its hits.
  */
 import { z } from 'zod'
+import type { Gather } from '../../../framework/platform/gather/gather.ts'
+import type { MergedEdges } from '../../../framework/platform/gather/topic.ts'
 import type { Count } from '../../../shared/model/njs-types.ts'
-import type { Gather } from '../../../store/platform/gather/gather.ts'
-import type { MergedEdges } from '../../../store/platform/gather/topic.ts'
 
 /** For each kind of rule, only this many rules with the most hits are reported. */
 const RULES_PER_KIND = 1_000

@@ -5,7 +5,7 @@
  * cluster's rules. limit.ts defines the rule itself.
  */
 
-import type { Metrics } from '../../../store/platform/metrics.ts'
+import type { Metrics } from '../../../framework/platform/metrics.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import { CountExchange, NginxCounters } from './counts.ts'

@@ -10,9 +10,9 @@
  *     u8 kind | u32 run | f64 sentAt | f64 periodMs | (u32 length, UTF-8 key, f64 amount)…
  */
 
+import { NOTICE, NOTICE_BYTES_MAX } from '../../../framework/store-api/notices.ts'
 import { ByteReader, ByteWriter } from '../../../shared/lib/bytes.ts'
 import type { Count } from '../../../shared/model/njs-types.ts'
-import { NOTICE, NOTICE_BYTES_MAX } from '../../../store/node/notices.ts'
 import type { NodeId } from '../../../store/raft/types.ts'
 
 const KINDS = ['limitCosts', 'limitDebts', 'ruleHits'] as const

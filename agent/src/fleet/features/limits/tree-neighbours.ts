@@ -10,9 +10,10 @@
  * Only the counts of dated notices are used. So a new child first sends `hello`, and learns the
  * parent's clock from the reply.
  */
+
+import type { Notices, Tree } from '../../../framework/platform/gather/tree.ts'
 import { decodeOrNull } from '../../../shared/lib/bytes.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import type { Notices, Tree } from '../../../store/platform/gather/tree.ts'
 import { asNodeId, type NodeId } from '../../../store/raft/types.ts'
 import { type Child, ChildCaps } from './child-caps.ts'
 import type { PeerReports } from './report.ts'

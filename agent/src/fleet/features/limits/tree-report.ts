@@ -17,8 +17,8 @@
  * divides them again.
  */
 
+import { NOTICE, NOTICE_BYTES_MAX } from '../../../framework/store-api/notices.ts'
 import { ByteReader, ByteWriter, DecodeError } from '../../../shared/lib/bytes.ts'
-import { NOTICE, NOTICE_BYTES_MAX } from '../../../store/node/notices.ts'
 import { readAmount, toThousandths } from './report.ts'
 
 const KINDS = ['hello', 'costs', 'debts', 'sums'] as const

@@ -4,9 +4,9 @@
  * so a smaller report is derived from its `/status`.
  */
 import { z } from 'zod'
+import { conditionsOf, evaluateAlerts } from '../../../framework/platform/conditions.ts'
+import type { GatewayRequest } from '../../../framework/platform/gather/topic.ts'
 import { SELF_PATH } from '../../../shared/model/recording.ts'
-import { conditionsOf, evaluateAlerts } from '../../../store/platform/conditions.ts'
-import type { GatewayRequest } from '../../../store/platform/gather/topic.ts'
 import { sharedState } from './fleet-types.ts'
 import { testGatewayAlerts } from './own-part.ts'
 import { parseSentReport, type Report } from './report.ts'

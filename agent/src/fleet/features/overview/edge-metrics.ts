@@ -4,7 +4,7 @@
  * does not respond, and an "outlier" if it has any trouble. A member exports no series for single
  * edges, because there may be a thousand.
  */
-import type { Metrics } from '../../../store/platform/metrics.ts'
+import type { Metrics } from '../../../framework/platform/metrics.ts'
 import { TROUBLE_NAMES } from './edge-words.ts'
 import type { EdgesView } from './edges-view.ts'
 import { edgesWithTrouble } from './outliers.ts'

@@ -14,15 +14,19 @@
  */
 
 import { z } from 'zod'
+import { type Folded, mergeFolded, parseFolded } from '../../../framework/platform/gather/fold.ts'
+import type { Gather } from '../../../framework/platform/gather/gather.ts'
+import { SharedResult } from '../../../framework/platform/gather/shared-result.ts'
+import {
+  type MergedEdges,
+  type Query,
+  silentNames,
+} from '../../../framework/platform/gather/topic.ts'
+import type { Tree, TreePosition } from '../../../framework/platform/gather/tree.ts'
 import { CUT_OFF } from '../../../shared/model/gateways/progress-text.ts'
 import { EDGE_OFFLINE } from '../../../shared/model/gateways/reasons.ts'
 import type { Labels } from '../../../shared/model/rules/groups.ts'
 import type { Store } from '../../../store/boundary/interface.ts'
-import { type Folded, mergeFolded, parseFolded } from '../../../store/platform/gather/fold.ts'
-import type { Gather } from '../../../store/platform/gather/gather.ts'
-import { SharedResult } from '../../../store/platform/gather/shared-result.ts'
-import { type MergedEdges, type Query, silentNames } from '../../../store/platform/gather/topic.ts'
-import type { Tree, TreePosition } from '../../../store/platform/gather/tree.ts'
 import {
   type EdgeProblem,
   edgeProblems,

@@ -14,6 +14,11 @@
  * Memory use must never grow with the number of host names that clients send. A member that does
  * not respond must never delay the reports of the other members.
  */
+
+import { refusalReason } from '../../../framework/platform/conditions.ts'
+import type { Gather } from '../../../framework/platform/gather/gather.ts'
+import { NO_TREE } from '../../../framework/platform/gather/tree.ts'
+import type { EdgeStatus, MemberStatus } from '../../../framework/store-api/node-api.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import {
   type Condition,
@@ -24,10 +29,6 @@ import {
 import { finishInTurns } from '../../../shared/os/turns.ts'
 import type { FleetPart, Store } from '../../../store/boundary/interface.ts'
 import type { Absences } from '../../../store/boundary/offers.ts'
-import type { EdgeStatus, MemberStatus } from '../../../store/node/node-api.ts'
-import { refusalReason } from '../../../store/platform/conditions.ts'
-import type { Gather } from '../../../store/platform/gather/gather.ts'
-import { NO_TREE } from '../../../store/platform/gather/tree.ts'
 import { listProblems } from '../../model/problems.ts'
 import { type MemberAnswer as MemberReport, reportRequest } from './ask-member.ts'
 import { isCutOff } from './edge-words.ts'

@@ -8,12 +8,12 @@
  * runs `summarizeEdges` on the responses.
  */
 
+import type { Folded } from '../../../framework/platform/gather/fold.ts'
 import { thousands } from '../../../shared/lib/thousands.ts'
 import type { AlertName } from '../../../shared/model/alerts.ts'
 import { namesText } from '../../../shared/model/gateways/progress-text.ts'
 import { EDGE_OFFLINE } from '../../../shared/model/gateways/reasons.ts'
 import type { Condition } from '../../../shared/model/recording.ts'
-import type { Folded } from '../../../store/platform/gather/fold.ts'
 import type { EdgeFleet, EdgeGroup, Finding } from './edge-types.ts'
 import { TROUBLE_NAMES, TROUBLES, type Trouble } from './edge-words.ts'
 import type { FleetProblem, MemberState } from './fleet-types.ts'

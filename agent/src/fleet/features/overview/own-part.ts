@@ -2,14 +2,15 @@
  * The fleet's part of this node's report: the state of nginx, rules and config sync, and the alerts
  * about them. The store's recorder adds it to its own part.
  */
-import type { FeatureProblem, ProblemSource } from '../../../shared/model/alerts.ts'
-import type { Condition } from '../../../shared/model/recording.ts'
-import type { FleetPart } from '../../../store/boundary/interface.ts'
+
 import {
   type AlertTest,
   conditionsOf,
   testFeatureAlerts,
-} from '../../../store/platform/conditions.ts'
+} from '../../../framework/platform/conditions.ts'
+import type { FeatureProblem, ProblemSource } from '../../../shared/model/alerts.ts'
+import type { Condition } from '../../../shared/model/recording.ts'
+import type { FleetPart } from '../../../store/boundary/interface.ts'
 import type { GatewayReport } from '../../model/gateways/report.ts'
 import { alertOf, obstacleOf } from '../../model/gateways/state.ts'
 import type { Serving } from '../../model/traffic/problems.ts'

@@ -6,9 +6,9 @@
 import type { ServerResponse } from 'node:http'
 import { setTimeout as pause } from 'node:timers/promises'
 import { z } from 'zod'
-import type { Exchange } from '../../../store/http/exchange.ts'
-import { inPath } from '../../../store/http/operation.ts'
-import { checkPermission } from '../../../store/http/permissions.ts'
+import type { Exchange } from '../../../framework/http/exchange.ts'
+import { inPath } from '../../../framework/http/operation.ts'
+import { checkPermission } from '../../../framework/http/permissions.ts'
 import {
   contentReply,
   EVENT_STREAM,
@@ -16,14 +16,14 @@ import {
   type Refusal,
   raftHeaders,
   refuse,
-} from '../../../store/http/reply.ts'
+} from '../../../framework/http/reply.ts'
 import {
   FOR_MONITORS,
   fallback,
   type Request,
   type RouteOf,
   route,
-} from '../../../store/http/route.ts'
+} from '../../../framework/http/route.ts'
 import { edgeDetail, edgeFleet } from './edge-types.ts'
 import { EDGES_PATH } from './edge-words.ts'
 import { fleetHistory, fleetSchema } from './fleet-types.ts'

@@ -7,9 +7,9 @@ import { createHash } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
+import type { Handler } from '../../../framework/http/exchange.ts'
+import { type Reply, refuse } from '../../../framework/http/reply.ts'
 import { PACKAGE_ROOT } from '../../../shared/os/package-files.ts'
-import type { Handler } from '../../../store/http/exchange.ts'
-import { type Reply, refuse } from '../../../store/http/reply.ts'
 
 const FOLDER = join(PACKAGE_ROOT, 'agent/dist/ui')
 

@@ -9,8 +9,8 @@
  */
 import { isIP } from 'node:net'
 import { z } from 'zod'
+import { isLoopback } from '../../../framework/config/cross-checks.ts'
 import { parseHostPort, SOCKET_PATH_BYTES_MAX } from '../../../shared/os/sockets.ts'
-import { isLoopback } from '../../../store/config/cross-checks.ts'
 
 /** The last label must not be a number, so that a mistyped IP address does not pass as a name. */
 const HOST_NAME = /^(?:\w[\w-]{0,62}\.){0,15}(?![0-9]+\.?$)\w[\w-]{0,62}\.?$/

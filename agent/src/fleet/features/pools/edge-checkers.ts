@@ -7,12 +7,12 @@
  */
 
 import { createHash } from 'node:crypto'
+import { type AgentQuestion, askAgent } from '../../../framework/platform/gather/members.ts'
+import { edgeAddress, type Tree } from '../../../framework/platform/gather/tree.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import type { Logger } from '../../../shared/lib/logger.ts'
 import type { Cancel, Clock } from '../../../shared/os/clock.ts'
 import type { Store } from '../../../store/boundary/interface.ts'
-import { type AgentQuestion, askAgent } from '../../../store/platform/gather/members.ts'
-import { edgeAddress, type Tree } from '../../../store/platform/gather/tree.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 
 /** The number of edges whose responses are wanted. */

@@ -11,8 +11,8 @@
  * backend (`open`), and its `obstacle`.
  */
 import { z } from 'zod'
+import type { MergedEdges } from '../../../framework/platform/gather/topic.ts'
 import { thousands } from '../../../shared/lib/thousands.ts'
-import type { MergedEdges } from '../../../store/platform/gather/topic.ts'
 import {
   type GatewayRequests,
   type RequestsQuestion,

@@ -16,9 +16,9 @@
  *   a pool for their group. With own-checks.ts, an edge that reaches no voter checks pools itself.
  */
 
-import { refuse } from '../../../store/http/reply.ts'
-import { sendToOperatorPort } from '../../../store/platform/agent-client.ts'
-import type { Tree } from '../../../store/platform/gather/tree.ts'
+import { refuse } from '../../../framework/http/reply.ts'
+import { sendToOperatorPort } from '../../../framework/platform/agent-client.ts'
+import type { Tree } from '../../../framework/platform/gather/tree.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { withdrawTunnels } from '../../legacy/nginx/old-tunnels.ts'
 import type { GatewayReport } from '../../model/gateways/report.ts'

@@ -15,13 +15,13 @@
  * `REGISTERED` is the kind of rule that has the backends that have registered themselves in a pool.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { Logger } from '../../../shared/lib/logger.ts'
-import type { Cancel } from '../../../shared/os/clock.ts'
 import {
   type ClusterJobOptions,
   type JobLease,
   startClusterJob,
-} from '../../../store/platform/cluster-job.ts'
+} from '../../../framework/platform/cluster-job.ts'
+import type { Logger } from '../../../shared/lib/logger.ts'
+import type { Cancel } from '../../../shared/os/clock.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Probe, ProbeScheduler } from './checks/scheduler.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'

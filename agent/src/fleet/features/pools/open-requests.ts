@@ -8,11 +8,11 @@
  * `RequestsQuestion` is the type of the query: a pool and some of its backends (`servers`).
  */
 
+import type { Gather } from '../../../framework/platform/gather/gather.ts'
+import type { GatewayResponse, Query } from '../../../framework/platform/gather/topic.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { namesText } from '../../../shared/model/gateways/progress-text.ts'
 import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
-import type { Gather } from '../../../store/platform/gather/gather.ts'
-import type { GatewayResponse, Query } from '../../../store/platform/gather/topic.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { hasReached } from '../../model/gateways/progress.ts'
 import type { GatewayReport } from '../../model/gateways/report.ts'

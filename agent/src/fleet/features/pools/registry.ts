@@ -9,11 +9,11 @@
  * lifetimes.
  */
 import { isDeepStrictEqual } from 'node:util'
+import type { NodeApi } from '../../../framework/store-api/node-api.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import type { Logger } from '../../../shared/lib/logger.ts'
 import type { Cancel, Clock } from '../../../shared/os/clock.ts'
 import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
-import type { NodeApi } from '../../../store/node/node-api.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { RuleChange } from '../../model/rules/api-types.ts'
 import { type Indexed, registeredChange, type StoredPool } from './edits.ts'

@@ -19,9 +19,9 @@
  */
 import { setTimeout as pause } from 'node:timers/promises'
 import { z } from 'zod'
-import type { MemberStatus, NodeApi } from '../../../store/node/node-api.ts'
-import type { SendToAgent } from '../../../store/platform/agent-client.ts'
-import { askAgent, MemberFailed } from '../../../store/platform/gather/members.ts'
+import type { SendToAgent } from '../../../framework/platform/agent-client.ts'
+import { askAgent, MemberFailed } from '../../../framework/platform/gather/members.ts'
+import type { MemberStatus, NodeApi } from '../../../framework/store-api/node-api.ts'
 import { asLogIndex } from '../../../store/raft/types.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'

@@ -8,12 +8,12 @@
  */
 
 import { z } from 'zod'
-import { leaderReply } from '../../../store/http/leader-forwarding.ts'
-import { query, THROUGH_GATEWAY } from '../../../store/http/operation.ts'
-import { checkPermission } from '../../../store/http/permissions.ts'
-import { isRefusal, refuse } from '../../../store/http/reply.ts'
-import { FOR_ADMINS, type Request, type RouteOf, route } from '../../../store/http/route.ts'
-import type { Tree } from '../../../store/platform/gather/tree.ts'
+import { leaderReply } from '../../../framework/http/leader-forwarding.ts'
+import { query, THROUGH_GATEWAY } from '../../../framework/http/operation.ts'
+import { checkPermission } from '../../../framework/http/permissions.ts'
+import { isRefusal, refuse } from '../../../framework/http/reply.ts'
+import { FOR_ADMINS, type Request, type RouteOf, route } from '../../../framework/http/route.ts'
+import type { Tree } from '../../../framework/platform/gather/tree.ts'
 import { authorOf } from '../../changes/requests.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import {

@@ -5,11 +5,11 @@
  * leader, and `registry.enqueue` runs their writes one at a time.
  */
 
+import { THROUGH_GATEWAY } from '../../../framework/http/operation.ts'
+import { isRefusal, type Refusal, type Reply, refuse } from '../../../framework/http/reply.ts'
+import { FOR_ADMINS, type Request, type RouteOf, route } from '../../../framework/http/route.ts'
+import { catchUp } from '../../../framework/platform/records.ts'
 import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
-import { THROUGH_GATEWAY } from '../../../store/http/operation.ts'
-import { isRefusal, type Refusal, type Reply, refuse } from '../../../store/http/reply.ts'
-import { FOR_ADMINS, type Request, type RouteOf, route } from '../../../store/http/route.ts'
-import { catchUp } from '../../../store/platform/records.ts'
 import { authorOf, writeRules } from '../../changes/requests.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import {

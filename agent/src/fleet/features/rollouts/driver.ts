@@ -10,10 +10,10 @@
  * (which stores the change) and `withdraw`.
  */
 import { setTimeout as pause } from 'node:timers/promises'
+import { restoredIndex } from '../../../framework/platform/restored.ts'
+import type { NodeApi } from '../../../framework/store-api/node-api.ts'
 import { namesText } from '../../../shared/model/gateways/progress-text.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import type { NodeApi } from '../../../store/node/node-api.ts'
-import { restoredIndex } from '../../../store/platform/restored.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { isUnderWay, type Progress } from '../../model/rollouts/api-types.ts'
 import type { Trial, Trials } from '../../model/rollouts/trials.ts'

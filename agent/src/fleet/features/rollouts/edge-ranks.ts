@@ -9,8 +9,8 @@
  */
 import { createHash } from 'node:crypto'
 import { z } from 'zod'
+import type { EdgeResponse, FoldedEdges } from '../../../framework/platform/gather/topic.ts'
 import type { NodesBehind } from '../../../shared/model/gateways/progress-text.ts'
-import type { EdgeResponse, FoldedEdges } from '../../../store/platform/gather/topic.ts'
 import type { ScoredGateway } from './stages.ts'
 
 /**

@@ -4,7 +4,7 @@
  * overview.
  */
 
-import { refuse } from '../../../store/http/reply.ts'
+import { refuse } from '../../../framework/http/reply.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { GatewayReport } from '../../model/gateways/report.ts'
 import { isUnderWay } from '../../model/rollouts/api-types.ts'

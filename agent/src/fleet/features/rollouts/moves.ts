@@ -12,12 +12,12 @@
  * `adoptTrial` and `closeTrial` copy that state to the rollout's record.
  */
 
+import { recordChange } from '../../../framework/platform/history/record.ts'
+import { commit, type RecordNode, WriteFailed } from '../../../framework/platform/records.ts'
 import type { Logger } from '../../../shared/lib/logger.ts'
 import { BY_THE_CLUSTER, type Origin } from '../../../shared/model/history/api-types.ts'
 import { authorText } from '../../../shared/model/history/words.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import { recordChange } from '../../../store/platform/history/record.ts'
-import { commit, type RecordNode, WriteFailed } from '../../../store/platform/records.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { RuleWriteResult } from '../../changes/rule-writer.ts'
 import type { Trial, Trials } from '../../model/rollouts/trials.ts'

@@ -10,17 +10,18 @@
  * field `outcomes` counts the responses by host name and path, and its field `rules` is the
  * gateway's report on its rules. `gather` is the service that sends queries to members and edges.
  */
-import { reasonLines } from '../../../shared/model/gateways/progress-text.ts'
-import type { Clock } from '../../../shared/os/clock.ts'
-import { parseHostPort } from '../../../shared/os/sockets.ts'
-import type { MemberStatus, NodeApi } from '../../../store/node/node-api.ts'
-import type { Gather } from '../../../store/platform/gather/gather.ts'
+
+import type { Gather } from '../../../framework/platform/gather/gather.ts'
 import {
   byRole,
   type GatewayRequest,
   type Outcome,
   type Query,
-} from '../../../store/platform/gather/topic.ts'
+} from '../../../framework/platform/gather/topic.ts'
+import type { MemberStatus, NodeApi } from '../../../framework/store-api/node-api.ts'
+import { reasonLines } from '../../../shared/model/gateways/progress-text.ts'
+import type { Clock } from '../../../shared/os/clock.ts'
+import { parseHostPort } from '../../../shared/os/sockets.ts'
 import type { Condition } from '../../model/rollouts/trials.ts'
 import type { Impact } from '../explain/feature.ts'
 import { SETTLE_SECONDS } from '../traffic/feature.ts'

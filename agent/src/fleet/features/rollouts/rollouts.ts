@@ -28,13 +28,13 @@
  */
 
 import { setTimeout as pause } from 'node:timers/promises'
+import { startClusterJob } from '../../../framework/platform/cluster-job.ts'
+import { cachedUntilChange, catchUp, type RecordFeed } from '../../../framework/platform/records.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import type { Origin } from '../../../shared/model/history/api-types.ts'
 import { authorText } from '../../../shared/model/history/words.ts'
 import { onBeat } from '../../../shared/os/beat.ts'
 import type { Cancel } from '../../../shared/os/clock.ts'
-import { startClusterJob } from '../../../store/platform/cluster-job.ts'
-import { cachedUntilChange, catchUp, type RecordFeed } from '../../../store/platform/records.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { isUnderWay, type PromoteRequest } from '../../model/rollouts/api-types.ts'
 import type { Trial, Trials } from '../../model/rollouts/trials.ts'

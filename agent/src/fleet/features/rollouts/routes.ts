@@ -6,12 +6,10 @@
  */
 
 import { z } from 'zod'
-import { featureLevelOf } from '../../../shared/lib/releases.ts'
-import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
-import { query, THROUGH_GATEWAY } from '../../../store/http/operation.ts'
-import { originOf } from '../../../store/http/origin.ts'
-import { accessorOf, checkPermission } from '../../../store/http/permissions.ts'
-import { refuse } from '../../../store/http/reply.ts'
+import { query, THROUGH_GATEWAY } from '../../../framework/http/operation.ts'
+import { originOf } from '../../../framework/http/origin.ts'
+import { accessorOf, checkPermission } from '../../../framework/http/permissions.ts'
+import { refuse } from '../../../framework/http/reply.ts'
 import {
   FOR_ADMINS,
   FOR_MONITORS,
@@ -20,10 +18,12 @@ import {
   type Request,
   type RouteOf,
   route,
-} from '../../../store/http/route.ts'
-import { hasLevelSoon } from '../../../store/platform/feature-level.ts'
-import { recordChange } from '../../../store/platform/history/record.ts'
-import { catchUp } from '../../../store/platform/records.ts'
+} from '../../../framework/http/route.ts'
+import { hasLevelSoon } from '../../../framework/platform/feature-level.ts'
+import { recordChange } from '../../../framework/platform/history/record.ts'
+import { catchUp } from '../../../framework/platform/records.ts'
+import { featureLevelOf } from '../../../shared/lib/releases.ts'
+import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
 import {
   ABORT_PATH,
   abortRequest,

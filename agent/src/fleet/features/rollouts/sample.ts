@@ -12,9 +12,9 @@
  */
 
 import { z } from 'zod'
+import type { Config } from '../../../framework/config/config.ts'
 import type { Json } from '../../../shared/lib/json-type.ts'
 import { isReason } from '../../../shared/model/gateways/reasons.ts'
-import type { Config } from '../../../store/config/config.ts'
 import { siteConditionOf } from '../../legacy/model/older-agents.ts'
 import { hasReached } from '../../model/gateways/progress.ts'
 import { type GatewayReport, gatewayReport } from '../../model/gateways/report.ts'

@@ -5,13 +5,13 @@
  * chooses the rollout's gateways later.
  */
 
+import { firstFault } from '../../../framework/http/route.ts'
+import type { RecordReader } from '../../../framework/platform/records.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import { namesText } from '../../../shared/model/gateways/progress-text.ts'
 import { authorText } from '../../../shared/model/history/words.ts'
 import { STAGING_HEADER } from '../../../shared/model/staging-header.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import { firstFault } from '../../../store/http/route.ts'
-import type { RecordReader } from '../../../store/platform/records.ts'
 import { BadRule } from '../../changes/plan/validation.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Author } from '../../changes/rule-writer.ts'

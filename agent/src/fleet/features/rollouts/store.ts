@@ -5,9 +5,9 @@
  * never disagree.
  */
 
+import { type RecordReader, Records } from '../../../framework/platform/records.ts'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 import type { Origin } from '../../../shared/model/history/api-types.ts'
-import type { Operation } from '../../../store/engines/kv/transaction.ts'
-import { type RecordReader, Records } from '../../../store/platform/records.ts'
 import {
   isUnderWay,
   type Rollout,

@@ -6,8 +6,8 @@
  * workers whether their static configuration is current.
  */
 
+import { refuse } from '../../../framework/http/reply.ts'
 import type { Cancel } from '../../../shared/os/clock.ts'
-import { refuse } from '../../../store/http/reply.ts'
 import { ZoneSizes } from '../../changes/plan/zone-sizes.ts'
 import { RuleBook } from '../../changes/rule-book.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'

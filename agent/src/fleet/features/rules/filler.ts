@@ -18,15 +18,15 @@
  * keep applying in the meantime.
  */
 import { randomUUID } from 'node:crypto'
-import type { Logger } from '../../../shared/lib/logger.ts'
-import type { RowUpdate, RulesRequest, RulesResponse } from '../../../shared/model/njs-types.ts'
-import type { Clock } from '../../../shared/os/clock.ts'
 import {
   BATCH_ROWS_MAX,
   MemoryFiller,
   type Send,
   splitUpdates,
-} from '../../../store/platform/nginx-memory.ts'
+} from '../../../framework/platform/nginx-memory.ts'
+import type { Logger } from '../../../shared/lib/logger.ts'
+import type { RowUpdate, RulesRequest, RulesResponse } from '../../../shared/model/njs-types.ts'
+import type { Clock } from '../../../shared/os/clock.ts'
 import type { RulesInNginx } from '../../model/rules/api-types.ts'
 import {
   headsRowName,

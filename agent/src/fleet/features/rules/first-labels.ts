@@ -5,10 +5,10 @@
  * operator can change them like any other labels.
  */
 
+import { Records } from '../../../framework/platform/records.ts'
+import { restoredIndex } from '../../../framework/platform/restored.ts'
 import { GATEWAY_KIND } from '../../../shared/model/rules/groups.ts'
 import type { Cancel } from '../../../shared/os/clock.ts'
-import { Records } from '../../../store/platform/records.ts'
-import { restoredIndex } from '../../../store/platform/restored.ts'
 import { writeLabels } from '../../changes/labels.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { RULES } from '../../changes/store/storage.ts'

@@ -4,9 +4,9 @@
  * hits on the edges, the nodes that follow the log without being members.
  */
 
+import { forwardToLeader } from '../../../framework/http/leader-forwarding.ts'
+import type { Request } from '../../../framework/http/route.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
-import { forwardToLeader } from '../../../store/http/leader-forwarding.ts'
-import type { Request } from '../../../store/http/route.ts'
 import type { HitCountLookup, RuleBook } from '../../changes/rule-book.ts'
 import type { RuleList } from '../../model/rules/api-types.ts'
 

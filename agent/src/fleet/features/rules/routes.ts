@@ -14,10 +14,9 @@
  */
 
 import { z } from 'zod'
-import { featureLevelOf } from '../../../shared/lib/releases.ts'
-import { index, query, THROUGH_GATEWAY } from '../../../store/http/operation.ts'
-import { checkPermission } from '../../../store/http/permissions.ts'
-import { type Refusal, type Reply, refuse } from '../../../store/http/reply.ts'
+import { index, query, THROUGH_GATEWAY } from '../../../framework/http/operation.ts'
+import { checkPermission } from '../../../framework/http/permissions.ts'
+import { type Refusal, type Reply, refuse } from '../../../framework/http/reply.ts'
 import {
   FOR_ADMINS,
   firstFault,
@@ -25,9 +24,10 @@ import {
   type Request,
   type RouteOf,
   route,
-} from '../../../store/http/route.ts'
-import { WITH_STRICT_MODE } from '../../../store/http/strict-mode.ts'
-import { hasLevelSoon } from '../../../store/platform/feature-level.ts'
+} from '../../../framework/http/route.ts'
+import { WITH_STRICT_MODE } from '../../../framework/http/strict-mode.ts'
+import { hasLevelSoon } from '../../../framework/platform/feature-level.ts'
+import { featureLevelOf } from '../../../shared/lib/releases.ts'
 import { Forbidden, type RuleRights } from '../../changes/plan/rights.ts'
 import { BadRule, kindNamed } from '../../changes/plan/validation.ts'
 import {

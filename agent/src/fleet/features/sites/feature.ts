@@ -5,7 +5,7 @@
  * sites.ts has the overview.
  */
 
-import { refuse } from '../../../store/http/reply.ts'
+import { refuse } from '../../../framework/http/reply.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { SiteCertificates } from '../../model/sites/certificate.ts'
 import type { Gateways } from '../compiler/feature.ts'

@@ -8,10 +8,10 @@
  */
 
 import { z } from 'zod'
-import { inPath, TEXT_TYPE } from '../../../store/http/operation.ts'
-import { contentReply, noStore, refuse } from '../../../store/http/reply.ts'
-import { type RouteOf, route } from '../../../store/http/route.ts'
-import { SharedResult } from '../../../store/platform/gather/shared-result.ts'
+import { inPath, TEXT_TYPE } from '../../../framework/http/operation.ts'
+import { contentReply, noStore, refuse } from '../../../framework/http/reply.ts'
+import { type RouteOf, route } from '../../../framework/http/route.ts'
+import { SharedResult } from '../../../framework/platform/gather/shared-result.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { runsNginx } from '../../model/gateways/state.ts'
 import { LOSS } from '../../model/health/site.ts'

@@ -10,12 +10,9 @@
  */
 
 import { z } from 'zod'
-import { featureLevelOf } from '../../../shared/lib/releases.ts'
-import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
-import { bufferOf } from '../../../shared/os/buffers.ts'
-import { index, query, THROUGH_GATEWAY } from '../../../store/http/operation.ts'
-import { checkPermission } from '../../../store/http/permissions.ts'
-import { isRefusal, type Refusal, refuse } from '../../../store/http/reply.ts'
+import { index, query, THROUGH_GATEWAY } from '../../../framework/http/operation.ts'
+import { checkPermission } from '../../../framework/http/permissions.ts'
+import { isRefusal, type Refusal, refuse } from '../../../framework/http/reply.ts'
 import {
   FOR_ADMINS,
   firstFault,
@@ -23,8 +20,11 @@ import {
   type Request,
   type RouteOf,
   route,
-} from '../../../store/http/route.ts'
-import { WITH_STRICT_MODE } from '../../../store/http/strict-mode.ts'
+} from '../../../framework/http/route.ts'
+import { WITH_STRICT_MODE } from '../../../framework/http/strict-mode.ts'
+import { featureLevelOf } from '../../../shared/lib/releases.ts'
+import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
+import { bufferOf } from '../../../shared/os/buffers.ts'
 import { explainedReply, newPartsOfSpec } from '../../legacy/changes/unknown-parts.ts'
 import {
   SITES_PATH,

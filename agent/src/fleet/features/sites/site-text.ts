@@ -5,9 +5,9 @@
  * bans and health checks for seconds.
  */
 import { hash } from 'node:crypto'
+import type { Config } from '../../../framework/config/config.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { inJobThread } from '../../../shared/os/job-thread.ts'
-import type { Config } from '../../../store/config/config.ts'
 import { patternFaults } from '../../model/sites/routing-faults.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { isSmall, megabytes, sizeFault } from '../../model/sites/size.ts'

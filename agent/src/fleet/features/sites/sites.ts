@@ -14,8 +14,8 @@
  * is behind.
  */
 
+import type { Config } from '../../../framework/config/config.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
-import type { Config } from '../../../store/config/config.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Target } from '../../model/gateways/progress.ts'
 import { hasApplied } from '../../model/gateways/state.ts'

@@ -9,14 +9,14 @@
  * a guard has refused the change. `writeFailureResponse` turns any failure into an HTTP reply.
  */
 
+import { isRefusal, type Refusal, type Reply, refuse } from '../../../framework/http/reply.ts'
+import type { Request } from '../../../framework/http/route.ts'
+import { hasLevelSoon } from '../../../framework/platform/feature-level.ts'
+import { catchUp } from '../../../framework/platform/records.ts'
 import { featureLevelOf, newestPart } from '../../../shared/lib/releases.ts'
 import { OUTDATED_INDEX } from '../../../shared/model/field-errors.ts'
 import { adviceOf, type Finding } from '../../../shared/model/rules/guards.ts'
 import { finishInTurns } from '../../../shared/os/turns.ts'
-import { isRefusal, type Refusal, type Reply, refuse } from '../../../store/http/reply.ts'
-import type { Request } from '../../../store/http/route.ts'
-import { hasLevelSoon } from '../../../store/platform/feature-level.ts'
-import { catchUp } from '../../../store/platform/records.ts'
 import { authorOf, authorWithChecks, writeFailureResponse } from '../../changes/requests.ts'
 import type { RuleWriteResult } from '../../changes/rule-writer.ts'
 import type { SiteChanged, SitePut, SiteRemoval } from '../../model/sites/api-types.ts'

@@ -12,9 +12,9 @@
  * group.
  */
 import { z } from 'zod'
+import type { MergedEdges } from '../../../framework/platform/gather/topic.ts'
 import type { Json } from '../../../shared/lib/json-type.ts'
 import { groupByReason } from '../../../shared/model/gateways/progress-text.ts'
-import type { MergedEdges } from '../../../store/platform/gather/topic.ts'
 import { BREAKDOWNS, DIMENSIONS, RANGES } from '../../model/traffic/api-types.ts'
 import { edgeProblems, edgeProblemsOf, mergeEdgeProblems } from '../../model/traffic/problems.ts'
 import { gatewayVerdict } from './health/gateway-health.ts'

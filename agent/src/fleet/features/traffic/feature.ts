@@ -9,9 +9,9 @@
  * store from its own shared memory. `parsedOrNull(f)` returns null if `f` throws.
  */
 import { join } from 'node:path'
+import { refuse } from '../../../framework/http/reply.ts'
+import type { EveryProblem } from '../../../framework/http/visible-report.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
-import { refuse } from '../../../store/http/reply.ts'
-import type { EveryProblem } from '../../../store/http/visible-report.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { hasMaster } from '../../model/gateways/state.ts'
 import { type Serving, serving } from '../../model/traffic/problems.ts'

@@ -26,10 +26,11 @@
  * token that is limited to some sites sees the traffic of others; memory or disk use grows with
  * what visitors send; the agent's event loop waits for the history.
  */
+
+import type { Gather } from '../../../framework/platform/gather/gather.ts'
+import { type Query as AskGateways, byRole } from '../../../framework/platform/gather/topic.ts'
 import { namesText } from '../../../shared/model/gateways/progress-text.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import type { Gather } from '../../../store/platform/gather/gather.ts'
-import { type Query as AskGateways, byRole } from '../../../store/platform/gather/topic.ts'
 import type { SiteJudge } from '../../model/health/site.ts'
 import type { Range } from '../../model/traffic/api-types.ts'
 import type { ServingProblem } from '../../model/traffic/problems.ts'

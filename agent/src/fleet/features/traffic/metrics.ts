@@ -8,7 +8,7 @@
  * request on a backend. `into.many` adds a metric whose samples are produced by a function.
  */
 
-import type { Labels, Metrics, Sample } from '../../../store/platform/metrics.ts'
+import type { Labels, Metrics, Sample } from '../../../framework/platform/metrics.ts'
 import { NGINX_STATES, type ServingAlert } from '../../model/traffic/problems.ts'
 import { LATENCY_BOUNDS_MS } from './collect/latency.ts'
 import type { Monitor } from './health/monitor.ts'

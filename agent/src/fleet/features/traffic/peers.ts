@@ -2,8 +2,9 @@
  * Helpers for the queries that `top` and `site logs` send to other gateways: the query string, and
  * the text that tells the user why a gateway is missing from the result.
  */
+
+import type { Silence } from '../../../framework/platform/gather/topic.ts'
 import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
-import type { Silence } from '../../../store/platform/gather/topic.ts'
 
 /**
  * Encodes a query as `range=1h&site=shop.example`. Undefined fields are left out. `scopes` lists

@@ -10,9 +10,8 @@
  * parameters, `server` means a backend. The type `Query` is a query for the overview or a detail.
  */
 import { z } from 'zod'
-import { messageOf } from '../../../shared/lib/error-message.ts'
-import { forwardToLeader } from '../../../store/http/leader-forwarding.ts'
-import { query as parameter, THROUGH_GATEWAY } from '../../../store/http/operation.ts'
+import { forwardToLeader } from '../../../framework/http/leader-forwarding.ts'
+import { query as parameter, THROUGH_GATEWAY } from '../../../framework/http/operation.ts'
 import {
   contentReply,
   isRefusal,
@@ -20,7 +19,7 @@ import {
   type Refusal,
   type Reply,
   refuse,
-} from '../../../store/http/reply.ts'
+} from '../../../framework/http/reply.ts'
 import {
   FOR_MONITORS,
   firstFault,
@@ -28,7 +27,8 @@ import {
   type Request,
   type RouteOf,
   route,
-} from '../../../store/http/route.ts'
+} from '../../../framework/http/route.ts'
+import { messageOf } from '../../../shared/lib/error-message.ts'
 import {
   BREAKDOWNS,
   RANGES,

@@ -7,8 +7,8 @@
  * `buildOwnUsage` builds one gateway's response, and `mergeUsage` adds up several.
  */
 import { z } from 'zod'
+import type { Topic } from '../../../framework/platform/gather/topic.ts'
 import type { Json } from '../../../shared/lib/json-type.ts'
-import type { Topic } from '../../../store/platform/gather/topic.ts'
 import { requestsOfRankings } from '../../legacy/model/older-usage.ts'
 import { type ByPath, rankedBy } from './by-path.ts'
 import { parseLine } from './requests/parse.ts'

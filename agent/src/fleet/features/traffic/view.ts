@@ -4,8 +4,8 @@
  * such as `site:shop.example` sees only those sites and pools, and the pools that its sites own.
  */
 
+import type { Rights } from '../../../framework/http/permissions.ts'
 import { Scopes, splitScope } from '../../../shared/model/scopes.ts'
-import type { Rights } from '../../../store/http/permissions.ts'
 import type { Breakdown, Range } from '../../model/traffic/api-types.ts'
 import { type Catalog, withCanaries } from './catalog.ts'
 import type { Selection, Selector } from './history/types.ts'

@@ -4,8 +4,8 @@
  * problems it has posted, so that the next leader does not post them again. webhook.ts starts the job.
  */
 import { setTimeout as pause } from 'node:timers/promises'
+import type { JobLease } from '../../../framework/platform/cluster-job.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import type { JobLease } from '../../../store/platform/cluster-job.ts'
 import type { FleetProblem } from '../overview/feature.ts'
 import { newsMessage } from './message.ts'
 import type { WebhookServices } from './poster.ts'

@@ -4,7 +4,7 @@
  * overview.
  */
 
-import { refuse } from '../../../store/http/reply.ts'
+import { refuse } from '../../../framework/http/reply.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import { ownWebhook } from './api-types.ts'
 import { WEBHOOK_ROUTES } from './routes.ts'

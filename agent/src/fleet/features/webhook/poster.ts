@@ -2,7 +2,7 @@
  * The services that the webhook's jobs (announcer.ts, outage-watch.ts and leader-watch.ts) need in
  * order to post the fleet's problems. The class `Webhook` implements this interface.
  */
-import type { GatewayResponse } from '../../../store/platform/gather/topic.ts'
+import type { GatewayResponse } from '../../../framework/platform/gather/topic.ts'
 import type { Fleet } from '../overview/feature.ts'
 import type { VoterState } from './api-types.ts'
 import type { Sender } from './sender.ts'

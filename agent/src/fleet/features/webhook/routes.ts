@@ -5,11 +5,11 @@
  */
 
 import { z } from 'zod'
+import { THROUGH_GATEWAY } from '../../../framework/http/operation.ts'
+import { originOf } from '../../../framework/http/origin.ts'
+import { refuse } from '../../../framework/http/reply.ts'
+import { FOR_ADMINS, FOR_MONITORS, type RouteOf, route } from '../../../framework/http/route.ts'
 import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
-import { THROUGH_GATEWAY } from '../../../store/http/operation.ts'
-import { originOf } from '../../../store/http/origin.ts'
-import { refuse } from '../../../store/http/reply.ts'
-import { FOR_ADMINS, FOR_MONITORS, type RouteOf, route } from '../../../store/http/route.ts'
 import {
   SELF_PATH,
   SELF_TEST_PATH,

@@ -5,8 +5,8 @@
  * reading them.
  */
 import { z } from 'zod'
+import { Records } from '../../../framework/platform/records.ts'
 import type { AlertName } from '../../../shared/model/alerts.ts'
-import { Records } from '../../../store/platform/records.ts'
 
 export const settingSchema = z.object({
   /** A random id that changes with the URL. */

@@ -20,18 +20,19 @@
  * What must never happen: any part of the URL appears in a reply, the log or the history; every member posts the same
  * message; unsent messages pile up in a queue; text that users have written becomes a mention or a link in the chat.
  */
-import { messageOf } from '../../../shared/lib/error-message.ts'
-import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
-import type { Cancel } from '../../../shared/os/clock.ts'
-import { fileBesideSocket } from '../../../store/config/file-beside-socket.ts'
-import { startClusterJob } from '../../../store/platform/cluster-job.ts'
-import type { GatewayResponse, Query } from '../../../store/platform/gather/topic.ts'
-import { keyFromFile } from '../../../store/platform/key-file.ts'
+
+import { fileBesideSocket } from '../../../framework/config/file-beside-socket.ts'
+import { startClusterJob } from '../../../framework/platform/cluster-job.ts'
+import type { GatewayResponse, Query } from '../../../framework/platform/gather/topic.ts'
+import { keyFromFile } from '../../../framework/platform/key-file.ts'
 import {
   cachedUntilChange,
   type RecordFeed,
   type RecordReader,
-} from '../../../store/platform/records.ts'
+} from '../../../framework/platform/records.ts'
+import { messageOf } from '../../../shared/lib/error-message.ts'
+import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
+import type { Cancel } from '../../../shared/os/clock.ts'
 import type { Agent } from '../feature.ts'
 import type { Fleet, FleetView } from '../overview/feature.ts'
 import { announce } from './announcer.ts'

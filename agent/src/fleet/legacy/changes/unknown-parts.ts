@@ -5,6 +5,8 @@
 
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
+import { type Refusal, type Reply, refuse } from '../../../framework/http/reply.ts'
+import { needsUpgrade } from '../../../framework/platform/feature-level.ts'
 import {
   featureLevelOf,
   type NewPart,
@@ -12,8 +14,6 @@ import {
   releaseOf,
   THIS_RELEASE,
 } from '../../../shared/lib/releases.ts'
-import { type Refusal, type Reply, refuse } from '../../../store/http/reply.ts'
-import { needsUpgrade } from '../../../store/platform/feature-level.ts'
 import { withRuleName } from '../../changes/plan/validation.ts'
 import type { RuleChange } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'

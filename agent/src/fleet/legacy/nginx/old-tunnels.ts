@@ -3,7 +3,7 @@
  * sockets are gone. An nginx that has not been reloaded since the upgrade connects by itself once the list is empty.
  */
 
-import { CacheClient } from '../../../store/platform/nginx-memory.ts'
+import { CacheClient } from '../../../framework/platform/nginx-memory.ts'
 
 const TIMEOUT_MS = 10_000
 

@@ -11,9 +11,9 @@ import {
   type EdgeDetail,
   type EdgeFleet,
 } from '../../../fleet/features/overview/commands.ts'
+import type { Config } from '../../../framework/config/config.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { fleetAbsence } from '../../../shared/model/fleet-absence.ts'
-import type { Config } from '../../../store/config/config.ts'
 import { fetchAsNode } from '../../../store/features/cluster/commands.ts'
 import type { Status } from './statuses.ts'
 

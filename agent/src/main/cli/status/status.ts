@@ -9,8 +9,8 @@ import { type Context, printResult } from '../../../cli/context.ts'
 import { parseEndpoint } from '../../../cli/endpoint.ts'
 import { localAddress, requireConfig } from '../../../cli/local-agent.ts'
 import { type EdgeFleet, edgeDetailLines } from '../../../fleet/features/overview/commands.ts'
+import { isEdge } from '../../../framework/config/tree.ts'
 import { type Tolerance, toleranceOf } from '../../../shared/model/tolerance.ts'
-import { isEdge } from '../../../store/config/tree.ts'
 import {
   addClusterCommands,
   fetchMemberStatuses,

@@ -1,4 +1,4 @@
-import { restoredIndex } from '../../platform/restored.ts'
+import { restoredIndex } from '../../../framework/platform/restored.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import { NO_LINES } from '../../raft/ledger.ts'
 import { type VoterFeed, voterFeedsIn } from '../roster/voter-feeds.ts'

@@ -4,6 +4,7 @@
  * signs nothing.
  */
 import { type KeyObject, randomInt } from 'node:crypto'
+import type { Ledger } from '../../../framework/platform/ledger.ts'
 import type { Logger } from '../../../shared/lib/logger.ts'
 import { Prng } from '../../../shared/lib/prng.ts'
 import type { Cancel, Clock } from '../../../shared/os/clock.ts'
@@ -11,7 +12,6 @@ import { clusterClock } from '../../../shared/os/cluster-clock.ts'
 import { publicKeyText } from '../../../shared/os/key-pairs.ts'
 import type { Applied } from '../../engines/state-machine.ts'
 import type { LogTap } from '../../node/log-tap.ts'
-import type { Ledger } from '../../platform/ledger.ts'
 import type { FeedLinks } from '../links/link-api.ts'
 import { type BatchHead, signBatch, signClock, signSnapshot } from './batch.ts'
 import { type CoreFacts, coreFactsOf, NO_FACTS } from './core-facts.ts'

@@ -1,7 +1,11 @@
 /** What one neighbour may open and send. `agent/docs/reference/limits.md` states them. */
 
+import {
+  ANSWER_BYTES_MAX,
+  MERGED_BYTES_MAX,
+  NOTICE_BYTES_MAX,
+} from '../../../framework/platform/gather/tree.ts'
 import type { Rate } from '../../../shared/lib/allowance.ts'
-import { ANSWER_BYTES_MAX, MERGED_BYTES_MAX, NOTICE_BYTES_MAX } from '../../platform/gather/tree.ts'
 import type { ConnectionLimits } from './connection.ts'
 import { OVERHEAD_BYTES } from './requests.ts'
 

@@ -19,13 +19,18 @@
  */
 import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
+import { type SendToAgent, sendOnConnection } from '../../../framework/platform/agent-client.ts'
+import type {
+  AskTree,
+  NoticeListener,
+  Tree,
+  TreeTopic,
+} from '../../../framework/platform/gather/tree.ts'
+import type { ReadOutcome } from '../../../framework/store-api/node-api.ts'
 import { throttled } from '../../../shared/lib/allowance.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import { type HostPort, misdirect } from '../../../shared/os/sockets.ts'
-import type { ReadOutcome } from '../../node/node-api.ts'
 import { asSocket, HTTP_STREAM, type PeerStream } from '../../peers/stream.ts'
-import { type SendToAgent, sendOnConnection } from '../../platform/agent-client.ts'
-import type { AskTree, NoticeListener, Tree, TreeTopic } from '../../platform/gather/tree.ts'
 import { asNodeId, type LogIndex, type NodeId } from '../../raft/types.ts'
 import { Admissions } from './admissions.ts'
 import { Connection, type ConnectionListener } from './connection.ts'

@@ -5,9 +5,13 @@
  *              `fleet`              `branch`       `branch`        `branch`
  */
 import { randomUUID } from 'node:crypto'
+import {
+  NO_RESULT,
+  type TreeResult,
+  type TreeTopic,
+} from '../../../framework/platform/gather/tree.ts'
 import { Allowance } from '../../../shared/lib/allowance.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
-import { NO_RESULT, type TreeResult, type TreeTopic } from '../../platform/gather/tree.ts'
 import type { Context } from './context.ts'
 import { QUESTIONS_FROM_EDGES } from './limits.ts'
 import { askVoters } from './members.ts'

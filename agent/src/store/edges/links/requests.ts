@@ -1,9 +1,9 @@
 /** Requests with their replies, and notices, on one stream of a connection. */
 import type { Duplex } from 'node:stream'
+import { NOTICE_BYTES_MAX } from '../../../framework/platform/gather/tree.ts'
 import { ByteReader, type ByteWriter, DecodeError } from '../../../shared/lib/bytes.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import { NOTICE_BYTES_MAX } from '../../platform/gather/tree.ts'
 import { MessageStream } from './message-stream.ts'
 
 /**

@@ -1,6 +1,7 @@
 /** Who hangs below whom. Nobody keeps that up to date: whoever needs it asks the voters, and they ask the feeders. */
+
+import type { TreePosition } from '../../../framework/platform/gather/tree.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
-import type { TreePosition } from '../../platform/gather/tree.ts'
 import type { Context } from './context.ts'
 import { DEPTH_MAX } from './limits.ts'
 import { askVoters } from './members.ts'

@@ -1,8 +1,8 @@
 /** What links and feed read from the applied state: the roster, and the labels of gateways. */
 
+import { Records } from '../../../framework/platform/records.ts'
 import { GATEWAY_KIND, type Labels } from '../../../shared/model/rules/groups.ts'
 import type { ConfiguredMachine } from '../../engines/registry.ts'
-import { Records } from '../../platform/records.ts'
 import type { FeedDirectory } from '../feed/feed-api.ts'
 import type { Directory } from '../links/link-api.ts'
 import type { Roster } from '../roster/roster.ts'

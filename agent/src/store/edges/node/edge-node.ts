@@ -10,13 +10,6 @@
  * otherwise serve the time before the first token, and give nginx the rules of last year. So it serves nothing until `hasData`.
  */
 
-import { Histogram } from '../../../shared/lib/histogram.ts'
-import type { Clock } from '../../../shared/os/clock.ts'
-import { clusterClock } from '../../../shared/os/cluster-clock.ts'
-import { type Idempotency, QueryFailed, type StateMachine } from '../../engines/state-machine.ts'
-import { type CopyProblem, edgeCloneProblem } from '../../node/copy-problems.ts'
-import { memberStatuses } from '../../node/membership.ts'
-import type { NodeMetrics } from '../../node/metrics.ts'
 import {
   type ChangeOutcome,
   type ClockStatus,
@@ -28,7 +21,14 @@ import {
   type ReadOutcome,
   type TransferOutcome,
   type WriteOutcome,
-} from '../../node/node-api.ts'
+} from '../../../framework/store-api/node-api.ts'
+import { Histogram } from '../../../shared/lib/histogram.ts'
+import type { Clock } from '../../../shared/os/clock.ts'
+import { clusterClock } from '../../../shared/os/cluster-clock.ts'
+import { type Idempotency, QueryFailed, type StateMachine } from '../../engines/state-machine.ts'
+import { type CopyProblem, edgeCloneProblem } from '../../node/copy-problems.ts'
+import { memberStatuses } from '../../node/membership.ts'
+import type { NodeMetrics } from '../../node/metrics.ts'
 import { asLogIndex, type LogIndex, type NodeId } from '../../raft/types.ts'
 import type { FeedStatus } from '../feed/feed-api.ts'
 import type { EdgeStore } from './edge-store.ts'

@@ -1,7 +1,7 @@
 /** Changes of the roster that are planned for one log entry. It shows the roster as it will be after them. */
 
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 import type { Labels } from '../../../shared/model/rules/groups.ts'
-import type { Operation } from '../../engines/kv/transaction.ts'
 import type { LedgerEdit } from '../../raft/ledger.ts'
 import type { Edge, Roster } from './roster.ts'
 

@@ -2,10 +2,11 @@
  * The labels of members and edges, such as `region=eu`. The fleet stores them as rules of the kind `gateway`, and only it
  * writes rules. A host that has no labels and gets none can come and go while the fleet is away.
  */
+
+import { type RecordReader, Records } from '../../../framework/platform/records.ts'
 import { GATEWAY_KIND, type Labels } from '../../../shared/model/rules/groups.ts'
 import type { FleetOffers } from '../../boundary/offers.ts'
 import type { Calls } from '../../children/calls.ts'
-import { type RecordReader, Records } from '../../platform/records.ts'
 
 /** The fleet's records (changes/store/). While an import has `parts`, some of its rules have no record of their own. */
 const LABELS = new Records<{ readonly labels: Labels }>(`rules/${GATEWAY_KIND}/`)

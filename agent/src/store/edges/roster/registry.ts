@@ -9,17 +9,22 @@
  */
 
 import { setTimeout as sleep } from 'node:timers/promises'
+import { hasLevelSoon } from '../../../framework/platform/feature-level.ts'
+import { recordChange } from '../../../framework/platform/history/record.ts'
+import { type Ledger, LedgerRefused } from '../../../framework/platform/ledger.ts'
+import {
+  catchUp,
+  commit,
+  type RecordNode,
+  WriteFailed,
+} from '../../../framework/platform/records.ts'
+import type { NodeApi } from '../../../framework/store-api/node-api.ts'
 import type { ChangedObject, Origin } from '../../../shared/model/history/api-types.ts'
 import type { Labels } from '../../../shared/model/rules/groups.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
 import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
 import type { FleetOffers } from '../../boundary/offers.ts'
 import type { Calls } from '../../children/calls.ts'
-import type { NodeApi } from '../../node/node-api.ts'
-import { hasLevelSoon } from '../../platform/feature-level.ts'
-import { recordChange } from '../../platform/history/record.ts'
-import { type Ledger, LedgerRefused } from '../../platform/ledger.ts'
-import { catchUp, commit, type RecordNode, WriteFailed } from '../../platform/records.ts'
 import { LEDGER_LEVEL } from '../../raft/ledger.ts'
 import { type KnownVoters, NEEDS_UPGRADE } from './api-types.ts'
 import { EdgesRefused, RosterDraft } from './draft.ts'

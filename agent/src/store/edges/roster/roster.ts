@@ -11,19 +11,20 @@
  * reader the same with 10 edges as with 1,000. Other state machines have no hidden keys; there an edge is a line of the
  * ledger. Keys, names and JSON are stored data.
  */
-import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
-import type { Cancel } from '../../../shared/os/clock.ts'
-import type { Operation } from '../../engines/kv/transaction.ts'
-import { joinRecords } from '../../platform/join-records.ts'
-import type { Ledger } from '../../platform/ledger.ts'
+
+import { joinRecords } from '../../../framework/platform/join-records.ts'
+import type { Ledger } from '../../../framework/platform/ledger.ts'
 import {
   cachedUntilChange,
   type RecordFeed,
   type RecordReader,
   Records,
   type Stored,
-} from '../../platform/records.ts'
-import { RESTORED } from '../../platform/restored.ts'
+} from '../../../framework/platform/records.ts'
+import { RESTORED } from '../../../framework/platform/restored.ts'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
+import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
+import type { Cancel } from '../../../shared/os/clock.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import type { LedgerEdit } from '../../raft/ledger.ts'
 import { type VoterFeed, voterFeedsIn } from './voter-feeds.ts'

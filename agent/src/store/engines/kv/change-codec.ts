@@ -4,10 +4,15 @@
  * a kind (u8).
  */
 
+import type { Change, EntryChanges } from '../../../framework/store-api/kv/change.ts'
+import {
+  decodeFastSet,
+  type Lifetime,
+  readExpiry,
+  writeExpiry,
+} from '../../../framework/store-api/kv/command.ts'
+import type { KeptFields } from '../../../framework/store-api/kv/row.ts'
 import { ByteReader, type ByteWriter, DecodeError } from '../../../shared/lib/bytes.ts'
-import type { Change, EntryChanges } from './change.ts'
-import { decodeFastSet, type Lifetime, readExpiry, writeExpiry } from './command.ts'
-import type { KeptFields } from './row.ts'
 
 const ENTRY_KIND = {
   /** a list of changes and a list of lifetimes */

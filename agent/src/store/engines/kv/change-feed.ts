@@ -1,9 +1,9 @@
-import type { EntryChanges, WatchTarget } from './change.ts'
+import type { EntryChanges, WatchTarget } from '../../../framework/store-api/kv/change.ts'
+import { keyValueBytes, type Lifetime } from '../../../framework/store-api/kv/command.ts'
+import type { KeptFields } from '../../../framework/store-api/kv/row.ts'
 import { entryChangesBytesMax, fastSetChangeBytesMax } from './change-codec.ts'
 import { ChangeSegment } from './change-segment.ts'
-import { keyValueBytes, type Lifetime } from './command.ts'
 import { ChangeListeners, type Listener } from './listeners.ts'
-import type { KeptFields } from './row.ts'
 import { VersionedPrefixes } from './versions/prefixes.ts'
 
 /** Size of the changes that are kept, counted by `sizeOf`. */

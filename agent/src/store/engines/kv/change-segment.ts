@@ -1,7 +1,7 @@
+import type { EntryChanges } from '../../../framework/store-api/kv/change.ts'
+import type { KeptFields } from '../../../framework/store-api/kv/row.ts'
 import { ByteReader, ByteWriter } from '../../../shared/lib/bytes.ts'
-import type { EntryChanges } from './change.ts'
 import { readEntryChanges, writeEntryChanges, writeFastSetChange } from './change-codec.ts'
-import type { KeptFields } from './row.ts'
 
 /** Enough for some hundreds of small changes. An entry that is larger gets a segment of its own. */
 const SEGMENT_BYTES = 64 * 1024

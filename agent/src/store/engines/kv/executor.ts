@@ -1,17 +1,26 @@
 import type { Database } from 'better-sqlite3'
+import type { ChangeRecorder } from '../../../framework/store-api/kv/change.ts'
+import type {
+  Expiry,
+  KvCommand,
+  Moment,
+  NewSession,
+} from '../../../framework/store-api/kv/command.ts'
+import type { KeyScope, KvAnswer, KvQuery } from '../../../framework/store-api/kv/query.ts'
+import {
+  encodeOutcome,
+  type FailureReason,
+  operation,
+} from '../../../framework/store-api/kv/transaction.ts'
 import { unreachable } from '../../../shared/lib/assert.ts'
 import { finish, rowCost, type Work } from '../../../shared/lib/work.ts'
 import { latin1 } from '../../../shared/os/buffers.ts'
 import type { LogPosition } from '../../raft/types.ts'
 import type { EntryContext } from '../sqlite/engine.ts'
 import type { Result } from '../state-machine.ts'
-import type { ChangeRecorder } from './change.ts'
-import type { Expiry, KvCommand, Moment, NewSession } from './command.ts'
 import { hasPrefix } from './flush-before.ts'
 import { KvTable } from './kv-table.ts'
 import { LockSessions } from './lock-sessions.ts'
-import type { KeyScope, KvAnswer, KvQuery } from './query.ts'
-import { encodeOutcome, type FailureReason, operation } from './transaction.ts'
 import { OperationRunner, TransactionRunner } from './transaction-runner.ts'
 import { VersionedPrefixes } from './versions/prefixes.ts'
 import { VersionReader } from './versions/reader.ts'

@@ -33,6 +33,15 @@
  */
 
 import Database from 'better-sqlite3'
+import { ChangeRecorder } from '../../../framework/store-api/kv/change.ts'
+import {
+  decodeWithAuthor,
+  fastSetKeyLength,
+  isRenewal,
+  type KvCommand,
+  keyOffset,
+} from '../../../framework/store-api/kv/command.ts'
+import type { AnswerTo, KvAnswer, KvQuery } from '../../../framework/store-api/kv/query.ts'
 import { decodeOrNull } from '../../../shared/lib/bytes.ts'
 import { abandon, finish, runWork, type Work } from '../../../shared/lib/work.ts'
 import type { LogPosition } from '../../raft/types.ts'
@@ -47,21 +56,12 @@ import type {
 } from '../sqlite/engine.ts'
 import { SqliteStateMachine } from '../sqlite/sqlite-state-machine.ts'
 import type { Result } from '../state-machine.ts'
-import { ChangeRecorder } from './change.ts'
 import { ChangeFeed } from './change-feed.ts'
 import { ChangeTable } from './change-table.ts'
-import {
-  decodeWithAuthor,
-  fastSetKeyLength,
-  isRenewal,
-  type KvCommand,
-  keyOffset,
-} from './command.ts'
 import type { DeferredChanges } from './commit-worker.ts'
 import { answerInSteps, answerQuery, Executor, isLongQuery, type LongQuery } from './executor.ts'
 import { flushBeforeCommand, prefixesReadBy } from './flush-before.ts'
 import type { Renewal } from './lock-sessions.ts'
-import type { AnswerTo, KvAnswer, KvQuery } from './query.ts'
 import { CHANGES_TABLE, forbidNondeterministicFunctions, KV_SCHEMA } from './schema.ts'
 import type { Provenance } from './versions/codec.ts'
 import type { WriteBuffer } from './write-buffer.ts'

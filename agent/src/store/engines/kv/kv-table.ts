@@ -1,9 +1,4 @@
 import type { Database, Statement } from 'better-sqlite3'
-import { assert } from '../../../shared/lib/assert.ts'
-import type { Work } from '../../../shared/lib/work.ts'
-import { latin1 } from '../../../shared/os/buffers.ts'
-import { MachineDamaged } from '../state-machine.ts'
-import { KeyListing, PrefixAggregate, PrefixScan, Tombstones } from './key-ranges.ts'
 import {
   ANSWER_ROWS_BYTES_MAX,
   checksumOf,
@@ -14,7 +9,12 @@ import {
   ROW_OVERHEAD_BYTES,
   rowBytes,
   type StoredRow,
-} from './row.ts'
+} from '../../../framework/store-api/kv/row.ts'
+import { assert } from '../../../shared/lib/assert.ts'
+import type { Work } from '../../../shared/lib/work.ts'
+import { latin1 } from '../../../shared/os/buffers.ts'
+import { MachineDamaged } from '../state-machine.ts'
+import { KeyListing, PrefixAggregate, PrefixScan, Tombstones } from './key-ranges.ts'
 import { RowCache } from './row-cache.ts'
 import { FastSetStatements, WriteBuffer } from './write-buffer.ts'
 

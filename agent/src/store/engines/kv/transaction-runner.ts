@@ -1,10 +1,10 @@
 import type { Database, Statement } from 'better-sqlite3'
-import { unreachable } from '../../../shared/lib/assert.ts'
-import type { Work } from '../../../shared/lib/work.ts'
-import type { ChangeRecorder } from './change.ts'
-import type { KvTable } from './kv-table.ts'
-import type { LockSessions } from './lock-sessions.ts'
-import { ANSWER_ROWS_BYTES_MAX, rowBytes, type StoredRow } from './row.ts'
+import type { ChangeRecorder } from '../../../framework/store-api/kv/change.ts'
+import {
+  ANSWER_ROWS_BYTES_MAX,
+  rowBytes,
+  type StoredRow,
+} from '../../../framework/store-api/kv/row.ts'
 import {
   type FailureReason,
   isWrite,
@@ -12,7 +12,11 @@ import {
   type Operation,
   type OperationFailure,
   type ResultRow,
-} from './transaction.ts'
+} from '../../../framework/store-api/kv/transaction.ts'
+import { unreachable } from '../../../shared/lib/assert.ts'
+import type { Work } from '../../../shared/lib/work.ts'
+import type { KvTable } from './kv-table.ts'
+import type { LockSessions } from './lock-sessions.ts'
 
 /**
  * Rows that an operation returns, or why it failed. An operation that fails has changed nothing.

@@ -18,13 +18,19 @@
  */
 
 import type { Database, Statement } from 'better-sqlite3'
+import { keyOffset, valueOffset } from '../../../framework/store-api/kv/command.ts'
+import {
+  checksumOf,
+  isReservedKey,
+  type KeptFields,
+  type KvRow,
+  type StoredRow,
+} from '../../../framework/store-api/kv/row.ts'
 import { assert } from '../../../shared/lib/assert.ts'
 import { latin1 } from '../../../shared/os/buffers.ts'
 import type { BufferedRows } from '../sqlite/buffered-rows.ts'
 import type { ChangeSegment } from './change-segment.ts'
-import { keyOffset, valueOffset } from './command.ts'
 import { type PackedRows, pack } from './packed-rows.ts'
-import { checksumOf, isReservedKey, type KeptFields, type KvRow, type StoredRow } from './row.ts'
 import type { RowCache } from './row-cache.ts'
 
 /** Fields that the command `set` writes besides key and value. */

@@ -6,9 +6,13 @@
 import type { ServerResponse } from 'node:http'
 import { pipeline } from 'node:stream/promises'
 import { z } from 'zod'
-import type { Api, Exchange } from '../../http/exchange.ts'
-import { MAX_STALE, MIN_INDEX, query } from '../../http/operation.ts'
-import { consistencyProblem, maxStaleOf, type ReadConsistency } from '../../http/read-write.ts'
+import type { Api, Exchange } from '../../../framework/http/exchange.ts'
+import { MAX_STALE, MIN_INDEX, query } from '../../../framework/http/operation.ts'
+import {
+  consistencyProblem,
+  maxStaleOf,
+  type ReadConsistency,
+} from '../../../framework/http/read-write.ts'
 import {
   isRefusal,
   type Problem,
@@ -17,9 +21,9 @@ import {
   type Reply,
   raftHeaders,
   refuse,
-} from '../../http/reply.ts'
-import { FOR_ADMINS, type Request, route } from '../../http/route.ts'
-import type { NodeStatus } from '../../node/node-api.ts'
+} from '../../../framework/http/reply.ts'
+import { FOR_ADMINS, type Request, route } from '../../../framework/http/route.ts'
+import type { NodeStatus } from '../../../framework/store-api/node-api.ts'
 import type { Feature } from '../feature.ts'
 import {
   type BackupCopy,

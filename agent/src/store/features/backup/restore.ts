@@ -16,18 +16,23 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { createGunzip } from 'node:zlib'
+import type { Config } from '../../../framework/config/config.ts'
+import {
+  CLOSED_PREFIX,
+  closedBySetting,
+  OPENING_NAMES,
+  SECURED,
+} from '../../../framework/platform/openings.ts'
+import { RESTORED } from '../../../framework/platform/restored.ts'
 import { assert } from '../../../shared/lib/assert.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { syncFile } from '../../../shared/os/files.ts'
-import type { Config } from '../../config/config.ts'
 import { createStateMachine } from '../../engines/registry.ts'
 import type { BackupInfo, ClusterStart, StateMachine } from '../../engines/state-machine.ts'
 import { systemDisk } from '../../log/disk.ts'
 import { saveIdentity } from '../../log/identity-file.ts'
 import { SegmentLogStore } from '../../log/segment-log-store.ts'
 import { checksumFile } from '../../log/snapshot-file.ts'
-import { CLOSED_PREFIX, closedBySetting, OPENING_NAMES, SECURED } from '../../platform/openings.ts'
-import { RESTORED } from '../../platform/restored.ts'
 import { decodeConfiguration, encodeConfiguration } from '../../raft/codec.ts'
 import type { Configuration } from '../../raft/configuration.ts'
 import { LEDGER_LEVEL, type LedgerLines, NO_LINES } from '../../raft/ledger.ts'

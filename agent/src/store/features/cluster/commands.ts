@@ -13,7 +13,7 @@ export {
   type MemberStatus,
   memberReportsRemoval,
   type Status,
-} from './cli/member-statuses.ts'
+} from '../../../cli/member-statuses.ts'
 
 /** Adds `members`, `leader`, and the short forms `add`, `remove` and `transfer`. */
 export function addClusterCommands(program: Command): void {

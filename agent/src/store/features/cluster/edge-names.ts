@@ -4,8 +4,8 @@
  * because labels and `raft-nginx remove` identify a host by its name alone.
  */
 
+import { type Refusal, refuse } from '../../../framework/http/reply.ts'
 import type { Roster } from '../../edges/roster/roster.ts'
-import { type Refusal, refuse } from '../../http/reply.ts'
 
 /** Looks up an edge by its name in the roster, the list of the cluster's edges. */
 export type EdgeLookup = Pick<Roster, 'get'>

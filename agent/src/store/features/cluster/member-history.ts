@@ -6,17 +6,17 @@
  * a "note" (see platform/history/members.ts). The leader copies them from there into the history.
  */
 
-import { BY_THE_CLUSTER, type ChangedObject } from '../../../shared/model/history/api-types.ts'
-import { verbOf } from '../../../shared/model/history/words.ts'
-import type { MemberStatus } from '../../node/node-api.ts'
 import {
   KNOWN_MEMBERS,
   type KnownMembers,
   knownMembersOf,
   MEMBER_ORIGINS,
-} from '../../platform/history/members.ts'
-import { recordChange } from '../../platform/history/record.ts'
-import type { Stored } from '../../platform/records.ts'
+} from '../../../framework/platform/history/members.ts'
+import { recordChange } from '../../../framework/platform/history/record.ts'
+import type { Stored } from '../../../framework/platform/records.ts'
+import type { MemberStatus } from '../../../framework/store-api/node-api.ts'
+import { BY_THE_CLUSTER, type ChangedObject } from '../../../shared/model/history/api-types.ts'
+import { verbOf } from '../../../shared/model/history/words.ts'
 import { type Agent, untilStopping } from '../feature.ts'
 
 const CHECK_EVERY_MS = 250

@@ -10,22 +10,43 @@
  * and other agents may call one with `forPeers` without a token.
  */
 import { z } from 'zod'
+import { isTrustedReplica } from '../../../framework/http/agent-rights.ts'
+import type { Api, Exchange } from '../../../framework/http/exchange.ts'
+import { leaderReply, senderOf } from '../../../framework/http/leader-forwarding.ts'
+import {
+  inPath,
+  query,
+  type Responses,
+  THROUGH_GATEWAY,
+} from '../../../framework/http/operation.ts'
+import { originOf } from '../../../framework/http/origin.ts'
+import {
+  outcomeReply,
+  problemReply,
+  type Refusal,
+  type Reply,
+  refuse,
+} from '../../../framework/http/reply.ts'
+import {
+  FOR_ADMINS,
+  FOR_MONITORS,
+  type Request,
+  type RouteOf,
+  route,
+} from '../../../framework/http/route.ts'
+import { noteMemberChange } from '../../../framework/platform/history/members.ts'
+import { isClosed } from '../../../framework/platform/openings.ts'
+import type {
+  MemberStatus,
+  MembershipChange,
+  NodeStatus,
+} from '../../../framework/store-api/node-api.ts'
 import { unreachable } from '../../../shared/lib/assert.ts'
 import type { Json } from '../../../shared/lib/json-type.ts'
 import { NODE_ID } from '../../../shared/lib/node-id.ts'
 import { clusterClock } from '../../../shared/os/cluster-clock.ts'
 import { parseHostPort } from '../../../shared/os/sockets.ts'
-import { isTrustedReplica } from '../../http/agent-rights.ts'
-import type { Api, Exchange } from '../../http/exchange.ts'
-import { leaderReply, senderOf } from '../../http/leader-forwarding.ts'
-import { inPath, query, type Responses, THROUGH_GATEWAY } from '../../http/operation.ts'
-import { originOf } from '../../http/origin.ts'
-import { outcomeReply, problemReply, type Refusal, type Reply, refuse } from '../../http/reply.ts'
-import { FOR_ADMINS, FOR_MONITORS, type Request, type RouteOf, route } from '../../http/route.ts'
-import type { MemberStatus, MembershipChange, NodeStatus } from '../../node/node-api.ts'
 import { keyEdits, type Proof } from '../../peers/member-keys.ts'
-import { noteMemberChange } from '../../platform/history/members.ts'
-import { isClosed } from '../../platform/openings.ts'
 import { planChange } from '../../raft/configuration.ts'
 import { asNodeId, type NodeId } from '../../raft/types.ts'
 import { type EdgeLookup, refuseEdgeName } from './edge-names.ts'

@@ -4,12 +4,12 @@
  * `raft-nginx status` over TLS.
  */
 import { z } from 'zod'
-import { query } from '../../http/operation.ts'
-import { checkPermission } from '../../http/permissions.ts'
-import { refuse } from '../../http/reply.ts'
-import { type RouteOf, route } from '../../http/route.ts'
-import { visibleReport } from '../../http/visible-report.ts'
-import { askAgent, type MemberFailed } from '../../platform/gather/members.ts'
+import { query } from '../../../framework/http/operation.ts'
+import { checkPermission } from '../../../framework/http/permissions.ts'
+import { refuse } from '../../../framework/http/reply.ts'
+import { type RouteOf, route } from '../../../framework/http/route.ts'
+import { visibleReport } from '../../../framework/http/visible-report.ts'
+import { askAgent, type MemberFailed } from '../../../framework/platform/gather/members.ts'
 
 const STATUS_MS = 1500
 /** Their problems name sites, certificates and state machines. */

@@ -1,12 +1,12 @@
 /** Serves `GET /metrics`, with the metrics of the node, of the HTTP server and of the features. */
 import { Registry, register } from 'prom-client'
+import { type Api, type Handler, statusOrNull } from '../../../framework/http/exchange.ts'
+import { contentReply, healthReply, noStore } from '../../../framework/http/reply.ts'
+import { clockProblems } from '../../../framework/platform/clock-problems.ts'
+import { Metrics } from '../../../framework/platform/metrics.ts'
+import type { NodeStatus } from '../../../framework/store-api/node-api.ts'
 import { spareOf } from '../../../shared/model/tolerance.ts'
-import { type Api, type Handler, statusOrNull } from '../../http/exchange.ts'
-import { contentReply, healthReply, noStore } from '../../http/reply.ts'
 import type { NodeMetrics } from '../../node/metrics.ts'
-import type { NodeStatus } from '../../node/node-api.ts'
-import { clockProblems } from '../../platform/clock-problems.ts'
-import { Metrics } from '../../platform/metrics.ts'
 
 /** Responds in Prometheus' text format. The default metrics of the process come last. */
 export const getMetrics: Handler = async api => {

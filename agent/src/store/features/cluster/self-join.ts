@@ -15,7 +15,7 @@
  * says so, cannot join as a voter. All other nodes must be added by an operator or with a join
  * token.
  */
-import type { NodeStatus } from '../../node/node-api.ts'
+import type { NodeStatus } from '../../../framework/store-api/node-api.ts'
 import { type HostRole, hostRoleOf } from '../../peers/credentials.ts'
 import {
   keysOf,

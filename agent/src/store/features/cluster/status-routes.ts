@@ -9,15 +9,26 @@
  */
 
 import { z } from 'zod'
+import {
+  type Api,
+  type Exchange,
+  type Handler,
+  statusOrNull,
+} from '../../../framework/http/exchange.ts'
+import {
+  index,
+  jsonContent,
+  query,
+  TEXT,
+  THROUGH_GATEWAY,
+} from '../../../framework/http/operation.ts'
+import { maxStaleOf } from '../../../framework/http/read-write.ts'
+import { contentReply, healthReply, noStore, type Reply } from '../../../framework/http/reply.ts'
+import { FOR_MONITORS, type RouteOf, route } from '../../../framework/http/route.ts'
+import type { MemberStatus, NodeStatus } from '../../../framework/store-api/node-api.ts'
 import { clusterClock } from '../../../shared/os/cluster-clock.ts'
 import { UNFIT_HEADER } from '../../boundary/handover.ts'
-import { type Api, type Exchange, type Handler, statusOrNull } from '../../http/exchange.ts'
 import { ALONE } from '../../http/fast/pipelining.ts'
-import { index, jsonContent, query, TEXT, THROUGH_GATEWAY } from '../../http/operation.ts'
-import { maxStaleOf } from '../../http/read-write.ts'
-import { contentReply, healthReply, noStore, type Reply } from '../../http/reply.ts'
-import { FOR_MONITORS, type RouteOf, route } from '../../http/route.ts'
-import type { MemberStatus, NodeStatus } from '../../node/node-api.ts'
 import type { NodeId } from '../../raft/types.ts'
 import { memberJson } from './member-routes.ts'
 import { getMetrics } from './metrics.ts'

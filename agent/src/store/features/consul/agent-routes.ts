@@ -10,20 +10,25 @@
  */
 
 import { z } from 'zod'
-import { blockingRead } from '../../http/blocking-query.ts'
-import { CONSUL_PATHS, DATACENTER } from '../../http/consul-errors.ts'
+import { blockingRead } from '../../../framework/http/blocking-query.ts'
+import { CONSUL_PATHS, DATACENTER } from '../../../framework/http/consul-errors.ts'
 import {
   jsonReply,
   TOO_MANY_WAITING,
   textReply,
   withIndexHeaders,
-} from '../../http/consul-reply.ts'
-import type { Api, Exchange, Handler } from '../../http/exchange.ts'
+} from '../../../framework/http/consul-reply.ts'
+import type { Api, Exchange, Handler } from '../../../framework/http/exchange.ts'
+import {
+  BLOCKING,
+  jsonContent,
+  query,
+  READ_CONSISTENCY,
+} from '../../../framework/http/operation.ts'
+import { isRefusal, type Refusal, type Reply, refuse } from '../../../framework/http/reply.ts'
+import { fallback, type RouteOf, route } from '../../../framework/http/route.ts'
+import type { MemberStatus, NodeStatus } from '../../../framework/store-api/node-api.ts'
 import { ALONE } from '../../http/fast/pipelining.ts'
-import { BLOCKING, jsonContent, query, READ_CONSISTENCY } from '../../http/operation.ts'
-import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
-import { fallback, type RouteOf, route } from '../../http/route.ts'
-import type { MemberStatus, NodeStatus } from '../../node/node-api.ts'
 import { applyFilter, applyNodeFilters } from './filters.ts'
 import { parseReadOptions } from './read-options.ts'
 import { textErrorDoc } from './routes.ts'

@@ -3,7 +3,7 @@
  * services that `agent-routes.ts` returns.
  */
 
-import { isRefusal, type Refusal, refuse } from '../../http/reply.ts'
+import { isRefusal, type Refusal, refuse } from '../../../framework/http/reply.ts'
 
 /** Matches `Node == "node1"` or `Node != node1`. */
 const COMPARISON = /^\s*([A-Za-z]+)\s*(==|!=)\s*(?:"([^"\\]*)"|`([^`]*)`|([A-Za-z0-9_]+))\s*$/

@@ -6,12 +6,12 @@
  */
 
 import { setImmediate as nextTurn } from 'node:timers/promises'
+import type { Api, Exchange } from '../../../framework/http/exchange.ts'
+import { checkRead, checkReadAll, checkReadAny } from '../../../framework/http/permissions.ts'
+import { readStateMachine } from '../../../framework/http/read-write.ts'
+import { type Refusal, refuse } from '../../../framework/http/reply.ts'
+import type { AnswerTo, KeyPage, KvQuery } from '../../../framework/store-api/kv/query.ts'
 import { bufferOf } from '../../../shared/os/buffers.ts'
-import type { AnswerTo, KeyPage, KvQuery } from '../../engines/kv/query.ts'
-import type { Api, Exchange } from '../../http/exchange.ts'
-import { checkRead, checkReadAll, checkReadAny } from '../../http/permissions.ts'
-import { readStateMachine } from '../../http/read-write.ts'
-import { type Refusal, refuse } from '../../http/reply.ts'
 import { parseWholeNumber } from '../../http/values.ts'
 
 type KeysQuery = Extract<KvQuery, { kind: 'keys' }>

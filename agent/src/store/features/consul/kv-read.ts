@@ -7,10 +7,7 @@
  * returns only names. Either list is null if it would be too large.
  */
 
-import { bufferOf } from '../../../shared/os/buffers.ts'
-import type { AnswerTo, KvQuery } from '../../engines/kv/query.ts'
-import { ANSWER_ROWS_BYTES_MAX, KEY_LIST_BYTES_MAX, type KeyedRow } from '../../engines/kv/row.ts'
-import { blockingRead } from '../../http/blocking-query.ts'
+import { blockingRead } from '../../../framework/http/blocking-query.ts'
 import {
   arrayJson,
   jsonReply,
@@ -19,12 +16,23 @@ import {
   TOO_MANY_WAITING,
   textReply,
   withIndexHeaders,
-} from '../../http/consul-reply.ts'
-import type { Api, Exchange, Handler } from '../../http/exchange.ts'
-import { checkRead, checkReadAny, readableKeyFilter } from '../../http/permissions.ts'
+} from '../../../framework/http/consul-reply.ts'
+import type { Api, Exchange, Handler } from '../../../framework/http/exchange.ts'
+import { checkRead, checkReadAny, readableKeyFilter } from '../../../framework/http/permissions.ts'
+import {
+  consistencyProblem,
+  noteRead,
+  readStateMachine,
+} from '../../../framework/http/read-write.ts'
+import { isRefusal, type Refusal, type Reply, refuse } from '../../../framework/http/reply.ts'
+import type { AnswerTo, KvQuery } from '../../../framework/store-api/kv/query.ts'
+import {
+  ANSWER_ROWS_BYTES_MAX,
+  KEY_LIST_BYTES_MAX,
+  type KeyedRow,
+} from '../../../framework/store-api/kv/row.ts'
+import { bufferOf } from '../../../shared/os/buffers.ts'
 import { conditionalStatus } from '../../http/preconditions.ts'
-import { consistencyProblem, noteRead, readStateMachine } from '../../http/read-write.ts'
-import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import { parsePage, readFilteredPage, splitPage } from './key-pages.ts'
 import { parseReadOptions } from './read-options.ts'
 

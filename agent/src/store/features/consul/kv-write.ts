@@ -7,27 +7,38 @@
  * client's lease for locking keys.
  */
 
-import { parseDuration } from '../../../shared/lib/duration.ts'
-import { finishInTurns } from '../../../shared/os/turns.ts'
-import type { KvCommand } from '../../engines/kv/command.ts'
-import { DELETE_TREE_KEYS_MAX } from '../../engines/kv/row.ts'
+import { bufferedBody, isBuffered, readBody } from '../../../framework/http/body.ts'
+import { valueTooLarge } from '../../../framework/http/consul-errors.ts'
+import { failedWriteReply, jsonReply, textReply } from '../../../framework/http/consul-reply.ts'
+import {
+  type Api,
+  bodyLimits,
+  type Exchange,
+  type Handler,
+} from '../../../framework/http/exchange.ts'
+import type { Head } from '../../../framework/http/head.ts'
+import { checkOperations } from '../../../framework/http/permissions.ts'
+import { consistencyProblem, readStateMachine } from '../../../framework/http/read-write.ts'
+import {
+  isRefusal,
+  quote,
+  type Refusal,
+  type Reply,
+  refuse,
+} from '../../../framework/http/reply.ts'
+import type { KvCommand } from '../../../framework/store-api/kv/command.ts'
+import { DELETE_TREE_KEYS_MAX } from '../../../framework/store-api/kv/row.ts'
 import {
   decodeOutcomeInSteps,
   type KvOutcome,
   type Operation,
   operation,
   type Verb,
-} from '../../engines/kv/transaction.ts'
-import { bufferedBody, isBuffered, readBody } from '../../http/body.ts'
-import { valueTooLarge } from '../../http/consul-errors.ts'
-import { failedWriteReply, jsonReply, textReply } from '../../http/consul-reply.ts'
-import { type Api, bodyLimits, type Exchange, type Handler } from '../../http/exchange.ts'
-import type { Head } from '../../http/head.ts'
+} from '../../../framework/store-api/kv/transaction.ts'
+import { parseDuration } from '../../../shared/lib/duration.ts'
+import { finishInTurns } from '../../../shared/os/turns.ts'
 import { proposeKeyWrite } from '../../http/key-writes.ts'
-import { checkOperations } from '../../http/permissions.ts'
 import { type Precondition, preconditionOf } from '../../http/preconditions.ts'
-import { consistencyProblem, readStateMachine } from '../../http/read-write.ts'
-import { isRefusal, quote, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import { parseUint64, parseWholeNumber } from '../../http/values.ts'
 
 /** The state machine's result (`answered`), or the error reply for a write that was not applied. */

@@ -3,11 +3,11 @@
  * whether the read is a blocking query, which waits until the data changes after `?index=`.
  */
 
+import type { Block } from '../../../framework/http/blocking-query.ts'
+import type { Exchange } from '../../../framework/http/exchange.ts'
+import { maxStaleOf, type ReadConsistency } from '../../../framework/http/read-write.ts'
+import { quote, type Refusal, refuse } from '../../../framework/http/reply.ts'
 import { parseDuration } from '../../../shared/lib/duration.ts'
-import type { Block } from '../../http/blocking-query.ts'
-import type { Exchange } from '../../http/exchange.ts'
-import { maxStaleOf, type ReadConsistency } from '../../http/read-write.ts'
-import { quote, type Refusal, refuse } from '../../http/reply.ts'
 import { parseWholeNumber } from '../../http/values.ts'
 
 /** The query parameters of a read. */

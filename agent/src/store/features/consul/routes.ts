@@ -8,7 +8,6 @@
  * included.
  */
 import { z } from 'zod'
-import { ALONE, READ_KV, WRITE, WRITE_VALUE } from '../../http/fast/pipelining.ts'
 import {
   BLOCKING,
   header,
@@ -23,8 +22,9 @@ import {
   READ_CONSISTENCY,
   type ResponseDoc,
   TEXT,
-} from '../../http/operation.ts'
-import { FOR_KEYS, type RouteOf, route } from '../../http/route.ts'
+} from '../../../framework/http/operation.ts'
+import { FOR_KEYS, type RouteOf, route } from '../../../framework/http/route.ts'
+import { ALONE, READ_KV, WRITE, WRITE_VALUE } from '../../http/fast/pipelining.ts'
 import { PAGE_NAMES_MAX } from './key-pages.ts'
 import { getKv } from './kv-read.ts'
 import { deleteKv, putKv } from './kv-write.ts'

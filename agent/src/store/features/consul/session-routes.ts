@@ -9,7 +9,6 @@
  */
 
 import { z } from 'zod'
-import { ALONE } from '../../http/fast/pipelining.ts'
 import {
   BLOCKING,
   IDEMPOTENCY,
@@ -19,8 +18,9 @@ import {
   PREFER,
   READ_CONSISTENCY,
   type ResponseDoc,
-} from '../../http/operation.ts'
-import { FOR_KEYS, type RouteOf, route } from '../../http/route.ts'
+} from '../../../framework/http/operation.ts'
+import { FOR_KEYS, type RouteOf, route } from '../../../framework/http/route.ts'
+import { ALONE } from '../../http/fast/pipelining.ts'
 import { textErrorDoc } from './routes.ts'
 import {
   createSession,

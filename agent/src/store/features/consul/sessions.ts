@@ -7,27 +7,42 @@
 
 import { createHash, randomUUID } from 'node:crypto'
 import { z } from 'zod'
-import { DURATION_PATTERN, parseDuration } from '../../../shared/lib/duration.ts'
-import { encodeCommand, type NewSession, type Session } from '../../engines/kv/command.ts'
-import { blockingRead } from '../../http/blocking-query.ts'
-import { checkBodyEncoding, readBodyText } from '../../http/body.ts'
+import { blockingRead } from '../../../framework/http/blocking-query.ts'
+import { checkBodyEncoding, readBodyText } from '../../../framework/http/body.ts'
 import {
   arrayJson,
   jsonReply,
   TOO_MANY_WAITING,
   textReply,
   withIndexHeaders,
-} from '../../http/consul-reply.ts'
-import { type Api, bodyLimits, type Exchange, type Handler } from '../../http/exchange.ts'
+} from '../../../framework/http/consul-reply.ts'
+import {
+  type Api,
+  bodyLimits,
+  type Exchange,
+  type Handler,
+} from '../../../framework/http/exchange.ts'
 import {
   checkSessionOwner,
   checkSessionUse,
   ownSessionFilter,
   sessionOwnerTag,
-} from '../../http/permissions.ts'
-import { consistencyProblem, readStateMachine } from '../../http/read-write.ts'
-import { isRefusal, quote, type Refusal, type Reply, refuse } from '../../http/reply.ts'
-import { checkReservedKeys } from '../../http/reserved-keys.ts'
+} from '../../../framework/http/permissions.ts'
+import { consistencyProblem, readStateMachine } from '../../../framework/http/read-write.ts'
+import {
+  isRefusal,
+  quote,
+  type Refusal,
+  type Reply,
+  refuse,
+} from '../../../framework/http/reply.ts'
+import { checkReservedKeys } from '../../../framework/http/reserved-keys.ts'
+import {
+  encodeCommand,
+  type NewSession,
+  type Session,
+} from '../../../framework/store-api/kv/command.ts'
+import { DURATION_PATTERN, parseDuration } from '../../../shared/lib/duration.ts'
 import { isWellFormed, misspeltField, pickFields } from '../../http/values.ts'
 import { proposeCommand } from './kv-write.ts'
 import { parseReadOptions } from './read-options.ts'

@@ -4,18 +4,18 @@
  * for all operations, or the failed operations.
  */
 
-import { unreachable } from '../../../shared/lib/assert.ts'
-import { ANSWER_ROWS_BYTES_MAX, DELETE_TREE_KEYS_MAX } from '../../engines/kv/row.ts'
+import { arrayJson, keyJson, rowJson } from '../../../framework/http/consul-reply.ts'
+import type { Exchange } from '../../../framework/http/exchange.ts'
+import { readableKeyFilter } from '../../../framework/http/permissions.ts'
+import { ANSWER_ROWS_BYTES_MAX, DELETE_TREE_KEYS_MAX } from '../../../framework/store-api/kv/row.ts'
 import {
   isWrite,
   type KvOutcome,
   type Operation,
   type OperationFailure,
   type ResultRow,
-} from '../../engines/kv/transaction.ts'
-import { arrayJson, keyJson, rowJson } from '../../http/consul-reply.ts'
-import type { Exchange } from '../../http/exchange.ts'
-import { readableKeyFilter } from '../../http/permissions.ts'
+} from '../../../framework/store-api/kv/transaction.ts'
+import { unreachable } from '../../../shared/lib/assert.ts'
 
 /**
  * Returns the rows that the caller may read, or the position and reason of each failed operation.

@@ -4,22 +4,32 @@
  */
 
 import { z } from 'zod'
-import type { KeyScope } from '../../engines/kv/query.ts'
+import { checkBodyEncoding, readBodyText } from '../../../framework/http/body.ts'
+import {
+  jsonReply,
+  keyJson,
+  textReply,
+  withIndexHeaders,
+} from '../../../framework/http/consul-reply.ts'
+import {
+  type Api,
+  bodyLimits,
+  type Exchange,
+  type Handler,
+} from '../../../framework/http/exchange.ts'
+import { checkKey } from '../../../framework/http/key-names.ts'
+import { checkOperations } from '../../../framework/http/permissions.ts'
+import { consistencyProblem, readStateMachine } from '../../../framework/http/read-write.ts'
+import { isRefusal, type Refusal, type Reply, refuse } from '../../../framework/http/reply.ts'
+import { checkReservedKeys } from '../../../framework/http/reserved-keys.ts'
+import type { KeyScope } from '../../../framework/store-api/kv/query.ts'
 import {
   isWrite,
   type Operation,
   operation,
   VERBS,
   type Verb,
-} from '../../engines/kv/transaction.ts'
-import { checkBodyEncoding, readBodyText } from '../../http/body.ts'
-import { jsonReply, keyJson, textReply, withIndexHeaders } from '../../http/consul-reply.ts'
-import { type Api, bodyLimits, type Exchange, type Handler } from '../../http/exchange.ts'
-import { checkKey } from '../../http/key-names.ts'
-import { checkOperations } from '../../http/permissions.ts'
-import { consistencyProblem, readStateMachine } from '../../http/read-write.ts'
-import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
-import { checkReservedKeys } from '../../http/reserved-keys.ts'
+} from '../../../framework/store-api/kv/transaction.ts'
 import {
   fieldsByLowerCaseName,
   isWellFormed,

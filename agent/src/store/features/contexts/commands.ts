@@ -5,7 +5,7 @@
  */
 import { InvalidArgumentError } from 'commander'
 import type { Command } from '../../../cli/command.ts'
-import { installationPaths } from '../../config/installation-paths.ts'
+import { installationPaths } from '../../../framework/config/installation-paths.ts'
 import { printInvitation } from './invitation.ts'
 import {
   addContext,

@@ -33,8 +33,8 @@ import {
   readToken,
   type TargetOptions,
 } from '../../../cli/target.ts'
+import { installationPaths } from '../../../framework/config/installation-paths.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
-import { installationPaths } from '../../config/installation-paths.ts'
 import { looksLikeJoinToken } from '../enrolment/commands.ts'
 
 type Options = TargetOptions & { readonly check: boolean }

@@ -10,9 +10,13 @@
  * keys, or only those with certain prefixes (`only`).
  */
 
+import {
+  BATCH_BYTES_MAX,
+  BATCH_ROWS_MAX,
+  splitUpdates,
+} from '../../../framework/platform/nginx-memory.ts'
+import { isReservedKey, type KeyedRow } from '../../../framework/store-api/kv/row.ts'
 import { percentDecode } from '../../../shared/os/buffers.ts'
-import { isReservedKey, type KeyedRow } from '../../engines/kv/row.ts'
-import { BATCH_BYTES_MAX, BATCH_ROWS_MAX, splitUpdates } from '../../platform/nginx-memory.ts'
 import { encodeKey, type PublicPrefixes, type RowUpdate, rowUpdate } from './rows.ts'
 import type { CacheSource, EntryChange } from './source.ts'
 

@@ -18,10 +18,10 @@
  */
 
 import { createHash } from 'node:crypto'
+import type { Metrics } from '../../../framework/platform/metrics.ts'
+import { CacheClient } from '../../../framework/platform/nginx-memory.ts'
 import type { Logger } from '../../../shared/lib/logger.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import type { Metrics } from '../../platform/metrics.ts'
-import { CacheClient } from '../../platform/nginx-memory.ts'
 import type { Identity } from '../../raft/types.ts'
 import type { Feature } from '../feature.ts'
 import { CACHE_FORMAT } from './batch.ts'

@@ -10,13 +10,13 @@
  * that of the majority.
  */
 import { randomUUID } from 'node:crypto'
+import type { AcknowledgedWrites } from '../../../framework/platform/acknowledged-writes.ts'
+import type { CacheResponse } from '../../../framework/platform/nginx-memory.ts'
+import type { KeyedRow } from '../../../framework/store-api/kv/row.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import type { Logger } from '../../../shared/lib/logger.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
 import { type Pause, WakeableTimer } from '../../../shared/os/wakeable-timer.ts'
-import type { KeyedRow } from '../../engines/kv/row.ts'
-import type { AcknowledgedWrites } from '../../platform/acknowledged-writes.ts'
-import type { CacheResponse } from '../../platform/nginx-memory.ts'
 import {
   type AcceptedBatchResponse,
   type Batch,

@@ -17,8 +17,8 @@
  * These steps are also safe if the write was only late. njs/src/edge-reads/pending.ts is nginx's side.
  */
 
+import type { NodeStatus, ReadOutcome } from '../../../framework/store-api/node-api.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
-import type { NodeStatus, ReadOutcome } from '../../node/node-api.ts'
 import type { Batch } from './batch.ts'
 
 /** A pending index is doubted once nginx has reported it for this long. */

@@ -8,8 +8,8 @@
  * nginx has confirmed the deletion.
  */
 
+import type { KeyedRow } from '../../../framework/store-api/kv/row.ts'
 import { latin1 } from '../../../shared/os/buffers.ts'
-import type { KeyedRow } from '../../engines/kv/row.ts'
 import type { CacheSource, EntryChange, KeyChange } from './source.ts'
 
 const KEYS_MAX = 50_000

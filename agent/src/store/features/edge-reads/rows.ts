@@ -5,8 +5,8 @@
  */
 
 import { isUtf8 } from 'node:buffer'
+import type { KvRow } from '../../../framework/store-api/kv/row.ts'
 import { bufferOf, latin1 } from '../../../shared/os/buffers.ts'
-import type { KvRow } from '../../engines/kv/row.ts'
 import { Acl, type AclSource } from '../tokens/feature.ts'
 
 /** `[encoded key]` deletes a row, `[encoded key, row]` stores one. */

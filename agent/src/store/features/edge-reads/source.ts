@@ -4,10 +4,10 @@
  * how old they may be. `createCacheSource` implements that interface on a running node.
  */
 
+import type { KvAnswer, KvQuery } from '../../../framework/store-api/kv/query.ts'
+import type { KeyedRow, KvRow } from '../../../framework/store-api/kv/row.ts'
+import type { NodeApi } from '../../../framework/store-api/node-api.ts'
 import type { ChangeFeed } from '../../engines/kv/change-feed.ts'
-import type { KvAnswer, KvQuery } from '../../engines/kv/query.ts'
-import type { KeyedRow, KvRow } from '../../engines/kv/row.ts'
-import type { NodeApi } from '../../node/node-api.ts'
 import type { AclSource } from '../tokens/feature.ts'
 import { createPublicAccessReader, type PublicAccess } from './rows.ts'
 

@@ -11,12 +11,12 @@
  * The level must never rise while the roster has an edge that was last seen with an older release.
  */
 import { z } from 'zod'
+import { byRole, type Query, silentNames } from '../../../framework/platform/gather/topic.ts'
+import { catchUp } from '../../../framework/platform/records.ts'
 import type { Cancel } from '../../../shared/os/clock.ts'
 import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
 import type { EdgeRegistry } from '../../edges/roster/registry.ts'
 import { type Edge, FIRST_EDGE_LEVEL, levelOf } from '../../edges/roster/roster.ts'
-import { byRole, type Query, silentNames } from '../../platform/gather/topic.ts'
-import { catchUp } from '../../platform/records.ts'
 import { FEATURE_LEVEL } from '../../raft/configuration.ts'
 import type { Agent } from '../feature.ts'
 

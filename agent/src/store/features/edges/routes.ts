@@ -4,8 +4,20 @@
  * by features/enrolment instead.
  */
 import { z } from 'zod'
+import { LABELS } from '../../../framework/config/labels.ts'
+import { inPath, query, THROUGH_GATEWAY } from '../../../framework/http/operation.ts'
+import { originOf } from '../../../framework/http/origin.ts'
+import {
+  FOR_ADMINS,
+  FOR_MONITORS,
+  type Request,
+  type RouteOf,
+  route,
+} from '../../../framework/http/route.ts'
+import type { Tree } from '../../../framework/platform/gather/tree.ts'
+import { joinRecords } from '../../../framework/platform/join-records.ts'
+import { catchUp } from '../../../framework/platform/records.ts'
 import { clusterClock } from '../../../shared/os/cluster-clock.ts'
-import { LABELS } from '../../config/labels.ts'
 import {
   EDGES_PATH,
   EDGES_PER_REQUEST_MAX,
@@ -20,12 +32,6 @@ import {
 } from '../../edges/roster/api-types.ts'
 import type { RosterDraft } from '../../edges/roster/draft.ts'
 import { EDGES_PER_ENTRY_MAX, type EdgeRegistry } from '../../edges/roster/registry.ts'
-import { inPath, query, THROUGH_GATEWAY } from '../../http/operation.ts'
-import { originOf } from '../../http/origin.ts'
-import { FOR_ADMINS, FOR_MONITORS, type Request, type RouteOf, route } from '../../http/route.ts'
-import type { Tree } from '../../platform/gather/tree.ts'
-import { joinRecords } from '../../platform/join-records.ts'
-import { catchUp } from '../../platform/records.ts'
 import type { Agent } from '../feature.ts'
 
 export interface EdgeServices {

@@ -13,7 +13,16 @@
  * role", as in release 1.1.0, and admits both voters and replicas. The voter on which a token was
  * created is its "maker". A host's `key` is the fingerprint of its public key.
  */
-import type { MemberStatus, MembershipChange } from '../../node/node-api.ts'
+
+import {
+  JOIN_TOKEN_PREFIX,
+  type JoinRecord,
+  type JoinRole,
+  joinRecords,
+} from '../../../framework/platform/join-records.ts'
+import type { Ledger } from '../../../framework/platform/ledger.ts'
+import { isClosed } from '../../../framework/platform/openings.ts'
+import type { MemberStatus, MembershipChange } from '../../../framework/store-api/node-api.ts'
 import {
   isExposed,
   keyEdits,
@@ -21,14 +30,6 @@ import {
   revocationEdit,
   revocationsIn,
 } from '../../peers/member-keys.ts'
-import {
-  JOIN_TOKEN_PREFIX,
-  type JoinRecord,
-  type JoinRole,
-  joinRecords,
-} from '../../platform/join-records.ts'
-import type { Ledger } from '../../platform/ledger.ts'
-import { isClosed } from '../../platform/openings.ts'
 import { type LedgerEdit, UPGRADED_AT } from '../../raft/ledger.ts'
 import { asNodeId, type NodeId } from '../../raft/types.ts'
 import { TOKEN_TTL_MS_MAX } from './join-token.ts'

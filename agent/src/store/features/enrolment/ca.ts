@@ -10,9 +10,9 @@
 
 import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto'
 import { existsSync } from 'node:fs'
+import type { Config } from '../../../framework/config/config.ts'
 import { decodeAsciiText, readPrivately } from '../../../shared/os/files.ts'
 import { isP256, keyText } from '../../../shared/os/key-pairs.ts'
-import type { Config } from '../../config/config.ts'
 import {
   type Credentials,
   type HostRole,

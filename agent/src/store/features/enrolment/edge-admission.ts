@@ -9,10 +9,10 @@
  * is written by the same log entry that adds the edges.
  */
 
+import type { JoinRecord } from '../../../framework/platform/join-records.ts'
+import { type RecordReader, Records } from '../../../framework/platform/records.ts'
 import { EdgesRefused, type RosterDraft } from '../../edges/roster/draft.ts'
 import { FIRST_EDGE_LEVEL } from '../../edges/roster/roster.ts'
-import type { JoinRecord } from '../../platform/join-records.ts'
-import { type RecordReader, Records } from '../../platform/records.ts'
 import {
   type ClusterState,
   requireValidRecord,

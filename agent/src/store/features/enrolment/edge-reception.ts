@@ -16,9 +16,9 @@
  * `ProvenMessage`: a text with its signature. `TokenFacts` are a token's hash, role and expiry.
  */
 import { connect } from 'node:net'
+import { JOIN_TOKEN_PREFIX } from '../../../framework/platform/join-records.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import { EDGES_PER_ENTRY_MAX, type EdgeRegistry } from '../../edges/roster/registry.ts'
-import { JOIN_TOKEN_PREFIX } from '../../platform/join-records.ts'
 import { TOKEN_NOT_LISTED_TEXT, tokenRefusal } from './admission.ts'
 import { type Ca, readCertificates } from './ca.ts'
 import {

@@ -4,9 +4,9 @@
  * the CA's key, and `JOIN_TOKENS` is the leader's part. `registrar.ts` has the overview.
  */
 
+import { type Refusal, refuse } from '../../../framework/http/reply.ts'
+import { route } from '../../../framework/http/route.ts'
 import type { EdgeRegistry } from '../../edges/roster/registry.ts'
-import { type Refusal, refuse } from '../../http/reply.ts'
-import { route } from '../../http/route.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import { serveApplicant } from './applicant-port.ts'

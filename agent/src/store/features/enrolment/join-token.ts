@@ -29,8 +29,8 @@ import {
   verify,
   type X509Certificate,
 } from 'node:crypto'
+import { JOIN_ROLES, type JoinRole } from '../../../framework/platform/join-records.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
-import { JOIN_ROLES, type JoinRole } from '../../platform/join-records.ts'
 import type { Ca } from './ca.ts'
 import type { TokenFacts } from './messages.ts'
 

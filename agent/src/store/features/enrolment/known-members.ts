@@ -10,9 +10,9 @@
 
 import { dirname, join } from 'node:path'
 import { z } from 'zod'
+import type { Config } from '../../../framework/config/config.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import { readIfExists, replaceDurably } from '../../../shared/os/files.ts'
-import type { Config } from '../../config/config.ts'
 import type { Identity } from '../../raft/types.ts'
 
 const knownMembers = z.object({

@@ -6,11 +6,11 @@
 
 import { type KeyObject, sign, verify } from 'node:crypto'
 import { z } from 'zod'
+import { LABELS } from '../../../framework/config/labels.ts'
+import { JOIN_ROLES } from '../../../framework/platform/join-records.ts'
 import { NODE_ID } from '../../../shared/lib/node-id.ts'
 import { parseHostPort } from '../../../shared/os/sockets.ts'
-import { LABELS } from '../../config/labels.ts'
 import { EDGES_MAX } from '../../edges/roster/roster.ts'
-import { JOIN_ROLES } from '../../platform/join-records.ts'
 
 export const ENROLMENT_PATH = '/v1/cluster/enrolment'
 export const RENEWAL_PATH = '/v1/cluster/certificate'

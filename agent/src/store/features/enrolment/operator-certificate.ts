@@ -11,8 +11,8 @@
  */
 import { X509Certificate } from 'node:crypto'
 import { createSecureContext, type SecureContext } from 'node:tls'
+import type { Config } from '../../../framework/config/config.ts'
 import { createKeyPair, keyText } from '../../../shared/os/key-pairs.ts'
-import type { Config } from '../../config/config.ts'
 import type { OperatorCertificate } from '../../http/operator-tls.ts'
 import { type Ca, readCa, readCertificates } from './ca.ts'
 

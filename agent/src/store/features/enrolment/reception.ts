@@ -12,16 +12,16 @@
  */
 
 import { createPublicKey, type KeyObject } from 'node:crypto'
+import { problemDetail } from '../../../framework/platform/agent-client.ts'
+import { JOIN_TOKEN_PREFIX } from '../../../framework/platform/join-records.ts'
+import { wrapKeyFile } from '../../../framework/platform/key-file.ts'
+import type { Ledger } from '../../../framework/platform/ledger.ts'
+import { isClosed } from '../../../framework/platform/openings.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
 import { fingerprintOf, isP256 } from '../../../shared/os/key-pairs.ts'
 import { parseHostPort } from '../../../shared/os/sockets.ts'
-import { problemDetail } from '../../platform/agent-client.ts'
-import { JOIN_TOKEN_PREFIX } from '../../platform/join-records.ts'
-import { wrapKeyFile } from '../../platform/key-file.ts'
-import type { Ledger } from '../../platform/ledger.ts'
-import { isClosed } from '../../platform/openings.ts'
 import { asNodeId, type NodeId } from '../../raft/types.ts'
 import {
   chooseName,

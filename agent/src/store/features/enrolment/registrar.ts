@@ -22,17 +22,17 @@
  */
 
 import { X509Certificate } from 'node:crypto'
+import type { Config } from '../../../framework/config/config.ts'
+import type { SendToAgent } from '../../../framework/platform/agent-client.ts'
+import type { NodeApi } from '../../../framework/store-api/node-api.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import type { Logger } from '../../../shared/lib/logger.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
 import { keyText } from '../../../shared/os/key-pairs.ts'
-import type { Config } from '../../config/config.ts'
-import type { NodeApi } from '../../node/node-api.ts'
 import { nodeInCertificate } from '../../peers/credentials.ts'
 import { keysOf, type Lines } from '../../peers/member-keys.ts'
 import { doubtAbout, proofOf } from '../../peers/trust.ts'
-import type { SendToAgent } from '../../platform/agent-client.ts'
 import type { Member } from '../../raft/configuration.ts'
 import type { NodeId } from '../../raft/types.ts'
 import {

@@ -4,11 +4,16 @@
  * the new node's `agent.json`. None of them is secret.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { Config } from '../../config/config.ts'
-import { isObject, type RawSettings } from '../../config/overrides.ts'
-import { type SettingShape, settingShape } from '../../config/shape.ts'
-import type { NodeStatus } from '../../node/node-api.ts'
-import { CLOSED_PREFIX, closedBySetting, OPENING_NAMES, SECURED } from '../../platform/openings.ts'
+import type { Config } from '../../../framework/config/config.ts'
+import { isObject, type RawSettings } from '../../../framework/config/overrides.ts'
+import { type SettingShape, settingShape } from '../../../framework/config/shape.ts'
+import {
+  CLOSED_PREFIX,
+  closedBySetting,
+  OPENING_NAMES,
+  SECURED,
+} from '../../../framework/platform/openings.ts'
+import type { NodeStatus } from '../../../framework/store-api/node-api.ts'
 
 /**
  * Returns the settings in the form of `agent.json`, without those that have their default value.

@@ -5,8 +5,8 @@
  * the work.
  */
 import { z } from 'zod'
-import { originOf } from '../../http/origin.ts'
-import { type Request, type RouteOf, route } from '../../http/route.ts'
+import { originOf } from '../../../framework/http/origin.ts'
+import { type Request, type RouteOf, route } from '../../../framework/http/route.ts'
 import type { NodeId } from '../../raft/types.ts'
 import { EDGE_ADMISSION_PATH, edgeAdmissions, edgeVerdicts } from './edge-messages.ts'
 import {

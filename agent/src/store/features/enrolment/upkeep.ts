@@ -7,12 +7,14 @@
 
 import { createPrivateKey, X509Certificate } from 'node:crypto'
 import { rm } from 'node:fs/promises'
+import { type SendToAgent, sendToOperatorPort } from '../../../framework/platform/agent-client.ts'
+import { askAgent } from '../../../framework/platform/gather/members.ts'
+import type { MemberStatus } from '../../../framework/store-api/node-api.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import type { Cancel } from '../../../shared/os/clock.ts'
 import { replaceDurably } from '../../../shared/os/files.ts'
 import { fingerprintOf } from '../../../shared/os/key-pairs.ts'
-import type { MemberStatus } from '../../node/node-api.ts'
 import {
   type HostRole,
   hostRoleOf,
@@ -20,8 +22,6 @@ import {
   roleInCertificate,
 } from '../../peers/credentials.ts'
 import { isExposed } from '../../peers/member-keys.ts'
-import { type SendToAgent, sendToOperatorPort } from '../../platform/agent-client.ts'
-import { askAgent } from '../../platform/gather/members.ts'
 import type { Identity } from '../../raft/types.ts'
 import { type Certificates, issuerOf, readCa, readCertificates, requireCaForKey } from './ca.ts'
 import { rememberMembers } from './known-members.ts'

@@ -4,14 +4,19 @@
  */
 
 import { z } from 'zod'
+import { refuse } from '../../../framework/http/reply.ts'
+import { FOR_ADMINS, route } from '../../../framework/http/route.ts'
+import type { SendToAgent } from '../../../framework/platform/agent-client.ts'
+import { askAgent } from '../../../framework/platform/gather/members.ts'
+import {
+  addToKeyFile,
+  keyFromFile,
+  readKeyFile,
+  StoreKey,
+} from '../../../framework/platform/key-file.ts'
+import { Records } from '../../../framework/platform/records.ts'
+import type { MemberStatus } from '../../../framework/store-api/node-api.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
-import { refuse } from '../../http/reply.ts'
-import { FOR_ADMINS, route } from '../../http/route.ts'
-import type { MemberStatus } from '../../node/node-api.ts'
-import type { SendToAgent } from '../../platform/agent-client.ts'
-import { askAgent } from '../../platform/gather/members.ts'
-import { addToKeyFile, keyFromFile, readKeyFile, StoreKey } from '../../platform/key-file.ts'
-import { Records } from '../../platform/records.ts'
 import type { Agent, Feature } from '../feature.ts'
 
 export const STORE_KEY_PATH = '/v1/certificates/store-key'

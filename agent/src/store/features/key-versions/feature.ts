@@ -4,9 +4,9 @@
  * versions of keys (`engines/kv/versions`).
  */
 
+import { execute, query } from '../../../framework/platform/records.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { VERSIONS_LEVEL } from '../../http/key-writes.ts'
-import { execute, query } from '../../platform/records.ts'
 import { type Agent, type Feature, untilStopping } from '../feature.ts'
 import { VERSION_ROUTES } from './routes.ts'
 

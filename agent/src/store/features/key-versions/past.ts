@@ -10,32 +10,32 @@
  * provenance is its time, cause and author.
  */
 
-import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
-import { BY_THE_CLUSTER, type Origin } from '../../../shared/model/history/api-types.ts'
-import { bufferOf } from '../../../shared/os/buffers.ts'
-import { clusterClock } from '../../../shared/os/cluster-clock.ts'
-import type { Moment } from '../../engines/kv/command.ts'
-import { DELETE_TREE_KEYS_MAX } from '../../engines/kv/row.ts'
-import { operation } from '../../engines/kv/transaction.ts'
-import type { NoPast, Version } from '../../engines/kv/versions/answers.ts'
-import type { Content, Provenance } from '../../engines/kv/versions/codec.ts'
-import { type RollbackSummary, summarize } from '../../engines/kv/versions/rollback.ts'
-import { proposeKeyWrite } from '../../http/key-writes.ts'
-import { originOf } from '../../http/origin.ts'
+import { originOf } from '../../../framework/http/origin.ts'
 import {
   checkOperations,
   checkRead,
   checkReadAll,
   checkReadAny,
   readableKeyFilter,
-} from '../../http/permissions.ts'
-import { readStateMachine } from '../../http/read-write.ts'
-import { isRefusal, quote, type Refusal, refuse } from '../../http/reply.ts'
-import { checkReservedKeys } from '../../http/reserved-keys.ts'
-import type { Request } from '../../http/route.ts'
+} from '../../../framework/http/permissions.ts'
+import { readStateMachine } from '../../../framework/http/read-write.ts'
+import { isRefusal, quote, type Refusal, refuse } from '../../../framework/http/reply.ts'
+import { checkReservedKeys } from '../../../framework/http/reserved-keys.ts'
+import type { Request } from '../../../framework/http/route.ts'
+import { recordAfterwards } from '../../../framework/platform/history/record.ts'
+import { catchUp } from '../../../framework/platform/records.ts'
+import type { Moment } from '../../../framework/store-api/kv/command.ts'
+import { DELETE_TREE_KEYS_MAX } from '../../../framework/store-api/kv/row.ts'
+import { operation } from '../../../framework/store-api/kv/transaction.ts'
+import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
+import { BY_THE_CLUSTER, type Origin } from '../../../shared/model/history/api-types.ts'
+import { bufferOf } from '../../../shared/os/buffers.ts'
+import { clusterClock } from '../../../shared/os/cluster-clock.ts'
+import type { NoPast, Version } from '../../engines/kv/versions/answers.ts'
+import type { Content, Provenance } from '../../engines/kv/versions/codec.ts'
+import { type RollbackSummary, summarize } from '../../engines/kv/versions/rollback.ts'
+import { proposeKeyWrite } from '../../http/key-writes.ts'
 import { parseWholeNumber } from '../../http/values.ts'
-import { recordAfterwards } from '../../platform/history/record.ts'
-import { catchUp } from '../../platform/records.ts'
 import {
   type ChangePage,
   type KeptVersion,

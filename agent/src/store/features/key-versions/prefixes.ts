@@ -5,21 +5,26 @@
  * machine, a size limit of 0 means that versions are off.
  */
 
+import type { Api } from '../../../framework/http/exchange.ts'
+import { checkKey } from '../../../framework/http/key-names.ts'
+import { originOf } from '../../../framework/http/origin.ts'
+import { quote, type Refusal, refuse } from '../../../framework/http/reply.ts'
+import { includesReserved } from '../../../framework/http/reserved-keys.ts'
+import type { Request } from '../../../framework/http/route.ts'
+import { hasLevelSoon } from '../../../framework/platform/feature-level.ts'
+import { recordAfterwards } from '../../../framework/platform/history/record.ts'
+import {
+  catchUp,
+  query,
+  type RecordReader,
+  WriteFailed,
+} from '../../../framework/platform/records.ts'
+import { encodeCommand, type KvCommand } from '../../../framework/store-api/kv/command.ts'
+import type { WriteOutcome } from '../../../framework/store-api/node-api.ts'
 import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
 import { bufferOf } from '../../../shared/os/buffers.ts'
-import { encodeCommand, type KvCommand } from '../../engines/kv/command.ts'
 import { type KeepResult, VERSIONED_PREFIXES_MAX } from '../../engines/kv/versions/writer.ts'
-import type { Api } from '../../http/exchange.ts'
-import { checkKey } from '../../http/key-names.ts'
 import { VERSIONS_LEVEL } from '../../http/key-writes.ts'
-import { originOf } from '../../http/origin.ts'
-import { quote, type Refusal, refuse } from '../../http/reply.ts'
-import { includesReserved } from '../../http/reserved-keys.ts'
-import type { Request } from '../../http/route.ts'
-import type { WriteOutcome } from '../../node/node-api.ts'
-import { hasLevelSoon } from '../../platform/feature-level.ts'
-import { recordAfterwards } from '../../platform/history/record.ts'
-import { catchUp, query, type RecordReader, WriteFailed } from '../../platform/records.ts'
 import {
   DAY_MS,
   DEFAULT_BOUNDS,

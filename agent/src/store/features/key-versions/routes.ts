@@ -7,9 +7,15 @@
  * first argument (`_none`), because this feature has no service object.
  */
 import { z } from 'zod'
-import { IDEMPOTENCY, index, inPath, query, WRITE_PROBLEMS } from '../../http/operation.ts'
-import { checkReadAny } from '../../http/permissions.ts'
-import { FOR_ADMINS, FOR_KEYS, type RouteOf, route } from '../../http/route.ts'
+import {
+  IDEMPOTENCY,
+  index,
+  inPath,
+  query,
+  WRITE_PROBLEMS,
+} from '../../../framework/http/operation.ts'
+import { checkReadAny } from '../../../framework/http/permissions.ts'
+import { FOR_ADMINS, FOR_KEYS, type RouteOf, route } from '../../../framework/http/route.ts'
 import {
   changePage,
   keepRequest,

@@ -19,10 +19,10 @@ import { type Context, parseIntegerText, printResult } from '../../../cli/contex
 import { type Content, contentOf } from '../../../client/encoding.ts'
 import type { Entry, Written } from '../../../client/keys.ts'
 import { watchJson } from '../../../client/watch.ts'
+import { HTTP_LIMITS } from '../../../framework/http/limits.ts'
 import { parseDuration } from '../../../shared/lib/duration.ts'
 import { harmlessLine } from '../../../shared/lib/harmless.ts'
 import { bufferOf } from '../../../shared/os/buffers.ts'
-import { HTTP_LIMITS } from '../../http/limits.ts'
 import {
   addVersionCommands,
   atOption,

@@ -8,14 +8,18 @@
  * created or last renewed. A `Lifetime` is an `Expiry` with its duration.
  */
 
+import {
+  type Expiry,
+  encodeCommand,
+  type Lifetime,
+} from '../../../framework/store-api/kv/command.ts'
+import type { KvAnswer, KvQuery } from '../../../framework/store-api/kv/query.ts'
+import type { NodeApi } from '../../../framework/store-api/node-api.ts'
 import type { Logger } from '../../../shared/lib/logger.ts'
 import { latin1 } from '../../../shared/os/buffers.ts'
 import type { Cancel, Clock } from '../../../shared/os/clock.ts'
 import { forEachInTurns } from '../../../shared/os/turns.ts'
 import type { ChangeFeed } from '../../engines/kv/change-feed.ts'
-import { type Expiry, encodeCommand, type Lifetime } from '../../engines/kv/command.ts'
-import type { KvAnswer, KvQuery } from '../../engines/kv/query.ts'
-import type { NodeApi } from '../../node/node-api.ts'
 
 /** The deadline `at` of a session, key or lock delay, on the clock of the `Expirer`. */
 interface ExpiryTimer extends Expiry {

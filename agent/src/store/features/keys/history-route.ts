@@ -4,18 +4,18 @@
  * back only as far as that feed. Lasting versions of keys are in `key-versions/`.
  */
 
+import type { Handler } from '../../../framework/http/exchange.ts'
+import { index, inPath, jsonContent, MIN_INDEX, query } from '../../../framework/http/operation.ts'
+import { checkRead } from '../../../framework/http/permissions.ts'
+import { consistencyProblem, readStateMachine } from '../../../framework/http/read-write.ts'
+import { contentReply, noStore, problemReply, refuse } from '../../../framework/http/reply.ts'
+import { FOR_KEYS, type RouteOf, route } from '../../../framework/http/route.ts'
+import type { Change } from '../../../framework/store-api/kv/change.ts'
+import type { KvRow, StoredRow } from '../../../framework/store-api/kv/row.ts'
 import { rowCost, type Work } from '../../../shared/lib/work.ts'
 import { bufferOf } from '../../../shared/os/buffers.ts'
 import { finishInTurns } from '../../../shared/os/turns.ts'
-import type { Change } from '../../engines/kv/change.ts'
 import type { ChangeFeed } from '../../engines/kv/change-feed.ts'
-import type { KvRow, StoredRow } from '../../engines/kv/row.ts'
-import type { Handler } from '../../http/exchange.ts'
-import { index, inPath, jsonContent, MIN_INDEX, query } from '../../http/operation.ts'
-import { checkRead } from '../../http/permissions.ts'
-import { consistencyProblem, readStateMachine } from '../../http/read-write.ts'
-import { contentReply, noStore, problemReply, refuse } from '../../http/reply.ts'
-import { FOR_KEYS, type RouteOf, route } from '../../http/route.ts'
 import { parseWholeNumber } from '../../http/values.ts'
 import { type CurrentVersion, type KeyHistory, type KeyVersion, keyHistory } from './api-types.ts'
 

@@ -3,8 +3,8 @@
  * frequent request, so short bodies are cached.
  */
 
+import type { KvRow } from '../../../framework/store-api/kv/row.ts'
 import { bufferOf } from '../../../shared/os/buffers.ts'
-import type { KvRow } from '../../engines/kv/row.ts'
 
 /**
  * Only texts up to this length are cached, so that a cached text needs less memory than the stored

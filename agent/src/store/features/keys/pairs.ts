@@ -4,9 +4,9 @@
  * column of the mistake.
  */
 import { z } from 'zod'
-import type { KvPair } from '../../engines/kv/command.ts'
-import { checkKey, KEY_PATTERN } from '../../http/key-names.ts'
-import { quote, type Refusal, refuse } from '../../http/reply.ts'
+import { checkKey, KEY_PATTERN } from '../../../framework/http/key-names.ts'
+import { quote, type Refusal, refuse } from '../../../framework/http/reply.ts'
+import type { KvPair } from '../../../framework/store-api/kv/command.ts'
 
 export interface PairLimits {
   readonly keyBytesMax: number

@@ -7,14 +7,19 @@
  */
 
 import { z } from 'zod'
-import { assert } from '../../../shared/lib/assert.ts'
-import type { KvCommand } from '../../engines/kv/command.ts'
-import type { KeyScope } from '../../engines/kv/query.ts'
-import { bufferedBodyText, checkBodyHeaders, isBuffered, readBodyText } from '../../http/body.ts'
-import { type Api, bodyLimits, type Exchange, type Handler } from '../../http/exchange.ts'
-import { READ_KEY, WRITE, WRITE_JSON } from '../../http/fast/pipelining.ts'
-import { proposeKeyWrite } from '../../http/key-writes.ts'
-import { HTTP_LIMITS } from '../../http/limits.ts'
+import {
+  bufferedBodyText,
+  checkBodyHeaders,
+  isBuffered,
+  readBodyText,
+} from '../../../framework/http/body.ts'
+import {
+  type Api,
+  bodyLimits,
+  type Exchange,
+  type Handler,
+} from '../../../framework/http/exchange.ts'
+import { HTTP_LIMITS } from '../../../framework/http/limits.ts'
 import {
   IDEMPOTENCY,
   inPath,
@@ -26,12 +31,23 @@ import {
   PREFER,
   query,
   WRITE_PROBLEMS,
-} from '../../http/operation.ts'
-import { checkRead, checkWrite } from '../../http/permissions.ts'
-import { awaitConsistency, maxStaleOf, noteRead } from '../../http/read-write.ts'
-import { contentReply, isRefusal, noStore, outcomeReply, type Reply } from '../../http/reply.ts'
-import { checkReservedKeys } from '../../http/reserved-keys.ts'
-import { FOR_KEYS, type RouteOf, route } from '../../http/route.ts'
+} from '../../../framework/http/operation.ts'
+import { checkRead, checkWrite } from '../../../framework/http/permissions.ts'
+import { awaitConsistency, maxStaleOf, noteRead } from '../../../framework/http/read-write.ts'
+import {
+  contentReply,
+  isRefusal,
+  noStore,
+  outcomeReply,
+  type Reply,
+} from '../../../framework/http/reply.ts'
+import { checkReservedKeys } from '../../../framework/http/reserved-keys.ts'
+import { FOR_KEYS, type RouteOf, route } from '../../../framework/http/route.ts'
+import type { KvCommand } from '../../../framework/store-api/kv/command.ts'
+import type { KeyScope } from '../../../framework/store-api/kv/query.ts'
+import { assert } from '../../../shared/lib/assert.ts'
+import { READ_KEY, WRITE, WRITE_JSON } from '../../http/fast/pipelining.ts'
+import { proposeKeyWrite } from '../../http/key-writes.ts'
 import { pairText } from './pair-text.ts'
 import { pairsBodySchema, parsePairs } from './pairs.ts'
 

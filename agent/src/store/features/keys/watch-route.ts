@@ -8,16 +8,22 @@
 
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from 'node:http'
 import { z } from 'zod'
+import { cameThroughGateway } from '../../../framework/http/access.ts'
+import type { Exchange } from '../../../framework/http/exchange.ts'
+import { checkKey } from '../../../framework/http/key-names.ts'
+import { header, index, query } from '../../../framework/http/operation.ts'
+import { checkReadAny, readableKeyFilter } from '../../../framework/http/permissions.ts'
+import {
+  EVENT_STREAM,
+  isRefusal,
+  type Refusal,
+  raftHeaders,
+  refuse,
+} from '../../../framework/http/reply.ts'
+import { checkReservedKeys } from '../../../framework/http/reserved-keys.ts'
+import { FOR_KEYS, type Request, type RouteOf, route } from '../../../framework/http/route.ts'
 import { endWithWorker } from '../../../shared/nginx/old-workers.ts'
 import { percentDecode } from '../../../shared/os/buffers.ts'
-import { cameThroughGateway } from '../../http/access.ts'
-import type { Exchange } from '../../http/exchange.ts'
-import { checkKey } from '../../http/key-names.ts'
-import { header, index, query } from '../../http/operation.ts'
-import { checkReadAny, readableKeyFilter } from '../../http/permissions.ts'
-import { EVENT_STREAM, isRefusal, type Refusal, raftHeaders, refuse } from '../../http/reply.ts'
-import { checkReservedKeys } from '../../http/reserved-keys.ts'
-import { FOR_KEYS, type Request, type RouteOf, route } from '../../http/route.ts'
 import { parseWholeNumber } from '../../http/values.ts'
 import type { Watches } from './watches.ts'
 

@@ -12,8 +12,8 @@
  * are log indexes, which are the same on every node.
  */
 import type { ServerResponse } from 'node:http'
+import type { Change, EntryChanges } from '../../../framework/store-api/kv/change.ts'
 import { bufferOf } from '../../../shared/os/buffers.ts'
-import type { Change, EntryChanges } from '../../engines/kv/change.ts'
 import type { ChangeFeed } from '../../engines/kv/change-feed.ts'
 
 /** Selects the keys that the client may see. Null stands for all keys. */

@@ -1,5 +1,5 @@
 /** The part of upkeep.ts that depends on where the module keeps its state. */
-import type { Problem } from '../../http/reply.ts'
+import type { Problem } from '../../../framework/http/reply.ts'
 import type { Agent } from '../feature.ts'
 import type { ModuleProcess } from './module-process.ts'
 import type { Current, ModuleRecords } from './records.ts'

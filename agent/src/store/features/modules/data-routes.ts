@@ -1,5 +1,10 @@
 /** The administrators' routes for the data of deployed state machines. */
 import { z } from 'zod'
+import { leaderReply } from '../../../framework/http/leader-forwarding.ts'
+import { THROUGH_GATEWAY } from '../../../framework/http/operation.ts'
+import { quote, type Refusal, refuse } from '../../../framework/http/reply.ts'
+import { FOR_ADMINS, type Request, type RouteOf, route } from '../../../framework/http/route.ts'
+import { NotServing } from '../../../framework/store-api/node-api.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import {
   chunk,
@@ -17,11 +22,6 @@ import {
   transferId,
   uploadRequest,
 } from '../../../shared/model/machine-data.ts'
-import { leaderReply } from '../../http/leader-forwarding.ts'
-import { THROUGH_GATEWAY } from '../../http/operation.ts'
-import { quote, type Refusal, refuse } from '../../http/reply.ts'
-import { FOR_ADMINS, type Request, type RouteOf, route } from '../../http/route.ts'
-import { NotServing } from '../../node/node-api.ts'
 import type { Module } from './module.ts'
 import { ProcessGone } from './module-process.ts'
 import { anonymous, isIdentified, type Service } from './routes.ts'

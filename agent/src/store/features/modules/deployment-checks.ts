@@ -1,4 +1,11 @@
 /** What a deployment can refuse or decide before its trial has seen any data. */
+
+import type { Api } from '../../../framework/http/exchange.ts'
+import {
+  hasLevelSoon,
+  needsUpgrade,
+  withOlderEdges,
+} from '../../../framework/platform/feature-level.ts'
 import { featureLevelOf } from '../../../shared/lib/releases.ts'
 import { sizeText } from '../../../shared/lib/size-text.ts'
 import {
@@ -7,8 +14,6 @@ import {
   type DeployRequest,
   STATE_MIB,
 } from '../../../shared/model/machines.ts'
-import type { Api } from '../../http/exchange.ts'
-import { hasLevelSoon, needsUpgrade, withOlderEdges } from '../../platform/feature-level.ts'
 import type { Loaded } from './protocol.ts'
 import type { Current } from './records.ts'
 import { DeploymentRefused } from './transition.ts'

@@ -5,6 +5,9 @@
  */
 
 import { hash } from 'node:crypto'
+import { recordChange } from '../../../framework/platform/history/record.ts'
+import { BUILT_IN_MACHINES } from '../../../framework/store-api/built-in-names.ts'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 import type { Origin } from '../../../shared/model/history/api-types.ts'
 import {
   type Deployed,
@@ -12,9 +15,6 @@ import {
   MACHINES_MAX,
   STATE_MIB,
 } from '../../../shared/model/machines.ts'
-import { BUILT_IN_MACHINES } from '../../engines/built-in-names.ts'
-import type { Operation } from '../../engines/kv/transaction.ts'
-import { recordChange } from '../../platform/history/record.ts'
 import { CreationTransition, MigrationTransition } from './database/database-transition.ts'
 import {
   isImport,

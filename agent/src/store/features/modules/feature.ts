@@ -1,8 +1,8 @@
 /** Deployed state machines, as a feature of the store. `modules.ts` has the overview. */
 
+import { refuse } from '../../../framework/http/reply.ts'
+import { seesWholeCluster } from '../../../framework/http/visible-report.ts'
 import { machinesStatus } from '../../../shared/model/machines.ts'
-import { refuse } from '../../http/reply.ts'
-import { seesWholeCluster } from '../../http/visible-report.ts'
 import type { Agent, Feature } from '../feature.ts'
 import { DATA_ROUTES } from './data-routes.ts'
 import { FSM_ROUTE } from './fsm-route.ts'

@@ -1,5 +1,5 @@
 /** The errors that clients of a deployed state machine get from the agent or from its process. */
-import type { Problem } from '../../http/reply.ts'
+import type { Problem } from '../../../framework/http/reply.ts'
 
 export const SEE_SHOW = 'see "raft-nginx machine show"'
 

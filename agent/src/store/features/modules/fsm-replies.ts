@@ -2,8 +2,8 @@
 import type { ServerResponse } from 'node:http'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import type { IncomingRequest } from '../../http/body.ts'
-import type { Api } from '../../http/exchange.ts'
+import type { IncomingRequest } from '../../../framework/http/body.ts'
+import type { Api } from '../../../framework/http/exchange.ts'
 import {
   isRefusal,
   problemReply,
@@ -11,7 +11,7 @@ import {
   type Reply,
   type ReplyHeaders,
   raftHeaders,
-} from '../../http/reply.ts'
+} from '../../../framework/http/reply.ts'
 import { LONG_REPLY_BYTES } from '../../http/reply-memory.ts'
 import type { Answer } from './requests.ts'
 

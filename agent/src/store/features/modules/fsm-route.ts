@@ -1,15 +1,15 @@
 /** `/fsm/<name>/…` in a cluster with keys: checks a request for a deployed state machine, and passes it to its process. */
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import { latin1 } from '../../../shared/os/buffers.ts'
-import { runHandler } from '../../http/admission.ts'
-import { readBody } from '../../http/body.ts'
-import { isFsmRead } from '../../http/edge-requests.ts'
-import { type Api, bodyLimits, type Exchange, type FastRule } from '../../http/exchange.ts'
-import { HOP_BY_HOP } from '../../http/hop-by-hop.ts'
-import { limitSendTime } from '../../http/listener.ts'
-import { accessorOf, checkReadAll, checkWriteAll } from '../../http/permissions.ts'
-import { awaitConsistency, maxStaleOf, patienceOf } from '../../http/read-write.ts'
+import { readBody } from '../../../framework/http/body.ts'
+import {
+  type Api,
+  bodyLimits,
+  type Exchange,
+  type FastRule,
+} from '../../../framework/http/exchange.ts'
+import { accessorOf, checkReadAll, checkWriteAll } from '../../../framework/http/permissions.ts'
+import { awaitConsistency, maxStaleOf, patienceOf } from '../../../framework/http/read-write.ts'
 import {
   isRefusal,
   OUTCOME_PROBLEMS,
@@ -18,8 +18,13 @@ import {
   type Refusal,
   type Reply,
   refuse,
-} from '../../http/reply.ts'
-import type { RouteOf } from '../../http/route.ts'
+} from '../../../framework/http/reply.ts'
+import type { RouteOf } from '../../../framework/http/route.ts'
+import { latin1 } from '../../../shared/os/buffers.ts'
+import { runHandler } from '../../http/admission.ts'
+import { isFsmRead } from '../../http/edge-requests.ts'
+import { HOP_BY_HOP } from '../../http/hop-by-hop.ts'
+import { limitSendTime } from '../../http/listener.ts'
 import { collected, replyOf, sendOrStream } from './fsm-replies.ts'
 import { locationForClient } from './host/machine-host.ts'
 import type { Module } from './module.ts'

@@ -9,8 +9,8 @@
  */
 
 import { z } from 'zod'
+import type { Api } from '../../../framework/http/exchange.ts'
 import type { NodeMachines } from '../../../shared/model/machines.ts'
-import type { Api } from '../../http/exchange.ts'
 import { asNodeId } from '../../raft/types.ts'
 import type { Agent } from '../feature.ts'
 import { promoteSpare } from './memory/spare.ts'

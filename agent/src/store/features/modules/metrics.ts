@@ -1,6 +1,7 @@
 /** The metrics of deployed state machines. Each has one sample for each of them. */
+
+import type { Metrics } from '../../../framework/platform/metrics.ts'
 import type { MachineFacts, MachineOnNode } from '../../../shared/model/machines.ts'
-import type { Metrics } from '../../platform/metrics.ts'
 import type { Reports } from './reports.ts'
 
 type Known = MachineFacts & MachineOnNode

@@ -6,11 +6,11 @@
  *        └─► down ─► starting …                It is `down` if it has ended before it had its state.
  */
 
+import { notServingProblem, type Problem } from '../../../framework/http/reply.ts'
 import type { Env } from '../../../machine/contract/caller.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import type { MachineState } from '../../../shared/model/machines.ts'
 import type { Cancel } from '../../../shared/os/clock.ts'
-import { notServingProblem, type Problem } from '../../http/reply.ts'
 import type { Agent } from '../feature.ts'
 import type { Directories } from './database/directories.ts'
 import { SEE_SHOW } from './fsm-problems.ts'

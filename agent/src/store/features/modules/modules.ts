@@ -10,15 +10,15 @@
  * deployment.ts replaces the code, upkeep.ts stores snapshots, and healing.ts helps a node that differs.
  */
 
+import { recordChange } from '../../../framework/platform/history/record.ts'
+import { MODULE_SECRETS } from '../../../framework/platform/module-secrets.ts'
+import { cachedUntilChange } from '../../../framework/platform/records.ts'
+import { waitFor } from '../../../framework/platform/wait.ts'
 import type { Origin } from '../../../shared/model/history/api-types.ts'
 import type { Deployed, DeployRequest } from '../../../shared/model/machines.ts'
 import type { Cancel } from '../../../shared/os/clock.ts'
 import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
 import type { ConfiguredMachine } from '../../engines/registry.ts'
-import { recordChange } from '../../platform/history/record.ts'
-import { MODULE_SECRETS } from '../../platform/module-secrets.ts'
-import { cachedUntilChange } from '../../platform/records.ts'
-import { waitFor } from '../../platform/wait.ts'
 import { Directories } from './database/directories.ts'
 import { changedObject, DeploymentRun } from './deployment.ts'
 import type { Levels } from './deployment-checks.ts'

@@ -1,8 +1,8 @@
 /** The channel between the agent and the process of a deployed state machine. */
 
+import type { Problem, ReplyStatus } from '../../../framework/http/reply.ts'
 import type { Caller, Env } from '../../../machine/contract/caller.ts'
 import type { ConsoleLine, MachineError, TimerSummary } from '../../../shared/model/machines.ts'
-import type { Problem, ReplyStatus } from '../../http/reply.ts'
 import type { DatabaseCalls, DatabaseChange, DatabaseView } from './database/protocol.ts'
 
 /** What the agent has applied. It is the preface of each of the agent's messages. */

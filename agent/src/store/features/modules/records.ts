@@ -18,10 +18,15 @@
 
 import { randomBytes } from 'node:crypto'
 import { setImmediate as nextTurn } from 'node:timers/promises'
+import {
+  execute,
+  type RecordNode,
+  type RecordReader,
+  Records,
+} from '../../../framework/platform/records.ts'
+import { MACHINE_DATA } from '../../../framework/store-api/kv/change.ts'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 import { bufferOf } from '../../../shared/os/buffers.ts'
-import { MACHINE_DATA } from '../../engines/kv/change.ts'
-import type { Operation } from '../../engines/kv/transaction.ts'
-import { execute, type RecordNode, type RecordReader, Records } from '../../platform/records.ts'
 import { decodePartList, filePartFolder } from './database/formats.ts'
 import type { DatabaseHead } from './database/protocol.ts'
 import type { NewBatch, Snapshot, StateSource, StoredBatch } from './protocol.ts'

@@ -1,5 +1,7 @@
 /** What this node says about its deployed state machines, and the list that is made of the reports of all nodes. */
 
+import { type Query, silentNames } from '../../../framework/platform/gather/topic.ts'
+import type { MemberStatus } from '../../../framework/store-api/node-api.ts'
 import { groupBy } from '../../../shared/lib/group-by.ts'
 import type { FeatureProblem } from '../../../shared/model/alerts.ts'
 import {
@@ -13,8 +15,6 @@ import {
   nodeMachines,
   STATE_MIB,
 } from '../../../shared/model/machines.ts'
-import type { MemberStatus } from '../../node/node-api.ts'
-import { type Query, silentNames } from '../../platform/gather/topic.ts'
 import type { Agent } from '../feature.ts'
 import { mibText } from './chores.ts'
 import { type Found, haltProblem, problemsOfFindings, versionsText } from './memory/problems.ts'

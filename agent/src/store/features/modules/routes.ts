@@ -1,6 +1,30 @@
 /** The operators' routes of deployed state machines, and those that agents ask each other. */
 
 import { z } from 'zod'
+import { cameThroughGateway, isLocal } from '../../../framework/http/access.ts'
+import { leaderReply } from '../../../framework/http/leader-forwarding.ts'
+import { inPath, THROUGH_GATEWAY } from '../../../framework/http/operation.ts'
+import { originOf } from '../../../framework/http/origin.ts'
+import {
+  isRefusal,
+  quote,
+  type Refusal,
+  type Reply,
+  refuse,
+} from '../../../framework/http/reply.ts'
+import {
+  FOR_ADMINS,
+  FOR_MONITORS,
+  type Request,
+  type RouteOf,
+  route,
+} from '../../../framework/http/route.ts'
+import {
+  hasLevelSoon,
+  needsUpgrade,
+  withOlderEdges,
+} from '../../../framework/platform/feature-level.ts'
+import { catchUp } from '../../../framework/platform/records.ts'
 import { featureLevelOf } from '../../../shared/lib/releases.ts'
 import { namesText } from '../../../shared/model/gateways/progress-text.ts'
 import { WHOLE_DATABASE_MS } from '../../../shared/model/machine-data.ts'
@@ -14,14 +38,6 @@ import {
   nodeMachines,
   PACKED_CODE_BYTES_MAX,
 } from '../../../shared/model/machines.ts'
-import { cameThroughGateway, isLocal } from '../../http/access.ts'
-import { leaderReply } from '../../http/leader-forwarding.ts'
-import { inPath, THROUGH_GATEWAY } from '../../http/operation.ts'
-import { originOf } from '../../http/origin.ts'
-import { isRefusal, quote, type Refusal, type Reply, refuse } from '../../http/reply.ts'
-import { FOR_ADMINS, FOR_MONITORS, type Request, type RouteOf, route } from '../../http/route.ts'
-import { hasLevelSoon, needsUpgrade, withOlderEdges } from '../../platform/feature-level.ts'
-import { catchUp } from '../../platform/records.ts'
 import { SNAPSHOT_PATH, snapshotReply, snapshotRequest } from './healing.ts'
 import type { Modules } from './modules.ts'
 import { ALLOW_COMMAND, REPORT_PATH, type Reports } from './reports.ts'

@@ -2,8 +2,8 @@
 
 import { PassThrough, type Readable } from 'node:stream'
 import { setImmediate as nextTurn } from 'node:timers/promises'
+import { isEventStream, OUTCOME_PROBLEMS, type Problem } from '../../../framework/http/reply.ts'
 import { endWithWorker, WORKER_HEADER } from '../../../shared/nginx/old-workers.ts'
-import { isEventStream, OUTCOME_PROBLEMS, type Problem } from '../../http/reply.ts'
 import type { ModuleProcess } from './module-process.ts'
 import type { NewResult, PassedRequest, PassedResponse, ResponseHeaders } from './protocol.ts'
 import { cpuTimeCap } from './watching/cpu-time.ts'

@@ -2,6 +2,7 @@
 import { constants, mkdir, open, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { crc32 } from 'node:zlib'
+import { NotServing } from '../../../framework/store-api/node-api.ts'
 import {
   CHUNK_BYTES,
   type Chunk,
@@ -9,7 +10,6 @@ import {
   type UploadRequest,
 } from '../../../shared/model/machine-data.ts'
 import { DATABASE_MIB } from '../../../shared/model/machines.ts'
-import { NotServing } from '../../node/node-api.ts'
 import { requireRoom } from './database/disk-space.ts'
 import { DATA_FILE } from './database/formats.ts'
 import type { Module, ModuleAgent } from './module.ts'

@@ -1,7 +1,8 @@
 /** The part of a deployment that depends on where the module keeps its state. */
+
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import type { DeployRequest } from '../../../shared/model/machines.ts'
-import type { Operation } from '../../engines/kv/transaction.ts'
 import type { Module, ModuleAgent } from './module.ts'
 import type { ModuleProcess } from './module-process.ts'
 import type { Claim, Deployment } from './records.ts'

@@ -1,10 +1,10 @@
 /** Runs what the leader does for a deployed state machine besides commands, such as snapshots, and tries again after a failure. */
 
+import { OUTCOME_PROBLEMS, type Problem } from '../../../framework/http/reply.ts'
+import { WriteFailed } from '../../../framework/platform/records.ts'
+import { NotServing } from '../../../framework/store-api/node-api.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
-import { OUTCOME_PROBLEMS, type Problem } from '../../http/reply.ts'
-import { NotServing } from '../../node/node-api.ts'
-import { WriteFailed } from '../../platform/records.ts'
 import type { Chores, UpkeepOptions } from './chores.ts'
 import { DatabaseChores } from './database/database-chores.ts'
 import { fullProblem } from './fsm-problems.ts'

@@ -1,11 +1,11 @@
 /** Stores the batches that the process of a deployed state machine has run (rule F1), and tells it when it may run any. */
 
+import { OUTCOME_PROBLEMS, outcomeProblem, type Problem } from '../../../framework/http/reply.ts'
+import { hasLevelSoon } from '../../../framework/platform/feature-level.ts'
+import { commit, WriteFailed } from '../../../framework/platform/records.ts'
+import { restoredIndex } from '../../../framework/platform/restored.ts'
+import type { NodeStatus, Patience } from '../../../framework/store-api/node-api.ts'
 import { featureLevelOf } from '../../../shared/lib/releases.ts'
-import { OUTCOME_PROBLEMS, outcomeProblem, type Problem } from '../../http/reply.ts'
-import type { NodeStatus, Patience } from '../../node/node-api.ts'
-import { hasLevelSoon } from '../../platform/feature-level.ts'
-import { commit, WriteFailed } from '../../platform/records.ts'
-import { restoredIndex } from '../../platform/restored.ts'
 import type { Agent } from '../feature.ts'
 import { type BatchUpload, storeBatchParts } from './database/stored-parts.ts'
 import type { Appended, NewBatch } from './protocol.ts'

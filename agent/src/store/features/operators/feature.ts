@@ -4,7 +4,7 @@
  * `refused-callers.ts` has the overview.
  */
 import { z } from 'zod'
-import { cameThroughGateway } from '../../http/access.ts'
+import { cameThroughGateway } from '../../../framework/http/access.ts'
 import type { Feature } from '../feature.ts'
 import { RefusedCallers, type RefusedCallersOptions, refusedCaller } from './refused-callers.ts'
 

@@ -8,14 +8,14 @@
  * This report must never give a user any rights, or suggest a command that would not help.
  */
 import { z } from 'zod'
+import type { Config } from '../../../framework/config/config.ts'
+import type { HostUsers } from '../../../framework/http/host-users.ts'
+import { REFUSAL_HOURS, type RefusedUser } from '../../../framework/http/refused-users.ts'
+import type { Ledger } from '../../../framework/platform/ledger.ts'
+import { isClosed } from '../../../framework/platform/openings.ts'
 import type { Json } from '../../../shared/lib/json-type.ts'
 import { shellWord } from '../../../shared/lib/shell-word.ts'
 import type { User } from '../../../shared/os/users.ts'
-import type { Config } from '../../config/config.ts'
-import type { HostUsers } from '../../http/host-users.ts'
-import { REFUSAL_HOURS, type RefusedUser } from '../../http/refused-users.ts'
-import type { Ledger } from '../../platform/ledger.ts'
-import { isClosed } from '../../platform/openings.ts'
 
 /** The default of `operators add --config`. */
 const USUAL_CONFIG = '/etc/raft-nginx/agent.json'

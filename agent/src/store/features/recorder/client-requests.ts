@@ -5,6 +5,7 @@
  * requests of visitors to sites are counted in features/traffic instead.
  */
 
+import type { Entrance } from '../../../framework/http/exchange.ts'
 import { Histogram } from '../../../shared/lib/histogram.ts'
 import {
   HOSTS_MAX,
@@ -12,7 +13,6 @@ import {
   type RequestCounts,
   type Step,
 } from '../../../shared/model/recording.ts'
-import type { Entrance } from '../../http/exchange.ts'
 
 /** Stands for the gateway if a client connects to the agent's own port. */
 const DIRECT = '(direct)'

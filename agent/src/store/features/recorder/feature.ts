@@ -3,12 +3,12 @@
  * metrics, and its fields of `/status`. None of them waits for the fleet.
  */
 import { z } from 'zod'
+import { fileBesideSocket } from '../../../framework/config/file-beside-socket.ts'
+import { cameThroughGateway } from '../../../framework/http/access.ts'
+import { query } from '../../../framework/http/operation.ts'
+import { refuse } from '../../../framework/http/reply.ts'
+import { FOR_MONITORS, type RouteOf, route } from '../../../framework/http/route.ts'
 import { SELF_PATH } from '../../../shared/model/recording.ts'
-import { fileBesideSocket } from '../../config/file-beside-socket.ts'
-import { cameThroughGateway } from '../../http/access.ts'
-import { query } from '../../http/operation.ts'
-import { refuse } from '../../http/reply.ts'
-import { FOR_MONITORS, type RouteOf, route } from '../../http/route.ts'
 import { parseWholeNumber } from '../../http/values.ts'
 import type { Feature } from '../feature.ts'
 import { fleetState, ownHealth, treeStatus } from './api-types.ts'

@@ -1,6 +1,7 @@
 /** The recorder's part of `/metrics`. */
-import type { EdgeStatus } from '../../node/node-api.ts'
-import type { Metrics } from '../../platform/metrics.ts'
+
+import type { Metrics } from '../../../framework/platform/metrics.ts'
+import type { EdgeStatus } from '../../../framework/store-api/node-api.ts'
 import type { RequestTally } from './client-requests.ts'
 
 /**

@@ -5,13 +5,6 @@
  * `report` from `GET /v1/fleet/self`.
  */
 import { register } from 'prom-client'
-import { quantileOf } from '../../../shared/lib/histogram.ts'
-import type { FeatureProblem, ProblemSource } from '../../../shared/model/alerts.ts'
-import { type Condition, OTHER_NAME, STEP_MS } from '../../../shared/model/recording.ts'
-import { onBeat } from '../../../shared/os/beat.ts'
-import type { Fleet, FleetPart, FleetState } from '../../boundary/interface.ts'
-import type { Absences } from '../../boundary/offers.ts'
-import type { EdgeStatus, NodeApi, NodeStatus } from '../../node/node-api.ts'
 import {
   ALERT_LIMITS,
   type DataDirectories,
@@ -19,7 +12,14 @@ import {
   HEALTH_ALERTS,
   type NodeAlertFacts,
   notReadyReason,
-} from '../../platform/conditions.ts'
+} from '../../../framework/platform/conditions.ts'
+import type { EdgeStatus, NodeApi, NodeStatus } from '../../../framework/store-api/node-api.ts'
+import { quantileOf } from '../../../shared/lib/histogram.ts'
+import type { FeatureProblem, ProblemSource } from '../../../shared/model/alerts.ts'
+import { type Condition, OTHER_NAME, STEP_MS } from '../../../shared/model/recording.ts'
+import { onBeat } from '../../../shared/os/beat.ts'
+import type { Fleet, FleetPart, FleetState } from '../../boundary/interface.ts'
+import type { Absences } from '../../boundary/offers.ts'
 import { ClientRequests } from './client-requests.ts'
 import { LastHourStore } from './own-hour.ts'
 import { splitByRelease } from './sent-conditions.ts'

@@ -7,6 +7,11 @@
  * for the cluster's CA.
  */
 
+import { cameThroughGateway } from '../../../framework/http/access.ts'
+import { query } from '../../../framework/http/operation.ts'
+import { refuse } from '../../../framework/http/reply.ts'
+import { FOR_ADMINS, firstFault, route } from '../../../framework/http/route.ts'
+import { LedgerRefused } from '../../../framework/platform/ledger.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import {
   confirmation,
@@ -17,11 +22,6 @@ import {
   rotationRequest,
   rotationStatus,
 } from '../../../shared/model/rotation/api-types.ts'
-import { cameThroughGateway } from '../../http/access.ts'
-import { query } from '../../http/operation.ts'
-import { refuse } from '../../http/reply.ts'
-import { FOR_ADMINS, firstFault, route } from '../../http/route.ts'
-import { LedgerRefused } from '../../platform/ledger.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import type { Needs } from './left-overs.ts'
 import { PROBLEM_NAMES } from './problems.ts'

@@ -12,9 +12,9 @@
  * a key that the ledger records for it (`peers/member-keys.ts`).
  */
 import { X509Certificate } from 'node:crypto'
+import type { Ledger } from '../../../framework/platform/ledger.ts'
 import { fingerprintOf } from '../../../shared/os/key-pairs.ts'
 import { CA_ROTATION, formerVotersEdit, formerVotersIn, keyEdits } from '../../peers/member-keys.ts'
-import type { Ledger } from '../../platform/ledger.ts'
 import type { LedgerEdit } from '../../raft/ledger.ts'
 import { asNodeId, type NodeId } from '../../raft/types.ts'
 import { isRunning, partOf, type Rotation } from './plan.ts'

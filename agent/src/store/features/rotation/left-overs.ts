@@ -10,11 +10,11 @@
  * internal CA), `files` (of config sync) and `tokens`.
  */
 
+import type { Config } from '../../../framework/config/config.ts'
+import { query } from '../../../framework/platform/records.ts'
 import { type Item, type Kind, PARTS, type Part } from '../../../shared/model/rotation/api-types.ts'
 import { bufferOf } from '../../../shared/os/buffers.ts'
 import { ifFleetAway } from '../../boundary/fleet-away.ts'
-import type { Config } from '../../config/config.ts'
-import { query } from '../../platform/records.ts'
 import type { Agent } from '../feature.ts'
 import type { Acl } from '../tokens/feature.ts'
 import { nodeFilesOf } from './member.ts'

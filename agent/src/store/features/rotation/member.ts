@@ -12,10 +12,10 @@
  */
 
 import { existsSync } from 'node:fs'
+import type { Config } from '../../../framework/config/config.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import type { MemberReport } from '../../../shared/model/rotation/api-types.ts'
 import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
-import type { Config } from '../../config/config.ts'
 import type { Agent } from '../feature.ts'
 import { obtainKey } from '../key-file/feature.ts'
 import { newCaIn, nextCertificateIn, rotationIn } from './ledger-lines.ts'

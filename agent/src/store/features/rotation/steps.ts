@@ -11,12 +11,12 @@
  */
 
 import { createPublicKey, X509Certificate } from 'node:crypto'
+import { addToKeyFile, StoreKey } from '../../../framework/platform/key-file.ts'
 import type { Item } from '../../../shared/model/rotation/api-types.ts'
 import { clusterClock } from '../../../shared/os/cluster-clock.ts'
 import { replaceDurably } from '../../../shared/os/files.ts'
 import { isP256, keyText } from '../../../shared/os/key-pairs.ts'
 import { nextFile } from '../../peers/credentials.ts'
-import { addToKeyFile, StoreKey } from '../../platform/key-file.ts'
 import type { LedgerEdit } from '../../raft/ledger.ts'
 import { certifyNodeKey, newCa, nextCertificateSubject } from '../enrolment/feature.ts'
 import { certificateEdits, finishCaChangeEdits } from './ledger-lines.ts'

@@ -10,9 +10,9 @@ import { jsonRequest } from '../../../cli/client.ts'
 import type { Command } from '../../../cli/command.ts'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
+import { OPENING_NAMES } from '../../../framework/platform/openings.ts'
+import { waitFor } from '../../../framework/platform/wait.ts'
 import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
-import { OPENING_NAMES } from '../../platform/openings.ts'
-import { waitFor } from '../../platform/wait.ts'
 import {
   type ClusterOpenings,
   type MemberOpenings,

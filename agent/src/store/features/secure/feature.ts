@@ -4,11 +4,11 @@
  * `openings.ts` has the overview.
  */
 
+import { cameThroughGateway } from '../../../framework/http/access.ts'
+import { refuse } from '../../../framework/http/reply.ts'
+import { LedgerRefused } from '../../../framework/platform/ledger.ts'
+import { type Circumstances, OPENING_NAMES, SECURED } from '../../../framework/platform/openings.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
-import { cameThroughGateway } from '../../http/access.ts'
-import { refuse } from '../../http/reply.ts'
-import { LedgerRefused } from '../../platform/ledger.ts'
-import { type Circumstances, OPENING_NAMES, SECURED } from '../../platform/openings.ts'
 import { type Agent, type Feature, untilStopping } from '../feature.ts'
 import { ownOpenings } from './api-types.ts'
 import { Openings } from './openings.ts'

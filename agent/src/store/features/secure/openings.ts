@@ -12,10 +12,10 @@
  * person who runs it.
  */
 import { z } from 'zod'
-import type { Config } from '../../config/config.ts'
-import type { Gather } from '../../platform/gather/gather.ts'
-import type { Query } from '../../platform/gather/topic.ts'
-import type { Ledger } from '../../platform/ledger.ts'
+import type { Config } from '../../../framework/config/config.ts'
+import type { Gather } from '../../../framework/platform/gather/gather.ts'
+import type { Query } from '../../../framework/platform/gather/topic.ts'
+import type { Ledger } from '../../../framework/platform/ledger.ts'
 import {
   type Circumstances,
   CLOSED_PREFIX,
@@ -26,7 +26,7 @@ import {
   type Opening,
   type OpeningName,
   SECURED,
-} from '../../platform/openings.ts'
+} from '../../../framework/platform/openings.ts'
 import {
   type ClusterOpenings,
   type MemberOpenings,

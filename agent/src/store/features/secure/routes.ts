@@ -8,10 +8,16 @@ import {
   hasToken,
   isLocal,
   isProvenOperator,
-} from '../../http/access.ts'
-import { type Refusal, refuse } from '../../http/reply.ts'
-import { FOR_ADMINS, FOR_MONITORS, type Request, type RouteOf, route } from '../../http/route.ts'
-import { OPENING_NAMES } from '../../platform/openings.ts'
+} from '../../../framework/http/access.ts'
+import { type Refusal, refuse } from '../../../framework/http/reply.ts'
+import {
+  FOR_ADMINS,
+  FOR_MONITORS,
+  type Request,
+  type RouteOf,
+  route,
+} from '../../../framework/http/route.ts'
+import { OPENING_NAMES } from '../../../framework/platform/openings.ts'
 import { changedOpenings, clusterOpenings, OPENINGS_PATH, openingsChange } from './api-types.ts'
 import type { Openings } from './openings.ts'
 

@@ -7,7 +7,7 @@ import { did, reportChange } from '../../../cli/changes.ts'
 import { jsonRequest } from '../../../cli/client.ts'
 import type { Command } from '../../../cli/command.ts'
 import { type Context, printResult } from '../../../cli/context.ts'
-import { STRICT_PATH, type StrictSetting } from '../../platform/strict.ts'
+import { STRICT_PATH, type StrictSetting } from '../../../framework/platform/strict.ts'
 
 const MODES = ['on', 'off']
 

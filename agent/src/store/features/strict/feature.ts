@@ -4,16 +4,24 @@
  * causing a warning. platform/strict.ts has the overview.
  */
 
+import { THROUGH_GATEWAY } from '../../../framework/http/operation.ts'
+import { originOf } from '../../../framework/http/origin.ts'
+import { type Refusal, refuse } from '../../../framework/http/reply.ts'
+import { FOR_ADMINS, type Request, route } from '../../../framework/http/route.ts'
+import { isClusterStrict, STRICT_SETTING } from '../../../framework/http/strict-mode.ts'
+import {
+  hasLevelSoon,
+  needsUpgrade,
+  withOlderEdges,
+} from '../../../framework/platform/feature-level.ts'
+import { recordChange } from '../../../framework/platform/history/record.ts'
+import { catchUp } from '../../../framework/platform/records.ts'
+import {
+  STRICT_PATH,
+  type StrictSetting,
+  strictSetting,
+} from '../../../framework/platform/strict.ts'
 import { featureLevelOf } from '../../../shared/lib/releases.ts'
-import { THROUGH_GATEWAY } from '../../http/operation.ts'
-import { originOf } from '../../http/origin.ts'
-import { type Refusal, refuse } from '../../http/reply.ts'
-import { FOR_ADMINS, type Request, route } from '../../http/route.ts'
-import { isClusterStrict, STRICT_SETTING } from '../../http/strict-mode.ts'
-import { hasLevelSoon, needsUpgrade, withOlderEdges } from '../../platform/feature-level.ts'
-import { recordChange } from '../../platform/history/record.ts'
-import { catchUp } from '../../platform/records.ts'
-import { STRICT_PATH, type StrictSetting, strictSetting } from '../../platform/strict.ts'
 import type { Feature } from '../feature.ts'
 
 /**

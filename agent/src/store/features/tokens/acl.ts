@@ -15,20 +15,20 @@
 import { existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import type { z } from 'zod'
-import { PLAIN_SCOPES, parseScopes } from '../../../shared/model/scope-text.ts'
-import { Scopes, type SiteOfPool, splitScope } from '../../../shared/model/scopes.ts'
-import type { FleetOffers } from '../../boundary/offers.ts'
-import type { Calls } from '../../children/calls.ts'
-import type { ChangeFeed } from '../../engines/kv/change-feed.ts'
-import type { Operation } from '../../engines/kv/transaction.ts'
-import type { Rights as CallerRights } from '../../http/permissions.ts'
+import type { Rights as CallerRights } from '../../../framework/http/permissions.ts'
 import {
   cachedUntilChange,
   type RecordFeed,
   type RecordReader,
   Records,
   type Stored,
-} from '../../platform/records.ts'
+} from '../../../framework/platform/records.ts'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
+import { PLAIN_SCOPES, parseScopes } from '../../../shared/model/scope-text.ts'
+import { Scopes, type SiteOfPool, splitScope } from '../../../shared/model/scopes.ts'
+import type { FleetOffers } from '../../boundary/offers.ts'
+import type { Calls } from '../../children/calls.ts'
+import type { ChangeFeed } from '../../engines/kv/change-feed.ts'
 import {
   ANONYMOUS,
   hashSecret,

@@ -8,14 +8,14 @@
  * older release granted, until `raft-nginx secure` closes it.
  */
 
+import { checkOperator, isTreatedAsOperator } from '../../../framework/http/access.ts'
+import { THROUGH_GATEWAY } from '../../../framework/http/operation.ts'
+import { callerOf } from '../../../framework/http/permissions.ts'
+import { isRefusal, type Refusal } from '../../../framework/http/reply.ts'
+import { checkReservedKeys } from '../../../framework/http/reserved-keys.ts'
+import { type Request, type RouteOf, route } from '../../../framework/http/route.ts'
+import { isClosed, type OpeningName } from '../../../framework/platform/openings.ts'
 import { CALLER_PATH, type CallerJson, callerJson } from '../../../shared/model/caller.ts'
-import { checkOperator, isTreatedAsOperator } from '../../http/access.ts'
-import { THROUGH_GATEWAY } from '../../http/operation.ts'
-import { callerOf } from '../../http/permissions.ts'
-import { isRefusal, type Refusal } from '../../http/reply.ts'
-import { checkReservedKeys } from '../../http/reserved-keys.ts'
-import { type Request, type RouteOf, route } from '../../http/route.ts'
-import { isClosed, type OpeningName } from '../../platform/openings.ts'
 import type { Acl } from './acl.ts'
 
 export const CALLER_ROUTE: RouteOf<Acl> = route(`GET ${CALLER_PATH}`, {

@@ -3,7 +3,7 @@
  * looks up each request's token. `acl.ts` has the overview.
  */
 
-import type { RecordReader } from '../../platform/records.ts'
+import type { RecordReader } from '../../../framework/platform/records.ts'
 import type { Agent, Feature } from '../feature.ts'
 import { Acl, aclSource, NO_ACL } from './acl.ts'
 import { CALLER_ROUTE } from './caller-route.ts'

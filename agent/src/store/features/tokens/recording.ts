@@ -9,11 +9,11 @@
  * change.
  */
 
+import { recordChange } from '../../../framework/platform/history/record.ts'
+import { commit, type RecordNode } from '../../../framework/platform/records.ts'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
 import type { ChangedObject, Origin } from '../../../shared/model/history/api-types.ts'
 import { verbOf } from '../../../shared/model/history/words.ts'
-import type { Operation } from '../../engines/kv/transaction.ts'
-import { recordChange } from '../../platform/history/record.ts'
-import { commit, type RecordNode } from '../../platform/records.ts'
 import type { StoredToken } from './token.ts'
 
 /** The node through which a request writes, and who has sent the request. */

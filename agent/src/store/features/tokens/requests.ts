@@ -10,10 +10,10 @@
  * for the cluster's history.
  */
 
+import { type Refusal, refuse } from '../../../framework/http/reply.ts'
 import { assert } from '../../../shared/lib/assert.ts'
 import { parseDuration } from '../../../shared/lib/duration.ts'
 import { SCOPED_MARK } from '../../../shared/model/scopes.ts'
-import { type Refusal, refuse } from '../../http/reply.ts'
 import { type Acl, switchWrite, TOKENS, type Token } from './acl.ts'
 import type { CreatedToken, NewToken, SwitchJson, TokenChange, TokenJson } from './api-types.ts'
 import {

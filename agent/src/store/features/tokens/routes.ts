@@ -7,15 +7,21 @@
  */
 
 import { z } from 'zod'
+import { inPath, type Responses } from '../../../framework/http/operation.ts'
+import { originOf } from '../../../framework/http/origin.ts'
+import { accessorOf, checkPermission } from '../../../framework/http/permissions.ts'
+import { isRefusal, type Refusal, refuse } from '../../../framework/http/reply.ts'
+import {
+  FOR_ADMINS,
+  type JsonBody,
+  type Request,
+  type RouteOf,
+  route,
+} from '../../../framework/http/route.ts'
+import { hasLevelSoon } from '../../../framework/platform/feature-level.ts'
+import { NotServing } from '../../../framework/store-api/node-api.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
-import { inPath, type Responses } from '../../http/operation.ts'
-import { originOf } from '../../http/origin.ts'
-import { accessorOf, checkPermission } from '../../http/permissions.ts'
-import { isRefusal, type Refusal, refuse } from '../../http/reply.ts'
-import { FOR_ADMINS, type JsonBody, type Request, type RouteOf, route } from '../../http/route.ts'
-import { NotServing } from '../../node/node-api.ts'
-import { hasLevelSoon } from '../../platform/feature-level.ts'
 import type { Acl } from './acl.ts'
 import {
   aclSwitchBody,

@@ -16,8 +16,8 @@
 
 import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { WriteOutcome } from '../../../framework/store-api/node-api.ts'
 import type { LogStore } from '../../log/log-store.ts'
-import type { WriteOutcome } from '../../node/node-api.ts'
 import type { Span, SpanExporter } from './exporter.ts'
 
 /** Matches a sampled `traceparent` header. Later versions of the format may append fields. */

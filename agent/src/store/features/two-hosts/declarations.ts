@@ -8,9 +8,9 @@
  * read replica, or by plain HTTP.
  */
 import { createPublicKey, hash, sign, verify } from 'node:crypto'
+import type { Config } from '../../../framework/config/config.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import { fingerprintOf, keyText } from '../../../shared/os/key-pairs.ts'
-import type { Config } from '../../config/config.ts'
 import { readCredentials } from '../../peers/credentials.ts'
 import type { Lines } from '../../peers/member-keys.ts'
 import type { Member } from '../../raft/configuration.ts'

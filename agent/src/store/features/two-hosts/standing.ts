@@ -5,9 +5,9 @@
  * afterwards, and by `rejoin`.
  */
 import { sendAsNode } from '../../../cli/local-agent.ts'
-import type { Config } from '../../config/config.ts'
-import { type SendToAgent, sendToOperatorPort } from '../../platform/agent-client.ts'
-import { askAgent, type MemberFailed } from '../../platform/gather/members.ts'
+import type { Config } from '../../../framework/config/config.ts'
+import { type SendToAgent, sendToOperatorPort } from '../../../framework/platform/agent-client.ts'
+import { askAgent, type MemberFailed } from '../../../framework/platform/gather/members.ts'
 import type { Member } from '../../raft/configuration.ts'
 import { STANDING_PATH, type Standing, standing } from './api-types.ts'
 

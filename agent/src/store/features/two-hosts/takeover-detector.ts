@@ -20,10 +20,10 @@
  * these digests, in `lost`.
  */
 import { join } from 'node:path'
+import type { MemberStatus } from '../../../framework/store-api/node-api.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { replaceDurably } from '../../../shared/os/files.ts'
 import { systemDisk } from '../../log/disk.ts'
-import type { MemberStatus } from '../../node/node-api.ts'
 import type { Takeover } from '../../node/takeover.ts'
 import { keysOf } from '../../peers/member-keys.ts'
 import { readJsonFile, removeIfPresent } from '../../repair/repair-files.ts'

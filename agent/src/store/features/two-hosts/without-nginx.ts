@@ -4,11 +4,11 @@
  * `LeadershipHandover` makes the voter give up the leadership as soon as a gateway can lead.
  */
 import { z } from 'zod'
-import type { MemberStatus } from '../../node/node-api.ts'
-import { NOTICE } from '../../node/notices.ts'
-import { sendToOperatorPort } from '../../platform/agent-client.ts'
-import { isGateway } from '../../platform/gather/gather.ts'
-import { askAgent } from '../../platform/gather/members.ts'
+import { sendToOperatorPort } from '../../../framework/platform/agent-client.ts'
+import { isGateway } from '../../../framework/platform/gather/gather.ts'
+import { askAgent } from '../../../framework/platform/gather/members.ts'
+import type { MemberStatus } from '../../../framework/store-api/node-api.ts'
+import { NOTICE } from '../../../framework/store-api/notices.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import { type LedgerEdit, WITHOUT_NGINX } from '../../raft/ledger.ts'
 import type { NodeId } from '../../raft/types.ts'

@@ -1,9 +1,9 @@
 import { Socket } from 'node:net'
-import type { AcknowledgedWrites } from '../../platform/acknowledged-writes.ts'
-import { cameThroughGateway } from '../access.ts'
-import type { Api } from '../exchange.ts'
-import { CLIENT_LEFT } from '../http-metrics.ts'
-import { isRefusal, type Reply } from '../reply.ts'
+import { cameThroughGateway } from '../../../framework/http/access.ts'
+import type { Api } from '../../../framework/http/exchange.ts'
+import { CLIENT_LEFT } from '../../../framework/http/http-metrics.ts'
+import { isRefusal, type Reply } from '../../../framework/http/reply.ts'
+import type { AcknowledgedWrites } from '../../../framework/platform/acknowledged-writes.ts'
 import {
   type FastRequest,
   isRefusedByHead,

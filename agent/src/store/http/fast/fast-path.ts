@@ -18,11 +18,11 @@
 
 import type { Server } from 'node:http'
 import type { Socket } from 'node:net'
+import type { Api } from '../../../framework/http/exchange.ts'
+import type { HttpLimits } from '../../../framework/http/limits.ts'
 import { assert } from '../../../shared/lib/assert.ts'
 import { onBeat } from '../../../shared/os/beat.ts'
 import type { Connections } from '../connections.ts'
-import type { Api } from '../exchange.ts'
-import type { HttpLimits } from '../limits.ts'
 import { REQUEST_TIMEOUT } from '../malformed-requests.ts'
 import type { AcceptTls } from '../operator-tls.ts'
 import { FastConnection, type FastPathContext } from './fast-connection.ts'

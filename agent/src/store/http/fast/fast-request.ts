@@ -1,7 +1,5 @@
 import type { Socket } from 'node:net'
-import { admitRequest, endpointOf, needsUser, runHandler } from '../admission.ts'
-import { BufferedRequest } from '../body.ts'
-import { corsHeaders } from '../cors.ts'
+import { BufferedRequest } from '../../../framework/http/body.ts'
 import {
   type Api,
   type Entrance,
@@ -10,10 +8,17 @@ import {
   type Pipelining,
   refuseRequest,
   type Target,
-} from '../exchange.ts'
-import { type Head, type HeaderName, headFromStrict } from '../head.ts'
-import { CLIENT_LEFT } from '../http-metrics.ts'
-import { isRefusal, type Refusal, type Reply, type ReplyHeaders } from '../reply.ts'
+} from '../../../framework/http/exchange.ts'
+import { type Head, type HeaderName, headFromStrict } from '../../../framework/http/head.ts'
+import { CLIENT_LEFT } from '../../../framework/http/http-metrics.ts'
+import {
+  isRefusal,
+  type Refusal,
+  type Reply,
+  type ReplyHeaders,
+} from '../../../framework/http/reply.ts'
+import { admitRequest, endpointOf, needsUser, runHandler } from '../admission.ts'
+import { corsHeaders } from '../cors.ts'
 import type { StrictHead } from './strict-head.ts'
 
 /** A request head and the route it asks for. It stays valid whatever happens to the node meanwhile. */

@@ -11,9 +11,9 @@
  * The route table gives one of the rules below to each endpoint that the fast path serves.
  */
 
-import { checkBodyHeaders } from '../body.ts'
-import type { FastRule, Pipelining } from '../exchange.ts'
-import type { Head } from '../head.ts'
+import { checkBodyHeaders } from '../../../framework/http/body.ts'
+import type { FastRule, Pipelining } from '../../../framework/http/exchange.ts'
+import type { Head } from '../../../framework/http/head.ts'
 import { needsPresentIndex } from '../preconditions.ts'
 
 const no = (): boolean => false

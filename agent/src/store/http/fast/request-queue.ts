@@ -1,6 +1,6 @@
+import type { Pipelining } from '../../../framework/http/exchange.ts'
+import type { Reply } from '../../../framework/http/reply.ts'
 import { assert } from '../../../shared/lib/assert.ts'
-import type { Pipelining } from '../exchange.ts'
-import type { Reply } from '../reply.ts'
 import type { FastRequest } from './fast-request.ts'
 import { isRepeatable } from './pipelining.ts'
 

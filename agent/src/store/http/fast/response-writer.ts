@@ -1,8 +1,8 @@
 import { STATUS_CODES } from 'node:http'
 import type { Socket } from 'node:net'
+import type { Reply } from '../../../framework/http/reply.ts'
 import { writeAtOnce } from '../../../shared/os/direct-io.ts'
 import { inMicrotask } from '../../../shared/os/microtask.ts'
-import type { Reply } from '../reply.ts'
 
 /** Characters that no header value may have, as in Node. A stored Content-Type with a line break could forge a response. */
 const INVALID = /[^\t\x20-\x7e\x80-\xff]/

@@ -4,7 +4,7 @@
  *
  * Works on bytes, without regular expressions or slices: it runs for every request.
  */
-import { BROWSER_AGENT, type HeaderName } from '../head.ts'
+import { BROWSER_AGENT, type HeaderName } from '../../../framework/http/head.ts'
 import { repeatedText } from './repeated-text.ts'
 
 /** Lower than all limits for heads, targets and single headers, so that those need not be checked here. */

@@ -18,6 +18,7 @@
 
 import { createServer, type Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
+import type { AcknowledgedWrites } from '../../../framework/platform/acknowledged-writes.ts'
 import { NODE_ID } from '../../../shared/lib/node-id.ts'
 import { useDirectIo, verifyDirectIo, writeAtOnce } from '../../../shared/os/direct-io.ts'
 import {
@@ -29,7 +30,6 @@ import {
   MISDIRECTED,
   waitUntilEmpty,
 } from '../../../shared/os/sockets.ts'
-import type { AcknowledgedWrites } from '../../platform/acknowledged-writes.ts'
 import { indexOfResponse, withNotedHeader } from './noted-response.ts'
 import { parseRequestHead, RequestFraming, type RequestHead } from './request-framing.ts'
 

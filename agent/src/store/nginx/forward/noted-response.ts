@@ -1,6 +1,6 @@
 /** Adds the header by which nginx knows that the agent has noted the log index of a forwarded write. Pure. */
 
-import { NOTED_HEADER } from '../../platform/acknowledged-writes.ts'
+import { NOTED_HEADER } from '../../../framework/platform/acknowledged-writes.ts'
 
 const STATUS_LINE = 'HTTP/1.1 200 OK\r\n'
 const NOTED_START = Buffer.from(`${STATUS_LINE}${NOTED_HEADER}: 1\r\n`)

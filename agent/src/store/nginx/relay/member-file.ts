@@ -5,12 +5,12 @@
 
 import { readFile } from 'node:fs/promises'
 import { z } from 'zod'
+import type { MemberAddress, MemberStatus } from '../../../framework/store-api/node-api.ts'
 import type { Logger } from '../../../shared/lib/logger.ts'
 import { NODE_ID } from '../../../shared/lib/node-id.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
 import { replaceDurably } from '../../../shared/os/files.ts'
 import { parseHostPort } from '../../../shared/os/sockets.ts'
-import type { MemberAddress, MemberStatus } from '../../node/node-api.ts'
 import { asNodeId } from '../../raft/types.ts'
 
 export type KnownMember = Pick<MemberAddress, 'id' | 'address' | 'raftBind'>

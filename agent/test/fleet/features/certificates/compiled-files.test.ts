@@ -13,7 +13,7 @@ import type {
 } from '../../../../src/fleet/features/certificates/compiled/messages.ts'
 import type { RunningGeneration } from '../../../../src/fleet/features/certificates/compiled/source.ts'
 import { servedCertificates } from '../../../../src/fleet/features/certificates/served.ts'
-import { StoreKey } from '../../../../src/store/platform/key-file.ts'
+import { StoreKey } from '../../../../src/framework/platform/key-file.ts'
 
 const storeKey = new StoreKey()
 const keyFile = join(t.testdir(), 'certificates.key')

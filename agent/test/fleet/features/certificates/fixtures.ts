@@ -1,13 +1,13 @@
 import { join } from 'node:path'
 import { Certificates } from '../../../../src/fleet/features/certificates/certificates.ts'
 import type { LocalOptions } from '../../../../src/fleet/features/certificates/local-gateway.ts'
+import { sendToOperatorPort } from '../../../../src/framework/platform/agent-client.ts'
 import { keyFileOffersOf } from '../../../../src/main/store-offers.ts'
 import { SystemClock } from '../../../../src/shared/os/clock.ts'
 import type { StoreOffers } from '../../../../src/store/boundary/offers.ts'
 import { localCalls } from '../../../../src/store/children/calls.ts'
 import type { ChangeFeed } from '../../../../src/store/engines/kv/change-feed.ts'
-import { sendToOperatorPort } from '../../../../src/store/platform/agent-client.ts'
-import { gatherOf } from '../../../store/platform/gather-fixture.ts'
+import { gatherOf } from '../../../framework/platform/gather-fixture.ts'
 
 /** The store's part in a key file, on a node that gets no keys from others. */
 export function keyFileOffers(keyFile: string, node: LocalOptions['node']): LocalOptions['offers'] {

@@ -12,11 +12,11 @@ import {
   type Write,
 } from '../../../../src/fleet/features/certificates/store.ts'
 import { dueTasks, runTasks } from '../../../../src/fleet/features/certificates/tasks.ts'
+import { StoreKey } from '../../../../src/framework/platform/key-file.ts'
+import type { RecordFeed } from '../../../../src/framework/platform/records.ts'
+import type { KvAnswer, KvQuery } from '../../../../src/framework/store-api/kv/query.ts'
+import type { Operation } from '../../../../src/framework/store-api/kv/transaction.ts'
 import { oneAtATime } from '../../../../src/shared/os/one-at-a-time.ts'
-import type { KvAnswer, KvQuery } from '../../../../src/store/engines/kv/query.ts'
-import type { Operation } from '../../../../src/store/engines/kv/transaction.ts'
-import { StoreKey } from '../../../../src/store/platform/key-file.ts'
-import type { RecordFeed } from '../../../../src/store/platform/records.ts'
 import type { Owner } from '../../../cluster/harness.ts'
 
 export class LockHolder {

@@ -15,7 +15,7 @@ import {
   keyFromFile,
   ownKey,
   StoreKey,
-} from '../../../../src/store/platform/key-file.ts'
+} from '../../../../src/framework/platform/key-file.ts'
 
 const { certificate, key, ca } = await siteCertificate(['Shop.example', '*.shop.example'])
 const other = await siteCertificate(['other.example'])

@@ -17,10 +17,10 @@ import { NO_PART } from '../../../../src/fleet/compiler/process/generations.ts'
 import { testGatewayAlerts } from '../../../../src/fleet/features/overview/own-part.ts'
 import { statusFields } from '../../../../src/fleet/legacy/model/older-agents.ts'
 import { notesOf } from '../../../../src/fleet/model/gateways/state.ts'
+import { conditionsOf } from '../../../../src/framework/platform/conditions.ts'
 import { statusProblems } from '../../../../src/main/cli/status/problems.ts'
 import type { MemberStatus, Status } from '../../../../src/main/cli/status/statuses.ts'
 import { condition, type Reason } from '../../../../src/shared/model/gateways/reasons.ts'
-import { conditionsOf } from '../../../../src/store/platform/conditions.ts'
 import { SETTLED } from './reports.ts'
 
 t.test('comments, layout and quoting have no meaning', async t => {

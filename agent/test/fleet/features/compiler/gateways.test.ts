@@ -18,14 +18,14 @@ import {
 import type { GatewayReport } from '../../../../src/fleet/model/gateways/report.ts'
 import { notesOf } from '../../../../src/fleet/model/gateways/state.ts'
 import type { GatewayRules } from '../../../../src/fleet/model/rules/compiled.ts'
+import type { SendToAgent } from '../../../../src/framework/platform/agent-client.ts'
+import { conditionsOf } from '../../../../src/framework/platform/conditions.ts'
 import { condition, NGINX_STOPPED } from '../../../../src/shared/model/gateways/reasons.ts'
 import { RequestFailed } from '../../../../src/shared/os/http-request.ts'
-import type { SendToAgent } from '../../../../src/store/platform/agent-client.ts'
-import { conditionsOf } from '../../../../src/store/platform/conditions.ts'
+import { gatherOf } from '../../../framework/platform/gather-fixture.ts'
 import { serve } from '../../../store/http/harness.ts'
 import { request } from '../../../store/http/raw-client.ts'
 import { MEMBERS, SimulatedNode } from '../../../store/http/simulated-node.ts'
-import { gatherOf } from '../../../store/platform/gather-fixture.ts'
 import { compilerWith, LATE, SETTLED } from './reports.ts'
 
 const ABSENT = {

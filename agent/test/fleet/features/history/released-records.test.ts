@@ -6,8 +6,13 @@ import t from 'tap'
 import { listChanges, listQuery } from '../../../../src/fleet/features/history/listing.ts'
 import { History } from '../../../../src/fleet/features/history/reader.ts'
 import type { Visibility } from '../../../../src/fleet/features/history/visibility.ts'
-import { ENTRIES, type Entry, HEAD, PARTS } from '../../../../src/store/platform/history/storage.ts'
-import { commit } from '../../../../src/store/platform/records.ts'
+import {
+  ENTRIES,
+  type Entry,
+  HEAD,
+  PARTS,
+} from '../../../../src/framework/platform/history/storage.ts'
+import { commit } from '../../../../src/framework/platform/records.ts'
 import { SimulatedNode } from '../../../store/http/simulated-node.ts'
 
 const SEES_ALL: Visibility = { ofKind: () => 'all', sees: () => true }

@@ -7,9 +7,9 @@ import { joinSecrets, splitSecrets } from '../../../../src/fleet/changes/history
 import { listChanges, listQuery } from '../../../../src/fleet/features/history/listing.ts'
 import { History } from '../../../../src/fleet/features/history/reader.ts'
 import { ChangeLogger, trimHistory } from '../../../../src/fleet/features/history/upkeep.ts'
+import { prepareChange, recordChange } from '../../../../src/framework/platform/history/record.ts'
+import { PARTS, UNCOMMITTED_PARTS } from '../../../../src/framework/platform/history/storage.ts'
 import { BY_THE_CLUSTER } from '../../../../src/shared/model/history/api-types.ts'
-import { prepareChange, recordChange } from '../../../../src/store/platform/history/record.ts'
-import { PARTS, UNCOMMITTED_PARTS } from '../../../../src/store/platform/history/storage.ts'
 import { SimulatedNode } from '../../../store/http/simulated-node.ts'
 
 const DAY = 86_400_000

@@ -7,10 +7,10 @@ import { pino } from 'pino'
 import { type Buckets, charge } from '../../../../../njs/src/limits/bucket.ts'
 import { CountExchange, type Counters } from '../../../../src/fleet/features/limits/counts.ts'
 import { bucketParametersOf } from '../../../../src/fleet/features/limits/limit.ts'
+import { NO_TREE, type NoticeListener } from '../../../../src/framework/platform/gather/tree.ts'
 import { Prng } from '../../../../src/shared/lib/prng.ts'
 import type { Collected, Count } from '../../../../src/shared/model/njs-types.ts'
 import type { Cancel, Clock } from '../../../../src/shared/os/clock.ts'
-import { NO_TREE, type NoticeListener } from '../../../../src/store/platform/gather/tree.ts'
 import { asNodeId } from '../../../../src/store/raft/types.ts'
 
 export interface FleetShape {

@@ -6,8 +6,8 @@ import t from 'tap'
 import { ChildCaps } from '../../../../src/fleet/features/limits/child-caps.ts'
 import { registerEdgeHitsQuery } from '../../../../src/fleet/features/limits/edge-hits.ts'
 import type { Count } from '../../../../src/shared/model/njs-types.ts'
+import { gatherOf } from '../../../framework/platform/gather-fixture.ts'
 import { MemoryTree } from '../../../store/edges/memory-tree.ts'
-import { gatherOf } from '../../../store/platform/gather-fixture.ts'
 import { type FleetShape, SimulatedFleet, VOTERS } from './simulated-fleet.ts'
 
 async function started(shape: FleetShape): Promise<SimulatedFleet> {

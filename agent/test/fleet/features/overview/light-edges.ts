@@ -11,8 +11,8 @@ import {
 } from '../../../../src/fleet/features/overview/edges-view.ts'
 import type { OwnState } from '../../../../src/fleet/features/overview/outliers.ts'
 import type { GatewayReport } from '../../../../src/fleet/model/gateways/report.ts'
-import type { Tree } from '../../../../src/store/platform/gather/tree.ts'
-import { gatherOf } from '../../../store/platform/gather-fixture.ts'
+import type { Tree } from '../../../../src/framework/platform/gather/tree.ts'
+import { gatherOf } from '../../../framework/platform/gather-fixture.ts'
 import { SETTLED } from '../compiler/reports.ts'
 
 export interface LightState {

@@ -13,12 +13,12 @@ import {
   CONFIG_SYNC_FAULTS,
   testGatewayAlerts,
 } from '../../../../src/fleet/features/overview/own-part.ts'
-import { STEP_MS } from '../../../../src/shared/model/recording.ts'
 import {
   ALERT_LIMITS,
   conditionsOf,
   evaluateAlerts,
-} from '../../../../src/store/platform/conditions.ts'
+} from '../../../../src/framework/platform/conditions.ts'
+import { STEP_MS } from '../../../../src/shared/model/recording.ts'
 import { FIGURES } from '../../../../ui/overview/figures.ts'
 import { serve, WAYS } from '../../../store/http/harness.ts'
 import { parseMetrics, type Scrape } from '../../../store/http/metrics-text.ts'

@@ -16,9 +16,9 @@ import {
 } from '../../../../src/fleet/features/pools/own-checks.ts'
 import { poolSchema } from '../../../../src/fleet/features/pools/schema.ts'
 import { majoritySighting, type Sighting } from '../../../../src/fleet/features/pools/sighting.ts'
+import { gatherOf } from '../../../framework/platform/gather-fixture.ts'
 import { MemoryTree } from '../../../store/edges/memory-tree.ts'
 import { ManualClock } from '../../../store/node/manual-clock.ts'
-import { gatherOf } from '../../../store/platform/gather-fixture.ts'
 
 const logger = pino({ level: 'silent' })
 const A = '192.0.2.1:80'

@@ -11,10 +11,10 @@ import { HEALTH, POOL } from '../../../../src/fleet/features/pools/kinds.ts'
 import { labelFirstNode } from '../../../../src/fleet/features/rules/first-labels.ts'
 import { PURGE } from '../../../../src/fleet/features/rules/kinds/purge.ts'
 import type { RuleChange } from '../../../../src/fleet/model/rules/api-types.ts'
+import { commit, Records } from '../../../../src/framework/platform/records.ts'
+import { RESTORED } from '../../../../src/framework/platform/restored.ts'
 import { RULE_KINDS } from '../../../../src/main/rule-kinds.ts'
 import { SystemClock } from '../../../../src/shared/os/clock.ts'
-import { commit, Records } from '../../../../src/store/platform/records.ts'
-import { RESTORED } from '../../../../src/store/platform/restored.ts'
 import { SimulatedNode } from '../../../store/http/simulated-node.ts'
 
 type Rules = Readonly<Record<string, RuleChange['rule']>>

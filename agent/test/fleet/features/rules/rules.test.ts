@@ -5,9 +5,9 @@ import t from 'tap'
 import { RuleSet } from '../../../../src/fleet/changes/active/rule-set.ts'
 import { kindNamed, parseId, parseRule } from '../../../../src/fleet/changes/plan/validation.ts'
 import { literalStart } from '../../../../src/fleet/model/expressions/expression.ts'
+import { Stored } from '../../../../src/framework/platform/records.ts'
 import { RULE_KINDS } from '../../../../src/main/rule-kinds.ts'
 import { finish } from '../../../../src/shared/lib/work.ts'
-import { Stored } from '../../../../src/store/platform/records.ts'
 
 const recordOf = (json: string) =>
   new Stored<never>('', Buffer.from(json), { modifyIndex: 1, createIndex: 1 })

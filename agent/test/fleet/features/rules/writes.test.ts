@@ -9,9 +9,9 @@ import { BackgroundWriteQueue } from '../../../../src/fleet/changes/store/slow-l
 import { PARTS } from '../../../../src/fleet/changes/store/stored-import.ts'
 import { DENY } from '../../../../src/fleet/features/rules/kinds/address-lists.ts'
 import type { RuleChange } from '../../../../src/fleet/model/rules/api-types.ts'
+import { operation } from '../../../../src/framework/store-api/kv/transaction.ts'
 import { RULE_KINDS } from '../../../../src/main/rule-kinds.ts'
 import { SystemClock } from '../../../../src/shared/os/clock.ts'
-import { operation } from '../../../../src/store/engines/kv/transaction.ts'
 import { asNodeId } from '../../../../src/store/raft/types.ts'
 import { SimulatedNode } from '../../../store/http/simulated-node.ts'
 

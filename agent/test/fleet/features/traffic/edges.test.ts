@@ -7,9 +7,9 @@ import { edgeTrafficTopic } from '../../../../src/fleet/features/traffic/edge-pa
 import type { FleetTraffic } from '../../../../src/fleet/features/traffic/fleet-traffic.ts'
 import type { Query } from '../../../../src/fleet/features/traffic/view.ts'
 import { trafficDetail, trafficOverview } from '../../../../src/fleet/model/traffic/api-types.ts'
-import type { NodeStatus } from '../../../../src/store/node/node-api.ts'
+import type { NodeStatus } from '../../../../src/framework/store-api/node-api.ts'
+import { gatherOf } from '../../../framework/platform/gather-fixture.ts'
 import { MemoryTree } from '../../../store/edges/memory-tree.ts'
-import { gatherOf } from '../../../store/platform/gather-fixture.ts'
 import { catalogWith, countsOf, FakeGateway } from './fixtures.ts'
 
 const EDGES = Array.from({ length: 56 }, (_, at) => `edge${at + 10}`)

@@ -6,7 +6,7 @@ import { overviewPage } from '../../../../src/fleet/features/traffic/cli/top-tex
 import { toHistoryEntries } from '../../../../src/fleet/features/traffic/intake.ts'
 import { Totals } from '../../../../src/fleet/features/traffic/totals.ts'
 import { trafficDetail, trafficOverview } from '../../../../src/fleet/model/traffic/api-types.ts'
-import type { SendToAgent } from '../../../../src/store/platform/agent-client.ts'
+import type { SendToAgent } from '../../../../src/framework/platform/agent-client.ts'
 import { run } from '../../../cli/harness.ts'
 import { bootstrap, create, send } from '../../../store/features/tokens/acl-requests.ts'
 import { serve } from '../../../store/http/harness.ts'

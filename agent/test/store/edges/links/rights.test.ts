@@ -3,9 +3,9 @@
 /** What an edge may ask of a member's HTTP server through a tunnel, with every opening open. */
 import type { Duplex } from 'node:stream'
 import t, { type Test } from 'tap'
-import { HTTP_LIMITS } from '../../../../src/store/http/limits.ts'
-import { isRefusal } from '../../../../src/store/http/reply.ts'
-import { sendOnConnection } from '../../../../src/store/platform/agent-client.ts'
+import { HTTP_LIMITS } from '../../../../src/framework/http/limits.ts'
+import { isRefusal } from '../../../../src/framework/http/reply.ts'
+import { sendOnConnection } from '../../../../src/framework/platform/agent-client.ts'
 import { bootstrap, create } from '../../features/tokens/acl-requests.ts'
 import { serve } from '../../http/harness.ts'
 import { OPEN_API, parseTarget } from '../../http/routes.ts'

@@ -1,6 +1,6 @@
 /** What the feed promises, case by case. `world.ts` checks the prefix, the staleness and the absence of loops in each. */
 import t from 'tap'
-import { RESTORED } from '../../../../src/store/platform/restored.ts'
+import { RESTORED } from '../../../../src/framework/platform/restored.ts'
 import { longTest, sized } from '../../../tier.ts'
 import type { Voter } from './core.ts'
 import type { Edge } from './edge.ts'

@@ -1,11 +1,9 @@
-import { DecodeError } from '../../../../src/shared/lib/bytes.ts'
-import { finish } from '../../../../src/shared/lib/work.ts'
 import {
   decodeCommand,
   type Expiry,
   type KvCommand,
   type Session,
-} from '../../../../src/store/engines/kv/command.ts'
+} from '../../../../src/framework/store-api/kv/command.ts'
 import {
   encodeOutcome,
   type FailureReason,
@@ -13,7 +11,9 @@ import {
   type OperationFailure,
   type ResultRow,
   type Verb,
-} from '../../../../src/store/engines/kv/transaction.ts'
+} from '../../../../src/framework/store-api/kv/transaction.ts'
+import { DecodeError } from '../../../../src/shared/lib/bytes.ts'
+import { finish } from '../../../../src/shared/lib/work.ts'
 import type { CommittedEntry, Result } from '../../../../src/store/engines/state-machine.ts'
 import type { Model } from '../state-machine.contract.ts'
 

@@ -1,7 +1,7 @@
 import t, { type Test } from 'tap'
-import { encodeCommand, type KvCommand } from '../../../../src/store/engines/kv/command.ts'
+import { encodeCommand, type KvCommand } from '../../../../src/framework/store-api/kv/command.ts'
+import { operation } from '../../../../src/framework/store-api/kv/transaction.ts'
 import { KvStateMachine } from '../../../../src/store/engines/kv/kv-state-machine.ts'
-import { operation } from '../../../../src/store/engines/kv/transaction.ts'
 import { entry, IDENTITY, NONE } from '../entries.ts'
 
 const TOKEN = Buffer.from('\0acl/token/1')

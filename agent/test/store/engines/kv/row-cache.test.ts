@@ -1,11 +1,11 @@
 /** The row cache must not change any answer. */
 
 import t from 'tap'
-import { encodeCommand } from '../../../../src/store/engines/kv/command.ts'
+import { encodeCommand } from '../../../../src/framework/store-api/kv/command.ts'
+import type { StoredRow } from '../../../../src/framework/store-api/kv/row.ts'
+import { operation } from '../../../../src/framework/store-api/kv/transaction.ts'
 import { KvStateMachine } from '../../../../src/store/engines/kv/kv-state-machine.ts'
-import type { StoredRow } from '../../../../src/store/engines/kv/row.ts'
 import { RowCache } from '../../../../src/store/engines/kv/row-cache.ts'
-import { operation } from '../../../../src/store/engines/kv/transaction.ts'
 import { entry, IDENTITY, NONE } from '../entries.ts'
 import { setText, text } from './kv-subject.ts'
 

@@ -8,10 +8,10 @@ import {
   type KvCommand,
   type Moment,
   withAuthor,
-} from '../../../../src/store/engines/kv/command.ts'
+} from '../../../../src/framework/store-api/kv/command.ts'
+import { type KeyedRow, rowBytes } from '../../../../src/framework/store-api/kv/row.ts'
+import { operation } from '../../../../src/framework/store-api/kv/transaction.ts'
 import { KvStateMachine } from '../../../../src/store/engines/kv/kv-state-machine.ts'
-import { type KeyedRow, rowBytes } from '../../../../src/store/engines/kv/row.ts'
-import { operation } from '../../../../src/store/engines/kv/transaction.ts'
 import { drawSeed, entry, IDENTITY, NONE } from '../entries.ts'
 import { kvCommands, setText, text } from './kv-subject.ts'
 

@@ -1,6 +1,6 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { type Config, readConfig } from '../../../../src/store/config/config.ts'
+import { type Config, readConfig } from '../../../../src/framework/config/config.ts'
 import { KvStateMachine } from '../../../../src/store/engines/kv/kv-state-machine.ts'
 import type { BackupInfo, StateMachine } from '../../../../src/store/engines/state-machine.ts'
 import { entry, IDENTITY } from '../../engines/entries.ts'

@@ -1,6 +1,6 @@
 import type { NetConnectOpts } from 'node:net'
 import t from 'tap'
-import type { ChangeOutcome } from '../../../../src/store/node/node-api.ts'
+import type { ChangeOutcome } from '../../../../src/framework/store-api/node-api.ts'
 import { asNodeId } from '../../../../src/store/raft/types.ts'
 import { type Harness, serve } from '../../http/harness.ts'
 import { type Answer, request } from '../../http/raw-client.ts'

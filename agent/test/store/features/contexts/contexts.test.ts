@@ -18,14 +18,14 @@ import { dirname, join } from 'node:path'
 import t, { type Test } from 'tap'
 import { parseEndpoint, transportTo } from '../../../../src/cli/endpoint.ts'
 import { pinOf } from '../../../../src/cli/tls.ts'
+import type { SendToAgent } from '../../../../src/framework/platform/agent-client.ts'
+import { askAgent } from '../../../../src/framework/platform/gather/members.ts'
 import { createKeyPair, keyText } from '../../../../src/shared/os/key-pairs.ts'
 import { type Ca, newCa } from '../../../../src/store/features/enrolment/ca.ts'
 import {
   issueNodeCertificate,
   signVoterCertificate,
 } from '../../../../src/store/features/enrolment/signing.ts'
-import type { SendToAgent } from '../../../../src/store/platform/agent-client.ts'
-import { askAgent } from '../../../../src/store/platform/gather/members.ts'
 import { asNodeId } from '../../../../src/store/raft/types.ts'
 import { run, speaker } from '../../../cli/harness.ts'
 

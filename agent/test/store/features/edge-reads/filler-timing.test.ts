@@ -2,10 +2,10 @@ import fc from 'fast-check'
 import t from 'tap'
 import { applyBatch } from '../../../../../njs/src/edge-reads/batch.ts'
 import { MapDict } from '../../../../../njs/test/map-dict.ts'
+import type { CacheResponse } from '../../../../src/framework/platform/nginx-memory.ts'
 import { ChangeFeed } from '../../../../src/store/engines/kv/change-feed.ts'
 import { CacheFiller } from '../../../../src/store/features/edge-reads/filler.ts'
 import type { CacheSource } from '../../../../src/store/features/edge-reads/source.ts'
-import type { CacheResponse } from '../../../../src/store/platform/nginx-memory.ts'
 import { ManualClock } from '../../node/manual-clock.ts'
 
 /** Two pauses between batches, and 1 ms for the batch in progress. */

@@ -6,6 +6,11 @@ import t from 'tap'
 import { applyBatch, decodeBatch } from '../../../../../njs/src/edge-reads/batch.ts'
 import { type Dict, readCached, textValue } from '../../../../../njs/src/edge-reads/shared-dict.ts'
 import { MapDict } from '../../../../../njs/test/map-dict.ts'
+import {
+  type CacheResponse,
+  splitUpdates,
+} from '../../../../src/framework/platform/nginx-memory.ts'
+import { NotServing } from '../../../../src/framework/store-api/node-api.ts'
 import { ChangeFeed } from '../../../../src/store/engines/kv/change-feed.ts'
 import {
   type Batch,
@@ -21,8 +26,6 @@ import {
   type NodeParts,
 } from '../../../../src/store/features/edge-reads/source.ts'
 import { NO_ACL } from '../../../../src/store/features/tokens/acl.ts'
-import { NotServing } from '../../../../src/store/node/node-api.ts'
-import { type CacheResponse, splitUpdates } from '../../../../src/store/platform/nginx-memory.ts'
 import { openAt, rowWith, Store } from './remembering-store.ts'
 
 const KEYS = ['a', 'b', 'c', 'd', 'e', 'f', 'g']

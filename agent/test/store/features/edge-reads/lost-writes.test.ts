@@ -1,7 +1,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import t from 'tap'
+import type { ReadOutcome } from '../../../../src/framework/store-api/node-api.ts'
 import { LostWrites } from '../../../../src/store/features/edge-reads/lost-writes.ts'
-import type { ReadOutcome } from '../../../../src/store/node/node-api.ts'
 import { asLogIndex } from '../../../../src/store/raft/types.ts'
 
 function setUp() {

@@ -1,4 +1,4 @@
-import type { KeyedRow, KvRow } from '../../../../src/store/engines/kv/row.ts'
+import type { KeyedRow, KvRow } from '../../../../src/framework/store-api/kv/row.ts'
 import type { PublicPrefixes } from '../../../../src/store/features/edge-reads/rows.ts'
 import type { CacheSource, EntryChange } from '../../../../src/store/features/edge-reads/source.ts'
 

@@ -1,5 +1,5 @@
 import t from 'tap'
-import type { KeyedRow } from '../../../../src/store/engines/kv/row.ts'
+import type { KeyedRow } from '../../../../src/framework/store-api/kv/row.ts'
 import type { CacheSource } from '../../../../src/store/features/edge-reads/source.ts'
 import { withoutPrefix } from '../../../../src/store/features/edge-reads/source.ts'
 

@@ -1,5 +1,7 @@
 /** The rules of join tokens, with Raft's own planning of a change, and without agents. */
 import t from 'tap'
+import { hasTokenWithoutRole } from '../../../../src/framework/platform/join-records.ts'
+import { CLOSED_PREFIX } from '../../../../src/framework/platform/openings.ts'
 import { assert } from '../../../../src/shared/lib/assert.ts'
 import {
   type ClusterState,
@@ -22,8 +24,6 @@ import type {
   TokenEntry,
 } from '../../../../src/store/features/enrolment/messages.ts'
 import { keysOf, revocationEdit } from '../../../../src/store/peers/member-keys.ts'
-import { hasTokenWithoutRole } from '../../../../src/store/platform/join-records.ts'
-import { CLOSED_PREFIX } from '../../../../src/store/platform/openings.ts'
 import {
   type Configuration,
   initialConfiguration,

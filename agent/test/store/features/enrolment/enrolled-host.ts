@@ -5,12 +5,12 @@ import { ROOT } from '../../../../../scripts/lib/layout.ts'
 import { launch, type Started } from '../../../../../scripts/lib/processes.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { requireConfig } from '../../../../src/cli/local-agent.ts'
-import { findJsModule } from '../../../../src/shared/nginx/nginx-binary.ts'
-import type { Config } from '../../../../src/store/config/config.ts'
+import type { Config } from '../../../../src/framework/config/config.ts'
 import {
   type InstallationPaths,
   installationPaths,
-} from '../../../../src/store/config/installation-paths.ts'
+} from '../../../../src/framework/config/installation-paths.ts'
+import { findJsModule } from '../../../../src/shared/nginx/nginx-binary.ts'
 import { type Ran, run } from '../../../cli/harness.ts'
 import { type Owner, temporaryDirectory } from '../../../cluster/harness.ts'
 import { NGINX } from '../../../nginx-program.ts'

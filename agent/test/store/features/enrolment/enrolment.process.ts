@@ -6,6 +6,10 @@ import { join } from 'node:path'
 import t from 'tap'
 import { DEFAULT_SHAPE, placeOf } from '../../../../../scripts/lib/layout.ts'
 import { sendAsNode } from '../../../../src/cli/local-agent.ts'
+import {
+  type SendToAgent,
+  sendToOperatorPort,
+} from '../../../../src/framework/platform/agent-client.ts'
 import { assert } from '../../../../src/shared/lib/assert.ts'
 import {
   type Ca,
@@ -23,10 +27,6 @@ import {
   ENROLMENT_PATH,
   signStatement,
 } from '../../../../src/store/features/enrolment/messages.ts'
-import {
-  type SendToAgent,
-  sendToOperatorPort,
-} from '../../../../src/store/platform/agent-client.ts'
 import { run, speaker } from '../../../cli/harness.ts'
 import { freeBasePort } from '../../../cluster/harness.ts'
 import { EnrolledHost } from './enrolled-host.ts'

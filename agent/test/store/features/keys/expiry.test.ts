@@ -1,11 +1,11 @@
 import t, { type Test } from 'tap'
-import type { Cancel, Clock } from '../../../../src/shared/os/clock.ts'
 import {
   encodeCommand,
   type KvCommand,
   type NewSession,
-} from '../../../../src/store/engines/kv/command.ts'
-import { operation } from '../../../../src/store/engines/kv/transaction.ts'
+} from '../../../../src/framework/store-api/kv/command.ts'
+import { operation } from '../../../../src/framework/store-api/kv/transaction.ts'
+import type { Cancel, Clock } from '../../../../src/shared/os/clock.ts'
 import { Expirer } from '../../../../src/store/features/keys/expiry.ts'
 import { asTerm } from '../../../../src/store/raft/types.ts'
 import { SimulatedNode } from '../../http/simulated-node.ts'

@@ -1,8 +1,8 @@
 import fc from 'fast-check'
 import t from 'tap'
+import { checkKey } from '../../../../src/framework/http/key-names.ts'
+import { isRefusal } from '../../../../src/framework/http/reply.ts'
 import { parsePairs } from '../../../../src/store/features/keys/pairs.ts'
-import { checkKey } from '../../../../src/store/http/key-names.ts'
-import { isRefusal } from '../../../../src/store/http/reply.ts'
 
 const LIMITS = { keyBytesMax: 512, valueBytesMax: 1024, pairsMax: 1000 }
 const { SEED = Date.now() % 2 ** 31 } = process.env

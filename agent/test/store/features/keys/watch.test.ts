@@ -3,7 +3,7 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import { until } from '../../../../../scripts/lib/until.ts'
-import { encodeCommand } from '../../../../src/store/engines/kv/command.ts'
+import { encodeCommand } from '../../../../src/framework/store-api/kv/command.ts'
 import { type Harness, serve } from '../../http/harness.ts'
 import { request } from '../../http/raw-client.ts'
 import { EventStream } from './event-stream.ts'

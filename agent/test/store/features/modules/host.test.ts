@@ -1,6 +1,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { Hono } from 'hono'
 import t from 'tap'
+import { OUTCOME_PROBLEMS, rejectionProblem } from '../../../../src/framework/http/reply.ts'
 import type { WebApp } from '../../../../src/machine/contract/api.ts'
 import { CommandKeys } from '../../../../src/machine/contract/command-keys.ts'
 import { MemoryIdempotencyStore } from '../../../../src/store/engines/idempotency.ts'
@@ -11,7 +12,6 @@ import {
   type Outcome,
 } from '../../../../src/store/features/modules/host/hosted-request.ts'
 import { machineHost, runRoute } from '../../../../src/store/features/modules/host/machine-host.ts'
-import { OUTCOME_PROBLEMS, rejectionProblem } from '../../../../src/store/http/reply.ts'
 
 const NODE = {
   id: 'node0',

@@ -1,5 +1,6 @@
 /** Storage rules F1 and F6 on a real state machine, and the stored formats. */
 import t, { type Test } from 'tap'
+import type { RecordNode } from '../../../../src/framework/platform/records.ts'
 import { KvStateMachine } from '../../../../src/store/engines/kv/kv-state-machine.ts'
 import {
   decodeBatch,
@@ -18,7 +19,6 @@ import {
   namesWithData,
   Overtaken,
 } from '../../../../src/store/features/modules/records.ts'
-import type { RecordNode } from '../../../../src/store/platform/records.ts'
 import { asLogIndex, asNodeId, asTerm } from '../../../../src/store/raft/types.ts'
 
 const bytes = (text: string) => new TextEncoder().encode(text)

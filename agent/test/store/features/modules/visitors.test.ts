@@ -1,4 +1,9 @@
 import t from 'tap'
+import {
+  notServingProblem,
+  OUTCOME_PROBLEMS,
+  problemReply,
+} from '../../../../src/framework/http/reply.ts'
 import { defineMachine } from '../../../../src/machine/define.ts'
 import { VISITOR_LIMITS } from '../../../../src/store/features/modules/visitors/limits.ts'
 import {
@@ -8,11 +13,6 @@ import {
 } from '../../../../src/store/features/modules/visitors/replies.ts'
 import { readVisit } from '../../../../src/store/features/modules/visitors/visit.ts'
 import { Visitors } from '../../../../src/store/features/modules/visitors/visitors.ts'
-import {
-  notServingProblem,
-  OUTCOME_PROBLEMS,
-  problemReply,
-} from '../../../../src/store/http/reply.ts'
 
 const from = (address, purpose = 'target') => ({
   'x-raft-site': `seats ${purpose} ${address} /api https://a.example`,

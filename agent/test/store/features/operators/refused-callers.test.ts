@@ -6,12 +6,12 @@ import t, { type Test } from 'tap'
 import { ConfigSyncTracker } from '../../../../src/fleet/features/config-sync/status.ts'
 import type { Fleet } from '../../../../src/fleet/features/overview/fleet-types.ts'
 import { parseSentReport } from '../../../../src/fleet/features/overview/report.ts'
+import { HostUsers } from '../../../../src/framework/http/host-users.ts'
+import { REFUSAL_HOURS, REFUSED_USERS_MAX } from '../../../../src/framework/http/refused-users.ts'
 import {
   type RefusedCaller,
   RefusedCallers,
 } from '../../../../src/store/features/operators/refused-callers.ts'
-import { HostUsers } from '../../../../src/store/http/host-users.ts'
-import { REFUSAL_HOURS, REFUSED_USERS_MAX } from '../../../../src/store/http/refused-users.ts'
 import { asNodeId } from '../../../../src/store/raft/types.ts'
 import { serve } from '../../http/harness.ts'
 import { request } from '../../http/raw-client.ts'

@@ -9,9 +9,9 @@ import {
 import { parseSentReport, sentReport } from '../../../../src/fleet/features/overview/report.ts'
 import type { FleetState } from '../../../../src/store/boundary/interface.ts'
 import { SETTLED } from '../../../fleet/features/compiler/reports.ts'
+import { gatherOf } from '../../../framework/platform/gather-fixture.ts'
 import { RUNNING, recorderOf } from '../../http/recorder-fixture.ts'
 import { SimulatedNode } from '../../http/simulated-node.ts'
-import { gatherOf } from '../../platform/gather-fixture.ts'
 
 const ITS = 'its site manager'
 const FAILED = { restarts: 1, lastFailure: 'it was killed' }

@@ -17,6 +17,7 @@ import { kill, start } from '../../../../../scripts/lib/operations.ts'
 import { siteCertificate } from '../../../../../scripts/lib/site-certificate.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { requireConfig, sendAsNode } from '../../../../src/cli/local-agent.ts'
+import { readKeyFile } from '../../../../src/framework/platform/key-file.ts'
 import { assert } from '../../../../src/shared/lib/assert.ts'
 import { parsedOrNull } from '../../../../src/shared/lib/parsed-or-null.ts'
 import {
@@ -25,7 +26,6 @@ import {
 } from '../../../../src/shared/model/rotation/api-types.ts'
 import { newCa } from '../../../../src/store/features/enrolment/ca.ts'
 import { STORE_KEY_PATH } from '../../../../src/store/features/key-file/feature.ts'
-import { readKeyFile } from '../../../../src/store/platform/key-file.ts'
 import { asNodeId } from '../../../../src/store/raft/types.ts'
 import {
   CALM,

@@ -1,8 +1,8 @@
-import type { Config } from '../../../../src/store/config/config.ts'
+import type { Config } from '../../../../src/framework/config/config.ts'
+import { Ledger } from '../../../../src/framework/platform/ledger.ts'
 import { Openings } from '../../../../src/store/features/secure/openings.ts'
-import { Ledger } from '../../../../src/store/platform/ledger.ts'
+import { gatherOf } from '../../../framework/platform/gather-fixture.ts'
 import { SimulatedNode } from '../../http/simulated-node.ts'
-import { gatherOf } from '../../platform/gather-fixture.ts'
 
 /** Those of a node with this configuration, in a cluster without tokens whose ledger is empty. */
 export function openingsOf(config: Config): Openings {

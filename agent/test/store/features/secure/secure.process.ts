@@ -10,7 +10,7 @@ import { buildOfCommit, RELEASES } from '../../../../../scripts/lib/other-builds
 import { launch } from '../../../../../scripts/lib/processes.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import type { Fleet } from '../../../../src/fleet/features/overview/fleet-types.ts'
-import { OPENING_NAMES } from '../../../../src/store/platform/openings.ts'
+import { OPENING_NAMES } from '../../../../src/framework/platform/openings.ts'
 import { run } from '../../../cli/harness.ts'
 import { freeBasePort, temporaryDirectory } from '../../../cluster/harness.ts'
 import { EnrolledHost } from '../enrolment/enrolled-host.ts'

@@ -1,9 +1,9 @@
 // tier: rest
 
 import t, { type Test } from 'tap'
-import { CONSUL_PATHS } from '../../../../src/store/http/consul-errors.ts'
-import { HTTP_LIMITS } from '../../../../src/store/http/limits.ts'
-import { isRefusal } from '../../../../src/store/http/reply.ts'
+import { CONSUL_PATHS } from '../../../../src/framework/http/consul-errors.ts'
+import { HTTP_LIMITS } from '../../../../src/framework/http/limits.ts'
+import { isRefusal } from '../../../../src/framework/http/reply.ts'
 import { type Harness, serve } from '../../http/harness.ts'
 import { OPEN_API, parseTarget, ROUTES } from '../../http/routes.ts'
 import { EventStream } from '../keys/event-stream.ts'

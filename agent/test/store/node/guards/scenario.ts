@@ -1,8 +1,8 @@
 /** A node with three committed and applied entries, and leaders that contradict them. */
 import { join } from 'node:path'
 import { until } from '../../../../../scripts/lib/until.ts'
+import { encodeCommand } from '../../../../src/framework/store-api/kv/command.ts'
 import { SystemClock } from '../../../../src/shared/os/clock.ts'
-import { encodeCommand } from '../../../../src/store/engines/kv/command.ts'
 import { KvStateMachine } from '../../../../src/store/engines/kv/kv-state-machine.ts'
 import { SegmentLogStore } from '../../../../src/store/log/segment-log-store.ts'
 import { SnapshotStore } from '../../../../src/store/log/snapshot-store.ts'

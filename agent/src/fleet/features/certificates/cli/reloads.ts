@@ -5,8 +5,8 @@
  * the members do. The command fails if a gateway is still behind after the wait.
  */
 
+import { waitFor } from '../../../../framework/platform/wait.ts'
 import { countNodes, reasonLines } from '../../../../shared/model/gateways/progress-text.ts'
-import { waitFor } from '../../../../store/platform/wait.ts'
 import { behindGatewayLines, notActiveError } from '../../../changes/cli/verdict-text.ts'
 import { POLICIES } from '../../../model/gateways/policies.ts'
 import { type Behind, type Verdict, verdictOn } from '../../../model/gateways/verdict.ts'

@@ -9,9 +9,9 @@
  */
 import { createHash } from 'node:crypto'
 import { isIPv4 } from 'node:net'
+import { keyFromAgentsFile } from '../../../../framework/platform/agent-user.ts'
+import type { StoreKey } from '../../../../framework/platform/key-file.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
-import { keyFromAgentsFile } from '../../../../store/platform/agent-user.ts'
-import type { StoreKey } from '../../../../store/platform/key-file.ts'
 import { normalName } from '../../../model/host-names.ts'
 import { keyPemForNginx, readKeyPair } from '../pem.ts'
 import type { CertificateContent, StoredPair } from './messages.ts'

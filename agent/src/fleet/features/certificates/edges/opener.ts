@@ -18,14 +18,14 @@
  */
 
 import type { KeyObject } from 'node:crypto'
-import { publicKeyText } from '../../../../shared/os/key-pairs.ts'
-import type { Store } from '../../../../store/boundary/interface.ts'
-import { parseKeyFile, StoreKey } from '../../../../store/platform/key-file.ts'
+import { parseKeyFile, StoreKey } from '../../../../framework/platform/key-file.ts'
 import {
   cachedUntilChange,
   type RecordFeed,
   type RecordReader,
-} from '../../../../store/platform/records.ts'
+} from '../../../../framework/platform/records.ts'
+import { publicKeyText } from '../../../../shared/os/key-pairs.ts'
+import type { Store } from '../../../../store/boundary/interface.ts'
 import { type CertificateStore, type IssuedCertificate, type State, secretsOf } from '../store.ts'
 import { keyAndFormerKeys } from './plan.ts'
 import {

@@ -14,9 +14,10 @@
  * key, and its `line()` is that key as text. The "members' key" is the one that encrypts secrets in
  * the log. Only members have it, in a local "key file".
  */
+
+import { parseKeyFile, StoreKey } from '../../../../framework/platform/key-file.ts'
+import type { Operation } from '../../../../framework/store-api/kv/transaction.ts'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
-import type { Operation } from '../../../../store/engines/kv/transaction.ts'
-import { parseKeyFile, StoreKey } from '../../../../store/platform/key-file.ts'
 import {
   AUDIENCES,
   type Audience,

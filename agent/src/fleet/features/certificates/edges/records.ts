@@ -7,8 +7,9 @@
  * The members encrypt secrets in the log with a key from their "key file": a local file with one
  * symmetric key per line. Edges do not get that file.
  */
-import type { Operation } from '../../../../store/engines/kv/transaction.ts'
-import { type RecordReader, Records } from '../../../../store/platform/records.ts'
+
+import { type RecordReader, Records } from '../../../../framework/platform/records.ts'
+import type { Operation } from '../../../../framework/store-api/kv/transaction.ts'
 import type { IssuedCertificate } from '../store.ts'
 import type { Sealed } from './sealing.ts'
 

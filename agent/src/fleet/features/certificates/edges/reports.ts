@@ -9,15 +9,15 @@
  */
 
 import { z } from 'zod'
-import { groupByReason, type NodesBehind } from '../../../../shared/model/gateways/progress-text.ts'
-import { EDGE_OFFLINE } from '../../../../shared/model/gateways/reasons.ts'
-import { clusterClock } from '../../../../shared/os/cluster-clock.ts'
-import type { Folded } from '../../../../store/platform/gather/fold.ts'
+import type { Folded } from '../../../../framework/platform/gather/fold.ts'
 import {
   type EdgeResponse,
   type FoldedEdges,
   silentNames,
-} from '../../../../store/platform/gather/topic.ts'
+} from '../../../../framework/platform/gather/topic.ts'
+import { groupByReason, type NodesBehind } from '../../../../shared/model/gateways/progress-text.ts'
+import { EDGE_OFFLINE } from '../../../../shared/model/gateways/reasons.ts'
+import { clusterClock } from '../../../../shared/os/cluster-clock.ts'
 import { type CertificateList, type EdgesServing, neededReload } from '../api-types.ts'
 import type { LocalGateway } from '../local-gateway.ts'
 import { CERTIFICATES_MAX, type CertificateStore, type State } from '../store.ts'

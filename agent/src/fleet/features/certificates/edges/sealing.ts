@@ -7,8 +7,8 @@
  * ECDH with a single-use key, HKDF and AES-GCM.
  */
 import { createPrivateKey, createPublicKey, hash, type KeyObject } from 'node:crypto'
+import { agreedKey } from '../../../../framework/platform/key-file.ts'
 import { createX25519Key } from '../../../../shared/os/key-pairs.ts'
-import { agreedKey } from '../../../../store/platform/key-file.ts'
 
 /** The prime of the field of Curve25519. */
 const PRIME = 2n ** 255n - 19n

@@ -30,11 +30,11 @@
  * for audiences. The "placement" says which gateways serve which sites.
  */
 
+import { MODULE_SECRETS } from '../../../../framework/platform/module-secrets.ts'
+import { commit, type RecordFeed } from '../../../../framework/platform/records.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import type { Cancel } from '../../../../shared/os/clock.ts'
 import type { Store } from '../../../../store/boundary/interface.ts'
-import { MODULE_SECRETS } from '../../../../store/platform/module-secrets.ts'
-import { commit, type RecordFeed } from '../../../../store/platform/records.ts'
 import type { Certificates } from '../certificates.ts'
 import { secretsOf } from '../store.ts'
 import {

@@ -10,11 +10,11 @@
  * `orderAt` is the time at which the next one is due.
  */
 import { createPrivateKey, randomBytes } from 'node:crypto'
+import type { StoreKey } from '../../../../framework/platform/key-file.ts'
+import type { Operation } from '../../../../framework/store-api/kv/transaction.ts'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
 import { clusterClock } from '../../../../shared/os/cluster-clock.ts'
 import { createKeyPair, keyText } from '../../../../shared/os/key-pairs.ts'
-import type { Operation } from '../../../../store/engines/kv/transaction.ts'
-import type { StoreKey } from '../../../../store/platform/key-file.ts'
 import { encryptKeyPair, type KeyPair, uncheckedPair } from '../pem.ts'
 import { isSameAttempt, renewalTime } from '../schedule.ts'
 import {

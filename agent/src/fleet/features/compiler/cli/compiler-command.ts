@@ -9,6 +9,8 @@ import { dirname, join, resolve } from 'node:path'
 import type { Command } from '../../../../cli/command.ts'
 import { failure, usageError } from '../../../../cli/command-error.ts'
 import type { Context } from '../../../../cli/context.ts'
+import { readConfig } from '../../../../framework/config/config.ts'
+import { installationPaths } from '../../../../framework/config/installation-paths.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import { PLAIN_PATH } from '../../../../shared/nginx/linked-directories.ts'
 import type { LinkPaths } from '../../../../shared/nginx/mirrored-test.ts'
@@ -16,8 +18,6 @@ import { runNginx } from '../../../../shared/nginx/nginx-binary.ts'
 import { type FileLock, lockFile } from '../../../../shared/os/file-lock.ts'
 import { withPriority } from '../../../../shared/os/journal.ts'
 import { plannedCrash } from '../../../../shared/os/planned-crash.ts'
-import { readConfig } from '../../../../store/config/config.ts'
-import { installationPaths } from '../../../../store/config/installation-paths.ts'
 import {
   Compiler,
   type CompilerOptions as ProcessOptions,

@@ -2,7 +2,7 @@
 
 import { CommandError, failure } from '../../../../cli/command-error.ts'
 import type { Context } from '../../../../cli/context.ts'
-import { needsUpgrade } from '../../../../store/platform/feature-level.ts'
+import { needsUpgrade } from '../../../../framework/platform/feature-level.ts'
 import { LIMITS } from '../companion/release-files.ts'
 import { type Edits, type Files, hashOf, withEdits } from '../revisions/files.ts'
 import { FILE_IN_PARTS, PART_BYTES, partsOf, STUB_BYTES_MAX, stubOf } from '../revisions/parts.ts'

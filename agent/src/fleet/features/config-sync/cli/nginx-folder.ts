@@ -12,6 +12,7 @@
 import { lstatSync, readFileSync, readlinkSync, statSync } from 'node:fs'
 import { basename, dirname, join, relative, resolve } from 'node:path'
 import { failure } from '../../../../cli/command-error.ts'
+import { installationPaths, isWithin } from '../../../../framework/config/installation-paths.ts'
 import { isFile, isThere } from '../../../../host/file-steps.ts'
 import { installedSettings } from '../../../../host/settings.ts'
 import {
@@ -32,7 +33,6 @@ import {
 import { refusalOf, testInPlace } from '../../../../shared/nginx/mirrored-test.ts'
 import { prefixOf } from '../../../../shared/nginx/nginx-binary.ts'
 import { STREAM_LINE_FILE, STREAM_LINE_TEXT } from '../../../../shared/nginx/stream-line.ts'
-import { installationPaths, isWithin } from '../../../../store/config/installation-paths.ts'
 import { COMPANION_DEFAULTS } from '../companion/command.ts'
 import { isInCertbotFolder } from '../companion/host-files.ts'
 import { FOLDER_BY_READERS, readersOfFile } from '../companion/readers.ts'

@@ -2,6 +2,7 @@
 
 import { existsSync, statSync } from 'node:fs'
 import { basename, dirname, isAbsolute, resolve } from 'node:path'
+import { isWithin } from '../../../../framework/config/installation-paths.ts'
 import { filesBelow } from '../../../../host/file-steps.ts'
 import { filesMatching, hasWildcard } from '../../../../shared/nginx/config/dump.ts'
 import {
@@ -18,7 +19,6 @@ import {
   type SearchPaths,
   withImports,
 } from '../../../../shared/nginx/script-imports.ts'
-import { isWithin } from '../../../../store/config/installation-paths.ts'
 
 export interface References {
   /** They exist on this host. */

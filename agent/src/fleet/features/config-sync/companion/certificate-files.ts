@@ -9,7 +9,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { answerError, type Client, jsonRequest, parseBody } from '../../../../cli/client.ts'
-import { keyFromAgentsFile } from '../../../../store/platform/agent-user.ts'
+import { keyFromAgentsFile } from '../../../../framework/platform/agent-user.ts'
 import { FILES_PATH, type FilesReply } from '../../certificates/commands.ts'
 
 import type { ConfigSyncReport } from '../status.ts'

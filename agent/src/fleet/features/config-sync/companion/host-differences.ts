@@ -7,6 +7,7 @@ import { createSocket } from 'node:dgram'
 import { existsSync, realpathSync, statSync } from 'node:fs'
 import { isIPv6 } from 'node:net'
 import { basename, dirname, join } from 'node:path'
+import { installationPaths } from '../../../../framework/config/installation-paths.ts'
 import { run } from '../../../../host/programs.ts'
 import { propertyOf } from '../../../../host/systemd.ts'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
@@ -17,7 +18,6 @@ import {
   listenersOfHost,
 } from '../../../../shared/nginx/host-listeners.ts'
 import type { NginxControl } from '../../../../shared/nginx/nginx-control.ts'
-import { installationPaths } from '../../../../store/config/installation-paths.ts'
 import type { HostDifference, HostNeed } from '../api-types.ts'
 
 export interface ComparedHost {

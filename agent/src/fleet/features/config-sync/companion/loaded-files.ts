@@ -9,10 +9,10 @@
 
 import { type FSWatcher, lstatSync, readdirSync, watch } from 'node:fs'
 import { dirname, join, relative, resolve } from 'node:path'
+import { isWithin } from '../../../../framework/config/installation-paths.ts'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
 import { filesMatching, hasWildcard } from '../../../../shared/nginx/config/dump.ts'
 import { flatten, parseDirectives, unescaped } from '../../../../shared/nginx/config/syntax.ts'
-import { isWithin } from '../../../../store/config/installation-paths.ts'
 import { entryAt, type PathEntry } from './path-entry.ts'
 import { isGenerated } from './release-files.ts'
 

@@ -8,7 +8,7 @@
 
 import { realpathSync, statSync } from 'node:fs'
 import { dirname } from 'node:path'
-import { isWithin } from '../../../../store/config/installation-paths.ts'
+import { isWithin } from '../../../../framework/config/installation-paths.ts'
 
 /** The classes, from the fewest readers to the most. `workers` is the group of nginx's workers. */
 const READERS = ['root', 'workers', 'all'] as const

@@ -5,6 +5,7 @@
  */
 
 import { dirname, join } from 'node:path'
+import { isWithin } from '../../../../framework/config/installation-paths.ts'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
 import { mainArguments } from '../../../../shared/nginx/config-files.ts'
 import {
@@ -15,7 +16,6 @@ import {
 } from '../../../../shared/nginx/mirrored-test.ts'
 import { NginxControl, type ReloadResult } from '../../../../shared/nginx/nginx-control.ts'
 import { bootTimeMs, ROUNDING_MS, timesOf } from '../../../../shared/nginx/nginx-processes.ts'
-import { isWithin } from '../../../../store/config/installation-paths.ts'
 import type { HostDifference, HostNeed } from '../api-types.ts'
 import { type ComparedHost, comparedHost, differencesOf } from './host-differences.ts'
 import { HostFiles } from './host-files.ts'

@@ -2,10 +2,10 @@
 
 import { lstatSync, realpathSync, statSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { isWithin } from '../../../../framework/config/installation-paths.ts'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
 import { filesOfDump } from '../../../../shared/nginx/config/dump.ts'
 import type { LinkPaths } from '../../../../shared/nginx/mirrored-test.ts'
-import { isWithin } from '../../../../store/config/installation-paths.ts'
 import type { BoundAddress } from '../../../compiler/site-renderer.ts'
 import type { HostNeed } from '../api-types.ts'
 import { type ComparedHost, differencesOf } from './host-differences.ts'

@@ -8,8 +8,8 @@
  * the compiler, the other process that reloads nginx.
  */
 
+import type { Config } from '../../../../framework/config/config.ts'
 import { LINGERING_MAX, type NginxControl } from '../../../../shared/nginx/nginx-control.ts'
-import type { Config } from '../../../../store/config/config.ts'
 import { OldWorkers, type Surplus } from '../../../compiler/process/old-workers.ts'
 
 /** With `wait`, nginx is not reloaded while this many old workers still have clients. */

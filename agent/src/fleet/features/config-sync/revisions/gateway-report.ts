@@ -8,8 +8,8 @@
  * report never causes a stored push to be undone.
  */
 import { z } from 'zod'
-import { requireFleet } from '../../../../store/platform/gather/members.ts'
-import type { GatewayRequest, Outcome, Topic } from '../../../../store/platform/gather/topic.ts'
+import { requireFleet } from '../../../../framework/platform/gather/members.ts'
+import type { GatewayRequest, Outcome, Topic } from '../../../../framework/platform/gather/topic.ts'
 import { edgeState } from '../api-types.ts'
 import { CONFIG_SYNC_STATES, type ConfigSyncStatus } from '../status.ts'
 

@@ -3,10 +3,10 @@
  * the gateway for a trial push: a push that one gateway runs before all others.
  */
 
+import type { Gather } from '../../../../framework/platform/gather/gather.ts'
+import type { Query, Role } from '../../../../framework/platform/gather/topic.ts'
 import { namesText } from '../../../../shared/model/gateways/progress-text.ts'
 import { TOO_OLD_FOR } from '../../../../shared/model/upgrade-messages.ts'
-import type { Gather } from '../../../../store/platform/gather/gather.ts'
-import type { Query, Role } from '../../../../store/platform/gather/topic.ts'
 import { configSyncTopic, type GatewayReport, REPORT_REQUEST, reportOf } from './gateway-report.ts'
 import { ConfigSyncRefusal } from './requests.ts'
 

@@ -1,7 +1,7 @@
 /** Keeps the parts of large files (parts.ts) in the records `structure/parts/<hash of the file>/<number>`. */
 
+import { commit, Records } from '../../../../framework/platform/records.ts'
 import type { StoreNode } from '../../../../store/boundary/interface.ts'
-import { commit, Records } from '../../../../store/platform/records.ts'
 import type { Manifest } from './files.ts'
 import { PART_BYTES, type PartReader } from './parts.ts'
 import { ConfigSyncRefusal } from './requests.ts'

@@ -28,12 +28,12 @@
 
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { hasLevelSoon, needsUpgrade } from '../../../../framework/platform/feature-level.ts'
+import { catchUp } from '../../../../framework/platform/records.ts'
 import { assert } from '../../../../shared/lib/assert.ts'
 import { featureLevelOf } from '../../../../shared/lib/releases.ts'
 import { clusterClock } from '../../../../shared/os/cluster-clock.ts'
 import { oneAtATime } from '../../../../shared/os/one-at-a-time.ts'
-import { hasLevelSoon, needsUpgrade } from '../../../../store/platform/feature-level.ts'
-import { catchUp } from '../../../../store/platform/records.ts'
 import type {
   ChangeResult,
   FleetStatus,

@@ -16,12 +16,12 @@
  */
 
 import { randomUUID } from 'node:crypto'
+import { recordChange } from '../../../../framework/platform/history/record.ts'
+import { commit, query, Records } from '../../../../framework/platform/records.ts'
+import { type Operation, operation } from '../../../../framework/store-api/kv/transaction.ts'
 import type { ChangedObject, Origin } from '../../../../shared/model/history/api-types.ts'
 import { clusterClock } from '../../../../shared/os/cluster-clock.ts'
 import type { StoreNode } from '../../../../store/boundary/interface.ts'
-import { type Operation, operation } from '../../../../store/engines/kv/transaction.ts'
-import { recordChange } from '../../../../store/platform/history/record.ts'
-import { commit, query, Records } from '../../../../store/platform/records.ts'
 import type { Revision, TrialPush } from '../api-types.ts'
 import {
   changesBetween,

@@ -8,11 +8,11 @@
  * changes, this code neither reads nor writes the store.
  */
 
+import { cachedUntilChange } from '../../../../framework/platform/records.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import type { Logger } from '../../../../shared/lib/logger.ts'
 import { onBeat } from '../../../../shared/os/beat.ts'
 import type { StoreFeed } from '../../../../store/boundary/interface.ts'
-import { cachedUntilChange } from '../../../../store/platform/records.ts'
 import type { Revisions } from './revisions.ts'
 import type { RevisionNode } from './store.ts'
 

@@ -11,9 +11,9 @@
  */
 import { setTimeout as pause } from 'node:timers/promises'
 import { z } from 'zod'
+import type { Gather } from '../../../../framework/platform/gather/gather.ts'
+import type { Query } from '../../../../framework/platform/gather/topic.ts'
 import { namesText } from '../../../../shared/model/gateways/progress-text.ts'
-import type { Gather } from '../../../../store/platform/gather/gather.ts'
-import type { Query } from '../../../../store/platform/gather/topic.ts'
 import { type StreamChances, streamChances } from '../../../compiler/operator/stream-ports.ts'
 import { SERVERS_MAX } from '../../../model/pools/api-types.ts'
 import { isLocal, SERVER_ADDRESS } from '../addresses.ts'

@@ -7,10 +7,10 @@
 
 import { CommandError, EXIT, failure } from '../../../../cli/command-error.ts'
 import type { Context } from '../../../../cli/context.ts'
+import { waitFor } from '../../../../framework/platform/wait.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import { reasonLines } from '../../../../shared/model/gateways/progress-text.ts'
 import { TOO_OLD_FOR } from '../../../../shared/model/upgrade-messages.ts'
-import { waitFor } from '../../../../store/platform/wait.ts'
 import {
   behindGatewayLines,
   notActiveError,

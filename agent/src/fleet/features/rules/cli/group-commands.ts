@@ -9,6 +9,7 @@ import { did, firstLines } from '../../../../cli/changes.ts'
 import type { Command } from '../../../../cli/command.ts'
 import { CommandError, failure, usageError } from '../../../../cli/command-error.ts'
 import { type Context, formatTable, parseList, printResult } from '../../../../cli/context.ts'
+import { parseLabels } from '../../../../framework/config/labels.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import { meantBy } from '../../../../shared/lib/nearest.ts'
 import { namesText } from '../../../../shared/model/gateways/progress-text.ts'
@@ -19,7 +20,6 @@ import {
   labelText,
   selects,
 } from '../../../../shared/model/rules/groups.ts'
-import { parseLabels } from '../../../../store/config/labels.ts'
 import { readRule, removeRules, updateRules } from '../../../changes/cli/changes.ts'
 import { listRules } from '../../../changes/cli/list-rules.ts'
 import type { CommonFields, PlannedChange } from '../../../model/rules/api-types.ts'

@@ -1,6 +1,7 @@
 /** Finds the sites that send their visitors to the store's own port, where they are clients of the store. */
+
+import { isLoopback } from '../../../../framework/config/cross-checks.ts'
 import { parseHostPort } from '../../../../shared/os/sockets.ts'
-import { isLoopback } from '../../../../store/config/cross-checks.ts'
 import { webServiceOf } from '../../../model/sites/modules.ts'
 import { locationsOf, type SpecLocation } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'

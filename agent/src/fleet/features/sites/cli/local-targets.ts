@@ -5,8 +5,8 @@
  */
 import { askTerminal, mayAsk, type YesOption } from '../../../../cli/ask.ts'
 import type { Context } from '../../../../cli/context.ts'
+import { waitFor } from '../../../../framework/platform/wait.ts'
 import type { Finding } from '../../../../shared/model/rules/guards.ts'
-import { waitFor } from '../../../../store/platform/wait.ts'
 import { LOCAL_BACKENDS_DOWN, LOCAL_TARGET_LOST } from '../../../model/pools/reasons.ts'
 import { locationsOf } from '../../../model/sites/parts.ts'
 import type { SiteSpec } from '../../../model/sites/site.ts'

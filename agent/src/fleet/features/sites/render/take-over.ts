@@ -7,9 +7,9 @@
  * before it stores the site (`renderingFault` here, and site-text.ts). This file does no I/O.
  */
 
+import type { Config } from '../../../../framework/config/config.ts'
 import { visitorSocketPath } from '../../../../shared/os/sockets.ts'
 import { ROOT_FILES } from '../../../../shared/os/trusted-roots.ts'
-import type { Config } from '../../../../store/config/config.ts'
 import { siteFileName } from '../../../compiler/generation-part.ts'
 import { NO_OPERATOR_LIMITS } from '../../../compiler/operator/connection-limits.ts'
 import {

@@ -14,9 +14,10 @@
  * logs`. The *catalog* is a summary of the stored sites. A response's field `missing` lists the
  * gateways whose requests it lacks, each with a reason.
  */
+
+import type { Gather } from '../../../../framework/platform/gather/gather.ts'
+import type { Query as AskGateways, Silence } from '../../../../framework/platform/gather/topic.ts'
 import { namesText } from '../../../../shared/model/gateways/progress-text.ts'
-import type { Gather } from '../../../../store/platform/gather/gather.ts'
-import type { Query as AskGateways, Silence } from '../../../../store/platform/gather/topic.ts'
 import {
   FAILING_PATHS_MAX,
   type LoggedRequest,

@@ -7,10 +7,11 @@
  *     \0versions/l/<prefix>\0<index><key>    `Content` of the key before that entry; empty if it did not exist
  *     \0versions/k/<key>\0<index>            empty; finds the entries that changed a key
  */
+
+import type { StoredRow } from '../../../../framework/store-api/kv/row.ts'
+import { readFlags, writeFlags } from '../../../../framework/store-api/kv/transaction.ts'
 import { ByteReader, ByteWriter } from '../../../../shared/lib/bytes.ts'
 import { bufferOf, latin1 } from '../../../../shared/os/buffers.ts'
-import type { StoredRow } from '../row.ts'
-import { readFlags, writeFlags } from '../transaction.ts'
 
 export interface PrefixState {
   readonly prefix: Uint8Array

@@ -12,12 +12,13 @@
  * What must never happen: a read or a rollback goes back beyond a removed version, and mixes two moments. Therefore the
  * oldest versions are removed first, and `sinceIndex` rises with the first row that an entry loses.
  */
+
+import type { VersionBounds } from '../../../../framework/store-api/kv/command.ts'
+import { rowBytes, type StoredRow } from '../../../../framework/store-api/kv/row.ts'
 import type { Work } from '../../../../shared/lib/work.ts'
 import { latin1 } from '../../../../shared/os/buffers.ts'
 import type { EntryContext } from '../../sqlite/engine.ts'
-import type { VersionBounds } from '../command.ts'
 import type { KvTable } from '../kv-table.ts'
-import { rowBytes, type StoredRow } from '../row.ts'
 import {
   decodeProvenance,
   EMPTY,

@@ -8,9 +8,9 @@ import { createInterface } from 'node:readline'
 import { Writable } from 'node:stream'
 import { failure, usageError } from '../../../../cli/command-error.ts'
 import type { Context } from '../../../../cli/context.ts'
+import { parseKeyFile, type StoreKey } from '../../../../framework/platform/key-file.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import { codeOf, decodeAsciiText } from '../../../../shared/os/files.ts'
-import { parseKeyFile, type StoreKey } from '../../../platform/key-file.ts'
 import { isRecoveryKey } from '../archive/archive.ts'
 
 const KEY_FILE_BYTES_MAX = 64 * 1024

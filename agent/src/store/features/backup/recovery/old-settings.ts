@@ -3,7 +3,7 @@
  * `recovery.ts` passes the kept settings on to `init --from`. Settings that name the old host's
  * addresses and files are dropped, and reported to the operator.
  */
-import { isObject, type RawSettings } from '../../../config/overrides.ts'
+import { isObject, type RawSettings } from '../../../../framework/config/overrides.ts'
 
 /**
  * Matches the settings for which `init` or the systemd unit supplies new values, or that have no

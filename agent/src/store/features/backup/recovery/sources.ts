@@ -10,10 +10,10 @@
  */
 import { join } from 'node:path'
 import { failure, usageError } from '../../../../cli/command-error.ts'
+import { isObject, type RawSettings } from '../../../../framework/config/overrides.ts'
+import { BUILT_IN_MACHINES } from '../../../../framework/store-api/built-in-names.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
-import { isObject, type RawSettings } from '../../../config/overrides.ts'
-import { BUILT_IN_MACHINES } from '../../../engines/built-in-names.ts'
 import { DEFAULT_MACHINE } from '../../../engines/registry.ts'
 import { committed } from '../../../node/applier.ts'
 import { type Label, WrongKey } from '../archive/archive.ts'

@@ -7,9 +7,9 @@
  */
 import { randomBytes } from 'node:crypto'
 import { z } from 'zod'
+import { keyFromFile, ownKey } from '../../../../framework/platform/key-file.ts'
+import type { Ledger } from '../../../../framework/platform/ledger.ts'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
-import { keyFromFile, ownKey } from '../../../platform/key-file.ts'
-import type { Ledger } from '../../../platform/ledger.ts'
 import { seriesName } from '../archive/names.ts'
 import type { Credentials, StorageAccess } from '../storage/storage.ts'
 import { fullBackup, type StoredSchedule, storedSchedule } from './api-types.ts'

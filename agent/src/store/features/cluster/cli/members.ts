@@ -10,10 +10,10 @@ import { jsonRequest, parseBody } from '../../../../cli/client.ts'
 import { CommandError, EXIT, failure, usageError } from '../../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../../cli/context.ts'
 import type { Answer } from '../../../../cli/endpoint.ts'
+import type { Member } from '../../../../cli/member-statuses.ts'
 import { NODE_ID } from '../../../../shared/lib/node-id.ts'
 import { parseHostPort } from '../../../../shared/os/sockets.ts'
 import { removeEdge } from '../../edges/commands.ts'
-import type { Member } from './member-statuses.ts'
 
 interface Members {
   /** The leader's id, or null if there is none. */

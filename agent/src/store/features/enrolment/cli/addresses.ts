@@ -8,6 +8,7 @@ import { connect, createServer, isIP } from 'node:net'
 import { hostname } from 'node:os'
 import { InvalidArgumentError } from 'commander'
 import { CommandError, EXIT, failure } from '../../../../cli/command-error.ts'
+import { isLoopback } from '../../../../framework/config/cross-checks.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import {
   addressText,
@@ -16,7 +17,6 @@ import {
   listen,
   parseHostPort,
 } from '../../../../shared/os/sockets.ts'
-import { isLoopback } from '../../../config/cross-checks.ts'
 import { describeError } from '../../../peers/connector.ts'
 
 export const DEFAULT_PORT = 8185

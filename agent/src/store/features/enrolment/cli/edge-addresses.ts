@@ -12,9 +12,9 @@ import { createServer } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { InvalidArgumentError } from 'commander'
 import { CommandError, EXIT } from '../../../../cli/command-error.ts'
+import { isLoopback } from '../../../../framework/config/cross-checks.ts'
+import { FEED_PORT } from '../../../../framework/config/tree.ts'
 import { addressText, type HostPort, listen, parseHostPort } from '../../../../shared/os/sockets.ts'
-import { isLoopback } from '../../../config/cross-checks.ts'
-import { FEED_PORT } from '../../../config/tree.ts'
 import type { EdgeApplication, EdgeWelcome } from '../edge-messages.ts'
 import {
   checkCanListen,

@@ -4,12 +4,12 @@
  * records its hash, role and number of uses.
  */
 import { CommandError, failure } from '../../../../cli/command-error.ts'
+import type { Config } from '../../../../framework/config/config.ts'
+import { FEED_PORT, isEdge } from '../../../../framework/config/tree.ts'
+import type { JoinRole } from '../../../../framework/platform/join-records.ts'
 import { assert } from '../../../../shared/lib/assert.ts'
 import { type Labels, labelText } from '../../../../shared/model/rules/groups.ts'
-import type { Config } from '../../../config/config.ts'
-import { FEED_PORT, isEdge } from '../../../config/tree.ts'
 import { NEEDS_UPGRADE } from '../../../edges/roster/api-types.ts'
-import type { JoinRole } from '../../../platform/join-records.ts'
 import { type Ca, readCa } from '../ca.ts'
 import { createJoinToken, parseJoinToken, readTokenFacts } from '../join-token.ts'
 import { TOKEN_ID_CHARS } from '../messages.ts'

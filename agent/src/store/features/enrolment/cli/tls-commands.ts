@@ -14,10 +14,10 @@ import {
   parseList,
   printResult,
 } from '../../../../cli/context.ts'
+import { type Config, readConfig } from '../../../../framework/config/config.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import { NODE_ID } from '../../../../shared/lib/node-id.ts'
 import { parseHostPort } from '../../../../shared/os/sockets.ts'
-import { type Config, readConfig } from '../../../config/config.ts'
 import { asNodeId, type NodeId } from '../../../raft/types.ts'
 import { CertificateFiles, type CertificateInfo, readCertificateInfo } from './tls-directory.ts'
 

@@ -6,6 +6,7 @@ import { countOf, did, reportChange } from '../../../../cli/changes.ts'
 import { jsonRequest } from '../../../../cli/client.ts'
 import { CommandError, EXIT, usageError } from '../../../../cli/command-error.ts'
 import { type Context, joinLines } from '../../../../cli/context.ts'
+import { waitFor } from '../../../../framework/platform/wait.ts'
 import { sizeText } from '../../../../shared/lib/size-text.ts'
 import { namesText } from '../../../../shared/model/gateways/progress-text.ts'
 import { WHOLE_DATABASE_MS } from '../../../../shared/model/machine-data.ts'
@@ -17,7 +18,6 @@ import {
   type MachineList,
   STATE_MIB,
 } from '../../../../shared/model/machines.ts'
-import { waitFor } from '../../../platform/wait.ts'
 import { readEnvFile } from './env-file.ts'
 import { askAgent, fetchMachines, type ListedMachine } from './requests.ts'
 import { errorText, STATE_TEXTS } from './show.ts'

@@ -10,13 +10,13 @@
 import { promisify } from 'node:util'
 import { deflateRaw } from 'node:zlib'
 import type Database from 'better-sqlite3'
+import { NotServing } from '../../../../framework/store-api/node-api.ts'
 import type { DatabaseMachine } from '../../../../machine/database/machine.ts'
 import {
   MIGRATIONS_MS,
   SELECT_LIMITS,
   type SqlRows,
 } from '../../../../shared/model/machine-data.ts'
-import { NotServing } from '../../../node/node-api.ts'
 import type { AgentLink } from '../process/agent-link.ts'
 import type { LoadedModule } from '../process/loaded-module.ts'
 import { muted, output } from '../process/output.ts'

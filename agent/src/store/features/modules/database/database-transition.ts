@@ -4,8 +4,9 @@
  *     the data stay     freeze ─► the trial takes the file ─► migrations ─► their batch is stored with the code
  *     new data          migrations on an empty or uploaded file ─► store its parts ─► freeze ─► a new head with the code
  */
+
+import type { Operation } from '../../../../framework/store-api/kv/transaction.ts'
 import { DATABASE_MIB } from '../../../../shared/model/machines.ts'
-import type { Operation } from '../../../engines/kv/transaction.ts'
 import { mibText } from '../chores.ts'
 import type { NewBatch, StateSource } from '../protocol.ts'
 import { type Claim, type Current, type Head, Overtaken } from '../records.ts'

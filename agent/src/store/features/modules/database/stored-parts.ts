@@ -1,5 +1,5 @@
 /** Stores what is too large for one log entry: a database's file, and a large batch. The parts count once a record names them. */
-import { commit, type RecordNode } from '../../../platform/records.ts'
+import { commit, type RecordNode } from '../../../../framework/platform/records.ts'
 import type { NewBatch } from '../protocol.ts'
 import {
   type Claim,

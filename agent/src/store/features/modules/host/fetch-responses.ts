@@ -2,10 +2,10 @@
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { getRequestListener } from '@hono/node-server'
+import type { Exchange } from '../../../../framework/http/exchange.ts'
+import { isEventStream } from '../../../../framework/http/reply.ts'
 import { endWithWorker } from '../../../../shared/nginx/old-workers.ts'
 import { runAsUser } from '../../../../shared/os/user-code.ts'
-import type { Exchange } from '../../../http/exchange.ts'
-import { isEventStream } from '../../../http/reply.ts'
 import { keepOpen } from '../watching/keep-alive.ts'
 
 /** If the body fails, the library logs that and sends 500, or cuts a response that has begun. */

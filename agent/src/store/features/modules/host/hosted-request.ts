@@ -5,9 +5,7 @@
  * What must never happen: a command is dropped or takes effect twice, or an error says "nothing was changed" after a change.
  * Gateways and clients would send that request again.
  */
-import { Unserved } from '../../../../machine/contract/api.ts'
-import type { CommandKeys } from '../../../../machine/contract/command-keys.ts'
-import type { Idempotency } from '../../../engines/state-machine.ts'
+
 import {
   OUTCOME_PROBLEMS,
   type Problem,
@@ -15,7 +13,10 @@ import {
   type Reply,
   type ReplyStatus,
   toResponse,
-} from '../../../http/reply.ts'
+} from '../../../../framework/http/reply.ts'
+import { Unserved } from '../../../../machine/contract/api.ts'
+import type { CommandKeys } from '../../../../machine/contract/command-keys.ts'
+import type { Idempotency } from '../../../engines/state-machine.ts'
 
 /** Why a command or query has no value. */
 export interface NoValue {

@@ -1,18 +1,22 @@
 /** A request to the state machine of a cluster made with `--machine`. Its commands are entries of the Raft log. */
 
-import { CommandKeys } from '../../../../machine/contract/command-keys.ts'
-import type { ErrorLog } from '../../../../shared/os/error-log.ts'
-import { COMMAND_FAILED, type Idempotency, QueryFailed } from '../../../engines/state-machine.ts'
-import type { Api, Exchange, Plugin } from '../../../http/exchange.ts'
-import { consistencyProblem, maxStaleOf, patienceOf } from '../../../http/read-write.ts'
+import type { Api, Exchange, Plugin } from '../../../../framework/http/exchange.ts'
+import {
+  consistencyProblem,
+  maxStaleOf,
+  patienceOf,
+} from '../../../../framework/http/read-write.ts'
 import {
   notServingProblem,
   outcomeProblem,
   type Problem,
   type ReplyStatus,
   rejectionProblem,
-} from '../../../http/reply.ts'
-import { NotServing } from '../../../node/node-api.ts'
+} from '../../../../framework/http/reply.ts'
+import { NotServing } from '../../../../framework/store-api/node-api.ts'
+import { CommandKeys } from '../../../../machine/contract/command-keys.ts'
+import type { ErrorLog } from '../../../../shared/os/error-log.ts'
+import { COMMAND_FAILED, type Idempotency, QueryFailed } from '../../../engines/state-machine.ts'
 import { HostedRequest, type Outcome } from './hosted-request.ts'
 
 export interface PluginContext {

@@ -1,22 +1,27 @@
 /** `/fsm/<name>/…` in a cluster made with `--machine`: the routes run in the agent. */
 import { type IncomingMessage, type ServerResponse, validateHeaderValue } from 'node:http'
-import type { WebApp } from '../../../../machine/contract/api.ts'
-import { featureLevelOf } from '../../../../shared/lib/releases.ts'
-import { createErrorLog } from '../../../../shared/os/error-log.ts'
-import { runAsUser } from '../../../../shared/os/user-code.ts'
-import { readBody } from '../../../http/body.ts'
+import { readBody } from '../../../../framework/http/body.ts'
 import {
   type Api,
   bodyLimits,
   type Exchange,
   failureReply,
   refuseRequest,
-} from '../../../http/exchange.ts'
+} from '../../../../framework/http/exchange.ts'
+import {
+  isEventStream,
+  isRefusal,
+  raftHeaders,
+  toResponse,
+} from '../../../../framework/http/reply.ts'
+import { hasLevelSoon } from '../../../../framework/platform/feature-level.ts'
+import type { WebApp } from '../../../../machine/contract/api.ts'
+import { featureLevelOf } from '../../../../shared/lib/releases.ts'
+import { createErrorLog } from '../../../../shared/os/error-log.ts'
+import { runAsUser } from '../../../../shared/os/user-code.ts'
 import { HOP_BY_HOP } from '../../../http/hop-by-hop.ts'
 import { missingReply, type PluginHandler } from '../../../http/listener.ts'
-import { isEventStream, isRefusal, raftHeaders, toResponse } from '../../../http/reply.ts'
 import { reserveReply } from '../../../http/reply-memory.ts'
-import { hasLevelSoon } from '../../../platform/feature-level.ts'
 import { locationForClient, machineHost, ROUTES_ORIGIN, runRoute } from './machine-host.ts'
 import { type PluginContext, PluginRequest } from './plugin-request.ts'
 

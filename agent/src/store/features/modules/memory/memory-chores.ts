@@ -1,7 +1,7 @@
 /** What the leader does for a module in memory: marks, snapshots, and limits. */
 import { version as nodeVersion } from 'node:process'
+import type { Problem } from '../../../../framework/http/reply.ts'
 import { STATE_MIB } from '../../../../shared/model/machines.ts'
-import type { Problem } from '../../../http/reply.ts'
 import { type Chores, mibText, type UpkeepOptions } from '../chores.ts'
 import { fullProblem } from '../fsm-problems.ts'
 import type { ModuleProcess } from '../module-process.ts'

@@ -4,9 +4,9 @@
  *     restore a copy of the state ─► samples ─► freeze the running version ─► restore its last state ─► store
  */
 import { setTimeout as pause } from 'node:timers/promises'
+import type { Operation } from '../../../../framework/store-api/kv/transaction.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import { STATE_MIB } from '../../../../shared/model/machines.ts'
-import type { Operation } from '../../../engines/kv/transaction.ts'
 import { mibText } from '../chores.ts'
 import type { StateSource, Taken } from '../protocol.ts'
 import { type Claim, newId, Overtaken } from '../records.ts'

@@ -1,6 +1,7 @@
 /** What clients and operators are told about the findings of a module in memory. No text quotes the state. */
+
+import { notServingProblem, type Problem } from '../../../../framework/http/reply.ts'
 import { STATE_MIB } from '../../../../shared/model/machines.ts'
-import { notServingProblem, type Problem } from '../../../http/reply.ts'
 import { fullProblem, SEE_SHOW } from '../fsm-problems.ts'
 import type { Effect, Findings } from '../protocol.ts'
 import type { Current } from '../records.ts'

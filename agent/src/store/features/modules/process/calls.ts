@@ -1,18 +1,18 @@
 /** One request in the process of a state machine: what its route can ask of the host, and how it is answered. */
 
-import type { Caller } from '../../../../machine/contract/caller.ts'
-import { CommandKeys } from '../../../../machine/contract/command-keys.ts'
-import { Rejection } from '../../../../machine/contract/rejection.ts'
-import { featureLevelOf } from '../../../../shared/lib/releases.ts'
-import { latin1 } from '../../../../shared/os/buffers.ts'
-import type { Idempotency } from '../../../engines/state-machine.ts'
 import {
   OUTCOME_PROBLEMS,
   type Problem,
   problemReply,
   type ReplyStatus,
   rejectionProblem,
-} from '../../../http/reply.ts'
+} from '../../../../framework/http/reply.ts'
+import type { Caller } from '../../../../machine/contract/caller.ts'
+import { CommandKeys } from '../../../../machine/contract/command-keys.ts'
+import { Rejection } from '../../../../machine/contract/rejection.ts'
+import { featureLevelOf } from '../../../../shared/lib/releases.ts'
+import { latin1 } from '../../../../shared/os/buffers.ts'
+import type { Idempotency } from '../../../engines/state-machine.ts'
 import { bugProblem, TOKEN_MAY_NOT_WRITE } from '../fsm-problems.ts'
 import { HostedRequest, type NoValue, type Outcome, UNFINISHED } from '../host/hosted-request.ts'
 import type { PassedRequest, PassedResponse, ResponseHeaders } from '../protocol.ts'

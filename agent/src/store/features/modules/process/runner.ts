@@ -9,10 +9,10 @@
 
 import { AsyncResource } from 'node:async_hooks'
 import { setImmediate as nextTurn } from 'node:timers/promises'
+import { NotServing } from '../../../../framework/store-api/node-api.ts'
 import { SystemClock } from '../../../../shared/os/clock.ts'
 import type { Result } from '../../../engines/state-machine.ts'
 import { Batching } from '../../../node/batching.ts'
-import { NotServing } from '../../../node/node-api.ts'
 import type { Appended, NewBatch, View } from '../protocol.ts'
 import type { Command, ModuleRoutes, ModuleState, Present, Query } from './module-state.ts'
 import { realNow } from './real-clocks.ts'

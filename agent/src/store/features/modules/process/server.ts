@@ -1,9 +1,9 @@
 /** Serves the requests that the agent passes to the process of a state machine. */
 
 import { setTimeout as pause } from 'node:timers/promises'
+import { type Problem, problemReply } from '../../../../framework/http/reply.ts'
 import type { PlainRoutes } from '../../../../machine/contract/plain-routes.ts'
 import { ShortLived } from '../../../../shared/lib/short-lived.ts'
-import { type Problem, problemReply } from '../../../http/reply.ts'
 import { NO_ROUTES } from '../fsm-problems.ts'
 import type { PassedRequest, PassedResponse, ResponseHeaders } from '../protocol.ts'
 import { authenticated, NOTHING_PUBLIC } from '../visitors/caller.ts'

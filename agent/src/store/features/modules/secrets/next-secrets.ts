@@ -1,10 +1,10 @@
 /** The secrets of the version that is being deployed: those of the request, or else those of the running version. */
 
 import { isDeepStrictEqual } from 'node:util'
+import { StoreKey } from '../../../../framework/platform/key-file.ts'
+import { MODULE_SECRETS } from '../../../../framework/platform/module-secrets.ts'
+import type { Operation } from '../../../../framework/store-api/kv/transaction.ts'
 import type { Env } from '../../../../machine/contract/caller.ts'
-import type { Operation } from '../../../engines/kv/transaction.ts'
-import { StoreKey } from '../../../platform/key-file.ts'
-import { MODULE_SECRETS } from '../../../platform/module-secrets.ts'
 import { type Deployment, Overtaken } from '../records.ts'
 import { decryptOnMember, encryptEnv, type SecretsAgent } from './stored.ts'
 

@@ -1,8 +1,11 @@
 /** Encrypts and decrypts the records of `platform/module-secrets.ts`. A member decrypts them without the fleet. */
 
+import { keyFromFile, StoreKey } from '../../../../framework/platform/key-file.ts'
+import {
+  MODULE_SECRETS,
+  type ModuleSecrets,
+} from '../../../../framework/platform/module-secrets.ts'
 import type { Env } from '../../../../machine/contract/caller.ts'
-import { keyFromFile, StoreKey } from '../../../platform/key-file.ts'
-import { MODULE_SECRETS, type ModuleSecrets } from '../../../platform/module-secrets.ts'
 import type { Agent } from '../../feature.ts'
 import { obtainKey } from '../../key-file/feature.ts'
 

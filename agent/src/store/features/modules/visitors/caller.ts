@@ -1,7 +1,8 @@
 /** In the module's process: makes the `caller` of a request, before any route runs. */
+
+import type { Problem } from '../../../../framework/http/reply.ts'
 import { type Caller, NO_CALLER } from '../../../../machine/contract/caller.ts'
 import { rejectionOfCredentials } from '../../../../machine/contract/rejection.ts'
-import type { Problem } from '../../../http/reply.ts'
 import { bugProblem } from '../fsm-problems.ts'
 import type { ModuleRoutes } from '../process/module-state.ts'
 import { output } from '../process/output.ts'

@@ -1,23 +1,23 @@
 /** Takes the requests that other agents send with `to-leader.ts`. They are never passed on again. */
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { z } from 'zod'
-import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
-import { latin1 } from '../../../../shared/os/buffers.ts'
-import { cameThroughGateway, isLocal } from '../../../http/access.ts'
-import { readBody } from '../../../http/body.ts'
-import type { Api, Exchange } from '../../../http/exchange.ts'
-import { IDEMPOTENCY_KEY_PATTERN } from '../../../http/head.ts'
-import { MemoryBudget } from '../../../http/memory-budget.ts'
-import { accessorOf, checkWriteAll } from '../../../http/permissions.ts'
-import { patienceOf } from '../../../http/read-write.ts'
+import { cameThroughGateway, isLocal } from '../../../../framework/http/access.ts'
+import { readBody } from '../../../../framework/http/body.ts'
+import type { Api, Exchange } from '../../../../framework/http/exchange.ts'
+import { IDEMPOTENCY_KEY_PATTERN } from '../../../../framework/http/head.ts'
+import { MemoryBudget } from '../../../../framework/http/memory-budget.ts'
+import { accessorOf, checkWriteAll } from '../../../../framework/http/permissions.ts'
+import { patienceOf } from '../../../../framework/http/read-write.ts'
 import {
   isRefusal,
   OUTCOME_PROBLEMS,
   type Refusal,
   type Reply,
   refuse,
-} from '../../../http/reply.ts'
-import type { RouteOf } from '../../../http/route.ts'
+} from '../../../../framework/http/reply.ts'
+import type { RouteOf } from '../../../../framework/http/route.ts'
+import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
+import { latin1 } from '../../../../shared/os/buffers.ts'
 import { replyOf, sendOrStream } from '../fsm-replies.ts'
 import { callerOfClient, keyOfModule } from '../fsm-route.ts'
 import { VISITOR_LIMITS } from './limits.ts'

@@ -1,5 +1,5 @@
 /** The errors that visitors get, from the agent or from a module's process. */
-import type { Problem } from '../../../http/reply.ts'
+import type { Problem } from '../../../../framework/http/reply.ts'
 
 export const UNAVAILABLE: Problem = {
   status: 503,

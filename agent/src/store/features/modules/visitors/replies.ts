@@ -1,9 +1,9 @@
 /** What a visitor gets of a module's response: nothing about the cluster's nodes. No I/O. */
 import type { IncomingMessage } from 'node:http'
 import type { Readable } from 'node:stream'
+import { type Problem, problemReply } from '../../../../framework/http/reply.ts'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
 import { ACCESS_STATUSES, STATUS_HEADER } from '../../../../shared/model/visitors.ts'
-import { type Problem, problemReply } from '../../../http/reply.ts'
 import type { ResponseHeaders } from '../protocol.ts'
 import type { Answer } from '../requests.ts'
 import { forVisitor } from './problems.ts'

@@ -1,6 +1,11 @@
 /** The socket on which the sites of this host's nginx send their visitors. Like `server.socket`, only nginx's group can open it. */
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import { pipeline } from 'node:stream/promises'
+import type { Config } from '../../../../framework/config/config.ts'
+import { readBody } from '../../../../framework/http/body.ts'
+import type { Api } from '../../../../framework/http/exchange.ts'
+import { MemoryBudget } from '../../../../framework/http/memory-budget.ts'
+import { isRefusal, type Problem, type Refusal } from '../../../../framework/http/reply.ts'
 import { latin1 } from '../../../../shared/os/buffers.ts'
 import {
   clearSocketPath,
@@ -9,11 +14,6 @@ import {
   visitorSocketPath,
   waitUntilEmpty,
 } from '../../../../shared/os/sockets.ts'
-import type { Config } from '../../../config/config.ts'
-import { readBody } from '../../../http/body.ts'
-import type { Api } from '../../../http/exchange.ts'
-import { MemoryBudget } from '../../../http/memory-budget.ts'
-import { isRefusal, type Problem, type Refusal } from '../../../http/reply.ts'
 import { LONG_REPLY_BYTES, reserveReply } from '../../../http/reply-memory.ts'
 import type { Answer } from '../requests.ts'
 import { isEventSource } from '../watching/event-source.ts'

@@ -1,14 +1,14 @@
 /** Reads a request that a site's nginx has sent: who the visitor is, and what the module gets. No I/O. */
 import { hash } from 'node:crypto'
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
+import { isSameOrigin } from '../../../../framework/http/foreign-pages.ts'
+import { checkIdempotencyKey, parseMinIndex } from '../../../../framework/http/head.ts'
+import { maxStaleOf, type ReadConsistency } from '../../../../framework/http/read-write.ts'
+import { isRefusal, type Refusal, refuse } from '../../../../framework/http/reply.ts'
 import { CORS_HEADER, SITE_HEADER, USER_HEADER } from '../../../../shared/model/visitors.ts'
 import { isFsmRead } from '../../../http/edge-requests.ts'
-import { isSameOrigin } from '../../../http/foreign-pages.ts'
-import { checkIdempotencyKey, parseMinIndex } from '../../../http/head.ts'
 import { HOP_BY_HOP } from '../../../http/hop-by-hop.ts'
 import { isRead } from '../../../http/page-requests.ts'
-import { maxStaleOf, type ReadConsistency } from '../../../http/read-write.ts'
-import { isRefusal, type Refusal, refuse } from '../../../http/reply.ts'
 import type { NewRequest, PassedCaller } from '../protocol.ts'
 
 export interface Visit {

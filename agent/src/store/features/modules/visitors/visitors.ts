@@ -11,12 +11,12 @@
  * of a node (replies.ts). A request that may have been applied is sent again without an `Idempotency-Key`.
  */
 import { setTimeout as pause } from 'node:timers/promises'
+import type { Api } from '../../../../framework/http/exchange.ts'
+import { READ_ONLY } from '../../../../framework/http/leader-forwarding.ts'
+import { MemoryBudget } from '../../../../framework/http/memory-budget.ts'
+import { consistencyProblem } from '../../../../framework/http/read-write.ts'
+import { OUTCOME_PROBLEMS, type Problem } from '../../../../framework/http/reply.ts'
 import type { ModuleState } from '../../../../shared/model/visitors.ts'
-import type { Api } from '../../../http/exchange.ts'
-import { READ_ONLY } from '../../../http/leader-forwarding.ts'
-import { MemoryBudget } from '../../../http/memory-budget.ts'
-import { consistencyProblem } from '../../../http/read-write.ts'
-import { OUTCOME_PROBLEMS, type Problem } from '../../../http/reply.ts'
 import { asLogIndex } from '../../../raft/types.ts'
 import type { Module } from '../module.ts'
 import type { Modules } from '../modules.ts'

@@ -1,6 +1,6 @@
 /** The body of a watched query. While its client reads nothing, it keeps only the newest result. */
 import { Readable } from 'node:stream'
-import { MemoryBudget } from '../../../http/memory-budget.ts'
+import { MemoryBudget } from '../../../../framework/http/memory-budget.ts'
 import { COMMENT } from './keep-alive.ts'
 
 /** For the results of all modules that clients have not read yet. */

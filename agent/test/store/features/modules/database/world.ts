@@ -2,6 +2,7 @@
 import fs from 'node:fs'
 import { join } from 'node:path'
 import { deflateRawSync } from 'node:zlib'
+import type { RecordNode } from '../../../../../src/framework/platform/records.ts'
 import { DatabaseMachine } from '../../../../../src/machine/database/machine.ts'
 import { encodeCall } from '../../../../../src/machine/operations.ts'
 import { KvStateMachine } from '../../../../../src/store/engines/kv/kv-state-machine.ts'
@@ -25,7 +26,6 @@ import {
   newId,
 } from '../../../../../src/store/features/modules/records.ts'
 import { Writer } from '../../../../../src/store/features/modules/writer.ts'
-import type { RecordNode } from '../../../../../src/store/platform/records.ts'
 import { asLogIndex, asNodeId, asTerm } from '../../../../../src/store/raft/types.ts'
 
 export const SCHEMA = `

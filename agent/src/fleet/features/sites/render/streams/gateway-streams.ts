@@ -10,10 +10,10 @@
  * Unlike HTTP sites, stream sites never use njs, so their backends always change by a reload.
  */
 
+import type { Config } from '../../../../../framework/config/config.ts'
 import type { ServerGroup } from '../../../../../shared/model/njs-types.ts'
 import { ANY_IPV4, ANY_IPV6, normalAddress } from '../../../../../shared/nginx/config/listen.ts'
 import { childrenOf } from '../../../../../shared/nginx/config/syntax.ts'
-import type { Config } from '../../../../../store/config/config.ts'
 import { siteFileName, streamFolderOf } from '../../../../compiler/generation-part.ts'
 import { lineFault, moduleFault, portFault } from '../../../../compiler/operator/stream-ports.ts'
 import { comment, type Statements, when } from '../../../../compiler/output/directives.ts'

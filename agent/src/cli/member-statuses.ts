@@ -1,0 +1,193 @@
+/**
+ * Fetches the `/status` of each member of the cluster, for `raft-nginx status` and other commands.
+ * It first asks one agent, whose response lists the members, and then asks those members. A request
+ * "as node" uses the key of the agent on this host and the encrypted Raft port, so it needs no
+ * token.
+ */
+
+import type { Config } from '../framework/config/config.ts'
+import type { AgentResponse } from '../framework/platform/agent-client.ts'
+import type { WithFleetState } from '../shared/model/fleet-absence.ts'
+import { type Client, parseBody } from './client.ts'
+import { fetchAnswer, parseEndpoint } from './endpoint.ts'
+import { localAddress, sendAsNode } from './local-agent.ts'
+
+/**
+ * A member, with the addresses of its agent's HTTP port (`address`), of its Raft port (`raftBind`)
+ * and of its nginx (`gateway`). `withoutNginx` marks a voter that runs without nginx, and so is not
+ * a gateway.
+ */
+export interface Member {
+  readonly id: string
+  readonly role: string
+  readonly address: string
+  readonly raftBind: string
+  readonly gateway: string | null
+  readonly withoutNginx?: true
+}
+
+/** The state of config sync on one member. */
+export interface ConfigSyncState {
+  readonly state: string
+  /** The log index of the configuration that nginx runs. */
+  readonly index: number | null
+  /** The log index of the configuration that was tried last. */
+  readonly tried: number | null
+}
+
+/**
+ * Returns a text such as `ok 340`, or `rejected 341, running 340`. Each number is the log index of
+ * a version of nginx's files, which config sync stores in the cluster. The text is empty if config
+ * sync is off.
+ */
+export function configSyncText(status: ConfigSyncState | null | undefined): string {
+  if (status === null || status === undefined) return ''
+  const { state, index, tried } = status
+  if (index === tried) return index === null ? state : `${state} ${index}`
+  return `${state} ${tried ?? '-'}, running ${index ?? 'none'}`
+}
+
+/**
+ * The fields of `GET /status` that commands use. An older member lacks some of the optional fields.
+ */
+export interface Status extends WithFleetState {
+  readonly me: { readonly id: string }
+  readonly leader: { readonly id: string }
+  readonly role: string
+  readonly term: number
+  readonly commitIndex: number
+  readonly appliedIndex: number
+  readonly ready: boolean
+  readonly notReady: string
+  readonly stalenessMs: number | null
+  readonly version: string
+  readonly members: readonly Member[]
+  readonly links?: readonly { peer: string; refused: boolean; lastError: string }[]
+  /** The state of config sync. It is null or missing if config sync is off. */
+  readonly structure?: ConfigSyncState | null
+  readonly rules?: { readonly labels?: Readonly<Record<string, string>> | undefined } | null
+  /** The node's place in the tree of edges. Only an edge has `tree.parent`. */
+  readonly tree?: { readonly parent?: string | null | undefined } | null
+}
+
+/** A member and its own status. */
+export interface MemberStatus<Fields = Status> {
+  readonly id: string
+  /** The status, or null if the member does not respond. */
+  readonly status: Fields | null
+}
+
+/** A member that does not answer in this time is shown as silent. */
+const STATUS_MS = 1500
+
+/**
+ * Asks one agent for its status (`first`), and then each member that it names.
+ * @param local the configuration of a node on this host. If this user can read its key, no token is
+ * needed
+ * @param onFirst is called with the first status, so that the caller can start other requests
+ */
+export async function fetchMemberStatuses<Fields extends Status = Status>(
+  client: Client,
+  local: Config | null = null,
+  { onFirst, onlyGateways }: { onFirst?: (first: Fields) => void; onlyGateways?: boolean } = {},
+): Promise<{ readonly first: Fields; readonly nodes: readonly MemberStatus<Fields>[] }> {
+  const request = { method: 'GET', path: '/status', repeatable: true } as const
+  const first = ((local && (await fetchStatusAsNode(local))) ??
+    parseBody(await client.expect(request))) as Fields
+  onFirst?.(first)
+
+  // An edge (a gateway that is not a Raft member) has no direct connections to members. Its agent
+  // forwards the request through its parents in the tree of edges, and can reach only voters that
+  // way.
+  const isEdge = first.tree?.parent !== undefined
+  const ask = async (member: Member) =>
+    isEdge
+      ? fetchThroughAgent(client, member.id)
+      : ((local && (await fetchStatusAsNode(local, member.raftBind))) ??
+        fetchStatus(client, member))
+
+  const reachable = first.members.filter(
+    ({ role, withoutNginx }) => (!isEdge || role === 'voter') && !(onlyGateways && withoutNginx),
+  )
+  const nodes = await Promise.all(
+    reachable.map(async member => ({
+      id: member.id,
+      status: member.id === first.me.id ? first : ((await ask(member)) as Fields | null),
+    })),
+  )
+  return { first, nodes }
+}
+
+/**
+ * Fetches a status on the agents' encrypted port. Returns null without a response, or if this user
+ * cannot read the node's key.
+ */
+export async function fetchStatusAsNode(
+  local: Config,
+  raftBind = localAddress(local.transport.listen),
+): Promise<Status | null> {
+  return parseBodyIfOk(await askAsNode(local, raftBind))
+}
+
+/** Like `fetchStatusAsNode`, for any path of the agent on this host. */
+export async function fetchAsNode<Reply>(
+  local: Config,
+  path: string,
+  timeoutMs: number,
+): Promise<Reply | null> {
+  return parseBodyIfOk(
+    await askAsNode(local, localAddress(local.transport.listen), path, timeoutMs),
+  )
+}
+
+function parseBodyIfOk<Reply>(answer: AgentResponse | undefined): Reply | null {
+  return answer?.status === 200 ? JSON.parse(answer.body) : null
+}
+
+/**
+ * Returns true if the member at this Raft port says that the local node is no longer a member: it
+ * refuses the node's key, or it is up to date and does not list the node.
+ */
+export async function memberReportsRemoval(local: Config, raftBind: string): Promise<boolean> {
+  const answer = await askAsNode(local, raftBind)
+  if (answer?.status !== 200) return answer?.status === 403
+  const { ready, members } = JSON.parse(answer.body) as Status
+  return ready && members.every(({ id }) => id !== local.nodeId)
+}
+
+async function askAsNode(
+  local: Config,
+  raftBind: string,
+  path = '/status',
+  timeoutMs = STATUS_MS,
+): Promise<AgentResponse | undefined> {
+  const request = { method: 'GET', path, signal: AbortSignal.timeout(timeoutMs) }
+  return sendAsNode(local)?.({ address: raftBind, raftBind }, request, '').catch(() => undefined)
+}
+
+/** Asks the client's agent to fetch the status of another member. */
+function fetchThroughAgent(client: Client, id: string): Promise<Status | null> {
+  return client.get<Status>(`/v1/cluster/status?member=${id}`).catch(() => null)
+}
+
+/**
+ * Fetches a member's status, or returns null if it does not respond. A member's `address` serves
+ * plain HTTP. A client that uses TLS must not send its credentials there, so such a client asks the
+ * agent that it is connected to, and that agent fetches the member's status.
+ */
+async function fetchStatus(client: Client, { id, address, role }: Member): Promise<Status | null> {
+  const { token, endpoints } = client
+  if (address === '') return null
+  const usesTls = endpoints.some(
+    ({ secure, tls }) => secure && (token !== null || tls !== undefined),
+  )
+  // A read replica (Raft's role `edge`) must not learn the token.
+  if (usesTls || (token !== null && role === 'edge')) return fetchThroughAgent(client, id)
+  try {
+    const request = { method: 'GET', path: '/status' } as const
+    const answer = await fetchAnswer(parseEndpoint(address, token), request, STATUS_MS)
+    return answer.status === 200 ? parseBody<Status>(answer) : null
+  } catch {
+    return null
+  }
+}

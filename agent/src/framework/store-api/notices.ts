@@ -1,0 +1,26 @@
+export { NOTICE_BYTES_MAX } from '../../store/peers/transport.ts'
+
+/**
+ * First byte of each kind of notice that nodes send to each other outside of the Raft log. Every part of the node sees all
+ * notices and ignores those of other kinds, as every release does with those that it does not know.
+ */
+export const NOTICE = {
+  stateHashReport: 1,
+  featureLevel: 2,
+  stateHashQuestion: 3,
+  stateHashAnswer: 4,
+  address: 5,
+  limitCosts: 6,
+  limitDebts: 7,
+  ruleHits: 8,
+  ruleZone: 12,
+  voterKeys: 13,
+  leaderIncarnation: 14,
+  stateCheckRequest: 15,
+  clockQuestion: 16,
+  clockAnswer: 17,
+  logShipped: 20,
+  feedKey: 21,
+  withoutNginx: 40,
+  treeCounts: 30,
+} as const
