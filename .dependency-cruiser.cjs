@@ -1,5 +1,5 @@
-// The layers of agent/docs/internals/architecture.md: imports go down only. `HALF/legacy/NAME/` belongs to the layer `HALF/NAME/`.
-const source = path => `^agent/src/${path.replace(/^(store|fleet)\//, '$1/(?:legacy/)?')}`
+// The layers of agent/docs/internals/architecture.md: imports go down only. `PART/legacy/NAME/` belongs to the layer `PART/NAME/`.
+const source = path => `^agent/src/${path.replace(/^(store|fleet|framework)\//, '$1/(?:legacy/)?')}`
 
 const layer = (name, ...below) => ({
   name: `${name} imports only from layers below`,
@@ -10,6 +10,8 @@ const layer = (name, ...below) => ({
 
 const LIB = 'shared/lib/'
 const OS = 'shared/os/'
+const STORE_API = 'framework/store-api/'
+const CONFIG = 'framework/config/'
 
 /** What `node` sees of the folders below it: interfaces, never their implementations. */
 const ports = [
@@ -21,22 +23,22 @@ const ports = [
   'store/engines/(?:state-machine|user-module|module-states)\\.ts$',
 ]
 
-/** Commands, queries and their results; never what carries them out. */
-const kvInterface = 'store/engines/kv/(?:command|transaction|query|row|change|change-feed)\\.ts$'
-
 /** `platform/` and what it sees. The layers above it see the same. */
 const platformAndBelow = [
-  'store/platform/',
+  'framework/platform/',
+  STORE_API,
   'shared/model/',
   'shared/nginx/config/',
   'store/node/',
-  kvInterface,
-  // Only its types are used.
+  // Only the types of these two are used.
+  'store/engines/kv/change-feed\\.ts$',
   'store/peers/connector\\.ts$',
   'store/raft/(?:types|ledger)\\.ts$',
   LIB,
   OS,
 ]
+
+const belowHttp = ['machine/contract/', 'store/engines/state-machine\\.ts$', ...platformAndBelow]
 
 /** The declarations of the calls between the halves. */
 const offers = ['store/boundary/offers\\.ts$', 'store/children/calls\\.ts$']
@@ -55,19 +57,29 @@ module.exports = {
       to: { path: '^agent/src/fleet/' },
     },
     {
-      name: 'the fleet reaches the store only through its interface',
+      name: 'of the store, the fleet imports only the boundary',
       severity: 'error',
       from: { path: '^agent/src/fleet/' },
       to: {
         path: '^agent/src/store/',
         pathNot: [
-          ...inStore('config', 'http', 'platform'),
           'store/boundary/(?:interface|offers)\\.ts$',
-          'store/features/(?:feature|[^/]+/commands)\\.ts$',
-          'store/node/(?:node-api|notices)\\.ts$',
+          // The exception: node ids and log indexes. Raft needs them too, and imports only `shared/lib`.
           'store/raft/types\\.ts$',
-          kvInterface,
         ].map(source),
+      },
+    },
+    {
+      name: 'of the store, the framework imports only types',
+      severity: 'error',
+      from: { path: '^agent/src/framework/' },
+      to: {
+        path: '^agent/src/store/',
+        dependencyTypesNot: ['type-only'],
+        // The exceptions: node ids and log indexes, the ledger's constants, and the result of a failed command.
+        pathNot: ['store/raft/(?:types|ledger)\\.ts$', 'store/engines/state-machine\\.ts$'].map(
+          source,
+        ),
       },
     },
     {
@@ -84,10 +96,11 @@ module.exports = {
     layer('shared/nginx', 'shared/'),
     layer('store/raft', LIB),
     layer('store/log', 'store/raft/', LIB, OS),
-    layer('store/peers', 'store/raft/', LIB, OS),
+    layer('store/peers', 'store/raft/', `${STORE_API}notices\\.ts$`, LIB, OS),
     layer(
       'store/engines',
       'machine/contract/',
+      `${STORE_API}(?:kv/|built-in-names\\.ts$)`,
       'store/children/',
       'store/raft/(?:types|configuration)\\.ts$',
       LIB,
@@ -97,35 +110,40 @@ module.exports = {
       name: 'a shared state machine layer does not know the one above',
       severity: 'error',
       from: { path: '^agent/src/store/engines/sqlite/' },
-      to: { path: '^agent/src/store/engines/(?:kv|sql|level|plugin)/' },
+      to: { path: ['store/engines/(?:kv|sql|level|plugin)/', `${STORE_API}kv/`].map(source) },
     },
-    layer('store/node', 'store/raft/', LIB, ...ports),
+    layer('store/node', 'store/raft/', `${STORE_API}(?:node-api|notices)\\.ts$`, LIB, ...ports),
     layer(
-      'store/config',
-      'store/raft/types\\.ts$',
-      'store/peers/credentials\\.ts$',
-      'store/engines/built-in-names\\.ts$',
+      'framework/store-api',
+      'store/raft/',
+      'store/node/',
+      'store/engines/kv/versions/',
+      ...ports,
       LIB,
       OS,
     ),
-    layer('store/platform', ...platformAndBelow),
     layer(
-      'store/http',
-      'machine/contract/',
-      'store/engines/state-machine\\.ts$',
-      ...platformAndBelow,
+      'framework/config',
+      'store/raft/types\\.ts$',
+      'store/peers/credentials\\.ts$',
+      `${STORE_API}built-in-names\\.ts$`,
+      LIB,
+      OS,
     ),
+    layer('framework/platform', ...platformAndBelow),
+    layer('framework/http', ...belowHttp),
+    layer('store/http', 'framework/http/', ...belowHttp),
     layer('store/children', LIB, OS),
     layer('store/nginx', 'shared/nginx/', ...platformAndBelow),
-    layer('store/repair', ...inStore('config', 'log', 'engines', 'raft'), ...platformAndBelow),
+    layer('store/repair', CONFIG, ...inStore('log', 'engines', 'raft'), ...platformAndBelow),
     layer(
       'store/edges',
       ...inStore('log', 'peers', 'engines', 'raft'),
       ...offers,
       ...platformAndBelow,
     ),
-    layer('cli', 'client/', 'shared/', ...inStore('config', 'peers'), ...platformAndBelow),
-    layer('host', 'cli/', 'shared/', 'store/config/'),
+    layer('cli', 'client/', 'shared/', CONFIG, 'store/peers/', ...platformAndBelow),
+    layer('host', 'cli/', 'shared/', CONFIG),
     layer('fleet/model', 'shared/model/', 'shared/nginx/config/', LIB),
     {
       name: 'the model does no I/O',
@@ -138,23 +156,18 @@ module.exports = {
       'fleet/changes',
       'fleet/model/',
       'cli/',
-      ...inStore('http', 'config'),
+      'framework/http/',
+      CONFIG,
       ...offers,
       ...platformAndBelow,
     ),
-    layer(
-      'fleet/compiler',
-      'fleet/(?:changes|model)/',
-      'shared/',
-      'store/config/',
-      ...platformAndBelow,
-    ),
+    layer('fleet/compiler', 'fleet/(?:changes|model)/', 'shared/', CONFIG, ...platformAndBelow),
     {
       name: 'an adapter in legacy/ is in the folder of its layer',
       severity: 'error',
       from: {},
       to: {
-        path: '^agent/src/(?:store|fleet)/legacy/(?!(?:changes|cli|compiler|engines|http|model|nginx)/)',
+        path: '^agent/src/(?:store|fleet|framework)/legacy/(?!(?:changes|cli|compiler|engines|http|model|nginx)/)',
       },
     },
     ...['store', 'fleet'].map(half => ({
@@ -176,7 +189,7 @@ module.exports = {
     {
       name: 'the halves do not know who starts them',
       severity: 'error',
-      from: { path: '^agent/src/(?:store|fleet)/' },
+      from: { path: '^agent/src/(?:store|fleet|framework)/' },
       to: { path: '^agent/src/main/' },
     },
   ],

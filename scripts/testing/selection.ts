@@ -30,7 +30,7 @@ export function declaredTests(file: string): number {
 /** The folders that hold features, in sources and tests. */
 const HALVES = ['store', 'fleet']
 const PART =
-  /^(?:agent|njs)\/(?:src|test|ui)\/(?:(?:store|fleet|shared)\/)?(?:features\/)?([^/]+)\//
+  /^(?:agent|njs)\/(?:src|test|ui)\/(?:(?:store|fleet|framework|shared)\/)?(?:features\/)?([^/]+)\//
 
 /** The feature or part to which a file belongs: the name of its first folder in its half, the same in sources and tests. */
 function partOf(file: string): string | null {

@@ -1,4 +1,4 @@
-/** The features of the fleet. `store/features/feature.ts` says what a feature is. */
+/** The features of the fleet. `framework/feature.ts` says what a feature is. */
 
 import { applyFeature } from '../fleet/features/apply/feature.ts'
 import { CERTIFICATES } from '../fleet/features/certificates/feature.ts'

@@ -1,8 +1,9 @@
-/** The features of the store. `store/features/feature.ts` says what a feature is. */
+/** The features of the store. `framework/feature.ts` says what a feature is. */
 
 import { z } from 'zod'
 import { reservedPrefixOf } from '../framework/config/config.ts'
 import { isLoopback } from '../framework/config/cross-checks.ts'
+import { mount } from '../framework/feature.ts'
 import type { MountedFeature } from '../framework/http/exchange.ts'
 import { parsedOrNull } from '../shared/lib/parsed-or-null.ts'
 import { parseHostPort } from '../shared/os/sockets.ts'
@@ -12,7 +13,7 @@ import { CONSUL } from '../store/features/consul/feature.ts'
 import { EDGE_READS } from '../store/features/edge-reads/feature.ts'
 import { EDGES } from '../store/features/edges/feature.ts'
 import { ENROLMENT, JOIN_TOKENS } from '../store/features/enrolment/feature.ts'
-import { type Agent, mount } from '../store/features/feature.ts'
+import type { Agent } from '../store/features/feature.ts'
 import { KEY_FILE } from '../store/features/key-file/feature.ts'
 import { KEY_VERSIONS } from '../store/features/key-versions/feature.ts'
 import { KEYS } from '../store/features/keys/feature.ts'

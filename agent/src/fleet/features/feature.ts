@@ -1,8 +1,7 @@
-/** A feature of the fleet is like one of the store (store/features/feature.ts), but gets only the store's interface. */
-import type { Store } from '../../store/boundary/interface.ts'
-import type { Feature as AnyFeature } from '../../store/features/feature.ts'
+/** The features of the fleet get only the store's interface. `framework/feature.ts` says what a feature is. */
 
-export { untilStopping } from '../../store/features/feature.ts'
+import type { Feature as AnyFeature } from '../../framework/feature.ts'
+import type { Store } from '../../store/boundary/interface.ts'
 
 export type Agent = Store
 

@@ -100,7 +100,7 @@ export interface Api {
   readonly closed: AbortSignal
 }
 
-/** A feature with its service: see `features/feature.ts`. */
+/** A feature with its service: see `framework/feature.ts`. */
 export interface MountedFeature {
   readonly routes: readonly (RouteHead & Handlers)[]
   serving(api: Api): void

@@ -1,4 +1,5 @@
-export { NOTICE_BYTES_MAX } from '../../store/peers/transport.ts'
+/** Longest notice, bytes. */
+export const NOTICE_BYTES_MAX = 4096
 
 /**
  * First byte of each kind of notice that nodes send to each other outside of the Raft log. Every part of the node sees all

@@ -1,9 +1,9 @@
 /** What a voter tells its peers, so that one that has missed changes of the membership accepts the leader. */
 
-import { NOTICE } from '../../framework/store-api/notices.ts'
+import { NOTICE, NOTICE_BYTES_MAX } from '../../framework/store-api/notices.ts'
 import { ByteReader, ByteWriter } from '../../shared/lib/bytes.ts'
 import { keysOf } from '../peers/member-keys.ts'
-import { NOTICE_BYTES_MAX, type VouchedLeader } from '../peers/transport.ts'
+import type { VouchedLeader } from '../peers/transport.ts'
 import { type Configuration, memberOf } from '../raft/configuration.ts'
 import type { NodeId } from '../raft/types.ts'
 

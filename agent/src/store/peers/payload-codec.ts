@@ -1,5 +1,6 @@
 /** Everything that verified peers exchange after the handshake: messages, snapshot chunks, notices and pings. */
 
+import { NOTICE_BYTES_MAX } from '../../framework/store-api/notices.ts'
 import { ByteReader, DecodeError } from '../../shared/lib/bytes.ts'
 import { decodeSnapshotHeader, encodeSnapshotHeader } from '../raft/codec.ts'
 import { LEDGER_BYTES_MAX } from '../raft/ledger.ts'
@@ -8,12 +9,7 @@ import type { SnapshotHeader } from '../raft/types.ts'
 import { BODY_BYTES_MAX, BODY_TYPE, encodeFrame } from './frame.ts'
 import { decodeHandshake } from './handshake.ts'
 import { type Direction, decodeMessage, encodeMessage, messageBytesMax } from './message-codec.ts'
-import {
-  CHUNK_BYTES_MAX,
-  type ChunkAnswer,
-  NOTICE_BYTES_MAX,
-  type SnapshotChunk,
-} from './transport.ts'
+import { CHUNK_BYTES_MAX, type ChunkAnswer, type SnapshotChunk } from './transport.ts'
 
 /** Sent often enough to show that the sender is alive; answered by `PONG_FRAME`. */
 export const PING_FRAME = encodeFrame(body => body.u8(BODY_TYPE.ping))

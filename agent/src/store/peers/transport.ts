@@ -59,9 +59,6 @@ export type VouchedLeader = Pick<TransportMember, 'id' | 'incarnation'>
 /** Longest piece of a snapshot, bytes. A heartbeat waits behind one piece at most. */
 export const CHUNK_BYTES_MAX = 256 * 1024
 
-/** Longest notice, bytes. */
-export const NOTICE_BYTES_MAX = 4096
-
 /** One piece of a snapshot file. With no bytes it only asks how much of the file the receiver has. */
 export interface SnapshotChunk {
   readonly header: SnapshotHeader

@@ -3,6 +3,7 @@ import { createServer, type Socket } from 'node:net'
 import fc from 'fast-check'
 import t from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
+import { NOTICE_BYTES_MAX } from '../../../src/framework/store-api/notices.ts'
 import { DecodeError } from '../../../src/shared/lib/bytes.ts'
 import { BODY_TYPE, encodeFrame, FRAME_HEADER_BYTES } from '../../../src/store/peers/frame.ts'
 import { greetingFrame } from '../../../src/store/peers/handshake.ts'
@@ -13,11 +14,7 @@ import {
   decodeChunkAnswer,
   encodeMessages,
 } from '../../../src/store/peers/payload-codec.ts'
-import {
-  CHUNK_BYTES_MAX,
-  NOTICE_BYTES_MAX,
-  type SnapshotChunk,
-} from '../../../src/store/peers/transport.ts'
+import { CHUNK_BYTES_MAX, type SnapshotChunk } from '../../../src/store/peers/transport.ts'
 import { asLogIndex, asTerm } from '../../../src/store/raft/types.ts'
 import { chunk, heartbeat, node0, node1, QUICK } from './harness.ts'
 import { freePorts, identity, raw, started } from './tcp-harness.ts'

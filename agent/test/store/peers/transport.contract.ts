@@ -1,9 +1,9 @@
 import type { Test } from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
+import { NOTICE_BYTES_MAX } from '../../../src/framework/store-api/notices.ts'
 import {
   CHUNK_BYTES_MAX,
   type ChunkAnswer,
-  NOTICE_BYTES_MAX,
   type Transport,
 } from '../../../src/store/peers/transport.ts'
 import type { NodeId } from '../../../src/store/raft/types.ts'

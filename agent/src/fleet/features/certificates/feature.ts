@@ -3,11 +3,12 @@
  * defines its routes, its field in `/status` and its metrics. `certificates.ts` has the overview.
  */
 
+import { untilStopping } from '../../../framework/feature.ts'
 import { refuse } from '../../../framework/http/reply.ts'
 import type { Metrics } from '../../../framework/platform/metrics.ts'
 import { isClosed } from '../../../framework/platform/openings.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
-import { type Feature, untilStopping } from '../feature.ts'
+import type { Feature } from '../feature.ts'
 import { Certificates } from './certificates.ts'
 import { createPlacementReader } from './edges/placement.ts'
 import { KeySharer } from './edges/sharer.ts'

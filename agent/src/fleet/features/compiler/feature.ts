@@ -7,6 +7,7 @@
  * with which they ask all gateways of the fleet which rules they run.
  */
 
+import { untilStopping } from '../../../framework/feature.ts'
 import { refuse } from '../../../framework/http/reply.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -14,7 +15,7 @@ import type { PartSource } from '../../compiler/generation-part.ts'
 import { compilerSocketPath } from '../../compiler/protocol.ts'
 import { gatewayReport } from '../../model/gateways/report.ts'
 import type { SiteProblem } from '../../model/rules/compiled.ts'
-import { type Agent, type Feature, untilStopping } from '../feature.ts'
+import type { Agent, Feature } from '../feature.ts'
 import { Gateways } from './gateways.ts'
 import { localGateway } from './local-gateway.ts'
 import { addRuleMetrics } from './metrics.ts'

@@ -14,6 +14,7 @@
  * An undo must never overwrite a later change, or make a change for which the caller has no rights.
  */
 
+import { untilStopping } from '../../../framework/feature.ts'
 import { refuse } from '../../../framework/http/reply.ts'
 import { followChanges, WriteFailed } from '../../../framework/platform/records.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
@@ -22,7 +23,7 @@ import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
 import type { UndoHandler } from '../../changes/history/other-kinds.ts'
 import { Forbidden } from '../../changes/plan/rights.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
-import { type Agent, type Feature, untilStopping } from '../feature.ts'
+import type { Agent, Feature } from '../feature.ts'
 import { NotInHistory } from './reader.ts'
 import { Reverter } from './reverter.ts'
 import { HISTORY_ROUTES, type Service } from './routes.ts'

@@ -5,9 +5,10 @@
  * cluster's rules. limit.ts defines the rule itself.
  */
 
+import { untilStopping } from '../../../framework/feature.ts'
 import type { Metrics } from '../../../framework/platform/metrics.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
-import { type Feature, untilStopping } from '../feature.ts'
+import type { Feature } from '../feature.ts'
 import { CountExchange, NginxCounters } from './counts.ts'
 import { registerEdgeHitsQuery } from './edge-hits.ts'
 import { bucketParametersOf, type KnownLimit, LIMIT, type Limit } from './limit.ts'

@@ -16,6 +16,7 @@
  *   a pool for their group. With own-checks.ts, an edge that reaches no voter checks pools itself.
  */
 
+import { untilStopping } from '../../../framework/feature.ts'
 import { refuse } from '../../../framework/http/reply.ts'
 import { sendToOperatorPort } from '../../../framework/platform/agent-client.ts'
 import type { Tree } from '../../../framework/platform/gather/tree.ts'
@@ -23,7 +24,7 @@ import type { RuleBook } from '../../changes/rule-book.ts'
 import { withdrawTunnels } from '../../legacy/nginx/old-tunnels.ts'
 import type { GatewayReport } from '../../model/gateways/report.ts'
 import { runsNginx } from '../../model/gateways/state.ts'
-import { type Feature, untilStopping } from '../feature.ts'
+import type { Feature } from '../feature.ts'
 import { Observations } from './checks/observations.ts'
 import { ProbeScheduler } from './checks/scheduler.ts'
 import { EdgeCheckers } from './edge-checkers.ts'

@@ -6,12 +6,13 @@
  * workers whether their static configuration is current.
  */
 
+import { untilStopping } from '../../../framework/feature.ts'
 import { refuse } from '../../../framework/http/reply.ts'
 import type { Cancel } from '../../../shared/os/clock.ts'
 import { ZoneSizes } from '../../changes/plan/zone-sizes.ts'
 import { RuleBook } from '../../changes/rule-book.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
-import { type Agent, type Feature, untilStopping } from '../feature.ts'
+import type { Agent, Feature } from '../feature.ts'
 import { WorkerMarkers } from './compiled/worker-markers.ts'
 import { type RowFreshness, RuleFiller } from './filler.ts'
 import { labelFirstNode } from './first-labels.ts'

@@ -5,11 +5,12 @@
  * sites.ts has the overview.
  */
 
+import { untilStopping } from '../../../framework/feature.ts'
 import { refuse } from '../../../framework/http/reply.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { SiteCertificates } from '../../model/sites/certificate.ts'
 import type { Gateways } from '../compiler/feature.ts'
-import { type Feature, untilStopping } from '../feature.ts'
+import type { Feature } from '../feature.ts'
 import { type EveryGateway, POOL, type Prober } from '../pools/feature.ts'
 import type { FleetTraffic } from '../traffic/feature.ts'
 import { BadSite } from './changes.ts'

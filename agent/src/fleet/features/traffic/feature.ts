@@ -9,13 +9,14 @@
  * store from its own shared memory. `parsedOrNull(f)` returns null if `f` throws.
  */
 import { join } from 'node:path'
+import { untilStopping } from '../../../framework/feature.ts'
 import { refuse } from '../../../framework/http/reply.ts'
 import type { EveryProblem } from '../../../framework/http/visible-report.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { hasMaster } from '../../model/gateways/state.ts'
 import { type Serving, serving } from '../../model/traffic/problems.ts'
-import { type Agent, type Feature, untilStopping } from '../feature.ts'
+import type { Agent, Feature } from '../feature.ts'
 import { type LocalChecks, Observations } from '../pools/feature.ts'
 import { ByPath } from './by-path.ts'
 import { createCatalogReader } from './catalog.ts'

@@ -4,8 +4,9 @@
  * overview.
  */
 
+import { untilStopping } from '../../../framework/feature.ts'
 import { refuse } from '../../../framework/http/reply.ts'
-import { type Feature, untilStopping } from '../feature.ts'
+import type { Feature } from '../feature.ts'
 import { ownWebhook } from './api-types.ts'
 import { WEBHOOK_ROUTES } from './routes.ts'
 import { type Needs, Webhook } from './webhook.ts'

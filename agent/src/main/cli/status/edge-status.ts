@@ -6,6 +6,7 @@
 import type { Client } from '../../../cli/client.ts'
 import { CommandError } from '../../../cli/command-error.ts'
 import { fetchAnswer } from '../../../cli/endpoint.ts'
+import { fetchAsNode } from '../../../cli/member-statuses.ts'
 import {
   EDGES_PATH,
   type EdgeDetail,
@@ -14,7 +15,6 @@ import {
 import type { Config } from '../../../framework/config/config.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { fleetAbsence } from '../../../shared/model/fleet-absence.ts'
-import { fetchAsNode } from '../../../store/features/cluster/commands.ts'
 import type { Status } from './statuses.ts'
 
 /**

@@ -13,9 +13,9 @@
  * log. Its field `structure` is the state of config sync.
  */
 import { formatTable, joinLines } from '../../../cli/context.ts'
+import { configSyncText } from '../../../cli/member-statuses.ts'
 import { type EdgeFleet, edgeSummaryLines } from '../../../fleet/features/overview/commands.ts'
 import type { Tolerance } from '../../../shared/model/tolerance.ts'
-import { configSyncText } from '../../../store/features/cluster/commands.ts'
 import { ownEdgeLines } from './edge-status.ts'
 import { rulesText } from './rules-text.ts'
 import { sitesLine } from './sites-line.ts'

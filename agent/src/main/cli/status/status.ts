@@ -8,13 +8,11 @@ import type { Command } from '../../../cli/command.ts'
 import { type Context, printResult } from '../../../cli/context.ts'
 import { parseEndpoint } from '../../../cli/endpoint.ts'
 import { localAddress, requireConfig } from '../../../cli/local-agent.ts'
+import { fetchMemberStatuses } from '../../../cli/member-statuses.ts'
 import { type EdgeFleet, edgeDetailLines } from '../../../fleet/features/overview/commands.ts'
 import { isEdge } from '../../../framework/config/tree.ts'
 import { type Tolerance, toleranceOf } from '../../../shared/model/tolerance.ts'
-import {
-  addClusterCommands,
-  fetchMemberStatuses,
-} from '../../../store/features/cluster/commands.ts'
+import { addClusterCommands } from '../../../store/features/cluster/commands.ts'
 import { fetchEdge, fetchEdges, readinessIfRefused } from './edge-status.ts'
 import { problemLines, statusProblems } from './problems.ts'
 import { statusText } from './status-text.ts'

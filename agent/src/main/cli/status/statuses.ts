@@ -1,5 +1,6 @@
 /** The fields of `GET /status` that `raft-nginx status` reads, from both halves of an agent. */
 
+import type * as cluster from '../../../cli/member-statuses.ts'
 import type { RolloutProblem } from '../../../fleet/features/rollouts/commands.ts'
 import type { GatewayReport } from '../../../fleet/model/gateways/report.ts'
 import type { Serving } from '../../../fleet/model/traffic/problems.ts'
@@ -7,7 +8,6 @@ import type { FeatureProblem } from '../../../shared/model/alerts.ts'
 import { fleetAbsence } from '../../../shared/model/fleet-absence.ts'
 import type { Condition } from '../../../shared/model/recording.ts'
 import type { SecretsProblem } from '../../../shared/model/rotation/api-types.ts'
-import type * as cluster from '../../../store/features/cluster/commands.ts'
 import type { RefusedCaller } from '../../../store/features/operators/feature.ts'
 import type { TreeStatus } from '../../../store/features/recorder/feature.ts'
 import type { OwnOpenings } from '../../../store/features/secure/commands.ts'

@@ -1,19 +1,9 @@
 /**
  * Defines the commands for the cluster itself: `members` and `leader`. They are
- * implemented in cli/. The commands of other features get their helpers through this file.
+ * implemented in cli/.
  */
 import type { Command } from '../../../cli/command.ts'
 import { add, list, remove, show, showLeader, transfer } from './cli/members.ts'
-
-export {
-  configSyncText,
-  fetchAsNode,
-  fetchMemberStatuses,
-  fetchStatusAsNode,
-  type MemberStatus,
-  memberReportsRemoval,
-  type Status,
-} from '../../../cli/member-statuses.ts'
 
 /** Adds `members`, `leader`, and the short forms `add`, `remove` and `transfer`. */
 export function addClusterCommands(program: Command): void {

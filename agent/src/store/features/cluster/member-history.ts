@@ -6,6 +6,7 @@
  * a "note" (see platform/history/members.ts). The leader copies them from there into the history.
  */
 
+import { untilStopping } from '../../../framework/feature.ts'
 import {
   KNOWN_MEMBERS,
   type KnownMembers,
@@ -17,7 +18,7 @@ import type { Stored } from '../../../framework/platform/records.ts'
 import type { MemberStatus } from '../../../framework/store-api/node-api.ts'
 import { BY_THE_CLUSTER, type ChangedObject } from '../../../shared/model/history/api-types.ts'
 import { verbOf } from '../../../shared/model/history/words.ts'
-import { type Agent, untilStopping } from '../feature.ts'
+import type { Agent } from '../feature.ts'
 
 const CHECK_EVERY_MS = 250
 /** How long to wait until this node has applied its whole log. */

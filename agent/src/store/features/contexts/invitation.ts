@@ -10,9 +10,9 @@ import { failure } from '../../../cli/command-error.ts'
 import { type Context, printResult } from '../../../cli/context.ts'
 import { LOCAL } from '../../../cli/context-file.ts'
 import { certificateProblem, requireConfig } from '../../../cli/local-agent.ts'
+import { fetchStatusAsNode } from '../../../cli/member-statuses.ts'
 import { parseClusterCa } from '../../../cli/tls.ts'
 import { shellWord } from '../../../shared/lib/shell-word.ts'
-import { fetchStatusAsNode } from '../cluster/commands.ts'
 
 export async function printInvitation(
   context: Context,

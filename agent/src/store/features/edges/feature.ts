@@ -4,12 +4,13 @@
  * edges' feature level, a number that says which kinds of log entries they can read. edges/edge.ts has the overview.
  */
 
+import { untilStopping } from '../../../framework/feature.ts'
 import { refuse } from '../../../framework/http/reply.ts'
 import { FOLLOWS } from '../../edges/roster/api-types.ts'
 import { EdgesRefused } from '../../edges/roster/draft.ts'
 import { recordFeedKeys } from '../../edges/roster/feed-keys.ts'
 import { EdgeRegistry } from '../../edges/roster/registry.ts'
-import { type Feature, untilStopping } from '../feature.ts'
+import type { Feature } from '../feature.ts'
 import { EdgeLevels } from './levels.ts'
 import { EDGE_ROUTES, type EdgeServices } from './routes.ts'
 

@@ -4,11 +4,12 @@
  * the CA's key, and `JOIN_TOKENS` is the leader's part. `registrar.ts` has the overview.
  */
 
+import { untilStopping } from '../../../framework/feature.ts'
 import { type Refusal, refuse } from '../../../framework/http/reply.ts'
 import { route } from '../../../framework/http/route.ts'
 import type { EdgeRegistry } from '../../edges/roster/registry.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
-import { type Feature, untilStopping } from '../feature.ts'
+import type { Feature } from '../feature.ts'
 import { serveApplicant } from './applicant-port.ts'
 import { EdgeReception, parseEdgeApplication } from './edge-reception.ts'
 import { CA_KEY_PATH, ENROLMENT_PATH, pemReply, provenMessage, RENEWAL_PATH } from './messages.ts'

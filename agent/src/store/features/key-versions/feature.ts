@@ -4,10 +4,11 @@
  * versions of keys (`engines/kv/versions`).
  */
 
+import { untilStopping } from '../../../framework/feature.ts'
 import { execute, query } from '../../../framework/platform/records.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { VERSIONS_LEVEL } from '../../http/key-writes.ts'
-import { type Agent, type Feature, untilStopping } from '../feature.ts'
+import type { Agent, Feature } from '../feature.ts'
 import { VERSION_ROUTES } from './routes.ts'
 
 const TRIM_EVERY_MS = 5_000

@@ -3,7 +3,9 @@
  * the expiry of keys and sessions that have a TTL. It runs only with a state machine that stores
  * keys.
  */
-import { type Feature, untilStopping } from '../feature.ts'
+
+import { untilStopping } from '../../../framework/feature.ts'
+import type { Feature } from '../feature.ts'
 import { Expirer } from './expiry.ts'
 import { HISTORY_ROUTE } from './history-route.ts'
 import { KEY_ROUTES } from './routes.ts'

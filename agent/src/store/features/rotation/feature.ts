@@ -7,6 +7,7 @@
  * for the cluster's CA.
  */
 
+import { untilStopping } from '../../../framework/feature.ts'
 import { cameThroughGateway } from '../../../framework/http/access.ts'
 import { query } from '../../../framework/http/operation.ts'
 import { refuse } from '../../../framework/http/reply.ts'
@@ -22,7 +23,7 @@ import {
   rotationRequest,
   rotationStatus,
 } from '../../../shared/model/rotation/api-types.ts'
-import { type Feature, untilStopping } from '../feature.ts'
+import type { Feature } from '../feature.ts'
 import type { Needs } from './left-overs.ts'
 import { PROBLEM_NAMES } from './problems.ts'
 import { MEMBER_TOO_OLD, Rotator } from './rotator.ts'

@@ -4,12 +4,13 @@
  * `openings.ts` has the overview.
  */
 
+import { untilStopping } from '../../../framework/feature.ts'
 import { cameThroughGateway } from '../../../framework/http/access.ts'
 import { refuse } from '../../../framework/http/reply.ts'
 import { LedgerRefused } from '../../../framework/platform/ledger.ts'
 import { type Circumstances, OPENING_NAMES, SECURED } from '../../../framework/platform/openings.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
-import { type Agent, type Feature, untilStopping } from '../feature.ts'
+import type { Agent, Feature } from '../feature.ts'
 import { ownOpenings } from './api-types.ts'
 import { Openings } from './openings.ts'
 import { OPENING_ROUTES } from './routes.ts'

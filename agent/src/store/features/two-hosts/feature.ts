@@ -13,10 +13,12 @@
  * What must never happen: two clusters accept writes without a warning to the operator, or one
  * member applies log entries of both clusters.
  */
+
+import { untilStopping } from '../../../framework/feature.ts'
 import { query } from '../../../framework/http/operation.ts'
 import { refuse } from '../../../framework/http/reply.ts'
 import { FOR_ADMINS, type RouteOf, route } from '../../../framework/http/route.ts'
-import { type Feature, untilStopping } from '../feature.ts'
+import type { Feature } from '../feature.ts'
 import {
   STANDING_PATH,
   type Standing,

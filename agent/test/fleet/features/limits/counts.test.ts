@@ -15,11 +15,11 @@ import {
   PeerReports,
 } from '../../../../src/fleet/features/limits/report.ts'
 import { NO_TREE } from '../../../../src/framework/platform/gather/tree.ts'
+import { NOTICE_BYTES_MAX } from '../../../../src/framework/store-api/notices.ts'
 import { DecodeError } from '../../../../src/shared/lib/bytes.ts'
 import { Prng } from '../../../../src/shared/lib/prng.ts'
 import type { Count } from '../../../../src/shared/model/njs-types.ts'
 import { SystemClock } from '../../../../src/shared/os/clock.ts'
-import { NOTICE_BYTES_MAX } from '../../../../src/store/peers/transport.ts'
 import { asNodeId } from '../../../../src/store/raft/types.ts'
 
 const PEER = asNodeId('node1')

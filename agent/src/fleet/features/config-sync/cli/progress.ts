@@ -11,11 +11,11 @@
 
 import { CommandError, EXIT, failure } from '../../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../../cli/context.ts'
+import { configSyncText } from '../../../../cli/member-statuses.ts'
 import { waitFor } from '../../../../framework/platform/wait.ts'
 import { whyConfigSyncWaits } from '../../../../host/config-sync.ts'
 import { activeLines, namesText } from '../../../../shared/model/gateways/progress-text.ts'
 import { condition, EDGE_OFFLINE } from '../../../../shared/model/gateways/reasons.ts'
-import { configSyncText } from '../../../../store/features/cluster/commands.ts'
 import { POLICIES } from '../../../model/gateways/policies.ts'
 import { type Finding, finding, type Obstacle } from '../../../model/gateways/progress.ts'
 import { type Verdict, verdictOn } from '../../../model/gateways/verdict.ts'

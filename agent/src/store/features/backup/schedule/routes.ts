@@ -4,13 +4,14 @@
  * route on each other voter, to let the voter test a destination. `scheduler.ts` has the overview.
  */
 
+import { untilStopping } from '../../../../framework/feature.ts'
 import { cameThroughGateway } from '../../../../framework/http/access.ts'
 import { refuse } from '../../../../framework/http/reply.ts'
 import { FOR_ADMINS, FOR_MONITORS, route } from '../../../../framework/http/route.ts'
 import { LedgerRefused } from '../../../../framework/platform/ledger.ts'
 import type { Metrics } from '../../../../framework/platform/metrics.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
-import { type Feature, untilStopping } from '../../feature.ts'
+import type { Feature } from '../../feature.ts'
 import type { BackupWriter } from '../backup-writer.ts'
 import {
   BACKUPS_PATH,

@@ -15,6 +15,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { CommandError, EXIT, failure } from '../../../../cli/command-error.ts'
 import type { Context } from '../../../../cli/context.ts'
 import { requireConfig } from '../../../../cli/local-agent.ts'
+import { fetchStatusAsNode } from '../../../../cli/member-statuses.ts'
 import type { Config } from '../../../../framework/config/config.ts'
 import { isLoopback } from '../../../../framework/config/cross-checks.ts'
 import type { RawSettings } from '../../../../framework/config/overrides.ts'
@@ -31,7 +32,6 @@ import { type Labels, labelText, selects } from '../../../../shared/model/rules/
 import { toleranceOf } from '../../../../shared/model/tolerance.ts'
 import { keyText } from '../../../../shared/os/key-pairs.ts'
 import { addressText, type HostPort, parseHostPort } from '../../../../shared/os/sockets.ts'
-import { fetchStatusAsNode } from '../../cluster/commands.ts'
 import { checkOwnAddress, raftAddress } from './addresses.ts'
 
 /** The setting `peer_tls` of a new node. The paths are relative to `agent.json`. */
