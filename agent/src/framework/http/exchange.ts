@@ -158,7 +158,8 @@ export function withoutKeyQueries(node: NodeApi<never, unknown>): Api['node'] {
 export type Access = Pick<Route, 'name'> &
   Pick<Endpoint, 'permission'> &
   Partial<Pick<Route, 'parameter' | 'needsKeys' | 'operatorsOnly' | 'forPage'>> &
-  Partial<Pick<Endpoint, 'copiesData' | 'forPeers' | 'provenByBody'>>
+  Partial<Pick<Endpoint, 'copiesData' | 'provenByBody'>> &
+  Partial<Pick<Endpoint, 'forPeers' | 'forReplicas' | 'forEdges' | 'forStrangers'>>
 
 /** One method of one path, without its handler. */
 export interface RouteHead extends Access, Pick<Route, 'path'>, Pick<Endpoint, 'doc'> {
@@ -220,6 +221,12 @@ export interface Endpoint {
   readonly copiesData: boolean
   /** Agents call this on their own, without a token. */
   readonly forPeers: boolean
+  /** For a write: a read replica needs no token, either always or while this opening is open. Null: see `agent-rights.ts`. */
+  readonly forReplicas: 'always' | 'replica-commands' | 'replica-admin' | null
+  /** For a read: an edge needs no token, as long as tokens are off. */
+  readonly forEdges: boolean
+  /** A host with a certificate of the cluster may call this although it is no member. */
+  readonly forStrangers: boolean
   /** The handler authenticates the caller by a proof in the body, so any host may call it. */
   readonly provenByBody: boolean
   /** Null: not in the OpenAPI document. */

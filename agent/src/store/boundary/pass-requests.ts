@@ -52,6 +52,9 @@ const ADMITTED_BY: Readonly<Record<Exclude<keyof RouteHead, 'doc'>, true>> = {
   forPage: true,
   copiesData: true,
   forPeers: true,
+  forReplicas: true,
+  forEdges: true,
+  forStrangers: true,
   provenByBody: true,
 }
 

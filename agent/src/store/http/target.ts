@@ -120,8 +120,22 @@ function routeOf(definitions: readonly Definition[]): Route {
 function endpointOf(definition: Definition): Endpoint {
   const { handler = null, stream = null, permission, fast = null, doc } = definition
   const { copiesData = false, forPeers = false, provenByBody = false } = definition
+  const { forReplicas = null, forEdges = false, forStrangers = false } = definition
   const parameters = (doc?.parameters ?? []).flatMap(each => (each.in === 'query' ? each.name : []))
-  return { handler, stream, permission, fast, copiesData, forPeers, provenByBody, doc, parameters }
+  return {
+    handler,
+    stream,
+    permission,
+    fast,
+    copiesData,
+    forPeers,
+    forReplicas,
+    forEdges,
+    forStrangers,
+    provenByBody,
+    doc,
+    parameters,
+  }
 }
 
 function parseTarget(raw: string, limits: TargetLimits, lookup: Lookup): Target | Refusal {

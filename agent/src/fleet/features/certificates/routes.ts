@@ -108,6 +108,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
   route(`GET ${CERTIFICATES_PATH}`, {
     ...ADMIN,
     name: 'certificates',
+    forEdges: true,
     permission: 'viewer',
     forPage: true,
     summary: 'List the certificates of sites, and the gateways that serve them.',
@@ -148,6 +149,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
   route(`POST ${CERTIFICATES_PATH}/issue`, {
     ...CHANGE,
     name: 'certificates-issue',
+    forReplicas: 'replica-commands',
     permission: 'scoped',
     forPage: true,
     summary: 'Have a certificate ordered and renewed, in the background.',
@@ -169,6 +171,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     ...CHANGE,
     ...WITH_STRICT_MODE,
     name: 'certificates-import',
+    forReplicas: 'replica-commands',
     permission: 'scoped',
     forPage: true,
     summary: 'Store a certificate with its private key.',
@@ -185,6 +188,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
   route(`POST ${CERTIFICATES_PATH}/renew`, {
     ...CHANGE,
     name: 'certificates-renew',
+    forReplicas: 'replica-commands',
     permission: 'scoped',
     forPage: true,
     summary: 'Have a certificate renewed now.',
@@ -195,6 +199,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
   route(`POST ${CERTIFICATES_PATH}/remove`, {
     ...CHANGE,
     name: 'certificates-remove',
+    forReplicas: 'replica-commands',
     permission: 'scoped',
     forPage: true,
     summary: 'Delete a certificate, or stop ordering for the names in a store key.',
@@ -262,6 +267,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
   route(`GET ${GATEWAY_PATH}`, {
     ...ADMIN,
     name: 'certificates-gateway',
+    forEdges: true,
     // This route needs no token, because the agents that call it have none. The report reveals no
     // host names.
     permission: 'open',

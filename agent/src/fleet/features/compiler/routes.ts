@@ -85,6 +85,7 @@ export const COMPILER_ROUTES: readonly RouteOf<{ readonly gateways: Gateways }>[
     ...FOR_MONITORS,
     permission: 'viewer',
     name: 'rules-gateways',
+    forEdges: true,
     needsKeys: true,
     tag: 'cluster',
     summary: 'Report which rules are active, and which are compiled, on each gateway.',
@@ -137,6 +138,7 @@ export const COMPILER_ROUTES: readonly RouteOf<{ readonly gateways: Gateways }>[
   route(`GET ${FINDINGS_PATH}`, {
     ...FOR_ADMINS,
     name: 'rules-findings',
+    forEdges: true,
     needsKeys: true,
     forPeers: true,
     permission: 'viewer',
@@ -181,6 +183,7 @@ export const COMPILER_ROUTES: readonly RouteOf<{ readonly gateways: Gateways }>[
   route(`POST ${COMPILE_PATH}`, {
     ...FOR_ADMINS,
     name: 'rules-compile',
+    forReplicas: 'replica-commands',
     needsKeys: true,
     forPeers: true,
     tag: 'cluster',

@@ -222,6 +222,7 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
   route('POST /v1/structure/push', {
     ...CHANGE,
     name: 'structure-push',
+    forReplicas: 'replica-admin',
     summary: "Change nginx's configuration, as a new revision. Only `canary` stages it.",
     body: { ...BODY, schema: pushRequest },
     reply: { description: 'Stored.', schema: pushResult },
@@ -245,6 +246,7 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
   route('POST /v1/structure/parts', {
     ...CHANGE,
     name: 'structure-parts',
+    forReplicas: 'replica-admin',
     summary: 'For the command line: store parts of large files before a push.',
     body: { ...BODY, schema: partsRequest },
     reply: { description: 'Stored.', schema: z.strictObject({}) },
@@ -282,6 +284,7 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
   route('POST /v1/structure/rollback', {
     ...CHANGE,
     name: 'structure-rollback',
+    forReplicas: 'replica-admin',
     forPage: true,
     summary: "Restore an earlier revision of nginx's configuration, without stages.",
     body: { ...BODY, schema: rollbackRequest, required: false },

@@ -129,6 +129,7 @@ export const HISTORY_ROUTES: readonly RouteOf<Service>[] = [
   route(`GET ${CHANGES_PATH}`, {
     ...COMMON,
     name: 'changes',
+    forEdges: true,
     permission: 'viewer',
     summary: 'List who has changed what, when and why, the newest change first.',
     parameters: [

@@ -52,6 +52,7 @@ export const FLEET_ROUTES: readonly RouteOf<FleetView>[] = [
   route('GET /v1/fleet', {
     ...FOR_MONITORS,
     name: 'fleet',
+    forEdges: true,
     forPage: true,
     tag: 'health',
     summary: 'The status and the problems of all members. Works without a leader.',
@@ -91,6 +92,7 @@ export const FLEET_ROUTES: readonly RouteOf<FleetView>[] = [
   route('GET /v1/fleet/history', {
     ...FOR_MONITORS,
     name: 'fleet-history',
+    forEdges: true,
     tag: 'health',
     summary: 'Reads, writes, errors and latencies of the last hour, with elections and restarts.',
     reply: { description: 'The last hour, in steps of 10 s.', schema: fleetHistory },
@@ -104,6 +106,7 @@ export const FLEET_ROUTES: readonly RouteOf<FleetView>[] = [
   route('GET /v1/fleet/events', {
     ...FOR_MONITORS,
     name: 'fleet-events',
+    forEdges: true,
     forPage: true,
     tag: 'health',
     summary: 'Stream the fleet and its last hour as Server-Sent Events.',

@@ -93,6 +93,7 @@ export const POOL_ROUTES: readonly RouteOf<{
   route(`GET ${POOLS_PATH}`, {
     ...FOR_VIEWERS,
     name: 'pools',
+    forEdges: true,
     summary: 'List the pools, with a row for each backend: its state, share and health.',
     parameters: [query('pool', 'Only the pool with this name.')],
     reply: { description: 'Sorted by name.', schema: poolList },

@@ -84,6 +84,7 @@ export const ROLLOUT_ROUTES: readonly RouteOf<Rollouts>[] = [
   route(`GET ${ROLLOUTS_PATH}`, {
     ...COMMON,
     name: 'rollouts',
+    forEdges: true,
     // The caller needs the role monitor or admin, or a token with scopes.
     permission: 'viewer',
     summary: 'List the last rollouts, with the traffic figures of a rollout that is under way.',

@@ -86,6 +86,7 @@ function changeRoute(kinds: readonly RuleKind[]): RouteOf<RuleBook> {
     ...WITH_STRICT_MODE,
     permission: 'scoped',
     name: 'rules',
+    forReplicas: 'replica-commands',
     needsKeys: true,
     forPage: true,
     on: 'leader',
@@ -152,6 +153,7 @@ const IMPORT_ROUTE: RouteOf<RuleBook> = route(`POST ${IMPORTS_PATH}`, {
   ...WITH_STRICT_MODE,
   permission: 'scoped',
   name: 'rules-imports',
+  forReplicas: 'replica-commands',
   needsKeys: true,
   on: 'leader',
   tag: 'cluster',
@@ -183,6 +185,7 @@ const IMPORT_ROUTE: RouteOf<RuleBook> = route(`POST ${IMPORTS_PATH}`, {
 const LIST_ROUTE: RouteOf<RuleBook> = route('GET /v1/rules', {
   ...FOR_ADMINS,
   name: 'rules',
+  forEdges: true,
   needsKeys: true,
   forPage: true,
   permission: 'viewer',

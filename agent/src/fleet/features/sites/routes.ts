@@ -133,6 +133,7 @@ export const SITE_ROUTES: readonly RouteOf<Sites>[] = [
   route(`GET ${SITES_PATH}`, {
     ...COMMON,
     name: 'sites',
+    forEdges: true,
     permission: 'viewer',
     summary: 'List sites with the state of their backends, certificate and gateways.',
     parameters: [
@@ -147,6 +148,7 @@ export const SITE_ROUTES: readonly RouteOf<Sites>[] = [
   }),
   route(`GET ${SITES_PATH}/{name}`, {
     ...SINGLE_SITE,
+    forEdges: true,
     permission: 'viewer',
     guard: (sites: Sites | null, request) =>
       mayReadAllSites(request) ? null : checkScope(sites, request),

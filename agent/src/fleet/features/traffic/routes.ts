@@ -125,6 +125,7 @@ export const TRAFFIC_ROUTES: readonly RouteOf<FleetTraffic>[] = [
   route(`GET ${TRAFFIC_PATH}`, {
     ...COMMON,
     name: 'traffic',
+    forEdges: true,
     forPage: true,
     summary:
       'Traffic and health of all sites, pools, backends, gateways or groups. Needs no leader.',
@@ -141,6 +142,7 @@ export const TRAFFIC_ROUTES: readonly RouteOf<FleetTraffic>[] = [
   route(`GET ${TRAFFIC_DETAIL_PATH}`, {
     ...COMMON,
     name: 'traffic-detail',
+    forEdges: true,
     forPage: true,
     summary: 'Detailed traffic of one site, pool, backend, gateway or group, or of the fleet.',
     parameters: [...SUBJECT, RANGE],
@@ -186,6 +188,7 @@ export const TRAFFIC_ROUTES: readonly RouteOf<FleetTraffic>[] = [
   route(`GET ${REQUESTS_PATH}`, {
     ...COMMON,
     name: 'traffic-requests',
+    forEdges: true,
     forPage: true,
     summary: 'Recent requests of one site on all gateways, and why they failed. Needs no leader.',
     parameters: FILTERS,

@@ -164,6 +164,7 @@ export const MEMBER_ROUTES: readonly RouteOf<EdgeLookup>[] = [
     ...FOR_MONITORS,
     permission: 'viewer',
     name: 'members',
+    forEdges: true,
     forPage: true,
     tag: 'cluster',
     summary: 'List the members of the cluster.',
@@ -179,6 +180,7 @@ export const MEMBER_ROUTES: readonly RouteOf<EdgeLookup>[] = [
     ...ADD,
     on: 'leader',
     name: 'members',
+    forReplicas: 'replica-admin',
     forPage: true,
     examples: [
       {
@@ -197,6 +199,8 @@ export const MEMBER_ROUTES: readonly RouteOf<EdgeLookup>[] = [
   route('POST /join', {
     ...ADD,
     name: 'join',
+    forReplicas: 'always',
+    forStrangers: true,
     forPeers: true,
     examples: [
       { name: 'a node', body: { id: 'node4', addr: '127.0.0.1:8586', voter: false }, status: 200 },
@@ -209,6 +213,7 @@ export const MEMBER_ROUTES: readonly RouteOf<EdgeLookup>[] = [
   route(`DELETE ${MEMBERS}/{id}`, {
     ...CHANGE,
     name: 'member',
+    forReplicas: 'replica-commands',
     parameter: MEMBER_ID,
     forPage: true,
     forPeers: true,
@@ -250,6 +255,7 @@ export const MEMBER_ROUTES: readonly RouteOf<EdgeLookup>[] = [
   route(`POST ${MEMBERS}/{id}/promote`, {
     ...CHANGE,
     name: 'promotion',
+    forReplicas: 'replica-admin',
     parameter: MEMBER_ID,
     summary: 'Let a learner vote now, even if it has not caught up.',
     parameters: [ID],
@@ -265,6 +271,7 @@ export const MEMBER_ROUTES: readonly RouteOf<EdgeLookup>[] = [
   route('PUT /v1/cluster/voters', {
     ...CHANGE,
     name: 'voters',
+    forReplicas: 'replica-admin',
     summary: 'Replace the whole set of voters in one change.',
     body: {
       schema: z
@@ -283,6 +290,7 @@ export const MEMBER_ROUTES: readonly RouteOf<EdgeLookup>[] = [
   route('POST /v1/cluster/leader', {
     ...CHANGE,
     name: 'leadership',
+    forReplicas: 'replica-admin',
     forPage: true,
     summary: 'Transfer the leadership to the given voter, or else to the most up-to-date one.',
     body: {

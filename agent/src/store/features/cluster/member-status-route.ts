@@ -25,6 +25,7 @@ const siteNames = z.looseObject({
 
 export const MEMBER_STATUS_ROUTE: RouteOf<unknown> = route('GET /v1/cluster/status', {
   name: 'member-status',
+  forEdges: true,
   // Any valid token may call the route, and so may the web page. `operatorsOnly` refuses requests
   // that came through a gateway.
   permission: 'token',

@@ -77,6 +77,7 @@ export const EDGE_ROUTES: readonly RouteOf<EdgeServices>[] = [
     ...FOR_MONITORS,
     permission: 'viewer',
     name: 'edges',
+    forEdges: true,
     tag: 'cluster',
     summary: 'List the edges.',
     parameters: [

@@ -33,6 +33,7 @@ export const KEY_FILE = {
       needsKeys: true,
       tag: 'cluster',
       name: 'certificates-store-key',
+      forReplicas: 'always',
       forPeers: true,
       summary:
         "For members, on the agents' encrypted port only: get the key that encrypts stored private keys.",

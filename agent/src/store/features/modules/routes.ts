@@ -57,6 +57,7 @@ export const ROUTES: readonly RouteOf<Service>[] = [
   route(`GET ${MACHINES_PATH}`, {
     ...LIST,
     ...FOR_MONITORS,
+    forEdges: true,
     summary: 'List the deployed state machines, with what each node reports about them.',
     reply: { description: 'By name.', schema: machineList },
     responses: THROUGH_GATEWAY,
@@ -97,6 +98,7 @@ export const ROUTES: readonly RouteOf<Service>[] = [
     ...COMMON,
     ...FOR_MONITORS,
     name: 'machine-report',
+    forEdges: true,
     forPeers: true,
     summary: "Between agents: this node's report on its deployed state machines.",
     reply: { description: 'The report.', schema: nodeMachines },

@@ -79,6 +79,7 @@ function reportRoute(schema: z.ZodType): RouteOf<Recorder> {
   return route(`GET ${SELF_PATH}`, {
     ...FOR_MONITORS,
     name: 'fleet-self',
+    forEdges: true,
     forPeers: true,
     tag: 'health',
     summary: "This member's own state, problems and request counts, for other agents.",

@@ -20,6 +20,7 @@ import type { Acl } from './acl.ts'
 
 export const CALLER_ROUTE: RouteOf<Acl> = route(`GET ${CALLER_PATH}`, {
   name: 'caller',
+  forEdges: true,
   // Any role may call this route, but only directly at an agent (`operatorsOnly`) or from the web
   // page (`forPage`).
   permission: 'keys',

@@ -126,6 +126,7 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
   route('PUT /v1/cluster/acl', {
     ...ADMIN,
     name: 'acl-switch',
+    forReplicas: 'replica-admin',
     on: 'leader',
     summary: 'Switch tokens on or off.',
     body: {
@@ -150,6 +151,7 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
   route('POST /v1/cluster/acl/tokens', {
     ...ADMIN,
     name: 'acl-tokens',
+    forReplicas: 'replica-admin',
     on: 'leader',
     summary: 'Create a token.',
     body: tokenBody(newTokenBody),
@@ -199,6 +201,7 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
   route('PUT /v1/cluster/acl/tokens/{accessor}', {
     ...ADMIN,
     name: 'acl-token',
+    forReplicas: 'replica-admin',
     parameter: ACCESSOR_PATTERN,
     on: 'leader',
     summary: 'Change the given fields of a token. Its other fields and its secret stay the same.',
@@ -250,6 +253,7 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
   route('DELETE /v1/cluster/acl/tokens/{accessor}', {
     ...ADMIN,
     name: 'acl-token',
+    forReplicas: 'replica-admin',
     parameter: ACCESSOR_PATTERN,
     on: 'leader',
     summary: 'Revoke a token.',
@@ -268,6 +272,7 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
   route('POST /v1/cluster/acl/bootstrap', {
     ...ADMIN,
     name: 'acl-bootstrap',
+    forReplicas: 'replica-admin',
     // The caller usually has no token yet.
     permission: 'open',
     on: 'leader',
