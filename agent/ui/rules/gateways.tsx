@@ -1,8 +1,9 @@
 /** Which rules each gateway has applied, and which it has compiled. */
 import type { JSX } from 'preact'
 import type { FleetMember } from '../../src/fleet/features/overview/fleet-types.ts'
-import type { GatewayReport, RulesState } from '../../src/fleet/model/gateways/report.ts'
+import type { RulesState } from '../../src/fleet/model/gateways/report.ts'
 import { isWorthShowing, notesOf } from '../../src/fleet/model/gateways/state.ts'
+import type { GatewayReport } from '../../src/shared/model/gateways/rules-status.ts'
 import type { Tone } from '../lib/condition.ts'
 import { fleetNow } from '../lib/connection.ts'
 import { NONE } from '../lib/format.ts'

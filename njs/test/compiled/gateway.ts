@@ -8,10 +8,10 @@ import {
   COMPILE_PATH,
   type FleetRules,
   GATEWAYS_PATH,
-  type GatewayReport,
 } from '../../../agent/src/fleet/model/gateways/report.ts'
 import type { RuleChange, RuleList } from '../../../agent/src/fleet/model/rules/api-types.ts'
 import { messageOf } from '../../../agent/src/shared/lib/error-message.ts'
+import type { GatewayReport } from '../../../agent/src/shared/model/gateways/rules-status.ts'
 import { signalProcess } from '../../../agent/test/cluster/harness.ts'
 import {
   gatewayErrorLog,

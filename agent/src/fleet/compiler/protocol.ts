@@ -4,8 +4,8 @@
  */
 import { z } from 'zod'
 import { siteBudgetSchema, workerUsage } from '../../shared/model/gateways/capacity-schema.ts'
-import { conditionList } from '../model/gateways/condition-schema.ts'
-import { siteProblem } from '../model/rules/compiled.ts'
+import { conditionList } from '../../shared/model/gateways/condition-schema.ts'
+import { siteProblem } from '../../shared/model/gateways/rules-status.ts'
 import { FINDINGS_MAX, finding } from '../model/rules/findings.ts'
 import { ownServer } from './operator/own-servers.ts'
 import { streamChances } from './operator/stream-ports.ts'

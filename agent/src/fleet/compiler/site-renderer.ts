@@ -1,12 +1,13 @@
 /** How the compiler gets the configuration of sites. features/sites/render has the renderer, and main/ hands it over. */
 
 import type { Config } from '../../framework/config/config.ts'
+import type { SiteProblem } from '../../shared/model/gateways/rules-status.ts'
 import type { Http2Way } from '../../shared/nginx/http2-file.ts'
 import type { StreamModule } from '../../shared/nginx/nginx-binary.ts'
 import type { SiteLog } from '../../shared/nginx/site-logs.ts'
 import type { HostCapacity, SiteBudget } from '../model/gateways/capacity.ts'
 import type { Routes } from '../model/pools/route.ts'
-import type { PoolUse, SiteProblem } from '../model/rules/compiled.ts'
+import type { PoolUse } from '../model/rules/compiled.ts'
 import type { Finding } from '../model/rules/findings.ts'
 import type { Site } from '../model/sites/site.ts'
 import type { Transports } from '../model/sites/transports.ts'

@@ -1,8 +1,10 @@
 /**
  * Who may see what of the fleet's fields of `/status`, which name sites, hosts and directories and quote nginx's files. The
- * store has a copy of the whole fields, and decides that itself, so that `/status` never waits for the fleet. The types here
- * have only what is hidden.
+ * store has a copy of the whole fields, and decides that itself, so that `/status` never waits for the fleet.
  */
+import type { ConfigSyncStatus } from '../../shared/model/gateways/config-sync-status.ts'
+import type { GatewayReport } from '../../shared/model/gateways/rules-status.ts'
+import type { EveryProblem, Serving } from '../../shared/model/gateways/serving-status.ts'
 import { cameThroughGateway } from './access.ts'
 import type { Exchange } from './exchange.ts'
 import { type Caller, checkPermission } from './permissions.ts'
@@ -10,43 +12,15 @@ import { isRefusal } from './reply.ts'
 
 type Asker = Pick<Exchange, 'incoming' | 'caller'>
 
-interface SiteProblems {
-  readonly siteProblems?: readonly { readonly sites: readonly string[] }[] | undefined
-}
-
-interface Rules extends SiteProblems {
-  readonly conditions?: readonly object[]
-  readonly waiting: string
-  readonly problem: string
-}
-
-interface Subject {
-  readonly site?: string | undefined
-  readonly pool?: string | undefined
-}
-
-/** What the field `serving` has for callers with scopes. No response shows it. */
-export interface EveryProblem {
-  /** Also those that `problems` only counts. `owner` is the site to which the problem's pool belongs. */
-  readonly everyProblem: readonly { readonly problem: Subject; readonly owner: string | null }[]
-}
-
-interface Serving extends EveryProblem {
-  readonly nginx: string
-  readonly hasSites?: boolean
-  readonly sitesWithErrors?: readonly string[]
-  readonly siteFaults?: readonly { readonly site: string }[]
-}
-
 const HIDDEN = "shown on the agent's own port only"
 const NO_PROBLEMS = { problems: [] }
 
 /** For each field, what a request may see of it. */
 const VIEWS: Readonly<Record<string, (whole: never, asker: Asker) => object>> = {
-  rules: (whole: Rules, { incoming, caller }) =>
+  rules: (whole: GatewayReport, { incoming, caller }) =>
     cameThroughGateway(incoming) ? publicRules(whole) : visibleReport(whole, caller),
   serving: visibleServing,
-  structure: (whole: Readonly<Record<'error' | 'warning', string | null>>, { incoming }) =>
+  structure: (whole: ConfigSyncStatus, { incoming }) =>
     cameThroughGateway(incoming)
       ? { ...whole, error: hide(whole.error), warning: hide(whole.warning) }
       : whole,
@@ -76,7 +50,10 @@ function isLimited(caller: Caller): boolean {
 }
 
 /** A gateway's report names the sites that it cannot serve, and their directories. A limited token learns only of its own. */
-export function visibleReport<Report extends SiteProblems>(report: Report, caller: Caller): Report {
+export function visibleReport<Report extends Pick<GatewayReport, 'siteProblems'>>(
+  report: Report,
+  caller: Caller,
+): Report {
   if (report.siteProblems === undefined) return report
   const rights = caller.rights()
   if (isRefusal(rights)) return { ...report, siteProblems: [] }
@@ -90,7 +67,7 @@ export function visibleReport<Report extends SiteProblems>(report: Report, calle
   return { ...report, siteProblems }
 }
 
-function publicRules(whole: Rules & Partial<Record<'labels' | 'groups' | 'capacity', unknown>>) {
+function publicRules(whole: GatewayReport) {
   const { siteProblems, labels, groups, capacity, ...rest } = whole
   return {
     ...rest,
@@ -100,7 +77,10 @@ function publicRules(whole: Rules & Partial<Record<'labels' | 'groups' | 'capaci
   }
 }
 
-function visibleServing({ everyProblem, ...whole }: Serving, { incoming, caller }: Asker): object {
+function visibleServing(
+  { everyProblem, ...whole }: Serving & EveryProblem,
+  { incoming, caller }: Asker,
+): object {
   const { nginx, hasSites, sitesWithErrors = [], siteFaults = [] } = whole
   const rights = caller.rights()
   if (isRefusal(rights) || (rights.accessor === null && cameThroughGateway(incoming)))

@@ -12,9 +12,9 @@ import {
   siteProblemFields,
   statusFields,
 } from '../../../src/fleet/legacy/model/older-agents.ts'
-import { gatewayReport } from '../../../src/fleet/model/gateways/report.ts'
 import { hasMaster, notesOf, obstacleOf } from '../../../src/fleet/model/gateways/state.ts'
 import { condition, REASONS } from '../../../src/shared/model/gateways/reasons.ts'
+import { gatewayReport } from '../../../src/shared/model/gateways/rules-status.ts'
 import { SETTLED } from '../features/compiler/reports.ts'
 
 const STOPPED = 'nginx is not running; it gets the newest files when it starts'

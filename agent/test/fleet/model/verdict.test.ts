@@ -3,10 +3,10 @@
 /** What the recorded results of the commands do not show: see test/changes/waiting for those. */
 import t from 'tap'
 import { POLICIES } from '../../../src/fleet/model/gateways/policies.ts'
-import type { GatewayReport } from '../../../src/fleet/model/gateways/report.ts'
 import { GRACE_MS, verdict } from '../../../src/fleet/model/gateways/verdict.ts'
 import { siteGateways, siteVerdict } from '../../../src/fleet/model/sites/gateways.ts'
 import { condition } from '../../../src/shared/model/gateways/reasons.ts'
+import type { GatewayReport } from '../../../src/shared/model/gateways/rules-status.ts'
 import { LATE, SETTLED } from '../features/compiler/reports.ts'
 
 const RECEIPT = { site: 'shop.example', index: 7, reloadIndex: 7 }

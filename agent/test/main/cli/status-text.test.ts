@@ -1,8 +1,6 @@
 /** The layout of `raft-nginx status`. */
 import t from 'tap'
 import type { EdgeFleet } from '../../../src/fleet/features/overview/commands.ts'
-import type { GatewayReport } from '../../../src/fleet/model/gateways/report.ts'
-import type { Serving, ServingProblem } from '../../../src/fleet/model/traffic/problems.ts'
 import {
   evaluateAlerts,
   HEALTH_ALERTS,
@@ -16,6 +14,8 @@ import {
   type Status,
   withoutStaleFields,
 } from '../../../src/main/cli/status/statuses.ts'
+import type { GatewayReport } from '../../../src/shared/model/gateways/rules-status.ts'
+import type { Serving, ServingProblem } from '../../../src/shared/model/gateways/serving-status.ts'
 import { toleranceOf } from '../../../src/shared/model/tolerance.ts'
 
 const IDS = ['gw0', 'gw1', 'gw2']

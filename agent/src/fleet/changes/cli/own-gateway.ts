@@ -4,8 +4,9 @@
  * effect there.
  */
 
+import type { GatewayReport } from '../../../shared/model/gateways/rules-status.ts'
 import { membersFor, type RuleVersion } from '../../../shared/model/rules/groups.ts'
-import type { FleetRules, GatewayReport } from '../../model/gateways/report.ts'
+import type { FleetRules } from '../../model/gateways/report.ts'
 import { obstacleOf } from '../../model/gateways/state.ts'
 import type { RuleList } from '../../model/rules/api-types.ts'
 

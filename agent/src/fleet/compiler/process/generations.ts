@@ -18,12 +18,13 @@
 
 import { linkSync, mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import type { SiteProblem } from '../../../shared/model/gateways/rules-status.ts'
 import { LinkedDirectories, writeDurable } from '../../../shared/nginx/linked-directories.ts'
 import type { LinkPaths } from '../../../shared/nginx/mirrored-test.ts'
 import { bootId, uptimeMs } from '../../../shared/nginx/nginx-processes.ts'
 import type { SiteLog } from '../../../shared/nginx/site-logs.ts'
 import type { SiteBudget } from '../../model/gateways/capacity.ts'
-import type { PoolUse, SiteProblem, Surroundings } from '../../model/rules/compiled.ts'
+import type { PoolUse, Surroundings } from '../../model/rules/compiled.ts'
 import type { ProbeSocket } from '../site-probe.ts'
 import type { BoundAddress, SiteForms } from '../site-renderer.ts'
 

@@ -24,6 +24,8 @@ import {
 import type { MemberStatus, NodeApi } from '../../../framework/store-api/node-api.ts'
 import type { WorkerUsage } from '../../../shared/model/gateways/capacity-schema.ts'
 import { condition } from '../../../shared/model/gateways/reasons.ts'
+import type { GatewayReport } from '../../../shared/model/gateways/rules-status.ts'
+import type { ReportedFaults } from '../../../shared/model/gateways/serving-status.ts'
 import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
 import type { OwnServer } from '../../compiler/operator/own-servers.ts'
@@ -34,12 +36,10 @@ import {
   COMPILE_PATH,
   type EdgeRules,
   type FleetRules,
-  type GatewayReport,
   type MemberRules,
   memberRules,
 } from '../../model/gateways/report.ts'
 import { FINDINGS_PATH, type MemberFindings, memberFindings } from '../../model/rules/findings.ts'
-import type { ReportedFaults } from '../../model/traffic/problems.ts'
 import { REPORT_MS, RULES_REQUEST, type RulesReport, rulesTopic } from './rules-topic.ts'
 
 /** The gateway of this node. local-gateway.ts implements it. */

@@ -9,9 +9,9 @@
  */
 
 import { RELOAD_MANUAL } from '../../../shared/model/gateways/reasons.ts'
+import type { SiteProblem } from '../../../shared/model/gateways/rules-status.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { obstacleOf } from '../../model/gateways/state.ts'
-import type { SiteProblem } from '../../model/rules/compiled.ts'
 import type { Agent } from '../feature.ts'
 import type { LocalGateway } from './gateways.ts'
 import { Reporter } from './report.ts'

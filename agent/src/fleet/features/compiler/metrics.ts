@@ -4,7 +4,8 @@
  */
 
 import type { Metrics } from '../../../framework/platform/metrics.ts'
-import { type GatewayReport, RULES_STATES } from '../../model/gateways/report.ts'
+import type { GatewayReport } from '../../../shared/model/gateways/rules-status.ts'
+import { RULES_STATES } from '../../model/gateways/report.ts'
 import { hasProblem } from '../../model/gateways/state.ts'
 
 export function addRuleMetrics(metrics: Metrics, report: GatewayReport): void {

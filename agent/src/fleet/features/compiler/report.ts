@@ -18,9 +18,10 @@
  */
 
 import { type Condition, condition, isReason } from '../../../shared/model/gateways/reasons.ts'
+import type { GatewayReport } from '../../../shared/model/gateways/rules-status.ts'
 import { BLOCKED_MS } from '../../compiler/process/blocked.ts'
 import { statusFields } from '../../legacy/model/older-agents.ts'
-import type { GatewayReport, RulesState } from '../../model/gateways/report.ts'
+import type { RulesState } from '../../model/gateways/report.ts'
 import { hasApplied, hasReason } from '../../model/gateways/state.ts'
 import type { GatewayState } from './service.ts'
 

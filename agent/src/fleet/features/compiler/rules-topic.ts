@@ -7,8 +7,12 @@
 import { z } from 'zod'
 import { requireFleet } from '../../../framework/platform/gather/members.ts'
 import type { GatewayRequest, Topic } from '../../../framework/platform/gather/topic.ts'
-import { type GatewayReport, gatewayReport } from '../../model/gateways/report.ts'
-import { type ReportedFaults, serving, siteFaults } from '../../model/traffic/problems.ts'
+import { type GatewayReport, gatewayReport } from '../../../shared/model/gateways/rules-status.ts'
+import {
+  type ReportedFaults,
+  serving,
+  siteFaults,
+} from '../../../shared/model/gateways/serving-status.ts'
 
 export interface RulesReport extends ReportedFaults {
   /** Null if the agent is too old to report its rules. */

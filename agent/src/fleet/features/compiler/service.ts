@@ -23,6 +23,7 @@ import {
   condition,
   messagesOf,
 } from '../../../shared/model/gateways/reasons.ts'
+import type { GatewayRules } from '../../../shared/model/gateways/rules-status.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { PartSource } from '../../compiler/generation-part.ts'
@@ -37,7 +38,6 @@ import {
 } from '../../compiler/protocol.ts'
 import { conditionsOf } from '../../legacy/model/older-agents.ts'
 import { isStreamKey, poolOfKey } from '../../model/pools/route.ts'
-import type { GatewayRules } from '../../model/rules/compiled.ts'
 import { poolsWithNewTransport, transportsIn } from '../../model/sites/transports.ts'
 
 /** The state of this gateway, according to the compiler and nginx's shared memory. */

@@ -8,6 +8,11 @@
 
 import { refuse } from '../../../framework/http/reply.ts'
 import type { Metrics } from '../../../framework/platform/metrics.ts'
+import {
+  CONFIG_SYNC_STATES,
+  type ConfigSyncStatus,
+  configSyncStatus,
+} from '../../../shared/model/gateways/config-sync-status.ts'
 import type { UndoHandler } from '../../changes/history/other-kinds.ts'
 import type { Feature } from '../feature.ts'
 import { FileCheck } from './file-check.ts'
@@ -16,12 +21,7 @@ import { Revisions } from './revisions/revisions.ts'
 import { RevisionUpkeep } from './revisions/upkeep.ts'
 import { FilesInHistory } from './revisions/way-back.ts'
 import { CONFIG_SYNC_ROUTES, type ConfigSyncService } from './routes.ts'
-import {
-  CONFIG_SYNC_STATES,
-  type ConfigSyncStatus,
-  ConfigSyncTracker,
-  configSyncStatus,
-} from './status.ts'
+import { ConfigSyncTracker } from './status.ts'
 
 export { createTrialControl } from './revisions/trials.ts'
 

@@ -40,6 +40,7 @@ import {
   route,
 } from '../../../framework/http/route.ts'
 import { restoredIndex } from '../../../framework/platform/restored.ts'
+import { configSyncReport } from '../../../shared/model/gateways/config-sync-status.ts'
 import type { Agent } from '../feature.ts'
 import {
   changeResult,
@@ -63,7 +64,7 @@ import {
   rollbackRequest,
 } from './revisions/requests.ts'
 import type { Revisions } from './revisions/revisions.ts'
-import { type ConfigSyncTracker, configSyncReport } from './status.ts'
+import type { ConfigSyncTracker } from './status.ts'
 
 export interface ConfigSyncService {
   /**

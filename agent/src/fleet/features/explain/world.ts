@@ -4,11 +4,11 @@
  * prints them. `refused`, `redirected` and `served` make the `Outcome` with which a request ends.
  */
 
+import type { SiteProblem } from '../../../shared/model/gateways/rules-status.ts'
 import type { OwnServer } from '../../compiler/operator/own-servers.ts'
 import type { ExplainStep, Explanation, Outcome } from '../../model/explain.ts'
 import type { ServerStatus } from '../../model/pools/api-types.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
-import type { SiteProblem } from '../../model/rules/compiled.ts'
 import type { Site } from '../../model/sites/site.ts'
 
 /**

@@ -25,6 +25,7 @@ import {
 import type { Tree, TreePosition } from '../../../framework/platform/gather/tree.ts'
 import { CUT_OFF } from '../../../shared/model/gateways/progress-text.ts'
 import { EDGE_OFFLINE } from '../../../shared/model/gateways/reasons.ts'
+import type { ServingProblem } from '../../../shared/model/gateways/serving-status.ts'
 import type { Labels } from '../../../shared/model/rules/groups.ts'
 import type { Store } from '../../../store/boundary/interface.ts'
 import {
@@ -33,7 +34,6 @@ import {
   edgeProblemsOf,
   mergeEdgeProblems,
   reportOfEdges,
-  type ServingProblem,
 } from '../../model/traffic/problems.ts'
 import { type EdgeDetail, type EdgeFleet, finding } from './edge-types.ts'
 import { TROUBLE_NAMES } from './edge-words.ts'

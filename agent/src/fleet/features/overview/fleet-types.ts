@@ -6,8 +6,8 @@
  */
 import { z } from 'zod'
 import type { Json } from '../../../shared/lib/json-type.ts'
+import { gatewayReport } from '../../../shared/model/gateways/rules-status.ts'
 import { condition, mark } from '../../../shared/model/recording.ts'
-import { gatewayReport } from '../../model/gateways/report.ts'
 
 /** The state of an optional part of the agent, such as config sync, or null if that part is off. */
 const partState = z

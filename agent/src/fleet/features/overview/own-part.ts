@@ -9,11 +9,11 @@ import {
   testFeatureAlerts,
 } from '../../../framework/platform/conditions.ts'
 import type { FeatureProblem, ProblemSource } from '../../../shared/model/alerts.ts'
+import type { GatewayReport } from '../../../shared/model/gateways/rules-status.ts'
+import type { Serving } from '../../../shared/model/gateways/serving-status.ts'
 import type { Condition } from '../../../shared/model/recording.ts'
 import type { FleetPart } from '../../../store/boundary/interface.ts'
-import type { GatewayReport } from '../../model/gateways/report.ts'
 import { alertOf, obstacleOf } from '../../model/gateways/state.ts'
-import type { Serving } from '../../model/traffic/problems.ts'
 import type { MemberState } from './fleet-types.ts'
 
 /** These states repeat those of `alerts.yml`. A test checks that they are equal. */

@@ -12,10 +12,10 @@ import type { Gather } from '../../../framework/platform/gather/gather.ts'
 import type { GatewayResponse, Query } from '../../../framework/platform/gather/topic.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
 import { namesText } from '../../../shared/model/gateways/progress-text.ts'
+import type { GatewayReport } from '../../../shared/model/gateways/rules-status.ts'
 import { TOO_OLD_FOR } from '../../../shared/model/upgrade-messages.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { hasReached } from '../../model/gateways/progress.ts'
-import type { GatewayReport } from '../../model/gateways/report.ts'
 import { obstacleOf } from '../../model/gateways/state.ts'
 import {
   type GatewayRequests,

@@ -5,8 +5,8 @@
  */
 
 import { refuse } from '../../../framework/http/reply.ts'
+import type { GatewayReport } from '../../../shared/model/gateways/rules-status.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
-import type { GatewayReport } from '../../model/gateways/report.ts'
 import { isUnderWay } from '../../model/rollouts/api-types.ts'
 import type { Trials } from '../../model/rollouts/trials.ts'
 import type { Replay } from '../explain/feature.ts'

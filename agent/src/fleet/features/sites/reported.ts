@@ -3,11 +3,12 @@
  * failure of the site that one gateway sees in its own traffic or checks. If the cause is a pool,
  * the fault's `backends` names that pool. This file does no I/O.
  */
+
+import type { ReportedFaults, SiteFault } from '../../../shared/model/gateways/serving-status.ts'
 import type { GatewayFault } from '../../model/health/site.ts'
 import { OWN_SOCKETS } from '../../model/pools/details.ts'
 import type { SiteStatus } from '../../model/sites/api-types.ts'
 import { SITE_ERRORS } from '../../model/sites/problems.ts'
-import type { ReportedFaults, SiteFault } from '../../model/traffic/problems.ts'
 import type { Reports } from '../compiler/feature.ts'
 import { isLocal } from '../pools/feature.ts'
 

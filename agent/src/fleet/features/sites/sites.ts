@@ -16,6 +16,7 @@
 
 import type { Config } from '../../../framework/config/config.ts'
 import { messageOf } from '../../../shared/lib/error-message.ts'
+import type { ReportedFaults } from '../../../shared/model/gateways/serving-status.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Target } from '../../model/gateways/progress.ts'
 import { hasApplied } from '../../model/gateways/state.ts'
@@ -30,7 +31,6 @@ import { maskSecrets } from '../../model/sites/options/values.ts'
 import { locationsOf, namesOf, pathKey, poolsOf } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { isStream } from '../../model/sites/streams.ts'
-import type { ReportedFaults } from '../../model/traffic/problems.ts'
 import type { Gateways, Reports } from '../compiler/feature.ts'
 import {
   HEALTH,

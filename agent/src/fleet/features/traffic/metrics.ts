@@ -9,7 +9,7 @@
  */
 
 import type { Labels, Metrics, Sample } from '../../../framework/platform/metrics.ts'
-import { NGINX_STATES, type ServingAlert } from '../../model/traffic/problems.ts'
+import { NGINX_STATES, type ServingAlert } from '../../../shared/model/gateways/serving-status.ts'
 import { LATENCY_BOUNDS_MS } from './collect/latency.ts'
 import type { Monitor } from './health/monitor.ts'
 import { COUNTER_INDEX, countOf, STATUS_CLASSES } from './sums.ts'

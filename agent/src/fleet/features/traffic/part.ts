@@ -10,8 +10,8 @@
  */
 import { z } from 'zod'
 import type { Json } from '../../../shared/lib/json-type.ts'
+import { serving } from '../../../shared/model/gateways/serving-status.ts'
 import { DIMENSIONS } from '../../model/traffic/api-types.ts'
-import { serving } from '../../model/traffic/problems.ts'
 import type { Row } from './history/types.ts'
 import { countOf, totalOf } from './sums.ts'
 

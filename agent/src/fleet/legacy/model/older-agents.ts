@@ -12,7 +12,7 @@ import {
   messagesOf,
   type Reason,
 } from '../../../shared/model/gateways/reasons.ts'
-import type { GatewayRules, SiteProblem } from '../../model/rules/compiled.ts'
+import type { GatewayRules, SiteProblem } from '../../../shared/model/gateways/rules-status.ts'
 
 /** The fields by which a compiler or a gateway tells its conditions. */
 export interface StatusFields {

@@ -10,6 +10,7 @@ import {
   NGINX_STOPPED,
   RELOAD_MANUAL,
 } from '../../../shared/model/gateways/reasons.ts'
+import type { GatewayReport } from '../../../shared/model/gateways/rules-status.ts'
 import {
   conditionsOf,
   failureOf,
@@ -17,7 +18,7 @@ import {
   type SiteCondition,
   siteConditionOf,
 } from '../../legacy/model/older-agents.ts'
-import type { GatewayReport, MemberRules } from './report.ts'
+import type { MemberRules } from './report.ts'
 import { hasApplied, hasReason, mainCondition, obstacleOf } from './state.ts'
 
 /** What a gateway must have reached. */

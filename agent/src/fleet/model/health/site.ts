@@ -15,6 +15,7 @@
 import { groupBy } from '../../../shared/lib/group-by.ts'
 import { countNodes, namesText } from '../../../shared/model/gateways/progress-text.ts'
 import { isReason } from '../../../shared/model/gateways/reasons.ts'
+import type { SiteFault } from '../../../shared/model/gateways/serving-status.ts'
 import { leavesPartUnserved, type Obstacle } from '../gateways/progress.ts'
 import type { Behind, Verdict } from '../gateways/verdict.ts'
 import { OWN_SOCKETS } from '../pools/details.ts'
@@ -22,7 +23,6 @@ import type { SiteStatus } from '../sites/api-types.ts'
 import { causeLines, EDGES_LISTED, noGatewayText, siteVerdict } from '../sites/gateways.ts'
 import { DISK_FULL, errorsHint, isCertificateProblem, SITE_ERRORS } from '../sites/problems.ts'
 import type { Site } from '../sites/site.ts'
-import type { SiteFault } from '../traffic/problems.ts'
 import { backendHealth, type ListedBackend } from './backend.ts'
 
 type State = SiteStatus['state']

@@ -2,6 +2,7 @@
 
 import { z } from 'zod'
 import type { Json } from '../../../shared/lib/json-type.ts'
+import { FITTED } from '../../../shared/model/gateways/rules-status.ts'
 import { finding, guardRequest } from '../../../shared/model/rules/guard-schema.ts'
 
 /** One log entry is applied without a pause, so it must be short. */
@@ -83,9 +84,6 @@ export const importProgress = z.strictObject({
     .describe('receiving: send the next part. storing: send the last part again.'),
   counts: rulesChanged.optional().describe('Once it is stored.'),
 })
-
-export const FITTED =
-  "Only while nginx's memory is full: log index of the last change that has fitted nevertheless."
 
 const ruleRoom = z.strictObject({
   rules: count.describe('Rules of all kinds.'),

@@ -1,9 +1,4 @@
 /** What the agent, the compiler and the kinds of rules know of each other. compiler/rules/rule-files.ts has the overview. */
-import { z } from 'zod'
-import type { Json } from '../../../shared/lib/json-type.ts'
-import { siteBudgetSchema } from '../../../shared/model/gateways/capacity-schema.ts'
-import { reasonCode } from '../../../shared/model/gateways/reason-code.ts'
-import { conditionList, subjectList } from '../gateways/condition-schema.ts'
 import type { CommonFields } from './api-types.ts'
 import type { SlotKey, Statements } from './directives.ts'
 
@@ -171,66 +166,3 @@ export interface NativePart {
   /** Further files of the generation, which snippets include. */
   readonly files?: readonly (readonly [name: string, directives: Statements])[]
 }
-
-const index = z.int().min(0).nullable()
-
-export const siteProblem = z.object({
-  sites: z.array(z.string()).readonly(),
-  isServed: z
-    .boolean()
-    .describe(
-      'true: a part is missing, or the earlier version stays. false: the site is left out.',
-    ),
-  problem: z.string().max(2_000).describe('Cause and remedy.'),
-  reason: reasonCode.optional(),
-  subjects: subjectList.optional(),
-})
-
-/** What keeps one gateway from serving these sites as they are stored. */
-export type SiteProblem = Json<typeof siteProblem>
-
-export const gatewayRules = z
-  .strictObject({
-    inForce: index.describe('Log index of the rules that visitors meet. null: none, or unknown.'),
-    exceptBackends: index
-      .optional()
-      .describe('The same for all rules but pools, while sites await a reload for their backends.'),
-    compiled: index.describe('The same for the files that nginx runs.'),
-    written: index.describe('The same for the files with which nginx would start.'),
-    reloaded: index.optional().describe('The same for the sites and all else that needs a reload.'),
-    siteProblems: z
-      .array(siteProblem)
-      .readonly()
-      .optional()
-      .describe('Of the sites in the newest files. Missing: none.'),
-    latest: index.describe('Log index of the newest rules that this agent knows.'),
-    isSettled: z.boolean().describe('nginx runs files with the newest rules and certificates.'),
-    hasMemory: z
-      .boolean()
-      .describe('false: a change needs a reload, limits count for each gateway, and no hits.'),
-    crowdedLimits: z
-      .array(z.string())
-      .optional()
-      .describe(
-        'Rate limits that had no memory for a new visitor within the last minute. Missing: none.',
-      ),
-    reload: z.enum(['auto', 'manual']).describe('The setting `rules.reload`.'),
-    compiler: z.enum(['running', 'absent']),
-    loadedAt: z.number().optional().describe('Changes with each start or reload of nginx.'),
-    hasEdit: z
-      .literal(true)
-      .optional()
-      .describe("A file of nginx's configuration was changed since then."),
-    capacity: siteBudgetSchema
-      .optional()
-      .describe('What nginx can hold. Missing without sites, and for edges in the list of all.'),
-    conditions: conditionList
-      .optional()
-      .describe('`waiting` and `problem` with reason codes. Missing before version 1.3.'),
-    waiting: z.string().describe('Why nginx is not reloaded yet; empty if nothing waits.'),
-    problem: z.string().describe('Cause and remedy; empty if all is well.'),
-  })
-  .meta({ id: 'GatewayRules' })
-
-/** The rules on one gateway. */
-export type GatewayRules = Json<typeof gatewayRules>

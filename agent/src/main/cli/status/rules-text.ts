@@ -5,8 +5,8 @@
  */
 
 import { formatTable } from '../../../cli/context.ts'
-import type { GatewayReport } from '../../../fleet/model/gateways/report.ts'
 import { isWorthShowing, remarksOf } from '../../../fleet/model/gateways/state.ts'
+import type { GatewayReport } from '../../../shared/model/gateways/rules-status.ts'
 import { labelText } from '../../../shared/model/rules/groups.ts'
 
 interface Member {

@@ -5,8 +5,8 @@
  */
 
 import type { EdgeFleet } from '../../../fleet/features/overview/commands.ts'
-import type { ServingProblem } from '../../../fleet/model/traffic/problems.ts'
 import { namesText } from '../../../shared/model/gateways/progress-text.ts'
+import type { ServingProblem } from '../../../shared/model/gateways/serving-status.ts'
 import type { MemberStatus } from './statuses.ts'
 
 /** A problem that visitors notice. `alert` is its type, and `node` the gateway that reports it. */

@@ -2,10 +2,10 @@
 
 import type * as cluster from '../../../cli/member-statuses.ts'
 import type { RolloutProblem } from '../../../fleet/features/rollouts/commands.ts'
-import type { GatewayReport } from '../../../fleet/model/gateways/report.ts'
-import type { Serving } from '../../../fleet/model/traffic/problems.ts'
 import type { FeatureProblem } from '../../../shared/model/alerts.ts'
 import { fleetAbsence } from '../../../shared/model/fleet-absence.ts'
+import type { GatewayReport } from '../../../shared/model/gateways/rules-status.ts'
+import type { Serving } from '../../../shared/model/gateways/serving-status.ts'
 import type { Condition } from '../../../shared/model/recording.ts'
 import type { SecretsProblem } from '../../../shared/model/rotation/api-types.ts'
 import type { RefusedCaller } from '../../../store/features/operators/feature.ts'

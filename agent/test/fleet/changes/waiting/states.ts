@@ -1,5 +1,5 @@
 /** The states of a cluster after a write with log index 7. The reports are those of release 1.2.0, word for word. */
-import type { GatewayReport } from '../../../../src/fleet/model/gateways/report.ts'
+import type { GatewayReport } from '../../../../src/shared/model/gateways/rules-status.ts'
 
 export const INDEX = 7
 

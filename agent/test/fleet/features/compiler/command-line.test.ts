@@ -2,7 +2,8 @@
 
 /** What `rules compile`, `status` and commands that change rules make of the members' reports. A stand-in gives these. */
 import t, { type Test } from 'tap'
-import type { GatewayReport, MemberRules } from '../../../../src/fleet/model/gateways/report.ts'
+import type { MemberRules } from '../../../../src/fleet/model/gateways/report.ts'
+import type { GatewayReport } from '../../../../src/shared/model/gateways/rules-status.ts'
 import { run, speaker } from '../../../cli/harness.ts'
 import { LATE, SETTLED } from './reports.ts'
 

@@ -15,12 +15,14 @@ import {
   conditionsOf as conditionsOfReport,
   statusFields,
 } from '../../../../src/fleet/legacy/model/older-agents.ts'
-import type { GatewayReport } from '../../../../src/fleet/model/gateways/report.ts'
 import { notesOf } from '../../../../src/fleet/model/gateways/state.ts'
-import type { GatewayRules } from '../../../../src/fleet/model/rules/compiled.ts'
 import type { SendToAgent } from '../../../../src/framework/platform/agent-client.ts'
 import { conditionsOf } from '../../../../src/framework/platform/conditions.ts'
 import { condition, NGINX_STOPPED } from '../../../../src/shared/model/gateways/reasons.ts'
+import type {
+  GatewayReport,
+  GatewayRules,
+} from '../../../../src/shared/model/gateways/rules-status.ts'
 import { RequestFailed } from '../../../../src/shared/os/http-request.ts'
 import { gatherOf } from '../../../framework/platform/gather-fixture.ts'
 import { serve } from '../../../store/http/harness.ts'

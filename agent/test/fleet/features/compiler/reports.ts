@@ -1,5 +1,5 @@
 import type { Gateways, LocalGateway } from '../../../../src/fleet/features/compiler/gateways.ts'
-import type { GatewayReport } from '../../../../src/fleet/model/gateways/report.ts'
+import type { GatewayReport } from '../../../../src/shared/model/gateways/rules-status.ts'
 
 /** A gateway with shared memory that runs the files of index 7. */
 export const SETTLED: GatewayReport = {

@@ -10,8 +10,8 @@ import {
   type EdgesViewOptions,
 } from '../../../../src/fleet/features/overview/edges-view.ts'
 import type { OwnState } from '../../../../src/fleet/features/overview/outliers.ts'
-import type { GatewayReport } from '../../../../src/fleet/model/gateways/report.ts'
 import type { Tree } from '../../../../src/framework/platform/gather/tree.ts'
+import type { GatewayReport } from '../../../../src/shared/model/gateways/rules-status.ts'
 import { gatherOf } from '../../../framework/platform/gather-fixture.ts'
 import { SETTLED } from '../compiler/reports.ts'
 

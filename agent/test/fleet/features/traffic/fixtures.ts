@@ -26,9 +26,9 @@ import { RequestSample } from '../../../../src/fleet/features/traffic/request-sa
 import { RecentLines } from '../../../../src/fleet/features/traffic/requests/recent.ts'
 import { StreamClients } from '../../../../src/fleet/features/traffic/stream-clients.ts'
 import { Totals } from '../../../../src/fleet/features/traffic/totals.ts'
-import type { GatewayReport } from '../../../../src/fleet/model/gateways/report.ts'
 import type { Gather } from '../../../../src/framework/platform/gather/gather.ts'
 import type { WorkerUsage } from '../../../../src/shared/model/gateways/capacity-schema.ts'
+import type { GatewayReport } from '../../../../src/shared/model/gateways/rules-status.ts'
 import { type Fields, line, talliesOf } from './lines.ts'
 
 export const A = '127.0.0.1:81'

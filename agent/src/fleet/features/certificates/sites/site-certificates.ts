@@ -23,9 +23,9 @@ import { WriteFailed } from '../../../../framework/platform/records.ts'
 import type { Operation } from '../../../../framework/store-api/kv/transaction.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import type { FieldError } from '../../../../shared/model/field-errors.ts'
+import type { SiteProblem } from '../../../../shared/model/gateways/rules-status.ts'
 import type { Cancel } from '../../../../shared/os/clock.ts'
 import { clusterClock } from '../../../../shared/os/cluster-clock.ts'
-import type { SiteProblem } from '../../../model/rules/compiled.ts'
 import type {
   AccountBinding,
   SiteCertificate,

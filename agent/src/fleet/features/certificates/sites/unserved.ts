@@ -5,8 +5,8 @@
  */
 
 import { condition } from '../../../../shared/model/gateways/reasons.ts'
+import type { SiteProblem } from '../../../../shared/model/gateways/rules-status.ts'
 import { siteProblemFields } from '../../../legacy/model/older-agents.ts'
-import type { SiteProblem } from '../../../model/rules/compiled.ts'
 import type { SiteTls } from '../../../model/sites/certificate.ts'
 import { siteDigest } from '../compiled/messages.ts'
 import type { RunningGeneration } from '../compiled/source.ts'

@@ -13,6 +13,7 @@ import { jsonRequest, parseBody } from '../../../../cli/client.ts'
 import type { Command } from '../../../../cli/command.ts'
 import { CommandError, EXIT, failure, usageError } from '../../../../cli/command-error.ts'
 import { type Context, printResult, secondsOption } from '../../../../cli/context.ts'
+import type { GatewayReport } from '../../../../shared/model/gateways/rules-status.ts'
 import { TOO_OLD_FOR } from '../../../../shared/model/upgrade-messages.ts'
 import {
   COMPILE_MS_DEFAULT,
@@ -20,7 +21,6 @@ import {
   COMPILE_PATH,
   type FleetRules,
   GATEWAYS_PATH,
-  type GatewayReport,
   type MemberRules,
   WITH_EDGES_PATH,
 } from '../../../model/gateways/report.ts'

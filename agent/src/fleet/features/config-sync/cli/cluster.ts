@@ -13,13 +13,13 @@ import { failure } from '../../../../cli/command-error.ts'
 import type { Context } from '../../../../cli/context.ts'
 import { fetchMemberStatuses } from '../../../../cli/member-statuses.ts'
 import { fleetAbsence } from '../../../../shared/model/fleet-absence.ts'
+import type { ConfigSyncStatus } from '../../../../shared/model/gateways/config-sync-status.ts'
 import { TOO_OLD_FOR } from '../../../../shared/model/upgrade-messages.ts'
 import type { ChangeResult, FleetStatus } from '../api-types.ts'
 import { type KvRow, readPrefix } from '../companion/agent.ts'
 import { isOfNginxFolder } from '../companion/release-files.ts'
 import type { Files } from '../revisions/files.ts'
 import type { RollbackRequest } from '../revisions/requests.ts'
-import type { ConfigSyncStatus } from '../status.ts'
 
 /** The error message for agents that are too old to keep revisions. */
 export const NO_REVISIONS = TOO_OLD_FOR.revisions

@@ -10,9 +10,8 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { answerError, type Client, jsonRequest, parseBody } from '../../../../cli/client.ts'
 import { keyFromAgentsFile } from '../../../../framework/platform/agent-user.ts'
+import type { ConfigSyncReport } from '../../../../shared/model/gateways/config-sync-status.ts'
 import { FILES_PATH, type FilesReply } from '../../certificates/commands.ts'
-
-import type { ConfigSyncReport } from '../status.ts'
 
 import type { ConfigKeys } from './config-sync.ts'
 import { LIMITS, type ReleaseFiles } from './release-files.ts'

@@ -22,8 +22,11 @@
  * and a crash at any point (`CRASH_POINTS`) leaves one of two tested releases.
  */
 
+import {
+  type ConfigSyncReport,
+  MESSAGE_CHARS_MAX,
+} from '../../../../shared/model/gateways/config-sync-status.ts'
 import type { ReloadResult } from '../../../../shared/nginx/nginx-control.ts'
-import { type ConfigSyncReport, MESSAGE_CHARS_MAX } from '../status.ts'
 import type { ReleaseHistory } from './own-versions.ts'
 import { type ConfigKey, digestOf, layOutRelease } from './release-files.ts'
 import type { CheckResult } from './release-nginx.ts'

@@ -10,7 +10,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
-import type { ConfigSyncReport } from '../status.ts'
+import type { ConfigSyncReport } from '../../../../shared/model/gateways/config-sync-status.ts'
 import type { ConfigKeys, ConfigSync } from './config-sync.ts'
 import type { OldWorkerLimiter } from './worker-bound.ts'
 

@@ -10,8 +10,11 @@
 import { z } from 'zod'
 import { requireFleet } from '../../../../framework/platform/gather/members.ts'
 import type { GatewayRequest, Outcome, Topic } from '../../../../framework/platform/gather/topic.ts'
+import {
+  CONFIG_SYNC_STATES,
+  type ConfigSyncStatus,
+} from '../../../../shared/model/gateways/config-sync-status.ts'
 import { edgeState } from '../api-types.ts'
-import { CONFIG_SYNC_STATES, type ConfigSyncStatus } from '../status.ts'
 
 const TIMEOUT_MS = 2_000
 const ERROR_CHARS_MAX = 400

@@ -8,7 +8,7 @@
  * `server` means a backend. A backend has the state `up` unless an operator has drained it or set
  * it down.
  */
-import type { SiteFault } from '../../../model/traffic/problems.ts'
+import type { SiteFault } from '../../../../shared/model/gateways/serving-status.ts'
 import type { Observations } from '../../pools/feature.ts'
 import { type Catalog, isOpenOn, type KnownBackend, type KnownPool } from '../catalog.ts'
 import type { BackendWatch } from './backend-watch.ts'

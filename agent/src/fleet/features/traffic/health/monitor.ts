@@ -13,13 +13,7 @@
  */
 
 import type { WorkerUsage } from '../../../../shared/model/gateways/capacity-schema.ts'
-import type { Cancel, Clock } from '../../../../shared/os/clock.ts'
-import type { StoreOffers } from '../../../../store/boundary/offers.ts'
-import { isDiskShort } from '../../../model/gateways/capacity.ts'
-import type { GatewayReport } from '../../../model/gateways/report.ts'
-import { type BackendHealth, backendHealth } from '../../../model/health/backend.ts'
-import { lossByFault } from '../../../model/health/site.ts'
-import { FURTHER, problemId } from '../../../model/problems.ts'
+import type { GatewayReport } from '../../../../shared/model/gateways/rules-status.ts'
 import {
   FAULT_CHARS_MAX,
   type NginxState,
@@ -28,7 +22,13 @@ import {
   type ServingProblem,
   SITE_FAULTS_MAX,
   type SiteFault,
-} from '../../../model/traffic/problems.ts'
+} from '../../../../shared/model/gateways/serving-status.ts'
+import type { Cancel, Clock } from '../../../../shared/os/clock.ts'
+import type { StoreOffers } from '../../../../store/boundary/offers.ts'
+import { isDiskShort } from '../../../model/gateways/capacity.ts'
+import { type BackendHealth, backendHealth } from '../../../model/health/backend.ts'
+import { lossByFault } from '../../../model/health/site.ts'
+import { FURTHER, problemId } from '../../../model/problems.ts'
 import type { Backend } from '../../pools/feature.ts'
 import type { ByPath } from '../by-path.ts'
 import {

@@ -5,7 +5,7 @@
  * process.
  */
 import { connect, type NetConnectOpts } from 'node:net'
-import type { NginxState } from '../../../model/traffic/problems.ts'
+import type { NginxState } from '../../../../shared/model/gateways/serving-status.ts'
 
 /** The sources from which the state of nginx is derived. */
 export interface NginxWatchOptions {

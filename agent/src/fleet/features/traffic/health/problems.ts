@@ -14,12 +14,12 @@
  */
 
 import { isReason } from '../../../../shared/model/gateways/reasons.ts'
+import type { GatewayReport } from '../../../../shared/model/gateways/rules-status.ts'
 import {
   reloadedIndex,
   type SiteCondition,
   siteConditionOf,
 } from '../../../legacy/model/older-agents.ts'
-import type { GatewayReport } from '../../../model/gateways/report.ts'
 import { alertOf, obstacleOf } from '../../../model/gateways/state.ts'
 import { problemId } from '../../../model/problems.ts'
 import { DISK_FULL, SITE_ERRORS } from '../../../model/sites/problems.ts'

@@ -3,7 +3,7 @@
  * problems.ts and capacity.ts produce the suspicions anew each second, and monitor.ts reports a
  * suspicion as a problem once it has persisted.
  */
-import type { ServingProblem, SiteFault } from '../../../model/traffic/problems.ts'
+import type { ServingProblem, SiteFault } from '../../../../shared/model/gateways/serving-status.ts'
 
 export interface Suspicion extends Omit<ServingProblem, 'since'> {
   /** The suspicion becomes a problem once it has lasted this long. */

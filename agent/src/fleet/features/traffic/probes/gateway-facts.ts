@@ -5,11 +5,11 @@
  * rule book or the compiler.
  */
 
+import type { GatewayReport } from '../../../../shared/model/gateways/rules-status.ts'
 import type { Clock } from '../../../../shared/os/clock.ts'
 import type { RuleBook } from '../../../changes/rule-book.ts'
 import type { ProbeSocket } from '../../../compiler/site-probe.ts'
 import { reloadedIndex } from '../../../legacy/model/older-agents.ts'
-import type { GatewayReport } from '../../../model/gateways/report.ts'
 import type { Ports } from '../../../model/sites/ports.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import type { ByPath } from '../by-path.ts'

@@ -1,7 +1,7 @@
 /** The conditions of reasons.ts in JSON. Apart from them, so that the page needs no zod. */
 import { z } from 'zod'
-import { reasonCode } from '../../../shared/model/gateways/reason-code.ts'
-import { CONDITION_LIMITS } from '../../../shared/model/gateways/reasons.ts'
+import { reasonCode } from './reason-code.ts'
+import { CONDITION_LIMITS } from './reasons.ts'
 
 const word = z.string().max(CONDITION_LIMITS.wordChars)
 
