@@ -14,7 +14,7 @@
  * With `proxy_intercept_errors`, a backend's own 502 or 504 would lead there too, and lose its body.
  * Such a location leaves retries to nginx, and first hands a request such as a PUT to a named location.
  *
- * Each `location` and each `if` costs nginx about 9 kB in every site, and twice that after a reload.
+ * Each `location` and each `if` costs nginx memory in every site (docs/internals/gateway.md).
  * So a variable in `error_page` chooses the next location. Only an `if` can end a request with its
  * status, or keep X-Accel-Redirect out of a named location (accel-redirect.ts).
  *
