@@ -6,7 +6,7 @@ import { fill, type Printed, print, printWithSlots, type SlotContents } from './
 export const SITES = 'sites.conf'
 
 /** A second such line would stop nginx. */
-export const VARIABLES_SIZE = { name: 'variables_hash_max_size', value: 4_096 } as const
+export const VARIABLES_SIZE = { name: 'variables_hash_max_size', value: 8_192 } as const
 
 const INCLUDE = new RegExp(`^ *include ${COMPILED_LINK}/(\\S+);\\n`, 'gm')
 const COUNTER_ZONE = /^(limit_conn_zone .* zone=[\w.-]+:)(\d+)([km]?);$/gim
