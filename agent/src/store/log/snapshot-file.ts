@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto'
 import { crc32c } from '../../shared/lib/crc32c.ts'
 import { UnreadableFile } from '../../shared/os/files.ts'
 import type { Disk, DiskFile } from './disk.ts'
+import { FileAppender } from './file-appender.ts'
 
 /** Snapshot files are read, verified and sent in blocks of this size, each with its own checksum. */
 export const BLOCK_BYTES = 256 * 1024
@@ -115,7 +116,9 @@ export async function copyVerified(
 ): Promise<void> {
   const copy = await disk.open(to, 'create')
   try {
-    await verifyFile(disk, path, checksums, (bytes, at) => copy.write(bytes, at))
+    const appender = new FileAppender(copy, checksums.bytes)
+    await verifyFile(disk, path, checksums, bytes => appender.append(bytes))
+    await appender.flush()
   } finally {
     await copy.close()
   }

@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { DecodeError } from '../../shared/lib/bytes.ts'
 import type { SnapshotHeader } from '../raft/types.ts'
 import { type Disk, type DiskFile, writeFileDurably } from './disk.ts'
+import { FileAppender } from './file-appender.ts'
 import { checksumFile, readWholeFile, SnapshotDamage, verifyFile } from './snapshot-file.ts'
 import {
   decodeSnapshotRecord,
@@ -36,6 +37,7 @@ export class SnapshotRefused extends Error {
 interface PartialSnapshot {
   readonly header: SnapshotHeader
   readonly file: DiskFile
+  readonly appender: FileAppender
   readonly hash: Hash
   held: number
 }
@@ -47,7 +49,7 @@ export interface StagingOptions {
   readonly availableBytes: (directory: string) => Promise<number>
 }
 
-/** The snapshot that is being received. Received data are durable. Not for concurrent calls. */
+/** The snapshot that is being received. It is durable only once it is whole, so a restart begins again. Not for concurrent calls. */
 export class SnapshotStaging {
   readonly #options: StagingOptions
   readonly #path: string
@@ -160,22 +162,24 @@ export class SnapshotStaging {
       )
     }
     const file = await disk.open(this.#path, 'create')
-    this.#partial = { header, file, hash: createHash('sha256'), held: 0 }
+    const appender = new FileAppender(file, header.bytes)
+    this.#partial = { header, file, appender, hash: createHash('sha256'), held: 0 }
     return this.#partial
   }
 
   async #append(partial: PartialSnapshot, bytes: Uint8Array): Promise<ReceiveResult> {
-    const { header, file, hash } = partial
+    const { header, file, appender, hash } = partial
     if (partial.held + bytes.length > header.bytes) {
       throw new SnapshotRefused(`received more than the ${header.bytes} bytes in the header`)
     }
-    await file.write(bytes, partial.held)
+    await appender.append(bytes)
     hash.update(bytes)
     partial.held += bytes.length
     if (partial.held < header.bytes) return { kind: 'held', bytes: partial.held }
     if (hash.digest('hex') !== header.sha256) {
       throw new SnapshotRefused('the SHA-256 of the file differs from the one in the header')
     }
+    await appender.flush()
     this.#partial = null
     this.#complete = header
     await file.close()

@@ -1,4 +1,5 @@
 import t from 'tap'
+import { APPEND_BYTES } from '../../../src/store/log/file-appender.ts'
 import { BLOCK_BYTES } from '../../../src/store/log/snapshot-file.ts'
 import { SnapshotDamage, SnapshotRefused } from '../../../src/store/log/snapshot-store.ts'
 import { asLogIndex } from '../../../src/store/raft/types.ts'
@@ -158,6 +159,34 @@ t.test('rejects and deletes a snapshot that differs from its header (attack row 
   await receiveAll(store, header, sample)
   t.match(await store.receive({ header, offset: 0, bytes: new Uint8Array(0) }), { kind: 'whole' })
 })
+
+for (const [bytes, writes] of [
+  [APPEND_BYTES - 1, 1],
+  [APPEND_BYTES, 1],
+  [APPEND_BYTES + 70_000, 2],
+] as const) {
+  t.test(`receiving or copying ${bytes} bytes waits for ${writes} fsyncs of data`, async t => {
+    const disk = new SimulatedDisk()
+    const written: string[] = []
+    disk.plan = ({ kind, path }) => {
+      if (kind === 'write') written.push(path)
+      return null
+    }
+    const writesOf = (file: string) => written.filter(path => path === file).length
+    const { store } = storeOn(disk)
+    await store.open(null)
+    const content = contentOf(7, bytes)
+    const large = headerOf(7, content)
+    await receiveAll(store, large, content, 60_000)
+    await store.accept(large)
+    const staged = store.stagedFile(large.id) ?? ''
+    t.equal(writesOf(staged), writes)
+    equal(t, disk.restarted('power lost').bytes(staged), content, 'the received file is durable')
+    const copy = await store.copyForRestore(await store.adopt(large))
+    t.equal(writesOf(copy), writes)
+    equal(t, disk.restarted('power lost').bytes(copy), content, 'the copy is durable')
+  })
+}
 
 t.test('another snapshot replaces the partly received one', async t => {
   const disk = new SimulatedDisk()
