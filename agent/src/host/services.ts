@@ -118,17 +118,20 @@ type Listener = string | HostPort
 
 const POLL_MS = 200
 const LIMITS = { timeoutMs: 2_000, bytesMax: 64 * 1024 }
-/** However short the wait for the cluster is, a process gets this long to show that it can start. */
-const START_MS = 30_000
+/**
+ * However short the wait for the cluster is, a process gets this long to show that it can start. The first start of an agent
+ * waits for dozens of fsyncs, which may take 2 s each.
+ */
+const START_MS = 120_000
 
 /**
- * @returns null once the agent is ready; otherwise why it still is not after `waitMs`
+ * @returns null once the agent is ready; otherwise why it still is not `waitMs` after it has started
  * @throws Error with the agent's last words if it exits
  */
 export async function waitUntilReady(socket: Listener, waitMs: number): Promise<string | null> {
-  const deadline = performance.now() + waitMs
   const checkRuns = watch(UNIT)
   await waitUntilListening(UNIT, socket)
+  const deadline = performance.now() + waitMs
   for (;;) {
     const reason = await whyNotReady(socket)
     if (reason === null) return null
