@@ -5,6 +5,7 @@
 
 import { realpathSync } from 'node:fs'
 import { isWithin } from '../framework/config/installation-paths.ts'
+import { thousands } from '../shared/lib/thousands.ts'
 import {
   RAISED_COMMENT,
   RAISED_LIMITS,
@@ -18,6 +19,8 @@ import {
   parseDirectives,
 } from '../shared/nginx/config/syntax.ts'
 import { openFilesMaxOf } from '../shared/nginx/file-limits.ts'
+import { configuredLimits } from '../shared/nginx/render/worker-limits.ts'
+import { writesOfWorker } from '../shared/nginx/render/write-limits.ts'
 import { bytesAsText, fileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
 import { mainFileOf, runningNginx, testNginx } from './nginx.ts'
@@ -57,6 +60,15 @@ export async function limitSteps(host: Host): Promise<{ steps: Step[]; limits: W
     ...stepsFor('worker_connections', connections),
   ]
   return { steps, limits: { connections, openFiles } }
+}
+
+/** For a set-up that leaves the limits as they are. `status` names low limits only on a gateway with sites. */
+export function lowLimitNotes(host: Host): string[] {
+  const writes = writesOfWorker(configuredLimits(mainFileOf(host)))
+  if (writes >= writesOfWorker(RAISED_LIMITS)) return []
+  return [
+    `nginx's limits allow each worker only ${thousands(writes)} writes at once, and a larger burst fails in part. To raise them: sudo raft-nginx host refresh --raise-limits`,
+  ]
 }
 
 /** The step reads the file when it runs, because an earlier step may have edited it. */

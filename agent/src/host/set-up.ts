@@ -51,7 +51,7 @@ import type { Host } from './host.ts'
 import { tunnelsStep } from './legacy/old-relay.ts'
 import { checkMachineConsent, withMachineConsent } from './machine-consent.ts'
 import { checkNginx, isAmong, testNginx, workerGroup } from './nginx.ts'
-import { limitSteps } from './nginx-limits.ts'
+import { limitSteps, lowLimitNotes } from './nginx-limits.ts'
 import { firstOperatorSteps } from './operators.ts'
 import { checkPortIsFree, defaultListen, parseListen } from './own-server.ts'
 import { checkProgram, fingerprint, type Program, runningProgram } from './program.ts'
@@ -271,6 +271,7 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
   const notes = [
     ...configNotes(host, config, text),
     ...gatewayNotes(host, settings),
+    ...(edits.raisedLimits === null ? lowLimitNotes(host) : []),
     ...movedGatewayNotes(host, settings, own?.gateway ?? null),
     ...(gateway.hasEdgeReads || settings.edgeReads === 'off' ? [] : [LEFT_OUT]),
     ...reloadNotes(host, config),

@@ -154,10 +154,12 @@ t.test('a new host gets higher limits, and an older one on request', async t => 
   const main = `include limits.conf; ${read('nginx.conf')}`
   put('etc/nginx/nginx.conf', main)
   put('etc/nginx/limits.conf', 'worker_rlimit_nofile 900;\n')
-  await setUp({ raiseLimits: false })
-  await refresh()
+  const advice = /only 256 writes at once.*host refresh --raise-limits/
+  t.match((await setUp({ raiseLimits: false })).notes.join(), advice)
+  t.match((await refresh()).notes.join(), advice)
   t.equal(read('nginx.conf'), main, 'an upgrade leaves the limits')
-  await refresh({ raiseLimits: true })
+  t.notMatch((await refresh({ raiseLimits: true })).notes.join(), advice)
+  t.notMatch((await refresh()).notes.join(), advice)
   t.match(read('limits.conf'), /^worker_rlimit_nofile \d+; # raft-nginx: was 900\n$/)
   t.equal((await refresh({ raiseLimits: true })).changed, false)
 })

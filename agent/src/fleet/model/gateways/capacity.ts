@@ -134,7 +134,7 @@ export function capacityWarnings(host: HostCapacity): string[] {
         ? `may open only ${thousands(openFiles)} files`
         : `has only ${thousands(connections)} connections`
     warnings.push(
-      `each worker of nginx ${cause}, so a site in trouble can crowd out the others. ${connectionRemedy(host)}`,
+      `each worker of nginx ${cause}, so a site in trouble or a burst of writes can crowd out other requests. ${connectionRemedy(host)}`,
     )
   }
   if (isDiskFilling)
