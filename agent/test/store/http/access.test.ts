@@ -4,6 +4,7 @@ import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import t, { type Test } from 'tap'
+import { until } from '../../../../scripts/lib/until.ts'
 import { PeerSockets } from '../../../src/framework/http/access.ts'
 import type { Api } from '../../../src/framework/http/exchange.ts'
 import { readHead } from '../../../src/framework/http/head.ts'
@@ -178,7 +179,8 @@ t.test('a server has not ended while what came by way of another node is carried
   const closed = http.close().then(() => {
     hasEnded = true
   })
-  while (await accepts(tcp)) await new Promise(resolve => setImmediate(resolve))
+  // With a new connection in every turn, the server would go on accepting its backlog.
+  await until('the server has stopped listening', async () => !(await accepts(tcp)))
   for (let turn = 0; turn < 20; turn++) await new Promise(resolve => setImmediate(resolve))
   t.equal(hasEnded, false)
   open()
