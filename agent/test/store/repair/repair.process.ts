@@ -205,6 +205,7 @@ longTest(
           /not let go yet: .*(no-leader|503|does not answer)/i.test(logOf(node)),
       )
     }
+    await until(`${last.id} has started`, async () => (await agentStatus(last)) !== null)
     // Longer than an election takes.
     const end = performance.now() + 3_000
     await until('the time for an election has passed', () => performance.now() > end)
@@ -322,8 +323,8 @@ longTest(
 longTest(
   'a running node stops when it reads a damaged value, and is repaired at the next start',
   async t => {
-    // To fill nginx's copy, a starting agent would read all values into SQLite's cache.
-    const cluster = await startCluster(t, {}, { edge: undefined })
+    // To fill nginx's copy or to compare its data, an agent would read the values into SQLite's cache.
+    const cluster = await startCluster(t, {}, { edge: undefined, check_interval_sec: 0 })
     const load = cluster.load({ prefix: 'running', writersPerUrl: 2 })
     await cluster.grows(load, 300)
     await load.stop()
