@@ -124,7 +124,8 @@ export async function questions(
   await tab.page.keyboard.press('Escape')
   await tab.link('Sites').first().press('Enter')
   await tab.button('Export').press('Enter')
-  const download = tab.page.waitForEvent('download')
+  // Without a time limit, so that a failure is reported by `confirm`, with the text of the page.
+  const download = tab.page.waitForEvent('download', { timeout: 0 })
   await shell(await tab.confirm('Exported sites.yaml'))
   const saved = readFileSync(await (await download).path(), 'utf8')
   const printed = readFileSync(join(cluster.place.directory, 'sites.yaml'), 'utf8')
