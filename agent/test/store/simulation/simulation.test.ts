@@ -27,6 +27,10 @@ t.test('no disk is damaged that a change in the queue of a paused leader needs',
   t.equal(simulate(12194160).violation, null)
 })
 
+t.test('a transfer on slow disks is checked without a wiped voter that one member admits', async t => {
+  t.equal(simulate(153681620).violation, null)
+})
+
 t.test('the same seed gives the same run', async t => {
   for (let seed = 0; seed < 20; seed++) t.equal(simulate(seed).hash, simulate(seed).hash)
   t.not(simulate(0).hash, simulate(1).hash)
