@@ -124,8 +124,9 @@ export async function questions(
   await tab.page.keyboard.press('Escape')
   await tab.link('Sites').first().press('Enter')
   await tab.button('Export').press('Enter')
-  // Without a time limit, so that a failure is reported by `confirm`, with the text of the page.
-  const download = tab.page.waitForEvent('download', { timeout: 0 })
+  const download = tab.page.waitForEvent('download')
+  // It is awaited below. If the export fails, `confirm` reports that first, with the text of the page.
+  download.catch(() => {})
   await shell(await tab.confirm('Exported sites.yaml'))
   const saved = readFileSync(await (await download).path(), 'utf8')
   const printed = readFileSync(join(cluster.place.directory, 'sites.yaml'), 'utf8')
