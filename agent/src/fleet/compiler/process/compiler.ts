@@ -101,6 +101,8 @@ export class Compiler {
   #isFlushDue = false
   #build = { at: -NEVER, survey: '', failure: '', sites: 0, pools: '' }
   #reload = { at: -NEVER, refusals: 0, refusal: '' }
+  /** `#filesKey` at the last reload that nginx has refused. */
+  #refusedFiles = ''
   /** The newest index for which a running generation had the right files. */
   #reached: { readonly id: string; readonly index: number } | null = null
   #filesAt = -NEVER
@@ -370,10 +372,7 @@ export class Compiler {
     this.#waiting =
       state === 'stopped' ? NGINX_STOPPED : state === 'upgrading' ? say.NGINX_UPGRADING : null
     this.#isHeld = refusal !== null || survey?.includesLink !== true
-    if (lack === null) {
-      this.#lacks.clear()
-      this.#reload = { at: this.#reload.at, refusals: 0, refusal: '' }
-    }
+    if (lack === null) this.#noteNoLack()
     if (lack === null || this.#isHeld || this.#built === null) return NEVER
     const now = performance.now()
     const { reload, turn, oldWorkers } = this.#agent.settings
@@ -400,6 +399,18 @@ export class Compiler {
     this.#waiting = isGuess && decision.by === 'manual' ? null : say.waitingFor(decision, situation)
     this.#isHeld = decision.kind === 'held'
     return decision.kind === 'reload' ? now : decision.kind === 'later' ? decision.at : NEVER
+  }
+
+  /** No reload is due. If nginx has refused an edit, that stays a problem until the edit is loaded or the files change. */
+  #noteNoLack(): void {
+    this.#lacks.clear()
+    if (this.#refusedFiles === this.#filesKey() && this.#nginx.changedFile !== null) return
+    this.#reload = { at: this.#reload.at, refusals: 0, refusal: '' }
+  }
+
+  /** Names all that a reload would read. */
+  #filesKey(): string {
+    return `${this.#generations.active?.id} ${this.#configuration.survey?.digest}`
   }
 
   #lack(isOrdered: boolean): ReloadCause | null {
@@ -439,6 +450,7 @@ export class Compiler {
     this.#budget.spend(Math.max(0, cpuOfMaster() - cpuBefore), performance.now())
     if (result.kind === 'refused') {
       this.#reload = { at: begin, refusals: this.#reload.refusals + 1, refusal: result.message }
+      this.#refusedFiles = this.#filesKey()
       this.#builder.forgetTests()
       return NEVER
     }

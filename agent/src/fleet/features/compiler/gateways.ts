@@ -67,9 +67,10 @@ export interface LocalGateway {
   rollout?(): number | undefined
   /**
    * Makes the compiler compile now. Resolves when nginx runs the rules of this log index, when
-   * compiling has failed, or when the signal aborts.
+   * compiling has failed, or when the signal aborts. `isSettled` is false if the compiler has not
+   * finished by then.
    */
-  compile(index: number, signal: AbortSignal): Promise<unknown>
+  compile(index: number, signal: AbortSignal): Promise<Pick<GatewayReport, 'isSettled'>>
   /**
    * Makes the compiler read nginx's configuration now. Returns the "findings": those lines of the
    * operator's configuration that let requests bypass rules.
@@ -240,8 +241,8 @@ export class Gateways {
       timeoutMs: timeoutMs + REPORT_MS,
       parse: memberRules.parse,
       own: async () => {
-        await this.local.compile(index, signal)
-        return { rules: this.local.report(), failure: '' }
+        const { isSettled } = await this.local.compile(index, signal)
+        return { rules: { ...this.local.report(), isSettled }, failure: '' }
       },
     })
     if (outcome === null) return null

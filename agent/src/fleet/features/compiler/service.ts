@@ -285,12 +285,14 @@ export class CompilerService {
   /**
    * Orders the compiler to compile and reload now. Resolves when nginx runs the rules up to the log
    * index `index`, when compiling or reloading has failed, or when the signal aborts. The
-   * conditions in the returned state explain a failure.
+   * conditions in the returned state explain a failure. It is settled only if the compiler has
+   * carried out the order: an earlier report may not know an edit of nginx's files yet.
    */
   async compileNow(index: number, signal: AbortSignal): Promise<GatewayState> {
     const isDone = await this.#sendOrder(index, signal, true)
     const state = this.state()
-    return isDone === null ? { ...state, isSettled: false, conditions: [AGENT_BEHIND] } : state
+    if (isDone === null) return { ...state, isSettled: false, conditions: [AGENT_BEHIND] }
+    return { ...state, isSettled: isDone && state.isSettled }
   }
 
   /**

@@ -3,6 +3,7 @@
 /** What `rules compile`, `status` and commands that change rules make of the members' reports. A stand-in gives these. */
 import t, { type Test } from 'tap'
 import type { MemberRules } from '../../../../src/fleet/model/gateways/report.ts'
+import { condition, type Reason } from '../../../../src/shared/model/gateways/reasons.ts'
 import type { GatewayReport } from '../../../../src/shared/model/gateways/rules-status.ts'
 import { run, speaker } from '../../../cli/harness.ts'
 import { LATE, SETTLED } from './reports.ts'
@@ -67,6 +68,37 @@ t.test('rules compile names each member, and goes on after a failure', async t =
   t.match(await cli('rules compile n3'), { code: 3 })
   t.match(await cli('rules compile n9'), { code: 1, stderr: 'there is no member n9' })
   t.match(await cli('rules compile --wait 601'), { code: 2, stderr: 'at most 600' })
+})
+
+t.test('rules compile fails unless nginx has loaded the present files', async t => {
+  const loaded = { ...SETTLED, loadedAt: 1 }
+  const edited = { ...loaded, hasEdit: true } as const
+  const having = (reason: Reason) => ({
+    ...loaded,
+    conditions: [condition(reason, 'the cause')],
+    problem: 'the cause',
+  })
+  const table: readonly (readonly [Reports, code: number, line: string])[] = [
+    [[edited, { ...loaded, loadedAt: 2 }], 0, 'n0: reloaded'],
+    [[edited, { ...edited, loadedAt: 2 }], 0, 'n0: reloaded'],
+    [[edited], 3, 'n0: failed: nginx has not loaded an edit of its files'],
+    [[LATE, edited], 3, 'n0: failed: nginx has not loaded an edit of its files'],
+    [[edited, { ...edited, ...having('snippets-missing') }], 3, 'n0: failed: the cause'],
+    [[edited, { ...having('reload-failed'), loadedAt: 2 }], 3, 'n0: failed: the cause'],
+    [[having('config-invalid')], 3, 'n0: failed: the cause'],
+    [[loaded, { ...loaded, isSettled: false }], 3, 'n0: failed: not done in'],
+    [
+      [{ ...having('reload-pending'), problem: '', isSettled: false }],
+      3,
+      'n0: failed: not done in',
+    ],
+  ]
+  for (const [reports, code, line] of table) {
+    const { cli } = await agentWith(t, reports)
+    t.match(await cli('rules compile'), { code, stdout: line }, line)
+  }
+  const { cli } = await agentWith(t, [having('config-invalid')])
+  t.match(await cli('rules compile --preview'), { code: 3, stdout: 'n0: would fail: the cause' })
 })
 
 t.test('rules compile needs a gateway, and an agent that knows it', async t => {

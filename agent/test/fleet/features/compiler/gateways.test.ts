@@ -138,7 +138,7 @@ function fleetOf(t: Test, members: Map<string, GatewayReport | null>, failure = 
       ownServers: async () => [],
       findings: async () => ({ findings: [], failure: '', lack: '', isReloading: false }),
       latestIndex: async () => 7,
-      compile: async () => {},
+      compile: async () => SETTLED,
     },
   })
   return { gateways, asked, time }

@@ -2,7 +2,8 @@
 // runs: oldest-nginx-in-long
 
 /** `rules compile`, `status` and the exit status of changes, with real compilers and nginx, and with TLS and tokens. */
-import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
+import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { compilerServer } from '../../../../../scripts/lib/compiler-server.ts'
@@ -12,6 +13,7 @@ import { endServer } from '../../../../../scripts/lib/processes.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import type { Fleet } from '../../../../src/fleet/features/overview/fleet-types.ts'
 import { sendRequest } from '../../../../src/shared/os/http-request.ts'
+import { listen } from '../../../../src/shared/os/sockets.ts'
 import { type Ran, run } from '../../../cli/harness.ts'
 import { CALM, startCluster, type TestCluster } from '../../../cluster/harness.ts'
 import { withoutMemory } from '../../../nginx-program.ts'
@@ -20,7 +22,7 @@ import { parseMetrics } from '../../../store/http/metrics-text.ts'
 const TIMEOUT_MS = 300_000
 const HAS_MEMORY = withoutMemory() === false
 
-t.setTimeout(2 * TIMEOUT_MS)
+t.setTimeout(3 * TIMEOUT_MS)
 
 interface Operator {
   /** Runs a command against node0, as an admin. */
@@ -127,5 +129,46 @@ async function automaticReloads(t: Test): Promise<void> {
   t.match(await cli('rules compile'), { code: 0 }, 'with a token, and without TLS')
 }
 
+async function refusedEdits(t: Test): Promise<void> {
+  const cluster = await startCluster(t, { nodes: 1, compiler: 'auto' }, CALM)
+  await addSites(cluster)
+  const { cli } = await operatorOf(cluster)
+  const [{ prefix }] = cluster.nodes as [NodePlace]
+  const file = join(prefix, 'sites/edit.conf')
+  const hasProblem = async () => (await cli('status')).stdout.includes('nginx has refused')
+  t.match(await cli('redirect set /old /new'), { code: 0 })
+  t.match(await cli('rules compile'), { code: 0 })
+
+  writeFileSync(file, 'map $host $later { default 1; }')
+  const early = { code: 3, stdout: 'node0: failed: not done in' }
+  t.match(await cli('rules compile --wait 0.01'), early, 'no reload is that quick')
+  t.match(await cli('rules compile'), { code: 0 })
+
+  const other = createServer().unref()
+  await listen(other, { host: '127.0.0.1', port: 0 })
+  const onTakenPort = `server { listen 127.0.0.1:${(other.address() as AddressInfo).port}; }`
+  for (const [edit, stdout] of [
+    ['no_such_directive;', /^node0: failed: .*unknown directive "no_such_directive"/s],
+    ['include missing.conf;', /^node0: failed: .*missing\.conf/s],
+    [onTakenPort, /^node0: failed: nginx has refused the reload.*already in use/s],
+  ] as const) {
+    writeFileSync(file, edit)
+    t.match(await cli('rules compile'), { code: 3, stdout }, edit)
+    t.match(await cli('rules compile'), { code: 3, stdout }, 'the same again')
+    t.strictSame(await visit(cluster, '/old'), [301], 'nginx serves on')
+    rmSync(file)
+    t.match(await cli('rules compile'), { code: 0 }, 'the edit is undone')
+    await until('status has no problem', async () => !(await hasProblem()))
+  }
+
+  writeFileSync(file, onTakenPort)
+  t.match(await cli('rules compile'), { code: 3 })
+  await until('status names the refusal', hasProblem)
+  other.close()
+  t.match(await cli('rules compile'), { code: 0, stdout: 'node0: reloaded' }, 'the port is free')
+  await until('status has no problem', async () => !(await hasProblem()))
+}
+
 t.test('manual reloads', { timeout: TIMEOUT_MS }, manualReloads)
 t.test('automatic reloads', { timeout: TIMEOUT_MS }, automaticReloads)
+t.test('edits that nginx refuses', { timeout: TIMEOUT_MS }, refusedEdits)

@@ -36,7 +36,7 @@ export function compilerWith(report: GatewayReport): { readonly gateways: Gatewa
     streamChances: async () => null,
     findings: async () => ({ findings: [], failure: '', lack: '', isReloading: false }),
     latestIndex: async () => 7,
-    compile: async () => {},
+    compile: async () => report,
   }
   return { gateways: { local } as Gateways }
 }

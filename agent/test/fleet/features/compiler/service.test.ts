@@ -100,6 +100,11 @@ t.test('a request to compile ends with the report on it, or with its signal', as
   left.abort()
   t.match(await given, { isSettled: false, inForce: 1, latest: 2 })
   await until('the order is withdrawn', () => link.known?.order === null)
+
+  link.report({ ...REPORT, done, settled: link.known?.edition ?? null }, { digest: null })
+  await until('the report has arrived', () => rules.service.state().isSettled)
+  const unanswered = await rules.service.compileNow(2, AbortSignal.abort())
+  t.equal(unanswered.isSettled, false, 'the report is from before the order')
 })
 
 t.test('a compiler that hangs counts as absent', async t => {

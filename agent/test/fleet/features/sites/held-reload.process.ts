@@ -10,7 +10,7 @@ import https from 'node:https'
 import { type AddressInfo, createServer, type Server } from 'node:net'
 import { dirname, join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import t from 'tap'
+import t, { type Test } from 'tap'
 import { compilerServer, launchCompiler } from '../../../../../scripts/lib/compiler-server.ts'
 import { ensureStreamModule } from '../../../../../scripts/lib/matrix.ts'
 import { killServer, runningPid } from '../../../../../scripts/lib/processes.ts'
@@ -361,15 +361,17 @@ t.test('beside an unloaded edit', WITH_MEMORY, async t => {
 })
 
 /** Each returns the function that ends it. */
-const OBSTACLES: Record<string, () => Promise<() => unknown>> = {
+const OBSTACLES: Record<string, (t: Test) => Promise<() => unknown>> = {
   'a broken file': () => saveEdit('no_such_directive;'),
-  async 'a port that the master cannot open'() {
+  async 'a port that the master cannot open'(t) {
     const other = createServer().listen(0, '127.0.0.1').unref()
     await once(other, 'listening')
     const { port } = other.address() as AddressInfo
     const undo = await saveEdit(`server { listen 127.0.0.1:${port}; }`)
-    await cli([node], 'rules', 'compile')
-    await until('it has failed', async () => hasReason(await gateway.report(), 'reload-failed'))
+    const refused = { code: 3, stdout: /failed: nginx has refused the reload/ }
+    t.match(await cli([node], 'rules', 'compile'), refused)
+    const hasFailed = async () => hasReason(await gateway.report(), 'reload-failed')
+    await t.resolves(until('the report has the cause', hasFailed))
     return undo
   },
   async 'a compiler that hangs'() {
@@ -389,7 +391,7 @@ for (const [name, begin] of Object.entries(hasMemory ? OBSTACLES : {})) {
     await run(`pool up quiet.example ${a}`)
     await run('rules compile')
     await settled()
-    const end = await begin()
+    const end = await begin(t)
     const before = workers()
     try {
       await run(`pool drain quiet.example ${a} --wait 30`)

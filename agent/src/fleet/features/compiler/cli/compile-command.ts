@@ -24,7 +24,7 @@ import {
   type MemberRules,
   WITH_EDGES_PATH,
 } from '../../../model/gateways/report.ts'
-import { allGateways, hasCompiled, obstacleOf } from '../../../model/gateways/state.ts'
+import { allGateways, hasCompiled, hasReason, obstacleOf } from '../../../model/gateways/state.ts'
 
 interface Outcome extends MemberRules {
   /**
@@ -44,6 +44,8 @@ interface Goal {
 }
 
 const NO_NGINX = 'it has no nginx; if it should have one, set server.socket and restart its agent'
+const EDIT_NOT_LOADED =
+  'nginx has not loaded an edit of its files: try a longer --wait, or reload nginx yourself'
 
 /** @param parent the command `rules` */
 export function addCompileCommand(parent: Command): void {
@@ -56,7 +58,10 @@ export function addCompileCommand(parent: Command): void {
     .addOption(
       secondsOption('--wait <seconds>', 'longest wait for each gateway', COMPILE_MS_DEFAULT),
     )
-    .addHelpText('after', '\nThe exit status is 3 unless every gateway runs the result.')
+    .addHelpText(
+      'after',
+      '\nThis also loads your own edits of the files of nginx.\nThe exit status is 3 unless every gateway runs the result.',
+    )
     .examples('raft-nginx rules compile', 'raft-nginx rules compile node1 --preview')
     .writes(compile)
 }
@@ -121,27 +126,36 @@ async function compileOne(context: Context, before: MemberRules, goal: Goal): Pr
   // configuration again, and notices edits of the operator's files.
   const after = await requestCompile(context, node, goal)
   if (after.rules === null) return outcome(after, 'failed', `failed: ${after.failure}`)
+
+  // `obstacleOf` returns the problem that the report names, or an empty text. A pending reload is no
+  // obstacle: the wait was too short for it.
+  const isPending = hasReason(after.rules, 'reload-pending')
+  const obstacle = isPending ? after.rules.problem : obstacleOf(after.rules)
   if (!hasCompiled(after.rules, goal.index)) {
-    // `obstacleOf` returns the problem that the report names, or an empty text.
-    const cause =
-      obstacleOf(after.rules) || `not done in ${goal.wait / 1000} s: try a longer --wait`
+    const cause = obstacle || `not done in ${goal.wait / 1000} s: try a longer --wait`
     return outcome(after, 'failed', `failed: ${cause}`)
   }
 
-  const { compiled, loadedAt } = after.rules
+  // A new `loadedAt` shows a reload. An edge does not report `loadedAt`, so an edge counts as not
+  // reloaded.
+  const { compiled, loadedAt, hasEdit } = after.rules
+  const isReloaded = loadedAt !== (rules.loadedAt ?? loadedAt)
+  if (hasReason(after.rules, 'config-invalid', 'reload-failed') || (hasEdit && !isReloaded))
+    return outcome(after, 'failed', `failed: ${obstacle || EDIT_NOT_LOADED}`)
+
   if (!hasCompiled(rules, goal.index) || compiled !== rules.compiled)
     return outcome(after, 'compiled', `compiled: runs index ${compiled}`)
 
   // The rules were already compiled, but nginx may have reloaded because the operator has edited
-  // its files. A new `loadedAt` shows such a reload. An edge does not report `loadedAt`, so an edge
-  // counts as unchanged.
-  return loadedAt === (rules.loadedAt ?? loadedAt)
-    ? outcome(after, 'unchanged', `unchanged: runs index ${compiled}`)
-    : outcome(after, 'compiled', `reloaded: runs index ${compiled}, and the present files of nginx`)
+  // its files.
+  return isReloaded
+    ? outcome(after, 'compiled', `reloaded: runs index ${compiled}, and the present files of nginx`)
+    : outcome(after, 'unchanged', `unchanged: runs index ${compiled}`)
 }
 
 /** Returns the result and the text that `--preview` predicts from a gateway's report. */
 function previewOutcome(rules: GatewayReport, index: number): [Outcome['result'], string] {
+  if (hasReason(rules, 'config-invalid')) return ['failed', `would fail: ${obstacleOf(rules)}`]
   if (hasCompiled(rules, index)) {
     // `hasEdit` is true if the operator has edited nginx's files since nginx last loaded them.
     return rules.hasEdit
