@@ -1,10 +1,12 @@
 // runs: calm
 
 /** A module with a database on real nodes: deployments, limits, damage, the operators' commands, and nodes that come later. */
-import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { copyFileSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { gzipSync } from 'node:zlib'
 import Database from 'better-sqlite3'
 import t from 'tap'
+import { writeAgentConfig } from '../../../../../scripts/lib/agent-server.ts'
 import { type NodePlace, placeOf } from '../../../../../scripts/lib/layout.ts'
 import { down, kill, start } from '../../../../../scripts/lib/operations.ts'
 import { restoreCluster } from '../../../../../scripts/lib/restoration.ts'
@@ -169,6 +171,55 @@ t.test('an export is an ordinary file, and can replace the data', async t => {
   t.strictSame(await counts(), [added])
 })
 
+function tryImport(file: string) {
+  return operator.tryDeploy('notes.mjs', notes([TABLE, INDEX]), '--from', file, '--yes')
+}
+
+t.test('a damaged file replaces nothing', async t => {
+  const db = new Database(':memory:')
+  db.exec(`${TABLE}; ${INDEX}; INSERT INTO notes VALUES (1, 'first')`)
+  const whole = db.serialize()
+  // Its end is in the last page, whose bytes SQLite cannot check.
+  const long = db.exec(`INSERT INTO notes VALUES (2, printf('%.20000c', 'x'))`).serialize()
+  const otherRow = Buffer.from(whole)
+  otherRow.write('other', whole.indexOf('first'))
+  const file = join(files, 'damaged.db')
+  for (const [content, stderr] of [
+    [whole.subarray(0, -1), /cut off within a page/],
+    [long.subarray(0, -100), /cut off within a page/],
+    [long.subarray(0, -4096), /cut off or damaged/],
+    [long.subarray(0, 50), /cut off or damaged|neither/],
+    [long.subarray(0, 1), /neither a SQLite database nor JSON/],
+    ['\n', /neither a SQLite database nor JSON/],
+    ['', /the file is empty/],
+    [gzipSync(whole), /unpack it/],
+    ['{"error":"not found"}', /no migration of the module reads the table "imported"/],
+    [otherRow, /damaged: .*missing from index/],
+  ] as const) {
+    writeFileSync(file, content)
+    t.match(await tryImport(file), { code: 1, stderr }, `${content.length} bytes`)
+  }
+  t.match(await tryImport(files), { code: 1, stderr: /not a regular file/ })
+  t.strictSame(await counts(), [added])
+})
+
+t.test('nor does a copy that lacks its WAL, or was made within a transaction', async t => {
+  for (const [mode, copied, stderr] of [
+    ['WAL', [''], /no tables.*-wal file/],
+    ['DELETE', ['', '-journal'], /-journal file has an unfinished transaction/],
+  ] as const) {
+    const file = join(files, `${mode}.db`)
+    const db = new Database(file)
+    // With so small a cache, the transaction writes to the file before it commits.
+    db.exec(`PRAGMA journal_mode = ${mode}; PRAGMA cache_size = 1; ${TABLE}`)
+    db.exec('BEGIN; INSERT INTO notes VALUES (1, randomblob(200000))')
+    for (const suffix of copied) copyFileSync(`${file}${suffix}`, `${file}.copy${suffix}`)
+    db.close()
+    t.match(await tryImport(`${file}.copy`), { code: 1, stderr }, mode)
+  }
+  t.strictSame(await counts(), [added])
+})
+
 t.test('a state moves from memory to a database only by an export', async t => {
   t.match(await operator.tryDeploy('notes.mjs', inMemory('notes')), {
     code: 1,
@@ -201,7 +252,20 @@ t.test('an edge, a new member and a backup have the database', async t => {
   const directory = temporaryDirectory(t)
   t.teardown(() => down(directory))
   const shape = { ...cluster.place.shape, nodes: 1, edges: [], joined: [], left: [] }
-  const [restored] = (await restoreCluster(placeOf(directory, shape), file)).nodes as [NodePlace]
+  const place = await restoreCluster(placeOf(directory, shape), file)
+  const [restored] = place.nodes as [NodePlace]
   await add(restored)
   t.equal(Number((await send(restored, 'notes/count?consistent')).text), added)
+
+  await kill(restored)
+  rmSync(join(restored.dataDirectory, 'modules'), { recursive: true })
+  writeAgentConfig(place, restored, { allow_machines: false })
+  await start(place, restored)
+  const exported = join(files, 'restored.db')
+  t.match(await cli([restored], 'machine', 'export', 'notes', exported), { code: 0 })
+  t.match(await send(restored, 'notes/count'), { status: 503, text: /allow_machines/ })
+  const copy = new Database(exported, { readonly: true })
+  t.teardown(() => void copy.close())
+  const count = copy.prepare('SELECT count(*) FROM notes').pluck().get()
+  t.equal(count, added, 'a host that runs no modules exports the database')
 })

@@ -26,6 +26,8 @@ import { editorsText, noNativeAddons, PROVIDED, providedLibraries } from './plug
 export interface PackedBundle {
   /** A `Bundle` as JSON, with gzip. */
   readonly packed: Buffer
+  /** The module's code with all that it imports, as text. */
+  readonly code: string
   readonly warnings: readonly string[]
 }
 
@@ -64,7 +66,7 @@ export async function packedBundle(file: string): Promise<PackedBundle> {
     throw tooLarge(file, built, size)
   }
   const warnings = built.warnings.map(warning => messageText(warning, dirname(file)))
-  return { packed, warnings: firstLines(warnings, MESSAGES_MAX) }
+  return { packed, code: bundle.code, warnings: firstLines(warnings, MESSAGES_MAX) }
 }
 
 /** @returns its real path */

@@ -50,7 +50,7 @@ export async function deploy(
 ): Promise<void> {
   const env = typeof envFile === 'string' ? await readEnvFile(envFile) : {}
   const { packedBundle } = await import('./bundle.ts')
-  const { packed, warnings } = await packedBundle(file)
+  const { packed, code, warnings } = await packedBundle(file)
   context.checks.warn(warnings)
   // The long waits are only for a cluster that responds.
   await fetchMachines(context)
@@ -61,7 +61,7 @@ export async function deploy(
     ...(envFile !== undefined && { env }),
     ...(replay && { replay }),
     ...(force && { force }),
-    ...(from !== undefined && { from: await upload(context, from), replace: yes === true }),
+    ...(from !== undefined && { from: await upload(context, from, code), replace: yes === true }),
     ...(context.preview && { dryRun: true }),
   }
   const isLarge = (maxState ?? 0) > STATE_MIB.max
