@@ -281,9 +281,15 @@ function groupLives(group: number): boolean {
   } catch {
     return false
   }
-  // kill() still finds zombies, which only their parent can remove. A zombie with more than one
-  // thread is not finished: a thread in fsync, for example, still holds sockets and files.
-  return processIds().some(pid => {
+  // kill() still finds zombies, which only their parent can remove.
+  return processesOfGroup(group).length > 0
+}
+
+/** The processes of a process group that have not finished. */
+export function processesOfGroup(group: number): number[] {
+  // A zombie with more than one thread is not finished: a thread in fsync, for example, still holds
+  // sockets and files.
+  return processIds().filter(pid => {
     const fields = statOf(pid)
     const ended = fields[0] === 'Z' || fields[0] === 'X'
     return Number(fields[2]) === group && !(ended && Number(fields[THREADS]) <= 1)

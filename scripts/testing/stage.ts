@@ -11,7 +11,7 @@ import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { ROOT } from '../lib/layout.ts'
-import { environmentOf, processesUsing, processIds } from '../lib/processes.ts'
+import { environmentOf, processesOfGroup, processesUsing, processIds } from '../lib/processes.ts'
 
 export interface StageCommand {
   readonly program: string
@@ -119,7 +119,7 @@ export async function runStage(command: StageCommand, sandbox: Sandbox): Promise
   })
   const timer = setTimeout(() => {
     isLate = true
-    endAll(sandbox)
+    endAll(sandbox, child.pid)
   }, command.timeoutMs)
   const exit = await new Promise<string | null>(resolve => {
     child.once('error', error => resolve(error.message))
@@ -129,7 +129,7 @@ export async function runStage(command: StageCommand, sandbox: Sandbox): Promise
     })
   })
   clearTimeout(timer)
-  const leftovers = endAll(sandbox)
+  const leftovers = endAll(sandbox, child.pid)
   // A process that was left behind holds the pipe open. If it cannot be killed, the other stages go
   // on after 2 s.
   await Promise.race([Promise.all(allRead), sleep(2_000, undefined, { ref: false })])
@@ -151,11 +151,14 @@ export async function runStage(command: StageCommand, sandbox: Sandbox): Promise
 
 /**
  * Kills all processes that the stage has left behind.
+ * @param group the stage's process group. Only it finds a process that is just executing another
+ *   program, because /proc shows no environment then.
  * @returns their number
  */
-function endAll({ directory, marker }: Sandbox): number {
+function endAll({ directory, marker }: Sandbox, group?: number): number {
+  const ofGroup = group === undefined ? [] : processesOfGroup(group)
   const marked = processIds().filter(pid => environmentOf(pid).split('\0').includes(marker))
-  const found = new Set([...marked, ...processesUsing(directory)])
+  const found = new Set([...ofGroup, ...marked, ...processesUsing(directory)])
   found.delete(process.pid)
   for (const pid of found) {
     try {

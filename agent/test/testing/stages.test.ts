@@ -73,7 +73,12 @@ t.test('a crash, a file without tests and a file that hangs each count as a fail
 })
 
 t.test('a process that a stage leaves behind is killed', async t => {
-  t.match(await shell(t, 'sleep 600 &'), { problem: null, leftovers: 1 })
+  const scripts = {
+    'in the background': 'sleep 600 &',
+    'without an environment': 'env -i sleep 600 &',
+  }
+  for (const [name, script] of Object.entries(scripts))
+    t.match(await shell(t, script), { problem: null, leftovers: 1 }, name)
 })
 
 t.test('stages never share a lock or a range of ports, and calm ones run last', async t => {
