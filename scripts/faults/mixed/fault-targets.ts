@@ -26,6 +26,8 @@ const CLOCK_DELAY_MS = 2_000
 export interface Fault {
   /** description for the output and the history, with the affected nodes */
   readonly what: string
+  /** While this is true, the fault lasts beyond its time, at most until the end of the run. */
+  mustGoOn?(): boolean
   /**
    * Ends the fault.
    * @throws Error if that fails, which counts as a failure of the run
@@ -63,6 +65,8 @@ export class FaultTargets {
   changing = false
   /** whether certificates are being replaced */
   rotating = false
+  /** whether a deployment has succeeded since the faults began */
+  hasDeployed = false
   /** number of processes of modules that were killed */
   killedModules = 0
   /** in the files of modules */

@@ -129,7 +129,7 @@ export class Nemesis {
       signal?.throwIfAborted()
       const now = performance.now()
       const isQuiet = (now - begin) % MINUTE_MS > MINUTE_MS - QUIET_MS
-      this.#heal(isQuiet ? Number.POSITIVE_INFINITY : now)
+      this.#heal(({ fault, until }) => (isQuiet || until <= now) && !fault.mustGoOn?.())
       const isHealed = isQuiet && this.#healing.size === 0
       this.#isCalm = isQuiet && (this.#isCalm || isHealed)
       await this.#calm.update(this.#isCalm)
@@ -146,15 +146,15 @@ export class Nemesis {
   }
 
   async endAllFaults(): Promise<void> {
-    this.#heal(Number.POSITIVE_INFINITY)
+    this.#heal(() => true)
     await Promise.all(this.#healing)
     await this.#options.targets.agents.restartExited()
   }
 
-  /** Starts to end the faults whose time is over at `now`. */
-  #heal(now: number): void {
-    const over = this.#lasting.filter(({ until }) => until <= now)
-    this.#lasting = this.#lasting.filter(({ until }) => until > now)
+  /** Starts to end the faults that are over. */
+  #heal(isOver: (lasting: Lasting) => boolean): void {
+    const over = this.#lasting.filter(isOver)
+    this.#lasting = this.#lasting.filter(lasting => !over.includes(lasting))
     for (const lasting of over) this.#await(this.#healOne(lasting))
   }
 

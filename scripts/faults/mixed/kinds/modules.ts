@@ -8,13 +8,16 @@ const PAUSE_MS = { min: 200, max: 2_500 }
 /** The command would wait for a minute for a node that is paused. */
 const DEPLOY_MS = 30_000
 
-/** Other faults may make a deployment fail. */
-export const deploy: StartFault = async targets =>
-  repeated(targets, 'deployments', async () => {
+/** Other faults may make a deployment fail. This goes on until one of the run has succeeded, so that a new version is tested. */
+export const deploy: StartFault = async targets => {
+  const fault = repeated(targets, 'deployments', async () => {
     const node = await targets.victim(0.3, 'free')
     const ended = node && (await targets.deployments?.deployNext(node, DEPLOY_MS))
     if (ended) targets.logEvent(`deployment at ${node.id}: ${ended.output}`)
+    if (ended?.isDone) targets.hasDeployed = true
   })
+  return { ...fault, mustGoOn: () => !targets.hasDeployed }
+}
 
 /** Also hits the process that tries a new version, and that of the version before. */
 export const killModule: StartFault = async targets =>
