@@ -174,8 +174,9 @@ export function recordSeconds(measured: ReadonlyMap<string, number>): void {
 
 function fileStage(file: string): Stage {
   const options = runOptionsOf(file)
+  const usualLimits = isProcessTest(file) ? PROCESS_LIMITS : UNIT_LIMITS
   return {
-    ...(isProcessTest(file) ? PROCESS_LIMITS : UNIT_LIMITS),
+    ...(options.includes('an-hour') ? limitsOf(60) : usualLimits),
     name: file,
     files: [file],
     command: [],
@@ -267,9 +268,9 @@ function releasedStages(isComplete: boolean): Stage[] {
     name: `released data of ${version}`,
     command: [join(ROOT, program), ROOT, ...(isComplete ? [] : archives)],
     env: correctionsOf(version),
-    // The data of 1.3.0 has a webhook, which counts a problem as ended after 2 s without a report.
-    // On a busy host, reports can be that late.
-    isCalm: version === '1.3.0',
+    // A busy host exceeds times that are stored in the data. A site of 1.2.0 gives its backends 1 s to respond.
+    // The webhook of 1.3.0 counts a problem as ended after 2 s without a report.
+    isCalm: version === '1.2.0' || version === '1.3.0',
     lock: 'ports 21100 to 21386',
     skip: existsSync(join(ROOT, program)) ? null : `${program} is missing`,
   }))

@@ -16,6 +16,7 @@ const TIERS = ['quick', 'rest', 'long'] as const
 const RUN_OPTIONS = [
   'calm',
   'alone',
+  'an-hour',
   'network',
   'own-process',
   'from-source',

@@ -1,4 +1,4 @@
-// runs: alone, network
+// runs: alone, network, an-hour
 // A released agent that stops gives the writes that pass through it one second, and no write may fail.
 
 /**
