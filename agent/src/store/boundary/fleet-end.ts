@@ -91,7 +91,7 @@ export class FleetProcess {
       serve: async request => {
         const { api, reporter } = this.#started()
         const reply = await requests.serve(api, request)
-        // The client may read `/status` next, which must not be older than this reply.
+        // The client may read `/status` next. The report precedes this reply, unless one was just made.
         reporter.reportSoon()
         return reply
       },

@@ -28,7 +28,9 @@ export async function heldPort(t: Test, gateway: Served): Promise<void> {
   t.equal(await gateway.status('http://plain.example/'), 301)
   other.close()
   await until('it is served', () => gateway.status('https://first.example/').catch(() => null))
-  t.equal(await gateway.problemOf('first.example'), '')
+  // `/status` has the site manager's last report, which comes twice a second.
+  const hasNoProblem = async () => (await gateway.problemOf('first.example')) === ''
+  await t.resolves(until('the problem has ended', hasNoProblem))
 }
 
 export async function faultyChange(t: Test, gateway: Served): Promise<void> {

@@ -197,7 +197,10 @@ longTest('a site whose files have gone is down, until they are back', async t =>
   await until('the success is counted', hasCounted)
   rmSync(page)
   await untilReadiness(503)
-  t.match(await does('site show gone.example'), 'its pages used to work, but now get 403')
+  // Other members read the fault in `/status`, which the site manager updates twice a second.
+  const show = () => does('site show gone.example')
+  await until('the follower knows of it', async () => !(await show()).includes(': live\n'))
+  t.match(await show(), 'its pages used to work, but now get 403')
   t.match(await does('status'), `Check the files in ${dirname(page)} on ${leader.id}`)
   own.save('www/gone/index.html', 'files')
   await untilReadiness(200)

@@ -80,14 +80,19 @@ t.test('set and test', async t => {
 
 t.test('a dead receiver fails the test, and is a problem in status', async t => {
   const node = await follower()
+  const status = async () => (await cli(node, 'status')).stdout
   receiver.status = 404
   t.match(await cli(node, 'webhook test'), { code: 1, stderr: /cannot post.*status 404/ })
-  t.match((await cli(node, 'status')).stdout, /^problem: node\d cannot post to the webhook: .*404/m)
-  outputs.push(await (await fetch(`${agentUrl(node)}/v1/fleet`)).text())
-  t.match(outputs.at(-1), 'RaftNginxWebhook/node')
+  await until('status names the webhook', async () => (await status()).includes('webhook'))
+  t.match(await status(), /^problem: node\d cannot post to the webhook: .*404/m)
+  await until('the view of the fleet has the problem', async () => {
+    const view = await (await fetch(`${agentUrl(node)}/v1/fleet`)).text()
+    outputs.push(view)
+    return view.includes('RaftNginxWebhook/node')
+  })
   receiver.status = 200
   t.equal((await cli(node, 'webhook test')).code, 0)
-  t.notMatch((await cli(node, 'status')).stdout, 'webhook')
+  await until('status no longer names it', async () => !(await status()).includes('webhook'))
 })
 
 longTest('a problem is posted once, and its end by the next leader', async t => {

@@ -19,6 +19,8 @@ t.setTimeout(600_000)
 
 /** It matters on loopback too, once the setting is on. */
 const OPENING = 'config-by-clients'
+/** The store is ready before its site manager, and `status` names that as a problem meanwhile. */
+const STARTING = 'its site manager is starting'
 const STRUCTURE = { structure: { enabled: true, gateway_access: true } }
 const shape = { ...DEFAULT_SHAPE, nodes: 5 }
 const { nodes } = placeOf('/', { ...shape, basePort: await freeBasePort(shape) })
@@ -48,9 +50,9 @@ function changeSettings({ places }: EnrolledHost, more: object): void {
 /** Those of `status`, except that these hosts have started neither nginx nor the companion, and may be slow to respond. */
 async function problemsOn(host: EnrolledHost): Promise<unknown[]> {
   let problems: { name: string; risk: string }[] = []
-  await host.until('all fleets have started', async () => {
+  await host.until('all site managers have started', async () => {
     problems = (await json(host, 'status')).problems
-    return !problems.some(({ risk }) => /its site manager is starting$/.test(risk))
+    return !problems.some(({ risk }) => risk.endsWith(STARTING))
   })
   const unrelated = /^RaftNginx(?:NginxDown|ConfigSync|AgentDown|NotReady|NoLeader)$/
   return problems.filter(({ name }: { name: string }) => !unrelated.test(name))
@@ -166,7 +168,10 @@ t.test('secure is refused until the last member is upgraded', async t => {
   const old = startAgent('old', buildOfCommit(RELEASES['1.1.0']))
   startAgent('new', ROOT)
   const ask = (at: number, ...args: string[]) => run(['--endpoint', addressOf(at), ...args])
-  await until('both are ready', async () => /2 ready/.test((await ask(3, 'status')).stdout))
+  await until('both are ready, and the site manager has started', async () => {
+    const { stdout } = await ask(3, 'status')
+    return stdout.includes('2 ready') && !stdout.includes(STARTING)
+  })
   t.notMatch((await ask(3, 'status')).stdout, 'problem', 'a trial on loopback has none')
   t.match(await ask(3, 'secure'), { code: 1, stderr: 'old: it runs 1.1.0' })
   t.match(await ask(3, 'secure', '--preview'), { code: 1, stderr: 'old: it runs 1.1.0' })
