@@ -25,9 +25,18 @@ export default defineMachine({
 })
 `
 
-function moduleFile(t: Test): string {
-  const file = join(temporaryDirectory(t), 'seats.ts')
-  writeFileSync(file, SEATS_MODULE)
+const VOTES_MODULE = `import { defineMachine } from 'raft-nginx/machine'
+export default defineMachine({
+  name: 'votes',
+  migrations: ['CREATE TABLE votes (who TEXT PRIMARY KEY NOT NULL)'],
+  commands: { vote: (db, { who }) => db.prepare('INSERT INTO votes VALUES (?)').run(who) },
+  queries: { all: db => db.prepare('SELECT who FROM votes').pluck().all() },
+})
+`
+
+function moduleFile(t: Test, name = 'seats.ts', source = SEATS_MODULE): string {
+  const file = join(temporaryDirectory(t), name)
+  writeFileSync(file, source)
   return file
 }
 
@@ -90,6 +99,19 @@ export async function tryInstalledProgram(
     return file
   }
 
+  async function tryDatabase(): Promise<void> {
+    const file = moduleFile(t, 'votes.ts', VOTES_MODULE)
+    const exported = join(directory, 'votes.db')
+    const votes = async () => JSON.parse((await client.get('/fsm/votes/all?consistent')).body)
+    await command('machine', 'deploy', file)
+    await post('/fsm/votes/vote', '{"who": "batman"}')
+    await command('machine', 'export', 'votes', exported)
+    await post('/fsm/votes/vote', '{"who": "robin"}')
+    t.strictSame(await votes(), ['batman', 'robin'], 'a module with a database')
+    await command('machine', 'deploy', file, '--from', exported, '--yes')
+    t.strictSame(await votes(), ['batman'], 'its export and import')
+  }
+
   await whileRunning(
     ['dev', '--nodes', '1', '--base-port', `${port}`, '--data', 'dev'],
     async () => {
@@ -100,6 +122,7 @@ export async function tryInstalledProgram(
       if (canBundle) {
         await command('machine', 'deploy', moduleFile(t))
         t.equal(Number(await post('/fsm/seats/reserve', '{}')), 2, 'a deployed state machine')
+        await tryDatabase()
       }
       await t.resolves(
         command('backup', join(directory, 'backup')),
