@@ -74,6 +74,9 @@ export type {
 /**
  * Creates a client. Nothing is sent before its first call, and there is nothing to close.
  * @param endpoints gateways or agents of one cluster, as `host:port` or URL: a list, or separated by commas
+ * @example
+ * const store = connect(['localhost:8100', 'localhost:8200', 'localhost:8300'])
+ * await store.put('colour', 'blue', { ttl: '1h' })
  */
 export function connect(
   endpoints: string | readonly string[],
@@ -107,7 +110,14 @@ class Client extends BasicClient {
     return acquireLock(this.#requests, key, options)
   }
 
-  /** The routes under `/fsm/<name>/`. For a module made with `defineMachine`, `Routes` is `typeof` its default export. */
+  /**
+   * The routes under `/fsm/<name>/`. For a module made with `defineMachine`, `Routes` is `typeof` its default export.
+   * @example
+   * import type definition from './seats.ts'
+   *
+   * const seats = store.machine<typeof definition>('seats')
+   * await seats('POST /reserve', { json: { seat: 'a1', who: 'batman' } })
+   */
   machine<Routes>(name: string): Machine<Routes> & WatchedMachine<Routes> {
     return machineOf(this.#requests, name)
   }

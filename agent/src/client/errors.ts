@@ -19,7 +19,14 @@ interface Details {
   readonly inDoubt?: boolean
 }
 
-/** A request was refused, or got no final response. */
+/**
+ * A request was refused, or got no final response.
+ * @example
+ * await store.put('theme', 'dark', { ttl: 'soon' }).catch(error => {
+ *   if (!(error instanceof ClientError) || error.inDoubt) throw error
+ *   console.log('not written:', error.status) // not written: 400
+ * })
+ */
 export class ClientError extends Error {
   override readonly name = 'ClientError'
   /**

@@ -75,6 +75,16 @@ export interface KeyPage {
 
 type Stored = { readonly value: Value; readonly flags?: Flags }
 
+/**
+ * One step of a transaction. If any step fails, none takes effect.
+ * @example
+ * const claim: Operation[] = [
+ *   { verb: 'check-not-exists', key: 'names/ann' },
+ *   { verb: 'set', key: 'names/ann', value: 'user 7' },
+ * ]
+ * console.log((await store.txn(claim)).ok) // true
+ * console.log((await store.txn(claim)).ok) // false
+ */
 export type Operation = { readonly key: string } & (
   | {
       readonly verb:

@@ -17,6 +17,17 @@ export interface LockOptions {
   readonly value?: Value | undefined
 }
 
+/**
+ * A lock that this client holds, and renews until `release`.
+ * @example
+ * const lock = await store.lock('locks/invoices')
+ * try {
+ *   const sent = await store.txn([lock.guard, { verb: 'set', key: 'invoices', value: 'sent' }])
+ *   console.log(sent.ok) // true
+ * } finally {
+ *   await lock.release()
+ * }
+ */
 export interface Lock {
   /** The fencing token: every later holder has a greater one. */
   readonly token: number

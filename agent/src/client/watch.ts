@@ -16,7 +16,16 @@ export type Change =
   | ({ readonly op: 'set'; readonly key: string } & Content)
   | { readonly op: 'delete'; readonly key: string }
 
-/** What one log entry has changed below the prefix. */
+/**
+ * What one log entry has changed below the prefix.
+ * @example
+ * const { index } = await store.list('jobs/')
+ * await store.put('jobs/1', 'new')
+ * for await (const event of store.watch('jobs/', { since: index })) {
+ *   console.log(event.changes[0]?.key) // jobs/1
+ *   break
+ * }
+ */
 export interface WatchEvent {
   readonly index: number
   readonly changes: readonly Change[]

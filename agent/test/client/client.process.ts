@@ -13,6 +13,7 @@ import type definition from '../../examples/4-seats/seats.ts'
 import { type Client, connect } from '../../src/client/client.ts'
 import type { Fleet, FleetHistory } from '../../src/fleet/features/overview/fleet-types.ts'
 import { startCluster, type TestCluster } from '../cluster/harness.ts'
+import { CLIENT_EXAMPLES } from '../docs/source-examples.ts'
 import { judge } from '../store/simulation/linearizability.ts'
 import { BUNDLE, EXAMPLES, runExample } from './examples.ts'
 import { losingAnswers, Workload } from './workload.ts'
@@ -36,6 +37,10 @@ t.test('three nodes', async t => {
   await t.test('the examples print what the page says', async t => {
     t.equal(EXAMPLES.length, 11)
     for (const example of EXAMPLES.slice(0, -2)) await runExample(t, example, cluster.gateways)
+  })
+  await t.test('so do those in the comments of the types', async t => {
+    t.equal(CLIENT_EXAMPLES.length, 4)
+    for (const example of CLIENT_EXAMPLES) await runExample(t, example, cluster.gateways)
   })
   await t.test('keys, bytes and flags come back as they were written', t => checkValues(t, store))
   await t.test('a lock is waited for, and its loss is signalled', t => checkLock(t, store))

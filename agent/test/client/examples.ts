@@ -31,5 +31,5 @@ export async function runExample(
   const printed: string[] = []
   await run({ log: (...values: unknown[]) => printed.push(format(...values)) })
   const promised = [...example.matchAll(/console\.log.* \/\/ (.*)/g)].map(([, line]) => line)
-  t.strictSame(printed, promised, `example ${EXAMPLES.indexOf(example) + 1}`)
+  t.strictSame(printed, promised, example.split('\n')[0])
 }

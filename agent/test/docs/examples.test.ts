@@ -11,16 +11,12 @@ import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 import { createMachine as createVotes } from '../../examples/5-engine/engine.ts'
 import { codeBelow } from './page-commands.ts'
+import { CLIENT_EXAMPLES, examplesIn } from './source-examples.ts'
 
 const SOURCE = join(ROOT, 'agent/src/machine')
 const JWT_KEY = new Uint8Array(32)
 
-/** The examples in the comments above all declarations that begin like this. */
-function examplesOf(file: string, declaration: string): string[] {
-  const source = readFileSync(join(SOURCE, file), 'utf8')
-  const comments = new RegExp(`\\* @example\\n((?: *\\*(?!/).*\\n)+) *\\*/\\n *${declaration}`, 'g')
-  return [...source.matchAll(comments)].map(([, lines = '']) => lines.replace(/^ *\* ?/gm, ''))
-}
+const examplesOf = (file: string, declaration: string) => examplesIn(`machine/${file}`, declaration)
 
 const index = readFileSync(join(SOURCE, 'author.ts'), 'utf8')
 const exported = [...index.matchAll(/^export (type )?\{([^}]+)\} from '(.*)'/gm)].flatMap(
@@ -47,7 +43,8 @@ import { join } from 'node:path'
 import { gunzipSync, gzipSync } from 'node:zlib'
 import { Hono } from 'hono'
 import { jwtVerify } from 'jose'
-import { connect } from '${SOURCE}/../client/client.ts'
+import { ClientError, connect, type Operation } from '${SOURCE}/../client/client.ts'
+import type definition from '${ROOT}/agent/examples/4-seats/seats.ts'
 import { ${exported.map(({ specifier }) => specifier).join()} } from '${SOURCE}/author.ts'
 
 const client = connect(['localhost:8100'])
@@ -79,11 +76,20 @@ export const shop = defineMachine({
   ${inDefinition('readonly routes')}
 })
 
-// Only for its types. watched-queries.process.ts tests watching on a cluster.
-async function watchOwner(show: (owner: string | null) => void) {
-  const seats = client.machine<typeof shop>('shop')
+// These two are only for their types. module-recipes.process.ts and client.process.ts have a cluster.
+type Seats = typeof seats
+async function watchSeats(show: (result: unknown[]) => void) {
+  const seats = client.machine<Seats>('seats')
   ${codeBelow('module-watching.md', 'Watch a query', 'ts')}
-  ${examplesOf('../client/machine.ts', 'watch<')}
+}
+
+async function useClient(show: (result: object | null) => void) {
+  ${examplesIn('client/client.ts', 'export function connect')}
+  ${CLIENT_EXAMPLES.map(example => `{ ${example} }`).join('\n')}
+  ${examplesIn('client/client.ts', 'machine<')
+    .join()
+    .replace(/^import .*/, '')}
+  ${examplesIn('client/machine.ts', 'watch<')}
 }
 
 export async function tryTest() {

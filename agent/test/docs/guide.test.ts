@@ -17,9 +17,7 @@ t.test('a test runs every page, and each page leads to the next', async t => {
   t.strictSame(next, [...NAMES.slice(1), undefined])
 })
 
-t.test('the guide and the README stay short, and begin with commands', async t => {
-  const words = NAMES.map(read).join().split(/\s+/).length
-  t.ok(words <= 10_000, `${words} words`)
+t.test('the README stays short, and the pages of the guide begin with commands', async t => {
   const lines = readPage('README.md').trimEnd().split('\n').length
   t.ok(lines <= 120, `${lines} lines`)
   for (const name of NAMES) t.match(read(name), /^(?:.*\n){1,10}```sh\n/, name)

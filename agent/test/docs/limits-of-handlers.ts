@@ -6,9 +6,7 @@ const FOLDER = 'machine/database'
 export const HANDLERS: Readonly<Record<string, string>> = {
   'result of a command or query with a database': bytes(constantIn(FOLDER, 'RESULT_BYTES_MAX')),
   'message and data of a `reject`': bytes(constantIn(FOLDER, 'REJECTION_BYTES_MAX')),
-  'bytes of a stored result that count as one `Idempotency-Key`': count(
-    constantIn(FOLDER, 'SLOT_BYTES'),
-  ),
+  'bytes of the stored result for one `Idempotency-Key`': count(constantIn(FOLDER, 'SLOT_BYTES')),
   'arguments of a timer': bytes(constantIn(FOLDER, 'TIMER_ARGUMENTS_BYTES_MAX')),
   'delay of a timer, in days': count(constantIn(FOLDER, 'DELAY_DAYS_MAX')),
   'time of an action': time(constantIn(FOLDER, 'ACTION_MS_MAX')),

@@ -74,7 +74,7 @@ const STORE: Readonly<Record<string, string>> = {
   'concurrent writes at one gateway': count(WRITES_AT_GATEWAY.all),
   'concurrent writes in one worker of nginx, with [raised limits](../topics/sites.md#connections)':
     count(writesOfWorker(DEFAULTS.workerLimits)),
-  "the same with Debian's 768 connections": count(
+  "concurrent writes in one worker of nginx, with Debian's default of 768 connections": count(
     writesOfWorker({ connections: 768, openFiles: 1_024 }),
   ),
   'concurrent writes of 100 kB or more at one gateway': count(WRITES_AT_GATEWAY.large),
@@ -239,7 +239,7 @@ const RULES: Readonly<Record<string, string>> = {
   'DNS queries in one lookup of a name': count(
     constantIn('shared/os/dns-records.ts', 'QUERIES_MAX'),
   ),
-  'DNS lookups that may miss a record before its address leaves the pool': count(
+  'DNS lookups in a row whose partial responses lack a record': count(
     numberIn('shared/os', 'export const LOOKUPS_KEPT = '),
   ),
   'earlier configurations that old workers still run after optional reloads': count(
@@ -580,6 +580,12 @@ const MACHINES: Readonly<Record<string, string>> = {
   'result of a command or query of `defineMachine` in memory': bytes(inMachines('PLAIN_BYTES_MAX')),
   'results that a module in memory keeps for `Idempotency-Key`': bytes(
     inMachines('RESULTS_BYTES_MAX'),
+  ),
+  'wait of a command for its module, as during a deployment': time(
+    numberIn('store/features/modules/requests.ts', 'const WAIT_MS = .* write: '),
+  ),
+  'wait of a query for its module': time(
+    numberIn('store/features/modules/requests.ts', 'const WAIT_MS = \\{ read: '),
   ),
   'unanswered requests for one module on one node': bytes(WAITING_LIMITS.bytes),
   'writes in the process of a module': count(inMachines('WRITES_IN_PROCESS')),

@@ -59,13 +59,13 @@ t.test("the page's EventSource gets each result, also after a deployment", async
       migrations: ['CREATE TABLE seats (seat TEXT PRIMARY KEY, who TEXT)'],
       commands: { take: (db, { seat, who }) => db.prepare('INSERT INTO seats VALUES (?, ?)').run(seat, who) },
       queries: {
-        owner: (db, { seat }) => db.prepare('SELECT who FROM seats WHERE seat = ?').pluck().get(seat) ?? '${nobody}',
+        taken: db => db.prepare('SELECT who FROM seats').pluck().get() ?? '${nobody}',
       },
     })`
   await operator.deploy('seats.mjs', seats('nobody'))
   const { EventSource } = createRequire(`${project}/`)('eventsource')
   const code = codeBelow('module-watching.md', 'Watch a query', 'js')
-  const page = `${code.replace('/api/', `${gatewayUrl(node)}/fsm/seats/`)}\nreturn owner`
+  const page = `${code.replace('/api/', `${gatewayUrl(node)}/fsm/seats/`)}\nreturn taken`
   const shown: string[] = []
   const source = new Function('EventSource', 'show', page)(EventSource, shown.push.bind(shown))
   t.teardown(() => source.close())

@@ -1,0 +1,86 @@
+/** Runs the manual's commands for the module `seats` as they stand there: deploy, call, watch, export and restore. */
+
+import { execFile, spawn } from 'node:child_process'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import t from 'tap'
+import { agentUrl, gatewayUrl, ROOT } from '../../../scripts/lib/layout.ts'
+import { until } from '../../../scripts/lib/until.ts'
+import { connect } from '../../src/client/client.ts'
+import { CALM, startCluster, temporaryDirectory } from '../cluster/harness.ts'
+import { post, send } from '../store/features/modules/deployed.ts'
+import { codeBelow } from './page-commands.ts'
+
+const cwd = temporaryDirectory(t)
+const cluster = await startCluster(t, { nodes: 1 }, CALM)
+const node = await cluster.leader()
+
+/** The lines of a page's first shell block, with the addresses of this cluster. */
+function commandsBelow(page: string, heading: string): string[] {
+  const program = `${ROOT}/scripts/raft-nginx --endpoint ${agentUrl(node)} --timeout 60`
+  const lines = codeBelow(page, heading, 'sh').trim().split('\n')
+  return lines.map(line =>
+    line
+      .replace(/ +# .*/, '')
+      .replace(/^raft-nginx/, program)
+      .replace('localhost:8100', gatewayUrl(node)),
+  )
+}
+
+async function type(command = ''): Promise<string> {
+  return (await promisify(execFile)('sh', ['-c', command], { cwd })).stdout
+}
+
+const hold = (seat: string) => post(node, 'seats/hold', { seat })
+const taken = async () => JSON.parse((await send(node, 'seats/taken?consistent')).text)
+
+t.test('deploy and call', async t => {
+  // On a slow host, the page's minute would end during these tests.
+  const source = codeBelow('modules.md', 'Modules with a database', 'ts')
+  writeFileSync(join(cwd, 'seats.ts'), source.replace('60_000', '3_600_000'))
+  const [deploy, command, query] = commandsBelow('modules.md', 'Modules with a database')
+  await type(deploy)
+  t.hasProp(JSON.parse(await type(command)), 'timer')
+  t.strictSame(JSON.parse(await type(query)), ['a1'])
+})
+
+t.test('watch with curl', async t => {
+  const [command] = commandsBelow('module-watching.md', 'Watch a query')
+  const curl = spawn('sh', ['-c', `exec ${command}`], { stdio: ['ignore', 'pipe', 'ignore'] })
+  t.teardown(() => void curl.kill())
+  let printed = ''
+  curl.stdout.on('data', chunk => {
+    printed += chunk
+  })
+  await until('the first result arrives', () => printed.includes('data: ["a1"]'))
+  await hold('a2')
+  await t.resolves(until('the next one arrives', () => printed.includes('data: ["a1","a2"]')))
+})
+
+t.test('watch with the client', async t => {
+  const code = codeBelow('module-watching.md', 'Watch a query', 'ts')
+  const watch = new Function('seats', 'show', `return (async () => { ${code} })()`)
+  const shown: string[][] = []
+  const show = (seats: string[]) => {
+    if (shown.push(seats) === 2) throw new Error('enough')
+  }
+  const ended = t.rejects(watch(connect(cluster.gateways).machine('seats'), show), /enough/)
+  await until('the first result arrives', () => shown.length > 0)
+  await hold('a3')
+  await ended
+  t.strictSame(shown.map(String), ['a1,a2', 'a1,a2,a3'])
+})
+
+t.test('export and restore', async t => {
+  const commands = commandsBelow('module-operations.md', 'Operating a module')
+  const [dryRun, deploy, query, save, restore] = commands
+  await type(dryRun)
+  await type(deploy)
+  t.match(await type(query), /\b3\b/)
+  await type(save)
+  await hold('a4')
+  t.strictSame(await taken(), ['a1', 'a2', 'a3', 'a4'])
+  await type(`${restore} --yes`)
+  t.strictSame(await taken(), ['a1', 'a2', 'a3'])
+})
