@@ -82,11 +82,15 @@ t.test('a follower proxies writes to the leader', async t => {
 
 t.test('a follower redirects writes to the leader with 307', async t => {
   const url = `${gatewayUrl(redirecting)}/key`
-  const write = { method: 'POST', body: '{"user2": "robin"}' }
-  const redirect = await fetch(url, { ...write, redirect: 'manual' })
+  const write = { method: 'POST', body: '{"user2": "alfred"}' }
+  // If this node has led before, its nginx proxies writes for up to a second longer.
+  const redirect = await until('the write is not proxied', async () => {
+    const response = await fetch(url, { ...write, redirect: 'manual' })
+    return response.status !== 200 && response
+  })
   t.equal(redirect.status, 307)
   t.equal(redirect.headers.get('location'), `${gatewayUrl(first)}/key`)
-  t.equal((await fetch(url, write)).status, 200)
+  t.equal((await fetch(url, { ...write, body: '{"user2": "robin"}' })).status, 200)
   await everyGatewayReads('user2', 'robin')
 })
 
