@@ -86,16 +86,29 @@ export function parseCount(text: string): number {
   throw new InvalidArgumentError('It must be a whole number.')
 }
 
-/** Parses a number of seconds. Returns milliseconds. */
+const HOUR_MS = 3_600_000
+
+/** Parses a number of seconds, up to an hour. Returns milliseconds. */
 export function parseSeconds(text: string): number {
-  const seconds = Number(text)
-  if (/^[0-9.]+$/.test(text) && seconds > 0 && seconds <= 3600) return seconds * 1000
-  throw new InvalidArgumentError('It must be a number of seconds up to 3600, such as 5 or 0.5.')
+  return parseSecondsUpTo(HOUR_MS, text)
+}
+
+function parseSecondsUpTo(maxMs: number, text: string): number {
+  const ms = Number(text) * 1000
+  if (/^[0-9.]+$/.test(text) && ms > 0 && ms <= maxMs) return ms
+  throw new InvalidArgumentError(
+    `It must be a number of seconds above 0 and at most ${maxMs / 1000}, such as 5 or 0.5.`,
+  )
 }
 
 /** An option in seconds, whose value and default the program has in milliseconds. */
-export function secondsOption(flags: string, description: string, defaultMs: number): Option {
-  const option = new Option(flags, description).argParser(parseSeconds)
+export function secondsOption(
+  flags: string,
+  description: string,
+  defaultMs: number,
+  maxMs: number = HOUR_MS,
+): Option {
+  const option = new Option(flags, description).argParser(text => parseSecondsUpTo(maxMs, text))
   return option.default(defaultMs, String(defaultMs / 1000))
 }
 

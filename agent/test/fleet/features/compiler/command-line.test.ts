@@ -67,7 +67,8 @@ t.test('rules compile names each member, and goes on after a failure', async t =
   })
   t.match(await cli('rules compile n3'), { code: 3 })
   t.match(await cli('rules compile n9'), { code: 1, stderr: 'there is no member n9' })
-  t.match(await cli('rules compile --wait 601'), { code: 2, stderr: 'at most 600' })
+  for (const wait of ['0', '601', '3601', 'soon'])
+    t.match(await cli(`rules compile --wait ${wait}`), { code: 2, stderr: 'at most 600' }, wait)
 })
 
 t.test('rules compile fails unless nginx has loaded the present files', async t => {

@@ -11,7 +11,7 @@
 import { PREVIEW_NOTICE } from '../../../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../../../cli/client.ts'
 import type { Command } from '../../../../cli/command.ts'
-import { CommandError, EXIT, failure, usageError } from '../../../../cli/command-error.ts'
+import { CommandError, EXIT, failure } from '../../../../cli/command-error.ts'
 import { type Context, printResult, secondsOption } from '../../../../cli/context.ts'
 import type { GatewayReport } from '../../../../shared/model/gateways/rules-status.ts'
 import { TOO_OLD_FOR } from '../../../../shared/model/upgrade-messages.ts'
@@ -56,7 +56,12 @@ export function addCompileCommand(parent: Command): void {
     )
     .argument('[node...]', 'only these members or edges (default: all members)')
     .addOption(
-      secondsOption('--wait <seconds>', 'longest wait for each gateway', COMPILE_MS_DEFAULT),
+      secondsOption(
+        '--wait <seconds>',
+        'longest wait for each gateway',
+        COMPILE_MS_DEFAULT,
+        COMPILE_MS_MAX,
+      ),
     )
     .addHelpText(
       'after',
@@ -71,8 +76,6 @@ async function compile(
   nodes: readonly string[],
   { wait }: Pick<Goal, 'wait'>,
 ): Promise<void> {
-  if (wait > COMPILE_MS_MAX) throw usageError(`--wait is at most ${COMPILE_MS_MAX / 1000} seconds`)
-
   const fleet = await readFleet(context, nodes.length > 0 ? WITH_EDGES_PATH : GATEWAYS_PATH)
   const { index } = fleet
   const outcomes: Outcome[] = []
