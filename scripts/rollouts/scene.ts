@@ -76,8 +76,8 @@ export class Scene {
   /** By name, a command for each. @param lateSeconds after so long the last one's server fails */
   async mistakes(lateSeconds: number): Promise<Record<string, string>> {
     const closed = await listen(createServer())
-    closed.server.close()
     const late = await startBackend(this.#owner, lateSeconds)
+    closed.server.close()
     return {
       'a wrong port': `site set ${SITE} --to ${closed.address} --force`,
       'a redirect of everything': `redirect set ${SITE}/* https://other.example/`,

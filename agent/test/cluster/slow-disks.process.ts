@@ -41,7 +41,9 @@ t.test('with syncs of 2 s a leader stays, hands over and is replaced', async t =
   t.strictSame([await write(first, 'a'), await write(first, 'b')], [200, 200])
   t.equal(await termOf(first), term, 'the leader keeps its term')
   await until('status names the disk', async () => /its disk is slow/.test(await statusOf(second)))
-  t.match(readFileSync(first.agentLog, 'utf8'), /the disk is slow: a write .* takes \d{4} ms/)
+  // The followers can commit a write before the leader's own sync has ended.
+  const warning = /the disk is slow: a write .* takes \d{4} ms/
+  await until('the leader logs it', () => warning.test(readFileSync(first.agentLog, 'utf8')))
 
   // The old leader must not take this write, or its log would be longer than that of its successor.
   const meanwhile = until('the transfer is under way', () =>

@@ -50,6 +50,11 @@ export async function readRunning(owner: Owner, program: Program): Promise<Runni
     await program.run(['--endpoint', agentUrl(node), 'transfer', node.id])
     return (await newestLeader(cluster.nodes)) === node
   })
+  // The site manager's fields are empty at first. Two voters always have a problem.
+  await until('the site manager has reported', async () => {
+    const { rules, health } = JSON.parse(await get('/status'))
+    return (!hasRules || typeof rules?.inForce === 'number') && health?.problems.length !== 0
+  })
   await fetch(`${gatewayUrl(node)}/v1/kv/through-nginx`, { method: 'PUT', body: 'x' })
   await tour.take(FILLING)
   // A metric shows its labels only when it has a sample.

@@ -277,7 +277,7 @@ function agentFailures(t: Test): void {
     const writer = (async () => {
       for (let at = 0; !stop; at++) {
         const key = `key${(at * 37) % 1_500}`
-        store.write([key, at % 5 === 0 ? null : `changed ${at}`], [`new${at}`, 'x'])
+        store.write([key, at % 5 === 0 ? null : `changed ${at}`], [`new${at % 1_500}`, 'x'])
         if (at % 20 === 0) await sleep(1)
       }
     })()

@@ -1,7 +1,7 @@
 /** Whatever happens to the fleet's process, the store serves on, and nginx keeps its sites and bans. Three real gateways. */
 
 import { execFile } from 'node:child_process'
-import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { promisify } from 'node:util'
@@ -11,7 +11,7 @@ import { CLI_PROGRAM, loadCompiled } from '../../../../scripts/lib/compiler-serv
 import { agentUrl, type NodePlace, ROOT } from '../../../../scripts/lib/layout.ts'
 import { stop } from '../../../../scripts/lib/operations.ts'
 import { askAsNode } from '../../../../scripts/lib/peers.ts'
-import { serverEnvironment } from '../../../../scripts/lib/processes.ts'
+import { commandLine, serverEnvironment } from '../../../../scripts/lib/processes.ts'
 import { until } from '../../../../scripts/lib/until.ts'
 import { configOrNull } from '../../../src/cli/local-agent.ts'
 import type { Fleet } from '../../../src/fleet/features/overview/fleet-types.ts'
@@ -55,13 +55,7 @@ async function command(node: NodePlace, ...words: string[]): Promise<string> {
 function fleetPid(node: NodePlace): number | undefined {
   const agent = agentPid(node)
   const children = readFileSync(`/proc/${agent}/task/${agent}/children`, 'utf8').split(' ')
-  const isFleet = (pid: string) => titleOf(pid).startsWith('raft-nginx fleet')
-  return children.filter(isFleet).map(Number)[0]
-}
-
-function titleOf(pid: string | number): string {
-  const file = `/proc/${pid}/cmdline`
-  return pid !== '' && existsSync(file) ? readFileSync(file, 'utf8') : ''
+  return children.map(Number).find(pid => commandLine(pid).startsWith('raft-nginx fleet'))
 }
 
 async function fleetOf(node: NodePlace) {
@@ -243,6 +237,6 @@ t.test('a fleet that hangs ends with its agent', async t => {
   cause(third, 'hang')
   await untilFleet(third, 'stalled')
   signalProcess(agentPid(third), 'SIGKILL')
-  await until('it has ended', () => titleOf(pid) === '')
+  await until('it has ended', () => commandLine(pid) === '')
   t.pass()
 })

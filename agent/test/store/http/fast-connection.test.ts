@@ -96,7 +96,7 @@ t.test('a client that disconnects before its response is counted once, as 499', 
 })
 
 t.test('an idle connection is closed, an active one is not', async t => {
-  const { tcp } = await serve(t, { limits: { keepAliveMs: 300, headTimeoutMs: 100 } })
+  const { tcp } = await serve(t, { limits: { keepAliveMs: 2_000, headTimeoutMs: 1_000 } })
   const idle = connect(tcp)
   const busy = connect(tcp)
   await answered(idle, GET)

@@ -59,7 +59,7 @@ t.test('attacks 14, 15, 45: slow heads, slow bodies and silent connections time 
 })
 
 t.test('an idle connection may live longer than a request may take', async t => {
-  const { tcp } = await serve(t, { limits: { headTimeoutMs: 100, requestTimeoutMs: 100 } })
+  const { tcp } = await serve(t, { limits: { headTimeoutMs: 1_000, requestTimeoutMs: 1_000 } })
   const idle = connect(tcp)
   t.match(await answered(idle, GET), /^HTTP\/1.1 200/)
   // This connection is opened later and times out, so the time limits have passed for the idle one.

@@ -1,7 +1,7 @@
 // runs: calm
 
 /** A module with a database on real nodes: deployments, limits, damage, the operators' commands, and nodes that come later. */
-import { copyFileSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { copyFileSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import Database from 'better-sqlite3'
@@ -120,7 +120,8 @@ t.test('a file that is damaged or deleted is replaced', async t => {
     const file = join(directoriesOf(node)[0] as string, 'data.sqlite')
     writeFileSync(file, readFileSync(file).fill(7, 20_000, 900_000))
   }
-  rmSync(join(other.dataDirectory, 'modules'), { recursive: true })
+  // In one step, because the module's process creates its file again as soon as that is missing.
+  renameSync(join(other.dataDirectory, 'modules'), join(files, 'deleted'))
   await add(leader)
   await start(cluster.place, stopped)
   signalProcess(machinePid(leader, 'notes'), 'SIGKILL')
