@@ -105,12 +105,11 @@ t.test('an idle connection is closed, an active one is not', async t => {
   void ended.then(() => {
     over = true
   })
-  let asked = 0
-  while (!over) {
-    t.match(await answered(busy, GET), /^HTTP\/1.1 200/)
-    asked++
-  }
-  t.ok(asked > 1)
+  const responses: string[] = []
+  while (!over) responses.push(await answered(busy, GET))
+  t.ok(responses.length > 1)
+  const failed = responses.filter(response => !response.startsWith('HTTP/1.1 200'))
+  t.strictSame(failed, [])
   busy.destroy()
 })
 
