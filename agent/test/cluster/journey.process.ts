@@ -3,7 +3,6 @@
 /** A newcomer's journey on three real gateways. It is the process test of the quick tier, so it needs only the installed nginx. */
 
 import { execFile } from 'node:child_process'
-import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import t from 'tap'
@@ -12,7 +11,7 @@ import { gatewayPid } from '../../../scripts/lib/gateway-server.ts'
 import { agentUrl, gatewayUrl, type NodePlace, ROOT } from '../../../scripts/lib/layout.ts'
 import { nginxProgram } from '../../../scripts/lib/matrix.ts'
 import { kill, start } from '../../../scripts/lib/operations.ts'
-import { serverEnvironment } from '../../../scripts/lib/processes.ts'
+import { childrenOf, serverEnvironment } from '../../../scripts/lib/processes.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { Served, startServers } from '../fleet/features/sites/served.ts'
 import { Operator, post } from '../store/features/modules/deployed.ts'
@@ -58,9 +57,8 @@ function shopStatuses(): Promise<number[]> {
   return Promise.all(cluster.nodes.map(node => new Served(node).status(SHOP)))
 }
 
-function workersOf(node: NodePlace): string[] {
-  const master = gatewayPid(node)
-  return readFileSync(`/proc/${master}/task/${master}/children`, 'utf8').trim().split(' ')
+function workersOf(node: NodePlace): number[] {
+  return childrenOf(gatewayPid(node) ?? 0)
 }
 
 t.test('/status names the leader at every gateway', async t => {

@@ -1,7 +1,7 @@
 /** Whatever happens to the fleet's process, the store serves on, and nginx keeps its sites and bans. Three real gateways. */
 
 import { execFile } from 'node:child_process'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { promisify } from 'node:util'
@@ -11,7 +11,7 @@ import { CLI_PROGRAM, loadCompiled } from '../../../../scripts/lib/compiler-serv
 import { agentUrl, type NodePlace, ROOT } from '../../../../scripts/lib/layout.ts'
 import { stop } from '../../../../scripts/lib/operations.ts'
 import { askAsNode } from '../../../../scripts/lib/peers.ts'
-import { commandLine, serverEnvironment } from '../../../../scripts/lib/processes.ts'
+import { childrenOf, commandLine, serverEnvironment } from '../../../../scripts/lib/processes.ts'
 import { until } from '../../../../scripts/lib/until.ts'
 import { configOrNull } from '../../../src/cli/local-agent.ts'
 import type { Fleet } from '../../../src/fleet/features/overview/fleet-types.ts'
@@ -53,9 +53,8 @@ async function command(node: NodePlace, ...words: string[]): Promise<string> {
 }
 
 function fleetPid(node: NodePlace): number | undefined {
-  const agent = agentPid(node)
-  const children = readFileSync(`/proc/${agent}/task/${agent}/children`, 'utf8').split(' ')
-  return children.map(Number).find(pid => commandLine(pid).startsWith('raft-nginx fleet'))
+  const children = childrenOf(agentPid(node) ?? 0)
+  return children.find(pid => commandLine(pid).startsWith('raft-nginx fleet'))
 }
 
 async function fleetOf(node: NodePlace) {
