@@ -19,9 +19,10 @@ import { encodeResult } from '../result.ts'
 import { plainRoutesOf } from '../routes.ts'
 import { type AnyDatabaseDefinition, checkedOperations } from './checks.ts'
 import { violationOf } from './constraints.ts'
-import type { Migration, ReadContext, WriteContext } from './definition.ts'
+import type { ReadContext, WriteContext } from './definition.ts'
 import { Handle } from './handle.ts'
-import { checkedMigrations, type Migrated, migrate } from './migrations.ts'
+import { checkedMigrations, type MigrationStep } from './migration-step.ts'
+import { type Migrated, migrate } from './migrations.ts'
 import { OwnRoutes } from './own-routes.ts'
 import { QueryContext } from './query-context.ts'
 import { reject } from './reject.ts'
@@ -73,7 +74,7 @@ export class DatabaseMachine {
   readonly timers: Timers
   readonly #session = new Session()
   readonly #db: Database
-  readonly #migrations: readonly Migration[]
+  readonly #migrations: readonly MigrationStep[]
   readonly #samples: readonly Uint8Array[]
 
   /** @throws TypeError for a mistake in the definition */
@@ -118,7 +119,7 @@ export class DatabaseMachine {
 
   /** One transaction, which writes nothing if nothing is new. @throws Error for the operator, with a `cause` */
   migrate({ force = false }: { readonly force?: boolean | undefined } = {}): Migrated {
-    const { applied, warnings } = migrate(this.#session, this.#db, this.#migrations, force)
+    const { applied, warnings } = migrate(this.#session, this.#db, this.#migrations, { force })
     return { applied, warnings: [...warnings, ...this.timers.warnings()] }
   }
 
