@@ -41,7 +41,11 @@ export class Handle {
 
   exec(sql: string): this {
     const session = this.#session
-    checkSql(sql, session.work === 'migration')
+    if (session.migration !== null) {
+      session.migration.exec(sql)
+      return this
+    }
+    checkSql(sql)
     session.beforeWrite({ isDelete: soleKeyword(sql) === 'delete' })
     session.attempt(sql, () => session.connection.exec(sql))
     return this

@@ -22,7 +22,7 @@ import { violationOf } from './constraints.ts'
 import type { ReadContext, WriteContext } from './definition.ts'
 import { Handle } from './handle.ts'
 import { checkedMigrations, type MigrationStep } from './migration-step.ts'
-import { type Migrated, migrate } from './migrations.ts'
+import { type Migrated, type MigrateOptions, migrate } from './migrations.ts'
 import { OwnRoutes } from './own-routes.ts'
 import { QueryContext } from './query-context.ts'
 import { reject } from './reject.ts'
@@ -118,9 +118,12 @@ export class DatabaseMachine {
   }
 
   /** One transaction, which writes nothing if nothing is new. @throws Error for the operator, with a `cause` */
-  migrate({ force = false }: { readonly force?: boolean | undefined } = {}): Migrated {
-    const { applied, warnings } = migrate(this.#session, this.#db, this.#migrations, { force })
-    return { applied, warnings: [...warnings, ...this.timers.warnings()] }
+  migrate(options: Partial<MigrateOptions> = {}): Migrated {
+    const migrated = migrate(this.#session, this.#db, this.#migrations, {
+      force: false,
+      ...options,
+    })
+    return { ...migrated, warnings: [...migrated.warnings, ...this.timers.warnings()] }
   }
 
   /**

@@ -50,6 +50,26 @@ export function replaceHistory(
   extendHistory(session, steps, options)
 }
 
+/**
+ * What `replaceHistory` with the first `count` steps would forget.
+ * `repeated` is the last of the other steps that the database has had, and that would run again.
+ */
+export function compareHistory(
+  session: Session,
+  steps: readonly MigrationStep[],
+  count: number,
+): { readonly isReplaced: boolean; readonly repeated: MigrationStep | undefined } {
+  session.connection.exec(SCHEMA)
+  const hashes = steps.map(step => fingerprintOf(step.body))
+  const forgotten = session
+    .sql<string>('SELECT hash FROM _raft_migrations ORDER BY number')
+    .pluck()
+    .all()
+    .filter((hash, at) => at >= count || hash !== hashes[at])
+  const last = hashes.findLastIndex(hash => forgotten.includes(hash))
+  return { isReplaced: forgotten.length > 0, repeated: last >= count ? steps[last] : undefined }
+}
+
 function edited(step: MigrationStep): Error {
   const unless =
     typeof step.body === 'string'

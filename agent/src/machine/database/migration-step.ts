@@ -30,3 +30,9 @@ export function labelOf({ number, file, body }: MigrationStep): string {
   const start = typeof body === 'string' ? ` (${quote(body.trim().replace(/\s+/g, ' '))})` : ''
   return `migration ${number}${start}`
 }
+
+/** Names consecutive migrations. */
+export function labelOfAll(steps: readonly MigrationStep[]): string {
+  const ends = steps.filter((_, at) => at === 0 || at === steps.length - 1)
+  return ends.map(labelOf).join(' to ') || 'no migration'
+}

@@ -1,15 +1,39 @@
 /** Brings a database to the schema of a definition. */
+import { doubleQuotedStrings, isDoubleQuoteError, QUOTES_REMEDY } from './double-quotes.ts'
 import { foreignKeyCheck } from './foreign-key-check.ts'
+import { ImportedTables } from './imported-tables.ts'
+import { takeAsDone } from './migrated-to.ts'
 import { extendHistory, type HistoryOptions } from './migration-history.ts'
-import { labelOf, type MigrationStep } from './migration-step.ts'
+import { MigrationRun } from './migration-run.ts'
+import type { MigrationStep } from './migration-step.ts'
 import { RESULTS_SCHEMA } from './results.ts'
 import type { Session } from './session.ts'
 import type { Database } from './sql-types.ts'
 import { TIMERS_SCHEMA } from './timers.ts'
 
+/** A dump of sqlite3 writes to SQLite's own tables, for example to create a full-text index. */
+const DUMP_ERROR = /table:? sqlite_(?:master|sequence)|begins with _raft_/
+const DUMP_ADVICE =
+  'If this is a dump, load it with "sqlite3 app.db < dump.sql", and deploy with --from app.db'
+const IMPORT_ADVICE =
+  'If the imported file has had migrations already, or you have squashed them, name the last one that it has had with --migrated-to'
+
+/** The fields of a deployment's request that describe the file of `--from`. */
+interface ImportOptions {
+  readonly migratedTo?: string | undefined
+  readonly requireRead?: boolean | undefined
+}
+
+export interface MigrateOptions extends HistoryOptions {
+  /** Present if the database is the file of `--from`. */
+  readonly imported?: ImportOptions | undefined
+}
+
 export interface Migrated {
   /** How many migrations have run now. */
   readonly applied: number
+  /** Names the migrations that `migratedTo` has left out. */
+  readonly takenAsDone?: string
   readonly warnings: string[]
 }
 
@@ -18,7 +42,7 @@ export function migrate(
   session: Session,
   db: Database,
   steps: readonly MigrationStep[],
-  options: HistoryOptions,
+  options: MigrateOptions,
 ): Migrated {
   const { connection } = session
   // With foreign keys, SQLite's way to rebuild a table would delete the rows that refer to it.
@@ -27,6 +51,8 @@ export function migrate(
     return session.transaction('COMMIT', () => runNew(session, db, steps, options))
   } finally {
     connection.pragma('foreign_keys = ON')
+    // A change of this setting deletes the temporary database, whose sqlite_sequence cannot be dropped.
+    connection.exec('PRAGMA temp_store = MEMORY; PRAGMA temp_store = DEFAULT')
   }
 }
 
@@ -34,30 +60,71 @@ function runNew(
   session: Session,
   db: Database,
   steps: readonly MigrationStep[],
-  options: HistoryOptions,
+  options: MigrateOptions,
 ): Migrated {
-  const { fresh, warnings } = extendHistory(session, steps, options)
+  const { imported } = options
+  const done =
+    imported?.migratedTo === undefined
+      ? null
+      : takeAsDone(session, steps, imported.migratedTo, options)
+  const tables = imported && done === null ? new ImportedTables(session) : null
+  const { fresh, warnings } = withAdvice(session, tables, () =>
+    extendHistory(session, steps, options),
+  )
   session.connection.exec([RESULTS_SCHEMA, TIMERS_SCHEMA].join(';'))
-  if (fresh.length > 0) {
-    const bodies = fresh.map(step => step.body)
-    const checkForeignKeys = foreignKeyCheck(session, bodies, fresh.length === steps.length)
-    for (const step of fresh) run(session, db, step)
-    checkForeignKeys()
+  if (fresh.length > 0 || done !== null) {
+    const checkForeignKeys = foreignKeyCheck(session, fresh)
+    const runs = fresh.map(step => new MigrationRun(session, step, tables))
+    for (const run of runs) withAdvice(session, tables, () => run.run(db))
+    // Nobody has checked the rows of another application.
+    const isUnchecked = done !== null || fresh.length === steps.length
+    const checksAll = isUnchecked || runs.some(run => run.mayHaveReplacedTable)
+    withAdvice(session, tables, () => checkForeignKeys(checksAll))
   }
-  return { applied: fresh.length, warnings }
+  if (fresh.length > 0 || imported) warnings.push(...quoteWarnings(session))
+  if (tables !== null) warnings.push(...tables.warnings(imported?.requireRead === true))
+  if (done === null) return { applied: fresh.length, warnings }
+  return {
+    applied: fresh.length,
+    takenAsDone: done.label,
+    warnings: [...done.warnings, ...warnings],
+  }
 }
 
-function run(session: Session, db: Database, step: MigrationStep): void {
-  const { body } = step
+function quoteWarnings({ connection }: Session): string[] {
+  return doubleQuotedStrings(connection, ['view', 'trigger']).map(
+    place =>
+      `${place}, so each statement that uses it fails. ${QUOTES_REMEDY}: drop it and create it again in a new migration`,
+  )
+}
+
+/** Adds how to go on to the end of an error, which is the message of its cause. */
+function withAdvice<Value>(
+  session: Session,
+  tables: ImportedTables | null,
+  act: () => Value,
+): Value {
   try {
-    const result = session.handle('migration', () =>
-      typeof body === 'string' ? db.exec(body) : body(db),
-    )
-    if (result instanceof Promise) result.catch(() => {})
-    // A query of Drizzle without run() has this method too, and has done nothing.
-    if (typeof (result as PromiseLike<unknown> | null)?.then === 'function')
-      throw new TypeError('it must not be async or return a promise')
-  } catch (cause) {
-    throw new Error(`${labelOf(step)} has failed`, { cause })
+    return act()
+  } catch (error) {
+    const last = (error as Error).cause ?? error
+    if (!(last instanceof Error)) throw error
+    const advice = adviceFor(last, session)
+    if (tables !== null && !tables.isJson) advice.push(IMPORT_ADVICE)
+    if (advice.length > 0)
+      Reflect.set(
+        last,
+        'message',
+        [last.message.split(' - should this be')[0], ...advice].join('. '),
+      )
+    throw error
   }
+}
+
+function adviceFor(error: Error, { connection }: Session): string[] {
+  if (DUMP_ERROR.test(error.message)) return [DUMP_ADVICE]
+  if (!isDoubleQuoteError(error)) return []
+  // The statement may only use a view or trigger that has the string.
+  const [place] = doubleQuotedStrings(connection, ['view', 'trigger'])
+  return place === undefined ? [QUOTES_REMEDY] : [QUOTES_REMEDY, `Note that ${place}`]
 }

@@ -1,7 +1,13 @@
 /** A module's use of a connection: its transactions, its cached statements, and when the author's code may run them. */
 import type Driver from 'better-sqlite3'
 import { firstWord } from '../../store/engines/sql/tokenizer.ts'
-import { checkSql, soleKeyword } from './sql-rules.ts'
+import {
+  checkSql,
+  forMigration,
+  type SqlStatement,
+  soleKeyword,
+  statementsOf,
+} from './sql-rules.ts'
 
 /** A statement counts as its text and `CHARS_EACH`. SQLite needs about 50 bytes for a character. */
 const CACHE = { CHARS_MAX: 400_000, CHARS_EACH: 100 }
@@ -15,12 +21,22 @@ export type RowShape = 'pluck' | 'raw' | 'expand' | null
 export interface Prepared {
   readonly native: Driver.Statement
   readonly isDelete: boolean
+  /** Present in a migration. */
+  readonly statement: SqlStatement | undefined
   shape: RowShape
+}
+
+/** Gets the author's SQL while a migration runs. */
+export interface RunningMigration {
+  exec(script: string): void
+  /** @param act runs the statement */
+  observe<Value>(statement: SqlStatement, parameters: unknown[], act: () => Value): Value
 }
 
 export class Session {
   /** Null while none of the author's handlers runs. */
   work: Work | null = null
+  migration: RunningMigration | null = null
   hasSafeIntegers = false
   /** Each of the author's writes in this transaction was a DELETE. */
   hasOnlyDeleted = true
@@ -94,6 +110,18 @@ export class Session {
     }
   }
 
+  /** A migration has rules of its own, so it shares no cached statement with commands. */
+  handleMigration<Value>(migration: RunningMigration, act: () => Value): Value {
+    this.#authors.clear()
+    this.migration = migration
+    try {
+      return this.handle('migration', act)
+    } finally {
+      this.migration = null
+      this.#authors.clear()
+    }
+  }
+
   /** Undoes whatever is under way. */
   recover(): void {
     this.#leave()
@@ -122,9 +150,16 @@ export class Session {
     this.requireOpen()
     const cached = this.#authors.get(sql)
     if (cached !== undefined && (this.iterators.size === 0 || !cached.native.busy)) return cached
-    checkSql(sql, this.work === 'migration')
-    const native = this.attempt(sql, () => this.connection.prepare(sql).safeIntegers())
-    const prepared = { native, isDelete: soleKeyword(sql) === 'delete', shape: null }
+    const statements = this.migration && statementsOf(sql)
+    if (statements === null) checkSql(sql)
+    const text = statements?.map(forMigration).join(';') ?? sql
+    const native = this.attempt(sql, () => this.connection.prepare(text).safeIntegers())
+    const prepared = {
+      native,
+      isDelete: soleKeyword(sql) === 'delete',
+      statement: statements?.[0],
+      shape: null,
+    }
     this.#preparedChars += sql.length + CACHE.CHARS_EACH
     if (this.#preparedChars > CACHE.CHARS_MAX) {
       this.#authors.clear()

@@ -78,7 +78,7 @@ export class Statement {
 
   #execute(method: 'run' | 'get' | 'all' | 'iterate', values: unknown[]): unknown {
     const prepared = this.#session.prepare(this.source)
-    const { native, shape } = prepared
+    const { native, shape, statement } = prepared
     if (!native.readonly) this.#session.beforeWrite(prepared)
     if (shape !== this.#shape) {
       if (shape !== null) native[shape](false)
@@ -86,7 +86,10 @@ export class Statement {
       prepared.shape = this.#shape
     }
     const parameters = this.#parametersOf(values)
-    return this.#session.attempt(this.source, () => native[method](...parameters))
+    const { migration } = this.#session
+    const run = (): unknown =>
+      this.#session.attempt(this.source, () => native[method](...parameters))
+    return migration && statement ? migration.observe(statement, parameters, run) : run()
   }
 
   #parametersOf(values: unknown[]): unknown[] {

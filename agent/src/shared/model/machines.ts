@@ -45,6 +45,8 @@ const secretNames = z
   .optional()
   .describe('The names of its secrets, if it has any.')
 
+export const MIGRATED_TO = { since: '1.7', what: '--migrated-to' } as const
+
 export const deployRequest = z.strictObject({
   file: z.string().min(1).max(255).describe('The name of the source file, for people.'),
   bundle: z
@@ -71,6 +73,18 @@ export const deployRequest = z.strictObject({
       'Go on although the last snapshot seems incomplete, or replayed commands give other results.',
     ),
   from: transferId.optional().describe('The upload that becomes its database.'),
+  migratedTo: z
+    .string()
+    .min(1)
+    .max(1024)
+    .optional()
+    .describe(
+      'The last migration that the upload has had: the name of its file or subfolder, or its position from 1.',
+    ),
+  requireRead: z
+    .boolean()
+    .optional()
+    .describe('Refuse an upload that was made from JSON if no migration reads it. Default: warn.'),
   replace: z.boolean().optional().describe('The upload may replace existing data.'),
   env: moduleEnv.optional().describe('Replaces all its secrets. Default: they stay.'),
   dryRun: z.boolean().optional().describe('Run the checks, and store nothing.'),
@@ -86,6 +100,10 @@ export const deployed = z.object({
   stateBytes: count,
   samples: count.describe('The number of samples with which the new code was tried.'),
   migrations: count.optional().describe('With a database: the number of migrations that have run.'),
+  takenAsDone: z
+    .string()
+    .optional()
+    .describe('The migrations that `migratedTo` has left out, for people.'),
   secrets: secretNames,
   warnings: z.array(z.string()),
 })

@@ -2,9 +2,10 @@ import Driver from 'better-sqlite3'
 import { NO_CALLER } from '../../../src/machine/contract/caller.ts'
 import { DatabaseMachine } from '../../../src/machine/database/machine.ts'
 import { encodeCall } from '../../../src/machine/operations.ts'
+import { messageWithCauses } from '../../../src/shared/lib/error-message.ts'
 
 /** A migrated database, on which any function can run as a command or a query. */
-export function opened(migrations, connection = new Driver(':memory:')) {
+export function opened(migrations, connection = new Driver(':memory:'), options = {}) {
   let handler: (db, context) => unknown
   const run = (db, _, context) => handler(db, context)
   const machine = new DatabaseMachine({
@@ -14,7 +15,7 @@ export function opened(migrations, connection = new Driver(':memory:')) {
     queries: { read: run },
   })
   machine.attach(connection)
-  const migrated = machine.migrate()
+  const migrated = machine.migrate(options)
   const parse = bytes => JSON.parse(Buffer.from(bytes).toString())
   return {
     machine,
@@ -39,5 +40,15 @@ export function opened(migrations, connection = new Driver(':memory:')) {
       const result = machine.query(encodeCall('read', {}), caller)
       return 'thrown' in result ? result.thrown : parse(result)
     },
+  }
+}
+
+/** What the operator reads if the migrations fail, and else null. */
+export function failureOf(...given: Parameters<typeof opened>) {
+  try {
+    opened(...given)
+    return null
+  } catch (error) {
+    return messageWithCauses(error)
   }
 }

@@ -54,6 +54,11 @@ export function firstWord(sql: string): string | null {
   return first?.kind === 'word' && !first.quoted ? first.word : null
 }
 
+/** The place of the first token, after white space and comments. */
+export function startOf(sql: string): number {
+  return split(sql, 1)?.[0]?.start ?? 0
+}
+
 function split(sql: string, tokensMax = Number.POSITIVE_INFINITY): readonly Token[] | null {
   const tokens: Token[] = []
   for (let rest = sql; rest !== '' && tokens.length < tokensMax; ) {

@@ -49,6 +49,10 @@ export function addMachineCommands(program: Command): void {
     )
     .option('--no-env-file', 'delete its secrets')
     .option('--from <file>', 'start from the data of an export or another SQLite file')
+    .option(
+      '--migrated-to <migration>',
+      'the last migration that the file of --from has had: the name of its file or subfolder, or its position from 1. Only later ones run',
+    )
     .option('--yes', 'let --from replace existing data without asking')
     .optionAlias('--dry-run', '--preview')
     .examples('raft-nginx machine deploy seats.ts', 'raft-nginx machine deploy seats.ts --preview')

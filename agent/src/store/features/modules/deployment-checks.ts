@@ -6,12 +6,13 @@ import {
   needsUpgrade,
   withOlderEdges,
 } from '../../../framework/platform/feature-level.ts'
-import { featureLevelOf } from '../../../shared/lib/releases.ts'
+import { featureLevelOf, type NewPart } from '../../../shared/lib/releases.ts'
 import { sizeText } from '../../../shared/lib/size-text.ts'
 import {
   DATA_EXISTS,
   DATABASE_MIB,
   type DeployRequest,
+  MIGRATED_TO,
   STATE_MIB,
 } from '../../../shared/model/machines.ts'
 import type { Loaded } from './protocol.ts'
@@ -23,10 +24,16 @@ const MIB = 2 ** 20
 export type Levels = Pick<Api, 'node' | 'edgesBelow'>
 
 /** An older node would run its batches as commands, and sweep its parts away. */
-export async function requireDatabaseLevel(api: Levels): Promise<void> {
-  const level = featureLevelOf('1.6')
+const DATABASE: NewPart = { since: '1.6', what: 'a state machine with a database' }
+
+export async function requireDatabaseLevel(
+  api: Levels,
+  { migratedTo }: DeployRequest,
+): Promise<void> {
+  const part = migratedTo === undefined ? DATABASE : MIGRATED_TO
+  const level = featureLevelOf(part.since)
   if (await hasLevelSoon(api.node, level)) return
-  const upgrade = needsUpgrade({ since: '1.6', what: 'a state machine with a database' })
+  const upgrade = needsUpgrade(part)
   throw new DeploymentRefused(withOlderEdges(upgrade, api.edgesBelow(level)))
 }
 
@@ -35,12 +42,9 @@ export function isImport({ from }: DeployRequest, before: Current | null): boole
   return from !== undefined && from !== before?.head.database?.id
 }
 
-/** No deployment drops a state, unless the operator has agreed. */
-export function requireNoLoss(
-  request: DeployRequest,
-  { name, hasDatabase }: Loaded,
-  before: Current | null,
-): void {
+function requireFittingOptions(request: DeployRequest, hasDatabase: boolean): void {
+  if (request.migratedTo !== undefined && request.from === undefined)
+    throw new DeploymentRefused('--migrated-to needs --from')
   if (!hasDatabase && request.from !== undefined)
     throw new DeploymentRefused('--from needs a module with a database, which has "migrations"')
   if (!hasDatabase && Object.keys(request.env ?? {}).length > 0)
@@ -49,6 +53,15 @@ export function requireNoLoss(
     throw new DeploymentRefused(
       '--replay is for modules in memory; with a database, no command runs again',
     )
+}
+
+/** No deployment drops a state, unless the operator has agreed. */
+export function requireNoLoss(
+  request: DeployRequest,
+  { name, hasDatabase }: Loaded,
+  before: Current | null,
+): void {
+  requireFittingOptions(request, hasDatabase)
   if (before === null) return
   if (isImport(request, before)) {
     if (request.replace || request.dryRun) return

@@ -91,7 +91,7 @@ export class DeploymentRun {
     try {
       const loaded = await refusing(this.#trial.call('load', this.#packed))
       if (loaded.refusal) throw new DeploymentRefused(loaded.refusal)
-      if (loaded.hasDatabase) await requireDatabaseLevel(this.#context.levels)
+      if (loaded.hasDatabase) await requireDatabaseLevel(this.#context.levels, this.#request)
       const machine = this.#context.machineOf(loaded.name)
       const result = await machine.upkeep.exclusively(() => this.#replace(machine, loaded, origin))
       return { ...result, warnings: [...this.#warnings] }
@@ -154,13 +154,14 @@ export class DeploymentRun {
       }
     }
     const { version } = deployment
-    const { stateBytes, migrations } = transition
+    const { stateBytes, migrations, takenAsDone } = transition
     return {
       ...summary,
       version,
       isChanged: true,
       stateBytes,
       ...(migrations !== undefined && { migrations }),
+      ...(takenAsDone !== undefined && { takenAsDone }),
     }
   }
 

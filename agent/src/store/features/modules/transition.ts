@@ -24,6 +24,8 @@ export interface TransitionContext {
 export interface Transition extends Subject {
   /** With a database: how many have run. */
   readonly migrations?: number
+  /** Names the migrations that `--migrated-to` has left out. */
+  readonly takenAsDone?: string | undefined
   /** The size of the new version's state, as of the last step. */
   readonly stateBytes: number
   /** Runs while the running version serves on. @param claim null in a dry run, which ends after this step */

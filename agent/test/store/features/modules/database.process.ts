@@ -193,6 +193,7 @@ t.test('a damaged file replaces nothing', async t => {
     [long.subarray(0, 1), /neither a SQLite database nor JSON/],
     ['\n', /neither a SQLite database nor JSON/],
     ['', /the file is empty/],
+    [`BEGIN; ${TABLE}; COMMIT;`, /sqlite3 new.db < dump.sql/],
     [gzipSync(whole), /unpack it/],
     ['{"error":"not found"}', /no migration of the module reads the table "imported"/],
     [otherRow, /damaged: .*missing from index/],
@@ -219,6 +220,24 @@ t.test('nor does a copy that lacks its WAL, or was made within a transaction', a
     t.match(await tryImport(`${file}.copy`), { code: 1, stderr }, mode)
   }
   t.strictSame(await counts(), [added])
+})
+
+t.test('an application moves in with the migrations that have made its file', async t => {
+  const migrations = [`DROP TABLE IF EXISTS notes; ${TABLE}`, INDEX]
+  const file = join(files, 'application.db')
+  new Database(file).exec(`${TABLE}; INSERT INTO notes VALUES (1, 'kept')`).close()
+  const deploy = (...flags) => operator.tryDeploy('app.mjs', notes(migrations, 'app'), ...flags)
+  t.match(await deploy('--migrated-to', '1'), { code: 2, stderr: /needs --from/ })
+  t.match(await deploy('--from', file, '--dry-run'), {
+    code: 0,
+    stderr: /drops or rebuilds the imported table notes.*--migrated-to/,
+  })
+  t.match(await deploy('--from', file, '--migrated-to', '1'), {
+    code: 0,
+    stdout: /1 new migration\ntaken as done: migration 1 /,
+  })
+  t.strictSame(await select('SELECT * FROM notes', 'app'), [[1, 'kept']])
+  await operator.run('machine', 'remove', 'app', '--yes')
 })
 
 t.test('a state moves from memory to a database only by an export', async t => {

@@ -4,9 +4,11 @@ import { basename } from 'node:path'
 import { askTerminal, mayAsk, type YesOption } from '../../../../cli/ask.ts'
 import { countOf, did, reportChange } from '../../../../cli/changes.ts'
 import { jsonRequest } from '../../../../cli/client.ts'
-import { CommandError, EXIT, usageError } from '../../../../cli/command-error.ts'
+import { CommandError, EXIT, failure, usageError } from '../../../../cli/command-error.ts'
 import { type Context, joinLines } from '../../../../cli/context.ts'
+import { needsUpgrade } from '../../../../framework/platform/feature-level.ts'
 import { waitFor } from '../../../../framework/platform/wait.ts'
+import { JSON_UNREAD } from '../../../../machine/database/json-import.ts'
 import { sizeText } from '../../../../shared/lib/size-text.ts'
 import { namesText } from '../../../../shared/model/gateways/progress-text.ts'
 import { WHOLE_DATABASE_MS } from '../../../../shared/model/machine-data.ts'
@@ -16,8 +18,10 @@ import {
   type DeployRequest,
   MACHINES_PATH,
   type MachineList,
+  MIGRATED_TO,
   STATE_MIB,
 } from '../../../../shared/model/machines.ts'
+import { mayMeanNewerField } from '../../../../shared/model/upgrade-messages.ts'
 import { readEnvFile } from './env-file.ts'
 import { askAgent, fetchMachines, type ListedMachine } from './requests.ts'
 import { errorText, STATE_TEXTS } from './show.ts'
@@ -26,6 +30,7 @@ import { upload } from './upload.ts'
 interface DeployOptions extends YesOption {
   readonly envFile?: string | false
   readonly from?: string
+  readonly migratedTo?: string
   readonly maxState?: number
   readonly replay?: true
   readonly force?: true
@@ -46,8 +51,9 @@ const POLL_MS = 100
 export async function deploy(
   context: Context,
   file: string,
-  { maxState, replay, force, from, yes, envFile }: DeployOptions,
+  { maxState, replay, force, from, migratedTo, yes, envFile }: DeployOptions,
 ): Promise<void> {
+  checkMigratedTo(migratedTo, from)
   const env = typeof envFile === 'string' ? await readEnvFile(envFile) : {}
   const { packedBundle } = await import('./bundle.ts')
   const { packed, code, warnings } = await packedBundle(file)
@@ -61,11 +67,13 @@ export async function deploy(
     ...(envFile !== undefined && { env }),
     ...(replay && { replay }),
     ...(force && { force }),
-    ...(from !== undefined && { from: await upload(context, from, code), replace: yes === true }),
+    ...(from !== undefined && (await importFields(context, from, code, yes === true))),
+    ...(migratedTo !== undefined && { migratedTo }),
     ...(context.preview && { dryRun: true }),
   }
   const isLarge = (maxState ?? 0) > STATE_MIB.max
   const deployed = await send(context, request).catch(async (error: unknown) => {
+    explainOlderLeader(request, error)
     // Only the leader can tell whether the module has a database, and so which maximum applies.
     if (error instanceof CommandError && error.code === 'BAD_BODY' && isLarge)
       throw usageError(`--max-state ${maxState}: ${error.message}`)
@@ -74,10 +82,37 @@ export async function deploy(
   })
   context.checks.warn(deployed.warnings)
   const summary = [changeText(context, deployed, request)]
+  if (deployed.takenAsDone) summary.push(`taken as done: ${deployed.takenAsDone}`)
   if (deployed.secrets || envFile === false)
     summary.push(`secrets: ${deployed.secrets?.join(', ') ?? 'none'}`)
   if (!context.preview) summary.push(await confirm(context, deployed))
   reportChange(context, { summary, json: deployed })
+}
+
+function checkMigratedTo(migratedTo: string | undefined, from: string | undefined): void {
+  if (migratedTo !== undefined && from === undefined) throw usageError('--migrated-to needs --from')
+  if (migratedTo === '') throw usageError('--migrated-to needs the name or position of a migration')
+}
+
+/** Uploads the file of `--from`. @param code the module's bundled code */
+async function importFields(
+  context: Context,
+  file: string,
+  code: string,
+  replace: boolean,
+): Promise<Pick<DeployRequest, 'from' | 'replace' | 'requireRead'>> {
+  const { id, isJson } = await upload(context, file)
+  const { mayReadJson } = await import('./json-readers.ts')
+  const requireRead = isJson && !mayReadJson(code)
+  return { from: id, replace, ...(requireRead && { requireRead }) }
+}
+
+/** @throws if a node before 1.7 has refused a field of the request */
+function explainOlderLeader({ migratedTo, requireRead }: DeployRequest, error: unknown): void {
+  if (!(error instanceof CommandError) || error.code !== 'BAD_BODY') return
+  if (!mayMeanNewerField(error.message)) return
+  if (migratedTo !== undefined) throw failure(needsUpgrade(MIGRATED_TO))
+  if (requireRead) throw failure(JSON_UNREAD)
 }
 
 async function send(context: Context, request: DeployRequest): Promise<Deployed> {

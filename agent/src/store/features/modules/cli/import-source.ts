@@ -1,9 +1,18 @@
-/** Opens the file of `machine deploy --from`, and refuses one that is incomplete or damaged, or that the module would not read. */
+/** Copies the file of `machine deploy --from`, and refuses one that is incomplete or damaged. */
 import { readFileSync, statSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import type Driver from 'better-sqlite3'
+import {
+  doubleQuotedStrings,
+  isDoubleQuoteError,
+  QUOTES_REMEDY,
+} from '../../../../machine/database/double-quotes.ts'
+import { JSON_SCHEMA, JSON_TABLE } from '../../../../machine/database/json-import.ts'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
 import { codeOf, decodeText } from '../../../../shared/os/files.ts'
+import { PAGE_BYTES } from '../database/formats.ts'
+
+const LOAD_DUMP = 'make a database of it with "sqlite3 new.db < dump.sql"'
 
 /** What SQLite's error codes mean for such a file, where its own messages mislead. */
 export const SOURCE_ERRORS: Readonly<Record<string, string>> = {
@@ -13,11 +22,27 @@ export const SOURCE_ERRORS: Readonly<Record<string, string>> = {
 }
 
 /**
- * JSON becomes a database with the table `imported`.
- * @param code the module's bundled code
+ * Writes a copy in the format of a module's database. JSON becomes a database with the table `imported`.
  * @throws Error that names the cause
  */
-export function openSource(path: string, code: string): Driver.Database {
+export function copySource(path: string, copy: string): { readonly isJson: boolean } {
+  const db = openSource(path)
+  try {
+    db.exec(`PRAGMA page_size = ${PAGE_BYTES}; PRAGMA auto_vacuum = NONE`)
+    db.prepare('VACUUM INTO ?').run(copy)
+    return { isJson: db.memory }
+  } catch (error) {
+    const places = isDoubleQuoteError(error) ? doubleQuotedStrings(db, ['table', 'index']) : []
+    if (places.length === 0) throw error
+    throw new Error(
+      `${places.join('; ')}. ${QUOTES_REMEDY}: run "sqlite3 FILE .dump > dump.sql", correct that text, and ${LOAD_DUMP}`,
+    )
+  } finally {
+    db.close()
+  }
+}
+
+function openSource(path: string): Driver.Database {
   const found = statSync(path, { throwIfNoEntry: false })
   if (found === undefined) throw new Error('there is no such file')
   if (!found.isFile()) throw new Error('it is not a regular file')
@@ -26,9 +51,9 @@ export function openSource(path: string, code: string): Driver.Database {
   // SQLite takes any file of one byte for an empty database.
   const db = found.size > 1 ? openDatabase(Database, path) : null
   if (db !== null) return db
-  const json = readJson(path, code)
-  const made = new Database(':memory:').exec('CREATE TABLE imported (json TEXT)')
-  made.prepare('INSERT INTO imported VALUES (?)').run(json)
+  const json = readJson(path)
+  const made = new Database(':memory:').exec(JSON_SCHEMA)
+  made.prepare(`INSERT INTO ${JSON_TABLE} VALUES (?)`).run(json)
   return made
 }
 
@@ -45,12 +70,12 @@ function openDatabase(Database: typeof Driver, path: string): Driver.Database | 
   }
 }
 
-function readJson(path: string, code: string): string {
+function readJson(path: string): string {
   const json = parsedOrNull(() => decodeText(readFileSync(path))) ?? ''
   if (parsedOrNull(() => JSON.parse(json)) === null)
-    throw new Error('it is neither a SQLite database nor JSON; if it is compressed, unpack it')
-  if (!/\bimported\b/i.test(code))
-    throw new Error('it is JSON, but no migration of the module reads the table "imported"')
+    throw new Error(
+      `it is neither a SQLite database nor JSON; if it is compressed, unpack it. If it is SQL, such as a dump, ${LOAD_DUMP}`,
+    )
   return json
 }
 

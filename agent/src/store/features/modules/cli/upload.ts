@@ -11,20 +11,19 @@ import { sizeText } from '../../../../shared/lib/size-text.ts'
 import { CHUNK_BYTES, MACHINE_UPLOAD_PATH } from '../../../../shared/model/machine-data.ts'
 import { DATABASE_MIB } from '../../../../shared/model/machines.ts'
 import { codeOf } from '../../../../shared/os/files.ts'
-import { DATA_FILE, PAGE_BYTES } from '../database/formats.ts'
-import { openSource, SOURCE_ERRORS } from './import-source.ts'
+import { DATA_FILE } from '../database/formats.ts'
+import { copySource, SOURCE_ERRORS } from './import-source.ts'
 import { dataRequests, progressOf, TRANSFER_MS } from './transfer.ts'
 
 /** The leader needs a while for more than this. */
 const LARGE_BYTES = 32 * 2 ** 20
 
-/**
- * @param code the module's bundled code
- * @returns the id of the upload
- * @throws CommandError
- */
-export async function upload(context: Context, file: string, code: string): Promise<string> {
-  const { content, bytes } = await normalized(file, code)
+/** @throws CommandError */
+export async function upload(
+  context: Context,
+  file: string,
+): Promise<{ readonly id: string; readonly isJson: boolean }> {
+  const { content, bytes, isJson } = await normalized(file)
   const post = dataRequests(context, TRANSFER_MS)
   const showProgress = progressOf(context, 'sent', bytes)
   let id: string | undefined
@@ -36,25 +35,25 @@ export async function upload(context: Context, file: string, code: string): Prom
     showProgress(offset)
   }
   if (bytes > LARGE_BYTES) context.stderr.write(`sent ${sizeText(bytes)}; waiting for the leader\n`)
-  return id as string
+  return { id: id as string, isJson }
 }
 
 /** A consistent copy, also of a database that is in use. It has no name, so nothing is left if the upload is interrupted. */
 async function normalized(
   file: string,
-  code: string,
-): Promise<{ content: AsyncIterable<Buffer>; bytes: number }> {
+): Promise<{ content: AsyncIterable<Buffer>; bytes: number; isJson: boolean }> {
   const directory = await mkdtemp(join(tmpdir(), 'raft-nginx-upload-'))
   const copy = join(directory, DATA_FILE)
   try {
-    const db = openSource(resolve(file), code)
-    db.exec(`PRAGMA page_size = ${PAGE_BYTES}; PRAGMA auto_vacuum = NONE`)
-    db.prepare('VACUUM INTO ?').run(copy)
-    db.close()
+    const { isJson } = copySource(resolve(file), copy)
     const bytes = statSync(copy).size
     if (bytes > DATABASE_MIB.max * 2 ** 20)
       throw new Error(`it has ${sizeText(bytes)}; the limit is ${DATABASE_MIB.max} MiB`)
-    return { content: (await open(copy)).createReadStream({ highWaterMark: CHUNK_BYTES }), bytes }
+    return {
+      content: (await open(copy)).createReadStream({ highWaterMark: CHUNK_BYTES }),
+      bytes,
+      isJson,
+    }
   } catch (error) {
     const hint =
       codeOf(error) === 'SQLITE_FULL' ? `; its copy needs room in ${tmpdir()}, or set TMPDIR` : ''

@@ -32,7 +32,14 @@ import { LocalCopy } from './local-copy.ts'
 import { createFile } from './new-file.ts'
 import type { PageFile } from './page-file.ts'
 import { writePosition } from './position.ts'
-import type { DatabaseCalls, FilePart, FileSummary, Migrated, Place } from './protocol.ts'
+import type {
+  DatabaseCalls,
+  FilePart,
+  FileSummary,
+  Migrated,
+  MigrateOptions,
+  Place,
+} from './protocol.ts'
 import { select } from './select.ts'
 import { sqlClock } from './sql-clock.ts'
 
@@ -59,11 +66,11 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
     this.#server = new Server(agent, this.#state)
   }
 
-  create(place: Place, force: boolean): Promise<Migrated & FileSummary> {
+  create(place: Place, options: MigrateOptions): Promise<Migrated & FileSummary> {
     return this.#migrating(() => {
       let migrated!: Migrated
       const file = createFile(place.directory, db => {
-        migrated = this.#migrate(db, force)
+        migrated = this.#migrate(db, options)
       })
       this.#created = { place, file }
       const usedBytes = usedBytesOf(file.read(0))
@@ -71,12 +78,12 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
     })
   }
 
-  async migrate(force: boolean): Promise<Migrated & { readonly batch: NewBatch }> {
+  async migrate(options: MigrateOptions): Promise<Migrated & { readonly batch: NewBatch }> {
     const after = await this.#copy.reachHead()
     return this.#migrating(() =>
       this.#verifying(() => {
         const writer = this.#copy.writer()
-        const migrated = this.#migrate(writer.db, force)
+        const migrated = this.#migrate(writer.db, options)
         this.#state.pending = writer.batch()
         const batch = this.#state.pending.toStore(this.#agent.view.database?.timeMs ?? 0)
         return { ...migrated, batch: { ...batch, after, requests: [] } }
@@ -164,13 +171,13 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
     return this.#agent.atLength('migrations', act, MIGRATIONS_MS)
   }
 
-  #migrate(db: Database.Database, force: boolean): Migrated {
+  #migrate(db: Database.Database, options: MigrateOptions): Migrated {
     const { database, indexBase } = this.#agent.view
     const index = indexBase + (database?.commands ?? 0) + 1
     try {
       sqlClock.set(db)
       this.#machine.attach(db)
-      const migrated = this.#machine.migrate({ force })
+      const migrated = this.#machine.migrate(options)
       muted(() => this.#machine.trySamples({ index, timeMs: realTime() }, runInTime))
       return migrated
     } catch (error) {

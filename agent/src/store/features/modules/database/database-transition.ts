@@ -70,7 +70,7 @@ export class MigrationTransition implements Transition {
 
   async #migrate(): Promise<NewBatch> {
     const { machine, request, trial } = this.#context
-    const migrated = await refusing(trial.call('migrate', request.force === true))
+    const migrated = await refusing(trial.call('migrate', { force: request.force === true }))
     const bytesBefore = machine.current()?.head.mark.stateBytes ?? 0
     this.stateBytes = migrated.batch.stateBytes ?? bytesBefore
     this.migrations = migrated.applied
@@ -87,6 +87,7 @@ export class CreationTransition implements Transition {
   readonly source = null
   stateBytes = 0
   migrations = 0
+  takenAsDone: string | undefined
   /** It becomes the id of the database. */
   readonly directory: string
   readonly #context: TransitionContext
@@ -107,9 +108,14 @@ export class CreationTransition implements Transition {
   async prepare(claim: Claim | null): Promise<void> {
     const { agent, machine, request, trial } = this.#context
     const place = agent.directories.placeOf(this.directory)
-    const created = await refusing(trial.call('create', place, request.force === true))
+    const { from, migratedTo, requireRead } = request
+    const imported = from === undefined ? undefined : { migratedTo, requireRead }
+    const created = await refusing(
+      trial.call('create', place, { force: request.force === true, imported }),
+    )
     this.stateBytes = created.usedBytes
     this.migrations = created.applied
+    this.takenAsDone = created.takenAsDone
     this.#digest = created.digest
     addWarnings(this.#context, created)
     requireWithinLimit(this.#context, this.stateBytes)

@@ -1,9 +1,9 @@
 /** What ../protocol.ts has only for modules with a database. */
 
-import type { Migrated } from '../../../../machine/database/migrations.ts'
+import type { Migrated, MigrateOptions } from '../../../../machine/database/migrations.ts'
 import type { SqlRows } from '../../../../shared/model/machine-data.ts'
 
-export type { Migrated }
+export type { Migrated, MigrateOptions }
 
 /** A part of the head. */
 export interface DatabaseHead {
@@ -43,9 +43,9 @@ export interface FileSummary {
 /** @template Batch a new batch of ../protocol.ts */
 export interface DatabaseCalls<Batch> {
   /** In a trial: runs the migrations on the uploaded file at this place, or on an empty one. */
-  create(place: Place, force: boolean): Promise<Migrated & FileSummary>
+  create(place: Place, options: MigrateOptions): Promise<Migrated & FileSummary>
   /** In a trial: runs the migrations on the file that the view names. Their changes stay in the WAL. */
-  migrate(force: boolean): Promise<Migrated & { readonly batch: Batch }>
+  migrate(options: MigrateOptions): Promise<Migrated & { readonly batch: Batch }>
   /** Of the batch that is being stored. */
   batchPart(part: number): Uint8Array
   /** The number of parts that the file has at the head. */

@@ -112,8 +112,8 @@ const agent: AgentLink = new AgentLink({
   exportJson: file => inMemory().exportJson(file),
 
   copyDatabase: from => agent.atLength('copy', () => copyDatabase(agent, from), WHOLE_DATABASE_MS),
-  create: (place, force) => withDatabase().create(place, force),
-  migrate: force => withDatabase().migrate(force),
+  create: (place, options) => withDatabase().create(place, options),
+  migrate: options => withDatabase().migrate(options),
   batchPart: part => withDatabase().batchPart(part),
   fileParts: () => withDatabase().fileParts(),
   filePart: (part, known) => withDatabase().filePart(part, known),

@@ -1,0 +1,170 @@
+/** Migrations on the file of `machine deploy --from`. */
+import { join } from 'node:path'
+import Driver from 'better-sqlite3'
+import t from 'tap'
+import { JSON_SCHEMA } from '../../../src/machine/database/json-import.ts'
+import { copySource } from '../../../src/store/features/modules/cli/import-source.ts'
+import { mayReadJson } from '../../../src/store/features/modules/cli/json-readers.ts'
+import { failureOf, opened } from './opened.ts'
+
+const TABLE = 'CREATE TABLE person (id INTEGER PRIMARY KEY, name)'
+const REBUILD = `CREATE TABLE next (id INTEGER PRIMARY KEY, name NOT NULL); INSERT INTO next SELECT id, name FROM person;
+  DROP TABLE person; ALTER TABLE next RENAME TO person`
+const CREDIT = 'ALTER TABLE person ADD credit DEFAULT 0'
+const DOUBLE = 'UPDATE person SET credit = 2 * credit'
+const ALL = [TABLE, REBUILD, CREDIT, DOUBLE]
+const FROM = { imported: {} }
+
+const fileOf = sql => new Driver(':memory:').exec(sql)
+const application = () => fileOf(`${TABLE}; ${CREDIT}; INSERT INTO person VALUES (1, 'ann', 250)`)
+const upTo = migratedTo => ({ imported: { migratedTo } })
+
+t.test('only the migrations after --migrated-to run', async t => {
+  t.match(failureOf(ALL, application(), FROM), /already exists.*--migrated-to/)
+  const { migrated, rows, connection } = opened(ALL, application(), upTo('3'))
+  t.match(migrated, {
+    applied: 1,
+    takenAsDone: /^migration 1 .* to migration 3 /,
+    warnings: { length: 0 },
+  })
+  t.strictSame(opened(ALL, connection).migrated, { applied: 0, warnings: [] })
+  t.strictSame(rows('SELECT credit FROM person'), [500])
+})
+
+t.test('a file that does not fit --migrated-to is noticed', async t => {
+  t.match(opened(ALL, application(), upTo('1')).migrated.warnings, [
+    /do not create: person.credit$/,
+  ])
+  t.match(opened(ALL, fileOf(TABLE), upTo('4')).migrated.warnings, [/lacks: person.credit$/])
+  const orphan =
+    'PRAGMA foreign_keys = OFF; CREATE TABLE pet (owner REFERENCES person); INSERT INTO pet VALUES (7)'
+  t.match(
+    failureOf(ALL, application().exec(orphan), upTo('4')),
+    /in the imported file, a row of pet/,
+  )
+})
+
+t.test('an export lets migrations be squashed', async t => {
+  const { connection, rows } = opened(ALL, application(), upTo('4'))
+  const squashed = [
+    'CREATE TABLE person (id INTEGER PRIMARY KEY, name NOT NULL, credit DEFAULT 0)',
+    DOUBLE,
+  ]
+  t.match(failureOf(squashed, connection, FROM), /squashed.*--migrated-to/)
+  t.match(failureOf(ALL, connection, upTo('2')), /has also had migration 4/)
+  t.match(failureOf(squashed, connection, upTo('1')), /has also had migration 2/)
+  t.match(opened(squashed, connection, upTo('2')).migrated.warnings, [
+    /list of migrations is replaced/,
+  ])
+  t.match(failureOf(ALL, connection), /migration 1 /, 'the earlier version runs nothing again')
+  opened([...squashed, 'UPDATE person SET credit = credit + 1'], connection)
+  t.strictSame(rows('SELECT credit FROM person'), [251])
+})
+
+t.test('without --migrated-to, each changed table gets a warning', async t => {
+  const more = `CREATE VIRTUAL TABLE words USING fts5(word); INSERT INTO words VALUES ('fox');
+    CREATE TABLE tag (name PRIMARY KEY, n) WITHOUT ROWID; INSERT INTO tag VALUES ('a', 1)`
+  const cases = [
+    [`${REBUILD}; ${REBUILD}`, 'drops or rebuilds person'],
+    [`ALTER TABLE person RENAME TO old; ${TABLE}; DROP TABLE old`, 'drops or rebuilds person'],
+    [
+      `${DOUBLE}; DROP TABLE IF EXISTS "PERSON"; DROP TABLE words`,
+      'drops or rebuilds person',
+      'drops or rebuilds words',
+    ],
+    [`ALTER TABLE person DROP credit; ${CREDIT}`, 'drops a column of person'],
+    [
+      'DELETE FROM person; DELETE FROM words',
+      'changes the rows of person',
+      'changes the rows of words',
+    ],
+    ["REPLACE INTO tag VALUES ('a', 0)", 'changes the rows of tag'],
+    ['DELETE FROM tag', 'changes the rows of tag'],
+    [db => db.prepare('UPDATE person SET credit = :n').run({ n: 0 }), 'changes the rows of person'],
+    [
+      `CREATE TABLE b (n); CREATE TRIGGER c AFTER INSERT ON b BEGIN ${DOUBLE}; END; INSERT INTO b VALUES (1)`,
+      'changes the rows of person',
+    ],
+    [
+      "INSERT OR IGNORE INTO tag VALUES ('a', 0); DELETE FROM person WHERE id = 9 -- DROP TABLE person",
+    ],
+    ['ALTER TABLE person ADD age; CREATE INDEX i ON person (name); DROP INDEX i; ANALYZE'],
+    [
+      'CREATE TABLE b AS SELECT * FROM person; DROP TABLE b; CREATE TEMP TABLE person (n); DROP TABLE person',
+    ],
+  ]
+  for (const [migration, ...expected] of cases) {
+    const { warnings } = opened([migration], application().exec(more), FROM).migrated
+    const pattern =
+      /^migration 1.* ((?:drops|changes) .*) the imported table (\w+).*--migrated-to.*/
+    t.strictSame(
+      warnings.map(text => text.replace(pattern, '$1 $2')),
+      expected,
+      String(migration),
+    )
+  }
+})
+
+t.test('JSON that the module would never see is refused', async t => {
+  const json = () => fileOf(`${JSON_SCHEMA}; INSERT INTO imported VALUES ('[1]')`)
+  const required = { imported: { requireRead: true } }
+  const readers = [
+    'CREATE TABLE a AS SELECT value FROM imported, json_each(imported.json); DROP TABLE imported',
+    'ALTER TABLE imported RENAME TO old; CREATE VIEW v AS SELECT * FROM old; CREATE TABLE a AS SELECT * FROM v',
+    db => db.prepare(`SELECT json FROM ${['impor', 'ted'].join('')}`).get(),
+  ]
+  for (const reader of readers)
+    t.strictSame(opened([reader], json(), required).migrated.warnings, [])
+  t.match(failureOf(['CREATE TABLE a (imported)'], json(), required), /no migration/)
+  for (const sql of ['DROP TABLE imported', 'DELETE FROM imported'])
+    t.match(failureOf([sql], json(), FROM), /no migration/)
+  t.match(opened([TABLE], json(), FROM).migrated.warnings, [/the JSON stays in that table/])
+  t.match(failureOf([TABLE], json(), upTo('1')), /JSON needs all migrations/)
+  for (const code of [
+    'f(`SELECT * FROM\\n"Imported"`)',
+    'table("imported")',
+    `f("') FROM a, imported")`,
+  ])
+    t.ok(mayReadJson(code), code)
+  for (const code of [
+    'let imported // FROM imported',
+    'f("it was imported")',
+    'f("CREATE TABLE a (imported)")',
+  ])
+    t.notOk(mayReadJson(code), code)
+})
+
+t.test('each view and trigger with a string in double quotes gets a warning', async t => {
+  const file = fileOf(`CREATE TABLE a (n DEFAULT "new", m AS (n));
+    CREATE VIEW outer_view AS SELECT "n" FROM bad; CREATE VIEW bad AS SELECT "one" AS n; CREATE VIEW good AS SELECT "n" FROM a;
+    CREATE TRIGGER t1 AFTER INSERT ON a BEGIN UPDATE a SET n = "two"; END;
+    CREATE TRIGGER t2 AFTER INSERT ON a WHEN new.n = "" BEGIN SELECT 1; END;
+    CREATE TRIGGER t3 AFTER UPDATE OF n ON a BEGIN SELECT "three"; END;
+    CREATE TRIGGER t4 INSTEAD OF DELETE ON good BEGIN SELECT "four"; END;
+    CREATE TRIGGER t5 AFTER INSERT ON a BEGIN SELECT "n" FROM a; END`)
+  const { warnings } = opened([], file, FROM).migrated
+  t.strictSame(
+    warnings.map(text => text.split(' in double quotes')[0]),
+    [
+      'the view bad has "one"',
+      'the trigger t1 has "two"',
+      'the trigger t2 has ""',
+      'the trigger t3 has "three"',
+      'the trigger t4 has "four"',
+    ],
+  )
+})
+
+t.test('a table or index with such a string is named', async t => {
+  const folder = t.testdir()
+  const file = join(folder, 'app.db')
+  new Driver(file)
+    .unsafeMode()
+    .exec(`CREATE TABLE a (n CHECK (n <> 'x')); CREATE TABLE b (n); CREATE INDEX i ON b (n) WHERE n = 'y';
+      PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = replace(sql, '''', '"')`)
+    .close()
+  t.throws(
+    () => copySource(file, join(folder, 'copy.db')),
+    /the table a has "x".*the index i has "y".*single quotes/,
+  )
+})
