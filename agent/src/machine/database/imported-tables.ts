@@ -89,9 +89,13 @@ export class ImportedTables {
   #accessesOf({ keyword, sql }: SqlStatement, parameters: unknown[]): Access[] {
     // A pragma may act when it is compiled, and ANALYZE opens all tables.
     if (keyword === 'pragma' || keyword === 'analyze') return []
-    const accesses =
-      this.#cache.get(sql) ??
-      this.#programOf(sql, parameters).flatMap(instruction => this.#accessOf(instruction) ?? [])
+    const cached = this.#cache.get(sql)
+    if (cached !== undefined) return cached
+    const accesses: Access[] = []
+    for (const instruction of this.#programOf(sql, parameters)) {
+      const access = this.#accessOf(instruction)
+      if (access !== null) accesses.push(access)
+    }
     this.#cache.set(sql, accesses)
     const changesSchema = ['create', 'drop', 'alter'].includes(keyword)
     if (changesSchema || this.#cache.size > CACHED_STATEMENTS_MAX) this.#cache.clear()
@@ -99,10 +103,10 @@ export class ImportedTables {
   }
 
   /** Empty for a wrong statement, which then fails with its own error. */
-  #programOf(sql: string, parameters: unknown[]): Instruction[] {
+  #programOf(sql: string, parameters: unknown[]): Iterable<Instruction> {
     const { connection } = this.#session
-    const explain = (): Instruction[] =>
-      connection.prepare<unknown[], Instruction>(`EXPLAIN ${sql}`).all(...parameters)
+    const explain = (): Iterable<Instruction> =>
+      connection.prepare<unknown[], Instruction>(`EXPLAIN ${sql}`).iterate(...parameters)
     return parsedOrNull(explain) ?? []
   }
 
@@ -121,7 +125,7 @@ export class ImportedTables {
     for (const table of this.#names.keys()) {
       if (typeof table !== 'string') continue
       const program = this.#programOf(`SELECT 1 FROM main.${quoteName(table)}`, [])
-      if (program.some(({ p4 }) => p4 === address)) return { kind: 'write', table }
+      for (const { p4 } of program) if (p4 === address) return { kind: 'write', table }
     }
     return null
   }
