@@ -38,7 +38,7 @@ export function takeAsDone(
 }
 
 /** @throws unless the name has exactly one meaning */
-function stepNamed(steps: readonly MigrationStep[], name: string): MigrationStep {
+export function stepNamed(steps: readonly MigrationStep[], name: string): MigrationStep {
   const option = `--migrated-to ${quote(name)}`
   if (name === '0')
     throw new Error(

@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import Driver from 'better-sqlite3'
 import t from 'tap'
 import { JSON_SCHEMA } from '../../../src/machine/database/json-import.ts'
+import { stepNamed } from '../../../src/machine/database/migrated-to.ts'
 import { copySource } from '../../../src/store/features/modules/cli/import-source.ts'
 import { mayReadJson } from '../../../src/store/features/modules/cli/json-readers.ts'
 import { failureOf, opened } from './opened.ts'
@@ -29,6 +30,30 @@ t.test('only the migrations after --migrated-to run', async t => {
   })
   t.strictSame(opened(ALL, connection).migrated, { applied: 0, warnings: [] })
   t.strictSame(rows('SELECT credit FROM person'), [500])
+})
+
+t.test('--migrated-to takes a name or a position, and never guesses', async t => {
+  const fromZero = ['0000_a.sql', '0001_b.sql', '0002_c.sql']
+  const folders = ['20240101_a/migration.sql', '20240202_b/migration.sql']
+  const cases = [
+    [fromZero, ['0001_b.sql', '0001_b', '0001', './drizzle/0001_b.sql'], 2],
+    [fromZero, ['1', '2'], /can mean migration .* or migration/],
+    [fromZero, ['0'], /positions begin at 1/],
+    [fromZero, ['4', '-1', '1.5', '0001_', '/'], /no such migration/],
+    [folders, ['2', '20240202', '20240202_b', 'prisma/20240202_b/', folders[1]], 2],
+    [folders, ['migration.sql'], /no such migration/],
+    [['1_a.up.sql', '2_b.up.sql'], ['1', '1_a'], 1],
+    [['V1__a.sql', 'V3__b.sql', 'V4__c.sql'], ['3'], /can mean/],
+    [['v1/a.sql', 'v1/b.sql'], ['v1'], /can mean/],
+    [[null, null], ['2'], 2],
+  ]
+  for (const [files, names, expected] of cases) {
+    const steps = files.map((file, at) => ({ number: at + 1, file, body: '' }))
+    for (const name of names) {
+      if (expected instanceof RegExp) t.throws(() => stepNamed(steps, name), expected, name)
+      else t.equal(stepNamed(steps, name).number, expected, name)
+    }
+  }
 })
 
 t.test('a file that does not fit --migrated-to is noticed', async t => {
