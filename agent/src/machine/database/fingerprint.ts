@@ -1,29 +1,62 @@
-/** Recognizes a migration that has run before. The hashes are stored, so these rules never change. */
+/**
+ * Recognizes a migration that has run before. Each has two hashes: the legacy hash, which 1.6.0 compares, and a more exact
+ * fingerprint. Both are stored, so these rules never change.
+ */
 import { createHash } from 'node:crypto'
 import type { Migration } from './definition.ts'
+import { essenceOfFunction, respellingsOf } from './function-essence.ts'
+import { essenceOfSql } from './sql-essence.ts'
 
 /** A comment, quoted text, a word or any other character. */
-const SQL_TOKEN = /--.*|\/\*[\s\S]*?\*\/|'[^']*'|"[^"]*"|`[^`]*`|\w+|\S/g
+const LEGACY_SQL_TOKEN = /--.*|\/\*[\s\S]*?\*\/|'[^']*'|"[^"]*"|`[^`]*`|\w+|\S/g
 /** The same for JavaScript. A property keeps its dot, and a template is split like code. */
-const SCRIPT_TOKEN =
+const LEGACY_SCRIPT_TOKEN =
   /(?<!:)\/\/.*|\/\*[\s\S]*?\*\/|"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'|\.{3}|\.?[\w$]+|\S/g
 
+export interface Fingerprint {
+  readonly hash: string
+  /** The variables that a function uses but does not declare. They are not part of the hash, since the bundler may rename them. */
+  readonly outerNames: readonly string[]
+}
+
 /** Comments, layout and line endings do not count. */
-export function fingerprintOf(migration: Migration): string {
-  const text = String(migration).replaceAll('\r\n', '\n')
-  const essence =
-    typeof migration === 'string' ? tokensOf(text, SQL_TOKEN).join(' ') : scriptEssence(text)
-  return createHash('sha256').update(essence).digest('hex')
+export function fingerprintOf(migration: Migration): Fingerprint {
+  if (typeof migration === 'string')
+    return { hash: sha256(essenceOfSql(migration)), outerNames: [] }
+  const { essence, outerNames } = essenceOfFunction(String(migration))
+  return { hash: sha256(essence), outerNames }
 }
 
-function tokensOf(text: string, pattern: RegExp): string[] {
-  return (text.match(pattern) ?? []).filter(token => !/^(?:--|\/[/*]|;)/.test(token))
+export function legacyHashOf(migration: Migration): string {
+  return typeof migration === 'string'
+    ? sha256(legacyTokens(migration, LEGACY_SQL_TOKEN).join(' '))
+    : legacyScriptHash(String(migration))
 }
 
-/** When other code gets a variable of the same name, the bundler turns `row` into `row2`, and `{ row }` into `{ row: row2 }`. */
-function scriptEssence(source: string): string {
-  return tokensOf(source, SCRIPT_TOKEN)
+/** The legacy hashes that a function can have had in other bundles: they depend on the name of a variable between quotes. */
+export function legacyHashesOfFunction(source: string): string[] {
+  const hash = legacyScriptHash(source)
+  return respellingsOf(source, other => legacyScriptHash(other) !== hash).map(legacyScriptHash)
+}
+
+/** Finds the file of a migration by its text, also after the author's code has copied or extended the list. */
+export function textIdOf(sql: string): string {
+  return sha256(sql).slice(0, 16)
+}
+
+function legacyScriptHash(source: string): string {
+  const essence = legacyTokens(source, LEGACY_SCRIPT_TOKEN)
     .map(token => (/^[A-Za-z_$]/.test(token) ? token.replace(/\d+$/, '') : token))
     .join(' ')
     .replace(/ ([\w$]+) : \1(?= )/g, ' $1')
+  return sha256(essence)
+}
+
+function legacyTokens(text: string, pattern: RegExp): string[] {
+  const tokens = text.replaceAll('\r\n', '\n').match(pattern) ?? []
+  return tokens.filter(token => !/^(?:--|\/[/*]|;)/.test(token))
+}
+
+function sha256(text: string): string {
+  return createHash('sha256').update(text).digest('hex')
 }

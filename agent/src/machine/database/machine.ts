@@ -9,6 +9,7 @@
  * command or migration, or a part of a command is committed without the rest.
  */
 import type Driver from 'better-sqlite3'
+import type { MigrationFile } from '../../shared/model/machines.ts'
 import type { Idempotency, Result } from '../../store/engines/state-machine.ts'
 import { decode } from '../cbor/decode.ts'
 import { type Caller, type Env, NO_CALLER } from '../contract/caller.ts'
@@ -78,7 +79,11 @@ export class DatabaseMachine {
   readonly #samples: readonly Uint8Array[]
 
   /** @throws TypeError for a mistake in the definition */
-  constructor(definition: AnyDatabaseDefinition, env: Env = {}) {
+  constructor(
+    definition: AnyDatabaseDefinition,
+    env: Env = {},
+    files: readonly MigrationFile[] = [],
+  ) {
     const { name, actions = {}, authenticate } = definition
     this.operations = checkedOperations(definition)
     this.name = name
@@ -93,7 +98,7 @@ export class DatabaseMachine {
     this.app = this.ownRoutes?.app ?? null
     this.timers = new Timers(this.#session, target => this.kindOf(target))
     this.#db = new Handle(name, this.#session) as unknown as Database
-    this.#migrations = checkedMigrations(definition.migrations)
+    this.#migrations = checkedMigrations(definition.migrations, files)
     this.#samples = samplesOf(definition, this.operations)
   }
 

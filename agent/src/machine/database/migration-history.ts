@@ -1,15 +1,30 @@
 /** Records in a database which migrations it has had. Call these functions in the transaction of the migrations. */
-import { fingerprintOf } from './fingerprint.ts'
-import { labelOf, type MigrationStep } from './migration-step.ts'
+import { compareWithHistory, Offered, type Recorded } from './migration-comparison.ts'
+import type { MigrationStep } from './migration-step.ts'
 import type { Session } from './session.ts'
 
+/** It cannot get another column, because 1.6.0 inserts without naming them. */
 const SCHEMA =
   'CREATE TABLE IF NOT EXISTS _raft_migrations (number INTEGER PRIMARY KEY, hash TEXT NOT NULL)'
-const RECORD = 'REPLACE INTO _raft_migrations VALUES (?, ?)'
+/** A row counts only while `_raft_migrations` has the same hash: 1.6.0 may have replaced that. */
+const DETAILS_SCHEMA = `CREATE TABLE IF NOT EXISTS _raft_migration_details (
+  number INTEGER PRIMARY KEY, hash TEXT NOT NULL, fingerprint TEXT NOT NULL, file TEXT)`
+const HAS_DETAILS = "SELECT 1 FROM sqlite_schema WHERE name = '_raft_migration_details'"
+const READ = 'SELECT hash FROM _raft_migrations ORDER BY number'
+const READ_WITH_DETAILS = `SELECT hash, fingerprint, file
+  FROM _raft_migrations LEFT JOIN _raft_migration_details USING (number, hash) ORDER BY number`
+
+interface Row {
+  readonly hash: string
+  readonly fingerprint?: string | null
+  readonly file?: string | null
+}
 
 export interface HistoryOptions {
   /** Takes a function whose text has changed for the one that has run. */
   readonly force: boolean
+  /** False while the cluster's feature level does not allow the table with fingerprints and the names of files. */
+  readonly addsDetails?: boolean
 }
 
 interface Pending {
@@ -22,22 +37,24 @@ interface Pending {
 export function extendHistory(
   session: Session,
   steps: readonly MigrationStep[],
-  { force }: HistoryOptions,
+  { force, addsDetails = true }: HistoryOptions,
 ): Pending {
   session.connection.exec(SCHEMA)
-  const done = session
-    .sql<string>('SELECT hash FROM _raft_migrations ORDER BY number')
-    .pluck()
-    .all()
-  for (const [at, step] of steps.entries()) {
-    const hash = fingerprintOf(step.body)
-    if (hash === done[at]) continue
-    if (at < done.length && (!force || typeof step.body === 'string')) throw edited(step)
-    session.sql(RECORD).run(step.number, hash)
+  if (addsDetails) session.connection.exec(DETAILS_SCHEMA)
+  const writesDetails = hasDetails(session)
+  const rows = rowsOf(session)
+  const { records, warnings } = compareWithHistory(steps, rows.map(recordOf), force)
+  for (const [at, { legacyHash, fingerprint, file }] of records.entries()) {
+    const row = rows[at]
+    const json = JSON.stringify(fingerprint)
+    const isNew = row?.hash !== legacyHash
+    if (isNew) session.sql('REPLACE INTO _raft_migrations VALUES (?, ?)').run(at + 1, legacyHash)
+    if (writesDetails && (isNew || row?.fingerprint !== json || row.file !== file))
+      session
+        .sql('REPLACE INTO _raft_migration_details VALUES (?, ?, ?, ?)')
+        .run(at + 1, legacyHash, json, file)
   }
-  if (steps.length >= done.length) return { fresh: steps.slice(done.length), warnings: [] }
-  const warning = `the database has had ${done.length} migrations, and this file has ${steps.length}; the newer schema stays`
-  return { fresh: [], warnings: [warning] }
+  return { fresh: steps.slice(rows.length), warnings }
 }
 
 /** From now on the database counts as having had exactly these migrations, which are the first of a definition. */
@@ -46,7 +63,9 @@ export function replaceHistory(
   steps: readonly MigrationStep[],
   options: HistoryOptions,
 ): void {
-  session.connection.exec(`${SCHEMA}; DELETE FROM _raft_migrations`)
+  session.connection.exec(
+    `${SCHEMA}; DELETE FROM _raft_migrations; DROP TABLE IF EXISTS _raft_migration_details`,
+  )
   extendHistory(session, steps, options)
 }
 
@@ -60,22 +79,22 @@ export function compareHistory(
   count: number,
 ): { readonly isReplaced: boolean; readonly repeated: MigrationStep | undefined } {
   session.connection.exec(SCHEMA)
-  const hashes = steps.map(step => fingerprintOf(step.body))
-  const forgotten = session
-    .sql<string>('SELECT hash FROM _raft_migrations ORDER BY number')
-    .pluck()
-    .all()
-    .filter((hash, at) => at >= count || hash !== hashes[at])
-  const last = hashes.findLastIndex(hash => forgotten.includes(hash))
+  const offered = steps.map(step => new Offered(step))
+  const forgotten = rowsOf(session)
+    .map(recordOf)
+    .filter((record, at) => at >= count || !offered[at]?.is(record))
+  const last = offered.findLastIndex(migration => forgotten.some(record => migration.is(record)))
   return { isReplaced: forgotten.length > 0, repeated: last >= count ? steps[last] : undefined }
 }
 
-function edited(step: MigrationStep): Error {
-  const unless =
-    typeof step.body === 'string'
-      ? ''
-      : '. If the function still does the same, deploy with --force'
-  return new Error(
-    `${labelOf(step)} was edited after it had run; restore it, and add a new migration at the end${unless}`,
-  )
+function hasDetails(session: Session): boolean {
+  return session.sql(HAS_DETAILS).get() !== undefined
+}
+
+function rowsOf(session: Session): Row[] {
+  return session.sql<Row>(hasDetails(session) ? READ_WITH_DETAILS : READ).all()
+}
+
+function recordOf({ hash, fingerprint, file = null }: Row): Recorded {
+  return { legacyHash: hash, fingerprint: fingerprint ? JSON.parse(fingerprint) : null, file }
 }

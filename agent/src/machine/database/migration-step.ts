@@ -1,27 +1,40 @@
 /** The migrations of a definition, each with what a message needs to name it. */
+
+import type { MigrationFile } from '../../shared/model/machines.ts'
 import { kindOf, quote } from '../bad-value.ts'
 import { badDefinition } from '../operations.ts'
 import type { Migration } from './definition.ts'
+import { textIdOf } from './fingerprint.ts'
 
 export interface MigrationStep {
   /** Its place in the list, from 1. */
   readonly number: number
-  /** Its path below the folder of the migrations. Null if the author has written the list. */
+  /** Its path below the folder of the migrations. Null if its text is not that of a file, or the command of 1.6.0 made the bundle. */
   readonly file: string | null
   readonly body: Migration
+  /** See `MigrationFile`. */
+  readonly legacyHash?: string | undefined
 }
 
-export function checkedMigrations(migrations: unknown): readonly MigrationStep[] {
+export function checkedMigrations(
+  migrations: unknown,
+  files: readonly MigrationFile[] = [],
+): readonly MigrationStep[] {
   if (migrations instanceof URL)
     throw badDefinition(
       "the folder of the migrations was not found; write exactly migrations: new URL('./FOLDER', import.meta.url)",
     )
   if (!Array.isArray(migrations))
     throw badDefinition("migrations must be a list, such as ['CREATE TABLE …']")
+  // Several files can have the same text.
+  const filesByText = new Map<string, MigrationFile[]>()
+  for (const file of files)
+    filesByText.set(file.textId, [...(filesByText.get(file.textId) ?? []), file])
   return Array.from(migrations, (body, at) => {
     if (typeof body !== 'string' && typeof body !== 'function')
       throw badDefinition(`migration ${at + 1} must be SQL or a function, but is ${kindOf(body)}`)
-    return { number: at + 1, file: null, body }
+    const file = typeof body === 'string' ? filesByText.get(textIdOf(body))?.shift() : undefined
+    return { number: at + 1, file: file?.name ?? null, body, legacyHash: file?.legacyHash }
   })
 }
 

@@ -28,8 +28,9 @@ export class TestModule {
 
   constructor(definition: AnyDatabaseDefinition, env: Env) {
     const given = definition.migrations
-    const migrations = given instanceof URL ? readMigrations(fileURLToPath(given)) : given
-    this.#machine = new DatabaseMachine({ ...definition, migrations }, env)
+    const folder = given instanceof URL ? readMigrations(fileURLToPath(given)) : null
+    const migrations = folder?.texts ?? given
+    this.#machine = new DatabaseMachine({ ...definition, migrations }, env, folder?.files)
     this.#machine.attach(openInMemory())
     this.#machine.migrate()
     this.#machine.trySamples({ index: 1, timeMs: this.#timeMs })

@@ -24,6 +24,17 @@ export interface Bundle {
   readonly code: string
   /** Its source map, without the sources' text. Their paths are relative. */
   readonly map: string
+  /** The files whose texts are in the code, in the place of a folder of migrations. */
+  readonly migrationFiles?: readonly MigrationFile[]
+}
+
+export interface MigrationFile {
+  /** Its path below the folder. */
+  readonly name: string
+  /** A short hash of its text in the code. */
+  readonly textId: string
+  /** Only if the command of 1.6.0 made other statements of this file: the hash that was stored for those. */
+  readonly legacyHash?: string
 }
 
 const count = z.int().min(0)

@@ -1,7 +1,5 @@
 import t from 'tap'
-import { fingerprintOf } from '../../../src/machine/database/fingerprint.ts'
 import { DatabaseMachine } from '../../../src/machine/database/machine.ts'
-import { readMigrations } from '../../../src/machine/database/migration-files.ts'
 import { runInTime, TOO_LONG } from '../../../src/store/features/modules/process/time-limit.ts'
 import { opened } from './opened.ts'
 
@@ -39,25 +37,6 @@ t.test('rebuilding a table keeps the rows that refer to it', async t => {
   t.strictSame(rows('SELECT n FROM b'), [])
 })
 
-t.test('a function that the bundler has printed otherwise is the same migration', async t => {
-  const of = text => fingerprintOf({ toString: () => text })
-  const source = '(db) => { f({ db }, ...db, db.v1, "t1", 1) }'
-  t.equal(of('(db2) => {\n f2({ db: db2 }, /* a */ ...db2, db2.v1, "t1", 1);\n}'), of(source))
-  for (const part of ['v', 't', ' ']) t.not(of(source.replace(`${part}1`, `${part}2`)), of(source))
-})
-
-t.test('a folder is read in the order of its numbers', async t => {
-  const folder = t.testdir({
-    '10_c': { 'migration.sql': 'c', 'down.sql': 'no' },
-    '2_b.sql': Buffer.from('\uFEFFb', 'utf16le'),
-    '1_a.sql': '\uFEFFa',
-    '._1_a.sql': 'no',
-    meta: { '_journal.json': '{}' },
-  })
-  t.strictSame(readMigrations(folder), ['a', 'b', 'c'])
-  t.throws(() => readMigrations(`${folder}/meta`), /has no .sql file/)
-})
-
 t.test('a deployment undoes its samples, and warns of timers that it strands', async t => {
   const { connection, command, rows } = opened([FIRST])
   command((_, { after }) => after(1, 'write'))
@@ -72,23 +51,6 @@ t.test('a deployment undoes its samples, and warns of timers that it strands', a
   t.match(deploy(2, 1, 3).warnings[0], /no command or action write, for which 1 timer waits/)
   t.throws(() => deploy(2, true), /samples\[1\] has failed/)
   t.strictSame(rows('SELECT n FROM a'), [1])
-})
-
-t.test('what undoes a migration does not run', async t => {
-  const folder = t.testdir({
-    '1.sql': 'a\n-- migrate:down transaction:false\nno',
-    '2.sql': 'b\n-- +goose Down\nno',
-    '3.sql': 'c\n-- +migrate Down\nno',
-    '4.sql': 'd\r\n-- Down\r\nno',
-    '5-up.sql': 'e',
-    '5-down.sql': 'no',
-    '6_vote_down.sql': '-- down votes\nf',
-    '6.undo.votes.sql': 'no',
-    '6.rollback.sql': 'no',
-    'U6__votes.sql': 'no',
-  })
-  const texts = readMigrations(folder).map(text => text.trim())
-  t.strictSame(texts, ['a', 'b', 'c', 'd', 'e', '-- down votes\nf'])
 })
 
 t.test('foreign keys are checked only where a migration can have broken them', async t => {

@@ -137,6 +137,45 @@ export const migrations = new URL(
   },
 )
 
+t.test('finds a folder of migrations in any spelling, and only in code', async t => {
+  const url = "new URL('./sql', import.meta.url)"
+  const folder = { 'sql/1.sql': 'SELECT 1', 'empty/readme.md': '' }
+  const exporting = (code: string): string => `${code}\nexport default migrations`
+  const sources = [
+    exporting(`const migrations: URL = ${url}`),
+    exporting(`const é = '😀', migrations = /* here */ (<any>${url})`),
+    exporting('const migrations = new URL(\r\n`./sql` , // (\r\nimport.meta.url!,\r\n) as URL'),
+    exporting(
+      `const { migrations } = { "migrations": new  globalThis.URL ("sql/", import.meta.url) }`,
+    ),
+    exporting(`const { migrations = ${url}.concat([]) } = {}`),
+    exporting(
+      `const d = () => {}; class A { @d migrations = ${url} }; const { migrations } = new A()`,
+    ),
+    exporting(`const a = /['"]/; let migrations; migrations = await 0 ? migrations : ${url}`),
+    exporting(`// migrations: new URL('./empty', import.meta.url)\nconst migrations = ${url}`),
+  ]
+  for (const source of sources)
+    t.strictSame((await exportsOf({ 'a.ts': source, ...folder })).default, ['SELECT 1'], source)
+  const commonJs = `exports.default = exports.migrations = ${url}; return`
+  t.strictSame((await exportsOf({ 'a.cjs': commonJs, ...folder })).default, ['SELECT 1'])
+
+  const text = `migrations: ${url}`
+  const quoted = `export default ["${text}", \`${text}\`, ${url} instanceof URL]`
+  t.strictSame((await exportsOf({ 'a.mjs': quoted, ...folder })).default, [text, text, true])
+})
+
+t.test('names the files of migrations, and keeps the numbers of lines', async t => {
+  const files = {
+    'a.js':
+      "export const migrations = new URL(\n'sql', import.meta.url)\nexport default { a: 1, a: 2 }",
+    'sql/1.sql': 'SELECT 1;\n-- Down migration\nSELECT 2;\n',
+    'sql/2.py': '',
+  }
+  t.match((await packedBundle(project(files))).warnings, [/skips 2\.py/, /a\.js:3:24: /])
+  t.hasStrict((await bundleOf(files)).migrationFiles, [{ name: '1.sql' }])
+})
+
 t.test('says what is wrong, where, and what to do', async t => {
   const exporting = (text: string): string => `export default ${JSON.stringify(text)}`
   const NATIVE = /is or loads a native addon.* --machine$/

@@ -21,7 +21,13 @@ import {
 } from '../../../../shared/model/machines.ts'
 import { codeOf } from '../../../../shared/os/files.ts'
 import { loadEsbuild } from './esbuild.ts'
-import { editorsText, noNativeAddons, PROVIDED, providedLibraries } from './plugins.ts'
+import {
+  editorsText,
+  type Folders,
+  noNativeAddons,
+  PROVIDED,
+  providedLibraries,
+} from './plugins.ts'
 
 export interface PackedBundle {
   /** A `Bundle` as JSON, with gzip. */
@@ -55,8 +61,12 @@ const LARGEST_MAX = 5
 /** @throws CommandError that names the file, and what to do */
 export async function packedBundle(file: string): Promise<PackedBundle> {
   const entry = sourceFile(file)
-  const built = await build(entry, dirname(file))
-  const bundle = bundleOf(built)
+  const folders: Folders = new Map()
+  const built = await build(entry, dirname(file), folders)
+  // esbuild loads the sources in any order.
+  const read = [...folders.keys()].sort().flatMap(path => folders.get(path) ?? [])
+  const migrationFiles = read.flatMap(({ files }) => files)
+  const bundle: Bundle = { ...bundleOf(built), ...(read.length > 0 && { migrationFiles }) }
   const bytes = Buffer.byteLength(bundle.code) + Buffer.byteLength(bundle.map)
   if (bytes > CODE_BYTES_MAX)
     throw tooLarge(file, built, `${sizeText(bytes)}; the limit is ${sizeText(CODE_BYTES_MAX)}`)
@@ -66,7 +76,8 @@ export async function packedBundle(file: string): Promise<PackedBundle> {
     throw tooLarge(file, built, size)
   }
   const warnings = built.warnings.map(warning => messageText(warning, dirname(file)))
-  return { packed, code: bundle.code, warnings: firstLines(warnings, MESSAGES_MAX) }
+  const shown = [...read.flatMap(folder => folder.warnings), ...firstLines(warnings, MESSAGES_MAX)]
+  return { packed, code: bundle.code, warnings: shown }
 }
 
 /** @returns its real path */
@@ -87,11 +98,11 @@ function sourceFile(file: string): string {
 }
 
 /** @param shownDirectory how the user has named the entry's directory */
-async function build(entry: string, shownDirectory: string): Promise<Built> {
+async function build(entry: string, shownDirectory: string, folders: Folders): Promise<Built> {
   const esbuild = loadEsbuild()
   const name = basename(entry)
   const absWorkingDir = dirname(entry)
-  const plugins = [providedLibraries, noNativeAddons, editorsText]
+  const plugins = [providedLibraries, noNativeAddons, editorsText(folders)]
   const options = { ...OPTIONS, absWorkingDir, plugins }
   try {
     const built = await esbuild.build({ ...options, entryPoints: [`./${name}`] })

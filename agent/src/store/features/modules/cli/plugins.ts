@@ -3,10 +3,14 @@ import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import type { OnResolveArgs, OnResolveResult, Plugin, PluginBuild } from 'esbuild'
-import { readMigrations } from '../../../../machine/database/migration-files.ts'
+import {
+  type MigrationFolder,
+  readMigrations,
+} from '../../../../machine/database/migration-files.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import { decodeText } from '../../../../shared/os/files.ts'
 import { entryFile, PACKAGE_ROOT } from '../../../../shared/os/package-files.ts'
+import { folderUrls } from './folder-urls.ts'
 
 /** The namespace of the files that come with the program. */
 export const PROVIDED = 'provided'
@@ -98,33 +102,43 @@ export const noNativeAddons: Plugin = {
   },
 }
 
+/** The folders of migrations that a build has read, by their paths. */
+export type Folders = Map<string, MigrationFolder>
+
 /** Reads the user's files as editors save them. esbuild itself knows only UTF-8, and replaces other bytes in silence. */
-export const editorsText: Plugin = {
-  name: 'text as editors save it',
-  setup(build) {
-    build.onLoad({ filter: /\.(?:[cm]?[jt]sx?|json)$/, namespace: 'file' }, ({ path }) => {
-      const file = relative(build.initialOptions.absWorkingDir ?? '', path)
-      if (file.includes('node_modules/')) return null
-      try {
-        // The bundle is evaluated, not started, so it must not begin with #!.
-        const text = decodeText(readFileSync(path)).replace(/^#!/, '//')
-        return { contents: withMigrationFiles(text, path), loader: 'default' }
-      } catch (error) {
-        return { errors: [{ text: `${file}: ${messageOf(error)}` }] }
-      }
-    })
-  },
+export function editorsText(folders: Folders): Plugin {
+  return {
+    name: 'text as editors save it',
+    setup(build) {
+      build.onLoad({ filter: /\.(?:[cm]?[jt]sx?|json)$/, namespace: 'file' }, async ({ path }) => {
+        const file = relative(build.initialOptions.absWorkingDir ?? '', path)
+        if (file.includes('node_modules/')) return null
+        try {
+          // The bundle is evaluated, not started, so it must not begin with #!.
+          const text = decodeText(readFileSync(path)).replace(/^#!/, '//')
+          return { contents: await withMigrationFiles(text, path, folders), loader: 'default' }
+        } catch (error) {
+          return { errors: [{ text: `${file}: ${messageOf(error)}` }] }
+        }
+      })
+    },
+  }
 }
 
-const MIGRATIONS_FOLDER =
-  /(\bmigrations\s*[:=]\s*)(new URL\(\s*(['"`])([^'"`\n]+)\3,\s*import\.meta\.url,?\s*\))/g
-
 /** Replaces the URL of a folder of migrations by the texts of its files. All lines keep their numbers. */
-function withMigrationFiles(source: string, path: string): string {
-  return source.replace(MIGRATIONS_FOLDER, (whole, field, url, ...[, name]) => {
-    const folder = fileURLToPath(new URL(name, pathToFileURL(path)))
-    // It may be in a comment. If not, the deployment says that the folder is missing.
-    if (!existsSync(folder)) return whole
-    return field + JSON.stringify(readMigrations(folder)) + url.replace(/[^\n]/g, '')
-  })
+async function withMigrationFiles(source: string, path: string, folders: Folders): Promise<string> {
+  const urls = await folderUrls(source, path, 'migrations')
+  let text = source
+  for (const { start, end, folder } of urls.toReversed()) {
+    const directory = fileURLToPath(new URL(folder, pathToFileURL(path)))
+    // If the definition uses this URL, the deployment says that the folder is missing.
+    if (!existsSync(directory)) continue
+    const read = readMigrations(directory)
+    folders.set(directory, read)
+    const list = JSON.stringify(read.texts).replaceAll('\u2028', '\\u2028')
+    const lineEnds = source.slice(start, end).replace(/[^\r\n]/g, '')
+    // Inside the brackets, since TypeScript allows no line break before "as".
+    text = `${text.slice(0, start)}${list.slice(0, -1)}${lineEnds}]${text.slice(end)}`
+  }
+  return text
 }

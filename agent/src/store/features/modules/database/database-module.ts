@@ -12,6 +12,7 @@ import { deflateRaw } from 'node:zlib'
 import type Database from 'better-sqlite3'
 import { NotServing } from '../../../../framework/store-api/node-api.ts'
 import type { DatabaseMachine } from '../../../../machine/database/machine.ts'
+import { featureLevelOf } from '../../../../shared/lib/releases.ts'
 import {
   MIGRATIONS_MS,
   SELECT_LIMITS,
@@ -177,7 +178,8 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
     try {
       sqlClock.set(db)
       this.#machine.attach(db)
-      const migrated = this.#machine.migrate(options)
+      const addsDetails = this.#agent.view.node.featureLevel >= featureLevelOf('1.7')
+      const migrated = this.#machine.migrate({ ...options, addsDetails })
       muted(() => this.#machine.trySamples({ index, timeMs: realTime() }, runInTime))
       return migrated
     } catch (error) {

@@ -76,7 +76,8 @@ export class MigrationTransition implements Transition {
     this.migrations = migrated.applied
     addWarnings(this.#context, migrated)
     // New code must be possible for a full database: it may be what deletes.
-    if (this.stateBytes > bytesBefore || request.maxStateMib !== undefined)
+    const hasGrown = migrated.applied > 0 && this.stateBytes > bytesBefore
+    if (hasGrown || request.maxStateMib !== undefined)
       requireWithinLimit(this.#context, this.stateBytes)
     return migrated.batch
   }

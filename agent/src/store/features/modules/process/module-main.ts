@@ -49,7 +49,7 @@ async function load(packed: Uint8Array): Promise<Loaded> {
     // These go to the agent's log.
     if (Object.keys(env).length > 0)
       for (const stream of [process.stdout, process.stderr]) maskWrites(stream, output.mask)
-    return { database: new DatabaseMachine(definition, env) }
+    return { database: new DatabaseMachine(definition, env, bundle.migrationFiles) }
   }).catch(error => {
     throw new PartFailed('loading', error)
   })

@@ -1,0 +1,140 @@
+/** Many tools keep the statements that undo a migration in its own file, below a comment: the marker. They must not run. */
+import { quote } from '../bad-value.ts'
+import { essenceOfSql, isComment, SQL_PIECE } from './sql-essence.ts'
+
+/** What 1.6.0 left out of a file. Its stored hashes are of the rest. */
+const LEGACY_UNDO_PART = /^--[ \t]*(?:(?:migrate:|\+goose |\+migrate )down\b|down[ \t]*$)[\s\S]*/im
+
+/** Lines that are certainly markers. The group is the direction of the statements below. */
+const MARKERS = [
+  // dbmate, goose, sql-migrate and micrate
+  /^--\s*(?:migrate:|\+goose\s*|\+migrate\s+|\+micrate\s+)(up|down)\b/i,
+  // Play's evolutions
+  /^--.*!(Up|Down)s/,
+  // node-sqlite
+  /^--\s*(up|down)[^\p{L}\p{N}]*$/iu,
+  // node-pg-migrate
+  /^\s*--[\s-]*(up|down)\s+migrations?[^\p{L}\p{N}]*$/iu,
+]
+/** The last two tools allow any words to follow, so "-- down payment" is a marker for one of them. */
+const WORDY_DOWN = /^(?:--\s+down\b|\s*--[\s-]*down\s+migration)/i
+const WORDY_UP = /^(?:--\s+up\b|\s*--[\s-]*up\s+migration)/i
+const HEADING = /^[\s-]*down(?:\s*[:(]|\s+-|\s+migration)/i
+const DESTRUCTIVE = /\b(?:drop|rename|replace|(?<!\bon )(?:delete|update))\b/i
+const SIMILAR =
+  /^[^\w\n]*(?:[a-z]+[^a-z\d\n]+){0,2}(?:downs?|downgrade|undo|roll ?back|revert|drop below)\b/i
+
+interface Comment {
+  /** With its indentation. */
+  readonly text: string
+  readonly start: number
+  /** It follows a semicolon, or no statement at all. */
+  readonly isBetweenStatements: boolean
+}
+
+interface Marker extends Comment {
+  readonly isDown: boolean
+}
+
+interface UpPart {
+  /** The text to run. Its lines have the same numbers as in the file. */
+  readonly sql: string
+  /** What 1.6.0 ran of this file. */
+  readonly legacySql: string
+  /** Each begins with the number of a line. */
+  readonly warnings: readonly string[]
+}
+
+export function upPartOf(file: string): UpPart {
+  const text = forSqlite(file)
+  const comments = commentsOf(text)
+  const markers = comments.flatMap(comment => certainMarker(comment) ?? [])
+  const warnings: string[] = []
+  const warn = (comment: Comment, message: string): void => {
+    if (essenceOfSql(text.slice(comment.start)) === '') return
+    const line = text.slice(0, comment.start).split('\n').length
+    warnings.push(`${line}: the statements below ${quote(comment.text.trim())} ${message}`)
+  }
+
+  const down = markers.find(({ isDown }) => isDown)
+  const likely = down === undefined ? likelyMarker(text, comments) : undefined
+  const sql = withoutUndoParts(text, likely ? [{ ...likely, isDown: true }] : markers)
+  if (likely !== undefined)
+    warn(
+      likely,
+      'do not run, because they seem to undo the migration. If they do, write "-- Down" alone on that line; if not, reword the comment',
+    )
+  else if (down === undefined) {
+    const similar = comments.find(comment => SIMILAR.test(comment.text))
+    if (similar !== undefined)
+      warn(
+        similar,
+        'run as part of the migration. If they undo it and have not run yet, write "-- Down" alone on that line; otherwise reword the comment',
+      )
+  } else if (essenceOfSql(sql) === '') warn(down, 'do not run, and the file has no others')
+
+  const legacySql = file.replace(LEGACY_UNDO_PART, '')
+  const isAsBefore = essenceOfSql(sql) === essenceOfSql(legacySql)
+  return { sql: isAsBefore ? legacySql : sql, legacySql, warnings }
+}
+
+/** SQLite knows neither lines that end with CR alone, nor the comments with # of Play's evolutions. */
+function forSqlite(file: string): string {
+  const text = file.includes('\n') ? file : file.replaceAll('\r', '\n')
+  if (!/^(?:#|--).*!(?:Up|Down)s/m.test(text)) return text
+  const pieces = new RegExp(`#.*|${SQL_PIECE.source}`, 'g')
+  return text.replace(pieces, piece => piece.replace(/^#/, '-- #'))
+}
+
+/** The comments outside parentheses that begin a line. */
+function commentsOf(text: string): Comment[] {
+  const comments: Comment[] = []
+  let depth = 0
+  let isBetweenStatements = true
+  let end = 0
+  for (const { 0: piece, index } of text.matchAll(SQL_PIECE)) {
+    if (piece === '(') depth += 1
+    if (piece === ')') depth -= 1
+    if (!isComment(piece)) isBetweenStatements = piece === ';'
+    else if (depth === 0) {
+      const start = end + text.slice(end, index).lastIndexOf('\n') + 1
+      if (start === 0 || start > end)
+        comments.push({ text: text.slice(start, index) + piece, start, isBetweenStatements })
+    }
+    end = index + piece.length
+  }
+  return comments
+}
+
+function certainMarker(comment: Comment): Marker | undefined {
+  const direction = MARKERS.map(marker => marker.exec(comment.text)?.[1]).find(Boolean)
+  return direction ? { ...comment, isDown: direction.toLowerCase() === 'down' } : undefined
+}
+
+/** A comment that begins with "Down" and goes on is a marker if it follows a statement, and has two of three signs. */
+function likelyMarker(text: string, comments: readonly Comment[]): Comment | undefined {
+  const candidates = comments.filter(each => WORDY_DOWN.test(each.text))
+  const heading = candidates.find(each => HEADING.test(each.text))
+  const down = heading ?? candidates.findLast(each => each.isBetweenStatements)
+  if (down === undefined || essenceOfSql(text.slice(0, down.start)) === '') return undefined
+  const followsUp = comments.some(each => each.start < down.start && WORDY_UP.test(each.text))
+  const destroys = DESTRUCTIVE.test(essenceOfSql(text.slice(down.start)))
+  return [down === heading, followsUp, destroys].filter(Boolean).length >= 2 ? down : undefined
+}
+
+function withoutUndoParts(text: string, markers: readonly Marker[]): string {
+  const parts = markers.map(({ start, isDown }, at) => {
+    const part = text.slice(start, markers[at + 1]?.start)
+    return isDown ? asComment(part) : part
+  })
+  return text.slice(0, markers[0]?.start) + parts.join('')
+}
+
+/**
+ * Makes a part continue the comment of its marker. The separator U+2028 ends a comment for the legacy hash, but not for SQLite.
+ * So an agent of 1.6.0 does not run the part either, and still recognizes a file that it has run as a whole.
+ */
+function asComment(part: string): string {
+  const hashed = part.replace(LEGACY_UNDO_PART, '')
+  return hashed.replace(/\r?\n/g, '\u2028') + part.replace(/[^\n]/g, '')
+}
