@@ -15,12 +15,14 @@ export function clockProblems({
   disputedBy,
 }: ClockStatus): ClockProblem[] {
   const problems: ClockProblem[] = []
-  if (Math.abs(offsetMs) > CLOCK_TOLERANCE_MS) {
-    const detail = `its clock is ${durationText(Math.abs(offsetMs))} ${offsetMs > 0 ? 'ahead of' : 'behind'} the cluster's time`
+  const isOff = Math.abs(offsetMs) > CLOCK_TOLERANCE_MS
+  const offset = `${durationText(Math.abs(offsetMs))} ${offsetMs > 0 ? 'ahead of' : 'behind'} the cluster's time`
+  if (disputedBy.length > 0) {
+    const meanwhile = isOff ? `this clock is ${offset}` : 'this node goes by its own clock'
+    const detail = `its clock differs from that of ${disputedBy.join(', ')}, and no majority of the voters has the same time, so the cluster cannot tell which clock is right. For now, ${meanwhile}`
     problems.push({ subject: 'host', detail })
-  } else if (disputedBy.length > 0) {
-    const detail = `its clock differs from that of ${disputedBy.join(', ')}, and no majority of the voters has the same time`
-    problems.push({ subject: 'host', detail })
+  } else if (isOff) {
+    problems.push({ subject: 'host', detail: `its clock is ${offset}` })
   }
   if (storedAheadMs > CLOCK_TOLERANCE_MS) {
     const detail = `the stored time is ${durationText(storedAheadMs)} ahead of the clock, so time stands still for commands until the clock has caught up`

@@ -116,7 +116,7 @@ export interface ClockStatus {
   readonly offsetMs: number
   /** How far the newest time in its data is ahead, or 0. */
   readonly storedAheadMs: number
-  /** The voters with another time than this host, unless a majority has the same. */
+  /** The voters with another time than this host, unless a majority agrees on a time. */
   readonly disputedBy: readonly NodeId[]
 }
 

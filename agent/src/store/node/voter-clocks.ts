@@ -74,11 +74,14 @@ export class VoterClocks {
     const own = this.#ownReading()
     const readings = this.#currentReadings()
     const differing = readings.filter(reading => differ(reading, own))
-    const isConfirmed = readings.length - differing.length >= majority(this.#voters().length)
+    const needed = majority(this.#voters().length)
+    const isDecided = readings.some(
+      one => readings.filter(other => !differ(one, other)).length >= needed,
+    )
     return {
       offsetMs: this.time.hostOffsetMs(),
       storedAheadMs: Math.max(0, (this.#options.machine.storedTimeMs ?? 0) - this.time.ms()),
-      disputedBy: isConfirmed ? [] : differing.map(({ id }) => id),
+      disputedBy: isDecided ? [] : differing.map(({ id }) => id),
     }
   }
 

@@ -1,4 +1,5 @@
 import t from 'tap'
+import { clockProblems } from '../../../src/framework/platform/clock-problems.ts'
 import { NOTICE } from '../../../src/framework/store-api/notices.ts'
 import { SystemClock } from '../../../src/shared/os/clock.ts'
 import { decodeEnvelope } from '../../../src/store/node/envelope.ts'
@@ -122,6 +123,20 @@ t.test('a node with the right time reports another clock only if no majority dec
     const { first, exchange } = members(offsets)
     exchange()
     t.strictSame(first.status(), { offsetMs: 0, storedAheadMs: 0, disputedBy })
+  }
+})
+
+t.test('a clock is blamed only if a majority agrees on another time', async t => {
+  for (const [offsets, expected] of [
+    [[HOUR, 0, 0], /^its clock is .* ahead of the cluster's time$/],
+    [[HOUR, 0, SILENT], /that of 1, .* cannot tell which clock is right.* ahead of/],
+    [[0, HOUR, SILENT], /cannot tell which clock is right.* its own clock$/],
+    [[-HOUR, 0, HOUR], /that of 1, 2, .* cannot tell which clock is right.* behind/],
+    [[HOUR, HOUR, 0, 0], /that of 2, 3, .* cannot tell/],
+  ]) {
+    const { first, exchange } = members(offsets)
+    exchange()
+    t.match(clockProblems(first.status())[0].detail, expected, offsets.join())
   }
 })
 
