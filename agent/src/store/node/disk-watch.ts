@@ -1,16 +1,24 @@
 import type { Logger } from '../../shared/lib/logger.ts'
 import type { Clock } from '../../shared/os/clock.ts'
+import type { State } from '../raft/state.ts'
+import type { NodeOptions } from './node-options.ts'
+
+type Machine = NodeOptions<never, unknown>['machine']
 
 /** Two writes in a row that take this long show a slow disk. Any disk has a single one now and then. */
 const SLOW_MS = 500
-/** One write that takes this long shows it too. It may never end. */
+/** One write that takes this long hangs. It may never end. */
 const STUCK_MS = 5_000
 /** Without further writes, the disk counts as slow for this long. */
 const VALID_MS = 300_000
 const WARN_EVERY_MS = 60_000
 
+const LOG_HANGS = `its disk hangs: a write to its log has not ended after ${STUCK_MS / 1000} s`
+const MACHINE_HANGS = `its state machine hangs: it has applied nothing for ${STUCK_MS / 1000} s, probably because of its disk`
+
 /**
- * Notices within seconds that writes to the log are slow, and says so in the agent's log.
+ * Notices within seconds that writes to the log are slow, and says so in the agent's log. It also notices that the log or the
+ * state machine hangs.
  *
  * It counts the node's timer ticks during a write. By the clock, a blocked event loop or a paused process would look like a
  * slow disk.
@@ -20,6 +28,8 @@ export class DiskWatch {
   readonly #logger: Logger
   readonly #tickMs: number
   #running: { readonly began: number; waitedMs: number } | null = null
+  /** The applied index at which the state machine stands although it has entries, and for how long. */
+  #applying: { readonly index: number; waitedMs: number } | null = null
   #wasLastSlow = false
   #found: { readonly at: number; readonly writeMs: number } | null = null
   #warnedAt = Number.NEGATIVE_INFINITY
@@ -31,7 +41,13 @@ export class DiskWatch {
   }
 
   get isWriting(): boolean {
-    return this.#running !== null
+    return this.#running !== null || this.#applying !== null
+  }
+
+  /** What hangs now, as a reason for `/readyz`; null if nothing does. */
+  get hang(): string | null {
+    if (this.#running !== null && this.#running.waitedMs >= STUCK_MS) return LOG_HANGS
+    return this.#applying !== null && this.#applying.waitedMs >= STUCK_MS ? MACHINE_HANGS : null
   }
 
   /** How long the last write took, or the running one has taken so far; null unless the disk is slow. */
@@ -48,6 +64,14 @@ export class DiskWatch {
     if (this.#running === null) return
     this.#running.waitedMs += this.#tickMs
     if (this.#running.waitedMs >= STUCK_MS) this.#report(this.#running.began)
+  }
+
+  /** Call it with each tick. A state machine that computes a long entry does not hang. */
+  tickMachine({ applied, applying }: Pick<State, 'applied' | 'applying'>, machine: Machine): void {
+    const isComputing = machine.isApplyingInTurns && !machine.isWaitingForDisk
+    if (applying === applied || isComputing) this.#applying = null
+    else if (this.#applying?.index === applied) this.#applying.waitedMs += this.#tickMs
+    else this.#applying = { index: applied, waitedMs: 0 }
   }
 
   onWriteEnd(): void {

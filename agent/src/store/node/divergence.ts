@@ -117,6 +117,11 @@ export class DivergenceDetector {
     return this.#own
   }
 
+  /** The index of the newest check that a peer has reported; 0: none. */
+  reportedIndex(peer: NodeId): number {
+    return this.#reports.get(peer)?.index ?? 0
+  }
+
   /** This node has applied a check. Send the report to all other members. */
   recordOwn(own: StateHashReport, now: number): void {
     this.#own = own

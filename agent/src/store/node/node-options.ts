@@ -68,6 +68,8 @@ export interface NodeOptions<Query, Answer> {
   readonly machine: StateMachine<Query, Answer> & {
     /** Whether a long `apply` is under way. Requests time out later meanwhile. */
     readonly isApplyingInTurns?: boolean
+    /** `apply` waits for a commit or a checkpoint in another thread. */
+    readonly isWaitingForDisk?: boolean
     /** The highest time of all applied entries, Unix ms. */
     readonly storedTimeMs?: number
   }

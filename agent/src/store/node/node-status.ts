@@ -112,6 +112,8 @@ export interface StatusSources {
   readonly snapshots: Snapshots
   readonly freshness: Freshness
   readonly clocks: VoterClocks
+  /** See `DiskWatch`. */
+  readonly hang: string | null
   readonly now: number
   readonly startedAt: number
   readonly stopping: boolean
@@ -218,6 +220,7 @@ function whyNotReady(sources: StatusSources): string {
   const withheld = sources.moduleGuard?.withheld ?? null
   if (withheld !== null && raft.state.quarantined) return withheld
   if (leader === null) return whyNoLeader(sources)
+  if (sources.hang) return sources.hang
   if (install !== null) return 'a snapshot from the leader is being installed'
   return isCurrent(raft, freshness) ? (withheld ?? '') : 'catching up with the leader'
 }

@@ -16,6 +16,7 @@ import type { Raft } from '../raft/raft.ts'
 import type { State } from '../raft/state.ts'
 import type { LogIndex, NodeId } from '../raft/types.ts'
 import { type Batches, batchesOf, uncommittedIn } from './batching.ts'
+import { DiskHandover } from './disk-handover.ts'
 import { DiskWatch } from './disk-watch.ts'
 import { EffectRunner } from './effects.ts'
 import { encodeEnvelope, stamp } from './envelope.ts'
@@ -90,6 +91,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
   readonly #recorder = new FlightRecorder()
   readonly #counters = new NodeCounters()
   readonly #disk: DiskWatch
+  readonly #diskHandover: DiskHandover
   readonly #roles: RoleWatch
   readonly #startedAt: number
   readonly #ticker: Ticker
@@ -141,6 +143,8 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     this.#moduleGuard = moduleGuard
     const abandon = (): void => this.#requests.abandon()
     this.#stateHashes = new StateHashChecker(options, core, abandon, moduleGuard)
+    const transfer = (to: NodeId) => this.transferLeadership(to)
+    this.#diskHandover = new DiskHandover(options, this.#stateHashes, transfer)
     const parts = { requests: this.#requests, membership: this.#membership, moduleGuard }
     const observers = {
       counters: this.#counters,
@@ -310,6 +314,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
       snapshots: this.#effects.snapshots,
       freshness: this.#freshness,
       clocks: this.#clocks,
+      hang: this.#disk.hang,
       now: clock.now(),
       startedAt: this.#startedAt,
       stopping: this.#stopped,
@@ -423,6 +428,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     this.#requests.expire(this.#options.machine.isApplyingInTurns ? now - LONG_APPLY_MS : now)
     if (this.#requests.retry()) this.#schedule()
     this.#disk.tick()
+    this.#disk.tickMachine(this.#requireRaft().state, this.#options.machine)
     if (isSilenced) return
     if (this.#succession.tick(this.#requireRaft().state)) this.#step({ kind: 'campaign' })
     this.#effects.snapshots.tick(now)
@@ -433,6 +439,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     this.#transfers.tick(now, leader, this.#requests.uncommitted)
     this.#moduleGuard?.tick()
     this.#stateHashes.tick()
+    this.#diskHandover.tick(now, this.#requireRaft(), this.#disk.hang !== null)
     this.#clocks.tick()
     this.#features.tick(change => this.changeMembership(change))
     if (role.kind === 'leader') {

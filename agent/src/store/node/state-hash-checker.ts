@@ -138,8 +138,20 @@ export class StateHashChecker {
     // If the last applied entry is the last check, no result can have changed.
     const hasNewEntries = applied > (this.#detector.ownReport?.index ?? 0)
     if (!withState && (now - this.#proposedAt < intervalMs || !hasNewEntries)) return
-    this.#proposedAt = now
+    this.proposeCheck(withState)
+  }
+
+  proposeCheck(withState = false): void {
+    this.#proposedAt = this.#now()
     this.#core.post({ kind: 'propose-check', id: NO_REQUEST, withState })
+  }
+
+  /** The other voters that have applied a check after `index`, and are not known to differ. */
+  votersPast(index: number): NodeId[] {
+    const { divergentMembers } = this
+    return votersOf(this.#core.state().configuration).filter(
+      id => this.#detector.reportedIndex(id) > index && !divergentMembers.includes(id),
+    )
   }
 
   #compare(): void {

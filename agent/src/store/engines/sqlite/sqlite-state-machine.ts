@@ -73,6 +73,7 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
   readonly storage: 'durable' | 'memory'
   /** See `NodeOptions.machine`. */
   isApplyingInTurns = false
+  isWaitingForDisk = false
   readonly #file: string | null
   readonly #definition: EngineDefinition<Query, Answer>
   readonly #onRestore: (step: ReplaceStep) => void
@@ -131,7 +132,9 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
     configuration: Uint8Array,
   ): Promise<readonly (Result | null)[]> {
     const obstacle = () => this.#restoring ?? this.#committer.obstacleTo(entries)
+    this.isWaitingForDisk = true
     for (let waited = obstacle(); waited !== null; waited = obstacle()) await waited
+    this.isWaitingForDisk = false
     const rowsMax = this.#file === null ? Number.POSITIVE_INFINITY : APPLIED_ROWS_AT_ONCE
     const results = this.#opened().store.apply(entries, configuration, rowsMax)
     this.#committer.onApplied(results.length)

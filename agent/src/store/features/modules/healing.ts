@@ -46,6 +46,8 @@ export class Healing {
   readonly #reports: Reports
   readonly #buildingSince = new WeakMap<Module, number>()
   #isBusy = false
+  /** The last transfer went to this voter and failed, perhaps because its disk hangs. One other voter is tried at once. */
+  #failedTarget: string | null = null
   #notBefore = { asking: 0, handover: 0 }
 
   constructor(api: Api, clock: Agent['clock'], machines: Modules, reports: Reports) {
@@ -114,11 +116,14 @@ export class Healing {
     })
     const voters = responses.map(({ nodes: [node = ''], value }) => ({ node, report: value }))
     const names = ill.map(({ records }) => records.name)
-    const to = fittest(voters, names)
+    const others = voters.filter(({ node }) => node !== this.#failedTarget)
+    const to = fittest(others, names) ?? fittest(voters, names)
     if (to !== null && now >= this.#notBefore.handover) {
       this.#notBefore.handover = now + HANDOVER_MS
       this.#api.log.warn({ to }, 'a state machine does not run here, so another node is to lead')
-      await this.#api.node.transferLeadership(asNodeId(to))
+      const { kind } = await this.#api.node.transferLeadership(asNodeId(to))
+      if (kind === 'failed' && this.#failedTarget === null) this.#notBefore.handover = now
+      this.#failedTarget = kind === 'failed' ? to : null
       return
     }
     for (const machine of ill) {

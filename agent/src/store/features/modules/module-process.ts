@@ -13,6 +13,8 @@ const LONG_SILENCE_MS = 30_000
 /** A process that is not silent may stall for so long, or for as long as it may be silent. */
 const STALL_MS = 10_000
 const PROBE_MS = 2_000
+/** A killed process ends within this time. */
+const EXIT_MS = 2_000
 /** Objects take several times the space of their snapshot, and a check needs two copies. The share for the state must hold what 1.5.0 ran with 16. */
 const HEAP_PER_STATE = 24
 
@@ -105,6 +107,11 @@ export class ModuleProcess {
   /** For a message that may be left out. */
   get isCongested(): boolean {
     return this.#child.channel.isCongested
+  }
+
+  /** It was killed for its silence, and has not ended. The kernel keeps a process that waits for a disk. */
+  get isStuck(): boolean {
+    return this.#child.silentMs > this.#child.silenceMsMax + EXIT_MS
   }
 
   follow(snapshot: Snapshot): void {

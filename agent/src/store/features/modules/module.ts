@@ -106,6 +106,7 @@ export class Module {
   /** Call it soon after the records have changed, and a few times a second. */
   update(): void {
     this.#followDeployment()
+    if (this.#process?.isStuck) this.state = 'down'
     if (this.#process?.isCongested === false) this.#process.tell('wake')
     this.requests.dispatchSoon()
     if (this.#agent.node.status().role === 'leader') this.upkeep.run()

@@ -29,7 +29,8 @@ t.test('who is to lead, and when the leader has to help itself', async t => {
   }
 })
 
-t.test('a leader hands over only if one build of its database takes long', async t => {
+/** The transfers of a leader that builds its database twice, if each ends as `kind`. */
+async function handoversIf(kind) {
   let now = 0
   let tick = () => {}
   const clock = {
@@ -42,7 +43,10 @@ t.test('a leader hands over only if one build of its database takes long', async
   const handovers = []
   const node = {
     status: () => ({ role: 'leader' }),
-    transferLeadership: to => handovers.push([now, to]),
+    transferLeadership: to => {
+      handovers.push([now, to])
+      return { kind }
+    },
   }
   const api = { node, log: { warn() {} }, closing: new AbortController().signal }
   const machine = {
@@ -50,12 +54,26 @@ t.test('a leader hands over only if one build of its database takes long', async
     records: { name: 'seats' },
     current: () => ({ head: { database: {} } }),
   }
-  const responses = [{ nodes: ['n1'], value: { machines: [{ name: 'seats', state: 'running' }] } }]
+  const responses = ['n1', 'n2'].map(id => ({
+    nodes: [id],
+    value: { machines: [{ name: 'seats', state: 'running' }] },
+  }))
   new Healing(api, clock, { deployed: () => [{ machine }] }, { ask: async () => ({ responses }) })
   for (; now < 20_000; now += 1_000) {
     machine.state = now === 4_000 ? 'running' : 'starting'
     tick()
     await nextTurn()
   }
-  t.strictSame(handovers, [[10_000, 'n1']])
+  return handovers
+}
+
+t.test('a leader hands over only if one build of its database takes long', async t => {
+  t.strictSame(await handoversIf('done'), [[10_000, 'n1']])
+})
+
+t.test('after a failed transfer, one other voter is tried at once', async t => {
+  t.strictSame(await handoversIf('failed'), [
+    [10_000, 'n1'],
+    [12_000, 'n2'],
+  ])
 })
