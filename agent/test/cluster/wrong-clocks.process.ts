@@ -22,9 +22,10 @@ export default defineMachine({
 const TIMERS = `import { defineMachine } from 'raft-nginx/machine'
 export default defineMachine({
   name: 'timers',
-  migrations: ['CREATE TABLE rings (name, timeMs)', 'CREATE TABLE stamps (at DEFAULT CURRENT_TIMESTAMP)'],
+  migrations: ['CREATE TABLE rings (name, timeMs)',
+    "CREATE TABLE stamps (at DEFAULT CURRENT_TIMESTAMP, made DEFAULT (strftime('%FT%TZ', 'now')))"],
   commands: {
-    stamp: db => db.prepare("INSERT INTO stamps DEFAULT VALUES RETURNING strftime('%FT%TZ', at), strftime('%FT%TZ')").raw().get(),
+    stamp: db => db.prepare("INSERT INTO stamps DEFAULT VALUES RETURNING made, strftime('%FT%TZ', at), strftime('%FT%TZ')").raw().get(),
     set: (db, args, { after }) => [after(100, 'ring', 'soon'), after(3_600_000, 'ring', 'late')],
     ring: (db, name, { timeMs }) => db.prepare('INSERT INTO rings VALUES (?, ?)').run(name, timeMs),
   },

@@ -8,14 +8,16 @@ const CONFLICT = /_(?:UNIQUE|PRIMARYKEY|ROWID|FOREIGNKEY)$/
 
 interface ForeignKey {
   readonly child: string
-  readonly columns: string
+  readonly id: number
   readonly parent: string
-  readonly isDeferred: number
+  readonly sql: string
 }
 
+/** These statements call no function, since an author may have replaced it. */
 const FOREIGN_KEYS = `
-  SELECT t.name AS child, group_concat(k."from", ', ') AS columns, k."table" AS parent, t.sql LIKE '%DEFERRED%' AS isDeferred
+  SELECT t.name AS child, k.id, k."table" AS parent, t.sql
   FROM sqlite_schema AS t, pragma_foreign_key_list(t.name) AS k WHERE t.type = 'table' GROUP BY t.name, k.id`
+const COLUMNS = 'SELECT "from" FROM pragma_foreign_key_list(?) WHERE id = ? ORDER BY seq'
 
 /** Null for any other error. */
 export function violationOf(thrown: unknown, session: Session): Rejection | null {
@@ -39,15 +41,19 @@ function isViolation(error: unknown): error is Error & { code: string } {
 function suspectedKeys(error: Error, session: Session): string {
   const { failure } = session
   const tokens = failure?.error === error ? tokenize(failure.sql) : null
-  const isSuspect = ({ child, parent, isDeferred }: ForeignKey): boolean => {
-    if (tokens === null) return isDeferred === 1
+  const isSuspect = ({ child, parent, sql }: ForeignKey): boolean => {
+    if (tokens === null) return /deferred/i.test(sql)
     return (
       namesAfter(tokens, ['into', 'update']).includes(child.toLowerCase()) ||
       namesAfter(tokens, ['from', 'update']).includes(parent.toLowerCase())
     )
   }
   const keys = session.sql<ForeignKey>(FOREIGN_KEYS).all().filter(isSuspect)
+  const columns = session.sql<string>(COLUMNS).pluck()
   return keys
-    .map(({ child, columns, parent }) => `${child}(${columns}) REFERENCES ${parent}`)
+    .map(
+      ({ child, id, parent }) =>
+        `${child}(${columns.all(child, id).join(', ')}) REFERENCES ${parent}`,
+    )
     .join(', or ')
 }

@@ -1,5 +1,6 @@
 /** The `db` that handlers get. `Database` in sql-types.ts describes it. */
 import type Driver from 'better-sqlite3'
+import { VARARGS } from './own-functions.ts'
 import type { Session } from './session.ts'
 import { checkSql, notAllowed, soleKeyword } from './sql-rules.ts'
 import { Statement } from './statement.ts'
@@ -47,7 +48,7 @@ export class Handle {
     }
     checkSql(sql)
     session.beforeWrite({ isDelete: soleKeyword(sql) === 'delete' })
-    session.attempt(sql, () => session.connection.exec(sql))
+    session.attempt(sql, () => session.connection.exec(session.rewrite(sql)))
     return this
   }
 
@@ -71,7 +72,7 @@ export class Handle {
   function(name: string, ...rest: [Callback] | [Driver.RegistrationOptions, Callback]): this {
     const options = rest.length === 1 ? {} : rest[0]
     const run = withExactValues(rest.at(-1) as Callback, options, 0)
-    return this.#define(name, connection =>
+    return this.#define(name, options.varargs ? VARARGS : run.length, connection =>
       connection.function(name, { ...options, ...FUNCTION_OPTIONS }, run),
     )
   }
@@ -82,7 +83,10 @@ export class Handle {
     const result = (total: unknown): unknown =>
       toSql(options.result ? options.result(total) : total)
     const exact = { ...options, ...FUNCTION_OPTIONS, step, inverse, result }
-    return this.#define(name, connection => connection.aggregate(name, exact))
+    const arity = Math.max(step.length, inverse?.length ?? 0, 1) - 1
+    return this.#define(name, options.varargs ? VARARGS : arity, connection =>
+      connection.aggregate(name, exact),
+    )
   }
 
   defaultSafeIntegers(isOn = true): this {
@@ -91,10 +95,10 @@ export class Handle {
     return this
   }
 
-  #define(name: string, define: (connection: Driver.Database) => void): this {
+  #define(name: string, arity: number, define: (connection: Driver.Database) => void): this {
     this.#session.requireOpen()
-    define(this.#session.connection)
-    this.#session.functions.set(name, define)
+    const { functions, connection } = this.#session
+    functions.define(connection, { name: String(name).toLowerCase(), arity, define })
     return this
   }
 }

@@ -106,9 +106,14 @@ export class DatabaseMachine {
     return this.#samples.length
   }
 
-  /** Closing the present one would free the memory of statements that are no longer cached. */
+  /** Closing the present one would free the memory of statements that are no longer cached, or drop functions that the schema may need. */
   get needsNewConnection(): boolean {
-    return this.#session.hasDroppedStatements
+    return this.#session.hasDroppedStatements || this.#session.functions.isOutdated
+  }
+
+  /** The author has replaced a built-in SQL function on the present connection. */
+  get hasOverrides(): boolean {
+    return this.#session.functions.hasOverrides
   }
 
   /** What a timer with this name runs. */
@@ -117,8 +122,9 @@ export class DatabaseMachine {
     return this.operations.get(name)?.kind === 'command' ? 'command' : null
   }
 
-  /** Uses this connection from now on. Writes nothing. */
-  attach(connection: Driver.Database): void {
+  /** Uses this connection from now on. Writes nothing. @param rewrite as in `Session` */
+  attach(connection: Driver.Database, rewrite = (sql: string): string => sql): void {
+    this.#session.rewrite = rewrite
     this.#session.attach(connection)
   }
 

@@ -11,7 +11,7 @@ import { withScratchDatabase } from './scratch-database.ts'
 import type { Session } from './session.ts'
 import { forMigration, statementsOf } from './sql-rules.ts'
 
-const COLUMNS = `SELECT lower(t.name || '.' || c.name), lower(t.name)
+const COLUMNS = `SELECT t.name || '.' || c.name, t.name
   FROM (${OWN_TABLES} AND rootpage > 0) AS t, pragma_table_xinfo(t.name, 'main') AS c`
 const SQUASHED =
   "the export's own list of migrations is replaced. To go back to an earlier version of the module, give it the present migrations"
@@ -128,5 +128,6 @@ function columnsAfter(
 
 /** The table of each `table.column`. */
 function columnsOf(connection: Driver.Database): Map<string, string> {
-  return new Map(connection.prepare<[], [string, string]>(COLUMNS).raw().all())
+  const rows = connection.prepare<[], [string, string]>(COLUMNS).raw().all()
+  return new Map(rows.map(([column, table]) => [column.toLowerCase(), table.toLowerCase()]))
 }

@@ -65,7 +65,9 @@ export class MigrationRun implements RunningMigration {
     for (const statement of statementsOf(script)) {
       this.#current = statement
       const sql = forMigration(statement)
-      this.observe(statement, [], () => session.attempt(sql, () => session.connection.exec(sql)))
+      this.observe(statement, [], () =>
+        session.attempt(sql, () => session.connection.exec(session.rewrite(sql))),
+      )
     }
     this.#current = null
   }

@@ -1,6 +1,7 @@
 /** A module's use of a connection: its transactions, its cached statements, and when the author's code may run them. */
 import type Driver from 'better-sqlite3'
 import { firstWord } from '../../store/engines/sql/tokenizer.ts'
+import { OwnFunctions } from './own-functions.ts'
 import {
   checkSql,
   forMigration,
@@ -42,8 +43,9 @@ export class Session {
   hasOnlyDeleted = true
   /** An open iterator would block the connection. */
   readonly iterators = new Set<Iterator<unknown>>()
-  /** Define the author's SQL functions on a connection, by name. */
-  readonly functions = new Map<string, (connection: Driver.Database) => void>()
+  readonly functions: OwnFunctions = new OwnFunctions()
+  /** Gives the text that SQLite gets for the author's SQL. */
+  rewrite = (sql: string): string => sql
   /** The error of the last statement that has failed in this transaction. */
   failure: { readonly error: unknown; readonly sql: string } | null = null
   /** Their memory is outside the heap, so garbage collection frees it too late. Closing the connection does it at once. */
@@ -67,7 +69,7 @@ export class Session {
     this.#preparedChars = 0
     this.hasDroppedStatements = false
     connection.pragma('foreign_keys = ON')
-    for (const define of this.functions.values()) define(connection)
+    this.functions.attach(connection)
   }
 
   /** One of our own statements. */
@@ -153,7 +155,9 @@ export class Session {
     const statements = this.migration && statementsOf(sql)
     if (statements === null) checkSql(sql)
     const text = statements?.map(forMigration).join(';') ?? sql
-    const native = this.attempt(sql, () => this.connection.prepare(text).safeIntegers())
+    const native = this.attempt(sql, () =>
+      this.connection.prepare(this.rewrite(text)).safeIntegers(),
+    )
     const prepared = {
       native,
       isDelete: soleKeyword(sql) === 'delete',

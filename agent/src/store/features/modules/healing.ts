@@ -119,11 +119,7 @@ export class Healing {
     const others = voters.filter(({ node }) => node !== this.#failedTarget)
     const to = fittest(others, names) ?? fittest(voters, names)
     if (to !== null && now >= this.#notBefore.handover) {
-      this.#notBefore.handover = now + HANDOVER_MS
-      this.#api.log.warn({ to }, 'a state machine does not run here, so another node is to lead')
-      const { kind } = await this.#api.node.transferLeadership(asNodeId(to))
-      if (kind === 'failed' && this.#failedTarget === null) this.#notBefore.handover = now
-      this.#failedTarget = kind === 'failed' ? to : null
+      await this.#handOver(to, now)
       return
     }
     for (const machine of ill) {
@@ -131,6 +127,14 @@ export class Healing {
       if (machine.current()?.snapshot.spare === undefined) machine.forceReplay()
       else await machine.upkeep.exclusively(() => promoteSpare(this.#api.node, machine))
     }
+  }
+
+  async #handOver(to: string, now: number): Promise<void> {
+    this.#notBefore.handover = now + HANDOVER_MS
+    this.#api.log.warn({ to }, 'a state machine does not run here, so another node is to lead')
+    const { kind } = await this.#api.node.transferLeadership(asNodeId(to))
+    if (kind === 'failed' && this.#failedTarget === null) this.#notBefore.handover = now
+    this.#failedTarget = kind === 'failed' ? to : null
   }
 }
 

@@ -133,9 +133,10 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
   select(sql: string): Promise<SqlRows> {
     const read = (): SqlRows => {
       this.#copy.file.requireUntouched()
+      if (this.#machine.hasOverrides) this.#copy.disconnect()
       const db = this.#copy.reader()
-      sqlClock.set(db)
-      return select(db, sql)
+      if (sqlClock.set(db)) this.#state.detach()
+      return select(db, sql, text => sqlClock.rewrite(db, text))
     }
     return this.#server.runner.task(() =>
       this.#agent.atLength('machine query', () => this.#verifying(read), SELECT_LIMITS.ms),
@@ -176,8 +177,8 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
     const { database, indexBase } = this.#agent.view
     const index = indexBase + (database?.commands ?? 0) + 1
     try {
-      sqlClock.set(db)
-      this.#machine.attach(db)
+      sqlClock.setForStatements(db)
+      this.#machine.attach(db, sql => sqlClock.rewrite(db, sql))
       const addsDetails = this.#agent.view.node.featureLevel >= featureLevelOf('1.7')
       const migrated = this.#machine.migrate({ ...options, addsDetails })
       muted(() => this.#machine.trySamples({ index, timeMs: realTime() }, runInTime))

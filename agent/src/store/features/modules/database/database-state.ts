@@ -54,6 +54,8 @@ export class DatabaseState implements ModuleState {
 
   query(queries: readonly Query[]): (Uint8Array | Thrown)[] {
     try {
+      // This lets the connection see a new schema, on which the next line depends.
+      this.#copy.reader()
       if (this.#machine.needsNewConnection) this.#copy.disconnect()
       this.#attach(this.#copy.reader())
       const { results, failure } = runSlice(queries, query =>
@@ -88,6 +90,11 @@ export class DatabaseState implements ModuleState {
   discard(): void {
     this.pending = null
     this.#copy.disconnect()
+  }
+
+  /** The next command or query prepares its statements again. */
+  detach(): void {
+    this.#attached = null
   }
 
   #run(commands: readonly Command[]): Ran {
@@ -146,8 +153,9 @@ export class DatabaseState implements ModuleState {
   }
 
   #attach(connection: Database.Database): void {
-    sqlClock.set(connection)
-    if (connection !== this.#attached) this.#machine.attach(connection)
+    const isRewritten = sqlClock.set(connection)
+    if (isRewritten || connection !== this.#attached)
+      this.#machine.attach(connection, sql => sqlClock.rewrite(connection, sql))
     this.#attached = connection
   }
 }

@@ -10,9 +10,13 @@ const ONLY_READS =
   "only one SELECT is allowed. A pragma can be read like a table: SELECT * FROM pragma_table_info('NAME')"
 
 /** @throws Error for the operator */
-export function select(db: Database.Database, sql: string): SqlRows {
+export function select(
+  db: Database.Database,
+  sql: string,
+  rewrite = (text: string): string => text,
+): SqlRows {
   if (!READS.includes(firstWord(sql.replace(PLAN, '')) ?? '')) throw new Error(ONLY_READS)
-  const statement = db.prepare<[], unknown[]>(sql)
+  const statement = db.prepare<[], unknown[]>(rewrite(sql))
   if (!statement.readonly) throw new Error(ONLY_READS)
   // Even a SELECT can write, as that from pragma_optimize.
   db.exec('BEGIN')

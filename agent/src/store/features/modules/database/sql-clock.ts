@@ -1,78 +1,130 @@
 /**
- * Makes `'now'` and `CURRENT_TIMESTAMP` in a module's SQL follow the cluster's time. SQLite reads the host's clock, and the
- * driver cannot give it another one. So its date functions are replaced, but only once that clock is wrong: the
- * replacements are many times slower.
+ * Makes `'now'` and `CURRENT_TIMESTAMP` in a module's SQL follow the cluster's time once the host's clock is wrong.
+ *
+ * SQLite reads the host's clock, and the driver cannot give it another one. Date functions in JavaScript would be many times
+ * slower, and could not refuse `'now'` in an index. So the functions stay, and sql-now.ts rewrites their arguments: in
+ * statements, and in the copy of the schema that the connection has in memory.
+ *
+ * What must never happen: rewritten SQL reaches the file, where other nodes and exports could not run it.
  */
-import Database from 'better-sqlite3'
+import type Database from 'better-sqlite3'
+import { keywordOf } from '../../../../machine/database/sql-calls.ts'
+import { quoteName } from '../../../../machine/database/sql-rules.ts'
+import {
+  type SchemaEntry,
+  schemaOf,
+  schemaVersionOf,
+} from '../../../../machine/database/stored-schema.ts'
 import { CLOCK_TOLERANCE_MS, type ClusterClock } from '../../../../shared/lib/cluster-time.ts'
+import { tokenize } from '../../../engines/sql/tokenizer.ts'
 import { agentClock } from '../process/real-clocks.ts'
+import { rewriteDefinition, rewriteStatements, TIME_FUNCTION } from './sql-now.ts'
 
-/** The functions of sqlite.org/lang_datefunc.html that take a time and modifiers, with the position of the time. */
-const WITH_MODIFIERS = { date: 0, time: 0, datetime: 0, julianday: 0, unixepoch: 0, strftime: 1 }
-/** The keywords, with the functions that they stand for. */
-const KEYWORDS = { current_date: 'date', current_time: 'time', current_timestamp: 'datetime' }
-/** An index may use a date function only if it is deterministic. */
-const OPTIONS = { deterministic: true, varargs: true, safeIntegers: true }
-
-/** The definitions of all indexes, and of the tables with a generated column. */
-const COMPUTED_SQL = `
-  SELECT sql FROM sqlite_schema AS s WHERE sql IS NOT NULL AND (type = 'index' OR type = 'table' AND rootpage > 0
-    AND EXISTS (SELECT 1 FROM pragma_table_xinfo(s.name) WHERE hidden IN (2, 3)))`
+/** SQLite calls a deterministic function of constants once for a statement, and not for each row. */
+const OPTIONS = { deterministic: true, safeIntegers: true }
+/** ALTER TABLE edits the stored text at positions from the schema in memory, and these pragmas show its defaults. */
+const NEEDS_STORED_SCHEMA = /\b(?:alter|(?:pragma_)?table_x?info)\b/i
+/** If such a statement is rolled back, SQLite loads the stored schema again, although its version is the same. */
+const MAY_CHANGE_SCHEMA = /\b(?:create|drop|analyze|optimize)\b/i
 
 export class SqlClock {
   readonly #clock: Pick<ClusterClock, 'ms' | 'hostOffsetMs'>
-  readonly #replaced = new WeakSet<Database.Database>()
-  /** A connection that still has SQLite's own functions, and its statements by their text. */
-  #original: Database.Database | null = null
-  readonly #calls = new Map<string, Database.Statement>()
+  /** The connections that have met a wrong clock, with the version of the schema that was rewritten; null: do that again. */
+  readonly #versions = new WeakMap<Database.Database, unknown>()
+  /** As in `2031-05-06 07:08:09.250Z`. */
   #now = ''
 
   constructor(clock: Pick<ClusterClock, 'ms' | 'hostOffsetMs'>) {
     this.#clock = clock
   }
 
-  /** Call it each time before the connection is used. If the host's clock is wrong, `'now'` is the time of this call. */
-  set(db: Database.Database): void {
-    if (!this.#replaced.has(db)) {
+  /**
+   * Call it each time before the connection is used, outside a transaction. If the host's clock is wrong, `'now'` is the time
+   * of this call.
+   * @returns whether all statements must pass `rewrite` again before they run
+   */
+  set(db: Database.Database): boolean {
+    this.setForStatements(db)
+    if (!this.#versions.has(db)) return false
+    const version = schemaVersionOf(db)
+    if (this.#versions.get(db) === version) return false
+    this.#versions.set(db, version)
+    if (db.readonly) shadowViews(db)
+    else loadRewrittenSchema(db)
+    return true
+  }
+
+  /** Like `set`, but leaves the schema alone, which migrations read and change. */
+  setForStatements(db: Database.Database): void {
+    if (!this.#versions.has(db)) {
       if (Math.abs(this.#clock.hostOffsetMs()) <= CLOCK_TOLERANCE_MS) return
-      this.#replaceFunctions(db)
-      this.#replaced.add(db)
+      this.#defineFunctions(db)
+      this.#versions.set(db, null)
     }
-    this.#now = new Date(this.#clock.ms()).toISOString()
+    this.#now = new Date(this.#clock.ms()).toISOString().replace('T', ' ')
   }
 
-  #replaceFunctions(db: Database.Database): void {
-    const computed = db.prepare(COMPUTED_SQL).pluck().all().join('\n')
-    const replace = (name: string, withoutNow: (args: unknown[]) => unknown[]): void => {
-      // SQLite's own function refuses 'now' in an index. A replacement could not, and the entry would never be found again.
-      if (new RegExp(`\\b${name}\\W?\\s*\\(`, 'i').test(computed)) return
-      db.function(name, OPTIONS, (...args: unknown[]) => this.#call(name, withoutNow(args)))
-    }
-    for (const [name, at] of Object.entries(WITH_MODIFIERS))
-      replace(name, args => this.#withTimeAt(at, args))
-    replace('timediff', args => args.map(time => (isWord(time, /^now$/i) ? this.#now : time)))
-    for (const [keyword, name] of Object.entries(KEYWORDS))
-      db.function(keyword, () => this.#call(name, [this.#now]))
+  /** The text to prepare in place of `sql`. */
+  rewrite(db: Database.Database, sql: string): string {
+    if (!this.#versions.has(db)) return sql
+    const needsStored = hasKeyword(sql, NEEDS_STORED_SCHEMA)
+    if (needsStored) loadStoredSchema(db, sql)
+    if (needsStored || hasKeyword(sql, MAY_CHANGE_SCHEMA)) this.#versions.set(db, null)
+    return rewriteStatements(db, sql)
   }
 
-  /** No time means the present one, and so does the modifier `subsec` in its place. */
-  #withTimeAt(at: number, args: unknown[]): unknown[] {
-    if (args.length === at || isWord(args[at], /^subsec(?:ond)?$/i))
-      return args.toSpliced(at, 0, this.#now)
-    return isWord(args[at], /^now$/i) ? args.with(at, this.#now) : args
-  }
-
-  #call(name: string, args: readonly unknown[]): unknown {
-    const sql = `SELECT ${name}(${args.map(() => '?').join()})`
-    this.#original ??= new Database(':memory:')
-    const statement = this.#calls.get(sql) ?? this.#original.prepare(sql).pluck().safeIntegers()
-    this.#calls.set(sql, statement)
-    return statement.get(...args)
+  #defineFunctions(db: Database.Database): void {
+    db.function(TIME_FUNCTION, OPTIONS, (time: unknown) =>
+      typeof time === 'string' && /^now$/i.test(time) ? this.#now : time,
+    )
+    db.function('current_date', () => this.#now.slice(0, 10))
+    db.function('current_time', () => this.#now.slice(11, 19))
+    db.function('current_timestamp', () => this.#now.slice(0, 19))
   }
 }
 
-function isWord(value: unknown, word: RegExp): boolean {
-  return typeof value === 'string' && word.test(value)
+function hasKeyword(sql: string, keywords: RegExp): boolean {
+  return keywords.test(sql) && (tokenize(sql) ?? []).some(token => keywords.test(keywordOf(token)))
+}
+
+function loadStoredSchema(db: Database.Database, sql: string): void {
+  try {
+    db.exec('PRAGMA writable_schema = RESET')
+  } catch (error) {
+    // The driver refuses it during an iteration, which must not fail a statement that only reads.
+    if (hasKeyword(sql, /\balter\b/i)) throw error
+  }
+}
+
+/** Lets SQLite parse the rewritten schema in a transaction that is rolled back. The connection keeps what it has parsed. */
+function loadRewrittenSchema(db: Database.Database): void {
+  const changed = schemaOf(db).flatMap((entry): SchemaEntry[] => {
+    const sql = rewriteDefinition(db, entry)
+    return sql === entry.sql ? [] : [{ ...entry, sql }]
+  })
+  if (changed.length === 0) return
+  db.unsafeMode(true)
+  try {
+    db.exec('BEGIN; PRAGMA writable_schema = ON')
+    const update = db.prepare(
+      'UPDATE sqlite_schema SET sql = :sql WHERE type = :type AND name = :name',
+    )
+    for (const entry of changed) update.run(entry)
+    db.exec('PRAGMA writable_schema = RESET; SELECT 1 FROM sqlite_schema')
+  } finally {
+    if (db.inTransaction) db.exec('ROLLBACK')
+    db.exec('PRAGMA writable_schema = OFF').unsafeMode(false)
+  }
+}
+
+/** A read-only connection runs no default or trigger. Temporary views hide all its stored views, since one may use another. */
+function shadowViews(db: Database.Database): void {
+  const former = db.prepare<[], string>('SELECT name FROM sqlite_temp_schema').pluck().all()
+  for (const name of former) db.exec(`DROP VIEW temp.${quoteName(name)}`)
+  const views = schemaOf(db).filter(({ type }) => type === 'view')
+  const rewritten = views.map(view => rewriteDefinition(db, view))
+  if (views.every(({ sql }, at) => sql === rewritten[at])) return
+  for (const sql of rewritten) db.prepare(sql.replace(/^CREATE/i, 'CREATE TEMP')).run()
 }
 
 /** The one of a module's process. */
