@@ -253,6 +253,11 @@ const RELEASED_DATA = [
     program: '../shared/released/1.5.0/open.sh',
     archives: ['killed', 'sources'],
   },
+  {
+    version: '1.6.0',
+    program: '../shared/released/1.6.0/open.sh',
+    archives: ['killed', 'sources'],
+  },
 ] as const
 
 /** Names the file of the wrong results that this version has corrected, if there is one. */
