@@ -1,7 +1,7 @@
 // runs: network
 
 /**
- * Three voters of the last release are upgraded one by one, while clients send commands to three modules that the release has
+ * Three voters of an earlier release are upgraded one by one, while clients send commands to three modules that the release has
  * deployed. Each version leads while the other follows, and one node goes back, so each reads what the other has stored.
  */
 
@@ -11,13 +11,15 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import { useBuild } from '../../../scripts/lib/builds.ts'
 import { type NodePlace, ROOT } from '../../../scripts/lib/layout.ts'
-import { kill, reloadGateway, start, stop } from '../../../scripts/lib/operations.ts'
+import { kill, start } from '../../../scripts/lib/operations.ts'
 import { buildOfCommit, LAST_RELEASE, RELEASES } from '../../../scripts/lib/other-builds.ts'
-import { until } from '../../../scripts/lib/until.ts'
+import { poll, until } from '../../../scripts/lib/until.ts'
 import { CALM, startCluster, temporaryDirectory } from '../cluster/harness.ts'
+import { Served } from '../fleet/features/sites/served.ts'
 import { moduleOf, Operator, post } from '../store/features/modules/deployed.ts'
+import { longTest } from '../tier.ts'
 import { runRelease } from './across/exports.ts'
-import { hasRaisedLevel } from './install.ts'
+import { hasRaisedLevel, install } from './install.ts'
 
 t.setTimeout(15 * 60_000)
 
@@ -48,43 +50,83 @@ const WITH_ROUTES = moduleOf(
   snapshot: () => encode(rows),
   restore: bytes => void (rows = decode(bytes))`,
 )
-const MODULES = [
-  { name: 'short', source: SHORT_FORM, path: 'short/add', acknowledged: [] },
-  { name: 'routed', source: WITH_ROUTES, path: 'routed/', acknowledged: [] },
-  { name: 'replaced', source: REPLACED, path: 'replaced/add', acknowledged: [] },
-]
+/** Visitors reach it through a site. A route with two commands starts a timer, and that starts an action. */
+const WITH_DATABASE = `import { Hono } from 'hono'
+import { defineMachine } from 'raft-nginx/machine'
+export default defineMachine({
+  name: 'shop',
+  migrations: [
+    'CREATE TABLE rows (at INTEGER PRIMARY KEY, id TEXT, time INTEGER, code TEXT)',
+    db => db.exec('CREATE TABLE steps (step TEXT, id TEXT)'),
+    'CREATE TABLE mails (action TEXT PRIMARY KEY, id TEXT)',
+  ],
+  public: ['/orders'],
+  commands: {
+    add: (db, { id }) => db
+      .prepare('INSERT INTO rows VALUES (NULL, ?, ?, ?) RETURNING *')
+      .get(id, Date.now(), crypto.randomUUID()),
+    pay(db, { id }, { after }) {
+      db.prepare("INSERT INTO steps VALUES ('paid', ?)").run(id)
+      after(2000, 'ship', { id })
+    },
+    ship(db, { id }, { after }) {
+      db.prepare("INSERT INTO steps VALUES ('shipped', ?)").run(id)
+      after(500, 'mail', { id })
+    },
+    mailed: (db, mail) => db.prepare('INSERT OR IGNORE INTO mails VALUES (:action, :id)').run(mail),
+  },
+  queries: {
+    all: db => db.prepare('SELECT * FROM rows ORDER BY at').all(),
+    steps: db => db
+      .prepare("SELECT step || ' ' || id FROM steps UNION ALL SELECT 'mailed ' || id FROM mails")
+      .pluck().all().sort(),
+  },
+  actions: { mail: ({ id }, { id: action, commands }) => commands.mailed({ action, id }) },
+  routes: ({ commands }) => new Hono().post('/orders', async c => {
+    const row = await commands.add(c, await c.req.json())
+    await commands.pay(c, { id: row.id })
+    return c.json(row)
+  }),
+})`
 
-const released = buildOfCommit(RELEASES[LAST_RELEASE])
-const cluster = await startCluster(t, { peers: 'tls' }, node => {
-  useBuild(node, released)
-  return { ...CALM, allow_machines: true }
-})
-const operator = new Operator(t, cluster)
-const [first, second, third] = cluster.nodes as [NodePlace, NodePlace, NodePlace]
+const SHORT = { name: 'short', source: SHORT_FORM, send: atStore('short/add') }
+const ROUTED = { name: 'routed', source: WITH_ROUTES, send: atStore('routed/') }
+const REPLACING = { name: 'replaced', source: REPLACED, send: atStore('replaced/add') }
+const SHOP = { name: 'shop', source: WITH_DATABASE, send: atSite, site: 'shop.example' }
 
-async function add(node: NodePlace, path: string, id: string): Promise<object> {
+function atStore(path: string) {
+  return (node: NodePlace, id: string) => post(node, path, { id }, { 'Idempotency-Key': id })
+}
+
+async function atSite(node: NodePlace, id: string) {
+  const order = { method: 'POST', headers: { 'Idempotency-Key': id }, body: JSON.stringify({ id }) }
+  const { status, body } = await new Served(node).visit('http://shop.example/orders', order)
+  return { status, text: body }
+}
+
+async function add(node: NodePlace, { name, send }, id: string): Promise<object> {
   const attempt = async () => {
     // A reload of nginx closes idle connections.
-    const got = await post(node, path, { id }, { 'Idempotency-Key': id }).catch(() => null)
+    const got = await send(node, id).catch(() => null)
     return got === null || UNAVAILABLE.includes(got.status) ? null : got
   }
-  const { status, text } = await until(`${path} takes ${id}`, attempt, WAIT_MS)
-  if (status !== 200) throw new Error(`${path}, ${id}: ${status} ${text}`)
+  const { status, text } = await until(`${name} takes ${id}`, attempt, WAIT_MS)
+  if (status !== 200) throw new Error(`${name}, ${id}: ${status} ${text}`)
   return JSON.parse(text)
 }
 
 /** Starts a client at each gateway. */
-function startClients(t: Test) {
-  const rounds = cluster.nodes.map(() => 0)
+function startClients(t: Test, nodes: readonly NodePlace[], modules) {
+  const rounds = nodes.map(() => 0)
   let isRunning = true
   const write = async (node: NodePlace, at: number) => {
     for (; isRunning; rounds[at]++) {
-      for (const { path, acknowledged } of MODULES)
-        acknowledged.push(await add(node, path, `${node.id}-${rounds[at]}`))
+      for (const module of modules)
+        module.acknowledged.push(await add(node, module, `${node.id}-${rounds[at]}`))
       await sleep(PAUSE_MS)
     }
   }
-  const ended = Promise.all(cluster.nodes.map(write)).catch(error => t.error(error))
+  const ended = Promise.all(nodes.map(write)).catch(error => t.error(error))
   const end = () => {
     isRunning = false
     return ended
@@ -98,56 +140,87 @@ function startClients(t: Test) {
   return { end, progress }
 }
 
-async function checkRows(t: Test): Promise<void> {
-  for (const { name, path, acknowledged } of MODULES) {
-    const rows = acknowledged.toSorted((a, b) => a.at - b.at)
-    t.strictSame(await add(first, path, rows[0].id), rows[0], 'an old key gives its old result')
-    for (const text of await operator.everywhere(`${name}/all`))
-      t.strictSame(JSON.parse(text), rows, `${name} has the ${rows.length} acknowledged rows`)
-  }
+async function checkSteps(t: Test, operator: Operator, rows): Promise<void> {
+  const wanted = rows.flatMap(({ id }) => [`paid ${id}`, `shipped ${id}`, `mailed ${id}`]).sort()
+  const read = async () => (await operator.everywhere('shop/steps')).map(text => JSON.parse(text))
+  await poll(async () => (await read())[0].length >= wanted.length, WAIT_MS)
+  for (const steps of await read())
+    t.strictSame(steps, wanted, 'each timer has run once, and each action under one id')
 }
 
-t.test(`modules of ${LAST_RELEASE} keep every command during a rolling upgrade`, async t => {
+async function upgradeFrom(t: Test, version: keyof typeof RELEASES, deployed): Promise<void> {
+  const released = buildOfCommit(RELEASES[version])
+  const cluster = await startCluster(t, { peers: 'tls', compiler: 'auto' }, node => {
+    useBuild(node, released)
+    return { ...CALM, allow_machines: true }
+  })
+  const operator = new Operator(t, cluster)
+  const [first, second, third] = cluster.nodes as [NodePlace, NodePlace, NodePlace]
+  const modules = deployed.map(module => ({ ...module, acknowledged: [] }))
+  const checkRows = async (t: Test) => {
+    for (const module of modules) {
+      const { name, acknowledged } = module
+      const rows = acknowledged.toSorted((a, b) => a.at - b.at)
+      t.strictSame(await add(first, module, rows[0].id), rows[0], 'an old key gives its old result')
+      for (const text of await operator.everywhere(`${name}/all`))
+        t.strictSame(JSON.parse(text), rows, `${name} has the ${rows.length} acknowledged rows`)
+      if (name === SHOP.name) await checkSteps(t, operator, rows)
+    }
+  }
+
   const directory = temporaryDirectory(t)
-  for (const { name, source } of MODULES) {
+  for (const { name, source, site } of modules) {
     const file = join(directory, `${name}.mjs`)
     writeFileSync(file, source)
     await runRelease(released, first, 'machine', 'deploy', file)
+    if (site === undefined) continue
+    const flags = ['--machine', name, '--tls', 'off', '--wait', '120']
+    await runRelease(released, first, 'site', 'set', site, ...flags)
   }
-  const clients = startClients(t)
-  const switchTo = async (node: NodePlace, build: string) => {
-    useBuild(node, build)
-    await reloadGateway(cluster.place, node)
-    await stop(node)
-    await start(cluster.place, node)
-    await clients.progress()
-    if ((await cluster.leader()).id !== node.id) await operator.run('leader', 'set', node.id)
-    await clients.progress()
-  }
-  await clients.progress()
-  await switchTo(first, ROOT)
-  await switchTo(first, released)
-  for (const node of [second, first, third]) await switchTo(node, ROOT)
-  await until('the feature level rises', () => cluster.nodes.some(hasRaisedLevel), WAIT_MS)
-  await clients.progress()
-  await clients.end()
-  await checkRows(t)
-  for (const { name } of MODULES) t.strictSame((await operator.shown(name)).problems, [], name)
-})
 
-t.test('the commands outlast kill -9 of all agents', async t => {
-  await Promise.all(cluster.nodes.map(node => kill(node)))
-  await Promise.all(cluster.nodes.map(node => start(cluster.place, node)))
-  await checkRows(t)
-})
+  await t.test('they keep every command during a rolling upgrade', async t => {
+    const clients = startClients(t, cluster.nodes, modules)
+    const switchTo = async (node: NodePlace, build: string) => {
+      await install(cluster, node, build)
+      await clients.progress()
+      if ((await cluster.leader()).id !== node.id) await operator.run('leader', 'set', node.id)
+      await clients.progress()
+    }
+    await clients.progress()
+    await switchTo(first, ROOT)
+    await switchTo(first, released)
+    for (const node of [second, first, third]) await switchTo(node, ROOT)
+    await until('the feature level rises', () => cluster.nodes.some(hasRaisedLevel), WAIT_MS)
+    await clients.progress()
+    await clients.end()
+    await checkRows(t)
+    for (const { name } of modules) {
+      const problems = async () => (await operator.shown(name)).problems
+      // An action that a change of leader has interrupted is a problem until its next attempt.
+      if (name === SHOP.name) await poll(async () => (await problems()).length === 0, WAIT_MS)
+      t.strictSame(await problems(), [], name)
+    }
+  })
 
-t.test('a new version takes over the state', async t => {
-  t.match(await operator.tryDeploy('replaced.mjs', REPLACED), { code: 1, stderr: /replaces apply/ })
-  for (const { name, source, path, acknowledged } of MODULES) {
-    const corrected = source.replace(/{ \.\.\.rows, apply.*/, 'rows')
-    await operator.deploy(`${name}.mjs`, corrected.replace('crypto.randomUUID()', "'new'"))
-    acknowledged.push(await add(second, path, 'last'))
-    t.equal(acknowledged.at(-1).code, 'new')
-  }
-  await checkRows(t)
-})
+  await t.test('the commands outlast kill -9 of all agents', async t => {
+    await Promise.all(cluster.nodes.map(node => kill(node)))
+    await Promise.all(cluster.nodes.map(node => start(cluster.place, node)))
+    await checkRows(t)
+  })
+
+  await t.test('a new version takes over the state', async t => {
+    const refusal = { code: 1, stderr: /replaces apply/ }
+    t.match(await operator.tryDeploy('replaced.mjs', REPLACED), refusal)
+    for (const module of modules) {
+      const { name, source, acknowledged } = module
+      const corrected = source.replace(/{ \.\.\.rows, apply.*/, 'rows')
+      await operator.deploy(`${name}.mjs`, corrected.replace('crypto.randomUUID()', "'new'"))
+      acknowledged.push(await add(second, module, 'last'))
+      t.equal(acknowledged.at(-1).code, 'new')
+    }
+    await checkRows(t)
+  })
+}
+
+t.test(`modules of ${LAST_RELEASE}`, t => upgradeFrom(t, LAST_RELEASE, [SHORT, ROUTED, SHOP]))
+longTest('modules of 1.5.0', t => upgradeFrom(t, '1.5.0', [SHORT, ROUTED, REPLACING]))
