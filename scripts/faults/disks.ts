@@ -5,7 +5,7 @@
  */
 
 import { closeSync, fsyncSync, mkdirSync, openSync, readFileSync, rmSync, writeSync } from 'node:fs'
-import { mkdtemp } from 'node:fs/promises'
+import { mkdtemp, rename } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -56,6 +56,11 @@ export class Disks {
   /** Mounts the disk again, as after the power is back. No process may have open files there. */
   async restore(directory: string): Promise<void> {
     await this.#unmount(directory)
+    // A mount namespace that was created meanwhile keeps the dead file system, and mounting the same
+    // image would return that. A copy gets a loop device of its own.
+    const image = imageOf(directory)
+    await run('cp', ['--sparse=always', image, `${image}.copy`])
+    await rename(`${image}.copy`, image)
     await this.#mount(directory)
   }
 

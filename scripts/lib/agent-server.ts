@@ -1,15 +1,8 @@
 /** Starts, configures and queries the agent of one node. */
 
-import {
-  existsSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { replaceDurablySync } from '../../agent/src/shared/os/files.ts'
 import { SAVING_ENVIRONMENT } from '../../agent/src/shared/os/heap-growth.ts'
 import { isSmallHost } from '../../agent/src/shared/os/host-memory.ts'
 import { UNFINISHED_RESTORE, unexpectedFiles } from '../../agent/src/store/log/identity-file.ts'
@@ -61,7 +54,7 @@ export function writeAgentConfig(
     ...(node.edge && { tree: { ...treeSettings(node), ...tree } }),
     ...(wantsCompiler(place, node) ? forCompiler : {}),
   }
-  writeFileSync(node.configFile, `${JSON.stringify(settings, null, 2)}\n`)
+  replaceDurablySync(node.configFile, `${JSON.stringify(settings, null, 2)}\n`, 0o644)
 }
 
 function treeSettings(edge: NodePlace): object {

@@ -1,7 +1,8 @@
 /** The build that a node runs: this checkout, unless `useBuild` has chosen another one. */
 
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { replaceDurablySync } from '../../agent/src/shared/os/files.ts'
 import { type NodePlace, ROOT } from './layout.ts'
 
 /** Path within a built checkout. */
@@ -23,7 +24,7 @@ export function hasFeature(node: NodePlace, path: string): boolean {
 /** Takes effect at the next start of the agent, and when the gateway is rendered next. */
 export function useBuild(node: NodePlace, root: string): void {
   mkdirSync(node.directory, { recursive: true })
-  writeFileSync(fileOf(node), `${root}\n`)
+  replaceDurablySync(fileOf(node), `${root}\n`, 0o644)
 }
 
 /** @returns why no node can run the checkout, or null if it can */

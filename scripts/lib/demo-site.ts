@@ -2,10 +2,11 @@
 
 import { type ChildProcess, execFile, fork } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { messageOf } from '../../agent/src/shared/lib/error-message.ts'
+import { replaceDurablySync } from '../../agent/src/shared/os/files.ts'
 import { CLI_PROGRAM, wantsCompiler } from './compiler-server.ts'
 import { agentUrl, type NodePlace, type Place, ROOT } from './layout.ts'
 import { serverEnvironment } from './processes.ts'
@@ -72,5 +73,5 @@ async function setOnce(node: NodePlace, servers: readonly string[], signal: Abor
     const { stdout = '', stderr = '' } = error as { stdout?: string; stderr?: string }
     throw new Error(`${stdout}${stderr}`.trim() || messageOf(error), { cause: error })
   }
-  writeFileSync(note, servers.join())
+  replaceDurablySync(note, servers.join())
 }

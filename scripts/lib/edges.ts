@@ -1,6 +1,7 @@
 /** Adds edges to a running local cluster and removes them. */
 
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, rmSync } from 'node:fs'
+import { replaceDurablySync } from '../../agent/src/shared/os/files.ts'
 import { keyText, publicKeyText } from '../../agent/src/shared/os/key-pairs.ts'
 import { createTreeKey } from '../../agent/src/store/edges/roster/keys.ts'
 import { agentPid, startAgent, wipeAgentData, writeAgentConfig } from './agent-server.ts'
@@ -87,7 +88,7 @@ export async function removeEdge(place: Place, id: string): Promise<Place> {
 async function enrol(place: Place, edge: NodePlace, labels: object): Promise<void> {
   const key = createTreeKey()
   mkdirSync(edge.directory, { recursive: true })
-  writeFileSync(edgeKeyFile(edge), keyText(key), { mode: 0o600 })
+  replaceDurablySync(edgeKeyFile(edge), keyText(key))
   const entry = {
     name: edge.id,
     key: publicKeyText(key),
@@ -96,7 +97,7 @@ async function enrol(place: Place, edge: NodePlace, labels: object): Promise<voi
   }
   const request = { method: 'POST', body: JSON.stringify({ edges: [entry] }) }
   const { voters } = JSON.parse(await askAnyMember(place, '/v1/edges', request, [200]))
-  writeFileSync(votersFile(edge), JSON.stringify(voters))
+  replaceDurablySync(votersFile(edge), JSON.stringify(voters))
 }
 
 /** Asks again while the cluster has no leader, or is too new for edges. @returns the body */

@@ -1,9 +1,11 @@
 /** Layout of a local cluster: its directories, files and ports. */
 
 import { createHash } from 'node:crypto'
-import { existsSync, mkdirSync, readFileSync, realpathSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, realpathSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { parsedOrNull } from '../../agent/src/shared/lib/parsed-or-null.ts'
+import { decodeText, replaceDurablySync } from '../../agent/src/shared/os/files.ts'
 
 export const ROOT = fileURLToPath(new URL('../..', import.meta.url)).replace(/\/$/, '')
 
@@ -201,13 +203,19 @@ export function votersOf({ nodes }: Place): readonly NodePlace[] {
 export function savedPlace(directory: string): Place | null {
   const file = shapeFile(directory)
   if (!existsSync(file)) return null
-  const saved = JSON.parse(readFileSync(file, 'utf8')) as Partial<Shape>
+  const bytes = readFileSync(file)
+  const saved = parsedOrNull<Partial<Shape>>(() => JSON.parse(decodeText(bytes)))
+  if (saved === null) {
+    throw new Error(
+      `${file} is damaged: delete it, and start the cluster with the same options as before. Its data stay`,
+    )
+  }
   const shape: Shape = { ...DEFAULT_SHAPE, ...saved }
   return placeOf(realpathSync(directory), shape)
 }
 
 export function savePlace({ directory, shape }: Place): void {
-  writeFileSync(shapeFile(directory), `${JSON.stringify(shape, null, 2)}\n`)
+  replaceDurablySync(shapeFile(directory), `${JSON.stringify(shape, null, 2)}\n`, 0o644)
 }
 
 /** @throws Error that lists the existing nodes */

@@ -2,8 +2,9 @@
 
 import { spawnSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import { existsSync, writeFileSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { replaceDurablySync } from '../../agent/src/shared/os/files.ts'
 import { buildOf } from './builds.ts'
 import { type NodePlace, type Place, ROOT, savedPlace } from './layout.ts'
 import type { Answer, Probe } from './probe.ts'
@@ -33,7 +34,7 @@ export function peerSettings(place: Place, node: NodePlace): Record<string, unkn
     case 'secret': {
       const file = join(directory, 'peer-secret')
       const secret = randomBytes(33).toString('base64')
-      if (!existsSync(file)) writeFileSync(file, `${secret}\n`, { mode: 0o600, flag: 'wx' })
+      if (!existsSync(file)) replaceDurablySync(file, `${secret}\n`)
       return { peer_secret_file: file }
     }
     default:

@@ -67,6 +67,13 @@ export async function replaceDurably(path: string, bytes: Uint8Array | string): 
   await syncDirectory(dirname(path))
 }
 
+/** `replaceDurably`, blocking. The umask applies to `mode`. */
+export function replaceDurablySync(path: string, bytes: Uint8Array | string, mode = 0o600): void {
+  fs.writeFileSync(`${path}.tmp`, bytes, { mode, flush: true })
+  fs.renameSync(`${path}.tmp`, path)
+  syncDirectorySync(dirname(path))
+}
+
 /** The file's content, or null if there is no such file. @throws UnreadableFile */
 export async function readIfExists(path: string): Promise<Uint8Array | null> {
   try {

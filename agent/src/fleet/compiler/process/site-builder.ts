@@ -466,7 +466,7 @@ export class SiteBuilder {
 function addLineFile(path: string, text: string): void {
   parsedOrNull(() => {
     if (!existsSync(dirname(path))) mkdirSync(dirname(path))
-    writeFileSync(path, text, { flag: 'wx', mode: 0o644 })
+    writeFileSync(path, text, { flag: 'wx', mode: 0o644, flush: true })
   })
 }
 

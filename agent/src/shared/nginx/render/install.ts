@@ -97,7 +97,8 @@ function writeFiles(folder: string, files: ConfigFiles): void {
   for (const [name, text] of files) {
     const file = path.join(folder, name)
     mkdirSync(path.dirname(file), { recursive: true })
-    writeFileSync(file, text)
+    // Otherwise a power cut after the rename could leave an empty file in place of the old one.
+    writeFileSync(file, text, { flush: true })
   }
 }
 

@@ -1,11 +1,10 @@
 import fs from 'node:fs'
 import { open, stat } from 'node:fs/promises'
-import { dirname } from 'node:path'
 import {
   codeOf,
   readIfExists,
   replaceDurably,
-  syncDirectorySync,
+  replaceDurablySync,
 } from '../../../../shared/os/files.ts'
 import { MachineDamaged } from '../../state-machine.ts'
 import {
@@ -208,11 +207,8 @@ export class PageVerifier {
 
   /** Starts with a verified snapshot file, and turns it into a database in WAL mode. */
   static openSnapshot(file: string, trailer: ChecksumTrailer): PageVerifier {
-    const staged = `${checksumPath(file)}.tmp`
     const bytes = encodeChecksums(trailer.pageBytes, trailer.checksums)
-    fs.writeFileSync(staged, bytes, { mode: 0o600, flush: true })
-    fs.renameSync(staged, checksumPath(file))
-    syncDirectorySync(dirname(file))
+    replaceDurablySync(checksumPath(file), bytes)
     removeTrailer(file, trailer)
     return new PageVerifier(file, trailer)
   }

@@ -6,7 +6,7 @@
 import { X509Certificate } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { decodeAsciiText } from '../../../../shared/os/files.ts'
+import { decodeAsciiText, syncDirectorySync } from '../../../../shared/os/files.ts'
 import { clusterInCertificate, roleInCertificate } from '../../../peers/credentials.ts'
 import type { NodeId } from '../../../raft/types.ts'
 
@@ -61,8 +61,9 @@ export class CertificateFiles {
   write(name: NodeId | typeof CA, pair: Pair): Paths {
     const paths = this.#paths(name)
     mkdirSync(this.#directory, { recursive: true, mode: 0o700 })
-    writeFileSync(paths.key, pair.key, { flag: 'wx', mode: 0o600 })
-    writeFileSync(paths.certificate, pair.certificate, { flag: 'wx', mode: 0o644 })
+    writeFileSync(paths.key, pair.key, { flag: 'wx', mode: 0o600, flush: true })
+    writeFileSync(paths.certificate, pair.certificate, { flag: 'wx', mode: 0o644, flush: true })
+    syncDirectorySync(this.#directory)
     return paths
   }
 
