@@ -91,11 +91,16 @@ t.test('the log continues the newest backup before a time, and names a gap', asy
 })
 
 t.test('the operator chooses among several series', async t => {
-  const { storage, full, restored } = place(t)
+  const { storage, full, log, restored } = place(t)
   await t.rejects(restored(null), /there is no backup in/)
   await full(2)
   const drill = new SeriesWriter(storage, key.recipient, 'drill-0000000b/')
   await drill.full(Buffer.alloc(1), { index: 9, timeMs: 9_000 })
   await t.rejects(restored(null), /several series.*drill-0000000b.*prod-0000000a/s)
   t.equal(await restored(5_000), 'full 2')
+  await log(3, 12)
+  await t.rejects(restored(null), /drill-0000000b.* up to 1970-01-01T00:00:09.000Z$/m)
+  await t.rejects(restored(null), /prod-0000000a.*:02.000Z up to 1970-01-01T00:00:12.000Z$/m)
+  await log(15, 20)
+  await t.rejects(restored(null), /prod-0000000a.*:12.000Z, and more after a gap/)
 })

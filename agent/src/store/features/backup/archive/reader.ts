@@ -14,6 +14,7 @@
  */
 import { open } from 'node:fs/promises'
 import { basename, dirname } from 'node:path'
+import { assert } from '../../../../shared/lib/assert.ts'
 import { ByteReader } from '../../../../shared/lib/bytes.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import { decodeEnvelope } from '../../../node/envelope.ts'
@@ -42,6 +43,8 @@ import {
 const PREFETCH = { files: 16, bytes: 8 * 2 ** 20 }
 /** A file counts as damaged once this many downloads of it have had invalid content. */
 const ATTEMPTS = 3
+const RESTORED_SERIES_NOTE =
+  'Each restore begins a new series, also on a spare host. That series lacks what the original cluster has stored after the restored moment.'
 
 export type LogPart =
   | { readonly kind: 'entries'; readonly entries: readonly Entry[]; readonly label: Label }
@@ -79,6 +82,21 @@ export class Series {
    */
   backupsUntil(atMs: number | null): FullBackup[] {
     return this.backups.filter(({ timeMs }) => atMs === null || timeMs <= atMs).reverse()
+  }
+
+  /** Says from when to when the series has data, by the names of its full backups and log files. */
+  async periodText(): Promise<string> {
+    const [first] = this.backups
+    const last = this.backups.at(-1)
+    assert(first !== undefined && last !== undefined, 'a series has a full backup')
+    const { files, behindGap } = await findLogChain(
+      this.#source.storage,
+      this.#folder ?? '',
+      last.index,
+    )
+    const endMs = files.reduce((latest, { timeMs }) => Math.max(latest, timeMs), last.timeMs)
+    const period = `data from ${new Date(first.timeMs).toISOString()} up to ${new Date(endMs).toISOString()}`
+    return behindGap === null ? period : `${period}, and more after a gap in the log`
   }
 
   /**
@@ -217,12 +235,11 @@ export async function openSeries(
   if (found !== undefined && others.length === 0) return found
 
   if (allSeries.length === 0) throw new Error(`there is no backup in ${text}`)
-  const lines = allSeries.map(({ text, backups }) => {
-    const [from, to] = [backups[0], backups.at(-1)].map(backup => new Date(backup?.timeMs ?? 0))
-    return `\n  ${text}    full backups from ${from?.toISOString()} to ${to?.toISOString()}`
-  })
+  const lines: string[] = []
+  for (const series of allSeries) lines.push(`  ${series.text}    ${await series.periodText()}`)
+  if (found) lines.push(RESTORED_SERIES_NOTE)
   const problem = found ? 'has several series of backups; name one' : 'has no backup that old'
-  throw new Error(`${text} ${problem}:${lines.join('')}`)
+  throw new Error(`${text} ${problem}:\n${lines.join('\n')}`)
 }
 
 /** Lists the series in a location. A location that contains `full/` is itself a series. */
