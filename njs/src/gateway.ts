@@ -222,7 +222,7 @@ function agentDown(r: NginxHTTPRequest): void {
   if (isEventSource(r)) {
     // An `auth_request` may ask a module, and must get no 200. A closed connection makes a browser try again too.
     if (r.uri.startsWith('/fsm/')) {
-      r.return(444)
+      closeConnection(r)
       return
     }
     allowPage(r)
@@ -231,6 +231,23 @@ function agentDown(r: NginxHTTPRequest): void {
     r.return(200, 'retry: 2000\n\n')
     return
   }
+  sendProblem(r, { status: 503, code: 'AGENT_DOWN', detail: AGENT_DOWN })
+}
+
+/**
+ * Ends a request without a response. A site with `--to :8100` would turn that into 502, so it is told to close its visitor's
+ * connection: see pool-retry.ts. A proxy on another host may have further gateways, and tries them after a closed connection.
+ */
+function closeConnection(r: NginxHTTPRequest): void {
+  const peer = r.variables.realip_remote_addr || r.remoteAddress
+  const isFromThisHost = peer === r.variables.server_addr || peer.startsWith('127.')
+  // A client can forge this header, so neither response may be a success.
+  if (!isFromThisHost || r.headersIn['X-Forwarded-Host'] === undefined) {
+    r.return(444)
+    return
+  }
+  r.headersOut['X-Accel-Redirect'] = '@raft_pool_failed'
+  r.headersOut['X-Raft-Close'] = '1'
   sendProblem(r, { status: 503, code: 'AGENT_DOWN', detail: AGENT_DOWN })
 }
 

@@ -31,6 +31,8 @@ export default function (r: PoolRequest): string {
 function outcomeOf(r: NginxHTTPRequest): string {
   const variables = r.variables
   if (variables.raft_pool_try === 'none') return withoutServer(r)
+  // The backend is the store's port, and wants an `EventSource` to connect again: see `closeConnection` in gateway.ts.
+  if (variables.upstream_http_x_raft_close) return '444'
   const failure = failureOf(r)
   const failed = failedAttempt(r)
   if (failed === null) return failure.status
