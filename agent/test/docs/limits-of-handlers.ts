@@ -7,6 +7,9 @@ export const HANDLERS: Readonly<Record<string, string>> = {
   'result of a command or query with a database': bytes(constantIn(FOLDER, 'RESULT_BYTES_MAX')),
   'message and data of a `reject`': bytes(constantIn(FOLDER, 'REJECTION_BYTES_MAX')),
   'bytes of the stored result for one `Idempotency-Key`': count(constantIn(FOLDER, 'SLOT_BYTES')),
+  'failed commands in a row that a repeated route can skip': count(
+    constantIn('machine/contract', 'FREE_POSITIONS_MAX'),
+  ),
   'arguments of a timer': bytes(constantIn(FOLDER, 'TIMER_ARGUMENTS_BYTES_MAX')),
   'delay of a timer, in days': count(constantIn(FOLDER, 'DELAY_DAYS_MAX')),
   'time of an action': time(constantIn(FOLDER, 'ACTION_MS_MAX')),

@@ -10,9 +10,10 @@
  */
 import type Driver from 'better-sqlite3'
 import type { MigrationFile } from '../../shared/model/machines.ts'
-import type { Idempotency, Result } from '../../store/engines/state-machine.ts'
+import type { Result } from '../../store/engines/state-machine.ts'
 import { decode } from '../cbor/decode.ts'
 import { type Caller, type Env, NO_CALLER } from '../contract/caller.ts'
+import type { CommandKey } from '../contract/command-keys.ts'
 import type { PlainRoutes } from '../contract/plain-routes.ts'
 import { Rejection } from '../contract/rejection.ts'
 import { type Operations, runOperation, samplesOf } from '../operations.ts'
@@ -27,9 +28,10 @@ import { type Migrated, type MigrateOptions, migrate } from './migrations.ts'
 import { OwnRoutes } from './own-routes.ts'
 import { QueryContext } from './query-context.ts'
 import { reject } from './reject.ts'
-import { addResult, findResult } from './results.ts'
+import { addResult, findResult, resultKeyOf } from './results.ts'
 import { Session } from './session.ts'
 import type { Database } from './sql-types.ts'
+import { idsOfAction, idsOfCommand, randomIds } from './timer-ids.ts'
 import { type Running, Timers } from './timers.ts'
 
 const RESULT_BYTES_MAX = 16 * 1024 * 1024
@@ -37,7 +39,7 @@ const RESULT_BYTES_MAX = 16 * 1024 * 1024
 interface Command {
   /** Empty: it only asks for the result that its key has. Without one, its value is null. */
   readonly bytes: Uint8Array
-  readonly idempotency: Idempotency | null
+  readonly idempotency: CommandKey | null
   readonly caller?: (() => Caller) | undefined
 }
 
@@ -54,6 +56,8 @@ export interface TimerCalls {
   '.summary': null
   '.claim': Running
   '.run': { readonly id: string; readonly call: Uint8Array }
+  /** A command that the action with this id calls. */
+  '.call': TimerCalls['.run']
   '.fail': Parameters<Timers['fail']>[0]
   '.remove': string
 }
@@ -163,7 +167,7 @@ export class DatabaseMachine {
   /** Runs a command as one transaction. @throws the author's error or SQLite's, after the rollback */
   command({ bytes, idempotency, caller = nobody }: Command, at: Moment): Result {
     const session = this.#session
-    const key = idempotency && { isVisitor: caller().isVisitor, ...idempotency }
+    const key = idempotency && resultKeyOf(session, idempotency, caller().isVisitor, at.timeMs)
     try {
       return session.transaction('COMMIT', (): Result => {
         const first = key && findResult(session, key, at.timeMs)
@@ -201,22 +205,26 @@ export class DatabaseMachine {
     this.#session.recover()
   }
 
-  #write(bytes: Uint8Array, caller: () => Caller, at: Moment): Uint8Array {
+  #write(bytes: Uint8Array, caller: () => Caller, at: Moment, newId = randomIds): Uint8Array {
     const { timers } = this
     const call = callOf(bytes)
     const [name, args] = call
     if (name === '.claim') return encodeResult(timers.claim(args, at.timeMs))
     if (name === '.fail') return encodeResult(timers.fail(args, at.timeMs))
     if (name === '.remove') return encodeResult(timers.remove(args))
+    if (name === '.call')
+      return this.#write(args.call, caller, at, idsOfAction(this.#session, args.id))
     // The timer's row and its effect share a transaction, so the effect happens once.
     if (name === '.run')
-      return timers.remove(args.id) ? this.#write(args.call, caller, at) : encodeResult(null)
+      return timers.remove(args.id)
+        ? this.#write(args.call, caller, at, idsOfCommand(args.id))
+        : encodeResult(null)
     const context: WriteContext = {
       index: at.index,
       timeMs: at.timeMs,
       env: this.env,
       reject,
-      after: (ms, target, given) => timers.after(at.timeMs, ms, target, given),
+      after: (ms, target, given) => timers.after({ nowMs: at.timeMs, newId }, ms, target, given),
       cancel: id => timers.cancel(id),
       caller: caller(),
     }

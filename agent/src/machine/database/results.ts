@@ -5,6 +5,7 @@ import {
   KEY_REUSED,
 } from '../../store/engines/idempotency.ts'
 import type { Idempotency, Result } from '../../store/engines/state-machine.ts'
+import { type CommandKey, REQUEST_HASH_BYTES } from '../contract/command-keys.ts'
 import { Rejection } from '../contract/rejection.ts'
 import type { Session } from './session.ts'
 
@@ -12,7 +13,6 @@ import type { Session } from './session.ts'
 const SLOT_BYTES = 512
 /** Old rows are deleted once in so many slots. */
 const SWEEP_SLOTS = 32
-const REQUEST_HASH_BYTES = 16
 
 /** `code` is that of a rejection, whose details are then in `value`. */
 function sqlOf(table: string) {
@@ -20,6 +20,7 @@ function sqlOf(table: string) {
     create: `CREATE TABLE IF NOT EXISTS ${table} (
   slot INTEGER PRIMARY KEY, key TEXT NOT NULL UNIQUE, request BLOB NOT NULL, time INTEGER NOT NULL, code TEXT, value BLOB NOT NULL)`,
     find: `SELECT request, code, value FROM ${table} WHERE key = ? AND time > ?`,
+    findHash: `SELECT request FROM ${table} WHERE key = ? AND time > ?`,
     add: `REPLACE INTO ${table} VALUES (coalesce((SELECT max(slot) FROM ${table}), 0) + ?, ?, ?, ?, ?, ?)`,
     deleteSurplus: `DELETE FROM ${table} WHERE slot <= ?`,
     deleteExpired: `DELETE FROM ${table} WHERE slot < (SELECT min(slot) FROM ${table}) + ? AND time <= ?`,
@@ -40,6 +41,19 @@ interface Row {
   readonly request: Buffer
   readonly code: string | null
   readonly value: Buffer
+}
+
+/** Returns the key under which a command's result is stored, or will be. */
+export function resultKeyOf(
+  session: Session,
+  commandKey: CommandKey,
+  isVisitor: boolean,
+  timeMs: number,
+): ResultKey {
+  const { findHash } = isVisitor ? OF_VISITORS : OF_OTHERS
+  const expiredUpToMs = timeMs - IDEMPOTENCY_KEY_LIFETIME_MS
+  commandKey.locate?.(key => session.sql<Buffer>(findHash).pluck().get(key, expiredUpToMs) ?? null)
+  return { key: commandKey.key, requestHash: commandKey.requestHash, isVisitor }
 }
 
 export function findResult(

@@ -20,19 +20,25 @@ export class Scheduler {
   readonly #machine: DatabaseMachine
   readonly #channel: Channel
   readonly #onError: (part: string, error: unknown) => void
+  readonly #mayStoreOccurrences: () => boolean
   readonly #calls: InnerCalls
   readonly #running = new Set<Timer>()
   readonly #actions = new Set<AbortController>()
 
-  /** @param channel throws a `Rejection` as it is */
+  /**
+   * @param channel throws a `Rejection` as it is
+   * @param mayStoreOccurrences whether the feature level allows the table of timer-ids.ts
+   */
   constructor(
     machine: DatabaseMachine,
     channel: Channel,
     onError: (part: string, error: unknown) => void,
+    mayStoreOccurrences = (): boolean => true,
   ) {
     this.#machine = machine
     this.#channel = channel
     this.#onError = onError
+    this.#mayStoreOccurrences = mayStoreOccurrences
     this.#calls = new InnerCalls(machine.operations)
   }
 
@@ -99,9 +105,11 @@ export class Scheduler {
     const aborted = new Promise((_, reject) =>
       signal.addEventListener('abort', () => reject(signal.reason)),
     )
+    const propose = (call: Uint8Array): Promise<Uint8Array> =>
+      this.#channel.propose(this.#mayStoreOccurrences() ? encode('.call', { id, call }) : call)
     const functions = this.#calls.functions(target => async (given: unknown) => {
       signal.throwIfAborted()
-      return this.#calls.call(this.#channel, target, given)
+      return this.#calls.call({ ...this.#channel, propose }, target, given)
     })
     const tooLong = `it was ended at the time limit of ${ACTION_MS_MAX / 1000} s`
     const limit = setTimeout(() => controller.abort(new Error(tooLong)), ACTION_MS_MAX)

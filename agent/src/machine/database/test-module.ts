@@ -3,7 +3,7 @@ import { fileURLToPath } from 'node:url'
 import Driver from 'better-sqlite3'
 import { type Query, withQuery } from '../../client/encoding.ts'
 import { type Caller, type Env, NO_CALLER } from '../contract/caller.ts'
-import { CommandKeys } from '../contract/command-keys.ts'
+import { CommandKeys, KEY_REUSED_DETAIL } from '../contract/command-keys.ts'
 import { Rejection, rejectionOfCredentials } from '../contract/rejection.ts'
 import type { AnyDatabaseDefinition } from './checks.ts'
 import { DatabaseMachine } from './machine.ts'
@@ -99,30 +99,35 @@ export class TestModule {
     const { isVisitor } = caller
     const { pathname: path, search } = new URL(request.url)
     const ignoresKey = isVisitor && ['GET', 'HEAD'].includes(method)
-    const call = this.#channel(caller, ignoresKey ? null : request.headers.get('Idempotency-Key'))
-    if (ownRoutes?.takes(path, isVisitor))
+    const key = ignoresKey ? null : request.headers.get('Idempotency-Key')
+    const sender = JSON.stringify([caller.user, caller.token, caller.address])
+    const keys = key === null ? null : new CommandKeys(key, sender)
+    const call = this.#channel(caller, keys)
+    if (ownRoutes?.takes(path, isVisitor)) {
+      keys?.allowSkipping()
       return ownRoutes.app.fetch(request, ownRoutes.bind(call, path))
+    }
     const body = new Uint8Array(await request.arrayBuffer())
     const response = await plainRoutes({ ...call, method, path, search, body, isVisitor })
     return new Response(response.body as string | Uint8Array<ArrayBuffer>, response)
   }
 
-  #channel(caller: Caller, key: string | null): RouteCall {
-    const keys =
-      key === null
-        ? null
-        : new CommandKeys(key, JSON.stringify([caller.user, caller.token, caller.address]))
+  #channel(caller: Caller, keys: CommandKeys | null): RouteCall {
+    let keyReused: Rejection | null = null
     return {
       caller,
       hasKey: keys !== null,
       propose: async (bytes, requested = bytes) => {
+        if (keyReused !== null) throw keyReused
         const command = { bytes, idempotency: keys?.next(requested) ?? null, caller: () => caller }
         const result = this.#machine.command(command, {
           index: ++this.#index,
           timeMs: this.#timeMs,
         })
         if (result.kind === 'done') return result.value ?? new Uint8Array(0)
-        throw result instanceof Rejection ? result : new Rejection(result.code)
+        if (result instanceof Rejection) throw result
+        keyReused = new Rejection(result.code, { message: KEY_REUSED_DETAIL })
+        throw keyReused
       },
       query: async bytes => {
         const result = this.#machine.query(bytes, () => caller)

@@ -1,9 +1,9 @@
 /** The timers of a module, as rows of its database. scheduler.ts runs them. */
-import { randomUUID } from 'node:crypto'
 import type { TimerSummary } from '../../shared/model/machines.ts'
 import { quote } from '../bad-value.ts'
 import { jsonText } from '../result.ts'
 import type { Session } from './session.ts'
+import type { NewTimerId } from './timer-ids.ts'
 
 /** A timer is added through the view, because an INSERT in a trigger leaves the author's `last_insert_rowid()` as it was. */
 export const TIMERS_SCHEMA = `CREATE TABLE IF NOT EXISTS _raft_timers (
@@ -38,6 +38,12 @@ export interface Timer {
   readonly args: string | null
 }
 
+/** What depends on the command that schedules a timer. */
+interface Scheduling {
+  readonly nowMs: number
+  readonly newId: NewTimerId
+}
+
 export type Running = readonly Pick<Timer, 'id' | 'lane'>[]
 
 const NEXT = `SELECT id, name, lane, due, attempts, args FROM _raft_timers
@@ -46,6 +52,8 @@ const NEXT = `SELECT id, name, lane, due, attempts, args FROM _raft_timers
 const FAILING = `SELECT name, count(*) AS count, max(attempts) AS attempts
   FROM _raft_timers WHERE lane IN ('command-retry', 'action-retry') AND (failed OR attempts > 2)
   GROUP BY name LIMIT ${NAMES_SHOWN_MAX}`
+const OVERDUE = `SELECT name, count(*) AS count FROM _raft_timers WHERE due <= ?
+  GROUP BY name ORDER BY count DESC, name`
 
 export class Timers {
   /** A command has added a timer, or cancelled one (Infinity). That may still be undone. */
@@ -58,7 +66,7 @@ export class Timers {
     this.#kindOf = kindOf
   }
 
-  after(nowMs: number, ms: number, name: string, args: unknown): string {
+  after({ nowMs, newId }: Scheduling, ms: number, name: string, args: unknown): string {
     this.#session.beforeWrite({ isDelete: false })
     if (!Number.isFinite(ms) || ms > DELAY_DAYS_MAX * 86_400_000)
       throw new RangeError(
@@ -72,7 +80,7 @@ export class Timers {
       throw new RangeError(
         `after: the arguments exceed the limit of ${TIMER_ARGUMENTS_BYTES_MAX / 1024} KiB; store them in a table, and pass the row's id`,
       )
-    const id = randomUUID()
+    const id = newId(name, json)
     const due = Math.ceil(nowMs + Math.max(0, ms))
     this.#session
       .sql('INSERT INTO _raft_new_timer VALUES (?, ?, ?, ?, ?)')
@@ -136,6 +144,19 @@ export class Timers {
           `this version has no command or action ${name}, for which ${count === 1 ? '1 timer waits' : `${count} timers wait`}. ` +
           'Such timers fail until a version has that name; an empty command discards them',
       )
+  }
+
+  /** For a deployment from a file: the timers that will start at once. */
+  overdueWarnings(nowMs: number): string[] {
+    const overdue = this.#session.sql<{ name: string; count: number }>(OVERDUE).all(nowMs)
+    const total = overdue.reduce((sum, { count }) => sum + count, 0)
+    if (total === 0) return []
+    const names = overdue.slice(0, NAMES_SHOWN_MAX).map(({ name, count }) => `${name}: ${count}`)
+    if (overdue.length > NAMES_SHOWN_MAX) names.push('…')
+    return [
+      `${total === 1 ? '1 timer is' : `${total} timers are`} overdue in this file (${names.join(', ')}). ` +
+        'Overdue timers and actions start at once, with their old ids, even if they have already run since the export',
+    ]
   }
 
   #startable(running: Running, dueBy: number, perLaneMax: number): Timer[] {

@@ -58,11 +58,17 @@ export class MemoryIdempotencyStore {
     this.#bytesMax = bytesMax
   }
 
+  /** Returns the result of a key, unless it has expired. */
+  find(key: string, nowMs: number): RecordedResult | null {
+    const stored = this.#results.get(key)
+    return stored && stored.timeMs > nowMs - IDEMPOTENCY_KEY_LIFETIME_MS ? stored : null
+  }
+
   /** Returns the stored result of this request, or executes it and stores the result. */
   runOnce({ key, requestHash }: Idempotency, nowMs: number, execute: () => Result): Result {
     const expiredUpToMs = nowMs - IDEMPOTENCY_KEY_LIFETIME_MS
-    const stored = this.#results.get(key)
-    if (stored !== undefined && stored.timeMs > expiredUpToMs) {
+    const stored = this.find(key, nowMs)
+    if (stored !== null) {
       return Buffer.compare(stored.requestHash, requestHash) === 0 ? stored.result : KEY_REUSED
     }
     const result = execute()

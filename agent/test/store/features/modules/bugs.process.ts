@@ -46,6 +46,11 @@ const BUGS = {
   `
     .all('/route/:bug', async c => { await null; return c.json(BUGS[c.req.param('bug')]()) })
     .delete('/', bodyLimit({ maxSize: 9 }), async c => c.body(await host.propose(c.req.raw, encode({}))))
+    .post('/steps', async c => {
+      const results = []
+      for (const step of await c.req.json()) results.push(decode(await host.propose(c.req.raw, encode({ step }))))
+      return c.json(results)
+    })
     .get('/listeners', c => c.json(listeners))
     .get('/cookies', c => { c.header('Set-Cookie', 'a=1', { append: true }); c.header('Set-Cookie', 'b=2', { append: true }); return c.text(c.req.header('x-own')) })
     .get('/large', c => c.body('é'.repeat(1_500_000)))
@@ -156,6 +161,15 @@ t.test('Idempotency-Key, reject, X-Raft-Min-Index and headers', async t => {
   t.match(await send(other, 'bank/count', { method: 'HEAD' }), { status: 200, text: '' })
   t.match(await send(other, 'bank/', { method: 'DELETE' }), { status: 200 }, 'with bodyLimit')
   t.match(await send(other, 'nobody/count'), { status: 404, text: /no state machine/ })
+})
+
+t.test('a repeated route may skip commands, and each node replays that', async t => {
+  const steps = (...names: string[]) =>
+    post(follower, 'bank/steps', names, { 'Idempotency-Key': 'steps' })
+  const [, ordered] = JSON.parse((await steps('create', 'order')).text)
+  t.strictSame(JSON.parse((await steps('order', 'mail')).text), [ordered, ordered + 1])
+  t.match(await steps('order', 'other'), { status: 422, text: /earlier request may have taken/ })
+  t.strictSame(await operator.everywhere('bank/count'), thrice(ordered + 1))
 })
 
 t.test('a stream reaches its client at once, and ends with either side', async t => {

@@ -116,7 +116,7 @@ t.test('the key of another request runs no command', async t => {
   await send(appOf(inTurn('a', 'b')))
   t.strictSame(keys, ['key', 'LHDhK3oGRvkiefQnx7OOczTY5Tic_xZ6HcMOc_gmtoM#1'], 'the stored keys')
   t.equal((await send(appOf(atOnce('x', 'b', 'c')))).status, 422)
-  t.equal((await send(appOf(inTurn('a', 'x', 'c')))).status, 500)
+  t.equal((await send(appOf(inTurn('a', 'x', 'c')))).status, 422)
   t.strictSame(stored, ['a', 'b'])
 })
 

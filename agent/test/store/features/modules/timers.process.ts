@@ -35,13 +35,19 @@ export default defineMachine({
   },
   queries: { times, missing: (db, args, { reject }) => reject('NO_ITEM', { status: 404 }) },
   actions: {
+    relay: (timers, { commands }) => commands.later(timers),
+    mail: (_, { id, commands }) => commands.note({ text: 'mail ' + id }),
     async deliver({ url }, { id, signal, commands }) {
       const { ok } = await fetch(url, { headers: { 'Idempotency-Key': id }, signal })
       if (!ok) throw new Error('the receiver has refused')
       await commands.note({ text: id })
     },
   },
-  routes: ({ commands }) => new Hono()
+  routes: ({ commands, queries }) => new Hono()
+    .post('/open/checkout/:text', async c => {
+      if ((await queries.times(c, c.req.param())).length === 0) await commands.note(c, c.req.param())
+      return c.json(await commands.note(c, { text: 'order' }))
+    })
     .all('/open/url', async c => c.json([c.req.url, await commands.note(c, { text: await c.req.text() })]))
     .get('/open/check', async c => c.json(await commands.use(c, { text: c.req.header('X-Key') })))
     .get('/closed', c => commands.use(c, { text: 'ann' }).catch(error => c.json(error.data))),
@@ -106,6 +112,19 @@ t.test('routes call commands from any node, and decide the requests of a site', 
   t.equal((await visit(follower, '/paid', { headers })).status, 429)
 })
 
+t.test('a repeated route that skips a command gets its first response, at any node', async t => {
+  const headers = { 'Idempotency-Key': 'checkout' }
+  const senders = [
+    node => visit(node, '/api/open/checkout/visitor', { method: 'POST', headers }),
+    node => post(node, 'notes/open/checkout/client', {}, headers),
+  ]
+  for (const checkout of senders) {
+    const { text } = await checkout(follower)
+    for (const node of cluster.nodes) t.hasStrict(await checkout(node), { status: 200, text })
+  }
+  t.equal((await timesOf('order')).length, 2)
+})
+
 t.test('the client and a route get a rejection with its data', async t => {
   const data = { text: 'ann' }
   await t.rejects(notes('POST /use', { json: data }), {
@@ -164,6 +183,29 @@ t.test(
     t.equal(received.length, 0, 'no sample has started an action')
   },
 )
+
+t.test('after --from, overdue timers are counted, and schedule the same ids again', async t => {
+  const file = `${t.testdir()}/earlier.db`
+  const mailed = async () => {
+    const sql = "SELECT text FROM notes WHERE text LIKE 'mail %' ORDER BY text"
+    const ids = (await operator.run('machine', 'query', 'notes', sql)).match(/mail \S{36}/g)
+    return new Set(ids).size === 2 && ids
+  }
+  // The timer fails until a later version, so the export has it.
+  await operator.deploy('notes.mjs', source("remind() { throw new Error('not yet') }"))
+  await later([0, 'remind'])
+  await operator.run('machine', 'export', 'notes', file)
+  const working = source(
+    "remind: (db, _, { after }) => [after(0, 'mail'), after(0, 'relay', [[0, 'mail']])]",
+  )
+  await operator.deploy('notes.mjs', working)
+  const ids = await until('the mails', mailed, 60_000)
+  for (const flag of ['--dry-run', '--yes']) {
+    const { stdout, stderr } = await operator.tryDeploy('notes.mjs', working, '--from', file, flag)
+    t.match(stdout + stderr, /1 timer is overdue in this file \(remind: 1\)/, flag)
+  }
+  t.strictSame(await until('the repeated mails', mailed, 60_000), ids)
+})
 
 t.test('in a failover, each timer counts once, and an action keeps its id', async t => {
   const [id] = (await later([0, 'deliver', { url: `${receiverUrl}/hook` }])).ids

@@ -102,7 +102,7 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
     }
     if (this.#state.pending !== null) this.#state.confirm(0)
     setInterval(() => this.#scrub(), SCRUB.MS)
-    void new TimerLoop(this.#agent, this.#server.runner, this.#machine).run()
+    void new TimerLoop(this.#agent, this.#server.runner, this.#machine, this.#state.clock).run()
     return this.#server
   }
 

@@ -8,11 +8,12 @@ import type { Result } from '../../../engines/state-machine.ts'
 import { keepingBuiltIns, repairBuiltIns } from '../process/built-ins.ts'
 import type { Command, ModuleState, Present, Query, Ran } from '../process/module-state.ts'
 import { output } from '../process/output.ts'
-import { realTime } from '../process/real-clocks.ts'
+import { realNow, realTime } from '../process/real-clocks.ts'
 import { runSlice, type Thrown, TOO_LONG } from '../process/time-limit.ts'
 import type { View } from '../protocol.ts'
 import { PAGE_BYTES } from './formats.ts'
 import type { LocalCopy } from './local-copy.ts'
+import { ModuleClock } from './module-clock.ts'
 import { FileDamaged } from './page-file.ts'
 import { DISK_FULL, growthCheck, TOO_LARGE, TRANSACTION_BYTES_MAX } from './size-limits.ts'
 import { sqlClock } from './sql-clock.ts'
@@ -28,6 +29,11 @@ export class DatabaseState implements ModuleState {
   readonly isStuck = false
   /** The batch that is being stored. */
   pending: WalBatch | null = null
+  readonly clock: ModuleClock = new ModuleClock({
+    storedMs: () => this.#agent.view.database?.timeMs ?? 0,
+    clusterMs: realTime,
+    monotonicMs: realNow,
+  })
   readonly #agent: { readonly view: View }
   readonly #copy: LocalCopy
   readonly #machine: DatabaseMachine
@@ -103,7 +109,7 @@ export class DatabaseState implements ModuleState {
     this.#attach(writer.db)
     const { database, indexBase } = this.#agent.view
     assert(database !== undefined, 'only the owner of the file has a present state')
-    const timeMs = Math.max(database.timeMs, realTime())
+    const timeMs = this.clock.ms()
     let done = 0
     const { results, failure } = runSlice(commands, command => {
       const index = indexBase + database.commands + done + 1

@@ -15,8 +15,11 @@ import {
   toResponse,
 } from '../../../../framework/http/reply.ts'
 import { Unserved } from '../../../../machine/contract/api.ts'
-import type { CommandKeys } from '../../../../machine/contract/command-keys.ts'
-import type { Idempotency } from '../../../engines/state-machine.ts'
+import {
+  type CommandKey,
+  type CommandKeys,
+  KEY_REUSED_DETAIL,
+} from '../../../../machine/contract/command-keys.ts'
 
 /** Why a command or query has no value. */
 export interface NoValue {
@@ -34,6 +37,11 @@ export const UNFINISHED: Problem = {
   ...OUTCOME_PROBLEMS.unknown,
   detail:
     'a command of this request may have taken effect, but this node could not finish the request',
+}
+
+const KEY_REUSED: NoValue = {
+  problem: { status: 422, code: 'KEY_REUSED', detail: KEY_REUSED_DETAIL, retryable: false },
+  isRejection: true,
 }
 
 export abstract class HostedRequest {
@@ -59,11 +67,16 @@ export abstract class HostedRequest {
   /** Sets `hasWritten` where that is due. */
   protected abstract runCommand(
     command: Uint8Array,
-    idempotency: Idempotency | null,
+    idempotency: CommandKey | null,
   ): Promise<Outcome>
   protected abstract runQuery(query: Uint8Array): Promise<Outcome>
   /** Reports the error to the operator. @returns what the client may know of it */
   protected abstract routeFailed(thrown: unknown): Problem
+
+  /** As in `CommandKeys`. `runCommand` must then have each key located. */
+  allowSkipping(): void {
+    this.#keys?.allowSkipping()
+  }
 
   /** As in `MachineHost`. */
   async propose(command: Uint8Array, requested = command): Promise<Uint8Array<ArrayBuffer>> {
@@ -104,15 +117,19 @@ export abstract class HostedRequest {
       this.#closedWith ??= { problem: UNFINISHED }
   }
 
-  async #run(command: Uint8Array, idempotency: Idempotency | null): Promise<Outcome> {
+  async #run(command: Uint8Array, idempotency: CommandKey | null): Promise<Outcome> {
     this.#underWay++
     try {
       // The first command finds out whether the key belongs to another request.
       if (idempotency !== null && this.#first !== null) await this.#first
       const outcome = this.#closedWith ?? (await this.runCommand(command, idempotency))
       if (idempotency === null || !('problem' in outcome)) return outcome
-      if (outcome.problem.code === 'KEY_REUSED') this.#closedWith = outcome
-      else if (!outcome.isRejection) this.#keys?.reopen(idempotency)
+      if (outcome.problem.code === 'KEY_REUSED') {
+        // Only the author's own rejection with this code has a cause.
+        this.#closedWith = outcome.cause === undefined ? KEY_REUSED : outcome
+        return this.#closedWith
+      }
+      if (!outcome.isRejection) this.#keys?.reopen(idempotency)
       return outcome
     } finally {
       if (--this.#underWay === 0) for (const goOn of this.#waiting.splice(0)) goOn()
@@ -141,12 +158,11 @@ function promisesNoChange(status: number): boolean {
   return status === 421 || status === 503
 }
 
-/** The same failure in a request that has written. A module's own rejection keeps its status, which its clients expect. */
+/** The same failure in a request that has written. A rejection keeps its status, which clients expect. */
 function afterChange({ problem, isRejection }: NoValue): Problem {
-  const isModules = isRejection && problem.code !== 'KEY_REUSED'
   if (problem.status === 500 || problem.code === UNFINISHED.code) return problem
-  if (problem.retryable && !isModules) return UNFINISHED
+  if (problem.retryable && !isRejection) return UNFINISHED
   const cause = problem.detail.replace('; nothing was changed', '')
   const detail = `${cause}; another command of this request may have taken effect`
-  return { ...problem, status: isModules ? problem.status : 500, detail }
+  return { ...problem, status: isRejection ? problem.status : 500, detail }
 }

@@ -196,7 +196,11 @@ export class Replica implements Present {
    * @throws what the user's code throws. Only `remains` is then of use
    */
   apply(command: Command, moment: Moment): Result {
-    const { bytes } = command
+    const { bytes, idempotency } = command
+    // The batch stores the key that is chosen here, so a replay does not search.
+    idempotency?.locate?.(
+      key => this.#progress.results.find(key, moment.timeMs)?.requestHash ?? null,
+    )
     return this.#once(command, moment, index => {
       const { machine } = this.instance
       const assignments = prototypeAssignments()

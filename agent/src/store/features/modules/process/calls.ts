@@ -8,11 +8,10 @@ import {
   rejectionProblem,
 } from '../../../../framework/http/reply.ts'
 import type { Caller } from '../../../../machine/contract/caller.ts'
-import { CommandKeys } from '../../../../machine/contract/command-keys.ts'
+import { type CommandKey, CommandKeys } from '../../../../machine/contract/command-keys.ts'
 import { Rejection } from '../../../../machine/contract/rejection.ts'
 import { featureLevelOf } from '../../../../shared/lib/releases.ts'
 import { latin1 } from '../../../../shared/os/buffers.ts'
-import type { Idempotency } from '../../../engines/state-machine.ts'
 import { bugProblem, TOKEN_MAY_NOT_WRITE } from '../fsm-problems.ts'
 import { HostedRequest, type NoValue, type Outcome, UNFINISHED } from '../host/hosted-request.ts'
 import type { PassedRequest, PassedResponse, ResponseHeaders } from '../protocol.ts'
@@ -136,7 +135,7 @@ export class Call extends HostedRequest {
     return this.request.caller?.site ? null : this.#context.agent.view.node
   }
 
-  protected async runCommand(bytes: Uint8Array, idempotency: Idempotency | null): Promise<Outcome> {
+  protected async runCommand(bytes: Uint8Array, idempotency: CommandKey | null): Promise<Outcome> {
     const { agent, runner } = this.#context
     if (!this.request.mayWrite) return { problem: TOKEN_MAY_NOT_WRITE }
     if (bytes.length > COMMAND_BYTES_MAX) return { problem: TOO_LARGE }

@@ -140,6 +140,7 @@ export function serveFetch(agent: AgentLink, app: WebApp, call: Call, env?: obje
     rawHeaders: withLength(call.request),
     rawBody: Buffer.from(body, 'latin1'),
   }
+  call.allowSkipping()
   const outgoing = new Outgoing(agent, app, call, env)
   void listener(incoming as unknown as IncomingMessage, outgoing as unknown as ServerResponse)
   return new Promise(resolve => outgoing.once('close', resolve))

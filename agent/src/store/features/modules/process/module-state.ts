@@ -1,15 +1,16 @@
 /** What runner.ts needs of a module's state, wherever that is kept. */
 import type { WebApp } from '../../../../machine/contract/api.ts'
 import type { Caller } from '../../../../machine/contract/caller.ts'
+import type { CommandKey } from '../../../../machine/contract/command-keys.ts'
 import type { PlainRoutes } from '../../../../machine/contract/plain-routes.ts'
 import type { OwnRoutes } from '../../../../machine/database/own-routes.ts'
-import type { Idempotency, Result } from '../../../engines/state-machine.ts'
+import type { Result } from '../../../engines/state-machine.ts'
 import type { NewBatch } from '../protocol.ts'
 import type { Thrown } from './time-limit.ts'
 
 export interface Command {
   readonly bytes: Uint8Array
-  readonly idempotency: Idempotency | null
+  readonly idempotency: CommandKey | null
   readonly caller?: () => Caller
   /** A timer or an action has sent it, and lists its error under its own name. */
   readonly isOfTimer?: true

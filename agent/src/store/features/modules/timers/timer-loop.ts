@@ -1,9 +1,11 @@
 /** Starts a module's timers while this node leads. It remembers when the next one is due, so waiting reads no rows. */
 import type { DatabaseMachine } from '../../../../machine/database/machine.ts'
 import { Scheduler } from '../../../../machine/database/scheduler.ts'
+import { featureLevelOf } from '../../../../shared/lib/releases.ts'
+import type { ModuleClock } from '../database/module-clock.ts'
 import type { AgentLink } from '../process/agent-link.ts'
 import { output } from '../process/output.ts'
-import { realNow, realTime } from '../process/real-clocks.ts'
+import { realNow } from '../process/real-clocks.ts'
 import type { Runner } from '../process/runner.ts'
 import { NO_REQUEST, NotServed, timerChannel } from './timer-channel.ts'
 
@@ -14,6 +16,7 @@ const SUMMARY_MS = 2_000
 
 export class TimerLoop {
   readonly #agent: AgentLink
+  readonly #clock: ModuleClock
   readonly #scheduler: Scheduler
   /** No timer can start before this time. */
   #dueMs = 0
@@ -23,13 +26,21 @@ export class TimerLoop {
   #summarizedAt = Number.NEGATIVE_INFINITY
   #wake: () => void = () => {}
 
-  constructor(agent: AgentLink, runner: Runner, machine: DatabaseMachine) {
+  constructor(agent: AgentLink, runner: Runner, machine: DatabaseMachine, clock: ModuleClock) {
     this.#agent = agent
-    this.#scheduler = new Scheduler(machine, timerChannel(agent, runner), (part, error) => {
+    this.#clock = clock
+    const onError = (part: string, error: unknown): void => {
       output.addError(part, error)
       // The next timer may end the process.
       agent.report()
-    })
+    }
+    const mayStoreOccurrences = (): boolean => agent.view.node.featureLevel >= featureLevelOf('1.7')
+    this.#scheduler = new Scheduler(
+      machine,
+      timerChannel(agent, runner),
+      onError,
+      mayStoreOccurrences,
+    )
     machine.timers.onChange = dueMs => this.#expect(dueMs)
   }
 
@@ -39,8 +50,9 @@ export class TimerLoop {
       try {
         if (await this.#mayStart()) {
           await this.#startDue()
+          this.#clock.setHasTimers(Number.isFinite(this.#dueMs))
           await this.#summarize()
-          sleepMs = Math.min(sleepMs, this.#dueMs - realTime())
+          sleepMs = Math.min(sleepMs, this.#dueMs - this.#clock.ms())
         }
       } catch (error) {
         if (!(error instanceof NotServed)) output.addError('timers', error)
@@ -56,6 +68,7 @@ export class TimerLoop {
     if (isLeader && node.term === this.#term) return true
     this.#scheduler.abortActions()
     this.#agent.timers = undefined
+    this.#clock.setHasTimers(false)
     if (!isLeader) return false
     // Until a new leader has stored something, it may not have applied the last timers of the old one.
     if ((await this.#agent.call('prepare', NO_REQUEST)) !== null) return false
@@ -65,11 +78,11 @@ export class TimerLoop {
   }
 
   async #startDue(): Promise<void> {
-    if (this.#dueMs > realTime()) return
+    if (this.#dueMs > this.#clock.ms()) return
     this.#dueMs = Number.POSITIVE_INFINITY
     const dueMs = await this.#scheduler.nextDue()
     this.#expect(dueMs)
-    if (dueMs > realTime()) return
+    if (dueMs > this.#clock.ms()) return
     for (const end of await this.#scheduler.startDue()) void end.then(() => this.#expect(0))
   }
 

@@ -1,0 +1,60 @@
+/**
+ * Derives the ids of the timers that another timer, their parent, schedules. If a restore makes the parent run again, they get
+ * the same ids, by which a receiver recognizes the repetition. So the derivation never changes.
+ *
+ * An id follows from the parent's id, the new timer's name and arguments, and the occurrence: how often the parent has
+ * scheduled that name with those arguments. Without a restore, no id is given out twice.
+ */
+import { hash, randomUUID } from 'node:crypto'
+import type { Session } from './session.ts'
+
+/** @param args JSON */
+export type NewTimerId = (name: string, args: string | null) => string
+
+/** Created on first use. Without a rowid, an INSERT leaves the author's `last_insert_rowid()` as it was. */
+const OCCURRENCES_SCHEMA = `CREATE TABLE _raft_occurrences (
+  parent TEXT, call BLOB, count INTEGER NOT NULL, PRIMARY KEY (parent, call)) WITHOUT ROWID;
+CREATE TRIGGER _raft_end_timer AFTER DELETE ON _raft_timers BEGIN
+  DELETE FROM _raft_occurrences WHERE parent = old.id;
+END`
+const HAS_SCHEMA = "SELECT 1 FROM sqlite_schema WHERE name = '_raft_occurrences'"
+const COUNT = `INSERT INTO _raft_occurrences SELECT id, ?, 1 FROM _raft_timers WHERE id = ?
+  ON CONFLICT DO UPDATE SET count = count + 1 RETURNING count`
+
+/** For the command of a request, which has no parent. */
+export const randomIds: NewTimerId = () => randomUUID()
+
+/** For one attempt of a timer's command. Only one attempt is ever committed. */
+export function idsOfCommand(parent: string): NewTimerId {
+  const counts = new Map<string, number>()
+  return (name, args) => {
+    const call = digestOf([name, args]).toString('hex')
+    const occurrence = (counts.get(call) ?? 0) + 1
+    counts.set(call, occurrence)
+    return uuidOf(['command', parent, name, args, occurrence])
+  }
+}
+
+/** For the commands that an action calls. Each of its attempts may commit some, so the counts are stored until it ends. */
+export function idsOfAction(session: Session, parent: string): NewTimerId {
+  return (name, args) => {
+    if (session.sql(HAS_SCHEMA).get() === undefined) session.connection.exec(OCCURRENCES_SCHEMA)
+    const call = digestOf([name, args])
+    const occurrence = session.sql<number>(COUNT).pluck().get(call, parent)
+    // An action that was cancelled may still run, but its counts are gone.
+    if (occurrence === undefined) return randomUUID()
+    return uuidOf(['action', parent, name, args, occurrence])
+  }
+}
+
+function digestOf(parts: readonly unknown[]): Buffer {
+  return hash('sha256', JSON.stringify(parts), 'buffer').subarray(0, 16)
+}
+
+/** Has the version and variant bits of a random UUID, like all other ids of timers, because a receiver may check them. */
+function uuidOf(parts: readonly unknown[]): string {
+  const bytes = digestOf(parts)
+  bytes.writeUInt8((bytes.readUInt8(6) & 0x0f) | 0x40, 6)
+  bytes.writeUInt8((bytes.readUInt8(8) & 0x3f) | 0x80, 8)
+  return bytes.toString('hex').replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-')
+}
