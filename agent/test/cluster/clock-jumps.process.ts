@@ -1,7 +1,7 @@
 // tier: long
 
 /**
- * TTLs and locks while the wall clocks of the agents jump. Needs libfaketime (Debian package
+ * TTLs, locks and timers while the wall clocks of the agents jump. Needs libfaketime (Debian package
  * faketime).
  *
  * Run it directly with `npx tsx agent/test/cluster/clock-jumps.process.ts`.
@@ -11,6 +11,7 @@ import t from 'tap'
 import { agentStatus } from '../../../scripts/lib/agent-server.ts'
 import type { NodePlace } from '../../../scripts/lib/layout.ts'
 import { until } from '../../../scripts/lib/until.ts'
+import { Operator } from '../store/features/modules/deployed.ts'
 import { Clocks, skip } from './clocks.ts'
 
 t.setTimeout(240_000)
@@ -104,3 +105,59 @@ t.test(
     t.ok((await fence(next)) > token, 'the fencing token grows')
   },
 )
+
+const TIMERS = `import { defineMachine } from 'raft-nginx/machine'
+export default defineMachine({
+  name: 'timers',
+  migrations: ['CREATE TABLE runs (name, time)'],
+  commands: {
+    now: (db, _, { timeMs }) => timeMs,
+    tick(db, { name, left }, { after, timeMs }) {
+      db.prepare('INSERT INTO runs VALUES (?, ?)').run(name, timeMs)
+      if (left > 0) after(500, 'tick', { name, left: left - 1 })
+    },
+    start: (db, args, { after }) => after(0, 'flaky', args),
+  },
+  queries: { runs: (db, { name }) => db.prepare('SELECT time FROM runs WHERE name = ?').pluck().all(name) },
+  actions: {
+    async flaky({ name }, { attempt, commands }) {
+      if (attempt === 1) throw new Error('not yet')
+      await commands.tick({ name, left: 2 })
+    },
+  },
+})`
+
+t.test("timers and retries go on after a sole node's clock was ahead", { skip }, async t => {
+  const clocks = await Clocks.start(t, { nodes: 1, nginx: false })
+  const { cluster } = clocks
+  const node = await cluster.leader()
+  const operator = new Operator(t, cluster)
+  const call = async (name: string, args = {}) => {
+    const request = { method: 'POST', path: `/fsm/timers/${name}`, body: JSON.stringify(args) }
+    return JSON.parse((await cluster.agent(node).ask(request)).body)
+  }
+  const isAhead = async () => (await call('now')) > Date.now() + HOUR_S * 1000
+  const runTimers = async (name: string) => {
+    const begun = performance.now()
+    await call('start', { name })
+    await until(name, async () => (await call('runs/query', { name })).length === 3, 60_000)
+    const [first, second, third] = await call('runs/query', { name })
+    t.ok(second >= first + 500 && third >= second + 500, `${name}: not early by timeMs`)
+    t.ok(performance.now() - begun >= 1_990, `${name}: not early in real time`)
+  }
+
+  await operator.deploy('timers.mjs', TIMERS)
+  await clocks.jump(node, 24 * HOUR_S)
+  await until('the wrong time is stored', isAhead)
+  await clocks.jump(node, 0)
+  await runTimers('after the correction')
+  await clocks.boot(node, 0)
+  await until('the module serves', isAhead)
+  await runTimers('after a restart')
+
+  const file = `${t.testdir()}/timers.db`
+  await operator.run('machine', 'export', 'timers', file)
+  await operator.deploy('timers.mjs', TIMERS, '--from', file, '--yes')
+  await runTimers('after an import')
+  t.equal(await isAhead(), false, "an import returns to the cluster's time")
+})

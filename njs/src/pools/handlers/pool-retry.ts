@@ -23,6 +23,8 @@ interface Failure {
 
 /** Decides what follows a failed attempt. @returns `retry`, or the status of the response */
 export default function (r: PoolRequest): string {
+  // The backend is the store's port, and wants an `EventSource` to connect again: see `closeConnection` in gateway.ts.
+  if (r.variables.upstream_http_x_raft_close) r.raftOutcome = '444'
   // nginx asks twice.
   r.raftOutcome ??= outcomeOf(r)
   return r.raftOutcome
@@ -31,8 +33,6 @@ export default function (r: PoolRequest): string {
 function outcomeOf(r: NginxHTTPRequest): string {
   const variables = r.variables
   if (variables.raft_pool_try === 'none') return withoutServer(r)
-  // The backend is the store's port, and wants an `EventSource` to connect again: see `closeConnection` in gateway.ts.
-  if (variables.upstream_http_x_raft_close) return '444'
   const failure = failureOf(r)
   const failed = failedAttempt(r)
   if (failed === null) return failure.status

@@ -405,9 +405,14 @@ t.test("while the agent is down, an EventSource's connection is closed", async t
   signalProcess(agentPid(edge), 'SIGKILL')
   await until('nginx fails', async () => (await visit(edge, 'GET /api/orders')).status === 502)
   await t.rejects(visit(edge, 'GET /api/orders', { headers: EVENTS }), CLOSED)
-  await t.rejects(fetch(`${gatewayUrl(edge)}/fsm/shop/open/check`, { headers: EVENTS }), {
-    cause: { code: 'UND_ERR_SOCKET' },
-  })
+  const atStore = `${gatewayUrl(edge)}/fsm/shop/open/check`
+  const throughSite = { headers: { ...EVENTS, Host: 'old.example' } }
+  const [forged] = await Promise.all([
+    fetch(atStore, { headers: { ...EVENTS, 'X-Forwarded-Host': 'old.example' } }),
+    t.rejects(fetch(atStore, { headers: EVENTS }), { cause: { code: 'UND_ERR_SOCKET' } }),
+    t.rejects(visit(leader, 'GET /fsm/shop/orders', throughSite), CLOSED, 'with --to'),
+  ])
+  t.equal(forged.status, 503, "a site's headers give an auth_request no success")
   const headers = { ...EVENTS, Authorization: 'new' }
   t.equal((await visit(edge, 'GET /paid/', { headers })).status, 500)
 })

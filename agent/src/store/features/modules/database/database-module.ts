@@ -72,6 +72,8 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
       let migrated!: Migrated
       const file = createFile(place.directory, db => {
         migrated = this.#migrate(db, options)
+        const overdue = this.#machine.timers.overdueWarnings(realTime())
+        migrated = { ...migrated, warnings: [...migrated.warnings, ...overdue] }
       })
       this.#created = { place, file }
       const usedBytes = usedBytesOf(file.read(0))
