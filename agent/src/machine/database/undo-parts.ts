@@ -19,7 +19,7 @@ const MARKERS = [
 /** The last two tools allow any words to follow, so "-- down payment" is a marker for one of them. */
 const WORDY_DOWN = /^(?:--\s+down\b|\s*--[\s-]*down\s+migration)/i
 const WORDY_UP = /^(?:--\s+up\b|\s*--[\s-]*up\s+migration)/i
-const HEADING = /^[\s-]*down(?:\s*[:(]|\s+-|\s+migration)/i
+const HEADING = /^[\s-]*down(?:\s*[:(]|\s+-|\s+(?:migration|part|script|section|sql)\b)/i
 const DESTRUCTIVE = /\b(?:drop|rename|replace|(?<!\bon )(?:delete|update))\b/i
 const SIMILAR =
   /^[^\w\n]*(?:[a-z]+[^a-z\d\n]+){0,2}(?:downs?|downgrade|undo|roll ?back|revert|drop below)\b/i
@@ -80,10 +80,17 @@ export function upPartOf(file: string): UpPart {
 
 /** SQLite knows neither lines that end with CR alone, nor the comments with # of Play's evolutions. */
 function forSqlite(file: string): string {
-  const text = file.includes('\n') ? file : file.replaceAll('\r', '\n')
+  const text = file.includes('\n') ? file : withLineFeeds(file)
   if (!/^(?:#|--).*!(?:Up|Down)s/m.test(text)) return text
   const pieces = new RegExp(`#.*|${SQL_PIECE.source}`, 'g')
   return text.replace(pieces, piece => piece.replace(/^#/, '-- #'))
+}
+
+/** Quoted text stays as it is. */
+function withLineFeeds(file: string): string {
+  return file
+    .replaceAll('\r', '\n')
+    .replace(SQL_PIECE, piece => (isComment(piece) ? piece : piece.replaceAll('\n', '\r')))
 }
 
 /** The comments outside parentheses that begin a line. */
