@@ -29,6 +29,7 @@ export interface Awaiting {
 
 /** Part of the reason that a node gives if it runs on an old copy of its data. */
 const GONE_BACK = 'it has gone back in time'
+const IN_CONFLICT = 'its committed entries conflict'
 
 /** A node that the other members refuse, or that has gone back in time. It will not become ready by waiting. */
 export interface Refused {
@@ -67,7 +68,7 @@ export async function awaitReady(place: Place, awaiting: Awaiting): Promise<read
 
 /** A quarantine lasts until the next start, and an old copy stays one, so waiting would not help. */
 function requireHope({ node, part, reason }: NotReady): void {
-  if (!reason.includes('in quarantine') && !reason.includes(GONE_BACK)) return
+  if (!['in quarantine', GONE_BACK, IN_CONFLICT].some(text => reason.includes(text))) return
   throw new Error(`the ${part} of ${node.id}: ${reason}\n${logsOf(node, part)}`)
 }
 

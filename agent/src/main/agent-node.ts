@@ -12,7 +12,7 @@ import type { EdgeLevel, LogReader, NodeOptions } from '../store/node/node-optio
 import { TcpTransport } from '../store/peers/tcp-transport.ts'
 import type { NodeAddresses } from '../store/peers/transport.ts'
 import { createRepair } from '../store/repair/repair.ts'
-import { OldCopyFile, QuarantineFile } from '../store/repair/repair-files.ts'
+import { OldCopyFile, QuarantineFile, WipedFile } from '../store/repair/repair-files.ts'
 import type { PeerConnections } from './peer-connections.ts'
 import { fatalExit, version } from './process.ts'
 import type { Process } from './running-node.ts'
@@ -104,6 +104,7 @@ function nodeOptions(
     addresses,
     initialMembers: join === null ? config.nodes : null,
     neverMetPeers,
+    hasMet: storage.hasMet,
     log,
     snapshots: { ...snapshotOptions(config, snapshotDirectory, logger), reader: logReader },
     transport,
@@ -122,6 +123,7 @@ function nodeOptions(
     onQuarantine: () => quarantine.abort(),
     ...(!config.inMemory && {
       quarantineStore: new QuarantineFile(config.raftDir),
+      wipedMark: new WipedFile(config.raftDir),
       oldCopyStore: new OldCopyFile(config.raftDir),
     }),
     takesJoinTokens: config.caKey !== undefined,

@@ -21,7 +21,7 @@ import {
   MemoryPeerIdentities,
   type PeerIdentities,
 } from '../store/peers/admission.ts'
-import type { Identity } from '../store/raft/types.ts'
+import type { Identity, NodeId } from '../store/raft/types.ts'
 import { foreignFileNames } from '../store/repair/repair.ts'
 import { type Rejoin, readRejoin } from '../store/repair/repair-files.ts'
 import { newestSetAside } from '../store/repair/set-aside.ts'
@@ -32,6 +32,8 @@ export interface Storage {
   readonly peerIdentities: PeerIdentities
   /** no other node was ever connected, so none has a copy of this node's data */
   readonly neverMetPeers: boolean
+  /** see `NodeOptions.hasMet` */
+  readonly hasMet?: (peer: NodeId) => boolean
   readonly log: LogStore
   readonly snapshotDirectory: string
   readonly configuredMachine: ConfiguredMachine
@@ -69,6 +71,7 @@ export async function prepareStorage(config: Config): Promise<Storage> {
     identity,
     peerIdentities,
     neverMetPeers: !hasKnownPeers,
+    hasMet: peer => peerIdentities.hasMet(peer),
     log: new SegmentLogStore({ directory: config.log.dir, mustExist: hasKnownPeers }),
     snapshotDirectory: join(raftDir, 'snapshots'),
     configuredMachine: await createStateMachine(config.machine, { directory: raftDir }),

@@ -128,9 +128,11 @@ export function notReadyReason({
   edge,
   links,
   members,
+  isWiped,
 }: NodeStatus): Reason {
   // `edge` is set if this node is an edge. `links` are its connections to its peers.
   if (leader !== null || needsSnapshot || edge) return 'agent-behind'
+  if (isWiped) return 'data-directory-replaced'
   const refusal = refusalReason(links.find(({ refused }) => refused))
   return refusal ?? (members.length === 0 ? 'not-added' : 'leader-unknown')
 }

@@ -173,8 +173,14 @@ export interface NodeStatus {
   readonly quarantine: string | null
   /** The state machine ends before the log begins, as after a repair: `query` rejects until the leader's snapshot is in. */
   readonly needsSnapshot: boolean
-  /** The node has gone back in time, and takes no part until it is replaced (rule B18). Missing on an edge. */
+  /** The node has gone back in time or conflicts with its leader, and takes no part (rules B18, B20). Missing on an edge. */
   readonly isOldCopy?: boolean
+  /** The second of these cases, in which `query` rejects too. */
+  readonly isInConflict?: boolean
+  /** A voter knows this node with another data directory, and the cluster has not recorded the new one (rule B17). */
+  readonly isWiped?: boolean
+  /** The voters of the cluster's first configuration that were never connected to this one. Missing on an edge. */
+  readonly unmetVoters?: readonly NodeId[]
   /** What this node knows of copies of itself or of its peers. Missing in the fleet's process. */
   readonly copies?: readonly CopyProblem[]
   /** Newest comparison with the other members; null: none since the start. */

@@ -20,6 +20,7 @@ export const NOTICE = {
   stateCheckRequest: 15,
   clockQuestion: 16,
   clockAnswer: 17,
+  logSamples: 22,
   logShipped: 20,
   feedKey: 21,
   withoutNginx: 40,

@@ -41,6 +41,28 @@ export function oldCopyProblem(facts: OldCopyFacts): CopyProblem {
   }
 }
 
+/** For a node that has stopped taking part because its leader has another history. */
+export function conflictProblem(facts: OldCopyFacts): CopyProblem {
+  const { id, found } = facts
+  const leader = found?.leader ?? 'its leader'
+  return {
+    subject: oldCopySubject(id),
+    detail: `the committed entries of ${id} conflict with those of ${leader}: each may have acknowledged writes that the other lacks. ${id} neither votes nor serves, and its data are kept`,
+    remedy: `Copy both data directories, and choose one. To keep the data of ${leader}, ${replacementSteps(facts)}. To keep the data of ${id}, stop all agents, delete old-copy.json in its data directory, start it alone, run "sudo raft-nginx takeover" there, and let the others rejoin`,
+  }
+}
+
+/** For two nodes with different histories, while neither has heard a leader of the other history. */
+export function conflictingPeersProblem(one: NodeId, other: NodeId): CopyProblem {
+  const both = [one, other].sort().join(' and ')
+  return {
+    subject: `conflict ${both}`,
+    detail: `the committed entries of ${both} conflict, so they do not vote for each other: each may have acknowledged writes that the other lacks`,
+    remedy:
+      'Stop all agents, and copy both data directories. Start only the voter whose data you want to keep, run "sudo raft-nginx takeover" there, and let the others rejoin',
+  }
+}
+
 function replacementSteps({ id, raftBind, found, members, takesJoinTokens }: OldCopyFacts): string {
   const other = found?.leader ?? 'another voter'
   const address = members.find(member => member.id === other)?.address || 'ADDRESS_OF_A_VOTER'

@@ -12,46 +12,14 @@ import type {
 import {
   type Configuration,
   EMPTY_CONFIGURATION,
+  isVoter,
   type Member,
   type MembershipChange,
   memberOf,
 } from '../raft/configuration.ts'
 import { WITHOUT_NGINX } from '../raft/ledger.ts'
-import type { State } from '../raft/state.ts'
 import type { Identity, NodeId } from '../raft/types.ts'
 import { decodeLeader, decodeVoterKeys, encodeLeader, encodeVoterKeys } from './vouching.ts'
-
-/**
- * Keeps a node quiet whose disk was replaced: its data directory is empty, but its peers know its
- * name with another incarnation (rule B17). Until it is added again it neither campaigns nor votes.
- * Otherwise two such nodes could form a new majority, and the data of the old cluster would be
- * lost.
- */
-export class WipedNodeGuard {
-  readonly #transport: Transport
-  readonly #isReplica: (peer: NodeId) => boolean
-  /** the log was empty at the start, and nothing has been committed since */
-  #isNew = false
-
-  /** @param isReplica a read replica is not believed: it could keep every new voter silent */
-  constructor(transport: Transport, isReplica: (peer: NodeId) => boolean = () => false) {
-    this.#transport = transport
-    this.#isReplica = isReplica
-  }
-
-  start(isNew: boolean): void {
-    this.#isNew = isNew
-  }
-
-  /** Whether the node must ignore messages and timers. */
-  mustStaySilent({ commit }: Readonly<State>): boolean {
-    if (commit > 0) this.#isNew = false
-    return (
-      this.#isNew &&
-      this.#transport.links().some(link => link.stranger && !this.#isReplica(link.peer))
-    )
-  }
-}
 
 export interface MembershipOptions {
   readonly identity: Identity
@@ -60,6 +28,8 @@ export interface MembershipOptions {
   /** addresses under which other nodes reach this one */
   readonly addresses: NodeAddresses
   readonly transport: Transport
+  /** see `NodeOptions.hasMet` */
+  readonly hasMet?: ((peer: NodeId) => boolean) | undefined
 }
 
 /** Pause between two notices about the same address: one can be lost with its connection. */
@@ -115,6 +85,17 @@ export class Membership {
 
   get members(): readonly MemberStatus[] {
     return this.#members
+  }
+
+  /** The voters that were listed together with this one at the cluster's start, and were never connected to it (B17). */
+  get unmetVoters(): readonly NodeId[] {
+    const { identity, initialMembers, hasMet } = this.#options
+    const listed = (initialMembers ?? []).map(({ id }) => id)
+    const voters = listed.filter(id => isVoter(this.#configuration, id))
+    if (hasMet === undefined || !voters.includes(identity.nodeId)) return []
+    return voters.filter(
+      id => id !== identity.nodeId && !hasMet(id) && !this.#connectedPeers.has(id),
+    )
   }
 
   /** Calls `listener` after each change of the configuration, outside the node's own step. */

@@ -9,7 +9,7 @@ import type { SnapshotStore } from '../log/snapshot-store.ts'
 import type { NodeAddresses, Transport } from '../peers/transport.ts'
 import type { Input } from '../raft/inputs-and-effects.ts'
 import type { State } from '../raft/state.ts'
-import type { Identity, LogIndex } from '../raft/types.ts'
+import type { Identity, LogIndex, NodeId } from '../raft/types.ts'
 import type { QuarantineStore } from './divergence.ts'
 import type { FaultPointHook } from './fault-points.ts'
 import type { Recording } from './flight-recorder.ts'
@@ -64,6 +64,8 @@ export interface NodeOptions<Query, Answer> {
    * Default: false.
    */
   readonly neverMetPeers?: boolean
+  /** Whether this data directory was ever connected to the peer; only for `status`. Default: true. */
+  readonly hasMet?: ((peer: NodeId) => boolean) | undefined
   readonly log: LogStore
   readonly machine: StateMachine<Query, Answer> & {
     /** Whether a long `apply` is under way. Requests time out later meanwhile. */
@@ -108,12 +110,22 @@ export interface NodeOptions<Query, Answer> {
   readonly quarantineStore?: QuarantineStore
   /** Keeps over a restart that this node has gone back in time. Default: it is forgotten. */
   readonly oldCopyStore?: OldCopyStore
+  /** Default: a restart forgets that this node is wiped. */
+  readonly wipedMark?: WipedMark
   /** Whether hosts join this cluster with a join token; only for advice to the operator. Default: false. */
   readonly takesJoinTokens?: boolean
   /** Called when this node is quarantined. Stop serving data that were read from its state machine. */
   readonly onQuarantine?: () => void
   /** Called at each fault point, where tests end the process. Default: nothing. */
   readonly reach?: FaultPointHook
+}
+
+/** Keeps over a restart that a voter knows this node with another data directory. */
+export interface WipedMark {
+  exists(): boolean
+  /** Durable when it returns. It blocks, so that the node does nothing between the refusal and its record. */
+  set(): void
+  clear(): void
 }
 
 /** Edges read the log too, but the node does not know them. */

@@ -3,15 +3,17 @@ import type { StateMachine } from '../engines/state-machine.ts'
 import type { NodeAddresses, Transport } from '../peers/transport.ts'
 import type { Message } from '../raft/messages.ts'
 import type { Raft } from '../raft/raft.ts'
-import { asLogIndex, type Identity, type LogIndex } from '../raft/types.ts'
-import { type CopyProblem, duplicateProblem } from './copy-problems.ts'
+import { asLogIndex, type Identity, type LogIndex, type NodeId } from '../raft/types.ts'
+import { type CopyProblem, conflictingPeersProblem, duplicateProblem } from './copy-problems.ts'
 import { describeQuarantine } from './divergence.ts'
+import type { HistoryCheck } from './history-check.ts'
 import type { Membership } from './membership.ts'
 import type { ModuleGuard } from './module-guard.ts'
-import { GONE_BACK, type OldCopyGuard } from './old-copy.ts'
+import { GONE_BACK, IN_CONFLICT, type OldCopyGuard } from './old-copy.ts'
 import type { Snapshots } from './snapshots.ts'
 import type { StateHashChecker } from './state-hash-checker.ts'
 import type { VoterClocks } from './voter-clocks.ts'
+import { WIPED } from './wiped-node.ts'
 
 /**
  * Measures how old the data of this node can be, and whether it has caught up with the leader.
@@ -107,7 +109,8 @@ export interface StatusSources {
   readonly transport: Transport
   readonly machine: Pick<StateMachine<never, unknown>, 'applied'>
   readonly stateHashes: StateHashChecker
-  readonly oldCopy: Pick<OldCopyGuard, 'problem'>
+  readonly oldCopy: Pick<OldCopyGuard, 'problem' | 'isInConflict'>
+  readonly history: Pick<HistoryCheck, 'conflictingPeers'>
   readonly moduleGuard?: ModuleGuard | undefined
   readonly snapshots: Snapshots
   readonly freshness: Freshness
@@ -141,6 +144,8 @@ class Status implements NodeStatus {
   readonly quarantine: string | null
   readonly needsSnapshot: boolean
   readonly isOldCopy: boolean
+  readonly isInConflict: boolean
+  readonly isWiped: boolean
   readonly check: NodeStatus['check']
   readonly module: NodeStatus['module']
   readonly stalenessMs: number | null
@@ -166,6 +171,8 @@ class Status implements NodeStatus {
     this.quarantine = quarantineOf(sources)
     this.needsSnapshot = state.needsSnapshot
     this.isOldCopy = state.isOldCopy
+    this.isInConflict = sources.oldCopy.isInConflict
+    this.isWiped = state.wiped !== null
     this.check = stateHashes.status
     this.module = sources.moduleGuard?.status
     this.stalenessMs = freshness.stalenessMs(now)
@@ -192,12 +199,20 @@ class Status implements NodeStatus {
   }
 
   get copies(): readonly CopyProblem[] {
-    const { oldCopy, transport } = this.#sources
+    const { oldCopy, transport, history } = this.#sources
     const { problem } = oldCopy
     if (problem !== null) return [problem]
     // A node that lags may not know yet that a member was replaced.
     const known = transport.duplicates().filter(({ kind }) => this.ready || kind !== 'other-data')
-    return known.map(duplicateProblem)
+    const conflicts = this.leader === null ? history.conflictingPeers : []
+    return [
+      ...conflicts.map(peer => conflictingPeersProblem(this.id, peer)),
+      ...known.map(duplicateProblem),
+    ]
+  }
+
+  get unmetVoters(): readonly NodeId[] {
+    return this.isWiped ? [] : this.#sources.membership.unmetVoters
   }
 
   get links(): NodeStatus['links'] {
@@ -213,7 +228,7 @@ function whyNotReady(sources: StatusSources): string {
   const { raft, freshness, stopping } = sources
   const { leader, needsSnapshot, install } = raft.state
   if (stopping) return 'stopping'
-  if (raft.state.isOldCopy) return GONE_BACK
+  if (raft.state.isOldCopy) return sources.oldCopy.isInConflict ? IN_CONFLICT : GONE_BACK
   const quarantine = quarantineOf(sources)
   if (quarantine !== null) return quarantine
   if (needsSnapshot && install === null) return MISSING_SNAPSHOT
@@ -225,9 +240,10 @@ function whyNotReady(sources: StatusSources): string {
   return isCurrent(raft, freshness) ? (withheld ?? '') : 'catching up with the leader'
 }
 
-function whyNoLeader({ transport, membership }: StatusSources): string {
+function whyNoLeader({ transport, membership, raft }: StatusSources): string {
   const refusing = transport.links().find(link => link.refused)
   if (refusing !== undefined) return `${refusing.peer} ${refusing.lastError}`
+  if (raft.state.wiped !== null) return WIPED
   return membership.members.length === 0 ? 'waits to be added to the cluster' : 'no leader known'
 }
 

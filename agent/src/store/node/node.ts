@@ -10,6 +10,7 @@ import {
 } from '../../framework/store-api/node-api.ts'
 import { type Idempotency, QueryFailed } from '../engines/state-machine.ts'
 import { type MembershipChange, planChange, votersOf } from '../raft/configuration.ts'
+import { ConflictingLeader } from '../raft/conflict.ts'
 import type { Input } from '../raft/inputs-and-effects.ts'
 import { LEDGER_CONFLICT } from '../raft/ledger.ts'
 import type { Raft } from '../raft/raft.ts'
@@ -22,15 +23,16 @@ import { EffectRunner } from './effects.ts'
 import { encodeEnvelope, stamp } from './envelope.ts'
 import { FeatureLevels } from './feature-levels.ts'
 import { FlightRecorder } from './flight-recorder.ts'
+import { HistoryCheck } from './history-check.ts'
 import { KeyKeeper } from './key-keeper.ts'
 import { LeadershipTransfers } from './leadership-transfer.ts'
 import { type LogTap, logTap } from './log-tap.ts'
-import { type JoinPeer, Membership, WipedNodeGuard } from './membership.ts'
+import { type JoinPeer, Membership } from './membership.ts'
 import { NodeCounters, type NodeMetrics } from './metrics.ts'
 import { ModuleGuard } from './module-guard.ts'
 import type { CoreHandle, NodeOptions } from './node-options.ts'
 import { Freshness, isCurrent, MISSING_SNAPSHOT, statusOf } from './node-status.ts'
-import { OldCopyGuard } from './old-copy.ts'
+import { IN_CONFLICT, OldCopyGuard } from './old-copy.ts'
 import { recoverNode, tickIntervalMs } from './recovery.ts'
 import { replicaMessages } from './replica-messages.ts'
 import { ClientRequests } from './requests.ts'
@@ -40,6 +42,7 @@ import { Succession } from './succession.ts'
 import { Takeover } from './takeover.ts'
 import { isHeartbeat, isIdleMessage, Ticker } from './ticker.ts'
 import { VoterClocks } from './voter-clocks.ts'
+import { WipedNodeGuard } from './wiped-node.ts'
 
 /** Requests wait this much longer during a long `apply`. Not without limit: on a node that catches up, one follows another. */
 const LONG_APPLY_MS = 30_000
@@ -80,6 +83,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
   readonly #effects: EffectRunner
   readonly #membership: Membership
   readonly #wipedNodeGuard: WipedNodeGuard
+  readonly #history: HistoryCheck
   readonly #oldCopy: OldCopyGuard
   readonly #stateHashes: StateHashChecker
   readonly #moduleGuard: ModuleGuard | undefined
@@ -109,8 +113,6 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     this.#roles = new RoleWatch(this.#freshness, this.#counters, options.logger)
     this.#disk = new DiskWatch(options, tickIntervalMs(options))
     this.#membership = new Membership(options)
-    const isReplica = (id: NodeId) => this.#membership.isReplica(id)
-    this.#wipedNodeGuard = new WipedNodeGuard(options.transport, isReplica)
     this.#oldCopy = new OldCopyGuard(options, () => this.#membership.members)
     this.#keys = options.keys ? new KeyKeeper(options.keys) : null
     this.#transfers = new LeadershipTransfers(options, input => this.#post(input))
@@ -135,6 +137,8 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
       post: input => this.#post(input),
       fail: error => this.#fail(error),
     }
+    this.#wipedNodeGuard = new WipedNodeGuard(options, core, this.#membership)
+    this.#history = new HistoryCheck(options, core)
     this.takeover = new Takeover(options.identity.nodeId, options.log, core, this.#keys)
     this.#features = new FeatureLevels(options, core)
     this.#clocks = new VoterClocks(options, () => votersOf(core.state().configuration))
@@ -158,12 +162,13 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
   /** Recovers log and state machine, then connects to the cluster. Rejects if the files must not be used. */
   async start(): Promise<void> {
     const { transport } = this.#options
-    const { raft, configuration, isFresh, oldCopy } = await recoverNode(this.#options)
+    const { raft, configuration, oldCopy } = await recoverNode(this.#options)
     this.#raft = raft
-    this.#wipedNodeGuard.start(isFresh)
     this.#effects.start(configuration)
     this.#membership.start(configuration)
     this.#oldCopy.start(oldCopy)
+    await this.#history.start()
+    this.#wipedNodeGuard.start()
     await this.#stateHashes.start()
     await this.#moduleGuard?.start()
     await transport.start({
@@ -173,7 +178,9 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
         for (const message of taken) this.#post({ kind: 'receive', message })
       },
       onUnreachable: peer => this.#post({ kind: 'unreachable', peer }),
+      onIncarnationRefused: peer => this.#wipedNodeGuard.onRefused(peer),
       onPeerConnected: peer => {
+        this.#history.onPeerConnected(peer)
         this.#features.forget(peer.id)
         this.#clocks.ask(peer.id)
         this.#membership.onPeerConnected(peer)
@@ -194,6 +201,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     await this.#effects.drained()
     await this.#stateHashes.drained()
     await this.#oldCopy.drained()
+    await this.#history.drained()
     await machine.close()
     await this.#moduleGuard?.stop()
     await log.close()
@@ -226,6 +234,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
   async query(query: Query): Promise<Answer> {
     if (this.#moduleGuard?.withheld) await this.#moduleGuard.awaitComparison()
     this.#stateHashes.requireTrusted()
+    if (this.#oldCopy.isInConflict) throw new NotServing(IN_CONFLICT)
     if (this.#stateOrNull()?.needsSnapshot === true) throw new NotServing(MISSING_SNAPSHOT)
     try {
       const { machine } = this.#options
@@ -312,6 +321,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
       oldCopy: this.#oldCopy,
       moduleGuard: this.#moduleGuard,
       snapshots: this.#effects.snapshots,
+      history: this.#history,
       freshness: this.#freshness,
       clocks: this.#clocks,
       hang: this.#disk.hang,
@@ -339,7 +349,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
   #isServing(): boolean {
     const { state } = this.#requireRaft()
     const isComplete = !state.quarantined && !state.needsSnapshot && !state.isOldCopy
-    return isComplete && !this.#wipedNodeGuard.mustStaySilent(state)
+    return isComplete && state.wiped?.follows !== null
   }
 
   /** Null before the start and after the stop. */
@@ -382,8 +392,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     this.#inputs = []
     const isTick = this.#timerDue
     const { state } = this.#requireRaft()
-    const isSilenced = this.#wipedNodeGuard.mustStaySilent(state)
-    this.#deliver(inputs, isSilenced)
+    this.#deliver(inputs)
     const isUnproven = isTick && this.#freshness.isProving
     // A resting node proves its freshness when a heartbeat wakes it anyway.
     const beats = state.role.kind === 'leader' ? isTick : inputs.some(isHeartbeat)
@@ -391,18 +400,18 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     for (const each of this.#requests.collect(this.#batches, uncommittedIn(state))) this.#step(each)
     // Before the timer: a read that has waited for a long entry may be past its deadline.
     this.#requests.settleReads(state.applied)
-    if (isTick) this.#onTimer(isSilenced)
+    if (isTick) this.#onTimer()
     if (isTick && this.#ticker.isResting) this.#effects.dropRepeatedHeartbeats()
     this.#effects.flush()
     // A leader whose last heartbeat has no quorum counts each tick until it steps down.
-    const isAlert = isSilenced || (isUnproven && this.#ticker.isResting)
+    const isAlert = isUnproven && this.#ticker.isResting
     if (!this.#stopped) this.#ticker.adjust(state, isAlert || this.#hasWork(inputs), isTick)
   }
 
-  #deliver(inputs: readonly Input[], isSilenced: boolean): void {
-    const owed = isSilenced ? 0 : this.#ticker.takeOwed(this.#requireRaft().state, inputs[0])
+  #deliver(inputs: readonly Input[]): void {
+    const owed = this.#ticker.takeOwed(this.#requireRaft().state, inputs[0])
     for (let left = owed; left > 0; left--) this.#step({ kind: 'tick' })
-    for (const input of inputs) if (!isSilenced || input.kind !== 'receive') this.#step(input)
+    for (const input of inputs) this.#step(input)
   }
 
   #hasWork(inputs: readonly Input[]): boolean {
@@ -420,16 +429,17 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     this.#freshness.proveIfDue(now, () => this.#requests.read(now + commitTimeoutMs), isEarly)
   }
 
-  #onTimer(isSilenced: boolean): void {
+  #onTimer(): void {
     this.#timerDue = false
     const { isResting } = this.#ticker
-    if (!isSilenced && !isResting) this.#step({ kind: 'tick' })
+    if (!isResting) this.#step({ kind: 'tick' })
     const now = this.#options.clock.now()
     this.#requests.expire(this.#options.machine.isApplyingInTurns ? now - LONG_APPLY_MS : now)
     if (this.#requests.retry()) this.#schedule()
     this.#disk.tick()
     this.#disk.tickMachine(this.#requireRaft().state, this.#options.machine)
-    if (isSilenced) return
+    this.#wipedNodeGuard.tick()
+    this.#history.tick()
     if (this.#succession.tick(this.#requireRaft().state)) this.#step({ kind: 'campaign' })
     this.#effects.snapshots.tick(now)
     if (!isResting) this.#proveIfDue(false)
@@ -450,6 +460,9 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
 
   #onNotice(from: NodeId, notice: Uint8Array, isFromReplica = false): void {
     if (this.#stopped) return
+    this.#history.onNotice(from, notice)
+    // The state hashes of another history would have this node's data replaced.
+    if (this.#history.conflictsWith(from)) return
     this.#clocks.onNotice(from, notice)
     this.#features.onNotice(from, notice)
     this.#stateHashes.onNotice(from, notice)
@@ -467,6 +480,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
 
   #step(input: Input): void {
     const raft = this.#requireRaft()
+    if (input.kind === 'receive' && !this.#history.admit(input.message)) return
     if (input.kind === 'receive' && !this.#effects.snapshots.isDeliverable(input.message)) return
     if (input.kind === 'propose') stamp(input.proposals, this.#clocks.time.ms())
     this.#recorder.record(input, () => raft.image())
@@ -494,6 +508,8 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
   #fail(error: unknown): void {
     if (this.#stopped) return
     this.#halt()
-    this.#options.onFatal(error, this.#recorder.recording())
+    const stop = (why: unknown): void => this.#options.onFatal(why, this.#recorder.recording())
+    if (error instanceof ConflictingLeader) this.#oldCopy.onConflict(error, stop)
+    else stop(error)
   }
 }

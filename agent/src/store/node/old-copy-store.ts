@@ -8,6 +8,8 @@ export interface OldCopy {
   readonly term: number
   /** the node had acknowledged the log at least up to this index */
   readonly acknowledged: number
+  /** Nothing was lost, but that leader has other entries than the node has committed, at `acknowledged` or near it (B20). */
+  readonly conflict?: boolean | undefined
 }
 
 /** `unreadable`: the record exists but is damaged, which is no reason to vote again. */

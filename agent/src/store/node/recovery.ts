@@ -285,8 +285,6 @@ export interface RecoveredNode {
   readonly raft: Raft
   /** membership after the last applied entry */
   readonly configuration: Configuration
-  /** log and state machine were empty */
-  readonly isFresh: boolean
   /** null unless an earlier process has found that the node has gone back in time */
   readonly oldCopy: OldCopyRecord | null
 }
@@ -329,5 +327,5 @@ export async function recoverNode(options: NodeOptions<never, unknown>): Promise
     },
     'recovered',
   )
-  return { raft, configuration, isFresh: index === 0 && found.last.index === 0, oldCopy }
+  return { raft, configuration, oldCopy }
 }

@@ -83,6 +83,10 @@ export class FilePeerIdentities implements PeerIdentities {
     return this.#known.size > 0
   }
 
+  hasMet(peer: NodeId): boolean {
+    return this.#known.has(peer)
+  }
+
   async verify(peer: NodeId, incarnation: string): Promise<string | null> {
     if (this.#known.get(peer) === incarnation) return null
     return this.#inOrder(async () => {

@@ -24,6 +24,7 @@ import { HttpConnections, RejectionLog } from './inbound-limits.ts'
 import {
   chunkAnswerFrame,
   decodeBatch,
+  IncarnationRefused,
   PONG_FRAME,
   RENEW_FRAME,
   type ReceivedBatch,
@@ -42,6 +43,7 @@ export interface InboundHandler {
   onMessages(messages: readonly Message[], isFromReplica: boolean): void
   onChunk(from: NodeId, chunk: SnapshotChunk): Promise<ChunkAnswer>
   onNotice(from: NodeId, notice: Uint8Array, isFromReplica: boolean): void
+  onIncarnationRefused(peer: NodeId): void
   /** A peer has connected and is verified. It is running, so connecting to it should work now. */
   onAccepted(peer: KnownPeer): void
   /** An authenticated node opened a connection that carries HTTP instead of Raft. */
@@ -237,6 +239,8 @@ export class InboundConnections {
       }
     } catch (error) {
       if (!(error instanceof DecodeError)) throw error
+      if (peer !== null && error instanceof IncarnationRefused)
+        this.#handler.onIncarnationRefused(peer)
       this.#close(connection, `${error.message}${protocolHint(chunk)}`)
     }
     // Outside the `try`: an error in the Raft core must stop the node, not only close the connection.

@@ -129,8 +129,8 @@ export class OutboundConnection {
   }
 
   /** Like `end`, and sends the reason to the peer. */
-  refuse(reason: string): void {
-    this.end(reason, { lastFrame: refusalFrame(reason) })
+  refuse(reason: string, { stranger = false } = {}): void {
+    this.end(reason, { lastFrame: refusalFrame(reason, { stranger }) })
   }
 
   /** Closes the connection without calling `onEnded`. */
@@ -219,7 +219,7 @@ export class OutboundConnection {
         if (this.#phase !== 'verifying') return
         // The membership may have changed meanwhile.
         const reason = mismatch ?? this.distrust
-        if (reason !== null) this.refuse(reason)
+        if (reason !== null) this.refuse(reason, { stranger: mismatch !== null })
         else this.#connected(welcome)
       },
       error => this.end(describeError(error)),

@@ -39,6 +39,7 @@ export interface LinkHandler {
   onUnreachable(peer: NodeId): void
   onPeerConnected(peer: KnownPeer): void
   onPeerDown(peer: NodeId): void
+  onIncarnationRefused(peer: NodeId): void
 }
 
 type State =
@@ -134,7 +135,7 @@ export class OutboundLink {
     }
     this.#context.admission.verify(this.#id, connection.incarnation).then(
       mismatch => {
-        if (mismatch !== null) connection.refuse(mismatch)
+        if (mismatch !== null) connection.refuse(mismatch, { stranger: true })
       },
       error => connection.end(describeError(error)),
     )
@@ -363,6 +364,7 @@ export class OutboundLink {
       }
       state.connection.close()
     }
+    if (refusal === 'stranger') this.#handler.onIncarnationRefused(this.#id)
     this.#lastError = reason
     this.#refusal = refusal
     this.#log('warn', reason)

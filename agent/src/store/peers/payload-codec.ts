@@ -204,7 +204,7 @@ export function decodeBatch(
         batch.renew = true
         break
       case BODY_TYPE.refusal:
-        throw new DecodeError(refusalText(body))
+        throw refusalError(body)
       default:
         throw new DecodeError(`a frame of unknown type ${body[0]}`)
     }
@@ -217,7 +217,12 @@ function expectNoContent(body: Uint8Array): void {
 }
 
 /** A peer refuses this node later than in the handshake, for example because it was removed meanwhile. */
-function refusalText(body: Uint8Array): string {
+/** The peer that has dialled knows this node with another incarnation. */
+export class IncarnationRefused extends DecodeError {}
+
+function refusalError(body: Uint8Array): DecodeError {
   const refusal = decodeHandshake(body)
-  return refusal.kind === 'refusal' ? `refused by it: ${refusal.reason}` : 'a malformed refusal'
+  if (refusal.kind !== 'refusal') return new DecodeError('a malformed refusal')
+  const text = `refused by it: ${refusal.reason}`
+  return refusal.stranger ? new IncarnationRefused(text) : new DecodeError(text)
 }

@@ -118,6 +118,7 @@ export class TcpTransport implements Transport {
     this.#linkHandler = {
       onUnreachable: peer => this.#handler?.onUnreachable(peer),
       onPeerConnected: peer => this.#handler?.onPeerConnected(peer),
+      onIncarnationRefused: peer => this.#handler?.onIncarnationRefused(peer),
       onPeerDown: peer => this.#handler?.onPeerDown(peer),
     }
     this.#inbound = new InboundConnections(this.#context, {
@@ -127,6 +128,7 @@ export class TcpTransport implements Transport {
         this.#handler?.onNotice(from, notice, isFromReplica)
         for (const listener of this.#noticeListeners) listener(from, notice)
       },
+      onIncarnationRefused: peer => this.#handler?.onIncarnationRefused(peer),
       onAccepted: peer => this.#onAccepted(peer),
       onHttp: options.onHttp ?? (socket => socket.destroy()),
       onDisconnected: peer => this.#onDisconnected(peer),

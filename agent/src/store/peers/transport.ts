@@ -89,6 +89,8 @@ export interface TransportHandler {
   onPeerConnected(peer: KnownPeer): void
   /** The process of this peer has ended: the connection broke and its port refuses new ones. Not called for a slow peer. */
   onPeerDown(peer: NodeId): void
+  /** This peer has refused this node, because it knows another data directory under its id. Called for each refusal. */
+  onIncarnationRefused(peer: NodeId): void
   /**
    * A piece of a snapshot arrived; the peer sends the next one after the response. Its numbers are consistent with each
    * other, nothing else has been checked. A rejected promise is sent to the peer as `refused`.

@@ -25,6 +25,7 @@ import {
   restartElectionTimer,
 } from './state.ts'
 import { asTerm, type LogPosition, type NodeId } from './types.ts'
+import { followIfWiped, mayMeanFormerSelf } from './wiped.ts'
 
 /** A node waits for the disks of other voters for at most so many further election timeouts. By default that is 2.4 s. */
 const DISK_TIMEOUTS_MAX = 4
@@ -110,6 +111,7 @@ export function onTimeoutNow(core: Core, from: NodeId): void {
 function mayLead({ options, state, log }: Core): boolean {
   if (state.install !== null || state.needsSnapshot || state.quarantined) return false
   if (state.defersCampaign || state.isOldCopy) return false
+  if (state.wiped !== null) return false
   if (!isVoter(state.configuration, options.id)) return false
   const own = memberOf(state.configuration, options.id)
   if (own === null || !isOwnIncarnation(options, own.incarnation)) return false
@@ -162,6 +164,7 @@ export function onRequestVote(core: Core, message: RequestVote): void {
   const { options, state } = core
   // The candidate asks for the vote of another data directory under this name.
   if (!isOwnIncarnation(options, message.incarnation)) return
+  if (mayMeanFormerSelf(core, message)) return
   learnCommit(core, message.commit)
   // While it hears a leader, a node helps no other candidate (§6), unless the leader asked for it.
   if (hasLiveLeader(core) && message.term > state.term && !message.transfer) {
@@ -176,6 +179,7 @@ export function onRequestVote(core: Core, message: RequestVote): void {
   if (granted && !message.preVote) {
     state.vote = message.from
     restartElectionTimer(core)
+    followIfWiped(core, message.from)
   }
   reply(core, message, granted)
 }

@@ -1,10 +1,11 @@
 /** What a follower does with the messages of its leader. For snapshots see snapshot.ts. */
 import { assert } from '../../shared/lib/assert.ts'
+import { requireSameHistory } from './conflict.ts'
 import type { AppendEntries, Heartbeat, InstallSnapshot, Message } from './messages.ts'
 import { isKnownToMatch, provesOldCopy, withdrawOldCopy } from './old-copy.ts'
 import { advanceCommit } from './replication.ts'
 import { becomeFollower, type Core } from './state.ts'
-import { asLogIndex, type LogIndex, type LogPosition, ZERO_POSITION } from './types.ts'
+import { asLogIndex, type LogIndex, ZERO_POSITION } from './types.ts'
 
 /** The receiver's side of AppendEntries (§5.3), for messages of the current term. */
 export function onAppendEntries(core: Core, message: AppendEntries): void {
@@ -72,14 +73,9 @@ function neededSnapshot({ state, log }: Core): LogIndex {
   return state.needsSnapshot && state.install === null ? log.base.index : ZERO_POSITION.index
 }
 
-/**
- * Every leader has all committed entries (§5.4.3). If this one contradicts them, a disk was lost or
- * copied, or belongs to another cluster: the node stops before it overwrites anything.
- */
-function assertCommittedUnchanged({ state, log }: Core, { prev, entries }: AppendEntries): void {
-  const agrees = ({ index, term }: LogPosition): boolean =>
-    index > state.commit || index < log.base.index || log.termAt(index) === term
-  assert(agrees(prev) && entries.every(agrees), 'no leader contradicts committed entries')
+function assertCommittedUnchanged(core: Core, message: AppendEntries): void {
+  requireSameHistory(core, message, message.prev)
+  for (const entry of message.entries) requireSameHistory(core, message, entry)
 }
 
 /**

@@ -157,6 +157,8 @@ export type Input =
    * Holds until the process ends; after a restart it has to be reported again, before other inputs.
    */
   | { readonly kind: 'quarantine' }
+  /** A voter knows this node with another data directory. After a restart it has to be reported again, before other inputs. */
+  | { readonly kind: 'wiped' }
   /** Whether this node leaves the leadership to others for now. */
   | { readonly kind: 'defer-campaign'; readonly defers: boolean }
   /** The connection to the leader broke: an election may start without waiting for the full timeout. */

@@ -32,6 +32,7 @@ import { completeRoundIfConfirmed } from './reads.ts'
 import { advanceCommitByQuorum, replicateToAll } from './replication.ts'
 import { becomeFollower, type Core, type Leader } from './state.ts'
 import { asLogIndex, type NodeId, type RequestId } from './types.ts'
+import { recordsIncarnation } from './wiped.ts'
 
 /**
  * A learner becomes a voter after this many checks in a row in which it lacked at most so many entries
@@ -83,6 +84,7 @@ export function onChange(core: Core, id: RequestId, change: MembershipChange): v
 export function onConfigurationApplied(core: Core, configuration: Configuration): void {
   const { options, state } = core
   state.configuration = configuration
+  if (recordsIncarnation(configuration, options.id, options.incarnation)) state.wiped = null
   const { role } = state
   if (role.kind !== 'follower' && !isVoter(configuration, options.id)) {
     // A removed leader or candidate steps down at once (B15).

@@ -17,6 +17,7 @@
  *
  * election.ts chooses leaders, membership.ts changes the members, reads.ts serves linearizable reads,
  * snapshot.ts helps nodes whose entries were compacted, old-copy.ts finds one that has gone back in time.
+ * wiped.ts restrains a node that has lost its disk, conflict.ts stops one whose leader has another history.
  * state.ts defines the state they share, log.ts the log, progress.ts what a leader knows of each peer.
  *
  * What must never happen is that two nodes apply different entries at one index. Example with three
@@ -76,6 +77,7 @@ import {
 } from './state.ts'
 import { isTakeoverPending, onTakeOver } from './takeover.ts'
 import { asLogIndex, type LogIndex, type LogPosition } from './types.ts'
+import { admitIfWiped, onWiped } from './wiped.ts'
 
 /** Messages of a leader. If its term is over, it gets a reply and steps down. */
 const FROM_LEADERS: ReadonlySet<Message['kind']> = new Set([
@@ -190,6 +192,9 @@ export class Raft {
       case 'quarantine':
         onQuarantine(core)
         break
+      case 'wiped':
+        onWiped(core)
+        break
       case 'defer-campaign':
         core.state.defersCampaign = input.defers
         break
@@ -244,7 +249,7 @@ export class Raft {
     const grantedPreVote =
       message.kind === 'request-vote-reply' && message.preVote && message.granted
     if (message.term > state.term && !grantedPreVote) becomeFollower(core, message.term, null)
-    this.#receiveCurrent(message)
+    if (admitIfWiped(core, message)) this.#receiveCurrent(message)
   }
 
   /** Handles a message of the current term. */

@@ -18,6 +18,7 @@
  * `a` answered a read without asking a quorum, its client would miss that write.
  */
 import { isQuorum } from './configuration.ts'
+import { requireSameHistory } from './conflict.ts'
 import type { HeartbeatReply, ReadIndexReply, ReadIndexRequest } from './messages.ts'
 import { broadcastHeartbeat, sendHeartbeat } from './replication.ts'
 import type { Core, PendingRead, ReadRound } from './state.ts'
@@ -25,6 +26,9 @@ import type { LogIndex, NodeId, RequestId } from './types.ts'
 
 /** The leader counts as busy if a round has at least this many reads. */
 const BUSY_READS = 2
+
+/** The round id of a request whose sender must not count for the quorum: see wiped.ts. */
+export const ROUND_WITHOUT_SENDER = 0
 
 /** Reads of this node's clients. */
 export function onRead(core: Core, ids: readonly RequestId[]): void {
@@ -45,7 +49,9 @@ export function onReadIndex(core: Core, { from, roundId }: ReadIndexRequest): vo
   const { options, state, log } = core
   if (state.role.kind !== 'leader') return
   const knowsLatestCommit = log.termAt(state.commit) === state.term
-  if (knowsLatestCommit && isQuorum(state.configuration, id => id === from || id === options.id)) {
+  const follower = roundId === ROUND_WITHOUT_SENDER ? null : from
+  const isQuorumOfTwo = isQuorum(state.configuration, id => id === follower || id === options.id)
+  if (knowsLatestCommit && isQuorumOfTwo) {
     sendReadIndex(core, { from, roundId }, state.commit)
   } else if (freeCapacity(core) > 0) state.reads.waiting.push({ kind: 'peer', from, roundId })
 }
@@ -68,9 +74,14 @@ function freeCapacity({ options, state }: Core): number {
   return Math.max(0, options.readsMax - waiting.length - (round?.reads.length ?? 0))
 }
 
-export function onReadIndexReply(core: Core, { roundId, index }: ReadIndexReply): void {
+export function onReadIndexReply(core: Core, message: ReadIndexReply): void {
+  const { roundId, index, term } = message
   const { round } = core.state.reads
-  if (round?.id === roundId && core.state.role.kind === 'follower') finishRound(core, round, index)
+  if (round?.id === roundId && core.state.role.kind === 'follower') {
+    // A read index is an entry of the leader's own term.
+    requireSameHistory(core, message, { index, term })
+    finishRound(core, round, index)
+  }
 }
 
 /** The reply to a heartbeat of the round: its sender still follows this leader. */

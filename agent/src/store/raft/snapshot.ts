@@ -10,6 +10,7 @@
  */
 import { assert } from '../../shared/lib/assert.ts'
 import type { Configuration } from './configuration.ts'
+import { requireSameHistory } from './conflict.ts'
 import { acceptUpTo } from './follower.ts'
 import { onConfigurationApplied } from './membership.ts'
 import type { InstallSnapshot, Message } from './messages.ts'
@@ -33,12 +34,7 @@ export function onInstallSnapshot(core: Core, message: InstallSnapshot): void {
   const { state, log } = core
   const { position } = message.header
   assert(position.term <= message.term, 'no snapshot from a future term')
-  assert(
-    position.index > state.commit ||
-      position.index < log.base.index ||
-      log.termAt(position.index) === position.term,
-    'no leader contradicts committed entries',
-  )
+  requireSameHistory(core, message, position)
   const isNeeded = state.needsSnapshot && position.index >= log.base.index
   if (position.index <= state.commit && !isNeeded) {
     acceptUpTo(core, message, state.commit)

@@ -183,6 +183,8 @@ export interface State {
   quarantined: boolean
   /** This node has lost entries that it had acknowledged. It ignores all messages, and does not campaign (B18). */
   isOldCopy: boolean
+  /** Null unless this node is wiped (wiped.ts). `follows` is the only leader to which it may reply. */
+  wiped: { readonly follows: { readonly leader: NodeId; readonly term: Term } | null } | null
   /** This node does not campaign, because its state machine is yet to be compared with the others. */
   defersCampaign: boolean
   /** the last configuration that was applied */
@@ -232,6 +234,7 @@ export function createCore(options: RaftOptions, recovered: RecoveredState): Cor
     needsSnapshot: applied.index < base.index,
     quarantined: false,
     isOldCopy: recovered.isOldCopy ?? false,
+    wiped: null,
     defersCampaign: false,
     configuration,
     electionElapsed: 0,

@@ -26,7 +26,7 @@ export function onTakeOver(
 ): void {
   const { options, state, log, outbox } = core
   if (state.leader !== null || state.install !== null || state.needsSnapshot) return
-  if (state.isOldCopy) return
+  if (state.isOldCopy || state.wiped !== null) return
   if (log.last.index !== after.index || log.last.term !== after.term) return
   assert(
     votersOf(decodeConfiguration(configuration)).join() === options.id,

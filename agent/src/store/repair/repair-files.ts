@@ -1,12 +1,13 @@
 /** The small JSON files in the data directory that tell the next start of the agent what to repair. */
-import { writeFileSync } from 'node:fs'
+import { rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { z } from 'zod'
 import { NODE_ID } from '../../shared/lib/node-id.ts'
-import { codeOf, UnreadableFile } from '../../shared/os/files.ts'
+import { codeOf, syncDirectorySync, UnreadableFile } from '../../shared/os/files.ts'
 import { type Disk, systemDisk, writeFileDurably } from '../log/disk.ts'
 import { UnusableData } from '../log/log-store.ts'
 import type { Quarantine, QuarantineStore } from '../node/divergence.ts'
+import type { WipedMark } from '../node/node-options.ts'
 import type { OldCopy, OldCopyRecord, OldCopyStore } from '../node/old-copy-store.ts'
 import { type Configuration, memberOf } from '../raft/configuration.ts'
 import { asLogIndex, asNodeId, type NodeId } from '../raft/types.ts'
@@ -126,13 +127,14 @@ export function recordDamage(dataDir: string, problem: string): void {
   }
 }
 
-/** Exists in a data directory that was found to be an old copy. No repair removes it. */
+/** Exists in a data directory that was found to be an old copy, or to conflict with its leader. No repair removes it. */
 export const OLD_COPY_FILE = 'old-copy.json'
 
 const oldCopyRecord = z.object({
   leader: z.string().regex(NODE_ID).transform(asNodeId),
   term: z.int().min(0),
   acknowledged: z.int().min(0),
+  conflict: z.boolean().optional(),
 })
 
 /** Keeps a node that has gone back in time from voting after a restart. */
@@ -149,9 +151,36 @@ export class OldCopyFile implements OldCopyStore {
     return readJsonFile(this.#disk, this.#file, oldCopyRecord)
   }
 
-  write({ leader, term, acknowledged }: OldCopy): Promise<void> {
-    const text = JSON.stringify({ leader, term, acknowledged })
+  write({ leader, term, acknowledged, conflict }: OldCopy): Promise<void> {
+    const text = JSON.stringify({ leader, term, acknowledged, conflict })
     return writeFileDurably(this.#disk, this.#file, Buffer.from(text))
+  }
+}
+
+/** Exists while a voter knows this node with another data directory. It is empty, so no power cut can tear it. */
+export const WIPED_FILE = 'wiped.mark'
+
+export class WipedFile implements WipedMark {
+  readonly #dataDir: string
+  readonly #file: string
+
+  constructor(dataDir: string) {
+    this.#dataDir = dataDir
+    this.#file = join(dataDir, WIPED_FILE)
+  }
+
+  exists(): boolean {
+    return statSync(this.#file, { throwIfNoEntry: false }) !== undefined
+  }
+
+  set(): void {
+    writeFileSync(this.#file, '', { mode: 0o600, flush: true })
+    syncDirectorySync(this.#dataDir)
+  }
+
+  /** A mark that a power cut brings back is cleared again. */
+  clear(): void {
+    rmSync(this.#file, { force: true })
   }
 }
 

@@ -42,6 +42,7 @@ import {
   REJOIN_FILE,
   type Rejoin,
   readQuarantine,
+  WIPED_FILE,
 } from './repair-files.ts'
 import {
   DAMAGED_DIRECTORY,
@@ -112,6 +113,9 @@ export class Repair {
       log.info({}, 'finished a repair that was interrupted')
     const record = await readQuarantine(this.#disk, paths.dataDir)
     if (record === null) return
+    // The data of another history differ from the majority's, and may be the only copy of acknowledged writes.
+    const excluded = await new OldCopyFile(paths.dataDir, this.#disk).read()
+    if (record.kind === 'differs' && excluded !== 'unreadable' && excluded?.conflict) return
     const tooMany = await this.#hasTooManyRepairs()
     if (policy === 'auto' && !tooMany)
       await this.#setStateMachineAside(record.kind === 'differs' ? 'differs' : 'damaged')
@@ -244,6 +248,7 @@ const RESERVED_NAMES = [
   'peers.json',
   OLD_COPY_FILE,
   REJOIN_FILE,
+  WIPED_FILE,
 ]
 
 /** For the prefix `kv.sqlite`: `kv.sqlite`, `kv.sqlite-wal` and `kv.sqlite.sums`, but not `kv.sqlite2`. */

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { decodeNotice } from '../../../src/store/node/divergence.ts'
-import { Membership, WipedNodeGuard } from '../../../src/store/node/membership.ts'
+import { Membership } from '../../../src/store/node/membership.ts'
 import type {
   PeerLink,
   Transport,
@@ -12,8 +12,7 @@ import {
   initialConfiguration,
   type MembershipChange,
 } from '../../../src/store/raft/configuration.ts'
-import { asLogIndex, asNodeId } from '../../../src/store/raft/types.ts'
-import { follower } from '../raft/harness.ts'
+import { asNodeId } from '../../../src/store/raft/types.ts'
 
 const address = (id: string) => {
   return { id: asNodeId(id), address: `${id}:1`, raftBind: `${id}:2`, gateway: null }
@@ -210,22 +209,4 @@ t.test('what a removed member reported does not count for a new one with its nam
   membership.onPeerConnected({ ...address('c'), incarnation: 'c-2' })
   membership.reportIdentities(async change => asked.push(change))
   t.hasStrict(asked, [{ kind: 'identify', id: 'c', incarnation: 'c-2' }])
-})
-
-t.test('a node with a replaced disk stays silent until it is added again', async t => {
-  const { links, transport } = started(initialConfiguration(INITIAL_MEMBERS))
-  const { state } = follower({}).raft
-  const link = { peer: asNodeId('b'), connected: false, lastError: 'refused', refused: true }
-  const guard = new WipedNodeGuard(transport)
-  guard.start(true)
-  t.notOk(guard.mustStaySilent(state))
-  links.push({ ...link, stranger: false })
-  t.notOk(guard.mustStaySilent(state), 'refused for another reason')
-  links[0] = { ...link, stranger: true }
-  t.ok(guard.mustStaySilent(state))
-  links[0] = { ...link, connected: true, refused: false, stranger: false }
-  t.notOk(guard.mustStaySilent(state))
-  t.notOk(guard.mustStaySilent({ ...state, commit: asLogIndex(1) }))
-  links[0] = { ...link, stranger: true }
-  t.notOk(guard.mustStaySilent(state), 'it has data of the cluster, so its disk was not replaced')
 })

@@ -59,6 +59,7 @@ export class Recorder implements TransportHandler {
   readonly messages: Message[] = []
   readonly unreachable: NodeId[] = []
   readonly connected: KnownPeer[] = []
+  readonly refusedBy: NodeId[] = []
   readonly down: NodeId[] = []
   readonly chunks: { from: NodeId; chunk: SnapshotChunk }[] = []
   readonly notices: string[] = []
@@ -78,6 +79,10 @@ export class Recorder implements TransportHandler {
 
   onPeerConnected(peer: KnownPeer): void {
     this.connected.push(peer)
+  }
+
+  onIncarnationRefused(peer: NodeId): void {
+    this.refusedBy.push(peer)
   }
 
   onPeerDown(peer: NodeId): void {

@@ -298,6 +298,7 @@ t.test(
       /node1 was known with another data directory \(incarnation now wiped\).*may not vote/
     await until('refused by the node that connects', () => reason.test(again.error(node1)))
     await until('refused by the node that accepts', () => reason.test(wiped.error(node0)))
+    t.strictSame([wiped.recorder.refusedBy[0], again.recorder.refusedBy], [node0, []])
     wiped.transport.send([heartbeat(node1, node0, 1)])
     await until('dropped', () => wiped.recorder.unreachable.length === 1)
     await wiped.transport.close()

@@ -71,6 +71,13 @@ export class SimulatedAdmission {
     return null
   }
 
+  /** Whether the peer is a member that this node knows with another incarnation. */
+  knowsAnother(peer: NodeId, incarnation: string): boolean {
+    const member = this.#memberOf(peer)
+    if (member === null) return false
+    return (member.incarnation || (this.#knownPeers.get(peer) ?? incarnation)) !== incarnation
+  }
+
   /** Called after a start. */
   started({ state }: Raft): void {
     this.#configuration = state.configuration

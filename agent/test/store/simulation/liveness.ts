@@ -259,12 +259,9 @@ export class Liveness {
 
   /** The cluster works on slow disks. Once they have recovered, it is as quick as before. */
   #checkSlowDisks(): void {
-    const { nodes, network, chance, clients, reached } = this.#parts
-    const members = this.#membersAmong(nodes)
-    // A wiped voter that only some members admit would let one of them win before the target of a transfer.
-    this.#cutOff(members)
+    const { nodes, chance, clients, reached } = this.#parts
     new SlowDisks({
-      members,
+      members: this.#membersAmong(nodes),
       chance,
       clients,
       reached,
@@ -272,7 +269,6 @@ export class Liveness {
       canSpare: node => this.#canSpare(node),
       tickUntil: (done, ticks) => this.#tickUntil(done, ticks),
     }).check()
-    network.heal()
     this.#checkConvergence(nodes, 'Live: all logs equal after slow disks')
     this.#checkTransfer()
     this.#checkIsolatedLeader()

@@ -8,6 +8,7 @@ import { REPLICATION_MUTANTS } from './mutants/replication.ts'
 import { SESSION_MUTANTS } from './mutants/sessions.ts'
 import { SNAPSHOT_MUTANTS } from './mutants/snapshots.ts'
 import { TRANSFER_MUTANTS } from './mutants/transfer.ts'
+import { WIPED_VOTER_MUTANTS } from './mutants/wiped-voters.ts'
 
 /** First seed for every mutant. */
 export const FIRST_SEED = 1
@@ -22,4 +23,5 @@ export const MUTANTS: readonly Mutant[] = [
   ...SNAPSHOT_MUTANTS,
   ...LOG_MUTANTS,
   ...OLD_COPY_MUTANTS,
+  ...WIPED_VOTER_MUTANTS,
 ]

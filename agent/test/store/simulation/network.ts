@@ -61,6 +61,10 @@ export class SimulatedNetwork {
     this.#blocked.add(pathOf(from, to))
   }
 
+  isOpen(from: NodeId, to: NodeId): boolean {
+    return !this.#blocked.has(pathOf(from, to))
+  }
+
   heal(): void {
     this.#blocked = new Set()
   }

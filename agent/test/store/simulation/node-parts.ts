@@ -17,8 +17,14 @@ export interface NodeParts {
   readonly first: Configuration
   /** incarnations of known peers, by name */
   readonly knownPeers: ReadonlyMap<NodeId, string>
+  /** A peer becomes known when a message from it arrives, and not already when one is sent to it. */
+  readonly meetsOnArrival: boolean
   /** the incarnation that a name has now */
   readonly incarnationOf: (id: NodeId) => string
+  /** Whether this node can connect to the peer now. */
+  readonly reaches: (peer: NodeId) => boolean
+  /** Tells the peer that this node knows it with another incarnation. */
+  readonly refuse: (peer: NodeId) => void
   /** returns an id for a request of the node itself */
   readonly nextId: () => number
   readonly mix: FaultMix

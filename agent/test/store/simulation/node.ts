@@ -19,6 +19,7 @@ import { StateHashComparison } from './state-hash-comparison.ts'
 import { SimulatedStateMachine } from './state-machine.ts'
 import { TaskQueue } from './task-queue.ts'
 import { must } from './violation.ts'
+import { SimulatedWipedMark } from './wiped-mark.ts'
 
 type Load = Extract<Effect, { kind: 'load' }>
 
@@ -51,6 +52,7 @@ export class SimulatedNode {
   #oldCopy: 'no' | 'unnoticed' | 'found' = 'no'
   readonly #parts: NodeParts
   readonly #formerDisks = new FormerDisks()
+  readonly wipedMark = new SimulatedWipedMark(this)
   readonly #peerFilter: PeerFilter
   #first: Configuration
   #applier: SimulatedApplier
@@ -129,6 +131,9 @@ export class SimulatedNode {
       this.step({ kind: 'tick' })
       this.#peerFilter.identifyMembers()
     }
+    if (!this.up || this.#oldCopy !== 'no') return
+    this.#peerFilter.refuseWipedMembers()
+    this.wipedMark.tick()
   }
 
   /** Inputs that arrive meanwhile are handled after `resume`. */
@@ -210,6 +215,7 @@ export class SimulatedNode {
     this.log = this.#createMirror()
     if (this.#oldCopy === 'found') this.#parts.reached.add('old copy restarted')
     if (this.quarantined) this.step({ kind: 'quarantine' })
+    this.wipedMark.restart()
   }
 
   /** Replaces the disk by an empty one while the node is down. */
@@ -272,6 +278,7 @@ export class SimulatedNode {
   #replaceDisk(): void {
     this.#formerDisks.replace()
     this.#peerFilter.forget()
+    this.wipedMark.clear()
     this.#snapshots.forget()
     this.disk = this.#createDisk()
     this.machine = new SimulatedStateMachine()

@@ -51,6 +51,9 @@ export class PeerFilter {
 
   /** Whether to send a message to this peer. */
   maySend(message: NodeMessage, incarnation: string): boolean {
+    // The first voters of a schedule meet only by messages that arrive.
+    if (this.#parts.meetsOnArrival && !this.#admission.knowsAnother(message.to, incarnation))
+      return true
     return this.#allows(message.to, incarnation, SAID_BY_LEADERS.has(message.kind))
   }
 
@@ -60,6 +63,18 @@ export class PeerFilter {
     const refusalReason = this.#admission.refusalReason(peer, incarnation, lives, leads)
     if (refusalReason !== null) reached.add(`${refusalReason} node refused`)
     return refusalReason === null
+  }
+
+  /** Real nodes dial all members, with or without a message for them, and refuse them in the handshake. */
+  refuseWipedMembers(): void {
+    const { incarnationOf, reaches, refuse } = this.#parts
+    for (const { id } of this.#node.configuration.members)
+      if (
+        id !== this.#node.id &&
+        this.#admission.knowsAnother(id, incarnationOf(id)) &&
+        reaches(id)
+      )
+        refuse(id)
   }
 
   /** The leader records the incarnations of connected members in the log (B17). */

@@ -27,7 +27,7 @@ t.test('no disk is damaged that a change in the queue of a paused leader needs',
   t.equal(simulate(12194160).violation, null)
 })
 
-t.test('a wiped voter does not disturb the check of slow disks', async t => {
+t.test('a wiped voter does not vote for a member that has joined since', async t => {
   t.equal(simulate(153681620).violation, null)
 })
 

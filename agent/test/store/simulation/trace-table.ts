@@ -75,6 +75,8 @@ function inputText(input: Input): string {
       return `${input.peer} is unreachable`
     case 'quarantine':
       return 'quarantine'
+    case 'wiped':
+      return 'refused for its incarnation'
     case 'defer-campaign':
       return input.defers ? 'defers its campaign' : 'may campaign'
     case 'tick':

@@ -59,6 +59,17 @@ export type Trace = (event: TraceEvent) => void
 export interface Scenario {
   readonly seed: number
   readonly mix: FaultMix
+  /** Takes the place of the random faults. The first voters have not met when it begins. */
+  readonly schedule?: (stage: Stage) => void
+}
+
+/** What a schedule acts on. */
+export interface Stage {
+  readonly nodes: readonly SimulatedNode[]
+  readonly clients: Clients
+  /** Replaces the present partition by one between this node and the others. */
+  readonly separate: (node: SimulatedNode, others: readonly SimulatedNode[]) => void
+  readonly tick: () => void
 }
 
 /** Runs one seed to its end or to the first violation. */
@@ -67,8 +78,9 @@ export function simulate(seed: number, nodes: number | null = null): Outcome {
 }
 
 /** @param trace receives every event */
-export function play({ seed, mix }: Scenario, trace: Trace | null = null): Outcome {
-  const world = new World({ seed, mix }, trace)
+export function play(scenario: Scenario, trace: Trace | null = null): Outcome {
+  const { seed } = scenario
+  const world = new World(scenario, trace)
   let violation: string | null = null
   try {
     world.run()
@@ -94,6 +106,7 @@ class World {
   readonly reached = new Tally()
   events = 0
   readonly #mix: FaultMix
+  readonly #schedule: Scenario['schedule']
   readonly #trace: Trace | null
   readonly #scheduler = new Scheduler()
   readonly #nodes: readonly SimulatedNode[]
@@ -109,8 +122,9 @@ class World {
   #nextId = -1
   readonly #hash = createHash('sha256')
 
-  constructor({ seed, mix }: Scenario, trace: Trace | null) {
+  constructor({ seed, mix, schedule }: Scenario, trace: Trace | null) {
     this.#trace = trace
+    this.#schedule = schedule
     const chance = (concern: string): Chance => new Chance(seed, concern)
     const scheduler = this.#scheduler
     const faults = this.faults
@@ -187,7 +201,8 @@ class World {
 
   /** A phase with faults, then one without, in which the cluster has to recover. */
   run(): void {
-    for (let tick = 0; tick < this.#mix.ticks; tick++) {
+    const randomTicks = this.#schedule ? 0 : this.#mix.ticks
+    for (let tick = 0; tick < randomTicks; tick++) {
       this.#nemesis.tick()
       this.#operators.tick()
       this.#clients.tick()
@@ -195,7 +210,21 @@ class World {
     }
     this.#nemesis.calm()
     for (const node of this.#nodes) node.calm()
+    this.#schedule?.(this.#stage())
     this.#liveness.check(nodes => this.#nemesis.restore(nodes))
+  }
+
+  #stage(): Stage {
+    const network = this.#network
+    network.calm()
+    const separate: Stage['separate'] = (node, others) => {
+      network.heal()
+      for (const other of others) {
+        network.block(node.id, other.id)
+        network.block(other.id, node.id)
+      }
+    }
+    return { nodes: this.#nodes, clients: this.#clients, separate, tick: () => this.#tick() }
   }
 
   #createNodes(seed: number, first: Configuration, histories: Histories): SimulatedNode[] {
@@ -216,7 +245,10 @@ class World {
             heartbeatTicks: HEARTBEAT_TICKS,
           },
           first: at < mix.nodes ? first : EMPTY_CONFIGURATION,
-          knownPeers: at < mix.nodes ? knownPeers : new Map(),
+          knownPeers: at < mix.nodes && !this.#schedule ? knownPeers : new Map(),
+          meetsOnArrival: this.#schedule !== undefined,
+          reaches: peer => this.#network.isOpen(id, peer) && this.#network.isOpen(peer, id),
+          refuse: peer => this.#node(peer).wipedMark.refusedBy(id),
           mix,
           chance: new Chance(seed, `node ${id}`),
           clock: new Chance(seed, `clock ${id}`),

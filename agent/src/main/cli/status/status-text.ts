@@ -83,7 +83,19 @@ function warningLines({ first, nodes, edges, tolerance }: ClusterView): string[]
   // and `troubled` those that respond but have a problem.
   if (edges && (edges.failure !== '' || edges.off + edges.troubled > 0))
     lines.push('warning: not all edges are healthy; see below')
-  return [...lines, ...refusedLinks(nodes, first.leader.id)]
+  return [...lines, ...refusedLinks(nodes, first.leader.id), ...unmetVoters(nodes)]
+}
+
+/** Names each pair of voters once, whether one of them reports it or both. */
+function unmetVoters(nodes: readonly MemberStatus[]): string[] {
+  const pairs = nodes.flatMap(({ id, status }) =>
+    (status?.unmetVoters ?? []).map(other => [id, other].sort().join(' and ')),
+  )
+  if (pairs.length === 0) return []
+  return [
+    ...[...new Set(pairs)].map(pair => `warning: the voters ${pair} have never met`),
+    '  Until they have, the loss of one disk can lose acknowledged writes. Run both at the same time, and check the network between them.',
+  ]
 }
 
 function memberWarning({ id, status }: MemberStatus): string[] {

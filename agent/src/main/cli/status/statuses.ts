@@ -15,6 +15,7 @@ import { oldCopySubject } from '../../../store/node/copy-problems.ts'
 
 /** An older member lacks some of the optional fields. */
 export interface Status extends cluster.Status {
+  readonly unmetVoters?: readonly string[]
   readonly rules?: GatewayReport | null
   /**
    * The insecure legacy permissions that are still enabled. The object is empty if the request came

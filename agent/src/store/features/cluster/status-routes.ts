@@ -180,6 +180,7 @@ function fullStatus(api: Api, status: NodeStatus, exchange: Exchange): object {
     check: status.check,
     stalenessMs: status.stalenessMs,
     links: status.links,
+    ...(status.unmetVoters?.length && { unmetVoters: status.unmetVoters }),
     version: api.version,
     uptimeMs: status.uptimeMs,
     chain: status.chain,
@@ -252,6 +253,12 @@ const statusSchema = z.looseObject({
     .nullable()
     .describe('The prefix of the keys of config sync; null if config sync is off.'),
   links: z.array(z.looseObject({ peer: z.string(), connected: z.boolean() })),
+  unmetVoters: z
+    .array(z.string())
+    .optional()
+    .describe(
+      'Voters in the setting `nodes` that were never connected to this voter. Missing if there are none.',
+    ),
   version: z.string(),
   uptimeMs: z.number(),
   chain: z

@@ -80,8 +80,9 @@ export const EDGE_READS: Feature<EdgeReads, Needs> = {
   serving(filler, { node, onStaleRead }) {
     // If not all keys fit into nginx's memory, the filler copies those that clients read.
     onStaleRead.add(row => filler.onStaleRead(row))
-    // A quarantine survives a restart of the agent.
-    if (node.status().quarantine === null) filler.start()
+    // A quarantine or a conflict survives a restart of the agent.
+    const { quarantine, isInConflict } = node.status()
+    if (quarantine === null && !isInConflict) filler.start()
     else void filler.stopAndClear()
   },
   close: filler => filler.stop(),

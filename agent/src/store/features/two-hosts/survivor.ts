@@ -139,9 +139,9 @@ export class Survivor {
    */
   async #hasTakenOver(): Promise<boolean> {
     const { config, node, ledger, clock } = this.#options.agent
-    const { id, quarantine, needsSnapshot, isOldCopy, members } = node.status()
-    // The data is unusable if it differs from the majority's (quarantine), is incomplete, or is an old copy.
-    if (quarantine !== null || needsSnapshot || isOldCopy) {
+    const { id, quarantine, needsSnapshot, isOldCopy, isWiped, members } = node.status()
+    // The data is unusable if it differs from the majority's (quarantine), is incomplete or lost, or is an old copy.
+    if (quarantine !== null || needsSnapshot || isOldCopy || isWiped) {
       throw new TakeoverRefused(
         `${id} cannot take over: ${node.status().notReady}. Use another voter, or restore a backup`,
       )

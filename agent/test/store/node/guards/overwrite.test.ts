@@ -64,13 +64,7 @@ const SNAPSHOT: GuardPatches = {
   core: [
     {
       file: 'src/store/raft/snapshot.ts',
-      find: `  assert(
-    position.index > state.commit ||
-      position.index < log.base.index ||
-      log.termAt(position.index) === position.term,
-    'no leader contradicts committed entries',
-  )
-`,
+      find: '  requireSameHistory(core, message, position)\n',
       replace: '',
     },
     {
