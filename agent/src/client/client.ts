@@ -68,6 +68,7 @@ export type {
   SseEvent,
   StreamOptions,
   WatchEvent,
+  WatchedMachine,
   WatchOptions,
 }
 

@@ -64,14 +64,11 @@ type WithCaller<Auth> = [context: { readonly caller: Caller<Auth> }]
  * })
  */
 export function defineMachine<
-  Commands extends Handlers<Database, Schemas, [context: never]>,
-  Schemas extends Record<string, Schema> = None,
+  // `typeof defineMachine<State, Commands>` must meet the constraints of every overload, so the parameter has those of this one.
+  Commands extends object = Handlers<Database, None, [context: never]>,
+  Schemas extends object = None,
   Auth = unknown,
-  Queries extends Handlers<Database, Schemas, [context: never]> = Handlers<
-    Database,
-    Schemas,
-    [context: never]
-  >,
+  Queries extends object = Handlers<Database, Schemas, [context: never]>,
 >(
   definition: DatabaseDefinition<Schemas, Commands, Queries, Auth>,
 ): DefinedDatabaseMachine<Schemas, Commands, Queries, Auth>
@@ -118,7 +115,7 @@ function define(definition: AnyDefinition): MemoryMachine {
   checkFields(definition)
   const operations = operationsOf(definition)
   checkForVisitors(definition, name => operations.has(name))
-  const plainRoutes = plainRoutesOf(operations, definition.public)
+  const plainRoutes = plainRoutesOf(operations, definition.public, { passesStale: true })
   const common = {
     routes: definition.authenticate ? refuseWithoutCallers : webRoutesOf(plainRoutes),
     samples: samplesOf(definition, operations),
@@ -168,6 +165,10 @@ function instanceOf(
   const onShared = (): void => {
     isShared = true
   }
+  let leftOut: string | undefined
+  const onLeftOut = (problem: string): void => {
+    leftOut = problem
+  }
   const query: WithCallers['query'] = (bytes, caller = () => NO_CALLER) => {
     const context = definition.public && {
       get caller() {
@@ -184,13 +185,16 @@ function instanceOf(
     query: bytes => query(bytes),
     snapshot() {
       isShared = false
-      return snapshotOf(stored, { earlier, onShared })
+      leftOut = undefined
+      return snapshotOf(stored, { earlier, onShared, onLeftOut })
     },
     [COMPARED_STATE]: () => (isShared ? treeOf(stored) : null),
     [INSIDES]: () => ({
       state: stored.state,
       initial: readSnapshot(first).state,
       commands: Object.values(definition.commands),
+      definition,
+      leftOut,
     }),
     restore(snapshot) {
       stored = withNewFields(readSnapshot(snapshot), readSnapshot(first))

@@ -1,5 +1,5 @@
 /** The types of the short form: what an author writes, and the routes that the client derives from it. */
-import type { Machine } from '../client/machine.ts'
+import type { Machine, WatchedMachine } from '../client/machine.ts'
 import type { CommandContext, MemoryMachine } from './contract/api.ts'
 
 /** The part of Standard Schema (standardschema.dev) that is used here. zod, valibot and arktype implement it. */
@@ -180,5 +180,8 @@ export type DefinedMachine<Schemas, Commands, Queries> = MemoryMachine &
      * For unit tests: starts a new instance in this process, which is called like `client.machine()`. A call also fails if
      * it leaves a state that cannot be stored, or if a query or a rejected command has changed the state. A failed call is undone.
      */
-    test(): Machine<RoutesOf<Schemas, Commands, Queries>>
+    test(): TestClient<NoInfer<RoutesOf<Schemas, Commands, Queries>>>
   }
+
+/** `Routes` needs `NoInfer`, or `const tally: DefinedMachine<…> = defineMachine(…)` is too complex for the compiler. */
+type TestClient<Routes> = Machine<Routes> & WatchedMachine<Routes>

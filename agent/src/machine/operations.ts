@@ -5,6 +5,7 @@ import { decode } from './cbor/decode.ts'
 import { encode } from './cbor/encode.ts'
 import type { ForVisitors } from './contract/caller.ts'
 import type { Definition, Schema } from './definition.ts'
+import { hasDefault } from './parameters.ts'
 
 /** Far below the limit of the state, so that no client can send arguments that are too deep to be stored there. */
 export const ARGUMENTS_DEPTH_MAX = 64
@@ -20,7 +21,7 @@ export interface Operation {
   readonly name: string
   readonly run: Handler
   /** Its arguments have a default value, as in `(state, by = 1)`. */
-  readonly hasDefault: boolean
+  hasDefault(): boolean
   readonly schema: Schema | undefined
 }
 
@@ -45,7 +46,7 @@ export function operationsOf({
         kind,
         name,
         run: handler.bind(handlers),
-        hasDefault: hasDefault(handler),
+        hasDefault: () => hasDefault(handler, 1),
         schema,
       })
     }
@@ -59,11 +60,6 @@ export function operationsOf({
     }
   }
   return operations
-}
-
-/** `length` counts the parameters before a default value or a rest parameter. Only the source tells these apart. */
-function hasDefault(handler: Handler): boolean {
-  return handler.length === 1 && /^[^)]*,\s*[\w$]+\s*=[^=>]/.test(String(handler))
 }
 
 export function checkName(kind: string, name: string): void {
@@ -128,8 +124,11 @@ export function samplesOf(
   operations: Operations,
 ): Uint8Array[] {
   return samples.map((sample, at) => {
-    const [name = '', args = {}] = Array.isArray(sample) ? sample : []
-    if (operations.get(name)?.kind === 'command') return encodeCall(name, args)
-    throw badDefinition(`samples[${at}] must be [the name of a command, its arguments]`)
+    const [name = '', args] = Array.isArray(sample) ? sample : []
+    const operation = operations.get(name)
+    if (operation?.kind !== 'command')
+      throw badDefinition(`samples[${at}] must be [the name of a command, its arguments]`)
+    if (args !== undefined) return encodeCall(name, args)
+    return encodeCall(name, !operation.schema && operation.hasDefault() ? undefined : {})
   })
 }

@@ -29,11 +29,17 @@ class BadArguments extends Error {
   }
 }
 
-/** @param options `recalls`: the host answers an empty command with the result that its key has, or with no bytes */
+interface RouteOptions {
+  /** The host answers an empty command with the result that its key has, or with no bytes. */
+  readonly recalls?: boolean
+  /** A query without a schema gets the flag `?stale` as an argument, although it is also a parameter of the store. */
+  readonly passesStale?: boolean
+}
+
 export function plainRoutesOf(
   operations: Operations,
   publicNames: readonly string[] = [],
-  { recalls = false } = {},
+  options: RouteOptions = {},
 ): PlainRoutes {
   const routes = new Map<string, Route>()
   for (const operation of operations.values()) {
@@ -51,7 +57,7 @@ export function plainRoutesOf(
     if (route === undefined) return notFound(request, operations)
     if (!route.methods.includes(request.method)) return wrongMethod(route)
     try {
-      const body = await resultOf(request, route.operation, recalls)
+      const body = await resultOf(request, route.operation, options)
       return { status: 200, headers: JSON_HEADERS, body }
     } catch (error) {
       if (error instanceof BadArguments) return badRequest(request, error)
@@ -63,10 +69,10 @@ export function plainRoutesOf(
 async function resultOf(
   request: PlainRequest,
   operation: Operation,
-  recalls: boolean,
+  { recalls = false, passesStale = false }: RouteOptions,
 ): Promise<Uint8Array> {
   const isQuery = operation.kind === 'query'
-  const readings = readingsOf(request)
+  const readings = readingsOf(request, passesStale && !operation.schema)
   const requested = encodeRequested(operation, readings[0])
   let call: Uint8Array
   try {
@@ -103,12 +109,16 @@ export function webRoutesOf(routes: PlainRoutes): Routes {
 }
 
 /** What the arguments of a request can mean. A schema gets the first that it accepts. */
-function readingsOf({ method, body, search }: PlainRequest): readonly unknown[] {
+function readingsOf(
+  { method, body, search }: PlainRequest,
+  passesStale: boolean,
+): readonly unknown[] {
   if (method === 'POST') return body.length === 0 ? [{}, undefined] : [parseBody(body)]
   const { stale, ...rest } = parseUrl(search)
   const readings = Object.keys(rest).length === 0 ? [rest, undefined] : [rest]
   // With a value, it may be an argument of the query.
-  return stale ? [parseUrl(search), ...readings] : readings
+  const isArgument = passesStale ? stale !== undefined : Boolean(stale)
+  return isArgument ? [parseUrl(search), ...readings] : readings
 }
 
 function parseBody(body: Uint8Array): unknown {
@@ -145,7 +155,7 @@ function withDefault(
   readings: readonly unknown[],
 ): Uint8Array | null {
   const areMissing = readings.length > 1 && readings[1] === undefined
-  return hasDefault && areMissing ? encodeCall(name, undefined) : null
+  return areMissing && hasDefault() ? encodeCall(name, undefined) : null
 }
 
 async function validated(

@@ -1,15 +1,18 @@
 /** `test()` of the short form: an instance without a cluster, behind the same routes. It is restored after each call. */
 import { type Query, withQuery } from '../client/encoding.ts'
+import type { StreamOptions } from '../client/events.ts'
 import type { MemoryMachine } from './contract/api.ts'
 import { applyOrReject } from './contract/commands.ts'
 import type { PlainRoutes } from './contract/plain-routes.ts'
+import { TestWatchers } from './test-watch.ts'
 
-interface Input {
+interface Input extends StreamOptions {
   readonly json?: unknown
   readonly query?: Query
 }
 
 export function testInstance(machine: MemoryMachine, routes: PlainRoutes) {
+  const watchers = new TestWatchers()
   let index = 0
   let stored = machine.snapshot()
   machine.restore(stored)
@@ -27,6 +30,7 @@ export function testInstance(machine: MemoryMachine, routes: PlainRoutes) {
         throw refusalOf({ status: 422, code, detail: 'the state machine rejected the command' })
       }
       stored = machine.snapshot()
+      watchers.wake()
       return result.value as Uint8Array
     } finally {
       machine.restore(stored)
@@ -42,7 +46,7 @@ export function testInstance(machine: MemoryMachine, routes: PlainRoutes) {
     }
   }
 
-  return async (route: string, input: Input = {}): Promise<unknown> => {
+  const call = async (route: string, input: Input = {}): Promise<unknown> => {
     const [method = '', path = ''] = route.split(' ')
     const search = withQuery('', input.query)
     const body = Buffer.from(JSON.stringify(input.json) ?? '')
@@ -51,6 +55,9 @@ export function testInstance(machine: MemoryMachine, routes: PlainRoutes) {
     if (response.status === 200) return reply
     throw refusalOf(reply)
   }
+  const watch = (route: string, input: Input = {}) =>
+    watchers.watch(route, input, () => call(route, input))
+  return Object.assign(call, { watch })
 }
 
 /** Has the fields of a `ClientError` that a test would compare. */

@@ -114,11 +114,11 @@ t.test('each export has an example', async t => {
   )
 })
 
-t.test('their types are right', async t => {
+t.test('their types are right, as are those in machine/types.test.ts', async t => {
   const project = {
     extends: join(ROOT, 'agent/tsconfig.json'),
     compilerOptions: { noUnusedLocals: false },
-    include: ['examples.mts'],
+    include: ['examples.mts', join(ROOT, 'agent/test/machine/types.test.ts')],
   }
   writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify(project))
   const tsc = join(ROOT, 'node_modules/typescript-7/bin/tsc')

@@ -186,3 +186,31 @@ t.test('test() finds what a cluster would find later, and undoes the call', asyn
   await t.rejects(call('POST /keepsConstant'), /state\.items\[1\] is also kept outside the state/)
   t.strictSame(await machine.test()('GET /all'), [])
 })
+
+t.test('the queries of test() can be watched', async t => {
+  const inMemory = defineMachine({
+    name: 'a',
+    state: () => [],
+    commands: { add: all => all.push(1), skip() {} },
+    queries: { count: all => all.length },
+  })
+  const withDatabase = defineMachine({
+    name: 'a',
+    migrations: ['CREATE TABLE t (a)'],
+    commands: { add: db => db.prepare('INSERT INTO t VALUES (1)').run(), skip() {} },
+    queries: { count: db => db.prepare('SELECT count(*) FROM t').pluck().get() },
+  })
+  for (const call of [inMemory.test(), withDatabase.test()]) {
+    const controller = new AbortController()
+    const counts = call.watch('GET /count', { signal: controller.signal })
+    t.equal((await counts.next()).value, 0)
+    const second = counts.next()
+    await call('POST /skip')
+    await call('POST /add')
+    t.equal((await second).value, 1)
+    const end = counts.next()
+    controller.abort()
+    t.equal((await end).done, true)
+    await t.rejects(call.watch('POST /add').next(), /is no query/)
+  }
+})

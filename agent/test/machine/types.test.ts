@@ -123,3 +123,40 @@ t.test('only queries can be watched, with their types', async t => {
   watch('POST /above/query', { json: { min: 1 } }) satisfies AsyncGenerator<boolean>
   t.strictSame(await found.next(), { done: true, value: undefined })
 })
+
+t.test('test() stands in for the client, and explicit type arguments fit', async t => {
+  type State = { n: number }
+  type None = Record<never, never>
+  const commands = { add: (state: State) => ++state.n }
+  const queries = { count: (state: State) => state.n }
+  const definition = { name: 'tally', state: () => ({ n: 0 }), commands, queries }
+  definition satisfies Parameters<typeof defineMachine<State, typeof commands>>[0]
+  definition satisfies Parameters<typeof defineMachine<State, typeof commands, None>>[0]
+  const tally: ReturnType<typeof defineMachine<State, typeof commands, None, typeof queries>> =
+    defineMachine(definition)
+  const add = (call = connect('localhost:8100').machine<typeof tally>('tally')) => call('POST /add')
+  t.equal(await add(tally.test()), 1)
+
+  const ofDatabase = { one: () => 1 }
+  const stored = defineMachine<typeof ofDatabase, None, string>({
+    name: 'a',
+    migrations: [],
+    commands: ofDatabase,
+  })
+  const one = (call = connect('localhost:8100').machine<typeof stored>('a')) => call('POST /one')
+  t.equal(await one(stored.test()), 1)
+})
+
+t.test('public and samples name commands whose parameters are inferred', async t => {
+  const call = defineMachine({
+    name: 'a',
+    migrations: [],
+    schemas: { twice: z.number() },
+    public: ['twice'],
+    commands: { twice: (_, n) => 2 * n },
+    samples: [['twice', 1]],
+  }).test()
+  const result = await call('POST /twice', { json: 2 })
+  true satisfies Same<typeof result, number>
+  t.equal(result, 4)
+})

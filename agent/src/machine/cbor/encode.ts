@@ -14,6 +14,8 @@ export interface EncodeOptions {
   readonly earlier?: WeakSet<object> | undefined
   /** Called if the value has two references to one object. */
   readonly onShared?: () => void
+  /** Called for the first `Date` or byte array with a named field. Libraries keep caches there, so such a field is no error. */
+  readonly onLeftOut?: (problem: string) => void
   /** Writes an object once for each reference to it, and throws `TooLarge` above this size. */
   readonly treeBytesMax?: number
 }
@@ -55,16 +57,18 @@ class Encoder {
   /** `repeated` of an earlier pass. */
   readonly #shared: ReadonlySet<object> | null
   readonly #seen = new Set<object>()
+  #onLeftOut: EncodeOptions['onLeftOut']
   #numbers: Map<object, number> | null = null
   readonly #ancestors: object[] = []
   #buffer = Buffer.allocUnsafe(128)
   #length = 0
 
   constructor(
-    { depthMax = DEPTH_MAX, earlier, treeBytesMax }: EncodeOptions,
+    { depthMax = DEPTH_MAX, earlier, treeBytesMax, onLeftOut }: EncodeOptions,
     shared: ReadonlySet<object> | null,
   ) {
     this.#earlier = earlier
+    this.#onLeftOut = onLeftOut
     this.#depthMax = depthMax
     this.#treeBytesMax = treeBytesMax
     this.#shared = shared
@@ -131,7 +135,7 @@ class Encoder {
         this.#array(value as unknown[])
         break
       case Date.prototype:
-        this.#refuseFields(value, 'a Date')
+        if (Object.keys(value).length > 0) this.#leaveOutFields()
         this.#head(cbor.TAG, cbor.TAG_DATE)
         this.#number((value as Date).getTime() / 1000)
         break
@@ -146,11 +150,11 @@ class Encoder {
         for (const member of value as Set<unknown>) this.#value(member)
         break
       case Uint8Array.prototype:
-        this.#refuseFieldsOfBytes(value as Uint8Array)
+        this.#noteFieldsOfBytes(value as Uint8Array)
         this.#bytes(value as Uint8Array)
         break
       case Buffer.prototype:
-        this.#refuseFieldsOfBytes(value as Buffer)
+        this.#noteFieldsOfBytes(value as Buffer)
         this.#named(cbor.NAMED_BUFFER)
         this.#bytes(value as Buffer)
         break
@@ -307,9 +311,14 @@ class Encoder {
   }
 
   /** `Object.keys` would list each byte. */
-  #refuseFieldsOfBytes(bytes: Uint8Array): void {
-    if (isDeepStrictEqual(bytes, bytes.subarray())) return
-    this.#refuseCurrent(' has a named field besides its bytes, which cannot be stored')
+  #noteFieldsOfBytes(bytes: Uint8Array): void {
+    if (this.#onLeftOut && !isDeepStrictEqual(bytes, bytes.subarray())) this.#leaveOutFields()
+  }
+
+  #leaveOutFields(): void {
+    const problem = ' has a named field, which is not stored. That is harmless only for a cache'
+    this.#onLeftOut?.(new BadValue(this.#ancestors, problem).message)
+    this.#onLeftOut = undefined
   }
 
   #refuse(value: unknown, problem: string): never {

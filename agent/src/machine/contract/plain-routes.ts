@@ -72,6 +72,10 @@ interface Insides {
   readonly initial: object
   /** The author's functions. */
   readonly commands: readonly unknown[]
+  /** Since 1.7.0: what the author has passed to `defineMachine`. */
+  readonly definition?: object
+  /** Since 1.7.0: names a field that the last snapshot has left out. */
+  readonly leftOut?: string | undefined
 }
 
 export interface HasInsides {

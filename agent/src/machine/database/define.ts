@@ -27,7 +27,7 @@ export function definitionIn(exports: object): AnyDatabaseDefinition | null {
   const hidden = ['routes', 'public', 'authenticate'].filter(field => exported[field] !== undefined)
   const [ignored] = Reflect.get(exports, 'createMachine')
     ? ['createMachine']
-    : [...Object.keys(added), ...hidden]
+    : [...Object.keys(added), ...hidden].filter(field => exported[field] !== definition[field])
   if (ignored === undefined) return { ...definition, name }
   throw new TypeError(
     `${ignored} would be ignored: a module with a database has everything inside defineMachine({…})`,
@@ -46,6 +46,9 @@ function testInstance(definition: AnyDatabaseDefinition, env: Env): object {
       (await started).call(caller, route, input)
     return Object.assign(call, {
       as,
+      async *watch(route: string, input: TestInput = {}) {
+        yield* (await started).watchers.watch(route, input, () => call(route, input))
+      },
       fetch: async (url: string, init?: RequestInit) => (await started).fetch(caller, url, init),
       advance: async (ms: number) => (await started).advance(ms),
     })

@@ -1,5 +1,5 @@
 /** The types of a module with a database: what an author writes, and what the author's functions get. */
-import type { Machine } from '../../client/machine.ts'
+import type { Machine, WatchedMachine } from '../../client/machine.ts'
 import type { WebApp } from '../contract/api.ts'
 import type { Caller, Env, ForVisitors, Reject } from '../contract/caller.ts'
 import type {
@@ -9,6 +9,7 @@ import type {
   ReplyOf,
   RoutesOf,
   Sample,
+  Schema,
   Sent,
 } from '../definition.ts'
 import type { Database } from './sql-types.ts'
@@ -31,7 +32,7 @@ export interface DatabaseDefinition<Schemas, Commands, Queries, Auth>
    */
   readonly migrations: readonly Migration[] | URL
   /** Schemas for arguments, such as zod's, by the name of the command or query. Without one, arguments are not checked. */
-  readonly schemas?: Schemas
+  readonly schemas?: Schemas & Readonly<Record<string, Schema>>
   /** `POST /fsm/<name>/<command>`, with the arguments as JSON. A command is one transaction, and is not async. */
   readonly commands: Commands &
     Handlers<Database, NoInfer<Schemas>, [context: WriteContext<NoInfer<Auth>>]>
@@ -133,17 +134,18 @@ export interface RoutesContext<Schemas, Commands, Queries, Auth> {
 }
 
 /** An instance for unit tests. It is called like `client.machine()`. */
-export type TestInstance<Routes, Auth> = Machine<Routes> & {
-  /** The same instance for another caller. `authenticate` runs unless `auth` is given. */
-  as(caller: Partial<Caller<Auth>>): TestInstance<Routes, Auth>
-  /** Sends any request, such as one for the routes. @param url may be only a path */
-  fetch(url: string, init?: RequestInit): Promise<Response>
-  /**
-   * Moves `timeMs` forward, and runs the timers and actions that become due.
-   * @throws the first error of one of them, when all that time has passed
-   */
-  advance(ms: number): Promise<void>
-}
+export type TestInstance<Routes, Auth> = Machine<Routes> &
+  WatchedMachine<Routes> & {
+    /** The same instance for another caller. `authenticate` runs unless `auth` is given. */
+    as(caller: Partial<Caller<Auth>>): TestInstance<Routes, Auth>
+    /** Sends any request, such as one for the routes. @param url may be only a path */
+    fetch(url: string, init?: RequestInit): Promise<Response>
+    /**
+     * Moves `timeMs` forward, and runs the timers and actions that become due.
+     * @throws the first error of one of them, when all that time has passed
+     */
+    advance(ms: number): Promise<void>
+  }
 
 /**
  * What `defineMachine` returns for a module with a database. The fields named like routes exist only in the type.

@@ -9,6 +9,7 @@
  */
 import type { TimerSummary } from '../../shared/model/machines.ts'
 import { encodeCall } from '../operations.ts'
+import { hasDefault } from '../parameters.ts'
 import { type Channel, InnerCalls, parseJson } from './inner-calls.ts'
 import type { DatabaseMachine, TimerCalls } from './machine.ts'
 import { AuthorsRejection } from './reject.ts'
@@ -116,7 +117,10 @@ export class Scheduler {
     this.#actions.add(controller)
     try {
       const context = { ...functions, id, attempt, signal, env }
-      await Promise.race([actions[name]?.(JSON.parse(args ?? '{}') as never, context), aborted])
+      const action = actions[name]
+      const takesDefault = args === null && action !== undefined && hasDefault(action, 0)
+      const given = takesDefault ? undefined : JSON.parse(args ?? '{}')
+      await Promise.race([action?.call(actions, given as never, context), aborted])
     } finally {
       clearTimeout(limit)
       this.#actions.delete(controller)

@@ -1,6 +1,7 @@
 /** A module's use of a connection: its transactions, its cached statements, and when the author's code may run them. */
 import type Driver from 'better-sqlite3'
 import { firstWord } from '../../store/engines/sql/tokenizer.ts'
+import { endRun, guardedRun } from '../effects.ts'
 import { OwnFunctions } from './own-functions.ts'
 import {
   checkSql,
@@ -55,7 +56,6 @@ export class Session {
   readonly #own = new Map<string, Driver.Statement>()
   readonly #authors = new Map<string, Prepared>()
   #fatal: unknown = null
-  #fetch = globalThis.fetch
 
   get connection(): Driver.Database {
     if (this.#connection === null) throw new Error('the database is not open')
@@ -100,11 +100,9 @@ export class Session {
 
   /** Runs the author's code, inside a transaction. */
   handle<Value>(work: Work, act: () => Value): Value {
-    this.#fetch = globalThis.fetch
     this.work = work
-    globalThis.fetch = refuseFetch
     try {
-      const value = act()
+      const value = guardedRun('transaction', act)
       this.requireOpen()
       return value
     } finally {
@@ -126,6 +124,7 @@ export class Session {
 
   /** Undoes whatever is under way. */
   recover(): void {
+    endRun()
     this.#leave()
     if (this.connection.inTransaction) this.sql('ROLLBACK').run()
   }
@@ -187,7 +186,6 @@ export class Session {
   }
 
   #leave(): void {
-    if (globalThis.fetch === refuseFetch) globalThis.fetch = this.#fetch
     this.work = null
     this.hasSafeIntegers = false
     for (const iterator of this.iterators) {
@@ -195,10 +193,4 @@ export class Session {
       this.iterators.delete(iterator)
     }
   }
-}
-
-function refuseFetch(): never {
-  throw new Error(
-    "a command, query or migration cannot fetch; do that in an action, which a command starts with after(0, 'name', args)",
-  )
 }

@@ -2,9 +2,11 @@
 import { fileURLToPath } from 'node:url'
 import Driver from 'better-sqlite3'
 import { type Query, withQuery } from '../../client/encoding.ts'
+import type { StreamOptions } from '../../client/events.ts'
 import { type Caller, type Env, NO_CALLER } from '../contract/caller.ts'
 import { CommandKeys, KEY_REUSED_DETAIL } from '../contract/command-keys.ts'
 import { Rejection, rejectionOfCredentials } from '../contract/rejection.ts'
+import { TestWatchers } from '../test-watch.ts'
 import type { AnyDatabaseDefinition } from './checks.ts'
 import { DatabaseMachine } from './machine.ts'
 import { readMigrations } from './migration-files.ts'
@@ -14,7 +16,7 @@ import { Scheduler } from './scheduler.ts'
 /** Timers that start each other without a delay would keep `advance` from ever returning. */
 const ROUNDS_AT_ONE_TIME_MAX = 10_000
 
-export interface TestInput {
+export interface TestInput extends StreamOptions {
   readonly json?: unknown
   readonly query?: Query
   readonly headers?: Readonly<Record<string, string>>
@@ -22,6 +24,7 @@ export interface TestInput {
 }
 
 export class TestModule {
+  readonly watchers = new TestWatchers()
   readonly #machine: DatabaseMachine
   #timeMs = Date.now()
   #index = 0
@@ -124,6 +127,7 @@ export class TestModule {
           index: ++this.#index,
           timeMs: this.#timeMs,
         })
+        this.watchers.wake()
         if (result.kind === 'done') return result.value ?? new Uint8Array(0)
         if (result instanceof Rejection) throw result
         keyReused = new Rejection(result.code, { message: KEY_REUSED_DETAIL })

@@ -3,6 +3,7 @@
  * original, so this file finds out what was replaced. It works with the `defineMachine` in stored bundles of any release.
  */
 import {
+  insidesOf,
   NEW_INSTANCE,
   PLAIN_ROUTES,
   type PlainRoutes,
@@ -23,6 +24,8 @@ const OF_DEFINITION = [
 ]
 /** A new instance has its own. Stored commands have run with those, and must replay in the same way. */
 const OF_INSTANCE = ['name', 'apply', 'query', 'snapshot', 'restore']
+/** A module that replaces one of these is refused. An author may add the other fields for unit tests, so they only get a warning. */
+const REFUSED = [...OF_INSTANCE, 'public', 'authenticate']
 
 interface Overrides {
   readonly hasOwnRoutes: boolean
@@ -59,6 +62,12 @@ export function ignoredOverrides(machine: object): string | null {
   return `the module replaces ${ignored.join(', ')} in the result of defineMachine, which has no effect; change the definition, or export createMachine for methods of your own`
 }
 
+/** Like `ignoredOverrides`, but null if a warning is enough. */
+export function refusedOverrides(machine: object): string | null {
+  const isRefused = overridesOf(machine).ignored.some(field => REFUSED.includes(field))
+  return isRefused ? ignoredOverrides(machine) : null
+}
+
 function overridesOf(machine: object): Overrides {
   if (!isShortForm(machine)) return { hasOwnRoutes: false, ignored: [] }
   const overrides = known.get(machine) ?? compare(machine, machine[NEW_INSTANCE](), OF_DEFINITION)
@@ -70,8 +79,13 @@ function compare(given: ShortForm, original: ShortForm, fields: readonly string[
   // Instances share `routes`. Their methods are different functions with the same source.
   const comparable = (value: unknown): unknown =>
     typeof value === 'function' ? String(value) : value
+  const isAsDefined = (field: string): boolean =>
+    given[field] !== undefined &&
+    given[field] === Reflect.get(insidesOf(original)?.definition ?? {}, field)
   return {
     hasOwnRoutes: Reflect.get(given, 'routes') !== Reflect.get(original, 'routes'),
-    ignored: fields.filter(field => comparable(given[field]) !== comparable(original[field])),
+    ignored: fields.filter(
+      field => comparable(given[field]) !== comparable(original[field]) && !isAsDefined(field),
+    ),
   }
 }

@@ -91,6 +91,7 @@ export class DeploymentRun {
     try {
       const loaded = await refusing(this.#trial.call('load', this.#packed))
       if (loaded.refusal) throw new DeploymentRefused(loaded.refusal)
+      if (loaded.warning) this.#warnings.add(loaded.warning)
       if (loaded.hasDatabase) await requireDatabaseLevel(this.#context.levels, this.#request)
       const machine = this.#context.machineOf(loaded.name)
       const result = await machine.upkeep.exclusively(() => this.#replace(machine, loaded, origin))

@@ -2,6 +2,7 @@
 
 import type { Problem, ReplyStatus } from '../../../framework/http/reply.ts'
 import type { Caller, Env } from '../../../machine/contract/caller.ts'
+import type { Effect } from '../../../machine/effects.ts'
 import type { ConsoleLine, MachineError, TimerSummary } from '../../../shared/model/machines.ts'
 import type { DatabaseCalls, DatabaseChange, DatabaseView } from './database/protocol.ts'
 
@@ -98,9 +99,6 @@ export interface Checked {
   readonly taken: Taken
   /** Why the snapshots of this code seem to lose a part of the state. */
   readonly loss: string | null
-}
-
-export interface Tried extends Checked {
   readonly warnings: readonly string[]
 }
 
@@ -140,13 +138,11 @@ export const LOSSY_SNAPSHOT = 'incomplete snapshot'
 
 export type Failure = Omit<MachineError, 'count'>
 
-export type Effect = 'timer' | 'network'
-
-/** What the process of a module in memory has found out about it. */
+/** What the process of a module has found out about it. */
 export interface Findings {
   /** Where a forced replay has differed. The process then runs, but only for local reads (rule F7). */
   halt: string | null
-  /** What its commands do besides changing the state. */
+  /** The effects of its handlers that count as problems. */
   effects: ReadonlySet<Effect>
   /** How much of the heap is in use, without garbage. It is measured only on the leader, and only if it may be much. */
   heapShare: number
@@ -211,12 +207,13 @@ export interface Loaded {
   readonly samples: number
   /** Why it must not be deployed. A version that is deployed already goes on. */
   readonly refusal?: string | null
+  readonly warning?: string | null
 }
 
 /** Only for a module in memory. */
 export interface MemoryCalls {
   /** Checks new code, and keeps its snapshot for `part`. */
-  tryState(options: TrialOptions): Promise<Tried>
+  tryState(options: TrialOptions): Promise<Checked>
   /** Tries to store a mark. */
   mark(): Promise<void>
   /**

@@ -17,7 +17,8 @@ import {
 } from '../../../shared/model/machines.ts'
 import type { Agent } from '../feature.ts'
 import { mibText } from './chores.ts'
-import { type Found, haltProblem, problemsOfFindings, versionsText } from './memory/problems.ts'
+import { effectProblem } from './effect-problems.ts'
+import { type Found, haltProblem, problemsOfHeap, versionsText } from './memory/problems.ts'
 import type { Module } from './module.ts'
 import type { Modules } from './modules.ts'
 import { ERRORS_MAX, keyOfError, LINES_MAX } from './recent-output.ts'
@@ -196,7 +197,9 @@ function problemsOfState(
   { upkeep, output, findings }: Module,
   { deployment, head }: Current,
 ): Found[] {
-  const found = problemsOfFindings(findings)
+  const kind = head.database ? 'database' : 'memory'
+  const found = [...findings.effects].map(effect => effectProblem(kind, effect))
+  found.push(...problemsOfHeap(findings))
   if (upkeep.failure !== null) {
     const remedy = head.database
       ? 'See the errors in "raft-nginx machine show"'

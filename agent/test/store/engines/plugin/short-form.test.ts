@@ -1,7 +1,12 @@
 import t from 'tap'
+import { definitionIn } from '../../../../src/machine/database/define.ts'
 import { defineMachine } from '../../../../src/machine/define.ts'
 import { createPlugIn } from '../../../../src/store/engines/plugin/module.ts'
-import { ignoredOverrides, plainRoutesIn } from '../../../../src/store/engines/plugin/short-form.ts'
+import {
+  ignoredOverrides,
+  plainRoutesIn,
+  refusedOverrides,
+} from '../../../../src/store/engines/plugin/short-form.ts'
 
 const defined = () => defineMachine({ name: 'a', state: () => ({}), commands: {} })
 const WAYS = {
@@ -35,3 +40,25 @@ for (const [way, override] of Object.entries(WAYS))
         t.match(ignoredOverrides(load({ name: 'b', apply })), /replaces name, apply in/)
       else t.equal(load({ apply }).apply, apply)
     })
+
+t.test('a module may also export the parts of its definition', async t => {
+  const parts = { name: 'a', commands: { add() {} }, queries: {}, schemas: {}, public: ['add'] }
+  const definition = { ...parts, state: () => ({}) }
+  for (const [added, isWarned, isRefused] of [
+    [{ commands: definition.commands }, false, false],
+    [definition, false, false],
+    [{ commands: ['add'] }, true, false],
+    [{ state: {}, actions: {} }, true, false],
+    [{ public: [] }, true, true],
+    [{ authenticate() {} }, true, true],
+    [{ apply() {} }, true, true],
+  ]) {
+    const exports = { default: Object.assign(defineMachine(definition), added) }
+    const machine = createPlugIn('a.ts', exports, { directory: null })
+    const found = [ignoredOverrides(machine), refusedOverrides(machine)].map(Boolean)
+    t.strictSame(found, [isWarned, isRefused], Object.keys(added).join())
+  }
+  const database = defineMachine({ ...parts, migrations: [] })
+  t.equal(definitionIn({ default: { ...database, ...parts } }).commands, parts.commands)
+  t.throws(() => definitionIn({ default: { ...database, public: [] } }), /public would be ignored/)
+})

@@ -16,7 +16,7 @@ export default defineMachine({
   commands: {
     order: ({ orders }) => orders[orders.push(process.pid) - 1],
     note(state) { state.note = ${note} },
-    hold() { setTimeout(() => {}) },
+    hold(state) { setTimeout(() => { state.isExpired = true }) },
     rename({ users }, { id }) { (users[id] ??= {}).name = 'bob' },
     put({ users }, { id }) { users[id] = {} },
     grow({ sets }) { for (let n = 0; n < 50_000; n++) sets.push(new Map()) },

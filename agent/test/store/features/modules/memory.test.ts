@@ -298,3 +298,82 @@ t.test('a snapshot that loops over a Map with fields is known to lose them', asy
   map.b = 2
   t.match(watchLosses(() => [...map]).loss, { message: /a Map has fields/ })
 })
+
+t.test('the fields of a Map are a loss only if a restore does not bring them back', async t => {
+  const limited = entries => Object.assign(new Map(entries), { limit: 1 })
+  for (const [what, change, storesFields, isLost] of [
+    ['a constant', maps => maps[0].set('a', 1), false, false],
+    ['a constant of a later Map', maps => maps.push(limited()), false, false],
+    ['a stored field', maps => Object.assign(maps[0], { a1: 'ann' }), true, false],
+    ['a new field', maps => Object.assign(maps[0], { a1: 'ann' }), false, true],
+    ['a changed field', maps => maps[0].limit++, false, true],
+  ]) {
+    const create = () => ({
+      maps: [limited()],
+      snapshot() {
+        return Buffer.from(
+          JSON.stringify(this.maps.map(map => [[...map], storesFields ? { ...map } : {}])),
+        )
+      },
+      restore(bytes) {
+        this.maps = JSON.parse(Buffer.from(bytes)).map(([entries, fields]) =>
+          Object.assign(limited(entries), fields),
+        )
+      },
+    })
+    const replica = new Replica(instanceOf({ create }))
+    change(replica.instance.machine.maps)
+    const trial = new Trial(new Host({ create }), async () => instanceOf({ create }))
+    await trial.keep(replica)
+    t.match(String(trial.loss), isLost ? /a Map has fields/ : /^null$/, what)
+  }
+})
+
+t.test('a cache on bytes or a Date changes no snapshot, and gets a warning', async t => {
+  for (const value of [Buffer.of(7), Uint8Array.of(7), new Date(7)]) {
+    const decode = state =>
+      void Object.assign(state.value, { view: new DataView(new ArrayBuffer(1)) })
+    const host = new Host({ state: () => ({ value }), commands: {}, queries: { decode } })
+    await host.read('decode')
+    const { replica } = host.state
+    const trial = new Trial(host, async () => instanceOf(host.definition))
+    t.equal((await trial.keep(replica)).taken.stateHash, replica.stateHash)
+    t.match(trial.warnings, [/^state.value has a named field, which is not stored/])
+  }
+})
+
+t.test("beside a large state, only a client's __proto__ costs a snapshot", async t => {
+  const host = new Host({
+    state: () => ({ users: {}, text: 'x'.repeat(2 ** 20) }),
+    commands: {
+      ofArguments: (_, options) => Reflect.set(options, '__proto__', { from: 7 }) && options.from,
+      ofLocal: () => Reflect.set({}, '__proto__', {}),
+      put: ({ users }, id) => Reflect.set(users, id.toLowerCase(), {}),
+    },
+  })
+  await host.catchUp()
+  const { machine } = host.state.replica.instance
+  const snapshots = t.capture(machine, 'snapshot', machine.snapshot)
+  t.strictSame(await host.run(call('ofArguments'), call('ofLocal')), [7, true])
+  t.equal(snapshots().length, 0)
+  for (const id of ['__proto__', '__PROTO__'])
+    t.match(await host.run(call('put', id)), [/state.users is/])
+})
+
+t.test('after a query has sorted the state, --replay --force keeps all commands', async t => {
+  const host = new Host({
+    state: () => [],
+    commands: { add: (all, n) => all.push(n) },
+    queries: { best: all => all.sort() },
+  })
+  await host.run(call('add', 2), call('add', 1))
+  await host.read('best')
+  host.mark()
+  const corrected = { ...host.definition, queries: { best: all => all.toSorted() } }
+  await t.rejects(host.deploy(corrected), /another state than before/)
+  const trial = new Trial(host, async () => instanceOf(corrected))
+  const { sequence: upTo, marked } = host.view
+  await trial.run({ hasState: true, upTo, marked, isLenient: true, isThorough: false })
+  const best = trial.untouched.replica.instance.machine.query(encodeCall('best', {}))
+  t.strictSame(JSON.parse(Buffer.from(best)), [1, 2])
+})

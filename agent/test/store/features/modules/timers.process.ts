@@ -207,6 +207,30 @@ t.test('after --from, overdue timers are counted, and schedule the same ids agai
   t.strictSame(await until('the repeated mails', mailed, 60_000), ids)
 })
 
+t.test('a kept fetch or timer in a command still works, and gets a warning', async t => {
+  const { problems } = await operator.shown('notes')
+  t.notMatch(JSON.stringify(problems), /uses the network/, 'that of an action gets none')
+  const mailer = `import { defineMachine } from 'raft-nginx/machine'
+const kept = { fetch, setTimeout }
+export default defineMachine({ name: 'mailer', migrations: [], samples: [['wait']], commands: {
+  wait() { kept.setTimeout(() => {}) },
+  kept() { kept.fetch('${receiverUrl}') },
+  direct() { fetch('${receiverUrl}') },
+} })`
+  t.match(await operator.tryDeploy('mailer.mjs', mailer), { code: 0, stderr: /starts a timer/ })
+  t.equal((await post(follower, 'mailer/kept')).status, 200)
+  const shown = () => operator.shown('mailer')
+  await until('it is a problem', async () => (await shown()).problems.length > 0, 60_000)
+  const found = await shown()
+  t.match(
+    found.problems.map(each => JSON.stringify(each)),
+    { length: 1, 0: /uses the network/ },
+  )
+  t.match(JSON.stringify(found), /mailer\.mjs:5/)
+  t.equal((await post(follower, 'mailer/direct')).status, 500)
+  await operator.run('machine', 'remove', 'mailer', '--yes')
+})
+
 t.test('in a failover, each timer counts once, and an action keeps its id', async t => {
   const [id] = (await later([0, 'deliver', { url: `${receiverUrl}/hook` }])).ids
   const attempt = async number =>

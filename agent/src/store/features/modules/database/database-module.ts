@@ -12,12 +12,14 @@ import { deflateRaw } from 'node:zlib'
 import type Database from 'better-sqlite3'
 import { NotServing } from '../../../../framework/store-api/node-api.ts'
 import type { DatabaseMachine } from '../../../../machine/database/machine.ts'
+import { type Effect, effects, setEffectListener } from '../../../../machine/effects.ts'
 import { featureLevelOf } from '../../../../shared/lib/releases.ts'
 import {
   MIGRATIONS_MS,
   SELECT_LIMITS,
   type SqlRows,
 } from '../../../../shared/model/machine-data.ts'
+import { effectWarning } from '../effect-problems.ts'
 import type { AgentLink } from '../process/agent-link.ts'
 import type { LoadedModule } from '../process/loaded-module.ts'
 import { muted, output } from '../process/output.ts'
@@ -65,6 +67,7 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
     this.#copy = new LocalCopy(agent)
     this.#state = new DatabaseState(agent, this.#copy, machine)
     this.#server = new Server(agent, this.#state)
+    setEffectListener({ onEffect: effect => this.#warnOf(effect) })
   }
 
   create(place: Place, options: MigrateOptions): Promise<Migrated & FileSummary> {
@@ -161,6 +164,13 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
     }
   }
 
+  #warnOf(effect: Effect): void {
+    // The stack of an error gives the author's line.
+    output.addError('warning', new Error(effectWarning('database', effect)))
+    // A timer cannot reach the database, so it raises no alert.
+    if (effect === 'network') this.#agent.findings.effects = new Set([effect])
+  }
+
   #scrub(): void {
     if (this.#copy.position === null) return
     try {
@@ -184,7 +194,8 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
       const addsDetails = this.#agent.view.node.featureLevel >= featureLevelOf('1.7')
       const migrated = this.#machine.migrate({ ...options, addsDetails })
       muted(() => this.#machine.trySamples({ index, timeMs: realTime() }, runInTime))
-      return migrated
+      const ofEffects = [...effects].map(effect => effectWarning('database', effect))
+      return { ...migrated, warnings: [...migrated.warnings, ...ofEffects] }
     } catch (error) {
       throw new Error(output.textOf(error))
     }

@@ -49,3 +49,8 @@ export async function watchHeap(agent: AgentLink, runner: Runner): Promise<void>
     await runner.task(() => agent.atLength('garbage collection', measure)).catch(() => {})
   }
 }
+
+/** Whether a second instance with the same state would fit. */
+export function hasRoomForCopy(): boolean {
+  return usedShare() < HEAP_SHARE.WARNING
+}

@@ -1,6 +1,7 @@
 /** A module in memory, in its process: trials of its code, marks and snapshots. */
 import { writeFileSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
+import { setEffectListener } from '../../../../machine/effects.ts'
 import { encodeResult } from '../../../../machine/result.ts'
 import { readSnapshot } from '../../../../machine/state.ts'
 import { assert } from '../../../../shared/lib/assert.ts'
@@ -19,12 +20,12 @@ import {
   type Snapshot,
   type Taken,
   type TrialOptions,
-  type Tried,
 } from '../protocol.ts'
-import { effects } from './effects.ts'
+import { EffectWatch } from './effect-watch.ts'
 import { Follower } from './follower.ts'
 import { encodeBatch } from './formats.ts'
 import { watchHeap } from './heap-watch.ts'
+import { LossCheck } from './loss-check.ts'
 import { MemoryState } from './memory-state.ts'
 import type { Replica, State } from './replica.ts'
 import type { KeptSnapshot } from './snapshot-parts.ts'
@@ -39,6 +40,7 @@ export class MemoryModule implements LoadedModule, MemoryCalls {
   readonly description: Loaded
   readonly #agent: AgentLink
   readonly #instantiate: Instantiate
+  readonly #losses: LossCheck
   readonly #follower: Follower
   readonly #state: MemoryState
   readonly #server: Server
@@ -49,14 +51,17 @@ export class MemoryModule implements LoadedModule, MemoryCalls {
     this.description = description
     this.#agent = agent
     this.#instantiate = instantiate
-    agent.findings.effects = effects
+    this.#losses = new LossCheck(instantiate)
     // An event stream of the dropped instance would never hear of a command again.
     this.#follower = new Follower(agent, instantiate, () => this.#server.endEventStreams())
     this.#state = new MemoryState(agent, this.#follower)
     this.#server = new Server(agent, this.#state)
+    const watch = new EffectWatch(this.#follower)
+    agent.findings.effects = watch.problems
+    setEffectListener(watch)
   }
 
-  async tryState(options: TrialOptions): Promise<Tried> {
+  async tryState(options: TrialOptions): Promise<Checked> {
     const trial = new Trial(this.#agent, this.#instantiate)
     const taken = this.#keep(await trial.run(options))
     this.#tried = trial.untouched
@@ -93,7 +98,7 @@ export class MemoryModule implements LoadedModule, MemoryCalls {
     }))
     // Outside the task, so that requests go on between its steps.
     if (isThorough) await trial.tryRecent(recent)
-    return { taken, loss: trial.loss }
+    return { taken, loss: trial.loss, warnings: trial.warnings }
   }
 
   part(part: number): Promise<Uint8Array> {
@@ -130,7 +135,7 @@ export class MemoryModule implements LoadedModule, MemoryCalls {
 
   /** Takes a snapshot, and stores its hash. Null if that was not stored. @throws PartFailed */
   async #mark(replica: Replica): Promise<State | null> {
-    const state = await this.#agent.atLength('snapshot', () => replica.snapshot())
+    const state = await this.#agent.atLength('snapshot', () => this.#losses.snapshotOf(replica))
     if (state.loss !== null) output.addError(LOSSY_SNAPSHOT, state.loss)
     const hash = Buffer.from(state.hash, 'hex')
     const index = await this.#agent.append({

@@ -1,6 +1,7 @@
 /** The state of a module in memory. Nothing can be undone there, so after a failure the replica is built again. */
 
 import { randomBytes } from 'node:crypto'
+import { guardedRun } from '../../../../machine/effects.ts'
 import { assert } from '../../../../shared/lib/assert.ts'
 import { queryMemoryMachine } from '../../../engines/plugin/queries.ts'
 import type { QueryFailed } from '../../../engines/state-machine.ts'
@@ -11,7 +12,6 @@ import { realNow, realTime } from '../process/real-clocks.ts'
 import { runSlice, type Thrown, TOO_LONG } from '../process/time-limit.ts'
 import { CheckpointBudget } from './checkpoint.ts'
 import { atMoment } from './determinism.ts'
-import { asCommands } from './effects.ts'
 import type { Follower } from './follower.ts'
 import { encodeBatch } from './formats.ts'
 import { hashOfResults, type Replica } from './replica.ts'
@@ -90,7 +90,7 @@ export class MemoryState implements ModuleState {
       indexBase: this.#agent.view.indexBase,
     }
     const start = realNow()
-    const { results, failure } = asCommands('first', () =>
+    const { results, failure } = guardedRun('first', () =>
       atMoment(moment, () => runSlice(waiting, command => replica.apply(command, moment))),
     )
     const ms = realNow() - start

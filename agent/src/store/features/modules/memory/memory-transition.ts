@@ -112,7 +112,8 @@ export class MemoryTransition implements Transition {
       const running = machine.running()
       if (running === null) throw new Error(`on the leader it is in the state "${machine.state}"`)
       const timeMs = this.#context.agent.clock.clusterMs()
-      const { taken, loss } = await running.call('keep', isThorough)
+      const { taken, loss, warnings } = await running.call('keep', isThorough)
+      for (const warning of warnings) this.#context.warnings.add(warning)
       if (loss !== null && !this.#context.request.force)
         throw new Error(`${loss}. --force goes on without that part`)
       const snapshot = { ...taken, id: newId(), timeMs }

@@ -3,22 +3,13 @@
 import { notServingProblem, type Problem } from '../../../../framework/http/reply.ts'
 import { STATE_MIB } from '../../../../shared/model/machines.ts'
 import { fullProblem, SEE_SHOW } from '../fsm-problems.ts'
-import type { Effect, Findings } from '../protocol.ts'
+import type { Findings } from '../protocol.ts'
 import type { Current } from '../records.ts'
 
 export type Found = readonly [kind: string, risk: string, remedy: string]
 
 /** The rest of the heap is for snapshots, garbage, and a large `Map` that doubles its table. */
 export const HEAP_SHARE = { WARNING: 0.4, FULL: 0.6 } as const
-
-export const EFFECT_RISK: Readonly<Record<Effect, string>> = {
-  timer:
-    'starts a timer in a command. What the timer changes is not stored, so later commands can give other results in a replay',
-  network:
-    'uses the network in a command, as with fetch. The call is made even if the command is not stored, and is never retried',
-}
-export const EFFECT_REMEDY =
-  'Store a deadline in the state, and call out from a route; or use a module with a database, which has timers and actions'
 
 export const HALTED: Problem = notServingProblem(
   `this state machine serves only local reads, because no node can repeat its stored commands; nothing was changed. An operator can ${SEE_SHOW}`,
@@ -46,15 +37,15 @@ export function versionsText({ snapshot: { nodeVersion = process.version } }: Cu
   return `. This node has Node.js ${process.version}, but the leader that stored the state had ${nodeVersion}, which may compute other results`
 }
 
-export function problemsOfFindings({ effects, heapShare }: Findings): Found[] {
-  const found = [...effects].map((effect): Found => [effect, EFFECT_RISK[effect], EFFECT_REMEDY])
-  if (heapShare < HEAP_SHARE.WARNING) return found
+export function problemsOfHeap({ heapShare }: Findings): Found[] {
+  if (heapShare < HEAP_SHARE.WARNING) return []
   const isFull = heapShare >= HEAP_SHARE.FULL
   const percent = (share: number): string => `${Math.floor(100 * share)} %`
-  found.push([
-    isFull ? 'heap-full' : 'heap',
-    `${isFull ? 'takes no commands' : 'is nearly full'}: its state needs ${percent(heapShare)} of its heap, and the limit is ${percent(HEAP_SHARE.FULL)}`,
-    `Make the state smaller, or run "raft-nginx machine deploy FILE --max-state MIB": from ${STATE_MIB.default} up to ${STATE_MIB.max}, the heap grows with it`,
-  ])
-  return found
+  return [
+    [
+      isFull ? 'heap-full' : 'heap',
+      `${isFull ? 'takes no commands' : 'is nearly full'}: its state needs ${percent(heapShare)} of its heap, and the limit is ${percent(HEAP_SHARE.FULL)}`,
+      `Make the state smaller, or run "raft-nginx machine deploy FILE --max-state MIB": from ${STATE_MIB.default} up to ${STATE_MIB.max}, the heap grows with it`,
+    ],
+  ]
 }

@@ -3,6 +3,7 @@ import { createHash, hash } from 'node:crypto'
 import { decode } from '../../../../machine/cbor/decode.ts'
 import { applyOrReject } from '../../../../machine/contract/commands.ts'
 import { comparedState, NEW_INSTANCE } from '../../../../machine/contract/plain-routes.ts'
+import { guardedRun } from '../../../../machine/effects.ts'
 import { ByteWriter } from '../../../../shared/lib/bytes.ts'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
 import type { Result } from '../../../engines/state-machine.ts'
@@ -17,9 +18,8 @@ import type { Command, ModuleRoutes, Present } from '../process/module-state.ts'
 import { muted, output } from '../process/output.ts'
 import { runSlice } from '../process/time-limit.ts'
 import type { Snapshot } from '../protocol.ts'
-import { CHECKPOINT_BYTES_MAX, Checkpoint } from './checkpoint.ts'
+import { CHECKPOINT_BYTES_MAX, Checkpoint, CheckpointBudget } from './checkpoint.ts'
 import { atMoment } from './determinism.ts'
-import { asCommands } from './effects.ts'
 import {
   type Batch,
   decodeSnapshot,
@@ -76,6 +76,7 @@ export class Replica implements Present {
   /** Its last snapshot was small and complete, so it may have a checkpoint. */
   isSmall = true
   checkpoint: Checkpoint | null = null
+  readonly #prototypeChecks = new CheckpointBudget()
   #progress: Progress = noProgress()
   /** 1.5.0 has stored commands that write into built-in objects. Later stored commands see that, and nothing else does. */
   #pollution: readonly Pollution[] = []
@@ -202,14 +203,24 @@ export class Replica implements Present {
       key => this.#progress.results.find(key, moment.timeMs)?.requestHash ?? null,
     )
     return this.#once(command, moment, index => {
-      const { machine } = this.instance
       const assignments = prototypeAssignments()
       const result = keepingBuiltIns(() => this.#execute(bytes, index, moment))
-      // The snapshot of a short form throws if the object is part of the state.
-      if (prototypeAssignments() > assignments && NEW_INSTANCE in machine) machine.snapshot()
+      if (prototypeAssignments() > assignments) this.#checkPrototypes(bytes)
       this.checkpoint?.add(moment, { bytes, index, result })
       return result
     })
+  }
+
+  /**
+   * The snapshot of a short form throws if an object in the state has got another prototype. If the command's arguments lack the
+   * name `__proto__`, the assignment is probably the author's own, so it is checked only while that costs little.
+   */
+  #checkPrototypes(command: Uint8Array): void {
+    const { machine } = this.instance
+    if (!(NEW_INSTANCE in machine)) return
+    const text = Buffer.from(command).toString('latin1').toLowerCase()
+    if (text.includes('__proto__')) machine.snapshot()
+    else if (this.isSmall) this.#prototypeChecks.spend(() => machine.snapshot())
   }
 
   /** Runs all commands of a stored batch, even if one throws. @returns how that differs from their first run */
@@ -282,7 +293,7 @@ export class Replica implements Present {
 
 /** Runs commands that no client waits for. They print nothing, and do not use the network. */
 export function repeating<Value>(moment: Moment, act: () => Value): Value {
-  return muted(() => asCommands('repeated', () => atMoment(moment, act)))
+  return muted(() => guardedRun('repeated', () => atMoment(moment, act)))
 }
 
 function callPart<Result>(part: string, moment: Moment, act: () => Result): Result {

@@ -1,4 +1,24 @@
 /** Finds the usual ways in which a snapshot loses data without an error. */
+import { createHash } from 'node:crypto'
+import { inspect } from 'node:util'
+
+const IN_FULL = { depth: null, maxArrayLength: null, maxStringLength: null, sorted: true }
+
+/** A snapshot has looped over Maps with fields. */
+export class MapFields extends Error {
+  readonly maps: Set<object> = new Set()
+
+  constructor() {
+    super('a Map has fields, as from map[key] = value, so the snapshot loses them')
+  }
+
+  /** A hash of the names and present values of the fields. */
+  get digest(): string {
+    const hash = createHash('sha256')
+    for (const map of this.maps) hash.update(inspect({ ...map }, IN_FULL))
+    return hash.digest('hex')
+  }
+}
 
 interface Watched<Result> {
   readonly result: Result
@@ -15,10 +35,12 @@ export function watchLosses<Result>(act: () => Result): Watched<Result> {
 function watchFields<Result>(act: () => Result): Watched<Result> {
   const { prototype } = Map
   const entries = prototype[Symbol.iterator]
-  let loss: Error | null = null
+  let loss: MapFields | null = null
   prototype[Symbol.iterator] = function () {
-    if (Object.getPrototypeOf(this) === prototype && Object.keys(this).length > 0)
-      loss ??= new Error('a Map has fields, as from map[key] = value, so the snapshot loses them')
+    if (Object.getPrototypeOf(this) === prototype && Object.keys(this).length > 0) {
+      loss ??= new MapFields()
+      loss.maps.add(this)
+    }
     return entries.call(this)
   }
   try {

@@ -1,5 +1,7 @@
 /** Tries new code on a copy of the state, before anything of it is stored. The errors here are for the operator. */
 import { randomBytes } from 'node:crypto'
+import { insidesOf } from '../../../../machine/contract/plain-routes.ts'
+import { effects } from '../../../../machine/effects.ts'
 import type { Result } from '../../../engines/state-machine.ts'
 import type { AgentLink } from '../process/agent-link.ts'
 import type { Instantiate } from '../process/instance.ts'
@@ -7,8 +9,8 @@ import { mutedUntil, output } from '../process/output.ts'
 import { realTime } from '../process/real-clocks.ts'
 import { runSlice } from '../process/time-limit.ts'
 import type { TrialOptions } from '../protocol.ts'
-import { effects } from './effects.ts'
 import type { Moment } from './formats.ts'
+import { LossCheck } from './loss-check.ts'
 import { hashOfResults, Replica, repeating } from './replica.ts'
 import { fetchSnapshot, type KeptSnapshot } from './snapshot-parts.ts'
 import { TrialReplay } from './trial-replay.ts'
@@ -38,10 +40,12 @@ export class Trial {
   readonly warnings: string[] = []
   readonly #agent: AgentLink
   readonly #instantiate: Instantiate
+  readonly #losses: LossCheck
 
   constructor(agent: AgentLink, instantiate: Instantiate) {
     this.#agent = agent
     this.#instantiate = instantiate
+    this.#losses = new LossCheck(instantiate)
   }
 
   /** @returns the state, as the new code stores it */
@@ -73,8 +77,10 @@ export class Trial {
   }
 
   keep(replica: Replica): Promise<KeptSnapshot> {
-    return this.#agent.atLength('snapshot', () => {
-      const state = replica.snapshot()
+    return this.#agent.atLength('snapshot', async () => {
+      const state = await this.#losses.snapshotOf(replica)
+      const leftOut = insidesOf(replica.instance.machine)?.leftOut
+      if (leftOut) this.warnings.push(leftOut)
       this.loss ??= state.loss && output.textOf(state.loss)
       return replica.keep(state)
     })

@@ -2,22 +2,17 @@
 import { fieldStep, isPlainObject, kindOf } from '../../../../machine/bad-value.ts'
 import type { MemoryMachine } from '../../../../machine/contract/api.ts'
 import { insidesOf } from '../../../../machine/contract/plain-routes.ts'
-import type { Effect } from '../protocol.ts'
-import { EFFECT_REMEDY, EFFECT_RISK } from './problems.ts'
+import type { Effect } from '../../../../machine/effects.ts'
+import { effectWarning } from '../effect-problems.ts'
+import { effectsInSource } from './source-effects.ts'
 
 const SHAPE_WARNINGS_MAX = 10
-/** At the start of a function's text, the name is its own. */
-const CALLS: readonly (readonly [Effect, RegExp])[] = [
-  ['timer', /[^\w.$#]set(?:Timeout|Interval|Immediate)\d*\(/],
-  ['network', /[^\w.$#]fetch\(/],
-]
 
-/** @param seen what its samples have done. The text of the commands shows more, but not what their helpers do */
+/** @param seen what its samples have done. The source of the commands shows more, but not what their helpers do */
 export function effectWarnings(machine: MemoryMachine, seen: ReadonlySet<Effect>): string[] {
-  const texts = (insidesOf(machine)?.commands ?? [machine.apply]).map(String)
-  return CALLS.filter(
-    ([effect, call]) => seen.has(effect) || texts.some(text => call.test(text)),
-  ).map(([effect]) => `the module ${EFFECT_RISK[effect]}. ${EFFECT_REMEDY}`)
+  const commands = insidesOf(machine)?.commands ?? [machine.apply]
+  const found = new Set([...seen, ...commands.map(String).flatMap(effectsInSource)])
+  return [...found].map(effect => effectWarning('memory', effect))
 }
 
 /** Compares the state that a short form has restored with its `state()`. */

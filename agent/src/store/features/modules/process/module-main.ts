@@ -3,15 +3,15 @@
 import { gunzipSync } from 'node:zlib'
 import { definitionIn } from '../../../../machine/database/define.ts'
 import { DatabaseMachine } from '../../../../machine/database/machine.ts'
+import { watchEffects } from '../../../../machine/effects.ts'
 import { assert } from '../../../../shared/lib/assert.ts'
 import { WHOLE_DATABASE_MS } from '../../../../shared/model/machine-data.ts'
 import { trustHostRoots } from '../../../../shared/os/trusted-roots.ts'
-import { ignoredOverrides } from '../../../engines/plugin/short-form.ts'
+import { ignoredOverrides, refusedOverrides } from '../../../engines/plugin/short-form.ts'
 import { DatabaseModule } from '../database/database-module.ts'
 import { copyDatabase } from '../database/new-file.ts'
 import { machineHost } from '../host/machine-host.ts'
 import { replaceClocksAndRandomness } from '../memory/determinism.ts'
-import { guardNetwork } from '../memory/effects.ts'
 import { MemoryModule } from '../memory/memory-module.ts'
 import { watchPrototypes } from '../memory/prototype-watch.ts'
 import { PartFailed } from '../memory/replica.ts'
@@ -70,7 +70,8 @@ function memoryModuleOf(instance: Instance, instantiate: Instantiate): MemoryMod
     isPlain: plainRoutes !== null,
     hasDatabase: false,
     samples: samples.length,
-    refusal: ignoredOverrides(machine),
+    refusal: refusedOverrides(machine),
+    warning: ignoredOverrides(machine),
   }
   return new MemoryModule(agent, instantiate, description)
 }
@@ -123,5 +124,5 @@ const agent: AgentLink = new AgentLink({
 output.captureConsole()
 trustHostRoots()
 replaceClocksAndRandomness()
-guardNetwork()
+watchEffects()
 watchPrototypes()

@@ -3,6 +3,7 @@ import { Console } from 'node:console'
 import { SourceMap } from 'node:module'
 import type { Writable } from 'node:stream'
 import { inspect } from 'node:util'
+import { NotRepeated } from '../../../../machine/effects.ts'
 import { messageWithCauses } from '../../../../shared/lib/error-message.ts'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
 import type { ConsoleLine } from '../../../../shared/model/machines.ts'
@@ -15,9 +16,6 @@ const FRAME = /deployed-bundle\.mjs:(\d+):(\d+)/g
 const CHARS_MAX = 500
 /** For each list, between two reports. */
 const ITEMS_MAX = 50
-
-/** An error that this process gives to the user's code on purpose. It is not listed. */
-export class ExpectedError extends Error {}
 
 export class Output {
   /** Above 0 while the code runs something that it has run before. */
@@ -59,7 +57,7 @@ export class Output {
   }
 
   addError(part: string, thrown: unknown): void {
-    if (thrown instanceof ExpectedError) return
+    if (thrown instanceof NotRepeated) return
     add(this.#errors, { time: realTime(), part, ...this.#describe(thrown) })
   }
 
