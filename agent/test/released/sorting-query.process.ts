@@ -1,3 +1,4 @@
+// tier: long
 // runs: network
 
 /** The two remedies in upgrade.md for a module of 1.5.0 whose query has changed its state. */
@@ -11,7 +12,6 @@ import { buildOfCommit, RELEASES } from '../../../scripts/lib/other-builds.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { CALM, startCluster, temporaryDirectory } from '../cluster/harness.ts'
 import { Operator, post, send } from '../store/features/modules/deployed.ts'
-import { longTest } from '../tier.ts'
 import { runRelease } from './across/exports.ts'
 
 const TIMEOUT_MS = 15 * 60_000
@@ -26,7 +26,7 @@ export default defineMachine({
   queries: { best: ({ all }) => all.${sort}((a, b) => b - a) },
 })`
 
-longTest('a query that sorts in place is corrected before or after the upgrade', async t => {
+t.test('a query that sorts in place is corrected before or after the upgrade', async t => {
   t.setTimeout(TIMEOUT_MS)
   const released = buildOfCommit(RELEASES['1.5.0'])
   const cluster = await startCluster(t, { nodes: 1, peers: 'tls' }, node => {
