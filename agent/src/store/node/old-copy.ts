@@ -86,10 +86,10 @@ export class OldCopyGuard {
     this.#record = record
     if (this.isInConflict) this.#options.onQuarantine?.()
     const why = this.isInConflict
-      ? 'has other committed entries than its leader'
-      : 'has gone back in time, and must be replaced'
+      ? `${identity.nodeId} has other committed entries than its leader`
+      : `${identity.nodeId} has gone back in time, and must be replaced`
     // If this is a clone, its connections would displace those of the original.
-    transport.withdraw(`${identity.nodeId} ${why}`)
+    transport.withdraw(why)
     logger.error({}, `${this.problem?.detail}. ${this.problem?.remedy}`)
   }
 }
