@@ -9,6 +9,8 @@ type Machine = NodeOptions<never, unknown>['machine']
 const SLOW_MS = 500
 /** One write that takes this long hangs. It may never end. */
 const STUCK_MS = 5_000
+/** A late tick counts for up to so long towards a hang, so that a busy host notices one in time too. */
+const LATE_TICK_MS = 250
 /** Without further writes, the disk counts as slow for this long. */
 const VALID_MS = 300_000
 const WARN_EVERY_MS = 60_000
@@ -27,9 +29,12 @@ export class DiskWatch {
   readonly #clock: Pick<Clock, 'now'>
   readonly #logger: Logger
   readonly #tickMs: number
-  #running: { readonly began: number; waitedMs: number } | null = null
-  /** The applied index at which the state machine stands although it has entries, and for how long. */
-  #applying: { readonly index: number; waitedMs: number } | null = null
+  #running: { readonly began: number; readonly since: number; waitedMs: number } | null = null
+  /** The applied index at which the state machine stands although it has entries, and since when. */
+  #applying: { readonly index: number; readonly since: number } | null = null
+  /** The time without long pauses of the process. Each `since` goes by it. */
+  #awakeMs = 0
+  #tickedAt: number
   #wasLastSlow = false
   #found: { readonly at: number; readonly writeMs: number } | null = null
   #warnedAt = Number.NEGATIVE_INFINITY
@@ -38,6 +43,7 @@ export class DiskWatch {
     this.#clock = clock
     this.#logger = logger
     this.#tickMs = tickMs
+    this.#tickedAt = clock.now()
   }
 
   get isWriting(): boolean {
@@ -46,8 +52,8 @@ export class DiskWatch {
 
   /** What hangs now, as a reason for `/readyz`; null if nothing does. */
   get hang(): string | null {
-    if (this.#running !== null && this.#running.waitedMs >= STUCK_MS) return LOG_HANGS
-    return this.#applying !== null && this.#applying.waitedMs >= STUCK_MS ? MACHINE_HANGS : null
+    if (this.#isStuck(this.#running)) return LOG_HANGS
+    return this.#isStuck(this.#applying) ? MACHINE_HANGS : null
   }
 
   /** How long the last write took, or the running one has taken so far; null unless the disk is slow. */
@@ -57,21 +63,24 @@ export class DiskWatch {
   }
 
   onWriteStart(): void {
-    this.#running = { began: this.#clock.now(), waitedMs: 0 }
+    this.#running = { began: this.#clock.now(), since: this.#awakeMs, waitedMs: 0 }
   }
 
   tick(): void {
+    const now = this.#clock.now()
+    this.#awakeMs += Math.min(now - this.#tickedAt, Math.max(this.#tickMs, LATE_TICK_MS))
+    this.#tickedAt = now
     if (this.#running === null) return
     this.#running.waitedMs += this.#tickMs
-    if (this.#running.waitedMs >= STUCK_MS) this.#report(this.#running.began)
+    if (this.#isStuck(this.#running)) this.#report(this.#running.began)
   }
 
   /** Call it with each tick. A state machine that computes a long entry does not hang. */
   tickMachine({ applied, applying }: Pick<State, 'applied' | 'applying'>, machine: Machine): void {
     const isComputing = machine.isApplyingInTurns && !machine.isWaitingForDisk
     if (applying === applied || isComputing) this.#applying = null
-    else if (this.#applying?.index === applied) this.#applying.waitedMs += this.#tickMs
-    else this.#applying = { index: applied, waitedMs: 0 }
+    else if (this.#applying?.index !== applied)
+      this.#applying = { index: applied, since: this.#awakeMs }
   }
 
   onWriteEnd(): void {
@@ -81,6 +90,10 @@ export class DiskWatch {
     else if (this.#wasLastSlow) this.#report(this.#running.began)
     this.#wasLastSlow = isSlow
     this.#running = null
+  }
+
+  #isStuck(work: { readonly since: number } | null): boolean {
+    return work !== null && this.#awakeMs - work.since >= STUCK_MS
   }
 
   #report(began: number): void {

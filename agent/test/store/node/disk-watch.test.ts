@@ -59,3 +59,21 @@ t.test('a process that stands still does not blame its disk', async t => {
   }
   t.equal(watch.slowWriteMs, null)
 })
+
+t.test('late ticks show a hang in time, but a pause or a long entry is none', async t => {
+  for (const [ticks, everyMs, machine, expected] of [
+    [26, 200, {}, true],
+    [3, 10_000, {}, false],
+    [26, 200, { isApplyingInTurns: true }, false],
+    [26, 200, { isApplyingInTurns: true, isWaitingForDisk: true }, true],
+  ]) {
+    const clock = new ManualClock()
+    const watch = new DiskWatch({ clock, logger: { warn: t.fail } }, TICK_MS)
+    for (let left = ticks; left > 0; left--) {
+      clock.advance(everyMs)
+      watch.tick()
+      watch.tickMachine({ applied: 1, applying: 2 }, machine)
+    }
+    t.equal(watch.hang !== null, expected)
+  }
+})
