@@ -5,12 +5,15 @@ import { essenceOfSql, isComment, SQL_PIECE } from './sql-essence.ts'
 /** What 1.6.0 left out of a file. Its stored hashes are of the rest. */
 const LEGACY_UNDO_PART = /^--[ \t]*(?:(?:migrate:|\+goose |\+migrate )down\b|down[ \t]*$)[\s\S]*/im
 
-/** Lines that are certainly markers. The group is the direction of the statements below. */
-const MARKERS = [
+/** Markers that nobody writes as an ordinary comment. The group is the direction of the statements below. */
+const DIRECTIVES = [
   // dbmate, goose, sql-migrate and micrate
   /^--\s*(?:migrate:|\+goose\s*|\+migrate\s+|\+micrate\s+)(up|down)\b/i,
   // Play's evolutions
-  /^--.*!(Up|Down)s/,
+  /^--.*!(Up|Down)s\b/,
+]
+/** Markers in plain words, with the same group. */
+const PLAIN_MARKERS = [
   // node-sqlite
   /^--\s*(up|down)[^\p{L}\p{N}]*$/iu,
   // node-pg-migrate
@@ -20,7 +23,6 @@ const MARKERS = [
 const WORDY_DOWN = /^(?:--\s+down\b|\s*--[\s-]*down\s+migration)/i
 const WORDY_UP = /^(?:--\s+up\b|\s*--[\s-]*up\s+migration)/i
 const HEADING = /^[\s-]*down(?:\s*[:(]|\s+-|\s+(?:migration|part|script|section|sql)\b)/i
-const DESTRUCTIVE = /\b(?:drop|rename|replace|(?<!\bon )(?:delete|update))\b/i
 const SIMILAR =
   /^[^\w\n]*(?:[a-z]+[^a-z\d\n]+){0,2}(?:downs?|downgrade|undo|roll ?back|revert|drop below)\b/i
 
@@ -48,7 +50,7 @@ interface UpPart {
 export function upPartOf(file: string): UpPart {
   const text = forSqlite(file)
   const comments = commentsOf(text)
-  const markers = comments.flatMap(comment => certainMarker(comment) ?? [])
+  const markers = certainMarkers(text, comments)
   const warnings: string[] = []
   const warn = (comment: Comment, message: string): void => {
     if (essenceOfSql(text.slice(comment.start)) === '') return
@@ -113,9 +115,35 @@ function commentsOf(text: string): Comment[] {
   return comments
 }
 
-function certainMarker(comment: Comment): Marker | undefined {
-  const direction = MARKERS.map(marker => marker.exec(comment.text)?.[1]).find(Boolean)
-  return direction ? { ...comment, isDown: direction.toLowerCase() === 'down' } : undefined
+function certainMarkers(text: string, comments: readonly Comment[]): Marker[] {
+  const directives = markersOf(comments, DIRECTIVES)
+  // For the tool of such a file, "-- up" and "-- down" are ordinary comments.
+  if (directives.some(({ isDown }) => isDown)) return directives
+  const markers = markersOf(comments, [...DIRECTIVES, ...PLAIN_MARKERS])
+  const [first, second] = markers
+  return first && !second && isHeaderNote(text, first) ? [] : markers
+}
+
+function markersOf(comments: readonly Comment[], patterns: readonly RegExp[]): Marker[] {
+  return comments.flatMap(comment => {
+    const direction = patterns.map(pattern => pattern.exec(comment.text)?.[1]).find(Boolean)
+    return direction ? { ...comment, isDown: direction.toLowerCase() === 'down' } : []
+  })
+}
+
+/** The comments at the top of a file may say how to undo it by hand. 1.6.0 ran such a file. */
+function isHeaderNote(text: string, comment: Comment): boolean {
+  const isAtTop = essenceOfSql(text.slice(0, comment.start)) === ''
+  return isAtTop && !LEGACY_UNDO_PART.test(comment.text) && !isDestructive(text)
+}
+
+/** A change of rows after CREATE or ADD does not count: it fills what is new, or is part of a trigger or foreign key. */
+function isDestructive(sql: string): boolean {
+  const essence = essenceOfSql(sql)
+  const [beforeAdditions = ''] = essence.split(/\b(?:create|add)\b/i, 1)
+  return (
+    /\b(?:drop|rename)\b/i.test(essence) || /\b(?:delete|update|replace)\b/i.test(beforeAdditions)
+  )
 }
 
 /** A comment that begins with "Down" and goes on is a marker if it follows a statement, and has two of three signs. */
@@ -125,14 +153,15 @@ function likelyMarker(text: string, comments: readonly Comment[]): Comment | und
   const down = heading ?? candidates.findLast(each => each.isBetweenStatements)
   if (down === undefined || essenceOfSql(text.slice(0, down.start)) === '') return undefined
   const followsUp = comments.some(each => each.start < down.start && WORDY_UP.test(each.text))
-  const destroys = DESTRUCTIVE.test(essenceOfSql(text.slice(down.start)))
+  const destroys = isDestructive(text.slice(down.start))
   return [down === heading, followsUp, destroys].filter(Boolean).length >= 2 ? down : undefined
 }
 
 function withoutUndoParts(text: string, markers: readonly Marker[]): string {
   const parts = markers.map(({ start, isDown }, at) => {
     const part = text.slice(start, markers[at + 1]?.start)
-    return isDown ? asComment(part) : part
+    // Without a semicolon, SQLite would copy the comment into the schema with the statement before it.
+    return isDown ? `;${asComment(part)}` : part
   })
   return text.slice(0, markers[0]?.start) + parts.join('')
 }
