@@ -143,6 +143,9 @@ t.test('finds a folder of migrations in any spelling, and only in code', async t
   const exporting = (code: string): string => `${code}\nexport default migrations`
   const sources = [
     exporting(`const migrations: URL = ${url}`),
+    exporting(
+      `function f() { const migrations = ${url}; return migrations }; let migrations = f()`,
+    ),
     exporting(`const é = '😀', migrations = /* here */ (<any>${url})`),
     exporting('const migrations = new URL(\r\n`./sql` , // (\r\nimport.meta.url!,\r\n) as URL'),
     exporting(

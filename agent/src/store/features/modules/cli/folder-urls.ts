@@ -41,7 +41,9 @@ export async function folderUrls(
   const found = words.flatMap((word, at) => {
     if (!word.startsWith(TAG)) return []
     const [name = '', sign] = words.slice(Math.max(at - 3, 0), at)
-    if (!isField.test(name) || (sign !== ':' && sign !== '=')) return []
+    // esbuild adds a number to a variable that hides another of the same name.
+    const written = source.includes(name) ? name : name.replace(/\d+$/, '')
+    if (!isField.test(written) || (sign !== ':' && sign !== '=')) return []
     if (!AFTER_FOLDER.every((expected, each) => words[at + 3 + each] === expected)) return []
     return urlAt(source, Number(word.slice(TAG.length))) ?? []
   })
