@@ -69,6 +69,16 @@ export class ImportedTables {
     }
   }
 
+  /** Call it after a migration that has renamed something: a rebuild may keep the old table under another name. */
+  noteReplaced(step: MigrationStep): void {
+    const pages = new Map(this.#session.sql<[string, number]>(OWN_TABLES).raw().all())
+    for (const [table, name] of this.#names) {
+      const page = pages.get(name)
+      if (page && page !== table && !this.#changes.has(name))
+        this.#changes.set(name, `${labelOf(step)} drops or rebuilds`)
+    }
+  }
+
   /** Call it after the migrations. @throws if the file is JSON that the module would never see */
   warnings(requireRead: boolean): string[] {
     if (!this.isJson)

@@ -1,11 +1,12 @@
 /** `--migrated-to`: the operator says up to which migration the file of `--from` already is. */
 import type Driver from 'better-sqlite3'
-import { parsedOrNull } from '../../shared/lib/parsed-or-null.ts'
+import { messageOf } from '../../shared/lib/error-message.ts'
 import { namesText } from '../../shared/model/gateways/progress-text.ts'
 import { quote } from '../bad-value.ts'
 import { OWN_TABLES } from './imported-tables.ts'
 import { isJsonImport } from './json-import.ts'
 import { compareHistory, type HistoryOptions, replaceHistory } from './migration-history.ts'
+import { dropTemporary } from './migration-run.ts'
 import { labelOf, labelOfAll, type MigrationStep } from './migration-step.ts'
 import { withScratchDatabase } from './scratch-database.ts'
 import type { Session } from './session.ts'
@@ -88,11 +89,24 @@ function withPath(steps: readonly MigrationStep[], path: string): MigrationStep[
 
 /** With the wrong name, a migration is left out or runs twice. The columns of the file often show that. */
 function schemaWarnings(connection: Driver.Database, done: readonly MigrationStep[]): string[] {
-  const expected = withScratchDatabase(connection, scratch =>
-    parsedOrNull(() => columnsAfter(scratch, done)),
-  )
-  if (expected === null) return []
-  const present = columnsOf(connection)
+  return withScratchDatabase(connection, scratch => {
+    scratch.exec('PRAGMA foreign_keys = OFF; BEGIN')
+    for (const step of done) {
+      // A function could have effects outside the database.
+      if (typeof step.body !== 'string') return []
+      try {
+        changeSchema(scratch, step.body)
+      } catch (error) {
+        return [
+          `${labelOf(step)} is taken as done, but would fail on an empty database, as in test(), so the file's columns were not checked: ${messageOf(error)}`,
+        ]
+      }
+    }
+    return columnWarnings(columnsOf(scratch), columnsOf(connection))
+  })
+}
+
+function columnWarnings(expected: Map<string, string>, present: Map<string, string>): string[] {
   const tables = new Set(expected.values())
   const missing = [...expected.keys()].filter(column => !present.has(column))
   // The application may have further tables, such as that of its migration tool.
@@ -111,19 +125,13 @@ function schemaWarnings(connection: Driver.Database, done: readonly MigrationSte
   return warnings
 }
 
-/** Null if a migration is a function, which could have effects outside the database. */
-function columnsAfter(
-  scratch: Driver.Database,
-  steps: readonly MigrationStep[],
-): Map<string, string> | null {
-  scratch.exec('PRAGMA foreign_keys = OFF; BEGIN')
-  for (const { body } of steps) {
-    if (typeof body !== 'string') return null
-    for (const statement of statementsOf(body))
-      if (['create', 'drop', 'alter', 'pragma'].includes(statement.keyword))
-        scratch.exec(forMigration(statement))
+/** Checks all statements of a migration, and runs those that concern the schema. */
+function changeSchema(scratch: Driver.Database, script: string): void {
+  for (const statement of statementsOf(script)) {
+    const sql = forMigration(statement)
+    if (['create', 'drop', 'alter', 'pragma'].includes(statement.keyword)) scratch.exec(sql)
   }
-  return columnsOf(scratch)
+  dropTemporary(scratch)
 }
 
 /** The table of each `table.column`. */

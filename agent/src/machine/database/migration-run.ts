@@ -2,6 +2,7 @@
  * Runs one migration, statement by statement. It may do more than a command: see `forMigration`. What it changes on the
  * connection ends with it, or the next migration would depend on whether both are part of one deployment.
  */
+import type Driver from 'better-sqlite3'
 import { isWord } from '../../store/engines/sql/tokenizer.ts'
 import type { ImportedTables } from './imported-tables.ts'
 import { labelOf, type MigrationStep } from './migration-step.ts'
@@ -18,6 +19,11 @@ import type { Database } from './sql-types.ts'
 /** A virtual table has no root page, and so comes before the tables in which it keeps its data. */
 const TEMPORARY = `SELECT type, name FROM temp.sqlite_schema
   WHERE type <> 'index' AND name <> 'sqlite_sequence' ORDER BY rootpage`
+
+export function dropTemporary(connection: Driver.Database): void {
+  for (const [type, name] of connection.prepare<[], [string, string]>(TEMPORARY).raw().all())
+    connection.exec(`DROP ${type} IF EXISTS temp.${quoteName(name)}`)
+}
 
 export class MigrationRun implements RunningMigration {
   /** It has dropped or renamed something, for which SQLite counts no changed rows. */
@@ -50,8 +56,8 @@ export class MigrationRun implements RunningMigration {
         throw new TypeError('it must not be async or return a promise')
       if (this.#openTransactions > 0)
         throw new Error('it has a BEGIN without a COMMIT; check that its end is not cut off')
-      for (const [type, name] of session.sql<[string, string]>(TEMPORARY).raw().all())
-        session.connection.exec(`DROP ${type} IF EXISTS temp.${quoteName(name)}`)
+      dropTemporary(session.connection)
+      if (this.mayHaveReplacedTable) this.#imported?.noteReplaced(this.#step)
     } catch (cause) {
       throw new Error(`${labelOf(this.#step)} has failed${this.#placeOfFailure()}`, { cause })
     } finally {

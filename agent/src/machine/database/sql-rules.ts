@@ -20,7 +20,7 @@ const REASONS = new Map([
   ['rollback', IS_TRANSACTION],
   ['attach', ONE_FILE],
   ['detach', ONE_FILE],
-  ['vacuum', ONE_FILE],
+  ['vacuum', `${ONE_FILE}. Remove the statement; SQLite reuses free pages without it`],
 ])
 
 /** They only read, or their effect belongs to the transaction. */
@@ -46,8 +46,9 @@ const IGNORED_SETTINGS = new Set(
 )
 /** Pragmas that would act even without a value. */
 const IGNORED_ACTIONS = new Set(['incremental_vacuum', 'shrink_memory', 'wal_checkpoint'])
-/** Newer versions of sqlite3 write this into a dump. SQLite creates that table itself. */
-const SEQUENCE_OF_DUMP = 'CREATE TABLE IF NOT EXISTS sqlite_sequence(name,seq)'
+/** sqlite3 writes this for `.schema`, and newer versions for `.dump`. SQLite creates these tables itself. */
+const CREATES_INTERNAL_TABLE =
+  /^CREATE TABLE (?:IF NOT EXISTS )?sqlite_(?:sequence|stat\d)\([a-z,]+\)$/
 
 export interface SqlStatement {
   readonly sql: string
@@ -82,7 +83,7 @@ export function checkSql(sql: string): void {
  */
 export function forMigration({ sql, start, keyword, tokens }: SqlStatement): string {
   if (['begin', 'commit', 'end'].includes(keyword)) return `EXPLAIN ${sql}`
-  if (sql === SEQUENCE_OF_DUMP) return 'SELECT 1'
+  if (CREATES_INTERNAL_TABLE.test(sql)) return 'SELECT 1'
   const pragma = keyword === 'pragma' ? (nameAt(tokens, 1) ?? '') : ''
   if (MIGRATION_SWITCHES.includes(pragma)) return sql
   if (!IGNORED_SETTINGS.has(pragma) && !IGNORED_ACTIONS.has(pragma)) {
@@ -156,7 +157,10 @@ function checkStatement(tokens: readonly Token[]): void {
 function checkPragma(tokens: readonly Token[]): void {
   const name = nameAt(tokens, 1) ?? ''
   if (PRAGMAS.has(name) || (SETTINGS.has(name) && tokens.length === 2)) return
-  throw notAllowed(`PRAGMA ${name}`, 'the cluster manages the settings of the database')
+  throw notAllowed(
+    `PRAGMA ${name}`,
+    'the cluster manages the settings of the database. Remove the statement',
+  )
 }
 
 function isTemporary(tokens: readonly Token[]): boolean {

@@ -69,6 +69,15 @@ t.test('a file that does not fit --migrated-to is noticed', async t => {
   )
 })
 
+t.test('a migration that is taken as done, but could never run, gets a warning', async t => {
+  const temporary = 'CREATE TEMP TABLE b (n)'
+  const warningsFor = sql =>
+    opened([TABLE, temporary, sql], fileOf(TABLE), upTo('3')).migrated.warnings
+  for (const sql of ['CREATE TABLE _raft_timers (n)', 'CREATE TABLE a (n,)', 'VACUUM', TABLE])
+    t.match(warningsFor(sql), [/^migration 3 .* would fail on an empty database/], sql)
+  t.strictSame(warningsFor(temporary), [])
+})
+
 t.test('an export lets migrations be squashed', async t => {
   const { connection, rows } = opened(ALL, application(), upTo('4'))
   const squashed = [
@@ -97,6 +106,8 @@ t.test('without --migrated-to, each changed table gets a warning', async t => {
       'drops or rebuilds person',
       'drops or rebuilds words',
     ],
+    [`ALTER TABLE person RENAME TO old; ${TABLE}`, 'drops or rebuilds person'],
+    ['ALTER TABLE person RENAME TO people'],
     [`ALTER TABLE person DROP credit; ${CREDIT}`, 'drops a column of person'],
     [
       'DELETE FROM person; DELETE FROM words',

@@ -14,6 +14,7 @@ t.test('transactions, temporary tables and pragmas leave nothing behind', async 
     `\uFEFFpragma foreign_keys=off;\r\nbegin immediate transaction;\r\n${ROW};\r\nend transaction; -- done`,
     `BEGIN; COMMIT; BEGIN EXCLUSIVE; ${ROW}; COMMIT;;`,
     `COMMIT; ${ROW}; BEGIN`,
+    `CREATE TABLE sqlite_sequence(name,seq); CREATE TABLE sqlite_stat1(tbl,idx,stat); ${ROW}`,
     `PRAGMA journal_mode = OFF; PRAGMA main.synchronous(0); PRAGMA cache_size = -9; PRAGMA temp_store = 2; ${ROW}`,
     `PRAGMA auto_vacuum = FULL; PRAGMA page_size = 512; PRAGMA wal_checkpoint; PRAGMA writable_schema = ON; ${ROW}`,
     `PRAGMA legacy_alter_table = ON; PRAGMA recursive_triggers = ON; PRAGMA defer_foreign_keys = ON; ${ROW}`,
@@ -58,7 +59,8 @@ t.test('a refusal names the line and the cause', async t => {
     [`BEGIN\n${ROW}; COMMIT`, /line 1: .*syntax error/],
     [`PRAGMA synchronous = OFF\n${ROW}`, /syntax error/],
     ['PRAGMA ignore_check_constraints = ON', /not allowed/],
-    ['PRAGMA schema_version = 1', /not allowed/],
+    ['PRAGMA schema_version = 1', /not allowed.*Remove the statement/],
+    ['VACUUM', /not allowed.*Remove the statement/],
     ["ATTACH ':memory:' AS other", /not allowed/],
     ['CREATE TEMP TABLE _raft_timers (n)', /not allowed/],
     [
