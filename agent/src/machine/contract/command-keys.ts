@@ -26,8 +26,11 @@ export const KEY_REUSED_DETAIL =
 export type StoredHashOf = (key: string) => Uint8Array | null
 
 export interface CommandKey extends Idempotency {
-  /** Sets `key`. No other command may run between this call and the command. */
-  readonly locate?: (storedHashOf: StoredHashOf) => void
+  /**
+   * Sets `key`. No other command may run between this call and the command.
+   * @param hasKeysWith whether any stored key has this prefix. It saves most requests a lookup for each free position
+   */
+  readonly locate?: (storedHashOf: StoredHashOf, hasKeysWith?: (prefix: string) => boolean) => void
 }
 
 export class CommandKeys {
@@ -59,9 +62,10 @@ export class CommandKeys {
     const positions = this.#positions
     if (positions === null) return commandKey
 
-    const locate = (storedHashOf: StoredHashOf): void => {
+    const locate: CommandKey['locate'] = (storedHashOf, hasKeysWith) => {
+      const mayHaveFurther = hasKeysWith?.(this.#furtherPrefix()) ?? true
       const position = positions.assign(number, hashText(digest), at => {
-        const stored = storedHashOf(this.#keyAt(at))
+        const stored = at === 0 || mayHaveFurther ? storedHashOf(this.#keyAt(at)) : null
         return stored && hashText(stored)
       })
       commandKey.key = this.#keyAt(position)
@@ -75,10 +79,13 @@ export class CommandKeys {
   }
 
   #keyAt(position: number): string {
-    if (position === 0) return this.#key
-    // The client's key may already have the greatest length.
+    return position === 0 ? this.#key : `${this.#furtherPrefix()}${position}`
+  }
+
+  /** How the keys after the first begin. It is a hash, because the client's key may already have the greatest length. */
+  #furtherPrefix(): string {
     this.#keyDigest ??= hash('sha256', this.#key, 'base64url')
-    return `${this.#keyDigest}#${position}`
+    return `${this.#keyDigest}#`
   }
 }
 

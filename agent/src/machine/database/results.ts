@@ -21,6 +21,7 @@ function sqlOf(table: string) {
   slot INTEGER PRIMARY KEY, key TEXT NOT NULL UNIQUE, request BLOB NOT NULL, time INTEGER NOT NULL, code TEXT, value BLOB NOT NULL)`,
     find: `SELECT request, code, value FROM ${table} WHERE key = ? AND time > ?`,
     findHash: `SELECT request FROM ${table} WHERE key = ? AND time > ?`,
+    findBetween: `SELECT 1 FROM ${table} WHERE key BETWEEN ? AND ?`,
     add: `REPLACE INTO ${table} VALUES (coalesce((SELECT max(slot) FROM ${table}), 0) + ?, ?, ?, ?, ?, ?)`,
     deleteSurplus: `DELETE FROM ${table} WHERE slot <= ?`,
     deleteExpired: `DELETE FROM ${table} WHERE slot < (SELECT min(slot) FROM ${table}) + ? AND time <= ?`,
@@ -50,9 +51,12 @@ export function resultKeyOf(
   isVisitor: boolean,
   timeMs: number,
 ): ResultKey {
-  const { findHash } = isVisitor ? OF_VISITORS : OF_OTHERS
+  const { findHash, findBetween } = isVisitor ? OF_VISITORS : OF_OTHERS
   const expiredUpToMs = timeMs - IDEMPOTENCY_KEY_LIFETIME_MS
-  commandKey.locate?.(key => session.sql<Buffer>(findHash).pluck().get(key, expiredUpToMs) ?? null)
+  commandKey.locate?.(
+    key => session.sql<Buffer>(findHash).pluck().get(key, expiredUpToMs) ?? null,
+    prefix => session.sql(findBetween).get(prefix, `${prefix}\u{10ffff}`) !== undefined,
+  )
   return { key: commandKey.key, requestHash: commandKey.requestHash, isVisitor }
 }
 

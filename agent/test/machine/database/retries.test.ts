@@ -113,3 +113,15 @@ t.test('a batch runs nothing after a refused command', async t => {
     ['key', 'key'],
   )
 })
+
+t.test('a new request looks up no free positions', async t => {
+  const keys = new CommandKeys('key')
+  keys.allowSkipping()
+  const asked = new Set()
+  const storedHashOf = key => {
+    asked.add(key)
+    return null
+  }
+  keys.next(Uint8Array.of(1)).locate(storedHashOf, () => false)
+  t.strictSame([...asked], ['key'])
+})

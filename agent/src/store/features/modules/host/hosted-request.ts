@@ -161,6 +161,7 @@ function promisesNoChange(status: number): boolean {
 /** The same failure in a request that has written. A rejection keeps its status, which clients expect. */
 function afterChange({ problem, isRejection }: NoValue): Problem {
   if (problem.status === 500 || problem.code === UNFINISHED.code) return problem
+  if (problem === KEY_REUSED.problem) return problem
   if (problem.retryable && !isRejection) return UNFINISHED
   const cause = problem.detail.replace('; nothing was changed', '')
   const detail = `${cause}; another command of this request may have taken effect`
