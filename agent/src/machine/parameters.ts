@@ -11,7 +11,7 @@ const SIGNATURE_CHARS_MAX = 10_000
 
 const knownDefaults = new WeakMap<AnyFunction, boolean>()
 
-/** Whether the parameter at `position`, counted from 0, is the first with a default value. */
+/** Whether the parameter at `position`, counted from 0, is the first with a default value. `{}` counts as none: a handler gets that anyway. */
 export function hasDefault(handler: AnyFunction, position: number): boolean {
   if (handler.length !== position) return false
   const found = knownDefaults.get(handler) ?? declaresDefault(handler)
@@ -25,10 +25,14 @@ function declaresDefault(handler: AnyFunction): boolean {
   if (source === String(declaresDefault.bind(null))) return true
   const head = textsBefore('(', source).find(isFunctionHead)
   if (head === undefined) return false
+  const rest = source.slice(head.length + 1)
   // Only the `=` of a parameter gives a valid list. The line break ends a comment.
-  return textsBefore('=', source.slice(head.length + 1)).some(
+  const beforeDefault = textsBefore('=', rest).find(
     parameters => compiledOrNull(`${parameters}\n= 0`, '')?.length === handler.length,
   )
+  if (beforeDefault === undefined) return false
+  const fromDefault = rest.slice(beforeDefault.length + 1).trimStart()
+  return !fromDefault.startsWith('{}')
 }
 
 /** Whether the parameters of an arrow function, a function or a method can follow this text. */

@@ -72,7 +72,7 @@ async function resultOf(
   { recalls = false, passesStale = false }: RouteOptions,
 ): Promise<Uint8Array> {
   const isQuery = operation.kind === 'query'
-  const readings = readingsOf(request, passesStale && !operation.schema)
+  const readings = readingsOf(request, operation, passesStale)
   const requested = encodeRequested(operation, readings[0])
   let call: Uint8Array
   try {
@@ -111,13 +111,16 @@ export function webRoutesOf(routes: PlainRoutes): Routes {
 /** What the arguments of a request can mean. A schema gets the first that it accepts. */
 function readingsOf(
   { method, body, search }: PlainRequest,
+  { schema, hasDefault }: Operation,
   passesStale: boolean,
 ): readonly unknown[] {
   if (method === 'POST') return body.length === 0 ? [{}, undefined] : [parseBody(body)]
   const { stale, ...rest } = parseUrl(search)
-  const readings = Object.keys(rest).length === 0 ? [rest, undefined] : [rest]
-  // With a value, it may be an argument of the query.
-  const isArgument = passesStale ? stale !== undefined : Boolean(stale)
+  const hasOthers = Object.keys(rest).length > 0
+  const readings = hasOthers ? [rest] : [rest, undefined]
+  if (stale === undefined) return readings
+  // With a value, it may be an argument of the query. The mere flag does not replace a default value.
+  const isArgument = stale !== '' || (passesStale && !schema && (hasOthers || !hasDefault()))
   return isArgument ? [parseUrl(search), ...readings] : readings
 }
 

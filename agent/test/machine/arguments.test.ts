@@ -112,12 +112,19 @@ t.test('only a query in memory without a schema gets the flag ?stale', async t =
   const handlers = {
     schemas: { checked: z.looseObject({}) },
     commands: {},
-    queries: { plain: echo, checked: echo, optional: (_, args = {}) => args },
+    queries: {
+      plain: echo,
+      checked: echo,
+      optional: (_, args = {}) => args,
+      top: (_, args = { limit: 3 }) => args,
+    },
   }
   for (const [kind, name, query, expected] of [
     ['memory', 'plain', { stale: true }, { stale: '' }],
     ['memory', 'plain', { stale: '', a: 1, consistent: true }, { stale: '', a: '1' }],
     ['memory', 'optional', { stale: true }, { stale: '' }],
+    ['memory', 'top', { stale: true }, { limit: 3 }],
+    ['memory', 'top', { stale: true, limit: 1 }, { stale: '', limit: '1' }],
     ['memory', 'checked', { stale: true }, {}],
     ['database', 'plain', { stale: true }, {}],
     ['database', 'plain', { stale: 'only' }, { stale: 'only' }],
