@@ -38,7 +38,9 @@ export function idsOfCommand(parent: string): NewTimerId {
 /** For the commands that an action calls. Each of its attempts may commit some, so the counts are stored until it ends. */
 export function idsOfAction(session: Session, parent: string): NewTimerId {
   return (name, args) => {
-    if (session.sql(HAS_SCHEMA).get() === undefined) session.connection.exec(OCCURRENCES_SCHEMA)
+    // `rewrite` must see each change of the schema, since a rollback makes SQLite forget the rewritten defaults and views.
+    if (session.sql(HAS_SCHEMA).get() === undefined)
+      session.connection.exec(session.rewrite(OCCURRENCES_SCHEMA))
     const call = digestOf([name, args])
     const occurrence = session.sql<number>(COUNT).pluck().get(call, parent)
     // An action that was cancelled may still run, but its counts are gone.

@@ -30,6 +30,8 @@ const TIME_ARGUMENTS = new Map([
 const MAY_CALL = new RegExp(`\\b(?:${[...TIME_ARGUMENTS.keys()].join('|')})\\W?\\s*\\(`, 'i')
 /** These return one of their arguments, as mere parentheses do. */
 const PASSING = ['', 'coalesce', 'ifnull']
+/** These have a condition before each result but the last. */
+const CHOOSING = ['iif', 'if']
 
 interface Insertion {
   readonly at: number
@@ -76,8 +78,10 @@ function isInDefault({ name, outer }: SqlCall): boolean {
   return outer !== null && (name === 'default' || isInDefault(outer.call))
 }
 
-function isTime({ name, outer }: SqlCall, argument: number): boolean {
-  if (PASSING.includes(name)) return outer !== null && isTime(outer.call, outer.argument)
+function isTime({ name, outer, args }: SqlCall, argument: number): boolean {
+  const isChoice = CHOOSING.includes(name) && (argument % 2 === 1 || argument === args.length - 1)
+  if (isChoice || PASSING.includes(name))
+    return outer !== null && isTime(outer.call, outer.argument)
   return TIME_ARGUMENTS.get(name)?.includes(argument) === true
 }
 
@@ -88,17 +92,34 @@ function insertionsFor(sql: string, call: SqlCall): Insertion[] {
   if (TIME_ARGUMENTS.get(call.name)?.[0] === arity)
     return [{ at: (call.args.at(-1) as SqlArgument).end, text: arity === 0 ? NOW : `, ${NOW}` }]
   const hasModifiers = TIME_ARGUMENTS.get(call.name)?.length === 1
-  return call.args.flatMap(({ tokens: [first, second], end }, argument) => {
-    if (first === undefined || second !== undefined || !isTime(call, argument)) return []
-    const time = sql.slice(first.start, end)
-    if (hasModifiers && /^'subsec(?:ond)?'(?!')/i.test(time))
+  return call.args.flatMap(({ tokens, end }, argument) => {
+    const [first, second] = tokens
+    if (first === undefined || !isTime(call, argument)) return []
+    if (keywordOf(first) === 'case') return aroundResultsOfCase(sql, tokens)
+    if (second !== undefined) return []
+    if (hasModifiers && /^'subsec(?:ond)?'(?!')/i.test(sql.slice(first.start, end)))
       return [{ at: first.start, text: `${NOW}, ` }]
-    if (!/^(?:'now'|[?:@$])/i.test(time)) return []
-    return [
-      { at: first.start, text: `${TIME_FUNCTION}(` },
-      { at: end, text: ')' },
-    ]
+    return aroundValue(sql, first.start, end)
   })
+}
+
+function aroundResultsOfCase(sql: string, tokens: readonly Token[]): Insertion[] {
+  return tokens.flatMap(({ start }, at) => {
+    const next = tokens[at + 1]
+    const isResult =
+      ['then', 'else'].includes(keywordOf(tokens[at - 1])) &&
+      ['when', 'else', 'end'].includes(keywordOf(next))
+    return isResult && next ? aroundValue(sql, start, next.start) : []
+  })
+}
+
+/** Passes a single token to `TIME_FUNCTION`, if it is `'now'` or a parameter. */
+function aroundValue(sql: string, start: number, end: number): Insertion[] {
+  if (!/^(?:'now'|[?:@$])/i.test(sql.slice(start, end))) return []
+  return [
+    { at: start, text: ` ${TIME_FUNCTION}(` },
+    { at: end, text: ')' },
+  ]
 }
 
 /** A column without an alias is named by its text. So one that was rewritten gets its former name as an alias. */

@@ -1,6 +1,9 @@
 import { readFileSync } from 'node:fs'
 import Database from 'better-sqlite3'
 import t from 'tap'
+import { Session } from '../../../../../src/machine/database/session.ts'
+import { idsOfAction } from '../../../../../src/machine/database/timer-ids.ts'
+import { TIMERS_SCHEMA } from '../../../../../src/machine/database/timers.ts'
 import { SqlClock } from '../../../../../src/store/features/modules/database/sql-clock.ts'
 
 const TIME = '2031-05-06 07:08:09'
@@ -14,7 +17,7 @@ function connect(schema = '', db = new Database(':memory:')) {
     prepare: sql => db.prepare(clock.rewrite(db, sql)),
     exec: sql => db.exec(clock.rewrite(db, sql)),
   }
-  return { host, db: rewriting, set: () => clock.set(db) }
+  return { host, clock, db: rewriting, set: () => clock.set(db) }
 }
 
 t.test("every way to say 'now' gives the cluster's time", async t => {
@@ -25,6 +28,10 @@ t.test("every way to say 'now' gives the cluster's time", async t => {
     ['CURRENT_DATE', '2031-05-06'],
     ['CURRENT_TIME', '07:08:09'],
     ['datetime()', TIME],
+    ["datetime(iif(1, 'now', NULL))", TIME],
+    ["datetime(iif('now', NULL, 'now'))", TIME],
+    ["datetime(CASE 'now' WHEN lower('NOW') THEN'now' END)", TIME],
+    ["datetime(CASE WHEN 0 THEN NULL ELSE 'now' END)", TIME],
     ["datetime(coalesce(NULL, ('now')))", TIME],
     [`"DateTime" ( /* a */ 'now' -- b\n)`, TIME],
     ["date(datetime(unixepoch(), 'unixepoch'))", '2031-05-06'],
@@ -160,4 +167,16 @@ t.test('a change of the schema stores what it would with a right clock', async t
     for (const sql of ['SELECT sql FROM sqlite_schema', 'PRAGMA table_info(notes)'])
       t.strictSame(db.prepare(sql).all(), plain.prepare(sql).all(), change)
   }
+})
+
+t.test("defaults still follow after an action's first timer was undone", async t => {
+  const connection = new Database(':memory:')
+  const { clock, db, set } = connect(`${SCHEMA}; ${TIMERS_SCHEMA}`, connection)
+  const session = new Session()
+  session.attach(connection)
+  session.rewrite = sql => clock.rewrite(connection, sql)
+  set()
+  session.transaction('ROLLBACK', () => idsOfAction(session, 'parent')('mail', null))
+  set()
+  t.equal(db.prepare('INSERT INTO notes DEFAULT VALUES RETURNING at').pluck().get(), TIME)
 })
