@@ -27,6 +27,8 @@ const SAMPLES_PER_TERM = 6
 /** The samples of so many terms fit into one notice. */
 const TERMS_MAX = 32
 const READ_BYTES_MAX = 256 * 1024
+/** A leader without a quorum steps down within two election timeouts. One that sends heartbeats for so many has a quorum. */
+const LEADING_TIMEOUTS = 4
 
 /** A committed entry. */
 interface Sample extends LogPosition {
@@ -34,7 +36,18 @@ interface Sample extends LogPosition {
   readonly checksum: number
 }
 
-type Options = Pick<NodeOptions<never, unknown>, 'log' | 'transport' | 'logger'>
+/** What is known of a peer with another history. */
+interface Conflict {
+  /** The logs differ at this index or before it. */
+  readonly index: LogIndex
+  /** how many the peer has sent since its samples */
+  heartbeats: number
+}
+
+type Options = Pick<
+  NodeOptions<never, unknown>,
+  'log' | 'transport' | 'logger' | 'electionTimeoutMs' | 'heartbeatIntervalMs'
+>
 
 export class HistoryCheck {
   readonly #options: Options
@@ -45,8 +58,7 @@ export class HistoryCheck {
   #sampledUpTo: LogPosition | null = null
   #sampling: Promise<void> | null = null
   readonly #incarnations = new Map<NodeId, string>()
-  /** for each peer with another history, an index at or before which the logs differ */
-  readonly #conflicts = new Map<NodeId, LogIndex>()
+  readonly #conflicts = new Map<NodeId, Conflict>()
 
   constructor(options: Options, core: CoreHandle) {
     this.#options = options
@@ -94,7 +106,7 @@ export class HistoryCheck {
       const line = `${peer} has other committed entries than this node, so its messages are ignored`
       this.#options.logger.error({ index }, line)
     }
-    this.#conflicts.set(peer, index)
+    this.#conflicts.set(peer, { index, heartbeats: 0 })
   }
 
   conflictsWith(peer: NodeId): boolean {
@@ -108,15 +120,20 @@ export class HistoryCheck {
 
   /**
    * Whether the core may get the message. Nodes with different histories give each other neither votes nor entries.
-   * @throws ConflictingLeader if the other history has a leader, and is therefore being served
+   * @throws ConflictingLeader if the other history has a leader with a quorum, and is therefore being served
    */
   admit(message: Message): boolean {
-    const index = this.#conflicts.get(message.from)
-    if (index === undefined) return true
+    const conflict = this.#conflicts.get(message.from)
+    if (conflict === undefined) return true
     const { configuration, term } = this.#core.state()
     // A leader that a takeover has removed must not stop the survivor.
     const isRemoved = message.term < term && !isVoter(configuration, message.from)
-    if (message.kind === 'heartbeat' && !isRemoved) throw new ConflictingLeader(message, index)
+    if (message.kind !== 'heartbeat' || isRemoved) return false
+    // Nor must a leader that wakes from a pause stop the majority.
+    const { electionTimeoutMs, heartbeatIntervalMs } = this.#options
+    conflict.heartbeats++
+    if (conflict.heartbeats * heartbeatIntervalMs > LEADING_TIMEOUTS * electionTimeoutMs)
+      throw new ConflictingLeader(message, conflict.index)
     return false
   }
 

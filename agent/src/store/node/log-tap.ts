@@ -18,8 +18,11 @@ interface SnapshotFile {
 }
 
 export interface LogTap {
-  status(): Pick<NodeStatus, 'module' | 'role' | 'leader' | 'stalenessMs' | 'links'>
-  /** Null while the state machine is being replaced or is quarantined, and after the stop. */
+  status(): Pick<
+    NodeStatus,
+    'module' | 'isInConflict' | 'role' | 'leader' | 'stalenessMs' | 'links'
+  >
+  /** Null while the state machine is being replaced, is quarantined or conflicts with the leader's, and after the stop. */
   applied(): Applied | null
   /** The listener runs in the applier: it may only set a timer. */
   onApplied(listener: () => void): Cancel
@@ -61,7 +64,9 @@ export function logTap(options: NodeOptions<never, unknown>, parts: Parts): LogT
     applied() {
       const now = state()
       const isWhole = now?.install === null && !now.needsSnapshot && !now.quarantined
-      return isWhole && !passed.status().module?.withheld ? machine.applied() : null
+      if (!isWhole) return null
+      const { module, isInConflict } = passed.status()
+      return module?.withheld || isInConflict ? null : machine.applied()
     },
     async read(after, upTo, bytesMax) {
       const index = asLogIndex(after)

@@ -216,10 +216,10 @@ function expectNoContent(body: Uint8Array): void {
   if (body.length > 1) throw new DecodeError(`a frame of type ${body[0]} with unexpected content`)
 }
 
-/** A peer refuses this node later than in the handshake, for example because it was removed meanwhile. */
 /** The peer that has dialled knows this node with another incarnation. */
 export class IncarnationRefused extends DecodeError {}
 
+/** A peer refuses this node later than in the handshake, for example because it was removed meanwhile. */
 function refusalError(body: Uint8Array): DecodeError {
   const refusal = decodeHandshake(body)
   if (refusal.kind !== 'refusal') return new DecodeError('a malformed refusal')

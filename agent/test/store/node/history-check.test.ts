@@ -32,7 +32,7 @@ async function nodeWith(text: string) {
   const transport = { notify: (_, notice) => void sent.push(notice) } as Transport
   const state = { ...follower({}).raft.state, ...hardState }
   const check = new HistoryCheck(
-    { log, transport, logger },
+    { log, transport, logger, electionTimeoutMs: 600, heartbeatIntervalMs: 100 },
     { state: () => state, post() {}, fail() {} },
   )
   await check.start()
@@ -71,8 +71,11 @@ t.test('a peer with another history is ignored, and stops this node if it leads'
   const { samples } = await nodeWith('1 1y')
   for (const peer of ['b', 'removed']) check.onNotice(asNodeId(peer), samples)
   t.equal(check.admit(voteRequest({ from: 'b', term: 101 })), false)
-  t.equal(check.admit(heartbeat({ from: 'removed', term: 1 })), false)
-  t.throws(() => check.admit(heartbeat({ from: 'b', term: 1 })), /contradicts/)
+  const admitsAny = (from: string, length: number) =>
+    Array.from({ length }).some(() => check.admit(heartbeat({ from, term: 1 })))
+  t.equal(admitsAny('removed', 100), false)
+  t.equal(admitsAny('b', 12), false, 'a leader without a quorum sends so many before it steps down')
+  t.throws(() => admitsAny('b', 13), /contradicts/)
   check.onPeerConnected({ id: b, incarnation: 'second' })
   t.equal(check.admit(heartbeat({ from: 'b', term: 1 })), true, 'it was replaced')
 })

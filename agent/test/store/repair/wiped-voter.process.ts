@@ -123,7 +123,7 @@ async function splitHistory(t: Test): Promise<Voter[]> {
   await n1.stop()
   n1.start()
   await n2.prints(['status'], /problem: the committed entries of n1 conflict with.*takeover/s)
-  for (const path of [INVOICE, '/key/invoice', '/readyz?noleader'])
+  for (const path of [INVOICE, '/key/invoice', '/readyz?noleader', '/v1/watch'])
     t.match(await n1.fetch(path), /^503/, path)
   await n2.answers(INVOICE, /^200 .*cancelled/)
   t.notOk(n1.has('damaged') || n2.has('damaged'), 'nothing was repaired')

@@ -125,8 +125,9 @@ function startStream(
     return refuse(429, 'TOO_MANY_WATCHES', detail)
   }
   // A node is in quarantine if its data differs from that of the majority.
-  const { quarantine } = node.status()
+  const { quarantine, isInConflict, notReady } = node.status()
   if (quarantine !== null) return refuse(503, 'NOT_SERVING', `this node is ${quarantine}`)
+  if (isInConflict) return refuse(503, 'NOT_SERVING', notReady)
 
   const after = since ?? changeFeed.appliedIndex
   if (after < changeFeed.since) {

@@ -76,8 +76,8 @@ export class Modules {
 
   /** False while this node's data is incomplete or in doubt. */
   get isReadable(): boolean {
-    const { quarantine, needsSnapshot } = this.#agent.node.status()
-    return quarantine === null && !needsSnapshot
+    const { quarantine, needsSnapshot, isInConflict } = this.#agent.node.status()
+    return quarantine === null && !needsSnapshot && !isInConflict
   }
 
   /** Null unless it is deployed, as far as this node has applied the log. */
