@@ -162,9 +162,15 @@ t.test('batches and digests are stored, so they never change', async t => {
   t.equal(new Checksums(Int32Array.of(0, checksumOf(page), 7, 0)).digest, 'fe2192ed-c13a32e7')
 })
 
-t.test('an older member or edge keeps a database from being deployed', t => {
-  const api = { node: { status: () => ({ featureLevel: 7 }) }, edgesBelow: () => ['edge1'] }
-  return t.rejects(requireDatabaseLevel(api as never), /needs version 1.6 .* edge1/)
+t.test('an older member or edge keeps a database from being deployed', async t => {
+  const deployAt = (featureLevel: number, request: object) => {
+    const api = { node: { status: () => ({ featureLevel }) }, edgesBelow: () => ['edge1'] }
+    return requireDatabaseLevel(api as never, request as never)
+  }
+  await t.rejects(deployAt(7, {}), /needs version 1.6 .* edge1/)
+  await t.resolves(deployAt(8, {}))
+  await t.rejects(deployAt(8, { migratedTo: '1' }), /needs version 1.7 .* edge1/)
+  await t.resolves(deployAt(9, { migratedTo: '1' }))
 })
 
 t.test("an operator's SQL only reads, within limits", async t => {
