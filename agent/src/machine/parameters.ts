@@ -11,7 +11,10 @@ const SIGNATURE_CHARS_MAX = 10_000
 
 const knownDefaults = new WeakMap<AnyFunction, boolean>()
 
-/** Whether the parameter at `position`, counted from 0, is the first with a default value. `{}` counts as none: a handler gets that anyway. */
+/**
+ * Whether the parameter at `position`, counted from 0, is the first with a default value. `{}` counts as none: a handler gets that anyway.
+ * False for a bound function or a proxy, which has no source: it may be a wrapper that needs `{}`.
+ */
 export function hasDefault(handler: AnyFunction, position: number): boolean {
   if (handler.length !== position) return false
   const found = knownDefaults.get(handler) ?? declaresDefault(handler)
@@ -21,8 +24,6 @@ export function hasDefault(handler: AnyFunction, position: number): boolean {
 
 function declaresDefault(handler: AnyFunction): boolean {
   const source = Function.prototype.toString.call(handler).slice(0, SIGNATURE_CHARS_MAX)
-  // A bound function or a proxy has its target's `length`, but no source.
-  if (source === String(declaresDefault.bind(null))) return true
   const head = textsBefore('(', source).find(isFunctionHead)
   if (head === undefined) return false
   const rest = source.slice(head.length + 1)

@@ -28,9 +28,6 @@ const WITH_DEFAULT = [
   '{ add(s, { n } = { n: 7 }) { return n } }.add',
   '{ [same("a-b")](s, n = 7) { return n } }["a-b"]',
   'new (class { #n = 7; add = (s, n = this.#n) => n })().add',
-  '((s, { n } = { n: 7 }) => n).bind(null)',
-  '((a, s, b = 4) => a + b).bind(null, 3)',
-  'new Proxy((s, n = 7) => n, {})',
   '(s, args = undefined) => ((s, n = 7) => n)(s, args)',
 ]
 const WITHOUT_DEFAULT = [
@@ -45,6 +42,9 @@ const WITHOUT_DEFAULT = [
   'function (s) { const a = 1, b = 2; return arguments[1] }',
   '((s, args) => args).bind(null)',
   '((...all) => all[1]).bind(null)',
+  '((s, ...rest) => rest[0]).bind(null)',
+  'new Proxy((s, ...rest) => rest[0], {})',
+  '((s, args = 7) => args).bind(null)',
 ]
 
 for (const [kind, fields] of Object.entries(KINDS))
