@@ -1,4 +1,3 @@
-// biome-ignore-all lint/suspicious/noTemplateCurlyInString: the strings are source code
 import { mkdtempSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import Driver from 'better-sqlite3'
@@ -74,7 +73,7 @@ t.test('an edit of a function is told from another spelling', async t => {
     ['(a2, a3) => f(a2)', 'f(a2', 'f(a3'],
     ['db => f(/a b/)', 'a b', 'a  b'],
     ['db => f(`a//b`)', '/b', '/c'],
-    ['db => f(`${a} ${b}`)', '} $', '}$'],
+    [`db => f(\`\${a} \${b}\`)`, '} $', '}$'],
     ['db => { if (a) f() }', '(a)', '(a);'],
     ['up(db) { f(1n, { v1: 0 }) }', 'v1', 'v2'],
   ]
@@ -116,7 +115,7 @@ t.test('no name in other code makes a function count as edited', async t => {
   const renamed = await bundled(
     'db role limit fill last id rest make Row inner é error __name'.split(' '),
   )
-  t.match(renamed, "'${role2}'")
+  t.match(renamed, `'\${role2}'`)
   for (const level of [LEVEL_8, {}])
     for (const [first, second] of [
       [plain, renamed],
@@ -157,8 +156,7 @@ t.test('1.6.0 can write to the history', async t => {
 })
 
 t.test('stored fingerprints stay valid with another version of the parser', async t => {
-  const text =
-    'function f(db, { a = 1n, ...b }) { for (const c of b?.[a]) g(`x${c}`, /y/u, class { z() {} }, () => null) }'
+  const text = `function f(db, { a = 1n, ...b }) { for (const c of b?.[a]) g(\`x\${c}\`, /y/u, class { z() {} }, () => null) }`
   t.equal(
     fingerprintOf(withText(text)).hash,
     '886a80e844f9a64828a78117791793b92a03197e21e7b7ab89bdec21bd263315',
