@@ -71,9 +71,14 @@ const WARM = [
  * cache would add over 200 kB to the package.
  */
 const UNCACHED = /^(?:openapi\.built|s3|module-main)-/
-/** Likewise the chunks with these libraries, which only certificates and backups load. */
-const UNCACHED_LIBRARIES =
-  /node_modules\/(?:@peculiar|@smithy|@aws-sdk|age-encryption|node-forge)\//
+/** Likewise the chunks that contain one of these files. */
+const UNCACHED_SOURCES = [
+  // Only certificates and backups load these.
+  /node_modules\/(?:@peculiar|@smithy|@aws-sdk|age-encryption|node-forge|bowser)\//,
+  // Only deployments and a module's process load these.
+  /node_modules\/acorn\//,
+  /\/machine\/database\/(?:session|test-module)\.ts$/,
+]
 
 const FOR_NODE = {
   absWorkingDir: PACKAGE_ROOT,
@@ -151,12 +156,16 @@ for (const { path, contents } of files) replaceFile(path, Buffer.from(contents))
 replaceFile(join(DIST, 'LICENSES.txt'), licencesOf(packagesOfFiles(inputs)))
 removeEarlierBuilds(new Set(files.map(file => file.path)))
 const all = Object.entries(metafile.outputs)
-  .filter(([, { inputs }]) => !Object.keys(inputs).some(path => UNCACHED_LIBRARIES.test(path)))
+  .filter(([, { inputs }]) => !Object.keys(inputs).some(isUncachedSource))
   .map(([path]) => basename(path))
   .filter(name => !UNCACHED.test(name))
 for (const { path, contents } of await codeCacheOf(DIST, { all, warm: WARM.map(chunkOf) }))
   replaceFile(path, contents)
 console.log('built agent/dist')
+
+function isUncachedSource(path: string): boolean {
+  return UNCACHED_SOURCES.some(pattern => pattern.test(path))
+}
 
 function chunkOf(source: string): string {
   const found = Object.entries(metafile.outputs).find(([, { entryPoint }]) => entryPoint === source)
