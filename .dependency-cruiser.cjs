@@ -47,6 +47,16 @@ const inStore = (...names) => names.map(name => `store/${name}/`)
 
 const FEATURE = '^agent/src/(?:store|fleet)/features/'
 
+const MODULES = source('store/features/modules/')
+
+/** A module's process runs code that the agent does not trust. The two have only `shared/` in common. */
+const sideOfModules = (side, entry = `${side}/`) => ({
+  name: `modules/${side} imports no other side`,
+  severity: 'error',
+  from: { path: [`${MODULES}${side}/`, `${MODULES}${entry}`] },
+  to: { path: MODULES, pathNot: [`${MODULES}${side}/`, `${MODULES}shared/`] },
+})
+
 module.exports = {
   forbidden: [
     { name: 'no cycle', severity: 'error', from: {}, to: { circular: true } },
@@ -185,6 +195,22 @@ module.exports = {
         path: `${FEATURE}[^/]+/`,
         pathNot: [`${FEATURE}$1/`, `${FEATURE}[^/]+/(?:feature|commands)\\.ts$`],
       },
+    },
+    sideOfModules('agent', 'feature\\.ts$'),
+    sideOfModules('cli', 'commands\\.ts$'),
+    sideOfModules('process'),
+    sideOfModules('shared'),
+    {
+      name: 'each file of modules belongs to a side',
+      severity: 'error',
+      from: {},
+      to: { path: `${MODULES}(?!(?:agent|cli|process|shared)/|(?:feature|commands)\\.ts$)` },
+    },
+    {
+      name: 'only the process of a module imports its code',
+      severity: 'error',
+      from: { path: '^agent/src/', pathNot: `${MODULES}process/` },
+      to: { path: `${MODULES}process/` },
     },
     {
       name: 'the halves do not know who starts them',

@@ -13,7 +13,7 @@ import type { Contents } from '../../shared/model/backup-contents.ts'
 import { GATEWAY_KIND, type Labels, labelText } from '../../shared/model/rules/groups.ts'
 import { edgesInBackup } from '../../store/edges/roster/roster.ts'
 import { listLine } from '../../store/features/backup/recovery/report-text.ts'
-import { DEPLOYMENTS } from '../../store/features/modules/records.ts'
+import { DEPLOYMENTS } from '../../store/features/modules/agent/records.ts'
 
 const PAGE_KEYS = 10_000
 /** Matches a backend that only the gateway's own host can reach. */

@@ -2,7 +2,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { MachineOnNode, NodeMachines } from '../../../../agent/src/shared/model/machines.ts'
-import { REPORT_PATH } from '../../../../agent/src/store/features/modules/reports.ts'
+import { REPORT_PATH } from '../../../../agent/src/store/features/modules/agent/reports/reports.ts'
 import { agentJson } from '../../../lib/agent-server.ts'
 import type { NodePlace } from '../../../lib/layout.ts'
 import { poll } from '../../../lib/until.ts'

@@ -2,8 +2,8 @@ import { Hono } from 'hono'
 import t from 'tap'
 import { notServingProblem } from '../../../../src/framework/http/reply.ts'
 import { Rejection } from '../../../../src/machine/contract/rejection.ts'
-import { runRoute } from '../../../../src/store/features/modules/host/machine-host.ts'
 import { Call } from '../../../../src/store/features/modules/process/calls.ts'
+import { runRoute } from '../../../../src/store/features/modules/shared/machine-host.ts'
 
 const NODE = { id: 'gw1', leader: 'gw2', members: [{ id: 'gw2', address: 'gw2:8185' }] }
 const VISITOR = { address: '::1', user: null, token: null, site: {} }

@@ -2,7 +2,11 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import t from 'tap'
 import type { NodeMachines } from '../../../../src/shared/model/machines.ts'
-import { fittest, Healing, isNobodyRight } from '../../../../src/store/features/modules/healing.ts'
+import {
+  fittest,
+  Healing,
+  isNobodyRight,
+} from '../../../../src/store/features/modules/agent/upkeep/healing.ts'
 
 /** Each voter is `silent`, or has the states of `seats` and `votes`. The leader's `seats` differs. */
 const CASES: readonly [voters: string[], heir: string | null, isAlone: boolean][] = [

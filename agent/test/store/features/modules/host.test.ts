@@ -6,12 +6,18 @@ import type { WebApp } from '../../../../src/machine/contract/api.ts'
 import { CommandKeys } from '../../../../src/machine/contract/command-keys.ts'
 import { MemoryIdempotencyStore } from '../../../../src/store/engines/idempotency.ts'
 import type { Idempotency, Result } from '../../../../src/store/engines/state-machine.ts'
-import { bugProblem, fullProblem } from '../../../../src/store/features/modules/fsm-problems.ts'
+import {
+  bugProblem,
+  fullProblem,
+} from '../../../../src/store/features/modules/shared/fsm-problems.ts'
 import {
   HostedRequest,
   type Outcome,
-} from '../../../../src/store/features/modules/host/hosted-request.ts'
-import { machineHost, runRoute } from '../../../../src/store/features/modules/host/machine-host.ts'
+} from '../../../../src/store/features/modules/shared/hosted-request.ts'
+import {
+  machineHost,
+  runRoute,
+} from '../../../../src/store/features/modules/shared/machine-host.ts'
 
 const NODE = {
   id: 'node0',

@@ -4,13 +4,16 @@
 import t from 'tap'
 import { defineMachine } from '../../../../src/machine/define.ts'
 import { encodeCall } from '../../../../src/machine/operations.ts'
-import { Follower } from '../../../../src/store/features/modules/memory/follower.ts'
-import { encodeBatch } from '../../../../src/store/features/modules/memory/formats.ts'
-import { MemoryState } from '../../../../src/store/features/modules/memory/memory-state.ts'
-import { watchPrototypes } from '../../../../src/store/features/modules/memory/prototype-watch.ts'
-import { hashOfResults, Replica } from '../../../../src/store/features/modules/memory/replica.ts'
-import { watchLosses } from '../../../../src/store/features/modules/memory/snapshot-loss.ts'
-import { Trial } from '../../../../src/store/features/modules/memory/trial.ts'
+import { Follower } from '../../../../src/store/features/modules/process/memory/follower.ts'
+import { encodeBatch } from '../../../../src/store/features/modules/process/memory/formats.ts'
+import { MemoryState } from '../../../../src/store/features/modules/process/memory/memory-state.ts'
+import { watchPrototypes } from '../../../../src/store/features/modules/process/memory/prototype-watch.ts'
+import {
+  hashOfResults,
+  Replica,
+} from '../../../../src/store/features/modules/process/memory/replica.ts'
+import { watchLosses } from '../../../../src/store/features/modules/process/memory/snapshot-loss.ts'
+import { Trial } from '../../../../src/store/features/modules/process/memory/trial.ts'
 
 const call = (name, args = {}, key = null) => ({
   bytes: encodeCall(name, args),

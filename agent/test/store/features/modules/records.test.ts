@@ -3,14 +3,6 @@ import t, { type Test } from 'tap'
 import type { RecordNode } from '../../../../src/framework/platform/records.ts'
 import { KvStateMachine } from '../../../../src/store/engines/kv/kv-state-machine.ts'
 import {
-  decodeBatch,
-  decodeSnapshot,
-  encodeBatch,
-  encodeSnapshot,
-  noProgress,
-} from '../../../../src/store/features/modules/memory/formats.ts'
-import { hashOfResults } from '../../../../src/store/features/modules/memory/replica.ts'
-import {
   Claim,
   type Current,
   commitAt,
@@ -18,7 +10,15 @@ import {
   ModuleRecords,
   namesWithData,
   Overtaken,
-} from '../../../../src/store/features/modules/records.ts'
+} from '../../../../src/store/features/modules/agent/records.ts'
+import {
+  decodeBatch,
+  decodeSnapshot,
+  encodeBatch,
+  encodeSnapshot,
+  noProgress,
+} from '../../../../src/store/features/modules/process/memory/formats.ts'
+import { hashOfResults } from '../../../../src/store/features/modules/process/memory/replica.ts'
 import { asLogIndex, asNodeId, asTerm } from '../../../../src/store/raft/types.ts'
 
 const bytes = (text: string) => new TextEncoder().encode(text)

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { inspect } from 'node:util'
 import t from 'tap'
 import { readEnvFile } from '../../../../src/store/features/modules/cli/env-file.ts'
-import { maskOf } from '../../../../src/store/features/modules/secrets/mask.ts'
+import { maskOf } from '../../../../src/store/features/modules/process/mask.ts'
 
 const file = join(t.testdir(), '.env')
 

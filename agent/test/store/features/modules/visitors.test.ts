@@ -5,14 +5,14 @@ import {
   problemReply,
 } from '../../../../src/framework/http/reply.ts'
 import { defineMachine } from '../../../../src/machine/define.ts'
-import { VISITOR_LIMITS } from '../../../../src/store/features/modules/visitors/limits.ts'
 import {
   accessReply,
   BUSY,
   visitorReply,
-} from '../../../../src/store/features/modules/visitors/replies.ts'
-import { readVisit } from '../../../../src/store/features/modules/visitors/visit.ts'
-import { Visitors } from '../../../../src/store/features/modules/visitors/visitors.ts'
+} from '../../../../src/store/features/modules/agent/requests/visitors/replies.ts'
+import { readVisit } from '../../../../src/store/features/modules/agent/requests/visitors/visit.ts'
+import { Visitors } from '../../../../src/store/features/modules/agent/requests/visitors/visitors.ts'
+import { VISITOR_LIMITS } from '../../../../src/store/features/modules/shared/visitor-limits.ts'
 
 const from = (address, purpose = 'target') => ({
   'x-raft-site': `seats ${purpose} ${address} /api https://a.example`,

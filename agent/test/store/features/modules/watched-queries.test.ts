@@ -3,9 +3,9 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import t from 'tap'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { type Caller, NO_CALLER } from '../../../../src/machine/contract/caller.ts'
-import type { NewResult } from '../../../../src/store/features/modules/protocol.ts'
-import { Streams } from '../../../../src/store/features/modules/streams.ts'
-import { WatchedQueries } from '../../../../src/store/features/modules/watching/watched-queries.ts'
+import { Streams } from '../../../../src/store/features/modules/agent/requests/streams/streams.ts'
+import { WatchedQueries } from '../../../../src/store/features/modules/process/watching/watched-queries.ts'
+import type { NewResult } from '../../../../src/store/features/modules/shared/protocol.ts'
 
 t.test('equal queries share an evaluation, unless it reads a caller who differs', async t => {
   const view = { sequence: 0 }

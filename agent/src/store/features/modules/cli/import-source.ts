@@ -10,7 +10,7 @@ import {
 import { JSON_SCHEMA, JSON_TABLE } from '../../../../machine/database/json-import.ts'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
 import { codeOf, decodeText } from '../../../../shared/os/files.ts'
-import { PAGE_BYTES } from '../database/formats.ts'
+import { PAGE_BYTES } from '../shared/database-formats.ts'
 
 const LOAD_DUMP = 'make a database of it with "sqlite3 new.db < dump.sql"'
 

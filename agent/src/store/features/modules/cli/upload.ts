@@ -11,7 +11,7 @@ import { sizeText } from '../../../../shared/lib/size-text.ts'
 import { CHUNK_BYTES, MACHINE_UPLOAD_PATH } from '../../../../shared/model/machine-data.ts'
 import { DATABASE_MIB } from '../../../../shared/model/machines.ts'
 import { codeOf } from '../../../../shared/os/files.ts'
-import { DATA_FILE } from '../database/formats.ts'
+import { DATA_FILE } from '../shared/database-formats.ts'
 import { copySource, SOURCE_ERRORS } from './import-source.ts'
 import { dataRequests, progressOf, TRANSFER_MS } from './transfer.ts'
 

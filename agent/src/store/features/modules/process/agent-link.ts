@@ -11,8 +11,8 @@ import type {
   Report,
   StateSource,
   View,
-} from '../protocol.ts'
-import { type Findings, NO_FINDINGS } from '../protocol.ts'
+} from '../shared/protocol.ts'
+import { type Findings, NO_FINDINGS } from '../shared/protocol.ts'
 import { repairBuiltIns } from './built-ins.ts'
 import type { ModuleRoutes } from './module-state.ts'
 import { output } from './output.ts'

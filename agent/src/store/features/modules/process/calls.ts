@@ -12,21 +12,17 @@ import { type CommandKey, CommandKeys } from '../../../../machine/contract/comma
 import { Rejection } from '../../../../machine/contract/rejection.ts'
 import { featureLevelOf } from '../../../../shared/lib/releases.ts'
 import { latin1 } from '../../../../shared/os/buffers.ts'
-import { bugProblem, TOKEN_MAY_NOT_WRITE } from '../fsm-problems.ts'
-import { HostedRequest, type NoValue, type Outcome, UNFINISHED } from '../host/hosted-request.ts'
-import type { PassedRequest, PassedResponse, ResponseHeaders } from '../protocol.ts'
-import { callerOf } from '../visitors/caller.ts'
-import { forVisitor } from '../visitors/problems.ts'
-import { lifetimeOf } from '../watching/lifetime.ts'
-import {
-  WATCHED_BYTES_MAX,
-  type Watched,
-  type WatchedQueries,
-} from '../watching/watched-queries.ts'
+import { bugProblem, TOKEN_MAY_NOT_WRITE } from '../shared/fsm-problems.ts'
+import { HostedRequest, type NoValue, type Outcome, UNFINISHED } from '../shared/hosted-request.ts'
+import type { PassedRequest, PassedResponse, ResponseHeaders } from '../shared/protocol.ts'
+import { forVisitor } from '../shared/visitor-problems.ts'
 import type { AgentLink } from './agent-link.ts'
+import { callerOf } from './caller.ts'
 import { output } from './output.ts'
 import type { Runner } from './runner.ts'
 import { type Thrown, TOO_LONG } from './time-limit.ts'
+import { lifetimeOf } from './watching/lifetime.ts'
+import { WATCHED_BYTES_MAX, type Watched, type WatchedQueries } from './watching/watched-queries.ts'
 
 const COMMAND_BYTES_MAX = 4 * 1024 * 1024
 const TOO_LARGE: Problem = {

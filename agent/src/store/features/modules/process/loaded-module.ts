@@ -1,4 +1,4 @@
-import type { Loaded, Snapshot } from '../protocol.ts'
+import type { Loaded, Snapshot } from '../shared/protocol.ts'
 import type { Server } from './server.ts'
 
 /** A module in its process, wherever it keeps its state. */

@@ -5,7 +5,7 @@ import type { CommandKey } from '../../../../machine/contract/command-keys.ts'
 import type { PlainRoutes } from '../../../../machine/contract/plain-routes.ts'
 import type { OwnRoutes } from '../../../../machine/database/own-routes.ts'
 import type { Result } from '../../../engines/state-machine.ts'
-import type { NewBatch } from '../protocol.ts'
+import type { NewBatch } from '../shared/protocol.ts'
 import type { Thrown } from './time-limit.ts'
 
 export interface Command {

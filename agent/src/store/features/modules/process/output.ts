@@ -7,7 +7,7 @@ import { NotRepeated } from '../../../../machine/effects.ts'
 import { messageWithCauses } from '../../../../shared/lib/error-message.ts'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
 import type { ConsoleLine } from '../../../../shared/model/machines.ts'
-import type { Failure, Report } from '../protocol.ts'
+import type { Failure, Report } from '../shared/protocol.ts'
 import { realTime } from './real-clocks.ts'
 
 /** The name of the user's bundle in stack traces. */

@@ -7,18 +7,18 @@ import Database from 'better-sqlite3'
 import t, { type Test } from 'tap'
 import { ByteWriter } from '../../../../../src/shared/lib/bytes.ts'
 import { temporaryDirectory } from '../../../../../src/shared/os/temporary-directory.ts'
+import { requireDatabaseLevel } from '../../../../../src/store/features/modules/agent/deployments/deployment-checks.ts'
 import {
   Checksums,
   checksumOf,
-} from '../../../../../src/store/features/modules/database/checksums.ts'
+} from '../../../../../src/store/features/modules/process/database/checksums.ts'
+import { PageFile } from '../../../../../src/store/features/modules/process/database/page-file.ts'
+import { select } from '../../../../../src/store/features/modules/process/database/select.ts'
 import {
   encodeBatch,
   PAGE_BYTES,
   writePatch,
-} from '../../../../../src/store/features/modules/database/formats.ts'
-import { PageFile } from '../../../../../src/store/features/modules/database/page-file.ts'
-import { select } from '../../../../../src/store/features/modules/database/select.ts'
-import { requireDatabaseLevel } from '../../../../../src/store/features/modules/deployment-checks.ts'
+} from '../../../../../src/store/features/modules/shared/database-formats.ts'
 import { Node, Store } from './world.ts'
 
 const root = temporaryDirectory()

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { ModuleClock } from '../../../../../src/store/features/modules/database/module-clock.ts'
+import { ModuleClock } from '../../../../../src/store/features/modules/process/database/module-clock.ts'
 
 t.test("a module's time never falls, goes on for timers, and returns to the cluster's", async t => {
   const now = { stored: 0, cluster: 0, monotonic: 0 }

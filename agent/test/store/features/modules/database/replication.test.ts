@@ -8,12 +8,12 @@ import Database from 'better-sqlite3'
 import t from 'tap'
 import { Prng } from '../../../../../src/shared/lib/prng.ts'
 import { temporaryDirectory } from '../../../../../src/shared/os/temporary-directory.ts'
+import { copyDatabase } from '../../../../../src/store/features/modules/process/database/new-file.ts'
+import { output } from '../../../../../src/store/features/modules/process/output.ts'
 import {
   DATA_FILE,
   PAGE_BYTES,
-} from '../../../../../src/store/features/modules/database/formats.ts'
-import { copyDatabase } from '../../../../../src/store/features/modules/database/new-file.ts'
-import { output } from '../../../../../src/store/features/modules/process/output.ts'
+} from '../../../../../src/store/features/modules/shared/database-formats.ts'
 import { sized } from '../../../../tier.ts'
 import { type Files, Killed, Node, SCHEMA, Store } from './world.ts'
 

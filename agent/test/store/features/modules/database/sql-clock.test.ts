@@ -4,7 +4,7 @@ import t from 'tap'
 import { Session } from '../../../../../src/machine/database/session.ts'
 import { idsOfAction } from '../../../../../src/machine/database/timer-ids.ts'
 import { TIMERS_SCHEMA } from '../../../../../src/machine/database/timers.ts'
-import { SqlClock } from '../../../../../src/store/features/modules/database/sql-clock.ts'
+import { SqlClock } from '../../../../../src/store/features/modules/process/database/sql-clock.ts'
 
 const TIME = '2031-05-06 07:08:09'
 

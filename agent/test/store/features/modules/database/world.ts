@@ -6,17 +6,6 @@ import type { RecordNode } from '../../../../../src/framework/platform/records.t
 import { DatabaseMachine } from '../../../../../src/machine/database/machine.ts'
 import { encodeCall } from '../../../../../src/machine/operations.ts'
 import { KvStateMachine } from '../../../../../src/store/engines/kv/kv-state-machine.ts'
-import { DatabaseState } from '../../../../../src/store/features/modules/database/database-state.ts'
-import { hashOfPart } from '../../../../../src/store/features/modules/database/formats.ts'
-import { LocalCopy } from '../../../../../src/store/features/modules/database/local-copy.ts'
-import { createFile } from '../../../../../src/store/features/modules/database/new-file.ts'
-import type { PageFile } from '../../../../../src/store/features/modules/database/page-file.ts'
-import {
-  snapshotRecord,
-  storeFile,
-} from '../../../../../src/store/features/modules/database/stored-parts.ts'
-import type { Ran } from '../../../../../src/store/features/modules/process/module-state.ts'
-import type { StateSource, View } from '../../../../../src/store/features/modules/protocol.ts'
 import {
   Claim,
   type Current,
@@ -24,8 +13,22 @@ import {
   DEPLOYMENTS,
   ModuleRecords,
   newId,
-} from '../../../../../src/store/features/modules/records.ts'
-import { Writer } from '../../../../../src/store/features/modules/writer.ts'
+} from '../../../../../src/store/features/modules/agent/records.ts'
+import {
+  snapshotRecord,
+  storeFile,
+} from '../../../../../src/store/features/modules/agent/upkeep/stored-parts.ts'
+import { Writer } from '../../../../../src/store/features/modules/agent/writer.ts'
+import { DatabaseState } from '../../../../../src/store/features/modules/process/database/database-state.ts'
+import { LocalCopy } from '../../../../../src/store/features/modules/process/database/local-copy.ts'
+import { createFile } from '../../../../../src/store/features/modules/process/database/new-file.ts'
+import type { PageFile } from '../../../../../src/store/features/modules/process/database/page-file.ts'
+import type { Ran } from '../../../../../src/store/features/modules/process/module-state.ts'
+import { hashOfPart } from '../../../../../src/store/features/modules/shared/database-formats.ts'
+import type {
+  StateSource,
+  View,
+} from '../../../../../src/store/features/modules/shared/protocol.ts'
 import { asLogIndex, asNodeId, asTerm } from '../../../../../src/store/raft/types.ts'
 
 export const SCHEMA = `

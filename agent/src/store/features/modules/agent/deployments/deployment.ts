@@ -1,0 +1,248 @@
+/**
+ * One deployment, on the leader (rule F5). The running version serves on while a second process tries the new code:
+ *
+ *     load ─► prepare ─► freeze the running version ─► finish ─► store            See transition.ts.
+ */
+
+import { hash } from 'node:crypto'
+import { recordChange } from '../../../../../framework/platform/history/record.ts'
+import { BUILT_IN_MACHINES } from '../../../../../framework/store-api/built-in-names.ts'
+import type { Operation } from '../../../../../framework/store-api/kv/transaction.ts'
+import type { Origin } from '../../../../../shared/model/history/api-types.ts'
+import {
+  type Deployed,
+  type DeployRequest,
+  MACHINES_MAX,
+  STATE_MIB,
+} from '../../../../../shared/model/machines.ts'
+import type { Loaded } from '../../shared/protocol.ts'
+import type { Module, ModuleAgent } from '../module.ts'
+import type { ModuleProcess } from '../processes/module-process.ts'
+import { sideProcess } from '../processes/side-process.ts'
+import {
+  Claim,
+  type Current,
+  DEPLOYMENTS,
+  type Deployment,
+  newId,
+  Overtaken,
+  writeRows,
+} from '../records.ts'
+import { CreationTransition, MigrationTransition } from './database-transition.ts'
+import {
+  isImport,
+  type Levels,
+  requireDatabaseLevel,
+  requireNoLoss,
+  stateLimitOf,
+} from './deployment-checks.ts'
+import { MemoryTransition } from './memory-transition.ts'
+import { NextSecrets } from './next-secrets.ts'
+import {
+  DeploymentRefused,
+  type Planned,
+  refusing,
+  type Transition,
+  type TransitionContext,
+} from './transition.ts'
+
+const MIB = 2 ** 20
+
+export interface DeploymentContext {
+  readonly agent: ModuleAgent
+  readonly levels: Levels
+  /** Those that are deployed. */
+  all(): readonly Current[]
+  /** Also for a name that is not deployed. */
+  machineOf(name: string): Module
+}
+
+export class DeploymentRun {
+  readonly #context: DeploymentContext
+  readonly #request: DeployRequest
+  readonly #packed: Buffer
+  readonly #trial: ModuleProcess
+  readonly #secrets: NextSecrets
+  #transition: Transition | null = null
+  readonly #warnings = new Set<string>()
+  /** The trial's process now runs the new version. */
+  #hasTakenOver = false
+
+  constructor(context: DeploymentContext, request: DeployRequest) {
+    this.#context = context
+    this.#request = request
+    this.#packed = Buffer.from(request.bundle, 'base64')
+    this.#secrets = new NextSecrets(context.agent, request.env)
+    // Its name, and so its limit, is not known yet.
+    const limits = context
+      .all()
+      .map(({ deployment, head }) => (head.database ? 0 : deployment.stateBytesMax))
+    const asked = Math.min(STATE_MIB.max, request.maxStateMib ?? 0) * MIB
+    this.#trial = sideProcess(
+      context.agent,
+      Math.max(asked, ...limits),
+      () => this.#transition,
+      name => this.#secrets.read(name),
+    )
+  }
+
+  /** @throws DeploymentRefused | Overtaken | WriteFailed */
+  async run(origin: Origin): Promise<Deployed> {
+    try {
+      const loaded = await refusing(this.#trial.call('load', this.#packed))
+      if (loaded.refusal) throw new DeploymentRefused(loaded.refusal)
+      if (loaded.warning) this.#warnings.add(loaded.warning)
+      if (loaded.hasDatabase) await requireDatabaseLevel(this.#context.levels, this.#request)
+      const machine = this.#context.machineOf(loaded.name)
+      const result = await machine.upkeep.exclusively(() => this.#replace(machine, loaded, origin))
+      return { ...result, warnings: [...this.#warnings] }
+    } finally {
+      if (!this.#hasTakenOver) this.#trial.kill('the deployment is over')
+      if (this.#transition?.directory)
+        this.#context.agent.directories.release(this.#transition.directory)
+    }
+  }
+
+  async #replace(machine: Module, loaded: Loaded, origin: Origin) {
+    const { agent } = this.#context
+    const { dryRun, replay } = this.#request
+    // A dry run changes nothing, and so has no claim.
+    const claim = dryRun ? null : await Claim.take(agent.clientNode, machine.records)
+    const before = machine.current()
+    requireNoLoss(this.#request, loaded, before)
+    const deployment = this.#describe(loaded, before)
+    const summary = {
+      name: loaded.name,
+      samples: loaded.samples,
+      ...(deployment.secrets && { secrets: deployment.secrets.names }),
+    }
+    if (
+      before !== null &&
+      !replay &&
+      !isImport(this.#request, before) &&
+      isSame(before.deployment, deployment)
+    ) {
+      const { stateBytes } = before.head.mark
+      return { ...summary, version: before.deployment.version, isChanged: false, stateBytes }
+    }
+
+    const transition = transitionOf(loaded, {
+      agent,
+      machine,
+      request: this.#request,
+      deployment,
+      trial: this.#trial,
+      warnings: this.#warnings,
+    })
+    this.#transition = transition
+    await transition.prepare(claim)
+    if (claim !== null) {
+      // This may have to create the cluster's key, for which no command should wait.
+      await refusing(this.#secrets.operations(loaded.name))
+      const running = machine.running()
+      machine.successor = { deployment: deployment.id, process: this.#trial }
+      try {
+        await running?.call('freeze').catch(() => {})
+        const state = await transition.finish(claim)
+        // The key may have been replaced during a long migration.
+        const secrets = await refusing(this.#secrets.operations(loaded.name))
+        await this.#store({ machine, claim, deployment, origin }, [...state, ...secrets])
+      } finally {
+        running?.tell('thaw')
+        machine.update()
+        this.#hasTakenOver = machine.successor === null
+        machine.successor = null
+      }
+    }
+    const { version } = deployment
+    const { stateBytes, migrations, takenAsDone } = transition
+    return {
+      ...summary,
+      version,
+      isChanged: true,
+      stateBytes,
+      ...(migrations !== undefined && { migrations }),
+      ...(takenAsDone !== undefined && { takenAsDone }),
+    }
+  }
+
+  #describe(loaded: Loaded, before: Current | null): Planned {
+    const { name, isPlain } = loaded
+    if ((BUILT_IN_MACHINES as readonly string[]).includes(name))
+      throw new DeploymentRefused(`${name} is the name of a built-in state machine`)
+    if (before === null && this.#context.all().length >= MACHINES_MAX)
+      throw new DeploymentRefused(
+        `the cluster has ${MACHINES_MAX} state machines, which is the limit. Remove one first`,
+      )
+    const { file } = this.#request
+    const secrets = this.#secrets.describe(before?.deployment)
+    return {
+      id: newId(),
+      version: (before?.deployment.version ?? 0) + 1,
+      file,
+      hash: hash('sha256', this.#packed),
+      stateBytesMax: stateLimitOf(this.#request, loaded, before),
+      isPlain,
+      ...(secrets && { secrets }),
+    }
+  }
+
+  async #store(
+    { machine, claim, deployment, origin }: Takeover,
+    state: readonly Operation[],
+  ): Promise<void> {
+    const { records } = machine
+    const { clientNode, clock } = this.#context.agent
+    const before = machine.current()
+    const data = isImport(this.#request, before) ? ', with the data of an uploaded file' : ''
+    const change = {
+      origin,
+      objects: [changedObject(records.name, before?.deployment ?? null, deployment)],
+      summary: `deployed version ${deployment.version} of the state machine ${records.name}, from ${deployment.file}${data}`,
+    }
+    const number = await recordChange(clientNode, change, [
+      claim.check,
+      ...state,
+      DEPLOYMENTS.set(records.name, { ...deployment, deployedAt: clock.clusterMs() }),
+      ...writeRows(records.code(deployment.id), this.#packed),
+    ])
+    if (number === null) throw new Overtaken()
+  }
+}
+
+function transitionOf({ hasDatabase }: Loaded, context: TransitionContext): Transition {
+  if (!hasDatabase) return new MemoryTransition(context)
+  const before = context.machine.current()
+  const database = before?.head.database
+  if (database === undefined || isImport(context.request, before))
+    return new CreationTransition(context)
+  return new MigrationTransition(context, database.id)
+}
+
+interface Takeover {
+  readonly machine: Module
+  readonly claim: Claim
+  readonly deployment: Planned
+  readonly origin: Origin
+}
+
+/** For the history. */
+export function changedObject(name: string, before: Planned | null, after: Planned | null) {
+  const shown = (deployment: Planned | null) =>
+    deployment && {
+      version: deployment.version,
+      file: deployment.file,
+      hash: deployment.hash.slice(0, 12),
+      maxStateMib: deployment.stateBytesMax / MIB,
+      ...(deployment.secrets && { secrets: deployment.secrets.id }),
+    }
+  return { kind: 'machine', id: name, before: shown(before), after: shown(after) }
+}
+
+function isSame(old: Deployment, next: Planned): boolean {
+  return (
+    old.hash === next.hash &&
+    old.stateBytesMax === next.stateBytesMax &&
+    old.secrets?.id === next.secrets?.id
+  )
+}

@@ -1,0 +1,230 @@
+/**
+ * Deployed state machines: users' modules that run beside the keys, each in a process of its own. Decisions 0012 and 0013
+ * have the design, and the storage rules F and G say what must never happen.
+ *
+ *     fsm-route.ts ─► requests.ts ─► │ process/server.ts ─► the user's route ─► process/runner.ts ─► the user's apply
+ *                                    │                                               │ a batch
+ *     the Raft log ◄─ records.ts ◄─ writer.ts ◄──────────────────────────────────────┘
+ *          └─► on the other nodes: module.ts ─► │ process/memory/follower.ts, or process/database/recovery.ts
+ *
+ * deployment.ts replaces the code, upkeep.ts stores snapshots, and healing.ts helps a node that differs.
+ */
+
+import { recordChange } from '../../../../framework/platform/history/record.ts'
+import { MODULE_SECRETS } from '../../../../framework/platform/module-secrets.ts'
+import { cachedUntilChange } from '../../../../framework/platform/records.ts'
+import { waitFor } from '../../../../framework/platform/wait.ts'
+import type { Origin } from '../../../../shared/model/history/api-types.ts'
+import type { Deployed, DeployRequest } from '../../../../shared/model/machines.ts'
+import type { Cancel } from '../../../../shared/os/clock.ts'
+import { oneAtATime } from '../../../../shared/os/one-at-a-time.ts'
+import type { ConfiguredMachine } from '../../../engines/registry.ts'
+import { changedObject, DeploymentRun } from './deployments/deployment.ts'
+import type { Levels } from './deployments/deployment-checks.ts'
+import { Transfers } from './deployments/transfers.ts'
+import { Module, type ModuleAgent } from './module.ts'
+import { Directories } from './processes/directories.ts'
+import {
+  Claim,
+  type Current,
+  DEPLOYMENTS,
+  ModuleRecords,
+  namesWithData,
+  Overtaken,
+} from './records.ts'
+
+type KeyStore = Extract<ConfiguredMachine, { kind: 'keys' }>
+
+const TICK_MS = 500
+/** A process that no request waits for learns of batches this much later, and so gets several at once. */
+const FOLLOW_MS = 100
+/** The same while queries are watched. */
+const FOLLOW_WATCHED_MS = 25
+/** How long a voter that is to stop waits for spare snapshots. A follower does, because all voters may be stopping at once. */
+const STOP_WAIT_MS = { LEADER: 3_000, FOLLOWER: 1_500, POLL: 20 }
+
+export class Modules {
+  readonly transfers: Transfers
+  readonly #agent: ModuleAgent
+  readonly #store: KeyStore
+  readonly #names: () => readonly string[]
+  /** Also those that are being deployed for the first time, or removed. */
+  readonly #machines = new Map<string, Module>()
+  /** Deployments and removals. */
+  readonly #inTurn = oneAtATime()
+  readonly #stops: Cancel[]
+  #changes = 0
+  #isUpdateDue = false
+  /** The term in which this node has deleted what earlier leaders have left. */
+  #sweptTerm = 0
+
+  constructor(agent: Omit<ModuleAgent, 'directories'>, store: KeyStore) {
+    this.#agent = { ...agent, directories: new Directories(agent, store.changes) }
+    this.transfers = new Transfers(this.#agent)
+    this.#store = store
+    const { machine, changes } = store
+    this.#names = cachedUntilChange(changes, () => DEPLOYMENTS.allNow(machine).map(({ id }) => id))
+    let version = changes.machineDataVersion
+    const onBatch = (): void => {
+      if (version === changes.machineDataVersion) return
+      version = changes.machineDataVersion
+      this.#updateSoon()
+    }
+    this.#stops = [changes.onBatch(onBatch), agent.clock.every(TICK_MS, () => this.#update())]
+    this.#updateSoon()
+  }
+
+  /** False while this node's data is incomplete or in doubt. */
+  get isReadable(): boolean {
+    const { quarantine, needsSnapshot, isInConflict } = this.#agent.node.status()
+    return quarantine === null && !needsSnapshot && !isInConflict
+  }
+
+  /** Null unless it is deployed, as far as this node has applied the log. */
+  get(name: string): Module | null {
+    return this.isReadable && this.#names().includes(name) ? this.#machineOf(name) : null
+  }
+
+  /** In the order of their names. */
+  deployed(): { readonly machine: Module; readonly current: Current }[] {
+    return (this.isReadable ? this.#names() : []).flatMap(name => {
+      const machine = this.#machineOf(name)
+      const current = machine.current()
+      return current === null ? [] : [{ machine, current }]
+    })
+  }
+
+  /** Works on the leader only. @throws like `DeploymentRun.run` */
+  deploy(request: DeployRequest, origin: Origin, levels: Levels): Promise<Deployed> {
+    const context = {
+      agent: this.#agent,
+      levels,
+      all: () => this.deployed().map(({ current }) => current),
+      machineOf: (name: string) => this.#machineOf(name),
+    }
+    return this.#change(() => new DeploymentRun(context, request).run(origin))
+  }
+
+  /** Works on the leader only, also while its disk is nearly full. @returns false if there is none. @throws WriteFailed | Overtaken */
+  remove(name: string, origin: Origin): Promise<boolean> {
+    const { node } = this.#agent
+    const remove = async ({ records, current }: Module): Promise<boolean> => {
+      const claim = await Claim.take(node, records)
+      const deployment = current()?.deployment
+      if (deployment === undefined) return false
+      const change = { origin, objects: [changedObject(name, deployment, null)] }
+      const deletions = [
+        DEPLOYMENTS.delete(name),
+        MODULE_SECRETS.delete(name),
+        records.head.delete(''),
+        records.snapshot.delete(''),
+      ]
+      if ((await recordChange(node, change, [claim.check, ...deletions])) === null)
+        throw new Overtaken()
+      return true
+    }
+    return this.#change(() => {
+      const machine = this.#machineOf(name)
+      return machine.upkeep.exclusively(() => remove(machine))
+    })
+  }
+
+  /**
+   * Gives the leader time to store spare snapshots.
+   * @param handover resolves when this node has tried to give up the leadership. No command runs here any more
+   */
+  async prepareStop(handover: Promise<unknown>): Promise<void> {
+    const machines = this.deployed()
+      .map(({ machine }) => machine)
+      .filter(machine => machine.upkeep.prepareStop())
+    for (const machine of machines) machine.handover = handover
+    const patienceMs = async (): Promise<number> => {
+      const { role, leader } = this.#agent.node.status()
+      if (leader === null || !machines.some(({ upkeep }) => upkeep.prepareStop())) return 0
+      this.#update()
+      return role === 'leader' ? STOP_WAIT_MS.LEADER : STOP_WAIT_MS.FOLLOWER
+    }
+    const first = await patienceMs()
+    await waitFor({ first, read: patienceMs, waitMs: ms => ms, pollMs: STOP_WAIT_MS.POLL })
+  }
+
+  /** Their clients connect to another node. */
+  endEventStreams(): void {
+    for (const { requests } of this.#machines.values()) requests.streams.endEvents()
+  }
+
+  close(): void {
+    for (const stop of this.#stops.splice(0)) stop()
+    for (const machine of this.#machines.values()) machine.close()
+  }
+
+  /** What it leaves behind is swept, whether it has succeeded or not. */
+  #change<Result>(change: () => Promise<Result>): Promise<Result> {
+    this.#changes++
+    return this.#inTurn(change).finally(() => {
+      this.#changes--
+      this.#sweptTerm = 0
+    })
+  }
+
+  #machineOf(name: string): Module {
+    const known = this.#machines.get(name)
+    if (known !== undefined) return known
+    const { machine: reader, changes } = this.#store
+    const records = new ModuleRecords(name)
+    let version = -1
+    let last: Current | null = null
+    // Every change of the deployment changes the head too.
+    const current = (): Current | null => {
+      if (version !== changes.machineDataVersion && this.#stops.length > 0 && this.isReadable) {
+        last = records.now(reader)
+        version = changes.machineDataVersion
+      }
+      return last
+    }
+    const machine = new Module(this.#agent, records, current)
+    this.#machines.set(name, machine)
+    return machine
+  }
+
+  #updateSoon(): void {
+    if (this.#isUpdateDue) return
+    this.#isUpdateDue = true
+    const isWatched = [...this.#machines.values()].some(
+      ({ requests }) => requests.streams.hasWatchers,
+    )
+    this.#agent.clock.after(isWatched ? FOLLOW_WATCHED_MS : FOLLOW_MS, () => {
+      this.#isUpdateDue = false
+      this.#update()
+    })
+  }
+
+  #update(): void {
+    if (this.#stops.length === 0) return
+    if (!this.isReadable) {
+      this.endEventStreams()
+      return
+    }
+    for (const name of this.#names()) this.#machineOf(name)
+    for (const [name, machine] of this.#machines) {
+      machine.update()
+      if (machine.isGone && this.#changes === 0) this.#machines.delete(name)
+    }
+    this.#agent.directories.keep(
+      this.deployed().flatMap(({ current }) => current.head.database?.id ?? []),
+    )
+    const { role, term, ready } = this.#agent.node.status()
+    if (role !== 'leader' || !ready || term === this.#sweptTerm || this.#changes > 0) return
+    this.#sweptTerm = term
+    // The next change or leader tries again.
+    this.#inTurn(() => this.#sweep()).catch(() => {})
+  }
+
+  async #sweep(): Promise<void> {
+    const { node } = this.#agent
+    for (const name of await namesWithData(node)) {
+      const { upkeep, records, current } = this.#machineOf(name)
+      await upkeep.exclusively(async () => (await Claim.take(node, records)).sweep(current()))
+    }
+  }
+}

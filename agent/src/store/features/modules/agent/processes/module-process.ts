@@ -1,0 +1,153 @@
+/** The agent's end of a process that runs one version of a deployed state machine: its environment, and its limits. */
+
+import { STATE_MIB } from '../../../../../shared/model/machines.ts'
+import type { Clock } from '../../../../../shared/os/clock.ts'
+import { Child, type Ending } from '../../../../children/child.ts'
+import type { AgentEnd, ProcessEnd, Snapshot, View } from '../../shared/protocol.ts'
+import { StallWatch } from './stall-watch.ts'
+
+/** It reports twice a second, and a command or query may take one second. */
+const SILENCE_MS = 3_000
+/** For loading, and for a snapshot or restore of the default size. */
+const LONG_SILENCE_MS = 30_000
+/** A process that is not silent may stall for so long, or for as long as it may be silent. */
+const STALL_MS = 10_000
+const PROBE_MS = 2_000
+/** A killed process ends within this time. */
+const EXIT_MS = 2_000
+/** Objects take several times the space of their snapshot, and a check needs two copies. The share for the state must hold what 1.5.0 ran with 16. */
+const HEAP_PER_STATE = 24
+
+/** The process has ended before it replied. */
+export class ProcessGone extends Error {
+  override readonly name = 'ProcessGone'
+  /** As in `ProcessEnding`. */
+  readonly part: string | null
+
+  constructor(why: string, part: string | null) {
+    super(`the module's process has ended${part === null ? '' : ` in ${part}`}: ${why}`)
+    this.part = part
+  }
+}
+
+export interface ProcessEnding extends Ending {
+  readonly why: string
+  /** What it was doing, if that was no request's work. */
+  readonly part: string | null
+}
+
+/** Who uses the process. */
+export interface Owner {
+  readonly offers: Omit<AgentEnd, 'working'>
+  view(): View
+  onEnd(ending: ProcessEnding): void
+}
+
+interface ProcessOptions extends Owner {
+  readonly clock: Clock
+  /** Of a state in memory. */
+  readonly stateBytesMax: number
+}
+
+export class ModuleProcess {
+  hasEnded = false
+  readonly call: Child<ProcessEnd, AgentEnd>['channel']['call']
+  readonly tell: Child<ProcessEnd, AgentEnd>['channel']['tell']
+  readonly #child: Child<ProcessEnd, AgentEnd>
+  readonly #offers: AgentEnd
+  readonly #stalls = new StallWatch()
+  /** It follows the head, and has replied to the last probe. */
+  #isProbeDue = false
+  #owner: Owner
+  #part: string | null = 'load'
+
+  /** @throws if the host has no memory for another process */
+  constructor({ clock, stateBytesMax, ...owner }: ProcessOptions) {
+    const stateMib = Math.max(STATE_MIB.default, stateBytesMax / 2 ** 20)
+    const longMs = (LONG_SILENCE_MS * stateMib) / STATE_MIB.default
+    const heapMib = HEAP_PER_STATE * stateMib
+    this.#owner = owner
+    this.#offers = {
+      ...this.#stalls.watch(owner.offers),
+      working: (part, limitMs = longMs) => {
+        this.#stalls.noteProgress()
+        this.#part = part
+        this.#child.silenceMsMax = part === null ? SILENCE_MS : limitMs
+      },
+    }
+    this.#child = new Child<ProcessEnd, AgentEnd>({
+      entry: 'modules/process',
+      clock,
+      silenceMsMax: longMs,
+      // Buffers are outside the heap.
+      memoryBytesMax: 2 * heapMib * 2 ** 20,
+      nodeOptions: [
+        `--max-old-space-size=${heapMib}`,
+        '--experimental-vm-modules',
+        '--disable-warning=ExperimentalWarning',
+        // That cache keeps each evaluation of the module, with its variables, until the heap is full.
+        '--no-compilation-cache',
+      ],
+      env: environment(),
+      offers: this.#offers,
+      preface: () => this.#owner.view(),
+      awayError: why => new ProcessGone(why, this.#part),
+      onEnd: (why, ending) => {
+        stopProbes()
+        this.hasEnded = true
+        this.#owner.onEnd({ ...ending, why, part: this.#part })
+      },
+    })
+    const { channel } = this.#child
+    const stopProbes = clock.every(PROBE_MS, () => void this.#probe())
+    this.call = (name, ...args) => this.#stalls.awaitReply(channel.call(name, ...args))
+    this.tell = channel.tell.bind(channel)
+  }
+
+  /** For a message that may be left out. */
+  get isCongested(): boolean {
+    return this.#child.channel.isCongested
+  }
+
+  /** It was killed for its silence, and has not ended. The kernel keeps a process that waits for a disk. */
+  get isStuck(): boolean {
+    return this.#child.silentMs > this.#child.silenceMsMax + EXIT_MS
+  }
+
+  follow(snapshot: Snapshot): void {
+    this.tell('follow', snapshot)
+    this.#isProbeDue = true
+  }
+
+  handTo(owner: Owner): void {
+    this.#owner = owner
+    Object.assign(this.#offers, this.#stalls.watch(owner.offers))
+  }
+
+  kill(why: string): void {
+    this.#child.kill(why)
+  }
+
+  async #probe(): Promise<void> {
+    const limitMs = Math.max(STALL_MS, this.#child.silenceMsMax)
+    if (this.#stalls.tick(PROBE_MS) > limitMs)
+      this.kill(
+        `it got nothing done for ${limitMs / 1000} s, perhaps because the module has changed a global object`,
+      )
+    if (!this.#isProbeDue) return
+    this.#isProbeDue = false
+    await this.call('probe').catch(() => {})
+    this.#isProbeDue = true
+  }
+}
+
+/** The agent's own, without its settings and tokens, and with one time zone and locale on all nodes. */
+function environment(): NodeJS.ProcessEnv {
+  const isForAgent = /^(?:RAFT_NGINX_|NOTIFY_SOCKET$|WATCHDOG_|LC_|LANG)/
+  const kept = Object.entries(process.env).filter(([name]) => !isForAgent.test(name))
+  return {
+    ...Object.fromEntries(kept),
+    TZ: 'UTC',
+    LC_ALL: 'en_US.UTF-8',
+  }
+}

@@ -1,0 +1,46 @@
+/** A process that serves no requests: the trial of a deployment, or the one that makes an export. */
+
+import type { AgentEnd, StateSource } from '../../shared/protocol.ts'
+import type { ModuleAgent } from '../module.ts'
+import type { Current } from '../records.ts'
+import { viewOf } from '../view.ts'
+import { ModuleProcess } from './module-process.ts'
+
+/** What the process works on. */
+export interface Subject {
+  readonly source: StateSource | null
+  /** With a database: the id of the directory of its file, and what that file has to reach. */
+  readonly directory?: string
+  readonly current?: Current | null
+}
+
+/** @param stateBytesMax of a state in memory */
+export function sideProcess(
+  agent: ModuleAgent,
+  stateBytesMax: number,
+  subject: () => Subject | null,
+  readEnv: AgentEnd['readEnv'] = async () => ({}),
+): ModuleProcess {
+  return new ModuleProcess({
+    clock: agent.clock,
+    stateBytesMax,
+    offers: {
+      readSnapshot: async () => (await subject()?.source?.readSnapshot()) ?? null,
+      readPart: async (snapshot, part) =>
+        (await subject()?.source?.readPart(snapshot, part)) ?? null,
+      readBatches: async after => (await subject()?.source?.readBatches(after)) ?? null,
+      readEnv,
+      prepare: async () => null,
+      append: async () => 'refused',
+      respond: () => {},
+      write: async () => {},
+      push: async () => 0,
+      report: () => {},
+    },
+    view: () => {
+      const { current = null, directory } = subject() ?? {}
+      return viewOf(current, agent, { isRetired: false, mayRun: false }, directory)
+    },
+    onEnd: () => {},
+  })
+}

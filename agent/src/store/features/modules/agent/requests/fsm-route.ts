@@ -1,0 +1,198 @@
+/** `/fsm/<name>/…` in a cluster with keys: checks a request for a deployed state machine, and passes it to its process. */
+
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import { readBody } from '../../../../../framework/http/body.ts'
+import {
+  type Api,
+  bodyLimits,
+  type Exchange,
+  type FastRule,
+} from '../../../../../framework/http/exchange.ts'
+import {
+  accessorOf,
+  checkReadAll,
+  checkWriteAll,
+} from '../../../../../framework/http/permissions.ts'
+import {
+  awaitConsistency,
+  maxStaleOf,
+  patienceOf,
+} from '../../../../../framework/http/read-write.ts'
+import {
+  isRefusal,
+  OUTCOME_PROBLEMS,
+  outcomeReply,
+  quote,
+  type Refusal,
+  type Reply,
+  refuse,
+} from '../../../../../framework/http/reply.ts'
+import type { RouteOf } from '../../../../../framework/http/route.ts'
+import { latin1 } from '../../../../../shared/os/buffers.ts'
+import { runHandler } from '../../../../http/admission.ts'
+import { isFsmRead } from '../../../../http/edge-requests.ts'
+import { HOP_BY_HOP } from '../../../../http/hop-by-hop.ts'
+import { limitSendTime } from '../../../../http/listener.ts'
+import { locationForClient } from '../../shared/machine-host.ts'
+import type { PassedCaller } from '../../shared/protocol.ts'
+import type { Module } from '../module.ts'
+import type { Modules } from '../modules.ts'
+import { collected, replyOf, sendOrStream } from './fsm-replies.ts'
+import type { Client } from './requests.ts'
+import { askHere, type Visitors } from './visitors/visitors.ts'
+
+const PREFIX = '/fsm/'
+
+interface Service {
+  readonly machines: Modules
+  readonly visitors: Visitors
+}
+
+/** In a cluster made with `--machine` it has no handler, so `listener.ts` passes its requests to that state machine. */
+export const FSM_ROUTE: RouteOf<Service> = {
+  name: 'fsm',
+  // The handler checks the token, since the rule depends on the name.
+  permission: 'open',
+  method: null,
+  path: /^\/fsm\//,
+  doc: null,
+  bind: ({ service, off }) => {
+    if (off !== null) return {}
+    return {
+      fast: fastRule(service.machines),
+      handler: async (api, exchange) => collected(await serve(service, api, exchange, null)),
+      stream: (api, exchange, outgoing) => serveAndStream(service, api, exchange, outgoing),
+    }
+  },
+}
+
+/** Only the short form needs no streams. */
+function fastRule(machines: Modules): FastRule {
+  return {
+    takes: ({ path }) => machines.get(nameIn(path))?.current()?.deployment.isPlain === true,
+    pipelining: () => 'alone',
+    mayWaitForBody: () => true,
+  }
+}
+
+/** Empty unless a slash follows it. */
+function nameIn(path: string): string {
+  return path.slice(PREFIX.length, Math.max(0, path.indexOf('/', PREFIX.length)))
+}
+
+async function serveAndStream(
+  service: Service,
+  api: Api,
+  exchange: Exchange<IncomingMessage>,
+  outgoing: ServerResponse,
+): Promise<Reply | null> {
+  limitSendTime(outgoing, api.limits.sendStallMs)
+  const reply = await runHandler(api, () => serve(service, api, exchange, outgoing), exchange)
+  return sendOrStream(reply, outgoing)
+}
+
+async function serve(
+  { machines, visitors }: Service,
+  api: Api,
+  exchange: Exchange,
+  outgoing: ServerResponse | null,
+): Promise<Reply | Refusal> {
+  const { incoming, target, head } = exchange
+  const name = nameIn(target.path)
+  // Tokens have rules for keys, and a state machine counts as all keys below its path. Its routes decide what a path means,
+  // so a rule for one of them cannot be enforced: it gives no right, and takes a right away for the whole state machine.
+  const key = keyOfModule(name)
+  const isRead = isFsmRead(incoming, target)
+  const writeDenied = checkWriteAll(exchange, key)
+  const denied = writeDenied && (isRead ? checkReadAll(exchange, key) : writeDenied)
+  if (denied !== null) return machines.get(name) ? denied : missing(machines, api, name)
+
+  const body = await readBody(incoming, bodyLimits(api))
+  if (isRefusal(body)) return body
+  const early = await awaitWantedState(api, exchange, key)
+  if (early !== null) return early
+  const machine = machines.get(name)
+  if (machine === null) return missing(machines, api, name)
+  const elsewhere = isRead ? null : sendToLeader(api, machine)
+  if (elsewhere !== null) return elsewhere
+
+  // A state machine that hangs must not use up the memory for the bodies of other requests.
+  api.bodyBudget.release(incoming)
+  const request = {
+    method: incoming.method ?? 'GET',
+    path: target.path.slice(PREFIX.length + name.length),
+    search: target.search,
+    headers: headersOf(exchange),
+    body: latin1(body),
+    idempotencyKey: idempotencyKeyOf(exchange),
+    author: head.idempotencyKey === null ? null : accessorOf(exchange),
+    mayWrite: writeDenied === null,
+    // nginx sends only writes to the leader.
+    followsLeader: isRead,
+    caller: callerOfClient(exchange),
+  }
+  const client: Client = {
+    kind: isRead ? 'read' : 'write',
+    patience: patienceOf(exchange),
+    mayRead: () => checkReadAll(exchange, key) === null,
+  }
+  const asking = { request, client, outgoing, token: head.token }
+  const own = await askHere(machine, asking)
+  const answer =
+    own === OUTCOME_PROBLEMS['not-leader'] ? await visitors.askLeader(api, machine, asking) : own
+  const reply = replyOf(api, incoming, answer)
+  const { location } = reply.headers
+  if (location)
+    Object.assign(reply.headers, { location: locationForClient(location, PREFIX + name) })
+  return reply
+}
+
+export function keyOfModule(name: string): Buffer {
+  return Buffer.from(`${PREFIX}${name}/`)
+}
+
+export function callerOfClient({ caller }: Exchange): PassedCaller {
+  const rights = caller.rights()
+  const token = isRefusal(rights) || rights.accessor === null ? null : (rights.name ?? '')
+  return { address: null, user: null, token, site: null }
+}
+
+/** A site's `--auth-url` passes its visitor's `Idempotency-Key` on, with which the visitor would avoid being counted. */
+function idempotencyKeyOf({ incoming: { method, headers }, head }: Exchange): string | null {
+  const isAccessCheck = method === 'GET' && headers['x-auth-request-redirect'] !== undefined
+  return isAccessCheck ? null : head.idempotencyKey
+}
+
+/** Rule F4 makes it enough to wait once, before the route starts. What it waits for may revoke the token. */
+function awaitWantedState(api: Api, exchange: Exchange, key: Uint8Array) {
+  const { target, head } = exchange
+  const maxStaleMs = maxStaleOf(target.query)
+  if (maxStaleMs !== null && typeof maxStaleMs !== 'number') return maxStaleMs
+  const consistent = target.query.has('consistent')
+  const isAny = consistent || head.minIndex !== null || maxStaleMs !== null
+  if (!isAny) return null
+  const waited = awaitConsistency(api, { consistent, minIndex: head.minIndex, maxStaleMs })
+  return Promise.resolve(waited).then(early => early ?? checkReadAll(exchange, key))
+}
+
+/** A write does not wait for a process that this node lacks, if another node leads. */
+function sendToLeader(api: Api, machine: Module): Reply | null {
+  if (machine.running() !== null) return null
+  const node = api.node.status()
+  const { role, leader } = node
+  if (role === 'leader' || leader === null) return null
+  return outcomeReply({ kind: 'not-leader', leader }, node)
+}
+
+function missing(machines: Modules, api: Api, name: string): Refusal {
+  const { ready, notReady } = api.node.status()
+  if (!ready || !machines.isReadable) return refuse(503, 'NOT_SERVING', notReady)
+  const detail = `no state machine ${quote(name)} is deployed; the routes of one are below /fsm/NAME/`
+  return refuse(404, 'NOT_FOUND', detail)
+}
+
+function headersOf({ incoming: { rawHeaders } }: Exchange): string[] {
+  const isKept = (at: number): boolean =>
+    !HOP_BY_HOP.includes(rawHeaders[at - (at % 2)]?.toLowerCase() ?? '')
+  return rawHeaders.filter((_, at) => isKept(at))
+}

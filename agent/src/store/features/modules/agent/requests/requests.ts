@@ -1,0 +1,335 @@
+/**
+ * The requests for one deployed state machine, from their arrival to their response. They outlive its processes:
+ *
+ *     waiting ─► in a process ─► answered
+ *        ▲            │ the process hands it back, or ends
+ *        └────────────┘
+ *
+ * If a process ends, one of its requests may be the cause. Those that have proposed nothing (rule F3) go to the next process
+ * one by one, and a request that is alone in a process that fails, or is in two, gets 500.
+ */
+
+import type { Readable } from 'node:stream'
+import { setTimeout as pause } from 'node:timers/promises'
+import type { Api } from '../../../../../framework/http/exchange.ts'
+import { HTTP_LIMITS } from '../../../../../framework/http/limits.ts'
+import { MemoryBudget } from '../../../../../framework/http/memory-budget.ts'
+import { consistencyProblem, LINEARIZABLE } from '../../../../../framework/http/read-write.ts'
+import {
+  notServingProblem,
+  OUTCOME_PROBLEMS,
+  type Problem,
+} from '../../../../../framework/http/reply.ts'
+import type { Patience } from '../../../../../framework/store-api/node-api.ts'
+import { ShortLived } from '../../../../../shared/lib/short-lived.ts'
+import type { Clock } from '../../../../../shared/os/clock.ts'
+import { isOverdue, WAITING_LIMITS } from '../../../../node/write-queue.ts'
+import { bugProblem } from '../../shared/fsm-problems.ts'
+import type { NewRequest, PassedRequest, PassedResponse } from '../../shared/protocol.ts'
+import type { ModuleProcess, ProcessEnding } from '../processes/module-process.ts'
+import { headerOf, wantsEvents } from './streams/event-source.ts'
+import { Streams } from './streams/streams.ts'
+
+/**
+ * What a request counts as at least, against `WAITING_LIMITS.bytes`. A read goes to the process at once. Most writes of a burst
+ * only wait here, and thousands of watchers come at once after a deployment.
+ */
+const BYTES_MIN = { read: 32 * 1024, write: 4 * 1024, watcher: 2 * 1024 }
+/** Further writes wait here, where they can still be refused. */
+const WRITES_IN_PROCESS = 1024
+/** For a process that can serve. Our client waits 15 s, and nginx 20 s for the response to a write. */
+const WAIT_MS = { read: 13_000, write: 18_000 }
+/** A suspect that takes longer holds up the others only while the process is busy. */
+const ALONE_MS = 1_000
+
+type Response = Extract<PassedResponse, { kind: 'response' }>
+/** `stream` has the body if the response has none. */
+export type Answer =
+  Problem | (Response & { readonly stream: Readable | null; readonly hasWritten: boolean })
+
+export interface Client {
+  readonly kind: 'read' | 'write'
+  readonly patience: Patience
+  /** False once its token is revoked. */
+  mayRead(): boolean
+}
+
+interface Pending {
+  request: PassedRequest
+  readonly client: Client
+  answer: (answer: Answer) => void
+  /** Null while it waits. */
+  process: ModuleProcess | null
+  readonly arrivedAt: number
+  waitsUntil: number
+  /** Its commands that are stored, or may be. */
+  proposals: number
+  /** A process has ended while it was there. */
+  isSuspect: boolean
+  /** For a watcher, the id of the last event that its client has got. */
+  seenIndex: number
+}
+
+/** The process that takes requests now; or the response while none is to be expected; or null: they wait. */
+export type Destination = () => ModuleProcess | Problem | null
+
+export class Requests {
+  /** Set while the process may serve only local reads: the response to other requests. */
+  onlyLocalReads: Problem | null = null
+  readonly streams: Streams
+  readonly #node: Api['node']
+  readonly #clock: Clock
+  readonly #destination: Destination
+  readonly #all = new ShortLived<Pending>()
+  readonly #budget = new MemoryBudget(WAITING_LIMITS.bytes)
+  /** Suspects come first. */
+  #waiting: Pending[] = []
+  #writesInProcess = 0
+  #nextId = 0
+  #isScheduled = false
+  /** The suspect that is alone in the process, and what lets the others go on. */
+  #alone: { readonly pending: Pending; readonly end: () => void } | null = null
+
+  constructor({ clock, node }: { clock: Clock; node: Api['node'] }, destination: Destination) {
+    this.streams = new Streams(() => node.status().appliedIndex)
+    this.#node = node
+    this.#clock = clock
+    this.#destination = destination
+  }
+
+  /** @returns what to call if the client leaves */
+  add(given: Omit<PassedRequest, 'id'>, client: Client, answer: Pending['answer']): () => void {
+    const mayWatch = wantsToWatch(given, client)
+    const pending: Pending = {
+      request: Object.assign(given, { id: this.#nextId++, mayWatch }),
+      client,
+      answer,
+      process: null,
+      arrivedAt: this.#clock.now(),
+      waitsUntil: 0,
+      proposals: 0,
+      isSuspect: false,
+      seenIndex: mayWatch ? Number(headerOf(given, 'last-event-id')) : 0,
+    }
+    if (this.#budget.reserve(pending, weightOf(given, client))) {
+      this.#all.set(pending.request.id, pending)
+      this.#wait(pending)
+    } else answer(OUTCOME_PROBLEMS.overloaded)
+    return () => this.#clientLeft(pending)
+  }
+
+  patienceOf(request: number): Patience | undefined {
+    return this.#all.get(request)?.client.patience
+  }
+
+  /** @param change 1 before a batch is proposed, and -1 when it is known not to be stored */
+  noteProposals(requests: readonly number[], change: 1 | -1): void {
+    for (const id of requests) {
+      const pending = this.#all.get(id)
+      if (pending !== undefined) pending.proposals += change
+    }
+  }
+
+  hasAnyIn(process: ModuleProcess): boolean {
+    return this.#in(process).length > 0 || this.streams.hasAnyOf(process)
+  }
+
+  /** Sends what waits, once all requests of this turn of the event loop have come. */
+  dispatchSoon(): void {
+    if (this.#isScheduled || this.#waiting.length === 0) return
+    this.#isScheduled = true
+    this.#clock.immediate(() => {
+      this.#isScheduled = false
+      this.#dispatch()
+    })
+  }
+
+  respond(process: ModuleProcess, responses: readonly PassedResponse[]): void {
+    for (const response of responses) {
+      const pending = this.#all.get(response.id)
+      if (pending?.process !== process) continue
+      if (response.kind === 'again') this.#wait(pending)
+      else if (response.kind === 'not-leader') this.#finish(pending, OUTCOME_PROBLEMS['not-leader'])
+      else if (response.kind !== 'response') this.#finish(pending, OUTCOME_PROBLEMS.unknown)
+      else if (response.body === null || response.isWatched)
+        this.#beginStream(pending, process, response)
+      else
+        this.#finish(
+          pending,
+          Object.assign(response, { stream: null, hasWritten: pending.proposals > 0 }),
+        )
+    }
+  }
+
+  /** @param ending null if the agent has ended the process because it was no longer needed */
+  onEnd(process: ModuleProcess, ending: ProcessEnding | null): void {
+    this.streams.onEnd(process)
+    const unanswered = this.#in(process)
+    const mayBeGuilty = ending?.part === null
+    const isGuilty = mayBeGuilty && unanswered.length === 1 && !ending.isFromOutside
+    for (const pending of unanswered) {
+      if (pending.proposals > 0) this.#finish(pending, OUTCOME_PROBLEMS.unknown)
+      else if (ending === null || isGuilty || (mayBeGuilty && pending.isSuspect))
+        this.#finish(pending, endedProblem(ending))
+      else {
+        pending.isSuspect ||= mayBeGuilty
+        this.#wait(pending)
+      }
+    }
+  }
+
+  #in(process: ModuleProcess): Pending[] {
+    return this.#all.values().filter(pending => pending.process === process)
+  }
+
+  #wait(pending: Pending): void {
+    if (pending.waitsUntil === 0 || pending.isSuspect)
+      pending.waitsUntil = this.#clock.now() + WAIT_MS[pending.client.kind]
+    this.#moveTo(null, pending)
+    if (pending === this.#alone?.pending) this.#alone.end()
+    if (pending.isSuspect) this.#waiting.unshift(pending)
+    else this.#waiting.push(pending)
+    this.dispatchSoon()
+  }
+
+  #dispatch(): void {
+    const destination = this.#destination()
+    const now = this.#clock.now()
+    const isProcess = destination !== null && 'tell' in destination
+    const refusalOf = ({ request, client, waitsUntil }: Pending): Problem | null => {
+      if (destination !== null && !isProcess) return destination
+      if (this.onlyLocalReads !== null && !isLocalRead(request, client)) return this.onlyLocalReads
+      return client.patience.connection.destroyed || now > waitsUntil ? NOT_READY : null
+    }
+    this.#waiting = this.#waiting.filter(pending => {
+      const refusal = refusalOf(pending)
+      if (refusal !== null) this.#finish(pending, refusal)
+      return refusal === null
+    })
+    const [first] = this.#waiting
+    if (!isProcess || first === undefined || this.#alone !== null) return
+    const sent = first.isSuspect ? this.#waiting.splice(0, 1) : this.#takeDue(now)
+    if (sent.length === 0) return
+    for (const pending of sent) this.#moveTo(destination, pending)
+    destination.tell(
+      'serve',
+      sent.map(({ request }) => request),
+    )
+    if (first.isSuspect) this.#leaveAlone(first, destination)
+  }
+
+  /** Removes all reads, and the writes for which the process has room. Refuses other writes if they have waited too long. */
+  #takeDue(now: number): Pending[] {
+    let room = WRITES_IN_PROCESS - this.#writesInProcess
+    const due: Pending[] = []
+    for (const pending of this.#waiting.splice(0)) {
+      const { arrivedAt, client } = pending
+      if (client.kind === 'read' || room-- > 0) due.push(pending)
+      else if (isOverdue({ arrivedAt, patience: client.patience }, now, WAITING_LIMITS.ms))
+        this.#finish(pending, OUTCOME_PROBLEMS.overloaded)
+      else this.#waiting.push(pending)
+    }
+    return due
+  }
+
+  #moveTo(process: ModuleProcess | null, pending: Pending): void {
+    if (pending.client.kind === 'write')
+      this.#writesInProcess += Number(process !== null) - Number(pending.process !== null)
+    pending.process = process
+  }
+
+  #leaveAlone(pending: Pending, process: ModuleProcess): void {
+    const end = (): void => {
+      if (this.#alone?.pending !== pending) return
+      this.#alone = null
+      this.dispatchSoon()
+    }
+    this.#alone = { pending, end }
+    void pause(ALONE_MS)
+      .then(() => process.call('wake'))
+      // A process that was killed takes a moment to end, and must get no other suspect meanwhile. `onEnd` goes on.
+      .then(end, () => {})
+  }
+
+  #beginStream(pending: Pending, process: ModuleProcess, response: Response): void {
+    // The streams of a replaced version have been ended already.
+    const isOld = response.index < pending.seenIndex || this.#destination() !== process
+    if (response.isWatched && isOld) {
+      process.tell('clientLeft', response.id)
+      this.#catchUp(pending).catch(() => this.#finish(pending, NOT_READY))
+      return
+    }
+    const { request, client } = pending
+    const hasWritten = pending.proposals > 0
+    const opened = this.streams.open({ request, process, mayRead: client.mayRead }, response)
+    if ('code' in opened) {
+      process.tell('clientLeft', response.id)
+      this.#finish(pending, hasWritten ? OUTCOME_PROBLEMS.unknown : opened)
+    } else this.#finish(pending, { ...response, ...opened, body: null, hasWritten })
+  }
+
+  /**
+   * Starts a watcher again when this node has all that its client has seen. It asks the leader and does not wait for that
+   * index, which a cluster that was restored from a backup may never reach.
+   */
+  async #catchUp(pending: Pending): Promise<void> {
+    const node = this.#node
+    const isBehind = node.status().appliedIndex < pending.seenIndex
+    // Older results may be under way for its present id.
+    this.#all.delete(pending.request.id)
+    pending.request = { ...pending.request, id: this.#nextId++ }
+    this.#all.set(pending.request.id, pending)
+    this.#moveTo(null, pending)
+    pending.seenIndex = 0
+    const problem = isBehind
+      ? await consistencyProblem({ node, limits: HTTP_LIMITS }, LINEARIZABLE)
+      : null
+    if (problem === null) this.#wait(pending)
+    else this.#finish(pending, problem)
+  }
+
+  /** One that is in a process stays known until the process drops it: it may be what keeps the process busy. */
+  #clientLeft(pending: Pending): void {
+    if (this.#all.has(pending.request.id)) pending.process?.tell('clientLeft', pending.request.id)
+  }
+
+  #finish(pending: Pending, answer: Answer): void {
+    this.#all.delete(pending.request.id)
+    this.#budget.release(pending)
+    this.#moveTo(null, pending)
+    this.dispatchSoon()
+    if (pending === this.#alone?.pending) this.#alone.end()
+    pending.answer(answer)
+    // The client's connection keeps `pending`, and would keep a second copy of the body.
+    pending.answer = ignore
+  }
+}
+
+function ignore(): void {}
+
+function wantsToWatch(request: NewRequest, { kind }: Client): boolean {
+  return kind === 'read' && request.method !== 'HEAD' && wantsEvents(headerOf(request, 'accept'))
+}
+
+/** The bytes that an unanswered request counts as. */
+export function weightOf(request: NewRequest, client: Client): number {
+  const { body, search, headers } = request
+  const bytes = headers.reduce((sum, { length }) => sum + length, body.length + search.length)
+  return Math.max(bytes, BYTES_MIN[wantsToWatch(request, client) ? 'watcher' : client.kind])
+}
+
+const NOT_READY = notServingProblem(
+  'this node is building the state of this state machine; nothing was changed. Try again',
+)
+
+function isLocalRead({ search }: PassedRequest, { kind }: Client): boolean {
+  return kind === 'read' && !new URLSearchParams(search).has('consistent')
+}
+
+function endedProblem(ending: ProcessEnding | null): Problem {
+  return bugProblem(
+    ending === null
+      ? 'this request did not end in time after its version of the state machine was replaced'
+      : 'this request has ended the process of the state machine, by the time limit or by its memory; nothing was changed',
+  )
+}

@@ -1,0 +1,192 @@
+/** The responses of one deployed module that are being streamed: long bodies, its own event streams, and watched queries. */
+
+import { PassThrough, type Readable } from 'node:stream'
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import {
+  isEventStream,
+  OUTCOME_PROBLEMS,
+  type Problem,
+} from '../../../../../../framework/http/reply.ts'
+import { endWithWorker, WORKER_HEADER } from '../../../../../../shared/nginx/old-workers.ts'
+import { cpuTimeCap } from '../../../shared/cpu-time.ts'
+import type {
+  NewResult,
+  PassedRequest,
+  PassedResponse,
+  ResponseHeaders,
+} from '../../../shared/protocol.ts'
+import type { ModuleProcess } from '../../processes/module-process.ts'
+import { headerOf, retryField } from './event-source.ts'
+import { KeepAlive, keepOpen } from './keep-alive.ts'
+import { ResultEvent, ResultStream } from './result-stream.ts'
+
+/** Without watched queries. */
+const STREAMS_MAX = 1024
+/** Of all modules. Each takes two of the 16,384 connections of an nginx worker. */
+const WATCHERS_MAX = 7000
+/** Visitors leave the rest of both limits to the clients of the store. */
+const VISITORS_PART = 0.75
+/** Raft gets a turn after so many writes. */
+const WRITES_PER_TURN = 256
+
+const TOO_MANY_WATCHERS: Problem = {
+  status: 429,
+  code: 'TOO_MANY_WATCHES',
+  detail: 'this gateway already serves its maximum of watched queries. Try again later',
+  retryable: true,
+}
+
+const keepAlive = new KeepAlive()
+let watchersOfNode = 0
+
+/** The request that a stream answers. */
+interface Origin {
+  readonly request: PassedRequest
+  readonly process: Pick<ModuleProcess, 'tell'>
+  /** False once its token is revoked. */
+  mayRead(): boolean
+}
+
+interface Stream<Body> extends Omit<Origin, 'request'> {
+  readonly body: Body
+  readonly hasEvents: boolean
+  readonly onChunk?: ((chunk: Uint8Array) => void) | undefined
+}
+
+type Response = Extract<PassedResponse, { kind: 'response' }>
+type Opened = Problem | { readonly stream: Readable; readonly headers: ResponseHeaders }
+
+export class Streams {
+  readonly #appliedIndex: () => number
+  readonly #written = new Map<number, Stream<PassThrough>>()
+  readonly #watchers = new Map<number, Stream<ResultStream>>()
+
+  constructor(appliedIndex: () => number) {
+    this.#appliedIndex = appliedIndex
+  }
+
+  get hasWatchers(): boolean {
+    return this.#watchers.size > 0
+  }
+
+  open(origin: Origin, response: Response): Opened {
+    const part = origin.request.caller?.site ? VISITORS_PART : 1
+    if (response.isWatched)
+      return watchersOfNode < part * WATCHERS_MAX
+        ? this.#watch(origin, response)
+        : TOO_MANY_WATCHERS
+    if (this.#written.size >= part * STREAMS_MAX) return OUTCOME_PROBLEMS.overloaded
+    const { headers } = response
+    const body = new PassThrough()
+    const hasEvents = isEventStream(headers['content-type'])
+    const onChunk = hasEvents ? keepOpen(body, headers) : undefined
+    register(this.#written, origin, { body, hasEvents, onChunk })
+    return {
+      stream: body,
+      headers: hasEvents ? { 'x-accel-buffering': 'no', ...headers } : headers,
+    }
+  }
+
+  /** As in `AgentEnd`. */
+  async write(request: number, chunk: Uint8Array | 'end' | 'cut'): Promise<void> {
+    const stream = this.#written.get(request)
+    if (!stream?.body.writable) return
+    const { body } = stream
+    if (chunk === 'cut' || !stream.mayRead()) body.destroy()
+    else if (chunk === 'end') body.end()
+    else {
+      stream.onChunk?.(chunk)
+      if (!body.write(chunk)) await drained(body)
+    }
+  }
+
+  /** As in `AgentEnd`. */
+  async push(results: readonly NewResult[]): Promise<number> {
+    const index = this.#appliedIndex()
+    const writes = results.flatMap(({ requests, body }) => {
+      const event = body === null ? null : new ResultEvent(body, index)
+      return requests.map(request => ({ watcher: this.#watchers.get(request), event }))
+    })
+    let ms = 0
+    while (writes.length > 0) {
+      await nextTurn()
+      const capped = cpuTimeCap()
+      const start = performance.now()
+      for (const { watcher, event } of writes.splice(0, WRITES_PER_TURN)) {
+        if (event !== null && watcher?.mayRead()) watcher.body.send(event)
+        else watcher?.body.end()
+      }
+      // Node's HTTP server writes to the sockets in the next tick.
+      await new Promise(resolve => process.nextTick(resolve))
+      ms += capped(performance.now() - start)
+    }
+    return ms
+  }
+
+  hasAnyOf(process: ModuleProcess): boolean {
+    return [...this.#written.values()].some(stream => stream.process === process)
+  }
+
+  /** Their clients connect anew. @param process default: of all */
+  endEvents(process?: ModuleProcess): void {
+    for (const stream of [...this.#written.values(), ...this.#watchers.values()])
+      if (stream.hasEvents && (process ?? stream.process) === stream.process) stream.body.end()
+  }
+
+  /** A body that its process has not completed must not look complete. */
+  onEnd(ended: ModuleProcess): void {
+    this.endEvents(ended)
+    for (const { process, body } of this.#written.values())
+      if (process === ended && body.writable) body.destroy()
+  }
+
+  #watch(origin: Origin, response: Response): Opened {
+    const { mayRead } = origin
+    const body = new ResultStream()
+    const stop = keepAlive.add(() => (mayRead() ? body.comment() : body.end()))
+    watchersOfNode++
+    body.once('close', () => {
+      watchersOfNode--
+      stop()
+    })
+    register(this.#watchers, origin, { body, hasEvents: true })
+    if (mayRead())
+      body.send(new ResultEvent(response.body ?? '', this.#appliedIndex(), retryField()))
+    else body.end()
+    const { 'content-length': _, ...headers } = response.headers
+    const own = {
+      'content-type': 'text/event-stream',
+      'cache-control': 'no-store',
+      'x-accel-buffering': 'no',
+    }
+    return { stream: body, headers: { ...headers, ...own } }
+  }
+}
+
+/** Keeps a stream in `streams` while it is open. */
+function register<Body extends PassThrough | ResultStream>(
+  streams: Map<number, Stream<Body>>,
+  { request, process, mayRead }: Origin,
+  parts: Omit<Stream<Body>, keyof Origin>,
+): void {
+  const { id } = request
+  const body: Readable = parts.body
+  streams.set(id, { ...parts, process, mayRead })
+  body.once('close', () => {
+    streams.delete(id)
+    process.tell('clientLeft', id)
+  })
+  const headers = { [WORKER_HEADER]: headerOf(request, WORKER_HEADER) }
+  // The client of another stream may not connect again.
+  if (parts.hasEvents) endWithWorker({ headers }, body, () => parts.body.end())
+}
+
+function drained(stream: PassThrough): Promise<void> {
+  return new Promise(resolve => {
+    const done = (): void => {
+      stream.off('drain', done).off('close', done)
+      resolve()
+    }
+    stream.on('drain', done).on('close', done)
+  })
+}

@@ -1,0 +1,64 @@
+/** What a visitor gets of a module's response: nothing about the cluster's nodes. No I/O. */
+import type { IncomingMessage } from 'node:http'
+import type { Readable } from 'node:stream'
+import { type Problem, problemReply } from '../../../../../../framework/http/reply.ts'
+import { parsedOrNull } from '../../../../../../shared/lib/parsed-or-null.ts'
+import { ACCESS_STATUSES, STATUS_HEADER } from '../../../../../../shared/model/visitors.ts'
+import type { ResponseHeaders } from '../../../shared/protocol.ts'
+import { forVisitor } from '../../../shared/visitor-problems.ts'
+import type { Answer } from '../requests.ts'
+
+export interface VisitorReply {
+  readonly status: number
+  readonly headers: ResponseHeaders
+  /** Text has one character for each byte. */
+  readonly body: string | Readable
+}
+
+export const BUSY: Problem = {
+  status: 503,
+  code: 'OVERLOADED',
+  detail: 'too many visitors are waiting; nothing was changed. Try again',
+  retryable: true,
+}
+
+export function visitorReply(answer: Answer, incoming: IncomingMessage): VisitorReply {
+  const given = 'code' in answer ? responseOf(answer) : answer
+  const { status, stream } = given
+  const headers: ResponseHeaders = { 'cache-control': 'no-store' }
+  for (const name in given.headers) {
+    const lower = name.toLowerCase()
+    if (!lower.startsWith('x-raft-')) headers[lower] = given.headers[name] as string
+  }
+  // A client needs it to read its own writes on another gateway.
+  if ('index' in answer) headers['x-raft-index'] = String(answer.index)
+  if (stream !== null) return { status, headers, body: stream }
+  const isProblem = headers['content-type'] === 'application/problem+json'
+  const body = isProblem ? withoutNodes(given.body ?? '') : (given.body ?? '')
+  if (status !== 204 && status !== 304 && (incoming.method !== 'HEAD' || body !== ''))
+    headers['content-length'] = String(body.length)
+  return { status, headers, body }
+}
+
+/** For `auth_request`. nginx reads no body of it, and would close a connection that has one. */
+export function accessReply(answer: Answer, incoming: IncomingMessage): VisitorReply {
+  const { status, headers, body } = visitorReply(answer, incoming)
+  if (typeof body !== 'string') body.destroy()
+  const empty = { ...headers, 'content-length': '0' }
+  if (!ACCESS_STATUSES.includes(status)) return { status, headers: empty, body: '' }
+  return { status: 401, headers: { ...empty, [STATUS_HEADER]: String(status) }, body: '' }
+}
+
+function responseOf(problem: Problem) {
+  const { status, headers, body } = problemReply(problem, null)
+  return { status, headers, body: Buffer.from(body).toString('latin1'), stream: null }
+}
+
+/** The module's process and the leader send their errors as complete responses. */
+function withoutNodes(body: string): string {
+  const problem = parsedOrNull(() => JSON.parse(Buffer.from(body, 'latin1').toString()))
+  if (problem?.leader === undefined) return body
+  return Buffer.from(`${JSON.stringify({ ...forVisitor(problem), leader: null })}\n`).toString(
+    'latin1',
+  )
+}

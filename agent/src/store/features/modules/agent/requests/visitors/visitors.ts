@@ -1,0 +1,176 @@
+/**
+ * Serves the visitors of sites that name a module.
+ *
+ *     a site's nginx ─► server.ts ─► visit.ts ─► this file ─► ../requests.ts ─► the module's process
+ *                       own socket   the caller      │ a write, or a read whose route calls a command
+ *                                                    └─► to-leader.ts ─► │ leader-route.ts ─► ../requests.ts
+ *
+ * Visitors never pass the store's HTTP server, so they meet neither its tokens nor its limits.
+ *
+ * What must never happen: a visitor chooses their address or user; reaches a module that does not check `public`; or learns
+ * of a node (replies.ts). A request that may have been applied is sent again without an `Idempotency-Key`.
+ */
+import { setTimeout as pause } from 'node:timers/promises'
+import type { Api } from '../../../../../../framework/http/exchange.ts'
+import { READ_ONLY } from '../../../../../../framework/http/leader-forwarding.ts'
+import { MemoryBudget } from '../../../../../../framework/http/memory-budget.ts'
+import { consistencyProblem } from '../../../../../../framework/http/read-write.ts'
+import { OUTCOME_PROBLEMS, type Problem } from '../../../../../../framework/http/reply.ts'
+import type { ModuleState } from '../../../../../../shared/model/visitors.ts'
+import { asLogIndex } from '../../../../../raft/types.ts'
+import type { NewRequest } from '../../../shared/protocol.ts'
+import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
+import { UNAVAILABLE } from '../../../shared/visitor-problems.ts'
+import type { Module } from '../../module.ts'
+import type { Modules } from '../../modules.ts'
+import { type Answer, type Client, weightOf } from '../requests.ts'
+import { BUSY } from './replies.ts'
+import { LeaderLink } from './to-leader.ts'
+import type { Visit } from './visit.ts'
+
+const RETRY_MS = 50
+/** How long the response to a write waits for this node to apply it. */
+const APPLY_MS = 1_000
+
+/** A request, and who waits for its answer. */
+export interface Asking {
+  readonly request: NewRequest
+  readonly client: Client
+  /** Emits `close` if the client leaves. */
+  readonly outgoing: NodeJS.EventEmitter | null
+  /** The secret of a client of the store. */
+  readonly token: string | null
+}
+
+/** What the visitors of one module use. */
+interface Usage {
+  readonly budget: MemoryBudget
+  /** The number of requests that are at the leader. */
+  forwarded: number
+  /** The requests that wait for one of these to end. */
+  readonly waiting: (() => void)[]
+}
+
+export class Visitors {
+  readonly #modules: Modules
+  readonly #usage = new WeakMap<Module, Usage>()
+  readonly #link = new LeaderLink()
+
+  constructor(modules: Modules) {
+    this.#modules = modules
+  }
+
+  /** For the health of sites. */
+  states(hasLeader: boolean): Map<string, ModuleState> | null {
+    if (!this.#modules.isReadable) return null
+    const stateOf = (module: Module): ModuleState => {
+      if (module.running() === null) return module.state
+      if (!module.isPublic) return 'private'
+      return hasLeader ? 'running' : 'no-leader'
+    }
+    const states = this.#modules
+      .deployed()
+      .map(({ machine }) => [machine.records.name, stateOf(machine)] as const)
+    return new Map(states)
+  }
+
+  serve(api: Api, { name, kind, consistency, isAccess }: Visit, asking: Asking): Promise<Answer> {
+    return this.withinShare(name, asking, async module => {
+      const early = consistency && (await consistencyProblem(api, consistency))
+      if (early !== null) return early
+      const own = kind === 'read' ? await askHere(module, asking) : null
+      if (own !== null && own !== OUTCOME_PROBLEMS['not-leader']) return own
+      const answer = await this.askLeader(api, module, asking)
+      // A page that reads after its write expects to see it.
+      if ('index' in answer && !isAccess)
+        await api.node.waitApplied(asLogIndex(answer.index), APPLY_MS)
+      return answer
+    })
+  }
+
+  async withinShare(
+    name: string,
+    asking: Asking,
+    ask: (module: Module) => Promise<Answer>,
+  ): Promise<Answer> {
+    const module = this.#modules.get(name)
+    if (module === null) return UNAVAILABLE
+    const { budget } = this.#usageOf(module)
+    if (!budget.reserve(asking, weightOf(asking.request, asking.client))) return BUSY
+    try {
+      return await ask(module)
+    } finally {
+      budget.release(asking)
+    }
+  }
+
+  /** Runs the request on the node that leads, which may be this one. Waits through an election. */
+  async askLeader(api: Api, module: Module, asking: Asking): Promise<Answer> {
+    if (api.refusesWrites)
+      return { ...READ_ONLY, detail: 'this server accepts no changes', retryable: false }
+    const { request, client } = asking
+    const end = performance.now() + VISITOR_LIMITS.leaderWaitMs
+    const isWanted = (): boolean => performance.now() < end && !client.patience.connection.destroyed
+    let isInDoubt = false
+    do {
+      const answer =
+        api.node.status().role === 'leader'
+          ? await askHere(module, asking)
+          : await this.#inTurn(module, async () =>
+              isWanted() ? this.#forward(api, module, asking) : BUSY,
+            )
+      if (isProblem(answer, OUTCOME_PROBLEMS.unknown) && request.idempotencyKey !== null)
+        isInDoubt = true
+      else if (isInDoubt && (answer.status === 503 || answer.status === 507)) break
+      else if (!isProblem(answer, OUTCOME_PROBLEMS['not-leader'])) return answer
+      await pause(RETRY_MS)
+    } while (isWanted() && !api.closing.aborted)
+    return OUTCOME_PROBLEMS[isInDoubt ? 'unknown' : 'no-leader']
+  }
+
+  async #forward(api: Api, { records }: Module, { request, token }: Asking): Promise<Answer> {
+    const { id, leader, members } = api.node.status()
+    const to = members.find(member => member.id === leader && member.id !== id)
+    if (to === undefined) return OUTCOME_PROBLEMS['not-leader']
+    return this.#link.send(api, to, { name: records.name, request, token })
+  }
+
+  async #inTurn(module: Module, forward: () => Promise<Answer>): Promise<Answer> {
+    const usage = this.#usageOf(module)
+    const share = VISITOR_LIMITS.leaderRequests / this.#modules.deployed().length
+    if (usage.forwarded < share) usage.forwarded++
+    else await new Promise<void>(resolve => usage.waiting.push(resolve))
+    try {
+      return await forward()
+    } finally {
+      const next = usage.waiting.shift()
+      if (next === undefined) usage.forwarded--
+      else next()
+    }
+  }
+
+  #usageOf(module: Module): Usage {
+    const known = this.#usage.get(module)
+    if (known !== undefined) return known
+    const budget = new MemoryBudget(VISITOR_LIMITS.requestsBytes)
+    const usage = { budget, forwarded: 0, waiting: [] }
+    this.#usage.set(module, usage)
+    return usage
+  }
+}
+
+/** A route's own 421 or 504 is a final answer. */
+function isProblem(answer: Answer, { status, code }: Problem): boolean {
+  if (answer.status !== status) return false
+  return 'code' in answer ? answer.code === code : answer.body?.includes(`"${code}"`) === true
+}
+
+export function askHere(
+  { requests }: Module,
+  { request, client, outgoing }: Asking,
+): Promise<Answer> {
+  return new Promise(resolve => {
+    const onLeft = requests.add(request, client, resolve)
+    outgoing?.once('close', onLeft)
+  })
+}

@@ -1,0 +1,69 @@
+/** What the leader does for a module with a database: it stores snapshots while commands run (rule G4). */
+import { setTimeout as pause } from 'node:timers/promises'
+import type { FilePart } from '../../shared/database-protocol.ts'
+import type { ModuleProcess } from '../processes/module-process.ts'
+import { Claim, type Current, Overtaken } from '../records.ts'
+import type { Chores, UpkeepOptions } from './chores.ts'
+import { snapshotRecord, storeFile } from './stored-parts.ts'
+
+const MIB = 2 ** 20
+/** A snapshot is due when the batches weigh so much, and this share of the last one. */
+const SNAPSHOT_AFTER = { WEIGHT: 16 * MIB, SHARE: 0.5 }
+/** No command runs once they weigh so much, and so many times the limit of the database. */
+const BACKLOG = { WEIGHT: 256 * MIB, TIMES: 2 }
+/** After each part, the commands have so many times as long as it took. */
+const REST = 2
+
+/** The weight of the head after which the next snapshot is due. */
+export function snapshotDueAt({ weight, bytes }: Current['snapshot']): number {
+  return weight + Math.max(SNAPSHOT_AFTER.WEIGHT, SNAPSHOT_AFTER.SHARE * bytes)
+}
+
+export class DatabaseChores implements Chores {
+  readonly #options: UpkeepOptions
+  readonly #isInTheWay: () => boolean
+
+  /** @param isInTheWay a deployment or the like waits for its turn */
+  constructor(options: UpkeepOptions, isInTheWay: () => boolean) {
+    this.#options = options
+    this.#isInTheWay = isInTheWay
+  }
+
+  refusal({ deployment, head, snapshot }: Current): 'backlog' | null {
+    const weightMax = Math.max(BACKLOG.WEIGHT, BACKLOG.TIMES * deployment.stateBytesMax)
+    return head.weight - snapshot.weight > weightMax ? 'backlog' : null
+  }
+
+  isDue(current: Current): boolean {
+    return current.head.weight > snapshotDueAt(current.snapshot) || this.refusal(current) !== null
+  }
+
+  async run({ deployment }: Current, process: ModuleProcess): Promise<void> {
+    const { node, clientNode, records, current } = this.#options
+    const claim = await Claim.take(clientNode, records)
+    const start = current()
+    if (start?.deployment.id !== deployment.id || !start.head.database) throw new Overtaken()
+    const file = await storeFile({
+      claim,
+      records,
+      database: start.head.database.id,
+      known: await records.fileParts(node, start.snapshot),
+      parts: await process.call('fileParts'),
+      partOf: (part, known) => this.#partOf(process, part, known),
+    })
+    await claim.commit([
+      records.snapshot.set('', snapshotRecord(file, start.head, start.snapshot.sequence)),
+    ])
+    await (await Claim.take(node, records)).sweep(current())
+  }
+
+  async #partOf(process: ModuleProcess, part: number, known: string): Promise<FilePart> {
+    const { clock, current } = this.#options
+    if (this.#isInTheWay()) throw new Overtaken()
+    const start = clock.now()
+    const sequence = current()?.head.sequence
+    const found = await process.call('filePart', part, known)
+    if (current()?.head.sequence !== sequence) await pause(REST * (clock.now() - start))
+    return found
+  }
+}

@@ -1,0 +1,49 @@
+/** What the agent tells a module's process with each message. */
+import { clusterClock } from '../../../../shared/os/cluster-clock.ts'
+import type { Agent } from '../../feature.ts'
+import type { DatabaseView, Place } from '../shared/database-protocol.ts'
+import type { View } from '../shared/protocol.ts'
+import type { Directories } from './processes/directories.ts'
+import type { Current } from './records.ts'
+import { indexBaseOf } from './writer.ts'
+
+/** @param directory the id of the one in which the process may have the file of the database */
+export function viewOf(
+  current: Current | null,
+  { node, directories }: Pick<Agent, 'node'> & { readonly directories: Directories },
+  flags: Pick<View, 'isRetired' | 'mayRun'>,
+  directory: string | undefined,
+): View {
+  const status = node.status()
+  const { id, term, leader, appliedIndex, stalenessMs, featureLevel, members, edge } = status
+  const leaders = members.filter(member => member.id === leader)
+  const database = current && directory && databaseViewOf(current, directories.placeOf(directory))
+  return {
+    sequence: current?.head.sequence ?? 0,
+    marked: current?.head.mark.sequence ?? 0,
+    snapshot: current?.snapshot.id ?? '',
+    indexBase: indexBaseOf(status),
+    ...flags,
+    ...(database && { database }),
+    clock: clusterClock.share(),
+    node: {
+      id,
+      term,
+      leader,
+      appliedIndex,
+      stalenessMs,
+      featureLevel,
+      members: leaders.map(member => ({ id: member.id, address: member.address })),
+      ...(edge && { edge: { parent: edge.parent } }),
+    },
+  }
+}
+
+function databaseViewOf({ head, deployment }: Current, place: Place): DatabaseView | undefined {
+  const usage = {
+    commands: head.commands,
+    bytes: head.mark.stateBytes,
+    bytesMax: deployment.stateBytesMax,
+  }
+  return head.database && { ...head.database, ...place, ...usage }
+}

@@ -1,0 +1,56 @@
+/** Measures how much of the heap the state needs. Small objects can fill it long before their snapshot reaches its limit. */
+import { setTimeout as pause } from 'node:timers/promises'
+import { getHeapStatistics, setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
+import { HEAP_SHARE } from '../../shared/protocol.ts'
+import type { AgentLink } from '../agent-link.ts'
+import { realNow } from '../real-clocks.ts'
+import type { Runner } from '../runner.ts'
+
+const EVERY_MS = 250
+/** A share of the heap, with the garbage. It is above that of the warning, so that a growing state gets that at once. */
+const MEASURED_FROM = 0.5
+/** The pause after a collection of garbage, as a multiple of its duration. */
+const REST = 50
+/** Near the limit there is no pause once the heap has grown by this share. */
+const GROWTH = 0.03
+
+/** With the garbage. */
+function usedShare(): number {
+  const { used_heap_size, heap_size_limit } = getHeapStatistics()
+  return used_heap_size / heap_size_limit
+}
+
+function collectGarbage(): void {
+  setFlagsFromString('--expose-gc')
+  runInNewContext('gc()')
+}
+
+export async function watchHeap(agent: AgentLink, runner: Runner): Promise<void> {
+  const { findings } = agent
+  let last = { end: 0, ms: 0 }
+  const measure = (): void => {
+    const start = realNow()
+    collectGarbage()
+    last = { end: realNow(), ms: realNow() - start }
+    findings.heapShare = usedShare()
+    agent.report()
+  }
+  for (;;) {
+    await pause(EVERY_MS)
+    const used = usedShare()
+    findings.heapShare = Math.min(findings.heapShare, used)
+    const { id, leader } = agent.view.node
+    if (used < MEASURED_FROM || id !== leader) continue
+    const { heapShare } = findings
+    const mayBeFull =
+      heapShare < HEAP_SHARE.FULL && used >= Math.max(HEAP_SHARE.FULL, heapShare + GROWTH)
+    if (!mayBeFull && realNow() < last.end + REST * last.ms) continue
+    await runner.task(() => agent.atLength('garbage collection', measure)).catch(() => {})
+  }
+}
+
+/** Whether a second instance with the same state would fit. */
+export function hasRoomForCopy(): boolean {
+  return usedShare() < HEAP_SHARE.WARNING
+}

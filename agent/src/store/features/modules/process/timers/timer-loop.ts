@@ -1,0 +1,111 @@
+/** Starts a module's timers while this node leads. It remembers when the next one is due, so waiting reads no rows. */
+import type { DatabaseMachine } from '../../../../../machine/database/machine.ts'
+import { Scheduler } from '../../../../../machine/database/scheduler.ts'
+import { featureLevelOf } from '../../../../../shared/lib/releases.ts'
+import type { AgentLink } from '../agent-link.ts'
+import type { ModuleClock } from '../database/module-clock.ts'
+import { output } from '../output.ts'
+import { realNow } from '../real-clocks.ts'
+import type { Runner } from '../runner.ts'
+import { NO_REQUEST, NotServed, timerChannel } from './timer-channel.ts'
+
+/** The role and the time can change without notice. */
+const SLEEP_MS_MAX = 500
+/** Counting reads an index of all timers. */
+const SUMMARY_MS = 2_000
+
+export class TimerLoop {
+  readonly #agent: AgentLink
+  readonly #clock: ModuleClock
+  readonly #scheduler: Scheduler
+  /** No timer can start before this time. */
+  #dueMs = 0
+  /** The term in which this node has last looked at the timers as the leader. */
+  #term: number | null = null
+  #hasChanged = true
+  #summarizedAt = Number.NEGATIVE_INFINITY
+  #wake: () => void = () => {}
+
+  constructor(agent: AgentLink, runner: Runner, machine: DatabaseMachine, clock: ModuleClock) {
+    this.#agent = agent
+    this.#clock = clock
+    const onError = (part: string, error: unknown): void => {
+      output.addError(part, error)
+      // The next timer may end the process.
+      agent.report()
+    }
+    const mayStoreOccurrences = (): boolean => agent.view.node.featureLevel >= featureLevelOf('1.7')
+    this.#scheduler = new Scheduler(
+      machine,
+      timerChannel(agent, runner),
+      onError,
+      mayStoreOccurrences,
+    )
+    machine.timers.onChange = dueMs => this.#expect(dueMs)
+  }
+
+  async run(): Promise<never> {
+    for (;;) {
+      let sleepMs = SLEEP_MS_MAX
+      try {
+        if (await this.#mayStart()) {
+          await this.#startDue()
+          this.#clock.setHasTimers(Number.isFinite(this.#dueMs))
+          await this.#summarize()
+          sleepMs = Math.min(sleepMs, this.#dueMs - this.#clock.ms())
+        }
+      } catch (error) {
+        if (!(error instanceof NotServed)) output.addError('timers', error)
+        this.#expect(0)
+      }
+      await this.#sleep(Math.max(0, sleepMs))
+    }
+  }
+
+  async #mayStart(): Promise<boolean> {
+    const { node, isRetired } = this.#agent.view
+    const isLeader = node.leader === node.id && !isRetired
+    if (isLeader && node.term === this.#term) return true
+    this.#scheduler.abortActions()
+    this.#agent.timers = undefined
+    this.#clock.setHasTimers(false)
+    if (!isLeader) return false
+    // Until a new leader has stored something, it may not have applied the last timers of the old one.
+    if ((await this.#agent.call('prepare', NO_REQUEST)) !== null) return false
+    this.#term = node.term
+    this.#expect(0)
+    return true
+  }
+
+  async #startDue(): Promise<void> {
+    if (this.#dueMs > this.#clock.ms()) return
+    this.#dueMs = Number.POSITIVE_INFINITY
+    const dueMs = await this.#scheduler.nextDue()
+    this.#expect(dueMs)
+    if (dueMs > this.#clock.ms()) return
+    for (const end of await this.#scheduler.startDue()) void end.then(() => this.#expect(0))
+  }
+
+  async #summarize(): Promise<void> {
+    if (!this.#hasChanged || realNow() < this.#summarizedAt + SUMMARY_MS) return
+    this.#hasChanged = false
+    this.#summarizedAt = realNow()
+    this.#agent.timers = await this.#scheduler.summary()
+  }
+
+  #expect(dueMs: number): void {
+    this.#hasChanged = true
+    if (dueMs >= this.#dueMs) return
+    this.#dueMs = dueMs
+    this.#wake()
+  }
+
+  async #sleep(ms: number): Promise<void> {
+    let timeout: NodeJS.Timeout | undefined
+    await new Promise<void>(resolve => {
+      this.#wake = resolve
+      timeout = setTimeout(resolve, ms)
+    })
+    clearTimeout(timeout)
+  }
+}

@@ -1,0 +1,215 @@
+/**
+ * Watched queries. A request with `Accept: text/event-stream` takes its ordinary route once, so all its checks hold. If the
+ * response is the result of a query, that query is evaluated again after changes:
+ *
+ *     the module's process                  │ the agent
+ *     watched-queries.ts ─► new results ─►  │ ../../agent/requests/streams/streams.ts ─► result-stream.ts, one for each client
+ *
+ * A stream ends with its process or its lifetime, and when its query fails. The client then connects again, and gets the result or the error.
+ *
+ * What must never happen: a client gets an older state than before, or a result that was made for another caller.
+ */
+
+import { hash } from 'node:crypto'
+import { setTimeout as pause } from 'node:timers/promises'
+import type { Caller } from '../../../../../machine/contract/caller.ts'
+import { latin1 } from '../../../../../shared/os/buffers.ts'
+import { cpuTimeCap } from '../../shared/cpu-time.ts'
+import type { NewResult, View } from '../../shared/protocol.ts'
+import { realNow } from '../real-clocks.ts'
+import type { Runner } from '../runner.ts'
+
+export const WATCHED_BYTES_MAX = 1024 * 1024
+/** Evaluating and sending take one part in so many of a core's time. */
+const TIME_SHARE = 10
+/** So much of that time can be saved up, so that a single change reaches many clients without a pause. */
+const BURST_MS = 100
+/** Stands for what is not measured in a pass over the watchers, such as grouping them. */
+const PASS_MS = 2
+/** Other requests wait for one step. Its cost is estimated from the last evaluations. */
+const STEP = { QUERIES: 256, MS: 5, BYTES: 1024 * 1024 }
+
+/** A query whose first result its client has got. */
+export interface Watched {
+  readonly bytes: Uint8Array
+  readonly caller: Caller
+  readonly value: Uint8Array
+  /** A batch that `value` includes. */
+  readonly sequence: number
+  readonly ms: number
+  /** Default: no limit. */
+  readonly lifetimeMs?: number | undefined
+}
+
+interface Watcher extends Pick<Watched, 'bytes' | 'caller'> {
+  readonly request: number
+  readonly expiry: NodeJS.Timeout | undefined
+  readonly queryKey: string
+  /** Equal only for the same query of callers who cannot be told apart. */
+  readonly personalKey: string
+  /** The last evaluation has read its caller. */
+  isPersonal: boolean
+  sequence: number
+  last: { readonly hash: string; readonly bytes: number; readonly ms: number }
+}
+
+/** They share one evaluation. */
+type Group = [Watcher, ...Watcher[]]
+
+interface WatchersAgent {
+  readonly view: Pick<View, 'sequence'>
+  /** As in `AgentEnd`. */
+  push(results: readonly NewResult[]): Promise<number>
+  end(error: unknown): void
+}
+
+export class WatchedQueries {
+  readonly #agent: WatchersAgent
+  readonly #runner: Pick<Runner, 'query'>
+  readonly #watchers = new Map<number, Watcher>()
+  /** No watcher has an older batch, except in the pass that is under way. */
+  #oldest = Number.POSITIVE_INFINITY
+  #isRunning = false
+  /** When the time that was spent so far is within the share. */
+  #restedAt = Number.NEGATIVE_INFINITY
+
+  constructor(agent: WatchersAgent, runner: Pick<Runner, 'query'>) {
+    this.#agent = agent
+    this.#runner = runner
+  }
+
+  add(request: number, { bytes, caller, value, sequence, ms, lifetimeMs }: Watched): void {
+    const queryKey = digestOf(bytes)
+    // `auth` can be any value, which JSON might not show in full.
+    const callerKey = caller.auth === null ? digestOf(JSON.stringify(caller)) : request
+    const personalKey = `${queryKey} ${callerKey}`
+    const last = { hash: digestOf(value), bytes: value.length, ms }
+    this.#watchers.set(request, {
+      request,
+      bytes,
+      caller,
+      expiry: lifetimeMs ? setTimeout(() => this.#expire(request), lifetimeMs) : undefined,
+      queryKey,
+      personalKey,
+      isPersonal: false,
+      sequence,
+      last,
+    })
+    this.#oldest = Math.min(this.#oldest, sequence)
+    this.wake()
+  }
+
+  remove(request: number): void {
+    clearTimeout(this.#watchers.get(request)?.expiry)
+    this.#watchers.delete(request)
+  }
+
+  /** Call it when the view has changed. */
+  wake(): void {
+    if (!this.#isRunning) this.#run().catch(error => this.#agent.end(error))
+  }
+
+  #expire(request: number): void {
+    this.remove(request)
+    this.#agent.push([{ requests: [request], body: null }]).catch(error => this.#agent.end(error))
+  }
+
+  async #run(): Promise<void> {
+    this.#isRunning = true
+    while (this.#watchers.size > 0 && this.#oldest < this.#agent.view.sequence) {
+      this.#oldest = this.#agent.view.sequence
+      const groups = groupsOf(
+        [...this.#watchers.values()].filter(({ sequence }) => sequence < this.#oldest),
+      )
+      await this.#rest(PASS_MS)
+      while (groups.length > 0) await this.#step(takeStep(groups))
+    }
+    this.#isRunning = false
+  }
+
+  async #step(groups: readonly Group[]): Promise<void> {
+    const results: NewResult[] = []
+    const capped = cpuTimeCap()
+    const times = await Promise.all(groups.map(group => this.#evaluate(group, results)))
+    const ownMs = capped(times.reduce((sum, ms) => sum + ms))
+    const agentsMs = results.length > 0 ? await this.#agent.push(results) : 0
+    await this.#rest(ownMs + agentsMs)
+  }
+
+  /** Adds to `results` what has changed. @returns how long that has taken */
+  async #evaluate(group: Group, results: NewResult[]): Promise<number> {
+    if (!group.some(({ request }) => this.#watchers.has(request))) return 0
+    const [first] = group
+    const { sequence } = this.#agent.view
+    let isPersonal = false
+    const caller = (): Caller => {
+      isPersonal = true
+      return first.caller
+    }
+    const outcome = await this.#runner.query(sequence, { bytes: first.bytes, caller })
+    const start = realNow()
+    const served = this.#servedOf(group, isPersonal)
+    if (
+      outcome === 'elsewhere' ||
+      'thrown' in outcome ||
+      outcome.value.length > WATCHED_BYTES_MAX
+    ) {
+      for (const { request } of served) this.remove(request)
+      results.push({ requests: served.map(({ request }) => request), body: null })
+      return outcome === 'elsewhere' ? 0 : outcome.ms
+    }
+    const { value, ms } = outcome
+    const last = { hash: digestOf(value), bytes: value.length, ms }
+    const requests = served
+      .filter(watcher => watcher.last.hash !== last.hash)
+      .map(({ request }) => request)
+    for (const watcher of served) {
+      watcher.sequence = sequence
+      watcher.last = last
+    }
+    if (requests.length > 0) results.push({ requests, body: latin1(value) })
+    return ms + realNow() - start
+  }
+
+  /** Those for whom the evaluation for the first one holds. The others get their own in the next pass. */
+  #servedOf(group: Group, isPersonal: boolean): readonly Watcher[] {
+    for (const watcher of group) watcher.isPersonal = isPersonal
+    if (!isPersonal) return group
+    const served = group.filter(({ personalKey }) => personalKey === group[0].personalKey)
+    if (served.length < group.length) this.#oldest = -1
+    return served
+  }
+
+  async #rest(spentMs: number): Promise<void> {
+    const now = realNow()
+    this.#restedAt = Math.max(this.#restedAt, now - BURST_MS * TIME_SHARE) + spentMs * TIME_SHARE
+    if (this.#restedAt > now) await pause(this.#restedAt - now)
+  }
+}
+
+function digestOf(content: string | Uint8Array): string {
+  return hash('sha256', content, 'base64')
+}
+
+function groupsOf(watchers: readonly Watcher[]): Group[] {
+  const groups = new Map<string, Group>()
+  for (const watcher of watchers) {
+    const key = watcher.isPersonal ? watcher.personalKey : watcher.queryKey
+    const group = groups.get(key)
+    if (group === undefined) groups.set(key, [watcher])
+    else group.push(watcher)
+  }
+  return [...groups.values()]
+}
+
+/** Removes the first groups, at least one. */
+function takeStep(groups: Group[]): Group[] {
+  let ms = 0
+  let bytes = 0
+  const end = groups.findIndex(([{ last }], at) => {
+    ms += last.ms
+    bytes += last.bytes
+    return at + 1 >= STEP.QUERIES || ms >= STEP.MS || bytes >= STEP.BYTES
+  })
+  return groups.splice(0, end < 0 ? groups.length : end + 1)
+}

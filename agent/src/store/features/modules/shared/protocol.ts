@@ -1,0 +1,254 @@
+/** The channel between the agent and the process of a deployed state machine. */
+
+import type { Problem, ReplyStatus } from '../../../../framework/http/reply.ts'
+import type { Caller, Env } from '../../../../machine/contract/caller.ts'
+import type { Effect } from '../../../../machine/effects.ts'
+import type { ConsoleLine, MachineError, TimerSummary } from '../../../../shared/model/machines.ts'
+import type { DatabaseCalls, DatabaseChange, DatabaseView } from './database-protocol.ts'
+
+/** What the agent has applied. It is the preface of each of the agent's messages. */
+export interface View {
+  /** The number of the last stored batch. */
+  readonly sequence: number
+  /** The number of the last mark. */
+  readonly marked: number
+  /** The id of the stored snapshot. */
+  readonly snapshot: string
+  /** A command's `index` is this plus its number. It grows with a restore from a backup, which sets the numbers back. */
+  readonly indexBase: number
+  /** A batch would probably be stored. Otherwise a command needs `prepare` first. */
+  readonly mayRun: boolean
+  /** Another version is deployed, or none. */
+  readonly isRetired: boolean
+  /** Missing unless the process may have the file of a database. */
+  readonly database?: DatabaseView
+  /** See `ClusterClock.share`. */
+  readonly clock: number | null
+  readonly node: ReplyStatus & { readonly featureLevel: number }
+}
+
+export interface PassedRequest {
+  readonly id: number
+  readonly method: string
+  /** What follows `/fsm/<name>`. */
+  readonly path: string
+  readonly search: string
+  /** Names and values in turn. */
+  readonly headers: readonly string[]
+  /** One character for each byte: the channel copies text much faster than a buffer. */
+  readonly body: string
+  readonly idempotencyKey: string | null
+  /** The accessor of its token. */
+  readonly author: string | null
+  readonly mayWrite: boolean
+  /** If its response is the result of a query, its client wants to watch that query. */
+  readonly mayWatch?: boolean
+  /** If its first command needs another node, the agent sends the whole request there. */
+  readonly followsLeader?: boolean
+  readonly caller?: PassedCaller
+}
+
+export type NewRequest = Omit<PassedRequest, 'id'>
+
+export interface PassedCaller extends Pick<Caller, 'address' | 'user' | 'token'> {
+  /** Null for a client of the store. A visitor's URL is `origin`, `prefix`, and the request's path. */
+  readonly site: { readonly origin: string; readonly prefix: string } | null
+}
+
+export type ResponseHeaders = Record<string, string | string[]>
+
+export type PassedResponse =
+  | {
+      readonly id: number
+      readonly kind: 'response'
+      readonly status: number
+      /** Valid, in lower case, and without those about the connection. */
+      readonly headers: ResponseHeaders
+      /** As in `PassedRequest`. Null: it follows by `write`. */
+      readonly body: string | null
+      /** The newest log entry that it shows. */
+      readonly index: number
+      /** The body is the first result of a watched query. The others follow by `push`. */
+      readonly isWatched?: boolean
+    }
+  /** `again`, `not-leader`: this process cannot serve the request, which has changed nothing. `gone`: its client has left. */
+  | { readonly id: number; readonly kind: 'again' | 'not-leader' | 'gone' }
+
+/** The changed result of a watched query. */
+export interface NewResult {
+  readonly requests: readonly number[]
+  /** As in `PassedRequest`. Null ends their streams. */
+  readonly body: string | null
+}
+
+/** A snapshot that a process has taken. */
+export interface Taken {
+  /** The last batch that it includes. */
+  readonly sequence: number
+  readonly commands: number
+  readonly parts: number
+  /** Of all parts before compression, as is `hash`. */
+  readonly bytes: number
+  readonly hash: string
+  /** Of the user's state alone, as is `stateHash`. */
+  readonly stateBytes: number
+  readonly stateHash: string
+}
+
+export interface Checked {
+  readonly taken: Taken
+  /** Why the snapshots of this code seem to lose a part of the state. */
+  readonly loss: string | null
+  readonly warnings: readonly string[]
+}
+
+export interface Snapshot extends Taken {
+  /** Random. With `timeMs`, it is the moment at which `restore` runs. */
+  readonly id: string
+  readonly timeMs: number
+}
+
+export interface StoredBatch {
+  readonly bytes: Uint8Array
+  /** Of its log entry. */
+  readonly index: number
+  /** How long its commands have run on the leader. */
+  readonly ms: number
+}
+
+export interface NewBatch {
+  /** The number of the batch before it. */
+  readonly after: number
+  readonly bytes: Uint8Array
+  readonly ms: number
+  /** The request of each command. */
+  readonly requests: readonly number[]
+  /** In a mark, and if the size of a database may have changed. */
+  readonly stateBytes?: number
+  readonly database?: DatabaseChange
+}
+
+/** The log index of a batch that is stored. `refused`: it is not, and never will be. */
+export type Appended = number | 'refused' | 'unknown'
+
+/** The `part` of the error about a state that differs. */
+export const COMPARISON = 'comparison'
+/** The `part` of the error about a snapshot that has left something out. */
+export const LOSSY_SNAPSHOT = 'incomplete snapshot'
+
+export type Failure = Omit<MachineError, 'count'>
+
+/** What the process of a module has found out about it. */
+export interface Findings {
+  /** Where a forced replay has differed. The process then runs, but only for local reads (rule F7). */
+  halt: string | null
+  /** The effects of its handlers that count as problems. */
+  effects: ReadonlySet<Effect>
+  /** How much of the heap is in use, without garbage. It is measured only on the leader, and only if it may be much. */
+  heapShare: number
+}
+
+/** The rest of the heap is for snapshots, garbage, and a large `Map` that doubles its table. */
+export const HEAP_SHARE = { WARNING: 0.4, FULL: 0.6 } as const
+
+export const NO_FINDINGS: Readonly<Findings> = { halt: null, effects: new Set(), heapShare: 0 }
+
+/** The process sends one at least twice a second. The lists have what is new. */
+export interface Report {
+  readonly state: 'starting' | 'running' | 'differs'
+  /** The module lists something as `public`. */
+  readonly isPublic?: boolean
+  readonly findings: Findings
+  readonly errors: readonly Failure[]
+  readonly lines: readonly ConsoleLine[]
+  /** Only from the leader of a module with a database. */
+  readonly timers?: TimerSummary | undefined
+}
+
+/** Where a process gets a state from. Null means that the record is gone, because a newer one has replaced it. */
+export interface StateSource {
+  readSnapshot(): Promise<Snapshot | null>
+  readPart(snapshot: string, part: number): Promise<Uint8Array | null>
+  /** Some of the batches after this one; at least one. */
+  readBatches(after: number): Promise<StoredBatch[] | null>
+}
+
+export interface AgentEnd extends StateSource {
+  /** The secrets for the code that is loading, which has this name. */
+  readEnv(name: string): Promise<Env>
+  /** Waits until this node can store a batch, or returns why it cannot. */
+  prepare(request: number): Promise<Problem | null>
+  append(batch: NewBatch): Promise<Appended>
+  respond(responses: readonly PassedResponse[]): void
+  /** Resolves when the client can take more. `end` completes the response, and `cut` breaks it off. */
+  write(request: number, chunk: Uint8Array | 'end' | 'cut'): Promise<void>
+  /** Waits for no client. @returns the milliseconds that the agent has spent on it */
+  push(results: readonly NewResult[]): Promise<number>
+  report(report: Report): void
+  /** The process begins work that may keep it silent for long; null: it has finished. */
+  working(part: string | null, limitMs?: number): void
+}
+
+export interface TrialOptions {
+  /** False for the first version, which begins with its initial state. */
+  readonly hasState: boolean
+  /** The last batch that it has to run after the snapshot. */
+  readonly upTo: number
+  /** The last mark. */
+  readonly marked: number
+  /** Goes on after a command that fails or gives another result. */
+  readonly isLenient: boolean
+  /** Also tests `snapshot` and `restore`, with the module's samples. */
+  readonly isThorough: boolean
+}
+
+export interface Loaded {
+  readonly name: string
+  /** It has `PlainRoutes`. */
+  readonly isPlain: boolean
+  readonly hasDatabase: boolean
+  readonly samples: number
+  /** Why it must not be deployed. A version that is deployed already goes on. */
+  readonly refusal?: string | null
+  readonly warning?: string | null
+}
+
+/** Only for a module in memory. */
+export interface MemoryCalls {
+  /** Checks new code, and keeps its snapshot for `part`. */
+  tryState(options: TrialOptions): Promise<Checked>
+  /** Tries to store a mark. */
+  mark(): Promise<void>
+  /**
+   * Like `mark`, and keeps the snapshot for `part`. Null if the mark was not stored.
+   * @param isDoubted another node has another state, so this one first builds its own again
+   */
+  markAndKeep(isDoubted: boolean): Promise<Taken | null>
+  /** Keeps a snapshot for `part`, and stores nothing. @param isThorough tests `snapshot` and `restore` with the last commands */
+  keep(isThorough: boolean): Promise<Checked>
+  /** Compressed. The snapshot is dropped with its last part. */
+  part(part: number): Promise<Uint8Array>
+  /** No node has a state that agrees with the stored hashes, so this one replays past the differences. */
+  accept(): void
+  /** Writes the state of the short form into this file. */
+  exportJson(file: string): Promise<void>
+}
+
+/** The message of an error in these calls is for the operator. */
+export interface ProcessEnd extends MemoryCalls, DatabaseCalls<NewBatch> {
+  /** Needs no code. Copies the database in this directory to the place that the view names. */
+  copyDatabase(from: string): Promise<void>
+  /** The first call. @param packed a `Bundle` */
+  load(packed: Uint8Array): Promise<Loaded>
+  /** Builds the state, unless its last trial has left that of this snapshot, and follows the head from then on. */
+  follow(snapshot: Snapshot): void
+  /** The view has changed. */
+  wake(): void
+  /** Settles when its runner has had a turn. */
+  probe(): Promise<void>
+  serve(requests: readonly PassedRequest[]): void
+  clientLeft(request: number): void
+  /** Resolves when no command runs any more, until `thaw`. */
+  freeze(): Promise<void>
+  thaw(): void
+}
