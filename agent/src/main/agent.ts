@@ -126,7 +126,7 @@ async function startHalves(agent: Omit<Agent, 'fleet'>): Promise<Halves> {
   await fleet.firstStart(FLEET_START_MS)
   return {
     mounted: mountStore(services, { features: fleet.mount(FLEET_OUTLINE) }, false),
-    prepareStop: async left => services.machines?.machines.prepareStop(left),
+    prepareStop: async left => services.modules?.modules.prepareStop(left),
   }
 }
 

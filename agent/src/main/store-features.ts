@@ -17,7 +17,7 @@ import type { Agent } from '../store/features/feature.ts'
 import { KEY_FILE } from '../store/features/key-file/feature.ts'
 import { KEY_VERSIONS } from '../store/features/key-versions/feature.ts'
 import { KEYS } from '../store/features/keys/feature.ts'
-import { createPluginHandler, MACHINES } from '../store/features/modules/feature.ts'
+import { createPluginHandler, MODULES } from '../store/features/modules/feature.ts'
 import { OPERATORS } from '../store/features/operators/feature.ts'
 import { FLEET_STATE, HEALTH, recorderFeature } from '../store/features/recorder/feature.ts'
 import { ROTATION } from '../store/features/rotation/feature.ts'
@@ -35,7 +35,7 @@ const FIRST = {
   keys: KEYS,
   keyVersions: KEY_VERSIONS,
   consul: CONSUL,
-  machines: MACHINES,
+  modules: MODULES,
   cluster: CLUSTER,
   edges: EDGES,
   twoHosts: TWO_HOSTS,
@@ -75,7 +75,7 @@ export async function startStore(agent: Agent): Promise<Required<StoreServices>>
   const excludedPrefix = reservedPrefixOf(agent.config)
   const edges = EDGES.start(agent)
   const backup = await start(BACKUP, undefined)
-  const machines = MACHINES.start(agent)
+  const modules = MODULES.start(agent)
   const services = {
     tokens,
     edges,
@@ -83,7 +83,7 @@ export async function startStore(agent: Agent): Promise<Required<StoreServices>>
     keys: await start(KEYS, undefined),
     keyVersions: await start(KEY_VERSIONS, undefined),
     consul: null,
-    machines,
+    modules,
     strict: null,
     edgeReads: await start(EDGE_READS, { tokens: tokens.source, excludedPrefix }),
     cluster: await start(CLUSTER, edges.registry.roster),
@@ -96,7 +96,7 @@ export async function startStore(agent: Agent): Promise<Required<StoreServices>>
     operators: OPERATORS.start(agent, hasTokens),
     secure: SECURE.start(agent, () => ({
       hasTokens: hasTokens(),
-      hasMachines: (machines?.machines.deployed().length ?? 0) > 0,
+      hasMachines: (modules?.modules.deployed().length ?? 0) > 0,
       hasReplicas: agent.node.status().members.some(({ role }) => role === 'edge'),
       isReachable: !isLoopback(parseHostPort(agent.config.server.listen)?.host ?? ''),
       followsOpenKey: agent.fleet.facts()?.followsOpenKey ?? false,
@@ -110,7 +110,7 @@ export async function startStore(agent: Agent): Promise<Required<StoreServices>>
       operators: services.operators.problems(),
       secrets: services.rotation?.problems(),
       backups: services.backups?.problems(),
-      machines: machines?.reports.problems(),
+      machines: modules?.reports.problems(),
       takeover: services.twoHosts?.lookout?.problems(),
     }),
   })

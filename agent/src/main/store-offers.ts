@@ -7,13 +7,13 @@ import type { StoreServices } from './store-features.ts'
 
 export function storeOffersOf(
   agent: KeyFileAgent,
-  { recorder, machines }: Required<StoreServices>,
+  { recorder, modules }: Required<StoreServices>,
 ): StoreOffers {
   return {
     ...keyFileOffersOf(agent),
     ownReport: after => recorder.report(after),
     absences: () => recorder.absences,
-    moduleStates: () => machines?.visitors.states(agent.node.status().leader !== null) ?? null,
+    moduleStates: () => modules?.visitors.states(agent.node.status().leader !== null) ?? null,
   }
 }
 

@@ -19,18 +19,18 @@ import { Healing } from './agent/upkeep/healing.ts'
 
 export { createPluginHandler } from './agent/requests/plugin/plugin-routes.ts'
 
-export const MACHINES = {
+export const MODULES = {
   routes: [...ROUTES, ...DATA_ROUTES, FSM_ROUTE, LEADER_ROUTE],
   start(agent) {
     if (agent.machine.kind !== 'keys') return null
-    const machines = new Modules(agent, agent.machine)
-    const visitors = new Visitors(machines)
+    const modules = new Modules(agent, agent.machine)
+    const visitors = new Visitors(modules)
     const visitorServer = new VisitorServer(visitors, agent.config.server)
     return {
-      machines,
+      modules,
       visitors,
       visitorServer,
-      reports: new Reports(agent, machines),
+      reports: new Reports(agent, modules),
       clock: agent.clock,
     }
   },
@@ -40,16 +40,16 @@ export const MACHINES = {
     if (!(error instanceof DeploymentRefused)) return null
     return refuse(error.status, error.code, `${error.message}. Nothing was changed`)
   },
-  serving({ machines, reports, clock, visitorServer }, api) {
+  serving({ modules, reports, clock, visitorServer }, api) {
     visitorServer
       .open(api)
       .catch(err => api.log.error({ err }, 'sites cannot reach state machines'))
-    new Healing(api, clock, machines, reports)
-    api.closing.addEventListener('abort', () => machines.endEventStreams())
+    new Healing(api, clock, modules, reports)
+    api.closing.addEventListener('abort', () => modules.endEventStreams())
   },
-  async close({ machines, visitorServer }) {
+  async close({ modules, visitorServer }) {
     await visitorServer.close()
-    machines.close()
+    modules.close()
   },
   status: {
     field: 'machines',

@@ -49,7 +49,7 @@ export class Modules {
   readonly #store: KeyStore
   readonly #names: () => readonly string[]
   /** Also those that are being deployed for the first time, or removed. */
-  readonly #machines = new Map<string, Module>()
+  readonly #modules = new Map<string, Module>()
   /** Deployments and removals. */
   readonly #inTurn = oneAtATime()
   readonly #stops: Cancel[]
@@ -82,15 +82,15 @@ export class Modules {
 
   /** Null unless it is deployed, as far as this node has applied the log. */
   get(name: string): Module | null {
-    return this.isReadable && this.#names().includes(name) ? this.#machineOf(name) : null
+    return this.isReadable && this.#names().includes(name) ? this.#moduleOf(name) : null
   }
 
   /** In the order of their names. */
-  deployed(): { readonly machine: Module; readonly current: Current }[] {
+  deployed(): { readonly module: Module; readonly current: Current }[] {
     return (this.isReadable ? this.#names() : []).flatMap(name => {
-      const machine = this.#machineOf(name)
-      const current = machine.current()
-      return current === null ? [] : [{ machine, current }]
+      const module = this.#moduleOf(name)
+      const current = module.current()
+      return current === null ? [] : [{ module, current }]
     })
   }
 
@@ -100,7 +100,7 @@ export class Modules {
       agent: this.#agent,
       levels,
       all: () => this.deployed().map(({ current }) => current),
-      machineOf: (name: string) => this.#machineOf(name),
+      moduleOf: (name: string) => this.#moduleOf(name),
     }
     return this.#change(() => new DeploymentRun(context, request).run(origin))
   }
@@ -124,8 +124,8 @@ export class Modules {
       return true
     }
     return this.#change(() => {
-      const machine = this.#machineOf(name)
-      return machine.upkeep.exclusively(() => remove(machine))
+      const module = this.#moduleOf(name)
+      return module.upkeep.exclusively(() => remove(module))
     })
   }
 
@@ -134,13 +134,13 @@ export class Modules {
    * @param handover resolves when this node has tried to give up the leadership. No command runs here any more
    */
   async prepareStop(handover: Promise<unknown>): Promise<void> {
-    const machines = this.deployed()
-      .map(({ machine }) => machine)
-      .filter(machine => machine.upkeep.prepareStop())
-    for (const machine of machines) machine.handover = handover
+    const modules = this.deployed()
+      .map(({ module }) => module)
+      .filter(module => module.upkeep.prepareStop())
+    for (const module of modules) module.handover = handover
     const patienceMs = async (): Promise<number> => {
       const { role, leader } = this.#agent.node.status()
-      if (leader === null || !machines.some(({ upkeep }) => upkeep.prepareStop())) return 0
+      if (leader === null || !modules.some(({ upkeep }) => upkeep.prepareStop())) return 0
       this.#update()
       return role === 'leader' ? STOP_WAIT_MS.LEADER : STOP_WAIT_MS.FOLLOWER
     }
@@ -150,12 +150,12 @@ export class Modules {
 
   /** Their clients connect to another node. */
   endEventStreams(): void {
-    for (const { requests } of this.#machines.values()) requests.streams.endEvents()
+    for (const { requests } of this.#modules.values()) requests.streams.endEvents()
   }
 
   close(): void {
     for (const stop of this.#stops.splice(0)) stop()
-    for (const machine of this.#machines.values()) machine.close()
+    for (const module of this.#modules.values()) module.close()
   }
 
   /** What it leaves behind is swept, whether it has succeeded or not. */
@@ -167,8 +167,8 @@ export class Modules {
     })
   }
 
-  #machineOf(name: string): Module {
-    const known = this.#machines.get(name)
+  #moduleOf(name: string): Module {
+    const known = this.#modules.get(name)
     if (known !== undefined) return known
     const { machine: reader, changes } = this.#store
     const records = new ModuleRecords(name)
@@ -182,15 +182,15 @@ export class Modules {
       }
       return last
     }
-    const machine = new Module(this.#agent, records, current)
-    this.#machines.set(name, machine)
-    return machine
+    const module = new Module(this.#agent, records, current)
+    this.#modules.set(name, module)
+    return module
   }
 
   #updateSoon(): void {
     if (this.#isUpdateDue) return
     this.#isUpdateDue = true
-    const isWatched = [...this.#machines.values()].some(
+    const isWatched = [...this.#modules.values()].some(
       ({ requests }) => requests.streams.hasWatchers,
     )
     this.#agent.clock.after(isWatched ? FOLLOW_WATCHED_MS : FOLLOW_MS, () => {
@@ -205,10 +205,10 @@ export class Modules {
       this.endEventStreams()
       return
     }
-    for (const name of this.#names()) this.#machineOf(name)
-    for (const [name, machine] of this.#machines) {
-      machine.update()
-      if (machine.isGone && this.#changes === 0) this.#machines.delete(name)
+    for (const name of this.#names()) this.#moduleOf(name)
+    for (const [name, module] of this.#modules) {
+      module.update()
+      if (module.isGone && this.#changes === 0) this.#modules.delete(name)
     }
     this.#agent.directories.keep(
       this.deployed().flatMap(({ current }) => current.head.database?.id ?? []),
@@ -223,7 +223,7 @@ export class Modules {
   async #sweep(): Promise<void> {
     const { node } = this.#agent
     for (const name of await namesWithData(node)) {
-      const { upkeep, records, current } = this.#machineOf(name)
+      const { upkeep, records, current } = this.#moduleOf(name)
       await upkeep.exclusively(async () => (await Claim.take(node, records)).sweep(current()))
     }
   }

@@ -43,7 +43,7 @@ import { ALLOW_COMMAND, REPORT_PATH, type Reports } from './reports/reports.ts'
 import { SNAPSHOT_PATH, snapshotReply, snapshotRequest } from './upkeep/healing.ts'
 
 export interface Service {
-  readonly machines: Modules
+  readonly modules: Modules
   readonly reports: Reports
 }
 
@@ -118,15 +118,15 @@ export const ROUTES: readonly RouteOf<Service>[] = [
     examples: [
       { name: 'a stranger', body: { name: 'seats', deployment: '', snapshot: '' }, status: 403 },
     ],
-    handle({ machines }: Service, request) {
+    handle({ modules }: Service, request) {
       const { api, incoming, body } = request
-      const machine = machines.get(body.name)
+      const module = modules.get(body.name)
       const isNode = isAgent(request) || api.peers.edgeOf(incoming.socket) !== null
-      const isProven = machine?.current()?.deployment.id === body.deployment
+      const isProven = module?.current()?.deployment.id === body.deployment
       if (!isProven || cameThroughGateway(incoming) || (api.peers.authenticates && !isNode))
         return refuse(403, 'FORBIDDEN', 'only a node of this cluster may ask for a snapshot')
-      machine.upkeep.askForSnapshot(body.snapshot)
-      return machine.findings.halt === null ? {} : { isHalted: true }
+      module.upkeep.askForSnapshot(body.snapshot)
+      return module.findings.halt === null ? {} : { isHalted: true }
     },
   }),
 ]
@@ -181,7 +181,7 @@ async function isLocalOperator({ api, incoming }: Request<unknown>): Promise<boo
 }
 
 async function remove(
-  { machines }: Service,
+  { modules }: Service,
   request: Request,
 ): Promise<{ name: string } | Reply | Refusal> {
   if (!(await isIdentified(request))) return ANONYMOUS
@@ -189,7 +189,7 @@ async function remove(
   if (forwarded !== null) return forwarded
   const name = request.target.path.slice(MACHINES_PATH.length + 1)
   await catchUp(request.api.node)
-  const isRemoved = machines.get(name) && (await machines.remove(name, originOf(request)))
+  const isRemoved = modules.get(name) && (await modules.remove(name, originOf(request)))
   return isRemoved
     ? { name }
     : refuse(404, 'NOT_FOUND', `no state machine ${quote(name)} is deployed`)
@@ -219,7 +219,7 @@ async function deploy(
     const detail = `a deployed state machine runs as the agent's user, without a sandbox, so each host must agree first. Run on ${namesText(unwilling)}: ${ALLOW_COMMAND}`
     return refuse(409, 'NOT_ALLOWED', detail)
   }
-  const result = await service.machines.deploy(body, originOf(request), api)
+  const result = await service.modules.deploy(body, originOf(request), api)
   return { ...result, warnings: [...result.warnings, ...(api.peers.insecure ? [INSECURE] : [])] }
 }
 

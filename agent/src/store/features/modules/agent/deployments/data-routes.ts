@@ -61,7 +61,7 @@ export const DATA_ROUTES: readonly RouteOf<Service>[] = [
     reply: { description: 'It can be downloaded from this node.', schema: exported },
     handle: (service: Service, request) =>
       forAdministrator(request, () =>
-        service.machines.transfers.export(named(service, request.body.name)),
+        service.modules.transfers.export(named(service, request.body.name)),
       ),
   }),
   route(`POST ${MACHINE_DOWNLOAD_PATH}`, {
@@ -70,9 +70,9 @@ export const DATA_ROUTES: readonly RouteOf<Service>[] = [
     summary: 'Read a chunk of an export. For those who may deploy.',
     body: { schema: downloadRequest },
     reply: { description: 'The chunk.', schema: chunk },
-    handle: ({ machines }: Service, request) =>
+    handle: ({ modules }: Service, request) =>
       forAdministrator(request, () =>
-        machines.transfers.download(request.body.id, request.body.offset),
+        modules.transfers.download(request.body.id, request.body.offset),
       ),
   }),
   route(`POST ${MACHINE_UPLOAD_PATH}`, {
@@ -81,11 +81,10 @@ export const DATA_ROUTES: readonly RouteOf<Service>[] = [
     summary: 'Send a chunk of the SQLite file for a deployment. For those who may deploy.',
     body: { schema: uploadRequest, large: true },
     reply: { description: 'The leader has it.', schema: z.object({ id: transferId }) },
-    handle: ({ machines }: Service, request) =>
+    handle: ({ modules }: Service, request) =>
       forAdministrator(request, async () => {
         const { api, body } = request
-        if (api.node.status().role === 'leader')
-          return { id: await machines.transfers.upload(body) }
+        if (api.node.status().role === 'leader') return { id: await modules.transfers.upload(body) }
         const forwarded = await leaderReply(api, request, JSON.stringify(body))
         if (forwarded === null) throw new NotServing('no leader is known')
         return forwarded
@@ -107,19 +106,19 @@ async function forAdministrator<Result>(
   }
 }
 
-function named({ machines }: Service, name: string): Module {
-  const machine = machines.get(name)
-  if (machine === null) throw new Error(`no state machine ${quote(name)} is deployed`)
-  return machine
+function named({ modules }: Service, name: string): Module {
+  const module = modules.get(name)
+  if (module === null) throw new Error(`no state machine ${quote(name)} is deployed`)
+  return module
 }
 
-async function select(machine: Module, sql: string): Promise<SqlRows> {
-  if (machine.current()?.head.database === undefined)
+async function select(module: Module, sql: string): Promise<SqlRows> {
+  if (module.current()?.head.database === undefined)
     throw new Error(
-      `${machine.records.name} keeps its state in memory, so it has no SQL; use "machine export"`,
+      `${module.records.name} keeps its state in memory, so it has no SQL; use "machine export"`,
     )
   try {
-    return await requireRunning(machine).call('select', sql)
+    return await requireRunning(module).call('select', sql)
   } catch (error) {
     if (!(error instanceof ProcessGone)) throw error
     throw new Error(

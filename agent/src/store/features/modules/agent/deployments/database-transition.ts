@@ -34,15 +34,15 @@ export class MigrationTransition implements Transition {
   readonly #database: string
 
   constructor(context: TransitionContext, database: string) {
-    const { agent, machine } = context
+    const { agent, module } = context
     this.#context = context
-    this.source = machine.records.source(agent.node, () => this.current)
+    this.source = module.records.source(agent.node, () => this.current)
     this.#database = database
     this.directory = database
   }
 
   get current(): Current | null {
-    const current = this.#context.machine.current()
+    const current = this.#context.module.current()
     return current?.head.database?.id === this.#database ? current : null
   }
 
@@ -57,9 +57,9 @@ export class MigrationTransition implements Transition {
   }
 
   async finish(): Promise<Operation[]> {
-    const { agent, machine, deployment, trial } = this.#context
-    const { records } = machine
-    machine.lendFile()
+    const { agent, module, deployment, trial } = this.#context
+    const { records } = module
+    module.lendFile()
     const batch = await this.#migrate()
     const { current } = this
     if (current === null) throw new Overtaken()
@@ -74,9 +74,9 @@ export class MigrationTransition implements Transition {
   }
 
   async #migrate(): Promise<NewBatch> {
-    const { machine, request, trial } = this.#context
+    const { module, request, trial } = this.#context
     const migrated = await refusing(trial.call('migrate', { force: request.force === true }))
-    const bytesBefore = machine.current()?.head.mark.stateBytes ?? 0
+    const bytesBefore = module.current()?.head.mark.stateBytes ?? 0
     this.stateBytes = migrated.batch.stateBytes ?? bytesBefore
     this.migrations = migrated.applied
     addWarnings(this.#context, migrated)
@@ -112,7 +112,7 @@ export class CreationTransition implements Transition {
   }
 
   async prepare(claim: Claim | null): Promise<void> {
-    const { agent, machine, request, trial } = this.#context
+    const { agent, module, request, trial } = this.#context
     const place = agent.directories.placeOf(this.directory)
     const { from, migratedTo, requireRead } = request
     const imported = from === undefined ? undefined : { migratedTo, requireRead }
@@ -128,7 +128,7 @@ export class CreationTransition implements Transition {
     if (claim === null) return
     this.#file = await storeFile({
       claim,
-      records: machine.records,
+      records: module.records,
       database: this.directory,
       parts: created.parts,
       known: [],
@@ -137,8 +137,8 @@ export class CreationTransition implements Transition {
   }
 
   async finish(): Promise<Operation[]> {
-    const { machine, deployment } = this.#context
-    const before = machine.current()
+    const { module, deployment } = this.#context
+    const before = module.current()
     const start = { sequence: (before?.head.sequence ?? 0) + 1, weight: 0, ms: 0 }
     const head: Head = {
       ...start,
@@ -148,8 +148,8 @@ export class CreationTransition implements Transition {
       database: { id: this.directory, digest: this.#digest, timeMs: 0 },
     }
     return [
-      machine.records.head.set('', head, { ifIndex: before?.headIndex ?? 0 }),
-      machine.records.snapshot.set('', snapshotRecord(this.#file, head, head.sequence)),
+      module.records.head.set('', head, { ifIndex: before?.headIndex ?? 0 }),
+      module.records.snapshot.set('', snapshotRecord(this.#file, head, head.sequence)),
     ]
   }
 }

@@ -54,7 +54,7 @@ export interface DeploymentContext {
   /** Those that are deployed. */
   all(): readonly Current[]
   /** Also for a name that is not deployed. */
-  machineOf(name: string): Module
+  moduleOf(name: string): Module
 }
 
 export class DeploymentRun {
@@ -93,8 +93,8 @@ export class DeploymentRun {
       if (loaded.refusal) throw new DeploymentRefused(loaded.refusal)
       if (loaded.warning) this.#warnings.add(loaded.warning)
       if (loaded.hasDatabase) await requireDatabaseLevel(this.#context.levels, this.#request)
-      const machine = this.#context.machineOf(loaded.name)
-      const result = await machine.upkeep.exclusively(() => this.#replace(machine, loaded, origin))
+      const module = this.#context.moduleOf(loaded.name)
+      const result = await module.upkeep.exclusively(() => this.#replace(module, loaded, origin))
       return { ...result, warnings: [...this.#warnings] }
     } finally {
       if (!this.#hasTakenOver) this.#trial.kill('the deployment is over')
@@ -103,12 +103,12 @@ export class DeploymentRun {
     }
   }
 
-  async #replace(machine: Module, loaded: Loaded, origin: Origin) {
+  async #replace(module: Module, loaded: Loaded, origin: Origin) {
     const { agent } = this.#context
     const { dryRun, replay } = this.#request
     // A dry run changes nothing, and so has no claim.
-    const claim = dryRun ? null : await Claim.take(agent.clientNode, machine.records)
-    const before = machine.current()
+    const claim = dryRun ? null : await Claim.take(agent.clientNode, module.records)
+    const before = module.current()
     requireNoLoss(this.#request, loaded, before)
     const deployment = this.#describe(loaded, before)
     const summary = {
@@ -128,7 +128,7 @@ export class DeploymentRun {
 
     const transition = transitionOf(loaded, {
       agent,
-      machine,
+      module,
       request: this.#request,
       deployment,
       trial: this.#trial,
@@ -139,19 +139,19 @@ export class DeploymentRun {
     if (claim !== null) {
       // This may have to create the cluster's key, for which no command should wait.
       await refusing(this.#secrets.operations(loaded.name))
-      const running = machine.running()
-      machine.successor = { deployment: deployment.id, process: this.#trial }
+      const running = module.running()
+      module.successor = { deployment: deployment.id, process: this.#trial }
       try {
         await running?.call('freeze').catch(() => {})
         const state = await transition.finish(claim)
         // The key may have been replaced during a long migration.
         const secrets = await refusing(this.#secrets.operations(loaded.name))
-        await this.#store({ machine, claim, deployment, origin }, [...state, ...secrets])
+        await this.#store({ module, claim, deployment, origin }, [...state, ...secrets])
       } finally {
         running?.tell('thaw')
-        machine.update()
-        this.#hasTakenOver = machine.successor === null
-        machine.successor = null
+        module.update()
+        this.#hasTakenOver = module.successor === null
+        module.successor = null
       }
     }
     const { version } = deployment
@@ -188,12 +188,12 @@ export class DeploymentRun {
   }
 
   async #store(
-    { machine, claim, deployment, origin }: Takeover,
+    { module, claim, deployment, origin }: Takeover,
     state: readonly Operation[],
   ): Promise<void> {
-    const { records } = machine
+    const { records } = module
     const { clientNode, clock } = this.#context.agent
-    const before = machine.current()
+    const before = module.current()
     const data = isImport(this.#request, before) ? ', with the data of an uploaded file' : ''
     const change = {
       origin,
@@ -212,7 +212,7 @@ export class DeploymentRun {
 
 function transitionOf({ hasDatabase }: Loaded, context: TransitionContext): Transition {
   if (!hasDatabase) return new MemoryTransition(context)
-  const before = context.machine.current()
+  const before = context.module.current()
   const database = before?.head.database
   if (database === undefined || isImport(context.request, before))
     return new CreationTransition(context)
@@ -220,7 +220,7 @@ function transitionOf({ hasDatabase }: Loaded, context: TransitionContext): Tran
 }
 
 interface Takeover {
-  readonly machine: Module
+  readonly module: Module
   readonly claim: Claim
   readonly deployment: Planned
   readonly origin: Origin

@@ -20,10 +20,10 @@ import { sideProcess } from '../processes/side-process.ts'
 const FLUSH_BYTES = 16 * CHUNK_BYTES
 
 /** @throws NotServing */
-export function requireRunning(machine: Module): ModuleProcess {
-  const process = machine.running()
+export function requireRunning(module: Module): ModuleProcess {
+  const process = module.running()
   if (process !== null) return process
-  throw new NotServing(`on this node, ${machine.records.name} is in the state "${machine.state}"`)
+  throw new NotServing(`on this node, ${module.records.name} is in the state "${module.state}"`)
 }
 
 /** The messages of its errors are for the operator. */
@@ -34,14 +34,14 @@ export class Transfers {
     this.#agent = agent
   }
 
-  async export(machine: Module): Promise<Exported> {
+  async export(module: Module): Promise<Exported> {
     const { directories } = this.#agent
-    const database = machine.current()?.head.database?.id
+    const database = module.current()?.head.database?.id
     const id = directories.reserve('work')
     try {
-      await this.#makeRoom(id, machine.current()?.head.mark.stateBytes ?? 0)
-      if (database === undefined) await requireRunning(machine).call('exportJson', this.#fileOf(id))
-      else await this.#copy(machine, database, id)
+      await this.#makeRoom(id, module.current()?.head.mark.stateBytes ?? 0)
+      if (database === undefined) await requireRunning(module).call('exportJson', this.#fileOf(id))
+      else await this.#copy(module, database, id)
       const { size } = await stat(this.#fileOf(id))
       directories.reserve('export', id)
       return { id, format: database === undefined ? 'json' : 'sqlite', bytes: size }
@@ -85,11 +85,11 @@ export class Transfers {
   }
 
   /** In a process without the module's code, so it works even if that does not start. */
-  async #copy(machine: Module, database: string, directory: string): Promise<void> {
+  async #copy(module: Module, database: string, directory: string): Promise<void> {
     const { node, directories } = this.#agent
     const current = () =>
-      machine.current()?.head.database?.id === database ? machine.current() : null
-    const source = machine.records.source(node, current)
+      module.current()?.head.database?.id === database ? module.current() : null
+    const source = module.records.source(node, current)
     const process = sideProcess(this.#agent, 0, () => ({ source, directory, current: current() }))
     await process
       .call('copyDatabase', directories.placeOf(database).directory)

@@ -12,7 +12,7 @@ export type Planned = Omit<Deployment, 'deployedAt'>
 
 export interface TransitionContext {
   readonly agent: ModuleAgent
-  readonly machine: Module
+  readonly module: Module
   readonly request: DeployRequest
   readonly deployment: Planned
   /** It has loaded the new code. */

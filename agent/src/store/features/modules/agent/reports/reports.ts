@@ -43,16 +43,16 @@ export class Reports {
   /** Asks all members and edges. */
   readonly ask: Query<null, NodeMachines>
   readonly #agent: Pick<Agent, 'config' | 'node' | 'clock' | 'gather'>
-  readonly #machines: Modules
+  readonly #modules: Modules
   /** By name: the number of commands at the last sample, and the rate up to it. */
   #rates = new Map<string, { readonly commands: number; readonly perSecond: number }>()
 
   constructor(
     agent: Pick<Agent, 'config' | 'node' | 'clock' | 'gather' | 'stopping'>,
-    machines: Modules,
+    modules: Modules,
   ) {
     this.#agent = agent
-    this.#machines = machines
+    this.#modules = modules
     const parse = (json: unknown): NodeMachines => nodeMachines.parse(json)
     this.ask = agent.gather.topic<null, NodeMachines>({
       own: () => this.own(),
@@ -69,17 +69,17 @@ export class Reports {
   }
 
   own(): NodeMachines {
-    const machines = this.#machines.deployed().map(({ machine, current }): MachineOnNode => {
+    const machines = this.#modules.deployed().map(({ module, current }): MachineOnNode => {
       // Notices a deployment that this node has just applied.
-      machine.running()
-      const { lines, errorCount, timers } = machine.output
+      module.running()
+      const { lines, errorCount, timers } = module.output
       return {
-        name: machine.records.name,
+        name: module.records.name,
         version: current.deployment.version,
-        state: machine.state,
-        problems: this.#problemsOf(machine, current),
+        state: module.state,
+        problems: this.#problemsOf(module, current),
         errorCount,
-        errors: errorsOf(machine, this.#agent.clock.clusterMs()),
+        errors: errorsOf(module, this.#agent.clock.clusterMs()),
         lines,
         ...(timers && { timers }),
       }
@@ -92,8 +92,8 @@ export class Reports {
   }
 
   facts(): MachineFacts[] {
-    return this.#machines.deployed().map(({ machine, current: { deployment, head } }) => {
-      const { name } = machine.records
+    return this.#modules.deployed().map(({ module, current: { deployment, head } }) => {
+      const { name } = module.records
       const { version, file, hash, deployedAt, stateBytesMax, secrets } = deployment
       const commandsPerSecond = this.#rates.get(name)?.perSecond ?? 0
       const usage = { commands: head.commands, commandsPerSecond, stateBytes: head.mark.stateBytes }
@@ -128,8 +128,8 @@ export class Reports {
   }
 
   #sampleRates(): void {
-    const rates = this.#machines.deployed().map(({ machine, current }) => {
-      const { name } = machine.records
+    const rates = this.#modules.deployed().map(({ module, current }) => {
+      const { name } = module.records
       const { commands } = current.head
       const added = Math.max(0, commands - (this.#rates.get(name)?.commands ?? commands))
       return [name, { commands, perSecond: (added * 1000) / RATE_MS }] as const
@@ -137,12 +137,12 @@ export class Reports {
     this.#rates = new Map(rates)
   }
 
-  #problemsOf(machine: Module, current: Current): FeatureProblem[] {
-    const { name } = machine.records
+  #problemsOf(module: Module, current: Current): FeatureProblem[] {
+    const { name } = module.records
     const { role } = this.#agent.node.status()
     const found = [
-      ...problemsOfNode(machine, current, this.#agent.clock.clusterMs()),
-      ...(role === 'leader' ? problemsOfState(machine, current) : []),
+      ...problemsOfNode(module, current, this.#agent.clock.clusterMs()),
+      ...(role === 'leader' ? problemsOfState(module, current) : []),
     ]
     return found.map(([kind, risk, remedy]) => ({
       name: `${kind}/${name}`,

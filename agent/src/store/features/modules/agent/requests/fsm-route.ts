@@ -44,7 +44,7 @@ import { askHere, type Visitors } from './visitors/visitors.ts'
 const PREFIX = '/fsm/'
 
 interface Service {
-  readonly machines: Modules
+  readonly modules: Modules
   readonly visitors: Visitors
 }
 
@@ -59,7 +59,7 @@ export const FSM_ROUTE: RouteOf<Service> = {
   bind: ({ service, off }) => {
     if (off !== null) return {}
     return {
-      fast: fastRule(service.machines),
+      fast: fastRule(service.modules),
       handler: async (api, exchange) => collected(await serve(service, api, exchange, null)),
       stream: (api, exchange, outgoing) => serveAndStream(service, api, exchange, outgoing),
     }
@@ -67,9 +67,9 @@ export const FSM_ROUTE: RouteOf<Service> = {
 }
 
 /** Only the short form needs no streams. */
-function fastRule(machines: Modules): FastRule {
+function fastRule(modules: Modules): FastRule {
   return {
-    takes: ({ path }) => machines.get(nameIn(path))?.current()?.deployment.isPlain === true,
+    takes: ({ path }) => modules.get(nameIn(path))?.current()?.deployment.isPlain === true,
     pipelining: () => 'alone',
     mayWaitForBody: () => true,
   }
@@ -92,7 +92,7 @@ async function serveAndStream(
 }
 
 async function serve(
-  { machines, visitors }: Service,
+  { modules, visitors }: Service,
   api: Api,
   exchange: Exchange,
   outgoing: ServerResponse | null,
@@ -105,15 +105,15 @@ async function serve(
   const isRead = isFsmRead(incoming, target)
   const writeDenied = checkWriteAll(exchange, key)
   const denied = writeDenied && (isRead ? checkReadAll(exchange, key) : writeDenied)
-  if (denied !== null) return machines.get(name) ? denied : missing(machines, api, name)
+  if (denied !== null) return modules.get(name) ? denied : missing(modules, api, name)
 
   const body = await readBody(incoming, bodyLimits(api))
   if (isRefusal(body)) return body
   const early = await awaitWantedState(api, exchange, key)
   if (early !== null) return early
-  const machine = machines.get(name)
-  if (machine === null) return missing(machines, api, name)
-  const elsewhere = isRead ? null : sendToLeader(api, machine)
+  const module = modules.get(name)
+  if (module === null) return missing(modules, api, name)
+  const elsewhere = isRead ? null : sendToLeader(api, module)
   if (elsewhere !== null) return elsewhere
 
   // A state machine that hangs must not use up the memory for the bodies of other requests.
@@ -137,9 +137,9 @@ async function serve(
     mayRead: () => checkReadAll(exchange, key) === null,
   }
   const asking = { request, client, outgoing, token: head.token }
-  const own = await askHere(machine, asking)
+  const own = await askHere(module, asking)
   const answer =
-    own === OUTCOME_PROBLEMS['not-leader'] ? await visitors.askLeader(api, machine, asking) : own
+    own === OUTCOME_PROBLEMS['not-leader'] ? await visitors.askLeader(api, module, asking) : own
   const reply = replyOf(api, incoming, answer)
   const { location } = reply.headers
   if (location)
@@ -176,17 +176,17 @@ function awaitWantedState(api: Api, exchange: Exchange, key: Uint8Array) {
 }
 
 /** A write does not wait for a process that this node lacks, if another node leads. */
-function sendToLeader(api: Api, machine: Module): Reply | null {
-  if (machine.running() !== null) return null
+function sendToLeader(api: Api, module: Module): Reply | null {
+  if (module.running() !== null) return null
   const node = api.node.status()
   const { role, leader } = node
   if (role === 'leader' || leader === null) return null
   return outcomeReply({ kind: 'not-leader', leader }, node)
 }
 
-function missing(machines: Modules, api: Api, name: string): Refusal {
+function missing(modules: Modules, api: Api, name: string): Refusal {
   const { ready, notReady } = api.node.status()
-  if (!ready || !machines.isReadable) return refuse(503, 'NOT_SERVING', notReady)
+  if (!ready || !modules.isReadable) return refuse(503, 'NOT_SERVING', notReady)
   const detail = `no state machine ${quote(name)} is deployed; the routes of one are below /fsm/NAME/`
   return refuse(404, 'NOT_FOUND', detail)
 }

@@ -42,7 +42,7 @@ const BUILDING_MS = 5_000
 export class Healing {
   readonly #api: Api
   readonly #clock: Agent['clock']
-  readonly #machines: Modules
+  readonly #modules: Modules
   readonly #reports: Reports
   readonly #buildingSince = new WeakMap<Module, number>()
   #isBusy = false
@@ -50,10 +50,10 @@ export class Healing {
   #failedTarget: string | null = null
   #notBefore = { asking: 0, handover: 0 }
 
-  constructor(api: Api, clock: Agent['clock'], machines: Modules, reports: Reports) {
+  constructor(api: Api, clock: Agent['clock'], modules: Modules, reports: Reports) {
     this.#api = api
     this.#clock = clock
-    this.#machines = machines
+    this.#modules = modules
     this.#reports = reports
     api.closing.addEventListener(
       'abort',
@@ -62,10 +62,10 @@ export class Healing {
   }
 
   async #run(): Promise<void> {
-    const ill = this.#machines
+    const ill = this.#modules
       .deployed()
-      .map(({ machine }) => machine)
-      .filter(machine => this.#isIll(machine))
+      .map(({ module }) => module)
+      .filter(module => this.#isIll(module))
     if (this.#isBusy || ill.length === 0) return
     this.#isBusy = true
     const differing = ill.filter(({ state }) => state === 'differs')
@@ -77,20 +77,20 @@ export class Healing {
     this.#isBusy = false
   }
 
-  #isIll(machine: Module): boolean {
-    if (machine.state !== 'starting') {
-      this.#buildingSince.delete(machine)
-      return machine.state !== 'running'
+  #isIll(module: Module): boolean {
+    if (module.state !== 'starting') {
+      this.#buildingSince.delete(module)
+      return module.state !== 'running'
     }
-    if (!machine.current()?.head.database) return false
+    if (!module.current()?.head.database) return false
     const now = this.#clock.now()
-    const since = this.#buildingSince.get(machine) ?? now
-    this.#buildingSince.set(machine, since)
+    const since = this.#buildingSince.get(module) ?? now
+    this.#buildingSince.set(module, since)
     return now - since >= BUILDING_MS
   }
 
-  async #askLeader(machine: Module): Promise<void> {
-    const { records, current } = machine
+  async #askLeader(module: Module): Promise<void> {
+    const { records, current } = module
     const { node, peers } = this.#api
     const { leader, members } = node.status()
     const to = members.find(({ id }) => id === leader)
@@ -103,7 +103,7 @@ export class Healing {
       { method: 'POST', path: SNAPSHOT_PATH, headers: {}, signal },
       JSON.stringify(body),
     )
-    if (snapshotReply.parse(JSON.parse(String(response.body))).isHalted) machine.forceReplay()
+    if (snapshotReply.parse(JSON.parse(String(response.body))).isHalted) module.forceReplay()
   }
 
   async #onLeader(ill: readonly Module[]): Promise<void> {
@@ -122,10 +122,10 @@ export class Healing {
       await this.#handOver(to, now)
       return
     }
-    for (const machine of ill) {
-      if (machine.state !== 'differs' || !isNobodyRight(voters, machine.records.name)) continue
-      if (machine.current()?.snapshot.spare === undefined) machine.forceReplay()
-      else await machine.upkeep.exclusively(() => promoteSpare(this.#api.node, machine))
+    for (const module of ill) {
+      if (module.state !== 'differs' || !isNobodyRight(voters, module.records.name)) continue
+      if (module.current()?.snapshot.spare === undefined) module.forceReplay()
+      else await module.upkeep.exclusively(() => promoteSpare(this.#api.node, module))
     }
   }
 

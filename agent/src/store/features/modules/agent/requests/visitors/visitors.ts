@@ -70,7 +70,7 @@ export class Visitors {
     }
     const states = this.#modules
       .deployed()
-      .map(({ machine }) => [machine.records.name, stateOf(machine)] as const)
+      .map(({ module }) => [module.records.name, stateOf(module)] as const)
     return new Map(states)
   }
 
