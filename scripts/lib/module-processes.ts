@@ -9,12 +9,3 @@ export function moduleProcesses(node: NodePlace): number[] {
   const agent = agentPid(node)
   return agent === null ? [] : childrenOf(agent).filter(pid => commandLine(pid).startsWith(TITLE))
 }
-
-/** @returns false if it has exited in the meantime */
-export function signalProcess(pid: number, signal: NodeJS.Signals): boolean {
-  try {
-    return process.kill(pid, signal)
-  } catch {
-    return false
-  }
-}

@@ -36,6 +36,7 @@ import {
   killServer,
   processesUsing,
   signalGroup,
+  signalIfAlive,
 } from './processes.ts'
 import { type Awaited, awaitReady, type Refused } from './ready.ts'
 import { lacksRelay, relayServer, startRelay } from './relay-server.ts'
@@ -113,7 +114,7 @@ export async function down(directory: string): Promise<number> {
   const relays = await Promise.all(nodes.map(node => endServer(relayServer(node), GRACE_MS)))
   const agents = await Promise.all(nodes.map(node => endServer(agentServer(node), GRACE_MS)))
   const strays = processesUsing(directory).filter(pid => isOurs(commandLine(pid)))
-  for (const pid of strays) process.kill(pid, 'SIGKILL')
+  for (const pid of strays) signalIfAlive(pid, 'SIGKILL')
   for (const pid of strays) await groupEnds(pid, GRACE_MS)
   const ends = [...compilers, ...gateways, ...relays, ...agents]
   return ends.filter(end => end !== 'none').length + strays.length

@@ -207,6 +207,16 @@ export async function killServer(server: Server): Promise<boolean> {
   return true
 }
 
+/** For a process that was found in a list, and may have exited since. @returns false if it has */
+export function signalIfAlive(pid: number, signal: NodeJS.Signals): boolean {
+  try {
+    return process.kill(pid, signal)
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error
+    return false
+  }
+}
+
 /** Ids of all visible processes. */
 export function processIds(): number[] {
   return readdirSync('/proc')

@@ -14,12 +14,12 @@ import {
   savedPlace,
   shapeFile,
 } from '../../../scripts/lib/layout.ts'
-import { processesUsing } from '../../../scripts/lib/processes.ts'
+import { processesUsing, signalIfAlive } from '../../../scripts/lib/processes.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { succeed } from '../fleet/features/certificates/sites.ts'
 import { Served } from '../fleet/features/sites/served.ts'
 import { longTest } from '../tier.ts'
-import { freeBasePort, signalProcess, temporaryDirectory } from './harness.ts'
+import { freeBasePort, temporaryDirectory } from './harness.ts'
 
 t.setTimeout(600_000)
 
@@ -29,7 +29,7 @@ const skip = (await whyNoPowerCuts()) ?? false
 function killAll(directory: string): Promise<unknown> {
   return until('all processes have ended', () => {
     const left = processesUsing(directory)
-    for (const pid of left) signalProcess(pid, 'SIGKILL')
+    for (const pid of left) signalIfAlive(pid, 'SIGKILL')
     return left.length === 0
   })
 }

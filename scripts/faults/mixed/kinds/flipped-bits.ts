@@ -10,7 +10,8 @@ import fs from 'node:fs'
 import { join } from 'node:path'
 import { DATA_FILE } from '../../../../agent/src/store/features/modules/shared/database-formats.ts'
 import type { NodePlace } from '../../../lib/layout.ts'
-import { moduleProcesses, signalProcess } from '../../../lib/module-processes.ts'
+import { moduleProcesses } from '../../../lib/module-processes.ts'
+import { signalIfAlive } from '../../../lib/processes.ts'
 import { ARCHIVED, DORMANT_BALANCE } from '../deployed/modules/books.ts'
 import type { StartFault } from '../fault-targets.ts'
 
@@ -34,9 +35,9 @@ export const flipBits: StartFault = async targets => {
   release()
   if (running !== null) {
     const pids = moduleProcesses(running)
-    for (const pid of pids) signalProcess(pid, 'SIGSTOP')
+    for (const pid of pids) signalIfAlive(pid, 'SIGSTOP')
     targets.flippedBits += flip(running, content => endsOf(Buffer.from(ARCHIVED), content))
-    for (const pid of pids) signalProcess(pid, 'SIGCONT')
+    for (const pid of pids) signalIfAlive(pid, 'SIGCONT')
   }
   const what = `flipped bits on ${stopped.id}, which restarts${running ? `, and on ${running.id}` : ''}`
   return { what, heal: () => Promise.resolve() }

@@ -1,7 +1,8 @@
 /** Faults of a deployed state machine. Both come again and again until they are ended, so that they meet the other faults. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { moduleProcesses, signalProcess } from '../../../lib/module-processes.ts'
+import { moduleProcesses } from '../../../lib/module-processes.ts'
+import { signalIfAlive } from '../../../lib/processes.ts'
 import type { Fault, FaultTargets, StartFault } from '../fault-targets.ts'
 
 const PAUSE_MS = { min: 200, max: 2_500 }
@@ -25,7 +26,7 @@ export const killModule: StartFault = async targets =>
     const node = await targets.victim()
     const pids = node === null ? [] : moduleProcesses(node)
     if (node === null || pids.length === 0) return
-    if (!signalProcess(targets.chance.oneOf(pids), 'SIGKILL')) return
+    if (!signalIfAlive(targets.chance.oneOf(pids), 'SIGKILL')) return
     targets.killedModules++
     targets.logEvent(`kill -9 of a module's process on ${node.id}`)
   })

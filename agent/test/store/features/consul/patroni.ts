@@ -21,7 +21,7 @@ import type { Test } from 'tap'
 import { consulProgram } from '../../../../../scripts/lib/consul-programs.ts'
 import type { NodePlace } from '../../../../../scripts/lib/layout.ts'
 import { ROOTS } from '../../../../../scripts/lib/matrix.ts'
-import { processesUsing } from '../../../../../scripts/lib/processes.ts'
+import { processesUsing, signalIfAlive } from '../../../../../scripts/lib/processes.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { type Owner, temporaryDirectory } from '../../../cluster/harness.ts'
 
@@ -255,7 +255,7 @@ export class Patroni {
     const deadline = performance.now() + STOP_MS_MAX
     while (processesUsing(this.#directory).length > 0 && performance.now() < deadline)
       await sleep(50)
-    for (const pid of processesUsing(this.#directory)) process.kill(pid, 'SIGKILL')
+    for (const pid of processesUsing(this.#directory)) signalIfAlive(pid, 'SIGKILL')
   }
 }
 
