@@ -53,7 +53,7 @@ async function handoversIf(kind) {
     },
   }
   const api = { node, log: { warn() {} }, closing: new AbortController().signal }
-  const machine = {
+  const module = {
     state: '',
     records: { name: 'seats' },
     current: () => ({ head: { database: {} } }),
@@ -62,9 +62,9 @@ async function handoversIf(kind) {
     nodes: [id],
     value: { machines: [{ name: 'seats', state: 'running' }] },
   }))
-  new Healing(api, clock, { deployed: () => [{ machine }] }, { ask: async () => ({ responses }) })
+  new Healing(api, clock, { deployed: () => [{ module }] }, { ask: async () => ({ responses }) })
   for (; now < 20_000; now += 1_000) {
-    machine.state = now === 4_000 ? 'running' : 'starting'
+    module.state = now === 4_000 ? 'running' : 'starting'
     tick()
     await nextTurn()
   }
