@@ -1,3 +1,5 @@
+// tier: long
+
 /** Sites for TCP and UDP on two gateways, with small backends. real-streams.process.ts has PostgreSQL and a DNS server. */
 import { execFileSync } from 'node:child_process'
 import { createSocket, type Socket as UdpSocket } from 'node:dgram'
