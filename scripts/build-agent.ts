@@ -78,6 +78,8 @@ const UNCACHED_SOURCES = [
   // Only deployments and a module's process load these.
   /node_modules\/acorn\//,
   /\/machine\/database\/(?:session|test-module)\.ts$/,
+  // Few clusters load these, and only once.
+  /\/(?:sql-state-machine|level-state-machine|orderer|uploader-child)\.ts$/,
 ]
 
 const FOR_NODE = {

@@ -79,7 +79,7 @@ export function buildDebianPackage(options: PackageOptions): { file: string; dep
       Recommends: [...RECOMMENDS, ...(includesNode ? [] : ['esbuild (>= 0.17)'])].join(', '),
     })
     // At level 8, the window of xz spans the whole program.
-    const compression = isCompressed ? ['-Zxz', '-z8'] : ['-Znone']
+    const compression = isCompressed ? ['-Zxz', '-z8', '-Sextreme'] : ['-Znone']
     output('dpkg-deb', ['--root-owner-group', ...compression, '--build', root, draft])
     renameSync(draft, file)
     return { file, depends }
