@@ -10,6 +10,7 @@ import { build, type Plugin } from 'esbuild'
 import { ENTRY_POINTS, PACKAGE_ROOT, sourceOf } from '../agent/src/shared/os/package-files.ts'
 import { buildUi } from './build-ui.ts'
 import { asScript, codeCacheOf, entryModule, LOADER, providedByLoader } from './packaging/chunks.ts'
+import { compileExtension } from './packaging/extension.ts'
 import { DRIVERS, licencesOf, packagesOfFiles } from './packaging/libraries.ts'
 
 const DIST = join(PACKAGE_ROOT, 'agent/dist')
@@ -163,6 +164,9 @@ const all = Object.entries(metafile.outputs)
   .filter(name => !UNCACHED.test(name))
 for (const { path, contents } of await codeCacheOf(DIST, { all, warm: WARM.map(chunkOf) }))
   replaceFile(path, contents)
+const problem = compileExtension()
+if (problem !== null)
+  console.warn(`warning: built without the extension that ends slow SQL of modules: ${problem}`)
 console.log('built agent/dist')
 
 function isUncachedSource(path: string): boolean {

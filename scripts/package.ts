@@ -2,7 +2,7 @@
 
 import { existsSync, statSync } from 'node:fs'
 import { resolve } from 'node:path'
-import { VERSION } from '../agent/src/shared/os/package-files.ts'
+import { INTERRUPT_EXTENSION, VERSION } from '../agent/src/shared/os/package-files.ts'
 import { parseLine, runProgram, UsageError } from './lib/command-line.ts'
 import { buildArchive } from './packaging/archive.ts'
 import { buildClientPackage } from './packaging/client-package.ts'
@@ -53,6 +53,10 @@ process.exitCode = await runProgram('package', () => {
     console.log(buildClientPackage(resolve(values.out), version))
     return 0
   }
+  if (!existsSync(INTERRUPT_EXTENSION))
+    console.error(
+      'package: warning: this build lacks the extension that ends slow SQL of modules: install a C compiler, and run "npm run bundle"',
+    )
   if (values.tree !== undefined) {
     if (existsSync(values.tree)) throw new Error(`${values.tree} exists already`)
     copyProgram(resolve(values.tree), version)

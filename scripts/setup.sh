@@ -165,6 +165,25 @@ ensure_curl() {
   say 'the examples need curl: install it (Debian: apt-get install curl)'
 }
 
+# Modules also run without a sandbox, so the setup goes on without it.
+ensure_bubblewrap() {
+  if has bwrap; then return; fi
+  if may_install && (apt_install bubblewrap); then return; fi
+  say 'modules run without a sandbox unless bubblewrap is installed (Debian: apt-get install bubblewrap)'
+}
+
+compiles_c() { cc -E - <<<'#include <pthread.h>' >/dev/null 2>&1; }
+
+# The build compiles one small SQLite extension, and goes on without it.
+ensure_c_compiler() {
+  if compiles_c || { may_install && (apt_install gcc libc6-dev); }; then
+    # An earlier build may have had no compiler.
+    compgen -G 'agent/dist/interrupt-*.so' >/dev/null || rm -f build/.built
+    return
+  fi
+  say "without a C compiler, a module's slow SQL statement restarts its process (Debian: apt-get install gcc libc6-dev)"
+}
+
 # Debian has the headers of its Node.js in a separate package.
 ensure_headers() {
   [ "$(dirname "$(readlink -f "$(command -v node)")")" = /usr/bin ] || return 0
@@ -295,7 +314,9 @@ else
   ensure_nginx
   ensure_stream_module
   ensure_curl
+  ensure_bubblewrap
 fi
+ensure_c_compiler
 if [ -n "$tests" ]; then has git || need git git; fi
 ensure_packages
 begin_database

@@ -46,6 +46,7 @@ const RECOMMENDS = [
   'libnginx-mod-http-js | nginx-module-njs',
   'libnginx-mod-stream | nginx-module-njs',
   'systemd',
+  'bubblewrap',
 ]
 /** Links in /usr/share/raft-nginx, where scripts/install puts the program: users' files name these paths. */
 const LINKS = {
@@ -111,7 +112,7 @@ function addProgram(root: string, { version, includesNode }: PackageOptions): st
     putFile(join(root, 'usr/lib/systemd/system', name), text)
   }
   putFile(join(root, 'etc/default/raft-nginx'), debianFile('default'))
-  const binaries = filesIn(root, PROGRAM).filter(file => /[./]node$/.test(file))
+  const binaries = filesIn(root, PROGRAM).filter(file => /[./]node$|\.so$/.test(file))
   output('strip', ['--strip-unneeded', '--remove-section=.comment', ...binaries], root)
   return binaries.map(file => join(root, file))
 }

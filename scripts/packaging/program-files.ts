@@ -26,7 +26,7 @@ export function copyProgram(
   const packages = packagesOfFiles(modules)
   const files = [
     ...filesIn(PACKAGE_ROOT, 'agent/dist').filter(
-      file => /\.js(?:\.bin)?$/.test(file) || file.startsWith('agent/dist/ui/'),
+      file => /\.(?:js|js\.bin|so)$/.test(file) || file.startsWith('agent/dist/ui/'),
     ),
     ...['build/njs', 'build/qjs', 'nginx'].flatMap(folder => filesIn(PACKAGE_ROOT, folder)),
     // `export` names it to editors.

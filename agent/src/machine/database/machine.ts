@@ -132,6 +132,11 @@ export class DatabaseMachine {
     this.#session.attach(connection)
   }
 
+  /** @param requireTimeLeft as in `Session` */
+  limitTime(requireTimeLeft: () => void): void {
+    this.#session.requireTimeLeft = requireTimeLeft
+  }
+
   /** One transaction, which writes nothing if nothing is new. @throws Error for the operator, with a `cause` */
   migrate(options: Partial<MigrateOptions> = {}): Migrated {
     const migrated = migrate(this.#session, this.#db, this.#migrations, {

@@ -47,6 +47,8 @@ export class Session {
   readonly functions: OwnFunctions = new OwnFunctions()
   /** Gives the text that SQLite gets for the author's SQL. */
   rewrite = (sql: string): string => sql
+  /** Throws once the running handler has used up its time. No statement may begin after that. */
+  requireTimeLeft = (): void => {}
   /** The error of the last statement that has failed in this transaction. */
   failure: { readonly error: unknown; readonly sql: string } | null = null
   /** Their memory is outside the heap, so garbage collection frees it too late. Closing the connection does it at once. */
@@ -134,6 +136,7 @@ export class Session {
       throw new Error(
         'db, after and cancel work only until their handler returns; use after() for later work',
       )
+    this.requireTimeLeft()
     if (this.#fatal !== null) throw this.#fatal
     // The handler has caught an error that rolled back, so its next write would commit alone.
     if (!this.connection.inTransaction)
@@ -176,6 +179,7 @@ export class Session {
 
   /** Runs the author's SQL, and notes its error. */
   attempt<Value>(sql: string, act: () => Value): Value {
+    this.requireTimeLeft()
     try {
       return act()
     } catch (error) {

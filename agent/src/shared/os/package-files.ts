@@ -45,6 +45,12 @@ export const PACKAGE_ROOT: string = join(
   RUNS_FROM_SOURCE ? '../../../../..' : '../../../..',
 )
 
+/** The SQLite extension that ends a module's statement at the time limit. A build without a C compiler lacks it. */
+export const INTERRUPT_EXTENSION: string = join(
+  PACKAGE_ROOT,
+  `agent/dist/interrupt-${process.arch}.so`,
+)
+
 export const { version: VERSION } = JSON.parse(
   readFileSync(join(PACKAGE_ROOT, 'package.json'), 'utf8'),
 ) as { readonly version: string }

@@ -8,11 +8,27 @@ import { realNow } from './real-clocks.ts'
 const TIME_LIMIT_MS = 1_000
 /** The limit starts a thread, so several items share it: all that begin within this time. */
 const SLICE_MS = 50
+/** The driver aborts the process if it throws after the limit of `vm` has struck. So that limit comes this long after an interrupt. */
+const UNWIND_MS = 300
 
 export const TOO_LONG = `it was ended at the time limit of ${TIME_LIMIT_MS / 1000} s, perhaps in an endless loop`
 
 const context = createContext({ run: null })
 const script = new Script('run()')
+
+/** When the running slice is interrupted. */
+let deadline = Number.POSITIVE_INFINITY
+
+/** Ends a native call, which `vm` cannot do. */
+export interface Interrupt {
+  after(ms: number): void
+  cancel(): void
+}
+
+/** @throws `TOO_LONG` once the running slice has been interrupted */
+export function requireTimeLeft(): void {
+  if (realNow() >= deadline) throw TOO_LONG
+}
 
 /** The item that has failed, which is the one after the last result. */
 export interface Thrown {
@@ -24,27 +40,36 @@ export interface Thrown {
 export function runSlice<Item, Result>(
   items: readonly Item[],
   act: (item: Item) => Result,
+  interrupt: Interrupt | null = null,
 ): { readonly results: Result[]; readonly failure: Thrown | null } {
   const results: Result[] = []
   let failure: Thrown | null = null
   const run = (): void => {
     const end = realNow() + SLICE_MS
+    if (interrupt !== null) deadline = end + TIME_LIMIT_MS
+    interrupt?.after(TIME_LIMIT_MS + SLICE_MS)
     try {
       for (const item of items) {
-        results.push(act(item))
+        const result = act(item)
+        // The item may have caught the error of its interrupted call.
+        requireTimeLeft()
+        results.push(result)
         if (realNow() > end) return
       }
     } catch (thrown) {
-      failure = { thrown }
+      failure = { thrown: realNow() >= deadline ? TOO_LONG : thrown }
     }
   }
   repairBuiltIns()
   try {
-    script.runInContext(Object.assign(context, { run }), { timeout: TIME_LIMIT_MS + SLICE_MS })
+    const timeout = TIME_LIMIT_MS + SLICE_MS + (interrupt === null ? 0 : UNWIND_MS)
+    script.runInContext(Object.assign(context, { run }), { timeout })
   } catch {
     // The limit may also strike just after the last item.
     if (results.length < items.length) failure ??= { thrown: TOO_LONG }
   } finally {
+    interrupt?.cancel()
+    deadline = Number.POSITIVE_INFINITY
     repairBuiltIns()
     Object.assign(context, { run: null })
   }
@@ -52,7 +77,7 @@ export function runSlice<Item, Result>(
 }
 
 /** @throws what `act` throws, or `TOO_LONG` */
-export function runInTime(act: () => void): void {
-  const { failure } = runSlice([null], act)
+export function runInTime(act: () => void, interrupt: Interrupt | null = null): void {
+  const { failure } = runSlice([null], act, interrupt)
   if (failure !== null) throw failure.thrown
 }

@@ -35,12 +35,14 @@ export const SCHEMA = `
   CREATE TABLE items (id INTEGER PRIMARY KEY, n INTEGER CHECK (n < 900), body TEXT);
   CREATE VIRTUAL TABLE words USING fts5(text)`
 
+const script = (db, { code }) => new Function('db', code)(db)
+
 const newMachine = () =>
   new DatabaseMachine({
     name: 'any',
     migrations: [SCHEMA],
-    commands: { exec: (db, { sql }) => void db.exec(sql) },
-    queries: { all: (db, { sql }) => db.prepare(sql).raw().all() },
+    commands: { exec: (db, { sql }) => void db.exec(sql), write: script },
+    queries: { all: (db, { sql }) => db.prepare(sql).raw().all(), read: script },
   } as never)
 
 export class Store {

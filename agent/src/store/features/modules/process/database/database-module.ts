@@ -39,6 +39,7 @@ import { runInTime } from '../time-limit.ts'
 import { TimerLoop } from '../timers/timer-loop.ts'
 import { DatabaseState } from './database-state.ts'
 import { usedBytesOf } from './header.ts'
+import { interruptOf } from './interrupt.ts'
 import { LocalCopy } from './local-copy.ts'
 import { createFile } from './new-file.ts'
 import type { PageFile } from './page-file.ts'
@@ -193,7 +194,8 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
       this.#machine.attach(db, sql => sqlClock.rewrite(db, sql))
       const addsDetails = this.#agent.view.node.featureLevel >= featureLevelOf('1.7')
       const migrated = this.#machine.migrate({ ...options, addsDetails })
-      muted(() => this.#machine.trySamples({ index, timeMs: realTime() }, runInTime))
+      const inTime = (sample: () => void): void => runInTime(sample, interruptOf(db))
+      muted(() => this.#machine.trySamples({ index, timeMs: realTime() }, inTime))
       const ofEffects = [...effects].map(effect => effectWarning('database', effect))
       return { ...migrated, warnings: [...migrated.warnings, ...ofEffects] }
     } catch (error) {

@@ -11,7 +11,8 @@ import { keepingBuiltIns, repairBuiltIns } from '../built-ins.ts'
 import type { Command, ModuleState, Present, Query, Ran } from '../module-state.ts'
 import { output } from '../output.ts'
 import { realNow, realTime } from '../real-clocks.ts'
-import { runSlice, type Thrown, TOO_LONG } from '../time-limit.ts'
+import { requireTimeLeft, runSlice, type Thrown, TOO_LONG } from '../time-limit.ts'
+import { interruptOf } from './interrupt.ts'
 import type { LocalCopy } from './local-copy.ts'
 import { ModuleClock } from './module-clock.ts'
 import { FileDamaged } from './page-file.ts'
@@ -45,6 +46,7 @@ export class DatabaseState implements ModuleState {
     this.#agent = agent
     this.#copy = copy
     this.#machine = machine
+    machine.limitTime(requireTimeLeft)
   }
 
   get present(): Present | null {
@@ -64,7 +66,7 @@ export class DatabaseState implements ModuleState {
       this.#copy.reader()
       if (this.#machine.needsNewConnection) this.#copy.disconnect()
       this.#attach(this.#copy.reader())
-      const { results, failure } = runSlice(queries, query =>
+      const { results, failure } = this.#runSlice(queries, query =>
         attempt('query', query, () => this.#machine.query(query.bytes, query.caller)),
       )
       if (failure?.thrown === TOO_LONG) this.#machine.recover()
@@ -111,7 +113,7 @@ export class DatabaseState implements ModuleState {
     assert(database !== undefined, 'only the owner of the file has a present state')
     const timeMs = this.clock.ms()
     let done = 0
-    const { results, failure } = runSlice(commands, command => {
+    const { results, failure } = this.#runSlice(commands, command => {
       const index = indexBase + database.commands + done + 1
       const checkGrowth = growthCheck(writer, database)
       const check = (hasOnlyDeleted: boolean): void =>
@@ -128,13 +130,22 @@ export class DatabaseState implements ModuleState {
       const failed = commands[results.length] as Command
       this.#failed.set(failed, failure)
       this.#onFailure('command', failed, failure)
-      return NOTHING_RAN
+      if (failure.thrown !== TOO_LONG) return NOTHING_RAN
+      // The batch ends with it, or the next slow command would undo the others again.
+      return this.#run(commands.slice(0, results.length + 1))
     }
     const frames = writer.frames()
     if (frames * PAGE_BYTES > TRANSACTION_BYTES_MAX) return this.#runFewer(commands, results.length)
     // Even if all have thrown: only a stored batch shows that they have seen the newest data.
     this.pending = writer.batch(frames)
     return { outcomes: results, batch: this.pending.toStore(timeMs) }
+  }
+
+  #runSlice<Call extends Command | Query, Value>(
+    calls: readonly Call[],
+    act: (call: Call) => Value,
+  ): ReturnType<typeof runSlice<Call, Value>> {
+    return runSlice(calls, act, this.#attached && interruptOf(this.#attached))
   }
 
   /** @param ran so many commands have changed too much */
@@ -166,12 +177,13 @@ export class DatabaseState implements ModuleState {
   }
 }
 
-/** The author's errors stay with their request. @throws only for damage */
+/** The author's errors stay with their request. @throws only for damage and the time limit */
 function attempt<Value>(part: string, call: Command | Query, act: () => Value): Value | Thrown {
   try {
     return act()
   } catch (thrown) {
     if (asDamage(thrown) instanceof FileDamaged) throw thrown
+    requireTimeLeft()
     if (!call.isOfTimer) output.addError(part, thrown)
     return { thrown }
   }

@@ -1,0 +1,26 @@
+/** Compiles the SQLite extension with which the time limit of a module ends a SQL statement. */
+
+import { execFileSync } from 'node:child_process'
+import { renameSync, rmSync } from 'node:fs'
+import { messageOf } from '../../agent/src/shared/lib/error-message.ts'
+import { INTERRUPT_EXTENSION, PACKAGE_ROOT } from '../../agent/src/shared/os/package-files.ts'
+
+const SOURCE = 'agent/src/store/features/modules/process/database/interrupt.c'
+const HEADERS = 'node_modules/better-sqlite3/deps/sqlite3'
+const FLAGS = ['-shared', '-fPIC', '-pthread', '-O2', '-s', '-Wl,-z,relro,-z,now']
+
+/** @returns why it could not be compiled, or null */
+export function compileExtension(): string | null {
+  const draft = `${INTERRUPT_EXTENSION}.${process.pid}`
+  try {
+    execFileSync('cc', [...FLAGS, '-I', HEADERS, '-o', draft, SOURCE], {
+      cwd: PACKAGE_ROOT,
+      stdio: 'pipe',
+    })
+    renameSync(draft, INTERRUPT_EXTENSION)
+    return null
+  } catch (error) {
+    rmSync(INTERRUPT_EXTENSION, { force: true })
+    return messageOf(error)
+  }
+}
