@@ -36,7 +36,7 @@ export class ClientError extends Error {
   readonly code: string
   /** HTTP status; null without a final response */
   readonly status: number | null
-  /** An attempt was left unanswered or got a 500, so a write may have taken effect, or still may. False: it has not, and never will. */
+  /** An attempt was left unanswered or got a 500 or `RESULT_DROPPED`, so a write may have taken effect, or still may. False: it has not, and never will. */
   readonly inDoubt: boolean
   /** The mistakes by field, if the response names them. */
   readonly errors?: readonly FieldError[]
@@ -74,7 +74,7 @@ export function refusalOf({ status, headers, body, inDoubt }: Answer): ClientErr
   return new ClientError(detail || `HTTP ${status}`, {
     ...problem,
     status,
-    inDoubt: inDoubt || status === 500,
+    inDoubt: inDoubt || status === 500 || problem.code === 'RESULT_DROPPED',
   })
 }
 

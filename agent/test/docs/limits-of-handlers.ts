@@ -1,4 +1,5 @@
 /** The limits for the handlers, timers and actions of a module with a database. */
+import { SHORT_RESULT_BYTES } from '../../src/store/engines/idempotency.ts'
 import { bytes, constantIn, count, numberIn, time } from './source-figures.ts'
 
 const FOLDER = 'machine/database'
@@ -6,7 +7,11 @@ const FOLDER = 'machine/database'
 export const HANDLERS: Readonly<Record<string, string>> = {
   'result of a command or query with a database': bytes(constantIn(FOLDER, 'RESULT_BYTES_MAX')),
   'message and data of a `reject`': bytes(constantIn(FOLDER, 'REJECTION_BYTES_MAX')),
-  'bytes of the stored result for one `Idempotency-Key`': count(constantIn(FOLDER, 'SLOT_BYTES')),
+  'bytes of a result that is kept as long as its key': count(SHORT_RESULT_BYTES),
+  'size of a medium result': bytes(constantIn(FOLDER, 'MEDIUM_RESULT_BYTES')),
+  'stored medium results, and as much again for large ones': bytes(
+    constantIn(FOLDER, 'QUEUE_BYTES'),
+  ),
   'failed commands in a row that a repeated route can skip': count(
     constantIn('machine/contract', 'FREE_POSITIONS_MAX'),
   ),

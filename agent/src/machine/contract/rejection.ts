@@ -31,6 +31,13 @@ export class Rejection extends Error {
   }
 }
 
+/** The answer to the retry of a command that has taken effect, if only its key is still stored. */
+export const RESULT_DROPPED: Rejection = new Rejection('RESULT_DROPPED', {
+  status: 410,
+  message:
+    'this command took effect earlier, and did not run again. Its result was long, and is no longer stored',
+})
+
 /** What an error of `authenticate` means for the client; null if it is the module's fault. */
 export function rejectionOfCredentials(thrown: unknown): Rejection | null {
   if (thrown instanceof Rejection) return thrown

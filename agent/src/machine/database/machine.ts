@@ -28,6 +28,7 @@ import { type Migrated, type MigrateOptions, migrate } from './migrations.ts'
 import { OwnRoutes } from './own-routes.ts'
 import { QueryContext } from './query-context.ts'
 import { reject } from './reject.ts'
+import { ResultSpace } from './result-space.ts'
 import { addResult, findResult, resultKeyOf } from './results.ts'
 import { Session } from './session.ts'
 import type { Database } from './sql-types.ts'
@@ -46,6 +47,8 @@ interface Command {
 interface Moment {
   readonly index: number
   readonly timeMs: number
+  /** The cluster has feature level 9, so a key may outlive its result. */
+  readonly keepsKeys?: boolean
   /** Runs after the handler, inside its transaction, and may throw. A `Rejection` with 5xx is not kept for the key. */
   readonly check?: (hasOnlyDeleted: boolean) => void
 }
@@ -78,6 +81,7 @@ export class DatabaseMachine {
   readonly ownRoutes: OwnRoutes | null
   readonly timers: Timers
   readonly #session = new Session()
+  readonly resultSpace: ResultSpace = new ResultSpace(this.#session)
   readonly #db: Database
   readonly #migrations: readonly MigrationStep[]
   readonly #samples: readonly Uint8Array[]
@@ -137,12 +141,13 @@ export class DatabaseMachine {
     this.#session.requireTimeLeft = requireTimeLeft
   }
 
-  /** One transaction, which writes nothing if nothing is new. @throws Error for the operator, with a `cause` */
+  /** The migrations are one transaction. It writes nothing if nothing is new. @throws Error for the operator, with a `cause` */
   migrate(options: Partial<MigrateOptions> = {}): Migrated {
     const migrated = migrate(this.#session, this.#db, this.#migrations, {
       force: false,
       ...options,
     })
+    if (options.addsDetails !== false) this.resultSpace.recount()
     return { ...migrated, warnings: [...migrated.warnings, ...this.timers.warnings()] }
   }
 
@@ -172,20 +177,23 @@ export class DatabaseMachine {
   /** Runs a command as one transaction. @throws the author's error or SQLite's, after the rollback */
   command({ bytes, idempotency, caller = nobody }: Command, at: Moment): Result {
     const session = this.#session
+    if (at.keepsKeys) this.resultSpace.activate()
     const key = idempotency && resultKeyOf(session, idempotency, caller().isVisitor, at.timeMs)
+    const keep = (result: Uint8Array | Rejection): void => {
+      if (key) addResult(session, this.resultSpace, key, { timeMs: at.timeMs, result })
+    }
     try {
       return session.transaction('COMMIT', (): Result => {
         const first = key && findResult(session, key, at.timeMs)
         if (first || bytes.length === 0) return first ?? { kind: 'done', value: null }
         const value = this.#write(bytes, caller, at)
-        if (key) addResult(session, key, at.timeMs, value)
+        keep(value)
         return { kind: 'done', value }
       })
     } catch (error) {
       const rejection = this.#rejectionOf(error)
       if (rejection === null) throw error
-      if (key && rejection.status < 500)
-        session.transaction('COMMIT', () => addResult(session, key, at.timeMs, rejection))
+      if (key && rejection.status < 500) session.transaction('COMMIT', () => keep(rejection))
       return rejection
     }
   }

@@ -1,36 +1,57 @@
-/** The results of commands by `Idempotency-Key`, as rows of the module's database. */
+/**
+ * The results of commands by `Idempotency-Key`, as rows of the module's database. Each key takes the next slot, and the newest
+ * slots are kept. A long result also enters a queue of limited size. When it leaves that, its row keeps only the outcome.
+ *
+ * Below feature level 9 there are no queues, and a long result takes several slots.
+ */
 import {
   IDEMPOTENCY_KEY_LIFETIME_MS,
   IDEMPOTENCY_KEYS_MAX,
   KEY_REUSED,
+  SHORT_RESULT_BYTES,
 } from '../../store/engines/idempotency.ts'
 import type { Idempotency, Result } from '../../store/engines/state-machine.ts'
 import { type CommandKey, REQUEST_HASH_BYTES } from '../contract/command-keys.ts'
-import { Rejection } from '../contract/rejection.ts'
+import { RESULT_DROPPED, Rejection } from '../contract/rejection.ts'
+import type { ResultSpace } from './result-space.ts'
 import type { Session } from './session.ts'
 
-/** A longer result takes several slots, so one range of slots bounds both the number and the size of the results. */
-const SLOT_BYTES = 512
+/** Longer results have a queue of their own, so that a few of them do not push out thousands of others. */
+const MEDIUM_RESULT_BYTES = 16 * 1024
+/** No less than the slots of 1.6.0 held, so no result goes earlier than it did there. */
+const QUEUE_BYTES = 49 * 1024 * 1024
 /** Old rows are deleted once in so many slots. */
 const SWEEP_SLOTS = 32
 
+/** A position is the number of bytes that have entered the queue so far. */
+const ENQUEUE = `INSERT INTO _raft_long_results VALUES (
+  :queue, coalesce((SELECT max(position) FROM _raft_long_results WHERE queue = :queue), 0) + :bytes, :slot) RETURNING position`
+const DEQUEUE = 'DELETE FROM _raft_long_results WHERE queue = ? AND position <= ? RETURNING slot'
+/** The details of an author's rejection always have a message, so they differ from these. */
+const DROPPED_DETAILS = Buffer.from('{"status":410}')
+
 /** `code` is that of a rejection, whose details are then in `value`. */
-function sqlOf(table: string) {
+function sqlOf(table: string, queues: { readonly medium: number; readonly large: number }) {
   return {
+    queues,
     create: `CREATE TABLE IF NOT EXISTS ${table} (
   slot INTEGER PRIMARY KEY, key TEXT NOT NULL UNIQUE, request BLOB NOT NULL, time INTEGER NOT NULL, code TEXT, value BLOB NOT NULL)`,
     find: `SELECT request, code, value FROM ${table} WHERE key = ? AND time > ?`,
     findHash: `SELECT request FROM ${table} WHERE key = ? AND time > ?`,
     findBetween: `SELECT 1 FROM ${table} WHERE key BETWEEN ? AND ?`,
     add: `REPLACE INTO ${table} VALUES (coalesce((SELECT max(slot) FROM ${table}), 0) + ?, ?, ?, ?, ?, ?)`,
+    take: `DELETE FROM ${table} WHERE slot = ? RETURNING *`,
+    putBack: `INSERT INTO ${table} VALUES (:slot, :key, :request, :time, :code, :value)`,
     deleteSurplus: `DELETE FROM ${table} WHERE slot <= ?`,
     deleteExpired: `DELETE FROM ${table} WHERE slot < (SELECT min(slot) FROM ${table}) + ? AND time <= ?`,
   }
 }
 
+type TableSql = ReturnType<typeof sqlOf>
+
 /** Visitors have their own table, so that their keys push out no others. */
-const OF_VISITORS = sqlOf('_raft_visitor_results')
-const OF_OTHERS = sqlOf('_raft_results')
+const OF_VISITORS = sqlOf('_raft_visitor_results', { medium: 2, large: 3 })
+const OF_OTHERS = sqlOf('_raft_results', { medium: 0, large: 1 })
 
 export const RESULTS_SCHEMA: string = `${OF_OTHERS.create};${OF_VISITORS.create}`
 
@@ -70,28 +91,58 @@ export function findResult(
   if (row === undefined) return null
   const { request, code, value } = row
   if (!request.equals(requestHash.subarray(0, REQUEST_HASH_BYTES))) return KEY_REUSED
+  if (code === RESULT_DROPPED.code && value.equals(DROPPED_DETAILS)) return RESULT_DROPPED
   return code === null ? { kind: 'done', value } : new Rejection(code, JSON.parse(value.toString()))
 }
 
 export function addResult(
   session: Session,
+  space: ResultSpace,
   { key, requestHash, isVisitor }: ResultKey,
-  timeMs: number,
-  result: Uint8Array | Rejection,
+  { timeMs, result }: { readonly timeMs: number; readonly result: Uint8Array | Rejection },
 ): void {
   const sql = isVisitor ? OF_VISITORS : OF_OTHERS
   const code = result instanceof Rejection ? result.code : null
   const value = result instanceof Rejection ? detailsOf(result) : result
-  const slots = Math.ceil(value.length / SLOT_BYTES)
   const request = requestHash.subarray(0, REQUEST_HASH_BYTES)
-  const slot = Number(
-    session.sql(sql.add).run(slots, key, request, timeMs, code, value).lastInsertRowid,
-  )
-  if (slot % SWEEP_SLOTS >= slots) return
-  session.sql(sql.deleteSurplus).run(slot - IDEMPOTENCY_KEYS_MAX)
-  session
-    .sql(sql.deleteExpired)
-    .run(2 * (SWEEP_SLOTS + slots), timeMs - IDEMPOTENCY_KEY_LIFETIME_MS)
+  const insert = (slots: number): number => {
+    const added = session.sql(sql.add).run(slots, key, request, timeMs, code, value)
+    const slot = Number(added.lastInsertRowid)
+    if (slot % SWEEP_SLOTS >= slots) return slot
+    session.sql(sql.deleteSurplus).run(slot - IDEMPOTENCY_KEYS_MAX)
+    session
+      .sql(sql.deleteExpired)
+      .run(2 * (SWEEP_SLOTS + slots), timeMs - IDEMPOTENCY_KEY_LIFETIME_MS)
+    return slot
+  }
+  if (space.isActive) space.track(() => enqueueIfLong(session, sql, insert(1), value.length))
+  else insert(Math.ceil(value.length / SHORT_RESULT_BYTES))
+}
+
+/** Drops the results that this one pushes out of its queue. */
+function enqueueIfLong(session: Session, sql: TableSql, slot: number, bytes: number): void {
+  if (bytes <= SHORT_RESULT_BYTES) return
+  const queue = bytes <= MEDIUM_RESULT_BYTES ? sql.queues.medium : sql.queues.large
+  const position = session.sql<number>(ENQUEUE).pluck().get({ queue, bytes, slot }) as number
+  const dequeue = session.sql<number>(DEQUEUE).pluck()
+  for (const old of dequeue.all(queue, position - QUEUE_BYTES)) dropResult(session, sql, old)
+}
+
+/** It deletes the row and inserts it again, because SQLite merges no pages after an UPDATE. */
+function dropResult(session: Session, sql: TableSql, slot: number): void {
+  const row = session.sql<Row>(sql.take).get(slot)
+  if (row === undefined) return
+  const remains =
+    row.code === null
+      ? { code: RESULT_DROPPED.code, value: DROPPED_DETAILS }
+      : { value: shortDetailsOf(row.code, row.value) }
+  session.sql(sql.putBack).run({ ...row, ...remains })
+}
+
+function shortDetailsOf(code: string, details: Buffer): Uint8Array {
+  const { status } = JSON.parse(details.toString()) as Rejection
+  const message = 'this command was rejected earlier; the details are no longer stored'
+  return detailsOf(new Rejection(code, { status, message }))
 }
 
 function detailsOf({ status, message, data }: Rejection): Uint8Array {

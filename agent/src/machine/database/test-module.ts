@@ -5,7 +5,7 @@ import { type Query, withQuery } from '../../client/encoding.ts'
 import type { StreamOptions } from '../../client/events.ts'
 import { type Caller, type Env, NO_CALLER } from '../contract/caller.ts'
 import { CommandKeys, KEY_REUSED_DETAIL } from '../contract/command-keys.ts'
-import { Rejection, rejectionOfCredentials } from '../contract/rejection.ts'
+import { RESULT_DROPPED, Rejection, rejectionOfCredentials } from '../contract/rejection.ts'
 import { TestWatchers } from '../test-watch.ts'
 import type { AnyDatabaseDefinition } from './checks.ts'
 import { DatabaseMachine } from './machine.ts'
@@ -116,12 +116,12 @@ export class TestModule {
   }
 
   #channel(caller: Caller, keys: CommandKeys | null): RouteCall {
-    let keyReused: Rejection | null = null
+    let closedWith: Rejection | null = null
     return {
       caller,
       hasKey: keys !== null,
       propose: async (bytes, requested = bytes) => {
-        if (keyReused !== null) throw keyReused
+        if (closedWith !== null) throw closedWith
         const command = { bytes, idempotency: keys?.next(requested) ?? null, caller: () => caller }
         const result = this.#machine.command(command, {
           index: ++this.#index,
@@ -129,9 +129,10 @@ export class TestModule {
         })
         this.watchers.wake()
         if (result.kind === 'done') return result.value ?? new Uint8Array(0)
+        if (result === RESULT_DROPPED) closedWith = RESULT_DROPPED
         if (result instanceof Rejection) throw result
-        keyReused = new Rejection(result.code, { message: KEY_REUSED_DETAIL })
-        throw keyReused
+        closedWith = new Rejection(result.code, { message: KEY_REUSED_DETAIL })
+        throw closedWith
       },
       query: async bytes => {
         const result = this.#machine.query(bytes, () => caller)

@@ -12,6 +12,13 @@ export const IDEMPOTENCY_KEYS_MAX = 100_000
 /** The key was used for another command before. */
 export const KEY_REUSED: Result = { kind: 'rejected', code: 'KEY_REUSED' }
 
+/** A module keeps a result of up to this size as long as its key. It changes results, so it is equal on all nodes. */
+export const SHORT_RESULT_BYTES = 512
+/** Stored in place of a long result. No author can reject with this code, which is in lower case. */
+export const DROPPED = { kind: 'rejected', code: 'dropped' } as const satisfies Result
+/** Long results are dropped once they exceed their limit by this much, because a new iterator is expensive. */
+const DROPPED_AT_ONCE_BYTES = 1024 * 1024
+
 /** Codes of results in snapshots and in LevelDB: never to be changed. */
 const NO_VALUE = 0
 const VALUE = 1
@@ -40,6 +47,9 @@ export class MemoryIdempotencyStore {
   readonly #onChange: (key: string, recorded: RecordedResult | null) => void
   readonly #bytesMax: number
   #bytes = 0
+  /** The results that are not short, oldest first. */
+  readonly #long = new Map<string, RecordedResult>()
+  #longBytes = 0
   /** Is behind `#oldest`. A new iterator would first walk over all the places of deleted entries. */
   readonly #cursor = this.#results.entries()
   /** Undefined if it is the next of `#cursor`. */
@@ -64,8 +74,16 @@ export class MemoryIdempotencyStore {
     return stored && stored.timeMs > nowMs - IDEMPOTENCY_KEY_LIFETIME_MS ? stored : null
   }
 
-  /** Returns the stored result of this request, or executes it and stores the result. */
-  runOnce({ key, requestHash }: Idempotency, nowMs: number, execute: () => Result): Result {
+  /**
+   * Returns the stored result of this request, or executes it and stores the result.
+   * @param keepsKeys `bytesMax` applies only to long results, and their keys stay
+   */
+  runOnce(
+    { key, requestHash }: Idempotency,
+    nowMs: number,
+    execute: () => Result,
+    keepsKeys = false,
+  ): Result {
     const expiredUpToMs = nowMs - IDEMPOTENCY_KEY_LIFETIME_MS
     const stored = this.find(key, nowMs)
     if (stored !== null) {
@@ -80,7 +98,8 @@ export class MemoryIdempotencyStore {
     this.#deleteOldestIf(({ timeMs }) => timeMs <= expiredUpToMs)
     this.#deleteOldestIf(({ timeMs }) => timeMs <= expiredUpToMs)
     this.#deleteOldestIf(() => this.#results.size > IDEMPOTENCY_KEYS_MAX)
-    while (this.#bytes > this.#bytesMax) this.#deleteOldestIf(() => true)
+    if (keepsKeys) this.#dropLongResults()
+    else while (this.#bytes > this.#bytesMax) this.#deleteOldestIf(() => true)
     return result
   }
 
@@ -88,6 +107,9 @@ export class MemoryIdempotencyStore {
   add(key: string, recorded: RecordedResult): void {
     this.#results.set(key, recorded)
     this.#bytes += bytesOf(recorded)
+    if (bytesOf(recorded) <= SHORT_RESULT_BYTES) return
+    this.#long.set(key, recorded)
+    this.#longBytes += bytesOf(recorded)
   }
 
   writeTo(writer: ByteWriter): void {
@@ -107,6 +129,20 @@ export class MemoryIdempotencyStore {
     return store
   }
 
+  #dropLongResults(): void {
+    if (this.#longBytes <= this.#bytesMax + DROPPED_AT_ONCE_BYTES) return
+    for (const [key, recorded] of this.#long) {
+      if (this.#longBytes <= this.#bytesMax) return
+      this.#releaseBytes(key, recorded)
+      this.#results.set(key, { ...recorded, result: DROPPED })
+    }
+  }
+
+  #releaseBytes(key: string, recorded: RecordedResult): void {
+    this.#bytes -= bytesOf(recorded)
+    if (this.#long.delete(key)) this.#longBytes -= bytesOf(recorded)
+  }
+
   #deleteOldestIf(condition: (recorded: RecordedResult) => boolean): void {
     // An iterator that has reached the end misses later entries.
     if (this.#results.size > 0) this.#oldest ??= this.#cursor.next().value
@@ -119,7 +155,7 @@ export class MemoryIdempotencyStore {
 
   #delete(key: string): void {
     const recorded = this.#results.get(key)
-    if (recorded !== undefined) this.#bytes -= bytesOf(recorded)
+    if (recorded !== undefined) this.#releaseBytes(key, recorded)
     this.#results.delete(key)
     if (key === this.#oldest?.[0]) this.#oldest = undefined
   }

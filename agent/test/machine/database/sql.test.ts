@@ -164,30 +164,36 @@ t.test('triggers, JSON and FTS5 work', async t => {
   )
 })
 
-t.test('a key keeps its result for a day, within a bound', async t => {
-  const { command, rows } = opened(TABLE)
-  const DAY_MS = 86_400_000
-  const details = { status: 409, message: 'no', data: [1] }
-  const { problem } = command((db, { reject }) => add(db, 2) && reject('NO', details), { key: 'a' })
-  t.strictSame(command(() => 1, { key: 'a', timeMs: DAY_MS - 1 }).problem, problem)
-  t.strictSame(rows('SELECT n FROM a'), [1])
-  t.equal(command(() => 1, { key: 'a', request: 1 }).code, 'KEY_REUSED')
-  t.equal(
-    command(() => 1, { key: 'a', timeMs: DAY_MS }),
-    1,
-  )
-  t.equal(
-    command(() => 2, { key: 'a', timeMs: DAY_MS }),
-    1,
-  )
-  for (let n = 0; n < 40; n++) command(() => n, { key: `b${n}`, timeMs: 2 * DAY_MS })
-  t.strictSame(rows('SELECT count(*) FROM _raft_results'), [40])
-  for (let n = 0; n < 6; n++) command(() => 'x'.repeat(13e6), { key: `c${n}`, timeMs: 2 * DAY_MS })
-  t.strictSame(rows('SELECT key FROM _raft_results'), ['c2', 'c3', 'c4', 'c5'])
-})
+t.test(
+  'a key keeps its result for a day, and below level 9 a long result counts as several keys',
+  async t => {
+    const { command, rows } = opened(TABLE, undefined, { addsDetails: false })
+    const DAY_MS = 86_400_000
+    const details = { status: 409, message: 'no', data: [1] }
+    const { problem } = command((db, { reject }) => add(db, 2) && reject('NO', details), {
+      key: 'a',
+    })
+    t.strictSame(command(() => 1, { key: 'a', timeMs: DAY_MS - 1 }).problem, problem)
+    t.strictSame(rows('SELECT n FROM a'), [1])
+    t.equal(command(() => 1, { key: 'a', request: 1 }).code, 'KEY_REUSED')
+    t.equal(
+      command(() => 1, { key: 'a', timeMs: DAY_MS }),
+      1,
+    )
+    t.equal(
+      command(() => 2, { key: 'a', timeMs: DAY_MS }),
+      1,
+    )
+    for (let n = 0; n < 40; n++) command(() => n, { key: `b${n}`, timeMs: 2 * DAY_MS })
+    t.strictSame(rows('SELECT count(*) FROM _raft_results'), [40])
+    for (let n = 0; n < 6; n++)
+      command(() => 'x'.repeat(13e6), { key: `c${n}`, timeMs: 2 * DAY_MS })
+    t.strictSame(rows('SELECT key FROM _raft_results'), ['c2', 'c3', 'c4', 'c5'])
+  },
+)
 
-t.test("visitors' keys push out only those of visitors", async t => {
-  const { command, rows } = opened(TABLE)
+t.test("visitors' keys push out only those of visitors, also below level 9", async t => {
+  const { command, rows } = opened(TABLE, undefined, { addsDetails: false })
   command(() => 'first', { key: 'v0' })
   for (let n = 0; n < 5; n++) command(() => 'x'.repeat(13e6), { key: `v${n}`, isVisitor: true })
   t.strictSame(rows('SELECT key FROM _raft_visitor_results'), ['v1', 'v2', 'v3', 'v4'])

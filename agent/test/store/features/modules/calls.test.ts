@@ -1,7 +1,7 @@
 import { Hono } from 'hono'
 import t from 'tap'
 import { notServingProblem } from '../../../../src/framework/http/reply.ts'
-import { Rejection } from '../../../../src/machine/contract/rejection.ts'
+import { RESULT_DROPPED, Rejection } from '../../../../src/machine/contract/rejection.ts'
 import { Call } from '../../../../src/store/features/modules/process/calls.ts'
 import { runRoute } from '../../../../src/store/features/modules/shared/machine-host.ts'
 
@@ -68,5 +68,16 @@ t.test('a watch with credentials has a lifetime', async t => {
   ]) {
     const seconds = (await watch(request, auth)).lifetimeMs / 1000
     t.ok(seconds >= min && seconds <= max, `${JSON.stringify(auth)}: ${seconds} s`)
+  }
+})
+
+t.test('a dropped result gives 410, and its route runs no further command', async t => {
+  for (const value of [RESULT_DROPPED, { kind: 'rejected', code: 'dropped' }]) {
+    const proposed = { value }
+    const { call } = callWith({ idempotencyKey: 'key' }, { proposed })
+    const expected = { status: 410, code: 'RESULT_DROPPED', message: /took effect.*stored$/ }
+    await t.rejects(call.propose(RESULT), expected)
+    proposed.value = { kind: 'done', value: RESULT }
+    await t.rejects(call.propose(Buffer.from('undo')), expected)
   }
 })

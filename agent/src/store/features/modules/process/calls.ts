@@ -9,11 +9,18 @@ import {
 } from '../../../../framework/http/reply.ts'
 import type { Caller } from '../../../../machine/contract/caller.ts'
 import { type CommandKey, CommandKeys } from '../../../../machine/contract/command-keys.ts'
-import { Rejection } from '../../../../machine/contract/rejection.ts'
+import { RESULT_DROPPED, Rejection } from '../../../../machine/contract/rejection.ts'
 import { featureLevelOf } from '../../../../shared/lib/releases.ts'
 import { latin1 } from '../../../../shared/os/buffers.ts'
+import { DROPPED } from '../../../engines/idempotency.ts'
 import { bugProblem, TOKEN_MAY_NOT_WRITE } from '../shared/fsm-problems.ts'
-import { HostedRequest, type NoValue, type Outcome, UNFINISHED } from '../shared/hosted-request.ts'
+import {
+  DROPPED_OUTCOME,
+  HostedRequest,
+  type NoValue,
+  type Outcome,
+  UNFINISHED,
+} from '../shared/hosted-request.ts'
 import type { PassedRequest, PassedResponse, ResponseHeaders } from '../shared/protocol.ts'
 import { forVisitor } from '../shared/visitor-problems.ts'
 import type { AgentLink } from './agent-link.ts'
@@ -191,6 +198,10 @@ export class Call extends HostedRequest {
     if ('thrown' in outcome) return this.#failed('the command', outcome)
     const { value: result, index } = outcome
     this.#index = Math.max(this.#index, index)
+    if (result === RESULT_DROPPED || (result.kind === 'rejected' && result.code === DROPPED.code)) {
+      this.hasWritten = true
+      return DROPPED_OUTCOME
+    }
     if (result instanceof Rejection)
       return { problem: this.#shown(result.problem), isRejection: true, cause: result }
     if (result.kind === 'rejected')

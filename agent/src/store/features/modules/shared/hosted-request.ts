@@ -20,6 +20,7 @@ import {
   type CommandKeys,
   KEY_REUSED_DETAIL,
 } from '../../../../machine/contract/command-keys.ts'
+import { RESULT_DROPPED } from '../../../../machine/contract/rejection.ts'
 
 /** Why a command or query has no value. */
 export interface NoValue {
@@ -43,6 +44,8 @@ const KEY_REUSED: NoValue = {
   problem: { status: 422, code: 'KEY_REUSED', detail: KEY_REUSED_DETAIL, retryable: false },
   isRejection: true,
 }
+
+export const DROPPED_OUTCOME: NoValue = { problem: RESULT_DROPPED.problem, isRejection: true }
 
 export abstract class HostedRequest {
   /** A command of it is stored, or may be. */
@@ -129,6 +132,8 @@ export abstract class HostedRequest {
         this.#closedWith = outcome.cause === undefined ? KEY_REUSED : outcome
         return this.#closedWith
       }
+      // A route that catches this error must not go on to undo or repeat the command.
+      if (outcome === DROPPED_OUTCOME) this.#closedWith = outcome
       if (!outcome.isRejection) this.#keys?.reopen(idempotency)
       return outcome
     } finally {
@@ -161,7 +166,7 @@ function promisesNoChange(status: number): boolean {
 /** The same failure in a request that has written. A rejection keeps its status, which clients expect. */
 function afterChange({ problem, isRejection }: NoValue): Problem {
   if (problem.status === 500 || problem.code === UNFINISHED.code) return problem
-  if (problem === KEY_REUSED.problem) return problem
+  if (problem === KEY_REUSED.problem || problem === DROPPED_OUTCOME.problem) return problem
   if (problem.retryable && !isRejection) return UNFINISHED
   const cause = problem.detail.replace('; nothing was changed', '')
   const detail = `${cause}; another command of this request may have taken effect`

@@ -247,3 +247,20 @@ t.test('statements that have left the cache are freed with their connection', as
     t.notOk(first.open)
   }
 })
+
+t.test('keys do not fill a small database, also for the next leader, but rows do', async t => {
+  const { leader, follower } = await pair(t)
+  const write = async (node, sql, count, key) => {
+    node.bytesMax = 200_000
+    const ran = await node.run(Array(count).fill(sql), key)
+    await node.append(ran)
+    node.state.confirm(1)
+    return ran.outcomes[0].code ?? 'done'
+  }
+  for (let n = 0; (await leader.catchUp()).bytes <= 400_000 && n < 1000; n++)
+    await write(leader, 'SELECT 1', 100, `${n}`.padEnd(250))
+  t.ok((await follower.catchUp()).bytes > 400_000)
+  t.ok(leader.view.database.bytes < 200_000)
+  t.equal(await write(follower, insert(1, 'zeroblob(20000)'), 1), 'done')
+  t.equal(await write(follower, insert(2, 'zeroblob(200000)'), 1), 'MACHINE_FULL')
+})

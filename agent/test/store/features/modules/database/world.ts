@@ -169,7 +169,7 @@ export class Node {
       sequence,
       indexBase: 0,
       database: { ...database, ...own },
-      node: { leader: 'n1', stalenessMs: 0 },
+      node: { leader: 'n1', stalenessMs: 0, featureLevel: 9 },
     } as never
   }
 
@@ -183,8 +183,12 @@ export class Node {
   }
 
   /** Runs the first of these commands, as the runner does. */
-  async run(commands: string[]): Promise<Ran & { after: number }> {
-    const waiting = commands.map(sql => ({ bytes: encodeCall('exec', { sql }), idempotency: null }))
+  async run(commands: string[], key?: string): Promise<Ran & { after: number }> {
+    const keyAt = at => (key ? { key: key + at, requestHash: new Uint8Array(32) } : null)
+    const waiting = commands.map((sql, at) => ({
+      bytes: encodeCall('exec', { sql }),
+      idempotency: keyAt(at),
+    }))
     for (;;) {
       await this.catchUp()
       const ran = this.state.run(waiting)

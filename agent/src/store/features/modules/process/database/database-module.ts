@@ -38,7 +38,7 @@ import { Server } from '../server.ts'
 import { runInTime } from '../time-limit.ts'
 import { TimerLoop } from '../timers/timer-loop.ts'
 import { DatabaseState } from './database-state.ts'
-import { usedBytesOf } from './header.ts'
+import { stateBytesOf, usedBytesOf } from './header.ts'
 import { interruptOf } from './interrupt.ts'
 import { LocalCopy } from './local-copy.ts'
 import { createFile } from './new-file.ts'
@@ -74,13 +74,15 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
   create(place: Place, options: MigrateOptions): Promise<Migrated & FileSummary> {
     return this.#migrating(() => {
       let migrated!: Migrated
+      let resultPages = 0
       const file = createFile(place.directory, db => {
         migrated = this.#migrate(db, options)
+        resultPages = this.#machine.resultSpace.pages
         const overdue = this.#machine.timers.overdueWarnings(realTime())
         migrated = { ...migrated, warnings: [...migrated.warnings, ...overdue] }
       })
       this.#created = { place, file }
-      const usedBytes = usedBytesOf(file.read(0))
+      const usedBytes = stateBytesOf(usedBytesOf(file.read(0)), resultPages)
       return { ...migrated, digest: file.checksums.digest, parts: file.parts, usedBytes }
     })
   }
@@ -92,7 +94,10 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
         const writer = this.#copy.writer()
         const migrated = this.#migrate(writer.db, options)
         this.#state.pending = writer.batch()
-        const batch = this.#state.pending.toStore(this.#agent.view.database?.timeMs ?? 0)
+        const batch = this.#state.pending.toStore(
+          this.#agent.view.database?.timeMs ?? 0,
+          this.#machine.resultSpace.pages,
+        )
         return { ...migrated, batch: { ...batch, after, requests: [] } }
       }),
     )

@@ -3,6 +3,7 @@
 import type Database from 'better-sqlite3'
 import type { DatabaseMachine } from '../../../../../machine/database/machine.ts'
 import { assert } from '../../../../../shared/lib/assert.ts'
+import { featureLevelOf } from '../../../../../shared/lib/releases.ts'
 import { codeOf } from '../../../../../shared/os/files.ts'
 import type { Result } from '../../../../engines/state-machine.ts'
 import { PAGE_BYTES } from '../../shared/database-formats.ts'
@@ -112,13 +113,16 @@ export class DatabaseState implements ModuleState {
     const { database, indexBase } = this.#agent.view
     assert(database !== undefined, 'only the owner of the file has a present state')
     const timeMs = this.clock.ms()
+    const keepsKeys = this.#agent.view.node.featureLevel >= featureLevelOf('1.7')
+    const { resultSpace } = this.#machine
     let done = 0
     const { results, failure } = this.#runSlice(commands, command => {
       const index = indexBase + database.commands + done + 1
-      const checkGrowth = growthCheck(writer, database)
+      const checkGrowth = growthCheck(writer, database, resultSpace)
       const check = (hasOnlyDeleted: boolean): void =>
         keepingBuiltIns(() => checkGrowth(hasOnlyDeleted))
-      const outcome = this.#failed.get(command) ?? this.#command(command, { index, timeMs, check })
+      const outcome =
+        this.#failed.get(command) ?? this.#command(command, { index, timeMs, keepsKeys, check })
       if (!('thrown' in outcome)) done++
       return outcome
     })
@@ -138,7 +142,7 @@ export class DatabaseState implements ModuleState {
     if (frames * PAGE_BYTES > TRANSACTION_BYTES_MAX) return this.#runFewer(commands, results.length)
     // Even if all have thrown: only a stored batch shows that they have seen the newest data.
     this.pending = writer.batch(frames)
-    return { outcomes: results, batch: this.pending.toStore(timeMs) }
+    return { outcomes: results, batch: this.pending.toStore(timeMs, resultSpace.pages) }
   }
 
   #runSlice<Call extends Command | Query, Value>(

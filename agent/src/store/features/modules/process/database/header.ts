@@ -43,3 +43,8 @@ export function canBeReplicated(header: Buffer, fileBytes: number): boolean {
     header.readUInt32BE(AUTO_VACUUM) === 0
   )
 }
+
+/** The size that counts towards the limit. If an author has deleted results, their count is too high until the next deployment. */
+export function stateBytesOf(usedBytes: number, resultPages: number): number {
+  return Math.max(0, usedBytes - resultPages * PAGE_BYTES)
+}

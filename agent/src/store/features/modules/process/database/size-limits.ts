@@ -1,9 +1,11 @@
 /** The limits for the size of a database and of one transaction, as commands meet them. */
 import { Rejection } from '../../../../../machine/contract/rejection.ts'
+import type { ResultSpace } from '../../../../../machine/database/result-space.ts'
 import type { DatabaseView } from '../../shared/database-protocol.ts'
 import { fullProblem } from '../../shared/fsm-problems.ts'
 import { mibText } from '../../shared/mib-text.ts'
 import type { WritingConnection } from './connections.ts'
+import { stateBytesOf } from './header.ts'
 
 /** For the pages that one command writes, and those of one batch. A migration may write more. */
 export const TRANSACTION_BYTES_MAX = 64 * 1024 * 1024
@@ -23,12 +25,15 @@ function full(why: string): Rejection {
 export function growthCheck(
   writer: WritingConnection,
   { bytes, bytesMax }: DatabaseView,
+  results: ResultSpace,
 ): (hasOnlyDeleted: boolean) => void {
   if (bytes + TRANSACTION_BYTES_MAX <= bytesMax) return () => {}
   const allowed = Math.max(bytesMax, writer.usedBytes())
   return hasOnlyDeleted => {
     // A full-text index grows with each DELETE, and shrinks only at a later merge.
-    if (!hasOnlyDeleted && writer.usedBytes() > allowed)
+    if (hasOnlyDeleted) return
+    const used = writer.usedBytes()
+    if (used > allowed && stateBytesOf(used, results.pages) > bytesMax)
       throw full(`the database would exceed its limit of ${mibText(bytesMax)}`)
   }
 }

@@ -16,7 +16,7 @@ import {
 } from '../../shared/database-formats.ts'
 import type { UnstoredBatch } from '../module-state.ts'
 import { checksumOf } from './checksums.ts'
-import { clearLocalFields, usedBytesOf } from './header.ts'
+import { clearLocalFields, stateBytesOf, usedBytesOf } from './header.ts'
 import { FileDamaged, type PageFile } from './page-file.ts'
 
 const FRAME_BYTES = FRAME_HEADER_BYTES + PAGE_BYTES
@@ -58,8 +58,11 @@ export class WalBatch {
     return this.#patches.length
   }
 
-  /** @param timeMs of its commands */
-  toStore(timeMs: number): UnstoredBatch {
+  /**
+   * @param timeMs of its commands
+   * @param resultPages as in `ResultSpace`
+   */
+  toStore(timeMs: number, resultPages: number): UnstoredBatch {
     const { checksums } = this.#file
     const parts = Math.ceil(this.#further.length / PART_PAGES)
     const attempt = parts === 0 ? '' : randomBytes(8).toString('hex')
@@ -67,7 +70,7 @@ export class WalBatch {
       bytes: encodeBatch({ attempt, parts, patches: this.#patches.view() }),
       // Nothing runs in a replay.
       ms: 0,
-      ...(this.#usedBytes !== null && { stateBytes: this.#usedBytes }),
+      ...(this.#usedBytes !== null && { stateBytes: stateBytesOf(this.#usedBytes, resultPages) }),
       database: { base: checksums.digest, digest: checksums.digestWith(this.checksums), timeMs },
     }
   }

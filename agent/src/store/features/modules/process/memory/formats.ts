@@ -6,6 +6,8 @@ import type { Command } from '../module-state.ts'
 const BATCH_FORMAT = 1
 /** Has `indexBase` too. It needs feature level 8. */
 const BASED_BATCH_FORMAT = 2
+/** Has the same fields as format 2, and runs with `keepsKeys`. It needs feature level 9. */
+const KEY_KEEPING_BATCH_FORMAT = 3
 const SNAPSHOT_FORMAT = 1
 /** A snapshot travels in parts of this size, each compressed by itself. */
 export const PART_BYTES = 512 * 1024
@@ -18,6 +20,8 @@ export interface Moment {
   readonly seed: Uint8Array
   /** As in `View`. Default: 0. */
   readonly indexBase?: number
+  /** As in `MemoryIdempotencyStore`. Default: false. */
+  readonly keepsKeys?: boolean
 }
 
 /** One without commands is a *mark*. */
@@ -27,9 +31,17 @@ export interface Batch extends Moment {
   readonly hash: Uint8Array
 }
 
-export function encodeBatch({ timeMs, seed, indexBase = 0, hash, commands }: Batch): Uint8Array {
+export function encodeBatch({
+  timeMs,
+  seed,
+  indexBase = 0,
+  keepsKeys,
+  hash,
+  commands,
+}: Batch): Uint8Array {
   const writer = new ByteWriter()
-  if (indexBase === 0) writer.u8(BATCH_FORMAT)
+  if (keepsKeys) writer.u8(KEY_KEEPING_BATCH_FORMAT).f64(indexBase)
+  else if (indexBase === 0) writer.u8(BATCH_FORMAT)
   else writer.u8(BASED_BATCH_FORMAT).f64(indexBase)
   writer.f64(timeMs).bytes(seed).bytes(hash)
   for (const { bytes, idempotency } of commands) {
@@ -42,8 +54,10 @@ export function encodeBatch({ timeMs, seed, indexBase = 0, hash, commands }: Bat
 /** @throws DecodeError */
 export function decodeBatch(encoded: Uint8Array): Batch {
   const reader = new ByteReader(plain(encoded))
-  const isBased = encoded[0] === BASED_BATCH_FORMAT
-  reader.expect(isBased ? BASED_BATCH_FORMAT : BATCH_FORMAT, 'format of a batch')
+  const keepsKeys = encoded[0] === KEY_KEEPING_BATCH_FORMAT
+  const isBased = keepsKeys || encoded[0] === BASED_BATCH_FORMAT
+  if (isBased) reader.u8()
+  else reader.expect(BATCH_FORMAT, 'format of a batch')
   const indexBase = isBased ? reader.f64() : 0
   const head = { timeMs: reader.f64(), seed: reader.bytes(), hash: reader.bytes() }
   const commands: Command[] = []
@@ -52,7 +66,7 @@ export function decodeBatch(encoded: Uint8Array): Batch {
     const key = reader.ascii()
     commands.push({ bytes, idempotency: key === '' ? null : { key, requestHash: reader.bytes() } })
   }
-  return { ...head, indexBase, commands }
+  return { ...head, indexBase, keepsKeys, commands }
 }
 
 /** What belongs to the state besides the user's own. */

@@ -3,6 +3,7 @@
 import { randomBytes } from 'node:crypto'
 import { guardedRun } from '../../../../../machine/effects.ts'
 import { assert } from '../../../../../shared/lib/assert.ts'
+import { featureLevelOf } from '../../../../../shared/lib/releases.ts'
 import { queryMemoryMachine } from '../../../../engines/plugin/queries.ts'
 import type { QueryFailed } from '../../../../engines/state-machine.ts'
 import type { AgentLink } from '../agent-link.ts'
@@ -88,6 +89,7 @@ export class MemoryState implements ModuleState {
       timeMs: Math.max(replica.timeMs, realTime()),
       seed: randomBytes(SEED_BYTES),
       indexBase: this.#agent.view.indexBase,
+      keepsKeys: this.#agent.view.node.featureLevel >= featureLevelOf('1.7'),
     }
     const start = realNow()
     const { results, failure } = guardedRun('first', () =>

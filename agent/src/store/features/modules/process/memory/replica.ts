@@ -263,13 +263,14 @@ export class Replica implements Present {
   /** If `execute` throws, the progress stays as it was. */
   #once(
     { bytes, idempotency }: Command,
-    { timeMs, indexBase = 0 }: Moment,
+    { timeMs, indexBase = 0, keepsKeys }: Moment,
     execute: (index: number) => Result,
   ): Result {
     const progress = this.#progress
     const run = (): Result => execute(indexBase + progress.commands + 1)
     this.stateHash = null
-    const result = idempotency === null ? run() : progress.results.runOnce(idempotency, timeMs, run)
+    const result =
+      idempotency === null ? run() : progress.results.runOnce(idempotency, timeMs, run, keepsKeys)
     progress.commands++
     progress.timeMs = timeMs
     if (this.recent.push(bytes) > RECENT_COMMANDS) this.recent.shift()
