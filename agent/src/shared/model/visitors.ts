@@ -10,6 +10,10 @@ export const SITE_HEADER = 'x-raft-site'
 export const USER_HEADER = 'x-raft-user'
 /** Present if the site's CORS settings allow the request's origin. */
 export const CORS_HEADER = 'x-raft-cors'
+/** nginx's limits on open requests, each as `LIMIT:KEY`, such as `2449:812:seats.example 7424:812`. One without a key does not apply. */
+export const LIMITS_HEADER = 'x-raft-limits'
+/** The agent keeps this part of each such limit for callers who have few connections. */
+export const CONNECTIONS_RESERVE = 0.1
 
 /** `target`: the module responds to the visitor. `access`: it decides whether the visitor may pass. */
 export type Purpose = 'target' | 'access'

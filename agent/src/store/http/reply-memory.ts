@@ -25,5 +25,9 @@ export function reserveReply(
   const isCounted =
     bytes >= LONG_REPLY_BYTES && incoming.method !== 'HEAD' && !incoming.socket.destroyed
   if (!isCounted || replyBudget.reserve(incoming, bytes)) return null
+  return noMemoryForReply(hasWritten)
+}
+
+export function noMemoryForReply(hasWritten: boolean): Refusal {
   return hasWritten ? RESULT_DROPPED : NO_MEMORY
 }

@@ -1,7 +1,7 @@
 // runs: calm
 
 /** Sites that name modules, at the leader, a follower and an edge. The write mode is redirect, and tokens are turned on. */
-import { once } from 'node:events'
+import { once, setMaxListeners } from 'node:events'
 import { type IncomingMessage, request } from 'node:http'
 import { dirname } from 'node:path'
 import { text as textOf } from 'node:stream/consumers'
@@ -46,6 +46,11 @@ export default defineMachine({
     .post('/open/events', c => c.body(
       new ReadableStream({ start: stream => stream.enqueue(Buffer.from('data: first\\n\\n')) }),
       200, { 'Content-Type': 'text/event-stream' }))
+    .all('/open/poll', c => new Promise(() => {
+      polls++
+      c.req.raw.signal.addEventListener('abort', () => polls--)
+    }))
+    .all('/open/polls', c => c.json(polls))
     .get('/open/check', async c => {
       const key = c.req.header('Authorization')
       if (!key) return c.body(null, 401)
@@ -53,6 +58,7 @@ export default defineMachine({
       return isSpent ? c.body(null, 429, { 'Retry-After': '60' }) : c.body(null, 204, { 'X-Owner': key })
     }),
 })
+let polls = 0
 const add = (db, name) => db
   .prepare('INSERT INTO counts VALUES (?, 1) ON CONFLICT DO UPDATE SET count = count + 1 RETURNING count')
   .pluck().get(name)`
@@ -79,6 +85,7 @@ interface Options {
   readonly headers?: Record<string, string>
   readonly from?: string
   readonly body?: string
+  readonly signal?: AbortSignal
 }
 
 async function open(
@@ -93,7 +100,7 @@ async function open(
     port: node.sitePorts?.http,
     localAddress: options.from ?? '127.0.0.7',
   }
-  const sent = request({ ...to, method, path, headers, agent: false }).end(options.body)
+  const sent = request({ ...to, method, path, headers, agent: false, signal: options.signal }).end(options.body)
   return (await once(sent, 'response'))[0]
 }
 
@@ -318,6 +325,46 @@ t.test('events pass at once, and a visitor reads their own write', async t => {
     )
     for (const stream of streams) stream.destroy()
   }
+})
+
+t.test("one address cannot take a site's connections, and its module learns when it leaves", async t => {
+  await printed('site set small.example --tls off --machine shop --connection-share 1')
+  const plain = { headers: { Host: 'small.example' } }
+  const events = { headers: { ...plain.headers, Accept: 'text/event-stream' } }
+  for (const node of gateways) {
+    await until('it is served', async () => (await visit(node, 'GET /orders', plain)).status === 200)
+    for (const [method, path, options] of [
+      ['GET', '/orders', events],
+      ['POST', '/open/events', plain],
+      ['GET', '/open/poll', plain],
+      ['POST', '/open/poll', plain],
+    ] as const) {
+      const leaving = new AbortController()
+      const { signal } = leaving
+      setMaxListeners(0, signal)
+      let refused = 0
+      const hold = () =>
+        open(node, `${method} ${path}`, { ...options, from: '127.0.0.9', signal }).then(
+          response => response.on('error', () => {}).resume().statusCode === 200 || refused++,
+          () => refused++,
+        )
+      await until('it has all that it can get', () => {
+        if (refused > 0) return true
+        for (let count = 0; count < 40; count++) void hold()
+        return false
+      })
+      const watcher = await open(node, 'GET /orders', events)
+      const command = await visit(node, 'POST /order', plain)
+      const query = await visit(node, 'GET /orders', plain)
+      t.strictSame([watcher.statusCode, command.status, query.status], [200, 200, 200], `${node.id} ${method} ${path}`)
+      const polls = async () => (await visit(node, `${method} /open/polls`, plain)).json()
+      if (path === '/open/poll') await until('its routes wait', async () => (await polls()) > 0)
+      watcher.destroy()
+      leaving.abort()
+      await until('no route waits for it', async () => (await polls()) === 0)
+    }
+  }
+  await printed('site remove small.example --yes')
 })
 
 t.test('each write counts once while the leader changes', async t => {

@@ -107,7 +107,11 @@ function leaderWith(answer) {
     const visit = read('POST /hold', headers)
     return visitors.serve(api, visit, {
       request: visit.request,
-      client: { kind: visit.kind, patience: { connection: {} } },
+      client: {
+        kind: visit.kind,
+        holder: { module: 'seats', caller: 'a' },
+        patience: { connection: {} },
+      },
     })
   }
 }

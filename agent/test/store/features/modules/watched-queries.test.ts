@@ -79,7 +79,10 @@ t.test('a watch ends with its lifetime, unless its client has left', async t => 
 
 function watch(streams: Streams, id: number, { site = null, mayRead = () => true } = {}) {
   const origin = { request: { id, headers: [], caller: { site } }, process: { tell() {} }, mayRead }
-  return streams.open(origin, { isWatched: true, headers: {}, body: '0\n' })
+  return streams.open(
+    { ...origin, holder: { module: 'a', caller: 'a' } },
+    { isWatched: true, headers: {}, body: '0\n' },
+  )
 }
 
 t.test('a slow client gets the newest result, and none once its token is revoked', async t => {

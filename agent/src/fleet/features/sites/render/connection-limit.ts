@@ -16,6 +16,7 @@
  * `limit_conn` lines. `budget` is null for the output of `site show --nginx`.
  */
 import { hash } from 'node:crypto'
+import { CONNECTIONS_RESERVE } from '../../../../shared/model/visitors.ts'
 import {
   comment,
   directive,
@@ -54,6 +55,17 @@ const SITE_ZONE = limitZone('raft_site_requests', template`$pid:$server_name`, Z
     "Counts a site's open requests in each worker, so that it cannot take all worker_connections.",
   ),
 ])
+
+const ADDRESS_ZONE = limitZone(
+  'raft_module_visitors',
+  template`$pid:$server_name:$binary_remote_addr`,
+  ZONE_SIZE,
+  [
+    comment(
+      "Counts an address's open requests to modules, so that it cannot take its site's whole share.",
+    ),
+  ],
+)
 
 /**
  * The key for counting client connections. The requests of an HTTP/2 connection share that
@@ -144,6 +156,11 @@ function requestLimits(location: ResolvedLocation, { site, budget, http3 }: Site
   const http3Limit = directive('limit_conn', HTTP3_ZONE, asLimit(limit * HTTP3_PART))
   return [
     directive('limit_conn', SITE_ZONE, limit),
+    // A burst could fill the agent's reserve with requests that the agent has yet to refuse.
+    ...when(
+      location.machine !== undefined,
+      directive('limit_conn', ADDRESS_ZONE, Math.ceil(limit * (1 - CONNECTIONS_RESERVE / 2))),
+    ),
     // If the host has too few connections to give each site a share, a site may use all connections
     // except a reserve. `limit` is then sized for HTTP/2, where many requests share one client
     // connection, and is too high for requests that each have their own. These requests get two
@@ -157,6 +174,17 @@ function requestLimits(location: ResolvedLocation, { site, budget, http3 }: Site
     // comment. With that marker, the operator has agreed to the stricter limits for each site.
     ...when(http3 !== null && budget.isRaised, http3Limit),
   ]
+}
+
+/** Returns the value of `LIMITS_HEADER`: the limits of the site, of the worker, and of the site's HTTP/3. */
+export function limitsForAgent({ site, budget, http3 }: SiteScope): Value {
+  if (budget === null) return verbatim('')
+  const ofWorker = template`${String(budget.requests)}:${WORKER_KEY}`
+  const limit = requestLimitOf(site.connectionShare, budget)
+  if (limit === null) return ofWorker
+  const both = template`${String(limit)}:$pid:$server_name ${ofWorker}`
+  if (http3 === null || !budget.isRaised) return both
+  return template`${both} ${String(asLimit(limit * HTTP3_PART))}:${HTTP3_KEY}`
 }
 
 /**

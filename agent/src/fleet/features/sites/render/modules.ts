@@ -4,6 +4,7 @@
  */
 import {
   CORS_HEADER,
+  LIMITS_HEADER,
   type Purpose,
   SITE_HEADER,
   USER_HEADER,
@@ -22,6 +23,7 @@ import { template, text, type Value, variable, verbatim } from '../../../compile
 import { corsOf } from '../../../model/sites/cors.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import { knowsUser } from '../../../model/sites/parts.ts'
+import { limitsForAgent } from './connection-limit.ts'
 import type { SiteScope } from './context.ts'
 import { ALLOWED_ORIGIN } from './cors.ts'
 import { escapeForUrl } from './escapes.ts'
@@ -86,6 +88,7 @@ export function agentHeaders(
     [SITE_HEADER, template`${name} ${purpose} $remote_addr ${escapeForUrl(base)} ${origin}`],
     [USER_HEADER, REMOVED],
     [CORS_HEADER, REMOVED],
+    [LIMITS_HEADER, limitsForAgent(scope)],
     // After a reload, the agent ends the streams that keep an old worker alive.
     ['x-raft-worker', variable('pid')],
   ]
@@ -95,6 +98,11 @@ export function passToAgent(target: Value, scope: SiteScope): Statements {
   return [
     comment('Any request may run a command, so none is repeated.'),
     directive('proxy_next_upstream', 'off'),
+    // The agent must learn that a visitor has left.
+    ...when(
+      scope.inherited.has('proxy_ignore_client_abort'),
+      directive('proxy_ignore_client_abort', 'off'),
+    ),
     directive('proxy_pass', template`http://${agentUpstream(scope)}${target}`),
   ]
 }

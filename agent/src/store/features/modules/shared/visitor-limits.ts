@@ -7,6 +7,8 @@ export const VISITOR_LIMITS = {
   bodyBytes: 512 * 1024,
   /** For the bodies that are being read. */
   bodiesBytes: 32 * 2 ** 20,
+  /** That are read at a time. With their reserve, they take three quarters of `bodiesBytes`. */
+  longBodies: 32,
   /** For the long responses that nginx has not taken yet. */
   repliesBytes: 128 * 2 ** 20,
   /** For the unanswered requests to each module, which takes 32 MiB in all. `weightOf` says what a request counts as. */

@@ -33,6 +33,7 @@ import { runHandler } from '../../../../http/admission.ts'
 import { isFsmRead } from '../../../../http/edge-requests.ts'
 import { HOP_BY_HOP } from '../../../../http/hop-by-hop.ts'
 import { limitSendTime } from '../../../../http/listener.ts'
+import { callerIdOf } from '../../shared/caller-id.ts'
 import { locationForClient } from '../../shared/machine-host.ts'
 import type { PassedCaller } from '../../shared/protocol.ts'
 import type { Module } from '../module.ts'
@@ -125,7 +126,7 @@ async function serve(
     headers: headersOf(exchange),
     body: latin1(body),
     idempotencyKey: idempotencyKeyOf(exchange),
-    author: head.idempotencyKey === null ? null : accessorOf(exchange),
+    author: accessorOf(exchange),
     mayWrite: writeDenied === null,
     // nginx sends only writes to the leader.
     followsLeader: isRead,
@@ -133,10 +134,13 @@ async function serve(
   }
   const client: Client = {
     kind: isRead ? 'read' : 'write',
+    holder: { module: name, caller: callerIdOf(request) },
     patience: patienceOf(exchange),
     mayRead: () => checkReadAll(exchange, key) === null,
   }
-  const asking = { request, client, outgoing, token: head.token }
+  // The fast path has no response object. Its writes are commands, which run even if their client leaves.
+  const closing = outgoing ?? (isRead ? incoming.socket : null)
+  const asking = { request, client, outgoing: closing, token: head.token }
   const own = await askHere(module, asking)
   const answer =
     own === OUTCOME_PROBLEMS['not-leader'] ? await visitors.askLeader(api, module, asking) : own

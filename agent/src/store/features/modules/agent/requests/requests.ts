@@ -13,7 +13,6 @@ import type { Readable } from 'node:stream'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Api } from '../../../../../framework/http/exchange.ts'
 import { HTTP_LIMITS } from '../../../../../framework/http/limits.ts'
-import { MemoryBudget } from '../../../../../framework/http/memory-budget.ts'
 import { consistencyProblem, LINEARIZABLE } from '../../../../../framework/http/read-write.ts'
 import {
   notServingProblem,
@@ -27,6 +26,7 @@ import { isOverdue, WAITING_LIMITS } from '../../../../node/write-queue.ts'
 import { bugProblem } from '../../shared/fsm-problems.ts'
 import type { NewRequest, PassedRequest, PassedResponse } from '../../shared/protocol.ts'
 import type { ModuleProcess, ProcessEnding } from '../processes/module-process.ts'
+import { type Holder, type Share, Shares } from './shares/shares.ts'
 import { headerOf, wantsEvents } from './streams/event-source.ts'
 import { Streams } from './streams/streams.ts'
 
@@ -49,6 +49,7 @@ export type Answer =
 
 export interface Client {
   readonly kind: 'read' | 'write'
+  readonly holder: Holder
   readonly patience: Patience
   /** False once its token is revoked. */
   mayRead(): boolean
@@ -60,6 +61,10 @@ interface Pending {
   answer: (answer: Answer) => void
   /** Null while it waits. */
   process: ModuleProcess | null
+  /** Its part of the memory for unanswered requests. */
+  readonly memory: Share | null
+  /** Its place among the writes in the process. */
+  slot: Share | null
   readonly arrivedAt: number
   waitsUntil: number
   /** Its commands that are stored, or may be. */
@@ -81,10 +86,10 @@ export class Requests {
   readonly #clock: Clock
   readonly #destination: Destination
   readonly #all = new ShortLived<Pending>()
-  readonly #budget = new MemoryBudget(WAITING_LIMITS.bytes)
+  readonly #budget = new Shares(WAITING_LIMITS.bytes, WAITING_LIMITS.bytes / 2)
+  readonly #writesInProcess = new Shares(WRITES_IN_PROCESS, WRITES_IN_PROCESS / 2)
   /** Suspects come first. */
   #waiting: Pending[] = []
-  #writesInProcess = 0
   #nextId = 0
   #isScheduled = false
   /** The suspect that is alone in the process, and what lets the others go on. */
@@ -105,13 +110,15 @@ export class Requests {
       client,
       answer,
       process: null,
+      memory: this.#budget.take(client.holder, weightOf(given, client)),
+      slot: null,
       arrivedAt: this.#clock.now(),
       waitsUntil: 0,
       proposals: 0,
       isSuspect: false,
       seenIndex: mayWatch ? Number(headerOf(given, 'last-event-id')) : 0,
     }
-    if (this.#budget.reserve(pending, weightOf(given, client))) {
+    if (pending.memory !== null) {
       this.#all.set(pending.request.id, pending)
       this.#wait(pending)
     } else answer(OUTCOME_PROBLEMS.overloaded)
@@ -220,11 +227,11 @@ export class Requests {
 
   /** Removes all reads, and the writes for which the process has room. Refuses other writes if they have waited too long. */
   #takeDue(now: number): Pending[] {
-    let room = WRITES_IN_PROCESS - this.#writesInProcess
     const due: Pending[] = []
     for (const pending of this.#waiting.splice(0)) {
       const { arrivedAt, client } = pending
-      if (client.kind === 'read' || room-- > 0) due.push(pending)
+      if (client.kind === 'write') pending.slot = this.#writesInProcess.take(client.holder)
+      if (client.kind === 'read' || pending.slot !== null) due.push(pending)
       else if (isOverdue({ arrivedAt, patience: client.patience }, now, WAITING_LIMITS.ms))
         this.#finish(pending, OUTCOME_PROBLEMS.overloaded)
       else this.#waiting.push(pending)
@@ -233,8 +240,7 @@ export class Requests {
   }
 
   #moveTo(process: ModuleProcess | null, pending: Pending): void {
-    if (pending.client.kind === 'write')
-      this.#writesInProcess += Number(process !== null) - Number(pending.process !== null)
+    if (process === null) pending.slot?.release()
     pending.process = process
   }
 
@@ -261,7 +267,8 @@ export class Requests {
     }
     const { request, client } = pending
     const hasWritten = pending.proposals > 0
-    const opened = this.streams.open({ request, process, mayRead: client.mayRead }, response)
+    const { holder, mayRead } = client
+    const opened = this.streams.open({ request, process, holder, mayRead }, response)
     if ('code' in opened) {
       process.tell('clientLeft', response.id)
       this.#finish(pending, hasWritten ? OUTCOME_PROBLEMS.unknown : opened)
@@ -295,7 +302,7 @@ export class Requests {
 
   #finish(pending: Pending, answer: Answer): void {
     this.#all.delete(pending.request.id)
-    this.#budget.release(pending)
+    pending.memory?.release()
     this.#moveTo(null, pending)
     this.dispatchSoon()
     if (pending === this.#alone?.pending) this.#alone.end()

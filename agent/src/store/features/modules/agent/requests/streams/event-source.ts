@@ -19,8 +19,8 @@ export function wantsEvents(accept: string): boolean {
 }
 
 /** Says when to connect again. The time is random, so that not all clients come at once. */
-export function retryField(): string {
-  return `retry: ${randomInt(RETRY.MS_MIN, RETRY.MS_MAX)}\n`
+export function retryField(factor = 1): string {
+  return `retry: ${factor * randomInt(RETRY.MS_MIN, RETRY.MS_MAX)}\n`
 }
 
 /** Agrees with `$rn_is_watcher` in a site's nginx configuration. */

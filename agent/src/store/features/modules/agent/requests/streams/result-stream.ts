@@ -1,16 +1,21 @@
 /** The body of a watched query. While its client reads nothing, it keeps only the newest result. */
 import { Readable } from 'node:stream'
-import { MemoryBudget } from '../../../../../../framework/http/memory-budget.ts'
+import { type Holder, type Share, Shares } from '../shares/shares.ts'
+import { retryField } from './event-source.ts'
 import { COMMENT } from './keep-alive.ts'
 
 /** For the results of all modules that clients have not read yet. */
 const UNREAD_BYTES_MAX = 128 * 1024 * 1024
-const unread = new MemoryBudget(UNREAD_BYTES_MAX)
+const unread = new Shares(UNREAD_BYTES_MAX)
+/** A watcher that has lost its place waits so many times as long as usual, and has so long to read that. */
+const DISMISSAL = { RETRY_FACTOR: 20, MS: 1_000 }
 
-/** A result as an event. Its memory counts once, however many streams have it. */
+/** A result as an event. Its memory counts once, for the first of the streams that still have it. */
 export class ResultEvent {
   readonly bytes: Buffer
-  #holders = 0
+  readonly #streams = new Set<ResultStream>()
+  #payer: ResultStream | undefined
+  #share: Share | null = null
 
   /**
    * @param body one line of JSON with its end, one character for each byte
@@ -21,32 +26,44 @@ export class ResultEvent {
   }
 
   /** False if there is no memory for it. */
-  hold(): boolean {
-    if (this.#holders === 0 && !unread.reserve(this, this.bytes.length)) return false
-    this.#holders++
+  hold(stream: ResultStream): boolean {
+    if (this.#share === null) this.#charge(stream)
+    if (this.#share === null) return false
+    this.#streams.add(stream)
     return true
   }
 
-  release(): void {
-    if (--this.#holders === 0) unread.release(this)
+  release(stream: ResultStream): void {
+    this.#streams.delete(stream)
+    if (stream === this.#payer) this.#charge(this.#streams.values().next().value)
+  }
+
+  #charge(payer: ResultStream | undefined): void {
+    this.#share?.release()
+    this.#payer = payer
+    this.#share = payer ? unread.take(payer.holder, this.bytes.length) : null
+    this.#share?.onLoss(() => payer?.destroy())
   }
 }
 
 export class ResultStream extends Readable {
+  readonly holder: Holder
   /** On its way to the client. */
   #sent: ResultEvent | null = null
   #newest: ResultEvent | null = null
   #isWanted = false
   #hasEnded = false
+  #lastField: string | null = null
 
-  constructor() {
+  constructor(holder: Holder) {
     super({ highWaterMark: 0 })
+    this.holder = holder
   }
 
   send(event: ResultEvent): void {
     if (this.#hasEnded) return
-    this.#newest?.release()
-    this.#newest = event.hold() ? event : null
+    this.#newest?.release(this)
+    this.#newest = event.hold(this) ? event : null
     if (this.#newest === null) this.end()
     else if (this.#isWanted) this._read()
   }
@@ -57,24 +74,39 @@ export class ResultStream extends Readable {
     this.push(COMMENT)
   }
 
-  end(): void {
+  end(lastField: string | null = null): void {
+    if (this.#hasEnded) return
+    this.#lastField = lastField
     this.#hasEnded = true
     if (this.#isWanted) this._read()
   }
 
   override _read(): void {
-    this.#sent?.release()
+    this.#sent?.release(this)
     this.#sent = this.#newest
     this.#newest = null
     this.#isWanted = this.#sent === null && !this.#hasEnded
-    if (!this.#isWanted) this.push(this.#sent?.bytes ?? null)
+    if (this.#sent !== null) this.push(this.#sent.bytes)
+    else if (this.#hasEnded) {
+      const field = this.#lastField
+      this.#lastField = null
+      this.push(field && `${field}\n`)
+    }
   }
 
   override _destroy(error: Error | null, done: (error: Error | null) => void): void {
     this.#hasEnded = true
     this.#isWanted = false
-    this.#sent?.release()
-    this.#newest?.release()
+    this.#sent?.release(this)
+    this.#newest?.release(this)
     done(error)
   }
+}
+
+/** Ends any stream whose place goes to another caller. Only a watcher's stream may look complete then. */
+export function dismiss(stream: Readable): void {
+  if (stream instanceof ResultStream) {
+    stream.end(retryField(DISMISSAL.RETRY_FACTOR))
+    setTimeout(() => stream.destroy(), DISMISSAL.MS).unref()
+  } else stream.destroy()
 }

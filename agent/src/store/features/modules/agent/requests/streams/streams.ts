@@ -16,9 +16,10 @@ import type {
   ResponseHeaders,
 } from '../../../shared/protocol.ts'
 import type { ModuleProcess } from '../../processes/module-process.ts'
+import { type Holder, holdWhileOpen, Shares } from '../shares/shares.ts'
 import { headerOf, retryField } from './event-source.ts'
 import { KeepAlive, keepOpen } from './keep-alive.ts'
-import { ResultEvent, ResultStream } from './result-stream.ts'
+import { dismiss, ResultEvent, ResultStream } from './result-stream.ts'
 
 /** Without watched queries. */
 const STREAMS_MAX = 1024
@@ -36,18 +37,37 @@ const TOO_MANY_WATCHERS: Problem = {
   retryable: true,
 }
 
+/** A limit on streams, and the visitors' part of it. */
+class StreamLimit {
+  readonly #ofAll: Shares
+  readonly #ofVisitors: Shares
+
+  constructor(limit: number) {
+    this.#ofAll = new Shares(limit)
+    this.#ofVisitors = new Shares(VISITORS_PART * limit)
+  }
+
+  admits({ request, holder }: Origin, body: Readable): boolean {
+    const limits = request.caller?.site ? [this.#ofVisitors, this.#ofAll] : [this.#ofAll]
+    const share = holdWhileOpen(body, limits, holder)
+    share?.onLoss(() => dismiss(body))
+    return share !== null
+  }
+}
+
 const keepAlive = new KeepAlive()
-let watchersOfNode = 0
+const watchersOfNode = new StreamLimit(WATCHERS_MAX)
 
 /** The request that a stream answers. */
 interface Origin {
   readonly request: PassedRequest
+  readonly holder: Holder
   readonly process: Pick<ModuleProcess, 'tell'>
   /** False once its token is revoked. */
   mayRead(): boolean
 }
 
-interface Stream<Body> extends Omit<Origin, 'request'> {
+interface Stream<Body> extends Pick<Origin, 'process' | 'mayRead'> {
   readonly body: Body
   readonly hasEvents: boolean
   readonly onChunk?: ((chunk: Uint8Array) => void) | undefined
@@ -58,6 +78,7 @@ type Opened = Problem | { readonly stream: Readable; readonly headers: ResponseH
 
 export class Streams {
   readonly #appliedIndex: () => number
+  readonly #limit = new StreamLimit(STREAMS_MAX)
   readonly #written = new Map<number, Stream<PassThrough>>()
   readonly #watchers = new Map<number, Stream<ResultStream>>()
 
@@ -70,14 +91,10 @@ export class Streams {
   }
 
   open(origin: Origin, response: Response): Opened {
-    const part = origin.request.caller?.site ? VISITORS_PART : 1
-    if (response.isWatched)
-      return watchersOfNode < part * WATCHERS_MAX
-        ? this.#watch(origin, response)
-        : TOO_MANY_WATCHERS
-    if (this.#written.size >= part * STREAMS_MAX) return OUTCOME_PROBLEMS.overloaded
+    if (response.isWatched) return this.#watch(origin, response)
     const { headers } = response
     const body = new PassThrough()
+    if (!this.#limit.admits(origin, body)) return OUTCOME_PROBLEMS.overloaded
     const hasEvents = isEventStream(headers['content-type'])
     const onChunk = hasEvents ? keepOpen(body, headers) : undefined
     register(this.#written, origin, { body, hasEvents, onChunk })
@@ -142,13 +159,10 @@ export class Streams {
 
   #watch(origin: Origin, response: Response): Opened {
     const { mayRead } = origin
-    const body = new ResultStream()
+    const body = new ResultStream(origin.holder)
+    if (!watchersOfNode.admits(origin, body)) return TOO_MANY_WATCHERS
     const stop = keepAlive.add(() => (mayRead() ? body.comment() : body.end()))
-    watchersOfNode++
-    body.once('close', () => {
-      watchersOfNode--
-      stop()
-    })
+    body.once('close', stop)
     register(this.#watchers, origin, { body, hasEvents: true })
     if (mayRead())
       body.send(new ResultEvent(response.body ?? '', this.#appliedIndex(), retryField()))

@@ -2,10 +2,8 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { z } from 'zod'
 import { cameThroughGateway, isLocal } from '../../../../../../framework/http/access.ts'
-import { readBody } from '../../../../../../framework/http/body.ts'
 import type { Api, Exchange } from '../../../../../../framework/http/exchange.ts'
 import { IDEMPOTENCY_KEY_PATTERN } from '../../../../../../framework/http/head.ts'
-import { MemoryBudget } from '../../../../../../framework/http/memory-budget.ts'
 import { accessorOf, checkWriteAll } from '../../../../../../framework/http/permissions.ts'
 import { patienceOf } from '../../../../../../framework/http/read-write.ts'
 import {
@@ -18,9 +16,10 @@ import {
 import type { RouteOf } from '../../../../../../framework/http/route.ts'
 import { parsedOrNull } from '../../../../../../shared/lib/parsed-or-null.ts'
 import { latin1 } from '../../../../../../shared/os/buffers.ts'
-import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
+import { callerIdOf } from '../../../shared/caller-id.ts'
 import { replyOf, sendOrStream } from '../fsm-replies.ts'
 import { callerOfClient, keyOfModule } from '../fsm-route.ts'
+import { Bodies } from './bodies.ts'
 import { ANSWER_HEADER, LEADER_PATH } from './to-leader.ts'
 import { askHere, type Visitors } from './visitors.ts'
 
@@ -52,13 +51,14 @@ export const LEADER_ROUTE: RouteOf<{ readonly visitors: Visitors }> = {
   path: new RegExp(`^${LEADER_PATH}$`),
   doc: null,
   bind({ service, off }) {
-    const budget = new MemoryBudget(VISITOR_LIMITS.bodiesBytes)
+    const bodies = new Bodies()
     return {
       async stream(api, exchange, outgoing) {
         const { incoming } = exchange
         if (off !== null || !isFromAgent(api, incoming)) return AGENTS_ONLY
-        const body = await readBody(incoming, { budget, bytesMax: api.limits.bodyBytesMax })
-        budget.release(incoming)
+        // The module and the caller are named in the body, so the sending hosts take turns.
+        const sender = { module: '', caller: incoming.socket.remoteAddress ?? '' }
+        const body = await bodies.read(incoming, sender, api.limits.bodyBytesMax)
         if (isRefusal(body)) return body
         outgoing.setHeader(ANSWER_HEADER, '1')
         const reply = await serve(service.visitors, { api, exchange, outgoing }, body)
@@ -100,6 +100,7 @@ async function serve(
   }
   const client = {
     kind: 'write',
+    holder: { module: name, caller: callerIdOf(request) },
     patience: patienceOf(exchange),
     mayRead: () => denial() === null,
   } as const

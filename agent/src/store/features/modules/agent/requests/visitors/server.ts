@@ -2,9 +2,7 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import { pipeline } from 'node:stream/promises'
 import type { Config } from '../../../../../../framework/config/config.ts'
-import { readBody } from '../../../../../../framework/http/body.ts'
 import type { Api } from '../../../../../../framework/http/exchange.ts'
-import { MemoryBudget } from '../../../../../../framework/http/memory-budget.ts'
 import { isRefusal, type Problem, type Refusal } from '../../../../../../framework/http/reply.ts'
 import { latin1 } from '../../../../../../shared/os/buffers.ts'
 import {
@@ -14,11 +12,16 @@ import {
   visitorSocketPath,
   waitUntilEmpty,
 } from '../../../../../../shared/os/sockets.ts'
-import { LONG_REPLY_BYTES, reserveReply } from '../../../../../http/reply-memory.ts'
+import { LONG_REPLY_BYTES, noMemoryForReply } from '../../../../../http/reply-memory.ts'
+import { callerIdOf } from '../../../shared/caller-id.ts'
 import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
 import type { Answer } from '../requests.ts'
+import { holdWhileOpen, Shares } from '../shares/shares.ts'
 import { isEventSource } from '../streams/event-source.ts'
-import { accessReply, type VisitorReply, visitorReply } from './replies.ts'
+import { dismiss } from '../streams/result-stream.ts'
+import { Bodies } from './bodies.ts'
+import { Connections } from './connections.ts'
+import { accessReply, BUSY, type VisitorReply, visitorReply } from './replies.ts'
 import { readVisit, type Visit } from './visit.ts'
 import type { Visitors } from './visitors.ts'
 
@@ -27,8 +30,9 @@ const CLOSE_GRACE_MS = 1_000
 export class VisitorServer {
   readonly #visitors: Visitors
   readonly #settings: Config['server']
-  readonly #bodies = new MemoryBudget(VISITOR_LIMITS.bodiesBytes)
-  readonly #replies = new MemoryBudget(VISITOR_LIMITS.repliesBytes)
+  readonly #connections = new Connections()
+  readonly #bodies = new Bodies()
+  readonly #replies = new Shares(VISITOR_LIMITS.repliesBytes)
   /** A `Set` would keep finished requests in memory: see `ShortLived`. */
   readonly #unanswered = { size: 0 }
   #server: Server | null = null
@@ -66,9 +70,9 @@ export class VisitorServer {
       const visit = readVisit(incoming)
       if (isRefusal(visit)) return send(outgoing, visitorReply(problemOf(visit), incoming))
       const answer = await this.#answer(api, visit, outgoing)
-      const isUnavailable = 'code' in answer && answer.status === 503
+      const isUnavailable = 'code' in answer && (answer.status === 503 || answer.status === 429)
       if (visit.isAccess) send(outgoing, accessReply(answer, incoming))
-      // It would give up after a 503. Now nginx closes its connection too, and it tries again.
+      // It would give up after an error status. Now nginx closes its connection too, and it tries again.
       else if (isUnavailable && isEventSource(incoming)) outgoing.destroy()
       else send(outgoing, visitorReply(answer, incoming))
     } catch (error) {
@@ -85,34 +89,31 @@ export class VisitorServer {
   async #answer(api: Api, visit: Visit, outgoing: ServerResponse): Promise<Answer> {
     const { req: incoming } = outgoing
     let { request } = visit
+    const holder = { module: visit.name, caller: callerIdOf(request) }
+    const connection = this.#connections.take(holder, outgoing)
+    if (connection === null) return BUSY
     // nginx has read the whole body, so it always sends the length.
     if (incoming.headers['content-length'] !== undefined) {
-      const body = await readBody(incoming, {
-        budget: this.#bodies,
-        bytesMax: VISITOR_LIMITS.bodyBytes,
-      })
-      this.#bodies.release(incoming)
+      const body = await this.#bodies.read(incoming, holder, VISITOR_LIMITS.bodyBytes)
       if (isRefusal(body)) return problemOf(body)
       request = { ...request, body: latin1(body) }
     }
     const patience = { waitMs: null, connection: incoming.socket }
-    const client = { kind: visit.kind, patience, mayRead: () => true }
+    const client = { kind: visit.kind, holder, patience, mayRead: () => true }
     const answer = await this.#visitors.serve(api, visit, {
       request,
       client,
       outgoing,
       token: null,
     })
-    if ('code' in answer || answer.body === null || answer.body.length < LONG_REPLY_BYTES)
-      return answer
-    outgoing.once('close', () => this.#replies.release(incoming))
-    const refusal = reserveReply(
-      { replyBudget: this.#replies },
-      incoming,
-      answer.body.length,
-      answer.hasWritten,
-    )
-    return refusal === null ? answer : problemOf(refusal)
+    // The memory of a client that has left would never be released.
+    if ('code' in answer || incoming.socket.destroyed) return answer
+    const { stream, body, hasWritten } = answer
+    if (stream !== null) connection.onLoss(() => dismiss(stream))
+    if (body === null || body.length < LONG_REPLY_BYTES || incoming.method === 'HEAD') return answer
+    const memory = holdWhileOpen(outgoing, [this.#replies], holder, body.length)
+    memory?.onLoss(() => outgoing.destroy())
+    return memory ? answer : problemOf(noMemoryForReply(hasWritten))
   }
 }
 

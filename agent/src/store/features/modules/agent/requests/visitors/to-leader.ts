@@ -14,7 +14,8 @@ import { HOP_BY_HOP } from '../../../../../http/hop-by-hop.ts'
 import type { NewRequest, ResponseHeaders } from '../../../shared/protocol.ts'
 import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
 import { UNAVAILABLE } from '../../../shared/visitor-problems.ts'
-import type { Answer } from '../requests.ts'
+import type { Answer, Client } from '../requests.ts'
+import { holdWhileOpen, Shares } from '../shares/shares.ts'
 import { headerOf } from '../streams/event-source.ts'
 
 export const LEADER_PATH = '/v1/cluster/machine-requests'
@@ -29,15 +30,17 @@ const REPLACED_MS = 2_000
 export interface Forwarded {
   readonly name: string
   readonly request: NewRequest
+  readonly client: Client
   /** The secret of a client of the store. The leader checks it again. */
   readonly token: string | null
 }
 
 export class LeaderLink {
-  #streams = 0
+  readonly #streams = new Shares(VISITOR_LIMITS.leaderStreams)
 
   /** Resolves with the head of the response. The answer is 421 if nothing has left this host. */
-  send(api: Api, leader: AgentAddress, { name, request, token }: Forwarded): Promise<Answer> {
+  send(api: Api, leader: AgentAddress, forwarded: Forwarded): Promise<Answer> {
+    const { name, request, client, token } = forwarded
     const { body, ...head } = request
     // The id of nginx's worker means nothing on another host.
     const headers = head.headers.filter(
@@ -45,7 +48,7 @@ export class LeaderLink {
     )
     const line = Buffer.from(`${JSON.stringify({ ...head, name, headers })}\n`)
     const late = new AbortController()
-    const timer = whenLate(api, leader, () => late.abort())
+    const timer = whenLate(api, leader, client, () => late.abort())
     return new Promise<Answer>(resolve => {
       const sent = {
         method: 'POST',
@@ -54,7 +57,7 @@ export class LeaderLink {
         maxHeaderSize: VISITOR_LIMITS.headBytes,
         signal: late.signal,
         isForClient: true as const,
-        read: (incoming: IncomingMessage) => this.#read(incoming, request, resolve),
+        read: (incoming: IncomingMessage) => this.#read(incoming, forwarded, resolve),
       }
       api.peers
         .send(leader, sent, Buffer.concat([line, Buffer.from(body, 'latin1')]))
@@ -67,7 +70,7 @@ export class LeaderLink {
 
   async #read(
     incoming: IncomingMessage,
-    request: NewRequest,
+    { request, client }: Forwarded,
     answer: (answer: Answer) => void,
   ): Promise<void> {
     const { statusCode: status = 0, headers: received } = incoming
@@ -86,26 +89,32 @@ export class LeaderLink {
         isRefused ? UNAVAILABLE : { ...head, body: body.toString('latin1'), stream: null },
       )
     }
-    if (this.#streams >= VISITOR_LIMITS.leaderStreams) {
+    const stream = new PassThrough()
+    const share = holdWhileOpen(stream, [this.#streams], client.holder)
+    if (share === null) {
       incoming.destroy()
       return answer(OUTCOME_PROBLEMS.unknown)
     }
-    const stream = new PassThrough()
+    share.onLoss(() => stream.destroy())
     const worker = { headers: { [WORKER_HEADER]: headerOf(request, WORKER_HEADER) } }
     if (isEventStream(headers['content-type']))
       endWithWorker(worker, stream, () => stream.destroy())
-    this.#streams++
     answer({ ...head, body: null, stream })
-    await pipeline(incoming, stream).finally(() => this.#streams--)
+    await pipeline(incoming, stream)
   }
 }
 
-/** A leader that hangs must not hold up the requests that its successor could serve. */
-function whenLate({ node }: Api, { id }: AgentAddress, giveUp: () => void): NodeJS.Timeout {
+/** A leader that hangs must not hold up the requests that its successor could serve. Giving up also tells it that a client has left. */
+function whenLate(
+  { node }: Api,
+  { id }: AgentAddress,
+  { patience }: Client,
+  giveUp: () => void,
+): NodeJS.Timeout {
   let leftMs: number = VISITOR_LIMITS.leaderResponseMs
   return setInterval(() => {
     leftMs -= CHECK_MS
     if ((node.status().leader ?? id) !== id) leftMs = Math.min(leftMs, REPLACED_MS)
-    if (leftMs <= 0) giveUp()
+    if (leftMs <= 0 || patience.connection.destroyed) giveUp()
   }, CHECK_MS)
 }

@@ -5,7 +5,12 @@ import { isSameOrigin } from '../../../../../../framework/http/foreign-pages.ts'
 import { checkIdempotencyKey, parseMinIndex } from '../../../../../../framework/http/head.ts'
 import { maxStaleOf, type ReadConsistency } from '../../../../../../framework/http/read-write.ts'
 import { isRefusal, type Refusal, refuse } from '../../../../../../framework/http/reply.ts'
-import { CORS_HEADER, SITE_HEADER, USER_HEADER } from '../../../../../../shared/model/visitors.ts'
+import {
+  CORS_HEADER,
+  LIMITS_HEADER,
+  SITE_HEADER,
+  USER_HEADER,
+} from '../../../../../../shared/model/visitors.ts'
 import { isFsmRead } from '../../../../../http/edge-requests.ts'
 import { HOP_BY_HOP } from '../../../../../http/hop-by-hop.ts'
 import { isRead } from '../../../../../http/page-requests.ts'
@@ -28,7 +33,13 @@ type Received = Pick<IncomingMessage, 'method' | 'url' | 'headers' | 'rawHeaders
 const SITE = /^(\S+) (target|access) (\S+) (\S*) (https?:\/\/([\w.:[\]-]+))$/
 /** A URL parser would read another path than the one to which nginx has applied the site's rules. */
 const AMBIGUOUS_PATH = /^(?!\/)|[\\#]|(?:\/|%2f)(?:\.|%2e){1,2}(?:\/|%2f|$)/i
-const HIDDEN_HEADERS = new Set([...HOP_BY_HOP, SITE_HEADER, USER_HEADER, CORS_HEADER])
+const HIDDEN_HEADERS = new Set([
+  ...HOP_BY_HOP,
+  SITE_HEADER,
+  USER_HEADER,
+  CORS_HEADER,
+  LIMITS_HEADER,
+])
 /** Headers that may differ in a retry. Any other may be how the application tells its visitors apart. */
 const VARYING_HEADER =
   /^(?:accept|content-|sec-|cf-(?!access)|cdn-|cloudfront-|fastly-|x-(?:amz-cf|azure|b3|datadog|envoy|raft|varnish))|^(?:b3|baggage|cache-control|forwarded|newrelic|pragma|prefer|priority|referer|user-agent|via|x-forwarded-for)$|\b(?:attempt|correlation|date|ip|request-?id|request-start|retry|timeout|timestamp|trace\w*)\b/

@@ -13,7 +13,6 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Api } from '../../../../../../framework/http/exchange.ts'
 import { READ_ONLY } from '../../../../../../framework/http/leader-forwarding.ts'
-import { MemoryBudget } from '../../../../../../framework/http/memory-budget.ts'
 import { consistencyProblem } from '../../../../../../framework/http/read-write.ts'
 import { OUTCOME_PROBLEMS, type Problem } from '../../../../../../framework/http/reply.ts'
 import type { ModuleState } from '../../../../../../shared/model/visitors.ts'
@@ -24,6 +23,8 @@ import { UNAVAILABLE } from '../../../shared/visitor-problems.ts'
 import type { Module } from '../../module.ts'
 import type { Modules } from '../../modules.ts'
 import { type Answer, type Client, weightOf } from '../requests.ts'
+import { Shares } from '../shares/shares.ts'
+import { Slots } from '../shares/slots.ts'
 import { BUSY } from './replies.ts'
 import { LeaderLink } from './to-leader.ts'
 import type { Visit } from './visit.ts'
@@ -44,11 +45,9 @@ export interface Asking {
 
 /** What the visitors of one module use. */
 interface Usage {
-  readonly budget: MemoryBudget
-  /** The number of requests that are at the leader. */
-  forwarded: number
-  /** The requests that wait for one of these to end. */
-  readonly waiting: (() => void)[]
+  readonly budget: Shares
+  /** The requests that are at the leader. */
+  readonly forwarded: Slots
 }
 
 export class Visitors {
@@ -96,11 +95,12 @@ export class Visitors {
     const module = this.#modules.get(name)
     if (module === null) return UNAVAILABLE
     const { budget } = this.#usageOf(module)
-    if (!budget.reserve(asking, weightOf(asking.request, asking.client))) return BUSY
+    const share = budget.take(asking.client.holder, weightOf(asking.request, asking.client))
+    if (share === null) return BUSY
     try {
       return await ask(module)
     } finally {
-      budget.release(asking)
+      share.release()
     }
   }
 
@@ -116,7 +116,7 @@ export class Visitors {
       const answer =
         api.node.status().role === 'leader'
           ? await askHere(module, asking)
-          : await this.#inTurn(module, async () =>
+          : await this.#inTurn(module, client, async () =>
               isWanted() ? this.#forward(api, module, asking) : BUSY,
             )
       if (isProblem(answer, OUTCOME_PROBLEMS.unknown) && request.idempotencyKey !== null)
@@ -128,32 +128,32 @@ export class Visitors {
     return OUTCOME_PROBLEMS[isInDoubt ? 'unknown' : 'no-leader']
   }
 
-  async #forward(api: Api, { records }: Module, { request, token }: Asking): Promise<Answer> {
+  async #forward(
+    api: Api,
+    { records }: Module,
+    { request, client, token }: Asking,
+  ): Promise<Answer> {
     const { id, leader, members } = api.node.status()
     const to = members.find(member => member.id === leader && member.id !== id)
     if (to === undefined) return OUTCOME_PROBLEMS['not-leader']
-    return this.#link.send(api, to, { name: records.name, request, token })
+    return this.#link.send(api, to, { name: records.name, request, client, token })
   }
 
-  async #inTurn(module: Module, forward: () => Promise<Answer>): Promise<Answer> {
-    const usage = this.#usageOf(module)
-    const share = VISITOR_LIMITS.leaderRequests / this.#modules.deployed().length
-    if (usage.forwarded < share) usage.forwarded++
-    else await new Promise<void>(resolve => usage.waiting.push(resolve))
-    try {
-      return await forward()
-    } finally {
-      const next = usage.waiting.shift()
-      if (next === undefined) usage.forwarded--
-      else next()
-    }
+  #inTurn(module: Module, { holder }: Client, forward: () => Promise<Answer>): Promise<Answer> {
+    const { forwarded } = this.#usageOf(module)
+    forwarded.limit = Math.ceil(VISITOR_LIMITS.leaderRequests / this.#modules.deployed().length)
+    return forwarded.run(holder, forward)
   }
 
   #usageOf(module: Module): Usage {
     const known = this.#usage.get(module)
     if (known !== undefined) return known
-    const budget = new MemoryBudget(VISITOR_LIMITS.requestsBytes)
-    const usage = { budget, forwarded: 0, waiting: [] }
+    const { requestsBytes, leaderRequests } = VISITOR_LIMITS
+    const usage = {
+      // With this reserve, a client of the store still gets as much as the visitors' limit leaves.
+      budget: new Shares(requestsBytes, requestsBytes / 3),
+      forwarded: new Slots(leaderRequests, leaderRequests / 2),
+    }
     this.#usage.set(module, usage)
     return usage
   }
@@ -170,7 +170,11 @@ export function askHere(
   { request, client, outgoing }: Asking,
 ): Promise<Answer> {
   return new Promise(resolve => {
-    const onLeft = requests.add(request, client, resolve)
-    outgoing?.once('close', onLeft)
+    const onClose = (): void => onLeft()
+    outgoing?.on('close', onClose)
+    const onLeft = requests.add(request, client, answer => {
+      outgoing?.off('close', onClose)
+      resolve(answer)
+    })
   })
 }

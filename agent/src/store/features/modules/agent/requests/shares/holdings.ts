@@ -1,0 +1,68 @@
+/** An amount and who holds it, as a tree: the whole, its modules, and their callers. A change takes logarithmic time. */
+export class Holdings {
+  amount = 0
+  /** Each ends something that this holder has, oldest first. */
+  endings: Set<() => void> | undefined
+  readonly #name: string
+  readonly #whole: Holdings | undefined
+  /** Only those that hold something. */
+  #parts: Map<string, Holdings> | undefined
+  /** The same parts as a binary heap, with the largest first. */
+  readonly #heap: Holdings[] = []
+  /** Its index in the heap of its whole. */
+  #at = 0
+
+  constructor(name = '', whole?: Holdings) {
+    this.#name = name
+    this.#whole = whole
+  }
+
+  get largest(): Holdings | undefined {
+    return this.#heap[0]
+  }
+
+  find(name: string): Holdings | undefined {
+    return this.#parts?.get(name)
+  }
+
+  findOrAdd(name: string): Holdings {
+    const known = this.find(name)
+    if (known !== undefined) return known
+    const part = new Holdings(name, this)
+    this.#parts ??= new Map()
+    this.#parts.set(name, part)
+    part.#at = this.#heap.push(part) - 1
+    return part
+  }
+
+  add(change: number): void {
+    this.amount += change
+    const whole = this.#whole
+    if (whole === undefined) return
+    whole.add(change)
+    if (this.amount > 0) whole.#sift(this, this.#at)
+    else whole.#remove(this)
+  }
+
+  #remove(part: Holdings): void {
+    this.#parts?.delete(part.#name)
+    const last = this.#heap.pop() as Holdings
+    if (last !== part) this.#sift(last, part.#at)
+  }
+
+  /** Puts a part into the heap at this index, and moves it up or down to where it belongs. */
+  #sift(part: Holdings, at: number): void {
+    const heap = this.#heap
+    const parent = at > 0 ? heap[(at - 1) >> 1] : undefined
+    const left = heap[2 * at + 1]
+    const right = heap[2 * at + 2]
+    const child = left && right && right.amount > left.amount ? right : left
+    let placed = part
+    if (parent && parent.amount < part.amount) placed = parent
+    else if (child && child.amount > part.amount) placed = child
+    const vacated = placed.#at
+    heap[at] = placed
+    placed.#at = at
+    if (placed !== part) this.#sift(part, vacated)
+  }
+}

@@ -1,0 +1,50 @@
+/**
+ * Shares the connections that visitors hold, in the agent and in nginx. At a limit of its own, nginx would refuse whoever
+ * comes next. So it names its limits in `LIMITS_HEADER`, and the agent treats their last part as a reserve.
+ */
+import type { ServerResponse } from 'node:http'
+import { CONNECTIONS_RESERVE, LIMITS_HEADER } from '../../../../../../shared/model/visitors.ts'
+import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
+import { type Holder, holdWhileOpen, type Share, Shares } from '../shares/shares.ts'
+import { wantsEvents } from '../streams/event-source.ts'
+
+const OF_AGENT = `${VISITOR_LIMITS.connections}:agent`
+const COUNTER = /^\d{1,5}:.{1,300}$/
+const COUNTERS_IN_HEADER_MAX = 3
+/** Each reload of nginx brings new counters. The unused ones are dropped after so many new headers. */
+const HEADERS_MAX = 1024
+
+export class Connections {
+  readonly #byCounter = new Map<string, Shares>()
+  readonly #byHeader = new Map<string, readonly Shares[]>()
+
+  /** Counts a request until its response has ended. @returns null if it must be refused */
+  take(holder: Holder, outgoing: ServerResponse): Pick<Share, 'onLoss'> | null {
+    const { accept = '', [LIMITS_HEADER]: limits = '' } = outgoing.req.headers
+    // Users behind one address can still send commands while their watchers have all connections.
+    const counted = wantsEvents(accept) ? { ...holder, caller: `events ${holder.caller}` } : holder
+    return holdWhileOpen(outgoing, this.#sharesOf(String(limits)), counted)
+  }
+
+  #sharesOf(header: string): readonly Shares[] {
+    const known = this.#byHeader.get(header)
+    if (known !== undefined) return known
+    if (this.#byHeader.size >= HEADERS_MAX) this.#dropUnused()
+    const ofNginx = header.split(' ', COUNTERS_IN_HEADER_MAX).filter(text => COUNTER.test(text))
+    const all = [...ofNginx, OF_AGENT].map(counter => {
+      const total = Number.parseInt(counter, 10)
+      const reserve = Math.floor(total * CONNECTIONS_RESERVE)
+      const shares = this.#byCounter.get(counter) ?? new Shares(total - reserve, reserve)
+      this.#byCounter.set(counter, shares)
+      return shares
+    })
+    this.#byHeader.set(header, all)
+    return all
+  }
+
+  #dropUnused(): void {
+    this.#byHeader.clear()
+    for (const [counter, { isUnused }] of this.#byCounter)
+      if (isUnused) this.#byCounter.delete(counter)
+  }
+}
