@@ -604,6 +604,9 @@ const VISITORS: Readonly<Record<string, string>> = {
   "headers of a visitor's request": bytes(VISITOR_LIMITS.headBytes),
   "visitors' connections to one agent, with watchers": count(VISITOR_LIMITS.connections),
   "visitors' part of the unanswered requests for one module": bytes(VISITOR_LIMITS.requestsBytes),
+  "visitors' bodies of 32 KiB or more that one agent reads at a time": count(
+    VISITOR_LIMITS.longBodies,
+  ),
   'long responses that visitors have not read yet': bytes(VISITOR_LIMITS.repliesBytes),
   "visitors' requests that one node forwards to the leader at a time": count(
     VISITOR_LIMITS.leaderRequests,

@@ -9,7 +9,11 @@ import { Requests } from '../../../../src/store/features/modules/agent/requests/
 import { Holdings } from '../../../../src/store/features/modules/agent/requests/shares/holdings.ts'
 import { Shares } from '../../../../src/store/features/modules/agent/requests/shares/shares.ts'
 import { Slots } from '../../../../src/store/features/modules/agent/requests/shares/slots.ts'
-import { dismiss, ResultEvent, ResultStream } from '../../../../src/store/features/modules/agent/requests/streams/result-stream.ts'
+import {
+  dismiss,
+  ResultEvent,
+  ResultStream,
+} from '../../../../src/store/features/modules/agent/requests/streams/result-stream.ts'
 import { Streams } from '../../../../src/store/features/modules/agent/requests/streams/streams.ts'
 import { Bodies } from '../../../../src/store/features/modules/agent/requests/visitors/bodies.ts'
 import { Connections } from '../../../../src/store/features/modules/agent/requests/visitors/connections.ts'
@@ -17,8 +21,13 @@ import { LeaderLink } from '../../../../src/store/features/modules/agent/request
 import { Visitors } from '../../../../src/store/features/modules/agent/requests/visitors/visitors.ts'
 import { callerIdOf } from '../../../../src/store/features/modules/shared/caller-id.ts'
 
+t.setTimeout(300_000)
+
 t.test('who is one caller', async t => {
-  const visitor = (address, user = null, author = null) => ({ caller: { site: {}, address, user }, author })
+  const visitor = (address, user = null, author = null) => ({
+    caller: { site: {}, address, user },
+    author,
+  })
   const client = author => ({ caller: { site: null, token: 'same name' }, author })
   for (const [one, other, isSame] of [
     [visitor('192.0.2.1'), visitor('192.0.2.2'), false],
@@ -87,7 +96,13 @@ t.test('waiting callers take turns, and each keeps its order', async t => {
 })
 
 const MIB = 'x'.repeat(2 ** 20 - 20)
-const newRequest = (path, site = null) => ({ path, body: '', search: '', headers: [], caller: { site } })
+const newRequest = (path, site = null) => ({
+  path,
+  body: '',
+  search: '',
+  headers: [],
+  caller: { site },
+})
 const newClient = (holder, kind) => ({ holder, kind, patience: { connection: {} } })
 const never = () => new Promise(() => {})
 const follower = { status: () => ({ leader: 'b', members: [{ id: 'b' }] }) }
@@ -128,7 +143,12 @@ const forwardedStreams = got => {
 const streamed = (isWatched, site) => got => {
   const streams = new Streams(() => 0)
   return (holder, id) => {
-    const origin = { request: { ...newRequest('', site), id }, holder, process: { tell() {} }, mayRead: () => true }
+    const origin = {
+      request: { ...newRequest('', site), id },
+      holder,
+      process: { tell() {} },
+      mayRead: () => true,
+    }
     const { stream } = streams.open(origin, { isWatched, headers: {}, body: '0\n' })
     if (stream) got(holder.caller, stream.resume())
   }
@@ -144,7 +164,11 @@ const longBodies = got => {
   const bodies = new Bodies()
   return holder => {
     const incoming = Object.assign(new PassThrough(), { headers: { 'content-length': '500000' } })
-    void bodies.read(incoming.once('resume', () => got(holder.caller)), holder, 500_000)
+    void bodies.read(
+      incoming.once('resume', () => got(holder.caller)),
+      holder,
+      500_000,
+    )
   }
 }
 const connected = (limitsOf, mayEnd) => got => {

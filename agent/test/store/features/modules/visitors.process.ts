@@ -100,7 +100,9 @@ async function open(
     port: node.sitePorts?.http,
     localAddress: options.from ?? '127.0.0.7',
   }
-  const sent = request({ ...to, method, path, headers, agent: false, signal: options.signal }).end(options.body)
+  const sent = request({ ...to, method, path, headers, agent: false, signal: options.signal }).end(
+    options.body,
+  )
   return (await once(sent, 'response'))[0]
 }
 
@@ -327,45 +329,55 @@ t.test('events pass at once, and a visitor reads their own write', async t => {
   }
 })
 
-t.test("one address cannot take a site's connections, and its module learns when it leaves", async t => {
-  await printed('site set small.example --tls off --machine shop --connection-share 1')
-  const plain = { headers: { Host: 'small.example' } }
-  const events = { headers: { ...plain.headers, Accept: 'text/event-stream' } }
-  for (const node of gateways) {
-    await until('it is served', async () => (await visit(node, 'GET /orders', plain)).status === 200)
-    for (const [method, path, options] of [
-      ['GET', '/orders', events],
-      ['POST', '/open/events', plain],
-      ['GET', '/open/poll', plain],
-      ['POST', '/open/poll', plain],
-    ] as const) {
-      const leaving = new AbortController()
-      const { signal } = leaving
-      setMaxListeners(0, signal)
-      let refused = 0
-      const hold = () =>
-        open(node, `${method} ${path}`, { ...options, from: '127.0.0.9', signal }).then(
-          response => response.on('error', () => {}).resume().statusCode === 200 || refused++,
-          () => refused++,
+t.test(
+  "one address cannot take a site's connections, and its module learns when it leaves",
+  async t => {
+    await printed('site set small.example --tls off --machine shop --connection-share 1')
+    const plain = { headers: { Host: 'small.example' } }
+    const events = { headers: { ...plain.headers, Accept: 'text/event-stream' } }
+    for (const node of gateways) {
+      await until(
+        'it is served',
+        async () => (await visit(node, 'GET /orders', plain)).status === 200,
+      )
+      for (const [method, path, options] of [
+        ['GET', '/orders', events],
+        ['POST', '/open/events', plain],
+        ['GET', '/open/poll', plain],
+        ['POST', '/open/poll', plain],
+      ] as const) {
+        const leaving = new AbortController()
+        const { signal } = leaving
+        setMaxListeners(0, signal)
+        let refused = 0
+        const hold = () =>
+          open(node, `${method} ${path}`, { ...options, from: '127.0.0.9', signal }).then(
+            response => response.on('error', () => {}).resume().statusCode === 200 || refused++,
+            () => refused++,
+          )
+        await until('it has all that it can get', () => {
+          if (refused > 0) return true
+          for (let count = 0; count < 40; count++) void hold()
+          return false
+        })
+        const watcher = await open(node, 'GET /orders', events)
+        const command = await visit(node, 'POST /order', plain)
+        const query = await visit(node, 'GET /orders', plain)
+        t.strictSame(
+          [watcher.statusCode, command.status, query.status],
+          [200, 200, 200],
+          `${node.id} ${method} ${path}`,
         )
-      await until('it has all that it can get', () => {
-        if (refused > 0) return true
-        for (let count = 0; count < 40; count++) void hold()
-        return false
-      })
-      const watcher = await open(node, 'GET /orders', events)
-      const command = await visit(node, 'POST /order', plain)
-      const query = await visit(node, 'GET /orders', plain)
-      t.strictSame([watcher.statusCode, command.status, query.status], [200, 200, 200], `${node.id} ${method} ${path}`)
-      const polls = async () => (await visit(node, `${method} /open/polls`, plain)).json()
-      if (path === '/open/poll') await until('its routes wait', async () => (await polls()) > 0)
-      watcher.destroy()
-      leaving.abort()
-      await until('no route waits for it', async () => (await polls()) === 0)
+        const polls = async () => (await visit(node, `${method} /open/polls`, plain)).json()
+        if (path === '/open/poll') await until('its routes wait', async () => (await polls()) > 0)
+        watcher.destroy()
+        leaving.abort()
+        await until('no route waits for it', async () => (await polls()) === 0)
+      }
     }
-  }
-  await printed('site remove small.example --yes')
-})
+    await printed('site remove small.example --yes')
+  },
+)
 
 t.test('each write counts once while the leader changes', async t => {
   const before = (await visit(leader, 'GET /api/orders')).json()
