@@ -1,11 +1,25 @@
+import { readdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { parsedOrNull } from '../../agent/src/shared/lib/parsed-or-null.ts'
 import { agentPid } from './agent-server.ts'
 import type { NodePlace } from './layout.ts'
-import { childrenOf, commandLine } from './processes.ts'
+import { commandLine, withDescendants } from './processes.ts'
 
 const TITLE = 'raft-nginx machine'
 
 /** The ids of the processes of a node's modules, oldest first. */
 export function moduleProcesses(node: NodePlace): number[] {
   const agent = agentPid(node)
-  return agent === null ? [] : childrenOf(agent).filter(pid => commandLine(pid).startsWith(TITLE))
+  return agent === null
+    ? []
+    : withDescendants(agent).filter(pid => commandLine(pid).startsWith(TITLE))
+}
+
+/** The directories of a node's databases, uploads and exports. */
+export function moduleDirectories({ dataDirectory }: NodePlace): string[] {
+  const entriesOf = (directory: string): string[] =>
+    (parsedOrNull(() => readdirSync(directory)) ?? []).flatMap(name =>
+      name.startsWith('of-') ? entriesOf(join(directory, name)) : join(directory, name),
+    )
+  return entriesOf(join(dataDirectory, 'modules'))
 }

@@ -9,7 +9,8 @@ import { parsedOrNull } from '../../shared/lib/parsed-or-null.ts'
 import type { Cancel, Clock } from '../../shared/os/clock.ts'
 import type { Offers } from './calls.ts'
 import { Channel, type ChannelOptions } from './channel.ts'
-import { type LaunchOptions, launch } from './launch.ts'
+import { type LaunchOptions, launch, raiseOomScore } from './launch.ts'
+import { oldestChildOf, signalOfStatus } from './sandboxed.ts'
 
 export interface ChildOptions<Ours> extends LaunchOptions, Omit<ChannelOptions<Ours>, 'onError'> {
   readonly clock: Clock
@@ -24,7 +25,7 @@ export interface ChildOptions<Ours> extends LaunchOptions, Omit<ChannelOptions<O
 }
 
 export interface Ending {
-  /** Another process or the kernel has killed it. */
+  /** Another process or the kernel has killed it, or the agent for a reason that is not the child's fault. */
   readonly isFromOutside: boolean
   readonly signal?: NodeJS.Signals | null
 }
@@ -43,7 +44,9 @@ export class Child<Theirs, Ours extends Offers<Ours>> {
   readonly #stopTicks: Cancel
   /** Counted in the agent's ticks, so that a pause of the agent or of the whole host does not count against the child. */
   #silentTicks = 0
-  #killedFor: string | null = null
+  #killed: (Ending & { readonly why: string }) | null = null
+  /** Of Node.js in a sandbox, once that has started. */
+  #innerPid: number | undefined
   #resolveEnded = (): void => {}
 
   /** @throws if the host has no memory for another process */
@@ -64,9 +67,10 @@ export class Child<Theirs, Ours extends Offers<Ours>> {
     this.ended = new Promise(resolve => {
       this.#resolveEnded = resolve
     })
-    child.once('exit', (code, signal) => {
-      const isFromOutside = this.#killedFor === null && signal === 'SIGKILL'
-      this.#end(this.#killedFor ?? whyEnded(code, signal), { isFromOutside, signal })
+    child.once('exit', (code, ownSignal) => {
+      const signal = ownSignal ?? (options.sandbox ? signalOfStatus(code) : null)
+      const isFromOutside = this.#killed?.isFromOutside ?? signal === 'SIGKILL'
+      this.#end(this.#killed?.why ?? whyEnded(code, signal), { isFromOutside, signal })
     })
   }
 
@@ -75,11 +79,25 @@ export class Child<Theirs, Ours extends Offers<Ours>> {
   }
 
   /** @param why completes "it has ended, because …" */
-  kill(why: string): void {
-    this.#killedFor ??= why
+  kill(why: string, ending: Ending = { isFromOutside: false }): void {
+    this.#killed ??= { ...ending, why }
     this.channel.close(this.#options.awayError(why))
+    const { pid, exitCode, signalCode } = this.#process
     // Without a process, the signal could go to the agent's whole group.
-    if (this.#process.pid !== undefined) this.#process.kill('SIGKILL')
+    if (pid === undefined || exitCode !== null || signalCode !== null) return
+    // All processes of a sandbox end with its init process. bubblewrap exits only when they are gone.
+    const init = this.#options.sandbox && oldestChildOf(pid)
+    if (init === undefined) this.#process.kill('SIGKILL')
+    else parsedOrNull(() => process.kill(init, 'SIGKILL'))
+  }
+
+  #pidOfNode(): number | undefined {
+    if (this.#options.sandbox === undefined) return this.#process.pid
+    if (this.#innerPid !== undefined) return this.#innerPid
+    this.#innerPid = oldestChildOf(oldestChildOf(this.#process.pid))
+    // bubblewrap may have forked before its own score was raised.
+    if (this.#innerPid !== undefined) raiseOomScore(this.#innerPid)
+    return this.#innerPid
   }
 
   #tick(): void {
@@ -87,7 +105,7 @@ export class Child<Theirs, Ours extends Offers<Ours>> {
     const { memoryBytesMax } = this.#options
     this.#silentTicks++
     if (this.silentMs >= silenceMsMax) this.kill(`it did not respond for ${silenceMsMax / 1000} s`)
-    if (memoryBytesMax !== undefined && memoryOf(this.#process.pid) > memoryBytesMax)
+    if (memoryBytesMax !== undefined && memoryOf(this.#pidOfNode()) > memoryBytesMax)
       this.kill(`its memory has exceeded the limit of ${memoryBytesMax / 2 ** 20} MiB`)
   }
 

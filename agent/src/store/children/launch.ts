@@ -1,6 +1,6 @@
 /** Starts the process of a child, with its limits. child.ts watches it from then on. */
 import { type ChildProcess, spawn } from 'node:child_process'
-import { writeFile } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import { setPriority } from 'node:os'
 import { parsedOrNull } from '../../shared/lib/parsed-or-null.ts'
 import { type EntryPoint, entryFile } from '../../shared/os/package-files.ts'
@@ -20,6 +20,8 @@ export interface LaunchOptions {
   readonly dataKiBMax?: number
   /** Default: that of this process. */
   readonly nice?: number | undefined
+  /** The command line of bubblewrap, up to the program. See sandboxed.ts. */
+  readonly sandbox?: readonly string[] | undefined
 }
 
 /** If the host runs out of memory, the kernel kills the child before the agent or nginx. See proc_pid_oom_score_adj(5). */
@@ -28,10 +30,12 @@ const OOM_SCORE = '500'
 const KILL_WHEN_ORPHANED = 'trap "" HUP INT TERM; read -r line; kill -KILL "$0" 2>/dev/null'
 
 export function launch(options: LaunchOptions): ChildProcess {
-  const { env = process.env, output = 'inherit', nice } = options
-  const [program, ...args] = commandOf(options)
+  const { env = process.env, output = 'inherit', nice, sandbox } = options
+  const [program = '', ...args] = [...(sandbox ?? []), ...commandOf(options)]
   const child = spawn(program, args, {
     env,
+    // Ctrl-C would end bubblewrap before the child's last responses.
+    detached: sandbox !== undefined,
     serialization: 'advanced',
     stdio: ['ignore', output, output, 'ipc'],
   })
@@ -39,13 +43,18 @@ export function launch(options: LaunchOptions): ChildProcess {
   if (pid === undefined) return child
   // If this fails, the child runs at the normal priority.
   if (nice !== undefined) parsedOrNull(() => setPriority(pid, nice))
-  // Only Linux has this file.
-  writeFile(`/proc/${pid}/oom_score_adj`, OOM_SCORE, () => {})
-  killWhenOrphaned(child)
+  raiseOomScore(pid)
+  // bubblewrap ends with the agent by itself.
+  if (sandbox === undefined) killWhenOrphaned(child)
   return child
 }
 
-function commandOf(options: LaunchOptions): [program: string, ...args: string[]] {
+export function raiseOomScore(pid: number): void {
+  // Only Linux has this file.
+  parsedOrNull(() => writeFileSync(`/proc/${pid}/oom_score_adj`, OOM_SCORE))
+}
+
+function commandOf(options: LaunchOptions): string[] {
   const { entry, nodeOptions = [], isBare, dataKiBMax } = options
   const args = isBare
     ? [...nodeOptions, ...nodeArguments(entry)]

@@ -10,7 +10,7 @@ import fs from 'node:fs'
 import { join } from 'node:path'
 import { DATA_FILE } from '../../../../agent/src/store/features/modules/shared/database-formats.ts'
 import type { NodePlace } from '../../../lib/layout.ts'
-import { moduleProcesses } from '../../../lib/module-processes.ts'
+import { moduleDirectories, moduleProcesses } from '../../../lib/module-processes.ts'
 import { signalIfAlive } from '../../../lib/processes.ts'
 import { ARCHIVED, DORMANT_BALANCE } from '../deployed/modules/books.ts'
 import type { StartFault } from '../fault-targets.ts'
@@ -59,10 +59,9 @@ function flip(node: NodePlace, offsetsIn: (content: Buffer) => number[]): number
 }
 
 /** A node that has just joined has none. */
-function fileOf({ dataDirectory }: NodePlace): string | undefined {
-  const root = join(dataDirectory, 'modules')
-  return (fs.existsSync(root) ? fs.readdirSync(root) : [])
-    .map(id => join(root, id, DATA_FILE))
+function fileOf(node: NodePlace): string | undefined {
+  return moduleDirectories(node)
+    .map(directory => join(directory, DATA_FILE))
     .find(path => fs.statSync(path, { throwIfNoEntry: false })?.size)
 }
 

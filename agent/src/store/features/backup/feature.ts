@@ -254,3 +254,5 @@ function backupHeaders(api: Api, clusterId: string, copy: BackupCopy): Record<st
     'Cache-Control': 'no-store',
   }
 }
+
+export { backupDirectoryOf } from './schedule/stored.ts'

@@ -3,10 +3,12 @@
 import { refuse } from '../../../framework/http/reply.ts'
 import { seesWholeCluster } from '../../../framework/http/visible-report.ts'
 import { machinesStatus } from '../../../shared/model/machines.ts'
+import { backupDirectoryOf } from '../backup/feature.ts'
 import type { Agent, Feature } from '../feature.ts'
 import { DATA_ROUTES } from './agent/deployments/data-routes.ts'
 import { DeploymentRefused } from './agent/deployments/transition.ts'
 import { Modules } from './agent/modules.ts'
+import { Sandbox } from './agent/processes/sandbox/sandbox.ts'
 import { Overtaken } from './agent/records.ts'
 import { addMetrics } from './agent/reports/metrics.ts'
 import { Reports } from './agent/reports/reports.ts'
@@ -23,7 +25,8 @@ export const MODULES = {
   routes: [...ROUTES, ...DATA_ROUTES, FSM_ROUTE, LEADER_ROUTE],
   start(agent) {
     if (agent.machine.kind !== 'keys') return null
-    const modules = new Modules(agent, agent.machine)
+    const sandbox = new Sandbox(agent, () => backupDirectoryOf(agent.ledger))
+    const modules = new Modules({ ...agent, sandbox }, agent.machine)
     const visitors = new Visitors(modules)
     const visitorServer = new VisitorServer(visitors, agent.config.server)
     return {

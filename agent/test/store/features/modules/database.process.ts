@@ -1,13 +1,14 @@
 // runs: calm
 
 /** A module with a database on real nodes: deployments, limits, damage, the operators' commands, and nodes that come later. */
-import { copyFileSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { copyFileSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import Database from 'better-sqlite3'
 import t from 'tap'
 import { writeAgentConfig } from '../../../../../scripts/lib/agent-server.ts'
 import { type NodePlace, placeOf } from '../../../../../scripts/lib/layout.ts'
+import { moduleDirectories } from '../../../../../scripts/lib/module-processes.ts'
 import { down, kill, start } from '../../../../../scripts/lib/operations.ts'
 import { restoreCluster } from '../../../../../scripts/lib/restoration.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
@@ -50,8 +51,6 @@ let added = 0
 const counts = async () => [...new Set(await operator.everywhere('notes/count'))].map(Number)
 const select = async (sql: string, name = 'notes') =>
   JSON.parse(await operator.run('--json', 'machine', 'query', name, sql)).rows
-const directoriesOf = ({ dataDirectory }: NodePlace) =>
-  readdirSync(join(dataDirectory, 'modules')).map(id => join(dataDirectory, 'modules', id))
 
 async function add(node: NodePlace, bytes = 10): Promise<number> {
   const { status, text } = await post(node, 'notes/add', { bytes })
@@ -114,10 +113,10 @@ t.test('at the limit, commands that delete still work', async t => {
 t.test('a file that is damaged or deleted is replaced', async t => {
   const leader = await cluster.leader()
   const [stopped, other] = cluster.others(leader) as [NodePlace, NodePlace]
-  await until('copies are deleted', () => directoriesOf(leader).length === 1)
+  await until('copies are deleted', () => moduleDirectories(leader).length === 1)
   await kill(stopped)
   for (const node of [leader, stopped]) {
-    const file = join(directoriesOf(node)[0] as string, 'data.sqlite')
+    const file = join(moduleDirectories(node)[0] as string, 'data.sqlite')
     writeFileSync(file, readFileSync(file).fill(7, 20_000, 900_000))
   }
   // In one step, because the module's process creates its file again as soon as that is missing.
@@ -257,7 +256,7 @@ t.test('a state moves from memory to a database only by an export', async t => {
   await operator.run('machine', 'remove', 'old', '--yes')
   const followers = cluster.others(await cluster.leader())
   await until('its files are deleted', () =>
-    followers.every(node => directoriesOf(node).length === 1),
+    followers.every(node => moduleDirectories(node).length === 1),
   )
 })
 

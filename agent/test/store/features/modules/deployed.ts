@@ -1,9 +1,10 @@
 /** What the tests of deployed state machines do as operators and as clients. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { agentPid } from '../../../../../scripts/lib/agent-server.ts'
+
 import { gatewayUrl, hostsOf, type NodePlace } from '../../../../../scripts/lib/layout.ts'
-import { childrenOf, commandLine } from '../../../../../scripts/lib/processes.ts'
+import { moduleProcesses } from '../../../../../scripts/lib/module-processes.ts'
+import { commandLine } from '../../../../../scripts/lib/processes.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import type { MachineList } from '../../../../src/shared/model/machines.ts'
 import type { Ran } from '../../../cli/harness.ts'
@@ -27,8 +28,9 @@ export function post(node: NodePlace, path: string, json: unknown = {}, headers 
 
 /** The process of a state machine on this node. */
 export function machinePid(node: NodePlace, name: string): number | undefined {
-  const children = childrenOf(agentPid(node) ?? 0)
-  return children.find(pid => commandLine(pid).startsWith(`raft-nginx machine ${name}`))
+  return moduleProcesses(node).find(pid =>
+    commandLine(pid).startsWith(`raft-nginx machine ${name}`),
+  )
 }
 
 export class Operator {

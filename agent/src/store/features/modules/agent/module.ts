@@ -12,6 +12,7 @@ import { messageOf } from '../../../../shared/lib/error-message.ts'
 import type { MachineState } from '../../../../shared/model/machines.ts'
 import type { Cancel } from '../../../../shared/os/clock.ts'
 import type { Agent } from '../../feature.ts'
+import { FILE_ERROR, type Place } from '../shared/database-protocol.ts'
 import { SEE_SHOW } from '../shared/fsm-problems.ts'
 import { type Findings, type NewBatch, NO_FINDINGS, type Report } from '../shared/protocol.ts'
 import { readEnv, type SecretsAgent } from './deployments/stored-secrets.ts'
@@ -22,6 +23,7 @@ import {
   type ProcessEnding,
   ProcessGone,
 } from './processes/module-process.ts'
+import { type Confinement, DIRECTORY_GONE, type Sandbox } from './processes/sandbox/sandbox.ts'
 import { type Current, type ModuleRecords, readRows } from './records.ts'
 import { HALTED, refusalFor } from './reports/memory-problems.ts'
 import { RecentOutput } from './reports/recent-output.ts'
@@ -56,6 +58,7 @@ const REMOVED: Problem = {
 export type ModuleAgent = SecretsAgent &
   Pick<Agent, 'clientNode' | 'clock'> & {
     readonly directories: Directories
+    readonly sandbox: Sandbox
   }
 
 export class Module {
@@ -132,6 +135,18 @@ export class Module {
     this.#process?.tell('wake')
   }
 
+  /** Of a directory in this module's home. */
+  placeOf(id: string): Place {
+    return this.#agent.directories.placeOf(this.records.name, id)
+  }
+
+  /** For one new process of this module. @returns null if the host allows no sandbox */
+  async prepareSandbox(): Promise<Confinement | null> {
+    const { directories, sandbox } = this.#agent
+    const database = this.current()?.head.database?.id
+    return sandbox.prepare(await directories.makeHome(this.records.name, database))
+  }
+
   close(): void {
     this.#retire()
     for (const process of this.#retired.keys()) process.kill('the agent stops')
@@ -191,17 +206,16 @@ export class Module {
       successor.process.follow(first.snapshot)
       return
     }
-    const { secrets } = first.deployment
-    if (secrets === undefined) this.#launch(first, {})
-    else void this.#launchWithSecrets(first, secrets.id)
+    void this.#prepareLaunch(first)
   }
 
   /** The code never runs without its secrets: a check of a signature or a password might then pass. */
-  async #launchWithSecrets(first: Current, id: string): Promise<void> {
+  async #prepareLaunch(first: Current): Promise<void> {
+    const { secrets } = first.deployment
     const attempt = new AbortController()
     this.#cancelRestart = () => attempt.abort()
     try {
-      const found = await readEnv(this.#agent, this.records.name, id)
+      const found = secrets ? await readEnv(this.#agent, this.records.name, secrets.id) : {}
       if (attempt.signal.aborted) return
       if (typeof found === 'string') {
         this.state = found
@@ -209,18 +223,24 @@ export class Module {
         return
       }
       if (this.state === 'no-secrets') this.state = 'starting'
-      this.#launch(first, found)
+      const confinement = await this.prepareSandbox()
+      if (!attempt.signal.aborted) this.#launch(first, found, confinement)
     } catch (error) {
       if (!attempt.signal.aborted) this.#restart(messageOf(error))
     }
   }
 
-  #launch(first: Current, env: Env): void {
+  #launch(first: Current, env: Env, confinement: Confinement | null): void {
     try {
       const { clock } = this.#agent
       const stateBytesMax = first.head.database ? 0 : first.deployment.stateBytesMax
       const owner = this.#ownerOf(() => process, first, env)
-      const process: ModuleProcess = new ModuleProcess({ clock, stateBytesMax, ...owner })
+      const process: ModuleProcess = new ModuleProcess({
+        clock,
+        confinement,
+        stateBytesMax,
+        ...owner,
+      })
       this.#process = process
       this.#load(process, first).catch(error => {
         if (!(error instanceof ProcessGone)) process.kill(messageOf(error))
@@ -269,7 +289,12 @@ export class Module {
         const mayRun =
           this.#writer.isProven && this.state !== 'differs' && this.#refusal(last) === null
         const directory = isRetired || this.successor?.hasFile ? undefined : last.head.database?.id
-        return viewOf(last, this.#agent, { isRetired, mayRun }, directory)
+        return viewOf(
+          last,
+          this.#agent,
+          { isRetired, mayRun },
+          directory ? this.placeOf(directory) : null,
+        )
       },
       onEnd: ending => this.#onEnd(process(), ending),
     }
@@ -307,14 +332,18 @@ export class Module {
       this.#process = null
       this.#setFindings(NO_FINDINGS)
       if (!ending.isFromOutside) this.output.noteCrash(this.#agent.clock.clusterMs())
-      this.#restart(new ProcessGone(ending.why, ending.part).message)
+      const hasLostFile = ending.why === DIRECTORY_GONE && this.current()?.head.database
+      this.#restart(
+        new ProcessGone(ending.why, ending.part).message,
+        hasLostFile ? FILE_ERROR : 'process',
+      )
     }
     this.requests.onEnd(process, wasRetired ? null : ending)
   }
 
-  #restart(message: string): void {
+  #restart(message: string, part = 'process'): void {
     const { clock } = this.#agent
-    this.output.addError({ time: clock.clusterMs(), part: 'process', message, at: null })
+    this.output.addError({ time: clock.clusterMs(), part, message, at: null })
     const hadState = this.state === 'running' || this.state === 'differs'
     const waitMs = hadState ? 0 : this.#restartMs
     // The first failure of a start may have any cause.

@@ -80,6 +80,11 @@ export class Modules {
     return quarantine === null && !needsSnapshot && !isInConflict
   }
 
+  /** Why modules run without a sandbox on this host, and the remedy. */
+  get sandboxLack(): string | null {
+    return this.#agent.sandbox.lack
+  }
+
   /** Null unless it is deployed, as far as this node has applied the log. */
   get(name: string): Module | null {
     return this.isReadable && this.#names().includes(name) ? this.#moduleOf(name) : null
@@ -211,6 +216,7 @@ export class Modules {
       if (module.isGone && this.#changes === 0) this.#modules.delete(name)
     }
     this.#agent.directories.keep(
+      [...this.#modules.keys()],
       this.deployed().flatMap(({ current }) => current.head.database?.id ?? []),
     )
     const { role, term, ready } = this.#agent.node.status()

@@ -3,21 +3,20 @@ import { clusterClock } from '../../../../shared/os/cluster-clock.ts'
 import type { Agent } from '../../feature.ts'
 import type { DatabaseView, Place } from '../shared/database-protocol.ts'
 import type { View } from '../shared/protocol.ts'
-import type { Directories } from './processes/directories.ts'
 import type { Current } from './records.ts'
 import { indexBaseOf } from './writer.ts'
 
-/** @param directory the id of the one in which the process may have the file of the database */
+/** @param place where the process may have the file of the database */
 export function viewOf(
   current: Current | null,
-  { node, directories }: Pick<Agent, 'node'> & { readonly directories: Directories },
+  { node }: Pick<Agent, 'node'>,
   flags: Pick<View, 'isRetired' | 'mayRun'>,
-  directory: string | undefined,
+  place: Place | null,
 ): View {
   const status = node.status()
   const { id, term, leader, appliedIndex, stalenessMs, featureLevel, members, edge } = status
   const leaders = members.filter(member => member.id === leader)
-  const database = current && directory && databaseViewOf(current, directories.placeOf(directory))
+  const database = current && place && databaseViewOf(current, place)
   return {
     sequence: current?.head.sequence ?? 0,
     marked: current?.head.mark.sequence ?? 0,

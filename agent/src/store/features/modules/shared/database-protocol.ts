@@ -5,6 +5,9 @@ import type { SqlRows } from '../../../../shared/model/machine-data.ts'
 
 export type { Migrated, MigrateOptions }
 
+/** The `part` of errors about the file. */
+export const FILE_ERROR = 'database file'
+
 /** A part of the head. */
 export interface DatabaseHead {
   /** Random. It stays through deployments, unless one replaces the data. */

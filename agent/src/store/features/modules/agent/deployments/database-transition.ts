@@ -49,8 +49,8 @@ export class MigrationTransition implements Transition {
   /** A dry run works on a copy, so that no command waits for it. */
   async prepare(claim: Claim | null): Promise<void> {
     if (claim !== null) return
-    const { agent, trial } = this.#context
-    const original = agent.directories.placeOf(this.directory)
+    const { agent, module, trial } = this.#context
+    const original = module.placeOf(this.directory)
     this.directory = agent.directories.reserve('work')
     await refusing(trial.call('copyDatabase', original.directory))
     await this.#migrate()
@@ -113,8 +113,9 @@ export class CreationTransition implements Transition {
 
   async prepare(claim: Claim | null): Promise<void> {
     const { agent, module, request, trial } = this.#context
-    const place = agent.directories.placeOf(this.directory)
+    const place = module.placeOf(this.directory)
     const { from, migratedTo, requireRead } = request
+    if (from !== undefined) await refusing(agent.directories.moveIn(module.records.name, from))
     const imported = from === undefined ? undefined : { migratedTo, requireRead }
     const created = await refusing(
       trial.call('create', place, { force: request.force === true, imported }),

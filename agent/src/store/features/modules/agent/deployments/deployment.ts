@@ -61,7 +61,7 @@ export class DeploymentRun {
   readonly #context: DeploymentContext
   readonly #request: DeployRequest
   readonly #packed: Buffer
-  readonly #trial: ModuleProcess
+  #trial!: ModuleProcess
   readonly #secrets: NextSecrets
   #transition: Transition | null = null
   readonly #warnings = new Set<string>()
@@ -73,31 +73,48 @@ export class DeploymentRun {
     this.#request = request
     this.#packed = Buffer.from(request.bundle, 'base64')
     this.#secrets = new NextSecrets(context.agent, request.env)
-    // Its name, and so its limit, is not known yet.
+  }
+
+  /** Starts a trial, in the place of an earlier one. @param module null while the name is not known */
+  async #load(module: Module | null): Promise<Loaded> {
+    const context = this.#context
+    this.#trial?.kill('it has told its name')
+    const requireSameName = (name: string): void => {
+      if (module !== null && name !== module.records.name)
+        throw new DeploymentRefused('the module must have the same name each time it is loaded')
+    }
+    // Its name, and so its limit, may not be known yet.
     const limits = context
       .all()
       .map(({ deployment, head }) => (head.database ? 0 : deployment.stateBytesMax))
-    const asked = Math.min(STATE_MIB.max, request.maxStateMib ?? 0) * MIB
-    this.#trial = sideProcess(
-      context.agent,
-      Math.max(asked, ...limits),
-      () => this.#transition,
-      name => this.#secrets.read(name),
+    const asked = Math.min(STATE_MIB.max, this.#request.maxStateMib ?? 0) * MIB
+    const readEnv = async (name: string) => {
+      requireSameName(name)
+      return this.#secrets.read(name)
+    }
+    const bytesMax = Math.max(asked, ...limits)
+    this.#trial = await refusing(
+      sideProcess(context.agent, module, bytesMax, () => this.#transition, readEnv),
     )
+    const loaded = await refusing(this.#trial.call('load', this.#packed))
+    requireSameName(loaded.name)
+    if (loaded.refusal) throw new DeploymentRefused(loaded.refusal)
+    return loaded
   }
 
   /** @throws DeploymentRefused | Overtaken | WriteFailed */
   async run(origin: Origin): Promise<Deployed> {
     try {
-      const loaded = await refusing(this.#trial.call('load', this.#packed))
-      if (loaded.refusal) throw new DeploymentRefused(loaded.refusal)
+      // Only the code knows its name, and a running sandbox cannot be given the directory for that name.
+      const { name } = await this.#load(null)
+      const module = this.#context.moduleOf(name)
+      const loaded = await this.#load(module)
       if (loaded.warning) this.#warnings.add(loaded.warning)
       if (loaded.hasDatabase) await requireDatabaseLevel(this.#context.levels, this.#request)
-      const module = this.#context.moduleOf(loaded.name)
       const result = await module.upkeep.exclusively(() => this.#replace(module, loaded, origin))
       return { ...result, warnings: [...this.#warnings] }
     } finally {
-      if (!this.#hasTakenOver) this.#trial.kill('the deployment is over')
+      if (!this.#hasTakenOver) this.#trial?.kill('the deployment is over')
       if (this.#transition?.directory)
         this.#context.agent.directories.release(this.#transition.directory)
     }

@@ -1,5 +1,6 @@
 /** Exports and uploads. Each is a file on this node, which a client reads or writes in chunks. */
-import { constants, mkdir, open, stat } from 'node:fs/promises'
+import type { Stats } from 'node:fs'
+import { constants, lstat, mkdir, open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { crc32 } from 'node:zlib'
 import { NotServing } from '../../../../../framework/store-api/node-api.ts'
@@ -18,6 +19,15 @@ import { sideProcess } from '../processes/side-process.ts'
 
 /** An upload is flushed after so many bytes: much unwritten data would hold up the fsync of the Raft log. */
 const FLUSH_BYTES = 16 * CHUNK_BYTES
+/** Follows no link, and waits for no pipe. */
+const READ_UNTRUSTED = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK
+/** A file also has free pages, so it may exceed the limit of a database. */
+const EXPORT_BYTES_MAX = 4 * DATABASE_MIB.max * 2 ** 20
+
+function requireExport(found: Stats): Stats {
+  if (found.isFile() && found.size <= EXPORT_BYTES_MAX) return found
+  throw new Error('the module has replaced the file of the export')
+}
 
 /** @throws NotServing */
 export function requireRunning(module: Module): ModuleProcess {
@@ -36,13 +46,18 @@ export class Transfers {
 
   async export(module: Module): Promise<Exported> {
     const { directories } = this.#agent
+    const { name } = module.records
     const database = module.current()?.head.database?.id
     const id = directories.reserve('work')
     try {
       await this.#makeRoom(id, module.current()?.head.mark.stateBytes ?? 0)
-      if (database === undefined) await requireRunning(module).call('exportJson', this.#fileOf(id))
+      await directories.makeHome(name)
+      await directories.moveIn(name, id)
+      const file = join(module.placeOf(id).directory, DATA_FILE)
+      if (database === undefined) await requireRunning(module).call('exportJson', file)
       else await this.#copy(module, database, id)
-      const { size } = await stat(this.#fileOf(id))
+      await directories.moveOut(name, id)
+      const { size } = requireExport(await lstat(this.#fileOf(id)))
       directories.reserve('export', id)
       return { id, format: database === undefined ? 'json' : 'sqlite', bytes: size }
     } catch (error) {
@@ -53,9 +68,11 @@ export class Transfers {
 
   async download(id: string, offset: number): Promise<Chunk> {
     this.#renew('export', id)
-    const file = await open(this.#fileOf(id))
+    const file = await open(this.#fileOf(id), READ_UNTRUSTED)
     const { buffer, bytesRead } = await file
-      .read(Buffer.alloc(CHUNK_BYTES), 0, CHUNK_BYTES, offset)
+      .stat()
+      .then(requireExport)
+      .then(() => file.read(Buffer.alloc(CHUNK_BYTES), 0, CHUNK_BYTES, offset))
       .finally(() => file.close())
     if (bytesRead === 0) this.#agent.directories.release(id)
     const bytes = buffer.subarray(0, bytesRead)
@@ -86,19 +103,23 @@ export class Transfers {
 
   /** In a process without the module's code, so it works even if that does not start. */
   async #copy(module: Module, database: string, directory: string): Promise<void> {
-    const { node, directories } = this.#agent
+    const { node } = this.#agent
     const current = () =>
       module.current()?.head.database?.id === database ? module.current() : null
     const source = module.records.source(node, current)
-    const process = sideProcess(this.#agent, 0, () => ({ source, directory, current: current() }))
+    const process = await sideProcess(this.#agent, module, 0, () => ({
+      source,
+      directory,
+      current: current(),
+    }))
     await process
-      .call('copyDatabase', directories.placeOf(database).directory)
+      .call('copyDatabase', module.placeOf(database).directory)
       .finally(() => process.kill('the export is made'))
   }
 
   async #makeRoom(id: string, bytes: number): Promise<void> {
     const { directories } = this.#agent
-    const { directory } = directories.placeOf(id)
+    const directory = directories.pathOf(id)
     await mkdir(directory, { recursive: true, mode: 0o700 })
     await requireRoom(directory, bytes).catch(error => {
       directories.release(id)
@@ -116,6 +137,6 @@ export class Transfers {
   }
 
   #fileOf(id: string): string {
-    return join(this.#agent.directories.placeOf(id).directory, DATA_FILE)
+    return join(this.#agent.directories.pathOf(id), DATA_FILE)
   }
 }

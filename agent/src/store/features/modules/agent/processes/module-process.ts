@@ -1,9 +1,10 @@
 /** The agent's end of a process that runs one version of a deployed state machine: its environment, and its limits. */
 
 import { STATE_MIB } from '../../../../../shared/model/machines.ts'
-import type { Clock } from '../../../../../shared/os/clock.ts'
+import type { Cancel, Clock } from '../../../../../shared/os/clock.ts'
 import { Child, type Ending } from '../../../../children/child.ts'
 import type { AgentEnd, ProcessEnd, Snapshot, View } from '../../shared/protocol.ts'
+import type { Confinement } from './sandbox/sandbox.ts'
 import { StallWatch } from './stall-watch.ts'
 
 /** It reports twice a second, and a command or query may take one second. */
@@ -13,6 +14,7 @@ const LONG_SILENCE_MS = 30_000
 /** A process that is not silent may stall for so long, or for as long as it may be silent. */
 const STALL_MS = 10_000
 const PROBE_MS = 2_000
+const SANDBOX_CHECK_MS = 500
 /** A killed process ends within this time. */
 const EXIT_MS = 2_000
 /** Objects take several times the space of their snapshot, and a check needs two copies. The share for the state must hold what 1.5.0 ran with 16. */
@@ -45,6 +47,8 @@ export interface Owner {
 
 interface ProcessOptions extends Owner {
   readonly clock: Clock
+  /** Null: the host allows no sandbox. */
+  readonly confinement: Confinement | null
   /** Of a state in memory. */
   readonly stateBytesMax: number
 }
@@ -58,11 +62,12 @@ export class ModuleProcess {
   readonly #stalls = new StallWatch()
   /** It follows the head, and has replied to the last probe. */
   #isProbeDue = false
+  #stopSandboxWatch: Cancel = () => {}
   #owner: Owner
   #part: string | null = 'load'
 
   /** @throws if the host has no memory for another process */
-  constructor({ clock, stateBytesMax, ...owner }: ProcessOptions) {
+  constructor({ clock, confinement, stateBytesMax, ...owner }: ProcessOptions) {
     const stateMib = Math.max(STATE_MIB.default, stateBytesMax / 2 ** 20)
     const longMs = (LONG_SILENCE_MS * stateMib) / STATE_MIB.default
     const heapMib = HEAP_PER_STATE * stateMib
@@ -89,17 +94,20 @@ export class ModuleProcess {
         '--no-compilation-cache',
       ],
       env: environment(),
+      sandbox: confinement?.command,
       offers: this.#offers,
       preface: () => this.#owner.view(),
       awayError: why => new ProcessGone(why, this.#part),
       onEnd: (why, ending) => {
         stopProbes()
+        this.#stopSandboxWatch()
         this.hasEnded = true
         this.#owner.onEnd({ ...ending, why, part: this.#part })
       },
     })
     const { channel } = this.#child
     const stopProbes = clock.every(PROBE_MS, () => void this.#probe())
+    if (confinement !== null) this.#watchSandbox(confinement, clock)
     this.call = (name, ...args) => this.#stalls.awaitReply(channel.call(name, ...args))
     this.tell = channel.tell.bind(channel)
   }
@@ -126,6 +134,15 @@ export class ModuleProcess {
 
   kill(why: string): void {
     this.#child.kill(why)
+  }
+
+  #watchSandbox(confinement: Confinement, clock: Clock): void {
+    this.#stopSandboxWatch = clock.after(SANDBOX_CHECK_MS, async () => {
+      const why = await confinement.whyOutdated().catch(() => null)
+      if (this.hasEnded) return
+      if (why === null) this.#watchSandbox(confinement, clock)
+      else this.#child.kill(why, { isFromOutside: true })
+    })
   }
 
   async #probe(): Promise<void> {

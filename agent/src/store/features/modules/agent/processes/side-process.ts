@@ -1,7 +1,7 @@
 /** A process that serves no requests: the trial of a deployment, or the one that makes an export. */
 
 import type { AgentEnd, StateSource } from '../../shared/protocol.ts'
-import type { ModuleAgent } from '../module.ts'
+import type { Module, ModuleAgent } from '../module.ts'
 import type { Current } from '../records.ts'
 import { viewOf } from '../view.ts'
 import { ModuleProcess } from './module-process.ts'
@@ -14,15 +14,20 @@ export interface Subject {
   readonly current?: Current | null
 }
 
-/** @param stateBytesMax of a state in memory */
-export function sideProcess(
+/**
+ * @param module whose directory the process gets. Null: it gets none
+ * @param stateBytesMax of a state in memory
+ */
+export async function sideProcess(
   agent: ModuleAgent,
+  module: Module | null,
   stateBytesMax: number,
   subject: () => Subject | null,
   readEnv: AgentEnd['readEnv'] = async () => ({}),
-): ModuleProcess {
+): Promise<ModuleProcess> {
   return new ModuleProcess({
     clock: agent.clock,
+    confinement: await (module?.prepareSandbox() ?? agent.sandbox.prepare(null)),
     stateBytesMax,
     offers: {
       readSnapshot: async () => (await subject()?.source?.readSnapshot()) ?? null,
@@ -39,7 +44,8 @@ export function sideProcess(
     },
     view: () => {
       const { current = null, directory } = subject() ?? {}
-      return viewOf(current, agent, { isRetired: false, mayRun: false }, directory)
+      const place = module && directory ? module.placeOf(directory) : null
+      return viewOf(current, agent, { isRetired: false, mayRun: false }, place)
     },
     onEnd: () => {},
   })

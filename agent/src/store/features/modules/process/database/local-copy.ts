@@ -4,7 +4,7 @@ import type Database from 'better-sqlite3'
 import { assert } from '../../../../../shared/lib/assert.ts'
 import { parsedOrNull } from '../../../../../shared/lib/parsed-or-null.ts'
 import { PAGE_BYTES } from '../../shared/database-formats.ts'
-import type { Place } from '../../shared/database-protocol.ts'
+import { FILE_ERROR, type Place } from '../../shared/database-protocol.ts'
 import { output } from '../output.ts'
 import { ReadingConnection, WritingConnection } from './connections.ts'
 import { FileDamaged, PageFile } from './page-file.ts'
@@ -12,8 +12,6 @@ import { deletePosition, writePosition } from './position.ts'
 import { Interrupted, type RecordsLink, Recovery } from './recovery.ts'
 import type { WalBatch } from './wal-batch.ts'
 
-/** The `part` of errors about the file. */
-const FILE_ERROR = 'database file'
 const LOCK_POLL_MS = 10
 /** The position is written after one of these, which bounds the replay of the next process. */
 const POSITION_AFTER = { BATCHES: 64, BYTES: 256 * 1024 }
