@@ -1,5 +1,5 @@
 /**
- * Deployed state machines run without a sandbox, so only root on a host can agree to them: by `--allow-machines`, or by the setting
+ * Deployed state machines run code on the host, so only root on a host can agree to them: by `--allow-machines`, or by the setting
  * `allow_machines`. A new node takes that setting from neither the cluster nor a backup.
  */
 

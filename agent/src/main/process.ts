@@ -1,7 +1,6 @@
 /** The command line of the agent, and how its process ends after an error. */
 
 import { writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import type { Logger } from 'pino'
@@ -10,6 +9,7 @@ import { createErrorLog } from '../shared/os/error-log.ts'
 import { codeOf } from '../shared/os/files.ts'
 import { withPriority } from '../shared/os/journal.ts'
 import { VERSION } from '../shared/os/package-files.ts'
+import { privateTmp } from '../shared/os/temporary-directory.ts'
 import { containUserCode, runAsAgent } from '../shared/os/user-code.ts'
 import { failedEntryOf } from '../store/engines/state-machine.ts'
 import { crashAt, type FaultPointHook, parsePlannedCrash } from '../store/node/fault-points.ts'
@@ -128,7 +128,7 @@ export function surviveUsersErrors(logger: Logger): void {
 
 /** Writes the last inputs of the Raft core, with which the failure can be replayed. @returns the file; null if it failed */
 function saveFlightLog(config: Config, flight: FlightLog): string | null {
-  const directory = config.inMemory ? tmpdir() : config.raftDir
+  const directory = config.inMemory ? privateTmp() : config.raftDir
   const file = join(directory, `flight-${config.nodeId}-${Date.now()}.json`)
   try {
     writeFileSync(file, encodeFlightLog(flight), { mode: 0o600 })

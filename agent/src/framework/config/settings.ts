@@ -320,7 +320,7 @@ export const settings = z.strictObject({
   allow_machines: flag
     .default(false)
     .describe(
-      "Whether this host runs the modules of raft-nginx machine deploy. They run as the agent's user, without a sandbox, so every administrator of the cluster can read the agent's files.",
+      "Whether this host runs the modules of raft-nginx machine deploy. Every administrator of the cluster can then run code as the agent's user, in a sandbox if the host allows one.",
     ),
   raft_dir: path
     .default('raft-data')

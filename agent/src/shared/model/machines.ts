@@ -181,7 +181,10 @@ const machineOnNode = z.object({
 })
 export type MachineOnNode = Json<typeof machineOnNode>
 
+const noSandbox = z.string().describe('Why modules run without a sandbox, and the remedy.')
+
 export const nodeMachines = z.object({
+  noSandbox: noSandbox.optional(),
   isAllowed: z.boolean().describe('The setting allow_machines.'),
   machines: z.array(machineOnNode),
 })
@@ -211,6 +214,7 @@ export const machineList = z.object({
         .array(z.object({ nodes, version: count, state: z.enum(MACHINE_STATES) }))
         .describe('Version 0: these nodes have not yet got the first deployment.'),
       problems: z.array(problem.extend({ nodes })),
+      withoutSandbox: z.array(z.object({ nodes, reason: noSandbox })).optional(),
       timers: timerSummary.optional().describe('Only with a database.'),
       errorCount: count,
       errors: z.array(machineError.extend({ nodes })).describe('Oldest first. Only for admins.'),

@@ -7,6 +7,7 @@ import { once } from 'node:events'
 import { dirname } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../../shared/lib/error-message.ts'
+import { privateTmp } from '../../../shared/os/temporary-directory.ts'
 import type { Challenge } from './store.ts'
 
 const HOOK_MS = 600_000
@@ -32,7 +33,8 @@ export async function runDnsHook(
   const { PATH = '/usr/bin:/bin' } = process.env
   const child = spawn(hook, [action, recordName, value], {
     // The shipped hook is a Node script, and the PATH of a service may not contain `node`.
-    env: { ...process.env, PATH: `${PATH}:${dirname(process.execPath)}` },
+    // Its temporary files may have credentials, which modules must not see.
+    env: { ...process.env, TMPDIR: privateTmp(), PATH: `${PATH}:${dirname(process.execPath)}` },
     stdio: ['ignore', 'ignore', 'pipe'],
     timeout: HOOK_MS,
     killSignal: 'SIGKILL',

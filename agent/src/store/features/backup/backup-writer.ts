@@ -13,9 +13,9 @@
  */
 import { createHash } from 'node:crypto'
 import { type FileHandle, mkdtemp, open, readdir, rm, stat } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { freeSpace } from '../../../shared/os/files.ts'
+import { privateTmp } from '../../../shared/os/temporary-directory.ts'
 import type { Applied, SnapshotView } from '../../engines/state-machine.ts'
 
 /** The data to copy, and the directory that holds the copy while it is sent. */
@@ -108,7 +108,7 @@ export class BackupWriter {
   ): Promise<Result> {
     const { directory } = this.#source
     if (directory !== null) await this.#requireSpace(directory)
-    const temporary = await mkdtemp(join(directory ?? tmpdir(), PREFIX))
+    const temporary = await mkdtemp(join(directory ?? privateTmp(), PREFIX))
     try {
       const path = join(temporary, 'copy')
       return await use(path, await this.#write(path, signal))

@@ -1,13 +1,14 @@
 // runs: calm
 
 /** A deployed state machine with bugs, on three real nodes: each fails one request, and the nodes stay equal. */
+import { statSync } from 'node:fs'
 import t from 'tap'
 import { agentStatus } from '../../../../../scripts/lib/agent-server.ts'
 import { gatewayUrl, type NodePlace } from '../../../../../scripts/lib/layout.ts'
 import { kill, start } from '../../../../../scripts/lib/operations.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { CALM, signalProcess, startCluster } from '../../../cluster/harness.ts'
-import { machinePid, moduleOf, Operator, post, send } from './deployed.ts'
+import { machinePid, moduleOf, Operator, OWN_NUMBER, post, send } from './deployed.ts'
 
 t.setTimeout(15 * 60_000)
 
@@ -31,7 +32,7 @@ const BUGS = {
     if (reject) context.reject(reject)
     if (bug) { accounts.bruce -= 30; accounts.stolen = 30; return bug === 'async' ? Promise.resolve() : BUGS[bug]() }
     if (note) console.log('note:', note)
-    if (pid) accounts.pid = process.pid
+    if (pid) accounts.pid = ${OWN_NUMBER}
     if (stamp) accounts.stamp = [Date.now() === context.timeMs, new Date().toLocaleString(), Math.random(), crypto.randomUUID()]
     return encode(++accounts.count)
   },
@@ -214,7 +215,7 @@ t.test('a node that differs is named, and heals itself', async t => {
   })
   await until('the leader has the stored order too', isInOrder, 60_000)
   await heals('a value of the host', follower, () => post(leader, 'bank/', { pid: true }))
-  const pid = `${thrice(machinePid(leader, 'bank'))}`
+  const pid = `${thrice(statSync(`/proc/${machinePid(leader, 'bank')}/fd/3`).ino)}`
   await until("all have the leader's value", async () => {
     return `${await operator.everywhere('bank/pid')}` === pid
   })

@@ -33,6 +33,9 @@ export function machinePid(node: NodePlace, name: string): number | undefined {
   )
 }
 
+/** Source text for a number that differs in each process, as `process.pid` does not in a sandbox: the inode of its channel. */
+export const OWN_NUMBER = "require('node:fs').fstatSync(3).ino"
+
 export class Operator {
   readonly #cluster: TestCluster
   readonly #directory: string

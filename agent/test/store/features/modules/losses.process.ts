@@ -5,7 +5,7 @@ import { kill, start, stop } from '../../../../../scripts/lib/operations.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { CALM, signalProcess, startCluster } from '../../../cluster/harness.ts'
 import { longTest } from '../../../tier.ts'
-import { machinePid, Operator, post, send } from './deployed.ts'
+import { machinePid, Operator, OWN_NUMBER, post, send } from './deployed.ts'
 
 t.setTimeout(10 * 60_000)
 
@@ -14,7 +14,7 @@ export default defineMachine({
   name: 'shop',
   state: () => ({ orders: [], users: {}, sets: [] }),
   commands: {
-    order: ({ orders }) => orders[orders.push(process.pid) - 1],
+    order: ({ orders }) => orders[orders.push(${OWN_NUMBER}) - 1],
     note(state) { state.note = ${note} },
     hold(state) { setTimeout(() => { state.isExpired = true }) },
     rename({ users }, { id }) { (users[id] ??= {}).name = 'bob' },

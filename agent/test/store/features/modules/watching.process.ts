@@ -8,6 +8,7 @@ import { run } from '../../../cli/harness.ts'
 import { CALM, startCluster, temporaryDirectory } from '../../../cluster/harness.ts'
 import { BROWSER, openTab } from '../../../ui/browser.ts'
 import { parseMetrics } from '../../http/metrics-text.ts'
+import { OWN_NUMBER } from './deployed.ts'
 
 t.setTimeout(600_000)
 
@@ -17,7 +18,7 @@ export default defineMachine({
   state: () => ({ text: '' }),
   commands: {
     fill(state) { state.text = 'x'.repeat(900_000) },
-    differ: () => process.pid,
+    differ: () => ${OWN_NUMBER},
     fail() { throw new Error('<b>no seat</b>') },
   },
 })`

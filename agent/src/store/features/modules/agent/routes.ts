@@ -216,7 +216,7 @@ async function deploy(
   await catchUp(api.node)
   const unwilling = await unwillingMembers(service, request)
   if (unwilling.length > 0) {
-    const detail = `a deployed state machine runs as the agent's user, without a sandbox, so each host must agree first. Run on ${namesText(unwilling)}: ${ALLOW_COMMAND}`
+    const detail = `a deployed state machine runs its code on all hosts, so each host must agree first. Run on ${namesText(unwilling)}: ${ALLOW_COMMAND}`
     return refuse(409, 'NOT_ALLOWED', detail)
   }
   const result = await service.modules.deploy(body, originOf(request), api)

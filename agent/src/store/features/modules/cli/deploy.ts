@@ -24,7 +24,7 @@ import {
 import { mayMeanNewerField } from '../../../../shared/model/upgrade-messages.ts'
 import { readEnvFile } from './env-file.ts'
 import { askAgent, fetchMachines, type ListedMachine } from './requests.ts'
-import { errorText, STATE_TEXTS } from './show.ts'
+import { errorText, STATE_TEXTS, sandboxLines } from './show.ts'
 import { upload } from './upload.ts'
 
 interface DeployOptions extends YesOption {
@@ -167,6 +167,7 @@ async function confirm(context: Context, deployed: Deployed): Promise<string> {
   const stored = `version ${version} of ${name} is stored`
   if (list === null || machine === undefined)
     throw unconfirmed([`${stored}, but no node reports it; see "raft-nginx machine show"`])
+  context.checks.warn(sandboxLines(machine))
   context.checks.warn(absenceWarnings(machine, list.silent))
   const behind = groupsBehind(machine, version)
   if (behind.length > 0) {

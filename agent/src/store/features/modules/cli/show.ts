@@ -54,10 +54,17 @@ function machineLines(machine: ListedMachine, silent: readonly string[]): string
     ...section('secrets', machine.secrets ? [machine.secrets.join(', ')] : []),
     ...section('timers', timerLines(machine)),
     ...section('nodes', nodeLines(machine, silent)),
+    ...section('sandbox', sandboxLines(machine)),
     ...section('problems', problems),
     ...section('errors', [thousands(errorCount), ...errors]),
     ...section('console', logged),
   ]
+}
+
+export function sandboxLines({ withoutSandbox = [] }: ListedMachine): string[] {
+  return withoutSandbox.map(
+    ({ nodes, reason }) => `${namesText(nodes)}: modules run without a sandbox, because ${reason}`,
+  )
 }
 
 function timerLines({ timers }: ListedMachine): string[] {

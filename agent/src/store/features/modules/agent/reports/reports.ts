@@ -84,7 +84,9 @@ export class Reports {
         ...(timers && { timers }),
       }
     })
-    return { isAllowed: this.#agent.config.allowMachines === true, machines }
+    const isAllowed = this.#agent.config.allowMachines === true
+    const noSandbox = isAllowed && this.#modules.sandboxLack
+    return { isAllowed, machines, ...(noSandbox && { noSandbox }) }
   }
 
   problems(): FeatureProblem[] {
@@ -116,13 +118,19 @@ export class Reports {
     if (facts.length === 0) return { machines: [], silent: [] }
     const members = (member: MemberStatus): boolean => this.#agent.gather.reaches(member)
     const { responses } = await this.ask(null, { token, members })
+    const withoutSandbox = joined(
+      responses.flatMap(({ value, nodes }) =>
+        value?.noSandbox ? { nodes: [...nodes], reason: value.noSandbox } : [],
+      ),
+      ({ reason }) => reason,
+    )
     const machines = facts.map(each => {
       const reports = responses.flatMap(({ value, nodes }) => {
         if (value === null) return []
         const found = value.machines.find(({ name }) => name === each.name)
         return [{ ...(found ?? missingOn(value)), nodes: [...nodes] }]
       })
-      return { ...each, ...merged(reports) }
+      return { ...each, ...merged(reports), ...(withoutSandbox.length > 0 && { withoutSandbox }) }
     })
     return { machines, silent: silentNames(responses) }
   }
@@ -233,7 +241,7 @@ function problemsOfSize({ database, mark: { stateBytes } }: Head, bytesMax: numb
 }
 
 /** Bounded, and without what would keep the reports of a thousand edges from being equal. */
-function ofEdge({ isAllowed, machines }: NodeMachines): NodeMachines {
+function ofEdge({ isAllowed, noSandbox, machines }: NodeMachines): NodeMachines {
   const cut = (text: string): string => text.slice(0, EDGE_CHARS_MAX)
   const bounded = machines.slice(0, MACHINES_MAX).map(machine => ({
     name: cut(machine.name),
@@ -252,7 +260,7 @@ function ofEdge({ isAllowed, machines }: NodeMachines): NodeMachines {
     })),
     lines: [],
   }))
-  return { isAllowed, machines: bounded }
+  return { isAllowed, machines: bounded, ...(noSandbox && { noSandbox: cut(noSandbox) }) }
 }
 
 function missingOn({ isAllowed }: NodeMachines): MachineOnNode {
