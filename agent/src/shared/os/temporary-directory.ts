@@ -1,7 +1,10 @@
-import { lstatSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { existsSync, lstatSync, mkdirSync, mkdtempSync, rmSync, utimesSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parsedOrNull } from '../lib/parsed-or-null.ts'
+
+/** systemd-tmpfiles deletes a directory that has been unused for some days. */
+const TOUCH_MS = 86_400_000
 
 /** All agents of one user keep their temporary files there, so that a sandbox can hide them from modules. */
 export function privateTmpPath(): string {
@@ -11,9 +14,12 @@ export function privateTmpPath(): string {
 /** Creates that directory. If another user has taken its name, the result is the system's temporary directory. */
 export function privateTmp(): string {
   const path = privateTmpPath()
-  parsedOrNull(() => mkdirSync(path, { mode: 0o700 }))
+  if (!existsSync(path)) parsedOrNull(() => mkdirSync(path, { mode: 0o700 }))
   const found = parsedOrNull(() => lstatSync(path))
-  return found?.isDirectory() && found.uid === process.getuid?.() ? path : tmpdir()
+  if (!found?.isDirectory() || found.uid !== process.getuid?.()) return tmpdir()
+  const now = new Date()
+  if (now.getTime() - found.mtimeMs > TOUCH_MS) parsedOrNull(() => utimesSync(path, now, now))
+  return path
 }
 
 /** For what must be a file even if the node keeps everything else in memory. Removed when the process exits. */

@@ -39,7 +39,11 @@ for (const path of [
 ])
   save(path)
 fs.symlinkSync('../disk/real', 'links/data')
-Object.assign(process.env, { SSL_CERT_FILE: 'links/data/roots.pem' })
+Object.assign(process.env, {
+  SSL_CERT_FILE: 'links/data/roots.pem',
+  NODE_EXTRA_CA_CERTS: 'planted.pem',
+})
+fs.symlinkSync('keys/secret', 'planted.pem')
 const text = JSON.stringify({
   nodes: [{ id: 'node0', address: '127.0.0.1:1', raft_bind: '127.0.0.1:2' }],
   raft_dir: `${top}/links/data`,
@@ -101,6 +105,7 @@ t.test('a sandbox is outdated only if something is no longer hidden', { skip }, 
   for (const [change, why] of [
     [() => save('later/full'), `it needs a new sandbox, which hides ${top}/later`],
     [() => save('cwd.key'), `it needs a new sandbox, which hides ${top}/cwd.key`],
+    [() => save('disk/real/roots.pem'), `${top}/disk/real/roots.pem was replaced`],
     [() => fs.renameSync('disk/real/modules', 'disk/old'), DIRECTORY_GONE],
   ] as const) {
     const { whyOutdated } = await confine()

@@ -6,7 +6,7 @@
  *   Where modules must be able to create files, as in /tmp, only the file itself is hidden.
  * - Each directory above these becomes a mount point, which a module cannot rename.
  */
-import { readdir, readlink, realpath, stat } from 'node:fs/promises'
+import { lstat, readdir, readlink, realpath, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { basename, dirname, join, resolve } from 'node:path'
 import { isWithin } from '../../../../../../framework/config/installation-paths.ts'
@@ -60,7 +60,7 @@ export function ancestorsOf(path: string): string[] {
 }
 
 /** The mount that hides this path, if it exists. */
-export async function hide(given: string): Promise<Mount[]> {
+async function hide(given: string): Promise<Mount[]> {
   try {
     const path = await realpath(given)
     const found = await stat(path)
@@ -94,12 +94,28 @@ export async function hideAll({ hidden, files, neighbours }: Places): Promise<Mo
   return mounts
 }
 
-/** Makes a path usable under its given name, if it exists. */
-export async function show(given: string, kind: 'own' | 'read-only'): Promise<Mount[]> {
+/** Makes a path usable under its given name, if it exists. The mount has an identity if it lies in a hidden place. */
+export async function show(
+  given: string,
+  kind: 'own' | 'read-only',
+  hidden: readonly Mount[],
+): Promise<Mount[]> {
+  if ((await stat(given).catch(() => null)) === null) return []
+  const covers = arrange(hidden).filter(each => each.kind !== 'link')
+  const isHidden = (path: string): boolean =>
+    covers.findLast(each => isWithin(path, each.path))?.identity !== undefined
   const links: Mount[] = []
   const path = await follow(given, links)
-  const exists = (await stat(given).catch(() => null)) !== null
-  return exists ? [...links, { kind, path }] : []
+  if (!isHidden(path)) return path === '/' ? [] : [...links, { kind, path }]
+  // A module may have made such a link, in order to be shown its target.
+  for (const link of kind === 'own' ? [] : links)
+    if (!isHidden(link.path) && (await lstat(link.path)).uid === process.getuid?.()) return []
+  return [...links, { kind, path, identity: await identityOf(path) }]
+}
+
+/** Empty for a missing file. */
+export async function identityOf(path: string): Promise<string> {
+  return (await hide(path))[0]?.identity ?? ''
 }
 
 /** Returns the real path, up to its first missing part. Adds the symbolic links on the way to `links`. */

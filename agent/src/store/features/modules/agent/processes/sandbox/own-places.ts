@@ -10,7 +10,7 @@ import { ancestorsOf, type Places } from './mounts.ts'
 
 const INSTALLED = installationPaths('')
 /** Not the whole package: a checkout is also the working directory of the demo. */
-const PROGRAM = ['agent', 'build', 'nginx', 'njs', 'scripts', 'package.json']
+const PROGRAM = ['agent', 'build', 'nginx', 'njs', 'node_modules', 'scripts', 'package.json']
 /** What the demo and `dev` keep beside a node's directory or socket. */
 const OF_LOCAL_CLUSTER = /^(?:node\d+\b|tls-|peer-secret|cluster\.json|certificates\.key)/
 
@@ -47,7 +47,7 @@ export function ownPlaces(config: Config): Places {
     neighbours: isLocalCluster ? OF_LOCAL_CLUSTER : null,
     readOnly: absolute([
       ...PROGRAM.map(name => join(PACKAGE_ROOT, name)),
-      ...[PACKAGE_ROOT, ...ancestorsOf(PACKAGE_ROOT)].map(path => join(path, 'node_modules')),
+      ...ancestorsOf(PACKAGE_ROOT).filter(path => basename(path) === 'node_modules'),
       process.execPath,
       ...BWRAP_FILES,
       INSTALLED.share,

@@ -11,7 +11,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { privateTmp } from '../../../../../../shared/os/temporary-directory.ts'
 import type { Agent } from '../../../../feature.ts'
 import { findSupport, type Support } from './bubblewrap.ts'
-import { arrange, hide, hideAll, type Mount, optionsFor, type Places, show } from './mounts.ts'
+import { arrange, hideAll, identityOf, type Mount, optionsFor, type Places, show } from './mounts.ts'
 import { ownPlaces } from './own-places.ts'
 
 /** How often the places are looked up again. */
@@ -60,18 +60,19 @@ export class Sandbox {
       this.lack = support.lack
       return null
     }
-    privateTmp()
     this.#survey = null
-    const identityOfHome = async () => home && (await hide(home))[0]?.identity
-    const firstHome = await identityOfHome()
     const hidden = await this.#hidden()
-    const shown = home === null ? [] : await show(home, 'own')
-    for (const path of this.#places.readOnly) shown.push(...(await show(path, 'read-only')))
+    const shown = home === null ? [] : await show(home, 'own', hidden)
+    if (home !== null && shown.length === 0) throw new Error(DIRECTORY_GONE)
+    for (const path of this.#places.readOnly)
+      shown.push(...(await show(path, 'read-only', hidden)))
     const known = new Set(hidden.map(({ identity }) => identity))
     return {
       command: [...support.command, ...optionsFor(arrange([...hidden, ...shown])), '--'],
       whyOutdated: async () => {
-        if ((await identityOfHome()) !== firstHome) return DIRECTORY_GONE
+        for (const { kind, path, identity } of shown)
+          if (identity !== undefined && identity !== (await identityOf(path)))
+            return kind === 'own' ? DIRECTORY_GONE : `${path} was replaced`
         const now = arrange(await this.#hidden())
         const exposed = now.find(({ identity }) => identity && !known.has(identity))
         return exposed ? `it needs a new sandbox, which hides ${exposed.path}` : null
@@ -86,6 +87,7 @@ export class Sandbox {
       this.#survey = null
     }
     if (this.#survey === null || this.#clock.now() > this.#survey.until) {
+      privateTmp()
       const backups = [...this.#backups.keys()].map(path => this.#hideBackups(path))
       const mounts = Promise.all([hideAll(this.#places), ...backups]).then(all => all.flat())
       this.#survey = { until: this.#clock.now() + SURVEY_MS, mounts }
