@@ -3,7 +3,7 @@
  *
  *     through a gateway: nginx beside this agent (unix socket), or another node's   clients' routes only
  *     the agent's own port, from an operator of this host (`host-users.ts`)         everything
- *     the agent's own port, from other users and other hosts                        changes, backups and the keys of
+ *     the agent's own port, from modules, other users and other hosts               changes, backups and the keys of
  *                                                                                   config sync need a token
  *     a connection of an authenticated agent of this cluster, or of an edge         by its role: `agent-rights.ts`
  */
@@ -17,7 +17,7 @@ import type { Ledger } from '../platform/ledger.ts'
 import { isClosed } from '../platform/openings.ts'
 import type { Host as Agent } from '../store-api/node-api.ts'
 import type { IncomingRequest } from './body.ts'
-import type { HostUser, HostUsers } from './host-users.ts'
+import { type HostUser, type HostUsers, MODULE_USER } from './host-users.ts'
 import { accessorOf, type Caller, checkPermission } from './permissions.ts'
 import { type Refusal, refuse } from './reply.ts'
 
@@ -162,11 +162,15 @@ export function checkOperator(
   // Where tokens are required, being an operator would not help.
   const tokenNeeded = checkPermission(sender.caller, 'admin', new Map())
   if (tokenNeeded !== null) return tokenNeeded
-  const detail =
-    user === 'untold'
-      ? `${what} needs a token: without /proc/net/tcp the agent cannot tell the users of this host apart`
-      : `${what} needs a token or an operator, and the user ${user.name} is not an operator on this host. Use sudo, or run: sudo raft-nginx operators add ${shellWord(user.name)}`
-  return refuse(403, 'NOT_AN_OPERATOR', detail)
+  return refuse(403, 'NOT_AN_OPERATOR', whyNoOperator(user, what))
+}
+
+function whyNoOperator(user: HostUser, what: string): string {
+  if (user === 'untold')
+    return `${what} needs a token: without /proc/net/tcp the agent cannot tell the users of this host apart`
+  if (user.uid === MODULE_USER.uid)
+    return `${what} needs a token, because a deployed module is not an operator. Make one with "raft-nginx acl add", and send it in X-Consul-Token`
+  return `${what} needs a token or an operator, and the user ${user.name} is not an operator on this host. Use sudo, or run: sudo raft-nginx operators add ${shellWord(user.name)}`
 }
 
 const UNIDENTIFIED = refuse(

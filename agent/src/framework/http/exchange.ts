@@ -26,7 +26,7 @@ import { CONSUL_PATHS, consulRefusal } from './consul-errors.ts'
 import { textReply } from './consul-reply.ts'
 import type { AllowedPages } from './foreign-pages.ts'
 import type { Head } from './head.ts'
-import type { HostUsers } from './host-users.ts'
+import { type HostUsers, MODULE_USER } from './host-users.ts'
 import type { HttpMetrics } from './http-metrics.ts'
 import type { HttpLimits } from './limits.ts'
 import type { MemoryBudget } from './memory-budget.ts'
@@ -292,7 +292,8 @@ export function refuseRequest(api: Api, incoming: IncomingRequest, refusal: Refu
   // The target may be malformed, so that no route was found.
   const path = (incoming.url ?? '').split('?', 1)[0] ?? ''
   const user = refusal.code === 'NOT_AN_OPERATOR' ? api.hostUsers.of(incoming.socket) : null
-  if (user !== null && user !== 'untold')
+  // A module cannot become an operator, and its visitors must not be able to raise an alert.
+  if (user !== null && user !== 'untold' && user.uid !== MODULE_USER.uid)
     api.hostUsers.refused.add(user, quote(`${incoming.method} ${path}`))
   if (!CONSUL_PATHS.test(path)) return refusalReply(refusal, node, closes)
   const own = consulRefusal(refusal, path, api.limits.valueBytesMax)

@@ -9,6 +9,9 @@ import { RefusedUsers } from './refused-users.ts'
 /** `untold`: this system does not say who owns a connection. */
 export type HostUser = User | 'untold'
 
+/** Stands for the processes of all deployed modules. They run as the agent's user, but have only the rights of a service. */
+export const MODULE_USER: User = { uid: -1, name: 'a deployed module', canLogIn: false }
+
 /** A flood of connections must not start as many processes of `getent`. */
 const REMEMBERED_MS = 5_000
 
@@ -44,11 +47,14 @@ export class HostUsers {
   /** Finds out who has opened a connection from this host. Never rejects. */
   async identify(socket: Socket): Promise<void> {
     const uid = await this.#owners.ofOtherEnd(socket)
-    if (uid !== null) this.#bySocket.set(socket, uid === 'untold' ? uid : await this.#user(uid))
+    if (uid === 'module') this.#bySocket.set(socket, MODULE_USER)
+    else if (uid !== null)
+      this.#bySocket.set(socket, uid === 'untold' ? uid : await this.#user(uid))
   }
 
   /** The agent's own user has its data and keys anyway. The file is read each time, so that a change is active at once. */
   isOperator({ uid, name }: User): boolean {
+    if (uid === MODULE_USER.uid) return false
     if (uid === 0 || uid === process.geteuid?.()) return true
     const file = this.#file
     const names = namesIn((file && parsedOrNull(() => readOperatorsText(file))) ?? '')

@@ -6,6 +6,7 @@ import { transferId } from './machine-data.ts'
 
 export const MACHINES_PATH = '/v1/cluster/machines'
 
+export const MACHINE_NAME = /^[a-z0-9-]{1,32}$/
 export const MACHINES_MAX = 8
 /** For the bundle and its source map together. */
 export const CODE_BYTES_MAX = 8 * 2 ** 20

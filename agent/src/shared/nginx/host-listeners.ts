@@ -5,9 +5,9 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createServer, isIPv6 } from 'node:net'
 import { parsedOrNull } from '../lib/parsed-or-null.ts'
+import { socketsOf } from '../os/process-sockets.ts'
 import { endpointIn, listeningRows } from '../os/socket-tables.ts'
 import { ANY_IPV4, ANY_IPV6, type Listen } from './config/listen.ts'
-import { socketsOf } from './nginx-processes.ts'
 
 export interface HostListener {
   readonly address: string

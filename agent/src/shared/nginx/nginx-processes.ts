@@ -1,9 +1,6 @@
 /** What /proc says about nginx's processes, and the end of an old worker. A process that has ended has no children, files or command line. */
 
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
-import { readdir } from 'node:fs/promises'
-import { setImmediate as nextTurn } from 'node:timers/promises'
-import { codeOf } from '../os/files.ts'
 
 export interface Worker {
   readonly pid: number
@@ -114,29 +111,6 @@ export function openFilesOf(pid: number): Map<string, string> {
     // It has closed a file meanwhile, or is not ours to look at.
   }
   return files
-}
-
-/** The inodes of its sockets. Null if it runs as another user. It may have 100,000, so this does not block. */
-export async function socketsOf(pid: number): Promise<Set<number> | null> {
-  const inodes = new Set<number>()
-  try {
-    for (const [at, fd] of (await readdir(`/proc/${pid}/fd`)).entries()) {
-      if (at % 500 === 499) await nextTurn()
-      inodes.add(Number(/^socket:\[(\d+)/.exec(linkOrEmpty(`/proc/${pid}/fd/${fd}`))?.[1]))
-    }
-  } catch (error) {
-    if (codeOf(error) !== 'ENOENT') return null
-  }
-  return inodes
-}
-
-function linkOrEmpty(path: string): string {
-  try {
-    return readlinkSync(path)
-  } catch (error) {
-    if (codeOf(error) === 'ENOENT') return ''
-    throw error
-  }
 }
 
 export interface ProcessTimes {

@@ -1,6 +1,7 @@
 /** What nginx's workers have open, from /proc. model/gateways/capacity.ts has the overview. */
 import { readdir, stat } from 'node:fs/promises'
 import { BACKENDS_REPORTED_MAX, type WorkerUsage } from '../model/gateways/capacity-schema.ts'
+import { socketsOf } from '../os/process-sockets.ts'
 import {
   connectedUdpSockets,
   endpointIn,
@@ -10,7 +11,7 @@ import {
   unixSockets,
 } from '../os/socket-tables.ts'
 import { addressText } from '../os/sockets.ts'
-import { socketsOf, workersOf } from './nginx-processes.ts'
+import { workersOf } from './nginx-processes.ts'
 
 type Backend = WorkerUsage['backends'][number]
 

@@ -8,10 +8,15 @@ import { type Socket, SocketAddress } from 'node:net'
 import { endianness } from 'node:os'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { codeOf } from './files.ts'
+import { oneAtATime } from './one-at-a-time.ts'
+import { socketsOfModules } from './process-sockets.ts'
 import type { HostPort } from './sockets.ts'
 
-/** A user id. `untold`: this system does not list its sockets. Null: no process has the other end open, or reading failed. */
-export type Owner = number | 'untold' | null
+/**
+ * A user id. `module`: a deployed module, which runs as the agent's user. `untold`: this system does not list its sockets. Null: no
+ * process has the other end open, or reading failed.
+ */
+export type Owner = number | 'module' | 'untold' | null
 
 const TABLES = ['/proc/net/tcp', '/proc/net/tcp6']
 const SLICE_MS = 2
@@ -20,25 +25,58 @@ const SCANS_MAX = 3
 /** ESTABLISHED, and FIN_WAIT1 and FIN_WAIT2 of a client that has finished sending. */
 const CONNECTED = new Set(['01', '04', '05'])
 
+interface Row {
+  readonly ends: string
+  readonly uid: number
+  readonly inode: number
+}
+
+type Found = Row | 'untold' | null
+
 interface Question {
   /** both ends, as `parseRow` names them */
   readonly ends: string
   /** this end's port as the tables write it */
   readonly port: string
-  readonly answer: (owner: Owner) => void
+  readonly answer: (found: Found) => void
 }
 
 export class TcpOwners {
   readonly #tables: readonly string[]
   #waiting: Question[] = []
   #isScanning = false
+  readonly #inTurn = oneAtATime()
+  #nextSearch: Promise<Set<number>> | null = null
 
   constructor(tables: readonly string[] = TABLES) {
     this.#tables = tables
   }
 
-  /** Never rejects. */
-  async ofOtherEnd(socket: Socket): Promise<Owner> {
+  /** Never rejects. @param agentUid the user whose sockets may be those of modules */
+  async ofOtherEnd(
+    socket: Socket,
+    agentUid: number | undefined = process.geteuid?.(),
+  ): Promise<Owner> {
+    const row = await this.#find(socket)
+    if (row === null || row === 'untold') return row
+    if (row.uid !== agentUid) return row.uid
+    const ofModules = await this.#searchModules().catch(() => null)
+    if (ofModules === null) return null
+    if (ofModules.has(row.inode)) return 'module'
+    // The search misses a socket that a module has closed meanwhile.
+    return (await this.#find(socket)) === null ? null : row.uid
+  }
+
+  /** All who wait share the next search. One that has begun may miss their sockets. */
+  #searchModules(): Promise<Set<number>> {
+    this.#nextSearch ??= this.#inTurn(() => {
+      this.#nextSearch = null
+      return socketsOfModules()
+    })
+    return this.#nextSearch
+  }
+
+  async #find(socket: Socket): Promise<Found> {
     for (let scans = 0; scans < SCANS_MAX; scans++) {
       const owner = await this.#ask(socket)
       // After a reset the row may be that of another user's new connection from the same port.
@@ -51,7 +89,7 @@ export class TcpOwners {
   #ask({ remoteAddress = '', remotePort, localAddress = '', localPort = 0 }: Socket) {
     const ends = `${plainAddress(remoteAddress)} ${remotePort} ${plainAddress(localAddress)} ${localPort}`
     const port = `:${localPort.toString(16).toUpperCase().padStart(4, '0')} `
-    return new Promise<Owner>(answer => {
+    return new Promise<Found>(answer => {
       this.#waiting.push({ ends, port, answer })
       if (!this.#isScanning) void this.#answerAll()
     })
@@ -62,7 +100,7 @@ export class TcpOwners {
     while (this.#waiting.length > 0) {
       const questions = this.#waiting
       this.#waiting = []
-      const owners = await scan(this.#tables, questions).catch(() => new Map<string, number>())
+      const owners = await scan(this.#tables, questions).catch(() => new Map<string, Row>())
       for (const { ends, answer } of questions)
         answer(owners === null ? 'untold' : (owners.get(ends) ?? null))
     }
@@ -78,21 +116,21 @@ function isConnected(socket: Socket): Promise<boolean> {
   })
 }
 
-/** User ids by `ends`. Null if the tables are missing, or do not even list the sockets of this process. */
+/** Rows by `ends`. Null if the tables are missing, or do not even list the sockets of this process. */
 async function scan(
   tables: readonly string[],
   questions: readonly Question[],
-): Promise<Map<string, number> | null> {
+): Promise<Map<string, Row> | null> {
   const wanted = new Set(questions.map(({ ends }) => ends))
   const ports = [...new Set(questions.map(({ port }) => port))]
   const pattern = new RegExp(`^.*(?:${ports.join('|')}).*$`, 'gm')
-  const owners = new Map<string, number>()
+  const owners = new Map<string, Row>()
   let hasRows = false
   for (const table of tables) {
     for await (const text of slicesOf(table)) {
       hasRows ||= text.includes(':')
       const rows = (text.match(pattern) ?? []).flatMap(line => parseRow(line) ?? [])
-      for (const row of rows.filter(({ ends }) => wanted.has(ends))) owners.set(row.ends, row.uid)
+      for (const row of rows.filter(({ ends }) => wanted.has(ends))) owners.set(row.ends, row)
       if (owners.size === wanted.size) return owners
     }
   }
@@ -179,10 +217,10 @@ export async function* slicesOf(table: string): AsyncGenerator<string> {
 }
 
 /** Null unless a process has the socket open. One that was closed has the inode 0, and may show the uid 0 whoever made it. */
-function parseRow(line: string): { readonly ends: string; readonly uid: number } | null {
+function parseRow(line: string): Row | null {
   const [, local = '', remote = '', state = '', , , , uid, , inode] = line.trim().split(/ +/)
   if (!CONNECTED.has(state) || !(Number(inode) > 0)) return null
-  return { ends: `${parseEnd(local)} ${parseEnd(remote)}`, uid: Number(uid) }
+  return { ends: `${parseEnd(local)} ${parseEnd(remote)}`, uid: Number(uid), inode: Number(inode) }
 }
 
 /** `0100007F:1FF9` is `127.0.0.1 8185`: addresses are words of 32 bits in the host's byte order. */

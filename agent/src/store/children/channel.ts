@@ -12,10 +12,11 @@ import type { Serializable } from 'node:child_process'
 import { receivedError, type SentError, sentError } from '../../shared/lib/portable-errors.ts'
 import type { Arguments, Calls, Offers } from './calls.ts'
 
-/** Node's IPC with `serialization: 'advanced'`: a `ChildProcess`, or `process` in the child. */
+/** Node's IPC with `serialization: 'advanced'`: a `ChildProcess`, or `process` in the child. Or else a `PipePort`. */
 export interface Port {
   send(message: Serializable, onWritten: (error: Error | null) => void): boolean
-  on(event: 'message', listener: (message: unknown) => void): unknown
+  /** Only a `PipePort` tells the `weight`: the bytes of memory that the message counts as. */
+  on(event: 'message', listener: (message: unknown, weight?: unknown) => void): unknown
 }
 
 export interface ChannelOptions<Ours> {
@@ -25,7 +26,12 @@ export interface ChannelOptions<Ours> {
   /** Returns the preface of the next message. */
   readonly preface?: () => unknown
   readonly onPreface?: (preface: never) => void
+  /** For another end that is not trusted. `onError` gets what it throws. */
+  readonly check?: Check
 }
+
+/** Returns what may be used of a message. @param nameOfCall of this end's call that waits for the reply with this id */
+export type Check = (message: unknown, nameOfCall: (id: number) => string | undefined) => Content
 
 type Content =
   /** `id` is null if no reply is wanted. */
@@ -33,21 +39,25 @@ type Content =
   | { readonly id: number; readonly value: unknown }
   | { readonly id: number; readonly error: SentError }
 
-type Message = Content & { readonly preface: unknown }
+type Message = Content & { readonly preface?: unknown }
 
 interface Waiting {
+  readonly name: string
   resolve(value: never): void
   reject(error: Error): void
 }
 
 /** After so many messages the event loop gets a turn, however many the other end has sent. */
 const MESSAGES_PER_TURN = 16
+/** The memory of a call that is being served, besides its message, roughly. */
+const CALL_BYTES = 1024
 
 export class Channel<Theirs, Ours extends Offers<Ours>> implements Calls<Theirs> {
   readonly #port: Port
   readonly #options: ChannelOptions<Ours>
   readonly #waiting = new Map<number, Waiting>()
-  readonly #received: Message[] = []
+  readonly #received: { readonly message: unknown; readonly bytes: number }[] = []
+  #heldBytes = 0
   #handledInTurn = 0
   #nextId = 0
   #unwritten = 0
@@ -57,8 +67,11 @@ export class Channel<Theirs, Ours extends Offers<Ours>> implements Calls<Theirs>
   constructor(port: Port, options: ChannelOptions<Ours>) {
     this.#port = port
     this.#options = options
-    port.on('message', message => {
-      this.#received.push(message as Message)
+    port.on('message', (message, weight) => {
+      if (this.#closedWith !== null) return
+      const bytes = typeof weight === 'number' ? weight + CALL_BYTES : 0
+      this.#heldBytes += bytes
+      this.#received.push({ message, bytes })
       this.#handleReceived()
     })
   }
@@ -73,12 +86,17 @@ export class Channel<Theirs, Ours extends Offers<Ours>> implements Calls<Theirs>
     return this.#received.length
   }
 
+  /** The memory of the messages that wait or are being served, if the port tells their weight. */
+  get heldBytes(): number {
+    return this.#heldBytes
+  }
+
   readonly call: Calls<Theirs>['call'] = (name, ...args) =>
     new Promise((resolve, reject) => {
       if (this.#closedWith !== null) throw this.#closedWith
       const id = this.#nextId++
       this.#send({ id, name, args })
-      this.#waiting.set(id, { resolve, reject })
+      this.#waiting.set(id, { name, resolve, reject })
     })
 
   tell<Name extends keyof Theirs & string>(name: Name, ...args: Arguments<Theirs[Name]>): void {
@@ -110,16 +128,30 @@ export class Channel<Theirs, Ours extends Offers<Ours>> implements Calls<Theirs>
 
   #handleReceived(): void {
     while (this.#closedWith === null && this.#handledInTurn < MESSAGES_PER_TURN) {
-      const message = this.#received.shift()
-      if (message === undefined) return
+      const next = this.#received.shift()
+      if (next === undefined) return
       if (this.#handledInTurn++ === 0) setImmediate(() => this.#nextTurn())
-      void this.#handle(message).catch(this.#options.onError)
+      void this.#checkAndHandle(next.message, next.bytes)
     }
   }
 
   #nextTurn(): void {
     this.#handledInTurn = 0
     this.#handleReceived()
+  }
+
+  /** A failed check is reported at once, so that the owner can close the channel before the next message. */
+  async #checkAndHandle(message: unknown, bytes: number): Promise<void> {
+    const { check, onError } = this.#options
+    try {
+      await this.#handle(
+        check ? check(message, id => this.#waiting.get(id)?.name) : (message as Message),
+      )
+    } catch (error) {
+      onError(error)
+    } finally {
+      this.#heldBytes -= bytes
+    }
   }
 
   async #handle(message: Message): Promise<void> {

@@ -4,12 +4,14 @@
  */
 import type { ChildProcess } from 'node:child_process'
 import { readFileSync } from 'node:fs'
+import { type Duplex, PassThrough } from 'node:stream'
 import { messageOf } from '../../shared/lib/error-message.ts'
 import { parsedOrNull } from '../../shared/lib/parsed-or-null.ts'
 import type { Cancel, Clock } from '../../shared/os/clock.ts'
 import type { Offers } from './calls.ts'
-import { Channel, type ChannelOptions } from './channel.ts'
+import { Channel, type ChannelOptions, type Port } from './channel.ts'
 import { type LaunchOptions, launch, raiseOomScore } from './launch.ts'
+import { HELD_BYTES_MAX, PIPE_FD, PipePort } from './pipe-port.ts'
 import { oldestChildOf, signalOfStatus } from './sandboxed.ts'
 
 export interface ChildOptions<Ours> extends LaunchOptions, Omit<ChannelOptions<Ours>, 'onError'> {
@@ -55,11 +57,13 @@ export class Child<Theirs, Ours extends Offers<Ours>> {
     this.silenceMsMax = options.silenceMsMax ?? Number.POSITIVE_INFINITY
     const child = launch(options)
     this.#process = child
-    this.channel = new Channel(child, { ...options, onError: error => this.kill(messageOf(error)) })
+    const port: Port = options.hasPipe ? this.#pipePort() : child
+    this.channel = new Channel(port, { ...options, onError: error => this.kill(messageOf(error)) })
     this.#stopTicks = options.clock.every(TICK_MS, () => this.#tick())
-    child.on('message', () => {
+    port.on('message', () => {
       this.#silentTicks = 0
-      if (this.channel.backlog > BACKLOG_MAX) this.kill('it has flooded the agent with requests')
+      if (this.channel.backlog > BACKLOG_MAX || this.channel.heldBytes > HELD_BYTES_MAX)
+        this.kill('it has flooded the agent with requests')
     })
     child.on('error', error => {
       if (child.pid === undefined) this.#end(`it could not be started: ${messageOf(error)}`)
@@ -98,6 +102,15 @@ export class Child<Theirs, Ours extends Offers<Ours>> {
     // bubblewrap may have forked before its own score was raised.
     if (this.#innerPid !== undefined) raiseOomScore(this.#innerPid)
     return this.#innerPid
+  }
+
+  #pipePort(): PipePort {
+    // A process that could not be started may have no pipes.
+    const pipe =
+      (this.#process.stdio?.[PIPE_FD] as Duplex | undefined) ?? new PassThrough().destroy()
+    // A process that the child has started may keep the other end open.
+    this.#process.once('exit', () => pipe.destroy())
+    return new PipePort(pipe, 'agent', why => this.kill(why))
   }
 
   #tick(): void {

@@ -16,6 +16,8 @@ export interface LaunchOptions {
   readonly env?: NodeJS.ProcessEnv
   /** Default: the child writes to the agent's stdout and stderr. */
   readonly output?: 'inherit' | 'ignore'
+  /** For a child that is not trusted: its channel uses pipe-port.ts in place of Node's IPC. */
+  readonly hasPipe?: boolean
   /** The kernel refuses allocations beyond this (RLIMIT_DATA). */
   readonly dataKiBMax?: number
   /** Default: that of this process. */
@@ -37,7 +39,7 @@ export function launch(options: LaunchOptions): ChildProcess {
     // Ctrl-C would end bubblewrap before the child's last responses.
     detached: sandbox !== undefined,
     serialization: 'advanced',
-    stdio: ['ignore', output, output, 'ipc'],
+    stdio: ['ignore', output, output, options.hasPipe ? 'pipe' : 'ipc'],
   })
   const { pid } = child
   if (pid === undefined) return child

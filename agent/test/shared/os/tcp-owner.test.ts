@@ -4,6 +4,7 @@ import { existsSync } from 'node:fs'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
+import { MODULE_MARK } from '../../../src/shared/os/process-sockets.ts'
 import { TcpOwners } from '../../../src/shared/os/tcp-owner.ts'
 import { findUser, parseUser } from '../../../src/shared/os/users.ts'
 
@@ -70,6 +71,22 @@ t.test('another user', { skip: LINUX.skip || (OWN !== 0 && 'needs root') }, asyn
   const child = spawn('bash', ['-c', script], { uid: 65534, gid: 65534, cwd: '/' })
   t.teardown(() => child.kill())
   t.equal(await new TcpOwners().ofOtherEnd(await accept()), 65534)
+})
+
+t.test('the processes of a module are told apart from their user', LINUX, async t => {
+  const env = { ...process.env, [MODULE_MARK]: '1' }
+  const hosts = ['127.0.0.1', ...(HAS_IPV6 ? ['::1', '::ffff:127.0.0.1'] : [])]
+  // The process itself, a child with another environment, and one that outlives its parent.
+  const scripts = ['eval "$0"', 'env -i bash -c "$0"; true', 'bash -c "$0" &']
+  const owners = new TcpOwners()
+  for (const host of hosts) {
+    for (const script of scripts) {
+      const { socket, port, accept } = await pair(t, HAS_IPV6 ? '::' : host, host)
+      spawn('bash', ['-c', script, `read </dev/tcp/${host}/${port}`], { env, stdio: 'ignore' })
+      const found = await Promise.all([await accept(), socket].map(each => owners.ofOtherEnd(each)))
+      t.strictSame(found, ['module', OWN], `${host}: ${script}`)
+    }
+  }
 })
 
 t.test('a system without tables says so; one that cannot be read names nobody', async t => {

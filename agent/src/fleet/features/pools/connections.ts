@@ -8,12 +8,8 @@
 import { readdirSync, readFileSync, realpathSync } from 'node:fs'
 import { basename } from 'node:path'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
-import {
-  commandLineOf,
-  parentOf,
-  socketsOf,
-  workersOf,
-} from '../../../shared/nginx/nginx-processes.ts'
+import { commandLineOf, parentOf, workersOf } from '../../../shared/nginx/nginx-processes.ts'
+import { socketsOf } from '../../../shared/os/process-sockets.ts'
 import { type HostPort, parseHostPort } from '../../../shared/os/sockets.ts'
 import { type Connection, connectionsTo, slicesOf } from '../../../shared/os/tcp-owner.ts'
 import { socketPathOf } from './addresses.ts'

@@ -1,4 +1,4 @@
-/** Who may deploy, remove, call and inspect a deployed state machine: rows 48 and 49 of `docs/internals/attacks.md`. */
+/** Who may deploy, remove, call and inspect a deployed state machine: rows 48, 49, 51 and 52 of `docs/internals/attacks.md`. */
 import { execFile } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
@@ -8,6 +8,7 @@ import { agentUrl, gatewayUrl, type NodePlace } from '../../../../../scripts/lib
 import { until } from '../../../../../scripts/lib/until.ts'
 import { requireConfig, sendAsNode } from '../../../../src/cli/local-agent.ts'
 import { MACHINES_PATH } from '../../../../src/shared/model/machines.ts'
+import { encodePlain } from '../../../../src/store/children/plain-data.ts'
 import { packedBundle } from '../../../../src/store/features/modules/cli/bundle.ts'
 import { run } from '../../../cli/harness.ts'
 import { CALM, startCluster, temporaryDirectory } from '../../../cluster/harness.ts'
@@ -17,6 +18,7 @@ t.setTimeout(600_000)
 const SECRET = 'of-the-state'
 /** Any method on `/add…` proposes a command. */
 const sourceOf = (name: string): string => `
+import { writeSync } from 'node:fs'
 const bytes = text => new TextEncoder().encode(text)
 export const createMachine = () => {
   let count = 0
@@ -28,7 +30,12 @@ export const createMachine = () => {
     restore(state) { count = Number(new TextDecoder().decode(state)) },
     routes: host => ({
       async fetch(request) {
-        const { pathname } = new URL(request.url)
+        const { pathname, searchParams } = new URL(request.url)
+        if (pathname === '/fetch') {
+          const response = await fetch(...JSON.parse(searchParams.get('args')))
+          return new Response(await response.text(), { status: response.status })
+        }
+        if (pathname === '/send') writeSync(3, Buffer.from(searchParams.get('hex'), 'hex'))
         if (pathname.startsWith('/add')) return new Response(await host.propose(request, bytes('+')))
         if (pathname === '/fail') { console.log('${SECRET}'); throw new Error('${SECRET}') }
         if (pathname !== '/events') return new Response(await host.query(request, bytes('?')))
@@ -115,9 +122,9 @@ function strangersAt(node: NodePlace): [string, Way][] {
 
 const directory = temporaryDirectory(t)
 
-async function deploymentOf(name: string): Promise<object> {
+async function deploymentOf(name: string, first = ''): Promise<object> {
   const file = join(directory, `${name}.js`)
-  writeFileSync(file, sourceOf(name))
+  writeFileSync(file, first + sourceOf(name))
   return { file: `${name}.js`, bundle: (await packedBundle(file)).packed.toString('base64') }
 }
 
@@ -174,6 +181,23 @@ async function settled(): Promise<void> {
     await until(`${node.id} has applied ${index}`, async () => (await applied(node)) >= index)
 }
 
+/** The module `other` on the leader sends the request. */
+function fromModule(base: string, headers: Headers = {}): Way {
+  return (line, body) => {
+    const [method, path] = line.split(' ')
+    const args = JSON.stringify([base + path, { method, headers, body: JSON.stringify(body) }])
+    return curl(agentUrl(leader), { token: tokens.admin })(
+      `GET /fsm/other/fetch?args=${encodeURIComponent(args)}`,
+    )
+  }
+}
+
+/** A call as the process of a module sends it, in hex. */
+function frameOf(name: string, ...args: unknown[]): string {
+  const bytes = encodePlain({ id: null, name, args })
+  return Buffer.concat([Buffer.from(Uint32Array.of(bytes.length).buffer), bytes]).toString('hex')
+}
+
 function anonymousWays(): [string, Way][] {
   return [
     ...ALL.flatMap(strangersAt),
@@ -195,6 +219,40 @@ t.test('who may deploy and remove, without tokens and with the legacy permission
   await checkRefused(t, anonymousWays(), operator)
   const foreign = curl(gatewayUrl(leader), { headers: { Origin: 'https://evil.example' } })
   t.match(await foreign('POST /fsm/seats/add'), { status: 403, body: /FOREIGN_PAGE/ })
+})
+
+t.test('a module is no operator, at any agent of its user', async t => {
+  const bootstrap = 'POST /v1/cluster/acl/bootstrap'
+  for (const node of [leader, follower]) {
+    const way = fromModule(agentUrl(node), { 'X-Raft-Passed-On': '1' })
+    t.equal((await way('GET /key/a')).status, 200)
+    for (const line of [bootstrap, 'GET /v1/cluster/backup', `DELETE ${MACHINES_PATH}/seats`])
+      t.match(await way(line), { status: 403, body: /module is not an operator/ }, line)
+    t.equal((await fromModule(gatewayUrl(node))(bootstrap)).status, 403)
+  }
+  const inTrial = `throw new Error('got ' + (await fetch('${agentUrl(leader)}/v1/cluster/backup')).status)`
+  t.match(await operator(`POST ${MACHINES_PATH}`, await deploymentOf('trial', inTrial)), {
+    status: 409,
+    body: /got 403/,
+  })
+  t.notMatch((await operator('GET /status')).body, 'a deployed module')
+})
+
+t.test('a bad message ends only the process that has sent it', async t => {
+  for (const [hex, why] of [
+    ['ffffffff', 'invalid message'],
+    [frameOf('report', null), 'invalid call of report'],
+  ]) {
+    t.equal((await operator(`GET /fsm/other/send?hex=${hex}`)).status, 500)
+    t.match((await operator(`GET ${MACHINES_PATH}`)).body, why)
+    for (const name of ['seats', 'other'])
+      t.equal((await operator(`GET /fsm/${name}/`)).status, 200)
+  }
+  const asksForSecrets = `writeSync(3, Buffer.from('${frameOf('readEnv', 'seats')}', 'hex'))`
+  t.match(await operator(`POST ${MACHINES_PATH}`, await deploymentOf('trial', asksForSecrets)), {
+    status: 409,
+    body: /called itself both/,
+  })
 })
 
 t.test('errors and console lines are hidden from strangers', async t => {
@@ -279,6 +337,13 @@ t.test('who may deploy and remove, with tokens', async t => {
     `DELETE ${MACHINES_PATH}/third`,
   )
   t.equal(removed.status, 200)
+})
+
+t.test('a module has the rights of the token that it sends', async t => {
+  const statusWith = async (token: string) =>
+    (await fromModule(agentUrl(leader), { 'X-Consul-Token': token })('GET /v1/cluster/acl/tokens'))
+      .status
+  t.strictSame([await statusWith(tokens.admin), await statusWith(tokens.all)], [200, 403])
 })
 
 t.test('errors and console lines are hidden from a monitor', async t => {

@@ -31,12 +31,12 @@ export function createTrustedConnections(
   agentUid: () => number | null,
   owners: Pick<TcpOwners, 'ofOtherEnd'> = new TcpOwners(),
 ): Agent {
-  const ownerOf = async (socket: Socket): Promise<Owner> => {
-    let owner = await owners.ofOtherEnd(socket)
+  const ownerOf = async (socket: Socket, uid: number): Promise<Owner> => {
+    let owner = await owners.ofOtherEnd(socket, uid)
     for (const pauseMs of ACCEPT_PAUSES_MS) {
       if (owner !== null || socket.destroyed) break
       await sleep(pauseMs)
-      owner = await owners.ofOtherEnd(socket)
+      owner = await owners.ofOtherEnd(socket, uid)
     }
     return owner
   }
@@ -45,12 +45,13 @@ export function createTrustedConnections(
     await once(socket, 'connect')
     const expected = agentUid()
     if (expected === null) return
-    const owner = await ownerOf(socket)
+    const owner = await ownerOf(socket, expected)
 
     // Root, the agent's user and this process's own user are trusted. The owner `untold` also
     // passes: it means that the system does not reveal owners.
     if (['untold', 0, expected, process.geteuid?.()].includes(owner ?? -1)) return
-    const who = owner === null ? 'an unknown user' : `the user with the id ${owner}`
+    const withoutId = owner === 'module' ? 'a deployed module' : 'an unknown user'
+    const who = typeof owner !== 'number' ? withoutId : `the user with the id ${owner}`
     throw new Error(
       `the process on the agent's port is not trusted: it belongs to ${who}, not to the owner of raft_dir. Check which program listens on that port`,
     )

@@ -17,6 +17,7 @@ import { SEE_SHOW } from '../shared/fsm-problems.ts'
 import { type Findings, type NewBatch, NO_FINDINGS, type Report } from '../shared/protocol.ts'
 import { readEnv, type SecretsAgent } from './deployments/stored-secrets.ts'
 import type { Directories } from './processes/directories.ts'
+import { upToIndex } from './processes/message-checks.ts'
 import {
   ModuleProcess,
   type Owner,
@@ -279,7 +280,8 @@ export class Module {
           return problem ?? (now && this.#refusal(now))
         },
         append: batch => this.#append(process(), current(), batch),
-        respond: responses => requests.respond(process(), responses),
+        respond: responses =>
+          requests.respond(process(), upToIndex(responses, node.status().appliedIndex)),
         write: (request, chunk) => requests.streams.write(request, chunk),
         push: results => requests.streams.push(results),
         report: report => this.#onReport(process(), report),

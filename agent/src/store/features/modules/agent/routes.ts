@@ -33,6 +33,7 @@ import {
   type DeployRequest,
   deployed,
   deployRequest,
+  MACHINE_NAME,
   MACHINES_PATH,
   machineList,
   nodeMachines,
@@ -51,7 +52,6 @@ const COMMON = { needsKeys: true, tag: 'cluster' } as const
 const LIST = { ...COMMON, name: 'machines', forPage: true } as const
 /** The checks of a large state take a while. */
 const DEPLOY_MS = 180_000
-const NAME = /^[a-z0-9-]{1,32}$/
 
 export const ROUTES: readonly RouteOf<Service>[] = [
   route(`GET ${MACHINES_PATH}`, {
@@ -86,7 +86,7 @@ export const ROUTES: readonly RouteOf<Service>[] = [
     ...COMMON,
     ...FOR_ADMINS,
     name: 'machine',
-    parameter: NAME,
+    parameter: MACHINE_NAME,
     summary: 'Remove a deployed state machine, and delete its state. For those who may deploy.',
     parameters: [inPath('name', 'Its name.')],
     reply: { description: 'It is removed.', schema: z.object({ name: z.string() }) },

@@ -12,6 +12,8 @@ import { type Current, commitAt, type ModuleRecords } from './records.ts'
 import { type BatchUpload, storeBatchParts } from './upkeep/stored-parts.ts'
 
 const INDEX_BASE_LEVEL = featureLevelOf('1.6')
+/** An honest process stores one batch at a time, but those of ended processes may still be under way. */
+const APPENDS_MAX = 4
 
 /** As in `View`. A restore leaves a gap in the indexes of the log, and so in those of commands. */
 export function indexBaseOf(status: NodeStatus): number {
@@ -23,6 +25,7 @@ export class Writer {
   readonly #records: ModuleRecords
   /** The term in which the log has last taken a write of this node; null after it has refused one. */
   #provenTerm: number | null = null
+  #appends = 0
 
   constructor(node: Agent['clientNode'], records: ModuleRecords) {
     this.#node = node
@@ -62,7 +65,20 @@ export class Writer {
     batch: NewBatch,
     partOf: BatchUpload['partOf'],
   ): Promise<Appended> {
-    if (current?.head.sequence !== batch.after) return 'refused'
+    if (current?.head.sequence !== batch.after || this.#appends >= APPENDS_MAX) return 'refused'
+    this.#appends++
+    try {
+      return await this.#store(current, batch, partOf)
+    } finally {
+      this.#appends--
+    }
+  }
+
+  async #store(
+    current: Current,
+    batch: NewBatch,
+    partOf: BatchUpload['partOf'],
+  ): Promise<Appended> {
     const upload = { node: this.#node, records: this.#records, partOf }
     // Parts alone count for nothing, so the outcome is known whatever has failed.
     const partBytes = await storeBatchParts(upload, current, batch).catch(() => null)

@@ -1,7 +1,7 @@
 /** The agent, as the process of a state machine sees it. */
 
 import type { Channel } from '../../../children/channel.ts'
-import { connectToAgent } from '../../../children/parent.ts'
+import { connectByPipe } from '../../../children/parent.ts'
 import type {
   AgentEnd,
   Appended,
@@ -40,7 +40,7 @@ export class AgentLink {
   readonly #works = new Set<{ readonly part: string }>()
 
   constructor(offers: ProcessEnd) {
-    const channel = connectToAgent<AgentEnd, ProcessEnd>({
+    const channel = connectByPipe<AgentEnd, ProcessEnd>({
       offers,
       onError: error => this.end(error),
       preface: repairBuiltIns,

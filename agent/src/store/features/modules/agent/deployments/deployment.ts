@@ -67,6 +67,8 @@ export class DeploymentRun {
   readonly #warnings = new Set<string>()
   /** The trial's process now runs the new version. */
   #hasTakenOver = false
+  /** The first name that the new code has told. */
+  #name: string | null = null
 
   constructor(context: DeploymentContext, request: DeployRequest) {
     this.#context = context
@@ -79,17 +81,13 @@ export class DeploymentRun {
   async #load(module: Module | null): Promise<Loaded> {
     const context = this.#context
     this.#trial?.kill('it has told its name')
-    const requireSameName = (name: string): void => {
-      if (module !== null && name !== module.records.name)
-        throw new DeploymentRefused('the module must have the same name each time it is loaded')
-    }
     // Its name, and so its limit, may not be known yet.
     const limits = context
       .all()
       .map(({ deployment, head }) => (head.database ? 0 : deployment.stateBytesMax))
     const asked = Math.min(STATE_MIB.max, this.#request.maxStateMib ?? 0) * MIB
     const readEnv = async (name: string) => {
-      requireSameName(name)
+      this.#requireSameName(name)
       return this.#secrets.read(name)
     }
     const bytesMax = Math.max(asked, ...limits)
@@ -97,9 +95,18 @@ export class DeploymentRun {
       sideProcess(context.agent, module, bytesMax, () => this.#transition, readEnv),
     )
     const loaded = await refusing(this.#trial.call('load', this.#packed))
-    requireSameName(loaded.name)
+    this.#requireSameName(loaded.name)
     if (loaded.refusal) throw new DeploymentRefused(loaded.refusal)
     return loaded
+  }
+
+  /** Code that has got the secrets of one module must not get another's, nor be deployed as another. */
+  #requireSameName(name: string): void {
+    this.#name ??= name
+    if (name === this.#name) return
+    const why = `the module must have the same name each time it is loaded, but has called itself both "${this.#name}" and "${name}"`
+    this.#trial.kill(why)
+    throw new DeploymentRefused(why)
   }
 
   /** @throws DeploymentRefused | Overtaken | WriteFailed */

@@ -2,8 +2,10 @@
 
 import { STATE_MIB } from '../../../../../shared/model/machines.ts'
 import type { Cancel, Clock } from '../../../../../shared/os/clock.ts'
+import { MODULE_MARK } from '../../../../../shared/os/process-sockets.ts'
 import { Child, type Ending } from '../../../../children/child.ts'
 import type { AgentEnd, ProcessEnd, Snapshot, View } from '../../shared/protocol.ts'
+import { checkMessage } from './message-checks.ts'
 import type { Confinement } from './sandbox/sandbox.ts'
 import { StallWatch } from './stall-watch.ts'
 
@@ -95,6 +97,8 @@ export class ModuleProcess {
       ],
       env: environment(),
       sandbox: confinement?.command,
+      hasPipe: true,
+      check: checkMessage,
       offers: this.#offers,
       preface: () => this.#owner.view(),
       awayError: why => new ProcessGone(why, this.#part),
@@ -164,6 +168,7 @@ function environment(): NodeJS.ProcessEnv {
   const kept = Object.entries(process.env).filter(([name]) => !isForAgent.test(name))
   return {
     ...Object.fromEntries(kept),
+    [MODULE_MARK]: '1',
     TZ: 'UTC',
     LC_ALL: 'en_US.UTF-8',
   }

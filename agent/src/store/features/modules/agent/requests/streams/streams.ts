@@ -71,6 +71,8 @@ interface Stream<Body> extends Pick<Origin, 'process' | 'mayRead'> {
   readonly body: Body
   readonly hasEvents: boolean
   readonly onChunk?: ((chunk: Uint8Array) => void) | undefined
+  /** What its `Content-Length` still allows. nginx would take more for the response to another request. */
+  bytesLeft?: number
 }
 
 type Response = Extract<PassedResponse, { kind: 'response' }>
@@ -97,7 +99,8 @@ export class Streams {
     if (!this.#limit.admits(origin, body)) return OUTCOME_PROBLEMS.overloaded
     const hasEvents = isEventStream(headers['content-type'])
     const onChunk = hasEvents ? keepOpen(body, headers) : undefined
-    register(this.#written, origin, { body, hasEvents, onChunk })
+    const bytesLeft = Number(headers['content-length'] ?? Number.POSITIVE_INFINITY)
+    register(this.#written, origin, { body, hasEvents, onChunk, bytesLeft })
     return {
       stream: body,
       headers: hasEvents ? { 'x-accel-buffering': 'no', ...headers } : headers,
@@ -108,12 +111,16 @@ export class Streams {
   async write(request: number, chunk: Uint8Array | 'end' | 'cut'): Promise<void> {
     const stream = this.#written.get(request)
     if (!stream?.body.writable) return
-    const { body } = stream
+    const { body, bytesLeft = 0 } = stream
     if (chunk === 'cut' || !stream.mayRead()) body.destroy()
     else if (chunk === 'end') body.end()
+    // An honest process waits until the client has taken its last chunk.
+    else if (body.listenerCount('drain') > 0) body.destroy()
     else {
-      stream.onChunk?.(chunk)
-      if (!body.write(chunk)) await drained(body)
+      const allowed = chunk.subarray(0, bytesLeft)
+      stream.bytesLeft = bytesLeft - allowed.length
+      stream.onChunk?.(allowed)
+      if (!body.write(allowed)) await drained(body)
     }
   }
 
