@@ -571,6 +571,12 @@ const MACHINES: Readonly<Record<string, string>> = {
   "time for which other code, such as a loop in a route, blocks the module's process": time(
     inMachines('SILENCE_MS'),
   ),
+  "one message from the module's process to the agent": bytes(
+    constantIn('store/children', 'MESSAGE_BYTES_MAX'),
+  ),
+  "messages between the agent and the module's process that wait, in each direction": bytes(
+    constantIn('store/children', 'HELD_BYTES_MAX'),
+  ),
   'JavaScript heap of a module, by default': `${inMachines('HEAP_PER_STATE') * STATE_MIB.default} MiB`,
   "share of the module's JavaScript heap that its state may fill": `${Math.round(100 * HEAP_SHARE.FULL)} %`,
   "time for which the module's process runs, but gets none of its work done": time(

@@ -18,6 +18,7 @@ import type { SystemdHost } from '../../../scripts/net/systemd-host.ts'
 import { OPENING_NAMES } from '../../src/framework/platform/openings.ts'
 import { temporaryDirectory } from '../cluster/harness.ts'
 import { ATTEMPTS, KEYS, type Reach, type Target } from './attackers/attempts.ts'
+import { deployModules, inModule, trySandbox } from './attackers/dependency.ts'
 import { stolenEdge } from './attackers/edges.ts'
 import {
   asNode,
@@ -38,7 +39,7 @@ import { onThreeHosts, type Steps, type Three } from './machines.ts'
 /** Each position of a row has to get exactly what the row says. */
 interface Attacker {
   readonly positions: (state: ClusterState) => Promise<readonly Position[]> | readonly Position[]
-  /** Without tokens it could do what everybody can. */
+  /** Without tokens it could do what everybody can, or the manual promises nothing. */
   readonly onlyWithTokens?: true
 }
 
@@ -59,7 +60,9 @@ let admin = ''
 /** A line of the private key of a server that all gateways have, and of a site for a group without edges. */
 const siteKeys = { near: '', far: '' }
 
-await onThreeHosts(t, ['trixie', 'trixie', 'trixie'], async (owner, hosts): Promise<Steps> => {
+await onThreeHosts(t, ['trixie', 'trixie', 'trixie'], stepsOf, ['bubblewrap'])
+
+async function stepsOf(owner: Test, hosts: Three): Promise<Steps> {
   const file = await buildPackage(temporaryDirectory(owner), '--uncompressed')
   for (const host of hosts) host.upload(file)
   // The leader has to stay, also on a busy machine.
@@ -76,20 +79,22 @@ await onThreeHosts(t, ['trixie', 'trixie', 'trixie'], async (owner, hosts): Prom
     'secure locks nobody out': t => tryLockOut(t, hosts),
     secured: after('secure', { isSecured: true, needsTokens: false }),
     'secured, with tokens': after('acl enable', { isSecured: true, needsTokens: true }),
+    'a module stays in its sandbox': t => trySandbox(t, hosts[2], admin),
     'not secured, with tokens': after(open, { isSecured: false, needsTokens: true }),
   }
-})
+}
 
 async function setUp(t: Test, owner: Test, hosts: Three): Promise<void> {
   const [first, replica, last] = hosts
   await first.run(
-    'raft-nginx init --name prod --address 10.0.0.1 --structure; useradd -s /bin/sh alice',
+    'raft-nginx init --name prod --address 10.0.0.1 --structure --allow-machines; useradd -s /bin/sh alice',
   )
   siteKeys.near = await importSite(owner, first, 'shop.example')
   siteKeys.far = await importSite(owner, first, 'bank.example')
   await first.run(`raft-nginx gateway label gw1 tier=core; raft-nginx group set core tier=core
     raft-nginx site set bank.example --redirect https://shop.example --group core`)
   await serveSite(first)
+  await deployModules(first)
   const secrets = new Map<string, string>()
   for (const [name, options] of Object.entries(TOKENS))
     secrets.set(name, await addToken(first, options))
@@ -124,6 +129,8 @@ async function setUp(t: Test, owner: Test, hosts: Three): Promise<void> {
     attackers.set(name, { onlyWithTokens: true, positions: () => [{ ways: withToken(secret) }] })
   const backup = { ways: withToken(hashes.near), finds: filesOf(first, 'root', 'backup.sqlite') }
   attackers.set('a backup', { onlyWithTokens: true, positions: () => [backup] })
+  const positions = () => [first, last].map(host => inModule(host, admin))
+  attackers.set("a module's dependency", { onlyWithTokens: true, positions })
   const rows = readTable().map(({ name }) => name)
   t.strictSame(rows.toSorted(), [...attackers.keys()].sort(), 'every row has an attacker')
 }
@@ -167,7 +174,9 @@ async function joinAs(
   name: string,
 ): Promise<void> {
   const { token } = JSON.parse(await voter.run(`raft-nginx join-token --${role} --json`))
-  await host.run(`raft-nginx join 10.0.0.1 --token ${token} --node ${name} --wait 120`)
+  await host.run(
+    `raft-nginx join 10.0.0.1 --token ${token} --node ${name} --allow-machines --wait 120`,
+  )
   await serveSite(host)
 }
 

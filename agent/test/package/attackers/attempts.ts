@@ -101,7 +101,7 @@ const changeMembers: Attempt = async (position, target) => {
   return String(after) !== String(before)
 }
 
-/** Code on a host can make tokens. These hosts have not agreed to run any, which only an admin gets to hear. */
+/** Code on a host without a sandbox can make tokens. This bundle is empty, which only an admin gets to hear. */
 function mayDeploy(position: Position): Promise<boolean> {
   const body = { file: 'a.js', bundle: '' }
   const requests = ['', '/ui/api'].map(prefix => post(`${prefix}/v1/cluster/machines`, body))

@@ -74,17 +74,28 @@ export function overNetwork(host: SystemdHost, port: 8100 | 8185, token?: string
   }
 }
 
-function as(user: string): string {
-  return `setpriv --reuid=${user} --regid=$(id -g ${user}) --init-groups`
+/** Runs a command line, and returns what it prints. */
+type Shell = (line: string) => Promise<string>
+
+function shellOf(host: SystemdHost, user: string): Shell {
+  return line => host.run(`setpriv --reuid=${user} --regid=$(id -g ${user}) --init-groups ${line}`)
 }
 
 export function filesOf(host: SystemdHost, user: string, paths = OUR_FILES) {
+  return filesIn(shellOf(host, user), paths)
+}
+
+function filesIn(shell: Shell, paths: string) {
   return async (text: string): Promise<boolean> =>
-    (await host.run(`${as(user)} grep -rlsF -D skip -e '${text}' ${paths} || true`)) !== ''
+    (await shell(`grep -rlsF -D skip -e '${text}' ${paths} || true`)) !== ''
 }
 
 /** A process of this user: the agent's port, the client port, nginx's socket to the agent, and the user's files. */
 export function onHost(host: SystemdHost, user: string): Required<Omit<Position, 'identity'>> {
+  return inShell(host, shellOf(host, user))
+}
+
+export function inShell(host: SystemdHost, shell: Shell): Required<Omit<Position, 'identity'>> {
   const targets = [
     `http://${addressOf(host)}:8185`,
     `http://${addressOf(host)}:8100`,
@@ -96,11 +107,11 @@ export function onHost(host: SystemdHost, user: string): Required<Omit<Position,
         const data = body === undefined ? '' : `-d '${JSON.stringify(body)}'`
         const curl = `curl -s -m 60 -w '%{http_code}' -X ${method} ${data} ${target}'${path}'`
         // 7: the user may not open the socket.
-        const printed = await host.run(`${as(user)} ${curl} || [ $? = 7 ]`)
+        const printed = await shell(`${curl} || [ $? = 7 ]`)
         return { status: Number(printed.slice(-3)), body: printed.slice(0, -3) }
       },
   )
-  return { ways, finds: filesOf(host, user) }
+  return { ways, finds: filesIn(shell, OUR_FILES) }
 }
 
 /** What root copies from a node. */
