@@ -90,9 +90,10 @@ export class DeploymentRun {
       this.#requireSameName(name)
       return this.#secrets.read(name)
     }
-    const bytesMax = Math.max(asked, ...limits)
+    const subject = () => this.#transition
+    const stateBytesMax = Math.max(asked, ...limits)
     this.#trial = await refusing(
-      sideProcess(context.agent, module, bytesMax, () => this.#transition, readEnv),
+      sideProcess(context.agent, { module, subject, stateBytesMax, readEnv }),
     )
     const loaded = await refusing(this.#trial.call('load', this.#packed))
     this.#requireSameName(loaded.name)

@@ -107,11 +107,8 @@ export class Transfers {
     const current = () =>
       module.current()?.head.database?.id === database ? module.current() : null
     const source = module.records.source(node, current)
-    const process = await sideProcess(this.#agent, module, 0, () => ({
-      source,
-      directory,
-      current: current(),
-    }))
+    const subject = () => ({ source, directory, current: current() })
+    const process = await sideProcess(this.#agent, { module, subject })
     await process
       .call('copyDatabase', module.placeOf(database).directory)
       .finally(() => process.kill('the export is made'))

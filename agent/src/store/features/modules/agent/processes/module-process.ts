@@ -1,5 +1,6 @@
 /** The agent's end of a process that runs one version of a deployed state machine: its environment, and its limits. */
 
+import { messageOf } from '../../../../../shared/lib/error-message.ts'
 import { STATE_MIB } from '../../../../../shared/model/machines.ts'
 import type { Cancel, Clock } from '../../../../../shared/os/clock.ts'
 import { MODULE_MARK } from '../../../../../shared/os/process-sockets.ts'
@@ -141,12 +142,15 @@ export class ModuleProcess {
   }
 
   #watchSandbox(confinement: Confinement, clock: Clock): void {
-    this.#stopSandboxWatch = clock.after(SANDBOX_CHECK_MS, async () => {
-      const why = await confinement.whyOutdated().catch(() => null)
+    const check = async (): Promise<void> => {
+      const why = await confinement
+        .whyOutdated()
+        .catch(error => `its sandbox could not be checked: ${messageOf(error)}`)
       if (this.hasEnded) return
       if (why === null) this.#watchSandbox(confinement, clock)
       else this.#child.kill(why, { isFromOutside: true })
-    })
+    }
+    this.#stopSandboxWatch = clock.after(SANDBOX_CHECK_MS, () => void check())
   }
 
   async #probe(): Promise<void> {

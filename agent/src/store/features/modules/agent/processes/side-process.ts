@@ -14,16 +14,18 @@ export interface Subject {
   readonly current?: Current | null
 }
 
-/**
- * @param module whose directory the process gets. Null: it gets none
- * @param stateBytesMax of a state in memory
- */
+interface SideOptions {
+  /** Whose directory the process gets. Null: it gets none. */
+  readonly module: Module | null
+  readonly subject: () => Subject | null
+  /** Of a state in memory. */
+  readonly stateBytesMax?: number
+  readonly readEnv?: AgentEnd['readEnv']
+}
+
 export async function sideProcess(
   agent: ModuleAgent,
-  module: Module | null,
-  stateBytesMax: number,
-  subject: () => Subject | null,
-  readEnv: AgentEnd['readEnv'] = async () => ({}),
+  { module, subject, stateBytesMax = 0, readEnv = async () => ({}) }: SideOptions,
 ): Promise<ModuleProcess> {
   return new ModuleProcess({
     clock: agent.clock,

@@ -6,6 +6,7 @@
  *   Where modules must be able to create files, as in /tmp, only the file itself is hidden.
  * - Each directory above these becomes a mount point, which a module cannot rename.
  */
+import type { Dirent } from 'node:fs'
 import { lstat, readdir, readlink, realpath, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { basename, dirname, join, resolve } from 'node:path'
@@ -138,22 +139,29 @@ async function hideEntries(
 ): Promise<Mount[]> {
   const entries = await readdir(folder, { withFileTypes: true }).catch(() => null)
   if (entries === null) return hide(folder)
-  const isFiltered = entries.length <= ENTRIES_MAX && !isCommon(folder)
+  const isOurs = ({ name }: Dirent): boolean =>
+    neighbours?.test(name) || names.some(ours => `${name}.`.startsWith(`${ours}.`))
+  if (entries.length <= ENTRIES_MAX && !isCommon(folder))
+    return filter(
+      folder,
+      entries.filter(entry => entry.isSymbolicLink() || !isOurs(entry)),
+    )
   const mounts: Mount[] = []
-  if (isFiltered)
-    for (const mount of await hide(folder)) mounts.push({ ...mount, kind: 'filtered' })
   for (const entry of entries) {
+    // Related plain files come and go, and each would restart the modules.
+    const isHidden = entry.isFile() ? names.includes(entry.name) : isOurs(entry)
+    if (isHidden && !entry.isSymbolicLink()) mounts.push(...(await hide(join(folder, entry.name))))
+  }
+  return mounts
+}
+
+async function filter(folder: string, kept: readonly Dirent[]): Promise<Mount[]> {
+  const mounts = (await hide(folder)).map((mount): Mount => ({ ...mount, kind: 'filtered' }))
+  for (const entry of kept) {
     const path = join(folder, entry.name)
-    const isOurs =
-      neighbours?.test(entry.name) || names.some(name => `${entry.name}.`.startsWith(`${name}.`))
-    if (entry.isSymbolicLink()) {
-      if (isFiltered) mounts.push({ kind: 'link', path, target: await readlink(path) })
-    } else if (isFiltered) {
-      if (!isOurs) mounts.push({ kind: 'kept', path })
-    } else if (entry.isFile() ? names.includes(entry.name) : isOurs) {
-      // Related plain files come and go, and each would restart the modules.
-      mounts.push(...(await hide(path)))
-    }
+    const target = entry.isSymbolicLink() && (await readlink(path).catch(() => null))
+    if (target === false) mounts.push({ kind: 'kept', path })
+    else if (target !== null) mounts.push({ kind: 'link', path, target })
   }
   return mounts
 }

@@ -11,7 +11,15 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { privateTmp } from '../../../../../../shared/os/temporary-directory.ts'
 import type { Agent } from '../../../../feature.ts'
 import { findSupport, type Support } from './bubblewrap.ts'
-import { arrange, hideAll, identityOf, type Mount, optionsFor, type Places, show } from './mounts.ts'
+import {
+  arrange,
+  hideAll,
+  identityOf,
+  type Mount,
+  optionsFor,
+  type Places,
+  show,
+} from './mounts.ts'
 import { ownPlaces } from './own-places.ts'
 
 /** How often the places are looked up again. */
@@ -64,8 +72,7 @@ export class Sandbox {
     const hidden = await this.#hidden()
     const shown = home === null ? [] : await show(home, 'own', hidden)
     if (home !== null && shown.length === 0) throw new Error(DIRECTORY_GONE)
-    for (const path of this.#places.readOnly)
-      shown.push(...(await show(path, 'read-only', hidden)))
+    for (const path of this.#places.readOnly) shown.push(...(await show(path, 'read-only', hidden)))
     const known = new Set(hidden.map(({ identity }) => identity))
     return {
       command: [...support.command, ...optionsFor(arrange([...hidden, ...shown])), '--'],
