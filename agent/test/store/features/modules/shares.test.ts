@@ -208,7 +208,7 @@ for (const [name, make, alone, lost] of [
     const ask = make((caller, stream) => held[caller].push(stream))
     let id = 0
     const after = async (caller, count) => {
-      for (let left = count; left > 0; left--) ask({ module: 'shop', caller }, id++)
+      for (let left = count; left > 0; left--) void ask({ module: 'shop', caller }, id++)
       await nextTurn()
       return Object.values(held).map(all => all.filter(stream => !stream?.destroyed).length)
     }

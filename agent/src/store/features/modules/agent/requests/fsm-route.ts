@@ -138,8 +138,7 @@ async function serve(
     patience: patienceOf(exchange),
     mayRead: () => checkReadAll(exchange, key) === null,
   }
-  // The fast path has no response object. Its writes are commands, which run even if their client leaves.
-  const closing = outgoing ?? (isRead ? incoming.socket : null)
+  const closing = outgoing ?? socketOfRead(exchange, client)
   const asking = { request, client, outgoing: closing, token: head.token }
   const own = await askHere(module, asking)
   const answer =
@@ -149,6 +148,11 @@ async function serve(
   if (location)
     Object.assign(reply.headers, { location: locationForClient(location, PREFIX + name) })
   return reply
+}
+
+/** The fast path has no response that could close. Its writes are commands, which run even if their client leaves. */
+function socketOfRead({ incoming }: Exchange, { kind }: Client): NodeJS.EventEmitter | null {
+  return kind === 'read' ? incoming.socket : null
 }
 
 export function keyOfModule(name: string): Buffer {
