@@ -588,10 +588,10 @@ const MACHINES: Readonly<Record<string, string>> = {
     inMachines('RESULTS_BYTES_MAX'),
   ),
   'wait of a command for its module, as during a deployment': time(
-    numberIn('store/features/modules/requests.ts', 'const WAIT_MS = .* write: '),
+    numberIn('store/features/modules/agent/requests/requests.ts', 'const WAIT_MS = .* write: '),
   ),
   'wait of a query for its module': time(
-    numberIn('store/features/modules/requests.ts', 'const WAIT_MS = \\{ read: '),
+    numberIn('store/features/modules/agent/requests/requests.ts', 'const WAIT_MS = \\{ read: '),
   ),
   'unanswered requests for one module on one node': bytes(WAITING_LIMITS.bytes),
   'writes in the process of a module': count(inMachines('WRITES_IN_PROCESS')),
