@@ -557,6 +557,7 @@ const MACHINES: Readonly<Record<string, string>> = {
   'largest `--max-state` for a module in memory': `${STATE_MIB.max} MiB`,
   'database of a module, without free pages': `${DATABASE_MIB.default} MiB`,
   'largest `--max-state` for a database': `${DATABASE_MIB.max} MiB`,
+  'file of `machine deploy --from`, with its idempotency keys': `${DATABASE_MIB.file} MiB`,
   'size of the database pages that one command changes': bytes(inMachines('TRANSACTION_BYTES_MAX')),
   'time of the migrations of one deployment': time(MIGRATIONS_MS),
   'characters of the statement of `machine query`': count(SELECT_LIMITS.chars),

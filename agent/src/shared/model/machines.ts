@@ -15,7 +15,12 @@ export const PACKED_CODE_BYTES_MAX = 750_000
 /** The limit for the size of a snapshot, which each deployment may choose. */
 export const STATE_MIB = { default: 64, max: 256 } as const
 /** Likewise for the used pages of a database. */
-export const DATABASE_MIB = { default: 1024, max: 2048 } as const
+export const DATABASE_MIB = {
+  default: 1024,
+  max: 2048,
+  /** Of an upload. An export also has the results for idempotency keys, which `max` does not count. */
+  file: 3072,
+} as const
 /** The error code of a deployment that has `from`, and needs `replace`. */
 export const DATA_EXISTS = 'DATA_EXISTS'
 

@@ -4,6 +4,7 @@ import { Hono } from 'hono'
 import t from 'tap'
 import { refusalOf } from '../../../src/client/errors.ts'
 import { defineMachine } from '../../../src/machine/author.ts'
+import { longTest } from '../../tier.ts'
 import { opened } from './opened.ts'
 
 /** The table has the name of the one with which SQLite counts pages. */
@@ -54,7 +55,7 @@ t.test('long results push out only results of their own queue, and no key', asyn
   }
 })
 
-t.test('the newest 100,000 keys stay, and dropped results free their pages', async t => {
+longTest('the newest 100,000 keys stay, and dropped results free their pages', async t => {
   const module = opened(TABLE)
   for (let n = 0; n < 100_100; n++) module.command(text(n < 40_000 ? 3500 : 1), { key: `k${n}` })
   t.equal(module.command(again, { key: 'k100' }).code, 'RESULT_DROPPED')

@@ -47,8 +47,8 @@ async function normalized(
   try {
     const { isJson } = copySource(resolve(file), copy)
     const bytes = statSync(copy).size
-    if (bytes > DATABASE_MIB.max * 2 ** 20)
-      throw new Error(`it has ${sizeText(bytes)}; the limit is ${DATABASE_MIB.max} MiB`)
+    if (bytes > DATABASE_MIB.file * 2 ** 20)
+      throw new Error(`it has ${sizeText(bytes)}; the limit is ${DATABASE_MIB.file} MiB`)
     return {
       content: (await open(copy)).createReadStream({ highWaterMark: CHUNK_BYTES }),
       bytes,

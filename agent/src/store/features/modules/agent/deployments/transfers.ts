@@ -84,8 +84,8 @@ export class Transfers {
     const bytes = Buffer.from(chunk.data, 'base64')
     const end = offset + bytes.length
     if (crc32(bytes) !== chunk.crc32) throw new Error('a chunk has a wrong checksum')
-    if (end > DATABASE_MIB.max * 2 ** 20)
-      throw new Error(`a database may have ${DATABASE_MIB.max} MiB at most`)
+    if (end > DATABASE_MIB.file * 2 ** 20)
+      throw new Error(`a database may have ${DATABASE_MIB.file} MiB at most`)
     const id = chunk.id ?? this.#agent.directories.reserve('upload')
     this.#renew('upload', id)
     await this.#makeRoom(id, bytes.length)
