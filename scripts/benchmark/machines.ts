@@ -4,6 +4,7 @@ import { lineBreaks, writeFigures } from './figures.ts'
 import { describeSetup, setupText } from './host.ts'
 import { measureLarge } from './machines/database/large.ts'
 import { measureCommands, measureQueries } from './machines/database/requests.ts'
+import { measureVisitors } from './machines/database/visitors.ts'
 import { measureWaiting, measureWatchers } from './machines/database/watchers.ts'
 import { measureIdle, measureWrites } from './machines/rates.ts'
 import { measureState } from './machines/state.ts'
@@ -22,7 +23,7 @@ import { inSession, requireNginx, within } from './session.ts'
 import { failureOf } from './sites/report.ts'
 
 export const USAGE = `Measures the state machines of "raft-nginx machine deploy", with three agents on this host. A part takes one or two minutes;
-"large" takes longer, and needs 15 GB of disk. A part that fails does not stop the others.
+"visitors" takes five; "large" takes longer, and needs 15 GB of disk. A part that fails does not stop the others.
 Exit status: 0 every "must" holds; 1 otherwise.
 
 usage: scripts/bench machines [options]
@@ -32,6 +33,7 @@ usage: scripts/bench machines [options]
                           queries   against keys, and through a site
                           watchers  commands beside watchers, and the delay to the last one
                           waiting   the CPU time of idle watchers and of waiting timers
+                          visitors  clients of a site against 1.6.0, and beside careless visitors and due timers
                           large     import, commands, memory, restart, deployment, a new node and a snapshot, against 1 MB
                         In memory:
                           writes    writes a second: keys; a counter with Hono routes, by --machine and deployed; the short form
@@ -43,12 +45,13 @@ usage: scripts/bench machines [options]
   --watchers N          watchers: their number (default 1000)
   --idle-watchers N     waiting: the number of watchers (default 5000)
   --timers N            waiting: the number of timers (default 100000)
+  --visitor-seconds N   visitors: measured time beside each of them (default 8)
   --database-mb N       large: the size of the database (default 1000)
   --nginx               writes, idle: write through the leader's nginx (default: to its agent)
   --megabytes LIST      idle, state: sizes of the state (default 1,10,30)
   --times N             large, state: how often each wait is measured (default 3)
   --write-docs          write the tables into scripts/benchmark/reports.md, and their excerpts into the manual
-  --base-port N         first of 400 loopback ports (default 22400)
+  --base-port N         first of 600 loopback ports (default 22400)
 ${COMMON_HELP}
 `
 
@@ -57,6 +60,7 @@ const WITH_DATABASE = {
   queries: measureQueries,
   watchers: measureWatchers,
   waiting: measureWaiting,
+  visitors: measureVisitors,
   large: measureLarge,
 }
 const PARTS = { ...WITH_DATABASE, writes: measureWrites, idle: measureIdle, state: measureState }
@@ -71,6 +75,7 @@ const OPTIONS = {
   watchers: option(whole(1, 1_900), 1_000),
   idleWatchers: option(whole(1, 7_000), 5_000),
   timers: option(whole(1, 1_000_000), 100_000),
+  visitorSeconds: option(positive, 8),
   databaseMb: option(whole(2, 2_000), 1_000),
   nginx: FLAG,
   megabytes: option(listOf(whole(1, 60)), [1, 10, 30]),

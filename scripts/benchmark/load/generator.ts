@@ -77,6 +77,8 @@ async function run(job: Job): Promise<JobResult> {
     p50Ms: percentile(sorted, 0.5),
     p99Ms: percentile(sorted, 0.99),
     maxMs: percentile(sorted, 1),
+    longestWaitMs: Math.max(tally.longestWaitMs, tally.inFlight > 0 ? DRAIN_MS : 0),
+    unanswered: tally.inFlight,
     gapMs: tally.gapMs,
     serverCpuUs,
     clientCpuUs,
@@ -85,7 +87,7 @@ async function run(job: Job): Promise<JobResult> {
 }
 
 function buildLoops(job: Job, tally: Tally): Loop[] {
-  const { dialect, endpoint, concurrency } = job
+  const { dialect, endpoint, concurrency, localAddresses } = job
   const common = { endpoint, tally, requests: new Requests(job) }
   if (job.pipelined) {
     const connections = Math.min(concurrency, SHARED_CONNECTIONS_MAX)
@@ -94,7 +96,9 @@ function buildLoops(job: Job, tally: Tally): Loop[] {
     })
   }
   if (dialect !== 'etcd-grpc') {
-    return Array.from({ length: concurrency }, () => new HttpLoop(common))
+    return Array.from({ length: concurrency }, (_, at) => {
+      return new HttpLoop({ ...common, localAddress: localAddresses?.[at % localAddresses.length] })
+    })
   }
   const Kind = job.valueBytes > GRPC_LEAN_BYTES_MAX ? GrpcStreamLoop : GrpcLoop
   const connections = grpcConnections(job)

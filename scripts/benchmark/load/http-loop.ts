@@ -17,6 +17,7 @@ export interface HttpLoopOptions {
   readonly endpoint: Endpoint
   readonly requests: Requests
   readonly tally: Tally
+  readonly localAddress?: string | undefined
 }
 
 interface Answer {
@@ -46,12 +47,12 @@ export class HttpLoop {
 
   start(): void {
     if (this.#closed) return
-    const { endpoint } = this.#options
+    const { endpoint, localAddress } = this.#options
     const onread = {
       buffer: this.#buffer,
       callback: (bytes: number) => this.#onBytes(bytes),
     }
-    const socket = connect({ ...endpoint, noDelay: true, onread })
+    const socket = connect({ ...endpoint, localAddress, noDelay: true, onread })
     this.#socket = socket
     this.#partial = null
     socket.once('connect', () => this.#ask())

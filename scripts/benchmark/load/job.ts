@@ -44,13 +44,15 @@ export interface Job {
   readonly connectionEach?: boolean
   /** clients share a few HTTP/1.1 connections and pipeline their requests */
   readonly pipelined?: boolean
+  /** source addresses, which clients with an HTTP/1.1 connection of their own take in turn */
+  readonly localAddresses?: readonly string[]
   /** number of different keys */
   readonly keys: number
   /** uses every so many of the stored keys; default 1 */
   readonly keyStep?: number
   readonly valueBytes: number
   /** replaces each write of a key; the body is JSON */
-  readonly post?: { readonly path: string; readonly body: string }
+  readonly post?: { readonly path: string; readonly body: string; readonly host?: string }
   /** replaces each read of a key */
   readonly get?: { readonly path: string; readonly host?: string }
   /** consistency of reads; default `local` */
@@ -77,6 +79,10 @@ export interface JobResult {
   readonly p50Ms: number
   readonly p99Ms: number
   readonly maxMs: number
+  /** like `maxMs`, but also of responses before and after the measured time */
+  readonly longestWaitMs: number
+  /** requests that were still open when the generator gave up */
+  readonly unanswered: number
   /** longest time without a successful response, ms */
   readonly gapMs: number
   /** CPU time of all server processes, microseconds */

@@ -58,7 +58,12 @@ export function writeRequest(
   key: string,
   value: string,
 ): Buffer {
-  if (post) return httpRequest(`POST ${post.path}`, { type: 'application/json', text: post.body })
+  if (post)
+    return httpRequest(
+      `POST ${post.path}`,
+      { type: 'application/json', text: post.body },
+      post.host,
+    )
   switch (dialect) {
     case 'etcd-grpc': {
       const fields = [protobufBytes(1, Buffer.from(key)), protobufBytes(2, Buffer.from(value))]

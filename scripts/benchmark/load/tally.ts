@@ -32,6 +32,7 @@ export class Tally {
   #latenciesMs = new Float64Array(1 << 16)
   #operations = 0
   #gapMs = 0
+  #longestWaitMs = 0
   #lastMs = 0
   #errors = 0
   #firstError: string | null = null
@@ -61,6 +62,14 @@ export class Tally {
   /** Longest time without a response between `measure` and `stop`. */
   get gapMs(): number {
     return this.#gapMs
+  }
+
+  get longestWaitMs(): number {
+    return this.#longestWaitMs
+  }
+
+  get inFlight(): number {
+    return this.#inFlight
   }
 
   get errors(): number {
@@ -109,9 +118,10 @@ export class Tally {
 
   succeeded(startedAtMs: number): void {
     this.#inFlight -= 1
+    const now = performance.now()
+    this.#longestWaitMs = Math.max(this.#longestWaitMs, now - startedAtMs)
     if (this.#measuring) {
       if (this.#operations === this.#latenciesMs.length) this.#grow()
-      const now = performance.now()
       this.#latenciesMs[this.#operations] = now - startedAtMs
       this.#operations += 1
       this.#closeGap(now)

@@ -53,6 +53,9 @@ function measure(args: readonly string[], serverPids: readonly number[]): JobRes
     firstError: /(?:Non-2xx|Socket errors).*/.exec(stdout)?.[0] ?? null,
     // wrk does not report gaps. None is longer than the slowest request.
     gapMs: printed.maxMs,
+    longestWaitMs: printed.maxMs,
+    // wrk does not wait for its last requests.
+    unanswered: 0,
     serverCpuUs,
     clientCpuUs,
     othersShare: othersShare(before, after, serverCpuUs + clientCpuUs),

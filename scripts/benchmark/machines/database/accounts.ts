@@ -6,16 +6,18 @@ import Database from 'better-sqlite3'
 import { DATABASE_MIB } from '../../../../agent/src/shared/model/machines.ts'
 import { agentServer, newestLeader } from '../../../lib/agent-server.ts'
 import { gatewayServer } from '../../../lib/gateway-server.ts'
-import type { NodePlace } from '../../../lib/layout.ts'
+import { type NodePlace, ROOT } from '../../../lib/layout.ts'
 import { until } from '../../../lib/until.ts'
 import { type Call, send } from '../../client.ts'
-import { type Job, loopback } from '../../load/job.ts'
+import { command } from '../../edges/fleet.ts'
+import { type Job, type JobResult, loopback } from '../../load/job.ts'
 import { familyOf } from '../../servers/cluster.ts'
 import { type Session, startCluster } from '../../session.ts'
 import { deployVersion } from '../deployments.ts'
 import { CREATE, FILL, ROWS_PER_MB } from '../modules/accounts-sql.ts'
 import type { Load, Options } from './rows.ts'
 
+export const SITE = 'accounts.test'
 export const PATH = '/fsm/accounts'
 export const DEPOSIT = { path: `${PATH}/deposit`, body: '{}' } satisfies Call
 export const KEYS = 10_000
@@ -54,8 +56,9 @@ export class Accounts {
   }
 
   /** Starts three gateways, on the first 300 ports of the session. */
-  static async startSmall(session: Session, options: Options): Promise<Accounts> {
-    const { nodes } = await startCluster(session, { shortSockets: true })
+  static async startSmall(session: Session, options: Options, build = ROOT): Promise<Accounts> {
+    const settings = { allow_machines: true }
+    const { nodes } = await startCluster(session, { shortSockets: true, build, settings })
     const accounts = new Accounts(session, options, nodes)
     await accounts.importFile(writeAccounts(session, SMALL_MB))
     return accounts
@@ -83,19 +86,38 @@ export class Accounts {
     return sentMs
   }
 
+  /** Publishes the module as `SITE`. @returns the leader's port for sites */
+  async publish(): Promise<number> {
+    const leader = await this.leader()
+    await command(leader, ['site', 'set', SITE, '--no-tls', '--machine', 'accounts'])
+    return leader.sitePorts?.http ?? 0
+  }
+
   /** @param job what differs from writes of keys through the leader's nginx */
   load(job: Partial<Job>): Load {
-    return async seconds =>
-      this.#session.load.runWithoutErrors((job.post ?? job.get)?.path ?? 'keys', {
-        dialect: 'raft-nginx',
-        endpoint: loopback((await this.leader()).gatewayPort),
-        serverPids: this.nodes.flatMap(processesOf),
-        load: 'writes',
-        keys: KEYS,
-        valueBytes: 100,
-        concurrency: this.#options.concurrency,
-        extent: { kind: 'timed', warmUpMs: WARM_UP * seconds * 1_000, measureMs: seconds * 1_000 },
-        ...job,
-      })
+    return async seconds => {
+      const measureMs = seconds * 1_000
+      const extent = { kind: 'timed', warmUpMs: WARM_UP * measureMs, measureMs } as const
+      const what = (job.post ?? job.get)?.path ?? 'keys'
+      return this.#session.load.runWithoutErrors(what, await this.#complete({ extent, ...job }))
+    }
+  }
+
+  /** Unlike a load, it may have errors. */
+  async run(job: Partial<Job> & Pick<Job, 'extent'>): Promise<JobResult> {
+    return this.#session.load.run(await this.#complete(job))
+  }
+
+  async #complete(job: Partial<Job> & Pick<Job, 'extent'>): Promise<Job> {
+    return {
+      dialect: 'raft-nginx',
+      endpoint: loopback((await this.leader()).gatewayPort),
+      serverPids: this.nodes.flatMap(processesOf),
+      load: 'writes',
+      keys: KEYS,
+      valueBytes: 100,
+      concurrency: this.#options.concurrency,
+      ...job,
+    }
   }
 }

@@ -1,17 +1,15 @@
 /** Commands and queries a second, with a small database. */
 
 import { besideClients, fill, send } from '../../client.ts'
-import { command } from '../../edges/fleet.ts'
 import { loopback } from '../../load/job.ts'
 import { keyAt } from '../../load/requests.ts'
 import { VALUE } from '../../servers/cluster.ts'
 import type { Session } from '../../session.ts'
 import type { Part } from '../part.ts'
-import { Accounts, DEPOSIT, KEYS, PATH } from './accounts.ts'
+import { Accounts, DEPOSIT, KEYS, PATH, SITE } from './accounts.ts'
 import { inTurns, type Load, loadText, type Options, Rows } from './rows.ts'
 import { startWorkerd } from './workerd.ts'
 
-const SITE = 'accounts.test'
 const FAIL = { path: `${PATH}/fail`, body: '{}', status: 500 }
 
 export async function measureCommands(session: Session, options: Options): Promise<Part> {
@@ -47,9 +45,8 @@ export async function measureQueries(session: Session, options: Options): Promis
   const accounts = await Accounts.startSmall(session, options)
   const leader = await accounts.leader()
   await fill(leader.httpPort, KEYS, keyAt, VALUE)
-  await command(leader, ['site', 'set', SITE, '--no-tls', '--machine', 'accounts'])
   const query = { load: 'reads', valueBytes: '{"balance":1000}'.length } as const
-  const endpoint = loopback(leader.sitePorts?.http ?? 0)
+  const endpoint = loopback(await accounts.publish())
   const { keys, direct, published } = await inTurns(options, {
     keys: accounts.load({ load: 'reads' }),
     direct: accounts.load({ ...query, get: { path: `${PATH}/balance` } }),

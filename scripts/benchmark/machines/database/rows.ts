@@ -14,6 +14,7 @@ export interface Options {
   readonly watchers: number
   readonly idleWatchers: number
   readonly timers: number
+  readonly visitorSeconds: number
 }
 
 /** A load that runs for so many seconds. */
@@ -68,7 +69,7 @@ export class Rows {
       holds: ratio >= least,
     })
     const spread = range(ratios).map(ratioText).join(' to ')
-    this.#note(
+    this.note(
       `${label}: the repetitions had ${spread}; CPU µs a request: ${both(serverCpuOf).join(' against ')}.`,
     )
   }
@@ -78,7 +79,7 @@ export class Rows {
     try {
       return await measure()
     } catch (error) {
-      this.#note(failureOf(what, error).text)
+      this.note(failureOf(what, error).text)
       this.#holds = false
       return null
     }
@@ -89,7 +90,7 @@ export class Rows {
     return { text: `${rows}\n\n${this.#notes.join('\n')}`.trimEnd(), holds: this.#holds }
   }
 
-  #note(text: string): void {
+  note(text: string): void {
     console.error(`  ${text}`)
     this.#notes.push(`- ${text}`)
   }

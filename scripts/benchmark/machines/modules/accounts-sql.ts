@@ -12,3 +12,6 @@ export const FILL = `WITH RECURSIVE ids(id) AS (SELECT 1 UNION ALL SELECT id + 1
 const ANY_ROW = 'id = (SELECT 1 + abs(random() % max(id)) FROM accounts)'
 export const DEPOSIT = `UPDATE accounts SET balance = balance + 1 WHERE ${ANY_ROW} RETURNING balance`
 export const BALANCE = `SELECT balance FROM accounts WHERE ${ANY_ROW}`
+
+/** The time of the query `search` and of the command `chore`. */
+export const SLOW_MS = 200

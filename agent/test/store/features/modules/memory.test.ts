@@ -81,7 +81,9 @@ class Host {
       const { outcomes, batch } = this.state.run(commands.slice(all.length))
       if (batch) this.store(batch.bytes)
       all.push(
-        ...outcomes.map(({ thrown, code, value }) => thrown?.message ?? code ?? JSON.parse(Buffer.from(value))),
+        ...outcomes.map(
+          ({ thrown, code, value }) => thrown?.message ?? code ?? JSON.parse(Buffer.from(value)),
+        ),
       )
     }
     return all
@@ -381,21 +383,30 @@ t.test('after a query has sorted the state, --replay --force keeps all commands'
   t.strictSame(JSON.parse(Buffer.from(best)), [1, 2])
 })
 
-t.test('long results push out keys only below level 9, and both kinds of batches replay', async t => {
-  const host = new Host({
-    state: () => ({ runs: 0 }),
-    commands: { text: (state, { length }) => `${++state.runs}`.padEnd(length) },
-  })
-  const text = (key, length) => call('text', { length }, key)
-  for (const [featureLevel, expected] of [[8, ['21', '22']], [9, ['23', 'dropped']]]) {
-    host.view.node = { featureLevel }
-    const firsts = [text(`short${featureLevel}`, 1), text(`long${featureLevel}`, 600)]
-    await host.run(...firsts)
-    for (let n = 0; n < 18; n++) await host.run(text(`${featureLevel}-${n}`, 2e6))
-    t.strictSame((await host.run(...firsts)).map(result => result.trim()), expected)
-  }
-  host.restart()
-  t.strictSame(await host.read(), { runs: 42 })
-  t.equal(host.state.isStuck, false)
-  t.strictSame(await host.run(text('long9', 600)), ['dropped'])
-})
+t.test(
+  'long results push out keys only below level 9, and both kinds of batches replay',
+  async t => {
+    const host = new Host({
+      state: () => ({ runs: 0 }),
+      commands: { text: (state, { length }) => `${++state.runs}`.padEnd(length) },
+    })
+    const text = (key, length) => call('text', { length }, key)
+    for (const [featureLevel, expected] of [
+      [8, ['21', '22']],
+      [9, ['23', 'dropped']],
+    ]) {
+      host.view.node = { featureLevel }
+      const firsts = [text(`short${featureLevel}`, 1), text(`long${featureLevel}`, 600)]
+      await host.run(...firsts)
+      for (let n = 0; n < 18; n++) await host.run(text(`${featureLevel}-${n}`, 2e6))
+      t.strictSame(
+        (await host.run(...firsts)).map(result => result.trim()),
+        expected,
+      )
+    }
+    host.restart()
+    t.strictSame(await host.read(), { runs: 42 })
+    t.equal(host.state.isStuck, false)
+    t.strictSame(await host.run(text('long9', 600)), ['dropped'])
+  },
+)
