@@ -13,9 +13,9 @@ import { decodePlain, encodePlain } from './plain-data.ts'
 export const PIPE_FD = 3
 
 const MIB = 2 ** 20
-const MESSAGE_BYTES_MAX = 64 * 2 ** 20
+const MESSAGE_BYTES_MAX = 64 * 1024 * 1024
 /** Of the messages that wait, in each direction. */
-export const HELD_BYTES_MAX = 256 * 2 ** 20
+export const HELD_BYTES_MAX = 256 * 1024 * 1024
 const LENGTH_BYTES = 4
 /** As in Node's IPC. */
 const CONGESTED_BYTES = 128 * 1024
