@@ -49,6 +49,7 @@ const text = JSON.stringify({
   raft_dir: `${top}/links/data`,
   peer_secret_file: `${top}/keys/secret`,
   certificates: { key_file: `${top}/cwd.key` },
+  traffic: { directory: `${top}/run/traffic` },
   server: { socket: `${top}/run/agent.sock` },
 })
 const loaded = loadConfig({ file: 'cluster/node0/agent.json', text, env: {}, overrides: {} })
@@ -101,11 +102,12 @@ t.test('a sandbox is outdated only if something is no longer hidden', { skip }, 
   const first = await confine()
   backups = `${top}/later`
   for (const path of ['keys/secret', 'run/agent.sock.now', 'cluster/node3/kv']) save(path)
+  save('run/traffic/log')
   t.equal(await first.whyOutdated(), null)
   for (const [change, why] of [
-    [() => save('later/full'), `it needs a new sandbox, which hides ${top}/later`],
-    [() => save('cwd.key'), `it needs a new sandbox, which hides ${top}/cwd.key`],
-    [() => save('disk/real/roots.pem'), `${top}/disk/real/roots.pem was replaced`],
+    [() => save('later/full'), `it needs a new sandbox for ${top}/later`],
+    [() => save('cwd.key'), `it needs a new sandbox for ${top}/cwd.key`],
+    [() => save('disk/real/roots.pem'), `it needs a new sandbox for ${top}/disk/real/roots.pem`],
     [() => fs.renameSync('disk/real/modules', 'disk/old'), DIRECTORY_GONE],
   ] as const) {
     const { whyOutdated } = await confine()

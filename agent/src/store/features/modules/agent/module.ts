@@ -24,7 +24,12 @@ import {
   type ProcessEnding,
   ProcessGone,
 } from './processes/module-process.ts'
-import { type Confinement, DIRECTORY_GONE, type Sandbox } from './processes/sandbox/sandbox.ts'
+import {
+  type Confinement,
+  DIRECTORY_GONE,
+  NEEDS_NEW_SANDBOX,
+  type Sandbox,
+} from './processes/sandbox/sandbox.ts'
 import { type Current, type ModuleRecords, readRows } from './records.ts'
 import { HALTED, refusalFor } from './reports/memory-problems.ts'
 import { RecentOutput } from './reports/recent-output.ts'
@@ -334,13 +339,20 @@ export class Module {
       this.#process = null
       this.#setFindings(NO_FINDINGS)
       if (!ending.isFromOutside) this.output.noteCrash(this.#agent.clock.clusterMs())
-      const hasLostFile = ending.why === DIRECTORY_GONE && this.current()?.head.database
-      this.#restart(
-        new ProcessGone(ending.why, ending.part).message,
-        hasLostFile ? FILE_ERROR : 'process',
-      )
+      this.#restartAfter(ending)
     }
     this.requests.onEnd(process, wasRetired ? null : ending)
+  }
+
+  #restartAfter({ why, part, isFromOutside }: ProcessEnding): void {
+    if (isFromOutside && why.startsWith(NEEDS_NEW_SANDBOX)) {
+      this.#agent.logger.info({ machine: this.records.name, why }, 'a module restarts')
+      this.state = 'starting'
+      this.#start()
+      return
+    }
+    const hasLostFile = why === DIRECTORY_GONE && this.current()?.head.database
+    this.#restart(new ProcessGone(why, part).message, hasLostFile ? FILE_ERROR : 'process')
   }
 
   #restart(message: string, part = 'process'): void {

@@ -95,6 +95,12 @@ export async function hideAll({ hidden, files, neighbours }: Places): Promise<Mo
   return mounts
 }
 
+/** Returns a test of whether these mounts hide a real path. */
+export function hiddenBy(mounts: readonly Mount[]): (path: string) => boolean {
+  const covers = arrange(mounts).filter(({ kind }) => kind !== 'link')
+  return path => covers.findLast(each => isWithin(path, each.path))?.identity !== undefined
+}
+
 /** Makes a path usable under its given name, if it exists. The mount has an identity if it lies in a hidden place. */
 export async function show(
   given: string,
@@ -102,9 +108,7 @@ export async function show(
   hidden: readonly Mount[],
 ): Promise<Mount[]> {
   if ((await stat(given).catch(() => null)) === null) return []
-  const covers = arrange(hidden).filter(each => each.kind !== 'link')
-  const isHidden = (path: string): boolean =>
-    covers.findLast(each => isWithin(path, each.path))?.identity !== undefined
+  const isHidden = hiddenBy(hidden)
   const links: Mount[] = []
   const path = await follow(given, links)
   if (!isHidden(path)) return path === '/' ? [] : [...links, { kind, path }]

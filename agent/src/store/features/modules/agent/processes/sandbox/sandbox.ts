@@ -13,6 +13,7 @@ import type { Agent } from '../../../../feature.ts'
 import { findSupport, type Support } from './bubblewrap.ts'
 import {
   arrange,
+  hiddenBy,
   hideAll,
   identityOf,
   type Mount,
@@ -27,6 +28,8 @@ const SURVEY_MS = 2_000
 /** A network share that hangs must not keep modules from starting. */
 const SHARE_MS = 5_000
 
+/** Begins the reason for a restart that is no error. */
+export const NEEDS_NEW_SANDBOX = 'it needs a new sandbox'
 export const DIRECTORY_GONE = 'its directory was deleted or replaced'
 
 /** The sandbox of one process. */
@@ -73,16 +76,19 @@ export class Sandbox {
     const shown = home === null ? [] : await show(home, 'own', hidden)
     if (home !== null && shown.length === 0) throw new Error(DIRECTORY_GONE)
     for (const path of this.#places.readOnly) shown.push(...(await show(path, 'read-only', hidden)))
-    const known = new Set(hidden.map(({ identity }) => identity))
+    const known = new Map(arrange(hidden).map(({ path, identity }) => [path, identity]))
+    const isHidden = hiddenBy(hidden)
+    const isExposed = ({ path, identity }: Mount): boolean =>
+      identity !== undefined && (known.has(path) ? known.get(path) !== identity : !isHidden(path))
     return {
       command: [...support.command, ...optionsFor(arrange([...hidden, ...shown])), '--'],
       whyOutdated: async () => {
         for (const { kind, path, identity } of shown)
           if (identity !== undefined && identity !== (await identityOf(path)))
-            return kind === 'own' ? DIRECTORY_GONE : `${path} was replaced`
+            return kind === 'own' ? DIRECTORY_GONE : `${NEEDS_NEW_SANDBOX} for ${path}`
         const now = arrange(await this.#hidden())
-        const exposed = now.find(({ identity }) => identity && !known.has(identity))
-        return exposed ? `it needs a new sandbox, which hides ${exposed.path}` : null
+        const exposed = now.find(isExposed)
+        return exposed ? `${NEEDS_NEW_SANDBOX} for ${exposed.path}` : null
       },
     }
   }
