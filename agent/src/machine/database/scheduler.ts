@@ -16,28 +16,33 @@ import { AuthorsRejection } from './reject.ts'
 import type { Running, Timer } from './timers.ts'
 
 const ACTION_MS_MAX = 30_000
+/** A command that waits so long for its turn shows that the timers of its name have a backlog. */
+const BACKLOG_MS = 1_000
 
 export class Scheduler {
   readonly #machine: DatabaseMachine
+  readonly #channelOf: (name: string | null) => Channel
   readonly #channel: Channel
   readonly #onError: (part: string, error: unknown) => void
   readonly #mayStoreOccurrences: () => boolean
   readonly #calls: InnerCalls
-  readonly #running = new Set<Timer>()
+  /** With the time at which each has started. */
+  readonly #running = new Map<Timer, number>()
   readonly #actions = new Set<AbortController>()
 
   /**
-   * @param channel throws a `Rejection` as it is
+   * @param channelOf for the timers of one name, or for the scheduler itself. A channel throws a `Rejection` as it is
    * @param mayStoreOccurrences whether the feature level allows the table of timer-ids.ts
    */
   constructor(
     machine: DatabaseMachine,
-    channel: Channel,
+    channelOf: (name: string | null) => Channel,
     onError: (part: string, error: unknown) => void,
     mayStoreOccurrences = (): boolean => true,
   ) {
     this.#machine = machine
-    this.#channel = channel
+    this.#channelOf = channelOf
+    this.#channel = channelOf(null)
     this.#onError = onError
     this.#mayStoreOccurrences = mayStoreOccurrences
     this.#calls = new InnerCalls(machine.operations)
@@ -67,13 +72,17 @@ export class Scheduler {
   }
 
   #busy(): Running {
-    return Array.from(this.#running, ({ id, lane }) => ({ id, lane }))
+    const now = performance.now()
+    return Array.from(this.#running, ([{ id, lane, name }, startedAt]) => {
+      const isLate = lane === 'command' && now > startedAt + BACKLOG_MS
+      return { id, lane, backlogOf: isLate ? name : null }
+    })
   }
 
   async #run(timer: Timer): Promise<void> {
     const { id, name, attempts } = timer
     const kind = this.#machine.kindOf(name)
-    this.#running.add(timer)
+    this.#running.set(timer, performance.now())
     try {
       if (kind === null) throw new Error(`this version has no command or action ${name}`)
       await (kind === 'action' ? this.#runAction(timer) : this.#runCommand(timer))
@@ -87,13 +96,14 @@ export class Scheduler {
   }
 
   async #runCommand({ id, name, args }: Timer): Promise<void> {
+    const channel = this.#channelOf(name)
     const propose = (call: Uint8Array): Promise<Uint8Array> =>
-      this.#channel.propose(encode('.run', { id, call })).catch(error => {
+      channel.propose(encode('.run', { id, call })).catch(error => {
         if (!(error instanceof AuthorsRejection)) throw error
         return this.#channel.propose(encode('.remove', id))
       })
     await this.#calls.call(
-      { ...this.#channel, propose },
+      { ...channel, propose },
       name,
       args === null ? undefined : JSON.parse(args),
     )
@@ -101,16 +111,17 @@ export class Scheduler {
 
   async #runAction({ id, name, args, attempts: attempt }: Timer): Promise<void> {
     const { actions, env } = this.#machine
+    const channel = this.#channelOf(name)
     const controller = new AbortController()
     const { signal } = controller
     const aborted = new Promise((_, reject) =>
       signal.addEventListener('abort', () => reject(signal.reason)),
     )
     const propose = (call: Uint8Array): Promise<Uint8Array> =>
-      this.#channel.propose(this.#mayStoreOccurrences() ? encode('.call', { id, call }) : call)
+      channel.propose(this.#mayStoreOccurrences() ? encode('.call', { id, call }) : call)
     const functions = this.#calls.functions(target => async (given: unknown) => {
       signal.throwIfAborted()
-      return this.#calls.call({ ...this.#channel, propose }, target, given)
+      return this.#calls.call({ ...channel, propose }, target, given)
     })
     const tooLong = `it was ended at the time limit of ${ACTION_MS_MAX / 1000} s`
     const limit = setTimeout(() => controller.abort(new Error(tooLong)), ACTION_MS_MAX)

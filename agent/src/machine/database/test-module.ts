@@ -70,9 +70,8 @@ export class TestModule {
       throw new RangeError(`advance needs a number of milliseconds, but got ${ms}`)
     const endMs = this.#timeMs + ms
     const errors: unknown[] = []
-    const scheduler = new Scheduler(this.#machine, this.#channel(NO_CALLER, null), (_, error) =>
-      errors.push(error),
-    )
+    const channelOf = () => this.#channel(NO_CALLER, null)
+    const scheduler = new Scheduler(this.#machine, channelOf, (_, error) => errors.push(error))
     let rounds = 0
     for (let due = await scheduler.nextDue(); due <= endMs; due = await scheduler.nextDue()) {
       rounds = due > this.#timeMs ? 0 : rounds + 1

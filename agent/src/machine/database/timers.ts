@@ -44,10 +44,18 @@ interface Scheduling {
   readonly newId: NewTimerId
 }
 
-export type Running = readonly Pick<Timer, 'id' | 'lane'>[]
+/** A timer with `backlogOf` leaves its place in the lane to other names, and no further command of that name starts. */
+export type Running = readonly (Pick<Timer, 'id' | 'lane'> & {
+  readonly backlogOf: string | null
+})[]
 
 const NEXT = `SELECT id, name, lane, due, attempts, args FROM _raft_timers
   WHERE lane = ? AND due <= ? AND id NOT IN (SELECT value FROM json_each(?)) ORDER BY due LIMIT ?`
+/** No index has the names, so the search for other names ends after so many timers. */
+const SEARCHED_MAX = 10_000
+const NEXT_OF_OTHERS = `SELECT id, name, lane, due, attempts, args FROM _raft_timers
+  WHERE rowid IN (SELECT rowid FROM _raft_timers WHERE lane = 'command' AND due <= ? ORDER BY due LIMIT ${SEARCHED_MAX})
+  AND name NOT IN (SELECT value FROM json_each(?)) ORDER BY due, rowid LIMIT ?`
 /** An attempt that ends the process cannot be noted as failed. */
 const FAILING = `SELECT name, count(*) AS count, max(attempts) AS attempts
   FROM _raft_timers WHERE lane IN ('command-retry', 'action-retry') AND (failed OR attempts > 2)
@@ -162,8 +170,12 @@ export class Timers {
   #startable(running: Running, dueBy: number, perLaneMax: number): Timer[] {
     const ids = JSON.stringify(running.map(({ id }) => id))
     return Object.entries(LANES).flatMap(([lane, size]) => {
-      const room = size - running.filter(timer => timer.lane === lane).length
-      return this.#session.sql<Timer>(NEXT).all(lane, dueBy, ids, Math.min(room, perLaneMax))
+      const inLane = running.filter(timer => timer.lane === lane)
+      const backlogs = inLane.flatMap(({ backlogOf }) => backlogOf ?? [])
+      const room = Math.min(size - inLane.length + backlogs.length, perLaneMax)
+      return backlogs.length === 0
+        ? this.#session.sql<Timer>(NEXT).all(lane, dueBy, ids, room)
+        : this.#session.sql<Timer>(NEXT_OF_OTHERS).all(dueBy, JSON.stringify(backlogs), room)
     })
   }
 }

@@ -45,7 +45,12 @@ async function run([name, args], { id = 'parent', early = 0, late = 0, mayStore 
   const onError = (_, error) => {
     if (error.message !== 'planned') throw error
   }
-  const scheduler = new Scheduler(machine, channel, onError, () => mayStore)
+  const scheduler = new Scheduler(
+    machine,
+    () => channel,
+    onError,
+    () => mayStore,
+  )
   for (; Number.isFinite(timeMs); timeMs = await scheduler.nextDue())
     await Promise.all(await scheduler.startDue())
   return { mails, counts: () => connection.prepare('SELECT * FROM _raft_occurrences').all() }

@@ -1,5 +1,6 @@
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises'
 import t from 'tap'
+import { until } from '../../../../../scripts/lib/until.ts'
 import { Runner } from '../../../../src/store/features/modules/process/runner.ts'
 
 const ADD = Uint8Array.of(1)
@@ -157,4 +158,46 @@ t.test('without its state, it hands all requests back', async t => {
     /lacks its state/,
   )
   t.equal(agent.entered, 'differs')
+})
+
+t.test('an abandoned query does not run', async t => {
+  const { runner, state } = setUp()
+  state.query = () => t.fail('it has run')
+  t.equal(await runner.query(0, { bytes: ADD, isAbandoned: () => true }), 'dropped')
+})
+
+t.test('what has waited too long is dropped, but never a command that has run', async t => {
+  const { agent, state, runner, count } = setUp()
+  const { append } = agent
+  const work = { bytes: ADD, waitsUntil: performance.now() }
+  let dropped = null
+  agent.append = async batch => {
+    void Promise.all([
+      runner.propose(work),
+      runner.query(0, work),
+      new Promise(settle => runner.start({ ...work, sequence: 1, settle })),
+    ]).then(outcomes => {
+      dropped = outcomes
+    })
+    await until('they are answered', () => dropped)
+    return append(batch)
+  }
+  const { run } = Counter.prototype
+  state.run = commands => {
+    commands[0].waitsUntil = 0
+    return run.call(state, commands)
+  }
+  t.hasStrict(await runner.propose({ bytes: ADD }), { index: 1 })
+  t.strictSame(dropped, ['dropped', 'dropped', 'dropped'])
+  t.equal(await count(), 1)
+})
+
+t.test('the time of a rebuild counts for the caller whose query has failed', async t => {
+  const { runner, state } = setUp()
+  state.advance = () => pause(100).then(() => Counter.prototype.advance.call(state))
+  const order = []
+  const ask = (callerId, bytes) =>
+    runner.query(0, { bytes, callerId }).then(() => order.push(callerId))
+  await Promise.all([ask('a', FAIL), ask('a', FAIL), ask('b', ADD)])
+  t.strictSame(order, ['a', 'b', 'a'])
 })

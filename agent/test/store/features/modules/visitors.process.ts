@@ -160,6 +160,58 @@ t.test("a site that leads to the store's port gets warnings", async t => {
   await until('the edge needs tokens', async () => (await send(edge, 'shop/orders')).status === 401)
 })
 
+const BUSY = `import { Hono } from 'hono'
+import { defineMachine } from 'raft-nginx/machine'
+let runs = 0
+function slow() {
+  for (const end = performance.now() + 100; performance.now() < end; );
+  return ++runs
+}
+export default defineMachine({
+  name: 'busy',
+  migrations: ['CREATE TABLE notes (runs)'],
+  public: ['search', 'runs', 'work', 'note', 'notes', 'schedule', '/page'],
+  authenticate: ({ headers }) => headers.password && slow(),
+  queries: { search: slow, runs: () => runs, notes: db => db.prepare('SELECT runs FROM notes').pluck().all() },
+  commands: {
+    work: slow,
+    note: db => db.prepare('INSERT INTO notes VALUES (?) RETURNING runs').pluck().get(runs),
+    schedule(db, _, { after }) {
+      db.exec('DELETE FROM notes')
+      for (let count = 0; count < 300; count++) after(0, 'work')
+      after(1, 'note')
+      return runs
+    },
+  },
+  routes: ({ queries }) => new Hono().get('/page', async c => c.json(await queries.runs(c).then(slow))),
+})`
+
+t.test("a visitor or timer does not wait for another's backlog", async t => {
+  await operator.deploy('busy.js', BUSY, '--token', admin)
+  await printed('site set busy.example --tls off --machine busy')
+  await listed(/busy.example +live/)
+  const ask = async (node: NodePlace, line: string, from = '127.0.0.8', headers = {}) =>
+    (await visit(node, line, { from, headers: { Host: 'busy.example', ...headers } })).json()
+  for (const [node, slow, quick, headers] of [
+    [follower, 'GET /search', 'GET /runs'],
+    [follower, 'POST /work', 'POST /note'],
+    [follower, 'GET /page', 'GET /runs'],
+    [leader, 'GET /runs', 'GET /runs', { password: 'x' }],
+  ] as const) {
+    const before = await ask(node, quick)
+    const backlog = Array.from({ length: 20 }, () => ask(node, slow, '127.0.0.9', headers))
+    await Promise.race(backlog)
+    const ran = (await ask(node, quick)) - before
+    t.ok(ran < 20, `${quick} came after ${ran} of ${slow}`)
+    t.equal(Math.max(...(await Promise.all(backlog))), before + 20)
+  }
+  const before = await ask(leader, 'POST /schedule')
+  const noted = await until('it has run', async () => (await ask(leader, 'GET /notes'))[0])
+  t.ok(noted - before < 100, `the other timer came after ${noted - before}`)
+  await operator.run('site', 'remove', 'busy.example', '--yes', '--token', admin)
+  await operator.run('machine', 'remove', 'busy', '--yes', '--token', admin)
+})
+
 t.test('no visitor forges a caller', async t => {
   const headers = {
     'X-Raft-Site': 'tally target 10.0.0.1  http://a',

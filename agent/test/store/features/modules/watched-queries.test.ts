@@ -121,3 +121,32 @@ t.test('watchers are limited, and visitors leave a part to others', async t => {
   await until('all are gone', () => !streams.hasWatchers)
   t.ok(watch(streams, 0).stream.destroy())
 })
+
+t.test("one caller's slow queries hold up no quick one, and take turns with others", async t => {
+  const view = { sequence: 0 }
+  const evaluated: string[] = []
+  let endSlowQuery = () => {}
+  const slowQuery = new Promise<void>(resolve => {
+    endSlowQuery = resolve
+  })
+  const query = async (_, { bytes }) => {
+    if (bytes === 'a1') await slowQuery
+    evaluated.push(bytes)
+    return { value: Buffer.from(''), ms: 0 }
+  }
+  const watched = new WatchedQueries({ view, end: error => t.error(error) }, { query })
+  const usual = { caller: NO_CALLER, value: '', sequence: 0 }
+  for (const [request, [bytes, ms]] of Object.entries({ a1: 50, a2: 50, b: 90, c: 1 }).entries())
+    watched.add(request, { ...usual, bytes, callerId: bytes[0], ms })
+  for (const sequence of [1, 2]) {
+    view.sequence = sequence
+    watched.wake()
+    await until('the quick query is evaluated', () => evaluated.length === sequence)
+  }
+  endSlowQuery()
+  await until('all have the newest state', () => evaluated.length === 6)
+  t.strictSame(
+    evaluated.filter(name => name !== 'a1'),
+    ['c', 'c', 'b', 'a2'],
+  )
+})

@@ -13,6 +13,7 @@ import { RESULT_DROPPED, Rejection } from '../../../../machine/contract/rejectio
 import { featureLevelOf } from '../../../../shared/lib/releases.ts'
 import { latin1 } from '../../../../shared/os/buffers.ts'
 import { DROPPED } from '../../../engines/idempotency.ts'
+import { type CallerId, callerIdOf } from '../shared/caller-id.ts'
 import { bugProblem, TOKEN_MAY_NOT_WRITE } from '../shared/fsm-problems.ts'
 import {
   DROPPED_OUTCOME,
@@ -26,8 +27,10 @@ import { forVisitor } from '../shared/visitor-problems.ts'
 import type { AgentLink } from './agent-link.ts'
 import { callerOf } from './caller.ts'
 import { output } from './output.ts'
-import type { Runner } from './runner.ts'
+import { realNow } from './real-clocks.ts'
+import type { NotRun, Runner } from './runner.ts'
 import { type Thrown, TOO_LONG } from './time-limit.ts'
+import type { RouteSteps } from './turns/route-steps.ts'
 import { lifetimeOf } from './watching/lifetime.ts'
 import { WATCHED_BYTES_MAX, type Watched, type WatchedQueries } from './watching/watched-queries.ts'
 
@@ -52,6 +55,7 @@ const ATTEMPTS_MAX = 5
 export interface CallContext {
   readonly agent: AgentLink
   readonly runner: Runner
+  readonly steps: RouteSteps
   readonly watched: WatchedQueries
   send(response: PassedResponse): void
 }
@@ -62,6 +66,12 @@ export class Call extends HostedRequest {
   readonly sequence: number
   /** Ends a response that is being streamed. */
   onEnd: ((why: 'client-left' | 'state-dropped') => void) | null = null
+  hasClientLeft = false
+  /** The author's own route has begun. Otherwise the request is one command or query. */
+  isInRoute = false
+  /** Until when it may wait to begin, by `realNow`. */
+  readonly waitsUntil: number
+  readonly #callerId: CallerId
   readonly #context: CallContext
   #caller: Caller | null = null
   /** Only if its client wants to watch. */
@@ -75,6 +85,8 @@ export class Call extends HostedRequest {
     super(key === null ? null : new CommandKeys(key, `\0${author ?? ''}`))
     this.#context = context
     this.request = request
+    this.waitsUntil = endOfWait(request)
+    this.#callerId = callerIdOf(request)
     this.sequence = context.agent.view.sequence
     this.#index = context.agent.view.node.appliedIndex
   }
@@ -91,6 +103,15 @@ export class Call extends HostedRequest {
   set caller(authenticated: Caller) {
     this.#caller = authenticated
     this.#isAuthenticated = true
+  }
+
+  /** Resolves when the code of this request may go on. */
+  nextStep(): Promise<void> {
+    const { runner, steps } = this.#context
+    const waitsUntil = this.isInRoute ? endOfWait(this.request) : this.waitsUntil
+    const isUrgent = (): boolean =>
+      realNow() > waitsUntil || (this.hasWritten && runner.admits !== 'all')
+    return steps.turn(this.#callerId, isUrgent)
   }
 
   dismiss(kind: 'again' | 'not-leader' | 'gone'): void {
@@ -138,7 +159,27 @@ export class Call extends HostedRequest {
     return this.request.caller?.site ? null : this.#context.agent.view.node
   }
 
-  protected async runCommand(bytes: Uint8Array, idempotency: CommandKey | null): Promise<Outcome> {
+  protected runCommand(bytes: Uint8Array, idempotency: CommandKey | null): Promise<Outcome> {
+    return this.#withNextStep(this.#command(bytes, idempotency))
+  }
+
+  protected runQuery(bytes: Uint8Array): Promise<Outcome> {
+    return this.#withNextStep(this.#query(bytes))
+  }
+
+  #withNextStep(outcome: Promise<Outcome>): Promise<Outcome> {
+    if (!this.isInRoute) return outcome
+    return outcome.then(value => this.nextStep().then(() => value))
+  }
+
+  /** Each call of a route waits anew. Once the route has written or responded, its client could not repeat a refused call. */
+  #endOfCallsWait(): number {
+    if (!this.isInRoute) return this.waitsUntil
+    const mustFinish = this.hasWritten || (this.#hasResponded && !this.hasClientLeft)
+    return mustFinish ? Number.POSITIVE_INFINITY : endOfWait(this.request)
+  }
+
+  async #command(bytes: Uint8Array, idempotency: CommandKey | null): Promise<Outcome> {
     const { agent, runner } = this.#context
     if (!this.request.mayWrite) return { problem: TOKEN_MAY_NOT_WRITE }
     if (bytes.length > COMMAND_BYTES_MAX) return { problem: TOO_LARGE }
@@ -147,6 +188,8 @@ export class Call extends HostedRequest {
       idempotency,
       caller: () => this.caller,
       request: this.request.id,
+      callerId: this.#callerId,
+      waitsUntil: this.#endOfCallsWait(),
       isContinuation: this.hasWritten,
     }
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
@@ -154,7 +197,7 @@ export class Call extends HostedRequest {
       if (problem !== null) return this.#refused(problem)
       const outcome = await runner.propose(proposal)
       if (outcome === 'refused') continue
-      if (outcome === 'elsewhere') return this.#elsewhere()
+      if (outcome === 'elsewhere' || outcome === 'dropped') return this.#notRun(outcome)
       if (outcome !== 'unknown') return this.#resultOf(outcome)
       this.hasWritten = true
       return { problem: OUTCOME_PROBLEMS.unknown }
@@ -162,14 +205,27 @@ export class Call extends HostedRequest {
     return { problem: OUTCOME_PROBLEMS.overloaded }
   }
 
-  protected async runQuery(bytes: Uint8Array): Promise<Outcome> {
+  async #query(bytes: Uint8Array): Promise<Outcome> {
     const { sequence } = this
-    const outcome = await this.#context.runner.query(sequence, { bytes, caller: () => this.caller })
-    if (outcome === 'elsewhere') return this.#elsewhere()
+    const outcome = await this.#context.runner.query(sequence, {
+      bytes,
+      caller: () => this.caller,
+      callerId: this.#callerId,
+      waitsUntil: this.#endOfCallsWait(),
+      isContinuation: this.hasWritten,
+      isAbandoned: () => this.hasClientLeft && !this.isInRoute,
+    })
+    if (typeof outcome === 'string') return this.#notRun(outcome)
     if ('thrown' in outcome) return this.#failed('the query', outcome)
     this.#index = Math.max(this.#index, outcome.index)
     if (this.request.mayWatch)
-      this.#lastQuery = { ...outcome, bytes, sequence, caller: this.caller }
+      this.#lastQuery = {
+        ...outcome,
+        bytes,
+        sequence,
+        caller: this.caller,
+        callerId: this.#callerId,
+      }
     return outcome.value as Uint8Array<ArrayBuffer>
   }
 
@@ -189,7 +245,8 @@ export class Call extends HostedRequest {
     }
   }
 
-  #elsewhere(): NoValue {
+  #notRun(why: NotRun): NoValue {
+    if (why === 'dropped') return { problem: OUTCOME_PROBLEMS.overloaded }
     const handBack = this.#hasResponded ? undefined : () => this.dismiss('again')
     return { problem: UNFINISHED, handBack }
   }
@@ -225,6 +282,10 @@ export class Call extends HostedRequest {
   #shown(problem: Problem): Problem {
     return this.request.caller?.site ? forVisitor(problem) : problem
   }
+}
+
+function endOfWait({ waitMs = Number.POSITIVE_INFINITY }: PassedRequest): number {
+  return realNow() + waitMs
 }
 
 function isTooLarge({ bytes, value }: Watched, { search, headers, body }: PassedRequest): boolean {

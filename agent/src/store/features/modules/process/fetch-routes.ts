@@ -141,7 +141,9 @@ export function serveFetch(agent: AgentLink, app: WebApp, call: Call, env?: obje
     rawBody: Buffer.from(body, 'latin1'),
   }
   call.allowSkipping()
+  call.isInRoute = true
   const outgoing = new Outgoing(agent, app, call, env)
   void listener(incoming as unknown as IncomingMessage, outgoing as unknown as ServerResponse)
+  if (call.hasClientLeft) outgoing.destroy()
   return new Promise(resolve => outgoing.once('close', resolve))
 }

@@ -14,9 +14,11 @@ export interface Command {
   readonly caller?: () => Caller
   /** A timer or an action has sent it, and lists its error under its own name. */
   readonly isOfTimer?: true
+  /** Call it just before the handler: the time from then on is charged to its caller. */
+  readonly onStart?: () => void
 }
 
-export interface Query extends Pick<Command, 'isOfTimer'> {
+export interface Query extends Pick<Command, 'isOfTimer' | 'onStart'> {
   readonly bytes: Uint8Array
   /** Call it only if the query reads its caller. Otherwise watchers share the result. */
   readonly caller?: () => Caller

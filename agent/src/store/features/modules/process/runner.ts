@@ -4,7 +4,8 @@
  *
  *     reads ─► one task of the agent ─► new commands, as one batch
  *
- * So requests of one kind cannot keep out the others, even if each of them makes the state useless.
+ * So requests of one kind cannot keep out the others, even if each of them makes the state useless. turns/turns.ts decides whose
+ * queries and commands a round takes, and in which order.
  */
 
 import { AsyncResource } from 'node:async_hooks'
@@ -13,18 +14,22 @@ import { NotServing } from '../../../../framework/store-api/node-api.ts'
 import { SystemClock } from '../../../../shared/os/clock.ts'
 import type { Result } from '../../../engines/state-machine.ts'
 import { Batching } from '../../../node/batching.ts'
+import type { CallerId } from '../shared/caller-id.ts'
 import type { Appended, NewBatch, View } from '../shared/protocol.ts'
 import type { Command, ModuleRoutes, ModuleState, Present, Query } from './module-state.ts'
 import { realNow } from './real-clocks.ts'
 import type { Thrown } from './time-limit.ts'
+import { Turns } from './turns/turns.ts'
 
 /** A batch takes no further command once its commands have this size. */
 const BATCH_BYTES = 512 * 1024
+const OVERDUE_CHECK_MS = 200
 
-/** `elsewhere`: this process cannot do it, and nothing was changed. */
-type Served<Value> = { readonly value: Value; readonly index: number } | Thrown | 'elsewhere'
-/** `ms` is its part of the time that the queries of its round have taken. */
-export type Queried = (Exclude<Served<Uint8Array>, string> & { readonly ms: number }) | 'elsewhere'
+/** Nothing was changed. `elsewhere`: this process cannot do it. `dropped`: it has waited too long, or is no longer wanted. */
+export type NotRun = 'elsewhere' | 'dropped'
+type Served<Value> = { readonly value: Value; readonly index: number } | Thrown | NotRun
+/** `ms` is how long it has run. */
+export type Queried = (Exclude<Served<Uint8Array>, string> & { readonly ms: number }) | NotRun
 /** `refused`: the batch was not stored, and the command may be proposed again. */
 export type Proposed = Served<Result> | Exclude<Appended, number>
 
@@ -36,23 +41,36 @@ export interface RunnerAgent {
   end(error: unknown): void
 }
 
-/** A request that waits for its routes. */
-interface Start {
-  /** The batch that the state must include. */
-  readonly sequence: number
-  settle(routes: ModuleRoutes | 'elsewhere'): void
+/** For whom a command or query waits, and how long. */
+export interface Ticket {
+  readonly callerId: CallerId
+  /** By `realNow`. Only the work of a client has it. */
+  readonly waitsUntil?: number
+  /** An earlier command of its request is stored, so the request cannot be sent to another process. */
+  readonly isContinuation?: boolean
+  /** Only for a query: nobody wants its result any more. */
+  readonly isAbandoned?: () => boolean
 }
 
-interface Read {
+/** A request that waits for its routes. */
+interface Start extends Pick<Ticket, 'waitsUntil'> {
+  /** The batch that the state must include. */
   readonly sequence: number
-  readonly query: Query
+  settle(routes: ModuleRoutes | NotRun): void
+}
+
+interface Work extends Ticket {
+  /** How long it has run. */
+  ms: number
+}
+
+interface Read extends Query, Work {
+  readonly sequence: number
   settle(outcome: Queried): void
 }
 
-interface Proposal extends Command {
+interface Proposal extends Command, Work {
   readonly request: number
-  /** An earlier command of its request is stored, so the request cannot be sent to another process. */
-  readonly isContinuation: boolean
   settle(outcome: Proposed): void
 }
 
@@ -66,10 +84,17 @@ export class Runner {
   admits: 'all' | 'continuations' | 'none' = 'all'
   readonly #agent: RunnerAgent
   readonly #state: ModuleState
-  #reads: (Start | Read)[] = []
+  #starts: Start[] = []
+  #reads: Read[] = []
   #proposals: Proposal[] = []
   readonly #tasks: Task[] = []
   readonly #batching = new Batching(new SystemClock(), () => this.wake(), 'commands')
+  readonly #turns = new Turns(new SystemClock(), () => this.wake())
+  #running: Work | null = null
+  #runningSince = 0
+  /** Whose command or query has failed last. If the state must be built again, that time is theirs. */
+  #lastFailed: CallerId | null = null
+  #overdueCheck: NodeJS.Timeout | null = null
   /** The loop must not inherit the asynchronous context of the user's code that wakes it. */
   readonly #scope = new AsyncResource('Runner')
   /** `due`: another round follows. */
@@ -84,16 +109,25 @@ export class Runner {
   start(start: Start): void {
     const { present } = this.#state
     if (present !== null && present.sequence >= start.sequence) start.settle(present.routes)
-    else this.#add(this.#reads, start)
+    else this.#add(this.#starts, start)
   }
 
-  query(sequence: number, query: Query): Promise<Queried> {
-    return new Promise(settle => this.#add(this.#reads, { sequence, query, settle }))
+  query(sequence: number, query: Query & Ticket): Promise<Queried> {
+    this.#noteTraffic(query)
+    return new Promise(settle => {
+      const read: Read = { sequence, settle, ms: 0, onStart: () => this.#switchTo(read), ...query }
+      this.#add(this.#reads, read)
+    })
   }
 
-  propose(proposal: Omit<Proposal, 'settle'>): Promise<Proposed> {
-    // With a field after a leading spread, V8 would make a hidden class for each object.
-    return new Promise(settle => this.#add(this.#proposals, { settle, ...proposal }))
+  propose(command: Omit<Proposal, 'settle' | 'ms'>): Promise<Proposed> {
+    this.#noteTraffic(command)
+    return new Promise(settle => {
+      const onStart = (): void => this.#switchTo(proposal)
+      // With a field after a leading spread, V8 would make a hidden class for each object.
+      const proposal: Proposal = { settle, ms: 0, onStart, ...command }
+      this.#add(this.#proposals, proposal)
+    })
   }
 
   /** Runs `act` between two batches, when the state is up to date. */
@@ -112,7 +146,46 @@ export class Runner {
 
   #add<Item>(list: Item[], item: Item): void {
     list.push(item)
+    this.#overdueCheck ??= this.#scope.runInAsyncScope(() =>
+      setTimeout(() => this.#dropOverdue(), OVERDUE_CHECK_MS).unref(),
+    )
     this.wake()
+  }
+
+  /** It has a timer, because a round can wait long for the state. The commands of a batch under way are in none of these lists. */
+  #dropOverdue(): void {
+    const now = realNow()
+    const keeps = ({ waitsUntil = now, settle }: Start | Read | Proposal): boolean => {
+      if (now > waitsUntil) settle('dropped')
+      return now <= waitsUntil
+    }
+    this.#starts = this.#starts.filter(keeps)
+    this.#reads = this.#reads.filter(keeps)
+    this.#proposals = this.#proposals.filter(keeps)
+    if (this.#starts.length + this.#reads.length + this.#proposals.length > 0)
+      this.#overdueCheck?.refresh()
+    else this.#overdueCheck = null
+  }
+
+  #noteTraffic({ callerId, waitsUntil }: Ticket): void {
+    if (waitsUntil !== undefined) this.#turns.noteTraffic(callerId)
+  }
+
+  /** Charges the work that has run until now. */
+  #switchTo(next: Work | null): void {
+    const now = realNow()
+    if (this.#running !== null) {
+      this.#running.ms += now - this.#runningSince
+      this.#turns.charge(this.#running.callerId, now - this.#runningSince)
+    }
+    this.#running = next
+    this.#runningSince = now
+  }
+
+  /** A rest holds up neither a deployment, nor a command that has run in a batch that was undone. */
+  #hasTurn({ callerId, isContinuation, ms }: Work): boolean {
+    if (ms > 0 || (isContinuation && this.admits !== 'all')) return true
+    return !this.#turns.isResting(callerId)
   }
 
   async #work(): Promise<void> {
@@ -127,13 +200,15 @@ export class Runner {
 
   async #round(): Promise<void> {
     const present = await this.#catchUp()
+    this.#turns.beginRound()
     if (present !== null) this.#read(present)
     if (present === null || this.#hasEnded) return this.#giveUp()
     this.#agent.enter('running', present.routes)
     if (this.#tasks.length > 0) await this.#atHead(async () => this.#tasks.shift()?.run())
     if (this.#isBatchDue()) await this.#atHead(head => this.#runCommands(head))
     const isBehind = (this.#state.present?.sequence ?? -1) < this.#agent.view.sequence
-    if (isBehind || this.#reads.length > 0) this.wake()
+    if (isBehind || this.#starts.length > 0 || this.#reads.some(read => this.#hasTurn(read)))
+      this.wake()
   }
 
   /** This process will get no further with what is stored. */
@@ -144,11 +219,15 @@ export class Runner {
   /** Brings the state to the head as it is now, so that nobody sees an older state than before. Null if it cannot. */
   async #catchUp(): Promise<Present | null> {
     const { sequence } = this.#agent.view
+    const cause = this.#state.present === null ? this.#lastFailed : null
+    if (cause !== null) this.#lastFailed = null
     for (;;) {
       const { present } = this.#state
       if (present !== null && present.sequence >= sequence) return present
       if (this.#hasEnded) return null
+      const start = realNow()
       await this.#state.advance()
+      if (cause !== null) this.#turns.charge(cause, realNow() - start)
     }
   }
 
@@ -163,43 +242,59 @@ export class Runner {
   /** The agent keeps the requests until a process can serve them. */
   #giveUp(): void {
     if (!this.#agent.view.isRetired) this.#agent.enter('differs')
-    for (const { settle } of [...this.#reads.splice(0), ...this.#proposals.splice(0)])
-      settle('elsewhere')
+    for (const waiting of [this.#starts, this.#reads, this.#proposals])
+      for (const { settle } of waiting.splice(0)) settle('elsewhere')
     for (const { reject } of this.#tasks.splice(0)) reject(new NotServing('it lacks its state'))
   }
 
   /** Starts requests and answers queries, as far as the state is new enough. */
   #read({ sequence, index, routes }: Present): void {
+    for (const start of this.#starts.splice(0)) {
+      if (start.sequence > sequence) this.#starts.push(start)
+      else start.settle(routes)
+    }
     const queries: Read[] = []
     for (const read of this.#reads.splice(0)) {
-      if (read.sequence > sequence) this.#reads.push(read)
-      else if ('query' in read) queries.push(read)
-      else read.settle(routes)
+      if (read.isAbandoned?.()) read.settle('dropped')
+      else if (read.sequence <= sequence && this.#hasTurn(read)) queries.push(read)
+      else this.#reads.push(read)
     }
-    if (queries.length === 0) return
-    const start = realNow()
-    const answers = this.#state.query(queries.map(({ query }) => query))
-    const ms = (realNow() - start) / answers.length
-    this.#reads = [...queries.splice(answers.length), ...this.#reads]
-    for (const [at, value] of answers.entries())
-      queries[at]?.settle(value instanceof Uint8Array ? { value, index, ms } : { ...value, ms })
+    if (queries.length > 0) this.#answer(queries, index)
   }
 
-  #isAdmitted({ isContinuation }: Proposal): boolean {
-    return this.admits === 'all' || (this.admits === 'continuations' && isContinuation)
+  #answer(queries: Read[], index: number): void {
+    const answers = this.#state.query(this.#turns.sort(queries))
+    this.#switchTo(null)
+    this.#reads = [...queries.splice(answers.length), ...this.#reads]
+    for (const [at, read] of queries.entries()) {
+      const value = answers[at] as Uint8Array | Thrown
+      const { ms, callerId, settle } = read
+      if ('thrown' in value) this.#lastFailed = callerId
+      this.#noteTraffic(read)
+      settle('thrown' in value ? { ...value, ms } : { value, index, ms })
+    }
+  }
+
+  #isAdmitted(proposal: Proposal): boolean {
+    if (this.admits === 'all') return this.#hasTurn(proposal)
+    return this.admits === 'continuations' && proposal.isContinuation === true
   }
 
   /** Proposals may wait for those of other clients, to share a batch. */
   #isBatchDue(): boolean {
-    const isHeld = this.#batching.holds(this.#proposals.length, 0)
-    return !isHeld && this.#proposals.some(proposal => this.#isAdmitted(proposal))
+    const admitted = this.#countAdmitted()
+    return !this.#batching.holds(admitted, 0) && admitted > 0
+  }
+
+  #countAdmitted(): number {
+    return this.#proposals.reduce((sum, proposal) => sum + Number(this.#isAdmitted(proposal)), 0)
   }
 
   /** Removes the proposals that are next in turn. */
   #takeProposals(): Proposal[] {
     const taken: Proposal[] = []
     let bytes = 0
-    this.#proposals = this.#proposals.filter(proposal => {
+    this.#proposals = this.#turns.sort(this.#proposals).filter(proposal => {
       if (bytes >= BATCH_BYTES || !this.#isAdmitted(proposal)) return true
       bytes += proposal.bytes.length
       taken.push(proposal)
@@ -215,6 +310,9 @@ export class Runner {
       return
     }
     const { outcomes, batch } = this.#state.run(taken)
+    this.#switchTo(null)
+    const failed = taken[outcomes.findLastIndex(outcome => 'thrown' in outcome)]
+    if (failed !== undefined) this.#lastFailed = failed.callerId
     this.#proposals = [...taken.splice(outcomes.length), ...this.#proposals]
     if (batch === null) {
       for (const [at, { settle }] of taken.entries()) settle(outcomes[at] as Thrown)
@@ -231,8 +329,11 @@ export class Runner {
     if (typeof index === 'number') this.#state.confirm(index)
     else this.#state.discard()
     // Their clients count as under way, since they are about to send their next commands.
-    this.#batching.noteConcurrent(this.#proposals.length + ran.length)
-    for (const { proposal, outcome } of ran) proposal.settle(proposedOf(outcome, index))
+    this.#batching.noteConcurrent(this.#countAdmitted() + ran.length)
+    for (const { proposal, outcome } of ran) {
+      this.#noteTraffic(proposal)
+      proposal.settle(proposedOf(outcome, index))
+    }
   }
 }
 

@@ -1,7 +1,7 @@
 /** Serves the requests that the agent passes to the process of a state machine. */
 
 import { setTimeout as pause } from 'node:timers/promises'
-import { type Problem, problemReply } from '../../../../framework/http/reply.ts'
+import { OUTCOME_PROBLEMS, type Problem, problemReply } from '../../../../framework/http/reply.ts'
 import type { PlainRoutes } from '../../../../machine/contract/plain-routes.ts'
 import { ShortLived } from '../../../../shared/lib/short-lived.ts'
 import { NO_ROUTES } from '../shared/fsm-problems.ts'
@@ -13,7 +13,8 @@ import { serveFetch } from './fetch-routes.ts'
 import type { ModuleRoutes, ModuleState } from './module-state.ts'
 import { output } from './output.ts'
 import { realNow } from './real-clocks.ts'
-import { Runner } from './runner.ts'
+import { type NotRun, Runner } from './runner.ts'
+import { RouteSteps } from './turns/route-steps.ts'
 import { WatchedQueries } from './watching/watched-queries.ts'
 
 /** How long a deployment waits for requests that have stored a command, and may have another. */
@@ -29,6 +30,7 @@ const MESSAGE_BYTES = 1024 * 1024
 export class Server implements CallContext {
   readonly agent: AgentLink
   readonly runner: Runner
+  readonly steps: RouteSteps = new RouteSteps()
   readonly watched: WatchedQueries
   /** How many requests have come. */
   served = 0
@@ -59,26 +61,24 @@ export class Server implements CallContext {
     const call = new Call(this, request)
     this.#calls.set(request.id, call)
     this.served++
-    const settle = (routes: ModuleRoutes | 'elsewhere'): void => {
-      if (routes === 'elsewhere') call.dismiss('again')
-      else if (this.#calls.has(request.id))
-        void this.#admit(routes, call).then(() => this.#calls.delete(request.id))
-    }
-    this.runner.start({ sequence: call.sequence, settle })
+    void this.#begin(call).then(() => this.#calls.delete(request.id))
   }
 
   clientLeft(request: number): void {
     this.watched.remove(request)
     const call = this.#calls.get(request)
-    call?.onEnd?.('client-left')
-    call?.dismiss('gone')
+    if (call === undefined) return
+    call.hasClientLeft = true
+    call.onEnd?.('client-left')
+    call.dismiss('gone')
   }
 
   /** The responses of one turn of the event loop share a message. */
   send(response: PassedResponse): void {
     if (response.kind !== 'response') this.#calls.delete(response.id)
     else this.#responseBytes += response.body?.length ?? 0
-    if (this.#responses.push(response) === 1) process.nextTick(() => this.#flush())
+    if (this.#responses.push(response) === 1)
+      process.nextTick(() => this.steps.round.then(() => this.#flush()))
     if (this.#responseBytes >= MESSAGE_BYTES) this.#flush()
   }
 
@@ -114,14 +114,30 @@ export class Server implements CallContext {
     this.runner.wake()
   }
 
+  async #begin(call: Call): Promise<void> {
+    const { sequence, waitsUntil } = call
+    const start = (): Promise<ModuleRoutes | NotRun> =>
+      new Promise(settle => this.runner.start({ sequence, waitsUntil, settle }))
+    let routes = await start()
+    if (typeof routes !== 'string') {
+      await call.nextStep()
+      // A state that was built again meanwhile has new routes.
+      routes = realNow() > waitsUntil ? 'dropped' : await start()
+    }
+    if (routes === 'elsewhere') call.dismiss('again')
+    else if (routes === 'dropped') this.#refuse(call, OUTCOME_PROBLEMS.overloaded)
+    else await this.#admit(routes, call)
+  }
+
   async #admit(routes: ModuleRoutes, call: Call): Promise<void> {
     if (call.request.caller?.site && !routes.public?.length)
       return this.#refuse(call, NOTHING_PUBLIC)
     if (routes.authenticate) {
       const caller = await authenticated(routes.authenticate, call.caller)
       if ('code' in caller) return this.#refuse(call, caller)
-      if (!this.#calls.has(call.request.id)) return
       call.caller = caller
+      // If it has waited for something, the first step is over.
+      if (!this.steps.isInStep) await call.nextStep()
     }
     return this.#route(routes, call)
   }

@@ -46,6 +46,8 @@ export interface PassedRequest {
   /** If its first command needs another node, the agent sends the whole request there. */
   readonly followsLeader?: boolean
   readonly caller?: PassedCaller
+  /** How much longer it may wait for its turn. The agent sets it when it passes the request on. */
+  waitMs?: number
 }
 
 export type NewRequest = Omit<PassedRequest, 'id'>

@@ -242,6 +242,8 @@ export class Requests {
   #moveTo(process: ModuleProcess | null, pending: Pending): void {
     if (process === null) pending.slot?.release()
     pending.process = process
+    if (process !== null)
+      pending.request.waitMs = Math.round(pending.waitsUntil - this.#clock.now())
   }
 
   #leaveAlone(pending: Pending, process: ModuleProcess): void {

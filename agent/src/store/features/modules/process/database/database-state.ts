@@ -183,6 +183,7 @@ export class DatabaseState implements ModuleState {
 
 /** The author's errors stay with their request. @throws only for damage and the time limit */
 function attempt<Value>(part: string, call: Command | Query, act: () => Value): Value | Thrown {
+  call.onStart?.()
   try {
     return act()
   } catch (thrown) {

@@ -68,10 +68,10 @@ export class MemoryState implements ModuleState {
   query(queries: readonly Query[]): (Uint8Array | Thrown)[] {
     if (this.replica.checkpoint?.since.size) this.#renewCheckpoint()
     const { machine } = this.replica.instance
-    const { results, failure } = runSlice(
-      queries,
-      ({ bytes, caller }) => new Uint8Array(queryMemoryMachine(machine, bytes, caller)),
-    )
+    const { results, failure } = runSlice(queries, ({ bytes, caller, onStart }) => {
+      onStart?.()
+      return new Uint8Array(queryMemoryMachine(machine, bytes, caller))
+    })
     if (failure === null) return results
     const isLate = failure.thrown === TOO_LONG
     const thrown = isLate ? TOO_LONG : (failure.thrown as QueryFailed).cause

@@ -193,6 +193,7 @@ export class Replica implements Present {
    */
   apply(command: Command, moment: Moment): Result {
     const { bytes, idempotency } = command
+    command.onStart?.()
     // The batch stores the key that is chosen here, so a replay does not search.
     idempotency?.locate?.(
       key => this.#progress.results.find(key, moment.timeMs)?.requestHash ?? null,

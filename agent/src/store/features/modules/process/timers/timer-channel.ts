@@ -9,24 +9,27 @@ export const NO_REQUEST = -1
 const FAILURES = {
   refused: 'the cluster has not stored a command',
   unknown: 'it is unknown whether the cluster has stored a command',
+  dropped: 'a call has waited too long for its turn',
   elsewhere: 'this process no longer serves the module',
 }
 
 /** The cause is outside the module, and `status` shows it. */
 export class NotServed extends Error {}
 
-export function timerChannel(agent: AgentLink, runner: Runner): Channel {
+/** @param name of a timer, which counts as a caller; null for the scheduler's own calls */
+export function timerChannel(agent: AgentLink, runner: Runner, name: string | null): Channel {
+  const callerId = name === null ? 'scheduler' : `timer ${name}`
   return {
     async propose(bytes) {
       const problem = agent.view.mayRun ? null : await agent.call('prepare', NO_REQUEST)
       if (problem !== null) throw new NotServed(problem.detail)
-      const proposal = { bytes, idempotency: null, request: NO_REQUEST, isContinuation: false }
+      const proposal = { bytes, idempotency: null, request: NO_REQUEST, callerId }
       const result = unwrapped(await runner.propose({ ...proposal, isOfTimer: true }))
       if (result.kind === 'done') return result.value as Uint8Array
       throw result instanceof Rejection ? result : new Error(result.code)
     },
     query: async bytes =>
-      unwrapped(await runner.query(agent.view.sequence, { bytes, isOfTimer: true })),
+      unwrapped(await runner.query(agent.view.sequence, { bytes, callerId, isOfTimer: true })),
   }
 }
 

@@ -37,7 +37,7 @@ export class TimerLoop {
     const mayStoreOccurrences = (): boolean => agent.view.node.featureLevel >= featureLevelOf('1.7')
     this.#scheduler = new Scheduler(
       machine,
-      timerChannel(agent, runner),
+      name => timerChannel(agent, runner, name),
       onError,
       mayStoreOccurrences,
     )

@@ -5,6 +5,8 @@
  *     the module's process                  │ the agent
  *     watched-queries.ts ─► new results ─►  │ ../../agent/requests/streams/streams.ts ─► result-stream.ts, one for each client
  *
+ * A pass evaluates each caller's quickest queries. The others go to a slow lane, where callers take turns, and delay only each other.
+ *
  * A stream ends with its process or its lifetime, and when its query fails. The client then connects again, and gets the result or the error.
  *
  * What must never happen: a client gets an older state than before, or a result that was made for another caller.
@@ -14,18 +16,21 @@ import { hash } from 'node:crypto'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Caller } from '../../../../../machine/contract/caller.ts'
 import { latin1 } from '../../../../../shared/os/buffers.ts'
+import type { CallerId } from '../../shared/caller-id.ts'
 import { cpuTimeCap } from '../../shared/cpu-time.ts'
 import type { NewResult, View } from '../../shared/protocol.ts'
 import { realNow } from '../real-clocks.ts'
 import type { Runner } from '../runner.ts'
 
 export const WATCHED_BYTES_MAX = 1024 * 1024
-/** Evaluating and sending take one part in so many of a core's time. */
+/** In each lane, evaluating and sending take one part in so many of a core's time. */
 const TIME_SHARE = 10
 /** So much of that time can be saved up, so that a single change reaches many clients without a pause. */
 const BURST_MS = 100
 /** Stands for what is not measured in a pass over the watchers, such as grouping them. */
 const PASS_MS = 2
+/** How much of a pass one caller may take. */
+const CALLER_MS = 20
 /** Other requests wait for one step. Its cost is estimated from the last evaluations. */
 const STEP = { QUERIES: 256, MS: 5, BYTES: 1024 * 1024 }
 
@@ -33,6 +38,7 @@ const STEP = { QUERIES: 256, MS: 5, BYTES: 1024 * 1024 }
 export interface Watched {
   readonly bytes: Uint8Array
   readonly caller: Caller
+  readonly callerId: CallerId
   readonly value: Uint8Array
   /** A batch that `value` includes. */
   readonly sequence: number
@@ -41,7 +47,7 @@ export interface Watched {
   readonly lifetimeMs?: number | undefined
 }
 
-interface Watcher extends Pick<Watched, 'bytes' | 'caller'> {
+interface Watcher extends Pick<Watched, 'bytes' | 'caller' | 'callerId'> {
   readonly request: number
   readonly expiry: NodeJS.Timeout | undefined
   readonly queryKey: string
@@ -49,12 +55,21 @@ interface Watcher extends Pick<Watched, 'bytes' | 'caller'> {
   readonly personalKey: string
   /** The last evaluation has read its caller. */
   isPersonal: boolean
+  /** It waits in the slow lane, so passes leave it out. */
+  isDeferred: boolean
   sequence: number
   last: { readonly hash: string; readonly bytes: number; readonly ms: number }
 }
 
 /** They share one evaluation. */
 type Group = [Watcher, ...Watcher[]]
+
+interface Lane {
+  /** To the runner a lane is one caller, since an evaluation may serve many. */
+  readonly callerId: CallerId
+  /** When the time that was spent so far is within the share. */
+  restedAt: number
+}
 
 interface WatchersAgent {
   readonly view: Pick<View, 'sequence'>
@@ -70,15 +85,18 @@ export class WatchedQueries {
   /** No watcher has an older batch, except in the pass that is under way. */
   #oldest = Number.POSITIVE_INFINITY
   #isRunning = false
-  /** When the time that was spent so far is within the share. */
-  #restedAt = Number.NEGATIVE_INFINITY
+  readonly #quick: Lane = { callerId: 'watchers', restedAt: Number.NEGATIVE_INFINITY }
+  readonly #slow: Lane = { callerId: 'slow watchers', restedAt: Number.NEGATIVE_INFINITY }
+  /** What waits in the slow lane, in the order of the callers' turns. */
+  readonly #deferred = new Map<CallerId, Group[]>()
 
   constructor(agent: WatchersAgent, runner: Pick<Runner, 'query'>) {
     this.#agent = agent
     this.#runner = runner
   }
 
-  add(request: number, { bytes, caller, value, sequence, ms, lifetimeMs }: Watched): void {
+  add(request: number, watched: Watched): void {
+    const { bytes, caller, callerId, value, sequence, ms, lifetimeMs } = watched
     const queryKey = digestOf(bytes)
     // `auth` can be any value, which JSON might not show in full.
     const callerKey = caller.auth === null ? digestOf(JSON.stringify(caller)) : request
@@ -88,10 +106,12 @@ export class WatchedQueries {
       request,
       bytes,
       caller,
+      callerId,
       expiry: lifetimeMs ? setTimeout(() => this.#expire(request), lifetimeMs) : undefined,
       queryKey,
       personalKey,
       isPersonal: false,
+      isDeferred: false,
       sequence,
       last,
     })
@@ -118,26 +138,60 @@ export class WatchedQueries {
     this.#isRunning = true
     while (this.#watchers.size > 0 && this.#oldest < this.#agent.view.sequence) {
       this.#oldest = this.#agent.view.sequence
-      const groups = groupsOf(
-        [...this.#watchers.values()].filter(({ sequence }) => sequence < this.#oldest),
+      const behind = [...this.#watchers.values()].filter(
+        ({ sequence, isDeferred }) => sequence < this.#oldest && !isDeferred,
       )
-      await this.#rest(PASS_MS)
-      while (groups.length > 0) await this.#step(takeStep(groups))
+      const groups = this.#deferExcess(groupsOf(behind))
+      await rest(this.#quick, PASS_MS)
+      while (groups.length > 0) await this.#step(this.#quick, takeStep(groups))
     }
     this.#isRunning = false
   }
 
-  async #step(groups: readonly Group[]): Promise<void> {
+  /** A group counts for its oldest watcher. @returns the groups that stay in the pass */
+  #deferExcess(groups: Group[]): Group[] {
+    const wasIdle = this.#deferred.size === 0
+    const usedMs = new Map<CallerId, number>()
+    for (const group of groups.toSorted(([a], [b]) => a.last.ms - b.last.ms)) {
+      const [{ callerId, last }] = group
+      const ms = (usedMs.get(callerId) ?? 0) + last.ms
+      usedMs.set(callerId, ms)
+      if (ms <= CALLER_MS) continue
+      for (const watcher of group) watcher.isDeferred = true
+      const waiting = this.#deferred.get(callerId) ?? []
+      waiting.push(group)
+      this.#deferred.set(callerId, waiting)
+    }
+    if (wasIdle) this.#runSlowLane().catch(error => this.#agent.end(error))
+    return groups.filter(([{ isDeferred }]) => !isDeferred)
+  }
+
+  async #runSlowLane(): Promise<void> {
+    // A caller who is added again comes up again, after the others.
+    for (const [callerId, waiting] of this.#deferred) {
+      const groups = takeStep(waiting)
+      await this.#step(this.#slow, groups)
+      for (const watcher of groups.flat()) {
+        watcher.isDeferred = false
+        this.#oldest = Math.min(this.#oldest, watcher.sequence)
+      }
+      this.wake()
+      this.#deferred.delete(callerId)
+      if (waiting.length > 0) this.#deferred.set(callerId, waiting)
+    }
+  }
+
+  async #step(lane: Lane, groups: readonly Group[]): Promise<void> {
     const results: NewResult[] = []
     const capped = cpuTimeCap()
-    const times = await Promise.all(groups.map(group => this.#evaluate(group, results)))
+    const times = await Promise.all(groups.map(group => this.#evaluate(lane, group, results)))
     const ownMs = capped(times.reduce((sum, ms) => sum + ms))
     const agentsMs = results.length > 0 ? await this.#agent.push(results) : 0
-    await this.#rest(ownMs + agentsMs)
+    await rest(lane, ownMs + agentsMs)
   }
 
   /** Adds to `results` what has changed. @returns how long that has taken */
-  async #evaluate(group: Group, results: NewResult[]): Promise<number> {
+  async #evaluate({ callerId }: Lane, group: Group, results: NewResult[]): Promise<number> {
     if (!group.some(({ request }) => this.#watchers.has(request))) return 0
     const [first] = group
     const { sequence } = this.#agent.view
@@ -146,17 +200,17 @@ export class WatchedQueries {
       isPersonal = true
       return first.caller
     }
-    const outcome = await this.#runner.query(sequence, { bytes: first.bytes, caller })
+    const outcome = await this.#runner.query(sequence, { bytes: first.bytes, caller, callerId })
     const start = realNow()
     const served = this.#servedOf(group, isPersonal)
     if (
-      outcome === 'elsewhere' ||
+      typeof outcome === 'string' ||
       'thrown' in outcome ||
       outcome.value.length > WATCHED_BYTES_MAX
     ) {
       for (const { request } of served) this.remove(request)
       results.push({ requests: served.map(({ request }) => request), body: null })
-      return outcome === 'elsewhere' ? 0 : outcome.ms
+      return typeof outcome === 'string' ? 0 : outcome.ms
     }
     const { value, ms } = outcome
     const last = { hash: digestOf(value), bytes: value.length, ms }
@@ -179,12 +233,12 @@ export class WatchedQueries {
     if (served.length < group.length) this.#oldest = -1
     return served
   }
+}
 
-  async #rest(spentMs: number): Promise<void> {
-    const now = realNow()
-    this.#restedAt = Math.max(this.#restedAt, now - BURST_MS * TIME_SHARE) + spentMs * TIME_SHARE
-    if (this.#restedAt > now) await pause(this.#restedAt - now)
-  }
+async function rest(lane: Lane, spentMs: number): Promise<void> {
+  const now = realNow()
+  lane.restedAt = Math.max(lane.restedAt, now - BURST_MS * TIME_SHARE) + spentMs * TIME_SHARE
+  if (lane.restedAt > now) await pause(lane.restedAt - now)
 }
 
 function digestOf(content: string | Uint8Array): string {
