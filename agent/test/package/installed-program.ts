@@ -108,6 +108,7 @@ export async function tryInstalledProgram(
     await command('machine', 'export', 'votes', exported)
     await post('/fsm/votes/vote', '{"who": "robin"}')
     t.strictSame(await votes(), ['batman', 'robin'], 'a module with a database')
+    t.notMatch(await command('machine', 'show', 'votes'), 'slow SQL', 'the SQLite extension loads')
     await command('machine', 'deploy', file, '--from', exported, '--yes')
     t.strictSame(await votes(), ['batman'], 'its export and import')
   }

@@ -56,6 +56,7 @@ function machineLines(machine: ListedMachine, silent: readonly string[]): string
     ...section('nodes', nodeLines(machine, silent)),
     ...section('sandbox', sandboxLines(machine)),
     ...section('problems', problems),
+    ...section('slow SQL', interruptLines(machine)),
     ...section('errors', [thousands(errorCount), ...errors]),
     ...section('console', logged),
   ]
@@ -74,6 +75,14 @@ function timerLines({ timers }: ListedMachine): string[] {
       `${name}: ${thousands(count)} failing, up to attempt ${thousands(attempts)}`,
   )
   return [`${thousands(timers.waiting)} waiting`, ...failing]
+}
+
+function interruptLines({ withoutInterrupt }: ListedMachine): string[] {
+  if (withoutInterrupt === undefined) return []
+  return [
+    `${namesText(withoutInterrupt)}: the time limit cannot end a statement, so a slow one restarts the module's process`,
+    "  raft-nginx's SQLite extension does not load there. Install a package for that system, or build there with a C compiler",
+  ]
 }
 
 function nodeLines(machine: ListedMachine, silent: readonly string[]): string[] {

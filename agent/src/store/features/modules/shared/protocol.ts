@@ -148,6 +148,8 @@ export interface Findings {
   effects: ReadonlySet<Effect>
   /** How much of the heap is in use, without garbage. It is measured only on the leader, and only if it may be much. */
   heapShare: number
+  /** It has a database, and cannot load the extension that ends a statement at the time limit. */
+  lacksInterrupt?: boolean
 }
 
 /** The rest of the heap is for snapshots, garbage, and a large `Map` that doubles its table. */

@@ -82,6 +82,7 @@ export class Reports {
         errors: errorsOf(module, this.#agent.clock.clusterMs()),
         lines,
         ...(timers && { timers }),
+        ...(module.findings.lacksInterrupt && { lacksInterrupt: true }),
       }
     })
     const isAllowed = this.#agent.config.allowMachines === true
@@ -247,6 +248,7 @@ function ofEdge({ isAllowed, noSandbox, machines }: NodeMachines): NodeMachines 
     name: cut(machine.name),
     version: machine.version,
     state: machine.state,
+    ...(machine.lacksInterrupt && { lacksInterrupt: machine.lacksInterrupt }),
     problems: machine.problems
       .slice(0, 1)
       .map(({ name, risk, remedy }) => ({ name: cut(name), risk: cut(risk), remedy: cut(remedy) })),
@@ -298,7 +300,9 @@ function merged(reports: readonly (MachineOnNode & OnNodes)[]) {
     }),
   )
   const timers = reports.find(report => report.timers)?.timers
+  const withoutInterrupt = reports.flatMap(report => (report.lacksInterrupt ? report.nodes : []))
   return {
+    ...(withoutInterrupt.length > 0 && { withoutInterrupt }),
     ...(timers && { timers }),
     nodes: joined(
       all(({ version, state }) => [{ version, state }]),

@@ -39,7 +39,7 @@ import { runInTime } from '../time-limit.ts'
 import { TimerLoop } from '../timers/timer-loop.ts'
 import { DatabaseState } from './database-state.ts'
 import { stateBytesOf, usedBytesOf } from './header.ts'
-import { interruptOf } from './interrupt.ts'
+import { canInterrupt, interruptOf } from './interrupt.ts'
 import { LocalCopy } from './local-copy.ts'
 import { createFile } from './new-file.ts'
 import type { PageFile } from './page-file.ts'
@@ -68,6 +68,7 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
     this.#copy = new LocalCopy(agent)
     this.#state = new DatabaseState(agent, this.#copy, machine)
     this.#server = new Server(agent, this.#state)
+    agent.findings.lacksInterrupt = !canInterrupt()
     setEffectListener({ onEffect: effect => this.#warnOf(effect) })
   }
 
