@@ -20,8 +20,10 @@ const ACTION_MS_MAX = 30_000
 const BACKLOG_MS = 1_000
 
 export class Scheduler {
+  /** Begins an attempt. A module's process may delay it, and notes whose code runs. */
+  begin = (_timer: Timer, attempt: () => Promise<void>): Promise<void> => attempt()
   readonly #machine: DatabaseMachine
-  readonly #channelOf: (name: string | null) => Channel
+  readonly #channelOf: (timer: Timer | null) => Channel
   readonly #channel: Channel
   readonly #onError: (part: string, error: unknown) => void
   readonly #mayStoreOccurrences: () => boolean
@@ -31,12 +33,12 @@ export class Scheduler {
   readonly #actions = new Set<AbortController>()
 
   /**
-   * @param channelOf for the timers of one name, or for the scheduler itself. A channel throws a `Rejection` as it is
+   * @param channelOf for one timer, or for the scheduler itself. A channel throws a `Rejection` as it is
    * @param mayStoreOccurrences whether the feature level allows the table of timer-ids.ts
    */
   constructor(
     machine: DatabaseMachine,
-    channelOf: (name: string | null) => Channel,
+    channelOf: (timer: Timer | null) => Channel,
     onError: (part: string, error: unknown) => void,
     mayStoreOccurrences = (): boolean => true,
   ) {
@@ -66,6 +68,11 @@ export class Scheduler {
     return claimed.map(timer => this.#run(timer))
   }
 
+  /** Notes a failed attempt. If that is not stored, the time that the claim has set holds. */
+  async fail({ id, attempts }: Pick<Timer, 'id' | 'attempts'>): Promise<void> {
+    await this.#channel.propose(encode('.fail', { id, attempts })).catch(() => {})
+  }
+
   abortActions(): void {
     for (const action of this.#actions)
       action.abort(new Error('another node or version runs the timers now'))
@@ -80,23 +87,25 @@ export class Scheduler {
   }
 
   async #run(timer: Timer): Promise<void> {
-    const { id, name, attempts } = timer
+    const { name } = timer
     const kind = this.#machine.kindOf(name)
     this.#running.set(timer, performance.now())
     try {
       if (kind === null) throw new Error(`this version has no command or action ${name}`)
-      await (kind === 'action' ? this.#runAction(timer) : this.#runCommand(timer))
+      await this.begin(timer, () =>
+        kind === 'action' ? this.#runAction(timer) : this.#runCommand(timer),
+      )
     } catch (error) {
       this.#onError(`${kind === 'action' ? kind : 'timer'} ${name}`, error)
-      // If this is not stored, the time that the claim has set holds.
-      await this.#channel.propose(encode('.fail', { id, attempts })).catch(() => {})
+      await this.fail(timer)
     } finally {
       this.#running.delete(timer)
     }
   }
 
-  async #runCommand({ id, name, args }: Timer): Promise<void> {
-    const channel = this.#channelOf(name)
+  async #runCommand(timer: Timer): Promise<void> {
+    const { id, name, args } = timer
+    const channel = this.#channelOf(timer)
     const propose = (call: Uint8Array): Promise<Uint8Array> =>
       channel.propose(encode('.run', { id, call })).catch(error => {
         if (!(error instanceof AuthorsRejection)) throw error
@@ -109,9 +118,10 @@ export class Scheduler {
     )
   }
 
-  async #runAction({ id, name, args, attempts: attempt }: Timer): Promise<void> {
+  async #runAction(timer: Timer): Promise<void> {
+    const { id, name, args, attempts: attempt } = timer
     const { actions, env } = this.#machine
-    const channel = this.#channelOf(name)
+    const channel = this.#channelOf(timer)
     const controller = new AbortController()
     const { signal } = controller
     const aborted = new Promise((_, reject) =>

@@ -56,7 +56,7 @@ const SEARCHED_MAX = 10_000
 const NEXT_OF_OTHERS = `SELECT id, name, lane, due, attempts, args FROM _raft_timers
   WHERE rowid IN (SELECT rowid FROM _raft_timers WHERE lane = 'command' AND due <= ? ORDER BY due LIMIT ${SEARCHED_MAX})
   AND name NOT IN (SELECT value FROM json_each(?)) ORDER BY due, rowid LIMIT ?`
-/** An attempt that ends the process cannot be noted as failed. */
+/** An attempt that ends the process may not have been noted as failed. */
 const FAILING = `SELECT name, count(*) AS count, max(attempts) AS attempts
   FROM _raft_timers WHERE lane IN ('command-retry', 'action-retry') AND (failed OR attempts > 2)
   GROUP BY name LIMIT ${NAMES_SHOWN_MAX}`

@@ -184,7 +184,10 @@ const machineOnNode = z.object({
   errors: z.array(machineError).describe('The last ones, oldest first.'),
   lines: z.array(consoleLine).describe('The last lines of console.log, oldest first.'),
   timers: timerSummary.optional().describe('Only on the leader, and with a database.'),
-  lacksInterrupt: z.literal(true).optional().describe('The time limit cannot end a SQL statement on this node.'),
+  lacksInterrupt: z
+    .literal(true)
+    .optional()
+    .describe('The time limit cannot end a SQL statement on this node.'),
 })
 export type MachineOnNode = Json<typeof machineOnNode>
 
@@ -223,7 +226,9 @@ export const machineList = z.object({
       problems: z.array(problem.extend({ nodes })),
       withoutSandbox: z.array(z.object({ nodes, reason: noSandbox })).optional(),
       timers: timerSummary.optional().describe('Only with a database.'),
-      withoutInterrupt: nodes.optional().describe('The nodes on which the time limit cannot end a SQL statement.'),
+      withoutInterrupt: nodes
+        .optional()
+        .describe('The nodes on which the time limit cannot end a SQL statement.'),
       errorCount: count,
       errors: z.array(machineError.extend({ nodes })).describe('Oldest first. Only for admins.'),
       lines: z.array(consoleLine.extend({ nodes })).describe('Oldest first. Only for admins.'),

@@ -24,6 +24,8 @@ export interface LaunchOptions {
   readonly nice?: number | undefined
   /** The command line of bubblewrap, up to the program. See sandboxed.ts. */
   readonly sandbox?: readonly string[] | undefined
+  /** Open files, which the child gets as descriptors 4 and up. */
+  readonly files?: readonly number[]
 }
 
 /** If the host runs out of memory, the kernel kills the child before the agent or nginx. See proc_pid_oom_score_adj(5). */
@@ -39,7 +41,7 @@ export function launch(options: LaunchOptions): ChildProcess {
     // Ctrl-C would end bubblewrap before the child's last responses.
     detached: sandbox !== undefined,
     serialization: 'advanced',
-    stdio: ['ignore', output, output, options.hasPipe ? 'pipe' : 'ipc'],
+    stdio: ['ignore', output, output, options.hasPipe ? 'pipe' : 'ipc', ...(options.files ?? [])],
   })
   const { pid } = child
   if (pid === undefined) return child

@@ -93,6 +93,8 @@ export class Module {
   #process: ModuleProcess | null = null
   /** With the time at which each is killed. */
   readonly #retired = new Map<ModuleProcess, number>()
+  /** Of the last process of this deployment. */
+  #lastEnding: ProcessEnding | null = null
   #restartMs = RESTART.MS_MIN
   #cancelRestart: Cancel = () => {}
 
@@ -183,6 +185,7 @@ export class Module {
     if (deployment === this.#deployment) return
     this.#retire()
     this.#deployment = deployment
+    this.#lastEnding = null
     this.#restartMs = RESTART.MS_MIN
     this.upkeep.reset()
     this.output.clear()
@@ -260,7 +263,7 @@ export class Module {
     const code = await readRows(this.#agent.node, this.records.code(deployment.id))
     if (code === null) throw new Error('its code is not stored')
     await process.call('load', code.bytes)
-    process.follow(snapshot)
+    process.follow(snapshot, this.#lastEnding?.handler)
   }
 
   /** @param env for a process that has yet to load its code */
@@ -339,12 +342,13 @@ export class Module {
       this.#process = null
       this.#setFindings(NO_FINDINGS)
       if (!ending.isFromOutside) this.output.noteCrash(this.#agent.clock.clusterMs())
+      this.#lastEnding = ending
       this.#restartAfter(ending)
     }
     this.requests.onEnd(process, wasRetired ? null : ending)
   }
 
-  #restartAfter({ why, part, isFromOutside }: ProcessEnding): void {
+  #restartAfter({ why, part, handler, isFromOutside }: ProcessEnding): void {
     if (isFromOutside && why.startsWith(NEEDS_NEW_SANDBOX)) {
       this.#agent.logger.info({ machine: this.records.name, why }, 'a module restarts')
       this.state = 'starting'
@@ -352,7 +356,8 @@ export class Module {
       return
     }
     const hasLostFile = why === DIRECTORY_GONE && this.current()?.head.database
-    this.#restart(new ProcessGone(why, part).message, hasLostFile ? FILE_ERROR : 'process')
+    const where = handler === null ? part : `the ${handler.name}`
+    this.#restart(new ProcessGone(why, where).message, hasLostFile ? FILE_ERROR : 'process')
   }
 
   #restart(message: string, part = 'process'): void {

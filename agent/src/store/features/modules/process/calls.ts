@@ -15,6 +15,7 @@ import { latin1 } from '../../../../shared/os/buffers.ts'
 import { DROPPED } from '../../../engines/idempotency.ts'
 import { type CallerId, callerIdOf } from '../shared/caller-id.ts'
 import { bugProblem, TOKEN_MAY_NOT_WRITE } from '../shared/fsm-problems.ts'
+import type { Handler } from '../shared/handler-note.ts'
 import {
   DROPPED_OUTCOME,
   HostedRequest,
@@ -29,6 +30,7 @@ import { callerOf } from './caller.ts'
 import { output } from './output.ts'
 import { realNow } from './real-clocks.ts'
 import type { NotRun, Runner } from './runner.ts'
+import { nameOfCall } from './running-handler.ts'
 import { type Thrown, TOO_LONG } from './time-limit.ts'
 import type { RouteSteps } from './turns/route-steps.ts'
 import { lifetimeOf } from './watching/lifetime.ts'
@@ -51,6 +53,8 @@ const TOO_LARGE_TO_WATCH: Problem = {
 }
 /** How often a command is run again after its batch was refused. */
 const ATTEMPTS_MAX = 5
+/** It names a route in errors. The rest of a path may be a secret. */
+const FIRST_SEGMENT = /^\/[^/]{0,64}/
 
 export interface CallContext {
   readonly agent: AgentLink
@@ -71,6 +75,8 @@ export class Call extends HostedRequest {
   isInRoute = false
   /** Until when it may wait to begin, by `realNow`. */
   readonly waitsUntil: number
+  /** The code around its commands and queries. */
+  readonly route: Handler
   readonly #callerId: CallerId
   readonly #context: CallContext
   #caller: Caller | null = null
@@ -85,6 +91,10 @@ export class Call extends HostedRequest {
     super(key === null ? null : new CommandKeys(key, `\0${author ?? ''}`))
     this.#context = context
     this.request = request
+    this.route = {
+      name: `route ${FIRST_SEGMENT.exec(request.path)?.[0] ?? '/'}`,
+      request: request.id,
+    }
     this.waitsUntil = endOfWait(request)
     this.#callerId = callerIdOf(request)
     this.sequence = context.agent.view.sequence
@@ -111,7 +121,7 @@ export class Call extends HostedRequest {
     const waitsUntil = this.isInRoute ? endOfWait(this.request) : this.waitsUntil
     const isUrgent = (): boolean =>
       realNow() > waitsUntil || (this.hasWritten && runner.admits !== 'all')
-    return steps.turn(this.#callerId, isUrgent)
+    return steps.turn(this.#callerId, isUrgent, this.route)
   }
 
   dismiss(kind: 'again' | 'not-leader' | 'gone'): void {
@@ -188,6 +198,7 @@ export class Call extends HostedRequest {
       idempotency,
       caller: () => this.caller,
       request: this.request.id,
+      handler: { name: nameOfCall('command', bytes), request: this.request.id },
       callerId: this.#callerId,
       waitsUntil: this.#endOfCallsWait(),
       isContinuation: this.hasWritten,
@@ -213,6 +224,7 @@ export class Call extends HostedRequest {
       callerId: this.#callerId,
       waitsUntil: this.#endOfCallsWait(),
       isContinuation: this.hasWritten,
+      handler: { name: nameOfCall('query', bytes), request: this.request.id },
       isAbandoned: () => this.hasClientLeft && !this.isInRoute,
     })
     if (typeof outcome === 'string') return this.#notRun(outcome)

@@ -18,6 +18,7 @@ import { ROUTES_ORIGIN, runRoute } from '../shared/machine-host.ts'
 import type { PassedRequest, ResponseHeaders } from '../shared/protocol.ts'
 import type { AgentLink } from './agent-link.ts'
 import type { Call } from './calls.ts'
+import { runTraced } from './running-handler.ts'
 
 /** A longer body is streamed, so that the agent gets it piece by piece. */
 const WHOLE_BYTES_MAX = 1024 * 1024
@@ -117,7 +118,7 @@ class Outgoing extends Writable {
 const listener = getRequestListener(
   (request, { outgoing }) => {
     const { app, call, env } = outgoing as unknown as Outgoing
-    return runRoute(app, request, call, env)
+    return runTraced(call.route, () => runRoute(app, request, call, env))
   },
   { autoCleanupIncoming: false },
 )

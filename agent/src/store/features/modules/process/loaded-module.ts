@@ -1,3 +1,4 @@
+import type { TimerAttempt } from '../shared/handler-note.ts'
 import type { Loaded, Snapshot } from '../shared/protocol.ts'
 import type { Server } from './server.ts'
 
@@ -5,7 +6,7 @@ import type { Server } from './server.ts'
 export interface LoadedModule {
   readonly description: Loaded
   /** As in `ProcessEnd`. @returns the server of its requests */
-  follow(snapshot: Snapshot): Server
+  follow(snapshot: Snapshot, culprit?: TimerAttempt): Server
   /** As in `ProcessEnd`. */
   wake?(): void
 }

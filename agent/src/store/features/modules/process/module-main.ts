@@ -8,6 +8,7 @@ import { assert } from '../../../../shared/lib/assert.ts'
 import { WHOLE_DATABASE_MS } from '../../../../shared/model/machine-data.ts'
 import { trustHostRoots } from '../../../../shared/os/trusted-roots.ts'
 import { ignoredOverrides, refusedOverrides } from '../../../engines/plugin/short-form.ts'
+import { NOTE_FD } from '../shared/handler-note.ts'
 import { machineHost } from '../shared/machine-host.ts'
 import type { Loaded } from '../shared/protocol.ts'
 import { AgentLink } from './agent-link.ts'
@@ -22,6 +23,7 @@ import { MemoryModule } from './memory/memory-module.ts'
 import { watchPrototypes } from './memory/prototype-watch.ts'
 import { PartFailed } from './memory/replica.ts'
 import { output } from './output.ts'
+import { traceEverything, writeNotesTo } from './running-handler.ts'
 import type { Server } from './server.ts'
 
 /** Enough to get through a library to the user's own line. */
@@ -88,8 +90,9 @@ function withDatabase(): DatabaseModule {
 
 const agent: AgentLink = new AgentLink({
   load: packed => agent.atLength('load', () => load(packed)),
-  follow(snapshot) {
-    server = loaded.follow(snapshot)
+  follow(snapshot, culprit) {
+    if (culprit === null) traceEverything()
+    server = loaded.follow(snapshot, culprit?.timer)
     server.runner.wake()
   },
   wake() {
@@ -121,6 +124,7 @@ const agent: AgentLink = new AgentLink({
   select: sql => withDatabase().select(sql),
 })
 
+writeNotesTo(NOTE_FD)
 output.captureConsole()
 trustHostRoots()
 replaceClocksAndRandomness()

@@ -15,14 +15,17 @@ import { SystemClock } from '../../../../shared/os/clock.ts'
 import type { Result } from '../../../engines/state-machine.ts'
 import { Batching } from '../../../node/batching.ts'
 import type { CallerId } from '../shared/caller-id.ts'
+import type { Handler } from '../shared/handler-note.ts'
 import type { Appended, NewBatch, View } from '../shared/protocol.ts'
 import type { Command, ModuleRoutes, ModuleState, Present, Query } from './module-state.ts'
 import { realNow } from './real-clocks.ts'
+import { noteRunning } from './running-handler.ts'
 import type { Thrown } from './time-limit.ts'
 import { Turns } from './turns/turns.ts'
 
 /** A batch takes no further command once its commands have this size. */
 const BATCH_BYTES = 512 * 1024
+const LONG_READS_MS = 500
 const OVERDUE_CHECK_MS = 200
 
 /** Nothing was changed. `elsewhere`: this process cannot do it. `dropped`: it has waited too long, or is no longer wanted. */
@@ -44,6 +47,8 @@ export interface RunnerAgent {
 /** For whom a command or query waits, and how long. */
 export interface Ticket {
   readonly callerId: CallerId
+  /** Missing if none of the author's code runs. */
+  readonly handler?: Handler | undefined
   /** By `realNow`. Only the work of a client has it. */
   readonly waitsUntil?: number
   /** An earlier command of its request is stored, so the request cannot be sent to another process. */
@@ -178,6 +183,7 @@ export class Runner {
       this.#running.ms += now - this.#runningSince
       this.#turns.charge(this.#running.callerId, now - this.#runningSince)
     }
+    noteRunning(next?.handler ?? null)
     this.#running = next
     this.#runningSince = now
   }
@@ -201,7 +207,10 @@ export class Runner {
   async #round(): Promise<void> {
     const present = await this.#catchUp()
     this.#turns.beginRound()
+    const start = realNow()
     if (present !== null) this.#read(present)
+    // The agent must hear from this process before a command takes as long again.
+    if (realNow() > start + LONG_READS_MS) await nextTurn()
     if (present === null || this.#hasEnded) return this.#giveUp()
     this.#agent.enter('running', present.routes)
     if (this.#tasks.length > 0) await this.#atHead(async () => this.#tasks.shift()?.run())

@@ -14,6 +14,7 @@ import type { ModuleRoutes, ModuleState } from './module-state.ts'
 import { output } from './output.ts'
 import { realNow } from './real-clocks.ts'
 import { type NotRun, Runner } from './runner.ts'
+import { runTraced } from './running-handler.ts'
 import { RouteSteps } from './turns/route-steps.ts'
 import { WatchedQueries } from './watching/watched-queries.ts'
 
@@ -132,8 +133,10 @@ export class Server implements CallContext {
   async #admit(routes: ModuleRoutes, call: Call): Promise<void> {
     if (call.request.caller?.site && !routes.public?.length)
       return this.#refuse(call, NOTHING_PUBLIC)
-    if (routes.authenticate) {
-      const caller = await authenticated(routes.authenticate, call.caller)
+    const { authenticate } = routes
+    if (authenticate) {
+      const handler = { name: 'function authenticate', request: call.request.id }
+      const caller = await runTraced(handler, () => authenticated(authenticate, call.caller))
       if ('code' in caller) return this.#refuse(call, caller)
       call.caller = caller
       // If it has waited for something, the first step is over.

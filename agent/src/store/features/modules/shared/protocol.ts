@@ -5,6 +5,7 @@ import type { Caller, Env } from '../../../../machine/contract/caller.ts'
 import type { Effect } from '../../../../machine/effects.ts'
 import type { ConsoleLine, MachineError, TimerSummary } from '../../../../shared/model/machines.ts'
 import type { DatabaseCalls, DatabaseChange, DatabaseView } from './database-protocol.ts'
+import type { Handler } from './handler-note.ts'
 
 /** What the agent has applied. It is the preface of each of the agent's messages. */
 export interface View {
@@ -244,8 +245,11 @@ export interface ProcessEnd extends MemoryCalls, DatabaseCalls<NewBatch> {
   copyDatabase(from: string): Promise<void>
   /** The first call. @param packed a `Bundle` */
   load(packed: Uint8Array): Promise<Loaded>
-  /** Builds the state, unless its last trial has left that of this snapshot, and follows the head from then on. */
-  follow(snapshot: Snapshot): void
+  /**
+   * Builds the state, unless its last trial has left that of this snapshot, and follows the head from then on.
+   * @param culprit the handler in which the process before this one has ended; null if that is unknown
+   */
+  follow(snapshot: Snapshot, culprit?: Handler | null): void
   /** The view has changed. */
   wake(): void
   /** Settles when its runner has had a turn. */

@@ -115,6 +115,7 @@ const report = z.object({
   findings: z.object({
     halt: line.nullable(),
     effects: listOf(z.enum(['timer', 'network'])).transform(effects => new Set(effects)),
+    lacksInterrupt: z.boolean().exactOptional(),
     heapShare: z.number().min(0),
   }),
   errors: listOf(z.object({ time, part: line, message: text, at: line.nullable() }), REPORTED_MAX),

@@ -4,9 +4,11 @@ import { messageOf } from '../../../../../shared/lib/error-message.ts'
 import { STATE_MIB } from '../../../../../shared/model/machines.ts'
 import type { Cancel, Clock } from '../../../../../shared/os/clock.ts'
 import { MODULE_MARK } from '../../../../../shared/os/process-sockets.ts'
-import { Child, type Ending } from '../../../../children/child.ts'
+import { Child, type ChildOptions, type Ending } from '../../../../children/child.ts'
+import type { Handler } from '../../shared/handler-note.ts'
 import type { AgentEnd, ProcessEnd, Snapshot, View } from '../../shared/protocol.ts'
 import { checkMessage } from './message-checks.ts'
+import { NoteFile } from './note-file.ts'
 import type { Confinement } from './sandbox/sandbox.ts'
 import { StallWatch } from './stall-watch.ts'
 
@@ -39,6 +41,8 @@ export interface ProcessEnding extends Ending {
   readonly why: string
   /** What it was doing, if that was no request's work. */
   readonly part: string | null
+  /** Otherwise what it was running, by its own note. */
+  readonly handler: Handler | null
 }
 
 /** Who uses the process. */
@@ -62,6 +66,7 @@ export class ModuleProcess {
   readonly tell: Child<ProcessEnd, AgentEnd>['channel']['tell']
   readonly #child: Child<ProcessEnd, AgentEnd>
   readonly #offers: AgentEnd
+  readonly #note = new NoteFile()
   readonly #stalls = new StallWatch()
   /** It follows the head, and has replied to the last probe. */
   #isProbeDue = false
@@ -83,7 +88,7 @@ export class ModuleProcess {
         this.#child.silenceMsMax = part === null ? SILENCE_MS : limitMs
       },
     }
-    this.#child = new Child<ProcessEnd, AgentEnd>({
+    this.#child = this.#start({
       entry: 'modules/process',
       clock,
       silenceMsMax: longMs,
@@ -100,6 +105,7 @@ export class ModuleProcess {
       sandbox: confinement?.command,
       hasPipe: true,
       check: checkMessage,
+      files: [this.#note.fd],
       offers: this.#offers,
       preface: () => this.#owner.view(),
       awayError: why => new ProcessGone(why, this.#part),
@@ -107,7 +113,9 @@ export class ModuleProcess {
         stopProbes()
         this.#stopSandboxWatch()
         this.hasEnded = true
-        this.#owner.onEnd({ ...ending, why, part: this.#part })
+        const noted = this.#note.close()
+        const handler = this.#part === null ? noted : null
+        this.#owner.onEnd({ ...ending, why, part: this.#part, handler })
       },
     })
     const { channel } = this.#child
@@ -127,8 +135,8 @@ export class ModuleProcess {
     return this.#child.silentMs > this.#child.silenceMsMax + EXIT_MS
   }
 
-  follow(snapshot: Snapshot): void {
-    this.tell('follow', snapshot)
+  follow(snapshot: Snapshot, culprit?: Handler | null): void {
+    this.tell('follow', snapshot, culprit)
     this.#isProbeDue = true
   }
 
@@ -153,7 +161,17 @@ export class ModuleProcess {
     this.#stopSandboxWatch = clock.after(SANDBOX_CHECK_MS, () => void check())
   }
 
+  #start(options: ChildOptions<AgentEnd>): Child<ProcessEnd, AgentEnd> {
+    try {
+      return new Child(options)
+    } catch (error) {
+      this.#note.close()
+      throw error
+    }
+  }
+
   async #probe(): Promise<void> {
+    this.#note.trim()
     const limitMs = Math.max(STALL_MS, this.#child.silenceMsMax)
     if (this.#stalls.tick(PROBE_MS) > limitMs)
       this.kill(

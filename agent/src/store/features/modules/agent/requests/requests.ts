@@ -5,12 +5,11 @@
  *        ▲            │ the process hands it back, or ends
  *        └────────────┘
  *
- * If a process ends, one of its requests may be the cause. Those that have proposed nothing (rule F3) go to the next process
- * one by one, and a request that is alone in a process that fails, or is in two, gets 500.
+ * If a process ends, the request whose handler was running gets 500. The others go to the next process, unless they have
+ * proposed something (rule F3).
  */
 
 import type { Readable } from 'node:stream'
-import { setTimeout as pause } from 'node:timers/promises'
 import type { Api } from '../../../../../framework/http/exchange.ts'
 import { HTTP_LIMITS } from '../../../../../framework/http/limits.ts'
 import { consistencyProblem, LINEARIZABLE } from '../../../../../framework/http/read-write.ts'
@@ -26,6 +25,7 @@ import { isOverdue, WAITING_LIMITS } from '../../../../node/write-queue.ts'
 import { bugProblem } from '../../shared/fsm-problems.ts'
 import type { NewRequest, PassedRequest, PassedResponse } from '../../shared/protocol.ts'
 import type { ModuleProcess, ProcessEnding } from '../processes/module-process.ts'
+import { Culprits } from './culprits.ts'
 import { type Holder, type Share, Shares } from './shares/shares.ts'
 import { headerOf, wantsEvents } from './streams/event-source.ts'
 import { Streams } from './streams/streams.ts'
@@ -39,8 +39,6 @@ const BYTES_MIN = { read: 32 * 1024, write: 4 * 1024, watcher: 2 * 1024 }
 const WRITES_IN_PROCESS = 1024
 /** For a process that can serve. Our client waits 15 s, and nginx 20 s for the response to a write. */
 const WAIT_MS = { read: 13_000, write: 18_000 }
-/** A suspect that takes longer holds up the others only while the process is busy. */
-const ALONE_MS = 1_000
 
 type Response = Extract<PassedResponse, { kind: 'response' }>
 /** `stream` has the body if the response has none. */
@@ -69,7 +67,7 @@ interface Pending {
   waitsUntil: number
   /** Its commands that are stored, or may be. */
   proposals: number
-  /** A process has ended while it was there. */
+  /** A process has ended while it was there, and it may have been the cause. */
   isSuspect: boolean
   /** For a watcher, the id of the last event that its client has got. */
   seenIndex: number
@@ -88,12 +86,10 @@ export class Requests {
   readonly #all = new ShortLived<Pending>()
   readonly #budget = new Shares(WAITING_LIMITS.bytes, WAITING_LIMITS.bytes / 2)
   readonly #writesInProcess = new Shares(WRITES_IN_PROCESS, WRITES_IN_PROCESS / 2)
-  /** Suspects come first. */
+  readonly #culprits = new Culprits()
   #waiting: Pending[] = []
   #nextId = 0
   #isScheduled = false
-  /** The suspect that is alone in the process, and what lets the others go on. */
-  #alone: { readonly pending: Pending; readonly end: () => void } | null = null
 
   constructor({ clock, node }: { clock: Clock; node: Api['node'] }, destination: Destination) {
     this.streams = new Streams(() => node.status().appliedIndex)
@@ -171,15 +167,16 @@ export class Requests {
   /** @param ending null if the agent has ended the process because it was no longer needed */
   onEnd(process: ModuleProcess, ending: ProcessEnding | null): void {
     this.streams.onEnd(process)
-    const unanswered = this.#in(process)
-    const mayBeGuilty = ending?.part === null
-    const isGuilty = mayBeGuilty && unanswered.length === 1 && !ending.isFromOutside
-    for (const pending of unanswered) {
+    const requests = this.#all.values().map(({ request }) => request)
+    for (const pending of this.#in(process)) {
+      const verdict = verdictOn(pending, ending)
+      if (verdict === CULPRIT) this.#culprits.add(pending.request, requests)
       if (pending.proposals > 0) this.#finish(pending, OUTCOME_PROBLEMS.unknown)
-      else if (ending === null || isGuilty || (mayBeGuilty && pending.isSuspect))
-        this.#finish(pending, endedProblem(ending))
+      else if (typeof verdict !== 'string') this.#finish(pending, verdict)
       else {
-        pending.isSuspect ||= mayBeGuilty
+        // A suspect has its whole wait again, so that it gets a final answer.
+        if (verdict === 'suspect') pending.waitsUntil = 0
+        pending.isSuspect ||= verdict === 'suspect'
         this.#wait(pending)
       }
     }
@@ -190,12 +187,10 @@ export class Requests {
   }
 
   #wait(pending: Pending): void {
-    if (pending.waitsUntil === 0 || pending.isSuspect)
+    if (pending.waitsUntil === 0)
       pending.waitsUntil = this.#clock.now() + WAIT_MS[pending.client.kind]
     this.#moveTo(null, pending)
-    if (pending === this.#alone?.pending) this.#alone.end()
-    if (pending.isSuspect) this.#waiting.unshift(pending)
-    else this.#waiting.push(pending)
+    this.#waiting.push(pending)
     this.dispatchSoon()
   }
 
@@ -213,22 +208,25 @@ export class Requests {
       if (refusal !== null) this.#finish(pending, refusal)
       return refusal === null
     })
-    const [first] = this.#waiting
-    if (!isProcess || first === undefined || this.#alone !== null) return
-    const sent = first.isSuspect ? this.#waiting.splice(0, 1) : this.#takeDue(now)
+    if (!isProcess) return
+    this.#culprits.update(now)
+    const sent = this.#takeDue(now)
     if (sent.length === 0) return
     for (const pending of sent) this.#moveTo(destination, pending)
     destination.tell(
       'serve',
       sent.map(({ request }) => request),
     )
-    if (first.isSuspect) this.#leaveAlone(first, destination)
   }
 
   /** Removes all reads, and the writes for which the process has room. Refuses other writes if they have waited too long. */
   #takeDue(now: number): Pending[] {
     const due: Pending[] = []
     for (const pending of this.#waiting.splice(0)) {
+      if (this.#culprits.holds(pending.request)) {
+        this.#waiting.push(pending)
+        continue
+      }
       const { arrivedAt, client } = pending
       if (client.kind === 'write') pending.slot = this.#writesInProcess.take(client.holder)
       if (client.kind === 'read' || pending.slot !== null) due.push(pending)
@@ -244,19 +242,6 @@ export class Requests {
     pending.process = process
     if (process !== null)
       pending.request.waitMs = Math.round(pending.waitsUntil - this.#clock.now())
-  }
-
-  #leaveAlone(pending: Pending, process: ModuleProcess): void {
-    const end = (): void => {
-      if (this.#alone?.pending !== pending) return
-      this.#alone = null
-      this.dispatchSoon()
-    }
-    this.#alone = { pending, end }
-    void pause(ALONE_MS)
-      .then(() => process.call('wake'))
-      // A process that was killed takes a moment to end, and must get no other suspect meanwhile. `onEnd` goes on.
-      .then(end, () => {})
   }
 
   #beginStream(pending: Pending, process: ModuleProcess, response: Response): void {
@@ -307,7 +292,6 @@ export class Requests {
     pending.memory?.release()
     this.#moveTo(null, pending)
     this.dispatchSoon()
-    if (pending === this.#alone?.pending) this.#alone.end()
     pending.answer(answer)
     // The client's connection keeps `pending`, and would keep a second copy of the body.
     pending.answer = ignore
@@ -335,10 +319,28 @@ function isLocalRead({ search }: PassedRequest, { kind }: Client): boolean {
   return kind === 'read' && !new URLSearchParams(search).has('consistent')
 }
 
-function endedProblem(ending: ProcessEnding | null): Problem {
-  return bugProblem(
-    ending === null
-      ? 'this request did not end in time after its version of the state machine was replaced'
-      : 'this request has ended the process of the state machine, by the time limit or by its memory; nothing was changed',
-  )
+const REPLACED = bugProblem(
+  'this request did not end in time after its version of the state machine was replaced',
+)
+const CULPRIT = bugProblem(
+  'this request has ended the process of the state machine, by the time limit or by its memory; nothing was changed',
+)
+const ENDED_TWICE = bugProblem(
+  'the process of the state machine has ended twice during this request; nothing was changed',
+)
+
+/** What becomes of a request whose process has ended. */
+function verdictOn(
+  { request, isSuspect }: Pending,
+  ending: ProcessEnding | null,
+): Problem | 'innocent' | 'suspect' {
+  if (ending === null) return REPLACED
+  const { handler, part, isFromOutside } = ending
+  if (handler === null) {
+    if (part !== null) return 'innocent'
+    return isSuspect ? ENDED_TWICE : 'suspect'
+  }
+  if (handler.request !== request.id) return 'innocent'
+  // The kernel may have killed it for this handler's memory, or an operator for any reason.
+  return isFromOutside && !isSuspect ? 'suspect' : CULPRIT
 }

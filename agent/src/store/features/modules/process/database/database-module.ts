@@ -29,6 +29,7 @@ import type {
   Place,
 } from '../../shared/database-protocol.ts'
 import { effectWarning } from '../../shared/effect-problems.ts'
+import type { TimerAttempt } from '../../shared/handler-note.ts'
 import type { Loaded, NewBatch, Snapshot } from '../../shared/protocol.ts'
 import type { AgentLink } from '../agent-link.ts'
 import type { LoadedModule } from '../loaded-module.ts'
@@ -105,7 +106,7 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
   }
 
   /** After a trial, this means that its result is stored. */
-  follow({ sequence }: Snapshot): Server {
+  follow({ sequence }: Snapshot, culprit?: TimerAttempt): Server {
     if (this.#created !== null) {
       const { place, file } = this.#created
       writePosition(place.directory, { sequence, epoch: place.epoch, table: file.checksums.table })
@@ -114,7 +115,9 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
     }
     if (this.#state.pending !== null) this.#state.confirm(0)
     setInterval(() => this.#scrub(), SCRUB.MS)
-    void new TimerLoop(this.#agent, this.#server.runner, this.#machine, this.#state.clock).run()
+    void new TimerLoop(this.#agent, this.#server.runner, this.#machine, this.#state.clock).run(
+      culprit,
+    )
     return this.#server
   }
 

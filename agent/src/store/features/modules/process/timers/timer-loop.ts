@@ -1,12 +1,16 @@
 /** Starts a module's timers while this node leads. It remembers when the next one is due, so waiting reads no rows. */
+
+import { setTimeout as pause } from 'node:timers/promises'
 import type { DatabaseMachine } from '../../../../../machine/database/machine.ts'
 import { Scheduler } from '../../../../../machine/database/scheduler.ts'
 import { featureLevelOf } from '../../../../../shared/lib/releases.ts'
+import { CULPRIT_REST_MS, type Handler, type TimerAttempt } from '../../shared/handler-note.ts'
 import type { AgentLink } from '../agent-link.ts'
 import type { ModuleClock } from '../database/module-clock.ts'
 import { output } from '../output.ts'
 import { realNow } from '../real-clocks.ts'
 import type { Runner } from '../runner.ts'
+import { runTraced } from '../running-handler.ts'
 import { NO_REQUEST, NotServed, timerChannel } from './timer-channel.ts'
 
 /** The role and the time can change without notice. */
@@ -22,6 +26,8 @@ export class TimerLoop {
   #dueMs = 0
   /** The term in which this node has last looked at the timers as the leader. */
   #term: number | null = null
+  /** The timers with the name of one that has ended the last process wait for `end`. */
+  #rest: { readonly name: string; readonly end: Promise<void> } | null = null
   #hasChanged = true
   #summarizedAt = Number.NEGATIVE_INFINITY
   #wake: () => void = () => {}
@@ -35,16 +41,34 @@ export class TimerLoop {
       agent.report()
     }
     const mayStoreOccurrences = (): boolean => agent.view.node.featureLevel >= featureLevelOf('1.7')
+    const handlerOf = ({ id, name, attempts }: TimerAttempt): Handler => ({
+      name: `${machine.kindOf(name) === 'action' ? 'action' : 'timer'} ${name}`,
+      timer: { id, name, attempts },
+    })
     this.#scheduler = new Scheduler(
       machine,
-      name => timerChannel(agent, runner, name),
+      timer => timerChannel(agent, runner, timer === null ? undefined : handlerOf(timer)),
       onError,
       mayStoreOccurrences,
     )
+    this.#scheduler.begin = async (timer, attempt) => {
+      if (timer.name === this.#rest?.name) {
+        const term = this.#term
+        await this.#rest.end
+        if (!this.#leads() || agent.view.node.term !== term)
+          throw new NotServed('another node or version runs the timers now')
+      }
+      return runTraced(handlerOf(timer), attempt)
+    }
     machine.timers.onChange = dueMs => this.#expect(dueMs)
   }
 
-  async run(): Promise<never> {
+  /** @param culprit has ended the process before this one */
+  async run(culprit?: TimerAttempt): Promise<never> {
+    if (culprit !== undefined) {
+      await this.#scheduler.fail(culprit)
+      this.#rest = { name: culprit.name, end: pause(CULPRIT_REST_MS) }
+    }
     for (;;) {
       let sleepMs = SLEEP_MS_MAX
       try {
@@ -62,9 +86,14 @@ export class TimerLoop {
     }
   }
 
-  async #mayStart(): Promise<boolean> {
+  #leads(): boolean {
     const { node, isRetired } = this.#agent.view
-    const isLeader = node.leader === node.id && !isRetired
+    return node.leader === node.id && !isRetired
+  }
+
+  async #mayStart(): Promise<boolean> {
+    const { node } = this.#agent.view
+    const isLeader = this.#leads()
     if (isLeader && node.term === this.#term) return true
     this.#scheduler.abortActions()
     this.#agent.timers = undefined

@@ -7,7 +7,9 @@ import { AsyncResource } from 'node:async_hooks'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { SystemClock } from '../../../../../shared/os/clock.ts'
 import type { CallerId } from '../../shared/caller-id.ts'
+import type { Handler } from '../../shared/handler-note.ts'
 import { realNow } from '../real-clocks.ts'
+import { noteRunning } from '../running-handler.ts'
 import { Turns } from './turns.ts'
 
 /** After this time, the process reads new requests and the runner goes on. */
@@ -15,6 +17,7 @@ const ROUND_MS = 50
 
 interface Step {
   readonly callerId: CallerId
+  readonly handler: Handler | null
   /** It does not wait for the end of its caller's rest. */
   isUrgent(): boolean
   begin(): void
@@ -31,10 +34,14 @@ export class RouteSteps {
   round: Promise<void> = Promise.resolve()
 
   /** The code that awaits this is the step. */
-  turn(callerId: CallerId, isUrgent: Step['isUrgent']): Promise<void> {
+  turn(
+    callerId: CallerId,
+    isUrgent: Step['isUrgent'],
+    handler: Handler | null = null,
+  ): Promise<void> {
     this.#turns.noteTraffic(callerId)
     this.#wake()
-    return new Promise(begin => this.#waiting.push({ callerId, isUrgent, begin }))
+    return new Promise(begin => this.#waiting.push({ callerId, isUrgent, handler, begin }))
   }
 
   #wake(): void {
@@ -57,6 +64,7 @@ export class RouteSteps {
       }
       const start = now
       this.isInStep = true
+      noteRunning(step.handler)
       step.begin()
       await microtasksDone()
       this.isInStep = false
@@ -64,6 +72,7 @@ export class RouteSteps {
       this.#turns.charge(step.callerId, now - start)
       this.#turns.noteTraffic(step.callerId)
     }
+    noteRunning(null)
     this.#isAwake = now > end || this.#waiting.length > 0
     this.#waiting = [...left, ...this.#waiting]
     if (this.#isAwake) void this.#continueLater()

@@ -21,6 +21,7 @@ import { cpuTimeCap } from '../../shared/cpu-time.ts'
 import type { NewResult, View } from '../../shared/protocol.ts'
 import { realNow } from '../real-clocks.ts'
 import type { Runner } from '../runner.ts'
+import { nameOfCall } from '../running-handler.ts'
 
 export const WATCHED_BYTES_MAX = 1024 * 1024
 /** In each lane, evaluating and sending take one part in so many of a core's time. */
@@ -200,7 +201,13 @@ export class WatchedQueries {
       isPersonal = true
       return first.caller
     }
-    const outcome = await this.#runner.query(sequence, { bytes: first.bytes, caller, callerId })
+    const handler = { name: `watched ${nameOfCall('query', first.bytes)}` }
+    const outcome = await this.#runner.query(sequence, {
+      bytes: first.bytes,
+      caller,
+      callerId,
+      handler,
+    })
     const start = realNow()
     const served = this.#servedOf(group, isPersonal)
     if (

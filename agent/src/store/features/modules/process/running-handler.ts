@@ -1,0 +1,101 @@
+/**
+ * Writes the note of ../shared/handler-note.ts. The runner and the steps of routes say when their handlers begin and end.
+ * Code that goes on after it has waited for something else, such as `fetch`, is traced with Node's asynchronous hooks. Those
+ * slow down every promise, so a busy process does without them.
+ */
+import { createHook, executionAsyncResource } from 'node:async_hooks'
+import { writeSync } from 'node:fs'
+import * as cbor from '../../../../machine/cbor/format.ts'
+import { latin1 } from '../../../../shared/os/buffers.ts'
+import type { Handler } from '../shared/handler-note.ts'
+import { realNow } from './real-clocks.ts'
+
+/** After so many callbacks, tracing stops for the rest of this time. */
+const TRACING = { CALLBACKS_MAX: 10_000, MS: 5_000 }
+/** After an end that no note explains, the next process traces everything for so long. */
+const SEARCH_MS = 30_000
+
+let fd: number | null = null
+let written: Handler | null = null
+/** It outranks a traced handler. */
+let declared: Handler | null = null
+/** For each callback that is under way, the handler that has scheduled it. */
+const traced: (Handler | undefined)[] = []
+const origins = new WeakMap<object, Handler>()
+let budget = { callbacks: 0, endsAt: 0 }
+
+const hook = createHook({
+  init(_id, _type, _trigger, resource) {
+    if (written !== null) origins.set(resource, written)
+  },
+  before() {
+    // An error in a hook ends the process, and a handler may have replaced the methods of arrays.
+    traced[traced.length] = origins.get(executionAsyncResource())
+    if (--budget.callbacks < 0 && !renewBudget()) {
+      hook.disable()
+      traced.length = 0
+    }
+    write()
+  },
+  after() {
+    if (traced.length > 0) traced.length--
+    write()
+  },
+})
+
+export function writeNotesTo(descriptor: number): void {
+  fd = descriptor
+}
+
+/** @param handler runs from now on; null: it has returned */
+export function noteRunning(handler: Handler | null): void {
+  declared = handler
+  write()
+}
+
+/** Runs a handler that may go on asynchronously. */
+export function runTraced<Value>(handler: Handler, start: () => Value): Value {
+  const outer = declared
+  if (renewBudget()) hook.enable()
+  noteRunning(handler)
+  try {
+    return start()
+  } finally {
+    noteRunning(outer)
+  }
+}
+
+export function traceEverything(): void {
+  budget = { callbacks: Number.POSITIVE_INFINITY, endsAt: realNow() + SEARCH_MS }
+  setTimeout(() => {
+    budget.callbacks = 0
+  }, SEARCH_MS)
+  hook.enable()
+}
+
+/** Reads the name that `encodeCall` puts first. A module with a format of its own has no names. */
+export function nameOfCall(kind: 'command' | 'query', call: Uint8Array): string {
+  const length = (call[1] ?? 0) - cbor.TEXT
+  if (call[0] !== cbor.MAP + 1 || length < 1 || length > cbor.SHORT_MAX + 1) return kind
+  const name =
+    length > cbor.SHORT_MAX ? call.subarray(3, 3 + (call[2] ?? 0)) : call.subarray(2, 2 + length)
+  return `${kind} ${latin1(name)}`
+}
+
+function renewBudget(): boolean {
+  const now = realNow()
+  if (now < budget.endsAt) return false
+  budget = { callbacks: TRACING.CALLBACKS_MAX, endsAt: now + TRACING.MS }
+  return true
+}
+
+function write(): void {
+  const handler = declared ?? traced[traced.length - 1] ?? null
+  if (handler === written || fd === null) return
+  written = handler
+  try {
+    writeSync(fd, `${JSON.stringify(handler)}\n`, 0)
+  } catch {
+    // The handler can run without its note.
+  }
+}

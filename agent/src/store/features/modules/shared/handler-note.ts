@@ -1,0 +1,25 @@
+/**
+ * A process that hangs or aborts sends no last message. So before each handler it writes one line of JSON at the start of a
+ * file that it has inherited, and the agent reads that line when the process has ended.
+ */
+
+/** The first descriptor after the channel. */
+export const NOTE_FD = 4
+export const NOTE_BYTES_MAX = 1024
+
+export interface TimerAttempt {
+  readonly id: string
+  readonly name: string
+  readonly attempts: number
+}
+
+/** A piece of the author's code, and for whom it runs. A watched query has neither a request nor a timer. */
+export interface Handler {
+  /** Such as `query report`. */
+  readonly name: string
+  readonly request?: number | undefined
+  readonly timer?: TimerAttempt | undefined
+}
+
+/** A caller whose handler has ended a process waits so long in the next one, while the others catch up. */
+export const CULPRIT_REST_MS = 5_000
