@@ -110,8 +110,8 @@ export class Sandbox {
 
   /** One look-up at a time: each that hangs takes a thread of the pool that writes the Raft log. */
   #hideBackups(path: string): Promise<Mount[]> {
-    const pending = this.#backups.get(path)
-    if (pending) return pending
+    const pending = this.#backups.get(path) ?? null
+    if (pending !== null) return pending
     const lookUp = hideAll({ ...this.#places, hidden: [path], files: [] })
       .catch(() => [])
       .finally(() => this.#backups.set(path, null))
