@@ -5,7 +5,7 @@ import { fileURLToPath } from 'node:url'
 import t from 'tap'
 
 const at = (path: string): string => fileURLToPath(new URL(`../../../../${path}`, import.meta.url))
-const ROWS = 50
+const ROWS = 53
 const CASES = ['others', 'hostile'].map(file => `agent/test/store/http/client-cases/${file}.ts`)
 const SHORT: Readonly<Record<string, readonly string[]>> = {
   A: ['agent/test/store/http/attacks.test.ts'],

@@ -52,7 +52,15 @@ function replied(name, reply) {
 }
 
 const firstArgument = async bytes => (await agentEnd().receive(bytes)).got[0][0]
-const RESPONSE = { id: 1, kind: 'response', status: 200, headers: {}, body: 'é', index: 5 }
+const RESPONSE = {
+  id: 1,
+  kind: 'response',
+  status: 200,
+  headers: {},
+  body: 'é',
+  index: 5,
+  isWatched: false,
+}
 const respond = fields => call('respond', [{ ...RESPONSE, ...fields }])
 const pages = (attempt, parts) => encodeBatch({ attempt, parts, patches: new Uint8Array() })
 const DATABASE = { base: '0-0', digest: 'a-b', timeMs: 1 }
@@ -75,7 +83,7 @@ const LIST = 10
 
 t.test('values arrive as they were sent, in chunks of any size', async t => {
   const value = {
-    texts: ['', 'a b', 'é', '中\ud800'],
+    texts: ['', 'rest', '中', 'long'.repeat(9), '中', '', 'a b', 'é', '中\ud800'],
     numbers: [0, -1, 0.5, 2 ** 40],
     rest: [undefined, null, true, false],
   }
@@ -221,7 +229,7 @@ t.test('the texts of a report are cut, and its names have one line', async t => 
 })
 
 t.test('open calls count until they end, and unread messages have a limit', async t => {
-  let finish
+  let finish = () => {}
   const { channel, faults, receive } = agentEnd(
     new Promise(resolve => {
       finish = resolve

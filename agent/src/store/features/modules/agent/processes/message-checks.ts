@@ -28,7 +28,7 @@ const REPORTED_MAX = 100
 const WARNINGS_MAX = 1_000
 
 /** Stops at the first bad item, where `z.array` would collect an issue for each of a million. Items beyond `kept` are left out. */
-function listOf<Item>(item: z.ZodType<Item>, kept?: number) {
+function listOf<Item>(item: { parse(given: unknown): Item }, kept?: number) {
   return z
     .custom<unknown[]>(Array.isArray, 'expected a list')
     .transform(items => items.slice(0, kept).map(each => item.parse(each)))
@@ -63,11 +63,12 @@ const digest = z.string().regex(/^[0-9a-f]{1,8}-[0-9a-f]{1,8}$/)
 const parts = count.max(PARTS_MAX)
 const part = bytesOf(2 * PART_BYTES)
 const nothing = z.unknown().transform((): void => {})
+const body = z.custom<string | null>(isBody, 'expected bytes')
+
 /** With a wider character, more bytes would be sent than `Content-Length` says. */
-const body = z
-  .string()
-  .refine(given => !BEYOND_LATIN1.test(given), 'expected bytes')
-  .nullable()
+function isBody(given: unknown): boolean {
+  return given === null || (typeof given === 'string' && !BEYOND_LATIN1.test(given))
+}
 
 const batch = z
   .object({
@@ -89,25 +90,33 @@ function hasValidHead(bytes: Uint8Array): boolean {
   return head !== null && head.parts <= PARTS_MAX && /^[0-9a-f]{0,32}$/.test(head.attempt)
 }
 
-const response = z.discriminatedUnion('kind', [
-  z.object({ id: request, kind: z.enum(['again', 'not-leader', 'gone']) }),
-  z
-    .object({
-      id: request,
-      kind: z.literal('response'),
-      status: z.int().min(200).max(599),
-      headers: z.unknown().transform(allowedHeaders),
-      body,
-      index: z.int().min(0),
-      isWatched: z.boolean().exactOptional(),
-    })
-    // nginx would take the body of such a response for the response to its next request.
-    .overwrite(given =>
-      given.status === 204 || given.status === 304
-        ? { ...given, body: '', isWatched: false }
-        : given,
-    ),
-])
+/** Each request pays for this check, and a schema of zod would take several times as long. */
+const response = {
+  parse(given: unknown): Required<PassedResponse> {
+    const { id, kind, status, headers, body, index, isWatched } = Object(given)
+    requireField('id', Number.isSafeInteger(id))
+    if (kind === 'again' || kind === 'not-leader' || kind === 'gone') return { id, kind }
+    requireField('kind', kind === 'response')
+    requireField('status', Number.isInteger(status) && status >= 200 && status <= 599)
+    requireField('body', isBody(body))
+    requireField('index', Number.isSafeInteger(index) && index >= 0)
+    // nginx would take the body of these for the response to its next request.
+    const hasBody = status !== 204 && status !== 304
+    return {
+      id,
+      kind: 'response',
+      status,
+      headers: allowedHeaders(headers),
+      body: hasBody ? body : '',
+      index,
+      isWatched: hasBody && isWatched === true,
+    }
+  },
+}
+
+function requireField(field: string, isValid: boolean): void {
+  if (!isValid) throw new Error(`it has sent a response with an invalid ${field}`)
+}
 
 const report = z.object({
   state: z.enum(['starting', 'running', 'differs']),
