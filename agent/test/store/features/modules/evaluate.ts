@@ -6,7 +6,7 @@ import { ROOT } from '../../../../../scripts/lib/layout.ts'
 
 /** @param contents imports from the folder `memory`, and prints JSON */
 export function evaluate(contents: string) {
-  const resolveDir = join(ROOT, 'agent/src/store/features/modules/memory')
+  const resolveDir = join(ROOT, 'agent/src/store/features/modules/process/memory')
   const options = { bundle: true, platform: 'node', format: 'esm', write: false } as const
   const [bundle] = buildSync({ ...options, stdin: { contents, resolveDir } }).outputFiles
   const env = { TZ: 'UTC', LC_ALL: 'en_US.UTF-8' }

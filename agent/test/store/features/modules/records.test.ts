@@ -106,7 +106,7 @@ t.test('the formats never change', async t => {
   const batch = { timeMs: 2, seed: bytes('s'), hash: bytes('r'), commands }
   const BATCH = '01 0000000000000040 0100000073 0100000072 0100000061 00 0100000062 016b 0100000068'
   t.equal(hex(encodeBatch(batch)), BATCH.replaceAll(' ', ''))
-  t.strictSame(decodeBatch(encodeBatch(batch)), { ...batch, indexBase: 0 })
+  t.strictSame(decodeBatch(encodeBatch(batch)), { ...batch, indexBase: 0, keepsKeys: false })
 
   const progress = { ...noProgress(), commands: 1, timeMs: 2 }
   progress.results.runOnce(idempotency, 2, () => ({ kind: 'done', value: bytes('v') }))
