@@ -20,7 +20,7 @@ function callWith(request, { refusal = null, proposed = null } = {}) {
   }
   const usual = { search: '', headers: [], body: '', idempotencyKey: null, caller: VISITOR }
   const call = new Call(context, { ...usual, mayWrite: true, mayWatch: true, ...request })
-  return { call, sent, watchers }
+  return { call, sent, watchers, context }
 }
 
 t.test("the errors of a visitor's route name no node", async t => {
@@ -79,5 +79,23 @@ t.test('a dropped result gives 410, and its route runs no further command', asyn
     await t.rejects(call.propose(RESULT), expected)
     proposed.value = { kind: 'done', value: RESULT }
     await t.rejects(call.propose(Buffer.from('undo')), expected)
+  }
+})
+
+t.test('a command that waits too long is dropped only until its route has responded', async t => {
+  for (const [hasResponded, expected] of [
+    [false, 'refused'],
+    [true, 'stored'],
+  ]) {
+    const { call, context } = callWith({ waitMs: 0, mayWatch: false })
+    context.steps = { turn: async () => {} }
+    context.runner.propose = async ({ waitsUntil }) => {
+      if (!Number.isFinite(waitsUntil)) return { value: { kind: 'done', value: RESULT }, index: 1 }
+      if (hasResponded) call.respond(202, {}, '')
+      return 'dropped'
+    }
+    call.isInRoute = true
+    const outcome = call.propose(RESULT).then(() => 'stored')
+    t.equal(await outcome.catch(() => 'refused'), expected)
   }
 })

@@ -73,6 +73,8 @@ export class Call extends HostedRequest {
   hasClientLeft = false
   /** The author's own route has begun. Otherwise the request is one command or query. */
   isInRoute = false
+  /** The request is one command, which has been proposed. */
+  isDirectCommand = false
   /** Until when it may wait to begin, by `realNow`. */
   readonly waitsUntil: number
   /** The code around its commands and queries. */
@@ -170,6 +172,7 @@ export class Call extends HostedRequest {
   }
 
   protected runCommand(bytes: Uint8Array, idempotency: CommandKey | null): Promise<Outcome> {
+    this.isDirectCommand = !this.isInRoute
     return this.#withNextStep(this.#command(bytes, idempotency))
   }
 
@@ -182,11 +185,15 @@ export class Call extends HostedRequest {
     return outcome.then(value => this.nextStep().then(() => value))
   }
 
-  /** Each call of a route waits anew. Once the route has written or responded, its client could not repeat a refused call. */
+  /** Once a route has written or responded, its client could not repeat a refused call. */
+  get #mustFinish(): boolean {
+    return this.isInRoute && (this.hasWritten || (this.#hasResponded && !this.hasClientLeft))
+  }
+
+  /** Each call of a route waits anew. */
   #endOfCallsWait(): number {
     if (!this.isInRoute) return this.waitsUntil
-    const mustFinish = this.hasWritten || (this.#hasResponded && !this.hasClientLeft)
-    return mustFinish ? Number.POSITIVE_INFINITY : endOfWait(this.request)
+    return this.#mustFinish ? Number.POSITIVE_INFINITY : endOfWait(this.request)
   }
 
   async #command(bytes: Uint8Array, idempotency: CommandKey | null): Promise<Outcome> {
@@ -208,6 +215,11 @@ export class Call extends HostedRequest {
       if (problem !== null) return this.#refused(problem)
       const outcome = await runner.propose(proposal)
       if (outcome === 'refused') continue
+      // The route may have responded, or stored another command, while this one waited.
+      if (outcome === 'dropped' && this.#mustFinish) {
+        proposal.waitsUntil = Number.POSITIVE_INFINITY
+        continue
+      }
       if (outcome === 'elsewhere' || outcome === 'dropped') return this.#notRun(outcome)
       if (outcome !== 'unknown') return this.#resultOf(outcome)
       this.hasWritten = true

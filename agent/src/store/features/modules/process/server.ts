@@ -71,7 +71,8 @@ export class Server implements CallContext {
     if (call === undefined) return
     call.hasClientLeft = true
     call.onEnd?.('client-left')
-    call.dismiss('gone')
+    // A command still runs, so the agent must count it against its caller's share until then.
+    if (!call.isDirectCommand) call.dismiss('gone')
   }
 
   /** The responses of one turn of the event loop share a message. */
@@ -127,7 +128,7 @@ export class Server implements CallContext {
     }
     if (routes === 'elsewhere') call.dismiss('again')
     else if (routes === 'dropped') this.#refuse(call, OUTCOME_PROBLEMS.overloaded)
-    else await this.#admit(routes, call)
+    else if (!isAbandonedRead(call)) await this.#admit(routes, call)
   }
 
   async #admit(routes: ModuleRoutes, call: Call): Promise<void> {
@@ -141,6 +142,7 @@ export class Server implements CallContext {
       call.caller = caller
       // If it has waited for something, the first step is over.
       if (!this.steps.isInStep) await call.nextStep()
+      if (isAbandonedRead(call)) return
     }
     return this.#route(routes, call)
   }
@@ -158,6 +160,10 @@ export class Server implements CallContext {
     const { status, headers, body } = problemReply(problem, this.agent.view.node)
     call.respond(status, inLowerCase(headers), body)
   }
+}
+
+function isAbandonedRead({ hasClientLeft, request: { method } }: Call): boolean {
+  return hasClientLeft && (method === 'GET' || method === 'HEAD')
 }
 
 async function servePlain(routes: PlainRoutes, call: Call): Promise<void> {
