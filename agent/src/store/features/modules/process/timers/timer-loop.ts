@@ -57,6 +57,8 @@ export class TimerLoop {
         await this.#rest.end
         if (!this.#leads() || agent.view.node.term !== term)
           throw new NotServed('another node or version runs the timers now')
+        // It may have been cancelled meanwhile, which only a command would notice. Otherwise it is claimed again.
+        if (machine.kindOf(timer.name) === 'action') return
       }
       return runTraced(handlerOf(timer), attempt)
     }
@@ -67,7 +69,10 @@ export class TimerLoop {
   async run(culprit?: TimerAttempt): Promise<never> {
     if (culprit !== undefined) {
       await this.#scheduler.fail(culprit)
-      this.#rest = { name: culprit.name, end: pause(CULPRIT_REST_MS) }
+      const end = pause(CULPRIT_REST_MS).then(() => {
+        this.#rest = null
+      })
+      this.#rest = { name: culprit.name, end }
     }
     for (;;) {
       let sleepMs = SLEEP_MS_MAX
