@@ -24,6 +24,8 @@ import type { Runner } from '../runner.ts'
 import { nameOfCall } from '../running-handler.ts'
 
 export const WATCHED_BYTES_MAX = 1024 * 1024
+/** So many results fit into one message to the agent, even if all have grown to that size. */
+const PUSHED_MAX = 24
 /** In each lane, evaluating and sending take one part in so many of a core's time. */
 const TIME_SHARE = 10
 /** So much of that time can be saved up, so that a single change reaches many clients without a pause. */
@@ -187,7 +189,8 @@ export class WatchedQueries {
     const capped = cpuTimeCap()
     const times = await Promise.all(groups.map(group => this.#evaluate(lane, group, results)))
     const ownMs = capped(times.reduce((sum, ms) => sum + ms))
-    const agentsMs = results.length > 0 ? await this.#agent.push(results) : 0
+    let agentsMs = 0
+    while (results.length > 0) agentsMs += await this.#agent.push(results.splice(0, PUSHED_MAX))
     await rest(lane, ownMs + agentsMs)
   }
 
