@@ -84,12 +84,13 @@ t.test('a leader stores no wrong time, and deletes nothing by it', { skip }, asy
   }
   const GROWN = { lost: [], hours: [0] }
 
+  // A new backup directory would restart the modules.
+  await run(`backups set ${temporaryDirectory(t)}`)
   const operator = new Operator(t, cluster)
   await operator.deploy('clock.js', MODULE)
   await operator.deploy('timers.js', TIMERS)
   await run(`deny add ${BAN} --for 1h`)
   await run('kv versions enable app/ --days 1')
-  await run(`backups set ${temporaryDirectory(t)}`)
 
   const TABLE = [
     ["a module's command", async () => hoursIn(await call('/fsm/clock/stamp')), [0]],

@@ -1,5 +1,6 @@
 /** The agent's end of a process that runs one version of a deployed state machine: its environment, and its limits. */
 
+import { setTimeout as pause } from 'node:timers/promises'
 import { messageOf } from '../../../../../shared/lib/error-message.ts'
 import { STATE_MIB } from '../../../../../shared/model/machines.ts'
 import type { Cancel, Clock } from '../../../../../shared/os/clock.ts'
@@ -9,7 +10,7 @@ import type { Handler } from '../../shared/handler-note.ts'
 import type { AgentEnd, ProcessEnd, Snapshot, View } from '../../shared/protocol.ts'
 import { checkMessage } from './message-checks.ts'
 import { NoteFile } from './note-file.ts'
-import type { Confinement } from './sandbox/sandbox.ts'
+import { type Confinement, NEEDS_NEW_SANDBOX } from './sandbox/sandbox.ts'
 import { StallWatch } from './stall-watch.ts'
 
 /** It reports twice a second, and a command or query may take one second. */
@@ -20,6 +21,8 @@ const LONG_SILENCE_MS = 30_000
 const STALL_MS = 10_000
 const PROBE_MS = 2_000
 const SANDBOX_CHECK_MS = 500
+/** Before a restart for a new sandbox, the commands under way have this long to be stored and answered. */
+const FREEZE_MS = 3_000
 /** A killed process ends within this time. */
 const EXIT_MS = 2_000
 /** Objects take several times the space of their snapshot, and a check needs two copies. The share for the state must hold what 1.5.0 ran with 16. */
@@ -155,8 +158,12 @@ export class ModuleProcess {
         .whyOutdated()
         .catch(error => `its sandbox could not be checked: ${messageOf(error)}`)
       if (this.hasEnded) return
-      if (why === null) this.#watchSandbox(confinement, clock)
-      else this.#child.kill(why, { isFromOutside: true })
+      if (why === null) return this.#watchSandbox(confinement, clock)
+      if (why.startsWith(NEEDS_NEW_SANDBOX)) {
+        const frozen = this.call('freeze').catch(() => {})
+        await Promise.race([frozen, pause(FREEZE_MS, undefined, { ref: false })])
+      }
+      if (!this.hasEnded) this.#child.kill(why, { isFromOutside: true })
     }
     this.#stopSandboxWatch = clock.after(SANDBOX_CHECK_MS, () => void check())
   }
