@@ -1,5 +1,3 @@
-// tier: long
-
 /** `explain` agrees with a real nginx, on generated requests to sites and to servers of the operator's. */
 import { once } from 'node:events'
 import { mkdirSync, writeFileSync } from 'node:fs'

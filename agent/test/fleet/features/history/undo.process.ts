@@ -1,5 +1,3 @@
-// tier: long
-
 /** Undo with three real gateways, through a follower and across a change of the leader. */
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'

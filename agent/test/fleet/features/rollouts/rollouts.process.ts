@@ -1,5 +1,3 @@
-// tier: long
-
 /** Stages on five real gateways under load. `npm run rollouts` is the long form. */
 import t from 'tap'
 import { agentUrl } from '../../../../../scripts/lib/layout.ts'
