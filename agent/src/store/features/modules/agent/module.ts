@@ -289,7 +289,7 @@ export class Module {
         },
         append: batch => this.#append(process(), current(), batch),
         respond: responses =>
-          requests.respond(process(), upToIndex(responses, node.status().appliedIndex)),
+          requests.respond(process(), upToIndex(responses, node.status().commitIndex)),
         write: (request, chunk) => requests.streams.write(request, chunk),
         push: results => requests.streams.push(results),
         report: report => this.#onReport(process(), report),

@@ -252,10 +252,13 @@ export const checkMessage: Check = (message, nameOfCall) => {
   return { id, value: parse(replies.get(called) ?? nothing, value, `reply to ${called}`) }
 }
 
-/** Gateways and clients wait for the index of a response, also before they read other data. */
-export function upToIndex(responses: readonly PassedResponse[], applied: number): PassedResponse[] {
+/**
+ * Gateways and clients wait for the index of a response, also before they read other data.
+ * @param commit the commit index. The applied index can still lag behind a write that has been acknowledged
+ */
+export function upToIndex(responses: readonly PassedResponse[], commit: number): PassedResponse[] {
   return responses.map(each =>
-    each.kind === 'response' && each.index > applied ? { ...each, index: applied } : each,
+    each.kind === 'response' && each.index > commit ? { ...each, index: commit } : each,
   )
 }
 
