@@ -29,7 +29,7 @@ import type { AgentLink } from './agent-link.ts'
 import { callerOf } from './caller.ts'
 import { output } from './output.ts'
 import { realNow } from './real-clocks.ts'
-import type { NotRun, Runner } from './runner.ts'
+import type { NotRun, Proposed, Runner } from './runner.ts'
 import { nameOfCall } from './running-handler.ts'
 import { type Thrown, TOO_LONG } from './time-limit.ts'
 import type { RouteSteps } from './turns/route-steps.ts'
@@ -197,7 +197,7 @@ export class Call extends HostedRequest {
   }
 
   async #command(bytes: Uint8Array, idempotency: CommandKey | null): Promise<Outcome> {
-    const { agent, runner } = this.#context
+    const { agent } = this.#context
     if (!this.request.mayWrite) return { problem: TOKEN_MAY_NOT_WRITE }
     if (bytes.length > COMMAND_BYTES_MAX) return { problem: TOO_LARGE }
     const proposal = {
@@ -213,19 +213,22 @@ export class Call extends HostedRequest {
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
       const problem = agent.view.mayRun ? null : await agent.call('prepare', this.request.id)
       if (problem !== null) return this.#refused(problem)
-      const outcome = await runner.propose(proposal)
+      const outcome = await this.#propose(proposal)
       if (outcome === 'refused') continue
-      // The route may have responded, or stored another command, while this one waited.
-      if (outcome === 'dropped' && this.#mustFinish) {
-        proposal.waitsUntil = Number.POSITIVE_INFINITY
-        continue
-      }
       if (outcome === 'elsewhere' || outcome === 'dropped') return this.#notRun(outcome)
       if (outcome !== 'unknown') return this.#resultOf(outcome)
       this.hasWritten = true
       return { problem: OUTCOME_PROBLEMS.unknown }
     }
     return { problem: OUTCOME_PROBLEMS.overloaded }
+  }
+
+  async #propose(proposal: Parameters<Runner['propose']>[0]): Promise<Proposed> {
+    const { runner } = this.#context
+    const outcome = await runner.propose(proposal)
+    // The route may have responded, or stored another command, while this one waited.
+    if (outcome !== 'dropped' || !this.#mustFinish) return outcome
+    return runner.propose({ ...proposal, waitsUntil: Number.POSITIVE_INFINITY })
   }
 
   async #query(bytes: Uint8Array): Promise<Outcome> {
