@@ -8,7 +8,7 @@
  * and its peers accept it.
  */
 import { createPrivateKey, createPublicKey, X509Certificate } from 'node:crypto'
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync, readFileSync, rmSync } from 'node:fs'
 import { rename, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
@@ -78,7 +78,8 @@ export async function retireOldCas(files: NodeFiles, ca: X509Certificate): Promi
   const next = nextFile(files.caKey)
   if (isKeyOf(ca, next)) await move(next, files.caKey)
   else await rm(next, { force: true })
-  if (!isKeyOf(ca, files.caKey)) await rm(files.caKey, { force: true })
+  // Without a pause after the check: the new key may arrive at any moment, and is fetched only once.
+  if (existsSync(files.caKey) && !isKeyOf(ca, files.caKey)) rmSync(files.caKey, { force: true })
   if (readText(files.ca) !== String(ca)) await replaceDurably(files.ca, String(ca))
 }
 

@@ -1,6 +1,7 @@
 /** The order of the steps, and a member's files after a crash between any two writes. */
 import { createPublicKey, X509Certificate } from 'node:crypto'
-import { readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import { addToKeyFile, keyFromFile, StoreKey } from '../../../../src/framework/platform/key-file.ts'
@@ -151,6 +152,21 @@ for (const crash of ['none', 'before the renames', 'between the renames', 'one f
     t.strictSame(readdirSync(dirname(files.ca)).sort(), names)
   })
 }
+
+t.test('the new key of the CA stays, whenever it arrives while a step is repeated', async t => {
+  const files = await writeNodeFolder(temporaryDirectory(t), oldCa, node)
+  const lostAfter: number[] = []
+  for (let round = 0; round < 200; round++) {
+    const turns = round % 10
+    rmSync(files.caKey, { force: true })
+    const retired = retireOldCas(files, ca.certificate)
+    for (let turn = 0; turn < turns; turn++) await stat(files.ca)
+    writeFileSync(files.caKey, keyText(ca.key))
+    await retired
+    if (!hasCaKey(files, ca.certificate)) lostAfter.push(turns)
+  }
+  t.strictSame(lostAfter, [])
+})
 
 t.test('a certificate for another key replaces nothing', async t => {
   const files = await writeNodeFolder(temporaryDirectory(t), oldCa, node)
