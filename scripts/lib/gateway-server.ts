@@ -34,7 +34,9 @@ export async function renderGateway(place: Place, node: NodePlace): Promise<void
   const own = ['--prefix', node.prefix, '--nginx', nginxProgram(), '--js-engine', engine]
   const render = join(buildOf(node), RENDER_PROGRAM)
   const workers = ['--workers', `${place.shape.workers ?? 1}`]
-  const args = [render, ...members, ...own, ...workers, ...listen, ...mode, ...edge]
+  const { waitMs } = place.shape
+  const waits = waitMs ? ['--agent-wait', `${waitMs}`, '--forward-timeout', `${waitMs}`] : []
+  const args = [render, ...members, ...own, ...workers, ...listen, ...mode, ...edge, ...waits]
   // "nginx -t" binds the listen addresses, so it must run in the node's network namespace.
   const [program, ...words] = commandIn(node.namespace, [process.execPath, ...args])
   await new Promise<void>((resolve, reject) => {

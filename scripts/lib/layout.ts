@@ -31,6 +31,8 @@ export interface Shape {
   readonly shortSockets?: true
   /** of each nginx; default: 1 */
   readonly workers?: number
+  /** how long nginx waits for its agent and for a forwarded write; default: what users get */
+  readonly waitMs?: number
   readonly writeMode: WriteMode
   readonly inMemory: boolean
   readonly nginx: boolean

@@ -2,11 +2,9 @@
 
 /** Many clients write at the same moment, each on a new connection, and none of them retries. */
 
-import { readFileSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
 import t from 'tap'
 import { agentStatus } from '../../../scripts/lib/agent-server.ts'
-import { agentUrl, gatewayUrl, type NodePlace } from '../../../scripts/lib/layout.ts'
+import { agentUrl, gatewayUrl } from '../../../scripts/lib/layout.ts'
 import { pause, resume, stop } from '../../../scripts/lib/operations.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { DEFAULTS } from '../../src/shared/nginx/render/render.ts'
@@ -14,7 +12,7 @@ import { writesOfWorker } from '../../src/shared/nginx/render/write-limits.ts'
 import { Operator } from '../store/features/modules/deployed.ts'
 import { IS_SHORT_RUN, longTest } from '../tier.ts'
 import { type Ask, Client } from './client.ts'
-import { CALM, signalProcess, startCluster } from './harness.ts'
+import { CALM, startCluster } from './harness.ts'
 
 t.setTimeout(600_000)
 
@@ -47,20 +45,8 @@ function burst(url: string, ask: Ask, clients = CLIENTS) {
   return { counts, done }
 }
 
-/** As `--agent-wait` and `--forward-timeout` would. */
-function lengthenWaits({ prefix, nginxPidFile }: NodePlace): void {
-  const edit = (name: string, pattern: RegExp) => {
-    const file = join(prefix, 'snippets/raft-nginx', name)
-    writeFileSync(file, readFileSync(file, 'utf8').replace(pattern, `$1 ${WAIT_MS}`))
-  }
-  edit('server.conf', /(set \$raft_agent_wait) \d+/)
-  edit('forward.conf', /(proxy_read_timeout) \d+/)
-  signalProcess(Number(readFileSync(nginxPidFile, 'utf8')), 'SIGHUP')
-}
-
 t.test('proxy mode', async t => {
-  const cluster = await startCluster(t, { peers: 'tls' }, SETTINGS)
-  cluster.nodes.forEach(lengthenWaits)
+  const cluster = await startCluster(t, { peers: 'tls', waitMs: WAIT_MS }, SETTINGS)
   const operator = new Operator(t, cluster)
   await operator.deploy('counter.mjs', COUNTER)
   const leader = await cluster.leader()
@@ -89,8 +75,11 @@ for (const shape of [
   { writeMode: 'redirect', peers: 'tls' },
 ] as const) {
   longTest(`every way to the leader: ${JSON.stringify(shape)}`, async t => {
-    const cluster = await startCluster(t, { ...shape, relay: true, compiler: 'auto' }, SETTINGS)
-    cluster.nodes.forEach(lengthenWaits)
+    const cluster = await startCluster(
+      t,
+      { ...shape, relay: true, compiler: 'auto', waitMs: WAIT_MS },
+      SETTINGS,
+    )
     const edges = shape.peers === 'tls' ? [await cluster.addEdge('node5')] : []
     const operator = new Operator(t, cluster)
     await operator.deploy('counter.mjs', COUNTER)

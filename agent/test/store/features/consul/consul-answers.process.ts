@@ -7,7 +7,7 @@
 import t from 'tap'
 import { gatewayUrl, type NodePlace } from '../../../../../scripts/lib/layout.ts'
 import { kill, start, stop } from '../../../../../scripts/lib/operations.ts'
-import { startCluster, type TestCluster } from '../../../cluster/harness.ts'
+import { CALM, startCluster, type TestCluster } from '../../../cluster/harness.ts'
 
 t.setTimeout(180_000)
 
@@ -129,14 +129,23 @@ for (const writeMode of ['proxy', 'redirect'] as const) {
 }
 
 t.test('a blocking query waits on while its agent restarts', async t => {
-  const { nodes, place } = await startCluster(t)
+  // On a busy host a restart can take longer than nginx usually waits, and an election can fail a write.
+  const { nodes, place } = await startCluster(t, { waitMs: 60_000 }, CALM)
   const [node, other] = nodes as [NodePlace, NodePlace]
   const watched = (at: NodePlace) => `${gatewayUrl(at)}/v1/kv/watched?raw`
-  const { headers } = await fetch(watched(node), { method: 'PUT', body: 'old' })
-  const query = fetch(`${watched(node)}&index=${headers.get('X-Raft-Index')}&wait=60s`)
+  const write = async (at: NodePlace, body: string) => {
+    // With a key, nginx repeats a write that the leader has not answered.
+    const headers = { 'Idempotency-Key': body }
+    const response = await fetch(watched(at), { method: 'PUT', body, headers })
+    const text = await response.text()
+    t.equal(text, 'true', `the write of "${body}" got ${text}`)
+    return response.headers.get('X-Raft-Index')
+  }
+  const query = fetch(`${watched(node)}&index=${await write(node, 'old')}&wait=120s`)
   await fetch(watched(node)) // by now the agent has the query
   await stop(node)
   await start(place, node)
-  await fetch(watched(other), { method: 'PUT', body: 'new' })
-  t.equal(await (await query).text(), 'new')
+  await write(other, 'new')
+  const text = await (await query).text()
+  t.equal(text, 'new', `the query got ${text}`)
 })
