@@ -172,6 +172,8 @@ export function recordSeconds(measured: ReadonlyMap<string, number>): void {
   writeFileSync(SECONDS_FILE, `${JSON.stringify(Object.fromEntries(entries.sort()), null, 2)}\n`)
 }
 
+const FAULT_RUNS = 'agent/test/faults/'
+
 function fileStage(file: string): Stage {
   const options = runOptionsOf(file)
   const usualLimits = isProcessTest(file) ? PROCESS_LIMITS : UNIT_LIMITS
@@ -184,8 +186,8 @@ function fileStage(file: string): Stage {
     isCalm: options.includes('calm'),
     isAlone: options.includes('alone'),
     needsNetwork: options.includes('network'),
-    // Two runs of a file would share the folders of `t.testdir`.
-    lock: file,
+    // Two runs of a file would share the folders of `t.testdir`. Two fault runs would starve each other.
+    lock: isProcessTest(file) && file.startsWith(FAULT_RUNS) ? FAULT_RUNS : file,
     fetchNginx: null,
     skip: null,
   }

@@ -75,6 +75,13 @@ t.test('--long runs every test file, and CI all outside the long tier', async t 
     t.ok(short.join().includes(part), `CI has ${part}`)
 })
 
+t.test('no two fault runs run at the same time', async t => {
+  const stages = await planOf({ ...DEFAULT, long: true })
+  const runs = stages.filter(({ name }) => /faults\/(nemesis|deployed|upgrade)\.process/.test(name))
+  t.equal(runs.length, 3)
+  t.equal(new Set(runs.map(({ lock }) => lock)).size, 1)
+})
+
 t.test('the quick tier has the check of the source, unit tests, and the journey', async t => {
   const quick = await namesOf({})
   t.strictSame(

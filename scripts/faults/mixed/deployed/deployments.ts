@@ -3,6 +3,7 @@
 import { execFile } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { promisedMs } from '../../../../agent/test/busy-host.ts'
 import { CLI_PROGRAM } from '../../../lib/compiler-server.ts'
 import { agentUrl, type NodePlace, ROOT } from '../../../lib/layout.ts'
 import { oneLine } from '../../../lib/one-line.ts'
@@ -24,6 +25,12 @@ const EXPORTS: Readonly<Record<Form, string>> = {
   database: 'export default',
 }
 
+/** Whether a command has succeeded, and what it has printed. */
+interface Outcome {
+  readonly isDone: boolean
+  readonly output: string
+}
+
 export class Deployments {
   readonly form: Form
   readonly #directory: string
@@ -37,25 +44,17 @@ export class Deployments {
 
   /**
    * @param withinMs the command is killed then; the deployment may still take effect
-   * @returns whether the command has succeeded, and what it has printed
    */
-  deployNext(node: NodePlace, withinMs: number): Promise<{ isDone: boolean; output: string }> {
-    const words = ['machine', 'deploy', this.#writeNext(), '--endpoint', agentUrl(node)]
-    const command = [process.execPath, join(ROOT, CLI_PROGRAM), ...words] as const
-    const [program, ...args] = commandIn(node.namespace, command)
-    const options = { env: serverEnvironment(), timeout: withinMs, killSignal: 'SIGKILL' } as const
-    return new Promise(resolve => {
-      execFile(program, args, options, (error, stdout, stderr) => {
-        const output = error?.killed ? 'the command was killed' : oneLine(stdout + stderr)
-        resolve({ isDone: error === null, output })
-      })
-    })
+  deployNext(node: NodePlace, withinMs: number): Promise<Outcome> {
+    return runMachineCommand(node, ['deploy', this.#writeNext()], withinMs)
   }
 
   /** @throws Error if it fails */
   async deployWithoutFaults(node: NodePlace): Promise<void> {
-    const { isDone, output } = await this.deployNext(node, WITHOUT_FAULTS_MS)
-    if (!isDone) throw new Error(`a deployment without faults has failed: ${output}`)
+    const { isDone, output } = await this.deployNext(node, promisedMs(WITHOUT_FAULTS_MS))
+    if (isDone) return
+    const shown = await runMachineCommand(node, ['show'], WITHOUT_FAULTS_MS)
+    throw new Error(`a deployment without faults has failed: ${output}; ${shown.output}`)
   }
 
   #writeNext(): string {
@@ -69,4 +68,17 @@ export class Deployments {
     writeFileSync(file, `${lines.join('\n')}\n`)
     return file
   }
+}
+
+function runMachineCommand(node: NodePlace, words: string[], withinMs: number): Promise<Outcome> {
+  const command = [process.execPath, join(ROOT, CLI_PROGRAM), 'machine', ...words] as const
+  const [program, ...args] = commandIn(node.namespace, [...command, '--endpoint', agentUrl(node)])
+  const timeout = Math.ceil(withinMs)
+  const options = { env: serverEnvironment(), timeout, killSignal: 'SIGKILL' } as const
+  return new Promise(resolve => {
+    execFile(program, args, options, (error, stdout, stderr) => {
+      const output = error?.killed ? 'the command was killed' : oneLine(stdout + stderr)
+      resolve({ isDone: error === null, output })
+    })
+  })
 }
