@@ -24,7 +24,7 @@ const WORDY_DOWN = /^(?:--\s+down\b|\s*--[\s-]*down\s+migration)/i
 const WORDY_UP = /^(?:--\s+up\b|\s*--[\s-]*up\s+migration)/i
 const HEADING = /^[\s-]*down(?:\s*[:(]|\s+-|\s+(?:migration|part|script|section|sql)\b)/i
 const SIMILAR =
-  /^[^\w\n]*(?:[a-z]+[^a-z\d\n]+){0,2}(?:downs?|downgrade|undo|roll ?back|revert|drop below)\b/i
+  /^[^\w\n]*(?:[a-z\d]+[^a-z\d\n]+){0,2}(?:downs?|downgrade|teardown|undo|roll ?back|revert|reverse migration|drop below)\b/i
 
 interface Comment {
   /** With its indentation. */
@@ -67,7 +67,7 @@ export function upPartOf(file: string): UpPart {
       'do not run, because they seem to undo the migration. If they do, write "-- Down" alone on that line; if not, reword the comment',
     )
   else if (down === undefined) {
-    const similar = comments.find(comment => SIMILAR.test(comment.text))
+    const similar = comments.find(isSimilar)
     if (similar !== undefined)
       warn(
         similar,
@@ -144,6 +144,11 @@ function isDestructive(sql: string): boolean {
   return (
     /\b(?:drop|rename)\b/i.test(essence) || /\b(?:delete|update|replace)\b/i.test(beforeAdditions)
   )
+}
+
+/** A heading may fill several lines of a block comment. With a semicolon, the statements that undo are in the comment itself. */
+function isSimilar({ text }: Comment): boolean {
+  return SIMILAR.test(text.includes(';') ? text : text.replaceAll('\n', ' '))
 }
 
 /** A comment that begins with "Down" and goes on is a marker if it follows a statement, and has two of three signs. */
