@@ -201,3 +201,24 @@ t.test('the time of a rebuild counts for the caller whose query has failed', asy
   await Promise.all([ask('a', FAIL), ask('a', FAIL), ask('b', ADD)])
   t.strictSame(order, ['a', 'b', 'a'])
 })
+
+const LONG = new Uint8Array(600_000)
+for (const [what, bytes, value, expected] of [
+  ['long arguments', LONG, null, ['b', 'a']],
+  ['a long result', ADD, LONG, ['b', 'a']],
+  ['a short command', ADD, null, ['a', 'b']],
+]) {
+  t.test(`whose turn is next after a slow disk has stored ${what}`, async t => {
+    const { agent, runner, state } = setUp()
+    const { append } = agent
+    agent.append = batch => pause(200).then(() => append(batch))
+    const order = []
+    state.run = commands => {
+      order.push(...commands.map(({ callerId }) => callerId))
+      return { outcomes: commands.map(() => ({ kind: 'done', value })), batch: { bytes: 1, ms: 0 } }
+    }
+    await runner.propose({ bytes, callerId: 'a' })
+    await Promise.all(['a', 'b'].map(callerId => runner.propose({ bytes: ADD, callerId })))
+    t.strictSame(order.slice(1), expected)
+  })
+}

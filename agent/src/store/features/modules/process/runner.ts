@@ -25,6 +25,8 @@ import { Turns } from './turns/turns.ts'
 
 /** A batch takes no further command once its commands have this size. */
 const BATCH_BYTES = 512 * 1024
+/** The time to store less than this is that of the disks and the network, and is nobody's fault. */
+const LONG_BATCH_BYTES = 32 * 1024
 const LONG_READS_MS = 500
 const OVERDUE_CHECK_MS = 200
 
@@ -77,6 +79,11 @@ interface Read extends Query, Work {
 interface Proposal extends Command, Work {
   readonly request: number
   settle(outcome: Proposed): void
+}
+
+interface Done {
+  readonly proposal: Proposal
+  readonly outcome: Result | Thrown
 }
 
 interface Task {
@@ -334,7 +341,9 @@ export class Runner {
     }))
     const done = ran.filter(({ outcome }) => !('thrown' in outcome))
     const requests = done.map(({ proposal }) => proposal.request)
+    const start = realNow()
     const index = await this.#agent.append({ after, requests, ...batch })
+    this.#chargeStoring(done, realNow() - start)
     if (typeof index === 'number') this.#state.confirm(index)
     else this.#state.discard()
     // Their clients count as under way, since they are about to send their next commands.
@@ -344,6 +353,18 @@ export class Runner {
       proposal.settle(proposedOf(outcome, index))
     }
   }
+
+  /** Nothing else runs while a batch is stored, and long arguments and results make that slow. So their callers pay for it. */
+  #chargeStoring(done: readonly Done[], ms: number): void {
+    const bytes = done.reduce((sum, each) => sum + bytesOf(each), 0)
+    if (bytes < LONG_BATCH_BYTES) return
+    for (const each of done)
+      this.#turns.charge(each.proposal.callerId, (ms * bytesOf(each)) / bytes)
+  }
+}
+
+function bytesOf({ proposal, outcome }: Done): number {
+  return proposal.bytes.length + (('value' in outcome && outcome.value?.length) || 0)
 }
 
 /** A throw may rest on stale data, or on other commands of its batch. It has changed nothing, so it can always run again. */
