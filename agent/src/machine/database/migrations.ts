@@ -68,18 +68,19 @@ function runNew(
       ? null
       : takeAsDone(session, steps, imported.migratedTo, options)
   const tables = imported && done === null ? new ImportedTables(session) : null
-  const { fresh, warnings } = withAdvice(session, tables, () =>
+  const hints = importHints(tables, done?.warnings)
+  const { fresh, warnings } = withAdvice(session, hints, () =>
     extendHistory(session, steps, options),
   )
   session.connection.exec([RESULTS_SCHEMA, TIMERS_SCHEMA].join(';'))
   if (fresh.length > 0 || done !== null) {
     const checkForeignKeys = foreignKeyCheck(session, fresh)
     const runs = fresh.map(step => new MigrationRun(session, step, tables))
-    for (const run of runs) withAdvice(session, tables, () => run.run(db))
+    for (const run of runs) withAdvice(session, hints, () => run.run(db))
     // Nobody has checked the rows of another application.
     const isUnchecked = done !== null || fresh.length === steps.length
     const checksAll = isUnchecked || runs.some(run => run.mayHaveReplacedTable)
-    withAdvice(session, tables, () => checkForeignKeys(checksAll))
+    withAdvice(session, hints, () => checkForeignKeys(checksAll))
   }
   if (fresh.length > 0 || imported) warnings.push(...quoteWarnings(session))
   if (tables !== null) warnings.push(...tables.warnings(imported?.requireRead === true))
@@ -91,6 +92,11 @@ function runNew(
   }
 }
 
+/** @param warnings of `--migrated-to`. They may name the cause of a failure, after which the operator gets no warnings */
+function importHints(tables: ImportedTables | null, warnings: string[] = []): string[] {
+  return tables !== null && !tables.isJson ? [IMPORT_ADVICE] : warnings
+}
+
 function quoteWarnings({ connection }: Session): string[] {
   return doubleQuotedStrings(connection, ['view', 'trigger']).map(
     place =>
@@ -99,18 +105,13 @@ function quoteWarnings({ connection }: Session): string[] {
 }
 
 /** Adds how to go on to the end of an error, which is the message of its cause. */
-function withAdvice<Value>(
-  session: Session,
-  tables: ImportedTables | null,
-  act: () => Value,
-): Value {
+function withAdvice<Value>(session: Session, hints: readonly string[], act: () => Value): Value {
   try {
     return act()
   } catch (error) {
     const last = (error as Error).cause ?? error
     if (!(last instanceof Error)) throw error
-    const advice = adviceFor(last, session)
-    if (tables !== null && !tables.isJson) advice.push(IMPORT_ADVICE)
+    const advice = [...adviceFor(last, session), ...hints]
     if (advice.length > 0)
       Reflect.set(
         last,

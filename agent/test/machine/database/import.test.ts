@@ -61,6 +61,10 @@ t.test('a file that does not fit --migrated-to is noticed', async t => {
     /do not create: person.credit$/,
   ])
   t.match(opened(ALL, fileOf(TABLE), upTo('4')).migrated.warnings, [/lacks: person.credit$/])
+  t.match(
+    failureOf(ALL, application(), upTo('2')),
+    /duplicate column name.*check --migrated-to.*do not create: person.credit/,
+  )
   const orphan =
     'PRAGMA foreign_keys = OFF; CREATE TABLE pet (owner REFERENCES person); INSERT INTO pet VALUES (7)'
   t.match(
