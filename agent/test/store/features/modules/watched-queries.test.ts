@@ -150,3 +150,63 @@ t.test("one caller's slow queries hold up no quick one, and take turns with othe
     ['c', 'c', 'b', 'a2'],
   )
 })
+
+t.test("one caller's queries that have become slow hold up no quick one", async t => {
+  const view = { sequence: 0 }
+  const evaluated: string[] = []
+  let last: Promise<unknown> = Promise.resolve()
+  // Like the runner, it does one thing at a time.
+  const query = (_, { bytes, callerId, isAbandoned }) => {
+    last = last
+      .then(() => nextTurn())
+      .then(() => {
+        if (isAbandoned?.()) return 'dropped'
+        evaluated.push(`${callerId} ${bytes}`)
+        return { value: Buffer.from(''), ms: bytes === 'a1' ? 50 : 0 }
+      })
+    return last
+  }
+  const watched = new WatchedQueries({ view, end: error => t.error(error) }, { query })
+  const usual = { caller: NO_CALLER, value: '', sequence: 0, ms: 0 }
+  const watchers = ['a a1', 'a a2', 'a shared', 'b shared', 'b b1', 'b left']
+  for (const [request, [callerId, bytes]] of watchers.map(each => each.split(' ')).entries())
+    watched.add(request, { ...usual, bytes, callerId })
+  view.sequence++
+  watched.wake()
+  await nextTurn()
+  watched.remove(5)
+  await until('all are evaluated', () => evaluated.length >= 4)
+  t.strictSame(evaluated, ['watchers a1', 'watchers shared', 'watchers b1', 'slow watchers a2'])
+})
+
+t.test('the quick queries do not rest for one that has become slow', async t => {
+  const view = { sequence: 0 }
+  let quickOnes = 0
+  const query = async (_, { bytes }) => {
+    if (bytes === 'b') {
+      quickOnes++
+      return { value: Buffer.from(''), ms: 0 }
+    }
+    const start = process.cpuUsage()
+    while (process.cpuUsage(start).user < 400_000);
+    return { thrown: 'too long', ms: 400 }
+  }
+  const watched = new WatchedQueries({ view, push: async () => 0 }, { query })
+  for (const [request, bytes] of ['a', 'b'].entries())
+    watched.add(request, {
+      caller: NO_CALLER,
+      value: '',
+      sequence: 0,
+      ms: 0,
+      bytes,
+      callerId: bytes,
+    })
+  view.sequence++
+  watched.wake()
+  await until('the first pass has run', () => quickOnes === 1)
+  const start = performance.now()
+  view.sequence++
+  watched.wake()
+  await until('the second pass has run', () => quickOnes === 2)
+  t.ok(performance.now() - start < 2_000, 'that rest would take 3 s')
+})

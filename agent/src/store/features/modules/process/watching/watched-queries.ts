@@ -92,6 +92,8 @@ export class WatchedQueries {
   readonly #slow: Lane = { callerId: 'slow watchers', restedAt: Number.NEGATIVE_INFINITY }
   /** What waits in the slow lane, in the order of the callers' turns. */
   readonly #deferred = new Map<CallerId, Group[]>()
+  /** What each caller's queries have taken in this pass. A change of the data can make them much slower than they were. */
+  readonly #usedMs = new Map<CallerId, number>()
 
   constructor(agent: WatchersAgent, runner: Pick<Runner, 'query'>) {
     this.#agent = agent
@@ -145,6 +147,7 @@ export class WatchedQueries {
         ({ sequence, isDeferred }) => sequence < this.#oldest && !isDeferred,
       )
       const groups = this.#deferExcess(groupsOf(behind))
+      this.#usedMs.clear()
       await rest(this.#quick, PASS_MS)
       while (groups.length > 0) await this.#step(this.#quick, takeStep(groups))
     }
@@ -153,20 +156,28 @@ export class WatchedQueries {
 
   /** A group counts for its oldest watcher. @returns the groups that stay in the pass */
   #deferExcess(groups: Group[]): Group[] {
-    const wasIdle = this.#deferred.size === 0
+    const excess: Group[] = []
     const usedMs = new Map<CallerId, number>()
     for (const group of groups.toSorted(([a], [b]) => a.last.ms - b.last.ms)) {
       const [{ callerId, last }] = group
       const ms = (usedMs.get(callerId) ?? 0) + last.ms
       usedMs.set(callerId, ms)
-      if (ms <= CALLER_MS) continue
+      if (ms > CALLER_MS) excess.push(group)
+    }
+    this.#defer(excess)
+    return groups.filter(([{ isDeferred }]) => !isDeferred)
+  }
+
+  #defer(groups: readonly Group[]): void {
+    const wasIdle = this.#deferred.size === 0
+    for (const group of groups) {
+      const [{ callerId }] = group
       for (const watcher of group) watcher.isDeferred = true
       const waiting = this.#deferred.get(callerId) ?? []
       waiting.push(group)
       this.#deferred.set(callerId, waiting)
     }
     if (wasIdle) this.#runSlowLane().catch(error => this.#agent.end(error))
-    return groups.filter(([{ isDeferred }]) => !isDeferred)
   }
 
   async #runSlowLane(): Promise<void> {
@@ -187,16 +198,47 @@ export class WatchedQueries {
   async #step(lane: Lane, groups: readonly Group[]): Promise<void> {
     const results: NewResult[] = []
     const capped = cpuTimeCap()
-    const times = await Promise.all(groups.map(group => this.#evaluate(lane, group, results)))
-    const ownMs = capped(times.reduce((sum, ms) => sum + ms))
+    const skipped: Group[] = []
+    let totalMs = 0
+    let excessMs = 0
+    const evaluate = async (group: Group): Promise<void> => {
+      const ms = await this.#evaluate(lane, group, results)
+      if (ms === null) skipped.push(group)
+      else totalMs += ms
+      if (ms !== null && lane === this.#quick) excessMs += this.#charge(group, ms)
+    }
+    await Promise.all(groups.map(evaluate))
+    const ownMs = capped(totalMs - excessMs)
+    spend(this.#slow, capped(totalMs) - ownMs)
+    this.#defer(skipped.filter(group => this.#isWanted(group)))
     let agentsMs = 0
     while (results.length > 0) agentsMs += await this.#agent.push(results.splice(0, PUSHED_MAX))
     await rest(lane, ownMs + agentsMs)
   }
 
-  /** Adds to `results` what has changed. @returns how long that has taken */
-  async #evaluate({ callerId }: Lane, group: Group, results: NewResult[]): Promise<number> {
-    if (!group.some(({ request }) => this.#watchers.has(request))) return 0
+  /** @returns how much of this time is beyond the caller's part of the pass */
+  #charge([{ callerId }]: Group, ms: number): number {
+    const usedMs = (this.#usedMs.get(callerId) ?? 0) + ms
+    this.#usedMs.set(callerId, usedMs)
+    return Math.min(ms, Math.max(0, usedMs - CALLER_MS))
+  }
+
+  #isWanted(group: Group): boolean {
+    return group.some(({ request }) => this.#watchers.has(request))
+  }
+
+  /** Its caller has used up their part of the pass, and nobody else waits for it. */
+  #isExcess(group: Group): boolean {
+    const [{ callerId }] = group
+    const usedMs = this.#usedMs.get(callerId) ?? 0
+    return usedMs > CALLER_MS && group.every(watcher => watcher.callerId === callerId)
+  }
+
+  /** Adds to `results` what has changed. @returns how long that has taken; null if the query has not run */
+  async #evaluate(lane: Lane, group: Group, results: NewResult[]): Promise<number | null> {
+    const isAbandoned = (): boolean =>
+      !this.#isWanted(group) || (lane === this.#quick && this.#isExcess(group))
+    if (isAbandoned()) return null
     const [first] = group
     const { sequence } = this.#agent.view
     let isPersonal = false
@@ -208,9 +250,11 @@ export class WatchedQueries {
     const outcome = await this.#runner.query(sequence, {
       bytes: first.bytes,
       caller,
-      callerId,
+      callerId: lane.callerId,
       handler,
+      isAbandoned,
     })
+    if (outcome === 'dropped') return null
     const start = realNow()
     const served = this.#servedOf(group, isPersonal)
     if (
@@ -245,9 +289,13 @@ export class WatchedQueries {
   }
 }
 
+function spend(lane: Lane, ms: number): void {
+  lane.restedAt = Math.max(lane.restedAt, realNow() - BURST_MS * TIME_SHARE) + ms * TIME_SHARE
+}
+
 async function rest(lane: Lane, spentMs: number): Promise<void> {
+  spend(lane, spentMs)
   const now = realNow()
-  lane.restedAt = Math.max(lane.restedAt, now - BURST_MS * TIME_SHARE) + spentMs * TIME_SHARE
   if (lane.restedAt > now) await pause(lane.restedAt - now)
 }
 
