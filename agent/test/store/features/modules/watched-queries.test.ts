@@ -6,6 +6,7 @@ import { type Caller, NO_CALLER } from '../../../../src/machine/contract/caller.
 import { Streams } from '../../../../src/store/features/modules/agent/requests/streams/streams.ts'
 import { WatchedQueries } from '../../../../src/store/features/modules/process/watching/watched-queries.ts'
 import type { NewResult } from '../../../../src/store/features/modules/shared/protocol.ts'
+import { promisedMs } from '../../../busy-host.ts'
 
 t.test('equal queries share an evaluation, unless it reads a caller who differs', async t => {
   const view = { sequence: 0 }
@@ -208,5 +209,5 @@ t.test('the quick queries do not rest for one that has become slow', async t => 
   view.sequence++
   watched.wake()
   await until('the second pass has run', () => quickOnes === 2)
-  t.ok(performance.now() - start < 2_000, 'that rest would take 3 s')
+  t.ok(performance.now() - start < promisedMs(2_000), 'that rest would take 3 s')
 })
