@@ -202,6 +202,20 @@ t.test('the time of a rebuild counts for the caller whose query has failed', asy
   t.strictSame(order, ['a', 'b', 'a'])
 })
 
+t.test('a request that has waited for a rebuild goes before the next failure', async t => {
+  const { runner, state } = setUp()
+  state.advance = () => pause(100).then(() => Counter.prototype.advance.call(state))
+  const order = []
+  const ask = (callerId, bytes) =>
+    runner.query(0, { bytes, callerId }).then(() => order.push(callerId))
+  const first = ask('a', FAIL)
+  const second = ask('a', FAIL)
+  await first
+  await new Promise(settle => runner.start({ sequence: 0, settle }))
+  await Promise.all([ask('b', ADD), second])
+  t.strictSame(order, ['a', 'b', 'a'])
+})
+
 const LONG = new Uint8Array(600_000)
 for (const [what, bytes, value, expected] of [
   ['long arguments', LONG, null, ['b', 'a']],

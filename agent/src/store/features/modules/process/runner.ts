@@ -237,9 +237,17 @@ export class Runner {
     const { sequence } = this.#agent.view
     const cause = this.#state.present === null ? this.#lastFailed : null
     if (cause !== null) this.#lastFailed = null
+    let isAfterFailure = cause !== null
     for (;;) {
       const { present } = this.#state
-      if (present !== null && present.sequence >= sequence) return present
+      if (present !== null && present.sequence >= sequence) {
+        if (!isAfterFailure || this.#starts.length === 0) return present
+        // These requests must get into the queue before the next failure makes the state useless again.
+        isAfterFailure = false
+        this.#startRequests(present)
+        await nextTurn()
+        continue
+      }
       if (this.#hasEnded) return null
       const start = realNow()
       await this.#state.advance()
@@ -263,12 +271,17 @@ export class Runner {
     for (const { reject } of this.#tasks.splice(0)) reject(new NotServing('it lacks its state'))
   }
 
-  /** Starts requests and answers queries, as far as the state is new enough. */
-  #read({ sequence, index, routes }: Present): void {
+  #startRequests({ sequence, routes }: Present): void {
     for (const start of this.#starts.splice(0)) {
       if (start.sequence > sequence) this.#starts.push(start)
       else start.settle(routes)
     }
+  }
+
+  /** Starts requests and answers queries, as far as the state is new enough. */
+  #read(present: Present): void {
+    const { sequence, index } = present
+    this.#startRequests(present)
     const queries: Read[] = []
     for (const read of this.#reads.splice(0)) {
       if (read.isAbandoned?.()) read.settle('dropped')
