@@ -198,12 +198,19 @@ t.test("a visitor or timer does not wait for another's backlog", async t => {
     [follower, 'GET /page', 'GET /runs'],
     [leader, 'GET /runs', 'GET /runs', { password: 'x' }],
   ] as const) {
-    const before = await ask(node, quick)
-    const backlog = Array.from({ length: 20 }, () => ask(node, slow, '127.0.0.9', headers))
-    await Promise.race(backlog)
-    const ran = (await ask(node, quick)) - before
+    const round = async () => {
+      const before = await ask(node, quick)
+      const start = performance.now()
+      const backlog = Array.from({ length: 20 }, () => ask(node, slow, '127.0.0.9', headers))
+      await Promise.race(backlog)
+      // The backlog lasts 2 s, so after a stall of the host nothing may be left to overtake.
+      const isLate = performance.now() - start > 1_500
+      const ran = (await ask(node, quick)) - before
+      t.equal(Math.max(...(await Promise.all(backlog))), before + 20)
+      return isLate && ran === 20 ? null : ran
+    }
+    const ran = await until(`${quick} is sent during the backlog`, round)
     t.ok(ran < 20, `${quick} came after ${ran} of ${slow}`)
-    t.equal(Math.max(...(await Promise.all(backlog))), before + 20)
   }
   const before = await ask(leader, 'POST /schedule')
   const noted = await until('it has run', async () => (await ask(leader, 'GET /notes'))[0])
