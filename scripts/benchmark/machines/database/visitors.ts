@@ -43,6 +43,12 @@ class Site {
     return new Site(accounts, await accounts.publish())
   }
 
+  /** After an election, the clients would be those of a follower. */
+  async requireSameLeader(): Promise<void> {
+    const { sitePorts } = await this.#accounts.leader()
+    if (sitePorts?.http !== this.#port) throw new Error('the leader has changed')
+  }
+
   alone(kind: Kind): Load {
     return this.#accounts.load(this.#job(kind))
   }
@@ -106,6 +112,7 @@ export async function measureVisitors(session: Session, options: Options): Promi
       for (const kind of ['commands', 'queries'] as const) {
         const alone = await site.alone(kind)(2 * options.seconds)
         const beside = await site.beside(kind, disturb, options.visitorSeconds)
+        await site.requireSameLeader()
         rows.addRates(`beside ${name}: ${kind}/s`, [beside], [alone], 0.7)
         rows.note(
           `${name}: ${beside.evidence}. First error of the others: ${beside.firstError ?? 'none'}.`,

@@ -103,7 +103,9 @@ const agent: AgentLink = new AgentLink({
   serve(requests) {
     for (const request of requests) server.serve(request)
   },
-  clientLeft: request => server.clientLeft(request),
+  clientLeft(...requests) {
+    for (const request of requests) server.clientLeft(request)
+  },
   freeze: () => server.freeze(),
   thaw: () => server.thaw(),
 

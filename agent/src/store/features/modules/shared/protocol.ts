@@ -255,7 +255,7 @@ export interface ProcessEnd extends MemoryCalls, DatabaseCalls<NewBatch> {
   /** Settles when its runner has had a turn. */
   probe(): Promise<void>
   serve(requests: readonly PassedRequest[]): void
-  clientLeft(request: number): void
+  clientLeft(...requests: number[]): void
   /** Resolves when no command runs any more, until `thaw`. */
   freeze(): Promise<void>
   thaw(): void

@@ -1,7 +1,6 @@
 /** Makes a reply of the store's HTTP server from a module's answer. */
 import type { ServerResponse } from 'node:http'
 import type { Readable } from 'node:stream'
-import { pipeline } from 'node:stream/promises'
 import type { IncomingRequest } from '../../../../../framework/http/body.ts'
 import type { Api } from '../../../../../framework/http/exchange.ts'
 import {
@@ -14,6 +13,7 @@ import {
 } from '../../../../../framework/http/reply.ts'
 import { LONG_REPLY_BYTES } from '../../../../http/reply-memory.ts'
 import type { Answer } from './requests.ts'
+import { sendBody } from './streams/send-body.ts'
 
 /** For a body that the fast path has to collect. */
 const COLLECTED_BYTES_MAX = 32 * 2 ** 20
@@ -26,8 +26,7 @@ export function sendOrStream(reply: Reply, outgoing: ServerResponse): Reply | nu
   const stream = streams.get(reply)
   if (stream === undefined) return reply
   outgoing.writeHead(reply.status, reply.headers).flushHeaders()
-  // If either end fails, the other is closed.
-  pipeline(stream, outgoing).catch(() => {})
+  sendBody(stream, outgoing)
   return null
 }
 

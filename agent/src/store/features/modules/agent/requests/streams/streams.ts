@@ -57,6 +57,8 @@ class StreamLimit {
 
 const keepAlive = new KeepAlive()
 const watchersOfNode = new StreamLimit(WATCHERS_MAX)
+/** The requests whose streams have closed, until their process is told. */
+const closed = new Map<Origin['process'], number[]>()
 
 /** The request that a stream answers. */
 interface Origin {
@@ -195,11 +197,22 @@ function register<Body extends PassThrough | ResultStream>(
   streams.set(id, { ...parts, process, mayRead })
   body.once('close', () => {
     streams.delete(id)
-    process.tell('clientLeft', id)
+    tellClosed(process, id)
   })
   const headers = { [WORKER_HEADER]: headerOf(request, WORKER_HEADER) }
   // The client of another stream may not connect again.
   if (parts.hasEvents) endWithWorker({ headers }, body, () => parts.body.end())
+}
+
+/** The streams that close in one turn of the event loop share a message. There can be thousands. */
+function tellClosed(process: Origin['process'], request: number): void {
+  const requests = closed.get(process) ?? []
+  if (requests.push(request) > 1) return
+  closed.set(process, requests)
+  setImmediate(() => {
+    closed.delete(process)
+    process.tell('clientLeft', ...requests)
+  })
 }
 
 function drained(stream: PassThrough): Promise<void> {

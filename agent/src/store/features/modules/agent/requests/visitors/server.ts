@@ -1,6 +1,5 @@
 /** The socket on which the sites of this host's nginx send their visitors. Like `server.socket`, only nginx's group can open it. */
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
-import { pipeline } from 'node:stream/promises'
 import type { Config } from '../../../../../../framework/config/config.ts'
 import type { Api } from '../../../../../../framework/http/exchange.ts'
 import { isRefusal, type Problem, type Refusal } from '../../../../../../framework/http/reply.ts'
@@ -19,6 +18,7 @@ import type { Answer } from '../requests.ts'
 import { holdWhileOpen, Shares } from '../shares/shares.ts'
 import { isEventSource } from '../streams/event-source.ts'
 import { dismiss } from '../streams/result-stream.ts'
+import { sendBody } from '../streams/send-body.ts'
 import { Bodies } from './bodies.ts'
 import { Connections } from './connections.ts'
 import { accessReply, BUSY, type VisitorReply, visitorReply } from './replies.ts'
@@ -127,7 +127,6 @@ function send(outgoing: ServerResponse, { status, headers, body }: VisitorReply)
   if (typeof body === 'string') outgoing.end(body, 'latin1')
   else {
     outgoing.flushHeaders()
-    // If either end fails, the other is closed.
-    pipeline(body, outgoing).catch(() => {})
+    sendBody(body, outgoing)
   }
 }
