@@ -3,6 +3,7 @@ import t from 'tap'
 import { agentUrl } from '../../../../../scripts/lib/layout.ts'
 import { kill, start, stop } from '../../../../../scripts/lib/operations.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
+import { PIPE_FD } from '../../../../src/store/children/pipe-port.ts'
 import { CALM, signalProcess, startCluster } from '../../../cluster/harness.ts'
 import { longTest } from '../../../tier.ts'
 import { machinePid, Operator, OWN_NUMBER, post, send } from './deployed.ts'
@@ -23,7 +24,7 @@ export default defineMachine({
   },
   queries: {
     orders: ({ orders }) => orders,
-    deafen() { process.removeAllListeners('message') },
+    deafen() { process._getActiveHandles().find(handle => handle._handle?.fd === ${PIPE_FD}).removeAllListeners('data') },
   },
 })`
 
@@ -105,7 +106,7 @@ t.test('F7: without a spare, only local reads go on until an operator decides', 
 
 longTest('a process that no longer listens is replaced', async t => {
   const pid = machinePid(node, 'shop')
-  await send(node, 'shop/deafen')
+  t.equal((await send(node, 'shop/deafen')).status, 200)
   await until('it has ended', () => machinePid(node, 'shop') !== pid, 60_000)
   t.equal((await post(node, 'shop/note')).status, 200)
 })
