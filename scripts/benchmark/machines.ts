@@ -1,7 +1,9 @@
 /** Measures deployed state machines: see `USAGE`. */
 
+import { UsageError } from '../lib/command-line.ts'
 import { lineBreaks, writeFigures } from './figures.ts'
 import { describeSetup, setupText } from './host.ts'
+import { measureGateways } from './machines/database/gateways.ts'
 import { measureLarge } from './machines/database/large.ts'
 import { measureCommands, measureQueries } from './machines/database/requests.ts'
 import { measureVisitors } from './machines/database/visitors.ts'
@@ -23,7 +25,7 @@ import { inSession, requireNginx, within } from './session.ts'
 import { failureOf } from './sites/report.ts'
 
 export const USAGE = `Measures the state machines of "raft-nginx machine deploy", with three agents on this host. A part takes one or two minutes;
-"visitors" takes five; "large" takes longer, and needs 15 GB of disk. A part that fails does not stop the others.
+"gateways" and "visitors" take five; "large" takes longer, and needs 15 GB of disk. A part that fails does not stop the others.
 Exit status: 0 every "must" holds; 1 otherwise.
 
 usage: scripts/bench machines [options]
@@ -31,6 +33,7 @@ usage: scripts/bench machines [options]
   --only LIST           parts, separated by commas (default: all). With a database, through nginx:
                           commands  against keys and a Durable Object on workerd (fetched from npm), and beside throws
                           queries   against keys, and through a site
+                          gateways  a site at the leader, at a follower and at all three; a Hono route; a guarded site
                           watchers  commands beside watchers, and the delay to the last one
                           waiting   the CPU time of idle watchers and of waiting timers
                           visitors  clients of a site against 1.6.0, and beside careless visitors and due timers
@@ -41,6 +44,7 @@ usage: scripts/bench machines [options]
                           state     the time of a deployment, a snapshot and a rebuild, and what keys notice of them
   --seconds N           measured time per repetition of a load (default 1.5)
   --repetitions N       how many times that is measured; the order changes (default 9)
+  --short               2 repetitions of 0.2 s, to try a part. Its figures mean little
   --concurrency N       requests in flight (default 64)
   --watchers N          watchers: their number (default 1000)
   --idle-watchers N     waiting: the number of watchers (default 5000)
@@ -58,6 +62,7 @@ ${COMMON_HELP}
 const WITH_DATABASE = {
   commands: measureCommands,
   queries: measureQueries,
+  gateways: measureGateways,
   watchers: measureWatchers,
   waiting: measureWaiting,
   visitors: measureVisitors,
@@ -71,6 +76,7 @@ const OPTIONS = {
   only: option(listOf(oneOf(PART_NAMES)), PART_NAMES),
   seconds: option(positive, 1.5),
   repetitions: option(whole(1, 1000), 9),
+  short: FLAG,
   concurrency: option(whole(1, 1024), 64),
   watchers: option(whole(1, 1_900), 1_000),
   idleWatchers: option(whole(1, 7_000), 5_000),
@@ -83,8 +89,13 @@ const OPTIONS = {
   writeDocs: FLAG,
 }
 
+const SHORT = { seconds: 0.2, repetitions: 2 }
+
 export function main(args: readonly string[]): Promise<number> {
-  return inSession(readOptions(OPTIONS, args), async (session, options) => {
+  const given = readOptions(OPTIONS, args)
+  if (given.short && given.writeDocs)
+    throw new UsageError('--write-docs cannot be used with --short')
+  return inSession(given.short ? { ...given, ...SHORT } : given, async (session, options) => {
     let allHold = true
     for (const part of options.only) {
       const hasNginx = part in WITH_DATABASE || (options.nginx && part !== 'state')

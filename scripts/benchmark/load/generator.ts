@@ -87,7 +87,7 @@ async function run(job: Job): Promise<JobResult> {
 }
 
 function buildLoops(job: Job, tally: Tally): Loop[] {
-  const { dialect, endpoint, concurrency, localAddresses } = job
+  const { dialect, endpoint, concurrency, localAddresses, endpoints } = job
   const common = { endpoint, tally, requests: new Requests(job) }
   if (job.pipelined) {
     const connections = Math.min(concurrency, SHARED_CONNECTIONS_MAX)
@@ -97,7 +97,11 @@ function buildLoops(job: Job, tally: Tally): Loop[] {
   }
   if (dialect !== 'etcd-grpc') {
     return Array.from({ length: concurrency }, (_, at) => {
-      return new HttpLoop({ ...common, localAddress: localAddresses?.[at % localAddresses.length] })
+      return new HttpLoop({
+        ...common,
+        endpoint: endpoints?.[at % endpoints.length] ?? endpoint,
+        localAddress: localAddresses?.[at % localAddresses.length],
+      })
     })
   }
   const Kind = job.valueBytes > GRPC_LEAN_BYTES_MAX ? GrpcStreamLoop : GrpcLoop

@@ -46,6 +46,8 @@ export interface Job {
   readonly pipelined?: boolean
   /** source addresses, which clients with an HTTP/1.1 connection of their own take in turn */
   readonly localAddresses?: readonly string[]
+  /** replace `endpoint` for those clients, which take them in turn */
+  readonly endpoints?: readonly Endpoint[]
   /** number of different keys */
   readonly keys: number
   /** uses every so many of the stored keys; default 1 */

@@ -6,13 +6,13 @@ import Database from 'better-sqlite3'
 import { DATABASE_MIB } from '../../../../agent/src/shared/model/machines.ts'
 import { agentServer, newestLeader } from '../../../lib/agent-server.ts'
 import { gatewayServer } from '../../../lib/gateway-server.ts'
-import { type NodePlace, ROOT } from '../../../lib/layout.ts'
+import type { NodePlace } from '../../../lib/layout.ts'
 import { until } from '../../../lib/until.ts'
 import { type Call, send } from '../../client.ts'
 import { command } from '../../edges/fleet.ts'
 import { type Job, type JobResult, loopback } from '../../load/job.ts'
 import { familyOf } from '../../servers/cluster.ts'
-import { type Session, startCluster } from '../../session.ts'
+import { type ClusterOptions, type Session, startCluster } from '../../session.ts'
 import { deployVersion } from '../deployments.ts'
 import { CREATE, FILL, ROWS_PER_MB } from '../modules/accounts-sql.ts'
 import type { Load, Options } from './rows.ts'
@@ -20,6 +20,16 @@ import type { Load, Options } from './rows.ts'
 export const SITE = 'accounts.test'
 export const PATH = '/fsm/accounts'
 export const DEPOSIT = { path: `${PATH}/deposit`, body: '{}' } satisfies Call
+/** Of the visitors. */
+export const ADDRESSES = Array.from({ length: 16 }, (_, at) => `127.0.1.${at + 1}`)
+export const SITE_JOBS = {
+  commands: { post: { path: '/deposit', body: '{}', host: SITE } },
+  queries: {
+    load: 'reads',
+    valueBytes: '{"balance":1000}'.length,
+    get: { path: '/balance', host: SITE },
+  },
+} satisfies Record<string, Partial<Job>>
 export const KEYS = 10_000
 export const SMALL_MB = 1
 /** Before each measurement, in multiples of its time. */
@@ -56,9 +66,13 @@ export class Accounts {
   }
 
   /** Starts three gateways, on the first 300 ports of the session. */
-  static async startSmall(session: Session, options: Options, build = ROOT): Promise<Accounts> {
+  static async startSmall(
+    session: Session,
+    options: Options,
+    cluster: ClusterOptions = {},
+  ): Promise<Accounts> {
     const settings = { allow_machines: true }
-    const { nodes } = await startCluster(session, { shortSockets: true, build, settings })
+    const { nodes } = await startCluster(session, { shortSockets: true, settings, ...cluster })
     const accounts = new Accounts(session, options, nodes)
     await accounts.importFile(writeAccounts(session, SMALL_MB))
     return accounts

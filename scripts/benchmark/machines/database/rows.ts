@@ -59,15 +59,13 @@ export class Rows {
   }
 
   /** The ratio is the median of those of the repetitions. */
-  addRates(label: string, own: JobResult[], other: JobResult[], least: number): void {
+  addRates(label: string, own: JobResult[], other: JobResult[], least?: number): void {
     const ratios = own.map((each, round) => rateOf(each) / rateOf(other[round] as JobResult))
     const both = (of: (result: JobResult) => number): string[] =>
       [own, other].map(results => thousands(medianOf(results, of)))
     const ratio = median(ratios)
-    this.add(label, [...both(rateOf), ratioText(ratio)], {
-      text: `≥ ${least}`,
-      holds: ratio >= least,
-    })
+    const must = least === undefined ? undefined : { text: `≥ ${least}`, holds: ratio >= least }
+    this.add(label, [...both(rateOf), ratioText(ratio)], must)
     const spread = range(ratios).map(ratioText).join(' to ')
     this.note(
       `${label}: the repetitions had ${spread}; CPU µs a request: ${both(serverCpuOf).join(' against ')}.`,
@@ -96,6 +94,9 @@ export class Rows {
   }
 }
 
-export function loadText({ concurrency, repetitions, seconds }: Options): string {
-  return `3 nodes; ${concurrency} clients of the leader's nginx; ${repetitions} repetitions of ${seconds} s`
+export function loadText(
+  { concurrency, repetitions, seconds }: Options,
+  target = "the leader's nginx",
+): string {
+  return `3 nodes; ${concurrency} clients of ${target}; ${repetitions} repetitions of ${seconds} s`
 }

@@ -1,5 +1,6 @@
 /** What the visitors of a site notice of a careless one, and what that protection costs. */
 
+import { ROOT } from '../../../lib/layout.ts'
 import { buildOfCommit, RELEASES } from '../../../lib/other-builds.ts'
 import { until } from '../../../lib/until.ts'
 import { succeeds } from '../../client.ts'
@@ -7,25 +8,16 @@ import { thousands } from '../../figures.ts'
 import { type Job, type JobResult, loopback } from '../../load/job.ts'
 import { type Session, within } from '../../session.ts'
 import type { Part } from '../part.ts'
-import { Accounts, SITE } from './accounts.ts'
+import { Accounts, ADDRESSES, SITE, SITE_JOBS } from './accounts.ts'
 import { DISTURBANCES, type Disturbance, Visitor } from './disturbances.ts'
 import { atMost, inTurns, type Load, loadText, type Options, Rows } from './rows.ts'
 
 /** The last release in which all callers stood in one queue. */
 const EARLIER = '1.6.0'
-const ADDRESSES = Array.from({ length: 16 }, (_, at) => `127.0.1.${at + 1}`)
 const DATABASE_MIB = 16
 const WAIT_MS_MAX = 2_500
-const JOBS = {
-  commands: { post: { path: '/deposit', body: '{}', host: SITE } },
-  queries: {
-    load: 'reads',
-    valueBytes: '{"balance":1000}'.length,
-    get: { path: '/balance', host: SITE },
-  },
-} satisfies Record<string, Partial<Job>>
 
-type Kind = keyof typeof JOBS
+type Kind = keyof typeof SITE_JOBS
 
 /** A cluster that publishes the module. */
 class Site {
@@ -37,8 +29,8 @@ class Site {
     this.#port = port
   }
 
-  static async start(session: Session, options: Options, build?: string): Promise<Site> {
-    const accounts = await Accounts.startSmall(session, options, build)
+  static async start(session: Session, options: Options, build = ROOT): Promise<Site> {
+    const accounts = await Accounts.startSmall(session, options, { build })
     await accounts.deployNext(['--max-state', `${DATABASE_MIB}`])
     return new Site(accounts, await accounts.publish())
   }
@@ -75,7 +67,7 @@ class Site {
   }
 
   #job(kind: Kind): Partial<Job> {
-    return { ...JOBS[kind], endpoint: loopback(this.#port), localAddresses: ADDRESSES }
+    return { ...SITE_JOBS[kind], endpoint: loopback(this.#port), localAddresses: ADDRESSES }
   }
 }
 

@@ -10,8 +10,8 @@ import { type Job, loopback } from '../../load/job.ts'
 import { familyOf } from '../../servers/cluster.ts'
 import { UNPACKED, unpackNpm } from '../../servers/packages.ts'
 import type { Session } from '../../session.ts'
-import { CREATE, DEPOSIT, FILL, ROWS_PER_MB } from '../modules/accounts-sql.ts'
-import { SMALL_MB } from './accounts.ts'
+import { BALANCE, CREATE, DEPOSIT, FILL, ROWS_PER_MB } from '../modules/accounts-sql.ts'
+import { SITE_JOBS, SMALL_MB } from './accounts.ts'
 
 const WORKER = `
 export class Accounts {
@@ -22,6 +22,7 @@ export class Accounts {
     sql.exec(${JSON.stringify(FILL)}, ${Math.round(SMALL_MB * ROWS_PER_MB)})
   }
   async fetch(request) {
+    if (request.method === 'GET') return Response.json(this.sql.exec(${JSON.stringify(BALANCE)}).one())
     await request.json()
     return Response.json(this.sql.exec(${JSON.stringify(DEPOSIT)}).one())
   }
@@ -49,10 +50,13 @@ const config :Workerd.Config = (
 `
 }
 
-export async function startWorkerd(
-  session: Session,
-  port: number,
-): Promise<{ readonly version: string; readonly deposits: Partial<Job> }> {
+interface Workerd {
+  readonly version: string
+  readonly deposits: Partial<Job>
+  readonly balances: Partial<Job>
+}
+
+export async function startWorkerd(session: Session, port: number): Promise<Workerd> {
   const root = join(UNPACKED, 'workerd')
   const program = join(root, 'node_modules/.bin/workerd')
   const failure = existsSync(program) ? null : unpackNpm('workerd', root)
@@ -69,5 +73,6 @@ export async function startWorkerd(
   const post = { path: '/deposit', body: '{}' }
   await until('workerd answers', () => succeeds(port, post))
   const [version = ''] = execFileSync(program, ['--version'], { encoding: 'utf8' }).split('\n')
-  return { version, deposits: { post, endpoint: loopback(port), serverPids: familyOf(server) } }
+  const aim = { endpoint: loopback(port), serverPids: familyOf(server) }
+  return { version, deposits: { ...aim, post }, balances: { ...aim, ...SITE_JOBS.queries } }
 }
