@@ -158,7 +158,7 @@ export function withoutKeyQueries(node: NodeApi<never, unknown>): Api['node'] {
 export type Access = Pick<Route, 'name'> &
   Pick<Endpoint, 'permission'> &
   Partial<Pick<Route, 'parameter' | 'needsKeys' | 'operatorsOnly' | 'forPage'>> &
-  Partial<Pick<Endpoint, 'copiesData' | 'provenByBody'>> &
+  Partial<Pick<Endpoint, 'copiesData' | 'provenByBody' | 'bodyBytesMax'>> &
   Partial<Pick<Endpoint, 'forPeers' | 'forReplicas' | 'forEdges' | 'forStrangers'>>
 
 /** One method of one path, without its handler. */
@@ -219,6 +219,8 @@ export interface Endpoint {
   readonly fast: FastRule | null
   /** The reply contains all data of the cluster: on the agent's own port it is for operators. */
   readonly copiesData: boolean
+  /** In place of the limit for all other requests. */
+  readonly bodyBytesMax?: number | undefined
   /** Agents call this on their own, without a token. */
   readonly forPeers: boolean
   /** For a write: a read replica needs no token, either always or while this opening is open. Null: see `agent-rights.ts`. */

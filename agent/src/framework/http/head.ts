@@ -246,7 +246,7 @@ function parseWait(preferences = ''): number | null {
   return seconds === undefined ? null : Number(seconds) * 1000
 }
 
-function parseToken(found: ReadonlyMap<HeaderName, string>): string | null | Refusal {
+function parseToken(found: Pick<ReadonlyMap<HeaderName, string>, 'get'>): string | null | Refusal {
   const own = found.get('x-consul-token') || null
   const bearer = BEARER.exec(found.get('authorization') ?? '')?.[1] ?? null
   if (own === null || bearer === null || own === bearer) return own ?? bearer
@@ -255,6 +255,12 @@ function parseToken(found: ReadonlyMap<HeaderName, string>): string | null | Ref
     'BAD_HEADER',
     'X-Consul-Token and Authorization carry different tokens; send one of them',
   )
+}
+
+/** The token of a request that has been admitted. @param headerOf returns a header by its name in lower case */
+export function tokenIn(headerOf: (name: HeaderName) => string): string | null {
+  const token = parseToken({ get: headerOf })
+  return typeof token === 'string' ? token : null
 }
 
 /** Whether a header or parameter names a namespace or partition other than `default`, the only one here. */

@@ -5,8 +5,18 @@ import type { Operations } from '../operations.ts'
 import { jsonText } from '../result.ts'
 import { plainRoutesOf } from '../routes.ts'
 
+/** A command before its schema has run. `json` is empty if it has no arguments. */
+export interface NamedCommand {
+  readonly name: string
+  readonly json: string
+}
+
 /** Carries calls to the database. */
-export type Channel = Pick<PlainRequest, 'propose' | 'query' | 'hasKey'>
+export interface Channel extends Pick<PlainRequest, 'query' | 'hasKey'> {
+  propose(command: Uint8Array, requested?: Uint8Array, named?: NamedCommand): Promise<Uint8Array>
+  /** Leaves a command and its schema to the leader. Null: they run here. */
+  delegate?(named: NamedCommand): Promise<Uint8Array> | null
+}
 
 const utf8 = new TextDecoder()
 
@@ -21,16 +31,26 @@ export class InnerCalls {
 
   /** @throws Rejection if the schema refuses the arguments, and whatever the channel throws */
   async call(channel: Channel, name: string, args: unknown): Promise<unknown> {
+    const json = args === undefined ? '' : jsonText(args, 'args')
+    return parseJson(await this.run(channel, { name, json }))
+  }
+
+  /** The same, with the result as JSON. */
+  async run(channel: Channel, named: NamedCommand): Promise<string | Uint8Array> {
+    const { name, json } = named
+    const isQuery = this.#operations.get(name)?.kind === 'query'
+    const delegated = isQuery ? null : (channel.delegate?.(named) ?? null)
+    if (delegated !== null) return delegated
     const { status, body } = await this.#routes({
       method: 'POST',
-      path: this.#operations.get(name)?.kind === 'query' ? `/${name}/query` : `/${name}`,
+      path: isQuery ? `/${name}/query` : `/${name}`,
       search: '',
-      body: Buffer.from(args === undefined ? '' : jsonText(args, 'args')),
+      body: Buffer.from(json),
       hasKey: channel.hasKey,
-      propose: (command, requested) => channel.propose(command, requested),
+      propose: (command, requested) => channel.propose(command, requested, named),
       query: query => channel.query(query),
     })
-    if (status === 200) return parseJson(body)
+    if (status === 200) return body
     const { code, detail, errors } = parseJson<{ code: string; detail: string; errors: unknown }>(
       body,
     )

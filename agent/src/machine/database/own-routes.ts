@@ -23,6 +23,7 @@ const requests = new WeakMap<object, { readonly call: RouteCall; readonly path: 
 export class OwnRoutes {
   /** Its `fetch` needs the result of `bind` as the second argument. */
   readonly app: HonoApp
+  readonly calls: InnerCalls
   readonly #operations: Operations
   readonly #public: readonly string[]
   readonly #env: Env
@@ -44,6 +45,7 @@ export class OwnRoutes {
       return getPath(bound ? { url: `http://module${bound.path}` } : request, options)
     }
     this.app = app
+    this.calls = calls
     this.#operations = operations
     this.#public = definition.public ?? []
     this.#env = env

@@ -51,6 +51,7 @@ const ADMITTED_BY: Readonly<Record<Exclude<keyof RouteHead, 'doc'>, true>> = {
   operatorsOnly: true,
   forPage: true,
   copiesData: true,
+  bodyBytesMax: true,
   forPeers: true,
   forReplicas: true,
   forEdges: true,

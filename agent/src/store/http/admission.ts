@@ -198,7 +198,8 @@ export function admitRequest<From extends IncomingRequest>(
   if (foreign !== null) return foreign
   const caller = callerOf(api.acl, head, target)
   const exchange = { incoming, target, endpoint, head, caller }
-  const refusal = checkRights(api, exchange) ?? checkBodyLength(head, api.limits.bodyBytesMax)
+  const bodyBytesMax = endpoint.bodyBytesMax ?? api.limits.bodyBytesMax
+  const refusal = checkRights(api, exchange) ?? checkBodyLength(head, bodyBytesMax)
   return refusal ?? (api.isEdge ? admitOnEdge(api, exchange) : exchange)
 }
 

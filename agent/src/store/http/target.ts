@@ -128,6 +128,7 @@ function endpointOf(definition: Definition): Endpoint {
     permission,
     fast,
     copiesData,
+    bodyBytesMax: definition.bodyBytesMax,
     forPeers,
     forReplicas,
     forEdges,

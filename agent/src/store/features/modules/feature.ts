@@ -13,6 +13,7 @@ import { Overtaken } from './agent/records.ts'
 import { addMetrics } from './agent/reports/metrics.ts'
 import { Reports } from './agent/reports/reports.ts'
 import { FSM_ROUTE } from './agent/requests/fsm-route.ts'
+import { RouteCommands } from './agent/requests/route-commands.ts'
 import { LEADER_ROUTE } from './agent/requests/visitors/leader-route.ts'
 import { VisitorServer } from './agent/requests/visitors/server.ts'
 import { Visitors } from './agent/requests/visitors/visitors.ts'
@@ -26,12 +27,14 @@ export const MODULES = {
   start(agent) {
     if (agent.machine.kind !== 'keys') return null
     const sandbox = new Sandbox(agent, () => backupDirectoryOf(agent.ledger))
-    const modules = new Modules({ ...agent, sandbox }, agent.machine)
+    const toLeader = new RouteCommands()
+    const modules = new Modules({ ...agent, sandbox, toLeader }, agent.machine)
     const visitors = new Visitors(modules)
     const visitorServer = new VisitorServer(visitors, agent.config.server)
     return {
       modules,
       visitors,
+      toLeader,
       visitorServer,
       reports: new Reports(agent, modules),
       clock: agent.clock,
@@ -43,7 +46,8 @@ export const MODULES = {
     if (!(error instanceof DeploymentRefused)) return null
     return refuse(error.status, error.code, `${error.message}. Nothing was changed`)
   },
-  serving({ modules, reports, clock, visitorServer }, api) {
+  serving({ modules, reports, clock, visitors, visitorServer, toLeader }, api) {
+    toLeader.serving = { api, visitors }
     visitorServer
       .open(api)
       .catch(err => api.log.error({ err }, 'sites cannot reach state machines'))
@@ -61,5 +65,10 @@ export const MODULES = {
   },
   metrics: ({ reports }, into) => addMetrics(reports, into),
 } satisfies Feature<
-  Service & Pick<Agent, 'clock'> & { visitors: Visitors; visitorServer: VisitorServer }
+  Service &
+    Pick<Agent, 'clock'> & {
+      visitors: Visitors
+      visitorServer: VisitorServer
+      toLeader: RouteCommands
+    }
 >

@@ -16,6 +16,7 @@ function callWith(request, { refusal = null, proposed = null } = {}) {
     agent: { view: { node: NODE }, call: async () => refusal },
     runner: { propose: async () => proposed, query: async () => ({ value: RESULT }) },
     watched: { add: (_, watched) => watchers.push(watched) },
+    openRoutes: new Set(),
     send: response => sent.push(response),
   }
   const usual = { search: '', headers: [], body: '', idempotencyKey: null, caller: VISITOR }

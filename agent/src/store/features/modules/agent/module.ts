@@ -6,6 +6,7 @@
  *        └─► down ─► starting …                It is `down` if it has ended before it had its state.
  */
 
+import { randomUUID } from 'node:crypto'
 import { notServingProblem, type Problem } from '../../../../framework/http/reply.ts'
 import type { Env } from '../../../../machine/contract/caller.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
@@ -14,7 +15,15 @@ import type { Cancel } from '../../../../shared/os/clock.ts'
 import type { Agent } from '../../feature.ts'
 import { FILE_ERROR, type Place } from '../shared/database-protocol.ts'
 import { SEE_SHOW } from '../shared/fsm-problems.ts'
-import { type Findings, type NewBatch, NO_FINDINGS, type Report } from '../shared/protocol.ts'
+import {
+  type CommandsAnswer,
+  type Findings,
+  type NewBatch,
+  NO_FINDINGS,
+  type Report,
+  type RouteHead,
+  type SentRoute,
+} from '../shared/protocol.ts'
 import { readEnv, type SecretsAgent } from './deployments/stored-secrets.ts'
 import type { Directories } from './processes/directories.ts'
 import { upToIndex } from './processes/message-checks.ts'
@@ -61,10 +70,17 @@ const REMOVED: Problem = {
   retryable: false,
 }
 
+/** For the routes of a voter that does not lead. */
+export interface ToLeader {
+  send(module: Module, request: RouteHead, route: SentRoute): Promise<CommandsAnswer>
+  routeEnded(module: Module, route: SentRoute['id']): void
+}
+
 export type ModuleAgent = SecretsAgent &
   Pick<Agent, 'clientNode' | 'clock'> & {
     readonly directories: Directories
     readonly sandbox: Sandbox
+    readonly toLeader: ToLeader
   }
 
 export class Module {
@@ -102,7 +118,11 @@ export class Module {
     this.#agent = agent
     this.records = records
     this.current = current
-    this.requests = new Requests(agent, () => this.#destination())
+    this.requests = new Requests(
+      agent,
+      () => this.#destination(),
+      () => this.#deployment,
+    )
     this.upkeep = new Upkeep({ ...agent, records, current, running: () => this.running() })
     this.output = new RecentOutput(records.name, agent.logger)
     this.#writer = new Writer(agent.clientNode, records)
@@ -268,8 +288,9 @@ export class Module {
 
   /** @param env for a process that has yet to load its code */
   #ownerOf(process: () => ModuleProcess, first: Current, env: Env = {}): Owner {
-    const { node } = this.#agent
+    const { node, toLeader } = this.#agent
     const { requests } = this
+    const processId = randomUUID()
     let last = first
     const current = (): Current | null => {
       const now = this.current()
@@ -288,6 +309,11 @@ export class Module {
           return problem ?? (now && this.#refusal(now))
         },
         append: batch => this.#append(process(), current(), batch),
+        sendCommands: (request, stage) => {
+          const id = `${processId} ${request.id}`
+          return toLeader.send(this, request, { id, deployment: first.deployment.id, stage })
+        },
+        routeEnded: request => toLeader.routeEnded(this, `${processId} ${request}`),
         respond: responses =>
           requests.respond(process(), upToIndex(responses, node.status().commitIndex)),
         write: (request, chunk) => requests.streams.write(request, chunk),
@@ -302,7 +328,7 @@ export class Module {
         return viewOf(
           last,
           this.#agent,
-          { isRetired, mayRun },
+          { isRetired, mayRun, openRoutes: requests.openRoutes.count() },
           directory ? this.placeOf(directory) : null,
         )
       },

@@ -1,4 +1,6 @@
 /** What the agent tells a module's process with each message. */
+import type { NodeStatus } from '../../../../framework/store-api/node-api.ts'
+import { featureLevelOf } from '../../../../shared/lib/releases.ts'
 import { clusterClock } from '../../../../shared/os/cluster-clock.ts'
 import type { Agent } from '../../feature.ts'
 import type { DatabaseView, Place } from '../shared/database-protocol.ts'
@@ -10,7 +12,7 @@ import { indexBaseOf } from './writer.ts'
 export function viewOf(
   current: Current | null,
   { node }: Pick<Agent, 'node'>,
-  flags: Pick<View, 'isRetired' | 'mayRun'>,
+  flags: Pick<View, 'isRetired' | 'mayRun' | 'openRoutes'>,
   place: Place | null,
 ): View {
   const status = node.status()
@@ -23,6 +25,7 @@ export function viewOf(
     snapshot: current?.snapshot.id ?? '',
     indexBase: indexBaseOf(status),
     ...flags,
+    sendsCommands: sendsCommands(status),
     ...(database && { database }),
     clock: clusterClock.share(),
     node: {
@@ -36,6 +39,12 @@ export function viewOf(
       ...(edge && { edge: { parent: edge.parent } }),
     },
   }
+}
+
+/** A route may call private commands, so only voters send them. Edges and replicas pass the whole request on. */
+export function sendsCommands({ id, members, edge, featureLevel }: NodeStatus): boolean {
+  const isVoter = !edge && members.some(member => member.id === id && member.role === 'voter')
+  return isVoter && featureLevel >= featureLevelOf('1.7')
 }
 
 function databaseViewOf({ head, deployment }: Current, place: Place): DatabaseView | undefined {

@@ -10,6 +10,7 @@ import {
 import type { Caller } from '../../../../machine/contract/caller.ts'
 import { type CommandKey, CommandKeys } from '../../../../machine/contract/command-keys.ts'
 import { RESULT_DROPPED, Rejection } from '../../../../machine/contract/rejection.ts'
+import type { NamedCommand } from '../../../../machine/database/inner-calls.ts'
 import { featureLevelOf } from '../../../../shared/lib/releases.ts'
 import { latin1 } from '../../../../shared/os/buffers.ts'
 import { DROPPED } from '../../../engines/idempotency.ts'
@@ -19,11 +20,19 @@ import type { Handler } from '../shared/handler-note.ts'
 import {
   DROPPED_OUTCOME,
   HostedRequest,
+  MOVED,
   type NoValue,
   type Outcome,
   UNFINISHED,
 } from '../shared/hosted-request.ts'
-import type { PassedRequest, PassedResponse, ResponseHeaders } from '../shared/protocol.ts'
+import type { OpenRoutes } from '../shared/open-routes.ts'
+import {
+  continuesRoute,
+  type PassedRequest,
+  type PassedResponse,
+  type ResponseHeaders,
+  type RouteStage,
+} from '../shared/protocol.ts'
 import { forVisitor } from '../shared/visitor-problems.ts'
 import type { AgentLink } from './agent-link.ts'
 import { callerOf } from './caller.ts'
@@ -31,12 +40,15 @@ import { output } from './output.ts'
 import { realNow } from './real-clocks.ts'
 import type { NotRun, Proposed, Runner } from './runner.ts'
 import { nameOfCall } from './running-handler.ts'
+import { CommandSender, type SendingRoute } from './sent-commands/sender.ts'
 import { type Thrown, TOO_LONG } from './time-limit.ts'
 import type { RouteSteps } from './turns/route-steps.ts'
 import { lifetimeOf } from './watching/lifetime.ts'
 import { WATCHED_BYTES_MAX, type Watched, type WatchedQueries } from './watching/watched-queries.ts'
 
 const COMMAND_BYTES_MAX = 4 * 1024 * 1024
+/** As JSON, which is a little longer. */
+const SENT_COMMAND_BYTES_MAX = 1.25 * COMMAND_BYTES_MAX
 const TOO_LARGE: Problem = {
   status: 413,
   code: 'BODY_TOO_LARGE',
@@ -61,13 +73,14 @@ export interface CallContext {
   readonly runner: Runner
   readonly steps: RouteSteps
   readonly watched: WatchedQueries
+  readonly openRoutes: OpenRoutes<Call>
   send(response: PassedResponse): void
 }
 
-export class Call extends HostedRequest {
+export class Call extends HostedRequest implements SendingRoute {
   readonly request: PassedRequest
-  /** The last batch that the agent had applied when the request came (rule F4). */
-  readonly sequence: number
+  /** The last batch that the agent had applied when the request came (rule F4), or the one with its last command. */
+  sequence: number
   /** Ends a response that is being streamed. */
   onEnd: ((why: 'client-left' | 'state-dropped') => void) | null = null
   hasClientLeft = false
@@ -84,8 +97,16 @@ export class Call extends HostedRequest {
   #caller: Caller | null = null
   /** Only if its client wants to watch. */
   #lastQuery: Watched | null = null
+  /** Only for a route that could send its commands to the leader. */
+  #sender: CommandSender | null = null
   #index: number
+  #hasProposedHere = false
+  /** Its route has returned a response, whose body may still be streamed. */
+  #hasReturned = false
   #hasResponded = false
+  /** Unlike `#hasResponded`, it stays false if the client leaves first, or the request moves. */
+  #hasResponseBegun = false
+  #hasMoved = false
   #isAuthenticated = false
 
   constructor(context: CallContext, request: PassedRequest) {
@@ -117,12 +138,63 @@ export class Call extends HostedRequest {
     this.#isAuthenticated = true
   }
 
+  get stage(): RouteStage {
+    if (this.#hasResponseBegun || (this.#hasReturned && this.hasWritten)) return 'returned'
+    return this.hasWritten ? 'written' : 'unwritten'
+  }
+
+  /** Call it before the author's route runs. */
+  beginRoute(): void {
+    const { agent } = this.#context
+    this.allowSkipping()
+    this.isInRoute = true
+    if (agent.view.sendsCommands && !this.request.route)
+      this.#sender = new CommandSender(agent, this)
+  }
+
+  /** As in `Channel`. */
+  delegate(named: NamedCommand): Promise<Uint8Array> | null {
+    const { id, leader } = this.#context.agent.view.node
+    if (!this.request.mayWrite || (leader === id && !this.#sender?.hasSent)) return null
+    const sender = this.#allowedSender()
+    if (sender !== null)
+      return this.proposeWith(() => this.#withNextStep(this.#send(sender, named)))
+    if (leader === null || !this.#canMove || this.#hasProposedHere) return null
+    // It must move at once, since a route that does not await this command is about to respond.
+    const moved = this.moveToLeader()
+    return this.proposeWith(async () => moved)
+  }
+
+  moveToLeader(): NoValue {
+    this.#handBack('not-leader')
+    return MOVED
+  }
+
+  noteWrite(): void {
+    this.hasWritten = true
+    // The agent counts the routes of other nodes.
+    if (this.isInRoute && !this.#hasReturned && !this.request.route)
+      this.#context.openRoutes.add(this)
+  }
+
+  advanceTo(sequence: number, index: number): void {
+    this.sequence = Math.max(this.sequence, sequence)
+    this.#index = Math.max(this.#index, index)
+  }
+
+  override noteResponse(status: number): void {
+    super.noteResponse(status)
+    this.#hasReturned = true
+    this.#context.openRoutes.delete(this)
+    this.#sender?.noteReturn()
+  }
+
   /** Resolves when the code of this request may go on. */
   nextStep(): Promise<void> {
     const { runner, steps } = this.#context
     const waitsUntil = this.isInRoute ? endOfWait(this.request) : this.waitsUntil
     const isUrgent = (): boolean =>
-      realNow() > waitsUntil || (this.hasWritten && runner.admits !== 'all')
+      realNow() > waitsUntil || (this.#isContinuation && runner.admits !== 'all')
     return steps.turn(this.#callerId, isUrgent, this.route)
   }
 
@@ -135,6 +207,9 @@ export class Call extends HostedRequest {
   respond(status: number, headers: ResponseHeaders, body: string | Uint8Array | null): void {
     if (this.#hasResponded) return
     const bytes = body === null ? null : latin1(typeof body === 'string' ? Buffer.from(body) : body)
+    // Routes may share a promise, and with it the error of another request that has moved.
+    if (status === MOVED.problem.status && bytes?.includes(`"code":"${MOVED.problem.code}"`))
+      if (!this.hasWritten && this.#handBack('again')) return
     const watched = status === 200 ? this.#queryShownBy(headers, bytes) : null
     if (watched && isTooLarge(watched, this.request)) {
       const refusal = problemReply(TOO_LARGE_TO_WATCH, this.node)
@@ -142,6 +217,7 @@ export class Call extends HostedRequest {
       return
     }
     this.#hasResponded = true
+    this.#hasResponseBegun = true
     const { id } = this.request
     const isWatched = watched !== null
     this.#context.send({
@@ -171,13 +247,48 @@ export class Call extends HostedRequest {
     return this.request.caller?.site ? null : this.#context.agent.view.node
   }
 
-  protected runCommand(bytes: Uint8Array, idempotency: CommandKey | null): Promise<Outcome> {
+  protected runCommand(
+    bytes: Uint8Array,
+    idempotency: CommandKey | null,
+    named?: NamedCommand,
+  ): Promise<Outcome> {
     this.isDirectCommand = !this.isInRoute
-    return this.#withNextStep(this.#command(bytes, idempotency))
+    this.#hasProposedHere = true
+    return this.#withNextStep(this.#command(bytes, idempotency, named))
   }
 
   protected runQuery(bytes: Uint8Array): Promise<Outcome> {
-    return this.#withNextStep(this.#query(bytes))
+    const outcome = this.#query(bytes)
+    if (this.#sender !== null && this.stage === 'unwritten')
+      this.#sender.noteQuery(bytes, this.sequence, outcome)
+    return this.#withNextStep(outcome)
+  }
+
+  /** Null if the commands of this request cannot go to the leader without it. */
+  #allowedSender(): CommandSender | null {
+    // The leader would not know which keys this node has used.
+    if (this.hasKey && this.#hasProposedHere) return null
+    // nginx repeats any other request on the leader.
+    return this.request.followsLeader || this.#mustFinish ? this.#sender : null
+  }
+
+  async #send(sender: CommandSender, named: NamedCommand): Promise<Outcome> {
+    if (Buffer.byteLength(named.json) > SENT_COMMAND_BYTES_MAX) return { problem: TOO_LARGE }
+    const outcome = await sender.send(named)
+    if (!('problem' in outcome) || outcome.isRejection || outcome === MOVED) return outcome
+    return { ...outcome, problem: this.#shown(outcome.problem) }
+  }
+
+  /** Leaves the request to another process. @returns false if its response has begun */
+  #handBack(kind: 'again' | 'not-leader'): boolean {
+    if (this.#hasMoved) return true
+    if (this.#hasResponded) return false
+    this.#hasMoved = true
+    this.closeWith(MOVED)
+    this.dismiss(kind)
+    // Nothing more of this response may reach the agent, which uses the request's id again.
+    this.onEnd?.('client-left')
+    return true
   }
 
   #withNextStep(outcome: Promise<Outcome>): Promise<Outcome> {
@@ -185,9 +296,20 @@ export class Call extends HostedRequest {
     return outcome.then(value => this.nextStep().then(() => value))
   }
 
+  get #canMove(): boolean {
+    const { featureLevel } = this.#context.agent.view.node
+    const isAllowed = this.request.followsLeader === true && featureLevel >= featureLevelOf('1.6')
+    return isAllowed && !this.hasWritten && !this.#hasResponded
+  }
+
   /** Once a route has written or responded, its client could not repeat a refused call. */
   get #mustFinish(): boolean {
-    return this.isInRoute && (this.hasWritten || (this.#hasResponded && !this.hasClientLeft))
+    return this.isInRoute && (this.#isContinuation || (this.#hasResponded && !this.hasClientLeft))
+  }
+
+  /** As in `Ticket`. */
+  get #isContinuation(): boolean {
+    return this.hasWritten || continuesRoute(this.request)
   }
 
   /** Each call of a route waits anew. */
@@ -196,7 +318,11 @@ export class Call extends HostedRequest {
     return this.#mustFinish ? Number.POSITIVE_INFINITY : endOfWait(this.request)
   }
 
-  async #command(bytes: Uint8Array, idempotency: CommandKey | null): Promise<Outcome> {
+  async #command(
+    bytes: Uint8Array,
+    idempotency: CommandKey | null,
+    named?: NamedCommand,
+  ): Promise<Outcome> {
     const { agent } = this.#context
     if (!this.request.mayWrite) return { problem: TOKEN_MAY_NOT_WRITE }
     if (bytes.length > COMMAND_BYTES_MAX) return { problem: TOO_LARGE }
@@ -208,16 +334,17 @@ export class Call extends HostedRequest {
       handler: { name: nameOfCall('command', bytes), request: this.request.id },
       callerId: this.#callerId,
       waitsUntil: this.#endOfCallsWait(),
-      isContinuation: this.hasWritten,
+      isContinuation: this.#isContinuation,
+      isLast: () => !this.isInRoute || this.#hasReturned,
     }
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
       const problem = agent.view.mayRun ? null : await agent.call('prepare', this.request.id)
-      if (problem !== null) return this.#refused(problem)
+      if (problem !== null) return this.#refused(problem, named)
       const outcome = await this.#propose(proposal)
       if (outcome === 'refused') continue
       if (outcome === 'elsewhere' || outcome === 'dropped') return this.#notRun(outcome)
       if (outcome !== 'unknown') return this.#resultOf(outcome)
-      this.hasWritten = true
+      this.noteWrite()
       return { problem: OUTCOME_PROBLEMS.unknown }
     }
     return { problem: OUTCOME_PROBLEMS.overloaded }
@@ -238,7 +365,7 @@ export class Call extends HostedRequest {
       caller: () => this.caller,
       callerId: this.#callerId,
       waitsUntil: this.#endOfCallsWait(),
-      isContinuation: this.hasWritten,
+      isContinuation: this.#isContinuation,
       handler: { name: nameOfCall('query', bytes), request: this.request.id },
       isAbandoned: () => this.hasClientLeft && !this.isInRoute,
     })
@@ -261,21 +388,22 @@ export class Call extends HostedRequest {
     return this.#failed('a route', { thrown }).problem
   }
 
-  #refused(problem: Problem): NoValue {
-    const canMove =
-      this.request.followsLeader &&
-      this.#context.agent.view.node.featureLevel >= featureLevelOf('1.6')
-    const moves = problem.status === 421 && canMove && !this.#hasResponded
-    return {
-      problem: this.#shown(problem),
-      handBack: moves ? () => this.dismiss('not-leader') : undefined,
+  #refused(problem: Problem, named?: NamedCommand): Outcome | Promise<Outcome> {
+    if (problem.status !== 421) return { problem: this.#shown(problem) }
+    // This node has just lost the leadership.
+    const sender = this.#allowedSender()
+    if (named && sender) return this.#send(sender, named)
+    const handBack = (): boolean => {
+      if (this.#canMove || this.#hasMoved) return this.#handBack('not-leader')
+      if (this.#hasReturned) this.#context.agent.findings.hasLateCommand = true
+      return false
     }
+    return { problem, handBack }
   }
 
   #notRun(why: NotRun): NoValue {
     if (why === 'dropped') return { problem: OUTCOME_PROBLEMS.overloaded }
-    const handBack = this.#hasResponded ? undefined : () => this.dismiss('again')
-    return { problem: UNFINISHED, handBack }
+    return { problem: UNFINISHED, handBack: () => this.#handBack('again') }
   }
 
   #resultOf(outcome: Exclude<Awaited<ReturnType<Runner['propose']>>, string>): Outcome {
@@ -290,7 +418,7 @@ export class Call extends HostedRequest {
       return { problem: this.#shown(result.problem), isRejection: true, cause: result }
     if (result.kind === 'rejected')
       return { problem: rejectionProblem(result.code), isRejection: true }
-    this.hasWritten = true
+    this.noteWrite()
     // A result that is kept for its `Idempotency-Key` must not change.
     return new Uint8Array(result.value ?? [])
   }

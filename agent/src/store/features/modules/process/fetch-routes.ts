@@ -141,8 +141,7 @@ export function serveFetch(agent: AgentLink, app: WebApp, call: Call, env?: obje
     rawHeaders: withLength(call.request),
     rawBody: Buffer.from(body, 'latin1'),
   }
-  call.allowSkipping()
-  call.isInRoute = true
+  call.beginRoute()
   const outgoing = new Outgoing(agent, app, call, env)
   void listener(incoming as unknown as IncomingMessage, outgoing as unknown as ServerResponse)
   if (call.hasClientLeft) outgoing.destroy()

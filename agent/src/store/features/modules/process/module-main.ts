@@ -6,9 +6,11 @@ import { DatabaseMachine } from '../../../../machine/database/machine.ts'
 import { watchEffects } from '../../../../machine/effects.ts'
 import { assert } from '../../../../shared/lib/assert.ts'
 import { WHOLE_DATABASE_MS } from '../../../../shared/model/machine-data.ts'
+import { codeOf } from '../../../../shared/os/files.ts'
 import { trustHostRoots } from '../../../../shared/os/trusted-roots.ts'
 import { ignoredOverrides, refusedOverrides } from '../../../engines/plugin/short-form.ts'
 import { NOTE_FD } from '../shared/handler-note.ts'
+import { MOVED } from '../shared/hosted-request.ts'
 import { machineHost } from '../shared/machine-host.ts'
 import type { Loaded } from '../shared/protocol.ts'
 import { AgentLink } from './agent-link.ts'
@@ -32,7 +34,9 @@ process.title = 'raft-nginx machine'
 // A terminal sends these to the agent too, which ends this process after its last response.
 for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP']) process.on(signal, () => {})
 process.on('uncaughtException', error => output.addError('a timer or an event', error))
-process.on('unhandledRejection', error => output.addError('an unhandled promise', error))
+process.on('unhandledRejection', error => {
+  if (codeOf(error) !== MOVED.problem.code) output.addError('an unhandled promise', error)
+})
 
 let loaded: LoadedModule
 let server: Server
@@ -106,7 +110,7 @@ const agent: AgentLink = new AgentLink({
   clientLeft(...requests) {
     for (const request of requests) server.clientLeft(request)
   },
-  freeze: () => server.freeze(),
+  freeze: drainMs => server.freeze(drainMs),
   thaw: () => server.thaw(),
 
   tryState: options => inMemory().tryState(options),

@@ -78,6 +78,8 @@ interface Read extends Query, Work {
 
 interface Proposal extends Command, Work {
   readonly request: number
+  /** No response waits for a further command of its request. So it may run while a deployment waits for routes. */
+  readonly isLast?: () => boolean
   settle(outcome: Proposed): void
 }
 
@@ -306,7 +308,10 @@ export class Runner {
 
   #isAdmitted(proposal: Proposal): boolean {
     if (this.admits === 'all') return this.#hasTurn(proposal)
-    return this.admits === 'continuations' && proposal.isContinuation === true
+    if (this.admits === 'none') return false
+    return (
+      proposal.isContinuation === true || (proposal.isLast?.() === true && this.#hasTurn(proposal))
+    )
   }
 
   /** Proposals may wait for those of other clients, to share a batch. */

@@ -5,6 +5,7 @@ import { OUTCOME_PROBLEMS, type Problem, problemReply } from '../../../../framew
 import type { PlainRoutes } from '../../../../machine/contract/plain-routes.ts'
 import { ShortLived } from '../../../../shared/lib/short-lived.ts'
 import { NO_ROUTES } from '../shared/fsm-problems.ts'
+import { OpenRoutes } from '../shared/open-routes.ts'
 import type { PassedRequest, PassedResponse, ResponseHeaders } from '../shared/protocol.ts'
 import type { AgentLink } from './agent-link.ts'
 import { authenticated, NOTHING_PUBLIC } from './caller.ts'
@@ -15,11 +16,12 @@ import { output } from './output.ts'
 import { realNow } from './real-clocks.ts'
 import { type NotRun, Runner } from './runner.ts'
 import { runTraced } from './running-handler.ts'
+import { CommandReceiver } from './sent-commands/receiver.ts'
 import { RouteSteps } from './turns/route-steps.ts'
 import { WatchedQueries } from './watching/watched-queries.ts'
 
-/** How long a deployment waits for requests that have stored a command, and may have another. */
-const DRAIN_MS = 2_000
+/** How long a deployment waits for a route that has written, and streams its response. It may never end. */
+const STREAMS_DRAIN_MS = 2_000
 const DRAIN_POLL_MS = 5
 
 /** The agent gets such a response in one message. */
@@ -33,9 +35,11 @@ export class Server implements CallContext {
   readonly runner: Runner
   readonly steps: RouteSteps = new RouteSteps()
   readonly watched: WatchedQueries
+  readonly openRoutes: OpenRoutes<Call> = new OpenRoutes(realNow)
   /** How many requests have come. */
   served = 0
   readonly #calls = new ShortLived<Call>()
+  readonly #receiver: CommandReceiver
   readonly #responses: PassedResponse[] = []
   #responseBytes = 0
   /** Resolves when the agent has read the last full message. */
@@ -44,6 +48,7 @@ export class Server implements CallContext {
   constructor(agent: AgentLink, state: ModuleState) {
     this.agent = agent
     this.runner = new Runner(agent, state)
+    this.#receiver = new CommandReceiver(agent)
     this.watched = new WatchedQueries(agent, this.runner)
   }
 
@@ -98,17 +103,22 @@ export class Server implements CallContext {
     this.#responseBytes = 0
   }
 
-  async freeze(): Promise<void> {
+  /** As in `ProcessEnd`. */
+  async freeze(drainMs: number): Promise<number> {
     const { runner } = this
-    const end = realNow() + DRAIN_MS
+    const start = realNow()
+    const countOpen = (): number => this.openRoutes.count() + this.agent.view.openRoutes
     const isUnfinished = async (): Promise<boolean> => {
       await new Promise(setImmediate)
-      return this.#calls.values().some(call => call.hasWritten)
+      const waitedMs = realNow() - start
+      if (countOpen() > 0) return waitedMs < drainMs
+      const isStreaming = ({ isInRoute, hasWritten }: Call): boolean => isInRoute && hasWritten
+      return waitedMs < STREAMS_DRAIN_MS && this.#calls.values().some(isStreaming)
     }
     runner.admits = 'continuations'
-    while ((await runner.task(isUnfinished)) && realNow() < end) await pause(DRAIN_POLL_MS)
+    while (await runner.task(isUnfinished)) await pause(DRAIN_POLL_MS)
     runner.admits = 'none'
-    await runner.task(async () => {})
+    return runner.task(async () => countOpen())
   }
 
   thaw(): void {
@@ -135,7 +145,9 @@ export class Server implements CallContext {
     if (call.request.caller?.site && !routes.public?.length)
       return this.#refuse(call, NOTHING_PUBLIC)
     const { authenticate } = routes
-    if (authenticate) {
+    const known = this.#receiver.authOf(call)
+    if (known) call.caller = { ...call.caller, auth: known.auth }
+    else if (authenticate) {
       const handler = { name: 'function authenticate', request: call.request.id }
       const caller = await runTraced(handler, () => authenticated(authenticate, call.caller))
       if ('code' in caller) return this.#refuse(call, caller)
@@ -148,9 +160,15 @@ export class Server implements CallContext {
   }
 
   async #route({ plainRoutes, app, ownRoutes }: ModuleRoutes, call: Call): Promise<void> {
-    const { path, caller } = call.request
-    if (ownRoutes?.takes(path, Boolean(caller?.site)))
-      return serveFetch(this.agent, ownRoutes.app, call, ownRoutes.bind(call, path))
+    const { path, caller, route } = call.request
+    const isForRoutes = ownRoutes?.takes(path, Boolean(caller?.site)) && ownRoutes
+    if (route) {
+      const problem = isForRoutes
+        ? await this.#receiver.serve(call, route.id, ownRoutes.calls)
+        : NOTHING_PUBLIC
+      return problem ? this.#refuse(call, problem) : undefined
+    }
+    if (isForRoutes) return serveFetch(this.agent, ownRoutes.app, call, ownRoutes.bind(call, path))
     if (plainRoutes !== null) return servePlain(plainRoutes, call)
     if (app !== null) return serveFetch(this.agent, app, call)
     this.#refuse(call, NO_ROUTES)

@@ -17,6 +17,15 @@ export const NO_ROUTES: Problem = {
   retryable: false,
 }
 
+/** For the commands of a route on another node. */
+export const OTHER_VERSION: Problem = {
+  status: 503,
+  code: 'OTHER_VERSION',
+  detail:
+    'a new version of this state machine was deployed during this request; nothing was changed',
+  retryable: true,
+}
+
 /** The client learns what has failed, but not the message: it could reveal data. */
 export function bugProblem(what: string): Problem {
   return { status: 500, code: 'INTERNAL', detail: `${what}; ${SEE_SHOW}`, retryable: false }

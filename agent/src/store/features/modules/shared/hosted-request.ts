@@ -21,6 +21,7 @@ import {
   KEY_REUSED_DETAIL,
 } from '../../../../machine/contract/command-keys.ts'
 import { RESULT_DROPPED } from '../../../../machine/contract/rejection.ts'
+import type { NamedCommand } from '../../../../machine/database/inner-calls.ts'
 
 /** Why a command or query has no value. */
 export interface NoValue {
@@ -28,8 +29,8 @@ export interface NoValue {
   /** The state machine has rejected the command, and that is its stored result. */
   readonly isRejection?: boolean
   readonly cause?: unknown
-  /** Leaves the whole request to another process. It is called in place of the error, unless the request has written. */
-  readonly handBack?: (() => void) | undefined
+  /** Leaves the whole request to another process, or returns false if it is too late. Not called if the request has written. */
+  readonly handBack?: (() => boolean) | undefined
 }
 
 export type Outcome = Uint8Array<ArrayBuffer> | NoValue
@@ -38,6 +39,16 @@ export const UNFINISHED: Problem = {
   ...OUTCOME_PROBLEMS.unknown,
   detail:
     'a command of this request may have taken effect, but this node could not finish the request',
+}
+
+/** What a route gets after its request was handed back. The error lets its `finally` run, and its response is dropped. */
+export const MOVED: NoValue = {
+  problem: {
+    status: 503,
+    code: 'REQUEST_MOVED',
+    detail: 'this request begins again in another process; nothing was changed',
+    retryable: true,
+  },
 }
 
 const KEY_REUSED: NoValue = {
@@ -52,8 +63,9 @@ export abstract class HostedRequest {
   hasWritten = false
   /** The error of the last command or query that has failed, until the route begins another. */
   lastError: Unserved | null = null
+  /** Null if it has no `Idempotency-Key`. */
+  keys: CommandKeys | null
   #lastReply: (() => Reply) | null = null
-  readonly #keys: CommandKeys | null
   #first: Promise<Outcome> | null = null
   #underWay = 0
   /** Errors that wait for the commands under way. */
@@ -62,7 +74,7 @@ export abstract class HostedRequest {
   #closedWith: NoValue | null = null
 
   constructor(keys: CommandKeys | null) {
-    this.#keys = keys
+    this.keys = keys
   }
 
   /** Null if the client must learn nothing of the nodes. */
@@ -71,6 +83,7 @@ export abstract class HostedRequest {
   protected abstract runCommand(
     command: Uint8Array,
     idempotency: CommandKey | null,
+    named?: NamedCommand,
   ): Promise<Outcome>
   protected abstract runQuery(query: Uint8Array): Promise<Outcome>
   /** Reports the error to the operator. @returns what the client may know of it */
@@ -78,19 +91,40 @@ export abstract class HostedRequest {
 
   /** As in `CommandKeys`. `runCommand` must then have each key located. */
   allowSkipping(): void {
-    this.#keys?.allowSkipping()
+    this.keys?.allowSkipping()
   }
 
   /** As in `MachineHost`. */
-  async propose(command: Uint8Array, requested = command): Promise<Uint8Array<ArrayBuffer>> {
+  async propose(
+    command: Uint8Array,
+    requested = command,
+    named?: NamedCommand,
+  ): Promise<Uint8Array<ArrayBuffer>> {
+    const outcome = await this.attempt(command, requested, named)
+    return 'problem' in outcome ? this.#fail(outcome) : outcome
+  }
+
+  /** The same, but a failure is returned and not thrown. */
+  attempt(command: Uint8Array, requested = command, named?: NamedCommand): Promise<Outcome> {
     // Authors write JavaScript too. An ArrayBuffer or an object would become a malformed log entry.
     if (typeof command?.length !== 'number' || typeof command === 'string')
       throw new TypeError('a command must be a Uint8Array')
-    this.lastError = null
-    const running = this.#run(new Uint8Array(command), this.#keys?.next(requested) ?? null)
+    const copy = new Uint8Array(command)
+    const key = this.keys?.next(requested) ?? null
+    const running = this.#run(() => this.runCommand(copy, key, named), key)
     this.#first ??= running
-    const outcome = await running
+    return running
+  }
+
+  /** As `propose`, for a command that another node runs, and gives its key. */
+  protected async proposeWith(run: () => Promise<Outcome>): Promise<Uint8Array<ArrayBuffer>> {
+    const outcome = await this.#run(run, null)
     return 'problem' in outcome ? this.#fail(outcome) : outcome
+  }
+
+  /** No further command runs. */
+  protected closeWith(outcome: NoValue): void {
+    this.#closedWith = outcome
   }
 
   /** As in `MachineHost`. */
@@ -120,13 +154,14 @@ export abstract class HostedRequest {
       this.#closedWith ??= { problem: UNFINISHED }
   }
 
-  async #run(command: Uint8Array, idempotency: CommandKey | null): Promise<Outcome> {
+  async #run(run: () => Promise<Outcome>, idempotency: CommandKey | null): Promise<Outcome> {
+    this.lastError = null
     this.#underWay++
     try {
       // The first command finds out whether the key belongs to another request.
       if (idempotency !== null && this.#first !== null) await this.#first
-      const outcome = this.#closedWith ?? (await this.runCommand(command, idempotency))
-      if (idempotency === null || !('problem' in outcome)) return outcome
+      const outcome = this.#closedWith ?? (await run())
+      if (this.keys === null || !('problem' in outcome)) return outcome
       if (outcome.problem.code === 'KEY_REUSED') {
         // Only the author's own rejection with this code has a cause.
         this.#closedWith = outcome.cause === undefined ? KEY_REUSED : outcome
@@ -134,21 +169,16 @@ export abstract class HostedRequest {
       }
       // A route that catches this error must not go on to undo or repeat the command.
       if (outcome === DROPPED_OUTCOME) this.#closedWith = outcome
-      if (!outcome.isRejection) this.#keys?.reopen(idempotency)
+      if (!outcome.isRejection && idempotency !== null) this.keys.reopen(idempotency)
       return outcome
     } finally {
       if (--this.#underWay === 0) for (const goOn of this.#waiting.splice(0)) goOn()
     }
   }
 
-  async #fail(failure: NoValue): Promise<never> {
+  async #fail(cause: NoValue): Promise<never> {
     while (this.#underWay > 0) await new Promise<void>(resolve => this.#waiting.push(resolve))
-    if (failure.handBack && !this.hasWritten) {
-      this.#closedWith = failure
-      failure.handBack()
-      // The route never goes on, so it cannot take this for an error.
-      return new Promise(() => {})
-    }
+    const failure = !this.hasWritten && cause.handBack?.() ? MOVED : cause
     // A route may write between catching the error and throwing it again.
     const problem = (): Problem =>
       this.hasWritten || this.#underWay > 0 ? afterChange(failure) : failure.problem

@@ -19,6 +19,10 @@ export interface View {
   readonly indexBase: number
   /** A batch would probably be stored. Otherwise a command needs `prepare` first. */
   readonly mayRun: boolean
+  /** A route here may send its commands to the leader, and stay in this process. */
+  readonly sendsCommands: boolean
+  /** How many routes on other nodes have written through this one, and have not yet returned. */
+  readonly openRoutes: number
   /** Another version is deployed, or none. */
   readonly isRetired: boolean
   /** Missing unless the process may have the file of a database. */
@@ -47,11 +51,39 @@ export interface PassedRequest {
   /** If its first command needs another node, the agent sends the whole request there. */
   readonly followsLeader?: boolean
   readonly caller?: PassedCaller
+  /** Its body is a list of commands, which a route on another voter sends. All else is as in that route's request. */
+  readonly route?: SentRoute
   /** How much longer it may wait for its turn. The agent sets it when it passes the request on. */
   waitMs?: number
 }
 
 export type NewRequest = Omit<PassedRequest, 'id'>
+
+/** The route that has sent a list of commands. */
+export interface SentRoute {
+  /** Unique in the cluster. */
+  readonly id: string
+  /** The id of its version. Only that version may run the commands. */
+  readonly deployment: string
+  readonly stage: RouteStage
+}
+
+/** How far a route has come. After `unwritten`, its client could not repeat a refused request. A deployment waits for `written`. */
+export type RouteStage = 'unwritten' | 'written' | 'returned'
+
+/** Whether the request has commands of a route that has written or returned. Those must not wait behind others. */
+export function continuesRoute({ route }: Pick<PassedRequest, 'route'>): boolean {
+  return route !== undefined && route.stage !== 'unwritten'
+}
+
+/** What the leader needs of a route's request. `body` is the list of commands. */
+export type RouteHead = Omit<
+  PassedRequest,
+  'mayWrite' | 'mayWatch' | 'followsLeader' | 'route' | 'waitMs'
+>
+
+/** The reply of the leader's process and its log index, or why there is none. */
+export type CommandsAnswer = { readonly body: string; readonly index: number } | Problem
 
 export interface PassedCaller extends Pick<Caller, 'address' | 'user' | 'token'> {
   /** Null for a client of the store. A visitor's URL is `origin`, `prefix`, and the request's path. */
@@ -151,6 +183,8 @@ export interface Findings {
   heapShare: number
   /** It has a database, and cannot load the extension that ends a statement at the time limit. */
   lacksInterrupt?: boolean
+  /** A route has called a command after its response had begun, when the request could no longer move to the leader. */
+  hasLateCommand?: boolean
 }
 
 /** The rest of the heap is for snapshots, garbage, and a large `Map` that doubles its table. */
@@ -184,6 +218,9 @@ export interface AgentEnd extends StateSource {
   /** Waits until this node can store a batch, or returns why it cannot. */
   prepare(request: number): Promise<Problem | null>
   append(batch: NewBatch): Promise<Appended>
+  sendCommands(request: RouteHead, stage: RouteStage): Promise<CommandsAnswer>
+  /** The route of this request has returned, and no command of it is under way. */
+  routeEnded(request: number): void
   respond(responses: readonly PassedResponse[]): void
   /** Resolves when the client can take more. `end` completes the response, and `cut` breaks it off. */
   write(request: number, chunk: Uint8Array | 'end' | 'cut'): Promise<void>
@@ -256,7 +293,11 @@ export interface ProcessEnd extends MemoryCalls, DatabaseCalls<NewBatch> {
   probe(): Promise<void>
   serve(requests: readonly PassedRequest[]): void
   clientLeft(...requests: number[]): void
-  /** Resolves when no command runs any more, until `thaw`. */
-  freeze(): Promise<void>
+  /**
+   * Resolves when no command runs any more, until `thaw`.
+   * @param drainMs how long it waits for the routes that have written, and have not yet returned
+   * @returns how many of those it has not waited for
+   */
+  freeze(drainMs: number): Promise<number>
   thaw(): void
 }

@@ -5,6 +5,8 @@ export const VISITOR_LIMITS = {
   headBytes: 64 * 1024,
   /** With its head, a request must fit into one request to the leader. */
   bodyBytes: 512 * 1024,
+  /** For a list of commands that a route sends to the leader, as JSON inside JSON. One command may have 4 MiB. */
+  commandsBytes: 12 * 2 ** 20,
   /** For the bodies that are being read. */
   bodiesBytes: 32 * 2 ** 20,
   /** That are read at a time. With their reserve, they take three quarters of `bodiesBytes`. */

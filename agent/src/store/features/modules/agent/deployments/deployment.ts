@@ -47,6 +47,8 @@ import {
 } from './transition.ts'
 
 const MIB = 2 ** 20
+/** How long it waits for the routes that have written, and have not yet responded. */
+const DRAIN_MS = 10_000
 
 export interface DeploymentContext {
   readonly agent: ModuleAgent
@@ -167,7 +169,8 @@ export class DeploymentRun {
       const running = module.running()
       module.successor = { deployment: deployment.id, process: this.#trial }
       try {
-        await running?.call('freeze').catch(() => {})
+        const cut = await running?.call('freeze', DRAIN_MS).catch(() => 0)
+        if (cut) this.#warnings.add(cutWarning(cut))
         const state = await transition.finish(claim)
         // The key may have been replaced during a long migration.
         const secrets = await refusing(this.#secrets.operations(loaded.name))
@@ -233,6 +236,11 @@ export class DeploymentRun {
     ])
     if (number === null) throw new Overtaken()
   }
+}
+
+function cutWarning(routes: number): string {
+  const which = routes === 1 ? '1 route was' : `${routes} routes were`
+  return `${which} cut, for having written and not responded within ${DRAIN_MS / 1000} s. A cut route can call no further command or query. Put steps that must finish into an action`
 }
 
 function transitionOf({ hasDatabase }: Loaded, context: TransitionContext): Transition {

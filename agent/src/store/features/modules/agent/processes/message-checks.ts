@@ -13,6 +13,8 @@ import type { Check } from '../../../../children/channel.ts'
 import { BEYOND_LATIN1 } from '../../../../children/plain-data.ts'
 import { decodeBatch, PART_BYTES } from '../../shared/database-formats.ts'
 import type { AgentEnd, PassedResponse, ProcessEnd } from '../../shared/protocol.ts'
+import { VISITOR_LIMITS } from '../../shared/visitor-limits.ts'
+import { requestHead, routeStage } from '../requests/request-head.ts'
 import { allowedHeaders } from './response-headers.ts'
 
 const MIB = 2 ** 20
@@ -125,6 +127,7 @@ const report = z.object({
     halt: line.nullable(),
     effects: listOf(z.enum(['timer', 'network'])).transform(effects => new Set(effects)),
     lacksInterrupt: z.boolean().exactOptional(),
+    hasLateCommand: z.boolean().exactOptional(),
     heapShare: z.number().min(0),
   }),
   errors: listOf(z.object({ time, part: line, message: text, at: line.nullable() }), REPORTED_MAX),
@@ -141,6 +144,15 @@ const report = z.object({
     .optional(),
 })
 
+const routeHead = requestHead.extend({
+  id: request,
+  caller: requestHead.shape.caller.exactOptional(),
+  body: z
+    .string()
+    .max(VISITOR_LIMITS.commandsBytes)
+    .refine(given => isBody(given)),
+})
+
 /** The arguments of the calls that the process makes. */
 const CALLS = {
   readSnapshot: z.tuple([]),
@@ -150,6 +162,8 @@ const CALLS = {
   readEnv: z.tuple([name.catch('')]),
   prepare: z.tuple([request]),
   append: z.tuple([batch]),
+  sendCommands: z.tuple([routeHead, routeStage]),
+  routeEnded: z.tuple([request]),
   respond: z.tuple([listOf(response)]),
   write: z.tuple([request, z.union([bytesOf(MIB), z.enum(['end', 'cut'])])]),
   push: z.tuple([listOf(z.object({ requests: listOf(request), body }))]),
@@ -187,6 +201,7 @@ const REPLIES = {
   migrate: migrated.extend({ batch }),
   batchPart: part,
   fileParts: parts,
+  freeze: count,
   filePart: z.object({ hash, packed: part.nullable() }),
   select: z.object({
     columns: listOf(z.string()),

@@ -23,6 +23,8 @@ const PROBE_MS = 2_000
 const SANDBOX_CHECK_MS = 500
 /** Before a restart for a new sandbox, the commands under way have this long to be stored and answered. */
 const FREEZE_MS = 3_000
+/** The part of that time in which routes may go on. */
+const DRAIN_MS = 2_000
 /** A killed process ends within this time. */
 const EXIT_MS = 2_000
 /** Objects take several times the space of their snapshot, and a check needs two copies. The share for the state must hold what 1.5.0 ran with 16. */
@@ -160,7 +162,7 @@ export class ModuleProcess {
       if (this.hasEnded) return
       if (why === null) return this.#watchSandbox(confinement, clock)
       if (why.startsWith(NEEDS_NEW_SANDBOX)) {
-        const frozen = this.call('freeze').catch(() => {})
+        const frozen = this.call('freeze', DRAIN_MS).catch(() => {})
         await Promise.race([frozen, pause(FREEZE_MS, undefined, { ref: false })])
       }
       if (!this.hasEnded) this.#child.kill(why, { isFromOutside: true })

@@ -1,6 +1,7 @@
 /** A process that serves no requests: the trial of a deployment, or the one that makes an export. */
 
 import type { AgentEnd, StateSource } from '../../shared/protocol.ts'
+import { UNAVAILABLE } from '../../shared/visitor-problems.ts'
 import type { Module, ModuleAgent } from '../module.ts'
 import type { Current } from '../records.ts'
 import { viewOf } from '../view.ts'
@@ -39,6 +40,8 @@ export async function sideProcess(
       readEnv,
       prepare: async () => null,
       append: async () => 'refused',
+      sendCommands: async () => UNAVAILABLE,
+      routeEnded: () => {},
       respond: () => {},
       write: async () => {},
       push: async () => 0,
@@ -47,7 +50,7 @@ export async function sideProcess(
     view: () => {
       const { current = null, directory } = subject() ?? {}
       const place = module && directory ? module.placeOf(directory) : null
-      return viewOf(current, agent, { isRetired: false, mayRun: false }, place)
+      return viewOf(current, agent, { isRetired: false, mayRun: false, openRoutes: 0 }, place)
     },
     onEnd: () => {},
   })

@@ -28,10 +28,12 @@ export class StallWatch {
     })
   }
 
-  /** The same functions, which count as progress while they run. Reports and responses go on in a process that stalls. */
+  /** The same functions, which count as progress while they run. Reports, responses and routes go on in a process that stalls. */
   watch<Offers extends object>(offers: Offers): Offers {
     const watched = Object.entries(offers)
-      .filter(([name]) => !['report', 'respond', 'write'].includes(name))
+      .filter(
+        ([name]) => !['report', 'respond', 'write', 'sendCommands', 'routeEnded'].includes(name),
+      )
       .map(([name, offer]) => [name, (...args: unknown[]) => this.#serve(() => offer(...args))])
     return { ...offers, ...Object.fromEntries(watched) }
   }

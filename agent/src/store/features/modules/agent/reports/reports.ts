@@ -21,6 +21,7 @@ import { mibText } from '../../shared/mib-text.ts'
 import type { Module } from '../module.ts'
 import type { Modules } from '../modules.ts'
 import type { Current, Head } from '../records.ts'
+import { lateCommandProblems } from './late-commands.ts'
 import { haltProblem, problemsOfHeap, versionsText } from './memory-problems.ts'
 import { ERRORS_MAX, keyOfError, LINES_MAX } from './recent-output.ts'
 
@@ -148,10 +149,11 @@ export class Reports {
 
   #problemsOf(module: Module, current: Current): FeatureProblem[] {
     const { name } = module.records
-    const { role } = this.#agent.node.status()
+    const status = this.#agent.node.status()
     const found = [
       ...problemsOfNode(module, current, this.#agent.clock.clusterMs()),
-      ...(role === 'leader' ? problemsOfState(module, current) : []),
+      ...lateCommandProblems(module, current, status),
+      ...(status.role === 'leader' ? problemsOfState(module, current) : []),
     ]
     return found.map(([kind, risk, remedy]) => ({
       name: `${kind}/${name}`,

@@ -22,8 +22,14 @@ import type { Patience } from '../../../../../framework/store-api/node-api.ts'
 import { ShortLived } from '../../../../../shared/lib/short-lived.ts'
 import type { Clock } from '../../../../../shared/os/clock.ts'
 import { isOverdue, WAITING_LIMITS } from '../../../../node/write-queue.ts'
-import { bugProblem } from '../../shared/fsm-problems.ts'
-import type { NewRequest, PassedRequest, PassedResponse } from '../../shared/protocol.ts'
+import { bugProblem, OTHER_VERSION } from '../../shared/fsm-problems.ts'
+import { OpenRoutes } from '../../shared/open-routes.ts'
+import {
+  continuesRoute,
+  type NewRequest,
+  type PassedRequest,
+  type PassedResponse,
+} from '../../shared/protocol.ts'
 import type { ModuleProcess, ProcessEnding } from '../processes/module-process.ts'
 import { Culprits } from './culprits.ts'
 import { type Holder, type Share, Shares } from './shares/shares.ts'
@@ -67,6 +73,8 @@ interface Pending {
   waitsUntil: number
   /** Its commands that are stored, or may be. */
   proposals: number
+  /** The newest log entry of the commands that its route has sent to the leader. This node may not have it yet. */
+  leadersIndex: number
   /** A process has ended while it was there, and it may have been the cause. */
   isSuspect: boolean
   /** For a watcher, the id of the last event that its client has got. */
@@ -80,9 +88,12 @@ export class Requests {
   /** Set while the process may serve only local reads: the response to other requests. */
   onlyLocalReads: Problem | null = null
   readonly streams: Streams
+  /** Of other nodes, by their ids. */
+  readonly openRoutes: OpenRoutes<string>
   readonly #node: Api['node']
   readonly #clock: Clock
   readonly #destination: Destination
+  readonly #deployment: () => string | null
   readonly #all = new ShortLived<Pending>()
   readonly #budget = new Shares(WAITING_LIMITS.bytes, WAITING_LIMITS.bytes / 2)
   readonly #writesInProcess = new Shares(WRITES_IN_PROCESS, WRITES_IN_PROCESS / 2)
@@ -91,7 +102,14 @@ export class Requests {
   #nextId = 0
   #isScheduled = false
 
-  constructor({ clock, node }: { clock: Clock; node: Api['node'] }, destination: Destination) {
+  /** @param deployment returns the id of the version that `destination` runs */
+  constructor(
+    { clock, node }: { clock: Clock; node: Api['node'] },
+    destination: Destination,
+    deployment: () => string | null,
+  ) {
+    this.openRoutes = new OpenRoutes(() => clock.now())
+    this.#deployment = deployment
     this.streams = new Streams(() => node.status().appliedIndex)
     this.#node = node
     this.#clock = clock
@@ -111,6 +129,7 @@ export class Requests {
       arrivedAt: this.#clock.now(),
       waitsUntil: 0,
       proposals: 0,
+      leadersIndex: 0,
       isSuspect: false,
       seenIndex: mayWatch ? Number(headerOf(given, 'last-event-id')) : 0,
     }
@@ -129,8 +148,16 @@ export class Requests {
   noteProposals(requests: readonly number[], change: 1 | -1): void {
     for (const id of requests) {
       const pending = this.#all.get(id)
-      if (pending !== undefined) pending.proposals += change
+      if (pending === undefined) continue
+      pending.proposals += change
+      const { route } = pending.request
+      if (route && route.stage !== 'returned') this.openRoutes.add(route.id)
     }
+  }
+
+  noteLeadersIndex(request: number, index: number): void {
+    const pending = this.#all.get(request)
+    if (pending !== undefined) pending.leadersIndex = Math.max(pending.leadersIndex, index)
   }
 
   hasAnyIn(process: ModuleProcess): boolean {
@@ -154,14 +181,23 @@ export class Requests {
       if (response.kind === 'again') this.#wait(pending)
       else if (response.kind === 'not-leader') this.#finish(pending, OUTCOME_PROBLEMS['not-leader'])
       else if (response.kind !== 'response') this.#finish(pending, OUTCOME_PROBLEMS.unknown)
-      else if (response.body === null || response.isWatched)
-        this.#beginStream(pending, process, response)
-      else
-        this.#finish(
-          pending,
-          Object.assign(response, { stream: null, hasWritten: pending.proposals > 0 }),
-        )
+      else this.#passOn(pending, process, response)
     }
+  }
+
+  #passOn(
+    pending: Pending,
+    process: ModuleProcess,
+    response: Extract<PassedResponse, { kind: 'response' }>,
+  ): void {
+    if (response.index < pending.leadersIndex)
+      Object.assign(response, { index: pending.leadersIndex })
+    if (response.body === null || response.isWatched) this.#beginStream(pending, process, response)
+    else
+      this.#finish(
+        pending,
+        Object.assign(response, { stream: null, hasWritten: pending.proposals > 0 }),
+      )
   }
 
   /** @param ending null if the agent has ended the process because it was no longer needed */
@@ -200,6 +236,7 @@ export class Requests {
     const isProcess = destination !== null && 'tell' in destination
     const refusalOf = ({ request, client, waitsUntil }: Pending): Problem | null => {
       if (destination !== null && !isProcess) return destination
+      if (request.route && request.route.deployment !== this.#deployment()) return OTHER_VERSION
       if (this.onlyLocalReads !== null && !isLocalRead(request, client)) return this.onlyLocalReads
       return client.patience.connection.destroyed || now > waitsUntil ? NOT_READY : null
     }
@@ -228,8 +265,10 @@ export class Requests {
         continue
       }
       const { arrivedAt, client } = pending
-      if (client.kind === 'write') pending.slot = this.#writesInProcess.take(client.holder)
-      if (client.kind === 'read' || pending.slot !== null) due.push(pending)
+      // A deployment waits for such a route, while the writes in the process wait for the deployment.
+      const needsSlot = client.kind === 'write' && !continuesRoute(pending.request)
+      if (needsSlot) pending.slot = this.#writesInProcess.take(client.holder)
+      if (!needsSlot || pending.slot !== null) due.push(pending)
       else if (isOverdue({ arrivedAt, patience: client.patience }, now, WAITING_LIMITS.ms))
         this.#finish(pending, OUTCOME_PROBLEMS.overloaded)
       else this.#waiting.push(pending)

@@ -1,12 +1,16 @@
 /**
- * Sends a request for a module to the leader's agent, where `leader-route.ts` takes it. The whole request goes there, and not
- * its command: so the leader runs `authenticate` and the route, and an edge can do no more than a visitor.
+ * Sends one request for a module to the leader's agent, where `leader-route.ts` takes it. The leader runs `authenticate` and the
+ * route, so an edge can do no more than a visitor. Once all members run 1.7, `batches.ts` sends the requests instead.
  */
 import type { IncomingMessage } from 'node:http'
 import { PassThrough } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import type { Api } from '../../../../../../framework/http/exchange.ts'
-import { isEventStream, OUTCOME_PROBLEMS } from '../../../../../../framework/http/reply.ts'
+import {
+  isEventStream,
+  OUTCOME_PROBLEMS,
+  type Problem,
+} from '../../../../../../framework/http/reply.ts'
 import type { AgentAddress } from '../../../../../../framework/platform/agent-client.ts'
 import { endWithWorker, WORKER_HEADER } from '../../../../../../shared/nginx/old-workers.ts'
 import { RequestFailed, readResponse } from '../../../../../../shared/os/http-request.ts'
@@ -17,10 +21,8 @@ import { UNAVAILABLE } from '../../../shared/visitor-problems.ts'
 import type { Answer, Client } from '../requests.ts'
 import { holdWhileOpen, Shares } from '../shares/shares.ts'
 import { headerOf } from '../streams/event-source.ts'
+import { ANSWER_HEADER, LEADER_PATH } from './leader-protocol.ts'
 
-export const LEADER_PATH = '/v1/cluster/machine-requests'
-/** Marks a response of the route's handler. Any other refuses the sending agent, and is not for its client. */
-export const ANSWER_HEADER = 'x-raft-answer'
 /** A longer response is streamed. */
 const COLLECTED_BYTES_MAX = 2 ** 20
 const CHECK_MS = 500
@@ -35,37 +37,59 @@ export interface Forwarded {
   readonly token: string | null
 }
 
+interface Post {
+  /** The first line of the body: see leader-protocol.ts. */
+  readonly line: object
+  /** One character for each byte. */
+  readonly body: string
+  readonly token: string | null
+  /** A client still waits. */
+  isWanted(): boolean
+  /** The time limit is over, because what is left is a stream. */
+  hasAnswer?(): boolean
+  read(incoming: IncomingMessage): Promise<void>
+}
+
 export class LeaderLink {
   readonly #streams = new Shares(VISITOR_LIMITS.leaderStreams)
 
   /** Resolves with the head of the response. The answer is 421 if nothing has left this host. */
   send(api: Api, leader: AgentAddress, forwarded: Forwarded): Promise<Answer> {
-    const { name, request, client, token } = forwarded
-    const { body, ...head } = request
-    // The id of nginx's worker means nothing on another host.
-    const headers = head.headers.filter(
-      (_, at, all) => all[at - (at % 2)]?.toLowerCase() !== WORKER_HEADER,
-    )
-    const line = Buffer.from(`${JSON.stringify({ ...head, name, headers })}\n`)
-    const late = new AbortController()
-    const timer = whenLate(api, leader, client, () => late.abort())
-    return new Promise<Answer>(resolve => {
-      const sent = {
-        method: 'POST',
-        path: LEADER_PATH,
-        headers: token === null ? {} : { 'X-Consul-Token': token },
-        maxHeaderSize: VISITOR_LIMITS.headBytes,
-        signal: late.signal,
-        isForClient: true as const,
-        read: (incoming: IncomingMessage) => this.#read(incoming, forwarded, resolve),
+    const content = { line: headOf(forwarded), body: forwarded.request.body }
+    return this.#ask(api, leader, forwarded, content)
+  }
+
+  /** For a request of a batch, which has run. */
+  async fetchParked(
+    api: Api,
+    leader: AgentAddress,
+    forwarded: Forwarded,
+    parked: string,
+  ): Promise<Answer> {
+    const answer = await this.#ask(api, leader, forwarded, { line: { parked }, body: '' })
+    return 'code' in answer ? OUTCOME_PROBLEMS.unknown : answer
+  }
+
+  #ask(
+    api: Api,
+    leader: AgentAddress,
+    forwarded: Forwarded,
+    content: Pick<Post, 'line' | 'body'>,
+  ): Promise<Answer> {
+    return new Promise(resolve => {
+      let hasAnswer = false
+      const onAnswer = (answer: Answer): void => {
+        hasAnswer = true
+        resolve(answer)
       }
-      api.peers
-        .send(leader, sent, Buffer.concat([line, Buffer.from(body, 'latin1')]))
-        .catch(error => {
-          const isUnsent = error instanceof RequestFailed && !error.wasConnected
-          resolve(OUTCOME_PROBLEMS[isUnsent ? 'not-leader' : 'unknown'])
-        })
-    }).finally(() => clearInterval(timer))
+      void postToLeader(api, leader, {
+        ...content,
+        token: forwarded.token,
+        isWanted: () => !forwarded.client.patience.connection.destroyed,
+        hasAnswer: () => hasAnswer,
+        read: incoming => this.#read(incoming, forwarded, onAnswer),
+      }).then(failure => failure && resolve(failure))
+    })
   }
 
   async #read(
@@ -104,17 +128,58 @@ export class LeaderLink {
   }
 }
 
+/** What the leader's agent gets of a request, besides its body. */
+export function headOf({ name, request }: Forwarded): object {
+  const { method, path, search, idempotencyKey, author, caller, route } = request
+  // The id of nginx's worker means nothing on another host.
+  const headers = request.headers.filter(
+    (_, at, all) => all[at - (at % 2)]?.toLowerCase() !== WORKER_HEADER,
+  )
+  return { name, method, path, search, headers, idempotencyKey, author, caller, route }
+}
+
+/** Resolves with null when `read` has ended. Otherwise the problem is 421 if nothing has left this host, or else 504. */
+export async function postToLeader(
+  api: Api,
+  leader: AgentAddress,
+  post: Post,
+): Promise<Problem | null> {
+  const { line, body, token, read } = post
+  const late = new AbortController()
+  const timer = whenLate(api, leader, post, () => late.abort())
+  const sent = {
+    method: 'POST',
+    path: LEADER_PATH,
+    headers: token === null ? {} : { 'X-Consul-Token': token },
+    maxHeaderSize: VISITOR_LIMITS.headBytes,
+    signal: late.signal,
+    isForClient: true as const,
+    read,
+  }
+  const parts = [Buffer.from(`${JSON.stringify(line)}\n`), Buffer.from(body, 'latin1')]
+  try {
+    await api.peers.send(leader, sent, Buffer.concat(parts))
+    return null
+  } catch (error) {
+    const isUnsent = error instanceof RequestFailed && !error.wasConnected
+    return OUTCOME_PROBLEMS[isUnsent ? 'not-leader' : 'unknown']
+  } finally {
+    clearInterval(timer)
+  }
+}
+
 /** A leader that hangs must not hold up the requests that its successor could serve. Giving up also tells it that a client has left. */
 function whenLate(
   { node }: Api,
   { id }: AgentAddress,
-  { patience }: Client,
+  { isWanted, hasAnswer }: Post,
   giveUp: () => void,
 ): NodeJS.Timeout {
   let leftMs: number = VISITOR_LIMITS.leaderResponseMs
   return setInterval(() => {
+    if (hasAnswer?.()) return
     leftMs -= CHECK_MS
     if ((node.status().leader ?? id) !== id) leftMs = Math.min(leftMs, REPLACED_MS)
-    if (leftMs <= 0 || patience.connection.destroyed) giveUp()
+    if (leftMs <= 0 || !isWanted()) giveUp()
   }, CHECK_MS)
 }

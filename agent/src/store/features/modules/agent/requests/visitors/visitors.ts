@@ -2,8 +2,8 @@
  * Serves the visitors of sites that name a module.
  *
  *     a site's nginx ─► server.ts ─► visit.ts ─► this file ─► ../requests.ts ─► the module's process
- *                       own socket   the caller      │ a write, or a read whose route calls a command
- *                                                    └─► to-leader.ts ─► │ leader-route.ts ─► ../requests.ts
+ *                       own socket   the caller      │ a write, or a read that has to move
+ *                                                    └─► batches.ts ─► │ leader-route.ts ─► ../requests.ts
  *
  * Visitors never pass the store's HTTP server, so they meet neither its tokens nor its limits.
  *
@@ -15,9 +15,11 @@ import type { Api } from '../../../../../../framework/http/exchange.ts'
 import { READ_ONLY } from '../../../../../../framework/http/leader-forwarding.ts'
 import { consistencyProblem } from '../../../../../../framework/http/read-write.ts'
 import { OUTCOME_PROBLEMS, type Problem } from '../../../../../../framework/http/reply.ts'
+import type { MemberStatus, NodeStatus } from '../../../../../../framework/store-api/node-api.ts'
+import { featureLevelOf } from '../../../../../../shared/lib/releases.ts'
 import type { ModuleState } from '../../../../../../shared/model/visitors.ts'
 import { asLogIndex } from '../../../../../raft/types.ts'
-import type { NewRequest } from '../../../shared/protocol.ts'
+import { continuesRoute, type NewRequest } from '../../../shared/protocol.ts'
 import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
 import { UNAVAILABLE } from '../../../shared/visitor-problems.ts'
 import type { Module } from '../../module.ts'
@@ -25,6 +27,8 @@ import type { Modules } from '../../modules.ts'
 import { type Answer, type Client, weightOf } from '../requests.ts'
 import { Shares } from '../shares/shares.ts'
 import { Slots } from '../shares/slots.ts'
+import { LeaderBatches } from './batches.ts'
+import type { EndedRoute } from './leader-protocol.ts'
 import { BUSY } from './replies.ts'
 import { LeaderLink } from './to-leader.ts'
 import type { Visit } from './visit.ts'
@@ -54,6 +58,7 @@ export class Visitors {
   readonly #modules: Modules
   readonly #usage = new WeakMap<Module, Usage>()
   readonly #link = new LeaderLink()
+  readonly #batches = new LeaderBatches(this.#link)
 
   constructor(modules: Modules) {
     this.#modules = modules
@@ -78,10 +83,10 @@ export class Visitors {
       const early = consistency && (await consistencyProblem(api, consistency))
       if (early !== null) return early
       const own = kind === 'read' ? await askHere(module, asking) : null
-      if (own !== null && own !== OUTCOME_PROBLEMS['not-leader']) return own
-      const answer = await this.askLeader(api, module, asking)
+      const isServed = own !== null && own !== OUTCOME_PROBLEMS['not-leader']
+      const answer = isServed ? own : await this.askLeader(api, module, asking)
       // A page that reads after its write expects to see it.
-      if ('index' in answer && !isAccess)
+      if ('index' in answer && !isAccess && (!isServed || answer.hasWritten))
         await api.node.waitApplied(asLogIndex(answer.index), APPLY_MS)
       return answer
     })
@@ -116,7 +121,7 @@ export class Visitors {
       const answer =
         api.node.status().role === 'leader'
           ? await askHere(module, asking)
-          : await this.#inTurn(module, client, async () =>
+          : await this.#inTurn(module, asking, async () =>
               isWanted() ? this.#forward(api, module, asking) : BUSY,
             )
       if (isProblem(answer, OUTCOME_PROBLEMS.unknown) && request.idempotencyKey !== null)
@@ -128,18 +133,36 @@ export class Visitors {
     return OUTCOME_PROBLEMS[isInDoubt ? 'unknown' : 'no-leader']
   }
 
+  /** Tells the leader that a deployment need not wait for this route any more. */
+  routeEnded(api: Api, route: EndedRoute): void {
+    const to = otherLeader(api.node.status())
+    if (to === undefined) this.forgetRoute(route)
+    else this.#batches.routeEnded(api, to, route)
+  }
+
+  forgetRoute({ name, id }: EndedRoute): void {
+    this.#modules.get(name)?.requests.openRoutes.delete(id)
+  }
+
   async #forward(
     api: Api,
     { records }: Module,
     { request, client, token }: Asking,
   ): Promise<Answer> {
-    const { id, leader, members } = api.node.status()
-    const to = members.find(member => member.id === leader && member.id !== id)
+    const status = api.node.status()
+    const to = otherLeader(status)
     if (to === undefined) return OUTCOME_PROBLEMS['not-leader']
-    return this.#link.send(api, to, { name: records.name, request, client, token })
+    const link = status.featureLevel >= featureLevelOf('1.7') ? this.#batches : this.#link
+    return link.send(api, to, { name: records.name, request, client, token })
   }
 
-  #inTurn(module: Module, { holder }: Client, forward: () => Promise<Answer>): Promise<Answer> {
+  #inTurn(
+    module: Module,
+    { client: { holder }, request }: Asking,
+    forward: () => Promise<Answer>,
+  ): Promise<Answer> {
+    // A deployment waits for such a route, while the requests that have the slots wait for the deployment.
+    if (continuesRoute(request)) return forward()
     const { forwarded } = this.#usageOf(module)
     forwarded.limit = Math.ceil(VISITOR_LIMITS.leaderRequests / this.#modules.deployed().length)
     return forwarded.run(holder, forward)
@@ -157,6 +180,10 @@ export class Visitors {
     this.#usage.set(module, usage)
     return usage
   }
+}
+
+function otherLeader({ id, leader, members }: NodeStatus): MemberStatus | undefined {
+  return members.find(member => member.id === leader && member.id !== id)
 }
 
 /** A route's own 421 or 504 is a final answer. */

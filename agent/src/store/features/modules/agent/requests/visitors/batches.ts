@@ -1,0 +1,111 @@
+/**
+ * Sends the requests of one turn of the event loop to the leader together, since an HTTP request between agents costs several
+ * times as much as a command. Their answers come back as each is ready, so a slow one holds up no other.
+ */
+import type { IncomingMessage } from 'node:http'
+import { createInterface } from 'node:readline'
+import { finished } from 'node:stream/promises'
+import type { Api } from '../../../../../../framework/http/exchange.ts'
+import { OUTCOME_PROBLEMS } from '../../../../../../framework/http/reply.ts'
+import type { AgentAddress } from '../../../../../../framework/platform/agent-client.ts'
+import { UNAVAILABLE } from '../../../shared/visitor-problems.ts'
+import type { Answer } from '../requests.ts'
+import {
+  ANSWER_HEADER,
+  BATCH_REQUESTS_MAX,
+  type BatchAnswer,
+  type EndedRoute,
+} from './leader-protocol.ts'
+import { type Forwarded, headOf, type LeaderLink, postToLeader } from './to-leader.ts'
+
+/** A batch takes no further request once it has about this size. */
+const BATCH_BYTES = 256 * 1024
+/** The end of a route waits so long for a batch that is sent anyway. */
+const ENDED_WAIT_MS = 20
+
+interface Item extends Forwarded {
+  settle(answer: Answer | Promise<Answer>): void
+}
+
+/** The leader checks the token of the HTTP request, so all its requests have the same. */
+interface Batch {
+  readonly to: AgentAddress
+  readonly token: string | null
+  readonly items: Item[]
+  bytes: number
+}
+
+export class LeaderBatches {
+  readonly #link: LeaderLink
+  /** Those that still take requests, by their token. */
+  readonly #open = new Map<string | null, Batch>()
+  readonly #ended: EndedRoute[] = []
+
+  constructor(link: LeaderLink) {
+    this.#link = link
+  }
+
+  /** As in `LeaderLink`. */
+  send(api: Api, to: AgentAddress, forwarded: Forwarded): Promise<Answer> {
+    const batch = this.#batchFor(api, to, forwarded.token)
+    const { body, path, search, headers } = forwarded.request
+    batch.bytes += headers.reduce((sum, { length }) => sum + length, 0)
+    batch.bytes += body.length + path.length + search.length
+    return new Promise(settle => batch.items.push({ settle, ...forwarded }))
+  }
+
+  routeEnded(api: Api, to: AgentAddress, route: EndedRoute): void {
+    if (this.#ended.push(route) > 1) return
+    const sendAlone = (): unknown => this.#ended.length > 0 && this.#batchFor(api, to, null)
+    setTimeout(sendAlone, ENDED_WAIT_MS).unref()
+  }
+
+  #batchFor(api: Api, to: AgentAddress, token: string | null): Batch {
+    const open = this.#open.get(token)
+    const hasRoom = open && open.items.length < BATCH_REQUESTS_MAX && open.bytes < BATCH_BYTES
+    if (hasRoom && open.to.id === to.id) return open
+    const batch = { to, token, items: [], bytes: 0 }
+    this.#open.set(token, batch)
+    setImmediate(() => {
+      if (this.#open.get(token) === batch) this.#open.delete(token)
+      void this.#post(api, batch)
+    })
+    return batch
+  }
+
+  async #post(api: Api, { to, token, items }: Batch): Promise<void> {
+    const requests = items.map(item =>
+      Object.assign(headOf(item), { bytes: item.request.body.length }),
+    )
+    const unanswered = new Map(items.entries())
+    const onAnswer = (answer: BatchAnswer): void => {
+      const item = unanswered.get(answer.at)
+      unanswered.delete(answer.at)
+      if ('parked' in answer) item?.settle(this.#link.fetchParked(api, to, item, answer.parked))
+      else if ('problem' in answer) item?.settle(answer.problem)
+      else item?.settle({ id: 0, kind: 'response', stream: null, ...answer })
+    }
+    let isRefused = false
+    const failure = await postToLeader(api, to, {
+      line: { requests, ended: this.#ended.splice(0) },
+      body: items.map(({ request }) => request.body).join(''),
+      token,
+      isWanted: () =>
+        [...unanswered.values()].some(({ client }) => !client.patience.connection.destroyed),
+      read: incoming => {
+        isRefused = incoming.statusCode !== 200 || incoming.headers[ANSWER_HEADER] === undefined
+        return isRefused ? finished(incoming.resume()) : readAnswers(incoming, onAnswer)
+      },
+    })
+    for (const { settle } of unanswered.values())
+      settle(isRefused ? UNAVAILABLE : (failure ?? OUTCOME_PROBLEMS.unknown))
+  }
+}
+
+async function readAnswers(
+  incoming: IncomingMessage,
+  onAnswer: (answer: BatchAnswer) => void,
+): Promise<void> {
+  for await (const line of createInterface({ input: incoming }))
+    for (const answer of JSON.parse(line) as BatchAnswer[]) onAnswer(answer)
+}

@@ -1,0 +1,33 @@
+/** The routes that have written and not yet returned their response. A deployment waits for them. */
+
+/** A route may hang, or its node may fail. So it counts only for this time after its last command. */
+const OPEN_MS = 60_000
+const ROUTES_MAX = 16_384
+
+export class OpenRoutes<Route> {
+  /** The time of each one's last command, oldest first. */
+  readonly #since = new Map<Route, number>()
+  readonly #now: () => number
+
+  constructor(now: () => number) {
+    this.#now = now
+  }
+
+  add(route: Route): void {
+    this.#since.delete(route)
+    this.#since.set(route, this.#now())
+    if (this.#since.size > ROUTES_MAX) this.#since.delete(this.#since.keys().next().value as Route)
+  }
+
+  delete(route: Route): void {
+    this.#since.delete(route)
+  }
+
+  count(): number {
+    for (const [route, since] of this.#since) {
+      if (this.#now() - since < OPEN_MS) break
+      this.#since.delete(route)
+    }
+    return this.#since.size
+  }
+}
