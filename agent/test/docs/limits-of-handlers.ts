@@ -3,6 +3,7 @@ import { SHORT_RESULT_BYTES } from '../../src/store/engines/idempotency.ts'
 import { bytes, constantIn, count, numberIn, time } from './source-figures.ts'
 
 const FOLDER = 'machine/database'
+const SENT = 'store/features/modules/process/sent-commands'
 
 export const HANDLERS: Readonly<Record<string, string>> = {
   'result of a command or query with a database': bytes(constantIn(FOLDER, 'RESULT_BYTES_MAX')),
@@ -14,6 +15,15 @@ export const HANDLERS: Readonly<Record<string, string>> = {
   ),
   'failed commands in a row that a repeated route can skip': count(
     constantIn('machine/contract', 'FREE_POSITIONS_MAX'),
+  ),
+  'queries of a route before its first command': count(numberIn(SENT, 'QUERIES = { MAX: ')),
+  'arguments of those queries': bytes(numberIn(SENT, ', BYTES_MAX: ')),
+  'results of the commands that a route calls together': bytes(
+    constantIn(SENT, 'REPLY_RESULTS_BYTES'),
+  ),
+  'routes whose `auth` and keys the leader remembers': count(constantIn(SENT, 'REMEMBERED_MAX')),
+  'wait of a deployment for routes that have written': time(
+    constantIn('store/features/modules/agent/deployments', 'DRAIN_MS'),
   ),
   'arguments of a timer': bytes(constantIn(FOLDER, 'TIMER_ARGUMENTS_BYTES_MAX')),
   'delay of a timer, in days': count(constantIn(FOLDER, 'DELAY_DAYS_MAX')),

@@ -20,10 +20,10 @@ import {
 /** Beyond these, the oldest is forgotten. Its next command runs `authenticate` again, or gets 504 if it has a key. */
 const REMEMBERED_MAX = 10_000
 /** Of all results in one reply. */
-const RESULTS_BYTES_MAX = 32 * 2 ** 20
+const REPLY_RESULTS_BYTES = 32 * 1024 * 1024
 const TOO_LONG: Problem = {
   ...UNFINISHED,
-  detail: `this command has taken effect, but the results of commands that a route calls together exceed ${RESULTS_BYTES_MAX / 2 ** 20} MiB`,
+  detail: `this command has taken effect, but the results of commands that a route calls together exceed ${REPLY_RESULTS_BYTES / 2 ** 20} MiB`,
 }
 
 /** What a route's next commands need of the earlier ones. */
@@ -130,6 +130,6 @@ function withinLimit(outcomes: readonly ListedOutcome[]): ListedOutcome[] {
   return outcomes.map(outcome => {
     if (!(outcome instanceof Uint8Array)) return outcome
     bytes += outcome.length
-    return bytes > RESULTS_BYTES_MAX ? { problem: TOO_LONG } : outcome
+    return bytes > REPLY_RESULTS_BYTES ? { problem: TOO_LONG } : outcome
   })
 }
