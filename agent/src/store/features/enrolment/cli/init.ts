@@ -99,14 +99,13 @@ export async function init(context: Context, options: InitOptions): Promise<void
     ? repeatInit(host, installed, options)
     : setUp(host))
 
-  const invitation = host.dryRun
-    ? null
-    : await inviteOthers(requireConfig(host.places.config), options, outcome)
+  const config = host.dryRun ? null : requireConfig(host.places.config)
+  const invitation = config && (await inviteOthers(config, options, outcome))
   reportNode(
     context,
     host,
     { ...(await waitForLabels(host, outcome, options)), ...invitation },
-    invitation ? `\n\n${invitationText(invitation)}` : '',
+    invitation ? `\n\n${invitationText(invitation, config)}` : '',
   )
 }
 

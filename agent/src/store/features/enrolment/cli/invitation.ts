@@ -159,12 +159,20 @@ export function admittedHostsText({
   return `${uses} ${role}${uses === 1 ? '' : 's'}${labels ? ` with ${labelText(labels)}` : ''}`
 }
 
-export function invitationText(invitation: Invitation): string {
+/** @param config of this voter. Its consent to state machines is in the text for people, but not in `join`, which scripts run unread. */
+export function invitationText(
+  invitation: Invitation,
+  { allowMachines }: Pick<Config, 'allowMachines'>,
+): string {
   const { expires, join, id } = invitation
   const port =
     invitation.role === 'edge'
       ? `\nEdges connect to the voters' feed port, ${FEED_PORT} by default: open it to them.`
       : ''
+  const command = allowMachines ? `${join} --allow-machines` : join
+  const consent = allowMachines
+    ? '\nThis cluster runs state machines, so each host needs --allow-machines: whoever may deploy can then run code on it.'
+    : ''
   return `Run this on each host that is to join. Keep the token secret; it expires at ${expires}.
-It admits ${admittedHostsText(invitation)}. To withdraw it: sudo raft-nginx join-token revoke ${id}${port}\n\n  ${join}`
+It admits ${admittedHostsText(invitation)}. To withdraw it: sudo raft-nginx join-token revoke ${id}${port}${consent}\n\n  ${command}`
 }

@@ -155,7 +155,7 @@ async function create(context: Context, options: TokenOptions): Promise<void> {
     notes: context.client.writeHeaders,
   })
   if (!invitation.listed) context.stderr.write(`note: ${NOT_RECORDED_NOTE}\n`)
-  printResult(context, invitation, invitationText(invitation))
+  printResult(context, invitation, invitationText(invitation, config))
 }
 
 async function list(context: Context, config: Config): Promise<void> {
