@@ -693,7 +693,7 @@ type SiteRule = {
   readonly rewriteLocation?: Readonly<Record<string, string>> | undefined
   /** Attributes for the cookies of the backends, by name; *: for all. */
   readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
-  /** Largest body of a request; 0: any. Default: 100m. */
+  /** Largest body of a request; 0: any. A state machine takes at most 512k. Default: 100m. */
   readonly bodySize?: string | undefined
   /** How long to wait for data from a backend. Default: 1h. */
   readonly timeout?: string | undefined
@@ -813,7 +813,7 @@ type SiteRule = {
     readonly rewriteLocation?: Readonly<Record<string, string>> | undefined
     /** Attributes for the cookies of the backends, by name; *: for all. */
     readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
-    /** Largest body of a request; 0: any. Default: 100m. */
+    /** Largest body of a request; 0: any. A state machine takes at most 512k. Default: 100m. */
     readonly bodySize?: string | undefined
     /** How long to wait for data from a backend. Default: 1h. */
     readonly timeout?: string | undefined
@@ -1161,7 +1161,7 @@ type SiteRuleInput = {
   readonly rewriteLocation?: Readonly<Record<string, string>> | undefined
   /** Attributes for the cookies of the backends, by name; *: for all. */
   readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
-  /** Largest body of a request; 0: any. Default: 100m. */
+  /** Largest body of a request; 0: any. A state machine takes at most 512k. Default: 100m. */
   readonly bodySize?: string | undefined
   /** How long to wait for data from a backend. Default: 1h. */
   readonly timeout?: string | undefined
@@ -1281,7 +1281,7 @@ type SiteRuleInput = {
     readonly rewriteLocation?: Readonly<Record<string, string>> | undefined
     /** Attributes for the cookies of the backends, by name; *: for all. */
     readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
-    /** Largest body of a request; 0: any. Default: 100m. */
+    /** Largest body of a request; 0: any. A state machine takes at most 512k. Default: 100m. */
     readonly bodySize?: string | undefined
     /** How long to wait for data from a backend. Default: 1h. */
     readonly timeout?: string | undefined
@@ -1539,7 +1539,7 @@ type SiteSpecInput = {
   readonly rewriteLocation?: Readonly<Record<string, string>> | undefined
   /** Attributes for the cookies of the backends, by name; *: for all. */
   readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
-  /** Largest body of a request; 0: any. Default: 100m. */
+  /** Largest body of a request; 0: any. A state machine takes at most 512k. Default: 100m. */
   readonly bodySize?: string | undefined
   /** How long to wait for data from a backend. Default: 1h. */
   readonly timeout?: string | undefined
@@ -1675,7 +1675,7 @@ type SiteSpecInput = {
     readonly rewriteLocation?: Readonly<Record<string, string>> | undefined
     /** Attributes for the cookies of the backends, by name; *: for all. */
     readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
-    /** Largest body of a request; 0: any. Default: 100m. */
+    /** Largest body of a request; 0: any. A state machine takes at most 512k. Default: 100m. */
     readonly bodySize?: string | undefined
     /** How long to wait for data from a backend. Default: 1h. */
     readonly timeout?: string | undefined

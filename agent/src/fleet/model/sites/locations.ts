@@ -33,6 +33,8 @@ export interface ResolvedLocation extends InheritedSettings {
   readonly owner?: SitePath | undefined
   /** Its responses are buffered although no option asks for that. */
   readonly isBufferedByDefault?: boolean | undefined
+  /** The option `bodySize`, if it allows more than the location's module takes. */
+  readonly ignoredBodySize?: string | undefined
 }
 
 /** A site with no pattern and at most this many lists of suffixes for one request is never too slow. */
@@ -126,12 +128,14 @@ function resolveAll(site: Site): Resolved {
 }
 
 /** A module gets whole requests without the path's prefix. It knows that prefix, and its responses may be streams. */
-function moduleSettings({ bodySize = '0' }: SiteLocation): Omit<SiteLocation, 'path'> {
-  const isSmaller = (bytesOfSize(bodySize) || Infinity) < bytesOfSize(MODULE_BODY_SIZE)
+function moduleSettings({ bodySize = MODULE_BODY_SIZE }: SiteLocation): Partial<ResolvedLocation> {
+  const bytes = bytesOfSize(bodySize) || Infinity
+  const limit = bytesOfSize(MODULE_BODY_SIZE)
   return {
     strip: true,
     keepRedirects: true,
-    bodySize: isSmaller ? bodySize : MODULE_BODY_SIZE,
+    bodySize: bytes < limit ? bodySize : MODULE_BODY_SIZE,
+    ignoredBodySize: bytes > limit ? bodySize : undefined,
     bufferRequests: true,
     bufferResponses: undefined,
     cache: undefined,

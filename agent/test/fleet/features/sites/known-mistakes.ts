@@ -157,6 +157,23 @@ export function knownMistakes({ backends, application }: Surroundings): Mistake[
       { to, cache: true, paths: [{ path: '/api', cacheShared: true }] },
     ],
     ['', { to, cache: '10m', paths: [{ path: '/assets', cacheShared: true }] }],
+    [
+      'MACHINE_UNAVAILABLE machine, MACHINE_BODY_LIMIT machine',
+      { machine: 'shop', bodySize: '20m' },
+    ],
+    ['MACHINE_UNAVAILABLE machine, MACHINE_BODY_LIMIT machine', { machine: 'shop', bodySize: '0' }],
+    [
+      'MACHINE_UNAVAILABLE paths.0.machine, MACHINE_BODY_LIMIT paths.0.machine',
+      { to, bodySize: '513k', paths: [{ path: '/api', machine: 'shop' }] },
+    ],
+    [
+      'MACHINE_UNAVAILABLE paths.0.machine',
+      { to, bodySize: '20m', paths: [{ path: '/api', machine: 'shop', bodySize: '512k' }] },
+    ],
+    [
+      'MACHINE_UNAVAILABLE machine',
+      { machine: 'shop', paths: [{ path: '/upload', to, bodySize: '20m' }] },
+    ],
     ['NO_EFFECT cache', { directory, cache: true }],
     ['NO_EFFECT paths.0.listing', { to, paths: [{ path: '/a', listing: true }] }],
     ['NO_EFFECT followLinks', { to, followLinks: true }],

@@ -1,12 +1,28 @@
-/** Warns if a site names a deployed state machine that cannot respond on the leader. It may be deployed next, so nothing is refused. */
+/** Checks of a site that names a deployed state machine. */
 import type { ModuleState } from '../../../../shared/model/visitors.ts'
 import { MODULE_FAULTS } from '../../../model/health/module.ts'
 import { modulesOf } from '../../../model/sites/modules.ts'
 import { locationsOf } from '../../../model/sites/parts.ts'
-import type { Remark, SlowSiteCheck } from './site-check.ts'
+import { fullFieldName, type Remark, type SiteCheck, type SlowSiteCheck } from './site-check.ts'
 
 type States = ReadonlyMap<string, ModuleState> | null
 
+export const MODULE_BODY_CHECK: SiteCheck = {
+  reason: 'MACHINE_BODY_LIMIT',
+  severity: 'inform',
+  *check(site) {
+    for (const { machine, ignoredBodySize, owner } of site.locations) {
+      if (ignoredBodySize === undefined) continue
+      yield {
+        field: fullFieldName(site, owner, 'machine'),
+        message: `the state machine ${machine} takes bodies of at most 512 KiB, although bodySize is ${ignoredBodySize}; larger ones get 413`,
+        remedy: 'send larger uploads to a backend, and write --body-size 512k after --machine',
+      }
+    }
+  },
+}
+
+/** Warns if the state machine cannot respond on the leader. It may be deployed next, so nothing is refused. */
 export function moduleCheck(readStates: () => Promise<States>): SlowSiteCheck {
   return {
     reason: 'MACHINE_UNAVAILABLE',

@@ -9,7 +9,7 @@ export const PROXYING = {
       since: '1.2',
       type: SIZE,
       flag: '--body-size <size>',
-      help: 'largest body of a request; 0: any',
+      help: 'largest body of a request; 0: any. A state machine takes at most 512k',
       default: '100m',
       form: { label: 'Largest body of a request', placeholder: '20m', isHalf: true },
       example: '20m',
