@@ -10,6 +10,7 @@ import { isIP } from 'node:net'
 import {
   comment,
   directive,
+  entry,
   ifBlock,
   location,
   type Statements,
@@ -34,11 +35,22 @@ import type { SiteScope } from './context.ts'
 import { escapeForUrl } from './escapes.ts'
 import { visitedHost } from './http3.ts'
 import { type Header, identityVariable, REMOVED, setHeaders } from './request-headers.ts'
+import { namedMap, settableVariable } from './variables.ts'
 
 type Service = NonNullable<NonNullable<SiteLocation['access']>['service']>
 
-/** If the login service has set a cookie, this directive passes it on to the visitor. */
-export const SERVICE_COOKIE = directive('add_header', 'Set-Cookie', '$rn_auth_cookie', 'always')
+/** The `Set-Cookie` lines of the login service. nginx joins them with commas; before 1.23 it has only the first. */
+const JOINED_COOKIES = settableVariable('rn_auth_cookie')
+const COOKIES_MAX = 4
+/** Unlike the comma in the date of `Expires`, it is followed by a cookie's name. */
+const COOKIE_SEPARATOR = String.raw`, (?=[^\s;,=]+=)`
+
+/** These directives pass the service's cookies on to the visitor. A browser takes only one cookie from each line. */
+export const SERVICE_COOKIES: Statements = Array.from({ length: COOKIES_MAX }, (_, index) => {
+  const pattern = `~^(?:.+?${COOKIE_SEPARATOR}){${index}}(.+?)(?:${COOKIE_SEPARATOR}|$)`
+  const cookie = namedMap(`rn_cookie_${index}`, JOINED_COOKIES, [entry(pattern, '$1')])
+  return directive('add_header', 'Set-Cookie', cookie, 'always')
+})
 
 const SIGN_IN = '@sign-in'
 /**
@@ -91,7 +103,7 @@ export function authRequestDirectives(service: Service, scope: SiteScope): State
   return [
     directive('auth_request', verbatim(asked)),
     directive('auth_request_set', '$rn_al', target),
-    save('Set-Cookie', variable('rn_auth_cookie')),
+    save('Set-Cookie', JOINED_COOKIES),
     ...saveVerdict(asked, scope),
     // `headers` names the service's response headers that identify the visitor. Each is saved in a
     // variable, and passed on to the backends.

@@ -67,10 +67,17 @@ export function passToModule(
       [CORS_HEADER, corsOf(location) ? ALLOWED_ORIGIN : REMOVED],
     ]),
     ifBlock([IS_EVENT_SOURCE], forEventSource),
+    ...passBufferingHeader(scope),
     ...responseRewriting(location),
     ...stripDirectives(location, scope),
     ...passToAgent(strippedTarget(location), scope),
   ]
+}
+
+/** A further nginx in front would hold back events without this header. The line replaces those of the operator's `http {}`. */
+function passBufferingHeader({ inherited }: SiteScope): Statements {
+  const names = new Set(['X-Accel-Buffering', ...(inherited.get('proxy_pass_header') ?? [])])
+  return [...names].map(name => directive('proxy_pass_header', verbatim(name)))
 }
 
 /** Returns all headers that the agent believes, so that no visitor can send one. */

@@ -8,7 +8,7 @@ import { text, type Value, variable, verbatim } from '../../../compiler/output/v
 import { corsOf } from '../../../model/sites/cors.ts'
 import type { InheritedSettings } from '../../../model/sites/locations.ts'
 import { retryAfterHeader } from './access-module.ts'
-import { SERVICE_COOKIE } from './access-service.ts'
+import { SERVICE_COOKIES } from './access-service.ts'
 import { cacheStatus, usesCache } from './cache.ts'
 import type { SiteScope } from './context.ts'
 import { corsHeaders, corsHeadersOf } from './cors.ts'
@@ -57,9 +57,9 @@ export function responseHeaders(location: InheritedSettings, scope: SiteScope): 
       scope.locations.some(({ methods }) => methods !== undefined),
       directive('add_header', 'Allow', ALLOWED_METHODS, 'always'),
     ),
-    // These lines pass on the cookie of a login service, and set the cookie of sticky sessions or
+    // These lines pass on the cookies of a login service, and set the cookie of sticky sessions or
     // of a canary.
-    ...when(location.access?.service, SERVICE_COOKIE),
+    ...when(location.access?.service, ...SERVICE_COOKIES),
     ...poolCookies(location, scope),
     ...retryAfterHeader(scope),
     ...when(!names.has('alt-svc'), ...http3Offer(scope)),

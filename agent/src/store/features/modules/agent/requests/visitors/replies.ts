@@ -44,7 +44,9 @@ export function visitorReply(answer: Answer, incoming: IncomingMessage): Visitor
 export function accessReply(answer: Answer, incoming: IncomingMessage): VisitorReply {
   const { status, headers, body } = visitorReply(answer, incoming)
   if (typeof body !== 'string') body.destroy()
-  const empty = { ...headers, 'content-length': '0' }
+  const empty: ResponseHeaders = { ...headers, 'content-length': '0' }
+  // nginx before 1.23 would see only the first line. The site splits them again.
+  if (Array.isArray(empty['set-cookie'])) empty['set-cookie'] = empty['set-cookie'].join(', ')
   if (!ACCESS_STATUSES.includes(status)) return { status, headers: empty, body: '' }
   return { status: 401, headers: { ...empty, [STATUS_HEADER]: String(status) }, body: '' }
 }
