@@ -47,22 +47,33 @@ t.test('the migrations add a column', async t => {
   t.strictSame(await call('POST /add'), { seat: 'a1', ticket: 't' })
 })
 
-t.test('the sweep repeats itself', async t => {
+t.test('the sweep repeats itself, and does not multiply', async t => {
+  const listing = /"SELECT .*"/.exec(codeBelow('modules.md', 'List and cancel timers', 'sh'))
   const call = await instanceOf(
     'sessions',
     `migrations: ['CREATE TABLE sessions (expires)'],
     commands: {
       ${recipe('Timers')}
       add: (db, _, { timeMs }) => db.prepare('INSERT INTO sessions VALUES (?)').run(timeMs + 5_000_000),
+      ${recipe('List and cancel timers')}
     },
-    queries: { count: db => db.prepare('SELECT count(*) FROM sessions').pluck().get() }`,
+    queries: {
+      count: db => db.prepare('SELECT count(*) FROM sessions').pluck().get(),
+      timers: db => db.prepare(${listing}).all(),
+    }`,
   )
   await call('POST /add')
-  await call('POST /sweep')
+  for (let start = 0; start < 3; start++) await call('POST /sweep')
   for (const count of [1, 0]) {
     await call.advance(3_600_000)
     t.equal(await call('GET /count'), count)
   }
+  const [timer, ...others] = await call('GET /timers')
+  t.hasStrict(timer, { name: 'sweep', args: null, attempts: 0 })
+  t.match(timer.due, /^20\d\d-\d\d-\d\d /)
+  t.strictSame(others, [])
+  t.equal(await call('POST /cancelTimer', { json: { id: timer.id } }), true)
+  t.strictSame(await call('GET /timers'), [])
 })
 
 t.test('the action is repeated with the same key until it succeeds', async t => {
@@ -161,6 +172,28 @@ t.test('authenticate admits only a visitor with a valid JWT', async t => {
   await t.rejects(visit('another service'), { status: 401 })
   await t.rejects(call.as({ isVisitor: true })('POST /me'), { status: 401 })
   t.equal(await call('POST /me'), null, 'a client of the store needs none')
+})
+
+t.test('a watcher is identified by a cookie, a header or its URL', async t => {
+  const { publicKey, privateKey } = await generateKeyPair('ES256')
+  t.capture(globalThis, 'fetch', async () => Response.json({ keys: [await exportJWK(publicKey)] }))
+  const [imports, field] = codeBelow('module-watching.md', 'Identify a watcher', 'js')
+    .replace(/from '(.*)'/g, (_, name) => `from '${import.meta.resolve(name)}'`)
+    .split(/^\/\/ In defineMachine.*/m)
+  const fields = `migrations: [], public: ['me'], ${field} commands: {},
+    queries: { me: (db, args, { caller }) => [caller.auth.sub, args] }`
+  const call = await instanceOf('watcher', fields, {}, imports)
+  const first = async (headers: object, query = {}) => {
+    const visitor = call.as({ isVisitor: true, headers })
+    for await (const result of visitor.watch('GET /me', { query })) return result
+  }
+  const claims = new SignJWT({ sub: 'ann', aud: 'seats' })
+  const token = await claims.setProtectedHeader({ alg: 'ES256' }).sign(privateKey)
+  t.strictSame(await first({ cookie: `a=b; jwt=${token}` }), ['ann', {}])
+  t.strictSame(await first({ authorization: `Bearer ${token}` }), ['ann', {}])
+  t.strictSame(await first({}, { token, seat: 'a 1&' }), ['ann', { seat: 'a 1&' }])
+  await t.rejects(first({}, { token: 'wrong' }), { status: 401 })
+  await t.rejects(first({}), { status: 401 })
 })
 
 t.test('the module in memory counts', async t => {

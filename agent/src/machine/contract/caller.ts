@@ -59,7 +59,12 @@ export interface ForVisitors<Name, Auth> {
    */
   readonly authenticate?: (
     caller: Omit<Caller, 'auth'>,
-    context: { readonly env: Env; readonly reject: Reject },
+    context: {
+      readonly env: Env
+      readonly reject: Reject
+      /** A visitor's `?token=`. If you read it, it is no argument of the query. */
+      readonly urlToken: string | null
+    },
   ) => Auth | Promise<Auth>
 }
 

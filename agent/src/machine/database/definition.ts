@@ -141,7 +141,7 @@ export type TestInstance<Routes, Auth> = Machine<Routes> &
     /** Sends any request, such as one for the routes. @param url may be only a path */
     fetch(url: string, init?: RequestInit): Promise<Response>
     /**
-     * Moves `timeMs` forward, and runs the timers and actions that become due.
+     * Waits for the routes' `waitUntil`. Then it moves `timeMs` forward, and runs the timers and actions that become due.
      * @throws the first error of one of them, when all that time has passed
      */
     advance(ms: number): Promise<void>

@@ -11,6 +11,7 @@
 import type Driver from 'better-sqlite3'
 import type { MigrationFile } from '../../shared/model/machines.ts'
 import type { Result } from '../../store/engines/state-machine.ts'
+import { type Authenticator, authenticatorOf } from '../authenticator.ts'
 import { decode } from '../cbor/decode.ts'
 import { type Caller, type Env, NO_CALLER } from '../contract/caller.ts'
 import type { CommandKey } from '../contract/command-keys.ts'
@@ -74,8 +75,7 @@ export class DatabaseMachine {
   readonly operations: Operations
   readonly actions: NonNullable<AnyDatabaseDefinition['actions']>
   readonly public: readonly string[]
-  /** Returns `caller.auth`. @throws Rejection, or any error of the author */
-  readonly authenticate: ((caller: Omit<Caller, 'auth'>) => Promise<unknown>) | null
+  readonly authenticate: Authenticator | null
   readonly plainRoutes: PlainRoutes
   readonly app: OwnRoutes['app'] | null
   readonly ownRoutes: OwnRoutes | null
@@ -98,9 +98,7 @@ export class DatabaseMachine {
     this.env = Object.freeze({ ...env })
     this.actions = actions
     this.public = definition.public ?? []
-    this.authenticate = authenticate
-      ? async caller => (await authenticate(caller, { env: this.env, reject })) ?? null
-      : null
+    this.authenticate = authenticatorOf(authenticate, this.env)
     this.plainRoutes = plainRoutesOf(this.operations, this.public, { recalls: true })
     this.ownRoutes = definition.routes ? new OwnRoutes(definition, this.operations, this.env) : null
     this.app = this.ownRoutes?.app ?? null

@@ -1,6 +1,7 @@
 /** The `routes` of a module with a database: a Hono app for the paths that no command or query has. */
 import type { WebApp } from '../contract/api.ts'
 import type { Caller, Env } from '../contract/caller.ts'
+import type { ExecutionContext } from '../contract/execution-context.ts'
 import { Rejection } from '../contract/rejection.ts'
 import { badDefinition, type Operations } from '../operations.ts'
 import type { AnyDatabaseDefinition } from './checks.ts'
@@ -13,7 +14,7 @@ export interface RouteCall extends Channel {
 }
 
 interface HonoApp extends WebApp {
-  fetch(request: Request, env?: object): Response | Promise<Response>
+  fetch(request: Request, env?: object, context?: ExecutionContext): Response | Promise<Response>
   getPath(request: { readonly url: string }, options?: HonoContext): string
 }
 

@@ -1,11 +1,14 @@
 /** `test()` of a module with a database: the agent's code on a database in memory, with a clock that only `advance` moves. */
 import { fileURLToPath } from 'node:url'
+import { inspect } from 'node:util'
 import Driver from 'better-sqlite3'
 import { type Query, withQuery } from '../../client/encoding.ts'
 import type { StreamOptions } from '../../client/events.ts'
 import { type Caller, type Env, NO_CALLER } from '../contract/caller.ts'
 import { CommandKeys, KEY_REUSED_DETAIL } from '../contract/command-keys.ts'
+import { executionContext } from '../contract/execution-context.ts'
 import { RESULT_DROPPED, Rejection, rejectionOfCredentials } from '../contract/rejection.ts'
+import { UrlToken } from '../contract/url-token.ts'
 import { TestWatchers } from '../test-watch.ts'
 import type { AnyDatabaseDefinition } from './checks.ts'
 import { DatabaseMachine } from './machine.ts'
@@ -26,6 +29,8 @@ export interface TestInput extends StreamOptions {
 export class TestModule {
   readonly watchers = new TestWatchers()
   readonly #machine: DatabaseMachine
+  /** What routes have passed to `waitUntil` since the last `advance`. */
+  readonly #background: Promise<unknown>[] = []
   #timeMs = Date.now()
   #index = 0
 
@@ -58,7 +63,9 @@ export class TestModule {
     for (const [name, value] of Object.entries(given.headers ?? {}))
       if (value !== undefined && !request.headers.has(name)) request.headers.set(name, value)
     try {
-      return await this.#serve(request, await this.#callerOf(request, given))
+      const urlToken = new UrlToken(new URL(request.url).search, given.isVisitor ?? false)
+      const caller = await this.#callerOf(request, given, urlToken)
+      return await this.#serve(request, caller, urlToken.rest)
     } catch (error) {
       if (error instanceof Rejection) return error.getResponse()
       throw error
@@ -70,6 +77,8 @@ export class TestModule {
       throw new RangeError(`advance needs a number of milliseconds, but got ${ms}`)
     const endMs = this.#timeMs + ms
     const errors: unknown[] = []
+    while (this.#background.length > 0)
+      await this.#background.shift()?.catch(error => errors.push(error))
     const channelOf = () => this.#channel(NO_CALLER, null)
     const scheduler = new Scheduler(this.#machine, channelOf, (_, error) => errors.push(error))
     let rounds = 0
@@ -84,22 +93,22 @@ export class TestModule {
     if (errors.length > 0) throw errors[0]
   }
 
-  async #callerOf(request: Request, given: Partial<Caller>): Promise<Caller> {
+  async #callerOf(request: Request, given: Partial<Caller>, urlToken: UrlToken): Promise<Caller> {
     const { authenticate } = this.#machine
     const caller = { ...NO_CALLER, ...given, headers: Object.fromEntries(request.headers) }
     if (authenticate === null || 'auth' in given) return caller
     try {
-      return { ...caller, auth: await authenticate(caller) }
+      return { ...caller, auth: await authenticate(caller, urlToken) }
     } catch (error) {
       throw rejectionOfCredentials(error) ?? error
     }
   }
 
-  async #serve(request: Request, caller: Caller): Promise<Response> {
+  async #serve(request: Request, caller: Caller, search: string): Promise<Response> {
     const { ownRoutes, plainRoutes } = this.#machine
     const { method } = request
     const { isVisitor } = caller
-    const { pathname: path, search } = new URL(request.url)
+    const path = new URL(request.url).pathname
     const ignoresKey = isVisitor && ['GET', 'HEAD'].includes(method)
     const key = ignoresKey ? null : request.headers.get('Idempotency-Key')
     const sender = JSON.stringify([caller.user, caller.token, caller.address])
@@ -107,11 +116,18 @@ export class TestModule {
     const call = this.#channel(caller, keys)
     if (ownRoutes?.takes(path, isVisitor)) {
       keys?.allowSkipping()
-      return ownRoutes.app.fetch(request, ownRoutes.bind(call, path))
+      const context = executionContext(work => this.#keep(work))
+      return ownRoutes.app.fetch(request, ownRoutes.bind(call, path), context)
     }
     const body = new Uint8Array(await request.arrayBuffer())
     const response = await plainRoutes({ ...call, method, path, search, body, isVisitor })
     return new Response(response.body as string | Uint8Array<ArrayBuffer>, response)
+  }
+
+  /** Its error is printed like that of a route, because a test need not call `advance`. */
+  #keep(work: Promise<unknown>): void {
+    work.catch(error => process.stderr.write(`${inspect(error)}\n`))
+    this.#background.push(work)
   }
 
   #channel(caller: Caller, keys: CommandKeys | null): RouteCall {

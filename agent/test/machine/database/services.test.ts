@@ -162,3 +162,38 @@ t.test('routes call commands, and visitors reach only what is public', async t =
   t.equal(await (await call.fetch('/opener')).text(), 'private')
   t.strictSame(await call('GET /all'), ['a', 'b'])
 })
+
+t.test('?token= is an argument, unless authenticate reads that of a visitor', async t => {
+  const reads = (_, { urlToken }) => urlToken
+  const queries = { me: (_, args = 'default', { caller }) => [caller.auth, args] }
+  for (const [authenticate, isVisitor, search, expected] of [
+    [reads, true, '?token=a%2Bb&x=1+2', ['a+b', { x: '1 2' }]],
+    [reads, true, '?token=a&token=b', ['a', 'default']],
+    [reads, true, '?x=1', [null, { x: '1' }]],
+    [reads, false, '?token=a', [null, { token: 'a' }]],
+    [(_, { env }) => env.SECRET, true, '?token=a', ['made up', { token: 'a' }]],
+  ]) {
+    const call = started({ public: ['me'], authenticate, queries }).as({ isVisitor })
+    t.strictSame(await (await call.fetch(`/me${search}`)).json(), expected, search)
+  }
+})
+
+t.test('advance waits for waitUntil, and throws its error', async t => {
+  const printed = t.capture(process.stderr, 'write')
+  const call = started({
+    routes: ({ commands }) =>
+      new Hono().get('/add/:text', c => {
+        const later = new Promise(setImmediate)
+        c.executionCtx.passThroughOnException()
+        c.executionCtx.waitUntil(later.then(() => commands.add(c, c.req.param('text'))))
+        return c.text('accepted')
+      }),
+  })
+  t.equal(await call('GET /add/a'), 'accepted')
+  await call.advance(0)
+  t.strictSame(await call('GET /all'), ['a'])
+  t.equal(await call('GET /add/a'), 'accepted')
+  await t.rejects(call.advance(0), { code: 'CONSTRAINT_UNIQUE' })
+  t.equal(printed().length, 1)
+  await t.resolves(call.advance(0))
+})

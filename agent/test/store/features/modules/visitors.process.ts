@@ -15,6 +15,7 @@ import { Served } from '../../../fleet/features/sites/served.ts'
 import { longTest } from '../../../tier.ts'
 import { BROWSER, openTab } from '../../../ui/browser.ts'
 import { Operator, post, send } from './deployed.ts'
+import { testHabits } from './habits.ts'
 
 t.setTimeout(600_000)
 
@@ -150,6 +151,8 @@ t.test('a site is live only while its modules can respond', async t => {
     t.strictSame((await visit(node, 'GET /tally/me')).json(), ['127.0.0.7', 'guest'])
   }
 })
+
+t.test('habits of the web', t => testHabits(t, operator, gateways))
 
 t.test("a site that leads to the store's port gets warnings", async t => {
   const site = `site set old.example --tls off --respond 404 --path /fsm/shop --to :${leader.gatewayPort}`

@@ -3,6 +3,7 @@
 import type { Problem } from '../../../../framework/http/reply.ts'
 import { type Caller, NO_CALLER } from '../../../../machine/contract/caller.ts'
 import { rejectionOfCredentials } from '../../../../machine/contract/rejection.ts'
+import type { UrlToken } from '../../../../machine/contract/url-token.ts'
 import { bugProblem } from '../shared/fsm-problems.ts'
 import type { PassedRequest } from '../shared/protocol.ts'
 import { VISITOR_LIMITS } from '../shared/visitor-limits.ts'
@@ -33,7 +34,7 @@ export function callerOf({ caller, headers: list }: PassedRequest): Caller {
 /** Returns the caller with its `auth`, or why the request is refused. */
 export async function authenticated(
   authenticate: NonNullable<ModuleRoutes['authenticate']>,
-  caller: Caller,
+  { caller, urlToken }: { readonly caller: Caller; readonly urlToken: UrlToken },
 ): Promise<Caller | Problem> {
   const { authenticateMs } = VISITOR_LIMITS
   let timer: NodeJS.Timeout | undefined
@@ -43,7 +44,7 @@ export async function authenticated(
     timer = setTimeout(giveUp, authenticateMs)
   })
   try {
-    return { ...caller, auth: await Promise.race([authenticate(caller), late]) }
+    return { ...caller, auth: await Promise.race([authenticate(caller, urlToken), late]) }
   } catch (thrown) {
     const rejection = rejectionOfCredentials(thrown)
     if (rejection !== null) return rejection.problem

@@ -10,6 +10,7 @@ import {
 import type { Caller } from '../../../../machine/contract/caller.ts'
 import { type CommandKey, CommandKeys } from '../../../../machine/contract/command-keys.ts'
 import { RESULT_DROPPED, Rejection } from '../../../../machine/contract/rejection.ts'
+import { UrlToken } from '../../../../machine/contract/url-token.ts'
 import type { NamedCommand } from '../../../../machine/database/inner-calls.ts'
 import { featureLevelOf } from '../../../../shared/lib/releases.ts'
 import { latin1 } from '../../../../shared/os/buffers.ts'
@@ -92,6 +93,7 @@ export class Call extends HostedRequest implements SendingRoute {
   readonly waitsUntil: number
   /** The code around its commands and queries. */
   readonly route: Handler
+  readonly urlToken: UrlToken
   readonly #callerId: CallerId
   readonly #context: CallContext
   #caller: Caller | null = null
@@ -118,6 +120,7 @@ export class Call extends HostedRequest implements SendingRoute {
       name: `route ${FIRST_SEGMENT.exec(request.path)?.[0] ?? '/'}`,
       request: request.id,
     }
+    this.urlToken = new UrlToken(request.search, Boolean(request.caller?.site))
     this.waitsUntil = endOfWait(request)
     this.#callerId = callerIdOf(request)
     this.sequence = context.agent.view.sequence

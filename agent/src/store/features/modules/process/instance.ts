@@ -4,9 +4,9 @@
  */
 import { createRequire, isBuiltin } from 'node:module'
 import vm from 'node:vm'
+import { authenticatorOf } from '../../../../machine/authenticator.ts'
 import type { MachineHost, MemoryMachine } from '../../../../machine/contract/api.ts'
 import { withCallersIn } from '../../../../machine/contract/plain-routes.ts'
-import { reject } from '../../../../machine/database/reject.ts'
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import { createPlugIn } from '../../../engines/plugin/module.ts'
 import { plainRoutesIn } from '../../../engines/plugin/short-form.ts'
@@ -127,8 +127,6 @@ export function partsOf(exports: object, host: MachineHost): Omit<Instance, 'dis
     app,
     // Routes that the author has replaced would not check the list.
     public: plainRoutes === null ? [] : names,
-    authenticate: authenticate
-      ? async caller => (await authenticate(caller, { env: {}, reject })) ?? null
-      : null,
+    authenticate: authenticatorOf(authenticate, {}),
   }
 }

@@ -9,6 +9,7 @@ import { WHOLE_DATABASE_MS } from '../../../../shared/model/machine-data.ts'
 import { codeOf } from '../../../../shared/os/files.ts'
 import { trustHostRoots } from '../../../../shared/os/trusted-roots.ts'
 import { ignoredOverrides, refusedOverrides } from '../../../engines/plugin/short-form.ts'
+import { correctFetchedResponses } from '../shared/fetched-responses.ts'
 import { NOTE_FD } from '../shared/handler-note.ts'
 import { MOVED } from '../shared/hosted-request.ts'
 import { machineHost } from '../shared/machine-host.ts'
@@ -133,6 +134,7 @@ const agent: AgentLink = new AgentLink({
 writeNotesTo(NOTE_FD)
 output.captureConsole()
 trustHostRoots()
+correctFetchedResponses()
 replaceClocksAndRandomness()
 watchEffects()
 watchPrototypes()

@@ -1,4 +1,5 @@
 /** What runner.ts needs of a module's state, wherever that is kept. */
+import type { Authenticator } from '../../../../machine/authenticator.ts'
 import type { WebApp } from '../../../../machine/contract/api.ts'
 import type { Caller } from '../../../../machine/contract/caller.ts'
 import type { CommandKey } from '../../../../machine/contract/command-keys.ts'
@@ -31,8 +32,7 @@ export interface ModuleRoutes {
   readonly ownRoutes?: OwnRoutes | null
   /** Missing in a module whose routes do not know visitors, and so get none. */
   readonly public?: readonly string[]
-  /** Returns `caller.auth`. */
-  readonly authenticate?: ((caller: Caller) => Promise<unknown>) | null
+  readonly authenticate?: Authenticator | null
 }
 
 /** A state that can be read. */

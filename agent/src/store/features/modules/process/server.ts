@@ -149,7 +149,7 @@ export class Server implements CallContext {
     if (known) call.caller = { ...call.caller, auth: known.auth }
     else if (authenticate) {
       const handler = { name: 'function authenticate', request: call.request.id }
-      const caller = await runTraced(handler, () => authenticated(authenticate, call.caller))
+      const caller = await runTraced(handler, () => authenticated(authenticate, call))
       if ('code' in caller) return this.#refuse(call, caller)
       call.caller = caller
       // If it has waited for something, the first step is over.
@@ -185,12 +185,12 @@ function isAbandonedRead({ hasClientLeft, request: { method } }: Call): boolean 
 }
 
 async function servePlain(routes: PlainRoutes, call: Call): Promise<void> {
-  const { method, path, search, body } = call.request
+  const { method, path, body } = call.request
   try {
     const response = await routes({
       method,
       path,
-      search,
+      search: call.urlToken.rest,
       body: Buffer.from(body, 'latin1'),
       isVisitor: Boolean(call.request.caller?.site),
       hasKey: call.hasKey,

@@ -148,6 +148,11 @@ export abstract class HostedRequest {
       : null
   }
 
+  /** For an error in `waitUntil`. No client learns of it, so even a rejection is reported. */
+  reportLateError(thrown: unknown): void {
+    this.routeFailed(thrown)
+  }
+
   /** If the status allows the client to send the request again, what is left of the route must not write any more. */
   noteResponse(status: number): void {
     if (promisesNoChange(status) && this.lastError !== null)

@@ -1,5 +1,9 @@
 /** The host of a module's routes, deployed or with `--machine`: runs its app for a request, and takes the app's calls. */
 import type { MachineHost, WebApp } from '../../../../machine/contract/api.ts'
+import {
+  type ExecutionContext,
+  executionContext,
+} from '../../../../machine/contract/execution-context.ts'
 import { runAsAgent, runAsUser } from '../../../../shared/os/user-code.ts'
 import type { HostedRequest } from './hosted-request.ts'
 import type { View } from './protocol.ts'
@@ -37,16 +41,21 @@ export function machineHost(node: () => View['node']): MachineHost {
 
 /** Runs a route. Its errors become responses. @param env Hono's `c.env` */
 export async function runRoute(
-  app: { fetch(request: Request, env?: object): ReturnType<WebApp['fetch']> },
+  app: {
+    fetch(request: Request, env?: object, context?: ExecutionContext): ReturnType<WebApp['fetch']>
+  },
   request: Request,
   hosted: HostedRequest,
   env?: object,
 ): Promise<Response> {
   requests.set(request, hosted)
+  const context = executionContext(work =>
+    work.catch(error => runAsAgent(() => hosted.reportLateError(error))),
+  )
   let response: Response
   try {
     observeErrors(app)
-    response = await runAsUser(() => app.fetch(request, env))
+    response = await runAsUser(() => app.fetch(request, env, context))
     if (typeof response?.status !== 'number') throw new TypeError('a route must return a Response')
     if (response.status === 500) response = uncovered(response, hosted)
   } catch (error) {

@@ -22,6 +22,7 @@ import { runAsUser } from '../../../../../../shared/os/user-code.ts'
 import { HOP_BY_HOP } from '../../../../../http/hop-by-hop.ts'
 import { missingReply, type PluginHandler } from '../../../../../http/listener.ts'
 import { reserveReply } from '../../../../../http/reply-memory.ts'
+import { correctFetchedResponses } from '../../../shared/fetched-responses.ts'
 import {
   locationForClient,
   machineHost,
@@ -50,6 +51,7 @@ function appOf(api: Api): PluginApp | null {
   const { plugin } = api
   if (plugin === null || plugin.routes === null) return null
   const { routes } = plugin
+  correctFetchedResponses()
   let firstWait: Promise<unknown> | null = null
   return {
     api,
