@@ -9,6 +9,7 @@ import { brotliCompressSync, deflateSync, gunzipSync, gzipSync } from 'node:zlib
 import type { Test } from 'tap'
 import { gatewayUrl, type NodePlace } from '../../../../../scripts/lib/layout.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
+import { withoutMemory } from '../../../nginx-program.ts'
 import type { Operator } from './deployed.ts'
 
 const TEXT = 'Some text that is worth compressing. '.repeat(100)
@@ -60,6 +61,10 @@ export default defineMachine({
       c.executionCtx.waitUntil(later.then(() => commands[c.req.param('command')](c)))
       return c.body(null, 202)
     })
+    .get('/now', c => {
+      c.executionCtx.waitUntil(commands.click(c))
+      return c.body(null, 202)
+    })
     .get('/check', c => {
       for (const cookie of ${JSON.stringify(COOKIES)}.slice(0, c.req.header('Count')))
         c.header('Set-Cookie', cookie, { append: true })
@@ -69,6 +74,7 @@ export default defineMachine({
 
 async function startOrigin(t: Test): Promise<string> {
   const server = createServer(({ url = '' }, response) => {
+    if (url === '/check') return void response.writeHead(204, { 'Set-Cookie': COOKIES }).end()
     const { coding = 'gzip', status = 200 } = Object.fromEntries(new URLSearchParams(url.slice(1)))
     const body = ENCODED[coding]
     const length = Number(status) === 204 ? {} : { 'Content-Length': body.length }
@@ -101,9 +107,11 @@ function logsBelow(directory: string): string[] {
 /** @param gateways the leader first */
 export async function testHabits(t: Test, operator: Operator, gateways: readonly NodePlace[]) {
   const [leader, follower] = gateways
-  await operator.deploy('habits.js', moduleFor(await startOrigin(t)))
+  const origin = await startOrigin(t)
+  await operator.deploy('habits.js', moduleFor(origin))
   const options = `--tls off --machine habits --access-log json
-    --path /guarded --machine habits --auth-url machine:habits/check`
+    --path /guarded --machine habits --auth-url machine:habits/check
+    --path /outside --machine habits --auth-url ${origin}check`
   await operator.run('site', 'set', 'habits.example', ...options.split(/\s+/))
   for (const node of gateways)
     await until('it is served', async () => (await visit(node, 'GET /clicks')).status === 200)
@@ -138,14 +146,22 @@ export async function testHabits(t: Test, operator: Operator, gateways: readonly
   })
 
   await t.test('waitUntil runs commands after the response, and reports errors', async t => {
-    const requests = [[leader, 'GET'], ...gateways.map(node => [node, 'POST'])]
-    for (const [node, method] of requests)
-      t.equal((await visit(node, `${method} /later/click`)).status, 202)
+    const requests = [
+      ...[leader, follower].map(node => [node, 'GET /later/click']),
+      ...gateways.map(node => [node, 'POST /later/click']),
+      ...gateways.map(node => [node, 'GET /now']),
+    ]
+    for (const [node, line] of requests) t.equal((await visit(node, line)).status, 202, line)
     const clicks = async () => JSON.parse((await visit(leader, 'GET /clicks')).body)[0]
     await until('all are counted', async () => (await clicks()) === requests.length)
     await visit(leader, 'GET /later/refuse')
     await until('the error is shown', async () =>
       /route.*refused after the response/s.test(await operator.run('machine', 'show', 'habits')),
+    )
+    t.notMatch(
+      await operator.run('machine', 'show', 'habits'),
+      'begins again',
+      'a move is no error',
     )
   })
 
@@ -155,6 +171,9 @@ export async function testHabits(t: Test, operator: Operator, gateways: readonly
         const { headers } = await visit(node, 'GET /guarded/clicks', { Count })
         t.strictSame(headers['set-cookie'] ?? [], COOKIES.slice(0, Count))
       }
+    const { headers } = await visit(follower, 'GET /outside/clicks')
+    // The older nginx of the tests keeps only the first line of a service that is no module.
+    t.strictSame(headers['set-cookie'], withoutMemory() ? COOKIES.slice(0, 1) : COOKIES)
   })
 
   await t.test('watchers with tokens share an evaluation, and no log has a token', async t => {

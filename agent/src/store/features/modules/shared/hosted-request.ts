@@ -148,9 +148,10 @@ export abstract class HostedRequest {
       : null
   }
 
-  /** For an error in `waitUntil`. No client learns of it, so even a rejection is reported. */
+  /** For an error in `waitUntil`. No client learns of it, so even a rejection is reported, but not a move. */
   reportLateError(thrown: unknown): void {
-    this.routeFailed(thrown)
+    const hasMoved = thrown instanceof Unserved && thrown.code === MOVED.problem.code
+    if (!hasMoved) this.routeFailed(thrown)
   }
 
   /** If the status allows the client to send the request again, what is left of the route must not write any more. */
