@@ -56,6 +56,8 @@ t.test('the reads that an edge may make without a token', async t => {
       'GET fleet-events',
       'GET fleet-history',
       'GET fleet-self',
+      'GET machine-logs',
+      'GET machine-logs-self',
       'GET machine-report',
       'GET machines',
       'GET member-status',

@@ -14,11 +14,17 @@ import type { Command } from '../../../cli/command.ts'
 import type { Context } from '../../../cli/context.ts'
 import { sizeText } from '../../../shared/lib/size-text.ts'
 import { namesText } from '../../../shared/model/gateways/progress-text.ts'
+import { KEPT, LOG_LINES } from '../../../shared/model/machine-logs.ts'
 import { DATABASE_MIB, MACHINES_PATH, STATE_MIB } from '../../../shared/model/machines.ts'
 import { exportData, query } from './cli/data.ts'
 import { deploy } from './cli/deploy.ts'
+import { logs, parseLines } from './cli/logs.ts'
 import { fetchMachines, requireMachine } from './cli/requests.ts'
 import { show } from './cli/show.ts'
+
+const LOGS_EPILOGUE = `
+Each agent keeps up to ${KEPT.console.lines} console lines and ${KEPT.error.lines} errors of a module in memory.
+With --follow, --json prints one entry on each line.`
 
 export function addMachineCommands(program: Command): void {
   const group = program
@@ -64,6 +70,15 @@ export function addMachineCommands(program: Command): void {
     .argument('[name]', 'default: all')
     .examples('raft-nginx machine show seats')
     .reads(show)
+  group
+    .command('logs')
+    .description('show its console lines and errors from all nodes, with handlers and stacks')
+    .argument('<name>', 'as in "machine show"')
+    .option('-n, --lines <count>', 'how many of the newest', parseLines, LOG_LINES.default)
+    .option('-f, --follow', 'go on with new lines, until Ctrl-C')
+    .addHelpText('after', LOGS_EPILOGUE)
+    .examples('raft-nginx machine logs seats --follow')
+    .reads(logs)
   group
     .command('query')
     .description("run a SELECT on a state machine's database")

@@ -10,6 +10,8 @@ import { DeploymentRefused } from './agent/deployments/transition.ts'
 import { Modules } from './agent/modules.ts'
 import { Sandbox } from './agent/processes/sandbox/sandbox.ts'
 import { Overtaken } from './agent/records.ts'
+import { LOG_ROUTES } from './agent/reports/log-routes.ts'
+import { Logs } from './agent/reports/logs.ts'
 import { addMetrics } from './agent/reports/metrics.ts'
 import { Reports } from './agent/reports/reports.ts'
 import { FSM_ROUTE } from './agent/requests/fsm-route.ts'
@@ -23,7 +25,7 @@ import { Healing } from './agent/upkeep/healing.ts'
 export { createPluginHandler } from './agent/requests/plugin/plugin-routes.ts'
 
 export const MODULES = {
-  routes: [...ROUTES, ...DATA_ROUTES, FSM_ROUTE, LEADER_ROUTE],
+  routes: [...ROUTES, ...DATA_ROUTES, ...LOG_ROUTES, FSM_ROUTE, LEADER_ROUTE],
   start(agent) {
     if (agent.machine.kind !== 'keys') return null
     const sandbox = new Sandbox(agent, () => backupDirectoryOf(agent.ledger))
@@ -37,6 +39,7 @@ export const MODULES = {
       toLeader,
       visitorServer,
       reports: new Reports(agent, modules),
+      logs: new Logs(agent.gather, modules),
       clock: agent.clock,
     }
   },

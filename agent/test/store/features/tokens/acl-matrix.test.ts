@@ -112,6 +112,8 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'POST machine-download': 'a',
   'POST machine-upload': 'a',
   'GET machine-report': 'ma',
+  'GET machine-logs': 'a',
+  'GET machine-logs-self': 'a',
   'GET strict': 'sma',
   'PUT strict': 'a',
   'GET openings': 'ma',

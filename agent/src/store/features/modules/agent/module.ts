@@ -320,6 +320,7 @@ export class Module {
         push: results => requests.streams.push(results),
         report: report => this.#onReport(process(), report),
       },
+      log: this.output.log.sinkFor(this.records.name, first.deployment.version),
       view: () => {
         const isRetired = current() === null
         const mayRun =
@@ -388,7 +389,10 @@ export class Module {
 
   #restart(message: string, part = 'process'): void {
     const { clock } = this.#agent
-    this.output.addError({ time: clock.clusterMs(), part, message, at: null })
+    const time = clock.clusterMs()
+    this.output.addError({ time, part, message, at: null })
+    const log = this.output.log.sinkFor(this.records.name, this.current()?.deployment.version ?? 0)
+    log({ time, handler: part, kind: 'error', text: message })
     const hadState = this.state === 'running' || this.state === 'differs'
     const waitMs = hadState ? 0 : this.#restartMs
     // The first failure of a start may have any cause.

@@ -32,6 +32,7 @@ import {
   namesWithData,
   Overtaken,
 } from './records.ts'
+import { ModuleLog } from './reports/module-log.ts'
 
 type KeyStore = Extract<ConfiguredMachine, { kind: 'keys' }>
 
@@ -45,6 +46,8 @@ const STOP_WAIT_MS = { LEADER: 3_000, FOLLOWER: 1_500, POLL: 20 }
 
 export class Modules {
   readonly transfers: Transfers
+  /** What new code has logged while this node tried it. */
+  readonly trialLog: ModuleLog = new ModuleLog()
   readonly #agent: ModuleAgent
   readonly #store: KeyStore
   readonly #names: () => readonly string[]
@@ -104,6 +107,9 @@ export class Modules {
     const context = {
       agent: this.#agent,
       levels,
+      log: this.trialLog,
+      moduleFrom: (file: string) =>
+        this.deployed().find(({ current }) => current.deployment.file === file)?.module,
       all: () => this.deployed().map(({ current }) => current),
       moduleOf: (name: string) => this.#moduleOf(name),
     }

@@ -40,12 +40,14 @@ import {
   PACKED_CODE_BYTES_MAX,
 } from '../../../../shared/model/machines.ts'
 import type { Modules } from './modules.ts'
+import type { Logs } from './reports/logs.ts'
 import { ALLOW_COMMAND, REPORT_PATH, type Reports } from './reports/reports.ts'
 import { SNAPSHOT_PATH, snapshotReply, snapshotRequest } from './upkeep/healing.ts'
 
 export interface Service {
   readonly modules: Modules
   readonly reports: Reports
+  readonly logs: Logs
 }
 
 const COMMON = { needsKeys: true, tag: 'cluster' } as const
@@ -136,15 +138,19 @@ function isAgent({ api: { peers }, incoming: { socket } }: Request<unknown>): bo
 }
 
 /** Errors and `console` lines may quote the state, so they are for those who may have all data. */
+export async function maySeeOutput(request: Request): Promise<boolean> {
+  // The token comes first: a relay sends the page's requests with the certificate of its node.
+  return (
+    isAdminsToken(request) ??
+    (isAgent(request) || request.api.peers.insecure || (await isLocalOperator(request)))
+  )
+}
+
 async function withoutOutput<Report extends { readonly machines: readonly object[] }>(
   report: Report,
   request: Request,
 ): Promise<Report> {
-  // The token comes first: a relay sends the page's requests with the certificate of its node.
-  const maySee =
-    isAdminsToken(request) ??
-    (isAgent(request) || request.api.peers.insecure || (await isLocalOperator(request)))
-  if (maySee) return report
+  if (await maySeeOutput(request)) return report
   return { ...report, machines: report.machines.map(each => ({ ...each, errors: [], lines: [] })) }
 }
 

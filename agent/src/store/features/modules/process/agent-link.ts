@@ -19,6 +19,8 @@ import { output } from './output.ts'
 import { agentClock } from './real-clocks.ts'
 
 const REPORT_MS = 500
+/** A line cannot be sent when it is written: the time limit might interrupt that, and break the channel. */
+const NEWS_MS = 50
 
 export class AgentLink {
   /** As of the agent's last message. */
@@ -53,6 +55,7 @@ export class AgentLink {
     this.call = channel.call
     this.tell = channel.tell.bind(channel)
     setInterval(() => this.report(), REPORT_MS)
+    setInterval(() => output.hasNews && this.report(), NEWS_MS)
   }
 
   append(batch: NewBatch): Promise<Appended> {
@@ -89,11 +92,14 @@ export class AgentLink {
     const work = { part }
     this.#works.add(work)
     await this.call('working', part, limitMs)
+    output.work = part
     try {
       return await act()
     } finally {
       this.#works.delete(work)
-      this.tell('working', [...this.#works].at(-1)?.part ?? null)
+      output.work = [...this.#works].at(-1)?.part ?? null
+      if (output.hasNews) this.report()
+      this.tell('working', output.work)
     }
   }
 

@@ -11,7 +11,7 @@ import { messageOf } from '../../../../shared/lib/error-message.ts'
 import { createPlugIn } from '../../../engines/plugin/module.ts'
 import { plainRoutesIn } from '../../../engines/plugin/short-form.ts'
 import type { ModuleRoutes } from './module-state.ts'
-import { BUNDLE_NAME } from './output.ts'
+import { BUNDLE_NAME } from './stacks.ts'
 
 export interface Instance extends ModuleRoutes {
   readonly machine: MemoryMachine

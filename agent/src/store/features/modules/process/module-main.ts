@@ -46,7 +46,7 @@ const host = machineHost(() => agent.view.node)
 
 async function load(packed: Uint8Array): Promise<Loaded> {
   const bundle = JSON.parse(gunzipSync(packed).toString())
-  output.mapText = bundle.map
+  output.stacks.mapText = bundle.map
   const evaluate = evaluatorOf(bundle.code)
   const first = await evaluate(async exports => {
     const definition = definitionIn(exports)

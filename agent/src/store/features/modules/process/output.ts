@@ -1,47 +1,56 @@
-/** Collects the errors and the `console` lines of the user's code, for `machine show`. */
+/** Collects the errors and the `console` lines of the user's code, for `machine logs` and `machine show`. */
 import { Console } from 'node:console'
-import { SourceMap } from 'node:module'
 import type { Writable } from 'node:stream'
 import { inspect } from 'node:util'
 import { NotRepeated } from '../../../../machine/effects.ts'
 import { messageWithCauses } from '../../../../shared/lib/error-message.ts'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
-import type { ConsoleLine } from '../../../../shared/model/machines.ts'
-import type { Failure, Report } from '../shared/protocol.ts'
+import { LOG_CHARS_MAX } from '../../../../shared/model/machine-logs.ts'
+import {
+  type Failure,
+  type OutputLine,
+  REPORTED_LINES_MAX,
+  type Report,
+} from '../shared/protocol.ts'
 import { realTime } from './real-clocks.ts'
+import { noteLine, runningHandler } from './running-handler.ts'
+import { Stacks } from './stacks.ts'
 
-/** The name of the user's bundle in stack traces. */
-export const BUNDLE_NAME = 'deployed-bundle.mjs'
-const FRAME = /deployed-bundle\.mjs:(\d+):(\d+)/g
+/** For an error in `machine show`. */
 const CHARS_MAX = 500
-/** For each list, between two reports. */
-const ITEMS_MAX = 50
+/** Between two reports. */
+const ERRORS_MAX = 50
+/** The name of the running handler says more than these parts do. */
+const PARTS_OF_HANDLERS = ['command', 'apply', 'query', 'route']
 
 export class Output {
   /** Above 0 while the code runs something that it has run before. */
   repetitions = 0
-  /** The bundle's source map, as JSON. */
-  mapText = ''
+  /** What runs outside handlers, such as `migrations`. */
+  work: string | null = null
+  readonly stacks: Stacks = new Stacks()
   /** Hides the module's secrets. */
   mask = (text: string): string => text
-  #map: SourceMap | null = null
   #errors: Failure[] = []
-  #lines: ConsoleLine[] = []
+  readonly #lines: Record<OutputLine['kind'], OutputLine[]> = { console: [], error: [] }
+  #lineCount = 0
 
   get hasErrors(): boolean {
     return this.#errors.length > 0
   }
 
   get hasNews(): boolean {
-    return this.hasErrors || this.#lines.length > 0
+    return this.hasErrors || this.#lines.console.length > 0
   }
 
   /** Replaces the global `console`. */
   captureConsole(): void {
     // No real stream: one that the time limit interrupts in a write never writes again.
     const stdout = {
-      write: (text: string) =>
-        add(this.#lines, { time: realTime(), text: this.mask(text).trimEnd().slice(0, CHARS_MAX) }),
+      write: (text: string) => {
+        const translated = parsedOrNull(() => this.stacks.translate(text)) ?? text
+        this.#addLine('console', runningHandler()?.name ?? this.work, translated)
+      },
     } as unknown as Writable
     const own = new Console({ stdout, colorMode: false, ignoreErrors: false })
     for (const [name, print] of Object.entries(own)) {
@@ -58,7 +67,12 @@ export class Output {
 
   addError(part: string, thrown: unknown): void {
     if (thrown instanceof NotRepeated) return
-    add(this.#errors, { time: realTime(), part, ...this.#describe(thrown) })
+    add(this.#errors, { time: realTime(), part, ...this.#describe(thrown) }, ERRORS_MAX)
+    const handler = PARTS_OF_HANDLERS.includes(part) ? runningHandler()?.name : null
+    const frames = parsedOrNull(() => this.stacks.framesOf(thrown)) ?? ''
+    // A long message leaves room for the stack.
+    const message = this.#messageOf(thrown).slice(0, LOG_CHARS_MAX / 2)
+    this.#addLine('error', handler ?? part, message + frames)
   }
 
   /** For an operator, such as `TypeError: who is undefined (seats.ts:12)`. */
@@ -68,36 +82,48 @@ export class Output {
   }
 
   take(): Pick<Report, 'errors' | 'lines'> {
-    return { errors: this.#errors.splice(0), lines: this.#lines.splice(0) }
+    const lines = [...this.#lines.console.splice(0), ...this.#lines.error.splice(0)]
+    return { errors: this.#errors.splice(0), lines }
+  }
+
+  #addLine(kind: OutputLine['kind'], handler: string | null, given: string): void {
+    const whole = this.mask(given).trimEnd()
+    // A slice alone would keep the whole text in memory.
+    const text =
+      whole.length > LOG_CHARS_MAX
+        ? structuredClone(`${whole.slice(0, LOG_CHARS_MAX - 1)}…`)
+        : whole
+    const line = {
+      number: ++this.#lineCount,
+      time: realTime(),
+      // The name of a route is a part of its path.
+      handler: handler && this.mask(handler),
+      kind,
+      text,
+    }
+    add(this.#lines[kind], line, REPORTED_LINES_MAX[kind])
+    noteLine(line)
+  }
+
+  #describe(thrown: unknown): Pick<Failure, 'message' | 'at'> {
+    return {
+      message: this.#messageOf(thrown).slice(0, CHARS_MAX),
+      at: parsedOrNull(() => this.stacks.lineOf(thrown))?.slice(-CHARS_MAX) ?? null,
+    }
   }
 
   /** Any value can be thrown, also one whose getters throw. */
-  #describe(thrown: unknown): Pick<Failure, 'message' | 'at'> {
+  #messageOf(thrown: unknown): string {
     const message = parsedOrNull(() => {
       if (!(thrown instanceof Error)) return typeof thrown === 'string' ? thrown : inspect(thrown)
       return `${thrown.name === 'Error' ? '' : `${thrown.name}: `}${messageWithCauses(thrown)}`
     })
-    return {
-      message: this.mask(message ?? 'a value that cannot be printed').slice(0, CHARS_MAX),
-      at: parsedOrNull(() => this.#lineOf(thrown)),
-    }
-  }
-
-  /** The innermost call that is not in a library. */
-  #lineOf(thrown: unknown): string | null {
-    if (!(thrown instanceof Error)) return null
-    this.#map ??= new SourceMap(JSON.parse(this.mapText))
-    for (const [, line, column] of String(thrown.stack).matchAll(FRAME)) {
-      const entry = this.#map.findEntry(Number(line) - 1, Number(column) - 1)
-      if (!('originalSource' in entry) || entry.originalSource.includes('node_modules/')) continue
-      return `${entry.originalSource.slice(-CHARS_MAX)}:${entry.originalLine + 1}`
-    }
-    return this.#lineOf(thrown.cause)
+    return this.mask(message ?? 'a value that cannot be printed')
   }
 }
 
-function add<Item>(list: Item[], item: Item): void {
-  if (list.push(item) > ITEMS_MAX) list.shift()
+function add<Item>(list: Item[], item: Item, max: number): void {
+  if (list.push(item) > max) list.shift()
 }
 
 export const output: Output = new Output()

@@ -7,7 +7,8 @@ import { createHook, executionAsyncResource } from 'node:async_hooks'
 import { writeSync } from 'node:fs'
 import * as cbor from '../../../../machine/cbor/format.ts'
 import { latin1 } from '../../../../shared/os/buffers.ts'
-import type { Handler } from '../shared/handler-note.ts'
+import { type Handler, NOTE_BYTES_MAX, NOTED_LINES_BYTES } from '../shared/handler-note.ts'
+import type { OutputLine } from '../shared/protocol.ts'
 import { realNow } from './real-clocks.ts'
 
 /** After so many callbacks, tracing stops for the rest of this time. */
@@ -22,6 +23,8 @@ let declared: Handler | null = null
 /** For each callback that is under way, the handler that has scheduled it. */
 const traced: (Handler | undefined)[] = []
 const origins = new WeakMap<object, Handler>()
+/** Where the next line goes, after the note. */
+let lineOffset = 0
 let budget = { callbacks: 0, endsAt: 0 }
 
 const hook = createHook({
@@ -51,6 +54,22 @@ export function writeNotesTo(descriptor: number): void {
 export function noteRunning(handler: Handler | null): void {
   declared = handler
   write()
+}
+
+export function runningHandler(): Handler | null {
+  return declared ?? traced[traced.length - 1] ?? null
+}
+
+/** Saves a line for the case that the process ends before its next report. It overwrites the oldest ones. */
+export function noteLine(line: OutputLine): void {
+  if (fd === null) return
+  try {
+    const bytes = Buffer.from(`\n${JSON.stringify(line)}\n`)
+    if (lineOffset + bytes.length > NOTED_LINES_BYTES) lineOffset = 0
+    lineOffset += writeSync(fd, bytes, 0, bytes.length, NOTE_BYTES_MAX + lineOffset)
+  } catch {
+    // The report has the line too.
+  }
 }
 
 /** Runs a handler that may go on asynchronously. */
@@ -90,7 +109,7 @@ function renewBudget(): boolean {
 }
 
 function write(): void {
-  const handler = declared ?? traced[traced.length - 1] ?? null
+  const handler = runningHandler()
   if (handler === written || fd === null) return
   written = handler
   try {

@@ -1,11 +1,13 @@
 /**
  * A process that hangs or aborts sends no last message. So before each handler it writes one line of JSON at the start of a
- * file that it has inherited, and the agent reads that line when the process has ended.
+ * file that it has inherited, and the agent reads that line when the process has ended. The latest lines of its log follow in
+ * the same file.
  */
 
 /** The first descriptor after the channel. */
 export const NOTE_FD = 4
 export const NOTE_BYTES_MAX = 1024
+export const NOTED_LINES_BYTES = 64 * 1024
 
 export interface TimerAttempt {
   readonly id: string

@@ -3,7 +3,8 @@
 import type { Problem, ReplyStatus } from '../../../../framework/http/reply.ts'
 import type { Caller, Env } from '../../../../machine/contract/caller.ts'
 import type { Effect } from '../../../../machine/effects.ts'
-import type { ConsoleLine, MachineError, TimerSummary } from '../../../../shared/model/machines.ts'
+import type { LogLine } from '../../../../shared/model/machine-logs.ts'
+import type { MachineError, TimerSummary } from '../../../../shared/model/machines.ts'
 import type { DatabaseCalls, DatabaseChange, DatabaseView } from './database-protocol.ts'
 import type { Handler } from './handler-note.ts'
 
@@ -173,6 +174,12 @@ export const LOSSY_SNAPSHOT = 'incomplete snapshot'
 
 export type Failure = Omit<MachineError, 'count'>
 
+/** A process numbers its lines from 1, so a gap shows how many it has dropped. */
+export type OutputLine = Pick<LogLine, 'number' | 'time' | 'handler' | 'kind' | 'text'>
+
+/** A report has only the newest lines of each kind. */
+export const REPORTED_LINES_MAX = { console: 1_000, error: 200 } as const
+
 /** What the process of a module has found out about it. */
 export interface Findings {
   /** Where a forced replay has differed. The process then runs, but only for local reads (rule F7). */
@@ -199,7 +206,7 @@ export interface Report {
   readonly isPublic?: boolean
   readonly findings: Findings
   readonly errors: readonly Failure[]
-  readonly lines: readonly ConsoleLine[]
+  readonly lines: readonly OutputLine[]
   /** Only from the leader of a module with a database. */
   readonly timers?: TimerSummary | undefined
 }

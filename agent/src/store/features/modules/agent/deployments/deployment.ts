@@ -28,6 +28,7 @@ import {
   Overtaken,
   writeRows,
 } from '../records.ts'
+import { type TrialContext, trialLogOf } from '../reports/trial-log.ts'
 import { CreationTransition, MigrationTransition } from './database-transition.ts'
 import {
   isImport,
@@ -50,7 +51,7 @@ const MIB = 2 ** 20
 /** How long it waits for the routes that have written, and have not yet responded. */
 const DRAIN_MS = 10_000
 
-export interface DeploymentContext {
+export interface DeploymentContext extends TrialContext {
   readonly agent: ModuleAgent
   readonly levels: Levels
   /** Those that are deployed. */
@@ -94,10 +95,11 @@ export class DeploymentRun {
     }
     const subject = () => this.#transition
     const stateBytesMax = Math.max(asked, ...limits)
+    const { log, onFailure } = trialLogOf(context, module, this.#request.file)
     this.#trial = await refusing(
-      sideProcess(context.agent, { module, subject, stateBytesMax, readEnv }),
+      sideProcess(context.agent, { module, subject, stateBytesMax, readEnv, log }),
     )
-    const loaded = await refusing(this.#trial.call('load', this.#packed))
+    const loaded = await refusing(this.#trial.call('load', this.#packed).catch(onFailure))
     this.#requireSameName(loaded.name)
     if (loaded.refusal) throw new DeploymentRefused(loaded.refusal)
     return loaded

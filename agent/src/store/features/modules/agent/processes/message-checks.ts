@@ -8,11 +8,17 @@
 import { z } from 'zod'
 import { decodeOrNull } from '../../../../../shared/lib/bytes.ts'
 import { WHOLE_DATABASE_MS } from '../../../../../shared/model/machine-data.ts'
+import { LOG_CHARS_MAX, TIME_MS_MAX } from '../../../../../shared/model/machine-logs.ts'
 import { DATABASE_MIB, MACHINE_NAME } from '../../../../../shared/model/machines.ts'
 import type { Check } from '../../../../children/channel.ts'
 import { BEYOND_LATIN1 } from '../../../../children/plain-data.ts'
 import { decodeBatch, PART_BYTES } from '../../shared/database-formats.ts'
-import type { AgentEnd, PassedResponse, ProcessEnd } from '../../shared/protocol.ts'
+import {
+  type AgentEnd,
+  type PassedResponse,
+  type ProcessEnd,
+  REPORTED_LINES_MAX,
+} from '../../shared/protocol.ts'
 import { VISITOR_LIMITS } from '../../shared/visitor-limits.ts'
 import { requestHead, routeStage } from '../requests/request-head.ts'
 import { allowedHeaders } from './response-headers.ts'
@@ -22,8 +28,6 @@ const MIB = 2 ** 20
 const PARTS_MAX = (8 * DATABASE_MIB.max * MIB) / PART_BYTES
 /** Twice the largest command. */
 const BATCH_BYTES_MAX = 8 * MIB
-/** The last time that a `Date` can print. */
-const TIME_MS_MAX = 8.64e15
 const DAY_MS = 86_400_000
 /** Of each list in a report. */
 const REPORTED_MAX = 100
@@ -120,6 +124,17 @@ function requireField(field: string, isValid: boolean): void {
   if (!isValid) throw new Error(`it has sent a response with an invalid ${field}`)
 }
 
+export const outputLine = z.object({
+  time,
+  number: z
+    .int()
+    .min(1)
+    .max(2 ** 40),
+  handler: textOf(200).nullable(),
+  kind: z.enum(['console', 'error']),
+  text: textOf(LOG_CHARS_MAX),
+})
+
 const report = z.object({
   state: z.enum(['starting', 'running', 'differs']),
   isPublic: z.boolean().exactOptional(),
@@ -131,7 +146,7 @@ const report = z.object({
     heapShare: z.number().min(0),
   }),
   errors: listOf(z.object({ time, part: line, message: text, at: line.nullable() }), REPORTED_MAX),
-  lines: listOf(z.object({ time, text }), REPORTED_MAX),
+  lines: listOf(outputLine, REPORTED_LINES_MAX.console + REPORTED_LINES_MAX.error),
   timers: z
     .object({
       waiting: count,

@@ -7,7 +7,8 @@ import type { Cancel, Clock } from '../../../../../shared/os/clock.ts'
 import { MODULE_MARK } from '../../../../../shared/os/process-sockets.ts'
 import { Child, type ChildOptions, type Ending } from '../../../../children/child.ts'
 import type { Handler } from '../../shared/handler-note.ts'
-import type { AgentEnd, ProcessEnd, Snapshot, View } from '../../shared/protocol.ts'
+import type { AgentEnd, OutputLine, ProcessEnd, Snapshot, View } from '../../shared/protocol.ts'
+import type { LineSink } from '../reports/module-log.ts'
 import { checkMessage } from './message-checks.ts'
 import { NoteFile } from './note-file.ts'
 import { type Confinement, NEEDS_NEW_SANDBOX } from './sandbox/sandbox.ts'
@@ -53,6 +54,7 @@ export interface ProcessEnding extends Ending {
 /** Who uses the process. */
 export interface Owner {
   readonly offers: Omit<AgentEnd, 'working'>
+  readonly log: LineSink
   view(): View
   onEnd(ending: ProcessEnding): void
 }
@@ -78,6 +80,8 @@ export class ModuleProcess {
   #stopSandboxWatch: Cancel = () => {}
   #owner: Owner
   #part: string | null = 'load'
+  /** The number of the last line that the owner has got. */
+  #logged = 0
 
   /** @throws if the host has no memory for another process */
   constructor({ clock, confinement, stateBytesMax, ...owner }: ProcessOptions) {
@@ -86,7 +90,7 @@ export class ModuleProcess {
     const heapMib = HEAP_PER_STATE * stateMib
     this.#owner = owner
     this.#offers = {
-      ...this.#stalls.watch(owner.offers),
+      ...this.#offersOf(owner),
       working: (part, limitMs = longMs) => {
         this.#stalls.noteProgress()
         this.#part = part
@@ -118,6 +122,7 @@ export class ModuleProcess {
         stopProbes()
         this.#stopSandboxWatch()
         this.hasEnded = true
+        this.#log(this.#note.lines())
         const noted = this.#note.close()
         const handler = this.#part === null ? noted : null
         this.#owner.onEnd({ ...ending, why, part: this.#part, handler })
@@ -147,11 +152,29 @@ export class ModuleProcess {
 
   handTo(owner: Owner): void {
     this.#owner = owner
-    Object.assign(this.#offers, this.#stalls.watch(owner.offers))
+    Object.assign(this.#offers, this.#offersOf(owner))
   }
 
   kill(why: string): void {
     this.#child.kill(why)
+  }
+
+  #offersOf({ offers }: Owner): Owner['offers'] {
+    return this.#stalls.watch<Owner['offers']>({
+      ...offers,
+      report: report => {
+        this.#log(report.lines)
+        offers.report(report)
+      },
+    })
+  }
+
+  #log(lines: readonly OutputLine[]): void {
+    for (const line of lines.toSorted((a, b) => a.number - b.number)) {
+      if (line.number <= this.#logged) continue
+      this.#owner.log(line, line.number - this.#logged - 1)
+      this.#logged = line.number
+    }
   }
 
   #watchSandbox(confinement: Confinement, clock: Clock): void {

@@ -5,7 +5,9 @@ import { devNull, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { z } from 'zod'
 import { parsedOrNull } from '../../../../../shared/lib/parsed-or-null.ts'
-import { type Handler, NOTE_BYTES_MAX } from '../../shared/handler-note.ts'
+import { type Handler, NOTE_BYTES_MAX, NOTED_LINES_BYTES } from '../../shared/handler-note.ts'
+import type { OutputLine } from '../../shared/protocol.ts'
+import { outputLine } from './message-checks.ts'
 
 const handler = z.object({
   name: z.string().transform(name => name.replace(/[^ -~]/g, '?')),
@@ -19,7 +21,15 @@ export class NoteFile {
 
   /** Frees whatever else the process has written. */
   trim(): void {
-    parsedOrNull(() => ftruncateSync(this.fd, NOTE_BYTES_MAX))
+    parsedOrNull(() => ftruncateSync(this.fd, NOTE_BYTES_MAX + NOTED_LINES_BYTES))
+  }
+
+  /** The latest lines of the log, in any order. One that is partly overwritten is left out. */
+  lines(): OutputLine[] {
+    const bytes = Buffer.alloc(NOTED_LINES_BYTES)
+    parsedOrNull(() => readSync(this.fd, bytes, { position: NOTE_BYTES_MAX }))
+    const texts = bytes.toString().match(/^\{"number":[^\n]{50,}/gm) ?? []
+    return texts.flatMap(text => parsedOrNull(() => outputLine.parse(JSON.parse(text))) ?? [])
   }
 
   /** @returns the handler that was running; null if none was, or if the note is invalid */

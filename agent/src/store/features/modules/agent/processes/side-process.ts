@@ -4,6 +4,7 @@ import type { AgentEnd, StateSource } from '../../shared/protocol.ts'
 import { UNAVAILABLE } from '../../shared/visitor-problems.ts'
 import type { Module, ModuleAgent } from '../module.ts'
 import type { Current } from '../records.ts'
+import type { LineSink } from '../reports/module-log.ts'
 import { viewOf } from '../view.ts'
 import { ModuleProcess } from './module-process.ts'
 
@@ -22,16 +23,18 @@ interface SideOptions {
   /** Of a state in memory. */
   readonly stateBytesMax?: number
   readonly readEnv?: AgentEnd['readEnv']
+  readonly log?: LineSink
 }
 
 export async function sideProcess(
   agent: ModuleAgent,
-  { module, subject, stateBytesMax = 0, readEnv = async () => ({}) }: SideOptions,
+  { module, subject, stateBytesMax = 0, readEnv = async () => ({}), log = () => {} }: SideOptions,
 ): Promise<ModuleProcess> {
   return new ModuleProcess({
     clock: agent.clock,
     confinement: await (module?.prepareSandbox() ?? agent.sandbox.prepare(null)),
     stateBytesMax,
+    log,
     offers: {
       readSnapshot: async () => (await subject()?.source?.readSnapshot()) ?? null,
       readPart: async (snapshot, part) =>

@@ -1,8 +1,9 @@
-/** The last errors and `console` lines of a deployed state machine on this node. They outlive its processes. */
+/** What a deployed state machine has reported on this node. It outlives the module's processes. */
 import type { Logger } from '../../../../../shared/lib/logger.ts'
 import type { ConsoleLine, MachineError } from '../../../../../shared/model/machines.ts'
 import { createErrorLog, type ErrorLog } from '../../../../../shared/os/error-log.ts'
 import { COMPARISON, type Failure, LOSSY_SNAPSHOT, type Report } from '../../shared/protocol.ts'
+import { ModuleLog } from './module-log.ts'
 
 export const ERRORS_MAX = 10
 export const LINES_MAX = 20
@@ -10,7 +11,7 @@ export const LINES_MAX = 20
 export class RecentOutput {
   /** Equal errors are listed once. */
   errors: MachineError[] = []
-  lines: ConsoleLine[] = []
+  readonly log: ModuleLog = new ModuleLog()
   errorCount = 0
   timers: Report['timers']
   /** When this node last differed, Unix ms; 0 if it never has. Other errors may have pushed that one out of the list. */
@@ -29,10 +30,17 @@ export class RecentOutput {
     this.#logDifference = createErrorLog(logger)
   }
 
-  add({ errors, lines, timers }: Pick<Report, 'errors' | 'lines' | 'timers'>): void {
+  add({ errors, timers }: Pick<Report, 'errors' | 'timers'>): void {
     this.timers = timers
     for (const error of errors) this.addError(error)
-    if (lines.length > 0) this.lines = [...this.lines, ...lines].slice(-LINES_MAX)
+  }
+
+  /** For `machine show`. */
+  linesOf(version: number): ConsoleLine[] {
+    return this.log.consoleLines
+      .slice(-LINES_MAX)
+      .filter(line => line.version === version)
+      .map(({ time, text }) => ({ time, text }))
   }
 
   addError(failure: Failure): void {
@@ -50,10 +58,9 @@ export class RecentOutput {
     this.crashedAt = { last: time, before: this.crashedAt.last }
   }
 
-  /** A new version has other lines. */
+  /** A new version has other errors. */
   clear(): void {
     this.errors = []
-    this.lines = []
     this.differedAt = 0
     this.crashedAt = { last: 0, before: 0 }
     this.hasLossySnapshot = false

@@ -73,7 +73,7 @@ export class Reports {
     const machines = this.#modules.deployed().map(({ module, current }): MachineOnNode => {
       // Notices a deployment that this node has just applied.
       module.running()
-      const { lines, errorCount, timers } = module.output
+      const { errorCount, timers } = module.output
       return {
         name: module.records.name,
         version: current.deployment.version,
@@ -81,7 +81,7 @@ export class Reports {
         problems: this.#problemsOf(module, current),
         errorCount,
         errors: errorsOf(module, this.#agent.clock.clusterMs()),
-        lines,
+        lines: module.output.linesOf(current.deployment.version),
         ...(timers && { timers }),
         ...(module.findings.lacksInterrupt && { lacksInterrupt: true }),
       }

@@ -208,6 +208,7 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
       const ofEffects = [...effects].map(effect => effectWarning('database', effect))
       return { ...migrated, warnings: [...migrated.warnings, ...ofEffects] }
     } catch (error) {
+      output.addError('migrations', error)
       throw new Error(output.textOf(error))
     }
   }

@@ -1,0 +1,32 @@
+/** Logs what new code writes while a deployment tries it. */
+
+import type { Module } from '../module.ts'
+import { type LineSink, ModuleLog } from './module-log.ts'
+
+export interface TrialContext {
+  readonly log: ModuleLog
+  /** The module that was last deployed from a file of this name. */
+  moduleFrom(file: string): Module | undefined
+}
+
+interface TrialLog {
+  readonly log: LineSink
+  /** Call it if the code does not load. @throws its argument */
+  onFailure(error: unknown): never
+}
+
+/** @param module null for the trial that only finds the name. The next trial repeats its lines, unless it fails */
+export function trialLogOf(context: TrialContext, module: Module | null, file: string): TrialLog {
+  // The file is the best guess at the name.
+  const likely = module ?? context.moduleFrom(file)
+  const version = (likely?.current()?.deployment.version ?? 0) + 1
+  const log = context.log.sinkFor(likely?.records.name ?? '', version)
+  const held = new ModuleLog()
+  return {
+    log: module === null ? held.sinkFor('', version) : log,
+    onFailure(error) {
+      for (const line of held.after(0)) log(line, line.dropped)
+      throw error
+    },
+  }
+}
