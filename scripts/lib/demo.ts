@@ -3,18 +3,8 @@
 import { existsSync, rmSync } from 'node:fs'
 import { isDeepStrictEqual } from 'node:util'
 import { writeAgentConfig } from './agent-server.ts'
-import { lacksCompiler, loadCompiled } from './compiler-server.ts'
-import {
-  DEFAULT_SHAPE,
-  hostsOf,
-  type Place,
-  placeOf,
-  savedPlace,
-  savePlace,
-  seenBy,
-  shapeFile,
-} from './layout.ts'
-import { isRunning, type Up, up } from './operations.ts'
+import { DEFAULT_SHAPE, type Place, placeOf, savedPlace, savePlace, shapeFile } from './layout.ts'
+import { isRunning, type Up, upWithRules } from './operations.ts'
 
 /** Like `up`, but options with which the cluster does not start are not saved. */
 export async function startDemo(place: Place, signal: AbortSignal): Promise<Up> {
@@ -23,7 +13,7 @@ export async function startDemo(place: Place, signal: AbortSignal): Promise<Up> 
     path => !existsSync(path),
   )
   try {
-    return await upWithRules(place, signal)
+    return await upWithRules(place, { signal })
   } catch (error) {
     const isSaved = !isDeepStrictEqual(savedPlace(place.directory)?.shape, before?.shape)
     // If the cluster runs, another command has started it meanwhile.
@@ -32,16 +22,6 @@ export async function startDemo(place: Place, signal: AbortSignal): Promise<Up> 
     if (before !== null) restoreOptions(before)
     throw error
   }
-}
-
-/** Returns after the first reload, which closes idle connections and could fail a client's next request. */
-async function upWithRules(place: Place, signal: AbortSignal): Promise<Up> {
-  const reloading = place.shape.compiler === 'auto' ? hostsOf(place) : []
-  const fresh = reloading.filter(node => lacksCompiler(seenBy(place, node), node))
-  const result = await up(place, { signal })
-  const serving = fresh.filter(node => !result.refused.some(each => each.node === node))
-  await Promise.all(serving.map(loadCompiled))
-  return result
 }
 
 function restoreOptions(place: Place): void {

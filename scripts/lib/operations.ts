@@ -14,7 +14,7 @@ import {
   wipeAgentData,
   writeAgentConfig,
 } from './agent-server.ts'
-import { compilerServer, lacksCompiler, startCompiler } from './compiler-server.ts'
+import { compilerServer, lacksCompiler, loadCompiled, startCompiler } from './compiler-server.ts'
 import { gatewayPid, gatewayServer, renderGateway, startGateway } from './gateway-server.ts'
 import {
   hostsOf,
@@ -99,6 +99,16 @@ export async function up(place: Place, options: UpOptions = {}): Promise<Up> {
     await Promise.all(relays.map(node => endServer(relayServer(node), GRACE_MS)))
     throw error
   }
+}
+
+/** Like `up`, but returns after the first reload, which closes idle connections and could fail a client's next request. */
+export async function upWithRules(place: Place, options: UpOptions): Promise<Up> {
+  const reloading = place.shape.compiler === 'auto' ? hostsOf(place) : []
+  const fresh = reloading.filter(node => lacksCompiler(seenBy(place, node), node))
+  const result = await up(place, options)
+  const serving = fresh.filter(node => !result.refused.some(each => each.node === node))
+  await Promise.all(serving.map(loadCompiled))
+  return result
 }
 
 /**

@@ -8,6 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Test } from 'tap'
 import { agentStatus } from '../../../scripts/lib/agent-server.ts'
+import { compilerServer, loadCompiled } from '../../../scripts/lib/compiler-server.ts'
 import { addEdge, type EdgeOptions, removeEdge } from '../../../scripts/lib/edges.ts'
 import {
   agentUrl,
@@ -21,8 +22,9 @@ import {
   type Shape,
 } from '../../../scripts/lib/layout.ts'
 import { type AddOptions, add, remove } from '../../../scripts/lib/membership.ts'
-import { down, type Settings, up } from '../../../scripts/lib/operations.ts'
+import { down, type Settings, upWithRules } from '../../../scripts/lib/operations.ts'
 import { portTakenBy } from '../../../scripts/lib/ports.ts'
+import { runningPid } from '../../../scripts/lib/processes.ts'
 import '../nginx-program.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { Client } from './client.ts'
@@ -96,13 +98,13 @@ export class TestCluster {
   /** Adds a node like `cluster add`. */
   async add(id: string, options: AddOptions = {}): Promise<NodePlace> {
     this.place = await add(this.place, id, options)
-    return nodeOf(this.place, id)
+    return this.#loaded(nodeOf(this.place, id))
   }
 
   /** Adds an edge like `cluster add-edge`. It is none of `nodes`. @param id `node0` to `node9`, by which it gets its ports */
   async addEdge(id: string, options: EdgeOptions = {}): Promise<NodePlace> {
     this.place = await addEdge(this.place, id, options)
-    return nodeOf(this.place, id)
+    return this.#loaded(nodeOf(this.place, id))
   }
 
   /** Removes a node or an edge like `cluster remove`. */
@@ -157,6 +159,13 @@ export class TestCluster {
     for (const client of this.#clients) client.close()
   }
 
+  /** Waits for the first reload of a new node's nginx, as `startCluster` does. */
+  async #loaded(node: NodePlace): Promise<NodePlace> {
+    const isReloading = this.place.shape.compiler === 'auto'
+    if (isReloading && runningPid(compilerServer(node)) !== null) await loadCompiled(node)
+    return node
+  }
+
   async #differing(node: NodePlace, expected: ReadonlyMap<string, string>): Promise<string[]> {
     const client = this.agent(node)
     const differing: string[] = []
@@ -180,9 +189,9 @@ export class TestCluster {
 }
 
 /**
- * Starts a cluster and waits until it is ready. It is stopped at the end of the test, and a
- * temporary directory is deleted. It has relays and compilers only if `shape` asks for them: they take
- * time to start.
+ * Starts a cluster, and waits until each node is ready and each automatic compiler has reloaded its nginx for the first time.
+ * It is stopped at the end of the test, and a temporary directory is deleted. It has relays and compilers only if `shape` asks
+ * for them: they take time to start.
  */
 export async function startCluster(
   owner: Owner,
@@ -197,7 +206,7 @@ export async function startCluster(
     cluster.close()
     await down(directory)
   })
-  await up(place, { settings })
+  await upWithRules(place, { settings })
   return cluster
 }
 

@@ -6,7 +6,7 @@ import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import t from 'tap'
-import { CLI_PROGRAM, loadCompiled } from '../../../scripts/lib/compiler-server.ts'
+import { CLI_PROGRAM } from '../../../scripts/lib/compiler-server.ts'
 import { gatewayPid } from '../../../scripts/lib/gateway-server.ts'
 import { agentUrl, gatewayUrl, type NodePlace, ROOT } from '../../../scripts/lib/layout.ts'
 import { nginxProgram } from '../../../scripts/lib/matrix.ts'
@@ -23,7 +23,6 @@ const exec = promisify(execFile)
 t.setTimeout(300_000)
 
 const cluster = await startCluster(t, { writeMode: 'mixed', relay: true, compiler: 'auto' }, CALM)
-await Promise.all(cluster.nodes.map(loadCompiled))
 /** The second gateway redirects writes, and the others proxy them. The third becomes the first leader. */
 const [proxying, redirecting, first] = cluster.nodes as [NodePlace, NodePlace, NodePlace]
 const { app } = await startServers(t)

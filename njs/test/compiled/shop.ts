@@ -5,7 +5,7 @@ import type { RuleChange } from '../../../agent/src/fleet/model/rules/api-types.
 import { listen } from '../../../agent/src/shared/os/sockets.ts'
 import { CALM, startCluster } from '../../../agent/test/cluster/harness.ts'
 import { agentServer } from '../../../scripts/lib/agent-server.ts'
-import { compilerServer, loadCompiled } from '../../../scripts/lib/compiler-server.ts'
+import { compilerServer } from '../../../scripts/lib/compiler-server.ts'
 import type { NodePlace, Shape } from '../../../scripts/lib/layout.ts'
 import { runningPid } from '../../../scripts/lib/processes.ts'
 import { relayServer } from '../../../scripts/lib/relay-server.ts'
@@ -69,8 +69,6 @@ export async function startShop(t: Test, shape: Partial<Shape> = {}) {
   )
   const gateway = new Gateway(cluster.nodes[0] as NodePlace)
   const port = await freePort()
-  // Otherwise the compiler's first reload could be taken for the one below.
-  await loadCompiled(gateway.node)
   gateway.writeSite(site(port))
   await gateway.reload()
 

@@ -7,7 +7,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import t, { type Test } from 'tap'
 import { agentPid, agentStatus, startAgent } from '../../../../scripts/lib/agent-server.ts'
-import { CLI_PROGRAM, loadCompiled } from '../../../../scripts/lib/compiler-server.ts'
+import { CLI_PROGRAM } from '../../../../scripts/lib/compiler-server.ts'
 import { agentUrl, type NodePlace, ROOT } from '../../../../scripts/lib/layout.ts'
 import { stop } from '../../../../scripts/lib/operations.ts'
 import { askAsNode } from '../../../../scripts/lib/peers.ts'
@@ -28,7 +28,6 @@ const SHOP = 'http://shop.example/'
 const PRELOAD = `--require ${join(import.meta.dirname, 'fleet-faults.cjs')} --max-old-space-size=300`
 
 const cluster = await startCluster(t, { peers: 'tls', compiler: 'auto' }, CALM)
-await Promise.all(cluster.nodes.map(loadCompiled))
 const { app } = await startServers(t)
 const [first, second, third] = cluster.nodes as [NodePlace, NodePlace, NodePlace]
 

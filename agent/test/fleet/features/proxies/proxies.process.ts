@@ -7,7 +7,6 @@ import { text } from 'node:stream/consumers'
 import t, { type Test } from 'tap'
 import { Gateway, headerOf, send } from '../../../../../njs/test/compiled/gateway.ts'
 import { freePort } from '../../../../../njs/test/gateway/mock-cluster.ts'
-import { loadCompiled } from '../../../../../scripts/lib/compiler-server.ts'
 import { agentUrl, type NodePlace } from '../../../../../scripts/lib/layout.ts'
 import { run } from '../../../cli/harness.ts'
 import { startCluster } from '../../../cluster/harness.ts'
@@ -48,8 +47,6 @@ async function startSite(t: Test, compiler: 'auto' | 'manual') {
         include snippets/raft-nginx/rules.conf;
         location / { proxy_pass http://127.0.0.1:${application}; }
       }`)
-  // The compiler's first builds and its first reload would collide with the reload below.
-  if (compiler === 'auto') await loadCompiled(gateway.node)
   write('')
   await gateway.reload()
   /** The body, the target of a redirect, or another status. */
