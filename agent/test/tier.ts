@@ -1,9 +1,11 @@
 /** What `scripts/test` tells a test about its run. A file that is started by itself runs all its tests at full size. */
 
+import { setTimeout as sleep } from 'node:timers/promises'
 import t, { type Test, type TestOpts } from 'tap'
 import { LEFT_TO_LONG } from '../../scripts/testing/tiers.ts'
 
 const { TEST_SHORT, TEST_OLDEST } = process.env
+const PACE_MS = 30
 
 /** This is the quick tier, `--rest`, or `--changed`. */
 export const IS_SHORT_RUN: boolean = TEST_SHORT === '1'
@@ -22,7 +24,25 @@ export function longTest(
   test: (t: Test) => Promise<void>,
   options: TestOpts = {},
 ): void {
-  if (IS_SHORT_RUN) t.comment(LEFT_TO_LONG)
+  void longSubtest(t, name, test, options)
+}
+
+/** Like `longTest`, within another test. */
+export async function longSubtest(
+  parent: Test,
+  name: string,
+  test: (t: Test) => Promise<void>,
+  options: TestOpts = {},
+): Promise<void> {
+  if (IS_SHORT_RUN) parent.comment(LEFT_TO_LONG)
   // tap writes into the options, for example that a filter has skipped the test. So it gets a copy.
-  else t.test(name, { ...options }, test)
+  else await parent.test(name, { ...options }, test)
+}
+
+/**
+ * To be awaited between the requests of a client that only accompanies a test. In CI it pauses, because such clients would take
+ * more CPU time than what is tested.
+ */
+export async function pace(): Promise<void> {
+  if (IS_SHORT_RUN) await sleep(PACE_MS)
 }

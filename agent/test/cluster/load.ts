@@ -29,9 +29,11 @@ export interface LoadOptions {
   readonly urls: readonly string[]
   readonly writersPerUrl: number
   readonly prefix: string
+  /** Each writer awaits this after an acknowledged write. See `pace` in ../tier.ts. */
+  readonly pace?: () => Promise<void>
 }
 
-export function startLoad({ urls, writersPerUrl, prefix }: LoadOptions): Load {
+export function startLoad({ urls, writersPerUrl, prefix, pace }: LoadOptions): Load {
   const acknowledged = new Map<string, string>()
   const refused = new Set<string>()
   const statuses = new Map<number, number>()
@@ -55,7 +57,7 @@ export function startLoad({ urls, writersPerUrl, prefix }: LoadOptions): Load {
       const value = `value of ${key}`
       const answer = await client.write({ [key]: value })
       note(key, value, answer)
-      if (answer.status !== 200) await sleep(PAUSE_MS)
+      await (answer.status === 200 ? pace?.() : sleep(PAUSE_MS))
     }
     client.close()
   }

@@ -9,6 +9,7 @@ import { ROOT } from '../../../scripts/lib/layout.ts'
 import { machineOf } from '../../../scripts/lib/machine-path.ts'
 import { down, kill, start, up } from '../../../scripts/lib/operations.ts'
 import { until } from '../../../scripts/lib/until.ts'
+import { pace } from '../tier.ts'
 import type { Answer, Client } from './client.ts'
 import { CALM, startCluster } from './harness.ts'
 
@@ -34,6 +35,7 @@ t.test(
         if (status === 200) tally.acknowledged += 1
         else if (status !== 503) tally.unknown += 1
         if (status === 200) tally.highest = Math.max(tally.highest, Number(body))
+        await pace()
       }
     }
     const running = clients.map(increment)

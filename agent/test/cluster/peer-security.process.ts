@@ -12,7 +12,7 @@ import { type NodePlace, ROOT } from '../../../scripts/lib/layout.ts'
 import { kill, start, stop } from '../../../scripts/lib/operations.ts'
 import { certificateDirectory } from '../../../scripts/lib/peers.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import { longTest } from '../tier.ts'
+import { longTest, pace } from '../tier.ts'
 import {
   CALM,
   signalProcess,
@@ -135,7 +135,7 @@ longTest(
 
 t.test('shared secret: writes, kill -9 and a new node', async t => {
   const cluster = await startCluster(t, { peers: 'secret' })
-  const load = cluster.load({ prefix: 'secret', writersPerUrl: 1 })
+  const load = cluster.load({ prefix: 'secret', writersPerUrl: 1, pace })
   await cluster.grows(load, 30)
   const leader = await cluster.leader()
   await kill(leader)

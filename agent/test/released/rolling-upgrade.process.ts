@@ -34,7 +34,7 @@ import { type FailedWrite, statusesText } from '../cluster/load.ts'
 import { succeed } from '../fleet/features/certificates/sites.ts'
 import { Served, startServers } from '../fleet/features/sites/served.ts'
 import { withoutMemory } from '../nginx-program.ts'
-import { longTest, sized } from '../tier.ts'
+import { longTest, pace, sized } from '../tier.ts'
 import { compareFacts, type Facts, metricsIn } from './facts.ts'
 import { hasRaisedLevel, install } from './install.ts'
 import {
@@ -217,8 +217,13 @@ async function upgradeUnderTraffic(t: Test, from: Version): Promise<void> {
 
   const visitors = new Visitors(gateways, VISITS)
   t.teardown(() => visitors.stop())
-  const atMembers = cluster.load({ prefix: 'member', writersPerUrl: WRITERS })
-  const atEdge = cluster.load({ prefix: 'edge', writersPerUrl: WRITERS, urls: [gatewayUrl(edge)] })
+  const atMembers = cluster.load({ prefix: 'member', writersPerUrl: WRITERS, pace })
+  const atEdge = cluster.load({
+    prefix: 'edge',
+    writersPerUrl: WRITERS,
+    urls: [gatewayUrl(edge)],
+    pace,
+  })
   const phases = [{ name: visitors.phase, since: 0 }]
   const step = async (node: NodePlace, build: string): Promise<number> => {
     const version = build === ROOT ? VERSION : from

@@ -20,7 +20,7 @@ import { STORE_KEY_PATH } from '../../../src/store/features/key-file/feature.ts'
 import { CALM, signalProcess, startCluster } from '../../cluster/harness.ts'
 import { statusesText } from '../../cluster/load.ts'
 import { Served, startServers } from '../../fleet/features/sites/served.ts'
-import { longTest } from '../../tier.ts'
+import { longTest, pace } from '../../tier.ts'
 
 t.setTimeout(900_000)
 
@@ -87,7 +87,7 @@ async function visits(node: NodePlace, banned = '127.0.0.66'): Promise<number[]>
 /** Runs `faults` while clients write through all gateways. */
 async function underTraffic(t: Test, faults: () => Promise<void>): Promise<void> {
   const before = await term()
-  const load = cluster.load({ prefix: t.name.replaceAll(/\W/g, ''), writersPerUrl: 1 })
+  const load = cluster.load({ prefix: t.name.replaceAll(/\W/g, ''), writersPerUrl: 1, pace })
   await cluster.grows(load, 10)
   await faults()
   await cluster.grows(load, 10)

@@ -10,17 +10,22 @@ import { kill, start, up, wipe } from '../../../../../scripts/lib/operations.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { CALM, startCluster, type TestCluster } from '../../../cluster/harness.ts'
 import { type Load, statusesText } from '../../../cluster/load.ts'
-import { longTest } from '../../../tier.ts'
+import { longTest, pace } from '../../../tier.ts'
 
 t.setTimeout(600_000)
 
 t.test('a new node joins and votes, then a follower and the leader are removed', async t => {
   const cluster = await startCluster(t)
-  const load = cluster.load({ prefix: 'change', writersPerUrl: 4 })
+  const load = cluster.load({ prefix: 'change', writersPerUrl: 4, pace })
   await cluster.grows(load, 100)
   const node3 = await cluster.add('node3')
   t.strictSame(await cluster.roles(node3), roles('node0', 'node1', 'node2', 'node3'))
-  const fourth = cluster.load({ urls: [gatewayUrl(node3)], prefix: 'fourth', writersPerUrl: 2 })
+  const fourth = cluster.load({
+    urls: [gatewayUrl(node3)],
+    prefix: 'fourth',
+    writersPerUrl: 2,
+    pace,
+  })
   await cluster.grows(fourth, 50)
   await cluster.grows(load, 100)
 

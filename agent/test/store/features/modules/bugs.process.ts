@@ -8,6 +8,7 @@ import { gatewayUrl, type NodePlace } from '../../../../../scripts/lib/layout.ts
 import { kill, start } from '../../../../../scripts/lib/operations.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { CALM, signalProcess, startCluster } from '../../../cluster/harness.ts'
+import { pace } from '../../../tier.ts'
 import { machinePid, moduleOf, Operator, OWN_NUMBER, post, send } from './deployed.ts'
 
 t.setTimeout(15 * 60_000)
@@ -70,7 +71,7 @@ await operator.deploy('bank.mjs', BANK)
 const leader = await cluster.leader()
 const [follower, other] = cluster.others(leader) as [NodePlace, NodePlace]
 const termBefore = (await agentStatus(leader))?.term
-const keys = cluster.load({ prefix: 'beside', writersPerUrl: 1, urls: [gatewayUrl(other)] })
+const keys = cluster.load({ prefix: 'beside', writersPerUrl: 1, pace, urls: [gatewayUrl(other)] })
 
 const thrice = (value: unknown) => Array.from({ length: 3 }, () => JSON.stringify(value))
 const count = async () => Number((await operator.everywhere('bank/count'))[0])

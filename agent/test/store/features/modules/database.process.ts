@@ -14,7 +14,7 @@ import { restoreCluster } from '../../../../../scripts/lib/restoration.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { CALM, signalProcess, startCluster, temporaryDirectory } from '../../../cluster/harness.ts'
 import { cli } from '../../../fleet/features/certificates/sites.ts'
-import { longTest } from '../../../tier.ts'
+import { longTest, pace } from '../../../tier.ts'
 import { machinePid, Operator, post, send } from './deployed.ts'
 
 t.setTimeout(10 * 60_000)
@@ -77,7 +77,7 @@ t.test('migrations are stored with their code, and no request fails for them', a
   let isDeploying = true
   const visits = Promise.all(
     cluster.nodes.map(async node => {
-      while (isDeploying) await add(node)
+      for (; isDeploying; await pace()) await add(node)
     }),
   )
   const indexes = () => select("SELECT name FROM pragma_index_list('notes')")

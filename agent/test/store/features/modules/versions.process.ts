@@ -8,7 +8,7 @@ import { down } from '../../../../../scripts/lib/operations.ts'
 import { restoreCluster } from '../../../../../scripts/lib/restoration.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { CALM, startCluster, temporaryDirectory } from '../../../cluster/harness.ts'
-import { sized } from '../../../tier.ts'
+import { pace, sized } from '../../../tier.ts'
 import { machinePid, moduleOf, Operator, post, send } from './deployed.ts'
 
 t.setTimeout(15 * 60_000)
@@ -63,6 +63,7 @@ t.test('a new version takes over at one point, and no request fails for it', asy
       failures.push(...responses.flatMap(({ status, text }) => (status === 200 ? [] : text)))
       told[seat] = JSON.parse(responses[0].text)
       increments += 2
+      await pace()
     }
   }
   const traffic = Promise.all(cluster.nodes.map(visit))

@@ -50,7 +50,7 @@ import {
 } from '../../../fleet/features/certificates/sites.ts'
 import { startCompanion } from '../../../fleet/features/config-sync/companion-process.ts'
 import { withoutMemory } from '../../../nginx-program.ts'
-import { longTest } from '../../../tier.ts'
+import { longTest, pace } from '../../../tier.ts'
 import { EnrolledHost } from '../enrolment/enrolled-host.ts'
 import { CLUSTER, filesIn, writeNodeFolder } from './node-folder.ts'
 
@@ -230,6 +230,7 @@ test('everything is replaced while no request fails, and the removed host learns
     urls: followers.slice(0, 1).map(gatewayUrl),
     writersPerUrl: 1,
     prefix: 'a',
+    pace,
   })
   const stopVisitors = visitors(t, 150)
   const stopThief = repeating(t, 400, steal)
