@@ -1,5 +1,5 @@
 // tier: rest
-// runs: oldest-nginx
+// runs: oldest-nginx-in-long
 
 /** Sets up and removes a node below a temporary root, with a real nginx. */
 

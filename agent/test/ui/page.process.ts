@@ -4,6 +4,7 @@
 import t, { type Test } from 'tap'
 import { agentUrl } from '../../../scripts/lib/layout.ts'
 import { startCluster } from '../cluster/harness.ts'
+import { longSubtest } from '../tier.ts'
 import { BROWSER, openTab, SITE } from './browser.ts'
 import { failures, members, quarantine, traffic, useGateways } from './fleet-flows.ts'
 import { certificates, configuration, rules, throughGateway } from './gateway-flows.ts'
@@ -14,11 +15,16 @@ const TIMEOUT_MS = 14 * 60_000
 /** The browser takes the processor from the agents; that must not cause elections. */
 const SETTINGS = { structure: { enabled: true }, election_timeout_ms: 1_500 }
 
-const FLOWS: Readonly<Record<string, (t: Test, scene: Scene) => Promise<void>>> = {
+type Flows = Readonly<Record<string, (t: Test, scene: Scene) => Promise<void>>>
+
+const FLOWS: Flows = {
   'files and their headers': serving,
   'paging, search and keyboard': browsing,
   'edits with a guard, history and undo': editing,
   'markup, shell syntax and binary values': unusualValues,
+}
+
+const LONG_FLOWS: Flows = {
   rules,
   certificates,
   configuration,
@@ -40,8 +46,10 @@ else {
     await useGateways(scene)
     for (const [name, flow] of Object.entries(FLOWS))
       await t.test(name, options, t => flow(t, scene))
+    for (const [name, flow] of Object.entries(LONG_FLOWS))
+      await longSubtest(t, name, t => flow(t, scene), options)
   })
-  await t.test('another state machine, and quarantine', options, t => quarantine(t, tab))
+  await longSubtest(t, 'another state machine, and quarantine', t => quarantine(t, tab), options)
   t.strictSame(tab.faults, [], 'no script has failed, and the policy has blocked nothing')
   t.end()
 }

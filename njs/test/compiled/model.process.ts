@@ -1,3 +1,5 @@
+// tier: long
+
 /**
  * Sends generated requests under generated rules to real gateways, on each way that a request can take, and compares
  * the responses with those of model.ts. Prints TAP, and for a failure the seed and the smallest case.

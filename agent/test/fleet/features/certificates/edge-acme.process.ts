@@ -129,7 +129,7 @@ test('every gateway answers challenges, and serves the certificate', async (t, n
   t.match(metrics, `expiry_timestamp_seconds{name="shop.test"} ${Date.parse(expires ?? '') / 1000}`)
 })
 
-test('a failed renewal keeps the old certificate, and waits', async (t, node) => {
+longTest('a failed renewal keeps the old certificate, and waits', async (t, node) => {
   const { serial } = (await info('shop.test')) ?? {}
   // A new name, because pebble may reuse the validation of the others.
   await point('new.shop.test', '127.0.0.9')
@@ -163,7 +163,7 @@ longTest('the orderer is killed at each step, and nothing is ordered twice', asy
   t.strictSame([count('/order-plz') - 1, count('/finalize') - 1], before)
 })
 
-test('a gateway that is cut off passes validations, and catches up later', async (t, node) => {
+longTest('a gateway that is cut off passes validations, and catches up later', async (t, node) => {
   const others = cluster.others(node)
   await point('cut.test', addressOf(node))
   const downloads = count('/certZ')
@@ -182,7 +182,7 @@ test('a gateway that is cut off passes validations, and catches up later', async
   await until('unknown tokens get 404', async () => (await fetch(unknown)).status === 404)
 })
 
-test('a wildcard is proved by the DNS hook', async t => {
+longTest('a wildcard is proved by the DNS hook', async t => {
   writeFileSync(hook, '#!/bin/sh\necho wrong password >&2; exit 3\n', { mode: 0o755 })
   const stderr = /present _acme-challenge.wild.test. exited with 3. wrong password/
   t.match(await issue('*.wild.test', 'wild.test', '--key-type', 'rsa'), { code: 1, stderr })
@@ -199,7 +199,7 @@ test('a wildcard is proved by the DNS hook', async t => {
   t.match(readFileSync(`${hook}.log`, 'utf8'), /present present cleanup cleanup $/)
 })
 
-test('a key lists the names', async (t, node) => {
+longTest('a key lists the names', async (t, node) => {
   await must('kv', 'put', 'names', 'one.test\r\n')
   t.equal((await issue('--from-key', 'names')).code, 0)
   await untilServed('one.test')
@@ -217,7 +217,7 @@ test('a key lists the names', async (t, node) => {
   await until('nginx has dropped it', async () => (await visit(node, 'one.test')) === null)
 })
 
-test('the renewal follows the window that the authority suggests', async t => {
+longTest('the renewal follows the window that the authority suggests', async t => {
   const start = new Date(Date.now() + DAY_MS)
   const suggestedWindow = { start, end: new Date(start.getTime() + 1_000) }
   let id = ''
@@ -279,26 +279,29 @@ longTest('cert revoke replaces first', async t => {
   await must('cert', 'remove', 'ari.test')
 })
 
-test('a rate limit is kept, also by the next leader; a restarted nginx is filled', async (t, node) => {
-  let refused = 0
-  pebble.intercept = async (path, forward) => {
-    if (path !== '/order-plz') return forward()
-    refused++
-    return json(429, { detail: 'too many orders' }, { 'retry-after': '7200' })
-  }
-  t.match(await issue('limited.test'), { code: 1, stderr: /too many orders/ })
-  const before = refused
-  const leader = await cluster.leader()
-  await Promise.all([kill(leader), killGateway(node)])
-  await Promise.all([start(cluster.place, leader), startNginx(cluster.place, node)])
-  await untilServed('shop.test')
-  t.match(await cert('renew', 'limited.test'), { code: 1, stderr: /too many orders/ })
-  t.match(await issue('other.test'), { code: 1, stderr: /rate limit/ })
-  t.ok(Date.parse((await info('limited.test'))?.nextOrder ?? '') > Date.now() + 3_600_000)
-  t.equal(refused, before)
-})
+longTest(
+  'a rate limit is kept, also by the next leader; a restarted nginx is filled',
+  async (t, node) => {
+    let refused = 0
+    pebble.intercept = async (path, forward) => {
+      if (path !== '/order-plz') return forward()
+      refused++
+      return json(429, { detail: 'too many orders' }, { 'retry-after': '7200' })
+    }
+    t.match(await issue('limited.test'), { code: 1, stderr: /too many orders/ })
+    const before = refused
+    const leader = await cluster.leader()
+    await Promise.all([kill(leader), killGateway(node)])
+    await Promise.all([start(cluster.place, leader), startNginx(cluster.place, node)])
+    await untilServed('shop.test')
+    t.match(await cert('renew', 'limited.test'), { code: 1, stderr: /too many orders/ })
+    t.match(await issue('other.test'), { code: 1, stderr: /rate limit/ })
+    t.ok(Date.parse((await info('limited.test'))?.nextOrder ?? '') > Date.now() + 3_600_000)
+    t.equal(refused, before)
+  },
+)
 
-test('no file and no route has a private key', async (t, node) => {
+longTest('no file and no route has a private key', async (t, node) => {
   const { directory } = cluster.place
   await must('backup', join(directory, 'backup'))
   const storeKey = readFileSync(join(node.dataDirectory, 'certificates.key'), 'utf8').trim()

@@ -27,7 +27,7 @@ import {
   type TestCluster,
   temporaryDirectory,
 } from '../../../cluster/harness.ts'
-import { sized } from '../../../tier.ts'
+import { longSubtest, sized } from '../../../tier.ts'
 import { CLI, NGINX, startCompanion } from './companion-process.ts'
 
 t.setTimeout(300_000)
@@ -267,7 +267,7 @@ t.test('keys become the configuration of three nginx, and an invalid one of none
     t.match(brief.stdout, /config-sync\n.*ok \d+/)
   })
 
-  await t.test("a push that takes a name of a host's own site is undone", async t => {
+  await longSubtest(t, "a push that takes a name of a host's own site is undone", async t => {
     const server = (text: string) => site(text).replace(HOST, 'own.example')
     writeFileSync(join(other.prefix, 'sites/zz-own.conf'), server('own'))
     write(directory, { 'http.d/taker.conf': server('pushed') })
@@ -281,7 +281,7 @@ t.test('keys become the configuration of three nginx, and an invalid one of none
     t.match(await sync('push', directory, '--wait'), { code: 0 })
   })
 
-  await t.test('a trial push reaches the others only if it is healthy', async t => {
+  await longSubtest(t, 'a trial push reaches the others only if it is healthy', async t => {
     const probe = `http://${HOST}:${sitePort(other)}/probe`
     const args = ['push', directory, '--canary', other.id, '--probe', probe, '--healthy-for']
     const answering = (status: number) =>
@@ -318,7 +318,7 @@ t.test('keys become the configuration of three nginx, and an invalid one of none
     }
   })
 
-  await t.test('many changes in a short time cause few reloads', async t => {
+  await longSubtest(t, 'many changes in a short time cause few reloads', async t => {
     const companion = companions.get(other.id)
     if (companion === undefined) throw new Error('the companion is missing')
     const loads = () => [...companion.output().matchAll(/^companion: ok: /gm)].length
@@ -331,22 +331,29 @@ t.test('keys become the configuration of three nginx, and an invalid one of none
     t.ok(loads() - before <= seconds + 2, `${loads() - before} reloads in ${seconds} s`)
   })
 
-  await t.test('a host whose own configuration is invalid reports that, and recovers', async t => {
-    const broken = join(other.prefix, 'sites/zz.conf')
-    writeFileSync(broken, 'garbage;\n')
-    t.equal(await put(leader, 'nginx/http.d/site.conf', site('three')), 200)
-    await until('the node reports it', async () => (await syncStatusOf(other))?.state === 'blocked')
-    t.match(await syncStatusOf(other), { error: /without this change.*garbage/ })
-    t.equal(await answered(other), '200 burst 30')
-    await until(
-      'other nodes use the new configuration',
-      async () => (await answered(leader)) === '200 three',
-    )
-    rmSync(broken)
-    await everywhere(cluster, '/', '200 three')
-  })
+  await longSubtest(
+    t,
+    'a host whose own configuration is invalid reports that, and recovers',
+    async t => {
+      const broken = join(other.prefix, 'sites/zz.conf')
+      writeFileSync(broken, 'garbage;\n')
+      t.equal(await put(leader, 'nginx/http.d/site.conf', site('three')), 200)
+      await until(
+        'the node reports it',
+        async () => (await syncStatusOf(other))?.state === 'blocked',
+      )
+      t.match(await syncStatusOf(other), { error: /without this change.*garbage/ })
+      t.equal(await answered(other), '200 burst 30')
+      await until(
+        'other nodes use the new configuration',
+        async () => (await answered(leader)) === '200 three',
+      )
+      rmSync(broken)
+      await everywhere(cluster, '/', '200 three')
+    },
+  )
 
-  await t.test('a restart of the agent causes no reload', async t => {
+  await longSubtest(t, 'a restart of the agent causes no reload', async t => {
     const workers = () =>
       childrenOf(gatewayPid(follower) ?? 0).filter(pid =>
         commandLine(pid).includes('nginx: worker process'),
@@ -363,51 +370,56 @@ t.test('keys become the configuration of three nginx, and an invalid one of none
     t.strictSame(workers(), before)
   })
 
-  await t.test('a companion that is killed at any step leaves a tested configuration', async t => {
-    await companions.get(other.id)?.end('SIGKILL')
-    const tested = new Set(['200 three'])
-    let text = ''
-    for (const point of ['written', 'checked', 'linked', 'reloaded', 'confirmed']) {
-      const next = `killed at ${point}`
-      tested.add(`200 ${next}`)
-      text = next
-      t.equal(await put(leader, 'nginx/http.d/site.conf', site(next)), 200)
-      // Start the companion after the write. Otherwise it could die while applying the previous site.conf.
-      const dying = startCompanion(t, other, {
-        RAFT_NGINX_FAIL: `structure:${point}:kill@1`,
-      })
-      await until(`the companion is killed at ${point}`, () => dying.ended())
-      const judged = spawnSync(NGINX, [
-        '-t',
-        '-p',
-        other.prefix,
-        '-c',
-        join(other.prefix, 'nginx.conf'),
-      ])
-      t.equal(judged.status, 0, `${point}: the active configuration is valid`)
-      const now = await answered(other)
-      t.ok(tested.has(now), `${point}: ${now}`)
-      if (point === 'linked') {
-        // The new configuration is active although the companion is dead.
-        const counts = readFileSync(join(linkOf(other), 'http.d/site.conf'), 'utf8')
-        t.match(counts, next)
+  await longSubtest(
+    t,
+    'a companion that is killed at any step leaves a tested configuration',
+    async t => {
+      await companions.get(other.id)?.end('SIGKILL')
+      const tested = new Set(['200 three'])
+      let text = ''
+      for (const point of ['written', 'checked', 'linked', 'reloaded', 'confirmed']) {
+        const next = `killed at ${point}`
+        tested.add(`200 ${next}`)
+        text = next
+        t.equal(await put(leader, 'nginx/http.d/site.conf', site(next)), 200)
+        // Start the companion after the write. Otherwise it could die while applying the previous site.conf.
+        const dying = startCompanion(t, other, {
+          RAFT_NGINX_FAIL: `structure:${point}:kill@1`,
+        })
+        await until(`the companion is killed at ${point}`, () => dying.ended())
+        const judged = spawnSync(NGINX, [
+          '-t',
+          '-p',
+          other.prefix,
+          '-c',
+          join(other.prefix, 'nginx.conf'),
+        ])
+        t.equal(judged.status, 0, `${point}: the active configuration is valid`)
+        const now = await answered(other)
+        t.ok(tested.has(now), `${point}: ${now}`)
+        if (point === 'linked') {
+          // The new configuration is active although the companion is dead.
+          const counts = readFileSync(join(linkOf(other), 'http.d/site.conf'), 'utf8')
+          t.match(counts, next)
+        }
       }
-    }
-    const back = startCompanion(t, other)
-    await until(
-      'the new companion has caught up',
-      async () => (await answered(other)) === `200 ${text}`,
-    )
-    await until('it reports success', async () => (await syncStatusOf(other))?.state === 'ok')
-    await back.end('SIGTERM')
-    t.equal(back.ended(), 'exit code 0')
-  })
+      const back = startCompanion(t, other)
+      await until(
+        'the new companion has caught up',
+        async () => (await answered(other)) === `200 ${text}`,
+      )
+      await until('it reports success', async () => (await syncStatusOf(other))?.state === 'ok')
+      await back.end('SIGTERM')
+      t.equal(back.ended(), 'exit code 0')
+    },
+  )
 
   const counts = await load.stop()
   t.strictSame([...counts.keys()], ['200'], 'no request was lost by a reload')
   t.comment(`${counts.get('200')} requests during the reloads`)
 
-  await t.test(
+  await longSubtest(
+    t,
     'nginx starts with the last valid configuration, also without a companion',
     async t => {
       await killGateway(other)

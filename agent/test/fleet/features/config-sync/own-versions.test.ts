@@ -1,4 +1,4 @@
-// tier: rest
+// tier: long
 
 /** After a rollback, each host has what it ran at that revision. */
 import {

@@ -15,6 +15,7 @@ import { hashPassword } from '../../../../src/fleet/model/sites/passwords.ts'
 import { Prng } from '../../../../src/shared/lib/prng.ts'
 import { startCluster } from '../../../cluster/harness.ts'
 import { withoutMemory } from '../../../nginx-program.ts'
+import { longTest } from '../../../tier.ts'
 import { cli, sitePortsOf, succeed, writeSite } from '../certificates/sites.ts'
 import { type Answer, send } from './visitor.ts'
 
@@ -226,7 +227,7 @@ t.test('it counts nothing, and reaches no server', async t => {
   t.same([await hits('limit'), await hits('deny')], [1, 0])
 })
 
-t.test('it agrees with nginx', async t => {
+longTest('it agrees with nginx', async t => {
   const random = new Prng(Number(SEED))
   const tooLarge = { url: `http://shop.test:${http}/`, headers: ['Content-Length: 2000'] }
   const nested = ['/api/a.pdf', '/files/x', '/files/x/a', '/files/y'].map(path => ({

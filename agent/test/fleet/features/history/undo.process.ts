@@ -10,6 +10,7 @@ import { endServer } from '../../../../../scripts/lib/processes.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { run, speaker } from '../../../cli/harness.ts'
 import { CALM, startCluster, temporaryDirectory } from '../../../cluster/harness.ts'
+import { longTest } from '../../../tier.ts'
 import { Served } from '../sites/served.ts'
 
 t.setTimeout(300_000)
@@ -51,7 +52,7 @@ t.test(
   },
 )
 
-t.test('an operator without a token sees the lines of a file, also in a preview', async t => {
+longTest('an operator without a token sees the lines of a file, also in a preview', async t => {
   const directory = temporaryDirectory(t)
   mkdirSync(join(directory, 'files'))
   for (const text of ['old', 'new']) {
@@ -70,7 +71,7 @@ t.test('an operator without a token sees the lines of a file, also in a preview'
   t.match(await does('kv show nginx/files/note.txt'), 'old')
 })
 
-t.test('the next leader undoes an import, and each journal has one line for it', async t => {
+longTest('the next leader undoes an import, and each journal has one line for it', async t => {
   const rows = Array.from({ length: 1000 }, (_, at) => `/old/${at},/new`)
   await does('redirect import -', rows.join('\n'))
   const { number } = await newest()

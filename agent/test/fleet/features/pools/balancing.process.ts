@@ -1,3 +1,5 @@
+// tier: long
+
 /** Where nginx chooses a backend by itself, it must choose as the script does. */
 import { once } from 'node:events'
 import { createServer } from 'node:http'

@@ -11,6 +11,7 @@ import { agentUrl, type NodePlace } from '../../../../../scripts/lib/layout.ts'
 import { run } from '../../../cli/harness.ts'
 import { startCluster } from '../../../cluster/harness.ts'
 import { withoutMemory } from '../../../nginx-program.ts'
+import { longTest } from '../../../tier.ts'
 
 const BALANCER = '127.0.0.2'
 const CLIENT = '127.0.0.3'
@@ -190,7 +191,7 @@ t.test('one setting gives rules the address and the URL of the visitor', async t
   t.notMatch(gateway.errorLog(), /\[(?:emerg|alert|warn)\]/)
 })
 
-t.test("a site's backends get what a proxy reports only while it is trusted", async t => {
+longTest("a site's backends get what a proxy reports only while it is trusted", async t => {
   const { gateway, application, cli, write } = await startSite(t, 'auto')
   const succeed = async (line: string) => t.hasStrict(await cli(line), { code: 0 }, line)
   const forwarded = async () => {
@@ -209,7 +210,7 @@ t.test("a site's backends get what a proxy reports only while it is trusted", as
   t.equal(await forwarded(), `${VISITOR} https`, "by the operator's own lines")
 })
 
-t.test('with automatic reloads; and ACME challenges pass, but nothing else does', async t => {
+longTest('with automatic reloads; and ACME challenges pass, but nothing else does', async t => {
   const { gateway, cli, see } = await startSite(t, 'auto')
   t.match(await cli(`proxy set ${BALANCER} --scheme CF-Visitor`), { code: 0 })
   t.match(await see(BALANCER, '/', from(VISITOR)), `${VISITOR} http `, 'active at once')

@@ -1,11 +1,12 @@
-/** Stages on five real gateways under load. `npm run rollouts` is the long form. */
+/** Stages on real gateways under load. `npm run rollouts` is the long form. */
 import t from 'tap'
 import { agentUrl } from '../../../../../scripts/lib/layout.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { Scene, SITE } from '../../../../../scripts/rollouts/scene.ts'
+import { longSubtest, sized } from '../../../tier.ts'
 
 const TIMEOUT_MS = 400_000
-const GATEWAYS = 5
+const GATEWAYS = sized(3, 5)
 
 t.setTimeout(TIMEOUT_MS)
 
@@ -36,7 +37,7 @@ t.test('changes go out in stages', { timeout: TIMEOUT_MS }, async t => {
     t.equal((await scene.cli('rollout status')).code, 1)
   })
 
-  await t.test('by default a change waits in silence, while a ban passes', async t => {
+  await longSubtest(t, 'by default a change waits in silence, while a ban passes', async t => {
     await scene.cli('rollout default staged --time 1')
     const line = 'redirect set quiet.example/a /b'
     t.match(await scene.cli(line), { code: 3, stderr: /too little traffic.*quiet.example had 0/ })
@@ -49,7 +50,7 @@ t.test('changes go out in stages', { timeout: TIMEOUT_MS }, async t => {
     t.notMatch((await scene.cli('redirect list')).stdout, 'quiet.example')
   })
 
-  await t.test('a gateway that has left the group does not speak for it', async t => {
+  await longSubtest(t, 'a gateway that has left the group does not speak for it', async t => {
     await scene.cli('gateway label node1 region=eu')
     await scene.cli('group set eu region=eu')
     t.match(await scene.cli('redirect set quiet.example/a /b --group eu'), { code: 3 })
@@ -58,7 +59,7 @@ t.test('changes go out in stages', { timeout: TIMEOUT_MS }, async t => {
     t.match(await scene.newest(), { reason: 'have left the group' })
   })
 
-  await t.test('a new site goes to all by its probe', async t => {
+  await longSubtest(t, 'a new site goes to all by its probe', async t => {
     const line = `site set new.example --no-tls --to ${scene.server} --stage-probe http://new.example/`
     t.match(await scene.cli(line), {
       code: 0,
@@ -70,17 +71,21 @@ t.test('changes go out in stages', { timeout: TIMEOUT_MS }, async t => {
     )
   })
 
-  await t.test('the removal of a site with visitors gets a warning, and is withdrawn', async t => {
-    const warning = /shop.example, 100 % of the last hour's requests .*would reach no site/
-    t.match(await scene.cli(`site remove ${SITE} --strict`), { code: 1, stderr: warning })
-    t.match(await scene.cli(`site remove ${SITE} --stage-time 60`), {
-      code: 1,
-      stderr:
-        /withdrawn from node\d: site shop.example: \d+ requests in \d+ s, where \d+ were expected.* add --stage-expect rate/,
-    })
-  })
+  await longSubtest(
+    t,
+    'the removal of a site with visitors gets a warning, and is withdrawn',
+    async t => {
+      const warning = /shop.example, 100 % of the last hour's requests .*would reach no site/
+      t.match(await scene.cli(`site remove ${SITE} --strict`), { code: 1, stderr: warning })
+      t.match(await scene.cli(`site remove ${SITE} --stage-time 60`), {
+        code: 1,
+        stderr:
+          /withdrawn from node\d: site shop.example: \d+ requests in \d+ s, where \d+ were expected.* add --stage-expect rate/,
+      })
+    },
+  )
 
-  await t.test('a site that the gateway cannot serve is withdrawn', async t => {
+  await longSubtest(t, 'a site that the gateway cannot serve is withdrawn', async t => {
     t.match(await scene.cli(`site set ${SITE} --directory /outside --force --stage-time 60`), {
       code: 1,
       stderr: /withdrawn.*sites.roots/,

@@ -1,3 +1,5 @@
+// tier: long
+
 /** A site with `interceptErrors` replaces only the statuses that have a page, and retries like any other site. */
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'

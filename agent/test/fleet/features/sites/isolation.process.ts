@@ -1,3 +1,5 @@
+// tier: long
+
 /** One site's trouble stays its own. In each case a healthy site and the store are asked all the time. */
 import { existsSync, readdirSync, statSync } from 'node:fs'
 import { connect } from 'node:http2'

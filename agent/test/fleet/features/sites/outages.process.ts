@@ -1,3 +1,5 @@
+// tier: long
+
 /** The table of outages.test.ts on two real gateways. small-disk.process.ts has the full disk. */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'

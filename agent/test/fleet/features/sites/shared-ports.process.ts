@@ -1,3 +1,5 @@
+// tier: long
+
 /** Another program binds the port of a working TCP or UDP site. The site stays exactly if a real nginx can go on serving it. */
 import { spawn } from 'node:child_process'
 import { createSocket } from 'node:dgram'

@@ -21,6 +21,7 @@ import { latencyQuantile } from '../../../../src/fleet/features/traffic/collect/
 import { TRAFFIC_LINES, trafficLogs } from '../../../../src/shared/nginx/traffic-logs.ts'
 import { SystemClock } from '../../../../src/shared/os/clock.ts'
 import { signalProcess } from '../../../cluster/harness.ts'
+import { longSubtest } from '../../../tier.ts'
 import { type Gateway, renderedGateway } from '../compiler/gateway.ts'
 import { Counted } from './counted.ts'
 
@@ -179,7 +180,7 @@ t.test('the traffic of a real nginx', async t => {
     writeFileSync(file, text)
   })
 
-  await t.test('rotations, reloads and a crash of the agent lose nothing', async t => {
+  await longSubtest(t, 'rotations, reloads and a crash of the agent lose nothing', async t => {
     const rotator = gateway.startCompiler()
     let sent = 16
     const restart = async (): Promise<void> => {
@@ -211,7 +212,7 @@ t.test('the traffic of a real nginx', async t => {
     await rotator.end()
   })
 
-  await t.test('without an agent, nginx bounds the logs, and that is a gap', async t => {
+  await longSubtest(t, 'without an agent, nginx bounds the logs, and that is a gap', async t => {
     await counted.collector.close()
     edit(gateway.path('snippets/raft-nginx/traffic-http.conf'), all =>
       all.replace(/(?<=\$rn_td ")\d+/, `${LOG_BYTES_MAX}`),
@@ -230,29 +231,33 @@ t.test('the traffic of a real nginx', async t => {
     )
   })
 
-  await t.test('nginx does not need the directory, and the compiler brings it back', async t => {
-    const isWritten = async () =>
-      (await send(gateway, '/own')) && logs.some(log => existsSync(log) && statSync(log).size > 0)
-    await counted.collector.close()
-    rmSync(gateway.path('traffic'), { recursive: true })
-    t.ok(gateway.passesTest())
-    const open = `/proc/${gatewayPid(gateway.node)}/fd`
-    const deleted = readdirSync(open)
-      .map(descriptor => `${open}/${descriptor}`)
-      .filter(path => /\/[01]\.log \(deleted\)$/.test(readlinkSync(path)))
-    t.equal(deleted.length, 1)
-    for (const path of deleted) writeFileSync(path, Buffer.alloc(LOG_BYTES_MAX + 1))
-    await until(
-      'nginx has emptied the deleted log',
-      async () =>
-        (await send(gateway, '/own/many', 3_000)) &&
-        deleted.every(path => readFileSync(path, 'latin1').startsWith('#')),
-    )
-    gateway.startCompiler()
-    await until('nginx writes to the new logs, without a reload', isWritten)
-    t.strictSame(
-      logs.map(log => statSync(log).mode & 0o777),
-      [0o660, 0o660],
-    )
-  })
+  await longSubtest(
+    t,
+    'nginx does not need the directory, and the compiler brings it back',
+    async t => {
+      const isWritten = async () =>
+        (await send(gateway, '/own')) && logs.some(log => existsSync(log) && statSync(log).size > 0)
+      await counted.collector.close()
+      rmSync(gateway.path('traffic'), { recursive: true })
+      t.ok(gateway.passesTest())
+      const open = `/proc/${gatewayPid(gateway.node)}/fd`
+      const deleted = readdirSync(open)
+        .map(descriptor => `${open}/${descriptor}`)
+        .filter(path => /\/[01]\.log \(deleted\)$/.test(readlinkSync(path)))
+      t.equal(deleted.length, 1)
+      for (const path of deleted) writeFileSync(path, Buffer.alloc(LOG_BYTES_MAX + 1))
+      await until(
+        'nginx has emptied the deleted log',
+        async () =>
+          (await send(gateway, '/own/many', 3_000)) &&
+          deleted.every(path => readFileSync(path, 'latin1').startsWith('#')),
+      )
+      gateway.startCompiler()
+      await until('nginx writes to the new logs, without a reload', isWritten)
+      t.strictSame(
+        logs.map(log => statSync(log).mode & 0o777),
+        [0o660, 0o660],
+      )
+    },
+  )
 })

@@ -1,3 +1,5 @@
+// tier: long
+
 /** Rate limits, hits, traffic, health checks and drains with real edges and their nginx. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import t, { type Test } from 'tap'
