@@ -161,45 +161,48 @@ t.test('bad usage ends with exit code 2 and a reason', async t => {
   t.equal(cluster('--help').code, 0)
 })
 
-t.test('run stays in the foreground until Ctrl-C and keeps the data for the next run', async t => {
-  const { data, basePort } = await ground(t)
-  const gateway = new Client(`http://127.0.0.1:${basePort}`)
-  t.teardown(() => gateway.close())
-  for (const signal of ['SIGINT', 'SIGTERM'] as const) {
-    const child = spawn(
-      join(ROOT, 'scripts/run'),
-      ['--data', data, '--base-port', String(basePort)],
-      { detached: true },
-    )
-    t.teardown(() => child.kill())
-    const output = await outputOf(child)
-    await until(
-      'the cluster is ready',
-      () => output().includes('raft-nginx is ready') || ended(child),
-      RUN_MS,
-    )
-    t.match(output(), `curl localhost:${basePort}/key/user1`)
-    for (const offset of [80, 180, 280]) {
-      const site = new Client(`http://127.0.0.1:${basePort + offset}`)
-      t.teardown(() => site.close())
-      const answers = new Set<string>()
-      await until(`both backends answer at +${offset}\n${output()}`, async () => {
-        answers.add((await site.get('/')).body)
-        return answers.has('hello from blue\n') && answers.has('hello from green\n')
-      })
+longTest(
+  'run stays in the foreground until Ctrl-C and keeps the data for the next run',
+  async t => {
+    const { data, basePort } = await ground(t)
+    const gateway = new Client(`http://127.0.0.1:${basePort}`)
+    t.teardown(() => gateway.close())
+    for (const signal of ['SIGINT', 'SIGTERM'] as const) {
+      const child = spawn(
+        join(ROOT, 'scripts/run'),
+        ['--data', data, '--base-port', String(basePort)],
+        { detached: true },
+      )
+      t.teardown(() => child.kill())
+      const output = await outputOf(child)
+      await until(
+        'the cluster is ready',
+        () => output().includes('raft-nginx is ready') || ended(child),
+        RUN_MS,
+      )
+      t.match(output(), `curl localhost:${basePort}/key/user1`)
+      for (const offset of [80, 180, 280]) {
+        const site = new Client(`http://127.0.0.1:${basePort + offset}`)
+        t.teardown(() => site.close())
+        const answers = new Set<string>()
+        await until(`both backends answer at +${offset}\n${output()}`, async () => {
+          answers.add((await site.get('/')).body)
+          return answers.has('hello from blue\n') && answers.has('hello from green\n')
+        })
+      }
+      const backends = [...output().matchAll(/ process (\d+)$/gm)].map(([, pid]) => Number(pid))
+      t.equal(backends.length, 2)
+      if (signal === 'SIGTERM') {
+        await until('the data is back', async () => (await gateway.read('user1')) === 'batman')
+      } else t.equal((await gateway.write({ user1: 'batman' })).status, 200)
+      // As a terminal does, signal the whole process group.
+      process.kill(-(child.pid ?? 0), signal)
+      t.equal(await exitOf(child), 0, output())
+      t.strictSame(processesUsing(data), [], `${signal} leaves nothing running`)
+      t.strictSame(backends.map(commandLine), ['', ''])
     }
-    const backends = [...output().matchAll(/ process (\d+)$/gm)].map(([, pid]) => Number(pid))
-    t.equal(backends.length, 2)
-    if (signal === 'SIGTERM') {
-      await until('the data is back', async () => (await gateway.read('user1')) === 'batman')
-    } else t.equal((await gateway.write({ user1: 'batman' })).status, 200)
-    // As a terminal does, signal the whole process group.
-    process.kill(-(child.pid ?? 0), signal)
-    t.equal(await exitOf(child), 0, output())
-    t.strictSame(processesUsing(data), [], `${signal} leaves nothing running`)
-    t.strictSame(backends.map(commandLine), ['', ''])
-  }
-})
+  },
+)
 
 longTest(
   'a cluster with other data than the quick start needs says so, and can be reset',

@@ -27,7 +27,7 @@ import { statusesText } from './load.ts'
 
 t.setTimeout(300_000)
 
-t.test('the examples of the README work through every gateway', async t => {
+longTest('the examples of the README work through every gateway', async t => {
   const cluster = await startCluster(t, {}, CALM)
   const leader = await cluster.leader()
   for (const [at, node] of cluster.nodes.entries()) {
@@ -51,7 +51,7 @@ t.test('the examples of the README work through every gateway', async t => {
   }
 })
 
-t.test('redirect mode: followers redirect writes to the same path at the leader', async t => {
+longTest('redirect mode: followers redirect writes to the same path at the leader', async t => {
   const cluster = await startCluster(t, { writeMode: 'redirect' }, CALM)
   const leader = await cluster.leader()
   t.equal((await cluster.gateway(leader).write({ own: 'yes' })).status, 200)

@@ -85,9 +85,10 @@ for (const name of ['seats', 'jobs', 'apikeys', 'links', 'webhooks']) {
   )
 }
 
-t.test("the seats' page", { timeout, skip: !BROWSER && 'chromium is not installed' }, t =>
-  visitSeats(t, BROWSER ?? ''),
-)
+longTest("the seats' page", t => visitSeats(t, BROWSER ?? ''), {
+  timeout,
+  skip: !BROWSER && 'chromium is not installed',
+})
 
 t.test('no way to start the command rebuilds it', { timeout }, async t => {
   const builtAt = (): number => statSync(join(clone, 'agent/dist/main.js')).mtimeMs

@@ -10,6 +10,7 @@ import { run } from '../../../scripts/net/tools.ts'
 import { putFile } from '../../../scripts/packaging/program-files.ts'
 import { UNITS } from '../../src/framework/config/installation-paths.ts'
 import { temporaryDirectory } from '../cluster/harness.ts'
+import { longSubtest, longTest } from '../tier.ts'
 import { buildPackage, NO_DEBIAN_TOOLS } from './build.ts'
 import { tryBundling, tryInstalledProgram } from './installed-program.ts'
 
@@ -113,15 +114,16 @@ t.test('the Debian package', { skip: NO_DEBIAN_TOOLS, timeout }, async t => {
   await tryInstalledProgram(t, program, { canBundle })
   if (!canBundle) await t.rejects(tryBundling(t, program), /apt install esbuild/)
 
-  await t.test('an upgrade from 1.1.0 keeps the units', t => upgradeKeepsUnits(t, file))
+  await longSubtest(t, 'an upgrade from 1.1.0 keeps the units', t => upgradeKeepsUnits(t, file))
 
   const skip = !existsSync('/usr/bin/lintian') && 'lintian is not installed'
-  await t.test('lintian finds no error', { skip, timeout }, async t => {
+  const lint = async (t: Test) => {
     t.notMatch(await run('lintian', ['--fail-on', 'none', file]), /^E: /m)
-  })
+  }
+  await longSubtest(t, 'lintian finds no error', lint, { skip, timeout })
 })
 
-t.test('the files of the other packages include esbuild', async t => {
+longTest('the files of the other packages include esbuild', async t => {
   const root = join(temporaryDirectory(t), 'program')
   await buildPackage(root, '--tree', root)
   t.ok(existsSync(join(root, 'node_modules/esbuild')))

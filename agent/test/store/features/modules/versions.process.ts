@@ -8,7 +8,7 @@ import { down } from '../../../../../scripts/lib/operations.ts'
 import { restoreCluster } from '../../../../../scripts/lib/restoration.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { CALM, startCluster, temporaryDirectory } from '../../../cluster/harness.ts'
-import { pace, sized } from '../../../tier.ts'
+import { longTest, pace, sized } from '../../../tier.ts'
 import { machinePid, moduleOf, Operator, post, send } from './deployed.ts'
 
 t.setTimeout(15 * 60_000)
@@ -208,7 +208,7 @@ t.test('a stuck module has a way out that keeps its state', async t => {
   await operator.run('machine', 'remove', 'notes', '--yes')
 })
 
-t.test('an edge, a new member and a backup have the modules', async t => {
+longTest('an edge, a new member and a backup have the modules', async t => {
   const before = allEqual(await operator.everywhere('seats/all'))
   const edge = await cluster.addEdge('node3')
   t.equal((await post(edge, 'seats/reserve', { seat: 'edge', who: 'alfred' })).status, 200)

@@ -13,6 +13,7 @@ import type { Fleet } from '../../../../src/fleet/features/overview/fleet-types.
 import { OPENING_NAMES } from '../../../../src/framework/platform/openings.ts'
 import { run } from '../../../cli/harness.ts'
 import { freeBasePort, temporaryDirectory } from '../../../cluster/harness.ts'
+import { longTest } from '../../../tier.ts'
 import { EnrolledHost } from '../enrolment/enrolled-host.ts'
 
 t.setTimeout(600_000)
@@ -150,7 +151,7 @@ t.test('a restore keeps what was closed, and names the rest', async t => {
   }
 })
 
-t.test('secure is refused until the last member is upgraded', async t => {
+longTest('secure is refused until the last member is upgraded', async t => {
   const ids = ['new', 'old']
   const members = ids.map((id, at) => ({
     id,
