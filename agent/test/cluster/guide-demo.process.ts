@@ -12,7 +12,7 @@ import t, { type Test } from 'tap'
 import { down } from '../../../scripts/lib/operations.ts'
 import { portTakenBy } from '../../../scripts/lib/ports.ts'
 import { serverEnvironment } from '../../../scripts/lib/processes.ts'
-import { poll } from '../../../scripts/lib/until.ts'
+import { poll, until } from '../../../scripts/lib/until.ts'
 import { VERSION } from '../../src/shared/os/package-files.ts'
 import { commandsIn, type PageCommand } from '../docs/page-commands.ts'
 import {
@@ -30,6 +30,8 @@ import { cloneInto } from './clone.ts'
 
 const timeout = 900_000
 const RUN_MS = 240_000
+const DAY_MS = 86_400_000
+const BEFORE_MIDNIGHT_MS = 60_000
 /** The first port and the directory of each cluster that the pages start. */
 const CLUSTERS = [
   { port: 8100, directory: '.cluster' },
@@ -63,6 +65,7 @@ t.teardown(async () => {
 const shell: Shell = async ({ text, comment }) => {
   // The first is what runs this test. guide.test.ts compares the commands for hosts with those of guide-hosts.process.ts.
   if (text === './scripts/test' || comment.startsWith('on ')) return []
+  if (text.includes('X-Api-Key')) await avoidMidnight()
   if (text !== './scripts/run') return [await type(text)]
   await demo?.stop()
   demo = await startDemo(text)
@@ -128,6 +131,12 @@ t.test('the command says what to do in a clone that is not built', { timeout }, 
     output: `\nraft-nginx: this checkout is not built. Run ${clone}/scripts/setup.sh first\n`,
   })
 })
+
+/** The quotas of the example apikeys begin anew at midnight UTC, which must not fall between its requests. */
+function avoidMidnight(): Promise<void> {
+  const hasTime = () => DAY_MS - (Date.now() % DAY_MS) > BEFORE_MIDNIGHT_MS
+  return until('midnight is over', hasTime, 2 * BEFORE_MIDNIGHT_MS)
+}
 
 interface Demo extends Ran {
   /** Presses Ctrl-C. */

@@ -186,8 +186,7 @@ function nginxFailures(t: Test): void {
       for (const worker of held) process.kill(worker, 'SIGSTOP')
       for (let at = 0; at < 5; at++) cluster.store.write([`late${at}`, 'x'])
       await until('nginx is reported as stuck', () => cluster.filler().status().state === 'stuck')
-      for (const worker of held) process.kill(worker, 'SIGCONT')
-      await cluster.untilCached()
+      await resume(cluster, held)
       await check(t, cluster, 'resumed')
     },
   )
@@ -203,12 +202,23 @@ function nginxFailures(t: Test): void {
           cluster.store.write(['same', `${round} ${worker} ${at}`])
           await sleep(25)
         }
-        process.kill(worker, 'SIGCONT')
-        await cluster.untilCached()
+        await resume(cluster, [worker])
         await check(t, cluster, `worker ${worker}`)
       }
     }
   })
+}
+
+/**
+ * A worker that was stopped within a batch ends it first, and may then invalidate the cache. The filler learns of that only by
+ * its next batch, so a further key is written once the workers sleep again.
+ */
+async function resume(cluster: MockEdgeCluster, workers: readonly number[]): Promise<void> {
+  const sleeps = (pid: number) => /^State:\s+S/m.test(readFileSync(`/proc/${pid}/status`, 'utf8'))
+  for (const worker of workers) process.kill(worker, 'SIGCONT')
+  await until('the workers have nothing left to do', () => workers.every(sleeps))
+  cluster.store.write(['resumed', 'x'])
+  await cluster.untilCached()
 }
 
 function agentFailures(t: Test): void {

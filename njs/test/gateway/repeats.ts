@@ -2,11 +2,14 @@
 
 import type { Test } from 'tap'
 import { MISDIRECTED } from '../../../agent/src/shared/os/sockets.ts'
+import { until } from '../../../scripts/lib/until.ts'
 import { answerApplied, answerNotLeader, type Behaviour, closeUnanswered } from './mock-agent.ts'
 import { type MockCluster, startMockCluster, startRelayOf } from './mock-cluster.ts'
 import { type RawAnswer, request, send } from './raw-client.ts'
 
 const KEY = 'Idempotency-Key: one'
+/** `proxy_next_upstream_timeout` of the reads of modules, in server.conf. */
+const NEXT_UPSTREAM_MS = 250
 
 /** The last behaviour stays. */
 function inTurn(...behaviours: Behaviour[]): Behaviour {
@@ -88,36 +91,47 @@ export function repeats(t: Test): void {
   t.test('a read that may have ended an agent does not go on to all the others', async t => {
     const cluster = await startMockCluster(t, '--agent-wait', '2000')
     const { localAgent, agent1, agent2, port } = cluster
-    const outcome = async (line: string, local: Behaviour, remote: Behaviour) => {
-      localAgent.behaviour = local
-      agent1.behaviour = remote
-      agent2.behaviour = remote
+    const outcome = async (line: string, local: Behaviour[], remote: Behaviour[]) => {
+      localAgent.behaviour = inTurn(...local)
+      agent1.behaviour = inTurn(...remote)
+      agent2.behaviour = agent1.behaviour
       const before = cluster.requestCount()
       const [method = '', target = ''] = line.split(' ')
       const asked = method === 'POST' ? post(cluster, target) : send(port, request(method, target))
       return `${(await asked).status} after ${cluster.requestCount() - before}`
     }
-    const lostOnce = () => inTurn(closeUnanswered, answerApplied)
+    /** After a stall of the host, nginx rightly takes a quick failure for a slow one. Such a read is sent again. */
+    const check = async (line: string, local: Behaviour[], remote: Behaviour[], wanted: string) => {
+      const found = await until(`${line} gets ${wanted}, or is quick`, async () => {
+        const start = performance.now()
+        const found = await outcome(line, local, remote)
+        const isSlow = performance.now() - start >= NEXT_UPSTREAM_MS
+        return isSlow && found !== wanted && found === '500 after 1' ? null : found
+      })
+      t.equal(found, wanted, line)
+    }
+    const applies = [answerApplied]
+    const closes = [closeUnanswered]
+    const lostOnce = [closeUnanswered, answerApplied]
     const read = 'GET /fsm/own/a'
-    t.equal(await outcome(read, lostOnce(), answerApplied), '200 after 2', 'without a relay')
-    t.equal(await outcome(read, closeUnanswered, answerApplied), '500 after 2')
-    t.equal(await outcome(read, closeLater, answerApplied), '500 after 1')
+    await check(read, lostOnce, applies, '200 after 2')
+    await check(read, closes, applies, '500 after 2')
+    await check(read, [closeLater], applies, '500 after 1')
     await startRelayOf(t, cluster)
     for (const line of [read, 'HEAD /fsm/own/', 'POST /fsm/own/query', 'GET /fsm/sql2/a']) {
-      t.equal(await outcome(line, closeUnanswered, answerApplied), '200 after 2', line)
-      t.equal(await outcome(line, closeUnanswered, closeUnanswered), '500 after 2', line)
-      t.equal(await outcome(line, closeLater, answerApplied), '500 after 1', line)
-      const stopsTwice = inTurn(answerStopping, answerStopping, answerApplied)
-      t.equal(await outcome(line, stopsTwice, answerApplied), '200 after 3', line)
+      await check(line, closes, applies, '200 after 2')
+      await check(line, closes, closes, '500 after 2')
+      await check(line, [closeLater], applies, '500 after 1')
+      await check(line, [answerStopping, answerStopping, answerApplied], applies, '200 after 3')
     }
     for (const line of ['GET /key/a', 'POST /fsm/sql/query', 'GET /fsm/level-kv/keys']) {
-      t.equal(await outcome(line, closeLater, lostOnce()), '200 after 3', line)
+      t.equal(await outcome(line, [closeLater], lostOnce), '200 after 3', line)
     }
     await localAgent.stop()
-    t.equal(await outcome(read, answerApplied, answerApplied), '200 after 1', 'the agent is down')
-    t.equal(await outcome('POST /fsm/own/query', answerApplied, answerApplied), '200 after 1')
+    t.equal(await outcome(read, applies, applies), '200 after 1', 'the agent is down')
+    t.equal(await outcome('POST /fsm/own/query', applies, applies), '200 after 1')
     t.hasStrict(agent1.requests.at(-1), { method: 'POST', body: Buffer.from('{}') })
-    t.equal(await outcome(read, answerApplied, closeUnanswered), '500 after 1')
+    t.equal(await outcome(read, applies, closes), '500 after 1')
     await Promise.all([agent1.stop(), agent2.stop()])
     const impatient = request('GET', '/fsm/own/a', 'Prefer: wait=0')
     t.match(await send(port, impatient), { status: 503, body: /AGENT_DOWN/ }, 'no agent had it')

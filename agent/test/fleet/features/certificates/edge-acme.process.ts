@@ -221,12 +221,14 @@ longTest('the renewal follows the window that the authority suggests', async t =
   const start = new Date(Date.now() + DAY_MS)
   const suggestedWindow = { start, end: new Date(start.getTime() + 1_000) }
   let id = ''
-  pebble.intercept = async (path, forward) => {
+  const orders: { payload: string; status: number }[] = []
+  pebble.intercept = async (path, forward, payload) => {
     if (path.startsWith('/ari/')) {
       id = path.slice('/ari/'.length)
       return json(200, { suggestedWindow })
     }
     const answer = await forward()
+    if (path === '/order-plz') orders.push({ payload, status: answer.status })
     const renewalInfo = new URL('/ari', pebble.directory)
     return path === '/dir' ? json(200, { ...JSON.parse(answer.body), renewalInfo }) : answer
   }
@@ -237,7 +239,11 @@ longTest('the renewal follows the window that the authority suggests', async t =
   t.equal(BigInt(`0x${serial}`), BigInt(`0x${(await info('ari.test'))?.serial}`))
   const replaces = `"replaces":"${id}"`
   await must('cert', 'renew', 'ari.test')
-  t.ok(pebble.accepted.some(({ payload }) => payload.includes(replaces)))
+  // A newer pebble answers 500 if the serial number begins with DER's zero byte, which 1 of 256 does.
+  const statuses = serial.startsWith('00') ? [201, 500] : [201]
+  t.ok(
+    orders.some(({ payload, status }) => payload.includes(replaces) && statuses.includes(status)),
+  )
 })
 
 longTest('a trial changes nothing', async t => {

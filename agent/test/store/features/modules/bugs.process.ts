@@ -194,11 +194,13 @@ t.test('a stream reaches its client at once, and ends with either side', async t
 })
 
 t.test('a node that differs is named, and heals itself', async t => {
-  const differences = async (node: NodePlace) =>
+  const differences = async (named: readonly NodePlace[]) =>
     (await operator.shown('bank')).errors
-      .filter(({ part, nodes }) => part === 'comparison' && nodes.includes(node.id))
+      .filter(
+        ({ part, nodes }) => part === 'comparison' && named.some(({ id }) => nodes.includes(id)),
+      )
       .reduce((sum, error) => sum + error.count, 0)
-  const heals = async (what: string, named: NodePlace, cause: () => Promise<unknown>) => {
+  const heals = async (what: string, named: NodePlace[], cause: () => Promise<unknown>) => {
     const before = await differences(named)
     await cause()
     await until(`${what} is noticed`, async () => (await differences(named)) > before, 60_000)
@@ -206,16 +208,18 @@ t.test('a node that differs is named, and heals itself', async t => {
   const inOrder = thrice(['robin', 'batman', 'alfred'])
   const isInOrder = async () => `${await operator.everywhere('bank/queue')}` === `${inOrder}`
 
-  await heals("a follower's query", follower, () => send(follower, 'bank/sorted'))
+  await heals("a follower's query", [follower], () => send(follower, 'bank/sorted'))
   await until('the follower has the stored order', isInOrder)
-  await heals("the leader's query", other, async () => {
+  // The first follower that notices makes the leader store a new state, and the other may then compare only with that.
+  const followers = [follower, other]
+  await heals("the leader's query", followers, async () => {
     await Promise.all([post(leader, 'bank/'), post(leader, 'bank/')])
     await post(leader, 'bank/')
     await send(leader, 'bank/sorted')
     await post(leader, 'bank/')
   })
   await until('the leader has the stored order too', isInOrder, 60_000)
-  await heals('a value of the host', follower, () => post(leader, 'bank/', { pid: true }))
+  await heals('a value of the host', followers, () => post(leader, 'bank/', { pid: true }))
   const pid = `${thrice(statSync(`/proc/${machinePid(leader, 'bank')}/fd/3`).ino)}`
   await until("all have the leader's value", async () => {
     return `${await operator.everywhere('bank/pid')}` === pid

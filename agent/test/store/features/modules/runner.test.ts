@@ -192,27 +192,42 @@ t.test('what has waited too long is dropped, but never a command that has run', 
   t.equal(await count(), 1)
 })
 
+/** The time that a caller has used fades within seconds. So a run that a stall has prolonged is repeated, whatever its result. */
+function withoutStall(run) {
+  return until('the host does not stall', async () => {
+    const start = performance.now()
+    const order = await run()
+    return performance.now() - start < 1_200 && order
+  })
+}
+
 t.test('the time of a rebuild counts for the caller whose query has failed', async t => {
-  const { runner, state } = setUp()
-  state.advance = () => pause(100).then(() => Counter.prototype.advance.call(state))
-  const order = []
-  const ask = (callerId, bytes) =>
-    runner.query(0, { bytes, callerId }).then(() => order.push(callerId))
-  await Promise.all([ask('a', FAIL), ask('a', FAIL), ask('b', ADD)])
+  const order = await withoutStall(async () => {
+    const { runner, state } = setUp()
+    state.advance = () => pause(100).then(() => Counter.prototype.advance.call(state))
+    const order = []
+    const ask = (callerId, bytes) =>
+      runner.query(0, { bytes, callerId }).then(() => order.push(callerId))
+    await Promise.all([ask('a', FAIL), ask('a', FAIL), ask('b', ADD)])
+    return order
+  })
   t.strictSame(order, ['a', 'b', 'a'])
 })
 
 t.test('a request that has waited for a rebuild goes before the next failure', async t => {
-  const { runner, state } = setUp()
-  state.advance = () => pause(100).then(() => Counter.prototype.advance.call(state))
-  const order = []
-  const ask = (callerId, bytes) =>
-    runner.query(0, { bytes, callerId }).then(() => order.push(callerId))
-  const first = ask('a', FAIL)
-  const second = ask('a', FAIL)
-  await first
-  await new Promise(settle => runner.start({ sequence: 0, settle }))
-  await Promise.all([ask('b', ADD), second])
+  const order = await withoutStall(async () => {
+    const { runner, state } = setUp()
+    state.advance = () => pause(100).then(() => Counter.prototype.advance.call(state))
+    const order = []
+    const ask = (callerId, bytes) =>
+      runner.query(0, { bytes, callerId }).then(() => order.push(callerId))
+    const first = ask('a', FAIL)
+    const second = ask('a', FAIL)
+    await first
+    await new Promise(settle => runner.start({ sequence: 0, settle }))
+    await Promise.all([ask('b', ADD), second])
+    return order
+  })
   t.strictSame(order, ['a', 'b', 'a'])
 })
 
@@ -223,16 +238,22 @@ for (const [what, bytes, value, expected] of [
   ['a short command', ADD, null, ['a', 'b']],
 ]) {
   t.test(`whose turn is next after a slow disk has stored ${what}`, async t => {
-    const { agent, runner, state } = setUp()
-    const { append } = agent
-    agent.append = batch => pause(200).then(() => append(batch))
-    const order = []
-    state.run = commands => {
-      order.push(...commands.map(({ callerId }) => callerId))
-      return { outcomes: commands.map(() => ({ kind: 'done', value })), batch: { bytes: 1, ms: 0 } }
-    }
-    await runner.propose({ bytes, callerId: 'a' })
-    await Promise.all(['a', 'b'].map(callerId => runner.propose({ bytes: ADD, callerId })))
+    const order = await withoutStall(async () => {
+      const { agent, runner, state } = setUp()
+      const { append } = agent
+      agent.append = batch => pause(200).then(() => append(batch))
+      const order = []
+      state.run = commands => {
+        order.push(...commands.map(({ callerId }) => callerId))
+        return {
+          outcomes: commands.map(() => ({ kind: 'done', value })),
+          batch: { bytes: 1, ms: 0 },
+        }
+      }
+      await runner.propose({ bytes, callerId: 'a' })
+      await Promise.all(['a', 'b'].map(callerId => runner.propose({ bytes: ADD, callerId })))
+      return order
+    })
     t.strictSame(order.slice(1), expected)
   })
 }

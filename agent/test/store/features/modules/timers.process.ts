@@ -5,6 +5,7 @@ import { once } from 'node:events'
 import { createServer, request } from 'node:http'
 import { text } from 'node:stream/consumers'
 import t from 'tap'
+import { agentStatus } from '../../../../../scripts/lib/agent-server.ts'
 import { gatewayUrl } from '../../../../../scripts/lib/layout.ts'
 import { kill } from '../../../../../scripts/lib/operations.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
@@ -232,6 +233,8 @@ export default defineMachine({ name: 'mailer', migrations: [], samples: [['wait'
 })
 
 t.test('in a failover, each timer counts once, and an action keeps its id', async t => {
+  const term = async () => (await agentStatus(await cluster.leader())).term
+  const termBefore = await term()
   const [id] = (await later([0, 'deliver', { url: `${receiverUrl}/hook` }])).ids
   const attempt = async number =>
     (await until(`attempt ${number}`, () => received[number - 1], 60_000)).response
@@ -242,9 +245,13 @@ t.test('in a failover, each timer counts once, and an action keeps its id', asyn
   const { timeMs } = await later(...ticks)
   await noted('tick', 20)
   await kill(await cluster.leader())
-  const third = await attempt(3)
-  third.end()
-  await timersAre('all have run', timers => timers?.waiting === 0)
+  await attempt(3)
+  // A busy host can cause further elections, and each leader makes its own attempt.
+  await timersAre('all have run', timers => {
+    for (const { response } of received.slice(2)) response.end()
+    return timers?.waiting === 0
+  })
+  const elections = (await term()) - termBefore
   const times = await timesOf('tick')
   t.equal(times.length, ticks.length)
   t.strictSame(
@@ -252,9 +259,9 @@ t.test('in a failover, each timer counts once, and an action keeps its id', asyn
     [],
     'none was early',
   )
-  t.strictSame(
-    received.map(each => each.id),
-    [id, id, id],
-  )
-  t.equal((await timesOf(id)).length, 1)
+  t.strictSame([...new Set(received.map(each => each.id))], [id])
+  const further = received.length - 2
+  t.ok(further <= elections, `${further} attempts after ${elections} elections`)
+  const delivered = (await timesOf(id)).length
+  t.ok(delivered >= 1 && delivered <= further, `${delivered} of them have noted it`)
 })

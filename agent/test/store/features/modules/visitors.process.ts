@@ -87,6 +87,8 @@ interface Options {
   readonly from?: string
   readonly body?: string
   readonly signal?: AbortSignal
+  /** Called when the whole request is in the socket. */
+  readonly onSent?: () => void
 }
 
 async function open(
@@ -104,6 +106,7 @@ async function open(
   const sent = request({ ...to, method, path, headers, agent: false, signal: options.signal }).end(
     options.body,
   )
+  if (options.onSent) sent.once('finish', options.onSent)
   return (await once(sent, 'response'))[0]
 }
 
@@ -193,8 +196,10 @@ t.test("a visitor or timer does not wait for another's backlog", async t => {
   await operator.deploy('busy.js', BUSY, '--token', admin)
   await printed('site set busy.example --tls off --machine busy')
   await listed(/busy.example +live/)
-  const ask = async (node: NodePlace, line: string, from = '127.0.0.8', headers = {}) =>
-    (await visit(node, line, { from, headers: { Host: 'busy.example', ...headers } })).json()
+  const ask = async (node: NodePlace, line: string, { headers, ...options }: Options = {}) => {
+    const all = { Host: 'busy.example', ...headers }
+    return (await visit(node, line, { from: '127.0.0.8', ...options, headers: all })).json()
+  }
   for (const [node, slow, quick, headers] of [
     [follower, 'GET /search', 'GET /runs'],
     [follower, 'POST /work', 'POST /note'],
@@ -204,11 +209,16 @@ t.test("a visitor or timer does not wait for another's backlog", async t => {
     const round = async () => {
       const before = await ask(node, quick)
       const start = performance.now()
-      const backlog = Array.from({ length: 20 }, () => ask(node, slow, '127.0.0.9', headers))
+      const backlog = Array.from({ length: 20 }, () =>
+        ask(node, slow, { from: '127.0.0.9', headers }),
+      )
       await Promise.race(backlog)
       // The backlog lasts 2 s, so after a stall of the host nothing may be left to overtake.
-      const isLate = performance.now() - start > 1_500
-      const ran = (await ask(node, quick)) - before
+      let isLate = false
+      const onSent = () => {
+        isLate = performance.now() - start > 1_000
+      }
+      const ran = (await ask(node, quick, { onSent })) - before
       t.equal(Math.max(...(await Promise.all(backlog))), before + 20)
       return isLate && ran === 20 ? null : ran
     }
