@@ -6,8 +6,11 @@ import { runChild } from '../../../child.ts'
 import { type Patch, SourceCopy } from '../../../source-copy.ts'
 import type { Result } from './scenario.ts'
 
-// Each test compiles and runs a changed copy of the sources.
 t.setTimeout(180_000)
+
+/** Each test changes and runs this copy. They share it, so that tsx compiles the unchanged files only once. */
+const copy = new SourceCopy('guards')
+t.teardown(() => copy.remove())
 
 const GUARDS = ['core', 'log store', 'machine'] as const
 type Guard = (typeof GUARDS)[number]
@@ -111,11 +114,11 @@ async function meet(
   directory: string,
   scenario: Scenario = 'overwrite-child.ts',
 ): Promise<Result> {
-  const copy = new SourceCopy('guards')
+  const switchedOff = GUARDS.filter(guard => !guards.includes(guard))
+  const undos: (() => void)[] = []
   try {
-    for (const guard of GUARDS) {
-      if (!guards.includes(guard)) for (const patch of SCENARIOS[scenario][guard]) copy.patch(patch)
-    }
+    for (const patch of switchedOff.flatMap(guard => SCENARIOS[scenario][guard]))
+      undos.push(copy.patch(patch))
     const { code, output } = await runChild([
       join(copy.agent, 'test/store/node/guards', scenario),
       directory,
@@ -123,7 +126,7 @@ async function meet(
     if (code !== 0) throw new Error(`the child ended with ${code}: ${output}`)
     return JSON.parse(output) as Result
   } finally {
-    copy.remove()
+    for (const undo of undos.reverse()) undo()
   }
 }
 
