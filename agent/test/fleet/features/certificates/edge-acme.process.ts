@@ -307,7 +307,7 @@ longTest(
   },
 )
 
-longTest('no file and no route has a private key', async (t, node) => {
+test('no file and no route has a private key', async (t, node) => {
   const { directory } = cluster.place
   await must('backup', join(directory, 'backup'))
   const storeKey = readFileSync(join(node.dataDirectory, 'certificates.key'), 'utf8').trim()
@@ -321,7 +321,9 @@ longTest('no file and no route has a private key', async (t, node) => {
     holding(storeKey).sort(),
     cluster.nodes.map(({ id }) => `${id}/data/certificates.key`),
   )
-  t.strictSame(await (await fetch(`${gatewayUrl(node)}/v1/kv/?keys`)).json(), ['names'])
+  await must('kv', 'put', 'own', 'value')
+  const keys = await (await fetch(`${gatewayUrl(node)}/v1/kv/?keys`)).json()
+  t.strictSame(keys, sized(['own'], ['names', 'own']))
   t.notOk((await fetch(`${gatewayUrl(node)}/v1/certificates`)).ok)
   const asked = await fetch(`${agentUrl(node)}/v1/certificates/store-key`, { method: 'POST' })
   t.equal(asked.status, 403)
