@@ -243,13 +243,16 @@ export function isCheck({ name }: Stage): boolean {
   return CHECKS.some(check => check.name === name)
 }
 
-/** Data that released versions have stored, beside the checkout. CI opens only `archives`. */
+/**
+ * Data that released versions have stored, beside the checkout. CI opens only `archives`. Those of 1.2.0 to 1.4.0 are
+ * mostly about sites, and are left to `--long`.
+ */
 const RELEASED_DATA = [
   { version: '1.0.0', program: '../shared/released/open.sh', archives: ['kv-killed'] },
   { version: '1.1.0', program: '../shared/released/1.1.0/open.sh', archives: ['kv-killed'] },
-  { version: '1.2.0', program: '../shared/released/1.2.0/open.sh', archives: ['kv-killed'] },
-  { version: '1.3.0', program: '../shared/released/1.3.0/open.sh', archives: ['killed'] },
-  { version: '1.4.0', program: '../shared/released/1.4.0/open.sh', archives: ['killed'] },
+  { version: '1.2.0', program: '../shared/released/1.2.0/open.sh', archives: [] },
+  { version: '1.3.0', program: '../shared/released/1.3.0/open.sh', archives: [] },
+  { version: '1.4.0', program: '../shared/released/1.4.0/open.sh', archives: [] },
   {
     version: '1.5.0',
     program: '../shared/released/1.5.0/open.sh',
@@ -270,7 +273,8 @@ function correctionsOf(version: string): Stage['env'] {
 
 /** This version reads back what each released version has stored. */
 function releasedStages(isComplete: boolean): Stage[] {
-  return RELEASED_DATA.map(({ version, program, archives }) => ({
+  const opened = RELEASED_DATA.filter(({ archives }) => isComplete || archives.length > 0)
+  return opened.map(({ version, program, archives }) => ({
     ...PROGRAM,
     name: `released data of ${version}`,
     command: [join(ROOT, program), ROOT, ...(isComplete ? [] : archives)],
