@@ -1,12 +1,20 @@
 import type { Cancel, Clock } from '../../shared/os/clock.ts'
 import type { State } from '../raft/state.ts'
 
-/** `commands`: those of a deployed state machine, which has one batch under way, and several messages for each. */
-type BatchKind = 'writes' | 'reads' | 'commands'
+/**
+ * `commands`: those of a deployed state machine, which has one batch under way, and several messages for each.
+ * `forwarded`: requests for such state machines, on their way to the leader.
+ */
+type BatchKind = 'writes' | 'reads' | 'commands' | 'forwarded'
 export type Batches = Readonly<Record<'writes' | 'reads', Batching>>
 
-/** New writes wait while this many are uncommitted. Reads need no limit: the Raft core runs one read round at a time. */
-const BUSY = { writes: 4, reads: Number.POSITIVE_INFINITY, commands: 4 }
+/** New writes wait while this many are uncommitted. Reads need no limit: the Raft core runs one read round at a time. A forwarded request may be slow. */
+const BUSY = {
+  writes: 4,
+  reads: Number.POSITIVE_INFINITY,
+  commands: 4,
+  forwarded: Number.POSITIVE_INFINITY,
+}
 /** A batch of this size shares its costs well enough. */
 const FULL_REQUESTS = 128
 /** Between distant members a round takes longer, and several are under way. */
@@ -14,7 +22,7 @@ const WAIT_MS_MAX = 5
 /** With so many requests under way at once, further clients are about to send theirs. */
 const CROWD_REQUESTS = 16
 /** A batch then waits for this share of them. The other clients keep nginx busy while it is under way. */
-const CROWD_SHARE = { writes: 0.6, reads: 0.35, commands: 0.9 }
+const CROWD_SHARE = { writes: 0.6, reads: 0.35, commands: 0.9, forwarded: 0.35 }
 /** Share of the peak that is left after each batch. */
 const PEAK_KEPT = 0.99
 

@@ -123,7 +123,7 @@ const ofVisitors = got => {
 }
 const forwarded = got => {
   const module = { records: {} }
-  const visitors = new Visitors({ deployed: () => [module, {}] })
+  const visitors = new Visitors({ count: 2 })
   const send = (_to, _sent, body) => never(got(JSON.parse(body).path))
   return holder => {
     const asking = { request: newRequest(holder.caller), client: newClient(holder, 'write') }

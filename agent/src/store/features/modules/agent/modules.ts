@@ -93,6 +93,11 @@ export class Modules {
     return this.isReadable && this.#names().includes(name) ? this.#moduleOf(name) : null
   }
 
+  /** Cheaper than `deployed`. It also counts those that are being deployed or removed. */
+  get count(): number {
+    return this.#modules.size
+  }
+
   /** In the order of their names. */
   deployed(): { readonly module: Module; readonly current: Current }[] {
     return (this.isReadable ? this.#names() : []).flatMap(name => {

@@ -1,6 +1,6 @@
 /**
- * Sends the requests of one turn of the event loop to the leader together, since an HTTP request between agents costs several
- * times as much as a command. Their answers come back as each is ready, so a slow one holds up no other.
+ * Sends requests to the leader together, since an HTTP request between agents costs several times as much as a command.
+ * Their answers come back as each is ready, so a slow one holds up no other.
  */
 import type { IncomingMessage } from 'node:http'
 import { createInterface } from 'node:readline'
@@ -8,6 +8,8 @@ import { finished } from 'node:stream/promises'
 import type { Api } from '../../../../../../framework/http/exchange.ts'
 import { OUTCOME_PROBLEMS } from '../../../../../../framework/http/reply.ts'
 import type { AgentAddress } from '../../../../../../framework/platform/agent-client.ts'
+import { SystemClock } from '../../../../../../shared/os/clock.ts'
+import { Batching } from '../../../../../node/batching.ts'
 import { UNAVAILABLE } from '../../../shared/visitor-problems.ts'
 import type { Answer } from '../requests.ts'
 import {
@@ -29,6 +31,7 @@ interface Item extends Forwarded {
 
 /** The leader checks the token of the HTTP request, so all its requests have the same. */
 interface Batch {
+  readonly api: Api
   readonly to: AgentAddress
   readonly token: string | null
   readonly items: Item[]
@@ -39,7 +42,14 @@ export class LeaderBatches {
   readonly #link: LeaderLink
   /** Those that still take requests, by their token. */
   readonly #open = new Map<string | null, Batch>()
+  readonly #unsent: Batch[] = []
   readonly #ended: EndedRoute[] = []
+  readonly #batching = new Batching(new SystemClock(), () => this.#sendIfDue(), 'forwarded')
+  /** The requests in `#unsent`. */
+  #waiting = 0
+  /** The requests that the leader has yet to answer. */
+  #underWay = 0
+  #isCheckDue = false
 
   constructor(link: LeaderLink) {
     this.#link = link
@@ -51,6 +61,7 @@ export class LeaderBatches {
     const { body, path, search, headers } = forwarded.request
     batch.bytes += headers.reduce((sum, { length }) => sum + length, 0)
     batch.bytes += body.length + path.length + search.length
+    this.#waiting++
     return new Promise(settle => batch.items.push({ settle, ...forwarded }))
   }
 
@@ -61,26 +72,34 @@ export class LeaderBatches {
   }
 
   #batchFor(api: Api, to: AgentAddress, token: string | null): Batch {
+    if (!this.#isCheckDue) setImmediate(() => this.#sendIfDue())
+    this.#isCheckDue = true
     const open = this.#open.get(token)
     const hasRoom = open && open.items.length < BATCH_REQUESTS_MAX && open.bytes < BATCH_BYTES
     if (hasRoom && open.to.id === to.id) return open
-    const batch = { to, token, items: [], bytes: 0 }
+    const batch = { api, to, token, items: [], bytes: 0 }
     this.#open.set(token, batch)
-    setImmediate(() => {
-      if (this.#open.get(token) === batch) this.#open.delete(token)
-      void this.#post(api, batch)
-    })
+    this.#unsent.push(batch)
     return batch
   }
 
-  async #post(api: Api, { to, token, items }: Batch): Promise<void> {
+  #sendIfDue(): void {
+    this.#isCheckDue = false
+    if (this.#batching.holds(this.#waiting, this.#underWay)) return
+    this.#underWay += this.#waiting
+    this.#waiting = 0
+    this.#open.clear()
+    for (const batch of this.#unsent.splice(0)) void this.#post(batch)
+  }
+
+  async #post({ api, to, token, items }: Batch): Promise<void> {
     const requests = items.map(item =>
       Object.assign(headOf(item), { bytes: item.request.body.length }),
     )
     const unanswered = new Map(items.entries())
     const onAnswer = (answer: BatchAnswer): void => {
       const item = unanswered.get(answer.at)
-      unanswered.delete(answer.at)
+      if (unanswered.delete(answer.at)) this.#underWay--
       if ('parked' in answer) item?.settle(this.#link.fetchParked(api, to, item, answer.parked))
       else if ('problem' in answer) item?.settle(answer.problem)
       else item?.settle({ id: 0, kind: 'response', stream: null, ...answer })
@@ -97,6 +116,7 @@ export class LeaderBatches {
         return isRefused ? finished(incoming.resume()) : readAnswers(incoming, onAnswer)
       },
     })
+    this.#underWay -= unanswered.size
     for (const { settle } of unanswered.values())
       settle(isRefused ? UNAVAILABLE : (failure ?? OUTCOME_PROBLEMS.unknown))
   }

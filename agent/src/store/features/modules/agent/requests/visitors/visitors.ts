@@ -164,7 +164,7 @@ export class Visitors {
     // A deployment waits for such a route, while the requests that have the slots wait for the deployment.
     if (continuesRoute(request)) return forward()
     const { forwarded } = this.#usageOf(module)
-    forwarded.limit = Math.ceil(VISITOR_LIMITS.leaderRequests / this.#modules.deployed().length)
+    forwarded.limit = Math.ceil(VISITOR_LIMITS.leaderRequests / (this.#modules.count || 1))
     return forwarded.run(holder, forward)
   }
 
