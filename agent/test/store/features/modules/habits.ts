@@ -1,9 +1,7 @@
 /** What authors and their libraries expect of any web server. These subtests run in the cluster of visitors.process.ts. */
 import { once } from 'node:events'
-import { readdirSync, readFileSync } from 'node:fs'
 import { createServer, type IncomingMessage, request } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { brotliCompressSync, deflateSync, gunzipSync, gzipSync } from 'node:zlib'
 import type { Test } from 'tap'
@@ -98,12 +96,6 @@ async function visit(node: NodePlace, line: string, given = {}) {
   return { status: response.statusCode, headers: response.headers, body: await buffer(response) }
 }
 
-function logsBelow(directory: string): string[] {
-  return readdirSync(directory, { recursive: true, withFileTypes: true })
-    .filter(entry => entry.isFile() && /log|traffic/.test(join(entry.parentPath, entry.name)))
-    .map(({ parentPath, name }) => readFileSync(join(parentPath, name), 'latin1'))
-}
-
 /** @param gateways the leader first */
 export async function testHabits(t: Test, operator: Operator, gateways: readonly NodePlace[]) {
   const [leader, follower] = gateways
@@ -176,7 +168,7 @@ export async function testHabits(t: Test, operator: Operator, gateways: readonly
     t.strictSame(headers['set-cookie'], withoutMemory() ? COOKIES.slice(0, 1) : COOKIES)
   })
 
-  await t.test('watchers with tokens share an evaluation, and no log has a token', async t => {
+  await t.test('watchers with tokens share an evaluation', async t => {
     const events = { Accept: 'text/event-stream' }
     const results = ['', '']
     const streams: IncomingMessage[] = []
@@ -191,13 +183,6 @@ export async function testHabits(t: Test, operator: Operator, gateways: readonly
     t.match(seconds()[0], /,\{"a":"b"\},/)
     t.equal(seconds()[0], seconds()[1])
     for (const stream of streams) stream.destroy()
-
-    await visit(follower, 'GET /logged?token=ticket-2')
-    await visit(follower, 'GET /logged?last')
-    const logs = () => logsBelow(follower.directory).join()
-    await until('the requests are logged', () => logs().includes('"uri":"/logged?last"'))
-    t.match(logs(), '"uri":"/logged"')
-    t.notOk(logs().includes('ticket-'))
 
     const ofStore = await fetch(`${gatewayUrl(follower)}/fsm/habits/clicks`, { headers: events })
     t.equal(ofStore.headers.get('x-accel-buffering'), 'no')

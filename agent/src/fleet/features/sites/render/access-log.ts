@@ -7,7 +7,7 @@
  * same files, but with copies of the log formats, in which variables such as `$request` are
  * replaced by `map` variables that cut off the query. The query is kept only if every location that
  * handled the request allows logging it. A request that ends before it reaches a location is logged
- * without its query. A site with a module also leaves out every query that has `token=`.
+ * without its query.
  *
  * The renderer's `scope` describes the site and its gateway. `scope.hasTraffic` is true if the
  * gateway writes traffic logs. `scope.cacheZone` is, despite its name, only a prefix for the names
@@ -26,15 +26,13 @@ import { template, type Value, variable, verbatim } from '../../../compiler/outp
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import { includeSnippet, type SiteScope } from './context.ts'
 import { COMBINED, jsonFormat, type Lookup } from './log-formats.ts'
-import { digestNamedMap, namedMap, settableVariable } from './variables.ts'
+import { digestNamedMap, settableVariable } from './variables.ts'
 
 /**
  * Each location that handles the request appends one digit to this variable: 1 if the location
  * allows logging the query, and 0 if not.
  */
 const QUERY_FLAGS = settableVariable('rn_log_query')
-/** 0 if the URL has the parameter `token`, which may identify a module's visitor. Otherwise it is empty. */
-const TOKEN_FLAG = namedMap('rn_log_token', variable('request_uri'), [entry('~[?&]token=', 0)])
 /** This variable is always empty, so a block `if ($rn_never)` never runs. */
 const NEVER = settableVariable('rn_never')
 /** Matches a variable in a log format, with or without braces. */
@@ -60,8 +58,8 @@ function ownLog(scope: SiteScope): Statements {
   const isHiding = hidesQueries(scope)
   const name = `${cacheZone}_${site.accessLog}${isHiding ? '_without_query' : ''}`
   const lookup: Lookup = variableName =>
-    (isHiding && queryHidingMap(variableName, '', scope)) || variable(variableName)
-  const combined = isHiding ? withoutQuery(COMBINED, scope) : verbatim(COMBINED)
+    (isHiding && queryHidingMap(variableName, '')) || variable(variableName)
+  const combined = isHiding ? withoutQuery(COMBINED) : verbatim(COMBINED)
   return [accessLog(logFormat(name, site.accessLog === 'json' ? jsonFormat(lookup) : [combined]))]
 }
 
@@ -82,7 +80,7 @@ function inheritedLogs(scope: SiteScope, hasOwnLog: boolean): Statements {
       verbatim(target),
       logFormat(
         `${cacheZone}_${isHiding ? 'log' : 'copy'}${index}`,
-        (format ?? [COMBINED]).map(word => (isHiding ? withoutQuery(word, scope) : verbatim(word))),
+        (format ?? [COMBINED]).map(isHiding ? withoutQuery : verbatim),
       ),
       ...when(condition, verbatim(`if=${condition}`)),
     ),
@@ -104,26 +102,13 @@ function inheritedLogs(scope: SiteScope, hasOwnLog: boolean): Statements {
 /** Returns the line by which a location records whether its query may be logged. */
 export function queryLogging({ logQuery = true }: SiteLocation, scope: SiteScope): Statements {
   return when(
-    hasQueryOption(scope),
+    hidesQueries(scope),
     directive('set', QUERY_FLAGS, template`${QUERY_FLAGS}${Number(logQuery)}`),
   )
 }
 
-function hidesQueries(scope: SiteScope): boolean {
-  return hasQueryOption(scope) || hasModule(scope)
-}
-
-function hasQueryOption({ locations }: SiteScope): boolean {
+function hidesQueries({ locations }: SiteScope): boolean {
   return locations.some(({ logQuery }) => logQuery === false)
-}
-
-function hasModule({ locations }: SiteScope): boolean {
-  return locations.some(({ machine }) => machine !== undefined)
-}
-
-/** Returns digits that are all 1 if the request's query may be logged. */
-function queryFlags(scope: SiteScope): Value {
-  return template`${hasQueryOption(scope) ? QUERY_FLAGS : 1}${hasModule(scope) ? TOKEN_FLAG : ''}`
 }
 
 /** Returns the name of a log format, together with its definition for the http level. */
@@ -133,10 +118,10 @@ function logFormat(name: string, words: readonly Value[]): Value {
 }
 
 /** Rewrites one argument of `log_format`, replacing each variable that may contain a query. */
-function withoutQuery(word: string, scope: SiteScope): Value {
+function withoutQuery(word: string): Value {
   const used: Value[] = []
   const source = word.replace(VARIABLE, (original, braced?: string, bare?: string) => {
-    const replacement = queryHidingMap((braced ?? bare ?? '').toLowerCase(), '-', scope)
+    const replacement = queryHidingMap((braced ?? bare ?? '').toLowerCase(), '-')
     if (replacement === null) return original
     used.push(replacement)
     return `\${${replacement.source.slice(1)}}`
@@ -149,12 +134,12 @@ function withoutQuery(word: string, scope: SiteScope): Value {
  * never contains a query.
  * @param missing the text that the format logs for a missing value
  */
-function queryHidingMap(name: string, missing: '-' | '', scope: SiteScope): Value | null {
+function queryHidingMap(name: string, missing: '-' | ''): Value | null {
   const isUrl = URL_VARIABLE.test(name)
   if (!isUrl && !QUERY_VARIABLE.test(name)) return null
   const original = variable(name)
   const mayBeMissing = /(?:^|_)(?:http|arg)_/.test(name)
-  return digestNamedMap('logged', template`${queryFlags(scope)}:${original}`, [
+  return digestNamedMap('logged', template`${QUERY_FLAGS}:${original}`, [
     // The map's subject is `FLAGS:VALUE`. A header or argument that is absent is logged as
     // `missing`.
     ...when(mayBeMissing, entry(String.raw`~^\d*:\z`, missing)),
