@@ -128,6 +128,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The state machine {{ $labels.machine }} is in trouble on {{ $labels.instance }}: see raft-nginx machine show"
+      - alert: RaftNginxStateMachineFails
+        expr: raft_nginx_machine_failing == 1
+        for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: "Calls of the state machine {{ $labels.machine }} fail on {{ $labels.instance }}: see raft-nginx machine logs {{ $labels.machine }}"
       - alert: RaftNginxWebhook
         expr: raft_nginx_webhook_problem == 1
         for: 5m

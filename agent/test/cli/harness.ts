@@ -16,6 +16,8 @@ interface Given {
   readonly env?: ProcessIo['env']
   readonly terminal?: boolean
   readonly interrupted?: AbortSignal
+  /** Gets the output while the command runs. */
+  readonly onStdout?: (text: string) => void
 }
 
 /** Runs one command of `raft-nginx` in this process. */
@@ -30,7 +32,10 @@ export async function run(args: readonly string[], given: Given = {}): Promise<R
       stdin: Object.assign(Readable.from([Buffer.from(stdin)]), { isTTY: terminal }),
       stdout: {
         isTTY: terminal,
-        write: chunk => out.push(Buffer.from(chunk)),
+        write: chunk => {
+          out.push(Buffer.from(chunk))
+          given.onStdout?.(Buffer.from(chunk).toString())
+        },
       },
       stderr: { isTTY: terminal, write: chunk => err.push(Buffer.from(chunk)) },
       interrupt: () => interrupted ?? new AbortController().signal,

@@ -1,5 +1,8 @@
 /** The limits for the handlers, timers and actions of a module with a database. */
+import { KEPT, LOG_CHARS_MAX, LOG_LINES } from '../../src/shared/model/machine-logs.ts'
 import { SHORT_RESULT_BYTES } from '../../src/store/engines/idempotency.ts'
+import { HANDLERS_MAX } from '../../src/store/features/modules/shared/call-counts.ts'
+import { NOTED_LINES_BYTES } from '../../src/store/features/modules/shared/handler-note.ts'
 import { bytes, constantIn, count, numberIn, time } from './source-figures.ts'
 
 const FOLDER = 'machine/database'
@@ -32,4 +35,12 @@ export const HANDLERS: Readonly<Record<string, string>> = {
   'concurrent actions of a module that are tried again': count(
     numberIn(FOLDER, "'action-retry': "),
   ),
+  '`console` lines that are kept': count(KEPT.console.lines),
+  'characters of those lines together': count(KEPT.console.chars),
+  'errors that are kept': count(KEPT.error.lines),
+  'characters of those errors together': count(KEPT.error.chars),
+  'characters of one line or error, with its stack': count(LOG_CHARS_MAX),
+  'last lines of a handler that ends its process': bytes(NOTED_LINES_BYTES),
+  '`--lines` of `machine logs`': count(LOG_LINES.max),
+  'handlers with metrics of their own': count(HANDLERS_MAX),
 }

@@ -19,6 +19,7 @@ import { withLowDiskGuard } from '../../src/main/storage.ts'
 import type { Clock } from '../../src/shared/os/clock.ts'
 import type { Scheduler } from '../../src/store/features/backup/schedule/scheduler.ts'
 import type { EdgeCacheStatus } from '../../src/store/features/edge-reads/status.ts'
+import { HandlerTotals } from '../../src/store/features/modules/agent/reports/handler-totals.ts'
 import { addMetrics } from '../../src/store/features/modules/agent/reports/metrics.ts'
 import type { Reports } from '../../src/store/features/modules/agent/reports/reports.ts'
 import { RefusedCallers } from '../../src/store/features/operators/refused-callers.ts'
@@ -123,7 +124,17 @@ async function registerTree(): Promise<void> {
 function registerMachine(): void {
   const figures = { version: 1, commands: 1, errorCount: 1, stateBytes: 1, stateBytesMax: 2 }
   const machines = [{ name: 'seats', problems: [], ...figures }]
-  const reports = { facts: () => machines, own: () => ({ machines }) } as unknown as Reports
+  const totals = new HandlerTotals()
+  totals.add(
+    [{ handler: 'command book', buckets: [1], seconds: 0, errors: 0, isFailing: false }],
+    0,
+  )
+  const activity = () => ({ watchers: 0, handlers: totals.byName })
+  const reports = {
+    facts: () => machines,
+    own: () => ({ machines }),
+    activity,
+  } as unknown as Reports
   addMetrics(reports, new Metrics(register))
 }
 

@@ -57,7 +57,7 @@ interface Moment {
 /** The calls of scheduler.ts. No client can send them, since a handler's name begins with a letter. */
 export interface TimerCalls {
   '.next': Running
-  '.summary': null
+  '.summary': Parameters<Timers['summary']>[0]
   '.claim': Running
   '.run': { readonly id: string; readonly call: Uint8Array }
   /** A command that the action with this id calls. */
@@ -200,7 +200,7 @@ export class DatabaseMachine {
   query(bytes: Uint8Array, caller: () => Caller = nobody): Uint8Array | { thrown: Rejection } {
     const call = callOf(bytes)
     if (call[0] === '.next') return encodeResult(this.timers.nextDue(call[1]))
-    if (call[0] === '.summary') return encodeResult(this.timers.summary())
+    if (call[0] === '.summary') return encodeResult(this.timers.summary(call[1]))
     const context = new QueryContext(this.env, caller)
     try {
       // Even a SELECT can write, as that from pragma_optimize.

@@ -58,8 +58,14 @@ export class Scheduler {
     )
   }
 
-  async summary(): Promise<TimerSummary> {
-    return parseJson(await this.#channel.query(encode('.summary', null)))
+  /** Timers are running, so others may be waiting for their places. */
+  get isBusy(): boolean {
+    return this.#running.size > 0
+  }
+
+  async summary(nowMs: number): Promise<TimerSummary> {
+    const running = this.#busy()
+    return parseJson(await this.#channel.query(encode('.summary', { running, nowMs })))
   }
 
   /** Make one call at a time. @returns the end of each timer that it has started */

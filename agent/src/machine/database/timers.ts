@@ -56,6 +56,10 @@ const SEARCHED_MAX = 10_000
 const NEXT_OF_OTHERS = `SELECT id, name, lane, due, attempts, args FROM _raft_timers
   WHERE rowid IN (SELECT rowid FROM _raft_timers WHERE lane = 'command' AND due <= ? ORDER BY due LIMIT ${SEARCHED_MAX})
   AND name NOT IN (SELECT value FROM json_each(?)) ORDER BY due, rowid LIMIT ?`
+/** A timer counts as overdue if it has not started this long after its time. */
+const LATE_MS = 10_000
+const LATE = `SELECT count(*) FROM _raft_timers
+  WHERE lane IN ('${Object.keys(LANES).join("', '")}') AND due < ? AND id NOT IN (SELECT value FROM json_each(?))`
 /** An attempt that ends the process may not have been noted as failed. */
 const FAILING = `SELECT name, count(*) AS count, max(attempts) AS attempts
   FROM _raft_timers WHERE lane IN ('command-retry', 'action-retry') AND (failed OR attempts > 2)
@@ -132,8 +136,14 @@ export class Timers {
     update.run(nowMs + backoffMs(attempts), id)
   }
 
-  summary(): TimerSummary {
+  summary({ running, nowMs }: { running: Running; nowMs: number }): TimerSummary {
+    const late = [nowMs - LATE_MS, JSON.stringify(running.map(({ id }) => id))]
     return {
+      overdue:
+        this.#session
+          .sql<number>(LATE)
+          .pluck()
+          .get(...late) ?? 0,
       waiting: this.#session.sql<number>('SELECT count(*) FROM _raft_timers').pluck().get() ?? 0,
       failing: this.#session.sql<TimerSummary['failing'][number]>(FAILING).all(),
     }

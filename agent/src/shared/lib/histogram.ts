@@ -30,6 +30,12 @@ export class Histogram {
     this.#sum += value
   }
 
+  /** Adds the `counts` of a histogram with the same bounds, and the sum of its values. */
+  add(counts: readonly number[], sum: number): void {
+    for (const [at, own] of this.#counts.entries()) this.#counts[at] = own + (counts[at] ?? 0)
+    this.#sum += sum
+  }
+
   /** Observations in each bucket, not cumulative. */
   counts(): number[] {
     return Array.from(this.#counts)

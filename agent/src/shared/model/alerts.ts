@@ -23,6 +23,7 @@ export type AlertName =
   | 'RaftNginxSecrets'
   | 'RaftNginxBackups'
   | 'RaftNginxStateMachine'
+  | 'RaftNginxStateMachineFails'
   | 'RaftNginxWebhook'
   | 'RaftNginxNginxDown'
   | 'RaftNginxPoolDown'
@@ -66,13 +67,19 @@ type FeatureAlert =
   | (typeof FEATURE_ALERTS)[ProblemSource]
   | 'RaftNginxRolloutWaits'
   | 'RaftNginxSiteCertificateExpires'
+  | 'RaftNginxStateMachineFails'
+
+/** Begins the name of the problem of a module whose handlers fail. */
+export const FAILING_MACHINE = 'failing'
 
 export const PROBLEM_SOURCES = Object.keys(FEATURE_ALERTS) as ProblemSource[]
 
-/** @param name of the feature's problem; two features have a second alert */
+/** @param name of the feature's problem; three features have a second alert */
 export function featureAlert(source: ProblemSource, name: string): FeatureAlert {
   if (source === 'rollouts' && name === 'waiting') return 'RaftNginxRolloutWaits'
   if (source === 'certificates' && name.startsWith('expires/'))
     return 'RaftNginxSiteCertificateExpires'
+  if (source === 'machines' && name.startsWith(`${FAILING_MACHINE}/`))
+    return 'RaftNginxStateMachineFails'
   return FEATURE_ALERTS[source]
 }

@@ -168,6 +168,7 @@ export const machinesStatus = z.object({
 
 const timerSummary = z.object({
   waiting: count.describe('Timers and actions that have not finished.'),
+  overdue: count.exactOptional().describe('Those that should have started over 10 s ago.'),
   failing: z
     .array(z.object({ name: z.string(), count, attempts: count }))
     .describe('Those that have failed, by name, with their highest number of attempts.'),

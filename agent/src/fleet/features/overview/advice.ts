@@ -193,6 +193,12 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     remedy: '`raft-nginx machine show` has its state on each node, and its last errors.',
     manual: ['Monitoring', 'Alerts'],
   },
+  RaftNginxStateMachineFails: {
+    title: 'The calls of a state machine fail on …',
+    tone: 'warn',
+    remedy: '`raft-nginx machine logs NAME` has the errors, with their stacks.',
+    manual: ['Monitoring', 'Alerts'],
+  },
   RaftNginxWebhook: {
     title: 'Problems cannot be posted by …',
     tone: 'warn',

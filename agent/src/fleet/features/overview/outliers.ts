@@ -61,6 +61,7 @@ const TROUBLE_OF: Partial<Record<AlertName, Trouble>> = {
   RaftNginxClock: 'host',
   RaftNginxNodeCopy: 'host',
   RaftNginxStateMachine: 'host',
+  RaftNginxStateMachineFails: 'host',
 }
 
 export function edgeStateOf({ status, conditions }: OwnState): EdgeState {

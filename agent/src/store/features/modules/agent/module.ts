@@ -352,7 +352,7 @@ export class Module {
 
   #onReport(process: ModuleProcess, report: Report): void {
     if (process !== this.#process) return
-    this.output.add(report)
+    this.output.add(report, this.#agent.clock.now())
     this.isPublic = report.isPublic ?? this.isPublic
     this.#setFindings(report.findings)
     const state = report.findings.halt === null ? report.state : 'differs'

@@ -74,7 +74,8 @@ function timerLines({ timers }: ListedMachine): string[] {
     ({ name, count, attempts }) =>
       `${name}: ${thousands(count)} failing, up to attempt ${thousands(attempts)}`,
   )
-  return [`${thousands(timers.waiting)} waiting`, ...failing]
+  const overdue = timers.overdue ? `, ${thousands(timers.overdue)} overdue` : ''
+  return [`${thousands(timers.waiting)} waiting${overdue}`, ...failing]
 }
 
 function interruptLines({ withoutInterrupt }: ListedMachine): string[] {

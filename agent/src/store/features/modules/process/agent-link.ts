@@ -14,6 +14,7 @@ import type {
 } from '../shared/protocol.ts'
 import { type Findings, NO_FINDINGS } from '../shared/protocol.ts'
 import { repairBuiltIns } from './built-ins.ts'
+import { takeCallCounts } from './call-counts.ts'
 import type { ModuleRoutes } from './module-state.ts'
 import { output } from './output.ts'
 import { agentClock } from './real-clocks.ts'
@@ -54,7 +55,7 @@ export class AgentLink {
     })
     this.call = channel.call
     this.tell = channel.tell.bind(channel)
-    setInterval(() => this.report(), REPORT_MS)
+    setInterval(() => this.report(takeCallCounts()), REPORT_MS)
     setInterval(() => output.hasNews && this.report(), NEWS_MS)
   }
 
@@ -73,12 +74,13 @@ export class AgentLink {
     this.report()
   }
 
-  report(): void {
+  report(calls: Report['calls'] = []): void {
     this.tell('report', {
       state: this.#state,
       isPublic: this.#isPublic,
       findings: this.findings,
       timers: this.timers,
+      calls,
       ...output.take(),
     })
   }

@@ -17,6 +17,7 @@ import { HOP_BY_HOP } from '../../../http/hop-by-hop.ts'
 import { ROUTES_ORIGIN, runRoute } from '../shared/machine-host.ts'
 import type { PassedRequest, ResponseHeaders } from '../shared/protocol.ts'
 import type { AgentLink } from './agent-link.ts'
+import { countRoute } from './call-counts.ts'
 import type { Call } from './calls.ts'
 import { runTraced } from './running-handler.ts'
 
@@ -118,7 +119,9 @@ class Outgoing extends Writable {
 const listener = getRequestListener(
   (request, { outgoing }) => {
     const { app, call, env } = outgoing as unknown as Outgoing
-    return runTraced(call.route, () => runRoute(app, request, call, env))
+    return countRoute(app, call, () =>
+      runTraced(call.route, () => runRoute(app, request, call, env)),
+    )
   },
   { autoCleanupIncoming: false },
 )

@@ -17,6 +17,7 @@ import { Batching } from '../../../node/batching.ts'
 import type { CallerId } from '../shared/caller-id.ts'
 import type { Handler } from '../shared/handler-note.ts'
 import type { Appended, NewBatch, View } from '../shared/protocol.ts'
+import { countWork } from './call-counts.ts'
 import type { Command, ModuleRoutes, ModuleState, Present, Query } from './module-state.ts'
 import { realNow } from './real-clocks.ts'
 import { noteRunning } from './running-handler.ts'
@@ -302,7 +303,9 @@ export class Runner {
       const { ms, callerId, settle } = read
       if ('thrown' in value) this.#lastFailed = callerId
       this.#noteTraffic(read)
-      settle('thrown' in value ? { ...value, ms } : { value, index, ms })
+      const outcome = 'thrown' in value ? { ...value, ms } : { value, index, ms }
+      countWork(read, outcome)
+      settle(outcome)
     }
   }
 
@@ -349,7 +352,7 @@ export class Runner {
     if (failed !== undefined) this.#lastFailed = failed.callerId
     this.#proposals = [...taken.splice(outcomes.length), ...this.#proposals]
     if (batch === null) {
-      for (const [at, { settle }] of taken.entries()) settle(outcomes[at] as Thrown)
+      for (const [at, proposal] of taken.entries()) finish(proposal, outcomes[at] as Thrown)
       return
     }
 
@@ -368,7 +371,7 @@ export class Runner {
     this.#batching.noteConcurrent(this.#countAdmitted() + ran.length)
     for (const { proposal, outcome } of ran) {
       this.#noteTraffic(proposal)
-      proposal.settle(proposedOf(outcome, index))
+      finish(proposal, proposedOf(outcome, index))
     }
   }
 
@@ -379,6 +382,11 @@ export class Runner {
     for (const each of done)
       this.#turns.charge(each.proposal.callerId, (ms * bytesOf(each)) / bytes)
   }
+}
+
+function finish(proposal: Proposal, outcome: Proposed): void {
+  countWork(proposal, outcome)
+  proposal.settle(outcome)
 }
 
 function bytesOf({ proposal, outcome }: Done): number {

@@ -4,10 +4,12 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { OUTCOME_PROBLEMS, type Problem, problemReply } from '../../../../framework/http/reply.ts'
 import type { PlainRoutes } from '../../../../machine/contract/plain-routes.ts'
 import { ShortLived } from '../../../../shared/lib/short-lived.ts'
+import { callerIdOf } from '../shared/caller-id.ts'
 import { NO_ROUTES } from '../shared/fsm-problems.ts'
 import { OpenRoutes } from '../shared/open-routes.ts'
 import type { PassedRequest, PassedResponse, ResponseHeaders } from '../shared/protocol.ts'
 import type { AgentLink } from './agent-link.ts'
+import { countCall, verdictOfStatus } from './call-counts.ts'
 import { authenticated, NOTHING_PUBLIC } from './caller.ts'
 import { Call, type CallContext } from './calls.ts'
 import { serveFetch } from './fetch-routes.ts'
@@ -149,7 +151,10 @@ export class Server implements CallContext {
     if (known) call.caller = { ...call.caller, auth: known.auth }
     else if (authenticate) {
       const handler = { name: 'function authenticate', request: call.request.id }
+      const start = realNow()
       const caller = await runTraced(handler, () => authenticated(authenticate, call))
+      const verdict = 'code' in caller ? verdictOfStatus(caller.status) : 'done'
+      countCall(handler.name, realNow() - start, verdict, callerIdOf(call.request))
       if ('code' in caller) return this.#refuse(call, caller)
       call.caller = caller
       // If it has waited for something, the first step is over.

@@ -11,6 +11,10 @@ export function callerIdOf({ caller, author }: Pick<NewRequest, 'caller' | 'auth
   return `address ${networkOf(caller.address ?? '')}`
 }
 
+export function isVisitor(callerId: CallerId): boolean {
+  return !callerId.startsWith('token ')
+}
+
 /** An IPv6 host can choose any address in its /64. nginx writes addresses in one form, and mapped IPv4 addresses with dots. */
 function networkOf(address: string): string {
   if (address.includes('.')) return address.slice(address.lastIndexOf(':') + 1)

@@ -5,6 +5,7 @@ import type { Caller, Env } from '../../../../machine/contract/caller.ts'
 import type { Effect } from '../../../../machine/effects.ts'
 import type { LogLine } from '../../../../shared/model/machine-logs.ts'
 import type { MachineError, TimerSummary } from '../../../../shared/model/machines.ts'
+import type { CallCounts } from './call-counts.ts'
 import type { DatabaseCalls, DatabaseChange, DatabaseView } from './database-protocol.ts'
 import type { Handler } from './handler-note.ts'
 
@@ -207,6 +208,8 @@ export interface Report {
   readonly findings: Findings
   readonly errors: readonly Failure[]
   readonly lines: readonly OutputLine[]
+  /** Empty but in the reports that come twice a second. */
+  readonly calls?: readonly CallCounts[]
   /** Only from the leader of a module with a database. */
   readonly timers?: TimerSummary | undefined
 }

@@ -12,6 +12,7 @@ import { LOG_CHARS_MAX, TIME_MS_MAX } from '../../../../../shared/model/machine-
 import { DATABASE_MIB, MACHINE_NAME } from '../../../../../shared/model/machines.ts'
 import type { Check } from '../../../../children/channel.ts'
 import { BEYOND_LATIN1 } from '../../../../children/plain-data.ts'
+import { CALL_SECONDS, HANDLERS_MAX } from '../../shared/call-counts.ts'
 import { decodeBatch, PART_BYTES } from '../../shared/database-formats.ts'
 import {
   type AgentEnd,
@@ -135,6 +136,14 @@ export const outputLine = z.object({
   text: textOf(LOG_CHARS_MAX),
 })
 
+const callCounts = z.object({
+  handler: line.transform(given => given.slice(0, 100)),
+  buckets: listOf(count, CALL_SECONDS.length + 1),
+  seconds: z.number().min(0),
+  errors: count,
+  isFailing: z.boolean(),
+})
+
 const report = z.object({
   state: z.enum(['starting', 'running', 'differs']),
   isPublic: z.boolean().exactOptional(),
@@ -147,9 +156,11 @@ const report = z.object({
   }),
   errors: listOf(z.object({ time, part: line, message: text, at: line.nullable() }), REPORTED_MAX),
   lines: listOf(outputLine, REPORTED_LINES_MAX.console + REPORTED_LINES_MAX.error),
+  calls: listOf(callCounts, HANDLERS_MAX + 1).exactOptional(),
   timers: z
     .object({
       waiting: count,
+      overdue: count.exactOptional(),
       // These are rows of a table, which an imported file may have filled.
       failing: listOf(
         z.object({ name: line.catch(''), count, attempts: count.catch(0) }),

@@ -3,6 +3,7 @@ import type { Logger } from '../../../../../shared/lib/logger.ts'
 import type { ConsoleLine, MachineError } from '../../../../../shared/model/machines.ts'
 import { createErrorLog, type ErrorLog } from '../../../../../shared/os/error-log.ts'
 import { COMPARISON, type Failure, LOSSY_SNAPSHOT, type Report } from '../../shared/protocol.ts'
+import { HandlerTotals } from './handler-totals.ts'
 import { ModuleLog } from './module-log.ts'
 
 export const ERRORS_MAX = 10
@@ -12,6 +13,7 @@ export class RecentOutput {
   /** Equal errors are listed once. */
   errors: MachineError[] = []
   readonly log: ModuleLog = new ModuleLog()
+  handlers: HandlerTotals = new HandlerTotals()
   errorCount = 0
   timers: Report['timers']
   /** When this node last differed, Unix ms; 0 if it never has. Other errors may have pushed that one out of the list. */
@@ -30,7 +32,9 @@ export class RecentOutput {
     this.#logDifference = createErrorLog(logger)
   }
 
-  add({ errors, timers }: Pick<Report, 'errors' | 'timers'>): void {
+  /** @param nowMs monotonic */
+  add({ errors, timers, calls = [] }: Report, nowMs: number): void {
+    this.handlers.add(calls, nowMs)
     this.timers = timers
     for (const error of errors) this.addError(error)
   }
@@ -58,8 +62,9 @@ export class RecentOutput {
     this.crashedAt = { last: time, before: this.crashedAt.last }
   }
 
-  /** A new version has other errors. */
+  /** A new version has other errors and handlers. */
   clear(): void {
+    this.handlers = new HandlerTotals()
     this.errors = []
     this.differedAt = 0
     this.crashedAt = { last: 0, before: 0 }

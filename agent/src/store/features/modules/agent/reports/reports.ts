@@ -3,7 +3,8 @@
 import { type Query, silentNames } from '../../../../../framework/platform/gather/topic.ts'
 import type { MemberStatus } from '../../../../../framework/store-api/node-api.ts'
 import { groupBy } from '../../../../../shared/lib/group-by.ts'
-import type { FeatureProblem } from '../../../../../shared/model/alerts.ts'
+import { FAILING_MACHINE, type FeatureProblem } from '../../../../../shared/model/alerts.ts'
+import { namesText } from '../../../../../shared/model/gateways/progress-text.ts'
 import {
   DATABASE_MIB,
   MACHINES_MAX,
@@ -21,6 +22,7 @@ import { mibText } from '../../shared/mib-text.ts'
 import type { Module } from '../module.ts'
 import type { Modules } from '../modules.ts'
 import type { Current, Head } from '../records.ts'
+import type { HandlerTotals } from './handler-totals.ts'
 import { lateCommandProblems } from './late-commands.ts'
 import { haltProblem, problemsOfHeap, versionsText } from './memory-problems.ts'
 import { ERRORS_MAX, keyOfError, LINES_MAX } from './recent-output.ts'
@@ -114,6 +116,18 @@ export class Reports {
     })
   }
 
+  /** For the metrics. */
+  activity(name: string): {
+    readonly watchers: number
+    readonly handlers: HandlerTotals['byName']
+  } {
+    const module = this.#modules.get(name)
+    return {
+      watchers: module?.requests.streams.watchers ?? 0,
+      handlers: module?.output.handlers.byName ?? new Map(),
+    }
+  }
+
   /** @param token of the caller */
   async list(token: string | null): Promise<MachineList> {
     const facts = this.facts()
@@ -154,6 +168,7 @@ export class Reports {
       ...problemsOfNode(module, current, this.#agent.clock.clusterMs()),
       ...lateCommandProblems(module, current, status),
       ...(status.role === 'leader' ? problemsOfState(module, current) : []),
+      ...problemsOfHandlers(module, this.#agent.clock.now()),
     ]
     return found.map(([kind, risk, remedy]) => ({
       name: `${kind}/${name}`,
@@ -202,6 +217,13 @@ function problemsOfNode(
   if (nowMs - output.crashedAt.before <= CRASHES_MS)
     found.push(['crashes', 'ends or hangs its process again and again', FIX])
   return found
+}
+
+function problemsOfHandlers({ output, records }: Module, nowMs: number): Found[] {
+  const failing = output.handlers.failing(nowMs)
+  if (failing.length === 0) return []
+  const remedy = `Read the errors with "raft-nginx machine logs ${records.name}", and deploy a corrected version`
+  return [[FAILING_MACHINE, `has failed call after call in: ${namesText(failing)}`, remedy]]
 }
 
 function problemsOfState(

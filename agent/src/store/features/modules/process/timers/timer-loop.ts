@@ -6,6 +6,7 @@ import { Scheduler } from '../../../../../machine/database/scheduler.ts'
 import { featureLevelOf } from '../../../../../shared/lib/releases.ts'
 import { CULPRIT_REST_MS, type Handler, type TimerAttempt } from '../../shared/handler-note.ts'
 import type { AgentLink } from '../agent-link.ts'
+import { countCall, type Verdict } from '../call-counts.ts'
 import type { ModuleClock } from '../database/module-clock.ts'
 import { output } from '../output.ts'
 import { realNow } from '../real-clocks.ts'
@@ -60,7 +61,7 @@ export class TimerLoop {
         // It may have been cancelled meanwhile, which only a command would notice. Otherwise it is claimed again.
         if (machine.kindOf(timer.name) === 'action') return
       }
-      return runTraced(handlerOf(timer), attempt)
+      return runCounted(handlerOf(timer), attempt)
     }
     machine.timers.onChange = dueMs => this.#expect(dueMs)
   }
@@ -78,9 +79,13 @@ export class TimerLoop {
       let sleepMs = SLEEP_MS_MAX
       try {
         if (await this.#mayStart()) {
-          await this.#startDue()
+          try {
+            await this.#startDue()
+          } finally {
+            // Timers that cannot start become overdue.
+            await this.#summarize()
+          }
           this.#clock.setHasTimers(Number.isFinite(this.#dueMs))
-          await this.#summarize()
           sleepMs = Math.min(sleepMs, this.#dueMs - this.#clock.ms())
         }
       } catch (error) {
@@ -121,10 +126,11 @@ export class TimerLoop {
   }
 
   async #summarize(): Promise<void> {
-    if (!this.#hasChanged || realNow() < this.#summarizedAt + SUMMARY_MS) return
+    const mayDiffer = this.#hasChanged || this.#scheduler.isBusy
+    if (!mayDiffer || realNow() < this.#summarizedAt + SUMMARY_MS) return
     this.#hasChanged = false
     this.#summarizedAt = realNow()
-    this.#agent.timers = await this.#scheduler.summary()
+    this.#agent.timers = await this.#scheduler.summary(this.#clock.ms())
   }
 
   #expect(dueMs: number): void {
@@ -141,5 +147,18 @@ export class TimerLoop {
       timeout = setTimeout(resolve, ms)
     })
     clearTimeout(timeout)
+  }
+}
+
+async function runCounted(handler: Handler, attempt: () => Promise<void>): Promise<void> {
+  const start = realNow()
+  let verdict: Verdict = 'done'
+  try {
+    await runTraced(handler, attempt)
+  } catch (error) {
+    verdict = error instanceof NotServed ? 'rejected' : 'failed'
+    throw error
+  } finally {
+    countCall(handler.name, realNow() - start, verdict, null)
   }
 }

@@ -90,6 +90,10 @@ export class Streams {
     this.#appliedIndex = appliedIndex
   }
 
+  get watchers(): number {
+    return this.#watchers.size
+  }
+
   get hasWatchers(): boolean {
     return this.#watchers.size > 0
   }
