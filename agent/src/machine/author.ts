@@ -23,8 +23,14 @@ export type {
   Routes,
   WebApp,
 } from './contract/api.ts'
-export type { Caller } from './contract/caller.ts'
-export type { DefinedDatabaseMachine, ReadContext, WriteContext } from './database/definition.ts'
+export type { Caller, Env } from './contract/caller.ts'
+export type {
+  ActionContext,
+  DefinedDatabaseMachine,
+  ReadContext,
+  RoutesContext,
+  WriteContext,
+} from './database/definition.ts'
 export type { Database } from './database/sql-types.ts'
 export { defineMachine } from './define.ts'
 export type { DefinedMachine } from './definition.ts'

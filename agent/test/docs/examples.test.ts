@@ -10,7 +10,7 @@ import { SignJWT } from 'jose'
 import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 import { createMachine as createVotes } from '../../examples/5-engine/engine.ts'
-import { codeBelow } from './page-commands.ts'
+import { codeBelow, readPage } from './page-commands.ts'
 import { CLIENT_EXAMPLES, examplesIn } from './source-examples.ts'
 
 const SOURCE = join(ROOT, 'agent/src/machine')
@@ -98,11 +98,27 @@ export async function tryTest() {
 }
 `
 
+const [HANDLERS = '', WEB = ''] = Array.from(
+  readPage('agent/docs/topics/modules.md').matchAll(
+    /^\/\/ (?:handlers|web)\.ts\n[\s\S]*?(?=^```)/gm,
+  ),
+  ([code]) => code.replace('raft-nginx/machine', `${SOURCE}/author.ts`),
+)
+const SEVERAL_FILES = `
+import { defineMachine } from '${SOURCE}/author.ts'
+import { commands, queries } from './handlers.ts'
+import { copy, routes } from './web.ts'
+export default defineMachine({ name: 'notes', migrations: ['CREATE TABLE notes (text)'], commands, queries, actions: { copy }, routes })
+`
+
 // Below the root, so that its packages are found.
 mkdirSync(join(ROOT, 'build'), { recursive: true })
 const folder = mkdtempSync(join(ROOT, 'build/examples-'))
 t.teardown(() => rmSync(folder, { recursive: true }))
 writeFileSync(join(folder, 'examples.mts'), PROGRAM)
+writeFileSync(join(folder, 'handlers.ts'), HANDLERS)
+writeFileSync(join(folder, 'web.ts'), WEB)
+writeFileSync(join(folder, 'notes.ts'), SEVERAL_FILES)
 const examples = await import(join(folder, 'examples.mts'))
 const { entryAt } = examples
 
@@ -118,12 +134,18 @@ t.test('their types are right, as are those in machine/types.test.ts', async t =
   const project = {
     extends: join(ROOT, 'agent/tsconfig.json'),
     compilerOptions: { noUnusedLocals: false },
-    include: ['examples.mts', join(ROOT, 'agent/test/machine/types.test.ts')],
+    include: ['examples.mts', 'notes.ts', join(ROOT, 'agent/test/machine/types.test.ts')],
   }
   writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify(project))
   const tsc = join(ROOT, 'node_modules/typescript-7/bin/tsc')
   const { status, stdout } = spawnSync(process.execPath, [tsc, '-p', folder], { encoding: 'utf8' })
   t.strictSame({ status, stdout }, { status: 0, stdout: '' })
+})
+
+t.test("the manual's module of several files", async t => {
+  const call = (await import(join(folder, 'notes.ts'))).default.test()
+  await call('POST /add', { json: { text: 'first' } })
+  t.equal(await call('GET /notes.txt'), 'first')
 })
 
 t.test('those of a module with a database', async t => {

@@ -46,7 +46,11 @@ export interface RejectionDetails {
   readonly data?: unknown
 }
 
-/** The variables of `machine deploy --env-file`. */
+/**
+ * The variables of `machine deploy --env-file`.
+ * @example
+ * const headersFor = ({ API_KEY = '' }: Env) => ({ 'X-Api-Key': API_KEY })
+ */
 export type Env = Readonly<Record<string, string | undefined>>
 
 export interface ForVisitors<Name, Auth> {

@@ -51,7 +51,7 @@ export interface DatabaseDefinition<Schemas, Commands, Queries, Auth>
   readonly actions?: Readonly<
     Record<
       string,
-      (args: never, context: NoInfer<ActionContext<Schemas, Commands, Queries>>) => unknown
+      (args: never, context: NoInfer<ActionContext<Commands, Queries, Schemas>>) => unknown
     >
   >
   /**
@@ -60,7 +60,7 @@ export interface DatabaseDefinition<Schemas, Commands, Queries, Auth>
    * routes: ({ commands }) =>
    *   new Hono().get('/:code', async c => c.redirect(await commands.follow(c, c.req.param())))
    */
-  readonly routes?: (context: NoInfer<RoutesContext<Schemas, Commands, Queries, Auth>>) => WebApp
+  readonly routes?: (context: NoInfer<RoutesContext<Commands, Queries, Schemas, Auth>>) => WebApp
   /** Commands with which a deployment tries the code, and which it undoes. They skip the schemas, so write out the defaults. */
   readonly samples?: readonly NoInfer<Sample<Commands, Schemas>>[]
 }
@@ -109,7 +109,13 @@ type ArgumentList<Arguments> = object extends Arguments
     ? [args?: Sent<Arguments>]
     : [args: Sent<Arguments>]
 
-export interface ActionContext<Schemas, Commands, Queries> {
+/**
+ * The second argument of an action.
+ * @example
+ * const jobCommands = { done: (db: Database, id: string) => db.prepare('DELETE FROM jobs WHERE id = ?').run(id) }
+ * const finish = (_: unknown, { id, commands }: ActionContext<typeof jobCommands>) => commands.done(id)
+ */
+export interface ActionContext<Commands = unknown, Queries = unknown, Schemas = unknown> {
   /** What `after` has returned. It is the same in each attempt, so a receiver can recognize a repetition. */
   readonly id: string
   /** Counts from 1. */
@@ -126,7 +132,19 @@ export interface HonoContext {
   readonly env: unknown
 }
 
-export interface RoutesContext<Schemas, Commands, Queries, Auth> {
+/**
+ * The argument of `routes`.
+ * @example
+ * const noteCommands = { add: (db: Database, text: string) => db.prepare('INSERT INTO notes VALUES (?)').run(text) }
+ * const addRoute = ({ commands }: RoutesContext<typeof noteCommands>) =>
+ *   new Hono().post('/', async c => c.json(await commands.add(c, await c.req.text())))
+ */
+export interface RoutesContext<
+  Commands = unknown,
+  Queries = unknown,
+  Schemas = unknown,
+  Auth = unknown,
+> {
   readonly env: Env
   readonly commands: Calls<Commands, Schemas, [c: HonoContext]>
   readonly queries: Calls<Queries, Schemas, [c: HonoContext]>
