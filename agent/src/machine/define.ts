@@ -138,6 +138,8 @@ function refuseWithoutCallers(): never {
 
 function checkFields(definition: AnyDefinition): void {
   const unknown = Object.keys(definition ?? {}).find(field => !FIELDS.includes(field))
+  if (unknown === 'assets')
+    throw badDefinition('assets needs a module with a database, which has migrations')
   if (unknown !== undefined) {
     throw badDefinition(`${quote(unknown)} is unknown; the fields are ${FIELDS.join(', ')}`)
   }

@@ -89,6 +89,8 @@ export default defineMachine({
   }),
 })`
 
+const NEW_FIELDS = { assets: "new URL('./dist', import.meta.url)" }
+
 const SHORT = { name: 'short', source: SHORT_FORM, send: atStore('short/add') }
 const ROUTED = { name: 'routed', source: WITH_ROUTES, send: atStore('routed/') }
 const REPLACING = { name: 'replaced', source: REPLACED, send: atStore('replaced/add') }
@@ -148,6 +150,19 @@ async function checkSteps(t: Test, operator: Operator, rows): Promise<void> {
     t.strictSame(steps, wanted, 'each timer has run once, and each action under one id')
 }
 
+/** @returns what the deployment of a module with each field has printed as an error */
+async function deployNewFields(operator: Operator): Promise<string[]> {
+  operator.save('dist/index.html', 'page')
+  const errors: string[] = []
+  for (const [field, value] of Object.entries(NEW_FIELDS)) {
+    const source = `import { defineMachine } from 'raft-nginx/machine'
+      export default defineMachine({ name: 'new', migrations: [], ${field}: ${value}, commands: {} })`
+    const { code, stderr } = await operator.tryDeploy('new.mjs', source)
+    if (code !== 0) errors.push(stderr)
+  }
+  return errors
+}
+
 async function upgradeFrom(t: Test, version: keyof typeof RELEASES, deployed): Promise<void> {
   const released = buildOfCommit(RELEASES[version])
   const cluster = await startCluster(t, { peers: 'tls', compiler: 'auto' }, node => {
@@ -186,9 +201,16 @@ async function upgradeFrom(t: Test, version: keyof typeof RELEASES, deployed): P
       if ((await cluster.leader()).id !== node.id) await operator.run('leader', 'set', node.id)
       await clients.progress()
     }
+    const checkRefusals = async (leader: string) => {
+      if (version !== '1.6.0') return
+      const refusals = Object.keys(NEW_FIELDS).map(field => `${field} needs version 1.7`)
+      t.match(await deployNewFields(operator), refusals, `${leader} refuses the new fields`)
+    }
     await clients.progress()
     await switchTo(first, ROOT)
+    await checkRefusals('a new leader')
     await switchTo(first, released)
+    await checkRefusals('an old leader')
     for (const node of [second, first, third]) await switchTo(node, ROOT)
     await until('the feature level rises', () => cluster.nodes.some(hasRaisedLevel), WAIT_MS)
     await clients.progress()
@@ -220,6 +242,8 @@ async function upgradeFrom(t: Test, version: keyof typeof RELEASES, deployed): P
     }
     await checkRows(t)
   })
+
+  t.strictSame(await deployNewFields(operator), [], 'the upgraded cluster takes the new fields')
 }
 
 t.test(`modules of ${LAST_RELEASE}`, t => upgradeFrom(t, LAST_RELEASE, [SHORT, ROUTED, SHOP]))

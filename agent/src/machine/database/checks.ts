@@ -10,6 +10,7 @@ import {
   operationsOf,
   type Table,
 } from '../operations.ts'
+import type { AssetContents } from './assets.ts'
 import type { DatabaseDefinition } from './definition.ts'
 
 export type AnyDatabaseDefinition = DatabaseDefinition<
@@ -22,6 +23,7 @@ export type AnyDatabaseDefinition = DatabaseDefinition<
 const FIELDS = [
   'name',
   'migrations',
+  'assets',
   'schemas',
   'public',
   'authenticate',
@@ -52,6 +54,18 @@ export function checkedOperations(definition: AnyDatabaseDefinition): Operations
       `public has the pattern ${quote(pattern)}; name only the start of the paths, such as "/" or "/hooks"`,
     )
   return operations
+}
+
+/** @param found the files of the folder that the source names. @returns null if the module has no assets */
+export function checkedAssets(
+  { assets }: AnyDatabaseDefinition,
+  found: AssetContents | undefined,
+): AssetContents | null {
+  if (assets === undefined) return null
+  if (assets instanceof URL && found !== undefined) return found
+  throw badDefinition(
+    "the folder of the assets was not found; write exactly assets: new URL('./FOLDER', import.meta.url) inside defineMachine({…}), and deploy with raft-nginx 1.7 or later",
+  )
 }
 
 function checkFields(definition: AnyDatabaseDefinition): void {

@@ -31,6 +31,12 @@ export interface DatabaseDefinition<Schemas, Commands, Queries, Auth>
    * migrations: new URL('./drizzle', import.meta.url)
    */
   readonly migrations: readonly Migration[] | URL
+  /**
+   * A folder that is deployed with the module. Its files are public, and are served before `authenticate` and the routes.
+   * @example
+   * assets: new URL('./dist', import.meta.url)
+   */
+  readonly assets?: URL
   /** Schemas for arguments, such as zod's, by the name of the command or query. Without one, arguments are not checked. */
   readonly schemas?: Schemas & Readonly<Record<string, Schema>>
   /** `POST /fsm/<name>/<command>`, with the arguments as JSON. A command is one transaction, and is not async. */

@@ -20,7 +20,8 @@ import { Rejection } from '../contract/rejection.ts'
 import { type Operations, runOperation, samplesOf } from '../operations.ts'
 import { encodeResult } from '../result.ts'
 import { plainRoutesOf } from '../routes.ts'
-import { type AnyDatabaseDefinition, checkedOperations } from './checks.ts'
+import { type AssetContents, Assets } from './assets.ts'
+import { type AnyDatabaseDefinition, checkedAssets, checkedOperations } from './checks.ts'
 import { violationOf } from './constraints.ts'
 import type { ReadContext, WriteContext } from './definition.ts'
 import { Handle } from './handle.ts'
@@ -74,6 +75,7 @@ export class DatabaseMachine {
   readonly env: Env
   readonly operations: Operations
   readonly actions: NonNullable<AnyDatabaseDefinition['actions']>
+  readonly assets: Assets | null
   readonly public: readonly string[]
   readonly authenticate: Authenticator | null
   readonly plainRoutes: PlainRoutes
@@ -91,6 +93,7 @@ export class DatabaseMachine {
     definition: AnyDatabaseDefinition,
     env: Env = {},
     files: readonly MigrationFile[] = [],
+    assets?: AssetContents,
   ) {
     const { name, actions = {}, authenticate } = definition
     this.operations = checkedOperations(definition)
@@ -98,6 +101,8 @@ export class DatabaseMachine {
     this.env = Object.freeze({ ...env })
     this.actions = actions
     this.public = definition.public ?? []
+    const contents = checkedAssets(definition, assets)
+    this.assets = contents && new Assets(contents, this.operations, this.public)
     this.authenticate = authenticatorOf(authenticate, this.env)
     this.plainRoutes = plainRoutesOf(this.operations, this.public, { recalls: true })
     this.ownRoutes = definition.routes ? new OwnRoutes(definition, this.operations, this.env) : null

@@ -1,4 +1,5 @@
 /** `test()` of a module with a database: the agent's code on a database in memory, with a clock that only `advance` moves. */
+import { existsSync, readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { inspect } from 'node:util'
 import Driver from 'better-sqlite3'
@@ -10,6 +11,8 @@ import { executionContext } from '../contract/execution-context.ts'
 import { RESULT_DROPPED, Rejection, rejectionOfCredentials } from '../contract/rejection.ts'
 import { UrlToken } from '../contract/url-token.ts'
 import { TestWatchers } from '../test-watch.ts'
+import { listAssets } from './asset-files.ts'
+import type { AssetContents } from './assets.ts'
 import type { AnyDatabaseDefinition } from './checks.ts'
 import { DatabaseMachine } from './machine.ts'
 import { readMigrations } from './migration-files.ts'
@@ -38,7 +41,8 @@ export class TestModule {
     const given = definition.migrations
     const folder = given instanceof URL ? readMigrations(fileURLToPath(given)) : null
     const migrations = folder?.texts ?? given
-    this.#machine = new DatabaseMachine({ ...definition, migrations }, env, folder?.files)
+    const assets = definition.assets instanceof URL ? readAssets(definition.assets) : undefined
+    this.#machine = new DatabaseMachine({ ...definition, migrations }, env, folder?.files, assets)
     this.#machine.attach(openInMemory())
     this.#machine.migrate()
     this.#machine.trySamples({ index: 1, timeMs: this.#timeMs })
@@ -62,10 +66,14 @@ export class TestModule {
     const request = new Request(new URL(url, 'http://localhost'), init)
     for (const [name, value] of Object.entries(given.headers ?? {}))
       if (value !== undefined && !request.headers.has(name)) request.headers.set(name, value)
+    const caller = { ...NO_CALLER, ...given, headers: Object.fromEntries(request.headers) }
+    const { pathname: path, search } = new URL(request.url)
+    const file = this.#machine.assets?.responseTo({ method: request.method, path, search }, caller)
+    if (file) return new Response(file.body.length > 0 ? Buffer.from(file.body) : null, file)
     try {
-      const urlToken = new UrlToken(new URL(request.url).search, given.isVisitor ?? false)
-      const caller = await this.#callerOf(request, given, urlToken)
-      return await this.#serve(request, caller, urlToken.rest)
+      const urlToken = new UrlToken(search, caller.isVisitor)
+      const admitted = 'auth' in given ? caller : await this.#authenticated(caller, urlToken)
+      return await this.#serve(request, admitted, urlToken.rest)
     } catch (error) {
       if (error instanceof Rejection) return error.getResponse()
       throw error
@@ -93,10 +101,9 @@ export class TestModule {
     if (errors.length > 0) throw errors[0]
   }
 
-  async #callerOf(request: Request, given: Partial<Caller>, urlToken: UrlToken): Promise<Caller> {
+  async #authenticated(caller: Caller, urlToken: UrlToken): Promise<Caller> {
     const { authenticate } = this.#machine
-    const caller = { ...NO_CALLER, ...given, headers: Object.fromEntries(request.headers) }
-    if (authenticate === null || 'auth' in given) return caller
+    if (authenticate === null) return caller
     try {
       return { ...caller, auth: await authenticate(caller, urlToken) }
     } catch (error) {
@@ -156,6 +163,12 @@ export class TestModule {
       },
     }
   }
+}
+
+/** Commands can be tested before the page is built. */
+function readAssets(folder: URL): AssetContents {
+  const files = existsSync(folder) ? listAssets(fileURLToPath(folder)).files : []
+  return new Map(files.map(({ name, path }) => [name, readFileSync(path)]))
 }
 
 function openInMemory(): Driver.Database {

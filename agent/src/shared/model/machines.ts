@@ -2,13 +2,14 @@
 
 import { z } from 'zod'
 import type { Json } from '../lib/json-type.ts'
+import type { NewPart } from '../lib/releases.ts'
 import { transferId } from './machine-data.ts'
 
 export const MACHINES_PATH = '/v1/cluster/machines'
 
 export const MACHINE_NAME = /^[a-z0-9-]{1,32}$/
 export const MACHINES_MAX = 8
-/** For the bundle and its source map together. */
+/** For the code, its source map and the assets together. */
 export const CODE_BYTES_MAX = 8 * 2 ** 20
 /** For the same with gzip, so that it fits into the body of one request. */
 export const PACKED_CODE_BYTES_MAX = 750_000
@@ -32,6 +33,15 @@ export interface Bundle {
   readonly map: string
   /** The files whose texts are in the code, in the place of a folder of migrations. */
   readonly migrationFiles?: readonly MigrationFile[]
+  /** The files of the folder that the definition names as `assets`. */
+  readonly assets?: readonly BundledAsset[]
+}
+
+export interface BundledAsset {
+  /** Its path below the folder. */
+  readonly name: string
+  readonly encoding: 'utf8' | 'base64'
+  readonly content: string
 }
 
 export interface MigrationFile {
@@ -63,6 +73,14 @@ const secretNames = z
   .describe('The names of its secrets, if it has any.')
 
 export const MIGRATED_TO = { since: '1.7', what: '--migrated-to' } as const
+
+/** The fields of a definition with which a node of 1.6.0 cannot load the module. */
+export const NEW_FIELDS = ['assets'] as const
+export type NewField = (typeof NEW_FIELDS)[number]
+
+export function partOfField(field: NewField): NewPart {
+  return { since: '1.7', what: `a module with the field ${field}` }
+}
 
 export const deployRequest = z.strictObject({
   file: z.string().min(1).max(255).describe('The name of the source file, for people.'),

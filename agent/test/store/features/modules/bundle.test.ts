@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto'
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { SourceMap } from 'node:module'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
@@ -179,6 +179,79 @@ t.test('names the files of migrations, and keeps the numbers of lines', async t 
   t.hasStrict((await bundleOf(files)).migrationFiles, [{ name: '1.sql' }])
 })
 
+const ASSETS = "new URL('./dist', import.meta.url)"
+const withFields = (fields: string, before = ''): string =>
+  `import { defineMachine } from 'raft-nginx/machine'\n${before}
+  export default defineMachine({ name: 'a', migrations: [], ${fields} })`
+const WITH_ASSETS = withFields(`assets: ${ASSETS}, commands: {}`)
+
+t.test("bundles only the definition's assets", async t => {
+  const page = [{ name: 'index.html', encoding: 'utf8', content: '\ufeffé' }]
+  const cases = [
+    [WITH_ASSETS, page],
+    [withFields(`'assets': new URL(\`dist/\`, import.meta.url!) as URL`), page],
+    [withFields('assets', `const assets = ${ASSETS}`), page],
+    [withFields('assets: dist', `const dist = ${ASSETS}`), page],
+    [`export const all = { migrations: [], assets: ${ASSETS}, commands: {} }`, page],
+    [withFields('', `export const assets = ${ASSETS}`), undefined],
+    [withFields('', `export const paths = { migrations: [], assets: ${ASSETS} }`), undefined],
+    [withFields(`queries: { all: () => ({ assets: ${ASSETS} }) }`), undefined],
+    [withFields(`assets: new URL('./dist', 'https://a.example')`), undefined],
+    [withFields(`// assets: ${ASSETS}\n`), undefined],
+  ] as const
+  for (const [source, assets] of cases) {
+    const bundle = await bundleOf({ 'a.ts': source, 'dist/index.html': '\ufeffé' })
+    t.strictSame(bundle.assets, assets, source)
+  }
+})
+
+t.test('hidden files and links out of the folder stay out', async t => {
+  const file = project({
+    'a.ts': WITH_ASSETS,
+    'dist/sub/b.bin': Buffer.of(255, 0),
+    'dist/.env': '',
+    'dist/sub/.git/config': '',
+    'dist-private/key': '',
+  })
+  const links = {
+    copy: 'sub',
+    dangling: 'nothing',
+    env: '.env',
+    private: '../dist-private',
+    self: '.',
+  }
+  for (const [name, target] of Object.entries(links))
+    symlinkSync(target, join(file, '../dist', name))
+  const { packed, warnings } = await packedBundle(file)
+  t.strictSame(JSON.parse(gunzipSync(packed).toString()).assets, [
+    { name: 'copy/b.bin', encoding: 'base64', content: '/wA=' },
+    { name: 'sub/b.bin', encoding: 'base64', content: '/wA=' },
+  ])
+  t.strictSame(warnings, [
+    'assets: dangling leads to no file, and is not deployed',
+    'assets: env leads to a hidden file, and is not deployed',
+    'assets: private leads out of the folder, and is not deployed',
+    'assets: self leads to a folder that contains it, and is not deployed',
+  ])
+})
+
+t.test('names what it has read, also after a failure', async t => {
+  const file = project({
+    'a.ts': `import './b.ts'\n${WITH_ASSETS.replace('[]', "new URL('sql/', import.meta.url)")}`,
+    'b.ts': `import bytes from './c.wasm'; console.log(bytes)`,
+    'c.wasm': '',
+    'sql/1.sql': 'SELECT 1',
+  })
+  const paths = (...names: string[]) => new Set(names.map(name => join(file, '..', name)))
+  const expected = { files: paths('a.ts', 'b.ts', 'c.wasm'), folders: paths('dist', 'sql') }
+  const inputs = { files: paths(), folders: paths() }
+  await t.rejects(packedBundle(file, inputs), /dist, does not exist; build the page first/)
+  t.strictSame(inputs, expected)
+  mkdirSync(join(file, '../dist'))
+  writeFileSync(join(file, '../dist/index.html'), '')
+  t.strictSame((await packedBundle(file)).inputs, expected)
+})
+
 t.test('says what is wrong, where, and what to do', async t => {
   const exporting = (text: string): string => `export default ${JSON.stringify(text)}`
   const NATIVE = /is or loads a native addon.* --machine$/
@@ -197,6 +270,21 @@ t.test('says what is wrong, where, and what to do', async t => {
     [{ 'a.js': `import 'b'`, 'node_modules/b/index.js': `require('node-gyp-build')` }, NATIVE],
     [{ 'a.js': Buffer.from('\n"é"', 'latin1') }, /a\.js: line 2 .* save the file as UTF-8$/],
     [{ 'a.js': `import { f } from './b.wasm'; f()`, 'b.wasm': '' }, /are not deployed$/],
+    [{ 'a.ts': WITH_ASSETS, dist: '' }, /dist, is a file/],
+    [{ 'a.ts': WITH_ASSETS, 'dist/.keep': '' }, /dist, has no file to serve/],
+    [{ 'a.ts': WITH_ASSETS.replace('./dist', '.') }, /contains the module, and would publish it/],
+    [
+      { 'a.ts': `import './b/b.ts'\n${WITH_ASSETS}`, 'b/b.ts': WITH_ASSETS },
+      /one folder of assets, but its sources name .*b\/dist and .*project\/dist$/,
+    ],
+    [
+      { 'a.ts': WITH_ASSETS, 'dist/a.txt': 'x'.repeat(9e6) },
+      /the limit is 8 MiB.*--directory.*\n {2}dist\/a\.txt {2}8790 KiB/,
+    ],
+    [
+      { 'a.ts': WITH_ASSETS, 'dist/a.png': randomBytes(3e5), 'dist/b.png': randomBytes(5e5) },
+      /the limit is 750,000.*--directory.*\n {2}dist\/b\.png .*\n {2}dist\/a\.png /,
+    ],
     [{ 'a.py': '' }, /a\.py is no TypeScript or JavaScript file/],
     [
       {

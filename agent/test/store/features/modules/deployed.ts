@@ -1,6 +1,6 @@
 /** What the tests of deployed state machines do as operators and as clients. */
-import { writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
 
 import { gatewayUrl, hostsOf, type NodePlace } from '../../../../../scripts/lib/layout.ts'
 import { moduleProcesses } from '../../../../../scripts/lib/module-processes.ts'
@@ -43,6 +43,13 @@ export class Operator {
   constructor(owner: Owner, cluster: TestCluster) {
     this.#cluster = cluster
     this.#directory = temporaryDirectory(owner)
+  }
+
+  /** Writes a file beside the modules' sources. */
+  save(file: string, content: string | Uint8Array): void {
+    const path = join(this.#directory, file)
+    mkdirSync(dirname(path), { recursive: true })
+    writeFileSync(path, content)
   }
 
   tryDeploy(file: string, source: string, ...flags: string[]): Promise<Ran> {

@@ -1,10 +1,11 @@
 // runs: calm
 
 /** Sites that name modules, at the leader, a follower and an edge. The write mode is redirect, and tokens are turned on. */
+import { randomBytes } from 'node:crypto'
 import { once, setMaxListeners } from 'node:events'
 import { type IncomingMessage, request } from 'node:http'
 import { dirname } from 'node:path'
-import { text as textOf } from 'node:stream/consumers'
+import { buffer, text as textOf } from 'node:stream/consumers'
 import t from 'tap'
 import { agentPid } from '../../../../../scripts/lib/agent-server.ts'
 import { agentUrl, gatewayUrl, type NodePlace } from '../../../../../scripts/lib/layout.ts'
@@ -156,6 +157,55 @@ t.test('a site is live only while its modules can respond', async t => {
 })
 
 t.test('habits of the web', t => testHabits(t, operator, gateways))
+
+const PAGE = `import { defineMachine } from 'raft-nginx/machine'
+export default defineMachine({
+  name: 'page',
+  migrations: [],
+  assets: new URL('./dist', import.meta.url),
+  authenticate({ isVisitor }) { if (isVisitor) throw new Error('log in') },
+  commands: { start: (_db, _args, { after }) => after(0, 'strat') },
+})`
+
+t.test('one deployment carries the page to each gateway', async t => {
+  const picture = randomBytes(200_000)
+  const script = 'console.log("é")\n'.repeat(100_000)
+  operator.save('dist/index.html', 'first')
+  operator.save('dist/docs/index.html', 'docs')
+  operator.save('dist/é 1.png', picture)
+  operator.save('dist/app.js', script)
+  operator.save('dist/.env', 'secret')
+  await operator.deploy('page.js', PAGE)
+  await printed(`site set page.example --tls off --machine page --path /app --machine page
+    --path /guarded --directory ${files} --auth-url machine:page/`)
+  await listed(/page.example +live/)
+  const get = (node: NodePlace, line: string, headers = {}) =>
+    visit(node, line, { headers: { Host: 'page.example', ...headers } })
+  for (const node of gateways) {
+    t.hasStrict(await get(node, 'GET /'), {
+      text: 'first',
+      headers: { 'content-type': 'text/html; charset=utf-8', 'cache-control': 'no-cache' },
+    })
+    const response = await open(node, 'GET /app/%C3%A9%201.png', {
+      headers: { Host: 'page.example' },
+    })
+    t.ok(picture.equals(await buffer(response)))
+  }
+  t.ok((await get(follower, 'GET /app.js')).text === script)
+  const head = await get(follower, 'HEAD /app/docs/')
+  t.hasStrict(head, { status: 200, text: '', headers: { 'content-length': '4' } })
+  t.equal((await get(follower, 'GET /app/docs?a=b')).headers.location, './docs/?a=b')
+  t.equal((await get(follower, 'GET /.env')).status, 404)
+  t.equal((await get(follower, 'GET /guarded/')).status, 500, 'a file admits nobody')
+  t.equal((await send(follower, 'page/docs/')).text, 'docs')
+
+  const { etag } = (await get(leader, 'GET /', { 'Accept-Encoding': 'gzip' })).headers
+  t.equal((await get(edge, 'GET /', { 'If-None-Match': etag })).status, 304)
+  operator.save('dist/index.html', 'second')
+  await operator.deploy('page.js', PAGE)
+  t.equal((await get(edge, 'GET /', { 'If-None-Match': etag })).text, 'second')
+  await printed('site remove page.example --yes')
+})
 
 t.test("a site that leads to the store's port gets warnings", async t => {
   const site = `site set old.example --tls off --respond 404 --path /fsm/shop --to :${leader.gatewayPort}`

@@ -20,10 +20,12 @@ import {
   PACKED_CODE_BYTES_MAX,
 } from '../../../../shared/model/machines.ts'
 import { codeOf } from '../../../../shared/os/files.ts'
+import { type FoundAssets, findAssets, readAsset } from './bundled-assets.ts'
 import { loadEsbuild } from './esbuild.ts'
 import {
   editorsText,
-  type Folders,
+  type Found,
+  type Inputs,
   noNativeAddons,
   PROVIDED,
   providedLibraries,
@@ -35,6 +37,7 @@ export interface PackedBundle {
   /** The module's code with all that it imports, as text. */
   readonly code: string
   readonly warnings: readonly string[]
+  readonly inputs: Inputs
 }
 
 const OPTIONS = {
@@ -58,26 +61,52 @@ type Built = BuildResult<typeof OPTIONS>
 const MESSAGES_MAX = 5
 const LARGEST_MAX = 5
 
-/** @throws CommandError that names the file, and what to do */
-export async function packedBundle(file: string): Promise<PackedBundle> {
+/**
+ * @param inputs is filled during the build, so it also says what a failed build has read
+ * @throws CommandError that names the file, and what to do
+ */
+export async function packedBundle(
+  file: string,
+  inputs: Inputs = { files: new Set(), folders: new Set() },
+): Promise<PackedBundle> {
   const entry = sourceFile(file)
-  const folders: Folders = new Map()
-  const built = await build(entry, dirname(file), folders)
-  // esbuild loads the sources in any order.
-  const read = [...folders.keys()].sort().flatMap(path => folders.get(path) ?? [])
-  const migrationFiles = read.flatMap(({ files }) => files)
-  const bundle: Bundle = { ...bundleOf(built), ...(read.length > 0 && { migrationFiles }) }
-  const bytes = Buffer.byteLength(bundle.code) + Buffer.byteLength(bundle.map)
+  const found: Found = { inputs, migrations: new Map(), assetFolders: new Set() }
+  const built = await build(entry, dirname(file), found)
+  const { code, map } = bundleOf(built)
+  const assets = findAssets([...found.assetFolders].sort(), entry)
+  const codeBytes = Buffer.byteLength(code) + Buffer.byteLength(map)
+  const bytes = assets.files.reduce((sum, asset) => sum + asset.bytes, codeBytes)
   if (bytes > CODE_BYTES_MAX)
-    throw tooLarge(file, built, `${sizeText(bytes)}; the limit is ${sizeText(CODE_BYTES_MAX)}`)
+    throw tooLarge(
+      file,
+      built,
+      assets,
+      `${sizeText(bytes)}; the limit is ${sizeText(CODE_BYTES_MAX)}`,
+    )
+  const migrations = byPath(found.migrations).map(([, folder]) => folder)
+  const bundle: Bundle = {
+    code,
+    map,
+    ...(migrations.length > 0 && { migrationFiles: migrations.flatMap(({ files }) => files) }),
+    ...(assets.files.length > 0 && { assets: assets.files.map(readAsset) }),
+  }
   const packed = gzipSync(JSON.stringify(bundle), { level: 9 })
   if (packed.length > PACKED_CODE_BYTES_MAX) {
     const size = `${thousands(packed.length)} bytes with gzip; the limit is ${thousands(PACKED_CODE_BYTES_MAX)}`
-    throw tooLarge(file, built, size)
+    throw tooLarge(file, built, assets, size)
   }
-  const warnings = built.warnings.map(warning => messageText(warning, dirname(file)))
-  const shown = [...read.flatMap(folder => folder.warnings), ...firstLines(warnings, MESSAGES_MAX)]
-  return { packed, code: bundle.code, warnings: shown }
+  const ofBuild = built.warnings.map(warning => messageText(warning, dirname(file)))
+  const warnings = [
+    ...migrations.flatMap(folder => folder.warnings),
+    ...assets.warnings,
+    ...firstLines(ofBuild, MESSAGES_MAX),
+  ]
+  return { packed, code, warnings, inputs }
+}
+
+/** esbuild loads the sources in any order. */
+function byPath<Value>(values: ReadonlyMap<string, Value>): [string, Value][] {
+  return [...values].sort(([a], [b]) => (a < b ? -1 : 1))
 }
 
 /** @returns its real path */
@@ -98,11 +127,11 @@ function sourceFile(file: string): string {
 }
 
 /** @param shownDirectory how the user has named the entry's directory */
-async function build(entry: string, shownDirectory: string, folders: Folders): Promise<Built> {
+async function build(entry: string, shownDirectory: string, found: Found): Promise<Built> {
   const esbuild = loadEsbuild()
   const name = basename(entry)
   const absWorkingDir = dirname(entry)
-  const plugins = [providedLibraries, noNativeAddons, editorsText(folders)]
+  const plugins = [providedLibraries, noNativeAddons, editorsText(found)]
   const options = { ...OPTIONS, absWorkingDir, plugins }
   try {
     const built = await esbuild.build({ ...options, entryPoints: [`./${name}`] })
@@ -169,8 +198,10 @@ function advice({ text, pluginName }: Message): string {
   return `; check the name, or run "npm install ${name}" in the file's project`
 }
 
-function tooLarge(file: string, { metafile }: Built, size: string): Error {
-  const bytesByPart = new Map<string, number>()
+function tooLarge(file: string, { metafile }: Built, assets: FoundAssets, size: string): Error {
+  const bytesByPart = new Map(
+    assets.files.map(({ name, bytes }) => [join(assets.folder, name), bytes]),
+  )
   const inputs = Object.values(metafile.outputs).flatMap(output => Object.entries(output.inputs))
   for (const [path, { bytesInOutput }] of inputs) {
     const [, library] = /.*node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(path) ?? []
@@ -178,9 +209,13 @@ function tooLarge(file: string, { metafile }: Built, size: string): Error {
     bytesByPart.set(part, (bytesByPart.get(part) ?? 0) + bytesInOutput)
   }
   const largest = [...bytesByPart].sort(([, a], [, b]) => b - a).slice(0, LARGEST_MAX)
+  const problem =
+    assets.files.length === 0
+      ? `with its imports and source map it has ${size}. Import less, or send data as commands`
+      : `with its imports, source map and assets it has ${size}. Copy large files to each gateway, and serve them with "site set --directory"`
   return failure(
     joinLines([
-      `${file} is too large: with its imports and source map it has ${size}. Import less, or send data as commands. The largest parts:`,
+      `${file} is too large: ${problem}. The largest parts:`,
       ...largest.map(([part, bytes]) => `  ${part}  ${sizeText(bytes)}`),
     ]),
   )

@@ -19,6 +19,8 @@ import {
   MACHINES_PATH,
   type MachineList,
   MIGRATED_TO,
+  NEW_FIELDS,
+  partOfField,
   STATE_MIB,
 } from '../../../../shared/model/machines.ts'
 import { mayMeanNewerField } from '../../../../shared/model/upgrade-messages.ts'
@@ -107,10 +109,14 @@ async function importFields(
   return { from: id, replace, ...(requireRead && { requireRead }) }
 }
 
-/** @throws if a node before 1.7 has refused a field of the request */
+/** @throws if a node before 1.7 has refused a field of the request or of the definition */
 function explainOlderLeader({ migratedTo, requireRead }: DeployRequest, error: unknown): void {
-  if (!(error instanceof CommandError) || error.code !== 'BAD_BODY') return
-  if (!mayMeanNewerField(error.message)) return
+  if (!(error instanceof CommandError)) return
+  const field = NEW_FIELDS.find(each =>
+    error.message.includes(`"${each}" is unknown; the fields are name, migrations`),
+  )
+  if (field !== undefined) throw failure(needsUpgrade(partOfField(field)))
+  if (error.code !== 'BAD_BODY' || !mayMeanNewerField(error.message)) return
   if (migratedTo !== undefined) throw failure(needsUpgrade(MIGRATED_TO))
   if (requireRead) throw failure(JSON_UNREAD)
 }

@@ -1,8 +1,6 @@
 /** Finds `FIELD: new URL('./FOLDER', import.meta.url)` in the code of a source file, but not in its comments and strings. */
-import { extname } from 'node:path'
 import { parse, type Token, tokenizer, tokTypes } from 'acorn'
-import type { Loader } from 'esbuild'
-import { loadEsbuild } from './esbuild.ts'
+import { asJavaScript, IMPORT_META, SYNTAX } from './source-syntax.ts'
 
 export interface FolderUrl {
   /** The place of `new URL(…)` in the source. */
@@ -14,17 +12,10 @@ export interface FolderUrl {
 
 const CANDIDATE = /\bnew\s+(?:\w+\.)?URL(?=\s*\()/g
 const TAG = 'raftNginxUrlAt'
-const AFTER_FOLDER = ', importMeta . url )'.split(' ')
-/** For ES modules and CommonJS alike. */
-const SYNTAX = {
-  ecmaVersion: 'latest',
-  allowAwaitOutsideFunction: true,
-  allowImportExportEverywhere: true,
-  allowReturnOutsideFunction: true,
-} as const
+const AFTER_FOLDER = [',', IMPORT_META, '.', 'url', ')']
 
 /**
- * The parser knows no TypeScript, and removing the types moves all code. So each candidate first gets its place as its name.
+ * Removing the types moves all code. So each candidate first gets its place as its name.
  * @param field the name of a property or variable
  */
 export async function folderUrls(
@@ -34,9 +25,7 @@ export async function folderUrls(
 ): Promise<FolderUrl[]> {
   const tagged = source.replace(CANDIDATE, (_, start) => `new ${TAG}${start}`)
   if (tagged === source || !source.includes(field)) return []
-  // With import.meta, esbuild would take a CommonJS file for an ES module.
-  const neutral = tagged.replace(/\bimport\s*\.\s*meta\b/g, 'importMeta')
-  const words = wordsOf(await asJavaScript(neutral, path))
+  const words = wordsOf(await asJavaScript(tagged, path))
   const isField = new RegExp(`\\b${field}$`)
   const found = words.flatMap((word, at) => {
     if (!word.startsWith(TAG)) return []
@@ -48,20 +37,6 @@ export async function folderUrls(
     return urlAt(source, Number(word.slice(TAG.length))) ?? []
   })
   return found.sort((a, b) => a.start - b.start)
-}
-
-/** Empty for a source with a mistake, which the build then reports with its place. */
-async function asJavaScript(source: string, path: string): Promise<string> {
-  const loader = extname(path).replace(/^\.[cm]?/, '') as Loader
-  // Each kind of decorators has syntax that the other refuses.
-  for (const experimentalDecorators of [true, false]) {
-    const tsconfigRaw = JSON.stringify({ compilerOptions: { experimentalDecorators } })
-    const result = await loadEsbuild()
-      .transform(source, { loader, target: 'es2022', minifyWhitespace: true, tsconfigRaw })
-      .catch(() => null)
-    if (result !== null) return result.code
-  }
-  return ''
 }
 
 /** The tokens as text. Strings and templates lose their quotes. */

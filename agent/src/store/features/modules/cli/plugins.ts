@@ -1,6 +1,6 @@
 /** What esbuild has to know to bundle a state machine. These plugins work with its version 0.17 and later. */
 import { existsSync, readFileSync } from 'node:fs'
-import { dirname, join, relative } from 'node:path'
+import { dirname, join, relative, resolve } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import type { OnResolveArgs, OnResolveResult, Plugin, PluginBuild } from 'esbuild'
 import {
@@ -10,7 +10,9 @@ import {
 import { messageOf } from '../../../../shared/lib/error-message.ts'
 import { decodeText } from '../../../../shared/os/files.ts'
 import { entryFile, PACKAGE_ROOT } from '../../../../shared/os/package-files.ts'
+import { assetUrls } from './asset-urls.ts'
 import { folderUrls } from './folder-urls.ts'
+import { programOf } from './source-syntax.ts'
 
 /** The namespace of the files that come with the program. */
 export const PROVIDED = 'provided'
@@ -102,21 +104,45 @@ export const noNativeAddons: Plugin = {
   },
 }
 
-/** The folders of migrations that a build has read, by their paths. */
-export type Folders = Map<string, MigrationFolder>
+/** The absolute paths of what a bundle is made of, without the files that come with the program. */
+export interface Inputs {
+  /** Sources and libraries. */
+  readonly files: Set<string>
+  /** Those of migrations and assets, with all that is below them. They may be missing. */
+  readonly folders: Set<string>
+}
+
+/** What a build has found in the user's sources. */
+export interface Found {
+  readonly inputs: Inputs
+  /** By the path of the folder. */
+  readonly migrations: Map<string, MigrationFolder>
+  readonly assetFolders: Set<string>
+}
+
+/** Only such a source is worth parsing. */
+const MAY_HAVE_ASSETS = /\bassets\b/
 
 /** Reads the user's files as editors save them. esbuild itself knows only UTF-8, and replaces other bytes in silence. */
-export function editorsText(folders: Folders): Plugin {
+export function editorsText(found: Found): Plugin {
   return {
     name: 'text as editors save it',
     setup(build) {
+      build.onLoad({ filter: /./, namespace: 'file' }, ({ path }) => {
+        found.inputs.files.add(path)
+        return null
+      })
       build.onLoad({ filter: /\.(?:[cm]?[jt]sx?|json)$/, namespace: 'file' }, async ({ path }) => {
         const file = relative(build.initialOptions.absWorkingDir ?? '', path)
         if (file.includes('node_modules/')) return null
         try {
           // The bundle is evaluated, not started, so it must not begin with #!.
           const text = decodeText(readFileSync(path)).replace(/^#!/, '//')
-          return { contents: await withMigrationFiles(text, path, folders), loader: 'default' }
+          const program = MAY_HAVE_ASSETS.test(text) && (await programOf(text, path))
+          if (program) {
+            for (const url of assetUrls(program)) found.assetFolders.add(folderAt(url, path, found))
+          }
+          return { contents: await withMigrationFiles(text, path, found), loader: 'default' }
         } catch (error) {
           return { errors: [{ text: `${file}: ${messageOf(error)}` }] }
         }
@@ -125,16 +151,23 @@ export function editorsText(folders: Folders): Plugin {
   }
 }
 
+/** The path of the folder that a source names, which is thus an input. */
+function folderAt(url: string, source: string, { inputs }: Found): string {
+  const folder = resolve(fileURLToPath(new URL(url, pathToFileURL(source))))
+  inputs.folders.add(folder)
+  return folder
+}
+
 /** Replaces the URL of a folder of migrations by the texts of its files. All lines keep their numbers. */
-async function withMigrationFiles(source: string, path: string, folders: Folders): Promise<string> {
+async function withMigrationFiles(source: string, path: string, found: Found): Promise<string> {
   const urls = await folderUrls(source, path, 'migrations')
   let text = source
   for (const { start, end, folder } of urls.toReversed()) {
-    const directory = fileURLToPath(new URL(folder, pathToFileURL(path)))
+    const directory = folderAt(folder, path, found)
     // If the definition uses this URL, the deployment says that the folder is missing.
     if (!existsSync(directory)) continue
     const read = readMigrations(directory)
-    folders.set(directory, read)
+    found.migrations.set(directory, read)
     const list = JSON.stringify(read.texts).replaceAll('\u2028', '\\u2028')
     const lineEnds = source.slice(start, end).replace(/[^\r\n]/g, '')
     // Inside the brackets, since TypeScript allows no line break before "as".

@@ -68,7 +68,7 @@ export class AgentLink {
   }
 
   enter(state: Report['state'], routes?: ModuleRoutes): void {
-    if (routes) this.#isPublic = Boolean(routes.public?.length)
+    if (routes) this.#isPublic = Boolean(routes.public?.length || routes.assets)
     if (state === this.#state) return
     this.#state = state
     this.report()

@@ -2,7 +2,6 @@
 
 import { gunzipSync } from 'node:zlib'
 import { definitionIn } from '../../../../machine/database/define.ts'
-import { DatabaseMachine } from '../../../../machine/database/machine.ts'
 import { watchEffects } from '../../../../machine/effects.ts'
 import { assert } from '../../../../shared/lib/assert.ts'
 import { WHOLE_DATABASE_MS } from '../../../../shared/model/machine-data.ts'
@@ -16,6 +15,7 @@ import { machineHost } from '../shared/machine-host.ts'
 import type { Loaded } from '../shared/protocol.ts'
 import { AgentLink } from './agent-link.ts'
 import { adoptBuiltIns } from './built-ins.ts'
+import { bundledMachine } from './database/bundled-machine.ts'
 import { DatabaseModule } from './database/database-module.ts'
 import { copyDatabase } from './database/new-file.ts'
 import { evaluatorOf, type Instance, type Instantiate, partsOf } from './instance.ts'
@@ -56,7 +56,7 @@ async function load(packed: Uint8Array): Promise<Loaded> {
     // These go to the agent's log.
     if (Object.keys(env).length > 0)
       for (const stream of [process.stdout, process.stderr]) maskWrites(stream, output.mask)
-    return { database: new DatabaseMachine(definition, env, bundle.migrationFiles) }
+    return { database: bundledMachine(definition, env, bundle) }
   }).catch(error => {
     throw new PartFailed('loading', error)
   })

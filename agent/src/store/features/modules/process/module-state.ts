@@ -4,6 +4,7 @@ import type { WebApp } from '../../../../machine/contract/api.ts'
 import type { Caller } from '../../../../machine/contract/caller.ts'
 import type { CommandKey } from '../../../../machine/contract/command-keys.ts'
 import type { PlainRoutes } from '../../../../machine/contract/plain-routes.ts'
+import type { Assets } from '../../../../machine/database/assets.ts'
 import type { OwnRoutes } from '../../../../machine/database/own-routes.ts'
 import type { Result } from '../../../engines/state-machine.ts'
 import type { NewBatch } from '../shared/protocol.ts'
@@ -30,6 +31,7 @@ export interface ModuleRoutes {
   readonly app: WebApp | null
   /** Only a module with a database can have both. This then says which requests `app` gets. */
   readonly ownRoutes?: OwnRoutes | null
+  readonly assets?: Assets | null
   /** Missing in a module whose routes do not know visitors, and so get none. */
   readonly public?: readonly string[]
   readonly authenticate?: Authenticator | null

@@ -144,6 +144,8 @@ export class Server implements CallContext {
   }
 
   async #admit(routes: ModuleRoutes, call: Call): Promise<void> {
+    const file = routes.assets?.responseTo(call.request, call.caller)
+    if (file) return call.respond(file.status, file.headers, file.body)
     if (call.request.caller?.site && !routes.public?.length)
       return this.#refuse(call, NOTHING_PUBLIC)
     const { authenticate } = routes

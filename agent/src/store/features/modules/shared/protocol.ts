@@ -4,7 +4,7 @@ import type { Problem, ReplyStatus } from '../../../../framework/http/reply.ts'
 import type { Caller, Env } from '../../../../machine/contract/caller.ts'
 import type { Effect } from '../../../../machine/effects.ts'
 import type { LogLine } from '../../../../shared/model/machine-logs.ts'
-import type { MachineError, TimerSummary } from '../../../../shared/model/machines.ts'
+import type { MachineError, NewField, TimerSummary } from '../../../../shared/model/machines.ts'
 import type { CallCounts } from './call-counts.ts'
 import type { DatabaseCalls, DatabaseChange, DatabaseView } from './database-protocol.ts'
 import type { Handler } from './handler-note.ts'
@@ -263,6 +263,8 @@ export interface Loaded {
   /** Why it must not be deployed. A version that is deployed already goes on. */
   readonly refusal?: string | null
   readonly warning?: string | null
+  /** Its definition has this field, which needs a higher feature level. */
+  readonly newField?: NewField | null
 }
 
 /** Only for a module in memory. */

@@ -163,14 +163,19 @@ t.test('batches and digests are stored, so they never change', async t => {
 })
 
 t.test('an older member or edge keeps a database from being deployed', async t => {
-  const deployAt = (featureLevel: number, request: object) => {
+  const deployAt = (featureLevel: number, request: object, loaded = {}) => {
     const api = { node: { status: () => ({ featureLevel }) }, edgesBelow: () => ['edge1'] }
-    return requireDatabaseLevel(api as never, request as never)
+    return requireDatabaseLevel(api as never, request as never, loaded as never)
   }
   await t.rejects(deployAt(7, {}), /needs version 1.6 .* edge1/)
   await t.resolves(deployAt(8, {}))
   await t.rejects(deployAt(8, { migratedTo: '1' }), /needs version 1.7 .* edge1/)
   await t.resolves(deployAt(9, { migratedTo: '1' }))
+  await t.rejects(
+    deployAt(8, {}, { newField: 'assets' }),
+    /field assets needs version 1.7 .* edge1/,
+  )
+  await t.resolves(deployAt(9, {}, { newField: 'assets' }))
 })
 
 t.test("an operator's SQL only reads, within limits", async t => {

@@ -13,6 +13,7 @@ import {
   DATABASE_MIB,
   type DeployRequest,
   MIGRATED_TO,
+  partOfField,
   STATE_MIB,
 } from '../../../../../shared/model/machines.ts'
 import type { Loaded } from '../../shared/protocol.ts'
@@ -29,8 +30,10 @@ const DATABASE: NewPart = { since: '1.6', what: 'a state machine with a database
 export async function requireDatabaseLevel(
   api: Levels,
   { migratedTo }: DeployRequest,
+  { newField }: Loaded,
 ): Promise<void> {
-  const part = migratedTo === undefined ? DATABASE : MIGRATED_TO
+  const ofModule = newField ? partOfField(newField) : DATABASE
+  const part = migratedTo === undefined ? ofModule : MIGRATED_TO
   const level = featureLevelOf(part.since)
   if (await hasLevelSoon(api.node, level)) return
   const upgrade = needsUpgrade(part)

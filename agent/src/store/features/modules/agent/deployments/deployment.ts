@@ -122,7 +122,8 @@ export class DeploymentRun {
       const module = this.#context.moduleOf(name)
       const loaded = await this.#load(module)
       if (loaded.warning) this.#warnings.add(loaded.warning)
-      if (loaded.hasDatabase) await requireDatabaseLevel(this.#context.levels, this.#request)
+      if (loaded.hasDatabase)
+        await requireDatabaseLevel(this.#context.levels, this.#request, loaded)
       const result = await module.upkeep.exclusively(() => this.#replace(module, loaded, origin))
       return { ...result, warnings: [...this.#warnings] }
     } finally {

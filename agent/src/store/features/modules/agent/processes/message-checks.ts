@@ -9,7 +9,7 @@ import { z } from 'zod'
 import { decodeOrNull } from '../../../../../shared/lib/bytes.ts'
 import { WHOLE_DATABASE_MS } from '../../../../../shared/model/machine-data.ts'
 import { LOG_CHARS_MAX, TIME_MS_MAX } from '../../../../../shared/model/machine-logs.ts'
-import { DATABASE_MIB, MACHINE_NAME } from '../../../../../shared/model/machines.ts'
+import { DATABASE_MIB, MACHINE_NAME, NEW_FIELDS } from '../../../../../shared/model/machines.ts'
 import type { Check } from '../../../../children/channel.ts'
 import { BEYOND_LATIN1 } from '../../../../children/plain-data.ts'
 import { CALL_SECONDS, HANDLERS_MAX } from '../../shared/call-counts.ts'
@@ -218,6 +218,7 @@ const REPLIES = {
     samples: count,
     refusal: longText.nullable().exactOptional(),
     warning: longText.nullable().exactOptional(),
+    newField: z.enum(NEW_FIELDS).nullable().exactOptional(),
   }),
   tryState: checked,
   keep: checked,

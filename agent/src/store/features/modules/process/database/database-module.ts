@@ -38,6 +38,7 @@ import { realTime } from '../real-clocks.ts'
 import { Server } from '../server.ts'
 import { runInTime } from '../time-limit.ts'
 import { TimerLoop } from '../timers/timer-loop.ts'
+import type { BundledMachine } from './bundled-machine.ts'
 import { DatabaseState } from './database-state.ts'
 import { stateBytesOf, usedBytesOf } from './header.ts'
 import { canInterrupt, interruptOf } from './interrupt.ts'
@@ -61,9 +62,9 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
   /** What `create` has made, until it is stored. */
   #created: { readonly place: Place; readonly file: PageFile } | null = null
 
-  constructor(agent: AgentLink, machine: DatabaseMachine) {
+  constructor(agent: AgentLink, { machine, notes }: BundledMachine) {
     const { name, app, samples } = machine
-    this.description = { name, isPlain: app === null, samples, hasDatabase: true }
+    this.description = { name, isPlain: app === null, samples, hasDatabase: true, ...notes }
     this.#agent = agent
     this.#machine = machine
     this.#copy = new LocalCopy(agent)

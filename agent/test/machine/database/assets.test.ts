@@ -1,0 +1,116 @@
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import { Hono } from 'hono'
+import t from 'tap'
+import { defineMachine } from '../../../src/machine/author.ts'
+
+const FILES = {
+  'index.html': 'home',
+  'docs/index.html': 'docs',
+  'login/index.html': 'form',
+  'open/index.html': 'below a query',
+  closed: 'file',
+  'app.JS': 'code',
+  'empty.css': '',
+  '100% a+b.txt': 'signs',
+  'cafe\u0301.txt': 'decomposed',
+  'latin.html': Buffer.from('é', 'latin1'),
+  '.env': 'secret',
+}
+
+const folder = mkdtempSync(join(tmpdir(), 'raft-nginx-assets-'))
+t.teardown(() => rmSync(folder, { recursive: true }))
+for (const [name, content] of Object.entries(FILES)) {
+  mkdirSync(dirname(join(folder, name)), { recursive: true })
+  writeFileSync(join(folder, name), content)
+}
+
+function instanceWith(assets: unknown) {
+  return defineMachine({
+    name: 'page',
+    migrations: [],
+    assets: assets as URL,
+    public: ['login', 'open', '/'],
+    authenticate: ({ headers }, { reject }) =>
+      headers.stranger && reject('LOG_IN', { status: 401 }),
+    commands: { login: () => 'command' },
+    queries: { open: () => 'query', closed: () => 'query' },
+    routes: () => new Hono().all('*', c => c.text('route')),
+  }).test()
+}
+
+const client = instanceWith(pathToFileURL(folder))
+const visitor = client.as({ isVisitor: true })
+
+t.test('a read goes to a query, else to a file, else to the routes', async t => {
+  for (const [line, expected] of [
+    ['GET /', 'home'],
+    ['GET /index.html?v=1', 'home'],
+    ['GET /docs/', 'docs'],
+    ['GET /docs?a=b', './docs/?a=b'],
+    ['GET /login', './login/'],
+    ['POST /login', '"command"\n'],
+    ['GET /open', '"query"\n'],
+    ['GET /open/', 'below a query'],
+    ['GET /closed', 'file'],
+    ['GET /empty.css', ''],
+    ['GET /100%25%20a+b.txt', 'signs'],
+    ['GET /caf%C3%A9.txt', 'decomposed'],
+    ['GET /cafe%CC%81.txt', 'decomposed'],
+    ['POST /', 'route'],
+    ['GET /.env', 'route'],
+    ['GET /%E9', 'route'],
+    ['GET /app.JS/', 'route'],
+    ['GET /docs/missing', 'route'],
+  ]) {
+    const [method, url] = line.split(' ')
+    const response = await visitor.fetch(url, { method })
+    t.equal(response.headers.get('location') ?? (await response.text()), expected, line)
+  }
+  t.equal(await client('GET /closed'), 'query')
+})
+
+t.test('files come before authenticate, but admit nobody to a site', async t => {
+  const statusOf = async (url: string, headers = {}) =>
+    (await visitor.fetch(url, { headers: { stranger: '1', ...headers } })).status
+  t.equal(await statusOf('/'), 200)
+  t.equal(await statusOf('/open'), 401)
+  t.equal(await statusOf('/', { 'X-Auth-Request-Redirect': 'https://a.example/' }), 401)
+})
+
+t.test('types, HEAD and ETags', async t => {
+  for (const [url, type, length] of [
+    ['/', 'text/html; charset=utf-8', '4'],
+    ['/app.JS', 'text/javascript; charset=utf-8', '4'],
+    ['/latin.html', 'text/html', '1'],
+    ['/closed', 'application/octet-stream', '4'],
+  ]) {
+    const { headers, body } = await visitor.fetch(url, { method: 'HEAD' })
+    t.strictSame(
+      [headers.get('content-type'), headers.get('content-length'), body],
+      [type, length, null],
+    )
+  }
+  const etag = (await visitor.fetch('/')).headers.get('etag')
+  for (const [url, known, status] of [
+    ['/', `${etag}`, 304],
+    ['/', `"old", W/${etag}`, 304],
+    ['/', '*', 304],
+    ['/', '"old"', 200],
+    ['/docs/', `${etag}`, 200],
+  ] as const)
+    t.equal(
+      (await visitor.fetch(url, { headers: { 'If-None-Match': known } })).status,
+      status,
+      known,
+    )
+})
+
+t.test('test() needs no built page, but a URL and a database', async t => {
+  t.equal(await instanceWith(pathToFileURL(join(folder, 'missing')))('POST /login'), 'command')
+  await t.rejects(instanceWith('./dist')('POST /login'), /write exactly assets: new URL/)
+  const inMemory = { name: 'a', state: () => ({}), commands: {}, assets: pathToFileURL(folder) }
+  t.throws(() => defineMachine(inMemory), /assets needs a module with a database/)
+})
