@@ -30,7 +30,8 @@ export const HANDLERS: Readonly<Record<string, string>> = {
   ),
   'arguments of a timer': bytes(constantIn(FOLDER, 'TIMER_ARGUMENTS_BYTES_MAX')),
   'delay of a timer, in days': count(constantIn(FOLDER, 'DELAY_DAYS_MAX')),
-  'time of an action': time(constantIn(FOLDER, 'ACTION_MS_MAX')),
+  'time of an action': time(constantIn(FOLDER, 'ACTION_MS_DEFAULT')),
+  'largest `actionTimeoutMs`': time(constantIn(FOLDER, 'ACTION_MS_MAX')),
   'concurrent actions of a module in their first attempt': count(numberIn(FOLDER, ', action: ')),
   'concurrent actions of a module that are tried again': count(
     numberIn(FOLDER, "'action-retry': "),

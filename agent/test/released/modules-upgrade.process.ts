@@ -89,7 +89,7 @@ export default defineMachine({
   }),
 })`
 
-const NEW_FIELDS = { assets: "new URL('./dist', import.meta.url)" }
+const NEW_FIELDS = { assets: "new URL('./dist', import.meta.url)", actionTimeoutMs: '60_000' }
 
 const SHORT = { name: 'short', source: SHORT_FORM, send: atStore('short/add') }
 const ROUTED = { name: 'routed', source: WITH_ROUTES, send: atStore('routed/') }

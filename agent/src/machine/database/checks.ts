@@ -20,6 +20,9 @@ export type AnyDatabaseDefinition = DatabaseDefinition<
   unknown
 >
 
+const ACTION_MS_DEFAULT = 30_000
+const ACTION_MS_MAX = 600_000
+
 const FIELDS = [
   'name',
   'migrations',
@@ -30,6 +33,7 @@ const FIELDS = [
   'commands',
   'queries',
   'actions',
+  'actionTimeoutMs',
   'routes',
   'samples',
 ]
@@ -54,6 +58,16 @@ export function checkedOperations(definition: AnyDatabaseDefinition): Operations
       `public has the pattern ${quote(pattern)}; name only the start of the paths, such as "/" or "/hooks"`,
     )
   return operations
+}
+
+export function actionTimeoutOf({
+  actionTimeoutMs: ms = ACTION_MS_DEFAULT,
+}: AnyDatabaseDefinition): number {
+  if (typeof ms === 'number' && ms >= 1 && ms <= ACTION_MS_MAX) return ms
+  const given = typeof ms === 'number' ? ms : kindOf(ms)
+  throw badDefinition(
+    `actionTimeoutMs must be a number of milliseconds from 1 to ${ACTION_MS_MAX}, but is ${given}`,
+  )
 }
 
 /** @param found the files of the folder that the source names. @returns null if the module has no assets */

@@ -60,6 +60,8 @@ export interface DatabaseDefinition<Schemas, Commands, Queries, Auth>
       (args: never, context: NoInfer<ActionContext<Commands, Queries, Schemas>>) => unknown
     >
   >
+  /** The time limit for one attempt of an action. Default: 30,000. At most 600,000. */
+  readonly actionTimeoutMs?: number
   /**
    * Returns a Hono app for all other paths. Write it below the commands and queries.
    * @example

@@ -21,7 +21,12 @@ import { type Operations, runOperation, samplesOf } from '../operations.ts'
 import { encodeResult } from '../result.ts'
 import { plainRoutesOf } from '../routes.ts'
 import { type AssetContents, Assets } from './assets.ts'
-import { type AnyDatabaseDefinition, checkedAssets, checkedOperations } from './checks.ts'
+import {
+  type AnyDatabaseDefinition,
+  actionTimeoutOf,
+  checkedAssets,
+  checkedOperations,
+} from './checks.ts'
 import { violationOf } from './constraints.ts'
 import type { ReadContext, WriteContext } from './definition.ts'
 import { Handle } from './handle.ts'
@@ -75,6 +80,7 @@ export class DatabaseMachine {
   readonly env: Env
   readonly operations: Operations
   readonly actions: NonNullable<AnyDatabaseDefinition['actions']>
+  readonly actionTimeoutMs: number
   readonly assets: Assets | null
   readonly public: readonly string[]
   readonly authenticate: Authenticator | null
@@ -100,6 +106,7 @@ export class DatabaseMachine {
     this.name = name
     this.env = Object.freeze({ ...env })
     this.actions = actions
+    this.actionTimeoutMs = actionTimeoutOf(definition)
     this.public = definition.public ?? []
     const contents = checkedAssets(definition, assets)
     this.assets = contents && new Assets(contents, this.operations, this.public)

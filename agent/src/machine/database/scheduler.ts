@@ -15,7 +15,6 @@ import type { DatabaseMachine, TimerCalls } from './machine.ts'
 import { AuthorsRejection } from './reject.ts'
 import type { Running, Timer } from './timers.ts'
 
-const ACTION_MS_MAX = 30_000
 /** A command that waits so long for its turn shows that the timers of its name have a backlog. */
 const BACKLOG_MS = 1_000
 
@@ -126,7 +125,7 @@ export class Scheduler {
 
   async #runAction(timer: Timer): Promise<void> {
     const { id, name, args, attempts: attempt } = timer
-    const { actions, env } = this.#machine
+    const { actions, actionTimeoutMs, env } = this.#machine
     const channel = this.#channelOf(timer)
     const controller = new AbortController()
     const { signal } = controller
@@ -139,8 +138,8 @@ export class Scheduler {
       signal.throwIfAborted()
       return this.#calls.call({ ...channel, propose }, target, given)
     })
-    const tooLong = `it was ended at the time limit of ${ACTION_MS_MAX / 1000} s`
-    const limit = setTimeout(() => controller.abort(new Error(tooLong)), ACTION_MS_MAX)
+    const tooLong = `it was ended at the time limit of ${actionTimeoutMs / 1000} s, which actionTimeoutMs sets`
+    const limit = setTimeout(() => controller.abort(new Error(tooLong)), actionTimeoutMs)
     this.#actions.add(controller)
     try {
       const context = { ...functions, id, attempt, signal, env }

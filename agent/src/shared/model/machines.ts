@@ -75,7 +75,7 @@ const secretNames = z
 export const MIGRATED_TO = { since: '1.7', what: '--migrated-to' } as const
 
 /** The fields of a definition with which a node of 1.6.0 cannot load the module. */
-export const NEW_FIELDS = ['assets'] as const
+export const NEW_FIELDS = ['assets', 'actionTimeoutMs'] as const
 export type NewField = (typeof NEW_FIELDS)[number]
 
 export function partOfField(field: NewField): NewPart {

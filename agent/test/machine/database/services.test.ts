@@ -126,6 +126,23 @@ t.test('32 new actions run at once, for 30 s at most', async t => {
   await t.rejects(contexts[0].commands.add('late'), /time limit/)
 })
 
+t.test('actionTimeoutMs raises that limit up to ten minutes', async t => {
+  const signals = []
+  const hang = (_, { signal }) => signals.push(signal) && new Promise(() => {})
+  const call = started({ actions: { hang }, actionTimeoutMs: 600_000 })
+  await call('POST /later', { json: [0, 'hang'] })
+  mock.timers.enable({ apis: ['setTimeout'] })
+  const advanced = call.advance(0)
+  await new Promise(setImmediate)
+  mock.timers.tick(599_999)
+  t.equal(signals[0].aborted, false)
+  mock.timers.tick(1)
+  mock.timers.reset()
+  await t.rejects(advanced, /time limit of 600 s/)
+  for (const actionTimeoutMs of [600_001, 0, -1, Number.NaN, '60s', null])
+    await t.rejects(started({ actionTimeoutMs })('GET /all'), /actionTimeoutMs .* from 1 to 600000/)
+})
+
 t.test('routes call commands, and visitors reach only what is public', async t => {
   const call = started({
     schemas: { add: z.string().max(5) },
