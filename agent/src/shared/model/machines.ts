@@ -35,6 +35,8 @@ export interface Bundle {
   readonly migrationFiles?: readonly MigrationFile[]
   /** The files of the folder that the definition names as `assets`. */
   readonly assets?: readonly BundledAsset[]
+  /** The literal names in the author's calls of `after`. */
+  readonly timerNames?: readonly { readonly name: string; readonly file: string }[]
 }
 
 export interface BundledAsset {

@@ -252,6 +252,26 @@ t.test('names what it has read, also after a failure', async t => {
   t.strictSame((await packedBundle(file)).inputs, expected)
 })
 
+t.test('finds the literal names in calls of after', async t => {
+  const cases = [
+    [`(db, _, { after }) => after(f(1, 'x'), 'a', 'y')`, ['a']],
+    ['(db, _, context: Context) => context.after(0, `a`)', ['a']],
+    [`(db, _, context) => { const { after } = context; after(0, 'a'); after(1, 'a') }`, ['a']],
+    [`(db, name, { after }) => [after(0, name), "after(0, 'a')"] // after(0, 'b')`, []],
+    [`text => after(text, 'a'); function after(text, word) {}`, []],
+    [`text => after(text, 'a'); const after = (text, word) => {}`, []],
+    [`text => Strings.after(text, 'a')`, []],
+  ] as const
+  for (const [source, names] of cases) {
+    const { timerNames = [] } = await bundleOf({ 'a.ts': `export default ${source}` })
+    t.strictSame(
+      timerNames,
+      names.map(name => ({ name, file: 'a.ts' })),
+      source,
+    )
+  }
+})
+
 t.test('says what is wrong, where, and what to do', async t => {
   const exporting = (text: string): string => `export default ${JSON.stringify(text)}`
   const NATIVE = /is or loads a native addon.* --machine$/

@@ -175,7 +175,10 @@ t.test('one deployment carries the page to each gateway', async t => {
   operator.save('dist/é 1.png', picture)
   operator.save('dist/app.js', script)
   operator.save('dist/.env', 'secret')
-  await operator.deploy('page.js', PAGE)
+  t.match(await operator.tryDeploy('page.js', PAGE), {
+    code: 0,
+    stderr: /after .*"strat" in page.js/,
+  })
   await printed(`site set page.example --tls off --machine page --path /app --machine page
     --path /guarded --directory ${files} --auth-url machine:page/`)
   await listed(/page.example +live/)

@@ -70,7 +70,12 @@ export async function packedBundle(
   inputs: Inputs = { files: new Set(), folders: new Set() },
 ): Promise<PackedBundle> {
   const entry = sourceFile(file)
-  const found: Found = { inputs, migrations: new Map(), assetFolders: new Set() }
+  const found: Found = {
+    inputs,
+    migrations: new Map(),
+    assetFolders: new Set(),
+    timerNames: new Map(),
+  }
   const built = await build(entry, dirname(file), found)
   const { code, map } = bundleOf(built)
   const assets = findAssets([...found.assetFolders].sort(), entry)
@@ -84,11 +89,15 @@ export async function packedBundle(
       `${sizeText(bytes)}; the limit is ${sizeText(CODE_BYTES_MAX)}`,
     )
   const migrations = byPath(found.migrations).map(([, folder]) => folder)
+  const timerNames = byPath(found.timerNames).flatMap(([source, names]) =>
+    names.map(name => ({ name, file: source })),
+  )
   const bundle: Bundle = {
     code,
     map,
     ...(migrations.length > 0 && { migrationFiles: migrations.flatMap(({ files }) => files) }),
     ...(assets.files.length > 0 && { assets: assets.files.map(readAsset) }),
+    ...(timerNames.length > 0 && { timerNames }),
   }
   const packed = gzipSync(JSON.stringify(bundle), { level: 9 })
   if (packed.length > PACKED_CODE_BYTES_MAX) {

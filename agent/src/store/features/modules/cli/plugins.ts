@@ -13,6 +13,7 @@ import { entryFile, PACKAGE_ROOT } from '../../../../shared/os/package-files.ts'
 import { assetUrls } from './asset-urls.ts'
 import { folderUrls } from './folder-urls.ts'
 import { programOf } from './source-syntax.ts'
+import { timerNames } from './timer-names.ts'
 
 /** The namespace of the files that come with the program. */
 export const PROVIDED = 'provided'
@@ -118,10 +119,12 @@ export interface Found {
   /** By the path of the folder. */
   readonly migrations: Map<string, MigrationFolder>
   readonly assetFolders: Set<string>
+  /** By the source's path, seen from the module's file. */
+  readonly timerNames: Map<string, readonly string[]>
 }
 
 /** Only such a source is worth parsing. */
-const MAY_HAVE_ASSETS = /\bassets\b/
+const MAY_HAVE_ASSETS_OR_TIMERS = /\bassets\b|\bafter\s*\(/
 
 /** Reads the user's files as editors save them. esbuild itself knows only UTF-8, and replaces other bytes in silence. */
 export function editorsText(found: Found): Plugin {
@@ -138,9 +141,10 @@ export function editorsText(found: Found): Plugin {
         try {
           // The bundle is evaluated, not started, so it must not begin with #!.
           const text = decodeText(readFileSync(path)).replace(/^#!/, '//')
-          const program = MAY_HAVE_ASSETS.test(text) && (await programOf(text, path))
+          const program = MAY_HAVE_ASSETS_OR_TIMERS.test(text) && (await programOf(text, path))
           if (program) {
             for (const url of assetUrls(program)) found.assetFolders.add(folderAt(url, path, found))
+            found.timerNames.set(file, timerNames(program))
           }
           return { contents: await withMigrationFiles(text, path, found), loader: 'default' }
         } catch (error) {
