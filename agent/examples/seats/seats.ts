@@ -7,6 +7,7 @@ const HOLD_MS = 10_000
 export default defineMachine({
   name: 'seats',
   migrations: ['CREATE TABLE seats (seat TEXT PRIMARY KEY, hold TEXT UNIQUE, expires INT)'],
+  assets: new URL('./page', import.meta.url),
   schemas: {
     hold: z.object({ seat: z.string().regex(/^[a-e][1-8]$/) }),
     buy: z.object({ hold: z.string() }),

@@ -30,6 +30,6 @@ export async function visitSeats(t: Test, browser: string): Promise<void> {
   await ann.button('c5 free').click()
   t.ok(await bob.button('c5 held').isDisabled(), 'an expired hold goes to the next visitor')
   t.ok(await ann.button('c4 sold').isVisible(), 'a sale does not expire')
-  t.strictSame(requested, ['/api/hold'], 'the page does not poll')
+  t.strictSame(requested, ['/hold'], 'the page does not poll')
   t.strictSame([...ann.faults, ...bob.faults], [])
 }
