@@ -66,5 +66,6 @@ t.test('the npm package runs outside of the checkout', { timeout: TIMEOUT_MS }, 
     'raft-nginx/client',
   )
   t.ok(existsSync(join(root, 'agent/dist/client/client.d.ts')), 'with its types')
+  t.notOk(existsSync(join(root, 'node_modules/@aws-sdk')), 'bundled libraries are not installed')
   await tryInstalledProgram(t, root)
 })
