@@ -124,6 +124,12 @@ export const deployRequest = z.strictObject({
     .describe('Refuse an upload that was made from JSON if no migration reads it. Default: warn.'),
   replace: z.boolean().optional().describe('The upload may replace existing data.'),
   env: moduleEnv.optional().describe('Replaces all its secrets. Default: they stay.'),
+  standby: z
+    .boolean()
+    .optional()
+    .describe(
+      'For "raft-nginx dev": the leader keeps a process ready for the next request with this field. That code sees the data of this state machine, even if it has another name.',
+    ),
   dryRun: z.boolean().optional().describe('Run the checks, and store nothing.'),
 })
 export type DeployRequest = Json<typeof deployRequest>

@@ -21,6 +21,7 @@ import { oneAtATime } from '../../../../shared/os/one-at-a-time.ts'
 import type { ConfiguredMachine } from '../../../engines/registry.ts'
 import { changedObject, DeploymentRun } from './deployments/deployment.ts'
 import type { Levels } from './deployments/deployment-checks.ts'
+import { Standby } from './deployments/standby.ts'
 import { Transfers } from './deployments/transfers.ts'
 import { Module, type ModuleAgent } from './module.ts'
 import { Directories } from './processes/directories.ts'
@@ -49,6 +50,7 @@ export class Modules {
   /** What new code has logged while this node tried it. */
   readonly trialLog: ModuleLog = new ModuleLog()
   readonly #agent: ModuleAgent
+  readonly #standby: Standby
   readonly #store: KeyStore
   readonly #names: () => readonly string[]
   /** Also those that are being deployed for the first time, or removed. */
@@ -64,6 +66,7 @@ export class Modules {
   constructor(agent: Omit<ModuleAgent, 'directories'>, store: KeyStore) {
     this.#agent = { ...agent, directories: new Directories(agent, store.changes) }
     this.transfers = new Transfers(this.#agent)
+    this.#standby = new Standby(this.#agent, name => this.get(name))
     this.#store = store
     const { machine, changes } = store
     this.#names = cachedUntilChange(changes, () => DEPLOYMENTS.allNow(machine).map(({ id }) => id))
@@ -115,6 +118,7 @@ export class Modules {
       log: this.trialLog,
       moduleFrom: (file: string) =>
         this.deployed().find(({ current }) => current.deployment.file === file)?.module,
+      standby: request.standby ? this.#standby : null,
       all: () => this.deployed().map(({ current }) => current),
       moduleOf: (name: string) => this.#moduleOf(name),
     }
@@ -172,6 +176,7 @@ export class Modules {
   close(): void {
     for (const stop of this.#stops.splice(0)) stop()
     for (const module of this.#modules.values()) module.close()
+    this.#standby.close()
   }
 
   /** What it leaves behind is swept, whether it has succeeded or not. */

@@ -39,6 +39,7 @@ import {
 } from './deployment-checks.ts'
 import { MemoryTransition } from './memory-transition.ts'
 import { NextSecrets } from './next-secrets.ts'
+import type { Standby } from './standby.ts'
 import {
   DeploymentRefused,
   type Planned,
@@ -54,6 +55,8 @@ const DRAIN_MS = 10_000
 export interface DeploymentContext extends TrialContext {
   readonly agent: ModuleAgent
   readonly levels: Levels
+  /** Null unless the request asks for it. */
+  readonly standby: Standby | null
   /** Those that are deployed. */
   all(): readonly Current[]
   /** Also for a name that is not deployed. */
@@ -84,25 +87,29 @@ export class DeploymentRun {
   async #load(module: Module | null): Promise<Loaded> {
     const context = this.#context
     this.#trial?.kill('it has told its name')
-    // Its name, and so its limit, may not be known yet.
-    const limits = context
-      .all()
-      .map(({ deployment, head }) => (head.database ? 0 : deployment.stateBytesMax))
-    const asked = Math.min(STATE_MIB.max, this.#request.maxStateMib ?? 0) * MIB
     const readEnv = async (name: string) => {
       this.#requireSameName(name)
       return this.#secrets.read(name)
     }
     const subject = () => this.#transition
-    const stateBytesMax = Math.max(asked, ...limits)
     const { log, onFailure } = trialLogOf(context, module, this.#request.file)
+    const options = { module, subject, stateBytesMax: this.#trialStateBytes(), readEnv, log }
     this.#trial = await refusing(
-      sideProcess(context.agent, { module, subject, stateBytesMax, readEnv, log }),
+      context.standby?.take(options) ?? sideProcess(context.agent, options),
     )
     const loaded = await refusing(this.#trial.call('load', this.#packed).catch(onFailure))
     this.#requireSameName(loaded.name)
     if (loaded.refusal) throw new DeploymentRefused(loaded.refusal)
     return loaded
+  }
+
+  /** The largest limit of a state in memory, because the trial's name may not be known yet. */
+  #trialStateBytes(): number {
+    const limits = this.#context
+      .all()
+      .map(({ deployment, head }) => (head.database ? 0 : deployment.stateBytesMax))
+    const asked = Math.min(STATE_MIB.max, this.#request.maxStateMib ?? 0) * MIB
+    return Math.max(asked, ...limits)
   }
 
   /** Code that has got the secrets of one module must not get another's, nor be deployed as another. */
@@ -116,11 +123,13 @@ export class DeploymentRun {
 
   /** @throws DeploymentRefused | Overtaken | WriteFailed */
   async run(origin: Origin): Promise<Deployed> {
+    const { standby } = this.#context
+    const likely = standby?.module ?? null
     try {
       // Only the code knows its name, and a running sandbox cannot be given the directory for that name.
-      const { name } = await this.#load(null)
-      const module = this.#context.moduleOf(name)
-      const loaded = await this.#load(module)
+      const first = await this.#load(likely)
+      const module = this.#context.moduleOf(first.name)
+      const loaded = module === likely ? first : await this.#load(module)
       if (loaded.warning) this.#warnings.add(loaded.warning)
       if (loaded.hasDatabase)
         await requireDatabaseLevel(this.#context.levels, this.#request, loaded)
@@ -130,6 +139,7 @@ export class DeploymentRun {
       if (!this.#hasTakenOver) this.#trial?.kill('the deployment is over')
       if (this.#transition?.directory)
         this.#context.agent.directories.release(this.#transition.directory)
+      standby?.renew(this.#name, this.#trialStateBytes())
     }
   }
 

@@ -6,7 +6,7 @@ import type { Module, ModuleAgent } from '../module.ts'
 import type { Current } from '../records.ts'
 import type { LineSink } from '../reports/module-log.ts'
 import { viewOf } from '../view.ts'
-import { ModuleProcess } from './module-process.ts'
+import { ModuleProcess, type Owner } from './module-process.ts'
 
 /** What the process works on. */
 export interface Subject {
@@ -16,7 +16,7 @@ export interface Subject {
   readonly current?: Current | null
 }
 
-interface SideOptions {
+export interface SideOptions {
   /** Whose directory the process gets. Null: it gets none. */
   readonly module: Module | null
   readonly subject: () => Subject | null
@@ -28,12 +28,22 @@ interface SideOptions {
 
 export async function sideProcess(
   agent: ModuleAgent,
-  { module, subject, stateBytesMax = 0, readEnv = async () => ({}), log = () => {} }: SideOptions,
+  options: SideOptions,
 ): Promise<ModuleProcess> {
+  const { module, stateBytesMax = 0 } = options
   return new ModuleProcess({
     clock: agent.clock,
     confinement: await (module?.prepareSandbox() ?? agent.sandbox.prepare(null)),
     stateBytesMax,
+    ...sideOwner(agent, options),
+  })
+}
+
+export function sideOwner(
+  agent: ModuleAgent,
+  { module, subject, readEnv = async () => ({}), log = () => {} }: SideOptions,
+): Owner {
+  return {
     log,
     offers: {
       readSnapshot: async () => (await subject()?.source?.readSnapshot()) ?? null,
@@ -56,5 +66,5 @@ export async function sideProcess(
       return viewOf(current, agent, { isRetired: false, mayRun: false, openRoutes: 0 }, place)
     },
     onEnd: () => {},
-  })
+  }
 }
