@@ -1,12 +1,12 @@
 import { resolve } from 'node:path'
 import { InvalidArgumentError } from 'commander'
 import type { Command } from '../cli/command.ts'
-import { failure } from '../cli/command-error.ts'
+import { failure, usageError } from '../cli/command-error.ts'
 import { type Context, printResult } from '../cli/context.ts'
 import { agentEnvironment } from '../cli/installed-service.ts'
 import { readConfig } from '../framework/config/config.ts'
 import { settingShape } from '../framework/config/shape.ts'
-import { dev } from './dev.ts'
+import { type DevOptions, dev } from './dev.ts'
 
 export interface Services {
   /** Runs the agent in this process. It keeps running after `runProgram` has returned. */
@@ -15,8 +15,26 @@ export interface Services {
   readonly startRelay: (args: readonly string[]) => Promise<void>
 }
 
+/** Runs `dev` with a file. */
+export type DevelopModule = (
+  context: Context,
+  file: string,
+  options: Pick<DevOptions, 'basePort' | 'data'> & { readonly envFile: string | undefined },
+) => Promise<void>
+
+interface DevFlags {
+  readonly nodes: number
+  readonly basePort: number
+  readonly data?: string
+  readonly envFile?: string
+}
+
 /** `config`, `agent`, `relay` and `dev` */
-export function addAgentCommands(program: Command, { startAgent, startRelay }: Services): void {
+export function addAgentCommands(
+  program: Command,
+  { startAgent, startRelay }: Services,
+  developModule: DevelopModule,
+): void {
   addConfigCommands(program)
   program
     .command('agent')
@@ -35,9 +53,16 @@ export function addAgentCommands(program: Command, { startAgent, startRelay }: S
     .examples('raft-nginx relay --config /etc/raft-nginx/agent.json')
     .offline()
     .runs((_context, { config }: { config: string }) => startRelay(['--config', config]))
-  program
-    .command('dev')
-    .description('run a cluster of agents on this host until Ctrl-C, to try things out')
+  addDevCommand(program, developModule)
+}
+
+function addDevCommand(program: Command, developModule: DevelopModule): void {
+  const command = program.command('dev')
+  command
+    .description(
+      'run a module on this host until Ctrl-C, and deploy it again at each save. Without a file: run a cluster of agents, to try things out',
+    )
+    .argument('[file]', 'a module, which one agent serves at http://localhost:BASE-PORT')
     .option('--nodes <count>', 'number of agents, 1 to 9', wholeNumberIn(1, 9), 3)
     .option(
       '--base-port <port>',
@@ -46,12 +71,23 @@ export function addAgentCommands(program: Command, { startAgent, startRelay }: S
       8100,
     )
     .option('--data <directory>', 'keep logs and data there (default: in memory)')
-    .examples('raft-nginx dev', 'raft-nginx dev --nodes 5 --data ./dev-cluster')
-    .offline()
-    .runs(
-      (context, { nodes, basePort, data }: { nodes: number; basePort: number; data?: string }) =>
-        dev(context, { nodes, basePort, data: data ?? null }),
+    .option('--env-file <file>', "the module's secrets, as lines of NAME=VALUE")
+    .examples(
+      'raft-nginx dev seats.ts --data .data',
+      'raft-nginx dev',
+      'raft-nginx dev --nodes 5 --data ./dev-cluster',
     )
+    .offline()
+    .runs((context, file: string | undefined, { nodes, basePort, data, envFile }: DevFlags) => {
+      const common = { basePort, data: data ?? null }
+      if (file === undefined) {
+        if (envFile !== undefined) throw usageError('--env-file needs the file of a module')
+        return dev(context, { ...common, nodes })
+      }
+      if (nodes !== 1 && command.getOptionValueSource('nodes') !== 'default')
+        throw usageError('with a file, dev runs one agent; leave --nodes out')
+      return developModule(context, file, { ...common, envFile })
+    })
 }
 
 function addConfigCommands(program: Command): void {

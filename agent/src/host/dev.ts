@@ -1,4 +1,5 @@
 import { type ChildProcess, spawn } from 'node:child_process'
+import { once } from 'node:events'
 import {
   closeSync,
   mkdirSync,
@@ -22,6 +23,15 @@ export interface DevOptions {
   readonly basePort: number
   /** null: in memory */
   readonly data: string | null
+  /** For a single agent: the socket on which it serves nginx. */
+  readonly socket?: string
+}
+
+export interface DevCluster {
+  readonly nodes: readonly DevNode[]
+  readonly directory: string
+  /** Aborted by Ctrl-C, and when an agent has exited. */
+  readonly ending: AbortSignal
 }
 
 interface DevNode {
@@ -32,6 +42,8 @@ interface DevNode {
   readonly logFile: string
 }
 
+/** From the base port to the first agent's port for HTTP. */
+export const HTTP_OFFSET = 85
 const MAIN = entryFile('main')
 const READY_MS = 20_000
 const POLL_MS = 100
@@ -39,7 +51,22 @@ const POLL_MS = 100
 const STOP_MS = 4_000
 
 /** `raft-nginx dev`: runs a cluster of agents on this host until Ctrl-C, without nginx. */
-export async function dev(io: ProcessIo, options: DevOptions): Promise<void> {
+export function dev(io: ProcessIo, options: DevOptions): Promise<void> {
+  return withAgents(io, options, async ({ nodes, directory, ending }) => {
+    io.stdout.write(welcomeText(nodes, options, directory))
+    await once(ending, 'abort')
+  })
+}
+
+/**
+ * Starts the agents, and stops them when `use` has returned.
+ * @throws CommandError if an agent exits
+ */
+export async function withAgents(
+  io: ProcessIo,
+  options: DevOptions,
+  use: (cluster: DevCluster) => Promise<void>,
+): Promise<void> {
   const interrupted = io.interrupt()
   const directory =
     options.data === null ? mkdtempSync(join(tmpdir(), 'raft-nginx-dev-')) : resolve(options.data)
@@ -48,11 +75,12 @@ export async function dev(io: ProcessIo, options: DevOptions): Promise<void> {
   try {
     for (const node of nodes) agents.push(startAgent(node))
     await waitUntilReady(nodes, agents, interrupted)
-    if (!interrupted.aborted) io.stdout.write(welcomeText(nodes, options, directory))
-    while (!interrupted.aborted) {
-      requireAllRunning(nodes, agents)
-      await sleep(POLL_MS)
-    }
+    const end = new AbortController()
+    interrupted.addEventListener('abort', () => end.abort())
+    for (const agent of agents) agent.once('exit', () => end.abort())
+    if (!interrupted.aborted && !agents.some(hasExited))
+      await use({ nodes, directory, ending: end.signal })
+    if (!interrupted.aborted) requireAllRunning(nodes, agents)
   } finally {
     await Promise.all(agents.map(stopAgent))
     if (options.data === null) rmSync(directory, { recursive: true, force: true })
@@ -62,15 +90,15 @@ export async function dev(io: ProcessIo, options: DevOptions): Promise<void> {
 
 function writeConfigs(
   directory: string,
-  { nodes: count, basePort, data }: DevOptions,
+  { nodes: count, basePort, data, socket }: DevOptions,
 ): readonly DevNode[] {
   const nodes = Array.from({ length: count }, (_, at): DevNode => {
     const id = `node${at}`
-    const port = basePort + 100 * at
+    const port = basePort + 100 * at + HTTP_OFFSET
     return {
       id,
-      http: `127.0.0.1:${port + 85}`,
-      raft: `127.0.0.1:${port + 86}`,
+      http: `127.0.0.1:${port}`,
+      raft: `127.0.0.1:${port + 1}`,
       configFile: join(directory, id, 'agent.json'),
       logFile: join(directory, id, 'agent.log'),
     }
@@ -83,6 +111,7 @@ function writeConfigs(
       raft_dir: 'data',
       in_memory: data === null,
       allow_machines: true,
+      ...(socket !== undefined && { server: { socket } }),
     }
     writeFileSync(configFile, `${JSON.stringify(settings, null, 2)}\n`)
   }

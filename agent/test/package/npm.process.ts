@@ -10,6 +10,7 @@ import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 import { VERSION } from '../../src/shared/os/package-files.ts'
 import { temporaryDirectory } from '../cluster/harness.ts'
+import { tryDev } from '../store/features/modules/dev-journey.ts'
 import { tryInstalledProgram } from './installed-program.ts'
 
 const DRIVER = 'node_modules/better-sqlite3/build/Release/better_sqlite3.node'
@@ -68,4 +69,5 @@ t.test('the npm package runs outside of the checkout', { timeout: TIMEOUT_MS }, 
   t.ok(existsSync(join(root, 'agent/dist/client/client.d.ts')), 'with its types')
   t.notOk(existsSync(join(root, 'node_modules/@aws-sdk')), 'bundled libraries are not installed')
   await tryInstalledProgram(t, root)
+  await tryDev(t, join(prefix, 'bin/raft-nginx'))
 })

@@ -35,6 +35,7 @@ interface Access {
 
 export class ImportedTables {
   readonly isJson: boolean
+  readonly isEmpty: boolean
   readonly #session: Session
   /** The names in the file, of the tables that are not dropped yet. */
   readonly #names = new Map<Access['table'], string>()
@@ -49,6 +50,7 @@ export class ImportedTables {
     this.isJson = isJsonImport(session.connection)
     for (const [name, page] of session.sql<[string, number]>(OWN_TABLES).raw().all())
       this.#names.set(page || name, name)
+    this.isEmpty = this.#names.size === 0
   }
 
   /** Call it before a statement runs, and its result if the statement has succeeded. */

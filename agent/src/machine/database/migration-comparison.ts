@@ -100,6 +100,13 @@ function doubtsAbout({ step, fingerprint }: Offered, record: Recorded): string[]
   ]
 }
 
+/** Whether a deployment was refused with a message of `differenceAt`, which a new database would not cause. */
+export function isHistoryDifference(message: string): boolean {
+  return /has run as number \d+, |, which has already run; | was edited after it had run; /.test(
+    message,
+  )
+}
+
 /** `canForce` is false where going on would skip a migration, or repeat one. */
 function differenceAt(
   migration: Offered,

@@ -94,7 +94,7 @@ function runNew(
 
 /** @param warnings of `--migrated-to`. They may name the cause of a failure, after which the operator gets no warnings */
 function importHints(tables: ImportedTables | null, warnings: string[] = []): string[] {
-  return tables !== null && !tables.isJson ? [IMPORT_ADVICE] : warnings
+  return tables !== null && !tables.isJson && !tables.isEmpty ? [IMPORT_ADVICE] : warnings
 }
 
 function quoteWarnings({ connection }: Session): string[] {

@@ -19,7 +19,7 @@ import { addContextCommands } from '../../store/features/contexts/commands.ts'
 import { addEdgeCommands } from '../../store/features/edges/commands.ts'
 import { addEnrolCommands, addTlsCommands } from '../../store/features/enrolment/commands.ts'
 import { addKvCommands } from '../../store/features/keys/commands.ts'
-import { addMachineCommands } from '../../store/features/modules/commands.ts'
+import { addMachineCommands, developModule } from '../../store/features/modules/commands.ts'
 import { addRotateCommands } from '../../store/features/rotation/commands.ts'
 import { addSecureCommands } from '../../store/features/secure/commands.ts'
 import { addAclCommands } from '../../store/features/tokens/commands.ts'
@@ -62,6 +62,6 @@ export function addCommands(program: Command, services: Services): void {
   addCompiler(program)
   program.commandsGroup('Agents:')
   addHostCommands(program)
-  addAgentCommands(program, services)
+  addAgentCommands(program, services, developModule)
   for (const command of program.subcommands) if (FOR_HOST.test(command.name())) command.onThisHost()
 }

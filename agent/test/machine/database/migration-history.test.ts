@@ -4,6 +4,7 @@ import Driver from 'better-sqlite3'
 import t from 'tap'
 import { fingerprintOf, legacyHashOf } from '../../../src/machine/database/fingerprint.ts'
 import { DatabaseMachine } from '../../../src/machine/database/machine.ts'
+import { isHistoryDifference } from '../../../src/machine/database/migration-comparison.ts'
 import { readMigrations } from '../../../src/machine/database/migration-files.ts'
 import { packedBundle } from '../../../src/store/features/modules/cli/bundle.ts'
 
@@ -44,6 +45,10 @@ t.test('a refusal says what has happened to which file', async t => {
     const deploy = database()
     deploy(files, level)
     for (const [changed, error] of cases) t.throws(() => deploy(changed, FORCE), error)
+    const freshHelps = cases.map(([changed]) =>
+      isHistoryDifference(t.throws(() => deploy(changed)).message),
+    )
+    t.strictSame(freshHelps, [true, true, true, true, false])
     t.hasStrict(deploy({ '1.sql': A, '3_b.sql': B, '5.sql': C }), { applied: 0 }, 'renamed')
     t.throws(() => deploy({ '1.sql': A, '4.sql': D }), /3_b\.sql has run as number 2/)
     t.match(deploy({ '1.sql': A }).warnings[0], /missing is 3_b\.sql/)

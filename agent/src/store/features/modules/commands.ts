@@ -12,6 +12,7 @@ import { did, reportChange, stateBefore } from '../../../cli/changes.ts'
 import { answerError } from '../../../cli/client.ts'
 import type { Command } from '../../../cli/command.ts'
 import type { Context } from '../../../cli/context.ts'
+import type { DevelopModule } from '../../../host/agent-commands.ts'
 import { sizeText } from '../../../shared/lib/size-text.ts'
 import { namesText } from '../../../shared/model/gateways/progress-text.ts'
 import { KEPT, LOG_LINES } from '../../../shared/model/machine-logs.ts'
@@ -25,6 +26,9 @@ import { show } from './cli/show.ts'
 const LOGS_EPILOGUE = `
 Each agent keeps up to ${KEPT.console.lines} console lines and ${KEPT.error.lines} errors of a module in memory.
 With --follow, --json prints one entry on each line.`
+
+export const developModule: DevelopModule = async (...args) =>
+  (await import('./cli/dev/dev.ts')).develop(...args)
 
 export function addMachineCommands(program: Command): void {
   const group = program

@@ -118,8 +118,8 @@ function byPath<Value>(values: ReadonlyMap<string, Value>): [string, Value][] {
   return [...values].sort(([a], [b]) => (a < b ? -1 : 1))
 }
 
-/** @returns its real path */
-function sourceFile(file: string): string {
+/** @returns its real path. @throws CommandError */
+export function sourceFile(file: string): string {
   let path: string
   try {
     path = realpathSync(file)

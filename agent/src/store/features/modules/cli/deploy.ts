@@ -74,13 +74,13 @@ export async function deploy(
     ...(context.preview && { dryRun: true }),
   }
   const isLarge = (maxState ?? 0) > STATE_MIB.max
-  const deployed = await send(context, request).catch(async (error: unknown) => {
+  const deployed = await sendDeployment(context, request).catch(async (error: unknown) => {
     explainOlderLeader(request, error)
     // Only the leader can tell whether the module has a database, and so which maximum applies.
     if (error instanceof CommandError && error.code === 'BAD_BODY' && isLarge)
       throw usageError(`--max-state ${maxState}: ${error.message}`)
     await agreeToReplace(context, error)
-    return send(context, { ...request, replace: true })
+    return sendDeployment(context, { ...request, replace: true })
   })
   context.checks.warn(deployed.warnings)
   const summary = [changeText(context, deployed, request)]
@@ -121,11 +121,19 @@ function explainOlderLeader({ migratedTo, requireRead }: DeployRequest, error: u
   if (requireRead) throw failure(JSON_UNREAD)
 }
 
-async function send(context: Context, request: DeployRequest): Promise<Deployed> {
+/** Returns when the leader has stored it. @throws CommandError */
+export function sendDeployment(
+  context: Context,
+  request: DeployRequest,
+  signal?: AbortSignal,
+): Promise<Deployed> {
   const waitMs = request.from === undefined ? TRIAL_MS : WHOLE_DATABASE_MS
   const timeoutMs = Math.max(context.client.timeoutMs, waitMs)
   const client = context.client.with({ mayWrite: true, timeoutMs })
-  return askAgent({ client }, jsonRequest('POST', MACHINES_PATH, request))
+  return askAgent(
+    { client },
+    { ...jsonRequest('POST', MACHINES_PATH, request), ...(signal && { signal }) },
+  )
 }
 
 /** @throws unless the deployment was refused because it replaces data, and the operator agrees to that */

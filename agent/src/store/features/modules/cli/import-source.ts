@@ -42,6 +42,16 @@ export function copySource(path: string, copy: string): { readonly isJson: boole
   }
 }
 
+/** The content of a file without tables, in the same format. */
+export function emptyDatabase(): Buffer {
+  const db = new (loadDriver())(':memory:')
+  try {
+    return db.exec(`PRAGMA page_size = ${PAGE_BYTES}; VACUUM`).serialize()
+  } finally {
+    db.close()
+  }
+}
+
 function openSource(path: string): Driver.Database {
   const found = statSync(path, { throwIfNoEntry: false })
   if (found === undefined) throw new Error('there is no such file')

@@ -12,7 +12,7 @@ import { CHUNK_BYTES, MACHINE_UPLOAD_PATH } from '../../../../shared/model/machi
 import { DATABASE_MIB } from '../../../../shared/model/machines.ts'
 import { codeOf } from '../../../../shared/os/files.ts'
 import { DATA_FILE } from '../shared/database-formats.ts'
-import { copySource, SOURCE_ERRORS } from './import-source.ts'
+import { copySource, emptyDatabase, SOURCE_ERRORS } from './import-source.ts'
 import { dataRequests, progressOf, TRANSFER_MS } from './transfer.ts'
 
 /** The leader needs a while for more than this. */
@@ -36,6 +36,14 @@ export async function upload(
   }
   if (bytes > LARGE_BYTES) context.stderr.write(`sent ${sizeText(bytes)}; waiting for the leader\n`)
   return { id: id as string, isJson }
+}
+
+/** Like `upload`, for a database without tables. @returns its id */
+export async function uploadEmpty(context: Context): Promise<string> {
+  const data = emptyDatabase()
+  const chunk = { offset: 0, data: data.toString('base64'), crc32: crc32(data) }
+  const post = dataRequests(context, TRANSFER_MS)
+  return (await post<{ id: string }>(MACHINE_UPLOAD_PATH, chunk)).id
 }
 
 /** A consistent copy, also of a database that is in use. It has no name, so nothing is left if the upload is interrupted. */
