@@ -81,11 +81,7 @@ t.test('what scripts/run prints', { timeout }, async t => {
 })
 
 for (const name of ['seats', 'jobs', 'apikeys', 'links', 'webhooks']) {
-  t.test(`the example ${name}`, { timeout }, t =>
-    followPage(t, `agent/examples/${name}/README.md`, async command =>
-      command.comment === 'until Ctrl-C' ? [await keepRunning(t, command)] : shell(command),
-    ),
-  )
+  t.test(`the example ${name}`, { timeout }, t => follow(t, `agent/examples/${name}/README.md`))
 }
 
 longTest("the seats' page", t => visitSeats(t, BROWSER ?? ''), {
@@ -117,7 +113,7 @@ longTest(
   'the guide',
   async t => {
     for (const page of guidePages('demo')) {
-      if (t.passing()) await t.test(page, { timeout }, t => followPage(t, page, shell))
+      if (t.passing()) await t.test(page, { timeout }, t => follow(t, page))
     }
   },
   { timeout },
@@ -136,6 +132,12 @@ t.test('the command says what to do in a clone that is not built', { timeout }, 
 function avoidMidnight(): Promise<void> {
   const hasTime = () => DAY_MS - (Date.now() % DAY_MS) > BEFORE_MIDNIGHT_MS
   return until('midnight is over', hasTime, 2 * BEFORE_MIDNIGHT_MS)
+}
+
+function follow(t: Test, page: string): Promise<void> {
+  return followPage(t, page, async command =>
+    command.comment === 'until Ctrl-C' ? [await keepRunning(t, command)] : shell(command),
+  )
 }
 
 interface Demo extends Ran {

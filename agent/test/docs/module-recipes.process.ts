@@ -39,7 +39,7 @@ t.test('deploy and call', async t => {
   // On a slow host, the page's minute would end during these tests.
   const source = codeBelow('modules.md', 'Modules with a database', 'ts')
   writeFileSync(join(cwd, 'seats.ts'), source.replace('60_000', '3_600_000'))
-  const [deploy, command, query] = commandsBelow('modules.md', 'Modules with a database')
+  const [deploy, command, query] = commandsBelow('modules.md', 'Deploy it')
   await type(deploy)
   t.hasProp(JSON.parse(await type(command)), 'timer')
   t.strictSame(JSON.parse(await type(query)), ['a1'])
