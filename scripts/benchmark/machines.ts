@@ -9,6 +9,7 @@ import { measureCommands, measureQueries } from './machines/database/requests.ts
 import { measureVisitors } from './machines/database/visitors.ts'
 import { measureWaiting, measureWatchers } from './machines/database/watchers.ts'
 import { measureIdle, measureWrites } from './machines/rates.ts'
+import { measureSaves } from './machines/saves.ts'
 import { measureState } from './machines/state.ts'
 import {
   COMMON_HELP,
@@ -38,6 +39,8 @@ usage: scripts/bench machines [options]
                           waiting   the CPU time of idle watchers and of waiting timers
                           visitors  clients of a site against 1.6.0, and beside careless visitors and due timers
                           large     import, commands, memory, restart, deployment, a new node and a snapshot, against 1 MB
+                        Without nginx:
+                          saves     from a save to the new response in "raft-nginx dev", against "wrangler dev" (fetched from npm)
                         In memory:
                           writes    writes a second: keys; a counter with Hono routes, by --machine and deployed; the short form
                           idle      writes of keys beside an idle module, without state and with the largest of --megabytes
@@ -68,7 +71,13 @@ const WITH_DATABASE = {
   visitors: measureVisitors,
   large: measureLarge,
 }
-const PARTS = { ...WITH_DATABASE, writes: measureWrites, idle: measureIdle, state: measureState }
+const PARTS = {
+  ...WITH_DATABASE,
+  saves: measureSaves,
+  writes: measureWrites,
+  idle: measureIdle,
+  state: measureState,
+}
 const PART_NAMES = Object.keys(PARTS) as (keyof typeof PARTS)[]
 
 const OPTIONS = {
@@ -98,7 +107,7 @@ export function main(args: readonly string[]): Promise<number> {
   return inSession(given.short ? { ...given, ...SHORT } : given, async (session, options) => {
     let allHold = true
     for (const part of options.only) {
-      const hasNginx = part in WITH_DATABASE || (options.nginx && part !== 'state')
+      const hasNginx = part in WITH_DATABASE || (options.nginx && ['writes', 'idle'].includes(part))
       const nginx = hasNginx ? requireNginx() : null
       const setup = setupText(describeSetup(session, nginx))
       const { text, method, holds, hasFailed } = await within(session, part, own =>
