@@ -27,7 +27,7 @@ const selectOf = (edit: number): string => `'SELECT ${edit} AS edit, count(*) AS
 interface Tool {
   readonly name: string
   readonly port: number
-  /** Of `app.ts`. */
+  /** The text of the file that is saved. */
   sourceOf(edit: number): string
   commandIn(directory: string): Command
 }
