@@ -89,7 +89,7 @@ function isFromAgent({ peers }: Api, incoming: IncomingMessage): boolean {
 /** Where agents do not authenticate each other, every sender could act as a voter on the Raft port. */
 function isFromVoter({ peers }: Api, { socket }: IncomingMessage): boolean {
   if (peers.edgeOf(socket) !== null) return false
-  return !peers.authenticates || peers.hostOf(socket)?.role === 'voter'
+  return !peers.authenticates || peers.peerOf(socket) !== null
 }
 
 async function serve(context: Context, bytes: Buffer): Promise<Reply | Refusal | null> {
