@@ -146,6 +146,8 @@ export class Module {
     if (this.#process?.isCongested === false) this.#process.tell('wake')
     this.requests.dispatchSoon()
     if (this.#agent.node.status().role === 'leader') this.upkeep.run()
+    // Only the next leader learns of their ends.
+    else this.requests.openRoutes.clear()
     for (const [process, killAt] of this.#retired)
       if (!this.requests.hasAnyIn(process) || this.#agent.clock.now() > killAt)
         process.kill('its version was replaced')

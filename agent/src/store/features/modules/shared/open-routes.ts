@@ -23,6 +23,10 @@ export class OpenRoutes<Route> {
     this.#since.delete(route)
   }
 
+  clear(): void {
+    this.#since.clear()
+  }
+
   count(): number {
     for (const [route, since] of this.#since) {
       if (this.#now() - since < OPEN_MS) break
