@@ -67,9 +67,10 @@ const TROUBLE_OF: Partial<Record<AlertName, Trouble>> = {
 export function edgeStateOf({ status, conditions }: OwnState): EdgeState {
   const { version, stalenessMs, nginx } = status
   const details = new Map<Trouble, string>()
-  for (const { alert, detail } of conditions) {
+  for (const { alert, detail, remedy } of conditions) {
     const trouble = TROUBLE_OF[alert]
-    if (trouble !== undefined && !details.has(trouble)) details.set(trouble, detail)
+    if (trouble !== undefined && !details.has(trouble))
+      details.set(trouble, remedy ? `${detail}. ${remedy}` : detail)
   }
 
   if (nginx === 'down' || nginx === 'stuck') {
