@@ -1,0 +1,163 @@
+/**
+ * The module of the table in cases.ts. The header `X-Run` is a URL of the test's outside service (service.ts), and also names
+ * the rows that the request stores.
+ */
+import { Hono } from 'hono'
+import { stream } from 'hono/streaming'
+import { defineMachine } from 'raft-nginx/machine'
+import { z } from 'zod'
+
+const runOf = c => c.req.header('X-Run')
+/** Reports a step to the service. `gate` waits until the test opens it, and `spend` succeeds once. */
+const tell = async (run, step) => (await fetch(`${run}/${step}`, { method: 'POST' })).ok
+const tellOutcome = (c, call) =>
+  call.then(
+    () => tell(runOf(c), 'stored'),
+    () => tell(runOf(c), 'failed'),
+  )
+
+function insert(db, { caller }, text) {
+  db.prepare('INSERT INTO notes VALUES (?, ?)').run(caller.headers['x-run'], text)
+  return text
+}
+
+let refreshing = null
+
+export function moduleOf(version: number) {
+  return defineMachine({
+    name: 'routes',
+    migrations: ['CREATE TABLE notes (run TEXT NOT NULL, text TEXT NOT NULL)'],
+    schemas: {
+      book: z.object({
+        // A second pass through the schema would show.
+        seat: z.string().transform(seat => `seat ${seat}`),
+        row: z.number().default(1),
+      }),
+    },
+    public: ['notes', '/r'],
+    async authenticate({ headers }) {
+      if (headers['x-user'] === 'forged') throw new Error('bad signature')
+      if (headers['x-user'] === 'traced') await tell(headers['x-run'], 'authenticate')
+      return headers['x-user'] ? { name: headers['x-user'], since: new Date(0) } : null
+    },
+    commands: {
+      note: (db, text, context) => insert(db, context, text),
+      book: (db, { seat, row }, context) => insert(db, context, `${seat}, row ${row}`),
+      greet: (db, { name } = { name: 'nobody' }, context) => void insert(db, context, name),
+      echo: (_db, args) => ({ args, at: new Date(0), bytes: Buffer.from('a') }),
+      stamp: (db, step, context) => insert(db, context, `${step} by version ${version}`),
+      sign(db, _, context) {
+        const { isVisitor, address, user, token, auth } = context.caller
+        insert(db, context, `${auth.name} since ${auth.since.getTime()}`)
+        return { isVisitor, address, user, token }
+      },
+      refuse(db, _, context) {
+        insert(db, context, 'undone')
+        context.reject('SOLD_OUT', { status: 409, message: 'no jam', data: { item: 'jam' } })
+      },
+      violate: db => db.prepare("INSERT INTO notes VALUES ('', NULL)").run(),
+      fail(db, _, context) {
+        insert(db, context, 'undone')
+        throw new Error('a bug')
+      },
+    },
+    queries: {
+      notes: (db, _, { caller }) =>
+        db
+          .prepare('SELECT text FROM notes WHERE run = ? ORDER BY rowid')
+          .pluck()
+          .all(caller.headers['x-run']),
+    },
+    routes: ({ commands, queries }) => {
+      const app = new Hono().basePath('/r')
+      app.all('/note/:text', async c => c.text(await commands.note(c, c.req.param('text'))))
+      app.get('/unawaited', c => {
+        void tellOutcome(c, commands.note(c, 'click'))
+        return c.redirect('/')
+      })
+      app.get('/wait-until', c => {
+        c.executionCtx.waitUntil(tellOutcome(c, commands.note(c, 'click')))
+        return c.redirect('/')
+      })
+      app.get('/after-response', async c => {
+        await queries.notes(c)
+        void tell(runOf(c), 'gate').then(() => tellOutcome(c, commands.note(c, 'click')))
+        return c.redirect('/')
+      })
+      app.get('/download', c =>
+        stream(c, async out => {
+          await out.write('content')
+          await tell(runOf(c), 'gate')
+          await tellOutcome(c, commands.note(c, 'sent'))
+        }),
+      )
+      app.get('/finally', async c => {
+        try {
+          return c.text(await commands.note(c, 'work'))
+        } catch {
+          await commands.note(c, 'undo')
+          return c.text('failed')
+        } finally {
+          await tellOutcome(c, commands.note(c, 'clean up'))
+        }
+      })
+      app.get('/refresh', async c => {
+        refreshing ??= commands.note(c, 'refreshed').finally(() => {
+          refreshing = null
+        })
+        return c.text(await refreshing)
+      })
+      app.get('/renew', async c => {
+        if (!(await tell(runOf(c), 'spend'))) return c.text('spent', 401)
+        return c.text(await commands.note(c, 'renewed'))
+      })
+      app.get('/read-write-read', async c => {
+        const before = await queries.notes(c)
+        await commands.note(c, 'first')
+        const between = await queries.notes(c)
+        await commands.note(c, 'second')
+        return c.json([before, between, await queries.notes(c)])
+      })
+      app.get('/parallel', async c =>
+        c.json(await Promise.all(['a', 'b', 'c'].map(text => commands.note(c, text)))),
+      )
+      app.get('/caught/:command', async c => {
+        await commands.note(c, 'before')
+        const call = commands[c.req.param('command')](c, { seat: 1 })
+        const { status, code, data } = await call.catch(error => error)
+        await commands.note(c, 'after')
+        return c.json({ status, code, data })
+      })
+      app.get('/survived', async c => {
+        await commands.note(c, 'before')
+        const outcome = await commands.fail(c).catch(() => 'failed')
+        await commands.note(c, 'after')
+        return c.text(outcome)
+      })
+      app.get('/call/:command', async c => {
+        const { args } = c.req.query()
+        return c.json([await commands[c.req.param('command')](c, args && JSON.parse(args))])
+      })
+      app.get('/long', async c => {
+        const text = 'é😀'.repeat(100_000)
+        return c.json((await commands.echo(c, text)).args === text)
+      })
+      app.get('/check', async c => c.text((await commands.note(c, 'counted')) && 'ok'))
+      app.get('/decide', async c => {
+        try {
+          const { length } = await queries.notes(c)
+          await tell(runOf(c), 'gate')
+          return c.text(await commands.note(c, `saw ${length}`))
+        } finally {
+          await tell(runOf(c), 'finally')
+        }
+      })
+      app.all('/checkout', async c => {
+        await commands.stamp(c, 'ordered')
+        await tell(runOf(c), 'gate')
+        return c.text(await commands.stamp(c, 'paid'))
+      })
+      return app
+    },
+  })
+}
