@@ -22,6 +22,8 @@ interface Case extends Partial<Outcome> {
   readonly headers?: Record<string, string>
   /** What differs where a request moves to the leader at its first command. */
   readonly moved?: Partial<Outcome>
+  /** A leader of 1.6.0 lacks what the route uses. */
+  readonly isNew?: true
 }
 
 const SOLD_OUT = { code: 'SOLD_OUT', data: { item: 'jam' } }
@@ -48,6 +50,7 @@ export const CASES: Record<string, Case> = {
     moved: { steps: ['failed', 'stored'] },
   },
   'the same with waitUntil': {
+    isNew: true,
     path: '/r/wait-until',
     status: 302,
     rows: ['click'],
@@ -120,7 +123,12 @@ export const CASES: Record<string, Case> = {
     body: ['seat a, row 1'],
     rows: ['seat a, row 1'],
   },
-  'no arguments, and no result': { path: '/r/call/greet', body: [null], rows: ['nobody'] },
+  'no arguments, and no result': {
+    isNew: true,
+    path: '/r/call/greet',
+    body: [null],
+    rows: ['nobody'],
+  },
   'arguments and results are JSON': {
     path: call('echo', { text: 'é😀"\n', list: [1.5, null] }),
     body: [
@@ -148,10 +156,12 @@ export interface Place {
   /** Resolves with the head of the response. */
   fetch(path: string, init: { method?: string; headers: Record<string, string> }): Promise<Response>
   readonly moves?: boolean
+  readonly hasOldLeader?: boolean
 }
 
 export async function checkCases(t: Test, place: Place, newRun: () => Run): Promise<void> {
-  for (const [name, { method, path, headers, moved, ...usual }] of Object.entries(CASES)) {
+  for (const [name, { method, path, headers, moved, isNew, ...usual }] of Object.entries(CASES)) {
+    if (isNew && place.hasOldLeader) continue
     const expected = {
       status: 200,
       body: '',
