@@ -58,13 +58,13 @@ function rowsOf({ factor, seconds }: Overload): Row[] {
       must: NONE,
     },
     {
-      label: `accepted at ${factor} times the capacity, against it`,
+      label: `at ${factor} times the capacity: accepted / capacity`,
       of: ofRates(({ over, capacity }) => over.goodput / capacity.goodput),
       text: ratioText,
       must: { text: `≥ ${ACCEPTED_MIN}`, holds: value => value >= ACCEPTED_MIN },
     },
     {
-      label: 'refused meanwhile, against the capacity',
+      label: `at ${factor} times the capacity: refused / capacity`,
       of: ofRates(({ over, capacity }) => over.refused / seconds / capacity.goodput),
       text: ratioText,
     },
