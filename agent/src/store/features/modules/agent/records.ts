@@ -48,16 +48,17 @@ export interface Deployment {
 export interface Totals {
   readonly sequence: number
   readonly commands: number
-  /** Their bytes, and `BATCH_WEIGHT` for each. */
+  /** Their bytes, plus `BATCH_WEIGHT` for each. It estimates the cost of a replay, and so decides when a snapshot is due. */
   readonly weight: number
   /** The time for which their commands have run. */
   readonly ms: number
 }
 
+/** Every batch and every deployment replaces this record, with compare-and-set. `sequence` is the number of the last batch. */
 export interface Head extends Totals {
   readonly deployment: string
   readonly database?: DatabaseHead
-  /** As of the last mark, or else of the deployment. */
+  /** The totals at the last batch that gave the size of the state, or else at the deployment. In memory, that batch is a mark. */
   readonly mark: Omit<Totals, 'commands'> & { readonly stateBytes: number }
 }
 
@@ -70,7 +71,7 @@ export interface StoredSnapshot extends Snapshot, Totals {
   readonly nodeVersion?: string
 }
 
-/** All as of one log entry. */
+/** A module's records, all as of the same log entry. `headIndex` is the log index of the head, for compare-and-set. */
 export interface Current {
   readonly deployment: Deployment
   readonly head: Head
@@ -146,7 +147,7 @@ export class ModuleRecords {
     return decodePartList(list.bytes)
   }
 
-  /** Those of a database outlive a deployment. */
+  /** The rows of the batches. A database's batches are stored under its id, so that they outlive a deployment. */
   batches({ database, deployment }: Head, folder = ''): Records<Buffer> {
     return this.rowsOf(database?.id ?? deployment, `batch/${folder}`)
   }
@@ -217,7 +218,7 @@ export class ModuleRecords {
   }
 }
 
-/** @param ms of a batch */
+/** Splits bytes into numbered rows. @param ms for a batch, how long its commands have run. It is stored in the rows' flags */
 export function writeRows(rows: Records<Buffer>, bytes: Uint8Array, ms = 0): Operation[] {
   const whole = bufferOf(bytes)
   return Array.from({ length: Math.ceil(whole.length / ROW_BYTES) }, (_, at) =>
@@ -237,7 +238,7 @@ export async function readRows(
   return { bytes, index: first.index, ms: first.flags }
 }
 
-/** Another leader, or a change of the head, has come between. */
+/** A compare-and-set has failed, because a newer claim was taken or the head has changed. */
 export class Overtaken extends Error {
   override readonly name = 'Overtaken'
 
@@ -247,8 +248,9 @@ export class Overtaken extends Error {
 }
 
 /**
- * The right to change a state machine's records other than by a batch. Taking it ends every earlier claim, also that of a
- * former leader, and afterwards this node has applied all that was written under those.
+ * A fencing token for the changes of a module's records that take several log entries: deployments, snapshots and sweeps (rule
+ * F6). Taking a claim rewrites the record `claim`, and each later transaction checks that this record is unchanged. So a new claim
+ * ends every earlier one, also that of a former leader. After `take`, this node has applied all that was written under earlier claims.
  */
 export class Claim {
   readonly #node: RecordNode

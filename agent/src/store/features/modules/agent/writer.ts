@@ -1,4 +1,4 @@
-/** Stores the batches that the process of a deployed state machine has run (rule F1), and tells it when it may run any. */
+/** Stores the batches that a module's process has run (rule F1), and decides whether the process may run commands now. */
 
 import { OUTCOME_PROBLEMS, outcomeProblem, type Problem } from '../../../../framework/http/reply.ts'
 import { hasLevelSoon } from '../../../../framework/platform/feature-level.ts'
@@ -32,13 +32,19 @@ export class Writer {
     this.#records = records
   }
 
-  /** A batch that is refused costs a rebuild of the state, so commands run only while this holds. Safety does not depend on it. */
+  /**
+   * This node leads, and has committed an entry in this term, so a batch will probably be stored. Commands run only then, because
+   * the process must undo a batch that is refused. Safety does not depend on this, but on the compare-and-set of the head.
+   */
   get isProven(): boolean {
     const { role, term } = this.#node.status()
     return role === 'leader' && term === this.#provenTerm
   }
 
-  /** Proposes an entry that changes nothing. So a command waits for a leader, and is refused, exactly like the write of a key. */
+  /**
+   * Makes `isProven` true by committing an entry that changes nothing, or returns why that has failed. So a command waits for a
+   * leader, and is refused, exactly like the write of a key.
+   */
   async prove(patience: Patience | undefined): Promise<Problem | null> {
     if (this.isProven) return null
     const node = {
@@ -47,7 +53,8 @@ export class Writer {
     try {
       await commit(node, [this.#records.head.check({ id: '', index: 0 })])
       const status = this.#node.status()
-      // A restored cluster begins with one member, at a low feature level.
+      // A restored cluster begins with one member, at a low feature level. Until it rises, `indexBaseOf` is 0, and indexes
+      // would repeat.
       if (restoredIndex(status) > 0 && status.members.length === 1)
         await hasLevelSoon(this.#node, INDEX_BASE_LEVEL)
       this.#provenTerm = status.term
@@ -80,7 +87,7 @@ export class Writer {
     partOf: BatchUpload['partOf'],
   ): Promise<Appended> {
     const upload = { node: this.#node, records: this.#records, partOf }
-    // Parts alone count for nothing, so the outcome is known whatever has failed.
+    // Stored parts have no effect until the head names their batch. So after any failure here, the batch is certainly not stored.
     const partBytes = await storeBatchParts(upload, current, batch).catch(() => null)
     if (partBytes === null) {
       this.#provenTerm = null

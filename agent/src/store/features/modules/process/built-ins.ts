@@ -49,7 +49,10 @@ const WATCHED: readonly Watched[] = [
   ...watch(Object.prototype).methods,
 ].map(watch)
 
-/** Call it when the module has first loaded: no client has had a part in that. */
+/**
+ * Accepts the fields that the module has added to built-in objects while it loaded. Call it before the first request, so that
+ * none is a client's data.
+ */
 export function adoptBuiltIns(): void {
   for (const watched of WATCHED) watched.added = keysOf(watched.owner)
 }

@@ -1,4 +1,16 @@
-/** One request in the process of a state machine: what its route can ask of the host, and how it is answered. */
+/**
+ * One request in a module's process: the commands and queries that it calls, and its response. A request is a single command or
+ * query, or it runs one of the author's routes, which may call any number of them.
+ *
+ * Only the leader runs commands. The agent forwards a visitor's write there before any process sees it. If a request
+ * does call a command on another node, that command takes one of three ways:
+ *
+ * 1. It is *sent*: the route stays here, and sent-commands/sender.ts takes the command to the leader. That needs a module with a
+ *    database, on a voter.
+ * 2. The request *moves*: the process hands it back, and the agent runs it from its start on the leader. That is possible only
+ *    before the request has written or responded. The route here gets the error `MOVED`, and its response is dropped.
+ * 3. It fails with 421. For a write to `/fsm/`, nginx then repeats the request on the leader.
+ */
 
 import {
   OUTCOME_PROBLEMS,
@@ -48,7 +60,7 @@ import { lifetimeOf } from './watching/lifetime.ts'
 import { WATCHED_BYTES_MAX, type Watched, type WatchedQueries } from './watching/watched-queries.ts'
 
 const COMMAND_BYTES_MAX = 4 * 1024 * 1024
-/** As JSON, which is a little longer. */
+/** The same limit for a command that is sent to the leader. It travels as JSON, which is a little longer. */
 const SENT_COMMAND_BYTES_MAX = 1.25 * COMMAND_BYTES_MAX
 const TOO_LARGE: Problem = {
   status: 413,
@@ -91,13 +103,13 @@ export class Call extends HostedRequest implements SendingRoute {
   isDirectCommand = false
   /** Until when it may wait to begin, by `realNow`. */
   readonly waitsUntil: number
-  /** The code around its commands and queries. */
+  /** Names this request in the handler note while its code runs outside commands and queries. */
   readonly route: Handler
   readonly urlToken: UrlToken
   readonly #callerId: CallerId
   readonly #context: CallContext
   #caller: Caller | null = null
-  /** Only if its client wants to watch. */
+  /** The last query, with its result. It is kept only if the client wants to watch. */
   #lastQuery: Watched | null = null
   /** Only for a route that could send its commands to the leader. */
   #sender: CommandSender | null = null
@@ -106,7 +118,7 @@ export class Call extends HostedRequest implements SendingRoute {
   /** Its route has returned a response, whose body may still be streamed. */
   #hasReturned = false
   #hasResponded = false
-  /** Unlike `#hasResponded`, it stays false if the client leaves first, or the request moves. */
+  /** A real response has gone to the agent. `#hasResponded` is also set when the client leaves first, or the request moves. */
   #hasResponseBegun = false
   #hasMoved = false
   #isAuthenticated = false
@@ -155,7 +167,10 @@ export class Call extends HostedRequest implements SendingRoute {
       this.#sender = new CommandSender(agent, this)
   }
 
-  /** As in `Channel`. */
+  /**
+   * Sends a route's command to the leader, or moves the request there. Null: the command takes the ordinary way, through
+   * `propose`.
+   */
   delegate(named: NamedCommand): Promise<Uint8Array> | null {
     const { id, leader } = this.#context.agent.view.node
     if (!this.request.mayWrite || (leader === id && !this.#sender?.hasSent)) return null
@@ -163,7 +178,7 @@ export class Call extends HostedRequest implements SendingRoute {
     if (sender !== null)
       return this.proposeWith(() => this.#withNextStep(this.#send(sender, named)))
     if (leader === null || !this.#canMove || this.#hasProposedHere) return null
-    // It must move at once, since a route that does not await this command is about to respond.
+    // The request must move at once. A route that does not await this command is about to respond, and then it could not move.
     const moved = this.moveToLeader()
     return this.proposeWith(async () => moved)
   }
@@ -175,7 +190,7 @@ export class Call extends HostedRequest implements SendingRoute {
 
   noteWrite(): void {
     this.hasWritten = true
-    // The agent counts the routes of other nodes.
+    // A list of commands from another node is not added: the agent counts its route, in `View.openRoutes`.
     if (this.isInRoute && !this.#hasReturned && !this.request.route)
       this.#context.openRoutes.add(this)
   }
@@ -201,6 +216,7 @@ export class Call extends HostedRequest implements SendingRoute {
     return steps.turn(this.#callerId, isUrgent, this.route)
   }
 
+  /** Ends the request here without a response. `PassedResponse` explains the kinds. */
   dismiss(kind: 'again' | 'not-leader' | 'gone'): void {
     if (!this.#hasResponded) this.#context.send({ id: this.request.id, kind })
     this.#hasResponded = true
@@ -210,7 +226,7 @@ export class Call extends HostedRequest implements SendingRoute {
   respond(status: number, headers: ResponseHeaders, body: string | Uint8Array | null): void {
     if (this.#hasResponded) return
     const bytes = body === null ? null : latin1(typeof body === 'string' ? Buffer.from(body) : body)
-    // Routes may share a promise, and with it the error of another request that has moved.
+    // Two requests may await the same promise. If one of them moves, the other gets its `MOVED` too, and must start again.
     if (status === MOVED.problem.status && bytes?.includes(`"code":"${MOVED.problem.code}"`))
       if (!this.hasWritten && this.#handBack('again')) return
     const watched = status === 200 ? this.#queryShownBy(headers, bytes) : null
@@ -271,7 +287,7 @@ export class Call extends HostedRequest implements SendingRoute {
   #allowedSender(): CommandSender | null {
     // The leader would not know which keys this node has used.
     if (this.hasKey && this.#hasProposedHere) return null
-    // nginx repeats any other request on the leader.
+    // Any other request is a write to `/fsm/` that has changed nothing yet. It gets 421, and nginx repeats it on the leader.
     return this.request.followsLeader || this.#mustFinish ? this.#sender : null
   }
 
@@ -315,7 +331,7 @@ export class Call extends HostedRequest implements SendingRoute {
     return this.hasWritten || continuesRoute(this.request)
   }
 
-  /** Each call of a route waits anew. */
+  /** Until when the next command or query may wait for its turn. In a route, each call gets the whole waiting time again. */
   #endOfCallsWait(): number {
     if (!this.isInRoute) return this.waitsUntil
     return this.#mustFinish ? Number.POSITIVE_INFINITY : endOfWait(this.request)
@@ -436,7 +452,7 @@ export class Call extends HostedRequest implements SendingRoute {
     }
   }
 
-  /** A route may stream an error or quote it, and then the agent cannot edit it. */
+  /** Hides the texts for operators from a visitor. The agent does that too, but cannot if a route streams or quotes the error. */
   #shown(problem: Problem): Problem {
     return this.request.caller?.site ? forVisitor(problem) : problem
   }

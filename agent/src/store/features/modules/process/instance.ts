@@ -23,7 +23,7 @@ export interface Instance extends ModuleRoutes {
 /** Returns a new instance with the initial state. @throws what the user's code throws */
 export type Instantiate = () => Promise<Instance>
 
-/** For a top-level `await`. The process is not silent meanwhile, so the agent would wait for ever. */
+/** The limit for a top-level `await`. The process goes on reporting meanwhile, so the agent's limit on silence would not end it. */
 const AWAIT_MS = 20_000
 
 const requireOwn = createRequire(import.meta.url)

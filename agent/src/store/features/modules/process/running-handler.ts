@@ -11,14 +11,14 @@ import { type Handler, NOTE_BYTES_MAX, NOTED_LINES_BYTES } from '../shared/handl
 import type { OutputLine } from '../shared/protocol.ts'
 import { realNow } from './real-clocks.ts'
 
-/** After so many callbacks, tracing stops for the rest of this time. */
+/** In each period of `MS`, at most `CALLBACKS_MAX` callbacks are traced. Then the hook is off until the next period. */
 const TRACING = { CALLBACKS_MAX: 10_000, MS: 5_000 }
-/** After an end that no note explains, the next process traces everything for so long. */
+/** If a process has ended without a note of its handler, the next process traces all callbacks for this time, to find the culprit. */
 const SEARCH_MS = 30_000
 
 let fd: number | null = null
 let written: Handler | null = null
-/** It outranks a traced handler. */
+/** The handler of the last `noteRunning`. It takes precedence over a handler that the hook has traced. */
 let declared: Handler | null = null
 /** For each callback that is under way, the handler that has scheduled it. */
 const traced: (Handler | undefined)[] = []

@@ -6,9 +6,15 @@ import { realNow } from './real-clocks.ts'
 
 /** For one command or query. */
 const TIME_LIMIT_MS = 1_000
-/** The limit starts a thread, so several items share it: all that begin within this time. */
+/**
+ * The timeout of `vm` starts a thread, which is expensive. So all commands or queries that begin within this time, a *slice*,
+ * share one timeout.
+ */
 const SLICE_MS = 50
-/** The driver aborts the process if it throws after the limit of `vm` has struck. So that limit comes this long after an interrupt. */
+/**
+ * An interrupted SQL statement throws. If the SQLite driver throws after the timeout of `vm`, it aborts the process. So that
+ * timeout comes this long after the interrupt.
+ */
 const UNWIND_MS = 300
 
 export const TOO_LONG = `it was ended at the time limit of ${TIME_LIMIT_MS / 1000} s, perhaps in an endless loop`
@@ -30,7 +36,7 @@ export function requireTimeLeft(): void {
   if (realNow() >= deadline) throw TOO_LONG
 }
 
-/** The item that has failed, which is the one after the last result. */
+/** What a command or query has thrown. In the result of `runSlice`, it belongs to the item after the last result. */
 export interface Thrown {
   /** `TOO_LONG` after the time limit. */
   readonly thrown: unknown

@@ -21,7 +21,10 @@ export interface DatabaseHead {
 /** Where a process keeps its file. */
 export interface Place {
   readonly directory: string
-  /** Changes when the agent starts or its store is replaced. The file may then have lost writes, or be of another history. */
+  /**
+   * Changes when the agent starts or its store is replaced. The file may then have lost writes in a power cut, or contain batches
+   * that a restore has undone. So a process trusts the saved checksums only within one epoch (rule G2).
+   */
   readonly epoch: string
 }
 

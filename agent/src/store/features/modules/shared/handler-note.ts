@@ -23,5 +23,8 @@ export interface Handler {
   readonly timer?: TimerAttempt | undefined
 }
 
-/** A caller whose handler has ended a process waits so long in the next one, while the others catch up. */
+/**
+ * After a handler has ended a process, its caller or timer is held back for this time, so that the next process serves the
+ * others first.
+ */
 export const CULPRIT_REST_MS = 5_000

@@ -1,6 +1,6 @@
 /**
  * One request to a module's routes: its commands and queries, and the errors that they throw. `Call` carries them out in the
- * process of a deployed module, and `PluginRequest` in an agent with `--machine`.
+ * process of a deployed module, and `PluginRequest` in a cluster made with `init --machine`.
  *
  * What must never happen: a command is dropped or takes effect twice, or an error says "nothing was changed" after a change.
  * Gateways and clients would send that request again.
@@ -116,7 +116,10 @@ export abstract class HostedRequest {
     return running
   }
 
-  /** As `propose`, for a command that another node runs, and gives its key. */
+  /**
+   * Like `propose`, for a command that is sent to the leader. It takes no idempotency key here, because the leader derives the
+   * key.
+   */
   protected async proposeWith(run: () => Promise<Outcome>): Promise<Uint8Array<ArrayBuffer>> {
     const outcome = await this.#run(run, null)
     return 'problem' in outcome ? this.#fail(outcome) : outcome
@@ -141,14 +144,20 @@ export abstract class HostedRequest {
     return toResponse(problemReply(this.routeFailed(thrown), this.node))
   }
 
-  /** The same without a `Response`, which costs as much as several commands. Null unless it is `lastError`. */
+  /**
+   * Like `responseTo`, but avoids creating a `Response`, which costs as much as several commands. Null unless `thrown` is
+   * `lastError`.
+   */
   replyTo(thrown: unknown): Reply | null {
     return this.lastError !== null && thrown === this.lastError
       ? (this.#lastReply?.() ?? null)
       : null
   }
 
-  /** For an error in `waitUntil`. No client learns of it, so even a rejection is reported, but not a move. */
+  /**
+   * For an error in `waitUntil`. No client sees such an error, so even a rejection is reported to the operator. `MOVED` is no
+   * fault, and is not.
+   */
   reportLateError(thrown: unknown): void {
     const hasMoved = thrown instanceof Unserved && thrown.code === MOVED.problem.code
     if (!hasMoved) this.routeFailed(thrown)
@@ -182,6 +191,10 @@ export abstract class HostedRequest {
     }
   }
 
+  /**
+   * Throws the failure into the route. It first waits for the route's other commands, whose outcomes decide whether the request
+   * has written.
+   */
   async #fail(cause: NoValue): Promise<never> {
     while (this.#underWay > 0) await new Promise<void>(resolve => this.#waiting.push(resolve))
     const failure = !this.hasWritten && cause.handBack?.() ? MOVED : cause
@@ -199,7 +212,10 @@ function promisesNoChange(status: number): boolean {
   return status === 421 || status === 503
 }
 
-/** The same failure in a request that has written. A rejection keeps its status, which clients expect. */
+/**
+ * Rewrites a failure for a request that has written, so that it neither says "nothing was changed" nor invites a retry. A
+ * rejection keeps its status.
+ */
 function afterChange({ problem, isRejection }: NoValue): Problem {
   if (problem.status === 500 || problem.code === UNFINISHED.code) return problem
   if (problem === KEY_REUSED.problem || problem === DROPPED_OUTCOME.problem) return problem

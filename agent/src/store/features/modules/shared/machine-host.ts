@@ -1,4 +1,4 @@
-/** The host of a module's routes, deployed or with `--machine`: runs its app for a request, and takes the app's calls. */
+/** The host of a module's routes, also with `init --machine`: runs its app for a request, and takes the app's calls. */
 import type { MachineHost, WebApp } from '../../../../machine/contract/api.ts'
 import {
   type ExecutionContext,
@@ -77,7 +77,10 @@ function observeErrors(app: WebApp): void {
   })
 }
 
-/** The usual `onError` answers 500 to every error that it does not know. The client gets the host's response instead. */
+/**
+ * An app's `onError` typically responds with 500 to every error that it does not know, which would hide a rejection or a change of
+ * leader. This returns the response for the original error instead, with the headers that middleware has added.
+ */
 function uncovered(response: Response, { lastError: error }: HostedRequest): Response {
   if (error === null || error.status === 500) return response
   if (!uncaught.has(error) && !STATUSES_OF_CLUSTER.includes(error.status)) return response

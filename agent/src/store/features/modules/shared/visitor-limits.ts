@@ -1,4 +1,7 @@
-/** What visitors may use of one agent. All of it is apart from what the store's clients use, or only a share of that. */
+/**
+ * What visitors may use of one agent. Each limit is separate from that for the store's clients, or is only a part of it, so
+ * visitors cannot lock those clients out.
+ */
 export const VISITOR_LIMITS = {
   /** From nginx. Each watcher has one. */
   connections: 16_384,
@@ -9,11 +12,11 @@ export const VISITOR_LIMITS = {
   commandsBytes: 12 * 2 ** 20,
   /** For the bodies that are being read. */
   bodiesBytes: 32 * 2 ** 20,
-  /** That are read at a time. With their reserve, they take three quarters of `bodiesBytes`. */
+  /** How many long bodies are read at a time. With the reserve of 16 more, they take up to three quarters of `bodiesBytes`. */
   longBodies: 32,
   /** For the long responses that nginx has not taken yet. */
   repliesBytes: 128 * 2 ** 20,
-  /** For the unanswered requests to each module, which takes 32 MiB in all. `weightOf` says what a request counts as. */
+  /** The visitors' part of the 32 MiB that each module has for unanswered requests. `weightOf` gives the size of a request. */
   requestsBytes: 24 * 2 ** 20,
   /** Requests on their way to the leader, which the modules share equally. */
   leaderRequests: 128,

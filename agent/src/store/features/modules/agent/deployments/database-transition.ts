@@ -24,7 +24,7 @@ import {
   type TransitionContext,
 } from './transition.ts'
 
-/** Of the next version, on the same database. */
+/** Deploys a further version, which keeps the database. */
 export class MigrationTransition implements Transition {
   readonly source: StateSource
   stateBytes = 0
@@ -80,7 +80,7 @@ export class MigrationTransition implements Transition {
     this.stateBytes = migrated.batch.stateBytes ?? bytesBefore
     this.migrations = migrated.applied
     addWarnings(this.#context, migrated)
-    // New code must be possible for a full database: it may be what deletes.
+    // A database above its limit must still take new code, which may bring the command that deletes rows.
     const hasGrown = migrated.applied > 0 && this.stateBytes > bytesBefore
     if (hasGrown || request.maxStateMib !== undefined)
       requireWithinLimit(this.#context, this.stateBytes)
@@ -88,7 +88,7 @@ export class MigrationTransition implements Transition {
   }
 }
 
-/** Of the first version, or of one with an uploaded file. */
+/** Deploys a version with a new database: the first version, or one with an uploaded file. */
 export class CreationTransition implements Transition {
   readonly source = null
   stateBytes = 0

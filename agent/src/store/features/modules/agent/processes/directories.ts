@@ -30,7 +30,7 @@ export class Directories {
   readonly #agent: Pick<Agent, 'config' | 'clock'>
   readonly #feed: Pick<ChangeFeed, 'resets'>
   readonly #run = newId()
-  /** The directories that no stored database has. */
+  /** By id: the directories that are in use, but belong to no stored database. */
   readonly #reserved = new Map<string, { readonly use: Use; readonly until: number }>()
   /** A node without a data directory makes one when it is needed. */
   #root: string | null
@@ -93,7 +93,7 @@ export class Directories {
 
   release(id: string): void {
     this.#reserved.delete(id)
-    // It may have become a database, which only the next `keep` tells.
+    // A deployment may have made the directory a stored database. The next call of `keep` decides whether it is deleted.
     this.#kept.add(id)
   }
 

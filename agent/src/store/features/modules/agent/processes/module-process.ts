@@ -14,21 +14,34 @@ import { NoteFile } from './note-file.ts'
 import { type Confinement, NEEDS_NEW_SANDBOX } from './sandbox/sandbox.ts'
 import { StallWatch } from './stall-watch.ts'
 
-/** It reports twice a second, and a command or query may take one second. */
+/**
+ * The agent kills a process that sends nothing for this time. A process reports twice a second, and a command or query may
+ * block it for one second.
+ */
 const SILENCE_MS = 3_000
-/** For loading, and for a snapshot or restore of the default size. */
+/**
+ * Replaces `SILENCE_MS` during long work, such as loading or a snapshot. It grows in proportion to a state limit above the
+ * default.
+ */
 const LONG_SILENCE_MS = 30_000
-/** A process that is not silent may stall for so long, or for as long as it may be silent. */
+/**
+ * The agent kills a process that reports but makes no progress for this time, or for its limit of silence if that is longer.
+ * See stall-watch.ts.
+ */
 const STALL_MS = 10_000
 const PROBE_MS = 2_000
 const SANDBOX_CHECK_MS = 500
 /** Before a restart for a new sandbox, the commands under way have this long to be stored and answered. */
 const FREEZE_MS = 3_000
-/** The part of that time in which routes may go on. */
+/** The part of `FREEZE_MS` in which routes that have written may still call commands. */
 const DRAIN_MS = 2_000
 /** A killed process ends within this time. */
 const EXIT_MS = 2_000
-/** Objects take several times the space of their snapshot, and a check needs two copies. The share for the state must hold what 1.5.0 ran with 16. */
+/**
+ * The heap limit of a process, as a multiple of the module's state limit. Objects take several times the space of their
+ * snapshot, and the check of a snapshot holds a second copy of the state. Commands are refused once `HEAP_SHARE.FULL` of the heap
+ * is in use. Release 1.5.0 had the factor 16 and no such refusal, and states that ran there must still take commands.
+ */
 const HEAP_PER_STATE = 24
 
 /** The process has ended before it replied. */
@@ -45,13 +58,13 @@ export class ProcessGone extends Error {
 
 export interface ProcessEnding extends Ending {
   readonly why: string
-  /** What it was doing, if that was no request's work. */
+  /** The long work that the process had announced with `working`, such as `snapshot`; null if there was none. */
   readonly part: string | null
-  /** Otherwise what it was running, by its own note. */
+  /** If `part` is null: the handler that was running, according to the note file. */
   readonly handler: Handler | null
 }
 
-/** Who uses the process. */
+/** Answers the calls of a process. A trial that goes on as the new version gets a new owner, by `handTo`. */
 export interface Owner {
   readonly offers: Omit<AgentEnd, 'working'>
   readonly log: LineSink
@@ -75,7 +88,10 @@ export class ModuleProcess {
   readonly #offers: AgentEnd
   readonly #note = new NoteFile()
   readonly #stalls = new StallWatch()
-  /** It follows the head, and has replied to the last probe. */
+  /**
+   * True if the process has got `follow`, and no probe is under way. A probe gives an idle process a call to answer, so a stall
+   * shows.
+   */
   #isProbeDue = false
   #stopSandboxWatch: Cancel = () => {}
   #owner: Owner
@@ -135,7 +151,7 @@ export class ModuleProcess {
     this.tell = channel.tell.bind(channel)
   }
 
-  /** For a message that may be left out. */
+  /** The channel is backed up, so messages that are not essential should be left out. */
   get isCongested(): boolean {
     return this.#child.channel.isCongested
   }

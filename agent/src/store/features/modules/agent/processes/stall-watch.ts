@@ -28,7 +28,10 @@ export class StallWatch {
     })
   }
 
-  /** The same functions, which count as progress while they run. Reports, responses and routes go on in a process that stalls. */
+  /**
+   * Wraps the functions that the agent offers to the process, so that a call of one counts as progress. The listed calls do not
+   * count: timers and routes can still make them while the runner is stuck.
+   */
   watch<Offers extends object>(offers: Offers): Offers {
     const watched = Object.entries(offers)
       .filter(

@@ -15,7 +15,10 @@ interface TrialLog {
   onFailure(error: unknown): never
 }
 
-/** @param module null for the trial that only finds the name. The next trial repeats its lines, unless it fails */
+/**
+ * A deployment loads the code twice, and both loads print the same lines. So the lines of the first load are logged only if it fails.
+ * @param module null for the first load, which finds out the module's name
+ */
 export function trialLogOf(context: TrialContext, module: Module | null, file: string): TrialLog {
   // The file is the best guess at the name.
   const likely = module ?? context.moduleFrom(file)

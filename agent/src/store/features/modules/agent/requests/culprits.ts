@@ -3,11 +3,17 @@ import { callerIdOf } from '../../shared/caller-id.ts'
 import { CULPRIT_REST_MS } from '../../shared/handler-note.ts'
 import type { NewRequest } from '../../shared/protocol.ts'
 
-/** For a caller who has held up nobody else. It may stand for many clients, so its requests for other paths go first. */
+/**
+ * If no other caller was waiting, only the culprit's requests for the same path are held back, and only for this time. One
+ * caller may stand for many clients, such as all users of a token.
+ */
 const PATH_REST_MS = 1_000
 
 export class Culprits {
-  /** By caller. A null path means all paths. Each entry has cost a process, so there are few. */
+  /**
+   * The callers that are held back. A null path means all paths. Only the end of a process adds an entry, so the map needs no
+   * limit.
+   */
   readonly #rests = new Map<string, { readonly path: string | null; endsAt?: number }>()
 
   /** @param unanswered all requests that the module has now */

@@ -49,7 +49,7 @@ interface Service {
   readonly visitors: Visitors
 }
 
-/** In a cluster made with `--machine` it has no handler, so `listener.ts` passes its requests to that state machine. */
+/** In a cluster made with `init --machine` it has no handler, so `listener.ts` passes its requests to that state machine. */
 export const FSM_ROUTE: RouteOf<Service> = {
   name: 'fsm',
   // The handler checks the token, since the rule depends on the name.
@@ -67,7 +67,7 @@ export const FSM_ROUTE: RouteOf<Service> = {
   },
 }
 
-/** Only the short form needs no streams. */
+/** The fast path of the HTTP server cannot stream a response. So it takes only the requests of modules without routes of their own. */
 function fastRule(modules: Modules): FastRule {
   return {
     takes: ({ path }) => modules.get(nameIn(path))?.current()?.deployment.isPlain === true,
@@ -76,7 +76,7 @@ function fastRule(modules: Modules): FastRule {
   }
 }
 
-/** Empty unless a slash follows it. */
+/** The module's name in `/fsm/NAME/…`; empty if no slash follows the name. */
 function nameIn(path: string): string {
   return path.slice(PREFIX.length, Math.max(0, path.indexOf('/', PREFIX.length)))
 }
@@ -128,7 +128,7 @@ async function serve(
     idempotencyKey: idempotencyKeyOf(exchange),
     author: accessorOf(exchange),
     mayWrite: writeDenied === null,
-    // nginx sends only writes to the leader.
+    // nginx repeats a write on the leader after a 421, but not a read. So the agent forwards a read whose route calls a command.
     followsLeader: isRead,
     caller: callerOfClient(exchange),
   }
@@ -150,7 +150,10 @@ async function serve(
   return reply
 }
 
-/** The fast path has no response that could close. Its writes are commands, which run even if their client leaves. */
+/**
+ * On the fast path there is no `ServerResponse` whose `close` tells that the client has left, so a read watches the socket. A
+ * write there is a single command, which runs even if its client leaves.
+ */
 function socketOfRead({ incoming }: Exchange, { kind }: Client): NodeJS.EventEmitter | null {
   return kind === 'read' ? incoming.socket : null
 }
@@ -171,7 +174,10 @@ function idempotencyKeyOf({ incoming: { method, headers }, head }: Exchange): st
   return isAccessCheck ? null : head.idempotencyKey
 }
 
-/** Rule F4 makes it enough to wait once, before the route starts. What it waits for may revoke the token. */
+/**
+ * Waits until this node is as fresh as the request asks. By rule F4, one wait before the route starts covers all its queries. The
+ * entries that are applied meanwhile may revoke the token, so the token is checked again.
+ */
 function awaitWantedState(api: Api, exchange: Exchange, key: Uint8Array) {
   const { target, head } = exchange
   const maxStaleMs = maxStaleOf(target.query)
@@ -183,7 +189,10 @@ function awaitWantedState(api: Api, exchange: Exchange, key: Uint8Array) {
   return Promise.resolve(waited).then(early => early ?? checkReadAll(exchange, key))
 }
 
-/** A write does not wait for a process that this node lacks, if another node leads. */
+/**
+ * Responds with 421 at once if the module does not run here and another node leads. Otherwise the write would wait for a
+ * process that only refers it to the leader.
+ */
 function sendToLeader(api: Api, module: Module): Reply | null {
   if (module.running() !== null) return null
   const node = api.node.status()

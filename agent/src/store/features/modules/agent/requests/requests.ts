@@ -5,8 +5,12 @@
  *        ▲            │ the process hands it back, or ends
  *        └────────────┘
  *
- * If a process ends, the request whose handler was running gets 500. The others go to the next process, unless they have
- * proposed something (rule F3).
+ * When a process ends, a request that has proposed a command gets 504, and never runs again (rule F3). Of the others:
+ *
+ * - The *culprit*, whose handler was running, gets 500, and culprits.ts holds its caller back.
+ * - A *suspect* may have been the cause, as when the process has left no note. It goes to the next process, and gets 500 if it
+ *   is suspected a second time.
+ * - All other requests go to the next process.
  */
 
 import type { Readable } from 'node:stream'
@@ -37,17 +41,21 @@ import { headerOf, wantsEvents } from './streams/event-source.ts'
 import { Streams } from './streams/streams.ts'
 
 /**
- * What a request counts as at least, against `WAITING_LIMITS.bytes`. A read goes to the process at once. Most writes of a burst
- * only wait here, and thousands of watchers come at once after a deployment.
+ * The least size with which a request counts against `WAITING_LIMITS.bytes`, which thereby limits the number of requests too. A
+ * read counts most, because all reads go to the process at once. Most writes of a burst only wait here. Watchers count least,
+ * because thousands of them connect again together after a deployment.
  */
 const BYTES_MIN = { read: 32 * 1024, write: 4 * 1024, watcher: 2 * 1024 }
-/** Further writes wait here, where they can still be refused. */
+/** How many writes the process may have at a time. Further writes wait in the agent, which can still refuse them. */
 const WRITES_IN_PROCESS = 1024
-/** For a process that can serve. Our client waits 15 s, and nginx 20 s for the response to a write. */
+/**
+ * How long a request may wait before it runs. It then gets 503, before our client gives up after 15 s, or nginx after 20 s for
+ * a write.
+ */
 const WAIT_MS = { read: 13_000, write: 18_000 }
 
 type Response = Extract<PassedResponse, { kind: 'response' }>
-/** `stream` has the body if the response has none. */
+/** A problem of the agent, or the module's response. If `body` is null, the body comes from `stream`. */
 export type Answer =
   Problem | (Response & { readonly stream: Readable | null; readonly hasWritten: boolean })
 
@@ -81,14 +89,14 @@ interface Pending {
   seenIndex: number
 }
 
-/** The process that takes requests now; or the response while none is to be expected; or null: they wait. */
+/** Returns the process that takes requests now. A `Problem` refuses them all, as when the module is down. Null lets them wait. */
 export type Destination = () => ModuleProcess | Problem | null
 
 export class Requests {
-  /** Set while the process may serve only local reads: the response to other requests. */
+  /** While the module is halted: the response to writes and to consistent reads. */
   onlyLocalReads: Problem | null = null
   readonly streams: Streams
-  /** Of other nodes, by their ids. */
+  /** On the leader: the routes on other voters that have written through this node, by `SentRoute.id`. */
   readonly openRoutes: OpenRoutes<string>
   readonly #node: Api['node']
   readonly #clock: Clock
@@ -265,7 +273,8 @@ export class Requests {
         continue
       }
       const { arrivedAt, client } = pending
-      // A deployment waits for such a route, while the writes in the process wait for the deployment.
+      // A route that has written needs no slot, or there would be a deadlock: a deployment waits for that route, and the writes
+      // that hold the slots wait for the deployment.
       const needsSlot = client.kind === 'write' && !continuesRoute(pending.request)
       if (needsSlot) pending.slot = this.#writesInProcess.take(client.holder)
       if (!needsSlot || pending.slot !== null) due.push(pending)
@@ -284,7 +293,8 @@ export class Requests {
   }
 
   #beginStream(pending: Pending, process: ModuleProcess, response: Response): void {
-    // The streams of a replaced version have been ended already.
+    // A watcher starts again if its client has already seen a newer result, or if this version was replaced meanwhile. In the
+    // second case `endEvents` has already run, and nothing would end the new stream.
     const isOld = response.index < pending.seenIndex || this.#destination() !== process
     if (response.isWatched && isOld) {
       process.tell('clientLeft', response.id)
@@ -302,13 +312,13 @@ export class Requests {
   }
 
   /**
-   * Starts a watcher again when this node has all that its client has seen. It asks the leader and does not wait for that
-   * index, which a cluster that was restored from a backup may never reach.
+   * Starts a watcher again once this node is at least as fresh as the client's last event. It uses a read barrier instead of
+   * waiting for the index of that event, because a cluster that was restored from a backup may never reach that index.
    */
   async #catchUp(pending: Pending): Promise<void> {
     const node = this.#node
     const isBehind = node.status().appliedIndex < pending.seenIndex
-    // Older results may be under way for its present id.
+    // The request gets a new id, because the process may still push older results under the old one.
     this.#all.delete(pending.request.id)
     pending.request = { ...pending.request, id: this.#nextId++ }
     this.#all.set(pending.request.id, pending)
@@ -321,7 +331,7 @@ export class Requests {
     else this.#finish(pending, problem)
   }
 
-  /** One that is in a process stays known until the process drops it: it may be what keeps the process busy. */
+  /** The request keeps its shares until the process drops it, because its handler may still be running. */
   #clientLeft(pending: Pending): void {
     if (this.#all.has(pending.request.id)) pending.process?.tell('clientLeft', pending.request.id)
   }

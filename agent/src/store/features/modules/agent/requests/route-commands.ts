@@ -1,6 +1,7 @@
 /**
- * Takes the commands of routes from a module's process to the leader: see process/sent-commands/sender.ts. They travel like
- * whole requests. The process is not trusted, so the agent adds the module's name and version.
+ * Takes the commands of routes from a module's process to the leader: see process/sent-commands/sender.ts. A list of commands
+ * travels like a forwarded request, with the list as its body. The process is not trusted, so the agent adds the module's name
+ * and version.
  */
 import { buffer } from 'node:stream/consumers'
 import type { Api } from '../../../../../framework/http/exchange.ts'
@@ -36,6 +37,7 @@ export class RouteCommands implements ToLeader {
     const client = { kind: 'write', holder, patience: PATIENCE, mayRead: () => true } as const
     const token = request.caller?.site ? null : tokenIn(header => headerOf(request, header))
     const asking = { request, client, outgoing: null, token }
+    // From now on the route's request must not run again if this process ends (rule F3).
     module.requests.noteProposals([id], 1)
     const answer = await visitors.withinShare(name, asking, () =>
       visitors.askLeader(api, module, asking),
@@ -57,7 +59,7 @@ async function contentOf(answer: Exclude<Answer, Problem>): Promise<CommandsAnsw
   const { status, stream, index } = answer
   const body = stream === null ? (answer.body ?? '') : latin1(await buffer(stream))
   if (status === 200) return { body, index }
-  // A refusal by `authenticate`, or for the token.
+  // The leader's process has refused the whole list, as when `authenticate` fails. The body is that problem, as JSON.
   const problem = parsedOrNull(() => JSON.parse(Buffer.from(body, 'latin1').toString()))
   const { code, detail, data, retryable } = problem ?? OUTCOME_PROBLEMS.unknown
   return { status, code, detail, data, retryable }

@@ -7,11 +7,17 @@ import type { Chores, UpkeepOptions } from './chores.ts'
 import { snapshotRecord, storeFile } from './stored-parts.ts'
 
 const MIB = 2 ** 20
-/** A snapshot is due when the batches weigh so much, and this share of the last one. */
+/**
+ * A snapshot is due when the batches since the last snapshot weigh more than `WEIGHT`, and more than `SHARE` of that snapshot's
+ * size.
+ */
 const SNAPSHOT_AFTER = { WEIGHT: 16 * MIB, SHARE: 0.5 }
-/** No command runs once they weigh so much, and so many times the limit of the database. */
+/** Commands are refused while those batches weigh more than `WEIGHT`, and more than `TIMES` the size limit of the database. */
 const BACKLOG = { WEIGHT: 256 * MIB, TIMES: 2 }
-/** After each part, the commands have so many times as long as it took. */
+/**
+ * A snapshot reads the file part by part. If a batch was stored while a part was read, the snapshot pauses for this multiple of the
+ * time that the part took. So a busy module keeps about two thirds of the time for its commands.
+ */
 const REST = 2
 
 /** The weight of the head after which the next snapshot is due. */
@@ -23,7 +29,7 @@ export class DatabaseChores implements Chores {
   readonly #options: UpkeepOptions
   readonly #isInTheWay: () => boolean
 
-  /** @param isInTheWay a deployment or the like waits for its turn */
+  /** @param isInTheWay true if a deployment, removal or sweep waits for this snapshot, which is then given up */
   constructor(options: UpkeepOptions, isInTheWay: () => boolean) {
     this.#options = options
     this.#isInTheWay = isInTheWay

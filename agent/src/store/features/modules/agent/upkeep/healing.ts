@@ -1,7 +1,8 @@
 /**
- * Helps a deployed state machine that cannot go on by itself on this node. One that differs asks the leader for a new
- * snapshot. On the leader that would spread the difference, so it first hands the leadership to a voter that is right.
- * If there is none (rule F7):
+ * Helps a module that cannot go on by itself on this node. A module *differs* if its replay does not give the stored hashes. On a
+ * follower, it then asks the leader for a new snapshot. A leader's snapshot would spread its own difference, so a leader whose
+ * module differs or does not run hands the leadership to a voter on which the module runs. If no voter has the right state, the
+ * leader tries these in turn (rule F7):
  *
  *     the spare snapshot ─► a forced replay ─► a mark confirms its state, or the module is halted until an operator decides
  *
@@ -32,11 +33,11 @@ export const snapshotReply = z.object({
 
 const EVERY_MS = 500
 const TIMEOUT_MS = 3_000
-/** The leader asks the voters so often. */
+/** How often a leader with such a module asks the voters for their states. */
 const ASK_MS = 2_000
-/** So a fault that comes with leading moves the leadership seldom. */
+/** The least time between two handovers by this node. A fault that strikes every leader would otherwise cause endless elections. */
 const HANDOVER_MS = 60_000
-/** A leader may take so long to build a database file. */
+/** A leader hands over if it has been building a database file for this time. */
 const BUILDING_MS = 5_000
 
 export class Healing {

@@ -10,15 +10,18 @@ import type { Chores, UpkeepOptions } from './chores.ts'
 import { lacksSpare, storesSpares } from './spare.ts'
 
 const MIB = 2 ** 20
-/** No snapshot is stored before the batches weigh so much, or have run for so long. */
+/**
+ * A snapshot is due once the batches since the last one exceed this weight or this running time. Both rise for a large state:
+ * see `#due`.
+ */
 const SNAPSHOT_AFTER = { WEIGHT: 4 * MIB, MS: 500 }
-/** A replay must not take much longer. */
+/** Commands are refused while those since the last snapshot have run for longer than this. That bounds the time of a replay. */
 const REPLAY_MS_MAX = 60_000
-/** A mark follows a command within these times, and takes one part in `SHARE` of the time if they allow it. */
+/** The interval between marks while commands run: `SHARE` times the duration of the last snapshot, within these bounds. */
 const MARK = { MS_MIN: 5_000, MS_MAX: 30_000, SHARE: 50 }
-/** Whatever is due, the process has so many times as long for requests as for its last snapshot. */
+/** A snapshot blocks the process. The next mark or snapshot waits for this multiple of its duration, up to `MARK.MS_MIN`. */
 const REST = 4
-/** Likewise for the snapshots that other nodes ask for, including the time to store them. */
+/** The pause between snapshots that other nodes ask for: `TIMES` the time to take and store the last one, and at least `MS_MIN`. */
 const REST_IF_ASKED = { MS_MIN: 1_000, TIMES: 10 }
 /** A module is idle after so long without a command. */
 const IDLE_MS = 1_000
@@ -29,13 +32,13 @@ type Reason = 'asked' | 'snapshot' | 'spare'
 
 export class MemoryChores implements Chores {
   readonly #options: UpkeepOptions
-  /** The stored snapshot has not helped a node that differs. */
+  /** The id of a snapshot from which a node could not build the right state. While it is the stored snapshot, a new one is due. */
   #askedInsteadOf = ''
   /** How long the process took for its last snapshot. */
   #snapshotMs = 0
   /** Monotonic times before which nothing is done, no mark is due, no node gets a snapshot, and no spare is stored. */
   #notBefore = { any: 0, mark: 0, asked: 0, spare: 0 }
-  /** The number of commands, and since when it is known. */
+  /** The number of commands, and the monotonic time at which it last changed. It tells whether the module is idle. */
   #seen = { commands: 0, at: 0 }
   #isStopping = false
 

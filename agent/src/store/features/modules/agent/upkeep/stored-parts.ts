@@ -23,7 +23,10 @@ interface FileUpload {
   readonly records: ModuleRecords
   readonly database: string
   readonly parts: number
-  /** The hashes of the stored snapshot. Any other stored part may be half deleted. */
+  /**
+   * The hashes of the parts of the stored snapshot. Only these parts are reused, because a sweep may have begun to delete any
+   * other.
+   */
   readonly known: readonly string[]
   partOf(part: number, known: string): Promise<FilePart>
 }

@@ -97,7 +97,10 @@ export class Upkeep {
     this.#retryMs = RETRY.MS_MIN
   }
 
-  /** Only some errors say that the user's `snapshot` fails. */
+  /**
+   * A change of leader, or a process that ends during other work, is only retried. Any other error becomes `failure`, which
+   * `status` shows.
+   */
   #onError(error: unknown): void {
     const isPassing =
       [WriteFailed, Overtaken, NotServing].some(kind => error instanceof kind) ||

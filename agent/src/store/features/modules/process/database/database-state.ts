@@ -22,7 +22,7 @@ import { sqlClock } from './sql-clock.ts'
 import type { WalBatch } from './wal-batch.ts'
 
 const DAMAGE = /^SQLITE_(?:CORRUPT|NOTADB|IOERR_(?:READ|SHORT_READ|CORRUPTFS))$/
-/** The runner comes again with the same commands. */
+/** No command has an outcome, so the runner offers the same commands again. */
 const NOTHING_RAN: Ran = { outcomes: [], batch: null }
 
 type Moment = Parameters<DatabaseMachine['command']>[1]
@@ -39,7 +39,10 @@ export class DatabaseState implements ModuleState {
   readonly #agent: { readonly view: View }
   readonly #copy: LocalCopy
   readonly #machine: DatabaseMachine
-  /** The outcome of each command because of which a batch was dropped. The others run again. */
+  /**
+   * A command that forces its batch to be undone, as by the time limit, keeps that outcome here. So the next attempt runs only
+   * the other commands.
+   */
   readonly #failed = new WeakMap<Command, Result | Thrown>()
   #attached: Database.Database | null = null
 
@@ -56,7 +59,8 @@ export class DatabaseState implements ModuleState {
   }
 
   advance(): Promise<void> {
-    // Even the leader can get timers this way: from a batch whose outcome was unknown.
+    // The applied batches may add timers, so the timer loop must look again. That holds on the leader too, after a batch whose
+    // outcome was unknown.
     this.#machine.timers.onChange(0)
     return this.#copy.advance()
   }
@@ -135,12 +139,12 @@ export class DatabaseState implements ModuleState {
       this.#failed.set(failed, failure)
       this.#onFailure('command', failed, failure)
       if (failure.thrown !== TOO_LONG) return NOTHING_RAN
-      // The batch ends with it, or the next slow command would undo the others again.
+      // The batch ends with the slow command. Otherwise a further slow command could undo the earlier commands once more.
       return this.#run(commands.slice(0, results.length + 1))
     }
     const frames = writer.frames()
     if (frames * PAGE_BYTES > TRANSACTION_BYTES_MAX) return this.#runFewer(commands, results.length)
-    // Even if all have thrown: only a stored batch shows that they have seen the newest data.
+    // A batch is stored even if all commands have thrown: only its compare-and-set proves that they ran on the newest data (rule F2).
     this.pending = writer.batch(frames)
     return { outcomes: results, batch: this.pending.toStore(timeMs, resultSpace.pages) }
   }
@@ -152,7 +156,10 @@ export class DatabaseState implements ModuleState {
     return runSlice(calls, act, this.#attached && interruptOf(this.#attached))
   }
 
-  /** @param ran so many commands have changed too much */
+  /**
+   * The first `ran` commands together have exceeded `TRANSACTION_BYTES_MAX`. This undoes them, and runs one fewer. A single
+   * command is rejected.
+   */
   #runFewer(commands: readonly Command[], ran: number): Ran {
     this.discard()
     if (ran === 1) this.#failed.set(commands[0] as Command, TOO_LARGE)
@@ -161,7 +168,7 @@ export class DatabaseState implements ModuleState {
 
   #command(command: Command, at: Moment): Result | Thrown {
     const outcome = attempt('command', command, () => this.#machine.command(command, at))
-    // Only a command that has returned was checked.
+    // `keepingBuiltIns` has checked the built-in objects only if the command has succeeded.
     if ('thrown' in outcome || outcome.kind === 'rejected') repairBuiltIns()
     return 'thrown' in outcome && codeOf(outcome.thrown) === 'SQLITE_FULL' ? DISK_FULL : outcome
   }

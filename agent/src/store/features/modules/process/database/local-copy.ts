@@ -28,7 +28,7 @@ export class LocalCopy {
   readonly #agent: RecordsLink
   #opened: Opened | null = null
   #connection: ReadingConnection | WritingConnection | null = null
-  /** The file has exactly the batches up to `sequence`. */
+  /** The file has exactly the batches up to `Recovery.sequence`, so SQLite may read it. */
   #isWhole = false
   /** The reading connection has not seen the last raw writes. */
   #isStale = false

@@ -26,7 +26,10 @@ import { deletePosition, readPosition } from './position.ts'
 
 /** Long work lets other work run after so many parts. */
 const PARTS_PER_TURN = 16
-/** The file can be ahead of an agent that has just started. Waiting for that is quicker than loading a large snapshot. */
+/**
+ * The file can have batches that a restarted agent has not applied again yet. Waiting for the agent is quicker than loading a
+ * large snapshot.
+ */
 const AHEAD = { POLL_MS: 100, POLLS: 50, STALE_MS: 500 }
 
 /** What a file's process needs of the agent. */
@@ -93,7 +96,10 @@ export class Recovery {
     }
   }
 
-  /** Keeps the parts that are right, so an attempt that a newer snapshot overtakes is not in vain. */
+  /**
+   * Loads the snapshot. Parts of the file that already have the right hash stay, so a second attempt after a newer snapshot
+   * does not start from nothing.
+   */
   async #rebuild(): Promise<void> {
     this.#agent.enter('starting')
     const file = this.#file

@@ -68,7 +68,7 @@ export class WalBatch {
     const attempt = parts === 0 ? '' : randomBytes(8).toString('hex')
     return {
       bytes: encodeBatch({ attempt, parts, patches: this.#patches.view() }),
-      // Nothing runs in a replay.
+      // `ms` estimates the time to run the commands again, but other nodes only write these bytes.
       ms: 0,
       ...(this.#usedBytes !== null && { stateBytes: stateBytesOf(this.#usedBytes, resultPages) }),
       database: { base: checksums.digest, digest: checksums.digestWith(this.checksums), timeMs },

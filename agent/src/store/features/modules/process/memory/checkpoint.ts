@@ -8,7 +8,7 @@ import type { Moment } from './formats.ts'
 
 /** The snapshot of a larger state would hold requests up. */
 export const CHECKPOINT_BYTES_MAX = 512 * 1024
-/** Checkpoints take one part in `SHARE` of the time, and so much more after a quiet period. */
+/** Checkpoints take at most 1 / `SHARE` of the time. After a quiet period they may take `BURST_MS` at once. */
 const BUDGET = { SHARE: 40, BURST_MS: 100 }
 
 /** A command that has reached the user's code. One with a repeated `Idempotency-Key` does not. */

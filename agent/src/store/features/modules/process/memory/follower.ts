@@ -15,11 +15,15 @@ import { type Batch, decodeBatch } from './formats.ts'
 import { PartFailed, type Remains, Replica, type State } from './replica.ts'
 import { fetchSnapshot } from './snapshot-parts.ts'
 
-/** Batches that have taken longer on the leader could keep a slow host silent for too long. */
+/**
+ * If batches have taken longer than this on the leader, their replay is announced as long work. Otherwise the agent of a slow
+ * host might kill the process.
+ */
 const QUICK_MS = 100
 /**
- * A module with fewer commands uses its checkpoint only if a replay differs. The replay is quick, and also keeps what its
- * `snapshot` forgets, so that the author can still correct that.
+ * Until a module has run this many commands, it rebuilds its state by a replay, and uses its checkpoint only if the replay differs.
+ * Such a replay is quick. Unlike a checkpoint, it also restores data that a faulty `snapshot` omits, so the author can still
+ * correct `snapshot`.
  */
 const FEW_COMMANDS = 1_000
 const NAMED_DIFFERENCES_MAX = 3
@@ -44,12 +48,12 @@ interface ForcedReplay extends Pick<View, 'sequence' | 'snapshot'> {
 export class Follower {
   /** Null until it is built again. */
   replica: Replica | null = null
-  /** Of the replica that a failure has made useless. */
+  /** The checkpoint and counters of a replica that was dropped after a failure. `restore` may rebuild the replica from them. */
   remains: Remains | null = null
   readonly #agent: AgentLink
   readonly #instantiate: Instantiate
   readonly #onDropped: () => void
-  /** The snapshot from which a replica has come that differed, and how often. */
+  /** The id of the last snapshot whose replay has differed, and how many of its replays have. */
   #differed = { origin: '', times: 0 }
   /** The last mark with which a replica of this process has agreed. */
   #verified = 0

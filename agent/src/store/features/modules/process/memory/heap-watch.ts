@@ -8,11 +8,11 @@ import { realNow } from '../real-clocks.ts'
 import type { Runner } from '../runner.ts'
 
 const EVERY_MS = 250
-/** A share of the heap, with the garbage. It is above that of the warning, so that a growing state gets that at once. */
+/** A measurement needs a full garbage collection. So it is made only once this share of the heap is in use, including garbage. */
 const MEASURED_FROM = 0.5
 /** The pause after a collection of garbage, as a multiple of its duration. */
 const REST = 50
-/** Near the limit there is no pause once the heap has grown by this share. */
+/** The pause is cut short if the heap may be full, and has grown by this share since the last measurement. */
 const GROWTH = 0.03
 
 /** With the garbage. */

@@ -31,7 +31,10 @@ import type { Replica, State } from './replica.ts'
 import type { KeptSnapshot } from './snapshot-parts.ts'
 import { Trial } from './trial.ts'
 
-/** The state is compared with the last mark so often, or so that it takes one part in `SHARE` of the time. */
+/**
+ * The interval at which the state is compared with the last mark: `SHARE` times the duration of the last comparison, within
+ * these bounds.
+ */
 const RECHECK = { MS_MIN: 5_000, MS_MAX: 30_000, SHARE: 50 }
 /** A state whose hash takes less is compared even if no request has come: a timer may have changed it. */
 const CHEAP_MS = 20

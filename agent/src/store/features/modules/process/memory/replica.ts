@@ -73,7 +73,10 @@ export class Replica implements Present {
   checkpoint: Checkpoint | null = null
   readonly #prototypeChecks = new CheckpointBudget()
   #progress: Progress = noProgress()
-  /** 1.5.0 has stored commands that write into built-in objects. Later stored commands see that, and nothing else does. */
+  /**
+   * Release 1.5.0 stored commands that write into built-in objects, and the results of later commands may depend on those writes.
+   * So the writes are put back while a stored batch is replayed, and undone afterwards.
+   */
   #pollution: readonly Pollution[] = []
 
   constructor(instance: Instance) {
@@ -158,7 +161,10 @@ export class Replica implements Present {
     })
   }
 
-  /** A `snapshot` that fails or takes long is left to the next mark. So is a loss, except in the first checkpoint: the search is slow. */
+  /**
+   * If `snapshot` fails or reaches the time limit, there is no checkpoint, and the next mark reports the error. Only the first
+   * checkpoint is searched for lost data, because that search is slow.
+   */
   takeCheckpoint(): void {
     const take = () => runSlice([this.instance.machine], machine => machine.snapshot()).results[0]
     const { result, loss } = callPart('snapshot', { timeMs: this.timeMs, seed: NO_SEED }, () =>

@@ -16,7 +16,7 @@ import { fetchSnapshot, type KeptSnapshot } from './snapshot-parts.ts'
 import { TrialReplay } from './trial-replay.ts'
 import { effectWarnings, shapeWarnings } from './warnings.ts'
 
-/** The initial state goes through a snapshot after each of so many samples. */
+/** `snapshot` and `restore` are tested after the first sample, after the first two, and so on, up to this number. */
 const CUTS_MAX = 20
 /** The id of the snapshot from which a copy comes. */
 const COPY = 'copy'

@@ -1,6 +1,8 @@
 /**
- * On the leader: runs the commands that a route on another voter has sent with sender.ts. Each list comes as a request with the
- * route's own head, so it has passed the same checks of the token, `public` and `authenticate`.
+ * On the leader: runs the commands that a route on another voter has sent with sender.ts. Each list arrives as a request with the
+ * method, path, headers and caller of the route's request. So the leader checks the token and `public` as for that request, and
+ * runs `authenticate` for the first list. It then repeats the route's earlier queries, and runs the commands only if the
+ * results agree.
  */
 import type { Problem } from '../../../../../framework/http/reply.ts'
 import type { Unserved } from '../../../../../machine/contract/api.ts'
@@ -17,7 +19,10 @@ import {
   type ListedOutcome,
 } from './messages.ts'
 
-/** Beyond these, the oldest is forgotten. Its next command runs `authenticate` again, or gets 504 if it has a key. */
+/**
+ * How many routes are remembered. If a route was forgotten, its next list runs `authenticate` again, or gets 504 if the request
+ * has an `Idempotency-Key`.
+ */
 const REMEMBERED_MAX = 10_000
 /** Of all results in one reply. */
 const REPLY_RESULTS_BYTES = 32 * 1024 * 1024
@@ -34,7 +39,7 @@ interface Remembered {
   readonly commands: number
 }
 
-/** Takes an outcome without a value through the code of the schema. */
+/** Carries the failure of a command out of `InnerCalls.run` as an exception, so that `run` can tell it from an error of the schema. */
 class Failed {
   readonly outcome: NoValue
 
@@ -57,11 +62,11 @@ export class CommandReceiver {
     return route && this.#routes.get(route.id)
   }
 
-  /** Responds to the call, unless it returns why no command has run. */
+  /** @returns null if it has responded to `call`; otherwise why no command has run, which the caller sends as the response */
   async serve(call: Call, id: string, calls: InnerCalls): Promise<Problem | null> {
     const agent = this.#agent
     const { commands, queries, before } = decodeList(call.request.body)
-    // Only then does this node know that its copy has all writes.
+    // A new leader may lack the last batches until it has committed an entry. The queries must not be compared before that.
     const problem = agent.view.mayRun ? null : await agent.call('prepare', call.request.id)
     if (problem !== null) return problem
     call.beginRoute()
@@ -89,7 +94,7 @@ export class CommandReceiver {
 
   #respond(call: Call, outcomes: readonly ListedOutcome[] | null): null {
     const { hasWritten } = call
-    // The whole list can then go to the next leader or process.
+    // If no command has written and one needs another leader or process, the whole list is handed back. `respond` then does nothing.
     if (!hasWritten) outcomes?.find(outcome => 'handBack' in outcome && outcome.handBack?.())
     const { sequence } = this.#agent.view
     const reply = { outcomes: outcomes && withinLimit(outcomes), hasWritten, sequence }
@@ -100,6 +105,7 @@ export class CommandReceiver {
 
 async function areSame(queries: readonly EarlierQuery[], call: Call): Promise<boolean> {
   const isSame = async ({ call: bytes, sequence, digest }: EarlierQuery): Promise<boolean> => {
+    // The sender's copy had the leader's last batch, so the query has seen the same data.
     if (sequence === call.sequence) return true
     const result = call.query(Buffer.from(bytes, 'base64')).catch((error: Unserved) => error.code)
     return digestOf(await result) === digest

@@ -3,8 +3,15 @@
  *
  *     the route ─► this file ─► │ agent/requests/route-commands.ts ─► │ the leader's agent ─► │ receiver.ts
  *
- * One list of commands is under way at a time, so they keep their order. What must never happen (rule G6): a result of this
- * node's copy decides a write while the request could still move; or a command without a key is sent again after it may have run.
+ * Commands that the route calls together travel as one *list*. One list is under way at a time, so the commands keep their order.
+ *
+ * The route's queries read this node's copy of the database, which may be behind. Example: a query finds a coupon unused, and the
+ * route redeems it, although the leader has already stored its use. So until the route has written or responded, a list carries the
+ * route's earlier queries, with a digest of each result. If a result differs on the leader, no command runs, and the whole request
+ * moves to the leader (see ../calls.ts).
+ *
+ * What must never happen (rule G6): a stale result leads to a write while the request could still move; or a command without an
+ * `Idempotency-Key` is sent again after it may have run.
  */
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises'
 import { OUTCOME_PROBLEMS, type Problem } from '../../../../../framework/http/reply.ts'
@@ -27,7 +34,10 @@ import {
 const LIST = { COMMANDS_MAX: 128, CHARS_MAX: 256 * 1024 }
 /** After more queries than these, the request moves, which costs the leader less than checking them. */
 const QUERIES = { MAX: 256, BYTES_MAX: 256 * 1024 }
-/** For a refused command whose client could not repeat the request. */
+/**
+ * Once the route has written or responded, its client cannot repeat the request. A list that is refused without effect is then
+ * sent again here.
+ */
 const RETRY = { PAUSE_MS: 100, FOR_MS: 20_000 }
 
 /** The request whose route calls the commands. */
@@ -35,7 +45,7 @@ export interface SendingRoute {
   readonly request: PassedRequest
   readonly stage: RouteStage
   noteWrite(): void
-  /** If its client has left, it only ends. @returns the outcome of all its commands */
+  /** Hands the request back to the agent, unless its client has left. @returns the outcome that all its commands get here */
   moveToLeader(): NoValue
   /** Its next queries must see this batch, and its response shows this log index. */
   advanceTo(sequence: number, index: number): void
@@ -47,14 +57,15 @@ interface Waiting {
 }
 
 export class CommandSender {
-  /** Once it has sent a command, it sends all, also if this node comes to lead. */
+  /** After the first command, all further ones take this way too, even if this node becomes the leader. That keeps their order. */
   hasSent = false
   readonly #agent: AgentLink
   readonly #route: SendingRoute
   readonly #waiting: Waiting[] = []
-  /** Those that the leader has yet to check; null if they are too many. */
+  /** The queries that the leader has yet to check; null if they exceed `QUERIES`. */
   #queries: Promise<EarlierQuery>[] | null = []
   #queryBytes = 0
+  /** As in `CommandList`. */
   #before = 0
   #isSending = false
   #hasReturned = false
@@ -102,7 +113,8 @@ export class CommandSender {
 
   async #sendAll(): Promise<void> {
     this.#isSending = true
-    // By then, commands that are called together share a list, and a route that does not await them has responded.
+    // Waiting for one turn of the event loop lets commands that are called together share a list. It also lets a route that does
+    // not await its commands respond first, so that `stage` is right.
     await nextTurn()
     while (this.#waiting.length > 0) {
       const list = this.#takeList()
@@ -176,7 +188,8 @@ export class CommandSender {
     if (problem.code === OTHER_VERSION.code && this.#canMove) return this.#move()
     if (problem.code === OUTCOME_PROBLEMS.unknown.code) {
       route.noteWrite()
-      // It is unknown which keys the leader has used, so a further command might repeat this one.
+      // The leader derives a key for each command from the request's `Idempotency-Key`. It is now unknown which keys it has used, so
+      // a further command could get the key of one of these, or repeat its effect under a new key.
       if (route.request.idempotencyKey !== null) this.#closedWith = { problem: UNFINISHED }
     }
     return { problem }

@@ -27,7 +27,7 @@ export class TimerLoop {
   #dueMs = 0
   /** The term in which this node has last looked at the timers as the leader. */
   #term: number | null = null
-  /** The timers with the name of one that has ended the last process wait for `end`. */
+  /** If a timer has ended the last process, all timers with its name wait for `end`. */
   #rest: { readonly name: string; readonly end: Promise<void> } | null = null
   #hasChanged = true
   #summarizedAt = Number.NEGATIVE_INFINITY
@@ -58,7 +58,8 @@ export class TimerLoop {
         await this.#rest.end
         if (!this.#leads() || agent.view.node.term !== term)
           throw new NotServed('another node or version runs the timers now')
-        // It may have been cancelled meanwhile, which only a command would notice. Otherwise it is claimed again.
+        // The timer may have been cancelled during the wait. A command checks that when it runs, but an action does not. So this
+        // attempt of the action is skipped, and the scheduler claims the action again if it still exists.
         if (machine.kindOf(timer.name) === 'action') return
       }
       return runCounted(handlerOf(timer), attempt)

@@ -1,26 +1,32 @@
 /**
- * Decides whose work is next, by the time that each caller has used. Nobody knows that time beforehand, so it is charged
- * afterwards, and fades. The work is done in rounds, and what one caller uses in a round is its turn.
+ * Divides the time of a module's single thread among its callers (decision 0014). The cost of a command or query is not known
+ * beforehand, so its time is charged to the caller afterwards. Charged time decays exponentially. Work is done in *rounds*, and the
+ * time that one caller uses in a round is its *turn*. A caller's *share* is an equal part of the time, among the active clients.
  *
- * - While rounds are short, work runs in the order of its arrival. Otherwise whoever has used least goes first.
- * - An empty queue does not mean that nobody needs the module: quick clients are on the network most of the time. So a caller
- *   above its share rests after its turn, but only while the others keep sending requests, and never below its share.
+ * - While rounds are short, work runs in the order of its arrival. After a long round, the caller who has used least goes first.
+ * - Order alone is not enough. A client with quick requests is on the network most of the time, so each of its requests would find
+ *   a slow caller's work running. Therefore a caller above its share *rests* after its turn: its work waits although the thread may
+ *   be idle. A rest holds only while other clients keep sending requests, and ends once they have had their shares.
  */
 import type { Cancel, Clock } from '../../../../../shared/os/clock.ts'
 import type { CallerId } from '../../shared/caller-id.ts'
 
-/** Used time fades to 1/e within this time. So a caller who takes all the time has used about this much. */
+/**
+ * Charged time decays to 1/e within this time. So the account of a caller who uses the thread all the time settles at about
+ * this value.
+ */
 const FADE_MS = 2_000
 const FADE_STEP_MS = 100
 /** A round of this length shows that time is short. Smaller differences between callers do not change their order. */
 const LONG_ROUND_MS = 40
-/** However many callers are active, each may use one part in so many of the time without a rest. */
+/** However many callers are active, a share is at least 1 / `SHARES_MAX` of the time. */
 const SHARES_MAX = 8
-/** Less than a request may wait. */
+/** Shorter than the time for which a request may wait, so that a rest alone does not cause a 503. */
 const REST_MS_MAX = 10_000
 /**
- * Each request or response of another client holds a resting caller for a part of its last turn, up to `EACH_MS_MAX`. So a
- * trickle costs it little, and short turns nothing. The hold ends at most `MS_MAX` after the last of them.
+ * How long the traffic of other clients keeps a caller resting. Each of their requests and responses adds `PART_OF_TURN` of the
+ * caller's last turn, up to `EACH_MS_MAX`. So a few requests delay the caller little. A hold below `MS_MIN` is ignored, and a hold
+ * ends at most `MS_MAX` after the last traffic.
  */
 const HOLD = { PART_OF_TURN: 1 / 60, EACH_MS_MAX: 2.5, MS_MIN: 1, MS_MAX: 150 }
 /** Beyond this, the half that has used least is forgotten. */
@@ -51,6 +57,7 @@ export class Turns {
   #activeClients = 0
   #roundAt = 0
   #fadedAt = 0
+  /** Until then time counts as short, and `sort` orders work by the time that its callers have used. */
   #shortUntil = 0
   #cancelTimer: Cancel | null = null
 
@@ -64,7 +71,10 @@ export class Turns {
     return this.#accounts.size
   }
 
-  /** A client has sent a request or got a response, so its next request may come soon. Nobody rests for a timer. */
+  /**
+   * A client has sent a request or got a response, so its next request may come soon. Timers are no traffic, so no caller rests
+   * for them.
+   */
   noteTraffic(caller: CallerId): void {
     const account = this.#accountOf(caller)
     account.activeAt = this.#clock.now()
@@ -127,7 +137,7 @@ export class Turns {
     this.#cancelTimer = Number.isFinite(dueAt) ? this.#clock.after(dueAt - now, this.#onDue) : null
   }
 
-  /** Among how many the time is divided: the active clients, and this caller. */
+  /** The number of shares into which the time is divided: one for this caller, and one for each other active client. */
   #sharesFor(account: Account): number {
     const others = Math.max(0, this.#activeClients - Number(this.#isActive(account)))
     return Math.min(SHARES_MAX, others + 1)

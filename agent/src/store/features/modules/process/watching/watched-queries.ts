@@ -5,7 +5,9 @@
  *     the module's process                  │ the agent
  *     watched-queries.ts ─► new results ─►  │ ../../agent/requests/streams/streams.ts ─► result-stream.ts, one for each client
  *
- * A pass evaluates each caller's quickest queries. The others go to a slow lane, where callers take turns, and delay only each other.
+ * After a change, a *pass* evaluates the watched queries again, and sends the results that differ. Watchers of the same query form
+ * a *group*, and share one evaluation unless the query reads its caller. A pass takes each caller's quickest queries, up to
+ * `CALLER_MS`. The other queries go to the *slow lane*, where callers take turns, and delay only each other.
  *
  * A stream ends with its process or its lifetime, and when its query fails. The client then connects again, and gets the result or the error.
  *
@@ -24,17 +26,20 @@ import type { Runner } from '../runner.ts'
 import { nameOfCall } from '../running-handler.ts'
 
 export const WATCHED_BYTES_MAX = 1024 * 1024
-/** So many results fit into one message to the agent, even if all have grown to that size. */
+/** Results in one message to the agent. They fit even if each has `WATCHED_BYTES_MAX`. */
 const PUSHED_MAX = 24
-/** In each lane, evaluating and sending take one part in so many of a core's time. */
+/** Each lane pauses so that evaluating and sending take at most 1 / `TIME_SHARE` of a core's time. */
 const TIME_SHARE = 10
-/** So much of that time can be saved up, so that a single change reaches many clients without a pause. */
+/** After a quiet period, a lane may work for this time without a pause, so that a single change reaches many clients at once. */
 const BURST_MS = 100
 /** Stands for what is not measured in a pass over the watchers, such as grouping them. */
 const PASS_MS = 2
 /** How much of a pass one caller may take. */
 const CALLER_MS = 20
-/** Other requests wait for one step. Its cost is estimated from the last evaluations. */
+/**
+ * A lane gives queries to the runner in *steps* of about this size, since other requests wait for a step. The last evaluations
+ * give the estimate.
+ */
 const STEP = { QUERIES: 256, MS: 5, BYTES: 1024 * 1024 }
 
 /** A query whose first result its client has got. */
@@ -70,7 +75,7 @@ type Group = [Watcher, ...Watcher[]]
 interface Lane {
   /** To the runner a lane is one caller, since an evaluation may serve many. */
   readonly callerId: CallerId
-  /** When the time that was spent so far is within the share. */
+  /** The lane pauses until this time, by `realNow`. Its work so far is then within `TIME_SHARE`. */
   restedAt: number
 }
 
@@ -279,7 +284,10 @@ export class WatchedQueries {
     return ms + realNow() - start
   }
 
-  /** Those for whom the evaluation for the first one holds. The others get their own in the next pass. */
+  /**
+   * The watchers who may get the result that was made for the group's first watcher. The others get their own evaluation in the
+   * next pass.
+   */
   #servedOf(group: Group, isPersonal: boolean): readonly Watcher[] {
     for (const watcher of group) watcher.isPersonal = isPersonal
     if (!isPersonal) return group

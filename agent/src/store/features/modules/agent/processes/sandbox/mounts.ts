@@ -15,7 +15,7 @@ import { groupBy } from '../../../../../../shared/lib/group-by.ts'
 import { parsedOrNull } from '../../../../../../shared/lib/parsed-or-null.ts'
 import { codeOf } from '../../../../../../shared/os/files.ts'
 
-/** Absolute paths, which may have symbolic links. */
+/** The files and directories that a sandbox hides or protects, as absolute paths. The paths may contain symbolic links. */
 export interface Places {
   /** Directories and files that are seldom replaced. */
   readonly hidden: readonly string[]
@@ -27,7 +27,17 @@ export interface Places {
   readonly readOnly: readonly string[]
 }
 
-/** Of two mounts at one path, the earlier kind counts. `filtered` is a hidden directory with some entries `kept`. */
+/**
+ * If two mounts have the same path, the kind that is listed first wins.
+ *
+ *     own         the module's home, which it may write
+ *     directory   a hidden directory
+ *     filtered    a hidden directory into which the entries that are not ours are mounted back, as `kept` or `link`
+ *     read-only   visible, even inside a hidden directory
+ *     file        a hidden file
+ *     link        a symbolic link that is created again inside a hidden directory
+ *     parent      a directory above another mount
+ */
 const KINDS = [
   'own',
   'directory',

@@ -1,4 +1,4 @@
-/** A request to the state machine of a cluster made with `--machine`. Its commands are entries of the Raft log. */
+/** A request to the state machine of a cluster made with `init --machine`. Its commands are entries of the Raft log. */
 
 import type { Api, Exchange, Plugin } from '../../../../../../framework/http/exchange.ts'
 import {

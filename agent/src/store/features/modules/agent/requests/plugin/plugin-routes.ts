@@ -1,4 +1,7 @@
-/** `/fsm/<name>/…` in a cluster made with `--machine`: the routes run in the agent. */
+/**
+ * `/fsm/<name>/…` in a cluster made with `init --machine`. Its state machine, the *plugin*, is no module: its routes run in the
+ * agent.
+ */
 import { type IncomingMessage, type ServerResponse, validateHeaderValue } from 'node:http'
 import { readBody } from '../../../../../../framework/http/body.ts'
 import {

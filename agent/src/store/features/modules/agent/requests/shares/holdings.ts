@@ -1,7 +1,7 @@
 /** An amount and who holds it, as a tree: the whole, its modules, and their callers. A change takes logarithmic time. */
 export class Holdings {
   amount = 0
-  /** Each ends something that this holder has, oldest first. */
+  /** For each share of this caller that can be taken away, the function that ends its stream. Oldest first. */
   endings: Set<() => void> | undefined
   readonly #name: string
   readonly #whole: Holdings | undefined

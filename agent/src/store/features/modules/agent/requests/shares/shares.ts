@@ -1,9 +1,14 @@
 /**
- * The rule for all that callers share in the agent: when something is short, whoever has most of it waits or loses first.
+ * Divides a limited resource of the agent, such as connections or bytes of memory, among modules and their callers. When the
+ * resource is short, whoever holds most of it waits or loses first.
  *
- * Up to the limit, anybody gets any amount. Beyond it, the largest caller of the largest module loses streams to smaller
- * callers. A request is never ended, since its command may run. So a limit on requests has a reserve, which is open to
- * those who hold less than what is left of it: no caller gets more than half of that.
+ * - Below the limit, any caller gets any amount.
+ * - At the limit, the agent makes room by ending the oldest stream of the largest caller of the largest module, if that module or
+ *   caller holds more than the one that asks. Only a share with `onLoss` can be ended.
+ * - A request is never ended, since its command may run. So a limit on requests has a *reserve* on top. A caller may take from the
+ *   reserve only if what it holds, plus the new amount, fits into what is still free. So no caller gets more than about half of it.
+ *
+ * Example, with a limit of 100 and a reserve of 50: caller `a` holds 100, and is refused. `b` still gets 25, and then `c` 13.
  */
 import type { CallerId } from '../../../shared/caller-id.ts'
 import { Holdings } from './holdings.ts'
@@ -76,7 +81,7 @@ export class Shares {
       const wanted = (ownModule?.find(caller)?.amount ?? 0) + amount
       const largerModule = largestAbove(this.#all, (ownModule?.amount ?? 0) + amount)
       const loser = largerModule?.largest ?? largestAbove(ownModule, wanted)
-      // A caller who could come back through the reserve loses nothing.
+      // Ending a stream is pointless if its caller could at once get a new share from the reserve.
       const mayLose = loser !== undefined && loser.amount + amount > this.free
       const end = mayLose ? loser.endings?.values().next().value : undefined
       if (end === undefined) return wanted <= this.free
@@ -86,7 +91,10 @@ export class Shares {
   }
 }
 
-/** Takes from all these limits or from none, until `stream` closes. The shares are lost together, so one loser is enough. */
+/**
+ * Takes a share of each of these limits, or of none, and holds them until `stream` closes. The loss of one share releases them
+ * all.
+ */
 export function holdWhileOpen(
   stream: NodeJS.EventEmitter,
   limits: readonly Shares[],

@@ -1,4 +1,7 @@
-/** Shares for which a caller waits, and is not refused. One caller's tasks begin in their order. */
+/**
+ * Limits how many tasks run at a time, by the rule of shares.ts. A caller waits for a slot instead of being refused, and its
+ * tasks begin in order.
+ */
 import type { CallerId } from '../../../shared/caller-id.ts'
 import { type Holder, type Share, Shares } from './shares.ts'
 
@@ -28,7 +31,10 @@ export class Slots extends Shares {
     return new Promise(begin => waiters.push({ holder, begin }))
   }
 
-  /** It skips only callers who have a slot, so the number of slots limits its time. */
+  /**
+   * Gives free slots to the waiting callers in turn. Only a caller who holds a slot can be skipped, so the loop stays short
+   * however many wait.
+   */
   #serveWaiting(): void {
     for (const [caller, waiters] of this.#waiting) {
       if (this.free < 1) return

@@ -36,7 +36,10 @@ export class KeepAlive {
   }
 }
 
-/** Apart from the watchers, who would lengthen their interval: a gateway waits less long for the response to a write. */
+/**
+ * Separate from the instance for watchers, whose number can stretch the interval to `SECONDS_MAX`. A route's stream may be the
+ * response to a write, for which nginx waits only 20 s.
+ */
 const ofOwnRoutes = new KeepAlive()
 
 /**

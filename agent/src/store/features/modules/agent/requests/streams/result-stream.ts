@@ -7,10 +7,16 @@ import { COMMENT } from './keep-alive.ts'
 /** For the results of all modules that clients have not read yet. */
 const UNREAD_BYTES_MAX = 128 * 1024 * 1024
 const unread = new Shares(UNREAD_BYTES_MAX)
-/** A watcher that has lost its place waits so many times as long as usual, and has so long to read that. */
+/**
+ * A watcher that must make room for another caller is told to wait `RETRY_FACTOR` times the usual delay. Its stream is
+ * destroyed after `MS`.
+ */
 const DISMISSAL = { RETRY_FACTOR: 20, MS: 1_000 }
 
-/** A result as an event. Its memory counts once, for the first of the streams that still have it. */
+/**
+ * A result as a server-sent event, which many streams may share. Its memory is charged to one of them, the *payer*, and passes
+ * to the next when that one is done.
+ */
 export class ResultEvent {
   readonly bytes: Buffer
   readonly #streams = new Set<ResultStream>()
@@ -103,7 +109,10 @@ export class ResultStream extends Readable {
   }
 }
 
-/** Ends any stream whose place goes to another caller. Only a watcher's stream may look complete then. */
+/**
+ * Ends a stream to make room for another caller. A watcher's stream ends normally. Any other is cut, so that its client sees
+ * that the body is incomplete.
+ */
 export function dismiss(stream: Readable): void {
   if (stream instanceof ResultStream) {
     stream.end(retryField(DISMISSAL.RETRY_FACTOR))

@@ -21,9 +21,9 @@ import { headerOf, retryField } from './event-source.ts'
 import { KeepAlive, keepOpen } from './keep-alive.ts'
 import { dismiss, ResultEvent, ResultStream } from './result-stream.ts'
 
-/** Without watched queries. */
+/** The streamed responses of one module. Watched queries count against `WATCHERS_MAX` instead. */
 const STREAMS_MAX = 1024
-/** Of all modules. Each takes two of the 16,384 connections of an nginx worker. */
+/** The watchers of all modules on this node. Each takes two of the 16,384 connections of an nginx worker. */
 const WATCHERS_MAX = 7000
 /** Visitors leave the rest of both limits to the clients of the store. */
 const VISITORS_PART = 0.75
@@ -204,7 +204,8 @@ function register<Body extends PassThrough | ResultStream>(
     tellClosed(process, id)
   })
   const headers = { [WORKER_HEADER]: headerOf(request, WORKER_HEADER) }
-  // The client of another stream may not connect again.
+  // After a reload, an event stream ends so that nginx's old worker can exit. Other streams stay, since their clients do not
+  // reconnect.
   if (parts.hasEvents) endWithWorker({ headers }, body, () => parts.body.end())
 }
 

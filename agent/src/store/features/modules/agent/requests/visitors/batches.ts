@@ -22,14 +22,17 @@ import { type Forwarded, headOf, type LeaderLink, postToLeader } from './to-lead
 
 /** A batch takes no further request once it has about this size. */
 const BATCH_BYTES = 256 * 1024
-/** The end of a route waits so long for a batch that is sent anyway. */
+/** The notice that a route has ended travels with the next batch. If none leaves within this time, an empty batch carries it. */
 const ENDED_WAIT_MS = 20
 
 interface Item extends Forwarded {
   settle(answer: Answer | Promise<Answer>): void
 }
 
-/** The leader checks the token of the HTTP request, so all its requests have the same. */
+/**
+ * The requests for one POST, which is unrelated to a batch of commands. The leader checks the POST's token, so they share one
+ * token.
+ */
 interface Batch {
   readonly api: Api
   readonly to: AgentAddress
@@ -40,7 +43,7 @@ interface Batch {
 
 export class LeaderBatches {
   readonly #link: LeaderLink
-  /** Those that still take requests, by their token. */
+  /** The unsent batches to which requests can be added, by their token. */
   readonly #open = new Map<string | null, Batch>()
   readonly #unsent: Batch[] = []
   readonly #ended: EndedRoute[] = []

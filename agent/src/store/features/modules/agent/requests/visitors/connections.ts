@@ -1,6 +1,7 @@
 /**
- * Shares the connections that visitors hold, in the agent and in nginx. At a limit of its own, nginx would refuse whoever
- * comes next. So it names its limits in `LIMITS_HEADER`, and the agent treats their last part as a reserve.
+ * Divides connections fairly among visitors. The agent has a limit, and nginx has its own. When nginx reaches one, it refuses the
+ * next visitor, even if a single other visitor holds all connections. So nginx lists its limits in `LIMITS_HEADER`, each as
+ * `LIMIT:KEY`, and the agent enforces them first, by the rule of ../shares/shares.ts.
  */
 import type { ServerResponse } from 'node:http'
 import { CONNECTIONS_RESERVE, LIMITS_HEADER } from '../../../../../../shared/model/visitors.ts'
@@ -21,7 +22,7 @@ export class Connections {
   /** Counts a request until its response has ended. @returns null if it must be refused */
   take(holder: Holder, outgoing: ServerResponse): Pick<Share, 'onLoss'> | null {
     const { accept = '', [LIMITS_HEADER]: limits = '' } = outgoing.req.headers
-    // Users behind one address can still send commands while their watchers have all connections.
+    // A caller's event streams count as a separate caller. Otherwise the watchers behind one address could lock out its commands.
     const counted = wantsEvents(accept) ? { ...holder, caller: `events ${holder.caller}` } : holder
     return holdWhileOpen(outgoing, this.#sharesOf(String(limits)), counted)
   }

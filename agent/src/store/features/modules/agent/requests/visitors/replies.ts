@@ -40,7 +40,7 @@ export function visitorReply(answer: Answer, incoming: IncomingMessage): Visitor
   return { status, headers, body }
 }
 
-/** For `auth_request`. nginx reads no body of it, and would close a connection that has one. */
+/** The response to nginx's `auth_request`. It has no body: nginx would not read one, and would close the connection instead. */
 export function accessReply(answer: Answer, incoming: IncomingMessage): VisitorReply {
   const { status, headers, body } = visitorReply(answer, incoming)
   if (typeof body !== 'string') body.destroy()
@@ -56,7 +56,10 @@ function responseOf(problem: Problem) {
   return { status, headers, body: Buffer.from(body).toString('latin1'), stream: null }
 }
 
-/** The module's process and the leader send their errors as complete responses. */
+/**
+ * Removes the leader and the texts for operators from a problem that the module's process or the leader has already written as
+ * JSON.
+ */
 function withoutNodes(body: string): string {
   const problem = parsedOrNull(() => JSON.parse(Buffer.from(body, 'latin1').toString()))
   if (problem?.leader === undefined) return body

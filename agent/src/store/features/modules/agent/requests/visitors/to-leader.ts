@@ -45,7 +45,7 @@ interface Post {
   readonly token: string | null
   /** A client still waits. */
   isWanted(): boolean
-  /** The time limit is over, because what is left is a stream. */
+  /** True once the client has got the head of a streamed response. The time limit then no longer applies. */
   hasAnswer?(): boolean
   read(incoming: IncomingMessage): Promise<void>
 }
@@ -59,7 +59,7 @@ export class LeaderLink {
     return this.#ask(api, leader, forwarded, content)
   }
 
-  /** For a request of a batch, which has run. */
+  /** Fetches a response that the leader has kept: see parked.ts. Its request has run, so a failure becomes 504. */
   async fetchParked(
     api: Api,
     leader: AgentAddress,
@@ -168,7 +168,10 @@ export async function postToLeader(
   }
 }
 
-/** A leader that hangs must not hold up the requests that its successor could serve. Giving up also tells it that a client has left. */
+/**
+ * Calls `giveUp` at the time limit, soon after another node has become the leader, or when no client waits any more. So a leader
+ * that hangs holds up no request for long. The closed connection also tells the leader that the clients have left.
+ */
 function whenLate(
   { node }: Api,
   { id }: AgentAddress,

@@ -31,7 +31,10 @@ export interface Visit {
 type Received = Pick<IncomingMessage, 'method' | 'url' | 'headers' | 'rawHeaders'>
 
 const SITE = /^(\S+) (target|access) (\S+) (\S*) (https?:\/\/([\w.:[\]-]+))$/
-/** A URL parser would read another path than the one to which nginx has applied the site's rules. */
+/**
+ * Paths such as `/open/../staff`, which the module's URL parser and nginx might resolve differently. A visitor could bypass a
+ * rule of the site.
+ */
 const AMBIGUOUS_PATH = /^(?!\/)|[\\#]|(?:\/|%2f)(?:\.|%2e){1,2}(?:\/|%2f|$)/i
 const HIDDEN_HEADERS = new Set([
   ...HOP_BY_HOP,
@@ -40,7 +43,7 @@ const HIDDEN_HEADERS = new Set([
   CORS_HEADER,
   LIMITS_HEADER,
 ])
-/** Headers that may differ in a retry. Any other may be how the application tells its visitors apart. */
+/** Headers that may differ in a retry. Any other header may be a credential, so `credentialsOf` includes it. */
 const VARYING_HEADER =
   /^(?:accept|content-|sec-|cf-(?!access)|cdn-|cloudfront-|fastly-|x-(?:amz-cf|azure|b3|datadog|envoy|raft|varnish))|^(?:b3|baggage|cache-control|forwarded|newrelic|pragma|prefer|priority|referer|user-agent|via|x-forwarded-for)$|\b(?:attempt|correlation|date|ip|request-?id|request-start|retry|timeout|timestamp|trace\w*)\b/
 
@@ -129,14 +132,20 @@ function shownHeaders(raw: readonly string[]): string[] {
   return shown
 }
 
-/** Each visitor has keys of their own. The address comes last, because it may change between two attempts. */
+/**
+ * Combines an `Idempotency-Key` with the visitor's identity, so that two visitors can use the same key. The address serves as
+ * the identity only if there is no other, because it may change between two attempts.
+ */
 function ownKey(key: string, caller: PassedCaller, { authorization }: IncomingHttpHeaders): string {
   const { user, address } = caller
   if (user !== null) return digestOf([key, 'user', user])
   return digestOf(authorization ? [key, 'authorization', authorization] : [key, 'address', address])
 }
 
-/** Visitors may share an address or a password. With other credentials, the same key gets `KEY_REUSED`. */
+/**
+ * A hash of all that may identify the visitor to the module. Several visitors may share an address or a password, and so a key.
+ * If this hash differs from that of the first request, the visitor gets `KEY_REUSED` instead of another visitor's result.
+ */
 function credentialsOf(search: string, headers: IncomingHttpHeaders): string {
   const names = Object.keys(headers).filter(name => !VARYING_HEADER.test(name))
   // The gateways of one host have different ports.
