@@ -1,4 +1,4 @@
-/** Deployed state machines, as a feature of the store. `modules.ts` has the overview. */
+/** Modules, as a feature of the store. agent/modules.ts has the overview. */
 
 import { refuse } from '../../../framework/http/reply.ts'
 import { seesWholeCluster } from '../../../framework/http/visible-report.ts'

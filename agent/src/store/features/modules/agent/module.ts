@@ -48,7 +48,7 @@ import { viewOf } from './view.ts'
 import { Writer } from './writer.ts'
 
 const RESTART = { MS_MIN: 500, MS_MAX: 30_000 }
-/** The process of a replaced version has so long to finish its requests. */
+/** The process of a replaced version is killed after this time, even if it has not finished its requests. */
 const RETIRED_MS = 30_000
 /** How often an edge looks for secrets that it lacks. */
 const SECRETS_MS = 250
@@ -94,7 +94,10 @@ export class Module {
   /** The running version lists something as `public`. */
   isPublic = false
   findings: Findings = NO_FINDINGS
-  /** Set when the agent is about to stop. Commands wait for it, and then go to the next leader. */
+  /**
+   * Set when the agent is about to stop. It settles when the transfer of the leadership has ended. Commands wait for that, and
+   * then go to the next leader.
+   */
   handover: Promise<unknown> | null = null
   /** On the leader, the process that has tried a new version goes on to run it, since it has the state already. */
   successor: {
@@ -288,7 +291,12 @@ export class Module {
     process.follow(snapshot, this.#lastEnding?.handler)
   }
 
-  /** @param env for a process that has yet to load its code */
+  /**
+   * Connects a process with this module. Once its version is replaced, the process keeps the view that it last had, and can
+   * store nothing.
+   * @param first the records of the version that the process runs
+   * @param env the secrets, for a process that has yet to load its code
+   */
   #ownerOf(process: () => ModuleProcess, first: Current, env: Env = {}): Owner {
     const { node, toLeader } = this.#agent
     const { requests } = this
@@ -397,7 +405,7 @@ export class Module {
     log({ time, handler: part, kind: 'error', text: message })
     const hadState = this.state === 'running' || this.state === 'differs'
     const waitMs = hadState ? 0 : this.#restartMs
-    // The first failure of a start may have any cause.
+    // One failed start may be an accident, so requests keep waiting. After the second, the module is `down`, and they get 503.
     this.state = waitMs > RESTART.MS_MIN ? 'down' : 'starting'
     this.#restartMs = Math.min(RESTART.MS_MAX, Math.max(RESTART.MS_MIN, 2 * waitMs))
     this.#cancelRestart = clock.after(waitMs, () => this.#start())

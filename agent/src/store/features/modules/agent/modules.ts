@@ -1,13 +1,32 @@
 /**
- * Deployed state machines: users' modules that run beside the keys, each in a process of its own. Decisions 0012 and 0013
- * have the design, and the storage rules F and G say what must never happen.
+ * Modules: state machines that users deploy. They run beside the keys, each in a process of its own on every node. A module's code
+ * and data are hidden keys of the store (records.ts), so Raft knows nothing of modules. Decisions 0012 and 0013 have the design.
  *
  *     fsm-route.ts ─► requests.ts ─► │ process/server.ts ─► the user's route ─► process/runner.ts ─► the user's apply
  *                                    │                                               │ a batch
  *     the Raft log ◄─ records.ts ◄─ writer.ts ◄──────────────────────────────────────┘
  *          └─► on the other nodes: module.ts ─► │ process/memory/follower.ts, or process/database/recovery.ts
  *
- * deployment.ts replaces the code, upkeep.ts stores snapshots, and healing.ts helps a node that differs.
+ * Unlike a command for a key, a module's command runs first, on the leader, and is stored afterwards. These words recur:
+ *
+ *     batch      the commands that ran together, or with a database the bytes that they changed. Its number is its `sequence`
+ *     head       the record that names the deployed version and the last batch. A batch is stored with a compare-and-set on it
+ *     snapshot   the state as of one batch, stored in parts. It is the module's own, and unrelated to Raft's snapshots
+ *     mark       for a module in memory, a batch without commands. It has a hash of the state, with which each node compares its own
+ *     view       what the agent has applied. It precedes each message to the process (../shared/protocol.ts)
+ *     trial      a second process, in which a deployment tries new code
+ *     retired    said of the process of a replaced version, which only finishes its requests
+ *     caller     whoever a request counts against: a token, a user or an address (../shared/caller-id.ts)
+ *     visitor    a caller who comes through a site. All other callers are clients of the store
+ *     route      the author's HTTP handler, which may call several commands and queries; also one run of that handler
+ *
+ * module.ts keeps one module's process running. deployments/ replaces the code, upkeep/ stores snapshots and helps a node whose
+ * state differs, and reports/ serves `status`, `machine show` and `machine logs`.
+ *
+ * What must never happen is that anybody sees the effect of a command that is not stored. Example: leader `a` runs "reserve seat 1",
+ * and loses the leadership before the batch commits. `b` gives the seat to another client. If `a` had responded, or answered a query
+ * from that state, two clients would have the seat. So `a` waits for the commit, and otherwise undoes the batch. The rules cited as
+ * F1, G2 and so on exclude such schedules: see agent/docs/internals/storage-rules.md.
  */
 
 import { recordChange } from '../../../../framework/platform/history/record.ts'
@@ -38,7 +57,10 @@ import { ModuleLog } from './reports/module-log.ts'
 type KeyStore = Extract<ConfiguredMachine, { kind: 'keys' }>
 
 const TICK_MS = 500
-/** A process that no request waits for learns of batches this much later, and so gets several at once. */
+/**
+ * The agent tells a process of new batches after this delay, so that the process applies several at once. A request brings the
+ * news at once.
+ */
 const FOLLOW_MS = 100
 /** The same while queries are watched. */
 const FOLLOW_WATCHED_MS = 25
@@ -60,7 +82,7 @@ export class Modules {
   readonly #stops: Cancel[]
   #changes = 0
   #isUpdateDue = false
-  /** The term in which this node has deleted what earlier leaders have left. */
+  /** The term in which this leader has last *swept*: deleted the records of old versions and of unfinished uploads. */
   #sweptTerm = 0
 
   constructor(agent: Omit<ModuleAgent, 'directories'>, store: KeyStore) {
@@ -179,7 +201,7 @@ export class Modules {
     this.#standby.close()
   }
 
-  /** What it leaves behind is swept, whether it has succeeded or not. */
+  /** Runs a deployment or a removal, one at a time. A sweep follows, whether the change has succeeded or not. */
   #change<Result>(change: () => Promise<Result>): Promise<Result> {
     this.#changes++
     return this.#inTurn(change).finally(() => {

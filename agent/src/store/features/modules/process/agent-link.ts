@@ -1,4 +1,4 @@
-/** The agent, as the process of a state machine sees it. */
+/** The agent, as a module's process sees it. */
 
 import type { Channel } from '../../../children/channel.ts'
 import { connectByPipe } from '../../../children/parent.ts'
@@ -20,7 +20,10 @@ import { output } from './output.ts'
 import { agentClock } from './real-clocks.ts'
 
 const REPORT_MS = 500
-/** A line cannot be sent when it is written: the time limit might interrupt that, and break the channel. */
+/**
+ * How often new `console` lines and errors are sent. They cannot be sent as they are written: the time limit could interrupt
+ * that write, and break the channel.
+ */
 const NEWS_MS = 50
 
 export class AgentLink {

@@ -4,8 +4,9 @@
  *
  *     reads ─► one task of the agent ─► new commands, as one batch
  *
- * So requests of one kind cannot keep out the others, even if each of them makes the state useless. turns/turns.ts decides whose
- * queries and commands a round takes, and in which order.
+ * In memory, a failed command or query forces a rebuild of the state. Because each part of a round begins with that rebuild, a
+ * stream of failing queries cannot keep commands from running, nor the other way round. turns/turns.ts decides whose queries and
+ * commands a round takes, and in which order.
  */
 
 import { AsyncResource } from 'node:async_hooks'
@@ -26,7 +27,10 @@ import { Turns } from './turns/turns.ts'
 
 /** A batch takes no further command once its commands have this size. */
 const BATCH_BYTES = 512 * 1024
-/** The time to store less than this is that of the disks and the network, and is nobody's fault. */
+/**
+ * Callers are charged for the time to store a batch only from this size on. Below it, the time is the latency of disks and
+ * network.
+ */
 const LONG_BATCH_BYTES = 32 * 1024
 const LONG_READS_MS = 500
 const OVERDUE_CHECK_MS = 200
@@ -95,7 +99,7 @@ interface Task {
 }
 
 export class Runner {
-  /** Which commands run. */
+  /** Which commands run. A deployment first admits only those that let routes finish, and then none: see `Server.freeze`. */
   admits: 'all' | 'continuations' | 'none' = 'all'
   readonly #agent: RunnerAgent
   readonly #state: ModuleState
@@ -198,7 +202,10 @@ export class Runner {
     this.#runningSince = now
   }
 
-  /** A rest holds up neither a deployment, nor a command that has run in a batch that was undone. */
+  /**
+   * Work waits while its caller rests, with two exceptions: it has already run in a batch that was undone, or a deployment
+   * waits for its route.
+   */
   #hasTurn({ callerId, isContinuation, ms }: Work): boolean {
     if (ms > 0 || (isContinuation && this.admits !== 'all')) return true
     return !this.#turns.isResting(callerId)
@@ -219,7 +226,7 @@ export class Runner {
     this.#turns.beginRound()
     const start = realNow()
     if (present !== null) this.#read(present)
-    // The agent must hear from this process before a command takes as long again.
+    // Lets a report go out. Slow queries and then a slow command could together exceed the time for which a process may be silent.
     if (realNow() > start + LONG_READS_MS) await nextTurn()
     if (present === null || this.#hasEnded) return this.#giveUp()
     this.#agent.enter('running', present.routes)
@@ -245,7 +252,8 @@ export class Runner {
       const { present } = this.#state
       if (present !== null && present.sequence >= sequence) {
         if (!isAfterFailure || this.#starts.length === 0) return present
-        // These requests must get into the queue before the next failure makes the state useless again.
+        // The requests that have waited for the rebuild must queue their commands and queries now, before the next failure
+        // drops the state again.
         isAfterFailure = false
         this.#startRequests(present)
         await nextTurn()
@@ -393,7 +401,10 @@ function bytesOf({ proposal, outcome }: Done): number {
   return proposal.bytes.length + (('value' in outcome && outcome.value?.length) || 0)
 }
 
-/** A throw may rest on stale data, or on other commands of its batch. It has changed nothing, so it can always run again. */
+/**
+ * A throw is final only if its batch is stored. Otherwise the command may have thrown because of stale data, or of commands that
+ * are now undone. It has changed nothing, so it can run again even if the outcome of the batch is unknown.
+ */
 function proposedOf(outcome: Result | Thrown, index: Appended): Proposed {
   if ('thrown' in outcome) return typeof index === 'number' ? outcome : 'refused'
   return typeof index === 'number' ? { value: outcome, index } : index

@@ -60,7 +60,7 @@ export class Server implements CallContext {
     this.watched.wake()
   }
 
-  /** Their clients connect anew. */
+  /** Ends the event streams of routes. Their clients reconnect. */
   endEventStreams(): void {
     for (const call of this.#calls.values()) call.onEnd?.('state-dropped')
   }
@@ -93,7 +93,7 @@ export class Server implements CallContext {
 
   #flush(): void {
     if (this.#responses.length === 0) return
-    // Whoever gets a response finds its errors and lines in `machine show`.
+    // The report goes first, so that a client who has a response finds its errors and `console` lines in `machine show`.
     if (output.hasNews) this.agent.report()
     const responses = this.#responses.splice(0)
     if (this.#responseBytes < MESSAGE_BYTES) this.agent.tell('respond', responses)
@@ -159,7 +159,7 @@ export class Server implements CallContext {
       countCall(handler.name, realNow() - start, verdict, callerIdOf(call.request))
       if ('code' in caller) return this.#refuse(call, caller)
       call.caller = caller
-      // If it has waited for something, the first step is over.
+      // If `authenticate` has awaited I/O, the request's first step has ended, and the route must wait for its next turn.
       if (!this.steps.isInStep) await call.nextStep()
       if (isAbandonedRead(call)) return
     }

@@ -1,4 +1,7 @@
-/** The channel between the agent and the process of a deployed state machine. */
+/**
+ * The channel between the agent and a module's process. The process calls the methods of `AgentEnd`, and the agent those of
+ * `ProcessEnd`. ../agent/modules.ts defines batch, head, mark and the other words.
+ */
 
 import type { Problem, ReplyStatus } from '../../../../framework/http/reply.ts'
 import type { Caller, Env } from '../../../../machine/contract/caller.ts'
@@ -17,7 +20,10 @@ export interface View {
   readonly marked: number
   /** The id of the stored snapshot. */
   readonly snapshot: string
-  /** A command's `index` is this plus its number. It grows with a restore from a backup, which sets the numbers back. */
+  /**
+   * A command's `index` is this plus the command's number. A restore from a backup sets the numbers back, and raises this base,
+   * so that no index repeats.
+   */
   readonly indexBase: number
   /** A batch would probably be stored. Otherwise a command needs `prepare` first. */
   readonly mayRun: boolean
@@ -53,7 +59,10 @@ export interface PassedRequest {
   /** If its first command needs another node, the agent sends the whole request there. */
   readonly followsLeader?: boolean
   readonly caller?: PassedCaller
-  /** Its body is a list of commands, which a route on another voter sends. All else is as in that route's request. */
+  /**
+   * Set if the body is a list of commands that a route on another voter has sent. The other fields are those of the route's
+   * request.
+   */
   readonly route?: SentRoute
   /** How much longer it may wait for its turn. The agent sets it when it passes the request on. */
   waitMs?: number
@@ -70,7 +79,13 @@ export interface SentRoute {
   readonly stage: RouteStage
 }
 
-/** How far a route has come. After `unwritten`, its client could not repeat a refused request. A deployment waits for `written`. */
+/**
+ * How far a route has come.
+ *
+ *     unwritten   It has changed nothing, so its request may still move to the leader, or be refused and repeated.
+ *     written     A command of it is stored, or may be. A deployment waits until the route returns.
+ *     returned    It has given its response. It may still call commands, from a stream or from `waitUntil`.
+ */
 export type RouteStage = 'unwritten' | 'written' | 'returned'
 
 /** Whether the request has commands of a route that has written or returned. Those must not wait behind others. */
@@ -108,7 +123,10 @@ export type PassedResponse =
       /** The body is the first result of a watched query. The others follow by `push`. */
       readonly isWatched?: boolean
     }
-  /** `again`, `not-leader`: this process cannot serve the request, which has changed nothing. `gone`: its client has left. */
+  /**
+   * The process hands the request back without a response. `again`: it needs another process of this node. `not-leader`: it needs
+   * the leader. In both cases it has changed nothing. `gone`: its client has left.
+   */
   | { readonly id: number; readonly kind: 'again' | 'not-leader' | 'gone' }
 
 /** The changed result of a watched query. */
@@ -214,7 +232,7 @@ export interface Report {
   readonly timers?: TimerSummary | undefined
 }
 
-/** Where a process gets a state from. Null means that the record is gone, because a newer one has replaced it. */
+/** Where a process reads the stored snapshot and batches. Null means that the record is gone, because a newer one has replaced it. */
 export interface StateSource {
   readSnapshot(): Promise<Snapshot | null>
   readPart(snapshot: string, part: number): Promise<Uint8Array | null>

@@ -1,14 +1,14 @@
 /**
- * A process that is started ahead for the next deployment, which spends most of its time starting processes. It already has
- * the directory of the module that was deployed last, and the new code sees that directory whatever its name is. So only a
- * request with `standby` gets this process.
+ * Starts the trial process of the next deployment in advance, because a deployment spends most of its time starting processes. The
+ * sandbox of this process already shows the directory of the module that was deployed last. Code of any other module would see
+ * that directory too, so only a request that sets `standby`, as that of `dev` does, gets this process.
  */
 import type { Cancel } from '../../../../../shared/os/clock.ts'
 import type { Module, ModuleAgent } from '../module.ts'
 import type { ModuleProcess } from '../processes/module-process.ts'
 import { type SideOptions, sideOwner, sideProcess } from '../processes/side-process.ts'
 
-/** The first requests to the new version go first. */
+/** The delay after a deployment, so that starting the process does not slow down the first requests to the new version. */
 const START_AFTER_MS = 100
 
 export class Standby {

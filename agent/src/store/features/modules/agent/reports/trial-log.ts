@@ -16,7 +16,8 @@ interface TrialLog {
 }
 
 /**
- * A deployment loads the code twice, and both loads print the same lines. So the lines of the first load are logged only if it fails.
+ * A deployment usually loads the code twice, and both loads print the same lines. So the lines of the first load are logged
+ * only if it fails.
  * @param module null for the first load, which finds out the module's name
  */
 export function trialLogOf(context: TrialContext, module: Module | null, file: string): TrialLog {

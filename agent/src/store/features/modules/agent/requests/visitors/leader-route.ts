@@ -33,7 +33,7 @@ import {
 import { Parked } from './parked.ts'
 import { askHere, type Visitors } from './visitors.ts'
 
-/** The longest list of commands, behind the other requests of its batch. */
+/** Room for the longest list of commands, and for the requests that precede it in its batch. */
 const BODY_BYTES_MAX = VISITOR_LIMITS.commandsBytes + 2 ** 21
 /** A longer response to a request of a batch is parked. */
 const BATCHED_BYTES_MAX = 32 * 1024
@@ -82,7 +82,8 @@ function isFromAgent({ peers }: Api, incoming: IncomingMessage): boolean {
   if (cameThroughGateway(incoming)) return false
   if ((peers.edgeOf(socket) ?? peers.peerOf(socket)) !== null) return true
   if (peers.authenticates) return peers.hostOf(socket)?.role === 'replica'
-  // These senders can act as a node on the Raft port anyway. The visitors of a site that leads to this port cannot.
+  // Without authentication between agents, these senders could pose as a node on the Raft port anyway. Visitors of a site that
+  // proxies to this port could not, and `X-Forwarded-For` gives them away.
   return (peers.insecure || isLocal(socket)) && headers['x-forwarded-for'] === undefined
 }
 

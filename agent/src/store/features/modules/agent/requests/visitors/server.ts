@@ -72,7 +72,8 @@ export class VisitorServer {
       const answer = await this.#answer(api, visit, outgoing)
       const isUnavailable = 'code' in answer && (answer.status === 503 || answer.status === 429)
       if (visit.isAccess) send(outgoing, accessReply(answer, incoming))
-      // It would give up after an error status. Now nginx closes its connection too, and it tries again.
+      // A browser's `EventSource` gives up for good after an error status, but reconnects after a network error. So the agent closes
+      // the connection without a response, and the site's nginx then closes the browser's.
       else if (isUnavailable && isEventSource(incoming)) outgoing.destroy()
       else send(outgoing, visitorReply(answer, incoming))
     } catch (error) {
@@ -106,7 +107,7 @@ export class VisitorServer {
       outgoing,
       token: null,
     })
-    // The memory of a client that has left would never be released.
+    // If the client has left, no memory is reserved for the response: the `close` event that would release it is already past.
     if ('code' in answer || incoming.socket.destroyed) return answer
     const { stream, body, hasWritten } = answer
     if (stream !== null) connection.onLoss(() => dismiss(stream))

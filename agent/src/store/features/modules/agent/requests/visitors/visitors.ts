@@ -7,8 +7,9 @@
  *
  * Visitors never pass the store's HTTP server, so they meet neither its tokens nor its limits.
  *
- * What must never happen: a visitor chooses their address or user; reaches a module that does not check `public`; or learns
- * of a node (replies.ts). A request that may have been applied is sent again without an `Idempotency-Key`.
+ * What must never happen:
+ * - A visitor chooses their address or user, reaches a module that does not check `public`, or learns of a node (replies.ts).
+ * - A request without an `Idempotency-Key` is sent again although it may have been applied.
  */
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Api } from '../../../../../../framework/http/exchange.ts'
@@ -161,7 +162,8 @@ export class Visitors {
     { client: { holder }, request }: Asking,
     forward: () => Promise<Answer>,
   ): Promise<Answer> {
-    // A deployment waits for such a route, while the requests that have the slots wait for the deployment.
+    // A route that has written needs no slot, or there would be a deadlock: a deployment waits for that route, and the requests
+    // that hold the slots wait for the deployment.
     if (continuesRoute(request)) return forward()
     const { forwarded } = this.#usageOf(module)
     forwarded.limit = Math.ceil(VISITOR_LIMITS.leaderRequests / (this.#modules.count || 1))
@@ -173,7 +175,8 @@ export class Visitors {
     if (known !== undefined) return known
     const { requestsBytes, leaderRequests } = VISITOR_LIMITS
     const usage = {
-      // With this reserve, a client of the store still gets as much as the visitors' limit leaves.
+      // The limit and its reserve add up to 32 MiB, the limit in ../requests.ts. So visitors never take the reserve that is on
+      // top of that.
       budget: new Shares(requestsBytes, requestsBytes / 3),
       forwarded: new Slots(leaderRequests, leaderRequests / 2),
     }
@@ -186,7 +189,10 @@ function otherLeader({ id, leader, members }: NodeStatus): MemberStatus | undefi
   return members.find(member => member.id === leader && member.id !== id)
 }
 
-/** A route's own 421 or 504 is a final answer. */
+/**
+ * Compares the code too, because a route may respond with a 421 or 504 of its own. That is a final response, and must cause no
+ * retry.
+ */
 function isProblem(answer: Answer, { status, code }: Problem): boolean {
   if (answer.status !== status) return false
   return 'code' in answer ? answer.code === code : answer.body?.includes(`"${code}"`) === true
