@@ -42,7 +42,7 @@ usage: scripts/bench machines [options]
                         Without nginx:
                           saves     from a save to the new response in "raft-nginx dev", against "wrangler dev" (fetched from npm)
                         In memory:
-                          writes    writes a second: keys; a counter with Hono routes, by --machine and deployed; the short form
+                          writes    writes a second: keys; a counter with Hono routes, by init --machine and deployed; the short form
                           idle      writes of keys beside an idle module, without state and with the largest of --megabytes
                           state     the time of a deployment, a snapshot and a rebuild, and what keys notice of them
   --seconds N           measured time per repetition of a load (default 1.5)

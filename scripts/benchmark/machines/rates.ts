@@ -45,7 +45,7 @@ export function measureWrites(session: Session, options: Options): Promise<Part>
   const deploying = (file: string) => async (cluster: AgentCluster) =>
     deploy(await cluster.leaderNode(), file)
   const atStart: Case = {
-    label: 'Hono routes, by `--machine`',
+    label: 'Hono routes, by `init --machine`',
     machine: machineOf(HONO_COUNTER),
     post: INCREMENT,
   }
