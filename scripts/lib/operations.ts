@@ -43,6 +43,8 @@ import { lacksRelay, relayServer, startRelay } from './relay-server.ts'
 
 /** A clean shutdown takes less than 2 s. */
 export const GRACE_MS = 4_000
+/** Before that, an agent may wait this long for the visitors of its modules. */
+const DRAIN_MS = 8_000
 
 /** The same settings for all nodes, or a function of the node. */
 export type Settings =
@@ -155,7 +157,7 @@ export function kill(node: NodePlace): Promise<boolean> {
 
 /** Sends SIGTERM, and SIGKILL if the agent does not exit in time. */
 export function stop(node: NodePlace): Promise<'ended' | 'killed' | 'none'> {
-  return endServer(agentServer(node), GRACE_MS)
+  return endServer(agentServer(node), DRAIN_MS + GRACE_MS)
 }
 
 /**

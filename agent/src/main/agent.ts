@@ -1,6 +1,6 @@
 /** Starts and stops the parts of an agent, in the order that `main.ts` describes. */
 
-import { once, setMaxListeners } from 'node:events'
+import { setMaxListeners } from 'node:events'
 import { rm } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Config } from '../framework/config/config.ts'
@@ -17,6 +17,7 @@ import { FleetChild } from '../store/boundary/fleet-child.ts'
 import { STOP_TIMEOUT_MS } from '../store/boundary/stop-timeout.ts'
 import { operatorCertificateSource } from '../store/features/enrolment/feature.ts'
 import type { Agent } from '../store/features/feature.ts'
+import { prepareStop, type ServedModules } from '../store/features/modules/agent/stop.ts'
 import { startHttp } from '../store/http/server.ts'
 import { type Leadership, Signs } from '../store/nginx/signs.ts'
 import { catchUp, hasRelay } from './catch-up.ts'
@@ -64,7 +65,7 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
     logger,
     stopping: stopping.signal,
   }
-  const { mounted, prepareStop } = await startHalves(agent)
+  const { mounted, modules } = await startHalves(agent)
   const lateSocket = (await hasRelay(config)) ? config.server.socket : null
   const http = await startHttp({
     ...running.http,
@@ -87,14 +88,12 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
   running.serve(http)
   logServing(agent)
   if (!isEdge(config)) whenStoreIsUsed(clock, () => core.node.status().appliedIndex, optimizeEarly)
-  const left = new AbortController()
-  const prepare = async () => prepareStop?.(once(left.signal, 'abort'))
+  const prepare = async () => modules && prepareStop(modules, running.resign, logger)
   stopOnSignal({ clock, logger }, prepare, async () => {
     stopping.abort()
     signs?.remove()
     const deadline = pause(FINISH_TIMEOUT_MS)
     await running.leave()
-    left.abort()
     const finished = [forwarder?.close(), http.close(), running.finish(FINISH_TIMEOUT_MS)]
     await Promise.race([Promise.all(finished), deadline])
     await Promise.race([Promise.all(mounted.features.map(feature => feature.close())), deadline])
@@ -108,14 +107,14 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
 
 interface Halves {
   readonly mounted: Mounted
-  /** Stores what needs the cluster, while this member is still part of it. It has a time limit of its own. */
-  readonly prepareStop?: (left: Promise<unknown>) => Promise<void>
+  readonly modules: ServedModules | null
 }
 
 async function startHalves(agent: Omit<Agent, 'fleet'>): Promise<Halves> {
   if (agent.edge) {
     const { mountFeatures, startFeatures } = await import('./features.ts')
-    return { mounted: mountFeatures(await startFeatures(agent), true) }
+    const services = await startFeatures(agent)
+    return { mounted: mountFeatures(services, true), modules: services.modules }
   }
   const fleet = new FleetChild(agent)
   const services = await startStore({ ...agent, fleet })
@@ -126,7 +125,7 @@ async function startHalves(agent: Omit<Agent, 'fleet'>): Promise<Halves> {
   await fleet.firstStart(FLEET_START_MS)
   return {
     mounted: mountStore(services, { features: fleet.mount(FLEET_OUTLINE) }, false),
-    prepareStop: async left => services.modules?.modules.prepareStop(left),
+    modules: services.modules,
   }
 }
 
@@ -169,7 +168,7 @@ function logServing({
 
 function stopOnSignal(
   { clock, logger }: Pick<Process, 'clock' | 'logger'>,
-  prepare: () => Promise<void>,
+  prepare: () => Promise<unknown>,
   stop: () => Promise<void>,
 ): void {
   let isStopping = false

@@ -66,6 +66,7 @@ export async function startAsEdge(config: Config, running: Process): Promise<Run
         config.tree.writes ? links.openStream(to, onStream) : onStream(null),
     }),
     serve: server => links.attachHttp(server),
+    resign: null,
     leave: async () => stopUpkeep(),
     finish: async () => edge.node.stopAwaitingLeader(),
     stop: edge.stop,

@@ -10,7 +10,8 @@
  * 5. with the setting `join`: requests to the agents of the cluster to add this node
  * 6. if a relay serves nginx meanwhile: the socket for nginx, once the node has caught up (`main/catch-up.ts`)
  *
- * On SIGTERM and SIGINT a leader first lets another node take over. Then the agent answers the requests that it has, while
+ * On SIGTERM and SIGINT the visitors of modules go to the relay (`modules/agent/stop.ts`), and a leader lets another node take over.
+ * Then the agent answers the requests that it has, while
  * gateways send new ones elsewhere (`http/shutdown.ts`). The node stops last, because those requests need it.
  *
  * An error in the Raft node ends the process at once, with nothing closed: see `fatalExit`.

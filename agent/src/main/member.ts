@@ -69,6 +69,7 @@ export async function startMember(config: Config, process: Process): Promise<Run
       publishMembers(config, node, context)
       stopJoining = joinCluster(config, context, agent)
     },
+    resign: () => raftNode.resignLeadership(RESIGN_TIMEOUT_MS),
     async leave() {
       stopJoining()
       await raftNode.resignLeadership(RESIGN_TIMEOUT_MS)

@@ -5,6 +5,7 @@ import { messageOf } from '../shared/lib/error-message.ts'
 import type { Logger } from '../shared/lib/logger.ts'
 import { SystemClock } from '../shared/os/clock.ts'
 import { parseHostPort, relaySocketPath } from '../shared/os/sockets.ts'
+import { VisitorSocket } from '../shared/os/visitor-socket.ts'
 import { type AgentLink, authenticatedLink, plainLink } from '../store/nginx/relay/agent-link.ts'
 import {
   type KnownMember,
@@ -13,6 +14,7 @@ import {
 } from '../store/nginx/relay/member-file.ts'
 import { type Relay, startRelay } from '../store/nginx/relay/relay-server.ts'
 import { type CredentialOwner, readCredentials } from '../store/peers/credentials.ts'
+import { HTTP_STREAM } from '../store/peers/stream.ts'
 import { StreamPool } from '../store/peers/stream-pool.ts'
 import { TlsConnector } from '../store/peers/tls-connector.ts'
 import { memberFileOf } from './member-file-path.ts'
@@ -20,7 +22,8 @@ import { memberFileOf } from './member-file-path.ts'
 /** The part of the configuration that the relay uses. */
 export interface RelaySettings extends Pick<Config, 'file' | 'nodes' | 'peers'> {
   readonly owner: CredentialOwner
-  readonly path: string
+  /** the setting `server.socket` */
+  readonly agentSocket: string
   readonly mode: number
   readonly memberFile: MemberFile
 }
@@ -33,7 +36,7 @@ export function relaySettingsOf(config: Config): RelaySettings {
       `${file}: server.socket is not set. Set it: the relay derives the path of its own socket from that setting`,
     )
   }
-  const socket = { path: relaySocketPath(server.socket), mode: server.socketMode }
+  const socket = { agentSocket: server.socket, mode: server.socketMode }
   const owner = { clusterId, nodeId }
   return { file, nodes, peers, owner, ...socket, memberFile: memberFileOf(config) }
 }
@@ -49,7 +52,9 @@ export interface PreparedRelay {
 
 /** @throws Error for the operator if the credentials are invalid */
 export function prepareRelay(settings: RelaySettings, logger: Logger): PreparedRelay {
-  const { file, peers, owner, path, mode } = settings
+  const { file, peers, owner, agentSocket, mode } = settings
+  const path = relaySocketPath(agentSocket)
+  const visitorSocket = new VisitorSocket(agentSocket)
   const connector = peers && new TlsConnector(readCredentials(peers, owner), owner)
   const linkTo = (member: KnownMember) =>
     connector === null ? plainLink(member) : peerLink(member, connector, logger)
@@ -58,7 +63,7 @@ export function prepareRelay(settings: RelaySettings, logger: Logger): PreparedR
     files: [file, ...credentialPaths(peers)],
     async start() {
       const members = memberSource(settings)
-      const relay = await startRelay({ path, mode, logger, linkTo, members })
+      const relay = await startRelay({ path, mode, visitorSocket, logger, linkTo, members })
       logger.info({ socket: path, peers: peers?.kind ?? 'unproven' }, 'standing by')
       return relay
     },
@@ -100,7 +105,8 @@ function peerLink(member: KnownMember, connector: TlsConnector, logger: Logger):
     log: (level, line) => logger[level]({}, line),
   })
   return authenticatedLink({
-    open: () => new Promise(resolve => pool.openStream(member.id, resolve)),
+    open: isOfMember =>
+      new Promise(resolve => pool.openStream(member.id, resolve, isOfMember ? HTTP_STREAM : '')),
     close: () => pool.close(),
   })
 }

@@ -25,7 +25,9 @@ export interface RunningNode {
   readonly forwarder: Forwarder | null
   /** Called once the HTTP server listens. */
   serve(http: HttpServer): void
-  /** The first step of stopping: a leader lets another node take over, and no new peer is accepted. */
+  /** A leader lets another node take over. All else goes on. Null on an edge. */
+  readonly resign: (() => Promise<void>) | null
+  /** The first step of stopping: it resigns, and no new peer is accepted. */
   leave(): Promise<void>
   /** Lets no request wait for a leader. Resolves when other agents have closed their streams, or after `graceMs`. */
   finish(graceMs: number): Promise<void>

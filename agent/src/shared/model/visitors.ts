@@ -24,3 +24,7 @@ export const STATUS_HEADER = 'x-raft-status'
 
 /** `private`: it runs, but offers nothing to visitors. `no-leader`: it runs, but this node knows no leader for its commands. */
 export type ModuleState = MachineState | 'private' | 'no-leader'
+
+/** Where a relay sends a visitor's request to the agent of another member, and the media type of that request and its response. */
+export const RELAYED_PATH = '/v1/cluster/machine-visits'
+export const RELAYED_TYPE = 'message/http'

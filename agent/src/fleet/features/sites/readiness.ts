@@ -4,7 +4,8 @@
  * A gateway's "loss" is how much of the site it fails to serve: nothing, a part, or all. A gateway
  * responds with 503 only if it knows another gateway with a smaller loss. So if all gateways have
  * the same fault, the load balancer keeps using all of them. While the agent is down, nginx itself
- * responds with 200: see nginx/snippets/raft-nginx/server.conf.
+ * responds with 200, unless the site has a module and no relay serves it: see
+ * nginx/snippets/raft-nginx/server.conf.
  */
 
 import { z } from 'zod'

@@ -19,6 +19,7 @@ import {
   notedFilePath,
   relaySocketPath,
   signsPath,
+  visitorSocketPath,
 } from '../../os/sockets.ts'
 import { RAISED_LIMITS } from '../config/raised-limits.ts'
 import {
@@ -117,6 +118,7 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ['socket', options.socket],
     ['forwarder', forwarderSocketPath(options.socket)],
     ['relay', relaySocketPath(options.socket)],
+    ['visitors', visitorSocketPath(options.socket)],
     ['keepalive', String(options.keepalive)],
     ['upstreams', [...peers].map(([id, server]) => upstream(id, server, options)).join('\n')],
     ['noted_file', notedFilePath(options.socket)],

@@ -17,6 +17,7 @@ import { Reports } from './agent/reports/reports.ts'
 import { FSM_ROUTE } from './agent/requests/fsm-route.ts'
 import { RouteCommands } from './agent/requests/route-commands.ts'
 import { LEADER_ROUTE } from './agent/requests/visitors/leader-route.ts'
+import { RELAYED_ROUTE } from './agent/requests/visitors/relayed-route.ts'
 import { VisitorServer } from './agent/requests/visitors/server.ts'
 import { Visitors } from './agent/requests/visitors/visitors.ts'
 import { ROUTES, type Service } from './agent/routes.ts'
@@ -25,7 +26,7 @@ import { Healing } from './agent/upkeep/healing.ts'
 export { createPluginHandler } from './agent/requests/plugin/plugin-routes.ts'
 
 export const MODULES = {
-  routes: [...ROUTES, ...DATA_ROUTES, ...LOG_ROUTES, FSM_ROUTE, LEADER_ROUTE],
+  routes: [...ROUTES, ...DATA_ROUTES, ...LOG_ROUTES, FSM_ROUTE, LEADER_ROUTE, RELAYED_ROUTE],
   start(agent) {
     if (agent.machine.kind !== 'keys') return null
     const sandbox = new Sandbox(agent, () => backupDirectoryOf(agent.ledger))

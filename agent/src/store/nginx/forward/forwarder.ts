@@ -279,7 +279,7 @@ export interface Forwarder {
   close(): Promise<void>
 }
 
-/** An agent exits within 2 s of its signal. */
+/** Once the visitors of its modules are served, an agent exits within 2 s. */
 const CLOSE_GRACE_MS = 1_200
 
 /** @throws Error if the path is too long for a unix socket, or another process listens on it */

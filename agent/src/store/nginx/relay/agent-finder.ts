@@ -43,12 +43,19 @@ export class AgentFinder {
     void this.#listMembers()
   }
 
-  /** Null if no agent can take the request within that time; at once if all of them refuse connections. */
-  async find(kind: 'read' | 'write', waitMs: number): Promise<MemberAgent | null> {
+  /**
+   * Null if no agent can take the request within that time; at once if all of them refuse connections.
+   * @param refusing those that a read must avoid
+   */
+  async find(
+    kind: 'read' | 'write',
+    waitMs: number,
+    refusing?: ReadonlySet<MemberAgent>,
+  ): Promise<MemberAgent | null> {
     const deadline = performance.now() + waitMs
     for (;;) {
       await this.#listMembers()
-      const agent = kind === 'read' ? this.#reader() : this.#leader()
+      const agent = kind === 'read' ? this.#reader(refusing) : this.#leader()
       this.#probe(agent === null ? URGENT_PROBE_MS : PROBE_MS)
       if (agent !== null) {
         this.#ticks ??= setInterval(() => this.#watchRequests(), PROBE_MS).unref()
@@ -81,11 +88,11 @@ export class AgentFinder {
     return highest(leaders, 'term')
   }
 
-  #reader(): MemberAgent | null {
+  #reader(refusing?: ReadonlySet<MemberAgent>): MemberAgent | null {
     const leader = this.#leader()
-    if (leader?.report?.servesReads) return leader
+    if (leader?.report?.servesReads && !refusing?.has(leader)) return leader
     if (this.#all().some(agent => agent.isAwaited)) return null
-    const serving = this.#all().filter(({ report }) => report?.servesReads)
+    const serving = this.#all().filter(agent => agent.report?.servesReads && !refusing?.has(agent))
     return highest(serving, 'appliedIndex')
   }
 

@@ -13,6 +13,8 @@ export interface RelayedRequest {
   /** name, value, name, value, … */
   readonly headers: readonly string[]
   readonly body: Buffer | null
+  /** It has the rights of this member, so no client may choose its target or headers. */
+  readonly isOfMember?: boolean
 }
 
 /** The head of the response; `unsent`: no byte has left this host; `lost`: the request may have been executed. */
@@ -27,7 +29,7 @@ export interface AgentLink {
 /** Streams of an authenticated connection to one member. */
 export interface MemberStreams {
   /** Null: the member cannot be reached. */
-  open(): Promise<Duplex | null>
+  open(isOfMember: boolean): Promise<Duplex | null>
   close(): void
 }
 
@@ -35,7 +37,7 @@ export interface MemberStreams {
 export function authenticatedLink(streams: MemberStreams): AgentLink {
   return {
     async send(relayed, signal) {
-      const stream = await streams.open()
+      const stream = await streams.open(relayed.isOfMember === true)
       if (stream !== null && !signal.aborted) {
         return deliver(relayed, { signal, createConnection: () => stream as Socket })
       }
@@ -61,7 +63,7 @@ export function plainLink({ address }: KnownMember): AgentLink {
 function deliver(relayed: RelayedRequest, way: RequestOptions): Promise<Delivery> {
   const { method, target: path, body } = relayed
   // X-Raft-Hop limits the request to the rights of a client, whatever connection carries it.
-  const headers = ['X-Raft-Hop', '1', ...relayed.headers]
+  const headers = [...(relayed.isOfMember ? [] : ['X-Raft-Hop', '1']), ...relayed.headers]
   if (body !== null) headers.push('Content-Length', String(body.length))
   return new Promise(resolve => {
     let failure: Delivery = 'unsent'

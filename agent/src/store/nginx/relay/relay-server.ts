@@ -5,6 +5,8 @@
  *                                              who is there,                           a stream of an authenticated
  *                                              who leads                               connection, or plain HTTP
  *
+ * The visitors of modules have a socket of their own: see `visitor-relay.ts`. The rest is about the store's port.
+ *
  * It changes neither request nor response, so the agent that answers checks tokens and keeps the promises of a read. If it
  * cannot help, it fails as an agent would. nginx then decides how long the client waits, and words the error:
  *
@@ -32,13 +34,17 @@ import {
   MISDIRECTED,
   waitUntilEmpty,
 } from '../../../shared/os/sockets.ts'
+import type { VisitorSocket } from '../../../shared/os/visitor-socket.ts'
 import { AgentFinder, type AgentFinderOptions } from './agent-finder.ts'
 import { type Delivery, endToEndHeaders, type RelayedRequest } from './agent-link.ts'
+import { VisitorRelay } from './visitor-relay.ts'
 
 export interface RelayOptions extends AgentFinderOptions {
   /** path and permissions of the unix socket on which nginx connects */
   readonly path: string
   readonly mode: number
+  /** without it, the visitors of modules are not relayed */
+  readonly visitorSocket?: VisitorSocket
   readonly logger: Logger
 }
 
@@ -68,7 +74,7 @@ const eventStreams = new WeakSet<ServerResponse>()
 
 /** @throws Error if the path is too long for a unix socket, or another process listens on it */
 export async function startRelay(options: RelayOptions): Promise<Relay> {
-  const { path, mode, logger } = options
+  const { path, mode, logger, visitorSocket } = options
   const finder = new AgentFinder(options)
   const connections = new Set<Socket>()
   const reads = new Set<ServerResponse>()
@@ -95,16 +101,20 @@ export async function startRelay(options: RelayOptions): Promise<Relay> {
       outgoing.destroy()
     })
   })
+  const visitors = visitorSocket && new VisitorRelay(visitorSocket, finder)
   await clearSocketPath(path)
+  await visitors?.open(mode)
   await listen(server, { path }, mode)
   return {
     async close() {
+      const visitorsLeft = visitors?.close()
       await closeListener(server)
       for (const outgoing of reads) if (!outgoing.headersSent || isWatch(outgoing)) cut(outgoing)
       const sweeps = setInterval(() => server.closeIdleConnections(), PAUSE_MS)
       await waitUntilEmpty(connections, CLOSE_GRACE_MS)
       clearInterval(sweeps)
       server.closeAllConnections()
+      await visitorsLeft
       finder.close()
     },
   }

@@ -197,8 +197,9 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'GET elsewhere': 'nrwma',
   'GET unknown': 'nrwma',
   'GET fsm': 'nrwma',
-  // No token counts here: the route refuses all but agents.
+  // No token counts here: these routes refuse all but agents.
   'POST machine-requests': 'nrwma',
+  'POST machine-visits': 'nrwma',
 }
 
 const sendToAgent = (): Promise<never> =>
@@ -217,6 +218,7 @@ const REQUESTS: ReadonlyMap<string, Request> = new Map([
   ['GET ui', { target: '/ui' }],
   ['GET fsm', { target: '/fsm/sql/query' }],
   ['POST machine-requests', { target: '/v1/cluster/machine-requests', body: '{}' }],
+  ['POST machine-visits', { target: '/v1/cluster/machine-visits', body: '{}' }],
   ['GET status', { target: '/status' }],
   ['GET watch', { target: '/v1/watch?prefix=' }],
   // Tokens stay on, since the requests after this one need them.

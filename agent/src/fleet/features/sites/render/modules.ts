@@ -15,6 +15,7 @@ import {
   directive,
   entry,
   ifBlock,
+  map,
   type Statements,
   when,
 } from '../../../compiler/output/directives.ts'
@@ -22,11 +23,12 @@ import { serverLine } from '../../../compiler/output/upstreams.ts'
 import { template, text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import { corsOf } from '../../../model/sites/cors.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import { modulesOf } from '../../../model/sites/modules.ts'
 import { knowsUser } from '../../../model/sites/parts.ts'
 import { limitsForAgent } from './connection-limit.ts'
 import type { SiteScope } from './context.ts'
 import { ALLOWED_ORIGIN } from './cors.ts'
-import { escapeForUrl } from './escapes.ts'
+import { escapeForUrl, escapeRegex } from './escapes.ts'
 import { FORWARDED_HOST } from './host-header.ts'
 import { http3Headers } from './http3.ts'
 import { type Header, headersOf, identityVariable, REMOVED, setHeaders } from './request-headers.ts'
@@ -114,6 +116,17 @@ export function passToAgent(target: Value, scope: SiteScope): Statements {
   ]
 }
 
+/** For the http block. `/readyz/SITE` in server.conf reads this variable. */
+export function markModuleSites(sites: readonly Pick<SiteScope, 'site' | 'names'>[]): Statements {
+  const entries = sites
+    .filter(({ site }) => [site, ...(site.paths ?? [])].some(part => modulesOf(part).length > 0))
+    .flatMap(({ names }) => names.map(name => entry(`~*^/readyz/${escapeRegex(name)}$`, 1)))
+  const note = comment(
+    'These sites are ready only while an agent or the relay takes their visitors.',
+  )
+  return when(entries.length > 0, map('$uri', 'rn_has_module', [note, ...entries]))
+}
+
 function agentUpstream({ cacheZone: prefix, visitorSocket }: SiteScope): Value {
   // No URL can have `^` in its host, so no site can name this block as its access service.
   const name = `${prefix}^modules`
@@ -121,8 +134,8 @@ function agentUpstream({ cacheZone: prefix, visitorSocket }: SiteScope): Value {
     serverLine(`unix:${visitorSocket}`, 'max_fails=0'),
     directive('keepalive', 64),
     directive('keepalive_requests', 1_000_000),
-    // The agent closes idle connections later.
-    directive('keepalive_timeout', '55s'),
+    // A stopping agent waits until nginx has closed its connections.
+    directive('keepalive_timeout', '1s'),
   ]
   const statements = [block('upstream', [verbatim(name)], lines)]
   return { source: name, definitions: [{ name: `upstream ${name}`, statements }] }

@@ -38,7 +38,7 @@ const BODY_BYTES_MAX = VISITOR_LIMITS.commandsBytes + 2 ** 21
 /** A longer response to a request of a batch is parked. */
 const BATCHED_BYTES_MAX = 32 * 1024
 
-const AGENTS_ONLY = refuse(403, 'NOT_A_MEMBER', 'this path is for the agents of the cluster')
+export const AGENTS_ONLY = refuse(403, 'NOT_A_MEMBER', 'this path is for the agents of the cluster')
 const VOTERS_ONLY = refuse(403, 'NOT_A_VOTER', 'only a voter may send the commands of a route')
 const BAD_HEAD = refuse(400, 'BAD_BODY', 'the first line of the body does not describe a request')
 
@@ -77,7 +77,7 @@ export const LEADER_ROUTE: RouteOf<{ readonly visitors: Visitors }> = {
   },
 }
 
-function isFromAgent({ peers }: Api, incoming: IncomingMessage): boolean {
+export function isFromAgent({ peers }: Api, incoming: IncomingMessage): boolean {
   const { socket, headers } = incoming
   if (cameThroughGateway(incoming)) return false
   if ((peers.edgeOf(socket) ?? peers.peerOf(socket)) !== null) return true

@@ -1,16 +1,19 @@
 /** The socket on which the sites of this host's nginx send their visitors. Like `server.socket`, only nginx's group can open it. */
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
+import type { Duplex } from 'node:stream'
+import { setTimeout as pause } from 'node:timers/promises'
 import type { Config } from '../../../../../../framework/config/config.ts'
-import type { Api } from '../../../../../../framework/http/exchange.ts'
+import { type Api, statusOrNull } from '../../../../../../framework/http/exchange.ts'
 import { isRefusal, type Problem, type Refusal } from '../../../../../../framework/http/reply.ts'
 import { latin1 } from '../../../../../../shared/os/buffers.ts'
 import {
+  acceptBacklog,
   clearSocketPath,
   closeListener,
   listen,
-  visitorSocketPath,
   waitUntilEmpty,
 } from '../../../../../../shared/os/sockets.ts'
+import { VisitorSocket } from '../../../../../../shared/os/visitor-socket.ts'
 import { LONG_REPLY_BYTES, noMemoryForReply } from '../../../../../http/reply-memory.ts'
 import { callerIdOf } from '../../../shared/caller-id.ts'
 import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
@@ -22,39 +25,70 @@ import { sendBody } from '../streams/send-body.ts'
 import { Bodies } from './bodies.ts'
 import { Connections } from './connections.ts'
 import { accessReply, BUSY, type VisitorReply, visitorReply } from './replies.ts'
+import { hasEvents } from './unfinished.ts'
 import { readVisit, type Visit } from './visit.ts'
 import type { Visitors } from './visitors.ts'
 
 const CLOSE_GRACE_MS = 1_000
+/** How long a starting agent leaves the visitors to the relay at most. */
+const START_WAIT_MS = 30_000
+const POLL_MS = 100
 
 export class VisitorServer {
   readonly #visitors: Visitors
-  readonly #settings: Config['server']
+  /** Null on a host without nginx. */
+  readonly #socket: VisitorSocket | null
+  readonly #mode: number
   readonly #connections = new Connections()
   readonly #bodies = new Bodies()
   readonly #replies = new Shares(VISITOR_LIMITS.repliesBytes)
   /** A `Set` would keep finished requests in memory: see `ShortLived`. */
   readonly #unanswered = { size: 0 }
   #server: Server | null = null
+  #hasSocket = false
+  #isLeaving = false
 
-  constructor(visitors: Visitors, settings: Config['server']) {
+  constructor(visitors: Visitors, { socket, socketMode }: Config['server']) {
     this.#visitors = visitors
-    this.#settings = settings
+    this.#socket = socket === null ? null : new VisitorSocket(socket)
+    this.#mode = socketMode
   }
 
-  /** Does nothing on a host without nginx. */
+  get takesVisitors(): boolean {
+    return this.#server !== null && !this.#isLeaving
+  }
+
+  /** While the relay serves the visitors, they stay there until this agent can serve them as well. */
   async open(api: Api): Promise<void> {
-    const { socket, socketMode } = this.#settings
-    if (socket === null) return
-    const path = visitorSocketPath(socket)
-    await clearSocketPath(path)
-    if (api.closing.aborted) return
     // nginx closes idle connections.
     const server = createServer({ maxHeaderSize: VISITOR_LIMITS.headBytes, keepAliveTimeout: 0 })
     server.maxConnections = VISITOR_LIMITS.connections
     server.on('request', (incoming, outgoing) => void this.#serve(api, incoming, outgoing))
     this.#server = server
-    await listen(server, { path }, socketMode)
+    const socket = this.#socket
+    if (socket === null) return
+    await clearSocketPath(socket.next)
+    await listen(server, { path: socket.next }, this.#mode)
+    const end = performance.now() + START_WAIT_MS
+    const isReady = () => statusOrNull(api)?.ready && !this.#visitors.isStarting
+    while (!isReady() && performance.now() < end && (await socket.isRelayed())) await pause(POLL_MS)
+    if (this.#isLeaving) return
+    await socket.take()
+    this.#hasSocket = true
+  }
+
+  /** Serves a request that the relay of a member has brought. */
+  accept(connection: Duplex): void {
+    this.#server?.emit('connection', connection)
+  }
+
+  /** Leads new visitors to the relay. The open connections are served until nginx closes them. */
+  async leave(): Promise<void> {
+    this.#isLeaving = true
+    if (!this.#hasSocket || this.#server === null) return
+    this.#hasSocket = false
+    await this.#socket?.handOver()
+    await acceptBacklog(this.#server)
   }
 
   async close(): Promise<void> {
@@ -65,11 +99,17 @@ export class VisitorServer {
   }
 
   async #serve(api: Api, incoming: IncomingMessage, outgoing: ServerResponse): Promise<void> {
+    const { unfinished } = this.#visitors
+    unfinished.addConnection(incoming.socket)
     this.#unanswered.size++
     try {
       const visit = readVisit(incoming)
       if (isRefusal(visit)) return send(outgoing, visitorReply(problemOf(visit), incoming))
       const answer = await this.#answer(api, visit, outgoing)
+      // nginx must keep no connection to a stopping agent, and a stream may end during a stop.
+      if (!this.takesVisitors || ('stream' in answer && answer.stream))
+        outgoing.shouldKeepAlive = false
+      if (hasEvents(answer)) unfinished.dropConnection(incoming.socket)
       const isUnavailable = 'code' in answer && (answer.status === 503 || answer.status === 429)
       if (visit.isAccess) send(outgoing, accessReply(answer, incoming))
       // A browser's `EventSource` gives up for good after an error status, but reconnects after a network error. So the agent closes

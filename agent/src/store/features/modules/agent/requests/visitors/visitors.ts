@@ -32,6 +32,7 @@ import { LeaderBatches } from './batches.ts'
 import type { EndedRoute } from './leader-protocol.ts'
 import { BUSY } from './replies.ts'
 import { LeaderLink } from './to-leader.ts'
+import { Unfinished } from './unfinished.ts'
 import type { Visit } from './visit.ts'
 
 const RETRY_MS = 50
@@ -56,6 +57,7 @@ interface Usage {
 }
 
 export class Visitors {
+  readonly unfinished = new Unfinished()
   readonly #modules: Modules
   readonly #usage = new WeakMap<Module, Usage>()
   readonly #link = new LeaderLink()
@@ -63,6 +65,12 @@ export class Visitors {
 
   constructor(modules: Modules) {
     this.#modules = modules
+  }
+
+  /** Whether requests would have to wait for a module. */
+  get isStarting(): boolean {
+    const starts = ({ module }: { module: Module }) => module.state === 'starting'
+    return !this.#modules.isReadable || this.#modules.deployed().some(starts)
   }
 
   /** For the health of sites. */
@@ -103,9 +111,11 @@ export class Visitors {
     const { budget } = this.#usageOf(module)
     const share = budget.take(asking.client.holder, weightOf(asking.request, asking.client))
     if (share === null) return BUSY
+    this.unfinished.requests++
     try {
-      return await ask(module)
+      return this.unfinished.addBodyOf(await ask(module))
     } finally {
+      this.unfinished.requests--
       share.release()
     }
   }

@@ -1,0 +1,130 @@
+/**
+ * Passes the visitors of modules to another member while the agent on this host is away. `VisitorSocket` leads nginx here.
+ *
+ * A request travels whole, as `message/http` (RFC 9112, 10.1) in the body of a request of this member. The other agent serves
+ * it like one of its own nginx, and returns the bytes of its response. So the caller is the one that this host's nginx has
+ * named, and no header of a visitor is read by the store's API.
+ *
+ * What must never happen: a request that may have run is sent again. An agent says 200 before it runs one, so any other
+ * status is a refusal, such as the 404 of a release before 1.7.0. Without a status, the visitor gets nginx's 502.
+ */
+
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import { buffer } from 'node:stream/consumers'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { RELAYED_PATH, RELAYED_TYPE } from '../../../shared/model/visitors.ts'
+import { endWithWorker, WORKER_HEADER } from '../../../shared/nginx/old-workers.ts'
+import {
+  CONNECTIONS_MAX,
+  clearSocketPath,
+  closeListener,
+  listen,
+  waitUntilEmpty,
+} from '../../../shared/os/sockets.ts'
+import type { VisitorSocket } from '../../../shared/os/visitor-socket.ts'
+import type { AgentFinder } from './agent-finder.ts'
+import { endToEndHeaders } from './agent-link.ts'
+import type { MemberAgent } from './member-agent.ts'
+
+const HEAD_BYTES_MAX = 64 * 1024
+/** What fits into a request to an agent, with its head. That agent has a lower limit. */
+const BODY_BYTES_MAX = 1024 * 1024 - 2 * HEAD_BYTES_MAX
+/** Of all requests that wait for a response. */
+const BODIES_BYTES_MAX = 64 * 1024 * 1024
+/** So long after the agent has left, requests wait for it if no other member takes them. */
+const RESTART_MS = 10_000
+const PAUSE_MS = 100
+const CLOSE_GRACE_MS = 5_000
+
+export class VisitorRelay {
+  readonly #socket: VisitorSocket
+  readonly #finder: AgentFinder
+  readonly #server = createServer({ maxHeaderSize: HEAD_BYTES_MAX })
+  readonly #closing = new AbortController()
+  /** Without watchers, whose clients connect again. */
+  readonly #open = { size: 0 }
+  #bodiesBytes = 0
+
+  constructor(socket: VisitorSocket, finder: AgentFinder) {
+    this.#socket = socket
+    this.#finder = finder
+    this.#server.maxConnections = CONNECTIONS_MAX
+    this.#server.on('request', (incoming, outgoing) => {
+      this.#serve(incoming, outgoing).catch(() => outgoing.destroy())
+    })
+  }
+
+  async open(mode: number): Promise<void> {
+    await clearSocketPath(this.#socket.ofRelay)
+    await listen(this.#server, { path: this.#socket.ofRelay }, mode)
+    void this.#socket.standIn(this.#closing.signal)
+  }
+
+  async close(): Promise<void> {
+    this.#closing.abort()
+    await closeListener(this.#server)
+    this.#socket.removeLink()
+    await waitUntilEmpty(this.#open, CLOSE_GRACE_MS)
+    this.#server.closeAllConnections()
+  }
+
+  async #serve(incoming: IncomingMessage, outgoing: ServerResponse): Promise<void> {
+    const { socket, headers } = incoming
+    const left = new AbortController()
+    socket.once('close', () => left.abort())
+    if (headers.accept?.includes('text/event-stream'))
+      endWithWorker(incoming, socket, () => socket.destroy())
+    else {
+      this.#open.size++
+      socket.once('close', () => this.#open.size--)
+    }
+    // nginx has read the whole body, so it always sends the length.
+    const length = Number(headers['content-length'] ?? 0)
+    if (length > BODY_BYTES_MAX) return refuse(outgoing, 413)
+    if (this.#bodiesBytes + length > BODIES_BYTES_MAX) return refuse(outgoing, 503)
+    this.#bodiesBytes += length
+    try {
+      const response = await this.#send(await messageOf(incoming), left.signal)
+      if (response === null || response.destroyed) socket.destroy()
+      else response.on('error', () => socket.destroy()).pipe(socket)
+    } finally {
+      this.#bodiesBytes -= length
+    }
+  }
+
+  /** Asks the leader first, which has every acknowledged write. @returns null if there is no response */
+  async #send(body: Buffer, signal: AbortSignal): Promise<IncomingMessage | null> {
+    const headers = ['Host', 'raft-nginx', 'Content-Type', RELAYED_TYPE]
+    const request = { method: 'POST', target: RELAYED_PATH, headers, body, isOfMember: true }
+    const deadline = (this.#socket.linkedAt ?? Date.now()) + RESTART_MS
+    const refusing = new Set<MemberAgent>()
+    while (!signal.aborted) {
+      const agent = await this.#finder.find('read', 0, refusing)
+      if (agent === null) {
+        if (Date.now() > deadline) break
+        refusing.clear()
+        await sleep(PAUSE_MS)
+        continue
+      }
+      const delivery = await agent.send(request, signal)
+      if (delivery === 'lost') break
+      if (delivery !== 'unsent' && delivery.statusCode === 200) return delivery
+      if (delivery !== 'unsent') delivery.resume()
+      refusing.add(agent)
+    }
+    return null
+  }
+}
+
+/** With `Connection: close`, nginx keeps no connection to the relay, and is back at the agent with its next request. */
+async function messageOf(incoming: IncomingMessage): Promise<Buffer> {
+  // The id of nginx's worker means nothing on another host.
+  const fields = [...endToEndHeaders(incoming, WORKER_HEADER), 'Connection', 'close']
+  const lines = fields.map((text, at) => (at % 2 === 0 ? `${text}: ` : `${text}\r\n`))
+  const head = `${incoming.method} ${incoming.url} HTTP/1.1\r\n${lines.join('')}\r\n`
+  return Buffer.concat([Buffer.from(head, 'latin1'), await buffer(incoming)])
+}
+
+function refuse(outgoing: ServerResponse, status: number): void {
+  outgoing.req.resume().once('end', () => outgoing.writeHead(status, { Connection: 'close' }).end())
+}
