@@ -9,6 +9,7 @@ import { until } from '../../../../../scripts/lib/until.ts'
 import { requireConfig, sendAsNode } from '../../../../src/cli/local-agent.ts'
 import { LEADER_PATH } from '../../../../src/store/features/modules/agent/requests/visitors/leader-protocol.ts'
 import { CALM, startCluster } from '../../../cluster/harness.ts'
+import { throughRelay } from '../../../cluster/through-relay.ts'
 import { longTest } from '../../../tier.ts'
 import { Operator } from './deployed.ts'
 import { checkCases, type Place, rowsOf, VISITOR } from './route-table/cases.ts'
@@ -68,6 +69,9 @@ t.test('in test()', t => {
 
 t.test('at the leader', t => checkCases(t, atLeader, newRun))
 t.test('at a follower', t => checkCases(t, atFollower, newRun))
+t.test('through the relay', t =>
+  throughRelay(cluster, other, () => checkCases(t, siteAt(other), newRun)),
+)
 
 t.test('at an edge, where a late command is a problem', async t => {
   t.equal(await lateCommandIn(cluster), null, 'voters have none')
