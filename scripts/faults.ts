@@ -34,6 +34,7 @@ usage: npm run faults -- --minutes M [--seed S] [--nodes N] [--edges N] [--only 
   known to have failed. No node may report a difference.
   With a database, an increment is a transfer between accounts and starts a timer, each version has a migration, and
   bits of the file are flipped. The sum must hold on every node, and each timer and migration must count once.
+  A GET route stores orders with two commands: each command counts at most once, and both if the order was acknowledged.
   As root, each node gets its own network namespace and disk. Otherwise all nodes use loopback, and the output
   lists the faults that were not possible.
 

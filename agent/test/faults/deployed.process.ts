@@ -47,6 +47,7 @@ for (const form of sized<readonly Form[]>(['database'], FORMS)) {
     t.ok(module.version > sized(1, 2), `version ${module.version} runs at the end`)
     if (form !== 'database') return
     t.ok(module.flippedBits > 0, 'bits were flipped')
+    t.ok(module.orders > 10, 'a route with two commands has stored orders')
     t.ok(Number(module.audits) > 20, 'the sum was checked during the run')
     t.ok(Number(module.timers) >= module.acknowledged, 'each transfer had a timer')
   })

@@ -31,6 +31,7 @@ import { type AuditFigures, Audits } from './deployed/audits.ts'
 import { type CounterFigures, DeployedCounters } from './deployed/counters.ts'
 import { Deployments, type Form } from './deployed/deployments.ts'
 import { ModuleNodes } from './deployed/nodes.ts'
+import { Orders } from './deployed/orders.ts'
 import { diskOf } from './disk-places.ts'
 import { Clocks, FaultTargets } from './fault-targets.ts'
 import { checkDatabases, checkLinearizable, checkLogs, converge, lastReads } from './final.ts'
@@ -97,6 +98,8 @@ interface ModuleFigures extends CounterFigures, Partial<AuditFigures> {
   /** number of its processes that were killed */
   readonly killed: number
   readonly flippedBits: number
+  /** acknowledged requests to the route with two commands */
+  readonly orders: number
 }
 
 export interface MixedReport {
@@ -326,7 +329,8 @@ class MixedRun {
     const { form } = this.#options
     const { killedModules: killed = 0, flippedBits = 0 } = this.#targets ?? {}
     const figures = { ...module.counters.figures, ...this.#clients?.audits?.figures }
-    return { form, version: module.nodes.version, killed, flippedBits, ...figures }
+    const orders = this.#clients?.orders?.count ?? 0
+    return { form, version: module.nodes.version, killed, flippedBits, orders, ...figures }
   }
 
   async #checkFiles({ hosts }: Agents): Promise<void> {
@@ -369,6 +373,7 @@ class AllClients {
   readonly staleReads: StaleReads
   readonly module: { readonly counters: DeployedCounters; readonly nodes: ModuleNodes } | null
   readonly audits: Audits | null
+  readonly orders: Orders | null
   #running: readonly Promise<void>[] = []
   isOver = false
 
@@ -385,9 +390,12 @@ class AllClients {
       () => this.#registers.keys,
       () => agents.hosts,
     )
-    this.audits = deployments?.form === 'database' ? new Audits(context, agents) : null
+    const clockLeapt = (since: number): boolean => clocks?.leapt(since) ?? false
+    const hasDatabase = deployments?.form === 'database'
+    this.audits = hasDatabase ? new Audits(context, agents) : null
+    this.orders = hasDatabase ? new Orders(context, agents, clockLeapt) : null
     this.module = deployments && {
-      counters: new DeployedCounters(context, since => clocks?.leapt(since) ?? false),
+      counters: new DeployedCounters(context, clockLeapt),
       nodes: new ModuleNodes(context, agents),
     }
   }
@@ -395,7 +403,7 @@ class AllClients {
   async begin(): Promise<void> {
     await this.#bank.open()
     const all = [this.#registers, this.#counters, this.#sets, this.#bank, this.locks, this.watches]
-    const ofModule = [this.module?.counters, this.module?.nodes, this.audits]
+    const ofModule = [this.module?.counters, this.module?.nodes, this.audits, this.orders]
     this.#running = [...all, this.staleReads, ...ofModule].flatMap(each => each?.start() ?? [])
     for (const run of this.#running) {
       run.catch(error =>
@@ -414,6 +422,7 @@ class AllClients {
 
   async checkModule(): Promise<void> {
     this.module?.counters.check(await this.module.nodes.converge())
+    await this.orders?.check()
   }
 
   check(shown: Parameters<typeof lastReads>[0]): void {

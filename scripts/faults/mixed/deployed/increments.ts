@@ -18,7 +18,11 @@ export interface Sent {
  * @param counted the ids of all counters
  * @returns one text for each kind of fault
  */
-export function miscounted(sent: readonly Sent[], counted: readonly string[]): string[] {
+export function miscounted(
+  sent: readonly Sent[],
+  counted: readonly string[],
+  what = 'increments',
+): string[] {
   const times = new Map<string, number>()
   for (const id of counted) times.set(id, (times.get(id) ?? 0) + 1)
   const faults = new Map<string, string[]>()
@@ -29,10 +33,10 @@ export function miscounted(sent: readonly Sent[], counted: readonly string[]): s
   }
   for (const each of sent) {
     const fault = faultOf(each, times.get(each.id) ?? 0)
-    if (fault !== null) note(`${each.fate} increments ${fault}`, each.id)
+    if (fault !== null) note(`${each.fate} ${what} ${fault}`, each.id)
     times.delete(each.id)
   }
-  for (const id of times.keys()) note('increments that nobody has sent', id)
+  for (const id of times.keys()) note(`${what} that nobody has sent`, id)
   return [...faults].map(([fault, ids]) => `${fault}: ${ids.length}, such as ${ids[0]}`)
 }
 

@@ -24,3 +24,16 @@ export interface Audit {
   /** the version of each migration that has run, in their order */
   readonly migrated: readonly number[]
 }
+
+/** The response of the route `GET /order`. */
+export interface Receipt {
+  /** Its query before the first command has found the order that the client has named, if any. */
+  readonly sawEarlier: boolean
+  /** Its query after the first command has found that command's row. */
+  readonly sawOwn: boolean
+}
+
+/** The rows that the two commands of that route store. */
+export function stepsOf(order: string): readonly [ordered: string, paid: string] {
+  return [`${order} ordered`, `${order} paid`]
+}

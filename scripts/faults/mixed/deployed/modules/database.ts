@@ -1,11 +1,21 @@
 /**
  * The counters as accounts in a database. An increment is a transfer of 1 from a random payer, and returns the new balance.
- * Its timer makes another transfer, and so does the migration that each version adds.
+ * Its timer makes another transfer, and so does the migration that each version adds. A route stores orders, with two commands.
  */
 
 import { randomInt } from 'node:crypto'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { Hono } from 'hono'
 import { type Database, defineMachine } from 'raft-nginx/machine'
-import { ARCHIVED, type Audit, DORMANT_BALANCE, OPENING_BALANCE, PAYERS } from './books.ts'
+import {
+  ARCHIVED,
+  type Audit,
+  DORMANT_BALANCE,
+  OPENING_BALANCE,
+  PAYERS,
+  type Receipt,
+  stepsOf,
+} from './books.ts'
 import { end, type Increment } from './counters.ts'
 
 const TIMER_MS_MAX = 3_000
@@ -19,6 +29,8 @@ const SCHEMA = `
   CREATE INDEX by_payee ON transfers (payee);
   CREATE TABLE timers (name TEXT PRIMARY KEY, due INTEGER, effects INTEGER NOT NULL);
   CREATE TABLE receipts (slot INTEGER PRIMARY KEY, content BLOB);
+  CREATE TABLE steps (step TEXT NOT NULL);
+  CREATE INDEX by_step ON steps (step);
   CREATE TABLE migrated (version INTEGER);
   CREATE TABLE archive (content TEXT);
   INSERT INTO archive VALUES ('${ARCHIVED}');
@@ -93,6 +105,9 @@ export function machineOf(version: number): { readonly name: string } {
         withdraw(db, 'fees', null)
         deposit(db, 'fees')
       },
+      store(db, { step }: { step: string }) {
+        db.prepare('INSERT INTO steps VALUES (?)').run(step)
+      },
     },
     queries: {
       count: (db, { counter }: { counter: string }) => balanceOf(db, counter),
@@ -108,6 +123,20 @@ export function machineOf(version: number): { readonly name: string } {
         migrated: db.prepare('SELECT version FROM migrated').pluck().all() as number[],
       }),
       archive: db => db.prepare('SELECT content FROM archive').pluck().get(),
+      has: (db, { step }: { step: string }) =>
+        db.prepare('SELECT 1 FROM steps WHERE step = ?').get(step) !== undefined,
+      steps: db => db.prepare('SELECT step FROM steps').pluck().all(),
     },
+    routes: ({ commands, queries }) =>
+      new Hono().get('/order', async c => {
+        const { id = '', earlier, waitMs } = c.req.query()
+        const [ordered, paid] = stepsOf(id)
+        const sawEarlier = !earlier || (await queries.has(c, { step: stepsOf(earlier)[1] }))
+        await commands.store(c, { step: ordered })
+        const sawOwn = await queries.has(c, { step: ordered })
+        await sleep(Number(waitMs))
+        await commands.store(c, { step: paid })
+        return c.json({ sawEarlier, sawOwn } satisfies Receipt)
+      }),
   })
 }
