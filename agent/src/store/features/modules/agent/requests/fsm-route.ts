@@ -33,6 +33,7 @@ import { runHandler } from '../../../../http/admission.ts'
 import { isFsmRead } from '../../../../http/edge-requests.ts'
 import { HOP_BY_HOP } from '../../../../http/hop-by-hop.ts'
 import { limitSendTime } from '../../../../http/listener.ts'
+import { asLogIndex } from '../../../../raft/types.ts'
 import { callerIdOf } from '../../shared/caller-id.ts'
 import { locationForClient } from '../../shared/machine-host.ts'
 import type { PassedCaller } from '../../shared/protocol.ts'
@@ -40,7 +41,7 @@ import type { Module } from '../module.ts'
 import type { Modules } from '../modules.ts'
 import { collected, replyOf, sendOrStream } from './fsm-replies.ts'
 import type { Client } from './requests.ts'
-import { askHere, type Visitors } from './visitors/visitors.ts'
+import { APPLY_MS, askHere, type Visitors } from './visitors/visitors.ts'
 
 const PREFIX = '/fsm/'
 
@@ -143,6 +144,9 @@ async function serve(
   const own = await askHere(module, asking)
   const answer =
     own === OUTCOME_PROBLEMS['not-leader'] ? await visitors.askLeader(api, module, asking) : own
+  // The response has this node's name and the leader's index, which the node's next response must not fall behind.
+  if (isRead && 'index' in answer && (answer !== own || answer.hasWritten))
+    await api.node.waitApplied(asLogIndex(answer.index), APPLY_MS)
   const reply = replyOf(api, incoming, answer)
   const { location } = reply.headers
   if (location)

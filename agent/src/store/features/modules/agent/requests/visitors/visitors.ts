@@ -37,7 +37,7 @@ import type { Visit } from './visit.ts'
 
 const RETRY_MS = 50
 /** How long the response to a write waits for this node to apply it. */
-const APPLY_MS = 1_000
+export const APPLY_MS = 1_000
 
 /** A request, and who waits for its answer. */
 export interface Asking {
