@@ -4,7 +4,7 @@ import { z } from 'zod'
 import { query, THROUGH_GATEWAY } from '../../../../../framework/http/operation.ts'
 import { type Refusal, refuse } from '../../../../../framework/http/reply.ts'
 import {
-  FOR_ADMINS,
+  FOR_MONITORS,
   firstFault,
   parseQuery,
   type Request,
@@ -20,8 +20,9 @@ import {
 import { maySeeOutput, type Service } from '../routes.ts'
 import { logsQuery, OWN_LOGS_PATH } from './logs.ts'
 
+/** As for the list of modules. `maySeeOutput` then decides. */
 const COMMON = {
-  ...FOR_ADMINS,
+  ...FOR_MONITORS,
   needsKeys: true,
   tag: 'cluster',
   forEdges: true,
