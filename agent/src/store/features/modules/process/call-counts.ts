@@ -1,13 +1,12 @@
 /** Counts the calls of each handler for the metrics, and notices a handler that fails for everybody. */
 
 import type { WebApp } from '../../../../machine/contract/api.ts'
-import { Rejection } from '../../../../machine/contract/rejection.ts'
 import { Histogram } from '../../../../shared/lib/histogram.ts'
 import { CALL_SECONDS, type CallCounts, entryFor, FAILING } from '../shared/call-counts.ts'
 import { type CallerId, callerIdOf, isVisitor } from '../shared/caller-id.ts'
-import type { Call } from './calls.ts'
+import type { Handler } from '../shared/handler-note.ts'
+import type { PassedRequest } from '../shared/protocol.ts'
 import { realNow } from './real-clocks.ts'
-import type { Proposed, Queried, Ticket } from './runner.ts'
 
 /** `rejected` says nothing about the handler's health: the request was bad, or the cluster has not served it. */
 export type Verdict = 'done' | 'rejected' | 'failed'
@@ -53,24 +52,10 @@ export function countCall(
     tally.isFailing = true
 }
 
-/** For a command or query. Those of a timer are a part of its own call. */
-export function countWork(
-  { handler, callerId, ms }: Ticket & { readonly ms: number },
-  outcome: Proposed | Queried,
-): void {
-  if (handler === undefined || handler.timer || typeof outcome === 'string') return
-  countCall(handler.name, ms, verdictOf(outcome), callerId)
-}
-
-function verdictOf(outcome: Exclude<Proposed | Queried, string>): Verdict {
-  if ('thrown' in outcome) return outcome.thrown instanceof Rejection ? 'rejected' : 'failed'
-  return 'kind' in outcome.value && outcome.value.kind === 'rejected' ? 'rejected' : 'done'
-}
-
 /** For a route, up to the head of its response. */
 export async function countRoute(
   app: WebApp,
-  { route, request }: Call,
+  { route, request }: { readonly route: Handler; readonly request: PassedRequest },
   run: () => Promise<Response>,
 ): Promise<Response> {
   const start = realNow()

@@ -12,13 +12,14 @@
 import { AsyncResource } from 'node:async_hooks'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { NotServing } from '../../../../framework/store-api/node-api.ts'
+import { Rejection } from '../../../../machine/contract/rejection.ts'
 import { SystemClock } from '../../../../shared/os/clock.ts'
 import type { Result } from '../../../engines/state-machine.ts'
 import { Batching } from '../../../node/batching.ts'
 import type { CallerId } from '../shared/caller-id.ts'
 import type { Handler } from '../shared/handler-note.ts'
 import type { Appended, NewBatch, View } from '../shared/protocol.ts'
-import { countWork } from './call-counts.ts'
+import { countCall, type Verdict } from './call-counts.ts'
 import type { Command, ModuleRoutes, ModuleState, Present, Query } from './module-state.ts'
 import { realNow } from './real-clocks.ts'
 import { noteRunning } from './running-handler.ts'
@@ -408,4 +409,15 @@ function bytesOf({ proposal, outcome }: Done): number {
 function proposedOf(outcome: Result | Thrown, index: Appended): Proposed {
   if ('thrown' in outcome) return typeof index === 'number' ? outcome : 'refused'
   return typeof index === 'number' ? { value: outcome, index } : index
+}
+
+/** For a command or query. Those of a timer are a part of its own call. */
+function countWork({ handler, callerId, ms }: Work, outcome: Proposed | Queried): void {
+  if (handler === undefined || handler.timer || typeof outcome === 'string') return
+  countCall(handler.name, ms, verdictOf(outcome), callerId)
+}
+
+function verdictOf(outcome: Exclude<Proposed | Queried, string>): Verdict {
+  if ('thrown' in outcome) return outcome.thrown instanceof Rejection ? 'rejected' : 'failed'
+  return 'kind' in outcome.value && outcome.value.kind === 'rejected' ? 'rejected' : 'done'
 }
