@@ -58,6 +58,8 @@ export class Ledger {
     if (writes && index > (this.committed.at(-1)?.index ?? 0)) {
       this.committed.push({ index, returned: reply.returned })
     }
+    // A GET route that writes stays on its node, but shows the leader's index.
+    if (writes && what.startsWith('GET ')) return
     const shown = this.#shown.get(node) ?? new Shown()
     this.#shown.set(node, shown)
     const floor = shown.see(index, reply)

@@ -20,7 +20,6 @@ import {
 } from '../../../../../framework/http/read-write.ts'
 import {
   isRefusal,
-  OUTCOME_PROBLEMS,
   outcomeReply,
   quote,
   type Refusal,
@@ -33,7 +32,6 @@ import { runHandler } from '../../../../http/admission.ts'
 import { isFsmRead } from '../../../../http/edge-requests.ts'
 import { HOP_BY_HOP } from '../../../../http/hop-by-hop.ts'
 import { limitSendTime } from '../../../../http/listener.ts'
-import { asLogIndex } from '../../../../raft/types.ts'
 import { callerIdOf } from '../../shared/caller-id.ts'
 import { locationForClient } from '../../shared/machine-host.ts'
 import type { PassedCaller } from '../../shared/protocol.ts'
@@ -41,7 +39,7 @@ import type { Module } from '../module.ts'
 import type { Modules } from '../modules.ts'
 import { collected, replyOf, sendOrStream } from './fsm-replies.ts'
 import type { Client } from './requests.ts'
-import { APPLY_MS, askHere, type Visitors } from './visitors/visitors.ts'
+import { askHere, type Visitors } from './visitors/visitors.ts'
 
 const PREFIX = '/fsm/'
 
@@ -141,12 +139,7 @@ async function serve(
   }
   const closing = outgoing ?? socketOfRead(exchange, client)
   const asking = { request, client, outgoing: closing, token: head.token }
-  const own = await askHere(module, asking)
-  const answer =
-    own === OUTCOME_PROBLEMS['not-leader'] ? await visitors.askLeader(api, module, asking) : own
-  // The response has this node's name and the leader's index, which the node's next response must not fall behind.
-  if (isRead && 'index' in answer && (answer !== own || answer.hasWritten))
-    await api.node.waitApplied(asLogIndex(answer.index), APPLY_MS)
+  const answer = await (isRead ? visitors.ask(api, module, asking) : askHere(module, asking))
   const reply = replyOf(api, incoming, answer)
   const { location } = reply.headers
   if (location)

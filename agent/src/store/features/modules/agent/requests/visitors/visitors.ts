@@ -37,7 +37,7 @@ import type { Visit } from './visit.ts'
 
 const RETRY_MS = 50
 /** How long the response to a write waits for this node to apply it. */
-export const APPLY_MS = 1_000
+const APPLY_MS = 1_000
 
 /** A request, and who waits for its answer. */
 export interface Asking {
@@ -87,18 +87,24 @@ export class Visitors {
     return new Map(states)
   }
 
-  serve(api: Api, { name, kind, consistency, isAccess }: Visit, asking: Asking): Promise<Answer> {
+  serve(api: Api, { name, consistency, isAccess }: Visit, asking: Asking): Promise<Answer> {
     return this.withinShare(name, asking, async module => {
       const early = consistency && (await consistencyProblem(api, consistency))
-      if (early !== null) return early
-      const own = kind === 'read' ? await askHere(module, asking) : null
-      const isServed = own !== null && own !== OUTCOME_PROBLEMS['not-leader']
-      const answer = isServed ? own : await this.askLeader(api, module, asking)
-      // A page that reads after its write expects to see it.
-      if ('index' in answer && !isAccess && (!isServed || answer.hasWritten))
-        await api.node.waitApplied(asLogIndex(answer.index), APPLY_MS)
-      return answer
+      return early ?? this.ask(api, module, asking, !isAccess)
     })
+  }
+
+  /**
+   * Runs a read here, unless it moves, and a write on the leader.
+   * @param awaitsCopy the answer waits until this node has its writes, since a page that reads next expects to see them
+   */
+  async ask(api: Api, module: Module, asking: Asking, awaitsCopy = true): Promise<Answer> {
+    const own = asking.client.kind === 'read' ? await askHere(module, asking) : null
+    const isServed = own !== null && own !== OUTCOME_PROBLEMS['not-leader']
+    const answer = isServed ? own : await this.askLeader(api, module, asking)
+    if ('index' in answer && awaitsCopy && (!isServed || answer.hasWritten))
+      await api.node.waitApplied(asLogIndex(answer.index), APPLY_MS)
+    return answer
   }
 
   async withinShare(
