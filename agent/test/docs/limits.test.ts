@@ -621,6 +621,21 @@ const VISITORS: Readonly<Record<string, string>> = {
   'streamed responses to forwarded requests, on one node': count(VISITOR_LIMITS.leaderStreams),
   "a visitor's wait for a leader": time(VISITOR_LIMITS.leaderWaitMs),
   "time until the leader's response to a visitor begins": time(VISITOR_LIMITS.leaderResponseMs),
+  'cookies that an access service sets in one response': count(
+    constantIn('fleet/features/sites/render', 'COOKIES_MAX'),
+  ),
+  "a stopping agent's wait for its visitors' requests": time(
+    constantIn('store/features/modules/agent/stop.ts', 'DRAIN_MS'),
+  ),
+  'time after an agent has left in which the relay lets visitors wait for any agent': time(
+    constantIn('store/nginx/relay/visitor-relay.ts', 'RESTART_MS'),
+  ),
+  "visitors' bodies in one relay": bytes(
+    constantIn('store/nginx/relay/visitor-relay.ts', 'BODIES_BYTES_MAX'),
+  ),
+  "visitors' connections to one relay, with watchers": count(
+    constantIn('shared/os/sockets.ts', 'CONNECTIONS_MAX'),
+  ),
   'time of `authenticate`': time(VISITOR_LIMITS.authenticateMs),
 }
 

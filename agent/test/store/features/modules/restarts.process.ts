@@ -14,7 +14,13 @@ import { throughRelay, untilAgentHasVisitors } from '../../../cluster/through-re
 import { Served } from '../../../fleet/features/sites/served.ts'
 import { sized } from '../../../tier.ts'
 import { Operator } from './deployed.ts'
-import { MARKS_MODULE, marksSites, RestartVisitors, TALLY_MODULE, visit } from './restart-visitors.ts'
+import {
+  MARKS_MODULE,
+  marksSites,
+  RestartVisitors,
+  TALLY_MODULE,
+  visit,
+} from './restart-visitors.ts'
 
 t.setTimeout(600_000)
 
