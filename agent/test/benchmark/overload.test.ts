@@ -65,6 +65,6 @@ t.test("the table shows a single refusal, and does not judge etcd's figures", as
   t.strictSame(cellsOf('refused, of 2,000'), ['0', '7', '0', 'holds'])
   t.strictSame(cellsOf('refused, of as many'), ['', '', '', ''])
   t.strictSame(cellsOf('refused at half'), ['0.1', '', '0', '**missed**'])
-  t.strictSame(cellsOf('accepted at 3 times'), ['0.80', '', '≥ 0.75', 'holds'])
+  t.strictSame(cellsOf('at 3 times the capacity: accepted'), ['0.80', '', '≥ 0.75', 'holds'])
   t.strictSame(cellsOf('elections'), ['0', '1', '0', 'holds'])
 })

@@ -21,7 +21,7 @@ t.test('a note is checked and bounded', async t => {
     const note = new NoteFile()
     writeSync(note.fd, text)
     note.trim()
-    t.hasStrict(fstatSync(note.fd), { size: 1024, nlink: 0 })
+    t.hasStrict(fstatSync(note.fd), { size: 65 * 1024, nlink: 0 })
     t.strictSame(note.close(), handler, JSON.stringify(text.slice(0, 60)))
   }
 })
