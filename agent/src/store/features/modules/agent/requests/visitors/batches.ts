@@ -114,9 +114,9 @@ export class LeaderBatches {
       token,
       isWanted: () =>
         [...unanswered.values()].some(({ client }) => !client.patience.connection.destroyed),
-      read: incoming => {
+      read: (incoming, onHeard) => {
         isRefused = incoming.statusCode !== 200 || incoming.headers[ANSWER_HEADER] === undefined
-        return isRefused ? finished(incoming.resume()) : readAnswers(incoming, onAnswer)
+        return isRefused ? finished(incoming.resume()) : readAnswers(incoming, onAnswer, onHeard)
       },
     })
     this.#underWay -= unanswered.size
@@ -128,7 +128,10 @@ export class LeaderBatches {
 async function readAnswers(
   incoming: IncomingMessage,
   onAnswer: (answer: BatchAnswer) => void,
+  onHeard: () => void,
 ): Promise<void> {
-  for await (const line of createInterface({ input: incoming }))
+  for await (const line of createInterface({ input: incoming })) {
+    onHeard()
     for (const answer of JSON.parse(line) as BatchAnswer[]) onAnswer(answer)
+  }
 }

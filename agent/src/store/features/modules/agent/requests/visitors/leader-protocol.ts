@@ -4,6 +4,7 @@
  *
  *     a request    The response is the module's. This is all that release 1.6 knows.
  *     a batch      Many requests. The response has a line of `BatchAnswer`s whenever some are answered.
+ *                  An empty list only shows that the agent is alive.
  *     { parked }   Fetches a response that was too long for a batch, or is a stream.
  */
 import { z } from 'zod'

@@ -1,5 +1,6 @@
 /** Takes the requests that other agents send with `batches.ts` or `to-leader.ts`. They are never passed on again. */
 import type { IncomingMessage, ServerResponse } from 'node:http'
+import { finished } from 'node:stream'
 import type { z } from 'zod'
 import { cameThroughGateway, isLocal } from '../../../../../../framework/http/access.ts'
 import type { Api, Exchange } from '../../../../../../framework/http/exchange.ts'
@@ -37,6 +38,8 @@ import { askHere, type Visitors } from './visitors.ts'
 const BODY_BYTES_MAX = VISITOR_LIMITS.commandsBytes + 2 ** 21
 /** A longer response to a request of a batch is parked. */
 const BATCHED_BYTES_MAX = 32 * 1024
+/** How often a node that has lost the leadership shows that it still works on a batch. Its sender would give up otherwise. */
+const SIGN_OF_LIFE_MS = 500
 
 export const AGENTS_ONLY = refuse(403, 'NOT_A_MEMBER', 'this path is for the agents of the cluster')
 const VOTERS_ONLY = refuse(403, 'NOT_A_VOTER', 'only a voter may send the commands of a route')
@@ -124,6 +127,10 @@ function serveBatch(
     else outgoing.write(line)
   }
   if (unanswered === 0) flush()
+  const signs = setInterval(() => {
+    if (unanswered > 0 && api.node.status().role !== 'leader') outgoing.write('[]\n')
+  }, SIGN_OF_LIFE_MS)
+  finished(outgoing, () => clearInterval(signs))
   let end = 0
   for (const [at, { bytes, ...head }] of requests.entries()) {
     end += bytes

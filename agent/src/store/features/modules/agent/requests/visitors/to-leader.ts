@@ -26,7 +26,7 @@ import { ANSWER_HEADER, LEADER_PATH } from './leader-protocol.ts'
 /** A longer response is streamed. */
 const COLLECTED_BYTES_MAX = 2 ** 20
 const CHECK_MS = 500
-/** A node that has handed its leadership over still answers its last requests. */
+/** A node that has handed its leadership over still answers its last requests. It may be silent for so long. */
 const REPLACED_MS = 2_000
 
 export interface Forwarded {
@@ -47,7 +47,8 @@ interface Post {
   isWanted(): boolean
   /** True once the client has got the head of a streamed response. The time limit then no longer applies. */
   hasAnswer?(): boolean
-  read(incoming: IncomingMessage): Promise<void>
+  /** @param onHeard call it for each sign that the other agent still works on the request */
+  read(incoming: IncomingMessage, onHeard: () => void): Promise<void>
 }
 
 export class LeaderLink {
@@ -146,7 +147,7 @@ export async function postToLeader(
 ): Promise<Problem | null> {
   const { line, body, token, read } = post
   const late = new AbortController()
-  const timer = whenLate(api, leader, post, () => late.abort())
+  const { timer, onHeard } = whenLate(api, leader, post, () => late.abort())
   const sent = {
     method: 'POST',
     path: LEADER_PATH,
@@ -154,7 +155,7 @@ export async function postToLeader(
     maxHeaderSize: VISITOR_LIMITS.headBytes,
     signal: late.signal,
     isForClient: true as const,
-    read,
+    read: (incoming: IncomingMessage) => read(incoming, onHeard),
   }
   const parts = [Buffer.from(`${JSON.stringify(line)}\n`), Buffer.from(body, 'latin1')]
   try {
@@ -169,20 +170,25 @@ export async function postToLeader(
 }
 
 /**
- * Calls `giveUp` at the time limit, soon after another node has become the leader, or when no client waits any more. So a leader
- * that hangs holds up no request for long. The closed connection also tells the leader that the clients have left.
+ * Calls `giveUp` at the time limit, when the node has been replaced as the leader and is silent, or when no client waits any more.
+ * So a leader that hangs holds up no request for long. The closed connection also tells the leader that the clients have left.
  */
 function whenLate(
   { node }: Api,
   { id }: AgentAddress,
   { isWanted, hasAnswer }: Post,
   giveUp: () => void,
-): NodeJS.Timeout {
+): { readonly timer: NodeJS.Timeout; onHeard(): void } {
   let leftMs: number = VISITOR_LIMITS.leaderResponseMs
-  return setInterval(() => {
+  let silentMs = 0
+  const timer = setInterval(() => {
     if (hasAnswer?.()) return
     leftMs -= CHECK_MS
-    if ((node.status().leader ?? id) !== id) leftMs = Math.min(leftMs, REPLACED_MS)
-    if (leftMs <= 0 || !isWanted()) giveUp()
+    if (silentMs > 0 || (node.status().leader ?? id) !== id) silentMs += CHECK_MS
+    if (leftMs <= 0 || silentMs > REPLACED_MS || !isWanted()) giveUp()
   }, CHECK_MS)
+  const onHeard = (): void => {
+    silentMs = 0
+  }
+  return { timer, onHeard }
 }
