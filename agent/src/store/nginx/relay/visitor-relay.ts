@@ -33,6 +33,8 @@ const BODY_BYTES_MAX = 1024 * 1024 - 2 * HEAD_BYTES_MAX
 const BODIES_BYTES_MAX = 64 * 1024 * 1024
 /** So long after the agent has left, requests wait for it if no other member takes them. */
 const RESTART_MS = 10_000
+/** Later, too, a request waits so long for agents that are slow to report. It does not wait if all refuse connections. */
+const BUSY_MS = 5_000
 const PAUSE_MS = 100
 const CLOSE_GRACE_MS = 5_000
 
@@ -98,19 +100,29 @@ export class VisitorRelay {
     const request = { method: 'POST', target: RELAYED_PATH, headers, body, isOfMember: true }
     const deadline = (this.#socket.linkedAt ?? Date.now()) + RESTART_MS
     const refusing = new Set<MemberAgent>()
-    while (!signal.aborted) {
-      const agent = await this.#finder.find('read', 0, refusing)
-      if (agent === null) {
-        if (Date.now() > deadline) break
-        refusing.clear()
-        await sleep(PAUSE_MS)
-        continue
-      }
+    for (;;) {
+      const agent = await this.#nextAgent(refusing, deadline, signal)
+      if (agent === null || signal.aborted) return null
       const delivery = await agent.send(request, signal)
-      if (delivery === 'lost') break
+      if (delivery === 'lost') return null
       if (delivery !== 'unsent' && delivery.statusCode === 200) return delivery
       if (delivery !== 'unsent') delivery.resume()
       refusing.add(agent)
+    }
+  }
+
+  /** Until the deadline, agents that have refused the request are asked again. */
+  async #nextAgent(
+    refusing: Set<MemberAgent>,
+    deadline: number,
+    signal: AbortSignal,
+  ): Promise<MemberAgent | null> {
+    while (!signal.aborted) {
+      if (Date.now() > deadline) return this.#finder.find('read', BUSY_MS, refusing)
+      const agent = await this.#finder.find('read', 0, refusing)
+      if (agent !== null) return agent
+      refusing.clear()
+      await sleep(PAUSE_MS)
     }
     return null
   }
