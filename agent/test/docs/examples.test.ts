@@ -56,6 +56,20 @@ ${seats.replace('export default', 'export const seats =')}
 ${tally.replace('export default', 'export const tally =')}
 ${declarations}
 
+// As in files of their own, these name the type that authenticate returns.
+type User = { name: string }
+const userCommands = { me: (_db: Database, _: unknown, { caller }: WriteContext<User>) => caller.auth?.name }
+const userQueries = { who: (_db: Database, _: unknown, { caller }: ReadContext<User>) => caller.auth?.name }
+const userRoutes = (_: RoutesContext<typeof userCommands, unknown, unknown, User>) => new Hono()
+export const users = defineMachine({
+  name: 'users',
+  migrations: [],
+  authenticate: ({ headers }) => ({ name: headers.from ?? '' }),
+  commands: userCommands,
+  queries: userQueries,
+  routes: userRoutes,
+})
+
 export const shop = defineMachine({
   name: 'shop',
   ${inDefinition('readonly migrations').split('\n')[0]},

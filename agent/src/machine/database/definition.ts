@@ -17,6 +17,10 @@ import type { Database } from './sql-types.ts'
 /** SQL with any number of statements, or a function that is not async. */
 export type Migration = string | ((db: Database) => unknown)
 
+/**
+ * `Auth` is also inferred from the handlers and the routes. TypeScript checks those with annotated parameters before it
+ * has read `authenticate`, and would refuse a `WriteContext<User>` while `Auth` is still unknown.
+ */
 export interface DatabaseDefinition<Schemas, Commands, Queries, Auth>
   extends ForVisitors<
     NoInfer<(keyof Commands & string) | QueryNames<Queries>> | `/${string}`,
@@ -40,11 +44,9 @@ export interface DatabaseDefinition<Schemas, Commands, Queries, Auth>
   /** Schemas for arguments, such as zod's, by the name of the command or query. Without one, arguments are not checked. */
   readonly schemas?: Schemas & Readonly<Record<string, Schema>>
   /** `POST /fsm/<name>/<command>`, with the arguments as JSON. A command is one transaction, and is not async. */
-  readonly commands: Commands &
-    Handlers<Database, NoInfer<Schemas>, [context: WriteContext<NoInfer<Auth>>]>
+  readonly commands: Commands & Handlers<Database, NoInfer<Schemas>, [context: WriteContext<Auth>]>
   /** `GET /fsm/<name>/<query>?a=b`, or `POST /fsm/<name>/<query>/query` with JSON. A query only reads, and is not async. */
-  readonly queries?: Queries &
-    Handlers<Database, NoInfer<Schemas>, [context: ReadContext<NoInfer<Auth>>]>
+  readonly queries?: Queries & Handlers<Database, NoInfer<Schemas>, [context: ReadContext<Auth>]>
   /**
    * Async functions that `after` starts on the leader. Each runs at least once. Write them below the commands and queries.
    * @example
@@ -68,7 +70,9 @@ export interface DatabaseDefinition<Schemas, Commands, Queries, Auth>
    * routes: ({ commands }) =>
    *   new Hono().get('/:code', async c => c.redirect(await commands.follow(c, c.req.param())))
    */
-  readonly routes?: (context: NoInfer<RoutesContext<Commands, Queries, Schemas, Auth>>) => WebApp
+  readonly routes?: (
+    context: RoutesContext<NoInfer<Commands>, NoInfer<Queries>, NoInfer<Schemas>, Auth>,
+  ) => WebApp
   /** Commands with which a deployment tries the code, and which it undoes. They skip the schemas, so write out the defaults. */
   readonly samples?: readonly NoInfer<Sample<Commands, Schemas>>[]
 }
