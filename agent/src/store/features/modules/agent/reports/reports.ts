@@ -227,7 +227,7 @@ function problemsOfHandlers({ output, records }: Module, nowMs: number): Found[]
 }
 
 function problemsOfState(
-  { upkeep, output, findings }: Module,
+  { upkeep, output, findings, records }: Module,
   { deployment, head }: Current,
 ): Found[] {
   const kind = head.database ? 'database' : 'memory'
@@ -241,7 +241,7 @@ function problemsOfState(
   }
   const failing = output.timers?.failing.map(({ name }) => name).join(', ')
   if (failing) {
-    const remedy = 'They are tried again. See the errors in "raft-nginx machine show"'
+    const remedy = `They are tried again. Read the errors with "raft-nginx machine logs ${records.name}"`
     found.push(['timers', `has timers or actions that fail: ${failing}`, remedy])
   }
   if (output.hasLossySnapshot)
