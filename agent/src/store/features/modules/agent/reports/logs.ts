@@ -32,7 +32,12 @@ const BYTES_MAX = { MEMBER: 4 * 2 ** 20, EDGE: 2 ** 19 }
 
 export const logsQuery = z.object({
   name: z.string().regex(MACHINE_NAME).optional(),
-  limit: z.coerce.number().int().min(0).max(LOG_LINES.max).default(LOG_LINES.default),
+  limit: z
+    .string()
+    .regex(/^\d{1,15}$/, 'must be a whole number')
+    .transform(Number)
+    .pipe(z.int().max(LOG_LINES.max))
+    .default(LOG_LINES.default),
   after: z
     .string()
     .regex(/^[^,:]+:\d{1,15}(?:,[^,:]+:\d{1,15})*$/, 'must be a list of LOG:NUMBER')
@@ -63,7 +68,8 @@ export class Logs {
       edges: {
         name: 'machine-logs',
         timeoutMs: TIMEOUT_MS,
-        question: json => logsQuery.parse(json),
+        question: json =>
+          logsQuery.extend({ limit: z.int().min(0).max(LOG_LINES.max) }).parse(json),
         own: query => ofEdges([this.own(query)], query),
         parse: parseEdgePart,
         merge: ofEdges,
