@@ -64,7 +64,7 @@ const userRoutes = (_: RoutesContext<typeof userCommands, unknown, unknown, User
 export const users = defineMachine({
   name: 'users',
   migrations: [],
-  authenticate: ({ headers }) => ({ name: headers.from ?? '' }),
+  authenticate: ({ headers }) => ({ name: headers['from'] ?? '' }),
   commands: userCommands,
   queries: userQueries,
   routes: userRoutes,

@@ -27,7 +27,7 @@ const { base } = await realAgent(t)
 const STORED = 3
 /** These checks contact backends or read the leader's disk. */
 const ONLINE =
-  /^(?:BACKEND_ONLY_HTTP2|BACKEND_NOT_TRUSTED|NO_HEALTHY_BACKEND|LINK_NOT_FOLLOWED|INDEX_IS_SCRIPT)/
+  /^(?:BACKEND_ONLY_HTTP2|BACKEND_NOT_TRUSTED|NO_HEALTHY_BACKEND|LINK_NOT_FOLLOWED|INDEX_IS_SCRIPT|MACHINE_UNAVAILABLE)/
 /** These checks compare a site with the stored ones. */
 const WITH_NEIGHBOURS = /^(?:REDIRECT_LOOP|PHP_SETTINGS_SHARED)/
 
@@ -96,7 +96,10 @@ t.test('every way in gives the same findings', async t => {
       flags.every(({ remedy }) => remedy),
       'with a remedy',
     )
-    const withoutBackends = ONLINE.test(expected) ? '' : expected
+    const withoutBackends = expected
+      .split(', ')
+      .filter(finding => !ONLINE.test(finding))
+      .join(', ')
     t.equal(codesOf(own(unguarded)), withoutBackends, 'the API without guards')
     t.equal(codesOf(own(offline)), WITH_NEIGHBOURS.test(expected) ? '' : withoutBackends, '--check')
   }
