@@ -1,4 +1,5 @@
 /** Visitors who never try a request again, for the tests of restarts. Each command has a name, so a doubled one shows. */
+import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { type IncomingMessage, type RequestOptions, request } from 'node:http'
 import { createInterface } from 'node:readline'
@@ -87,6 +88,8 @@ export class RestartVisitors {
   readonly #seen = new Map<Gateway, number>()
   readonly #isStopped = new AbortController()
   readonly #running: Promise<void>[]
+  /** Several of these may visit the same database in turn. */
+  readonly #run = randomUUID().slice(0, 8)
   #names = 0
 
   /** @param slowMs how long the slow routes take */
@@ -130,7 +133,7 @@ export class RestartVisitors {
 
   async #repeat(to: Gateway, line: string): Promise<void> {
     while (!this.#isStopped.signal.aborted) {
-      const name = `${line} ${this.#names++}`
+      const name = `${line} ${this.#run}-${this.#names++}`
       const body = line.startsWith('POST') ? JSON.stringify({ name }) : ''
       const { status, text } = await visit(to, line, { headers: { 'X-Name': name }, body }).catch(
         error => ({ status: 0, text: String(error) }),
