@@ -168,6 +168,8 @@ t.test('no command writes past the streams of its context', async t => {
     // Outside of main/cli, these print only their own constants, or what is on this host.
     './fleet/features/certificates/dns/hook-main.ts',
     './fleet/features/certificates/dns/tools.ts',
+    // No command: `test()` prints an author's error in the author's own test.
+    './machine/database/test-module.ts',
     './main/cli/program.ts',
     './main/cli/raft-nginx.ts',
     './main/process.ts',
