@@ -80,11 +80,13 @@ const WARM = [
  * Large chunks for which no command waits, and that of a state machine's process, whose V8 flags rule a cache out. Their code
  * cache would add over 200 kB to the package.
  */
-const UNCACHED = /^(?:openapi\.built|s3|module-main)-/
+const UNCACHED = /^(?:openapi\.built|s3|agent|module-main)-/
 /** Likewise the chunks that contain one of these files. */
 const UNCACHED_SOURCES = [
   // Only certificates and backups load these.
   /node_modules\/(?:@peculiar|@smithy|@aws-sdk|age-encryption|node-forge|bowser)\//,
+  // Only agents load this.
+  /node_modules\/prom-client\//,
   // Only deployments and a module's process load these.
   /node_modules\/acorn\//,
   /\/machine\/database\/(?:session|test-module)\.ts$/,
