@@ -9,7 +9,10 @@ import { gatewayUrl, type NodePlace } from '../../../../../scripts/lib/layout.ts
 import { kill, start, stop } from '../../../../../scripts/lib/operations.ts'
 import { CALM, startCluster, type TestCluster } from '../../../cluster/harness.ts'
 
-t.setTimeout(180_000)
+t.setTimeout(300_000)
+
+/** These clusters have no relay, and on a busy host an agent can take longer to start than nginx usually waits. */
+const PATIENT = { waitMs: 60_000 }
 
 interface Row {
   readonly line: string
@@ -115,7 +118,7 @@ async function differences({ nodes }: TestCluster, phase: string): Promise<strin
 
 for (const writeMode of ['proxy', 'redirect'] as const) {
   t.test(`write mode ${writeMode}`, async t => {
-    const cluster = await startCluster(t, { writeMode })
+    const cluster = await startCluster(t, { ...PATIENT, writeMode })
     t.strictSame(await differences(cluster, 'quiet'), [])
     for (const phase of ['election', 'another']) {
       const leader = await cluster.leader()
@@ -129,8 +132,8 @@ for (const writeMode of ['proxy', 'redirect'] as const) {
 }
 
 t.test('a blocking query waits on while its agent restarts', async t => {
-  // On a busy host a restart can take longer than nginx usually waits, and an election can fail a write.
-  const { nodes, place } = await startCluster(t, { waitMs: 60_000 }, CALM)
+  // On a busy host an election can fail a write.
+  const { nodes, place } = await startCluster(t, PATIENT, CALM)
   const [node, other] = nodes as [NodePlace, NodePlace]
   const watched = (at: NodePlace) => `${gatewayUrl(at)}/v1/kv/watched?raw`
   const write = async (at: NodePlace, body: string) => {

@@ -80,7 +80,8 @@ t.test("the client's own tests", { skip }, async t => {
 })
 
 t.test('locks are kept while every agent is killed and restarted', { skip }, async t => {
-  const cluster = await startCluster(t)
+  // Without a relay, nginx must wait for an agent that starts slowly on a busy host.
+  const cluster = await startCluster(t, { waitMs: 60_000 })
   const program = join(temporaryDirectory(t), 'hold-lock')
   await buildGo('hold-lock.go', program)
   const holders = cluster.nodes.map(node => new LockHolder(program, node))
