@@ -38,6 +38,10 @@ export const ACCEPTED: Readonly<Record<string, readonly RegExp[]>> = {
   ],
   '1.4.0': [WRITES_IN_FLIGHT],
   '1.5.0': [WRITES_IN_FLIGHT],
+  '1.6.0': [
+    // The pin cannot look into `NoInfer<…>`, which now wraps the type arguments instead. `routes` gets the same object.
+    /^raft-nginx\/machine defineMachine\(arguments\)\.1\.routes\(arguments\)\.1: computed type vanished; now object$/,
+  ],
 }
 
 /** What `promtool check metrics` says of released names. These are gauges of prom-client. */
