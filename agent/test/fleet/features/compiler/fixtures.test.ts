@@ -42,10 +42,14 @@ t.test('sites define no variable that the rules or the snippets define', async t
   const ofOthers = definedIn([...others, ...readTemplates().values()])
   t.ok(ofSites.has('rn_dollar') && ofOthers.has('rn_fwd_for'), 'finds definitions')
   // Whoever needs a dollar sign defines this one, always alike.
-  t.strictSame(
-    [...ofSites].filter(name => ofOthers.has(name) && name !== 'rn_dollar'),
-    [],
+  const twice = [...ofSites].filter(name => ofOthers.has(name) && name !== 'rn_dollar')
+  // This one has a default for gateways without sites, which must come before the generated files.
+  t.strictSame(twice, ['rn_has_module'])
+  const withDefault = [...readTemplates().values()].filter(text =>
+    definedIn([text]).has('rn_has_module'),
   )
+  t.equal(withDefault.length, 1)
+  t.match(withDefault[0], /^map "" \$rn_has_module \{ \}$.*^include \S+\/rules-http\.conf;$/ms)
 })
 
 // nginx refuses a configuration with an unknown variable.
