@@ -22,7 +22,6 @@ import {
 import { untilFromMemory } from './servers/agents.ts'
 import { familyOf } from './servers/cluster.ts'
 import { inSession, requireNginx, type Session, startCluster } from './session.ts'
-import { compile } from './sites/fleet.ts'
 
 export const USAGE = `Measures reads that nginx answers from its own memory, and compares them with a static file of the same size
 and with reads that nginx passes to the agent. All use the same nginx with one worker. Only compare figures of the
@@ -72,8 +71,6 @@ async function measure(session: Session, options: Values<typeof OPTIONS>): Promi
     writeFileSync(join(root, 'key', keyAt(at)), JSON.stringify({ [keyAt(at)]: value }))
   }
   await fill(node.gatewayPort, keys, keyAt, value)
-  // A reload during the load would close its connections.
-  await compile({ nodes: [node], node }, [])
   await untilFromMemory(node)
   const results = await inRounds(KINDS, repetitions, ({ name, query, port }) =>
     session.load.runWithoutErrors(name, {

@@ -30,7 +30,6 @@ import type { Aim, Cluster, Target } from './servers/cluster.ts'
 import { findEtcd, startEtcd } from './servers/etcd.ts'
 import { startBeforeEtcd } from './servers/nginx.ts'
 import { inSession, requireNginx, type Session, within } from './session.ts'
-import { compile } from './sites/fleet.ts'
 
 export const USAGE = `Measures what happens when clients send more writes than the cluster can handle, beside etcd behind nginx. It takes
 about 4 minutes. First, 2,000 clients write at the same moment: keys, and commands of a module with a database.
@@ -161,11 +160,8 @@ async function measureAgents(
     writeMode: ways[0]?.writeMode ?? 'proxy',
     nginx,
   })
-  const { nodes } = cluster
   const leader = await cluster.leaderNode()
   await deployAccounts(session, leader)
-  // A reload during the load would close its connections.
-  if (nginx) await compile({ nodes, node: leader }, [])
   const term = async () =>
     (await until('the leader responds', async () => agentStatus(await cluster.leaderNode()))).term
   const columns: Column[] = []

@@ -14,10 +14,12 @@ import {
   type Shape,
 } from '../lib/layout.ts'
 import { hasMemory, nginxProgram, useNewestNginx } from '../lib/matrix.ts'
-import { down, type UpOptions, up } from '../lib/operations.ts'
+import { down, type UpOptions, upWithRules } from '../lib/operations.ts'
 import { childrenOf, runningPid, withDescendants } from '../lib/processes.ts'
+import { until } from '../lib/until.ts'
 import { LoadProcess } from './load/job.ts'
 import type { commonOptions, Values } from './options.ts'
+import { workersOf } from './servers/workers.ts'
 
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP']
 
@@ -105,7 +107,10 @@ export interface ClusterOptions extends Partial<Shape>, Pick<UpOptions, 'setting
   readonly site?: (node: NodePlace, at: number) => string
 }
 
-/** Starts a cluster as `scripts/cluster up` does. */
+/**
+ * Starts a cluster as `scripts/cluster up` does. It returns when the workers from before the compiler's first reload have exited,
+ * because they would close the connections of a load.
+ */
 export async function startCluster(
   session: Session,
   { build = ROOT, site, settings = {}, nodeArgs = [], ...shape }: ClusterOptions,
@@ -122,7 +127,10 @@ export async function startCluster(
     writeFileSync(join(node.prefix, 'sites/bench.conf'), site(node, at))
   }
   session.teardown(() => down(directory))
-  await up(place, { settings, nodeArgs })
+  await upWithRules(place, { settings, nodeArgs })
+  const { nginx, workers = 1 } = place.shape
+  for (const node of nginx ? place.nodes : [])
+    await until('the old workers have exited', () => workersOf(node).length === workers)
   return place as Awaited<ReturnType<typeof startCluster>>
 }
 

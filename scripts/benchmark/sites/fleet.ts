@@ -9,10 +9,11 @@ import { buildOf } from '../../lib/builds.ts'
 import { CLI_PROGRAM, compilerServer } from '../../lib/compiler-server.ts'
 import { gatewayServer } from '../../lib/gateway-server.ts'
 import { agentUrl, type NodePlace } from '../../lib/layout.ts'
-import { childrenOf, commandLine, type Server } from '../../lib/processes.ts'
+import { commandLine, type Server } from '../../lib/processes.ts'
 import { relayServer } from '../../lib/relay-server.ts'
 import { until } from '../../lib/until.ts'
 import { writeRules } from '../rules/fleet.ts'
+import { workersOf } from '../servers/workers.ts'
 import { type ClusterOptions, type Session, startCluster } from '../session.ts'
 import { pidOf, type WebServer } from './plain.ts'
 
@@ -53,12 +54,6 @@ export async function compile(
   await until('the old workers have exited', () =>
     nodes.flatMap(workersOf).every(pid => !commandLine(pid).includes('is shutting down')),
   )
-}
-
-export function workersOf(node: NodePlace): number[] {
-  const children = childrenOf(pidOf(gatewayServer(node)))
-  // A cache manager that has just been forked still has its master's title.
-  return children.filter(pid => commandLine(pid).includes('worker process'))
 }
 
 export function helpersOf(node: NodePlace): Readonly<Record<string, Server>> {
