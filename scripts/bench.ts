@@ -9,6 +9,7 @@
  *     client.ts    single requests, and many keys
  *     host.ts      hardware, CPU time and memory
  *     figures.ts   medians, tables, and the figures in benchmarks.md
+ *     readme.ts    the figures that the READMEs take from there
  */
 
 import { runProgram } from './lib/command-line.ts'

@@ -3,16 +3,9 @@
 import { agentPid } from '../lib/agent-server.ts'
 import { UsageError } from '../lib/command-line.ts'
 import { timeOf } from './client.ts'
-import {
-  cutOffCore,
-  killFeeders,
-  letFeedersLie,
-  type Outcome,
-  restartAll,
-  visit,
-} from './edges/faults.ts'
 import { command, Fleet, HOSTS_MAX } from './edges/fleet.ts'
 import { type Cost, measureSpread, type Spread } from './edges/spread.ts'
+import { visit } from './edges/visitors.ts'
 import { figure, lineBreaks, table, thousands, writeFigures } from './figures.ts'
 import { describeSetup, memoryOf, setupText } from './host.ts'
 import {
@@ -28,8 +21,8 @@ import {
 } from './options.ts'
 import { inSession, requireNginx, type Session } from './session.ts'
 
-export const USAGE = `Grows a fleet of edges, and measures what they cost the core and how soon they have a write. Then kills the feeders,
-cuts the core off, restarts all edges, and lets feeders lie. Takes about 30 minutes and 6 GB of memory.
+export const USAGE = `Grows a fleet of edges, and measures what they cost the core and how soon they have a write.
+Takes about 15 minutes and 6 GB of memory.
 The exit status is 1 if a figure is not as it must be, although the host had CPU time to spare.
 
 usage: scripts/bench edges [options]
@@ -40,16 +33,11 @@ usage: scripts/bench edges [options]
   --round-trip-ms N     of every link (default 100)
   --seconds N           time of writing 10 keys a second; 350 a second take a sixth of it (default 60)
   --fast-up-to N        the most edges that get 350 writes a second (default 100)
-  --outage-seconds N    time without the core (default 600)
-  --only LIST           writes, faults (default: both, each with a fleet of its own)
-  --faults-with N       number of edges for the faults (default 300)
-  --write-docs          write the tables into scripts/benchmark/reports.md
+  --only LIST           writes, the only part
+  --write-docs          write the table into agent/docs/reference/benchmarks.md
   --base-port N         first of 2,800 loopback ports (default 24000)
 ${COMMON_HELP}
 `
-
-const PART_NAMES = ['writes', 'faults'] as const
-const PARTS = { writes: measureSizes, faults: measureFaults }
 
 const OPTIONS = {
   ...commonOptions(24_000),
@@ -59,9 +47,7 @@ const OPTIONS = {
   roundTripMs: option(whole(0, 1_000), 100),
   seconds: option(whole(1, 3_600), 60),
   fastUpTo: option(whole(0, 1_000), 100),
-  faultsWith: option(whole(2, 1_000), 300),
-  outageSeconds: option(whole(1, 86_400), 600),
-  only: option(listOf(oneOf(PART_NAMES)), PART_NAMES),
+  only: option(listOf(oneOf(['writes'], { faults: 'scripts/test --only store/edges' })), []),
   writeDocs: FLAG,
 }
 type Options = Values<typeof OPTIONS>
@@ -69,9 +55,6 @@ type Options = Values<typeof OPTIONS>
 const MUST = { leaderRatio: 1.05, p99Ms: 1_000, memoryMb: 100 }
 /** If the cores are busier than this, a missed p99 is blamed on this host and not on the tree. */
 const BUSY_SHARE_MAX = 0.9
-
-/** Fleet and twin each write two entries every 15 s, at different moments: one renews a job's lock, one compares the data. */
-const PHASE_ENTRIES = 2
 
 interface Sized {
   readonly size: number
@@ -94,29 +77,20 @@ export async function main(args: readonly string[]): Promise<number> {
   const options = readOptions(OPTIONS, args)
   if (options.sizes.some((size, at) => size < (options.sizes[at - 1] ?? options.hosts)))
     throw new UsageError('--sizes must rise, and begin with --hosts or more')
-  if (options.faultsWith <= options.hosts)
-    throw new UsageError('--faults-with must be more than --hosts')
-  let status = 0
-  for (const name of options.only)
-    status = Math.max(status, await inSession(options, session => measure(session, name, options)))
-  return status
+  return inSession(options, measure)
 }
 
-async function measure(
-  session: Session,
-  name: keyof typeof PARTS,
-  options: Options,
-): Promise<number> {
+async function measure(session: Session, options: Options): Promise<number> {
   const setup = setupText(describeSetup(session, requireNginx({ withMemory: true })))
   const fleet = await Fleet.start(session, options)
   const { hosts, sites, roundTripMs } = options
   const method = lineBreaks(
     `${setup}\n${hosts} of the edges are whole hosts; ${sites} sites; round trips of ${roundTripMs} ms`,
   )
-  const { text, holds } = await PARTS[name](fleet, options)
+  const { text, holds } = await measureSizes(fleet, options)
   const figures = `${text}\n\n${method}`
   console.log(`${figures}\n`)
-  if (options.writeDocs) writeFigures(`scripts/bench edges --only ${name}`, figures)
+  if (options.writeDocs) writeFigures('scripts/bench edges', figures)
   return holds ? 0 : 1
 }
 
@@ -223,34 +197,4 @@ function sizesPart(columns: readonly Sized[]): Part {
   })
   const head = ['edges', ...columns.map(({ size }) => thousands(size)), 'must', '']
   return { text: table([head, ...lines]), holds: rows.every(holds) }
-}
-
-async function measureFaults(fleet: Fleet, { outageSeconds, faultsWith }: Options): Promise<Part> {
-  await fleet.growTo(faultsWith)
-  const lied = await letFeedersLie(fleet)
-  const faults: [string, () => Promise<Outcome>][] = [
-    ['all feeders are killed', () => killFeeders(fleet)],
-    [`the core is cut off for ${outageSeconds} s`, () => cutOffCore(fleet, outageSeconds)],
-    ['all edges come back at once', () => restartAll(fleet)],
-  ]
-  const head = [
-    'visits',
-    'failed',
-    'log entries more than the twin',
-    'elections',
-    'all follow after, s',
-    '',
-  ]
-  const rows = [[`with ${thousands(fleet.size)} edges`, ...head]]
-  let holds = lied.wrong === 0
-  for (const [label, run] of faults) {
-    console.error(label)
-    const { requests, failed, entries, elections, healedMs } = await run()
-    const isHarmless = failed === 0 && Math.abs(entries) <= PHASE_ENTRIES && elections === 0
-    holds &&= isHarmless
-    const counts = [requests, failed, entries, elections].map(thousands)
-    rows.push([label, ...counts, figure(healedMs / 1000), verdict(isHarmless)])
-  }
-  const lies = `Feeders that alter, drop and replay entries lost their ${lied.children} children within ${figure(lied.movedMs / 1000)} s. Afterwards ${lied.wrong} edges had another state hash than the leader: ${verdict(lied.wrong === 0)}.`
-  return { text: `${table(rows)}\n\n${lies}`, holds }
 }

@@ -1,15 +1,18 @@
 /** Medians, numbers and tables as all benchmarks print them, and the figures in benchmarks.md. */
 
+import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT } from '../lib/layout.ts'
+import { rowsOf } from './markdown-table.ts'
+import { READMES, withReadmeFigures } from './readme.ts'
 
-/** Every report, for contributors. */
-export const REPORTS_PAGE = join(ROOT, 'scripts/benchmark/reports.md')
-/** Has an excerpt of some reports. */
 export const MANUAL_PAGE = join(ROOT, 'agent/docs/reference/benchmarks.md')
 const END = '<!-- end of figures -->'
 const TABLE = /^\|.*(?:\n\|.*)+/gm
+const BLOCK = /<!-- figures: (.+) --write-docs -->\n([\s\S]*?)<!-- end of figures -->/g
+/** What the measured programs are built from. */
+const PRODUCT = ['agent/src', 'nginx', 'njs/src', 'package.json', 'package-lock.json']
 /** A cell of the column beside "must". It is empty in a row without a target. */
 const VERDICT = /^(?:$|holds|\*\*missed\*\*)/
 
@@ -99,41 +102,51 @@ export function lineBreaks(text: string): string {
   return text.replaceAll('\n', '  \n')
 }
 
-/** Replaces the report of this command, and its excerpt if the manual has one. */
+/** A table names the version that it was measured on. @throws Error if the source has changes that no version has */
+export function requireCommittedProduct(root = ROOT): void {
+  const args = ['-C', root, 'status', '--porcelain', '--', ...PRODUCT]
+  const changes = execFileSync('git', args, { encoding: 'utf8' }).trimEnd()
+  if (changes !== '')
+    throw new Error(`--write-docs: commit these changes and build again, or undo them\n${changes}`)
+}
+
+/** Replaces the table of this command in the manual, and the figures that the READMEs take from the manual. */
 export function writeFigures(command: string, report: string): void {
-  const reports = readFileSync(REPORTS_PAGE, 'utf8')
-  writeFileSync(REPORTS_PAGE, withFigures(REPORTS_PAGE, reports, withoutTargets(report), command))
-  const manual = readFileSync(MANUAL_PAGE, 'utf8')
-  if (!manual.includes(markerOf(command))) return
-  writeFileSync(MANUAL_PAGE, withFigures(MANUAL_PAGE, manual, excerptOf(report), command))
+  const before = readFileSync(MANUAL_PAGE, 'utf8')
+  const manual = withFigures(MANUAL_PAGE, before, excerptOf(report), command)
+  writeFileSync(MANUAL_PAGE, manual)
+  for (const file of READMES)
+    writeFileSync(file, withReadmeFigures(readFileSync(file, 'utf8'), blocksOf(manual)))
 }
 
-/** The pages have only figures. A run prints its targets and their verdicts, and they decide its exit status. */
-export function withoutTargets(report: string): string {
-  const isTarget = ([head = '', ...cells]: readonly string[]): boolean =>
-    head.startsWith('must') || (head === '' && cells.every(cell => VERDICT.test(cell)))
-  return report.replace(TABLE, text => withoutColumns(text, isTarget))
+/** The text between the markers, by command. */
+export function blocksOf(page: string): ReadonlyMap<string, string> {
+  const found = [...page.matchAll(BLOCK)]
+  return new Map(found.map(([, command = '', text = '']) => [command, text.trim()]))
 }
 
-/** A report's first table without targets and the column "control", and its last paragraph, the set-up. */
+/**
+ * A report's first table, and its last paragraph, the set-up. The table loses its empty columns, the column "control", and the
+ * targets with their verdicts, which only decide the exit status of a run.
+ */
 export function excerptOf(report: string): string {
-  const [first] = withoutTargets(report).match(TABLE) ?? []
+  const [first] = report.match(TABLE) ?? []
   if (first === undefined) return ''
+  const isLeftOut = ([head = '', ...cells]: readonly string[]): boolean =>
+    head === 'control' || head.startsWith('must') || cells.every(cell => VERDICT.test(cell))
   const setup = report.trim().split('\n\n').at(-1)
-  return `${withoutColumns(first, ([head]) => head === 'control')}\n\n${setup}`
+  return `${withoutColumns(first, isLeftOut)}\n\n${setup}`
 }
 
 /** @param isLeftOut gets the cells of a column, beginning with its heading */
-function withoutColumns(text: string, isLeftOut: (column: readonly string[]) => boolean): string {
-  const [head = [], , ...body] = text.split('\n').map(cellsOf)
-  const rows = [head, ...body]
+export function withoutColumns(
+  text: string,
+  isLeftOut: (column: readonly string[]) => boolean,
+): string {
+  const rows = rowsOf(text)
+  const [head = []] = rows
   const isKept = head.map((_, column) => !isLeftOut(rows.map(cells => cells[column] ?? '')))
   return table(rows.map(cells => cells.filter((_, column) => isKept[column])))
-}
-
-function cellsOf(line: string): string[] {
-  const cells = line.split('|').slice(1, -1)
-  return cells.map(cell => cell.trim())
 }
 
 function markerOf(command: string): string {

@@ -1,13 +1,10 @@
 /** Measures what a gateway needs of its host: see `USAGE`. */
 
 import { UsageError } from '../lib/command-line.ts'
-import { LAST_RELEASE } from '../lib/other-builds.ts'
 import { figure, lineBreaks, table, writeFigures } from './figures.ts'
-import { measureChecks } from './footprint/checks.ts'
 import { measureGrowth } from './footprint/growth.ts'
 import {
   type Durations,
-  FEW_SITES,
   type Figure,
   measureDemo,
   measureIdle,
@@ -30,8 +27,7 @@ import {
 import { inSession, requireNginx, type Session, within } from './session.ts'
 import { failureOf, type Report, verdict } from './sites/report.ts'
 
-export const USAGE = `Measures the memory and the idle CPU time of a gateway, the time for a new site, and what health checks cost.
-Takes about 8 minutes.
+export const USAGE = `Measures the memory and the idle CPU time of a gateway, and the time for a new site. Takes about 3 minutes.
 The exit status is 1 if a figure is higher than it must be.
 
 usage: scripts/bench footprint [options]
@@ -41,15 +37,11 @@ usage: scripts/bench footprint [options]
                           idle           CPU time of all processes of a host without visitors
                           demo           "site set" on three gateways with 500 sites
                           limited        100 sites under load with a memory limit of 512 MB; needs root
-                          checks         three nodes whose sites each have a health check, beside another build and HAProxy:
-                                         elections, delay of reads, CPU time, memory, and the time of a ban. About 5 minutes
                         or this, which runs only if it is named:
                           growth         time and memory of one host against the number of sites: about 8 minutes
   --sites LIST          growth: the numbers of sites, in ascending order (default 100,1000,5000)
-  --checked N           checks: the number of sites; this build also gets twice as many (default 500)
-  --base COMMIT         checks: the release or commit to compare with (default: the last release)
   --seconds N           length of a load, and of an idle time (default 20)
-  --write-docs          write the tables into scripts/benchmark/reports.md and the manual; not for a part of a table
+  --write-docs          write the tables into agent/docs/reference/benchmarks.md; not for a part of a table
   --base-port N         first of 400 loopback ports (default 22400)
 ${COMMON_HELP}
 `
@@ -62,15 +54,10 @@ const PARTS = {
 } satisfies Record<string, (session: Session, options: Durations) => Promise<Figure[]>>
 
 const USUAL = Object.keys(PARTS) as readonly (keyof typeof PARTS)[]
-/** The parts that have a table of their own. */
-const TABLES = { checks: measureChecks, growth: measureGrowth }
-const TABLE_NAMES = Object.keys(TABLES) as readonly (keyof typeof TABLES)[]
 
 const OPTIONS = {
   ...commonOptions(22_400),
-  only: option(listOf(oneOf([...USUAL, ...TABLE_NAMES])), [...USUAL, 'checks']),
-  checked: option(whole(FEW_SITES, 2_500), 500),
-  base: option(String, LAST_RELEASE),
+  only: option(listOf(oneOf([...USUAL, 'growth'], { checks: 'growth' })), USUAL),
   sites: option(listOf(whole(1, 10_000)), [100, 1_000, 5_000]),
   seconds: option(positive, 20),
   writeDocs: FLAG,
@@ -116,8 +103,9 @@ async function measure(session: Session, options: Options): Promise<PartReport[]
       others.push(failureOf(name, error))
     }
   }
-  for (const part of TABLE_NAMES.filter(each => options.only.includes(each))) {
-    const report = within(session, part, own => TABLES[part](own, options))
+  if (options.only.includes('growth')) {
+    const part = 'growth'
+    const report = within(session, part, own => measureGrowth(own, options))
     others.push({ ...(await report.catch(error => failureOf(part, error))), part })
   }
   return figures.length === 0 ? others : [reportOf(figures), ...others]

@@ -14,6 +14,7 @@ import {
 import { cpus, release, totalmem } from 'node:os'
 import { join } from 'node:path'
 import { codeOf } from '../../agent/src/shared/os/files.ts'
+import { VERSION } from '../../agent/src/shared/os/package-files.ts'
 import { ROOT } from '../lib/layout.ts'
 import { childrenOf, withDescendants } from '../lib/processes.ts'
 import { median } from './figures.ts'
@@ -38,7 +39,7 @@ export interface Machine {
 /** Under which conditions figures were measured. */
 export interface Setup {
   readonly machine: Machine
-  /** `commit` is that of this checkout */
+  /** `raft-nginx` and `commit` are those of this checkout. Only JSON has the commit, because a rebase changes it. */
   readonly versions: Readonly<Record<string, string>>
   readonly peers: Session['peers']
 }
@@ -66,6 +67,7 @@ export function describeSetup(
     ),
   }
   const versions = {
+    'raft-nginx': VERSION,
     node: process.version,
     ...(nginx !== null && { nginx: firstLine(nginx, ['-v']).replace(/^.*nginx\//, '') }),
     commit: firstLine('git', ['-C', ROOT, 'describe', '--always', '--dirty']),
@@ -76,7 +78,8 @@ export function describeSetup(
 
 export function setupText({ machine, versions, peers }: Setup): string {
   const { cpu, cores, memoryGiB, kernel, filesystem, fdatasyncUs } = machine
-  const programs = Object.entries(versions).map(([name, version]) => `${name} ${version}`)
+  const { commit: _, ...shown } = versions
+  const programs = Object.entries(shown).map(([name, version]) => `${name} ${version}`)
   return `${cores} × ${cpu}, ${memoryGiB} GiB, Linux ${kernel}, ${filesystem}, fdatasync of 4 KiB ${fdatasyncUs} µs
 ${programs.join(' · ')} · ${peers === 'tls' ? 'TLS' : 'no encryption'} between the members`
 }

@@ -1,14 +1,12 @@
-/** Measures deployed state machines: see `USAGE`. */
+/** Measures modules: see `USAGE`. */
 
 import { UsageError } from '../lib/command-line.ts'
 import { lineBreaks, writeFigures } from './figures.ts'
 import { describeSetup, setupText } from './host.ts'
 import { measureGateways } from './machines/database/gateways.ts'
 import { measureLarge } from './machines/database/large.ts'
-import { measureCommands, measureQueries } from './machines/database/requests.ts'
 import { measureVisitors } from './machines/database/visitors.ts'
-import { measureWaiting, measureWatchers } from './machines/database/watchers.ts'
-import { measureIdle, measureWrites } from './machines/rates.ts'
+import { measureWatchers } from './machines/database/watchers.ts'
 import { measureSaves } from './machines/saves.ts'
 import { measureState } from './machines/state.ts'
 import {
@@ -25,74 +23,65 @@ import {
 import { inSession, requireNginx, within } from './session.ts'
 import { failureOf } from './sites/report.ts'
 
-export const USAGE = `Measures the state machines of "raft-nginx machine deploy", with three agents on this host. A part takes one or two minutes;
+export const USAGE = `Measures modules, with three agents on this host. A part takes one or two minutes;
 "gateways" and "visitors" take five; "large" takes longer, and needs 15 GB of disk. A part that fails does not stop the others.
 Exit status: 0 every "must" holds; 1 otherwise.
 
 usage: scripts/bench machines [options]
 
   --only LIST           parts, separated by commas (default: all). With a database, through nginx:
-                          commands  against keys and a Durable Object on workerd (fetched from npm), and beside throws
-                          queries   against keys, and through a site
-                          gateways  a site at the leader, at a follower and at all three; a Hono route; a guarded site
+                          gateways  a site against a Durable Object on workerd (fetched from npm); at a follower; a Hono route; a guarded site
                           watchers  commands beside watchers, and the delay to the last one
-                          waiting   the CPU time of idle watchers and of waiting timers
-                          visitors  clients of a site against 1.6.0, and beside careless visitors and due timers
+                          visitors  clients of a site beside careless visitors and due timers
                           large     import, commands, memory, restart, deployment, a new node and a snapshot, against 1 MB
                         Without nginx:
                           saves     from a save to the new response in "raft-nginx dev", against "wrangler dev" (fetched from npm)
                         In memory:
-                          writes    writes a second: keys; a counter with Hono routes, by init --machine and deployed; the short form
-                          idle      writes of keys beside an idle module, without state and with the largest of --megabytes
                           state     the time of a deployment, a snapshot and a rebuild, and what keys notice of them
   --seconds N           measured time per repetition of a load (default 1.5)
   --repetitions N       how many times that is measured; the order changes (default 9)
   --short               2 repetitions of 0.2 s, to try a part. Its figures mean little
   --concurrency N       requests in flight (default 64)
   --watchers N          watchers: their number (default 1000)
-  --idle-watchers N     waiting: the number of watchers (default 5000)
-  --timers N            waiting: the number of timers (default 100000)
   --visitor-seconds N   visitors: measured time beside each of them (default 8)
   --database-mb N       large: the size of the database (default 1000)
-  --nginx               writes, idle: write through the leader's nginx (default: to its agent)
-  --megabytes LIST      idle, state: sizes of the state (default 1,10,30)
+  --megabytes LIST      state: sizes of the state (default 1,10,30)
   --times N             large, state: how often each wait is measured (default 3)
-  --write-docs          write the tables into scripts/benchmark/reports.md, and their excerpts into the manual
+  --write-docs          write the tables into agent/docs/reference/benchmarks.md
   --base-port N         first of 600 loopback ports (default 22400)
 ${COMMON_HELP}
 `
 
 const WITH_DATABASE = {
-  commands: measureCommands,
-  queries: measureQueries,
   gateways: measureGateways,
   watchers: measureWatchers,
-  waiting: measureWaiting,
   visitors: measureVisitors,
   large: measureLarge,
 }
 const PARTS = {
   ...WITH_DATABASE,
   saves: measureSaves,
-  writes: measureWrites,
-  idle: measureIdle,
   state: measureState,
 }
 const PART_NAMES = Object.keys(PARTS) as (keyof typeof PARTS)[]
+const REMOVED_PARTS = {
+  commands: 'gateways',
+  queries: 'gateways',
+  writes: 'gateways',
+  waiting: 'watchers',
+  idle: 'state',
+}
 
 const OPTIONS = {
   ...commonOptions(22_400),
-  only: option(listOf(oneOf(PART_NAMES)), PART_NAMES),
+  only: option(listOf(oneOf(PART_NAMES, REMOVED_PARTS)), PART_NAMES),
   seconds: option(positive, 1.5),
   repetitions: option(whole(1, 1000), 9),
   short: FLAG,
   concurrency: option(whole(1, 1024), 64),
   watchers: option(whole(1, 1_900), 1_000),
-  idleWatchers: option(whole(1, 7_000), 5_000),
-  timers: option(whole(1, 1_000_000), 100_000),
   visitorSeconds: option(positive, 8),
   databaseMb: option(whole(2, 2_000), 1_000),
-  nginx: FLAG,
   megabytes: option(listOf(whole(1, 60)), [1, 10, 30]),
   times: option(whole(1, 100), 3),
   writeDocs: FLAG,
@@ -107,8 +96,7 @@ export function main(args: readonly string[]): Promise<number> {
   return inSession(given.short ? { ...given, ...SHORT } : given, async (session, options) => {
     let allHold = true
     for (const part of options.only) {
-      const hasNginx = part in WITH_DATABASE || (options.nginx && ['writes', 'idle'].includes(part))
-      const nginx = hasNginx ? requireNginx() : null
+      const nginx = part in WITH_DATABASE ? requireNginx() : null
       const setup = setupText(describeSetup(session, nginx))
       const { text, method, holds, hasFailed } = await within(session, part, own =>
         PARTS[part](own, options),

@@ -30,7 +30,7 @@ usage: scripts/bench rules [options]
   --seconds N           cost, pools: measured time per repetition (default 0.5)
   --repetitions N       cost, pools: how many times that is measured (default 5)
   --gateways LIST       error: sizes of the fleets without edges (default 3,10)
-  --write-docs          write the tables into scripts/benchmark/reports.md and the manual; cost and pools then measure all rows
+  --write-docs          write the tables into agent/docs/reference/benchmarks.md; cost and pools then measure all rows
   --base-port N         first of 100 loopback ports for each gateway, and 100 more (default 21000)
 ${COMMON_HELP}
 `

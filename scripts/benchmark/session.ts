@@ -17,6 +17,7 @@ import { hasMemory, nginxProgram, useNewestNginx } from '../lib/matrix.ts'
 import { down, type UpOptions, upWithRules } from '../lib/operations.ts'
 import { childrenOf, runningPid, withDescendants } from '../lib/processes.ts'
 import { until } from '../lib/until.ts'
+import { requireCommittedProduct } from './figures.ts'
 import { LoadProcess } from './load/job.ts'
 import type { commonOptions, Values } from './options.ts'
 import { workersOf } from './servers/workers.ts'
@@ -39,11 +40,12 @@ export interface Session {
  * @param onFirstSignal takes the first Ctrl-C. Any other one kills all servers and ends the process with status 130.
  */
 export async function inSession<Options extends Values<ReturnType<typeof commonOptions>>>(
-  options: Options,
+  options: Options & { readonly writeDocs?: boolean },
   measure: (session: Session, options: Options) => Promise<number> | Promise<void>,
   onFirstSignal?: () => void,
 ): Promise<number> {
   const { data, keep, basePort, openPeers } = options
+  if (options.writeDocs) requireCommittedProduct()
   const parent = data ?? defaultDirectory()
   mkdirSync(parent, { recursive: true })
   const directory = realpathSync(mkdtempSync(join(parent, 'bench-')))

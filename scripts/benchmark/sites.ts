@@ -30,7 +30,6 @@ import {
   measureSite,
   type Row,
 } from './sites/rows.ts'
-import { soak } from './sites/soak/soak.ts'
 import { type Site, type Stage, startStage } from './sites/stage.ts'
 import { measureTcp } from './sites/tcp.ts'
 
@@ -56,17 +55,15 @@ usage: scripts/bench sites [options]
                           tcp-download   1 GB through a TCP site
                           rules          two backends, with long lists of denied networks and redirects
                           bans           the same while a ban arrives every second
-                        or these, which run only if they are named:
+                        or this, which runs only if it is named:
                           resumed        a resumed TLS handshake
-                          soak           a ban every second, beside keepalive clients, WebSockets and downloads
   --protocols LIST      for the sites: http1 is HTTP/1.1 from one address, http2 is HTTPS from many (default: both)
-  --minutes N           length of the soak (default 60)
   --seconds N           time for which the proxies of a row take turns (default 2)
   --load-seconds N      time of each row's full load, which gives the share of agent, relay and compiler (default 30)
   --entries N           denied networks, and redirects (default 10000)
   --no-rivals           leave out HAProxy, Caddy, Traefik, and the second plain nginx that shows the method's error
   --install             only fetch these three, from Debian and with micromamba from conda-forge, to /var/tmp
-  --write-docs          write the tables into scripts/benchmark/reports.md and the manual; not for a part of a table
+  --write-docs          write the table into agent/docs/reference/benchmarks.md; not for a part of it
   --base-port N         first of 400 loopback ports (default 22000)
 ${COMMON_HELP}
 `
@@ -91,15 +88,15 @@ const EXTRAS = {
 } satisfies Record<string, Extra>
 
 const EXTRA_NAMES = Object.keys(EXTRAS) as readonly (keyof typeof EXTRAS)[]
-const NAMES = ['ordinary', ...CASE_NAMES, ...EXTRA_NAMES, 'soak'] as const
+const NAMES = ['ordinary', ...CASE_NAMES, ...EXTRA_NAMES] as const
 export type RowName = (typeof NAMES)[number]
-const USUAL: readonly RowName[] = NAMES.filter(name => name !== 'resumed' && name !== 'soak')
+const USUAL: readonly RowName[] = NAMES.filter(name => name !== 'resumed')
 
-/** The rows of 1.2.0 that are gone, and the row that now answers their question. */
+/** The rows of earlier releases that are gone, and the row that now answers their question. */
 const REPLACED: readonly (readonly [RegExp, RowName])[] = [
   [/^(site|traffic|servers)$/, 'pool'],
   [/^snippet$/, 'handshake'],
-  [/^(worst|worst-new|alone)$/, 'bans'],
+  [/^(worst|worst-new|alone|soak)$/, 'bans'],
   [/^flat(-(entries|pools|hosts|wildcards|paths|headers))?$/, 'rules'],
 ]
 
@@ -122,7 +119,6 @@ const OPTIONS = {
   seconds: option(positive, 2),
   loadSeconds: option(positive, 30),
   entries: option(whole(1, 100_000), 10_000),
-  minutes: option(whole(1, 600), 60),
   noRivals: FLAG,
   install: FLAG,
   writeDocs: FLAG,
@@ -133,8 +129,8 @@ type Options = Values<typeof OPTIONS>
 export async function main(args: readonly string[]): Promise<number> {
   const options = readOptions(OPTIONS, args)
   if (options.install) return installRivals()
-  if (options.writeDocs && markerOf(options) === null)
-    throw new UsageError('--write-docs needs a whole table: no --only, or --only soak')
+  if (options.writeDocs && (options.only !== USUAL || options.protocols !== PROTOCOLS))
+    throw new UsageError('--write-docs needs a whole table: leave out --only and --protocols')
   return inSession(options, async session =>
     (await show(session, options)).every(report => report.holds) ? 0 : 1,
   )
@@ -146,26 +142,15 @@ export async function showRows(session: Session, options: Partial<Options>): Pro
   if (reports.some(report => report.hasFailed)) throw new Error('not all rows were measured')
 }
 
-/** The command whose figures reports.md has, or null. */
-function markerOf({ only, protocols }: Options): string | null {
-  if (only === USUAL && protocols === PROTOCOLS) return 'scripts/bench sites'
-  return only.join() === 'soak' ? 'scripts/bench sites --only soak' : null
-}
-
 async function show(session: Session, options: Options): Promise<Report[]> {
   const setup = describeSetup(session, requireNginx({ withMemory: true }))
   const { reports, versions } = await within(session, 'rows', own => measureRows(own, options))
-  if (options.only.includes('soak')) {
-    const soaked = within(session, 'soak', own => soak(own, options))
-    reports.push(await soaked.catch(error => failureOf('soak', error)))
-  }
   const host = setupText({ ...setup, versions: { ...setup.versions, ...versions } })
   const times = `${options.seconds} s of turns and ${options.loadSeconds} s of full load for each row`
-  const conditions = options.only.join() === 'soak' ? host : `${host}\n${times}`
-  const text = [...reports.map(report => report.text), lineBreaks(conditions)].join('\n\n')
+  const text = [...reports.map(report => report.text), lineBreaks(`${host}\n${times}`)].join('\n\n')
   console.log(text)
-  const marker = options.writeDocs ? markerOf(options) : null
-  if (marker !== null && !reports.some(report => report.hasFailed)) writeFigures(marker, text)
+  if (options.writeDocs && !reports.some(report => report.hasFailed))
+    writeFigures('scripts/bench sites', text)
   return reports
 }
 

@@ -1,13 +1,10 @@
 /** Compares raft-nginx with etcd: loads on targets (stores/plan.ts), then scenarios (stores/scenarios.ts). */
 
 import { writeFileSync } from 'node:fs'
-import { join } from 'node:path'
-import { ROOT } from '../lib/layout.ts'
-import { lineBreaks, writeFigures } from './figures.ts'
+import { lineBreaks, withoutColumns, writeFigures } from './figures.ts'
 import { COMMON_HELP } from './options.ts'
 import { TARGET_SPECS, TARGETS } from './servers/cluster.ts'
 import { inSession, type Session, within } from './session.ts'
-import { chartOf } from './stores/chart.ts'
 import { headlineText } from './stores/headline.ts'
 import { LOAD_NAMES, LOAD_SPECS } from './stores/loads.ts'
 import { type Options, parseOptions, SCENARIO_NAMES } from './stores/options.ts'
@@ -15,7 +12,7 @@ import { reportOf } from './stores/ratios.ts'
 import { measureLoads } from './stores/run.ts'
 import { measureScenarios, SCENARIOS } from './stores/scenarios.ts'
 import { startServers } from './stores/servers.ts'
-import { type Run, summarize, summarizeScenarios } from './stores/summary.ts'
+import { OURS, type Run, summarize, summarizeScenarios } from './stores/summary.ts'
 import {
   comparisonText,
   goalsText,
@@ -43,7 +40,7 @@ usage: scripts/bench [options]
   --wrk                 send HTTP loads with wrk (apt install wrk); its latencies include opening the connections
   --json                print the results as one JSON object on the last line
   --output FILE         also write every single measurement to FILE as JSON
-  --write-docs          write the table of --bursts, or that of --headline and the chart, into agent/docs/reference/benchmarks.md
+  --write-docs          write the table of --bursts or --headline into agent/docs/reference/benchmarks.md
   --targets LIST        targets to measure, separated by commas: see below
                         (default: all; the output names those that are not available, and why)
   --loads LIST          loads to measure, "" for none: see below (default: all)
@@ -132,12 +129,9 @@ function show(run: Run): void {
 function writeDocs(run: Run): void {
   const { options, measurements } = run
   const setup = lineBreaks(`${headText(run)}\n${othersText(measurements)}`)
-  const figures = `${headlineText(run, options.selection)}\n\n${setup}`
-  if (options.selection === 'bursts') {
-    writeFigures('scripts/bench --bursts', figures)
-    return
-  }
-  writeFigures('scripts/bench', figures)
-  const chart = chartOf(summarize(measurements), `raft-nginx and etcd, ${options.nodes} nodes`)
-  writeFileSync(join(ROOT, 'agent/docs/reference/benchmarks.svg'), chart)
+  const isBursts = options.selection === 'bursts'
+  const all = headlineText(run, options.selection)
+  // The manual has each rate once, in the headline.
+  const shown = isBursts ? withoutColumns(all, ([head]) => head === OURS || head === 'etcd') : all
+  writeFigures(isBursts ? 'scripts/bench --bursts' : 'scripts/bench', `${shown}\n\n${setup}`)
 }

@@ -178,21 +178,10 @@ t.test('footprint measures memory and growth, and leaves nothing behind', async 
   t.same([readdirSync(data), serversIn(data)], [[], []])
 })
 
-t.test('footprint counts the checks of this build, beside another', async t => {
-  const data = mkdtempSync(join(tmpdir(), 'b-'))
-  t.teardown(() => rmSync(data, { recursive: true, force: true }))
-  const size = '--only checks --checked 6 --seconds 3 --base-port 27100'
-  const { stdout, stderr } = await bench(['footprint', ...size.split(' '), '--data', data])
-  t.match(stdout, /\| elections while 6 sites are [^|]+\| +\d+ \| +\d+ \| +≤ 0 \|/, stderr)
-  t.match(stdout, /\| checks a second [^|]+(\| +[1-9][\d.]* ){2}\|/)
-  t.match(stdout, /\| until a ban is active [^|]+(\| +[\d.,]+ ){2}\|/)
-  t.same([readdirSync(data), serversIn(data)], [[], []])
-})
-
-t.test('a small tree of edges is measured, and survives the faults', async t => {
+t.test('a small tree of edges is measured', async t => {
   const data = mkdtempSync(join(tmpdir(), 'raft-nginx-bench-'))
   t.teardown(() => rmSync(data, { recursive: true, force: true }))
-  const size = '--sizes 4 --faults-with 4 --hosts 1 --sites 2 --seconds 2 --outage-seconds 1'
+  const size = '--sizes 4 --hosts 1 --sites 2 --seconds 2'
   const { stdout, stderr } = await bench([
     'edges',
     ...size.split(' '),
@@ -202,20 +191,16 @@ t.test('a small tree of edges is measured, and survives the faults', async t => 
     '27100',
   ])
   t.match(stdout, /\| the leader's bytes, against no edges +\| +\d\.\d\d \|/, stderr)
-  t.match(stdout, /\| all edges come back at once +\| +\d+ \| +0 \|/)
-  t.match(stdout, /Afterwards 0 edges had another state hash/)
   t.same([readdirSync(data), serversIn(data)], [[], []])
 })
 
-t.test('machines measures rates and a state, and leaves nothing behind', async t => {
+t.test('machines measures a state, and leaves nothing behind', async t => {
   const data = mkdtempSync(join(tmpdir(), 'raft-nginx-bench-'))
   t.teardown(() => rmSync(data, { recursive: true, force: true }))
-  const size = '--only writes,state --seconds 0.5 --repetitions 1 --megabytes 1 --times 1'
+  const size = '--only state --megabytes 1 --times 1'
   const place = ['--data', data, '--base-port', '27100']
   const { stdout, stderr } = await bench(['machines', ...size.split(' '), ...place])
-  t.match(stdout, /\| Hono routes, deployed +\| +[1-9][\d,]* \|/, stderr)
-  t.match(stdout, /\| the short form, deployed +\| +[1-9][\d,]* \|/)
-  t.match(stdout, /\| state +\| +1 MB \|/)
+  t.match(stdout, /\| state +\| +1 MB \|/, stderr)
   t.match(stdout, /\| a rebuild after a throw, ms +\| +[1-9][\d,]* \|/)
   t.match(stdout, /\| failed requests +\| +0 \|/)
   t.same([readdirSync(data), serversIn(data)], [[], []])

@@ -1,6 +1,5 @@
 import t from 'tap'
 import { withFigures } from '../../../scripts/benchmark/figures.ts'
-import { chartOf } from '../../../scripts/benchmark/stores/chart.ts'
 import { headlineText } from '../../../scripts/benchmark/stores/headline.ts'
 import type { Measurement, Summary } from '../../../scripts/benchmark/stores/summary.ts'
 import { othersText, scenariosText, tablesText } from '../../../scripts/benchmark/stores/tables.ts'
@@ -28,37 +27,6 @@ t.test('each load has a table that shows errors with their message', async t => 
   t.match(lines[5], /2 \(status 503\) \|$/)
   t.equal(new Set(lines.slice(2, 6).map(line => line.length)).size, 1, 'columns are aligned')
   t.notMatch(tablesText([AGENT, ETCD]), 'errors', 'no column for errors without any')
-})
-
-t.test('the bars of a chart are to scale', async t => {
-  const svg = chartOf([AGENT, { ...ETCD, perSecond: 12_345 / 2 }], 'a < b')
-  const widths = [...svg.matchAll(/<rect [^>]*width="([\d.]+)"/g)].map(([, width]) => Number(width))
-  t.equal(widths.length, 2)
-  t.ok(Math.abs((widths[0] ?? 0) / (widths[1] ?? 1) - 2) < 0.01)
-  t.match(svg, /a &lt; b/)
-})
-
-t.test('the chart shows writes at every concurrency, and reads at the usual one', async t => {
-  const at = (load: Summary['load'], concurrency: number) => ({ ...AGENT, load, concurrency })
-  const svg = chartOf(
-    [
-      at('writes', 1),
-      at('writes', 64),
-      at('local-reads', 1),
-      at('local-reads', 64),
-      at('edge-reads', 64),
-    ],
-    'all',
-  )
-  const groups = [...svg.matchAll(/>([a-z-]+, c = \d+)</g)].map(([, name]) => name)
-  t.same(groups, ['writes, c = 1', 'writes, c = 64', 'local-reads, c = 64'])
-  t.equal(svg.match(/<rect /g)?.length, 4, 'edge reads are shown with the local reads')
-  t.match(svg, /prefers-color-scheme: dark/)
-  t.notMatch(
-    svg.replace('http://www.w3.org/2000/svg', ''),
-    /https?:|url\(|@import/,
-    'no external resources',
-  )
 })
 
 t.test('the headline table pairs targets that are reached in the same way', async t => {

@@ -5,7 +5,7 @@ import t from 'tap'
 import { runEvent } from '../../../scripts/benchmark/rolling/events.ts'
 import { startAgents } from '../../../scripts/benchmark/rolling/raft-nginx.ts'
 import { underLoad } from '../../../scripts/benchmark/rolling/traffic.ts'
-import { DEFAULT_SHAPE, ROOT } from '../../../scripts/lib/layout.ts'
+import { DEFAULT_SHAPE } from '../../../scripts/lib/layout.ts'
 import { NGINX } from '../nginx-program.ts'
 import { freeBasePort, temporaryDirectory } from './harness.ts'
 
@@ -20,7 +20,7 @@ t.test(
     const basePort = await freeBasePort(DEFAULT_SHAPE)
     const fleet = await startAgents(
       { directory, basePort, nginx: NGINX, teardown: end => t.teardown(end) },
-      { build: ROOT, peers: 'tls' },
+      'tls',
     )
     const { requests, errors } = await underLoad(fleet, 120, balancer =>
       runEvent('agents', fleet, balancer),

@@ -12,7 +12,6 @@ import type { TreeHost } from '../../../agent/src/store/edges/links/link-api.ts'
 import { createStateMachine } from '../../../agent/src/store/engines/registry.ts'
 import { asNodeId } from '../../../agent/src/store/raft/types.ts'
 import { answerAsGateway } from '../../../agent/test/fleet/features/overview/light-edges.ts'
-import { type Lie, lieOf, makeLiar } from './liars.ts'
 import { hostTime, offer } from './remote.ts'
 
 export interface LightEdge {
@@ -99,7 +98,6 @@ async function start(
     index: edge.store.position.index,
     version: VERSION,
   }))
-  if (port !== null) makeLiar(name, edge.links)
   let last = 0
   edge.store.onApplied(() => {
     const { index } = edge.store.position
@@ -136,10 +134,6 @@ const functions = {
       const { parent, depth, problem } = feed.status()
       return { name, ...chain, stalenessMs, parent, depth, problem: problem?.message }
     })
-  },
-  lie(lies: Readonly<Record<string, Lie>>): void {
-    lieOf.clear()
-    for (const [name, lie] of Object.entries(lies)) lieOf.set(name, lie)
   },
 }
 

@@ -70,8 +70,8 @@ export class Fleet {
   readonly twin: Place
   readonly options: FleetOptions
   readonly wire = new Remote<Wire>(new URL('./wire.ts', import.meta.url))
-  readonly feeders = new Group()
-  readonly #groups = [this.feeders]
+  readonly #feeders = new Group()
+  readonly #groups = [this.#feeders]
   readonly #session: Session
   #voters: readonly TreeHost[] = []
   #starts = 0
@@ -81,7 +81,9 @@ export class Fleet {
     this.place = place
     this.twin = twin
     this.options = options
-    session.teardown(() => Promise.all([this.wire.kill(), this.kill(this.#groups)]))
+    session.teardown(() =>
+      Promise.all([this.wire.kill(), ...this.crowds.map(crowd => crowd.kill())]),
+    )
   }
 
   static async start(session: Session, options: FleetOptions): Promise<Fleet> {
@@ -139,33 +141,26 @@ export class Fleet {
       ports: added.flatMap(({ port }) => port ?? []),
     })
     const feeders = added.filter(({ port }) => port !== null)
-    this.feeders.edges.push(...feeders)
-    await this.run(this.feeders, feeders)
+    this.#feeders.edges.push(...feeders)
+    await this.#run(this.#feeders, feeders)
     await this.current()
     const others = added.filter(({ port }) => port === null)
     while (others.length > 0) {
       const group = new Group()
       group.edges.push(...others.splice(0, GROUP_EDGES))
       this.#groups.push(group)
-      await this.run(group)
+      await this.#run(group)
       await this.current()
     }
   }
 
   /** Starts edges with empty memory. */
-  async run(group: Group, edges: readonly LightEdge[] = group.edges): Promise<void> {
+  async #run(group: Group, edges: readonly LightEdge[] = group.edges): Promise<void> {
     if (edges.length === 0) return
     group.process ??= new Remote<Crowd>(new URL('./crowd.ts', import.meta.url))
     const directory = join(this.#session.directory, `light-${this.#starts++}`)
     const cluster = this.place.shape.clusterName
     await group.process.call('start', { edges, cluster, voters: this.#voters, directory })
-  }
-
-  async kill(groups: readonly Group[]): Promise<void> {
-    for (const group of groups) {
-      await group.process?.kill()
-      group.process = null
-    }
   }
 
   /** Of the edges that run. */
@@ -178,11 +173,11 @@ export class Fleet {
   async current(): Promise<void> {
     const isCurrent = ({ stalenessMs, parent }: EdgeState): boolean =>
       parent !== null && stalenessMs !== null && stalenessMs < CURRENT_MS
-    await this.untilEach('follow the log', isCurrent)
+    await this.#untilEach('follow the log', isCurrent)
   }
 
   /** @throws Error with one edge that does not */
-  async untilEach(what: string, check: (state: EdgeState) => boolean): Promise<void> {
+  async #untilEach(what: string, check: (state: EdgeState) => boolean): Promise<void> {
     const deadline = performance.now() + PATIENCE_MS
     for (let turn = 1; ; turn++) {
       await pause(500)
@@ -203,8 +198,7 @@ export class Fleet {
   }
 }
 
-export interface HostStatus {
-  readonly term: number
+interface HostStatus {
   readonly chain: Pick<EdgeState, 'index' | 'hash'>
   readonly stalenessMs: number | null
   readonly tree?: Pick<EdgeState, 'parent' | 'depth'>

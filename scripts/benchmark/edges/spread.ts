@@ -11,10 +11,9 @@ import { poll } from '../../lib/until.ts'
 import { quantile } from '../figures.ts'
 import { familyUs, othersShare, readCpu } from '../host.ts'
 import { type Fleet, leaderOf } from './fleet.ts'
-import { MARK } from './liars.ts'
 import { hostTime } from './remote.ts'
 
-const VALUE = MARK.padEnd(100, 'v')
+const VALUE = 'v'.repeat(100)
 const KEYS = 1_000
 /** A write that some edge lacks this long after the last one counts as never applied. */
 const LATE_MS = 60_000
@@ -83,7 +82,7 @@ async function write({ httpPort }: NodePlace, turn: number): Promise<Write> {
 }
 
 /** Writes the same to each leader, on a fixed schedule. @returns the writes of the first */
-export async function writeAtRate(
+async function writeAtRate(
   leaders: readonly NodePlace[],
   rate: number,
   goesOn: (seconds: number) => boolean,

@@ -10,8 +10,6 @@ import { offer } from './remote.ts'
 /** With more bytes under way in one direction, the sender has to wait. */
 const WINDOW_BYTES = 1024 * 1024
 
-const sockets = new Map<number, Set<Socket>>()
-let cutPorts: readonly number[] = []
 let connections = 0
 
 function pass(from: Socket, to: Socket, delayMs: number): void {
@@ -30,18 +28,10 @@ function pass(from: Socket, to: Socket, delayMs: number): void {
 }
 
 function accept(child: Socket, port: number, roundTripMs: number): void {
-  if (cutPorts.includes(port)) {
-    child.destroy()
-    return
-  }
   // Parents tell their children apart by address, as on a real network.
   const number = connections++
   const localAddress = `127.1.${Math.floor(number / 250) % 250}.${(number % 250) + 1}`
   const parent = connect({ host: '127.0.0.2', port, localAddress, noDelay: true })
-  for (const socket of [child, parent]) {
-    sockets.get(port)?.add(socket)
-    socket.on('close', () => sockets.get(port)?.delete(socket))
-  }
   pass(child, parent, roundTripMs / 2)
   pass(parent, child, roundTripMs / 2)
 }
@@ -49,15 +39,9 @@ function accept(child: Socket, port: number, roundTripMs: number): void {
 const functions = {
   async open({ ports, roundTripMs }: { ports: readonly number[]; roundTripMs: number }) {
     for (const port of ports) {
-      sockets.set(port, new Set())
       const server = createServer({ noDelay: true }, child => accept(child, port, roundTripMs))
       await once(server.listen({ host: '127.0.0.1', port, backlog: 4096 }), 'listening')
     }
-  },
-  /** Ends the links to these ports, and lets no new ones through. Other ports work again. */
-  cut(ports: readonly number[]) {
-    cutPorts = ports
-    for (const port of ports) for (const socket of sockets.get(port) ?? []) socket.destroy()
   },
 }
 

@@ -25,7 +25,7 @@ export interface Durations {
   readonly seconds: number
 }
 
-export const FEW_SITES = 5
+const FEW_SITES = 5
 const DEMO_SITES = 500
 const LIMITED = { sites: 100, megabytes: 512 }
 const ONE_HOST = { nodes: 1, workers: 2 }

@@ -50,7 +50,6 @@ function rowsOf({ factor, seconds }: Overload): Row[] {
       of: ({ commands }) => commands?.refused,
       must: NONE,
     },
-    { label: 'capacity, writes/s', of: ofRates(({ capacity }) => capacity.goodput) },
     {
       label: 'refused at half the capacity, %',
       of: ofRates(({ before }) => before.refused / ended(before)),

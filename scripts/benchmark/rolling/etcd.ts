@@ -45,7 +45,7 @@ export async function startEtcdFleet(session: Session, program: string): Promise
   teardown(() => Promise.all(hosts.map(host => host.nginx.stop())))
   for (const host of hosts) await host.nginx.start()
   const leader = async () => hosts[members.indexOf(await cluster.leader())] as Host
-  return { name: 'etcd', api: API, hosts, leader, upgrade: null }
+  return { name: 'etcd', api: API, hosts, leader }
 }
 
 function hostOf(cluster: Cluster, member: Member, nginx: Nginx): Host {

@@ -41,9 +41,8 @@ function withoutHost(host: Host, balancer: Balancer, down: () => Promise<void>):
   })
 }
 
-/** In the order in which they run. The upgrade is first, so that all others see this build. */
+/** In the order in which they run. */
 export const EVENTS = {
-  upgrade: { title: 'upgrade from 1.0.0', run: async fleet => fleet.upgrade?.() },
   quiet: { title: 'nothing', run: () => sleep(QUIET_MS) },
   agents: {
     title: 'rolling restart of agents or members',

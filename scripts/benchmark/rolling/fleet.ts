@@ -47,8 +47,6 @@ export interface Fleet {
   readonly api: StoreApi
   readonly hosts: readonly Host[]
   leader(): Promise<Host>
-  /** Upgrades one host after the other to this build. Null: there is nothing to upgrade. */
-  readonly upgrade: (() => Promise<void>) | null
 }
 
 export interface FleetOptions {

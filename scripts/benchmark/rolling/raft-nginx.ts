@@ -1,12 +1,10 @@
 import { newestLeader, startAgent, writeAgentConfig } from '../../lib/agent-server.ts'
-import { useBuild } from '../../lib/builds.ts'
 import { renderGateway } from '../../lib/gateway-server.ts'
 import {
   DEFAULT_SHAPE,
   type NodePlace,
   type Place,
   placeOf,
-  ROOT,
   type Shape,
   savePlace,
 } from '../../lib/layout.ts'
@@ -73,26 +71,13 @@ class AgentHost implements Host {
   freeze(): void {
     pause(this.node)
   }
-
-  /** In the order of the package's upgrade. */
-  async upgrade(): Promise<void> {
-    useBuild(this.node, ROOT)
-    await startRelay(this.#place, this.node)
-    await renderGateway(this.#place, this.node)
-    await this.nginx.reload()
-    await this.stopMember('SIGTERM')
-    await this.start()
-  }
 }
 
-/**
- * Three agents with default settings, each with its relay and nginx.
- * @param build root of the checkout that they run until `upgrade`
- */
+/** Three agents with default settings, each with its relay and nginx. */
 export async function startAgents(
   { directory, basePort, nginx, teardown }: FleetOptions,
-  { build, peers }: { readonly build: string; readonly peers: Shape['peers'] },
-): Promise<Fleet & { readonly place: Place }> {
+  peers: Shape['peers'],
+): Promise<Fleet> {
   const place = placeOf(directory, { ...DEFAULT_SHAPE, basePort, peers })
   const hosts = place.nodes.map(node => new AgentHost(place, node, nginx))
   await checkPorts(place.nodes, place.nodes)
@@ -102,7 +87,6 @@ export async function startAgents(
     await down(directory)
   })
   for (const { node, nginx } of hosts) {
-    useBuild(node, build)
     writeAgentConfig(place, node)
     await renderGateway(place, node)
     await nginx.start()
@@ -114,15 +98,5 @@ export async function startAgents(
     if (host === undefined) throw new Error('no agent leads')
     return host
   }
-  const upgrade = async (): Promise<void> => {
-    for (const host of hosts) await host.upgrade()
-  }
-  return {
-    name: 'raft-nginx',
-    api: API,
-    hosts,
-    place,
-    leader,
-    upgrade: build === ROOT ? null : upgrade,
-  }
+  return { name: 'raft-nginx', api: API, hosts, leader }
 }

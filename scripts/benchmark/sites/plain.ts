@@ -21,7 +21,6 @@ export const PORTS = {
   control: 321,
   rival: 330,
   tcp: 340,
-  soak: 350,
 } as const
 
 /** Anything that serves the sites of the cases, each under the name that `hostOf` gives. */

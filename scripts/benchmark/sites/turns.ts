@@ -1,7 +1,14 @@
 /**
  * Compares the CPU time of two servers on a host whose speed changes from second to second. The result is the product of two
  * ratios, and each of them is taken within the same seconds: that of the two servers' workers, which take short turns on
- * one core; and that of all processes of the measured server to its workers, under full load. ../reports.md gives the reasons.
+ * one core; and that of all processes of the measured server to its workers, under full load.
+ *
+ * On a shared host the same nginx takes 19 µs for a page in one second and 26 µs in the next. It also takes less for each request
+ * the more requests it finds waiting, which favours a slow server. In turns, both workers find the same number of requests
+ * waiting, and have the same milliseconds of the host. Turns of unequal length would distort the ratio.
+ *
+ * Most of what the other processes do takes its time each second, not for each request. So they weigh more on a busy host, and
+ * at a quiet site.
  */
 
 import { spawnSync } from 'node:child_process'

@@ -49,7 +49,7 @@ export async function deployAccounts(session: Session, leader: NodePlace): Promi
   await deployVersion(leader, 'accounts.ts', 1, ['--from', writeAccounts(session, SMALL_MB)])
 }
 
-export function processesOf(node: NodePlace): number[] {
+function processesOf(node: NodePlace): number[] {
   return [agentServer(node), gatewayServer(node)].flatMap(familyOf)
 }
 

@@ -43,15 +43,15 @@ export async function measureGateways(session: Session, options: Options): Promi
     ...loads,
     ...(peer && { peerCommands: load(peer.deposits), peerQueries: load(peer.balances) }),
   })
-  rows.addRates('commands/s at a follower, against the leader', rates.follower, rates.leader, 0.75)
-  rows.addRates("commands/s at the leader, against the store's port", rates.leader, rates.port, 0.9)
   if (rates.peerCommands && rates.peerQueries) {
     const spread = 'at three gateways, against workerd'
     rows.addRates(`commands/s ${spread}`, rates.commands, rates.peerCommands, 1.2)
     rows.addRates(`queries/s ${spread}`, rates.queries, rates.peerQueries, 2)
   }
-  rows.addRates('commands/s through a Hono route, against without', rates.route, rates.leader, 0.7)
-  rows.addRates('requests/s that a module guards, against unguarded', rates.guarded, rates.open)
+  rows.addRatio('commands/s at a follower, against the leader', rates.follower, rates.leader, 0.75)
+  rows.addRatio("commands/s at the leader, against the store's port", rates.leader, rates.port, 0.9)
+  rows.addRatio('commands/s through a Hono route, against without', rates.route, rates.leader, 0.7)
+  rows.addRatio('requests/s that a module guards, against unguarded', rates.guarded, rates.open)
   const clients = loadText(options, `a site, from ${ADDRESSES.length} addresses`)
   const guard = 'the guard is a route with one query, at three gateways'
   return { ...rows.report(), method: `${clients}; ${guard}; ${peer?.version ?? 'no workerd'}` }

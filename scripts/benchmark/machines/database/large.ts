@@ -65,7 +65,7 @@ export async function measureLarge(session: Session, options: Options): Promise<
 async function compareCommands(rows: Rows, [large, small]: Pair, options: Options): Promise<void> {
   const job = { post: DEPOSIT }
   const rates = await inTurns(options, { large: large.load(job), small: small.load(job) })
-  rows.addRates(`commands/s, against ${SMALL_MB} MB`, rates.large, rates.small, 0.7)
+  rows.addRatio(`commands/s, against ${SMALL_MB} MB`, rates.large, rates.small, 0.7)
   const mibOf = ({ nodes }: Accounts): number =>
     quantile(nodes.flatMap(moduleProcesses).map(residentBytes), 1) / 2 ** 20
   const mib = mibOf(large)

@@ -12,8 +12,6 @@ export interface Options {
   readonly times: number
   readonly databaseMb: number
   readonly watchers: number
-  readonly idleWatchers: number
-  readonly timers: number
   readonly visitorSeconds: number
 }
 
@@ -44,6 +42,13 @@ export async function inTurns<Loads extends Record<string, Load>>(
   return Object.fromEntries(entries)
 }
 
+/** The repetitions of a load, and of the load that it is compared with. */
+type Pair = readonly [own: JobResult[], other: JobResult[]]
+
+function mediansOf(pair: Pair, figureOf: (result: JobResult) => number): string[] {
+  return pair.map(results => thousands(medianOf(results, figureOf)))
+}
+
 export class Rows {
   readonly #rows: string[][] = []
   readonly #notes: string[] = []
@@ -58,18 +63,25 @@ export class Rows {
     this.#holds &&= must?.holds ?? true
   }
 
-  /** The ratio is the median of those of the repetitions. */
+  /** Like `addRatio`, with both rates. They change with the host's speed, so only one row of the manual shows each of them. */
   addRates(label: string, own: JobResult[], other: JobResult[], least?: number): void {
+    this.#compare(label, [own, other], mediansOf([own, other], rateOf), least)
+  }
+
+  /** The ratio of two rates: the median of those of the repetitions. */
+  addRatio(label: string, own: JobResult[], other: JobResult[], least?: number): void {
+    this.#compare(label, [own, other], ['', ''], least)
+  }
+
+  #compare(label: string, pair: Pair, rates: readonly string[], least?: number): void {
+    const [own, other] = pair
     const ratios = own.map((each, round) => rateOf(each) / rateOf(other[round] as JobResult))
-    const both = (of: (result: JobResult) => number): string[] =>
-      [own, other].map(results => thousands(medianOf(results, of)))
     const ratio = median(ratios)
     const must = least === undefined ? undefined : { text: `≥ ${least}`, holds: ratio >= least }
-    this.add(label, [...both(rateOf), ratioText(ratio)], must)
+    this.add(label, [...rates, ratioText(ratio)], must)
     const spread = range(ratios).map(ratioText).join(' to ')
-    this.note(
-      `${label}: the repetitions had ${spread}; CPU µs a request: ${both(serverCpuOf).join(' against ')}.`,
-    )
+    const cpu = mediansOf(pair, serverCpuOf).join(' against ')
+    this.note(`${label}: the repetitions had ${spread}; CPU µs a request: ${cpu}.`)
   }
 
   /** @returns null if it has failed, which the report says */

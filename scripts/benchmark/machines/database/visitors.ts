@@ -1,23 +1,22 @@
-/** What the visitors of a site notice of a careless one, and what that protection costs. */
+/** What the visitors of a site notice of a careless one. */
 
-import { ROOT } from '../../../lib/layout.ts'
-import { buildOfCommit, RELEASES } from '../../../lib/other-builds.ts'
 import { until } from '../../../lib/until.ts'
 import { succeeds } from '../../client.ts'
 import { thousands } from '../../figures.ts'
 import { type Job, type JobResult, loopback } from '../../load/job.ts'
-import { type Session, within } from '../../session.ts'
+import type { Session } from '../../session.ts'
 import type { Part } from '../part.ts'
 import { Accounts, ADDRESSES, SITE, SITE_JOBS } from './accounts.ts'
 import { DISTURBANCES, type Disturbance, Visitor } from './disturbances.ts'
-import { atMost, inTurns, type Load, loadText, type Options, Rows } from './rows.ts'
+import { atMost, type Load, type Options, Rows } from './rows.ts'
 
-/** The last release in which all callers stood in one queue. */
-const EARLIER = '1.6.0'
 const DATABASE_MIB = 16
 const WAIT_MS_MAX = 2_500
+/** For each kind of load, in multiples of `--seconds`. */
+const WARM_UP = 10
 
-type Kind = keyof typeof SITE_JOBS
+const KINDS = ['commands', 'queries'] as const
+type Kind = (typeof KINDS)[number]
 
 /** A cluster that publishes the module. */
 class Site {
@@ -29,8 +28,8 @@ class Site {
     this.#port = port
   }
 
-  static async start(session: Session, options: Options, build = ROOT): Promise<Site> {
-    const accounts = await Accounts.startSmall(session, options, { build })
+  static async start(session: Session, options: Options): Promise<Site> {
+    const accounts = await Accounts.startSmall(session, options)
     await accounts.deployNext(['--max-state', `${DATABASE_MIB}`])
     return new Site(accounts, await accounts.publish())
   }
@@ -74,38 +73,16 @@ class Site {
 export async function measureVisitors(session: Session, options: Options): Promise<Part> {
   const rows = new Rows()
   const site = await Site.start(session, options)
-  await rows.attempt(EARLIER, () =>
-    within({ ...session, basePort: session.basePort + 300 }, 'earlier', async own => {
-      const earlier = await Site.start(own, options, buildOfCommit(RELEASES[EARLIER]))
-      const rates = await inTurns(options, {
-        commands: site.alone('commands'),
-        earlierCommands: earlier.alone('commands'),
-        queries: site.alone('queries'),
-        earlierQueries: earlier.alone('queries'),
-      })
-      rows.addRates(
-        `alone, against ${EARLIER}: commands/s`,
-        rates.commands,
-        rates.earlierCommands,
-        0.95,
-      )
-      rows.addRates(
-        `alone, against ${EARLIER}: queries/s`,
-        rates.queries,
-        rates.earlierQueries,
-        0.95,
-      )
-    }),
-  )
+  for (const kind of KINDS) await site.alone(kind)(WARM_UP * options.seconds)
   for (const [name, disturb] of Object.entries(DISTURBANCES)) {
     await rows.attempt(name, async () => {
       let failed = 0
       let longestMs = 0
-      for (const kind of ['commands', 'queries'] as const) {
+      for (const kind of KINDS) {
         const alone = await site.alone(kind)(2 * options.seconds)
         const beside = await site.beside(kind, disturb, options.visitorSeconds)
         await site.requireSameLeader()
-        rows.addRates(`beside ${name}: ${kind}/s`, [beside], [alone], 0.7)
+        rows.addRatio(`beside ${name}: ${kind}/s`, [beside], [alone], 0.7)
         rows.note(
           `${name}: ${beside.evidence}. First error of the others: ${beside.firstError ?? 'none'}.`,
         )
@@ -116,6 +93,6 @@ export async function measureVisitors(session: Session, options: Options): Promi
       rows.add('longest wait, ms', [thousands(longestMs)], atMost(WAIT_MS_MAX, longestMs))
     })
   }
-  const method = `${loadText(options)} against ${EARLIER}, else once for ${options.visitorSeconds} s; ${ADDRESSES.length} addresses`
+  const method = `3 nodes; ${options.concurrency} clients of the leader's nginx; once for ${options.visitorSeconds} s; ${ADDRESSES.length} addresses`
   return { ...rows.report(), method }
 }

@@ -1,24 +1,17 @@
-/** What watchers and waiting timers cost. All watchers use the leader's nginx. */
+/** What watchers cost. All of them use the leader's nginx. */
 
 import type { IncomingMessage } from 'node:http'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { openRequest } from '../../../../agent/src/shared/os/http-request.ts'
-import type { NodePlace } from '../../../lib/layout.ts'
 import { until } from '../../../lib/until.ts'
 import { median, thousands } from '../../figures.ts'
-import { ownUs } from '../../host.ts'
 import type { Session } from '../../session.ts'
 import type { Part } from '../part.ts'
-import { Accounts, DEPOSIT, PATH, processesOf } from './accounts.ts'
-import { atMost, inTurns, type Load, loadText, type Options, Rows } from './rows.ts'
+import { Accounts, DEPOSIT, PATH } from './accounts.ts'
+import { inTurns, type Load, loadText, type Options, Rows } from './rows.ts'
 
 const OPENED_AT_ONCE = 50
-const TIMERS_PER_COMMAND = 2_000
-/** Quiet streams get their first comments after 10 s. */
-const IDLE = { SETTLE_MS: 10_000, MS: 2_000, SAMPLES: 5 }
-/** In % of a core: what counts as nothing. */
-const NOISE = 0.5
 
 /** Streams of the query `group`. */
 class Watchers {
@@ -106,7 +99,7 @@ export async function measureWatchers(session: Session, options: Options): Promi
     ['same', 'one query'],
     ['own', `${count} queries`],
   ] as const) {
-    rows.addRates(
+    rows.addRatio(
       `commands/s beside ${count} watchers of ${queries}, against none`,
       rates[name],
       rates.alone,
@@ -117,49 +110,4 @@ export async function measureWatchers(session: Session, options: Options): Promi
     ])
   }
   return { ...rows.report(), method: loadText(options) }
-}
-
-export async function measureWaiting(session: Session, options: Options): Promise<Part> {
-  const { idleWatchers, timers } = options
-  const rows = new Rows()
-  const accounts = await Accounts.startSmall(session, options)
-  const leader = await accounts.leader()
-  const before = await idlePercent(leader)
-  const addRow = async (what: string, limit: number): Promise<void> => {
-    const percent = await idlePercent(leader)
-    const must = { ...atMost(limit, percent - before), text: `≤ ${limit} more` }
-    rows.add(
-      `% of a core with ${what}, against none`,
-      [percent.toFixed(1), before.toFixed(1)],
-      must,
-    )
-  }
-  await rows.attempt('watchers', () =>
-    new Watchers(accounts).during(idleWatchers, idleWatchers, () =>
-      addRow(`${thousands(idleWatchers)} idle watchers`, 2),
-    ),
-  )
-  await rows.attempt('timers', async () => {
-    for (let left = timers; left > 0; left -= TIMERS_PER_COMMAND)
-      await accounts.command('schedule', { timers: Math.min(left, TIMERS_PER_COMMAND) })
-    await addRow(`${thousands(timers)} waiting timers`, NOISE)
-  })
-  return {
-    ...rows.report(),
-    method: `3 nodes; the leader's agent, module and nginx; the median of ${IDLE.SAMPLES} times ${IDLE.MS / 1_000} s`,
-  }
-}
-
-/** The median leaves out the one collection of garbage that follows the work before. */
-async function idlePercent(node: NodePlace): Promise<number> {
-  await sleep(IDLE.SETTLE_MS)
-  const pids = processesOf(node)
-  const usedMs = (): number => pids.reduce((sum, pid) => sum + ownUs(pid), 0) / 1_000
-  const percents: number[] = []
-  while (percents.length < IDLE.SAMPLES) {
-    const before = usedMs()
-    await sleep(IDLE.MS)
-    percents.push((100 * (usedMs() - before)) / IDLE.MS)
-  }
-  return median(percents)
 }

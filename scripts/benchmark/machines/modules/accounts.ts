@@ -3,7 +3,6 @@
 import { defineMachine } from 'raft-nginx/machine'
 import { BALANCE, DEPOSIT, SLOW_MS } from './accounts-sql.ts'
 
-const DAY_MS = 86_400_000
 const GROUP = `SELECT (SELECT mark FROM marks) AS mark, sum(balance) AS sum FROM accounts WHERE id BETWEEN :first AND :first + 19`
 const ENDLESS =
   'WITH RECURSIVE days(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM days) SELECT count(*) FROM days'
@@ -32,10 +31,6 @@ export default defineMachine({
   ],
   commands: {
     deposit: db => db.prepare(DEPOSIT).get(),
-    fail(db) {
-      db.prepare(DEPOSIT).get()
-      throw new Error('this command always fails')
-    },
     /** Changes the result of every `group`. */
     mark(db, { mark }: { mark: number }) {
       db.prepare('UPDATE marks SET mark = ?').run(mark)
@@ -46,9 +41,6 @@ export default defineMachine({
     },
     /** The number of commands so far, including this one. */
     count: (_db, _args: object, { index }) => index,
-    schedule(_, { timers }: { timers: number }, { after }) {
-      for (let at = 0; at < timers; at++) after(DAY_MS + at, 'deposit')
-    },
     echo: (_, args: { text: string }) => args,
     refuse: (_, data: { text: string }, { reject }) =>
       reject('NO_SUCH_ACCOUNT', { status: 404, data }),
