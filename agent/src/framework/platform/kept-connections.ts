@@ -63,8 +63,8 @@ export class KeptConnections extends Agent {
   }
 
   override createConnection(...[options, created]: Parameters<Agent['createConnection']>) {
-    const connect = options.createConnection ?? Agent.prototype.createConnection
-    return connect(options, created as NonNullable<typeof created>)
+    if (options.createConnection === undefined) return super.createConnection(options, created)
+    return options.createConnection(options, created as NonNullable<typeof created>)
   }
 
   #closeOutdated({ destination, isCurrent }: KeptRequest, now: number): void {
