@@ -10,7 +10,7 @@ import {
   servingMemoryOf,
   timesOf,
 } from '../../../shared/nginx/nginx-processes.ts'
-import { hostMemoryBytes } from '../../../shared/os/host-memory.ts'
+import { availableMemoryBytes, hostMemoryBytes } from '../../../shared/os/host-memory.ts'
 import { workersRetired } from './messages.ts'
 
 /** nginx has at most 1,024 processes, and its master needs two descriptors for each. */
@@ -49,8 +49,7 @@ const HOST_PROCESSES: Processes = {
   bytesOf: memoryOf,
   servingBytesOf: servingMemoryOf,
   hostBytes: hostMemoryBytes,
-  // Node.js has it from 20.13.
-  availableBytes: () => process.availableMemory?.() ?? 0,
+  availableBytes: availableMemoryBytes,
   end: (master, { pid, startedAt }) => endOldWorker(master, pid, startedAt),
 }
 

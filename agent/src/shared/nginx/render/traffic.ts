@@ -2,6 +2,7 @@
 
 import { existsSync, statfsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { containerMemoryBytes } from '../../os/host-memory.ts'
 import { TRAFFIC_LINES } from '../traffic-logs.ts'
 import type { TrafficOptions } from './input.ts'
 
@@ -62,7 +63,7 @@ export function trafficOptions(directory: string): TrafficOptions {
   let existing = directory
   while (!existsSync(existing)) existing = dirname(existing)
   const { blocks, bsize } = statfsSync(existing)
-  const room = Math.min((blocks * bsize) / 8, (process.constrainedMemory() || Infinity) / 32)
+  const room = Math.min((blocks * bsize) / 8, containerMemoryBytes() / 32)
   const bytes = 2 ** Math.floor(Math.log2(room))
   return { directory, logBytesMax: Math.max(LOG_BYTES_MIN, Math.min(LOG_BYTES_MAX, bytes)) }
 }

@@ -43,6 +43,13 @@ const EXIT_MS = 2_000
  * is in use. Release 1.5.0 had the factor 16 and no such refusal, and states that ran there must still take commands.
  */
 const HEAP_PER_STATE = 24
+/** The options of Node.js that process/instance.ts needs. */
+export const EVALUATION_FLAGS: readonly string[] = [
+  '--experimental-vm-modules',
+  '--disable-warning=ExperimentalWarning',
+  // That cache keeps each evaluation of the module, with its variables, until the heap is full.
+  '--no-compilation-cache',
+]
 
 /** The process has ended before it replied. */
 export class ProcessGone extends Error {
@@ -119,13 +126,7 @@ export class ModuleProcess {
       silenceMsMax: longMs,
       // Buffers are outside the heap.
       memoryBytesMax: 2 * heapMib * 2 ** 20,
-      nodeOptions: [
-        `--max-old-space-size=${heapMib}`,
-        '--experimental-vm-modules',
-        '--disable-warning=ExperimentalWarning',
-        // That cache keeps each evaluation of the module, with its variables, until the heap is full.
-        '--no-compilation-cache',
-      ],
+      nodeOptions: [`--max-old-space-size=${heapMib}`, ...EVALUATION_FLAGS],
       env: environment(),
       sandbox: confinement?.command,
       hasPipe: true,
