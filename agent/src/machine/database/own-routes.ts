@@ -1,6 +1,7 @@
 /** The `routes` of a module with a database: a Hono app for the paths that no command or query has. */
 import type { WebApp } from '../contract/api.ts'
 import type { Caller, Env } from '../contract/caller.ts'
+import { completeDefaultErrorHandler } from '../contract/error-responses.ts'
 import type { ExecutionContext } from '../contract/execution-context.ts'
 import { Rejection } from '../contract/rejection.ts'
 import { badDefinition, type Operations } from '../operations.ts'
@@ -45,6 +46,7 @@ export class OwnRoutes {
       const bound = requests.get(options?.env as object)
       return getPath(bound ? { url: `http://module${bound.path}` } : request, options)
     }
+    completeDefaultErrorHandler(app)
     this.app = app
     this.calls = calls
     this.#operations = operations

@@ -1,5 +1,6 @@
 /** The host of a module's routes, also with `init --machine`: runs its app for a request, and takes the app's calls. */
 import type { MachineHost, WebApp } from '../../../../machine/contract/api.ts'
+import { completeDefaultErrorHandler } from '../../../../machine/contract/error-responses.ts'
 import {
   type ExecutionContext,
   executionContext,
@@ -69,6 +70,7 @@ export async function runRoute(
 function observeErrors(app: WebApp): void {
   if (observedApps.has(app)) return
   observedApps.add(app)
+  completeDefaultErrorHandler(app)
   const handle: unknown = Reflect.get(app, 'errorHandler')
   if (typeof handle !== 'function') return
   Reflect.set(app, 'errorHandler', (error: unknown, ...rest: unknown[]) => {

@@ -21,12 +21,12 @@ export function siteCommand(backend: string): string[] {
   return `site set ${SITE} --tls off --machine routes --wait 120 ${guarded}`.split(' ')
 }
 
-export function siteAt(node: NodePlace, moves = false): Place {
+export function siteAt(node: NodePlace, moves = false, site = SITE): Place {
   return {
     moves,
     async fetch(path, init) {
       const visit = { ...init, from: VISITOR.address }
-      const sent = new Served(node).open(`http://${SITE}${path}`, visit).end()
+      const sent = new Served(node).open(`http://${site}${path}`, visit).end(visit.body)
       const [response] = await once(sent, 'response')
       const { statusCode: status, headers } = response
       return new Response(Readable.toWeb(response), { status, headers })
