@@ -1,9 +1,9 @@
 // tier: long
-// runs: network
+// runs: network, calm, an-hour
 
 /**
- * Runs the tests that depend most on Node.js with its newest LTS version, from conda-forge. They run in a copy of this
- * checkout that has its own database driver. `TEST_NODE=/path/to/bin/node` tests another installation.
+ * Runs the tests of modules, and others that depend much on Node.js, with its newest LTS version, from conda-forge. They run in
+ * a copy of this checkout that has its own database driver. `TEST_NODE=/path/to/bin/node` tests another installation.
  */
 
 import { execFileSync } from 'node:child_process'
@@ -15,27 +15,42 @@ import { ROOT } from '../../../scripts/lib/layout.ts'
 import { ROOTS } from '../../../scripts/lib/matrix.ts'
 import { environmentOf, installDriver } from '../../../scripts/lib/other-drivers.ts'
 import { NODE_LTS } from '../../../scripts/packaging/node-binary.ts'
+import { isProcessTest, testFiles } from '../../../scripts/testing/selection.ts'
 import { temporaryDirectory } from '../cluster/harness.ts'
+
+const MODULES = 'agent/test/store/features/modules/'
+const JOURNEYS = 'attackers bugs culprits database dev losses other-hono versions visitors'
+const isUnitTestOfModules = (file: string): boolean =>
+  !isProcessTest(file) && (file.startsWith(MODULES) || file.startsWith('agent/test/machine/'))
 
 const FILES = [
   // These use Node's undocumented fields and V8's flags.
   'agent/test/shared/os/direct-io.test.ts',
   'agent/test/shared/os/early-optimization.test.ts',
   'agent/test/shared/os/heap-growth.test.ts',
+  'agent/test/shared/os/host-memory.test.ts',
+  'agent/test/shared/os/trusted-roots.test.ts',
   'agent/test/store/http/fast-connection.test.ts',
+  // These extend Node's HTTP client.
+  'agent/test/framework/platform/agent-client.test.ts',
+  'agent/test/framework/platform/kept-connections.test.ts',
   // Files, the driver, worker threads and child processes.
   'agent/test/store/log/log-store.test.ts',
   'agent/test/store/engines/sqlite/restore.test.ts',
   'agent/test/store/engines/sqlite/checkpointer.test.ts',
   'agent/test/store/engines/sql/sql.test.ts',
+  'agent/test/store/engines/plugin/failures.test.ts',
   // OpenSSL.
   'agent/test/store/peers/tls-transport.test.ts',
   // Whole clusters.
   'agent/test/cluster/snapshots.process.ts',
+  // Modules use vm, async_hooks, a sandbox and a SQLite extension.
+  ...testFiles().filter(isUnitTestOfModules),
+  ...JOURNEYS.split(' ').map(name => `${MODULES}${name}.process.ts`),
 ]
 const PARTS = ['package.json', 'agent', 'njs', 'nginx', 'scripts', 'build/njs', 'build/qjs']
 const DRIVER = 'better-sqlite3'
-const TIMEOUT_MS = 15 * 60_000
+const TIMEOUT_MS = 55 * 60_000
 
 /** This script aborts Node.js if the SQLite driver has the faulty cleanup hooks: see agent/src/shared/os/sqlite-driver.ts. */
 const COLLECT_STATEMENTS = `const db = require('${DRIVER}')(':memory:')
