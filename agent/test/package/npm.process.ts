@@ -1,16 +1,21 @@
 // tier: long
 // runs: network
 
-/** `npm pack` of sources without the bundle and the scripts for nginx, then `npm install -g` of the file. */
+/**
+ * `npm pack` of sources without the bundle and the scripts for nginx, then `npm install -g` of the file. And `npm install` of a
+ * git URL. `dev` runs from both, on a host without a C compiler and bubblewrap.
+ */
 
 import { execFileSync } from 'node:child_process'
-import { cpSync, existsSync, symlinkSync } from 'node:fs'
-import { join } from 'node:path'
+import { cpSync, existsSync, readFileSync, symlinkSync } from 'node:fs'
+import { basename, join } from 'node:path'
 import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
-import { VERSION } from '../../src/shared/os/package-files.ts'
+import { INTERRUPT_EXTENSION, VERSION } from '../../src/shared/os/package-files.ts'
 import { temporaryDirectory } from '../cluster/harness.ts'
 import { tryDev } from '../store/features/modules/dev-journey.ts'
+import { Project } from '../store/features/modules/project.ts'
+import { bareHost } from './bare-host.ts'
 import { tryInstalledProgram } from './installed-program.ts'
 
 const DRIVER = 'node_modules/better-sqlite3/build/Release/better_sqlite3.node'
@@ -25,7 +30,9 @@ const SOURCES = [
 ]
 const TIMEOUT_MS = 600_000
 
-t.setTimeout(TIMEOUT_MS)
+t.setTimeout(2 * TIMEOUT_MS)
+
+const bare = bareHost(t)
 
 function output(cwd: string, program: string, ...args: string[]): string {
   const env = { ...process.env, npm_config_prefer_offline: 'true', npm_config_audit: 'false' }
@@ -69,5 +76,40 @@ t.test('the npm package runs outside of the checkout', { timeout: TIMEOUT_MS }, 
   t.ok(existsSync(join(root, 'agent/dist/client/client.d.ts')), 'with its types')
   t.notOk(existsSync(join(root, 'node_modules/@aws-sdk')), 'bundled libraries are not installed')
   await tryInstalledProgram(t, root)
-  await tryDev(t, join(prefix, 'bin/raft-nginx'))
+  await tryDev(t, new Project(t, join(prefix, 'bin/raft-nginx'), bare ?? []))
+})
+
+/** A folder with this checkout's driver, packed like the build that the driver's installer would download. */
+function prebuiltDriver(folder: string): string {
+  const driver = join(ROOT, 'node_modules/better-sqlite3')
+  const { version } = JSON.parse(readFileSync(join(driver, 'package.json'), 'utf8'))
+  const name = `better-sqlite3-v${version}-node-v${process.versions.modules}-linux-${process.arch}`
+  output(driver, 'tar', 'czf', join(folder, `${name}.tar.gz`), 'build/Release/better_sqlite3.node')
+  return folder
+}
+
+/** A repository with one commit, which has the files of this checkout as they are now. */
+function repositoryUrl(folder: string): string {
+  output(folder, 'git', 'init', '--bare')
+  const identity = ['-c', 'user.name=test', '-c', 'user.email=test@example.com']
+  const git = (...args: string[]) =>
+    output(ROOT, 'git', ...identity, '--git-dir', folder, '--work-tree', ROOT, ...args)
+  git('add', '--all')
+  git('commit', '--message', 'Test')
+  return `git+file://${folder}`
+}
+
+const skip = bare === null && 'hiding the C compiler and bubblewrap needs root and overlayfs'
+
+t.test('a project installs it from a git URL', { skip, timeout: TIMEOUT_MS }, async t => {
+  const project = new Project(t, 'node_modules/.bin/raft-nginx', bare)
+  project.save('package.json', '{}')
+  const prebuilt = `npm_config_better_sqlite3_local_prebuilds=${prebuiltDriver(temporaryDirectory(t))}`
+  const url = repositoryUrl(temporaryDirectory(t))
+  output(project.folder, 'env', prebuilt, ...bare, 'npm', 'install', url)
+
+  const dist = join(project.folder, 'node_modules/raft-nginx/agent/dist')
+  t.ok(existsSync(join(dist, 'machine/author.d.ts')), 'it is built, with its types')
+  t.notOk(existsSync(join(dist, basename(INTERRUPT_EXTENSION))), 'but without the extension')
+  await tryDev(t, project)
 })

@@ -10,7 +10,7 @@ import type { Test } from 'tap'
 import { DEFAULT_SHAPE } from '../../../../../scripts/lib/layout.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import { freeBasePort } from '../../../cluster/harness.ts'
-import { Project } from './project.ts'
+import type { Project } from './project.ts'
 
 const APP = `import { defineMachine } from 'raft-nginx/machine'
 import { label } from './lib/label.ts'
@@ -36,16 +36,15 @@ export default defineMachine({
 const labelFile = (expression: string) =>
   `export function label(note: any): string {\n  return ${expression}\n}\n`
 
-/** @param program the command `raft-nginx` */
-export async function tryDev(t: Test, program: string): Promise<void> {
-  const project = new Project(t, program)
+export async function tryDev(t: Test, project: Project): Promise<void> {
   const { folder, save } = project
   const port = await freeBasePort(DEFAULT_SHAPE)
   const args = ['dev', 'app.ts', '--base-port', `${port}`]
   const start = () => project.start(t, ...args, '--data', '.data', '--env-file', '.env')
   const refusalOfSecond = () => {
     const options = { cwd: folder, encoding: 'utf8', timeout: 60_000 } as const
-    const { status, stderr } = spawnSync(process.execPath, [program, ...args], options)
+    const [first, ...rest] = project.command
+    const { status, stderr } = spawnSync(first, [...rest, ...args], options)
     return `${status} ${stderr}`
   }
 

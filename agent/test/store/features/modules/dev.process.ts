@@ -2,9 +2,11 @@
 
 import t from 'tap'
 import { tryDev } from './dev-journey.ts'
-import { copyOfPackage } from './project.ts'
+import { copyOfPackage, Project } from './project.ts'
 
 const timeout = 600_000
 t.setTimeout(timeout)
 
-t.test('each save deploys, and the data stay', { timeout }, t => tryDev(t, copyOfPackage(t)))
+t.test('each save deploys, and the data stay', { timeout }, t =>
+  tryDev(t, new Project(t, copyOfPackage(t))),
+)

@@ -36,11 +36,13 @@ export function copyOfPackage(t: Test): string {
 
 export class Project {
   readonly folder: string
-  readonly #program: string
+  /** The words that start `raft-nginx`. */
+  readonly command: readonly string[]
 
-  constructor(t: Test, program: string) {
+  /** @param wrapper a command that executes its further arguments */
+  constructor(t: Test, program: string, wrapper: readonly string[] = []) {
     this.folder = temporaryDirectory(t)
-    this.#program = program
+    this.command = [...wrapper, process.execPath, program]
   }
 
   /** By a rename, as vim and JetBrains do. */
@@ -53,7 +55,8 @@ export class Project {
 
   /** It runs until `stop`, or the end of the test. */
   start(t: Test, ...args: string[]): Terminal {
-    const child = spawn(process.execPath, [this.#program, ...args], { cwd: this.folder })
+    const [first, ...rest] = this.command
+    const child = spawn(first, [...rest, ...args], { cwd: this.folder })
     const closed = once(child, 'close')
     let unread = ''
     for (const stream of [child.stdout, child.stderr]) stream.on('data', part => (unread += part))
