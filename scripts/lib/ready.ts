@@ -9,7 +9,8 @@ import { Patience } from './patience.ts'
 import { type Answer, probe } from './probe.ts'
 import type { Started } from './processes.ts'
 
-const POLL_MS = 50
+/** While a whole cluster starts, each round of questions takes CPU time from all its agents. */
+const POLL_MS = { node: 50, cluster: 150 }
 
 /** A server that was just started. */
 export interface Awaited {
@@ -42,7 +43,10 @@ export interface Refused {
  * @throws Error with the end of the log if a server exits, or makes no progress (see `Patience`)
  */
 export async function awaitReady(place: Place, awaiting: Awaiting): Promise<readonly Refused[]> {
-  const all = awaiting.only === undefined ? hostsOf(place) : [awaiting.only]
+  const { all, pollMs } =
+    awaiting.only === undefined
+      ? { all: hostsOf(place), pollMs: POLL_MS.cluster }
+      : { all: [awaiting.only], pollMs: POLL_MS.node }
   const patience = new Patience(place.nodes)
   for (;;) {
     const refused = await refusedOf(awaiting.only === undefined ? all : [])
@@ -62,7 +66,7 @@ export async function awaitReady(place: Place, awaiting: Awaiting): Promise<read
     if (!(await patience.lasts(part === 'agent' ? node : null, what))) {
       throw new Error(`${patience.problem(what)}\n${logsOf(node, part)}`)
     }
-    await sleep(POLL_MS)
+    await sleep(pollMs)
   }
 }
 

@@ -3,6 +3,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 const WITHIN_MS = 40_000
 /** The pause between two checks is a tenth of the time waited so far, within these bounds. */
 const PAUSE_MS = { min: 5, max: 100 }
+/** A costly check, such as a command, would slow down what it waits for. Its upper bound is a multiple of its CPU time. */
+const COSTLY_PAUSE = { factor: 5, msMax: 500 }
 
 type NotYet = false | null | undefined
 type Check<Found> = () => Found | NotYet | Promise<Found | NotYet>
@@ -30,9 +32,17 @@ export async function poll<Found>(check: Check<Found>, withinMs: number): Promis
   for (;;) {
     // Read before the check, so that a process that was not scheduled for long checks once more.
     const waitedMs = performance.now() - beganMs
+    const cpuBefore = process.cpuUsage()
     const found = await check()
     if (found !== false && found !== null && found !== undefined) return found
     if (waitedMs > withinMs) return null
-    await sleep(Math.min(PAUSE_MS.max, Math.max(PAUSE_MS.min, waitedMs / 10)))
+    await sleep(pauseMsAfter(waitedMs, process.cpuUsage(cpuBefore)))
   }
+}
+
+function pauseMsAfter(waitedMs: number, { user, system }: NodeJS.CpuUsage): number {
+  const checkMs = (user + system) / 1000
+  const costlyMs = Math.min(COSTLY_PAUSE.msMax, COSTLY_PAUSE.factor * checkMs)
+  const maxMs = Math.max(PAUSE_MS.max, costlyMs)
+  return Math.min(maxMs, Math.max(PAUSE_MS.min, waitedMs / 10))
 }
