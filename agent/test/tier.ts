@@ -5,7 +5,7 @@ import t, { type Test, type TestOpts } from 'tap'
 import { LEFT_TO_LONG } from '../../scripts/testing/tiers.ts'
 
 const { TEST_SHORT, TEST_OLDEST } = process.env
-const PACE_MS = 30
+const PACE_MS = 100
 
 /** This is the quick tier, `--rest`, or `--changed`. */
 export const IS_SHORT_RUN: boolean = TEST_SHORT === '1'

@@ -9,7 +9,7 @@ import { ROOT } from '../../../scripts/lib/layout.ts'
 import { machineOf } from '../../../scripts/lib/machine-path.ts'
 import { down, kill, start, up } from '../../../scripts/lib/operations.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import { pace } from '../tier.ts'
+import { longTest, pace, sized } from '../tier.ts'
 import type { Answer, Client } from './client.ts'
 import { CALM, startCluster } from './harness.ts'
 
@@ -44,7 +44,7 @@ t.test(
       return until('increments are acknowledged', () => tally.acknowledged >= target)
     }
     await more(50)
-    for (const victim of [await cluster.leader(), ...cluster.nodes]) {
+    for (const victim of [await cluster.leader(), ...cluster.nodes.slice(0, sized(1, 3))]) {
       await kill(victim)
       await more(20)
       await start(cluster.place, victim)
@@ -95,29 +95,32 @@ t.test(
   },
 )
 
-t.test('the queue gives a job to one worker, and to another if the first one is late', async t => {
-  const cluster = await startCluster(t, { machine: QUEUE })
-  const clients = cluster.nodes.map(node => cluster.gateway(node))
-  const [first, second, third] = clients
-  if (first === undefined || second === undefined || third === undefined) return
-  const ask = (client: Client, method: string, path: string, body = '') =>
-    client.ask({ method, path: `/fsm/queue/${path}`, body })
-  t.match(codeOf(await ask(first, 'POST', 'take')), '422 NO_JOB')
-  const { id } = JSON.parse((await ask(second, 'POST', '', 'work')).body) as { id: number }
-  t.equal((await ask(first, 'POST', 'take?seconds=5')).status, 200)
-  t.match(codeOf(await ask(second, 'POST', 'take?seconds=1')), '422 NO_JOB')
-  let again: Answer | null = null
-  await until('the job is handed out again', async () => {
-    again = await ask(third, 'POST', 'take?seconds=60')
-    return again.status === 200
-  })
-  t.match(again, { body: `"id":${id}` })
-  t.equal((await ask(first, 'DELETE', `${id}`)).status, 200)
-  t.match(codeOf(await ask(second, 'DELETE', `${id}`)), '422 NO_SUCH_JOB')
-  t.equal((await ask(third, 'GET', '?consistent')).body, '[]')
-})
+longTest(
+  'the queue gives a job to one worker, and to another if the first one is late',
+  async t => {
+    const cluster = await startCluster(t, { machine: QUEUE })
+    const clients = cluster.nodes.map(node => cluster.gateway(node))
+    const [first, second, third] = clients
+    if (first === undefined || second === undefined || third === undefined) return
+    const ask = (client: Client, method: string, path: string, body = '') =>
+      client.ask({ method, path: `/fsm/queue/${path}`, body })
+    t.match(codeOf(await ask(first, 'POST', 'take')), '422 NO_JOB')
+    const { id } = JSON.parse((await ask(second, 'POST', '', 'work')).body) as { id: number }
+    t.equal((await ask(first, 'POST', 'take?seconds=5')).status, 200)
+    t.match(codeOf(await ask(second, 'POST', 'take?seconds=1')), '422 NO_JOB')
+    let again: Answer | null = null
+    await until('the job is handed out again', async () => {
+      again = await ask(third, 'POST', 'take?seconds=60')
+      return again.status === 200
+    })
+    t.match(again, { body: `"id":${id}` })
+    t.equal((await ask(first, 'DELETE', `${id}`)).status, 200)
+    t.match(codeOf(await ask(second, 'DELETE', `${id}`)), '422 NO_SUCH_JOB')
+    t.equal((await ask(third, 'GET', '?consistent')).body, '[]')
+  },
+)
 
-t.test(
+longTest(
   'the SQL state machine accepts writes through any gateway and reads on every node',
   async t => {
     const cluster = await startCluster(t, { machine: 'sql' })

@@ -17,7 +17,7 @@ import { poll, until } from '../../../scripts/lib/until.ts'
 import { CALM, startCluster, temporaryDirectory } from '../cluster/harness.ts'
 import { Served } from '../fleet/features/sites/served.ts'
 import { moduleOf, Operator, post } from '../store/features/modules/deployed.ts'
-import { longTest } from '../tier.ts'
+import { longTest, sized } from '../tier.ts'
 import { runRelease } from './across/exports.ts'
 import { hasRaisedLevel, install } from './install.ts'
 
@@ -25,7 +25,9 @@ t.setTimeout(15 * 60_000)
 
 const WAIT_MS = 60_000
 /** Between the commands of one client. */
-const PAUSE_MS = 100
+const PAUSE_MS = sized(500, 100)
+/** Whole rounds of commands that each client sends with each mixture of versions, at least. */
+const ROUNDS = sized(1, 3)
 /** A client repeats its request after these. */
 const UNAVAILABLE = [502, 503, 504]
 
@@ -135,7 +137,7 @@ function startClients(t: Test, nodes: readonly NodePlace[], modules) {
   }
   const progress = () => {
     const before = [...rounds]
-    const hasGrown = () => rounds.every((count, at) => count > before[at] + 3)
+    const hasGrown = () => rounds.every((count, at) => count > before[at] + ROUNDS)
     return until('each gateway takes commands', hasGrown, WAIT_MS)
   }
   t.teardown(end)

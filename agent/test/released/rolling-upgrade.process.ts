@@ -34,7 +34,7 @@ import { type FailedWrite, statusesText } from '../cluster/load.ts'
 import { succeed } from '../fleet/features/certificates/sites.ts'
 import { Served, startServers } from '../fleet/features/sites/served.ts'
 import { withoutMemory } from '../nginx-program.ts'
-import { longTest, pace, sized } from '../tier.ts'
+import { IS_SHORT_RUN, longTest, pace, sized } from '../tier.ts'
 import { compareFacts, type Facts, metricsIn } from './facts.ts'
 import { hasRaisedLevel, install } from './install.ts'
 import {
@@ -255,9 +255,12 @@ async function upgradeUnderTraffic(t: Test, from: Version): Promise<void> {
     refusedJob(t, first, second, from),
   )
   if (newerSite) await t.test('a new option', t => refusedOption(t, newerSite, first, second))
-  await step(first, released)
-  await changeRule(fleet, first, 'gone-back')
-  await step(first, ROOT)
+  // In CI, a node goes back in modules-upgrade.process.ts.
+  if (!IS_SHORT_RUN) {
+    await step(first, released)
+    await changeRule(fleet, first, 'gone-back')
+    await step(first, ROOT)
+  }
   await step(second, ROOT)
   if ((await cluster.leader()).id === third.id) await succeed([third], 'leader', 'set', second.id)
   await changeRule(fleet, third, 'new-leader')

@@ -7,6 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { TLSSocket } from 'node:tls'
 import { messageOf } from '../../src/shared/lib/error-message.ts'
 import type { Served, Visit } from '../fleet/features/sites/served.ts'
+import { sized } from '../tier.ts'
 
 export interface Expectation {
   readonly url: string
@@ -16,7 +17,7 @@ export interface Expectation {
 }
 
 /** Leaves the cores to the cluster. */
-const PAUSE_MS = 40
+const PAUSE_MS = sized(150, 40)
 
 export class Visitors {
   readonly failures: string[] = []

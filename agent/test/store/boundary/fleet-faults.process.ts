@@ -20,7 +20,7 @@ import { STORE_KEY_PATH } from '../../../src/store/features/key-file/feature.ts'
 import { CALM, signalProcess, startCluster } from '../../cluster/harness.ts'
 import { statusesText } from '../../cluster/load.ts'
 import { Served, startServers } from '../../fleet/features/sites/served.ts'
-import { longTest, pace } from '../../tier.ts'
+import { longTest, pace, sized } from '../../tier.ts'
 
 t.setTimeout(900_000)
 
@@ -112,7 +112,7 @@ const FAULTS = [
 
 t.test('a fleet that fails is started again', t =>
   underTraffic(t, async () => {
-    for (const [fault, node, why] of FAULTS) {
+    for (const [fault, node, why] of FAULTS.slice(0, sized(2, FAULTS.length))) {
       const { restarts } = await fleetOf(node)
       cause(node, fault)
       t.strictSame(await visits(node), [200, 403], `${fault}: nginx keeps its site and its ban`)
@@ -229,7 +229,7 @@ longTest('a fleet that hangs is killed', async t => {
   t.match((await fleetOf(first)).lastFailure, /did not respond for 30 s/)
 })
 
-t.test('a fleet that hangs ends with its agent', async t => {
+longTest('a fleet that hangs ends with its agent', async t => {
   await restartAgents()
   const pid = fleetPid(third) ?? 0
   cause(third, 'hang')
