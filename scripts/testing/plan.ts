@@ -244,12 +244,12 @@ export function isCheck({ name }: Stage): boolean {
 }
 
 /**
- * Data that released versions have stored, beside the checkout. CI opens only `archives`. Those of 1.2.0 to 1.4.0 are
- * mostly about sites, and are left to `--long`.
+ * Data that released versions have stored, beside the checkout. CI opens only `archives`. Those of 1.1.0 to 1.4.0 are
+ * mostly about rules, certificates and sites, and are left to `--long`.
  */
 const RELEASED_DATA = [
   { version: '1.0.0', program: '../shared/released/open.sh', archives: ['kv-killed'] },
-  { version: '1.1.0', program: '../shared/released/1.1.0/open.sh', archives: ['kv-killed'] },
+  { version: '1.1.0', program: '../shared/released/1.1.0/open.sh', archives: [] },
   { version: '1.2.0', program: '../shared/released/1.2.0/open.sh', archives: [] },
   { version: '1.3.0', program: '../shared/released/1.3.0/open.sh', archives: [] },
   { version: '1.4.0', program: '../shared/released/1.4.0/open.sh', archives: [] },

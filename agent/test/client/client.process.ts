@@ -15,6 +15,7 @@ import type { Fleet, FleetHistory } from '../../src/fleet/features/overview/flee
 import { startCluster, type TestCluster } from '../cluster/harness.ts'
 import { CLIENT_EXAMPLES } from '../docs/source-examples.ts'
 import { judge } from '../store/simulation/linearizability.ts'
+import { longTest } from '../tier.ts'
 import { BUNDLE, EXAMPLES, runExample } from './examples.ts'
 import { losingAnswers, Workload } from './workload.ts'
 
@@ -48,7 +49,7 @@ t.test('three nodes', async t => {
   await t.test('the fleet shows what has happened', t => checkFleet(t, cluster))
 })
 
-t.test('the example with the short form', async t => {
+longTest('the example with the short form', async t => {
   const machine = machineOf(join(ROOT, 'agent/examples/4-seats/seats.ts'))
   const { gateways } = await startCluster(t, { nodes: 1, machine })
   await runExample(t, EXAMPLES.at(-2) ?? '', gateways)
@@ -61,7 +62,7 @@ t.test('the example with the short form', async t => {
   t.strictSame([await release(), await release()], [true, true])
 })
 
-t.test('the example with a state machine', async t => {
+longTest('the example with a state machine', async t => {
   const machine = machineOf(join(ROOT, 'agent/examples/3-queue/queue.ts'))
   const { gateways } = await startCluster(t, { nodes: 1, machine })
   await runExample(t, EXAMPLES.at(-1) ?? '', gateways)

@@ -1,3 +1,5 @@
+// tier: long
+
 /**
  * The scripts as a user runs them. Run it directly with `npx tsx
  * agent/test/cluster/commands.process.ts`.

@@ -80,34 +80,40 @@ t.test('what scripts/run prints', { timeout }, async t => {
   await followCommands(t, commandsIn(`\`\`\`sh\n${lines.join('\n')}\n\`\`\``), shell)
 })
 
-for (const name of ['seats', 'jobs', 'apikeys', 'links', 'webhooks']) {
-  t.test(`the example ${name}`, { timeout }, t => follow(t, `agent/examples/${name}/README.md`))
-}
+for (const name of ['seats', 'jobs'])
+  t.test(`the example ${name}`, { timeout }, t => followExample(t, name))
+
+for (const name of ['apikeys', 'links', 'webhooks'])
+  longTest(`the example ${name}`, t => followExample(t, name), { timeout })
 
 longTest("the seats' page", t => visitSeats(t, BROWSER ?? ''), {
   timeout,
   skip: !BROWSER && 'chromium is not installed',
 })
 
-t.test('no way to start the command rebuilds it', { timeout }, async t => {
-  const builtAt = (): number => statSync(join(clone, 'agent/dist/main.js')).mtimeMs
-  const before = builtAt()
-  mkdirSync(join(clone, 'some bin'))
-  symlinkSync('../scripts/raft-nginx', join(clone, 'some bin/link'))
-  for (const command of [
-    'scripts/raft-nginx',
-    'cd scripts && ./raft-nginx',
-    `cd / && '${clone}/some bin/link'`,
-    `cd / && PATH='${clone}/some bin':$PATH link`,
-    'npx raft-nginx',
-  ]) {
-    const { isSuccess, output } = await type(`${command} --version`)
-    t.strictSame([isSuccess, output.split('\n')[0], builtAt()], [true, VERSION, before], command)
-  }
-  t.match(await type('scripts/raft-nginx kv get "no such key" || echo status $?'), {
-    output: 'status 1',
-  })
-})
+longTest(
+  'no way to start the command rebuilds it',
+  async t => {
+    const builtAt = (): number => statSync(join(clone, 'agent/dist/main.js')).mtimeMs
+    const before = builtAt()
+    mkdirSync(join(clone, 'some bin'))
+    symlinkSync('../scripts/raft-nginx', join(clone, 'some bin/link'))
+    for (const command of [
+      'scripts/raft-nginx',
+      'cd scripts && ./raft-nginx',
+      `cd / && '${clone}/some bin/link'`,
+      `cd / && PATH='${clone}/some bin':$PATH link`,
+      'npx raft-nginx',
+    ]) {
+      const { isSuccess, output } = await type(`${command} --version`)
+      t.strictSame([isSuccess, output.split('\n')[0], builtAt()], [true, VERSION, before], command)
+    }
+    t.match(await type('scripts/raft-nginx kv get "no such key" || echo status $?'), {
+      output: 'status 1',
+    })
+  },
+  { timeout },
+)
 
 longTest(
   'the guide',
@@ -132,6 +138,10 @@ t.test('the command says what to do in a clone that is not built', { timeout }, 
 function avoidMidnight(): Promise<void> {
   const hasTime = () => DAY_MS - (Date.now() % DAY_MS) > BEFORE_MIDNIGHT_MS
   return until('midnight is over', hasTime, 2 * BEFORE_MIDNIGHT_MS)
+}
+
+function followExample(t: Test, name: string): Promise<void> {
+  return follow(t, `agent/examples/${name}/README.md`)
 }
 
 function follow(t: Test, page: string): Promise<void> {

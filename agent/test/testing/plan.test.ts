@@ -126,6 +126,7 @@ const TESTED_IN: Readonly<Record<string, string>> = {
   keys: 'cluster/gateways',
   'key-file': 'boundary/fleet-faults',
   recorder: 'boundary/fleet-faults',
+  overview: 'client/client',
   operators: 'released/rolling-upgrade',
 }
 

@@ -14,6 +14,7 @@ import { run, speaker } from '../../cli/harness.ts'
 import { Follower } from '../../cluster/follower.ts'
 import { CALM, startCluster } from '../../cluster/harness.ts'
 import { Served } from '../../fleet/features/sites/served.ts'
+import { longSubtest, longTest } from '../../tier.ts'
 
 t.setTimeout(400_000)
 
@@ -35,7 +36,7 @@ t.test('an edge is a whole gateway', async t => {
   const restart = async (node: NodePlace) => void (await start(seenBy(cluster.place, node), node))
   const cli = (line: string) => run(['-e', agentUrl(voter), '--timeout', '60', ...line.split(' ')])
 
-  t.test('reads state their age, and wait for an index or a change', async t => {
+  await t.test('reads state their age, and wait for an index or a change', async t => {
     const follower = new Follower([edge.gatewayPort])
     t.teardown(() => follower.stop())
     const index = String((await core.write({ a: '1' })).headers['x-raft-index'])
@@ -50,16 +51,19 @@ t.test('an edge is a whole gateway', async t => {
     t.equal(await portTakenBy(edge.raftPort + 1), null, 'it has opened no port')
   })
 
-  t.test('writes travel up from nginx and from its own port, and are never redirected', async t => {
-    t.equal((await gateway.write({ b: '1' })).status, 200)
-    t.equal((await cluster.agent(edge).write({ c: '1' })).status, 200)
-    const session = await gateway.ask({ method: 'PUT', path: '/v1/session/create' })
-    const path = `/v1/kv/lock?acquire=${JSON.parse(session.body).ID}`
-    t.match((await cluster.agent(edge).ask({ method: 'PUT', path, body: 'x' })).body, 'true')
-    t.strictSame([await core.read('b'), await core.read('c')], ['1', '1'])
-  })
+  await t.test(
+    'writes travel up from nginx and from its own port, and are never redirected',
+    async t => {
+      t.equal((await gateway.write({ b: '1' })).status, 200)
+      t.equal((await cluster.agent(edge).write({ c: '1' })).status, 200)
+      const session = await gateway.ask({ method: 'PUT', path: '/v1/session/create' })
+      const path = `/v1/kv/lock?acquire=${JSON.parse(session.body).ID}`
+      t.match((await cluster.agent(edge).ask({ method: 'PUT', path, body: 'x' })).body, 'true')
+      t.strictSame([await core.read('b'), await core.read('c')], ['1', '1'])
+    },
+  )
 
-  t.test(
+  await t.test(
     'it serves sites and rules, also after a restart of the host without the core',
     async t => {
       const { name: server } = await speaker(t, (_, answer) => answer(200))
@@ -101,7 +105,7 @@ t.test('an edge is a whole gateway', async t => {
     },
   )
 
-  t.test('a damaged disk is fetched again, and a setting refuses writes', async t => {
+  await t.test('a damaged disk is fetched again, and a setting refuses writes', async t => {
     await stop(edge)
     const file = join(edge.dataDirectory, 'kv.sqlite')
     writeFileSync(file, readFileSync(file).fill(7, 0, 8192))
@@ -115,22 +119,26 @@ t.test('an edge is a whole gateway', async t => {
     }
   })
 
-  t.test('it joins a restored cluster under its name, and serves the certificates', async t => {
-    const { directory } = cluster.place
-    const backup = join(directory, 'backup')
-    t.equal((await cli('site set tls.example --redirect https://a.example')).code, 0)
-    t.equal((await cli(`backup ${backup}`)).code, 0)
-    await down(directory)
-    await wipe(voter)
-    await addEdge(await restoreCluster(cluster.place, backup), edge.id)
-    const untilListed = (text: RegExp) =>
-      until(`site list has ${text}`, async () => text.test((await cli('site list')).stdout))
-    await untilListed(/tls.example +live .* 2 of 2/)
-    const status = (name: string) => served.status(`https://${name}/`).catch(() => null)
-    t.equal(await until('the edge has the certificate', () => status('tls.example')), 301)
-  })
+  await longSubtest(
+    t,
+    'it joins a restored cluster under its name, and serves the certificates',
+    async t => {
+      const { directory } = cluster.place
+      const backup = join(directory, 'backup')
+      t.equal((await cli('site set tls.example --redirect https://a.example')).code, 0)
+      t.equal((await cli(`backup ${backup}`)).code, 0)
+      await down(directory)
+      await wipe(voter)
+      await addEdge(await restoreCluster(cluster.place, backup), edge.id)
+      const untilListed = (text: RegExp) =>
+        until(`site list has ${text}`, async () => text.test((await cli('site list')).stdout))
+      await untilListed(/tls.example +live .* 2 of 2/)
+      const status = (name: string) => served.status(`https://${name}/`).catch(() => null)
+      t.equal(await until('the edge has the certificate', () => status('tls.example')), 301)
+    },
+  )
 
-  t.test('site remove --keep warns that it would lose the certificate', async t => {
+  await longSubtest(t, 'site remove --keep warns that it would lose the certificate', async t => {
     const remove = 'site remove tls.example --keep'
     const warning = /^warning: HTTPS for tls.example stops on node1: .* gateway label node1 cert/
     const args = ['-e', agentUrl(voter), ...remove.split(' ')]
@@ -142,7 +150,7 @@ t.test('an edge is a whole gateway', async t => {
   })
 })
 
-t.test('another state machine, which lives in memory', async t => {
+longTest('another state machine, which lives in memory', async t => {
   const machine = machineOf(join(ROOT, 'agent/examples/2-counter'))
   const cluster = await startCluster(t, { nodes: 1, machine, nginx: false }, CALM)
   const edge = await cluster.addEdge('node1')

@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import t, { type Test } from 'tap'
+import { longTest } from '../../tier.ts'
 import { CHECKS, type Check } from './conformance/checks.ts'
 import { killAndReopen } from './conformance/crash.ts'
 import { determinism } from './conformance/determinism.ts'
@@ -42,21 +43,26 @@ async function broken(
   return rules
 }
 
+async function followsRules(t: Test, file: string, checks: readonly Check[]): Promise<void> {
+  t.strictSame(await broken(t, `../../../${file}.ts`, { checks, seed: drawSeed(t) }), [])
+}
+
+for (const [file, checks] of [
+  ['examples/2-counter/counter', ALL],
+  ['src/store/engines/sql/sql-state-machine', [determinism, ...CHECKS]],
+  ['src/store/engines/level/level-state-machine', [determinism, ...CHECKS, killAndReopen]],
+] as const)
+  t.test(`${file} follows all rules`, t => followsRules(t, file, checks))
+
 for (const [file, checks] of [
   ['examples/1-register/register', CHECKS],
-  ['examples/2-counter/counter', ALL],
   ['examples/3-queue/queue', [determinism, ...CHECKS]],
   ['examples/4-seats/seats', [determinism, ...CHECKS]],
   ['examples/5-engine/engine', CHECKS],
-  ['src/store/engines/sql/sql-state-machine', [determinism, ...CHECKS]],
-  ['src/store/engines/level/level-state-machine', [determinism, ...CHECKS, killAndReopen]],
-] as const) {
-  t.test(`${file} follows all rules`, async t => {
-    t.strictSame(await broken(t, `../../../${file}.ts`, { checks, seed: drawSeed(t) }), [])
-  })
-}
+] as const)
+  longTest(`${file} follows all rules`, t => followsRules(t, file, checks))
 
-t.test('each broken rule is detected', async t => {
+longTest('each broken rule is detected', async t => {
   const checkOf = (words: string): Check => {
     const check = ALL.find(({ rule }) => rule.includes(words))
     if (check === undefined) throw new Error(`no rule contains "${words}"`)

@@ -1,3 +1,4 @@
+// tier: long
 // runs: oldest-nginx-in-long
 
 /** Certificates by the compiled way, on the nginx of `NGINX_PROGRAM`: with or without shared memory. */

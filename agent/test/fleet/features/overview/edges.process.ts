@@ -1,3 +1,5 @@
+// tier: long
+
 /** Commands that wait, `status` and stages, with two real edges. */
 import { once } from 'node:events'
 import { createServer } from 'node:http'

@@ -1,4 +1,4 @@
-// tier: rest
+// tier: long
 
 /** Each known mistake gets the same finding from flags, a file, the page's form and the API. */
 import { lchownSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'

@@ -1,4 +1,4 @@
-// tier: rest
+// tier: long
 
 /** What holds for every option in the table of sites. Each goes with its `example` through flags, file, form and renderer. */
 

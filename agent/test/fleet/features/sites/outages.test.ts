@@ -1,4 +1,4 @@
-// tier: rest
+// tier: long
 
 /** Each outage, for each kind of site, in each view. outages.process.ts has the same table with real nginx. */
 import t from 'tap'

@@ -22,6 +22,7 @@ import { PUBLIC_TLS } from '../../../../src/cli/tls.ts'
 import { sendRequest, targetOf } from '../../../../src/shared/os/http-request.ts'
 import { run } from '../../../cli/harness.ts'
 import { freeBasePort, temporaryDirectory } from '../../../cluster/harness.ts'
+import { longTest } from '../../../tier.ts'
 import { BROWSER, openTab } from '../../../ui/browser.ts'
 import { EnrolledHost } from '../enrolment/enrolled-host.ts'
 
@@ -197,43 +198,53 @@ t.test('the commands work at a follower', async t => {
   t.notMatch(sent, new RegExp(`${admin}|HTTP/1`), 'all was encrypted')
 })
 
-t.test('"ui" serves the page to its user alone, and survives the loss of an endpoint', async t => {
-  const opener = join(HOME, 'browser')
-  writeFileSync(opener, `#!/bin/sh\necho "$@" > ${HOME}/opened\n`, { mode: 0o755 })
-  const ui = startBare(`--context prod -e ${replica.address},${TUNNEL},${leader.address} ui`, {
-    BROWSER: opener,
-  })
-  const opened = () =>
-    existsSync(join(HOME, 'opened')) ? readFileSync(join(HOME, 'opened'), 'utf8').trim() : ''
-  await until('the browser is started', () => opened() !== '', 60_000)
-  const url = new URL(/http:\S+/.exec(ui.output())?.[0] ?? '')
-  const file = opened()
-  t.match(file, /^file:/, 'the process list does not show the secret')
-  t.equal(statSync(new URL('.', file)).mode & 0o777, 0o700)
-  const tab = BROWSER === undefined ? null : await openTab(t, BROWSER)
-  await tab?.page.goto(file, { waitUntil: 'commit' })
-  await tab?.sees('n2')
-  const ask = async (path: string, headers = {}, method = 'PUT'): Promise<number> => {
-    const target = targetOf(new URL(path, url))
-    return (
-      await sendRequest({ ...target, method, headers, body: '', timeoutMs: 60_000, bytesMax: 1e6 })
-    ).status
-  }
-  const key = 'api/v1/kv/page'
-  t.equal(await ask(key, { Origin: url.origin, 'Sec-Fetch-Site': 'same-origin' }), 200)
-  t.equal(await ask(`/ui/${key}`), 403)
-  t.equal(await ask(`/${'A'.repeat(32)}/ui/${key}`), 403)
-  t.equal(await ask('../v1/cluster/backup', {}, 'GET'), 403)
-  t.equal(await ask('api/v1/cluster/backup', {}, 'GET'), 404)
-  t.equal(await ask(key, { Host: `evil.example:${url.port}` }), 403)
-  t.equal(await ask(key, { Origin: 'http://127.0.0.1:1' }), 403)
-  t.equal(await ask(key, { 'Sec-Fetch-Site': 'same-site' }, 'GET'), 403)
-  t.notMatch(readdirSync(HOME).join(), 'raft-nginx-ui-')
-  await follower.stop()
-  const events = (await fetch(new URL('api/v1/fleet/events', url))).body?.getReader()
-  t.match(Buffer.from((await events?.read())?.value ?? []).toString(), /^retry/)
-  await tab?.sees('No response from n1')
-  t.strictSame(tab?.faults ?? [], [])
-  await ui.end('SIGINT')
-  t.equal(ui.ended(), 'exit code 0', 'it ends although a stream is open')
-})
+longTest(
+  '"ui" serves the page to its user alone, and survives the loss of an endpoint',
+  async t => {
+    const opener = join(HOME, 'browser')
+    writeFileSync(opener, `#!/bin/sh\necho "$@" > ${HOME}/opened\n`, { mode: 0o755 })
+    const ui = startBare(`--context prod -e ${replica.address},${TUNNEL},${leader.address} ui`, {
+      BROWSER: opener,
+    })
+    const opened = () =>
+      existsSync(join(HOME, 'opened')) ? readFileSync(join(HOME, 'opened'), 'utf8').trim() : ''
+    await until('the browser is started', () => opened() !== '', 60_000)
+    const url = new URL(/http:\S+/.exec(ui.output())?.[0] ?? '')
+    const file = opened()
+    t.match(file, /^file:/, 'the process list does not show the secret')
+    t.equal(statSync(new URL('.', file)).mode & 0o777, 0o700)
+    const tab = BROWSER === undefined ? null : await openTab(t, BROWSER)
+    await tab?.page.goto(file, { waitUntil: 'commit' })
+    await tab?.sees('n2')
+    const ask = async (path: string, headers = {}, method = 'PUT'): Promise<number> => {
+      const target = targetOf(new URL(path, url))
+      return (
+        await sendRequest({
+          ...target,
+          method,
+          headers,
+          body: '',
+          timeoutMs: 60_000,
+          bytesMax: 1e6,
+        })
+      ).status
+    }
+    const key = 'api/v1/kv/page'
+    t.equal(await ask(key, { Origin: url.origin, 'Sec-Fetch-Site': 'same-origin' }), 200)
+    t.equal(await ask(`/ui/${key}`), 403)
+    t.equal(await ask(`/${'A'.repeat(32)}/ui/${key}`), 403)
+    t.equal(await ask('../v1/cluster/backup', {}, 'GET'), 403)
+    t.equal(await ask('api/v1/cluster/backup', {}, 'GET'), 404)
+    t.equal(await ask(key, { Host: `evil.example:${url.port}` }), 403)
+    t.equal(await ask(key, { Origin: 'http://127.0.0.1:1' }), 403)
+    t.equal(await ask(key, { 'Sec-Fetch-Site': 'same-site' }, 'GET'), 403)
+    t.notMatch(readdirSync(HOME).join(), 'raft-nginx-ui-')
+    await follower.stop()
+    const events = (await fetch(new URL('api/v1/fleet/events', url))).body?.getReader()
+    t.match(Buffer.from((await events?.read())?.value ?? []).toString(), /^retry/)
+    await tab?.sees('No response from n1')
+    t.strictSame(tab?.faults ?? [], [])
+    await ui.end('SIGINT')
+    t.equal(ui.ended(), 'exit code 0', 'it ends although a stream is open')
+  },
+)

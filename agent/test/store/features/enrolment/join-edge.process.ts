@@ -15,6 +15,7 @@ import {
 import { parseJoinToken } from '../../../../src/store/features/enrolment/join-token.ts'
 import { type Ran, run } from '../../../cli/harness.ts'
 import { freeBasePort } from '../../../cluster/harness.ts'
+import { longTest } from '../../../tier.ts'
 import { EnrolledHost } from './enrolled-host.ts'
 
 t.setTimeout(600_000)
@@ -169,7 +170,7 @@ t.test('remove works for an edge that runs and for one that is off', async t => 
   await edge.stop()
 })
 
-t.test('many hosts join at once, and get no more than the uses', async t => {
+longTest('many hosts join at once, and get no more than the uses', async t => {
   const uses = 60
   const { token, id } = await make('--edge', '--label', 'region=us', '--uses', String(uses))
   const [{ number }] = jsonOf(await gw1.ask('log', '--json')).changes

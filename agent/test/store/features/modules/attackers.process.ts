@@ -19,6 +19,7 @@ const SECRET = 'of-the-state'
 /** Any method on `/add…` proposes a command. */
 const sourceOf = (name: string): string => `
 import { writeSync } from 'node:fs'
+import { longTest } from '../../../tier.ts'
 const bytes = text => new TextEncoder().encode(text)
 export const createMachine = () => {
   let count = 0
@@ -431,7 +432,7 @@ t.test('a revoked token loses its open stream', async t => {
   await t.rejects(readAll(), { message: 'terminated' })
 })
 
-t.test('who may deploy and remove, with peer_insecure', async t => {
+longTest('who may deploy and remove, with peer_insecure', async t => {
   const settings = { ...CALM, peer_insecure: true }
   const insecure = await startCluster(t, { nodes: 2, nginx: false }, settings)
   const admin = curl(agentUrl(await insecure.leader()))

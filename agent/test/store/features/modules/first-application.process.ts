@@ -1,3 +1,4 @@
+// tier: long
 // runs: network
 
 /**

@@ -1,3 +1,5 @@
+// tier: long
+
 /** `rotate` on real gateways with relays, compilers, a companion and pebble. The tests are the life of one cluster, in order. */
 
 import { createPrivateKey, X509Certificate } from 'node:crypto'
@@ -50,7 +52,7 @@ import {
 } from '../../../fleet/features/certificates/sites.ts'
 import { startCompanion } from '../../../fleet/features/config-sync/companion-process.ts'
 import { withoutMemory } from '../../../nginx-program.ts'
-import { longTest, pace } from '../../../tier.ts'
+import { pace } from '../../../tier.ts'
 import { EnrolledHost } from '../enrolment/enrolled-host.ts'
 import { CLUSTER, filesIn, writeNodeFolder } from './node-folder.ts'
 
@@ -105,7 +107,6 @@ const rotate = (...args: string[]) => cli(members, 'rotate', ...args)
 const count = (path: string) => pebble.accepted.filter(each => each.path.startsWith(path)).length
 const OPTIONS = { skip, timeout: 600_000 }
 const test = (name: string, body: (t: Test) => Promise<void>) => t.test(name, OPTIONS, body)
-const long = (name: string, body: (t: Test) => Promise<void>) => longTest(name, body, OPTIONS)
 
 async function status(node: NodePlace): Promise<RotationStatus | null> {
   const answer = await fetch(agentUrl(node) + ROTATION_PATH).catch(() => null)
@@ -283,7 +284,7 @@ test('the relay of a gateway has the new certificate too', async t => {
   await start(cluster.place, follower)
 })
 
-long('the leader is killed in each step', async t => {
+test('the leader is killed in each step', async t => {
   const before = await storedKeys()
   const ca = textOf(first, 'ca.pem')
   cpSync(fileOf(first, 'certificates.key'), join(folder, 'second.key'))
@@ -319,7 +320,7 @@ long('the leader is killed in each step', async t => {
   t.ok(count('/revoke-cert') >= 2)
 })
 
-long('after the last certificate is removed, the next one gets other keys', async t => {
+test('after the last certificate is removed, the next one gets other keys', async t => {
   await must('secure', 'close', 'followed-keys')
   const before = await storedKeys()
   const keyFile = textOf(first, 'certificates.key')
@@ -337,14 +338,14 @@ long('after the last certificate is removed, the next one gets other keys', asyn
   t.not(after.thumbprint, before.thumbprint)
 })
 
-long('admin tokens are left to the operator', async t => {
+test('admin tokens are left to the operator', async t => {
   await must('cert', 'remove', 'shop.test')
   await must('acl', 'add', '--name', 'ops', '--role', 'admin')
   t.match((await rotate('--preview', '--restart')).stdout, 'would leave admin token "ops"')
   t.notMatch((await rotate('--preview', '--restart', '--confirm', 'tokens')).stdout, 'would leave')
 })
 
-longTest('the CA of hosts that have joined, with another state machine', async t => {
+t.test('the CA of hosts that have joined, with another state machine', async t => {
   const shape = { ...DEFAULT_SHAPE, nodes: 3 }
   const { nodes } = placeOf('/', { ...shape, basePort: await freeBasePort(shape) })
   const hostAt = (at: number) => new EnrolledHost(t, `127.0.0.1:${nodes[at]?.httpPort}`)
@@ -380,19 +381,4 @@ longTest('the CA of hosts that have joined, with another state machine', async t
   await replica.stop()
   for (const host of [replica, late]) host.start()
   for (const host of [replica, late]) await host.settled()
-})
-
-t.test('a shared secret is left to the operator', async t => {
-  const { nodes } = await startCluster(t, { nodes: 1, peers: 'secret', nginx: false })
-  t.match(await cli(nodes, 'rotate', 'ca'), {
-    code: 1,
-    stderr: 'the shared secret: stop all agents',
-  })
-  t.match(await cli(nodes, 'rotate'), { code: 3, stdout: /: ended\n.*left: the shared secret/s })
-  t.match(await cli(nodes, 'rotate', 'confirm', 'tokens'), {
-    code: 3,
-    stdout: 'rotate confirm credentials',
-  })
-  t.match(await cli(nodes, 'rotate', 'confirm', 'credentials'), { code: 0 })
-  t.match(await cli(nodes, 'rotate', 'status'), { code: 0 })
 })

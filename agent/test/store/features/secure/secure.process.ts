@@ -118,7 +118,7 @@ t.test('what is opened again is a problem everywhere, and stays open over a rest
   await json(first, 'backup', join(directory, 'backup'), '--consistent')
 })
 
-t.test('secure names a member that is down, which follows when it is back', async t => {
+longTest('secure names a member that is down, which follows when it is back', async t => {
   await third.stop()
   const { changed, inForce, silent, summary } = await json(first, 'secure')
   t.strictSame([changed, inForce, silent], [[OPENING], ['a', 'b'], ['c']])
@@ -128,7 +128,7 @@ t.test('secure names a member that is down, which follows when it is back', asyn
   await Promise.all([first, second, third].map(host => host.stop()))
 })
 
-t.test('a restore keeps what was closed, and names the rest', async t => {
+longTest('a restore keeps what was closed, and names the rest', async t => {
   for (const [secure, open] of [
     [false, [OPENING]],
     [true, []],

@@ -10,6 +10,7 @@ import { run } from '../../../cli/harness.ts'
 import { freeBasePort, temporaryDirectory } from '../../../cluster/harness.ts'
 import { HAS_PEBBLE, startPebble } from '../../../fleet/features/certificates/pebble.ts'
 import { actionOf } from '../../../fleet/features/rules/fail2ban-action.ts'
+import { longTest } from '../../../tier.ts'
 import { EnrolledHost } from '../enrolment/enrolled-host.ts'
 
 t.setTimeout(600_000)
@@ -121,9 +122,8 @@ t.test('while tokens are on', async t => {
   await deploying(t)
 })
 
-t.test(
+longTest(
   'a site orders its certificate where an admin has ordered',
-  { skip: !HAS_PEBBLE },
   async t => {
     const ports = { port: basePort + 30, httpPort: nodes[0]?.httpPort ?? 0 }
     const pebble = await startPebble(t, HOME, { ...ports, isSlow: false, badNonces: 0 })
@@ -136,4 +136,5 @@ t.test(
     t.match(await asSite('cert renew shop.example'), { code: 0 })
     t.match(await asSite('cert renew bank.example'), { code: 1, stderr: 'lacks site:bank.example' })
   },
+  { skip: !HAS_PEBBLE },
 )
