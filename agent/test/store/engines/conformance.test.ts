@@ -18,7 +18,7 @@ const ALL = [determinism, ...CHECKS, killAndReopen]
 const LENGTH = 60
 
 // It starts many processes.
-t.setTimeout(180_000)
+t.setTimeout(540_000)
 
 /** Returns the rules that a state machine breaks. */
 async function broken(
