@@ -6,7 +6,6 @@ import { measureGrowth } from './footprint/growth.ts'
 import {
   type Durations,
   type Figure,
-  measureDemo,
   measureIdle,
   measureLimited,
   measureMemory,
@@ -27,7 +26,7 @@ import {
 import { inSession, requireNginx, type Session, within } from './session.ts'
 import { failureOf, type Report, verdict } from './sites/report.ts'
 
-export const USAGE = `Measures the memory and the idle CPU time of a gateway, and the time for a new site. Takes about 3 minutes.
+export const USAGE = `Measures the memory and the idle CPU time of a gateway. Takes about 2 minutes.
 The exit status is 1 if a figure is higher than it must be.
 
 usage: scripts/bench footprint [options]
@@ -35,7 +34,6 @@ usage: scripts/bench footprint [options]
   --only LIST           some of these parts:
                           memory         nginx with two workers and a few sites, an old worker, and our processes
                           idle           CPU time of all processes of a host without visitors
-                          demo           "site set" on three gateways with 500 sites
                           limited        100 sites under load with a memory limit of 512 MB; needs root
                         or this, which runs only if it is named:
                           growth         time and memory of one host against the number of sites: about 8 minutes
@@ -49,15 +47,15 @@ ${COMMON_HELP}
 const PARTS = {
   memory: measureMemory,
   idle: measureIdle,
-  demo: measureDemo,
   limited: measureLimited,
 } satisfies Record<string, (session: Session, options: Durations) => Promise<Figure[]>>
 
 const USUAL = Object.keys(PARTS) as readonly (keyof typeof PARTS)[]
+const REMOVED_PARTS = { checks: 'growth', demo: 'growth' }
 
 const OPTIONS = {
   ...commonOptions(22_400),
-  only: option(listOf(oneOf([...USUAL, 'growth'], { checks: 'growth' })), USUAL),
+  only: option(listOf(oneOf([...USUAL, 'growth'], REMOVED_PARTS)), USUAL),
   sites: option(listOf(whole(1, 10_000)), [100, 1_000, 5_000]),
   seconds: option(positive, 20),
   writeDocs: FLAG,

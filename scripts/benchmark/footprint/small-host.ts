@@ -1,9 +1,9 @@
-/** What a small host needs: memory, CPU time without visitors, and the time for a new site. */
+/** What a small host needs: memory, and CPU time without visitors. */
 
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { inRounds, median, thousands } from '../figures.ts'
+import { thousands } from '../figures.ts'
 import { totalPssOf } from '../host.ts'
 import { workersOf } from '../servers/workers.ts'
 import type { Session } from '../session.ts'
@@ -26,10 +26,8 @@ export interface Durations {
 }
 
 const FEW_SITES = 5
-const DEMO_SITES = 500
 const LIMITED = { sites: 100, megabytes: 512 }
 const ONE_HOST = { nodes: 1, workers: 2 }
-const NEW_SITES = 5
 /** Until the processes have digested a change. */
 export const SETTLE_MS = 3_000
 const SAMPLE_MS = 250
@@ -85,24 +83,6 @@ export async function measureIdle(session: Session, { seconds }: Durations): Pro
   await sleep(SETTLE_MS)
   const value = sumOf(await hosts.idleCpu(seconds))
   return [{ label: 'CPU time of an idle follower, % of a core', value, must: 2 }]
-}
-
-/** Three gateways on this host, as in the demo. */
-export async function measureDemo(session: Session): Promise<Figure[]> {
-  const hosts = await Hosts.start(session, {})
-  const secondsWith = async (sites: number): Promise<number> => {
-    await hosts.apply(sites)
-    const addSite = (): Promise<number> => sleep(SETTLE_MS).then(() => hosts.addSite())
-    const [timesMs = []] = await inRounds([sites], NEW_SITES, addSite)
-    return median(timesMs) / 1000
-  }
-  return [
-    {
-      label: `\`site set\` in the demo with ${FEW_SITES} sites, s`,
-      value: await secondsWith(FEW_SITES),
-    },
-    { label: `with ${DEMO_SITES} sites, s`, value: await secondsWith(DEMO_SITES), must: 3 },
-  ]
 }
 
 /** Full load on all sites, while new ones are added. A wrong response, or a process that is gone, fails it. */
