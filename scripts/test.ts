@@ -40,7 +40,7 @@ usage: test [FEATURE... | --changed] [--rest | --long] [--only PATTERN] [--matri
 
 Without arguments it runs the quick tier: about five minutes on two cores, with only what scripts/run installs.
 
-  --rest           run the other tests of CI: about 40 minutes. As root, this installs further programs and a newer nginx
+  --rest           run the other tests of CI: about 45 minutes. As root, this installs further programs and a newer nginx
   FEATURE          run all tests of a feature, such as certificates, or of another folder of tests, such as raft
   --changed        run the tests nearest to the files that are not committed or not pushed, else to the last commit.
                    Ends within two minutes, and names the tests that were left out
