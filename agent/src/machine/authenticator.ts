@@ -19,6 +19,8 @@ export function authenticatorOf(
         return urlToken.take()
       },
     }
+    // Reading it takes an argument from the query, which `{ ...context }` must not do.
+    Object.defineProperty(context, 'urlToken', { enumerable: false })
     return (await authenticate(caller, context)) ?? null
   }
 }

@@ -66,7 +66,7 @@ export interface ForVisitors<Name, Auth> {
     context: {
       readonly env: Env
       readonly reject: Reject
-      /** A visitor's `?token=`. If you read it, it is no argument of the query. */
+      /** A visitor's `?token=`. If you read it, it is no argument of the query. `{ ...context }` leaves it out. */
       readonly urlToken: string | null
     },
   ) => Auth | Promise<Auth>

@@ -189,6 +189,7 @@ t.test('?token= is an argument, unless authenticate reads that of a visitor', as
     [reads, true, '?x=1', [null, { x: '1' }]],
     [reads, false, '?token=a', [null, { token: 'a' }]],
     [(_, { env }) => env.SECRET, true, '?token=a', ['made up', { token: 'a' }]],
+    [(_, { ...copy }) => copy.env.SECRET, true, '?token=a', ['made up', { token: 'a' }]],
   ]) {
     const call = started({ public: ['me'], authenticate, queries }).as({ isVisitor })
     t.strictSame(await (await call.fetch(`/me${search}`)).json(), expected, search)
