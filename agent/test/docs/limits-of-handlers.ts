@@ -3,6 +3,7 @@ import { KEPT, LOG_CHARS_MAX, LOG_LINES } from '../../src/shared/model/machine-l
 import { SHORT_RESULT_BYTES } from '../../src/store/engines/idempotency.ts'
 import { HANDLERS_MAX } from '../../src/store/features/modules/shared/call-counts.ts'
 import { NOTED_LINES_BYTES } from '../../src/store/features/modules/shared/handler-note.ts'
+import { VISITOR_LIMITS } from '../../src/store/features/modules/shared/visitor-limits.ts'
 import { bytes, constantIn, count, numberIn, time } from './source-figures.ts'
 
 const FOLDER = 'machine/database'
@@ -21,6 +22,8 @@ export const HANDLERS: Readonly<Record<string, string>> = {
   ),
   'queries of a route before its first command': count(numberIn(SENT, 'QUERIES = { MAX: ')),
   'arguments of those queries': bytes(numberIn(SENT, ', BYTES_MAX: ')),
+  'a command on its way, where `"` and `\\` count as 4 bytes, and control characters as up to 7':
+    bytes(VISITOR_LIMITS.commandsBytes),
   'results of the commands that a route calls together': bytes(
     constantIn(SENT, 'REPLY_RESULTS_BYTES'),
   ),

@@ -60,8 +60,6 @@ import { lifetimeOf } from './watching/lifetime.ts'
 import { WATCHED_BYTES_MAX, type Watched, type WatchedQueries } from './watching/watched-queries.ts'
 
 const COMMAND_BYTES_MAX = 4 * 1024 * 1024
-/** The same limit for a command that is sent to the leader. It travels as JSON, which is a little longer. */
-const SENT_COMMAND_BYTES_MAX = 1.25 * COMMAND_BYTES_MAX
 const TOO_LARGE: Problem = {
   status: 413,
   code: 'BODY_TOO_LARGE',
@@ -292,7 +290,6 @@ export class Call extends HostedRequest implements SendingRoute {
   }
 
   async #send(sender: CommandSender, named: NamedCommand): Promise<Outcome> {
-    if (Buffer.byteLength(named.json) > SENT_COMMAND_BYTES_MAX) return { problem: TOO_LARGE }
     const outcome = await sender.send(named)
     if (!('problem' in outcome) || outcome.isRejection || outcome === MOVED) return outcome
     return { ...outcome, problem: this.#shown(outcome.problem) }

@@ -8,7 +8,7 @@ export const VISITOR_LIMITS = {
   headBytes: 64 * 1024,
   /** With its head, a request must fit into one request to the leader. */
   bodyBytes: 512 * 1024,
-  /** For a list of commands that a route sends to the leader, as JSON inside JSON. One command may have 4 MiB. */
+  /** For a list of commands that a route sends to the leader, as JSON inside JSON. */
   commandsBytes: 12 * 2 ** 20,
   /** For the bodies that are being read. */
   bodiesBytes: 32 * 2 ** 20,

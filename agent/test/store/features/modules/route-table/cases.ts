@@ -136,6 +136,8 @@ export const CASES: Record<string, Case> = {
     ],
   },
   'long arguments and results': { path: '/r/long', body: true },
+  'arguments that are six times as long in JSON': { path: '/r/escaped/1000000', body: 1e6 },
+  'the same, too long to send to the leader': { path: '/r/escaped/2000000', body: 2e6 },
   'the caller in a command': {
     path: '/r/call/sign',
     headers: { 'X-User': 'ann' },

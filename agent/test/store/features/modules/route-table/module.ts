@@ -45,6 +45,7 @@ export function moduleOf(version: number) {
       book: (db, { seat, row }, context) => insert(db, context, `${seat}, row ${row}`),
       greet: (db, { name } = { name: 'nobody' }, context) => void insert(db, context, name),
       echo: (_db, args) => ({ args, at: new Date(0), bytes: Buffer.from('a') }),
+      measure: (_db, text) => text.length,
       stamp: (db, step, context) => insert(db, context, `${step} by version ${version}`),
       sign(db, _, context) {
         const { isVisitor, address, user, token, auth } = context.caller
@@ -142,6 +143,9 @@ export function moduleOf(version: number) {
         const text = 'é😀'.repeat(100_000)
         return c.json((await commands.echo(c, text)).args === text)
       })
+      app.get('/escaped/:length', async c =>
+        c.json(await commands.measure(c, '\x01'.repeat(Number(c.req.param('length'))))),
+      )
       app.get('/check', async c => c.text((await commands.note(c, 'counted')) && 'ok'))
       app.get('/decide', async c => {
         try {

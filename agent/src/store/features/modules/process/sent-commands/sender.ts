@@ -19,6 +19,7 @@ import type { NamedCommand } from '../../../../../machine/database/inner-calls.t
 import { OTHER_VERSION } from '../../shared/fsm-problems.ts'
 import { type NoValue, type Outcome, UNFINISHED } from '../../shared/hosted-request.ts'
 import type { PassedRequest, RouteStage } from '../../shared/protocol.ts'
+import { VISITOR_LIMITS } from '../../shared/visitor-limits.ts'
 import type { AgentLink } from '../agent-link.ts'
 import { realNow } from '../real-clocks.ts'
 import {
@@ -30,7 +31,7 @@ import {
   type ListReply,
 } from './messages.ts'
 
-/** A list takes no further command beyond these. */
+/** A list stays within these, unless it is one long command. */
 const LIST = { COMMANDS_MAX: 128, CHARS_MAX: 256 * 1024 }
 /** After more queries than these, the request moves, which costs the leader less than checking them. */
 const QUERIES = { MAX: 256, BYTES_MAX: 256 * 1024 }
@@ -39,6 +40,16 @@ const QUERIES = { MAX: 256, BYTES_MAX: 256 * 1024 }
  * sent again here.
  */
 const RETRY = { PAUSE_MS: 100, FOR_MS: 20_000 }
+/**
+ * The limit of a command applies after its schema has run, and not to its JSON. So the leader might still accept this one, if the
+ * request moves.
+ */
+const TOO_LONG_TO_SEND: Problem = {
+  status: 413,
+  code: 'BODY_TOO_LARGE',
+  detail: `the command exceeds the limit of ${VISITOR_LIMITS.commandsBytes / 2 ** 20} MiB on its way to the leader`,
+  retryable: false,
+}
 
 /** The request whose route calls the commands. */
 export interface SendingRoute {
@@ -129,9 +140,8 @@ export class CommandSender {
   #takeList(): Waiting[] {
     let chars = 0
     const end = this.#waiting.findIndex(({ command }, at) => {
-      const isFull = at === LIST.COMMANDS_MAX || chars > LIST.CHARS_MAX
       chars += command.json.length
-      return isFull
+      return at === LIST.COMMANDS_MAX || (at > 0 && chars > LIST.CHARS_MAX)
     })
     return this.#waiting.splice(0, end < 0 ? this.#waiting.length : end)
   }
@@ -170,6 +180,7 @@ export class CommandSender {
   ): Promise<ListReply | Problem> {
     const route = this.#route
     const body = encodeList({ commands, queries, before: this.#before })
+    if (body.length > VISITOR_LIMITS.commandsBytes) return TOO_LONG_TO_SEND
     const answer = await this.#agent.call('sendCommands', { ...route.request, body }, route.stage)
     if ('code' in answer) return answer
     const reply = decodeReply(answer.body)
@@ -185,7 +196,8 @@ export class CommandSender {
 
   #failed(problem: Problem): NoValue {
     const route = this.#route
-    if (problem.code === OTHER_VERSION.code && this.#canMove) return this.#move()
+    const needsMove = problem.code === OTHER_VERSION.code || problem === TOO_LONG_TO_SEND
+    if (needsMove && this.#canMove) return this.#move()
     if (problem.code === OUTCOME_PROBLEMS.unknown.code) {
       route.noteWrite()
       // The leader derives a key for each command from the request's `Idempotency-Key`. It is now unknown which keys it has used, so
