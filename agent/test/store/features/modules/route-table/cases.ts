@@ -144,6 +144,11 @@ export const CASES: Record<string, Case> = {
     body: [VISITOR],
     rows: ['ann since 0'],
   },
+  'a random result of authenticate is the same in the route and its command': {
+    path: '/r/same-auth',
+    headers: { 'X-User': 'guest' },
+    body: true,
+  },
   'a caller that authenticate refuses': {
     path: '/r/note/a',
     headers: { 'X-User': 'forged' },

@@ -37,6 +37,7 @@ export function moduleOf(version: number) {
     public: ['notes', '/r'],
     async authenticate({ headers }) {
       if (headers['x-user'] === 'forged') throw new Error('bad signature')
+      if (headers['x-user'] === 'guest') return { name: crypto.randomUUID() }
       if (headers['x-user'] === 'traced') await tell(headers['x-run'], 'authenticate')
       return headers['x-user'] ? { name: headers['x-user'], since: new Date(0) } : null
     },
@@ -46,6 +47,7 @@ export function moduleOf(version: number) {
       greet: (db, { name } = { name: 'nobody' }, context) => void insert(db, context, name),
       echo: (_db, args) => ({ args, at: new Date(0), bytes: Buffer.from('a') }),
       measure: (_db, text) => text.length,
+      whoAmI: (_db, _, { caller }) => caller.auth.name,
       stamp: (db, step, context) => insert(db, context, `${step} by version ${version}`),
       sign(db, _, context) {
         const { isVisitor, address, user, token, auth } = context.caller
@@ -69,7 +71,7 @@ export function moduleOf(version: number) {
           .pluck()
           .all(caller.headers['x-run']),
     },
-    routes: ({ commands, queries }) => {
+    routes: ({ commands, queries, caller }) => {
       const app = new Hono().basePath('/r')
       app.all('/note/:text', async c => c.text(await commands.note(c, c.req.param('text'))))
       app.get('/unawaited', c => {
@@ -146,6 +148,7 @@ export function moduleOf(version: number) {
       app.get('/escaped/:length', async c =>
         c.json(await commands.measure(c, '\x01'.repeat(Number(c.req.param('length'))))),
       )
+      app.get('/same-auth', async c => c.json((await commands.whoAmI(c)) === caller(c).auth.name))
       app.get('/check', async c => c.text((await commands.note(c, 'counted')) && 'ok'))
       app.get('/decide', async c => {
         try {

@@ -3,7 +3,12 @@ import { encodeList } from '../../../../../src/store/features/modules/process/se
 
 /** `head` is a request of a batch, and `list` is its body. No cluster has its version of the module. */
 export function sentCommand(headers: Record<string, string> = {}) {
-  const list = encodeList({ commands: [{ name: 'note', json: '"a"' }], before: 0, queries: [] })
+  const list = encodeList({
+    commands: [{ name: 'note', json: '"a"' }],
+    before: 0,
+    queries: [],
+    auth: null,
+  })
   const head = {
     name: 'routes',
     method: 'POST',

@@ -6,6 +6,8 @@ import { hash } from 'node:crypto'
 import type { Problem } from '../../../../../framework/http/reply.ts'
 import { Rejection } from '../../../../../machine/contract/rejection.ts'
 import type { NamedCommand } from '../../../../../machine/database/inner-calls.ts'
+import { jsonText } from '../../../../../machine/result.ts'
+import { parsedOrNull } from '../../../../../shared/lib/parsed-or-null.ts'
 import {
   receivedError,
   type SentError,
@@ -31,13 +33,15 @@ export interface CommandList {
   readonly before: number
   /** The commands run only if these give the same results on the leader. */
   readonly queries: readonly EarlierQuery[]
+  /** Likewise for the route's `caller.auth`: see `digestOfAuth`. Null if the request can no longer move. */
+  readonly auth: string | null
 }
 
 /** A schema refuses its arguments by a throw, before there is a command. */
 export type ListedOutcome = Outcome | Thrown
 
 export interface ListReply {
-  /** Null: a query has another result on the leader, so no command has run. */
+  /** Null: a query or `authenticate` has another result on the leader, so no command has run. */
   readonly outcomes: readonly ListedOutcome[] | null
   readonly hasWritten: boolean
   /** The leader's last batch, which includes these commands. */
@@ -54,6 +58,11 @@ type SentOutcome =
 /** Stands for the result of a query, or for the code of its error. */
 export function digestOf(result: Uint8Array | string): string {
   return hash('sha256', result, 'base64')
+}
+
+/** Stands for `caller.auth`. All values that have no JSON, such as circular ones, count as equal. */
+export function digestOfAuth(auth: unknown): string {
+  return digestOf(parsedOrNull(() => jsonText(auth, 'auth')) ?? '')
 }
 
 /** Bodies have one character for each byte. */

@@ -2,7 +2,7 @@
  * On the leader: runs the commands that a route on another voter has sent with sender.ts. Each list arrives as a request with the
  * method, path, headers and caller of the route's request. So the leader checks the token and `public` as for that request, and
  * runs `authenticate` for the first list. It then repeats the route's earlier queries, and runs the commands only if the
- * results agree.
+ * results of both agree with the route's.
  */
 import type { Problem } from '../../../../../framework/http/reply.ts'
 import type { Unserved } from '../../../../../machine/contract/api.ts'
@@ -14,6 +14,7 @@ import type { Call } from '../calls.ts'
 import {
   decodeList,
   digestOf,
+  digestOfAuth,
   type EarlierQuery,
   encodeReply,
   type ListedOutcome,
@@ -65,13 +66,14 @@ export class CommandReceiver {
   /** @returns null if it has responded to `call`; otherwise why no command has run, which the caller sends as the response */
   async serve(call: Call, id: string, calls: InnerCalls): Promise<Problem | null> {
     const agent = this.#agent
-    const { commands, queries, before } = decodeList(call.request.body)
+    const { commands, queries, auth, before } = decodeList(call.request.body)
     // A new leader may lack the last batches until it has committed an entry. The queries must not be compared before that.
     const problem = agent.view.mayRun ? null : await agent.call('prepare', call.request.id)
     if (problem !== null) return problem
     call.beginRoute()
     call.advanceTo(agent.view.sequence, 0)
-    if (!(await areSame(queries, call))) return this.#respond(call, null)
+    const hasSameAuth = auth === null || auth === digestOfAuth(call.caller.auth)
+    if (!hasSameAuth || !(await areSame(queries, call))) return this.#respond(call, null)
     if (call.hasKey && before > 0) {
       const known = this.#routes.get(id)
       if (known?.commands !== before) return UNFINISHED

@@ -8,13 +8,15 @@
  * The route's queries read this node's copy of the database, which may be behind. Example: a query finds a coupon unused, and the
  * route redeems it, although the leader has already stored its use. So until the route has written or responded, a list carries the
  * route's earlier queries, with a digest of each result. If a result differs on the leader, no command runs, and the whole request
- * moves to the leader (see ../calls.ts).
+ * moves to the leader (see ../calls.ts). The same holds for `caller.auth`, which the leader makes itself: if `authenticate` draws
+ * an id for a guest, the route must not put one id into a cookie while its command stores another.
  *
  * What must never happen (rule G6): a stale result leads to a write while the request could still move; or a command without an
  * `Idempotency-Key` is sent again after it may have run.
  */
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises'
 import { OUTCOME_PROBLEMS, type Problem } from '../../../../../framework/http/reply.ts'
+import type { Caller } from '../../../../../machine/contract/caller.ts'
 import type { NamedCommand } from '../../../../../machine/database/inner-calls.ts'
 import { OTHER_VERSION } from '../../shared/fsm-problems.ts'
 import { type NoValue, type Outcome, UNFINISHED } from '../../shared/hosted-request.ts'
@@ -25,6 +27,7 @@ import { realNow } from '../real-clocks.ts'
 import {
   decodeReply,
   digestOf,
+  digestOfAuth,
   type EarlierQuery,
   encodeList,
   type ListedOutcome,
@@ -54,6 +57,7 @@ const TOO_LONG_TO_SEND: Problem = {
 /** The request whose route calls the commands. */
 export interface SendingRoute {
   readonly request: PassedRequest
+  readonly caller: Caller
   readonly stage: RouteStage
   noteWrite(): void
   /** Hands the request back to the agent, unless its client has left. @returns the outcome that all its commands get here */
@@ -179,7 +183,8 @@ export class CommandSender {
     queries: readonly EarlierQuery[],
   ): Promise<ListReply | Problem> {
     const route = this.#route
-    const body = encodeList({ commands, queries, before: this.#before })
+    const auth = this.#canMove ? digestOfAuth(route.caller.auth) : null
+    const body = encodeList({ commands, queries, auth, before: this.#before })
     if (body.length > VISITOR_LIMITS.commandsBytes) return TOO_LONG_TO_SEND
     const answer = await this.#agent.call('sendCommands', { ...route.request, body }, route.stage)
     if ('code' in answer) return answer
