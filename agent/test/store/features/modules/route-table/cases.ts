@@ -123,6 +123,7 @@ export const CASES: Record<string, Case> = {
     body: ['seat a, row 1'],
     rows: ['seat a, row 1'],
   },
+  'a schema that throws a response': { path: call('pay', {}), status: 402, body: 'no credit' },
   'no arguments, and no result': {
     isNew: true,
     path: '/r/call/greet',

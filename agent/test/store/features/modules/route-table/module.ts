@@ -3,6 +3,7 @@
  * the rows that the request stores.
  */
 import { Hono } from 'hono'
+import { HTTPException } from 'hono/http-exception'
 import { stream } from 'hono/streaming'
 import { defineMachine } from 'raft-nginx/machine'
 import { z } from 'zod'
@@ -33,6 +34,9 @@ export function moduleOf(version: number) {
         seat: z.string().transform(seat => `seat ${seat}`),
         row: z.number().default(1),
       }),
+      pay: z.unknown().transform(() => {
+        throw new HTTPException(402, { message: 'no credit' })
+      }),
     },
     public: ['notes', '/r'],
     async authenticate({ headers }) {
@@ -48,6 +52,7 @@ export function moduleOf(version: number) {
       echo: (_db, args) => ({ args, at: new Date(0), bytes: Buffer.from('a') }),
       measure: (_db, text) => text.length,
       whoAmI: (_db, _, { caller }) => caller.auth.name,
+      pay: (db, _, context) => insert(db, context, 'paid'),
       stamp: (db, step, context) => insert(db, context, `${step} by version ${version}`),
       sign(db, _, context) {
         const { isVisitor, address, user, token, auth } = context.caller

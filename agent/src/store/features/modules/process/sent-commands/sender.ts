@@ -17,6 +17,7 @@
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises'
 import { OUTCOME_PROBLEMS, type Problem } from '../../../../../framework/http/reply.ts'
 import type { Caller } from '../../../../../machine/contract/caller.ts'
+import { Rejection } from '../../../../../machine/contract/rejection.ts'
 import type { NamedCommand } from '../../../../../machine/database/inner-calls.ts'
 import { OTHER_VERSION } from '../../shared/fsm-problems.ts'
 import { type NoValue, type Outcome, UNFINISHED } from '../../shared/hosted-request.ts'
@@ -160,12 +161,15 @@ export class CommandSender {
       if ('code' in reply) {
         if (!this.#mayRetry(reply) || realNow() > end) return this.#failed(reply)
         await pause(RETRY.PAUSE_MS)
-      } else if (reply.outcomes !== null) {
-        this.#before += commands.length
-        this.#queries = []
-        return reply.outcomes
-      } else if (this.#canMove) return this.#move()
+      } else if (reply.outcomes !== null) return this.#answered(reply.outcomes)
+      else if (this.#canMove) return this.#move()
     }
+  }
+
+  #answered(outcomes: readonly ListedOutcome[]): readonly ListedOutcome[] | NoValue {
+    this.#before += outcomes.length
+    this.#queries = []
+    return this.#canMove && outcomes.some(isOwnError) ? this.#move() : outcomes
   }
 
   /** Null if they are too many. There are none once the request cannot move. */
@@ -211,4 +215,9 @@ export class CommandSender {
     }
     return { problem }
   }
+}
+
+/** An error that a schema has thrown, such as Hono's `HTTPException`. It arrives without its class, which the route may need. */
+function isOwnError(outcome: ListedOutcome): boolean {
+  return 'thrown' in outcome && !(outcome.thrown instanceof Rejection)
 }
