@@ -27,6 +27,9 @@ export const HANDLERS: Readonly<Record<string, string>> = {
   'results of the commands that a route calls together': bytes(
     constantIn(SENT, 'REPLY_RESULTS_BYTES'),
   ),
+  'calls that throw `REQUEST_MOVED` in the first run of a route': count(
+    constantIn('store/features/modules/shared', 'MOVED_ERRORS_MAX'),
+  ),
   'routes whose `auth` and keys the leader remembers': count(constantIn(SENT, 'REMEMBERED_MAX')),
   'wait of a deployment for routes that have written': time(
     constantIn('store/features/modules/agent/deployments', 'DRAIN_MS'),

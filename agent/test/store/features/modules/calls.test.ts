@@ -100,3 +100,15 @@ t.test('a command that waits too long is dropped only until its route has respon
     t.equal(await outcome.catch(() => 'refused'), expected)
   }
 })
+
+t.test('a route that tries again after any error stops once its request has moved', async t => {
+  const { call } = callWith({})
+  call.moveToLeader()
+  let attempts = 0
+  async function route() {
+    while (++attempts < 10_000) await call.propose(RESULT).catch(() => {})
+  }
+  void route()
+  await new Promise(setImmediate)
+  t.equal(attempts, 101)
+})

@@ -51,6 +51,9 @@ export const MOVED: NoValue = {
   },
 }
 
+/** After so many of these errors, a route's calls stay pending. A loop that tries again after any error would never end otherwise. */
+const MOVED_ERRORS_MAX = 100
+
 const KEY_REUSED: NoValue = {
   problem: { status: 422, code: 'KEY_REUSED', detail: KEY_REUSED_DETAIL, retryable: false },
   isRejection: true,
@@ -68,6 +71,7 @@ export abstract class HostedRequest {
   #lastReply: (() => Reply) | null = null
   #first: Promise<Outcome> | null = null
   #underWay = 0
+  #movedErrors = 0
   /** Errors that wait for the commands under way. */
   readonly #waiting: (() => void)[] = []
   /** The outcome of all further commands. */
@@ -198,6 +202,7 @@ export abstract class HostedRequest {
   async #fail(cause: NoValue): Promise<never> {
     while (this.#underWay > 0) await new Promise<void>(resolve => this.#waiting.push(resolve))
     const failure = !this.hasWritten && cause.handBack?.() ? MOVED : cause
+    if (failure === MOVED && ++this.#movedErrors > MOVED_ERRORS_MAX) return new Promise(() => {})
     // A route may write between catching the error and throwing it again.
     const problem = (): Problem =>
       this.hasWritten || this.#underWay > 0 ? afterChange(failure) : failure.problem
