@@ -69,6 +69,16 @@ export const users = defineMachine({
   queries: userQueries,
   routes: userRoutes,
 })
+// A method that names no such type does not hide it from the others.
+export const guests = defineMachine({
+  name: 'guests',
+  migrations: [],
+  authenticate: ({ user }) => ({ user }),
+  commands: {
+    now(_db: Database, _: unknown, { timeMs }: WriteContext) { return timeMs },
+    me: (_db, _, { caller }) => caller.auth?.user,
+  },
+})
 
 export const shop = defineMachine({
   name: 'shop',

@@ -17,6 +17,9 @@ import type { Database } from './sql-types.ts'
 /** SQL with any number of statements, or a function that is not async. */
 export type Migration = string | ((db: Database) => unknown)
 
+/** The same type, but TypeScript infers it here only if it finds it nowhere else. So a plain `WriteContext` does not make it unknown. */
+type Weakly<Type> = [Type] extends [unknown] ? Type : never
+
 /**
  * `Auth` is also inferred from the handlers and the routes. TypeScript checks those with annotated parameters before it
  * has read `authenticate`, and would refuse a `WriteContext<User>` while `Auth` is still unknown.
@@ -44,9 +47,11 @@ export interface DatabaseDefinition<Schemas, Commands, Queries, Auth>
   /** Schemas for arguments, such as zod's, by the name of the command or query. Without one, arguments are not checked. */
   readonly schemas?: Schemas & Readonly<Record<string, Schema>>
   /** `POST /fsm/<name>/<command>`, with the arguments as JSON. A command is one transaction, and is not async. */
-  readonly commands: Commands & Handlers<Database, NoInfer<Schemas>, [context: WriteContext<Auth>]>
+  readonly commands: Commands &
+    Handlers<Database, NoInfer<Schemas>, [context: WriteContext<Weakly<Auth>>]>
   /** `GET /fsm/<name>/<query>?a=b`, or `POST /fsm/<name>/<query>/query` with JSON. A query only reads, and is not async. */
-  readonly queries?: Queries & Handlers<Database, NoInfer<Schemas>, [context: ReadContext<Auth>]>
+  readonly queries?: Queries &
+    Handlers<Database, NoInfer<Schemas>, [context: ReadContext<Weakly<Auth>>]>
   /**
    * Async functions that `after` starts on the leader. Each runs at least once. Write them below the commands and queries.
    * @example
@@ -71,7 +76,7 @@ export interface DatabaseDefinition<Schemas, Commands, Queries, Auth>
    *   new Hono().get('/:code', async c => c.redirect(await commands.follow(c, c.req.param())))
    */
   readonly routes?: (
-    context: RoutesContext<NoInfer<Commands>, NoInfer<Queries>, NoInfer<Schemas>, Auth>,
+    context: RoutesContext<NoInfer<Commands>, NoInfer<Queries>, NoInfer<Schemas>, Weakly<Auth>>,
   ) => WebApp
   /** Commands with which a deployment tries the code, and which it undoes. They skip the schemas, so write out the defaults. */
   readonly samples?: readonly NoInfer<Sample<Commands, Schemas>>[]
