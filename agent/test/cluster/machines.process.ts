@@ -120,7 +120,7 @@ longTest(
   },
 )
 
-longTest(
+t.test(
   'the SQL state machine accepts writes through any gateway and reads on every node',
   async t => {
     const cluster = await startCluster(t, { machine: 'sql' })

@@ -29,7 +29,6 @@ import {
 } from '../../../../src/store/features/enrolment/messages.ts'
 import { run, speaker } from '../../../cli/harness.ts'
 import { freeBasePort } from '../../../cluster/harness.ts'
-import { longTest } from '../../../tier.ts'
 import { EnrolledHost } from './enrolled-host.ts'
 
 t.setTimeout(600_000)
@@ -287,7 +286,7 @@ t.test('a cluster that was off until all certificates had expired comes back', a
   await replica.stop()
 })
 
-longTest('a removed node does not renew, not even when its name is in use again', async t => {
+t.test('a removed node does not renew, not even when its name is in use again', async t => {
   const name = first.config.nodeId
   await first.stop()
   t.match(await second.ask('remove', name, '--token', admin), { code: 0 })
@@ -316,7 +315,7 @@ longTest('a removed node does not renew, not even when its name is in use again'
   t.equal(first.daysLeft, 100)
 })
 
-longTest('the first host forms no second cluster after the loss of its data', async t => {
+t.test('the first host forms no second cluster after the loss of its data', async t => {
   await first.stop()
   rmSync(first.places.data, { recursive: true })
   first.start()

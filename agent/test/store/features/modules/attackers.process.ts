@@ -19,7 +19,6 @@ const SECRET = 'of-the-state'
 /** Any method on `/add…` proposes a command. */
 const sourceOf = (name: string): string => `
 import { writeSync } from 'node:fs'
-import { longTest } from '../../../tier.ts'
 const bytes = text => new TextEncoder().encode(text)
 export const createMachine = () => {
   let count = 0
@@ -432,7 +431,7 @@ t.test('a revoked token loses its open stream', async t => {
   await t.rejects(readAll(), { message: 'terminated' })
 })
 
-longTest('who may deploy and remove, with peer_insecure', async t => {
+t.test('who may deploy and remove, with peer_insecure', async t => {
   const settings = { ...CALM, peer_insecure: true }
   const insecure = await startCluster(t, { nodes: 2, nginx: false }, settings)
   const admin = curl(agentUrl(await insecure.leader()))

@@ -260,7 +260,7 @@ t.test('a state moves from memory to a database only by an export', async t => {
   )
 })
 
-longTest('an edge, a new member and a backup have the database', async t => {
+t.test('an edge, a new member and a backup have the database', async t => {
   await add(await cluster.addEdge('node3'))
   await cluster.add('node4', { settings: CALM })
   t.strictSame(await counts(), [added])

@@ -1,4 +1,3 @@
-// tier: long
 // runs: network
 
 /**

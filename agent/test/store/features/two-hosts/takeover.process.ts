@@ -6,7 +6,6 @@ import { DEFAULT_SHAPE, placeOf } from '../../../../../scripts/lib/layout.ts'
 import { assert } from '../../../../src/shared/lib/assert.ts'
 import { type Ran, run } from '../../../cli/harness.ts'
 import { freeBasePort } from '../../../cluster/harness.ts'
-import { longTest } from '../../../tier.ts'
 import { EnrolledHost } from '../enrolment/enrolled-host.ts'
 
 t.setTimeout(600_000)
@@ -113,7 +112,7 @@ t.test('it remembers that; if both take over, both report two clusters', async t
   t.match(await done(far.ask('kv', 'show', 'a')), 'of-gw1')
 })
 
-longTest('it joins again', async t => {
+t.test('it joins again', async t => {
   const args = [gw1.address, ...(await tokenOf(gw1))]
   t.match(await rejoin(gw2, ...args), { code: 1, stderr: /stop it/ })
   await gw2.stop()
@@ -129,7 +128,7 @@ longTest('it joins again', async t => {
   await shows(gw1, 'status', /^(?!.*TWO CLUSTERS).*2 voters, 2 ready/s)
 })
 
-longTest('a voter without nginx hands the leadership back, and is no gateway', async t => {
+t.test('a voter without nginx hands the leadership back, and is no gateway', async t => {
   rmSync(small.places.nginx, { recursive: true })
   await enrol(small, 'small', '--without-nginx')
   await shows(gw1, 'status', /3 ready; survives 1 failure/)
@@ -147,7 +146,7 @@ longTest('a voter without nginx hands the leadership back, and is no gateway', a
   )
 })
 
-longTest(
+t.test(
   'removed voters that are a majority take no writes, and their last ones are missed',
   async t => {
     small.start()
