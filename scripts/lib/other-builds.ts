@@ -16,9 +16,6 @@ type ReleasedVersion = Extract<(typeof ALL_RELEASES)[Release], { commit: string 
 
 export const LAST_RELEASE = Object.keys(RELEASES).at(-1) as ReleasedVersion
 
-/** The first release. */
-export const RELEASED: string = RELEASES['1.0.0']
-
 /** Below this checkout, so that Node finds its packages, and ignored by all tools. */
 const BUILDS = join(ROOT, 'build')
 const BUILD_MS_MAX = 10 * 60_000

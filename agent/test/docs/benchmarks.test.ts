@@ -1,3 +1,5 @@
+// tier: rest
+
 /** Checks the generated tables of `agent/docs/reference/benchmarks.md`, and the figures that the READMEs take from them. */
 
 import { execFileSync } from 'node:child_process'

@@ -2,7 +2,6 @@
 
 import type { RuleChange } from '../../../agent/src/fleet/model/rules/api-types.ts'
 
-export const POOL = 'shop'
 export const HEADER = { name: 'X-Frame-Options', value: 'DENY' }
 /** The first of the denied networks, and of the redirects. */
 export const DENIED = '127.0.1.7'
@@ -13,10 +12,6 @@ export const STRICT_PATH = '/login'
 /** No gateway gets as many requests a second. */
 export const AMPLE_RATE = 100_000
 export const BURST_MAX = 1_000_000
-
-export function poolOf(servers: readonly string[]): RuleChange {
-  return { kind: 'pool', id: POOL, rule: { servers: servers.map(address => ({ address })) } }
-}
 
 /** Denied networks and redirects. */
 export function lists(entries: number): RuleChange[] {
@@ -33,11 +28,6 @@ export function siteRules(entries: number): RuleChange[] {
     { kind: 'header', id: '/*', rule: { headers: { [HEADER.name]: HEADER.value } } },
     { kind: 'limit', id: 'strict', rule: { rate: '1/m', match: [`path:${STRICT_PATH}`] } },
   ]
-}
-
-/** Counts every request by its address. With this burst, all pass. */
-export function limitOnAll(perSecond: number): RuleChange {
-  return { kind: 'limit', id: 'all', rule: { rate: `${perSecond}/s`, burst: BURST_MAX, by: 'ip' } }
 }
 
 /** An address on loopback that no entry of `networks` covers. */
