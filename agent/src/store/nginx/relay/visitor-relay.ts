@@ -133,7 +133,9 @@ async function messageOf(incoming: IncomingMessage): Promise<Buffer> {
   // The id of nginx's worker means nothing on another host.
   const fields = [...endToEndHeaders(incoming, WORKER_HEADER), 'Connection', 'close']
   const lines = fields.map((text, at) => (at % 2 === 0 ? `${text}: ` : `${text}\r\n`))
-  const head = `${incoming.method} ${incoming.url} HTTP/1.1\r\n${lines.join('')}\r\n`
+  // A response in HTTP/1.0 has no chunks. So when the relay closes a watcher's connection, nginx ends the stream in good order.
+  const version = incoming.headers.accept === 'text/event-stream' ? '1.0' : '1.1'
+  const head = `${incoming.method} ${incoming.url} HTTP/${version}\r\n${lines.join('')}\r\n`
   return Buffer.concat([Buffer.from(head, 'latin1'), await buffer(incoming)])
 }
 

@@ -9,6 +9,7 @@ import type { Test } from 'tap'
 import { until } from '../../../../../scripts/lib/until.ts'
 
 export const MARKS_MODULE = `import { Hono } from 'hono'
+import { streamSSE } from 'hono/streaming'
 import { defineMachine } from 'raft-nginx/machine'
 const pause = c => new Promise(resolve => setTimeout(resolve, Number(c.req.query('ms') ?? 0)))
 export default defineMachine({
@@ -23,6 +24,12 @@ export default defineMachine({
   },
   routes: ({ commands }) => new Hono()
     .post('/route/echo', async c => c.body(await c.req.arrayBuffer()))
+    .post('/route/events', c => streamSSE(c, async stream => {
+      while (!stream.aborted) {
+        await stream.writeSSE({ data: 'tick' })
+        await stream.sleep(100)
+      }
+    }))
     .get('/route/check', async c => {
       const name = c.req.header('X-Name')
       if (!name) return c.body(null, 403)
@@ -68,7 +75,11 @@ export type Gateway = Pick<RequestOptions, 'host' | 'port' | 'localAddress'>
 type Options = Pick<RequestOptions, 'headers' | 'signal'> & { readonly body?: string }
 
 /** @param line such as `GET marks.example/count` */
-async function open(to: Gateway, line: string, options: Options = {}): Promise<IncomingMessage> {
+export async function open(
+  to: Gateway,
+  line: string,
+  options: Options = {},
+): Promise<IncomingMessage> {
   const [, method, Host, path] = /^(\S+) ([^/]+)(.*)/.exec(line) ?? []
   const headers = { Host, ...options.headers }
   const sent = request({ ...to, method, path, headers, agent: false, signal: options.signal })
@@ -116,7 +127,9 @@ export class RestartVisitors {
   async goOn(): Promise<void> {
     const { text } = await visit(this.#gateways[0] as Gateway, 'GET marks.example/count?consistent')
     const hasNews = (to: Gateway) => (this.#seen.get(to) ?? 0) > Number(text) + 10
-    await until('all watchers go on', () => this.#gateways.every(hasNews), 60_000)
+    await until('all watchers go on', () => this.#gateways.every(hasNews), 60_000).catch(error => {
+      throw new Error([error.message, ...this.#failures].join('\n'))
+    })
   }
 
   async verify(t: Test): Promise<void> {
@@ -144,7 +157,7 @@ export class RestartVisitors {
     }
   }
 
-  /** Like an `EventSource`: it connects again after the end of a stream, and gives up after an error status. */
+  /** Connects again after the end of a stream. It is stricter than an `EventSource`, which also tries again after a cut. */
   async #watch(to: Gateway): Promise<void> {
     const { signal } = this.#isStopped
     const options = { headers: { Accept: 'text/event-stream' }, signal }

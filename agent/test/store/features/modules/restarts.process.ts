@@ -2,9 +2,16 @@
 
 /** The visitors of modules while agents restart, crash or stay down. `package/restarts.process.ts` does it on installed hosts. */
 import { dirname } from 'node:path'
+import { text as textOf } from 'node:stream/consumers'
 import t from 'tap'
 import { agentUrl, gatewayUrl, type NodePlace } from '../../../../../scripts/lib/layout.ts'
-import { GRACE_MS, kill, start, stop } from '../../../../../scripts/lib/operations.ts'
+import {
+  GRACE_MS,
+  kill,
+  reloadGateway,
+  start,
+  stop,
+} from '../../../../../scripts/lib/operations.ts'
 import { endServer } from '../../../../../scripts/lib/processes.ts'
 import { relayServer, startRelay } from '../../../../../scripts/lib/relay-server.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
@@ -12,17 +19,20 @@ import { RELAYED_PATH } from '../../../../src/shared/model/visitors.ts'
 import { CALM, startCluster } from '../../../cluster/harness.ts'
 import { throughRelay, untilAgentHasVisitors } from '../../../cluster/through-relay.ts'
 import { Served } from '../../../fleet/features/sites/served.ts'
-import { sized } from '../../../tier.ts'
+import { longTest, sized } from '../../../tier.ts'
 import { Operator } from './deployed.ts'
 import {
   MARKS_MODULE,
   marksSites,
+  open,
   RestartVisitors,
   TALLY_MODULE,
   visit,
 } from './restart-visitors.ts'
 
 t.setTimeout(600_000)
+
+const WATCHER = { headers: { Accept: 'text/event-stream' } }
 
 const cluster = await startCluster(t, { peers: 'tls', compiler: 'auto', relay: true }, CALM)
 const operator = new Operator(t, cluster)
@@ -51,6 +61,22 @@ t.test('an orderly restart fails no request, and runs no command twice', async t
     await throughRelay(cluster, node, () => visitors.goOn())
   await visitors.goOn()
   await visitors.verify(t)
+})
+
+longTest('after a reload, each kind of event stream ends in good order', async t => {
+  const [follower = first] = cluster.others(await cluster.leader())
+  const begin = async (line: string) => ({
+    text: textOf(await open(siteOf(follower), line, WATCHER)),
+  })
+  const streams = {}
+  await throughRelay(cluster, follower, async () => {
+    streams['a watcher of the relay'] = await begin('GET marks.example/count')
+    streams['a route through the relay'] = await begin('POST marks.example/route/events')
+  })
+  streams['a watcher of the agent'] = await begin('GET marks.example/count')
+  streams['a route on the leader'] = await begin('POST marks.example/route/events')
+  await reloadGateway(cluster.place, follower)
+  for (const [kind, { text }] of Object.entries(streams)) t.match(await text, /^data: /m, kind)
 })
 
 t.test('after a crash the relay takes over, and keeps the caller', async t => {
@@ -102,7 +128,9 @@ t.test('after a crash the relay takes over, and keeps the caller', async t => {
     t.equal(status, 403, 'only a member names a caller')
   }
 
+  const watched = textOf(await open(siteOf(away), 'GET marks.example/count', WATCHER))
   await endServer(relayServer(away), GRACE_MS)
+  t.match(await watched, /^data: \d+$/m, 'a relay that stops ends its watchers in good order')
   t.equal((await ask('GET marks.example/count')).status, 502, 'without a relay, as on an edge')
   t.strictSame(await readiness(away), [503, 503, 200])
   await startRelay(cluster.place, away)

@@ -123,10 +123,16 @@ export class LeaderLink {
     share.onLoss(() => stream.destroy())
     const worker = { headers: { [WORKER_HEADER]: headerOf(request, WORKER_HEADER) } }
     if (isEventStream(headers['content-type']))
-      endWithWorker(worker, stream, () => stream.destroy())
+      endWithWorker(worker, stream, () => endEarly(incoming, stream))
     answer({ ...head, body: null, stream })
     await pipeline(incoming, stream)
   }
+}
+
+/** Ends `stream` in good order, and then the leader's response that has fed it. */
+function endEarly(incoming: IncomingMessage, stream: PassThrough): void {
+  incoming.unpipe(stream)
+  stream.end().once('close', () => incoming.destroy())
 }
 
 /** What the leader's agent gets of a request, besides its body. */
