@@ -3,7 +3,8 @@
  *
  * One with the name of a built-in function overrides it for the whole connection, and the driver cannot remove it again. What
  * must never happen: an index on `lower(name)` gets an entry from the author's `lower`, which no other node can find. SQLite's
- * flag `directOnly` prevents that only for the parts of the schema that it reads after the definition.
+ * flag `directOnly` prevents that only for the parts of the schema that it reads after the definition. It reads views
+ * and triggers anew for each statement, so they need no guard of ours.
  */
 import type Driver from 'better-sqlite3'
 import { isSign, namesAfter, type Token, tokenize } from '../../store/engines/sql/tokenizer.ts'
@@ -88,7 +89,9 @@ export class OwnFunctions {
     )
     if (own.name.startsWith('_raft_') || signaturesIn(INTERNAL_SQL).some(isOwn)) return 'raft-nginx'
     if (!this.#builtIns.has(own.name)) return null
-    const user = schemaOf(connection).find(({ type, sql }) => signaturesIn(sql, type).some(isOwn))
+    const user = schemaOf(connection)
+      .filter(({ type }) => type === 'index' || type === 'table')
+      .find(({ type, sql }) => signaturesIn(sql, type).some(isOwn))
     return user === undefined ? null : `the ${user.type} ${user.name}`
   }
 }

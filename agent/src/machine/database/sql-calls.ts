@@ -40,9 +40,7 @@ export function callsIn(tokens: readonly Token[]): SqlCall[] {
 /** `count(*)` has no arguments. */
 export function arityOf({ args }: SqlCall): number {
   const first = args[0]?.tokens[0]
-  if (first === undefined || isSign(first, '*')) return 0
-  const ordered = args.findIndex(({ tokens }) => tokens.some(token => keywordOf(token) === 'order'))
-  return ordered === -1 ? args.length : ordered + 1
+  return first === undefined || isSign(first, '*') ? 0 : args.length
 }
 
 /** '' for anything but a word without quotes. */

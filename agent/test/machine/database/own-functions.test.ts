@@ -23,8 +23,6 @@ t.test('a built-in function that is in use cannot be replaced', async t => {
     ['CREATE TABLE b (n, m AS (abs(n)))', one('abs'), 'the table b'],
     ['CREATE TABLE b (n DEFAULT (random()))', any('random'), 'the table b'],
     ['CREATE TABLE b (n DEFAULT CURRENT_DATE)', any('current_date'), 'the table b'],
-    ['CREATE TRIGGER b AFTER INSERT ON a BEGIN SELECT hex(1); END', one('hex'), 'the trigger b'],
-    ['CREATE VIEW b AS SELECT sum(n ORDER BY n, 1) FROM a', total('sum'), 'the view b'],
     ['CREATE VIRTUAL TABLE b USING rtree(id, x, y)', one('length'), 'the table b'],
     [INDEX, total('max'), 'raft-nginx'],
     [INDEX, any('count'), 'raft-nginx'],
@@ -60,6 +58,20 @@ t.test('other functions work, also on the next connection', async t => {
     t.notOk(machine.needsNewConnection)
     machine.attach(new Driver(connection.serialize()))
     t.equal(query(select(call)), 'own', call)
+  }
+})
+
+t.test('as in 1.6.0, a view or a trigger fails only when it meets a replaced function', async t => {
+  for (const [schema, use] of [
+    ['CREATE VIEW b AS SELECT hex(1)', 'SELECT * FROM b'],
+    ['CREATE TRIGGER b AFTER INSERT ON a BEGIN SELECT hex(1); END', 'INSERT INTO a VALUES (1)'],
+  ]) {
+    const { query, command } = opened([TABLE, schema])
+    const run = () => command(db => void db.prepare(use).run())
+    run()
+    query(one('hex'))
+    t.equal(query(select('hex(1)')), 'own', schema)
+    t.throws(run, /unsafe use of hex/, schema)
   }
 })
 
