@@ -28,3 +28,6 @@ export type ModuleState = MachineState | 'private' | 'no-leader'
 /** Where a relay sends a visitor's request to the agent of another member, and the media type of that request and its response. */
 export const RELAYED_PATH = '/v1/cluster/machine-visits'
 export const RELAYED_TYPE = 'message/http'
+
+/** An agent or a relay that stops lets the requests finish that take no longer than this. */
+export const SHORT_REQUEST_MS = 5_000

@@ -9,10 +9,13 @@
  * status is a refusal, such as the 404 of a release before 1.7.0. Without a status, the visitor gets nginx's 502.
  */
 
-import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import { once } from 'node:events'
+import { createServer, type IncomingMessage, request, type ServerResponse } from 'node:http'
+import { Duplex, finished } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { RELAYED_PATH, RELAYED_TYPE } from '../../../shared/model/visitors.ts'
+import { isEventStream } from '../../../framework/http/reply.ts'
+import { RELAYED_PATH, RELAYED_TYPE, SHORT_REQUEST_MS } from '../../../shared/model/visitors.ts'
 import { endWithWorker, WORKER_HEADER } from '../../../shared/nginx/old-workers.ts'
 import {
   CONNECTIONS_MAX,
@@ -36,15 +39,16 @@ const RESTART_MS = 10_000
 /** Later, too, a request waits so long for agents that are slow to report. It does not wait if all refuse connections. */
 const BUSY_MS = 5_000
 const PAUSE_MS = 100
-const CLOSE_GRACE_MS = 5_000
 
 export class VisitorRelay {
   readonly #socket: VisitorSocket
   readonly #finder: AgentFinder
   readonly #server = createServer({ maxHeaderSize: HEAD_BYTES_MAX })
   readonly #closing = new AbortController()
-  /** Without watchers, whose clients connect again. */
-  readonly #open = { size: 0 }
+  /** What a stop waits for. An event stream may never end, so it counts only at first. */
+  readonly #unfinished = new Set<ServerResponse>()
+  /** Each ends one event stream in good order. */
+  readonly #eventStreams = new Set<() => void>()
   #bodiesBytes = 0
 
   constructor(socket: VisitorSocket, finder: AgentFinder) {
@@ -66,7 +70,8 @@ export class VisitorRelay {
     this.#closing.abort()
     await closeListener(this.#server)
     this.#socket.removeLink()
-    await waitUntilEmpty(this.#open, CLOSE_GRACE_MS)
+    await waitUntilEmpty(this.#unfinished, SHORT_REQUEST_MS)
+    for (const end of this.#eventStreams) end()
     this.#server.closeAllConnections()
   }
 
@@ -74,36 +79,55 @@ export class VisitorRelay {
     const { socket, headers } = incoming
     const left = new AbortController()
     socket.once('close', () => left.abort())
-    if (headers.accept?.includes('text/event-stream'))
-      endWithWorker(incoming, socket, () => socket.destroy())
-    else {
-      this.#open.size++
-      socket.once('close', () => this.#open.size--)
-    }
+    this.#unfinished.add(outgoing)
+    outgoing.once('close', () => this.#unfinished.delete(outgoing))
+    // So nginx keeps no connection to the relay, and is back at the agent with its next request.
+    outgoing.shouldKeepAlive = false
     // nginx has read the whole body, so it always sends the length.
     const length = Number(headers['content-length'] ?? 0)
     if (length > BODY_BYTES_MAX) return refuse(outgoing, 413)
     if (this.#bodiesBytes + length > BODIES_BYTES_MAX) return refuse(outgoing, 503)
     this.#bodiesBytes += length
     try {
-      const response = await this.#send(await messageOf(incoming), left.signal)
-      if (response === null || response.destroyed) socket.destroy()
-      else response.on('error', () => socket.destroy()).pipe(socket)
+      const delivery = await this.#send(await messageOf(incoming), left.signal)
+      if (delivery === null || delivery.destroyed) socket.destroy()
+      else this.#pass(await responseIn(delivery, incoming.method), outgoing)
     } finally {
       this.#bodiesBytes -= length
     }
   }
 
+  /** A response that its agent has not completed does not look complete. */
+  #pass(response: IncomingMessage, outgoing: ServerResponse): void {
+    if (outgoing.destroyed) return
+    outgoing.sendDate = false
+    outgoing.writeHead(response.statusCode ?? 502, endToEndHeaders(response)).flushHeaders()
+    finished(response, error => error && outgoing.destroy())
+    response.pipe(outgoing)
+    if (!isEventStream(response.headers['content-type'])) return
+    const end = (): void => {
+      response.unpipe(outgoing)
+      outgoing.end()
+    }
+    const timer = setTimeout(() => this.#unfinished.delete(outgoing), SHORT_REQUEST_MS)
+    this.#eventStreams.add(end)
+    endWithWorker(outgoing.req, outgoing, end)
+    outgoing.once('close', () => {
+      clearTimeout(timer)
+      this.#eventStreams.delete(end)
+    })
+  }
+
   /** Asks the leader first, which has every acknowledged write. @returns null if there is no response */
   async #send(body: Buffer, signal: AbortSignal): Promise<IncomingMessage | null> {
     const headers = ['Host', 'raft-nginx', 'Content-Type', RELAYED_TYPE]
-    const request = { method: 'POST', target: RELAYED_PATH, headers, body, isOfMember: true }
+    const sent = { method: 'POST', target: RELAYED_PATH, headers, body, isOfMember: true }
     const deadline = (this.#socket.linkedAt ?? Date.now()) + RESTART_MS
     const refusing = new Set<MemberAgent>()
     for (;;) {
       const agent = await this.#nextAgent(refusing, deadline, signal)
       if (agent === null || signal.aborted) return null
-      const delivery = await agent.send(request, signal)
+      const delivery = await agent.send(sent, signal)
       if (delivery === 'lost') return null
       if (delivery !== 'unsent' && delivery.statusCode === 200) return delivery
       if (delivery !== 'unsent') delivery.resume()
@@ -128,17 +152,35 @@ export class VisitorRelay {
   }
 }
 
-/** With `Connection: close`, nginx keeps no connection to the relay, and is back at the agent with its next request. */
+/** With `Connection: close`, the other agent ends its body with the response. */
 async function messageOf(incoming: IncomingMessage): Promise<Buffer> {
   // The id of nginx's worker means nothing on another host.
   const fields = [...endToEndHeaders(incoming, WORKER_HEADER), 'Connection', 'close']
   const lines = fields.map((text, at) => (at % 2 === 0 ? `${text}: ` : `${text}\r\n`))
-  // A response in HTTP/1.0 has no chunks. So when the relay closes a watcher's connection, nginx ends the stream in good order.
-  const version = incoming.headers.accept === 'text/event-stream' ? '1.0' : '1.1'
-  const head = `${incoming.method} ${incoming.url} HTTP/${version}\r\n${lines.join('')}\r\n`
+  const head = `${incoming.method} ${incoming.url} HTTP/1.1\r\n${lines.join('')}\r\n`
   return Buffer.concat([Buffer.from(head, 'latin1'), await buffer(incoming)])
 }
 
+/** Lets Node's HTTP client read the response that is the body of `delivery`. The client's own request is discarded. */
+async function responseIn(delivery: IncomingMessage, method = 'GET'): Promise<IncomingMessage> {
+  const connection = new Duplex({
+    read: () => void delivery.resume(),
+    write: (_chunk, _encoding, done) => done(),
+  })
+  const reader = request({
+    method,
+    maxHeaderSize: 2 * HEAD_BYTES_MAX,
+    createConnection: () => connection,
+  })
+  reader.maxHeadersCount = 0
+  reader.on('error', () => {}).end()
+  delivery.on('data', chunk => connection.push(chunk) || delivery.pause())
+  // What has arrived is still read. The client then notices whether the response is complete.
+  finished(delivery, () => connection.push(null))
+  const [response] = await once(reader, 'response')
+  return response
+}
+
 function refuse(outgoing: ServerResponse, status: number): void {
-  outgoing.req.resume().once('end', () => outgoing.writeHead(status, { Connection: 'close' }).end())
+  outgoing.req.resume().once('end', () => outgoing.writeHead(status).end())
 }

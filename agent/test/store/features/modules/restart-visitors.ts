@@ -30,6 +30,24 @@ export default defineMachine({
         await stream.sleep(100)
       }
     }))
+    .all('/route/ticks', c => streamSSE(c, async stream => {
+      for (let n = 1; n <= 6; n++) {
+        await stream.writeSSE({ data: 'tick ' + n })
+        await stream.sleep(500)
+      }
+    }))
+    .all('/route/later', c => {
+      const name = c.req.header('X-Name')
+      c.executionCtx.waitUntil(pause(c).then(() => commands.mark(c, { name })))
+      return c.text('soon')
+    })
+    .get('/route/broken', c => {
+      const start = controller => {
+        controller.enqueue(new TextEncoder().encode('data: half\\n\\n'))
+        setTimeout(() => controller.error(new Error('broken')), 200)
+      }
+      return c.body(new ReadableStream({ start }), 200, { 'Content-Type': c.req.header('Accept') })
+    })
     .get('/route/check', async c => {
       const name = c.req.header('X-Name')
       if (!name) return c.body(null, 403)

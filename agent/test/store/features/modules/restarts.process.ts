@@ -1,21 +1,16 @@
 // runs: calm
 
 /** The visitors of modules while agents restart, crash or stay down. `package/restarts.process.ts` does it on installed hosts. */
+import { randomUUID } from 'node:crypto'
 import { dirname } from 'node:path'
 import { text as textOf } from 'node:stream/consumers'
 import t from 'tap'
 import { agentUrl, gatewayUrl, type NodePlace } from '../../../../../scripts/lib/layout.ts'
-import {
-  GRACE_MS,
-  kill,
-  reloadGateway,
-  start,
-  stop,
-} from '../../../../../scripts/lib/operations.ts'
+import { kill, reloadGateway, start, stop } from '../../../../../scripts/lib/operations.ts'
 import { endServer } from '../../../../../scripts/lib/processes.ts'
 import { relayServer, startRelay } from '../../../../../scripts/lib/relay-server.ts'
-import { until } from '../../../../../scripts/lib/until.ts'
-import { RELAYED_PATH } from '../../../../src/shared/model/visitors.ts'
+import { poll, until } from '../../../../../scripts/lib/until.ts'
+import { RELAYED_PATH, SHORT_REQUEST_MS } from '../../../../src/shared/model/visitors.ts'
 import { CALM, startCluster } from '../../../cluster/harness.ts'
 import { throughRelay, untilAgentHasVisitors } from '../../../cluster/through-relay.ts'
 import { Served } from '../../../fleet/features/sites/served.ts'
@@ -61,6 +56,36 @@ t.test('an orderly restart fails no request, and runs no command twice', async t
     await throughRelay(cluster, node, () => visitors.goOn())
   await visitors.goOn()
   await visitors.verify(t)
+})
+
+// One kind at a time, because a stop that waits for one would hide the loss of another.
+const UNDER_WAY = {
+  'a short event stream': async (node: NodePlace, method: string) => {
+    const text = textOf(await open(siteOf(node), `${method} marks.example/route/ticks`))
+    return async () => (await text).includes('tick 6')
+  },
+  'the work of waitUntil': async (node: NodePlace, method: string) => {
+    const headers = { 'X-Name': randomUUID() }
+    await visit(siteOf(node), `${method} marks.example/route/later?ms=3000`, { headers })
+    const names = () => visit(siteOf(node), 'GET marks.example/names?consistent')
+    // A follower's POST runs on the leader, where its work outlasts the stop.
+    return () => poll(async () => (await names()).text.includes(headers['X-Name']), 20_000)
+  },
+}
+
+t.test('an idle agent finishes what is still under way', async t => {
+  const places = sized(
+    ['follower GET'],
+    ['follower GET', 'follower POST', 'leader GET', 'leader POST'],
+  )
+  for (const place of places)
+    for (const [what, begin] of Object.entries(UNDER_WAY)) {
+      const [role, method] = place.split(' ')
+      const leader = await cluster.leader()
+      const node = role === 'leader' ? leader : cluster.others(leader)[0]
+      const hasEnded = await begin(node, method)
+      await throughRelay(cluster, node, async () => t.ok(await hasEnded(), `${place}: ${what}`))
+    }
 })
 
 longTest('after a reload, each kind of event stream ends in good order', async t => {
@@ -114,6 +139,8 @@ t.test('after a crash the relay takes over, and keeps the caller', async t => {
   ] as const
   for (const [line, options, status, text] of table)
     t.strictSame(await ask(line, options), { status, text }, line)
+  for (const Accept of ['text/event-stream', 'text/csv'])
+    await t.rejects(ask('GET marks.example/route/broken', { headers: { Accept } }), Accept)
   t.equal((await ask('GET guarded.example/')).status, 403)
   t.equal((await ask('GET marks.example/key/a')).status, 404)
 
@@ -129,8 +156,11 @@ t.test('after a crash the relay takes over, and keeps the caller', async t => {
   }
 
   const watched = textOf(await open(siteOf(away), 'GET marks.example/count', WATCHER))
-  await endServer(relayServer(away), GRACE_MS)
-  t.match(await watched, /^data: \d+$/m, 'a relay that stops ends its watchers in good order')
+  const ofAnyType = { headers: { Accept: 'application/json, text/event-stream' } }
+  const ticks = textOf(await open(siteOf(away), 'POST marks.example/route/ticks', ofAnyType))
+  await endServer(relayServer(away), 2 * SHORT_REQUEST_MS)
+  t.match(await ticks, 'tick 6', 'a relay that stops lets a short stream finish')
+  t.match(await watched, /^data: \d+$/m, 'and ends its watchers in good order')
   t.equal((await ask('GET marks.example/count')).status, 502, 'without a relay, as on an edge')
   t.strictSame(await readiness(away), [503, 503, 200])
   await startRelay(cluster.place, away)

@@ -4,6 +4,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import type { Logger } from '../../../../shared/lib/logger.ts'
 import { waitUntilEmpty } from '../../../../shared/os/sockets.ts'
 import type { Modules } from './modules.ts'
+import type { ModuleProcess } from './processes/module-process.ts'
 import type { VisitorServer } from './requests/visitors/server.ts'
 import type { Visitors } from './requests/visitors/visitors.ts'
 
@@ -13,6 +14,7 @@ const ARRIVAL_MS = 100
 const DRAIN_MS = 6_000
 /** The rest of the stop takes 1.8 s at most, and systemd and Docker wait 10 s. */
 const TOTAL_MS = 8_000
+const POLL_MS = 50
 
 export interface ServedModules {
   readonly modules: Modules
@@ -36,7 +38,30 @@ export async function prepareStop(
     resigned.abort()
   }
   await pause(ARRIVAL_MS)
-  await waitUntilEmpty(unfinished, Math.min(DRAIN_MS, end - performance.now()))
-  if (unfinished.requests > 0)
-    log.warn({ requests: unfinished.requests }, "stops before some visitors' requests have ended")
+  const drainEnd = Math.min(performance.now() + DRAIN_MS, end)
+  await waitUntilEmpty(unfinished, drainEnd - performance.now())
+  if (unfinished.responses > 0)
+    log.warn({ requests: unfinished.responses }, "stops before some visitors' requests have ended")
+  const waits = modules.deployed().map(async ({ module }) => {
+    if (await endsLateWork(module.running(), drainEnd)) return
+    log.warn({ machine: module.records.name }, 'stops before the work of `waitUntil` has ended')
+  })
+  await Promise.all(waits)
+}
+
+/** Waits for the work that routes have passed to `waitUntil`. @returns false if some is left at the time `end` */
+async function endsLateWork(process: ModuleProcess | null, end: number): Promise<boolean> {
+  if (process === null) return true
+  let left = 0
+  const poll = async (): Promise<void> => {
+    for (;;) {
+      left = await process.call('countLateWork').catch(() => 0)
+      if (left === 0 || performance.now() > end) return
+      await pause(POLL_MS)
+    }
+  }
+  // A process that hangs gives no reply.
+  const waitMs = Math.max(POLL_MS, end - performance.now())
+  await Promise.race([poll(), pause(waitMs, undefined, { ref: false })])
+  return left === 0
 }

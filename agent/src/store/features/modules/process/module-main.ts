@@ -11,7 +11,7 @@ import { ignoredOverrides, refusedOverrides } from '../../../engines/plugin/shor
 import { correctFetchedResponses } from '../shared/fetched-responses.ts'
 import { NOTE_FD } from '../shared/handler-note.ts'
 import { MOVED } from '../shared/hosted-request.ts'
-import { machineHost } from '../shared/machine-host.ts'
+import { countLateWork, machineHost } from '../shared/machine-host.ts'
 import type { Loaded } from '../shared/protocol.ts'
 import { AgentLink } from './agent-link.ts'
 import { adoptBuiltIns } from './built-ins.ts'
@@ -113,6 +113,7 @@ const agent: AgentLink = new AgentLink({
   },
   freeze: drainMs => server.freeze(drainMs),
   thaw: () => server.thaw(),
+  countLateWork: async () => countLateWork(),
 
   tryState: options => inMemory().tryState(options),
   mark: () => inMemory().mark(),

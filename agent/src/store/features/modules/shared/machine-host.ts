@@ -19,6 +19,12 @@ const requests = new WeakMap<Request, HostedRequest>()
 const observedApps = new WeakSet<WebApp>()
 /** Errors that have reached the `onError` of an app. */
 const uncaught = new WeakSet<Error>()
+let lateWork = 0
+
+/** As in `ProcessEnd`. */
+export function countLateWork(): number {
+  return lateWork
+}
 
 function hostedOf(request: Request): HostedRequest {
   const hosted = requests.get(request)
@@ -50,9 +56,10 @@ export async function runRoute(
   env?: object,
 ): Promise<Response> {
   requests.set(request, hosted)
-  const context = executionContext(work =>
-    work.catch(error => runAsAgent(() => hosted.reportLateError(error))),
-  )
+  const context = executionContext(work => {
+    lateWork++
+    work.catch(error => runAsAgent(() => hosted.reportLateError(error))).finally(() => lateWork--)
+  })
   let response: Response
   try {
     observeErrors(app)

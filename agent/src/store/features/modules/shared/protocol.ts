@@ -330,4 +330,6 @@ export interface ProcessEnd extends MemoryCalls, DatabaseCalls<NewBatch> {
    */
   freeze(drainMs: number): Promise<number>
   thaw(): void
+  /** How many promises that routes have passed to `waitUntil` are pending. */
+  countLateWork(): Promise<number>
 }

@@ -229,6 +229,7 @@ const REPLIES = {
   batchPart: part,
   fileParts: parts,
   freeze: count,
+  countLateWork: count,
   filePart: z.object({ hash, packed: part.nullable() }),
   select: z.object({
     columns: listOf(z.string()),
