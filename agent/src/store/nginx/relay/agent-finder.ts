@@ -131,7 +131,7 @@ export class AgentFinder {
     }
     this.#probe(PROBE_MS / 2)
     if (this.#leader() === null) return
-    for (const agent of this.#all()) if (agent.isSilent) agent.abandonRequests()
+    for (const agent of this.#all()) if (agent.isSilent) agent.abandonImpatientRequests()
   }
 
   #stopWatching(): void {

@@ -15,6 +15,8 @@ export interface RelayedRequest {
   readonly body: Buffer | null
   /** It has the rights of this member, so no client may choose its target or headers. */
   readonly isOfMember?: boolean
+  /** Nobody sends it again, so it stays with an agent that is silent, until that counts as lost. */
+  readonly isPatient?: boolean
 }
 
 /** The head of the response; `unsent`: no byte has left this host; `lost`: the request may have been executed. */

@@ -26,7 +26,7 @@ const briefStatus = z.object({ leader: z.object({ id: z.string(), http: z.string
 export class MemberAgent {
   readonly member: KnownMember
   readonly #link: AgentLink
-  readonly #underWay = new Set<AbortController>()
+  readonly #underWay = new Map<AbortController, RelayedRequest>()
   #report: Report | null = null
   #probeEndedAt = Number.NEGATIVE_INFINITY
   /** null: no probe is under way */
@@ -71,7 +71,7 @@ export class MemberAgent {
     this.#report = typeof response === 'string' ? null : reportIn(response.resume(), this.member)
     this.#probeBeganAt = null
     this.#probeEndedAt = performance.now()
-    if (timeout.aborted) this.abandonRequests()
+    if (timeout.aborted) for (const attempt of this.#underWay.keys()) attempt.abort()
   }
 
   /** The addresses of the leader that this agent knows; null if it does not tell them. */
@@ -98,7 +98,7 @@ export class MemberAgent {
       this.#underWay.delete(attempt)
       signal.removeEventListener('abort', abort)
     }
-    this.#underWay.add(attempt)
+    this.#underWay.set(attempt, request)
     signal.addEventListener('abort', abort)
     const delivery = await this.#link.send(request, attempt.signal)
     if (typeof delivery === 'string' || delivery.closed) onEnd()
@@ -106,8 +106,8 @@ export class MemberAgent {
     return delivery
   }
 
-  abandonRequests(): void {
-    for (const attempt of this.#underWay) attempt.abort()
+  abandonImpatientRequests(): void {
+    for (const [attempt, { isPatient }] of this.#underWay) if (!isPatient) attempt.abort()
   }
 
   close(): void {

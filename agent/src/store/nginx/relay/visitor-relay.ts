@@ -121,7 +121,14 @@ export class VisitorRelay {
   /** Asks the leader first, which has every acknowledged write. @returns null if there is no response */
   async #send(body: Buffer, signal: AbortSignal): Promise<IncomingMessage | null> {
     const headers = ['Host', 'raft-nginx', 'Content-Type', RELAYED_TYPE]
-    const sent = { method: 'POST', target: RELAYED_PATH, headers, body, isOfMember: true }
+    const sent = {
+      method: 'POST',
+      target: RELAYED_PATH,
+      headers,
+      body,
+      isOfMember: true,
+      isPatient: true,
+    }
     const deadline = (this.#socket.linkedAt ?? Date.now()) + RESTART_MS
     const refusing = new Set<MemberAgent>()
     for (;;) {
