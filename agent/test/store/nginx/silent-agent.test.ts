@@ -27,7 +27,8 @@ t.test(
       const delivery = await agent.send({ target: '/', isPatient }, new AbortController().signal)
       return { delivery, isLost }
     }
-    const [ofStore, ofVisitor] = [endOf(false), endOf(true)]
+    const ofStore = endOf(false)
+    const ofVisitor = endOf(true)
     leader = 'b'
     t.strictSame(await ofStore, { delivery: 'lost', isLost: false })
     t.strictSame(await ofVisitor, { delivery: 'lost', isLost: true })
