@@ -78,11 +78,6 @@ export const EVENT_STREAM = {
   'X-Accel-Buffering': 'no',
 }
 
-/** @param type a `Content-Type` */
-export function isEventStream(type: unknown): boolean {
-  return String(type).startsWith(EVENT_STREAM['Content-Type'])
-}
-
 /** A complete response, `Content-Length` included. The reply to HEAD has the body too; it is not sent. */
 export interface Reply {
   readonly status: number

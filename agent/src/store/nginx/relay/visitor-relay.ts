@@ -14,7 +14,7 @@ import { createServer, type IncomingMessage, request, type ServerResponse } from
 import { Duplex, finished } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { isEventStream } from '../../../framework/http/reply.ts'
+import { isEventStream } from '../../../shared/lib/event-stream.ts'
 import { RELAYED_PATH, RELAYED_TYPE, SHORT_REQUEST_MS } from '../../../shared/model/visitors.ts'
 import { endWithWorker, WORKER_HEADER } from '../../../shared/nginx/old-workers.ts'
 import {

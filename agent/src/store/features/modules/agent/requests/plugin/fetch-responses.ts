@@ -3,7 +3,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { getRequestListener } from '@hono/node-server'
 import type { Exchange } from '../../../../../../framework/http/exchange.ts'
-import { isEventStream } from '../../../../../../framework/http/reply.ts'
+import { isEventStream } from '../../../../../../shared/lib/event-stream.ts'
 import { endWithWorker } from '../../../../../../shared/nginx/old-workers.ts'
 import { runAsUser } from '../../../../../../shared/os/user-code.ts'
 import { keepOpen } from '../streams/keep-alive.ts'

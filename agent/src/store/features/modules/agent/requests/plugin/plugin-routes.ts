@@ -2,6 +2,7 @@
  * `/fsm/<name>/…` in a cluster made with `init --machine`. Its state machine, the *plugin*, is no module: its routes run in the
  * agent.
  */
+
 import { type IncomingMessage, type ServerResponse, validateHeaderValue } from 'node:http'
 import { readBody } from '../../../../../../framework/http/body.ts'
 import {
@@ -11,14 +12,10 @@ import {
   failureReply,
   refuseRequest,
 } from '../../../../../../framework/http/exchange.ts'
-import {
-  isEventStream,
-  isRefusal,
-  raftHeaders,
-  toResponse,
-} from '../../../../../../framework/http/reply.ts'
+import { isRefusal, raftHeaders, toResponse } from '../../../../../../framework/http/reply.ts'
 import { hasLevelSoon } from '../../../../../../framework/platform/feature-level.ts'
 import type { WebApp } from '../../../../../../machine/contract/api.ts'
+import { isEventStream } from '../../../../../../shared/lib/event-stream.ts'
 import { featureLevelOf } from '../../../../../../shared/lib/releases.ts'
 import { createErrorLog } from '../../../../../../shared/os/error-log.ts'
 import { runAsUser } from '../../../../../../shared/os/user-code.ts'

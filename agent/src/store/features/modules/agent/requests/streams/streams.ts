@@ -2,11 +2,8 @@
 
 import { PassThrough, type Readable } from 'node:stream'
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import {
-  isEventStream,
-  OUTCOME_PROBLEMS,
-  type Problem,
-} from '../../../../../../framework/http/reply.ts'
+import { OUTCOME_PROBLEMS, type Problem } from '../../../../../../framework/http/reply.ts'
+import { isEventStream } from '../../../../../../shared/lib/event-stream.ts'
 import { endWithWorker, WORKER_HEADER } from '../../../../../../shared/nginx/old-workers.ts'
 import { cpuTimeCap } from '../../../shared/cpu-time.ts'
 import type {

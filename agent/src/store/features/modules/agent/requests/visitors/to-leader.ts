@@ -2,16 +2,14 @@
  * Sends one request for a module to the leader's agent, where `leader-route.ts` takes it. The leader runs `authenticate` and the
  * route, so an edge can do no more than a visitor. Once all members run 1.7, `batches.ts` sends the requests instead.
  */
+
 import type { IncomingMessage } from 'node:http'
 import { PassThrough } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import type { Api } from '../../../../../../framework/http/exchange.ts'
-import {
-  isEventStream,
-  OUTCOME_PROBLEMS,
-  type Problem,
-} from '../../../../../../framework/http/reply.ts'
+import { OUTCOME_PROBLEMS, type Problem } from '../../../../../../framework/http/reply.ts'
 import type { AgentAddress } from '../../../../../../framework/platform/agent-client.ts'
+import { isEventStream } from '../../../../../../shared/lib/event-stream.ts'
 import { endWithWorker, WORKER_HEADER } from '../../../../../../shared/nginx/old-workers.ts'
 import { RequestFailed, readResponse } from '../../../../../../shared/os/http-request.ts'
 import { HOP_BY_HOP } from '../../../../../http/hop-by-hop.ts'

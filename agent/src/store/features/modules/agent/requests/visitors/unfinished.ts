@@ -1,6 +1,6 @@
 /** What a stopping agent waits for. Watched queries do not count: they never end, and their clients connect again. */
 import type { Duplex, Readable } from 'node:stream'
-import { isEventStream } from '../../../../../../framework/http/reply.ts'
+import { isEventStream } from '../../../../../../shared/lib/event-stream.ts'
 import { SHORT_REQUEST_MS } from '../../../../../../shared/model/visitors.ts'
 import type { Answer } from '../requests.ts'
 
