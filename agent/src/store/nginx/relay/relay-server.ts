@@ -24,6 +24,7 @@ import { createServer, type IncomingMessage, type ServerResponse } from 'node:ht
 import type { Socket } from 'node:net'
 import { buffer } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { isEventStream } from '../../../shared/lib/event-stream.ts'
 import type { Logger } from '../../../shared/lib/logger.ts'
 import { endWithWorker, WORKER_HEADER } from '../../../shared/nginx/old-workers.ts'
 import {
@@ -195,7 +196,7 @@ function passResponse(response: IncomingMessage, outgoing: ServerResponse): void
     return
   }
   outgoing.writeHead(response.statusCode ?? 502, endToEndHeaders(response))
-  if (response.headers['content-type']?.startsWith('text/event-stream')) {
+  if (isEventStream(response.headers['content-type'])) {
     eventStreams.add(outgoing)
     outgoing.flushHeaders()
     endWithWorker(outgoing.req, outgoing, () => cut(outgoing))

@@ -13,6 +13,7 @@ import {
 import { Writable } from 'node:stream'
 import { getRequestListener } from '@hono/node-server'
 import type { WebApp } from '../../../../machine/contract/api.ts'
+import { isEventStream } from '../../../../shared/lib/event-stream.ts'
 import { HOP_BY_HOP } from '../../../http/hop-by-hop.ts'
 import { ROUTES_ORIGIN, runRoute } from '../shared/machine-host.ts'
 import type { PassedRequest, ResponseHeaders } from '../shared/protocol.ts'
@@ -45,8 +46,8 @@ class Outgoing extends Writable {
     // The adapter has reported the error.
     this.on('error', () => {})
     call.onEnd = why => {
-      const type = String(this.#head?.headers['content-type'])
-      if (why === 'state-dropped' && type.startsWith('text/event-stream')) this.#finish('end')
+      const type = this.#head?.headers['content-type']
+      if (why === 'state-dropped' && isEventStream(type)) this.#finish('end')
       if (why === 'client-left' || this.#isComplete) this.destroy()
     }
   }
