@@ -3,15 +3,7 @@
  * loads a few large files much faster than hundreds of small ones. agent/src/main/chunk-loader.ts loads them.
  */
 
-import {
-  cpSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  renameSync,
-  rmSync,
-  writeFileSync,
-} from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { inspect } from 'node:util'
 import { build, type Plugin } from 'esbuild'
@@ -22,7 +14,6 @@ import { compileExtension } from './packaging/extension.ts'
 import { DRIVERS, licencesOf, packagesOfFiles } from './packaging/libraries.ts'
 
 const DIST = join(PACKAGE_ROOT, 'agent/dist')
-const SEATS_PAGE = 'examples/seats/page'
 
 const ownSources: Plugin = {
   name: 'own sources',
@@ -167,8 +158,6 @@ const files = [
 const inputs = [...Object.keys(metafile.inputs), ...ui.inputs]
 
 for (const { path, contents } of files) replaceFile(path, Buffer.from(contents))
-// The compiled example names this folder as its assets.
-cpSync(join(PACKAGE_ROOT, 'agent', SEATS_PAGE), join(DIST, SEATS_PAGE), { recursive: true })
 replaceFile(join(DIST, 'LICENSES.txt'), licencesOf(packagesOfFiles(inputs)))
 removeEarlierBuilds(new Set(files.map(file => file.path)))
 const all = Object.entries(metafile.outputs)
