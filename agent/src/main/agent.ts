@@ -11,7 +11,6 @@ import { Gather } from '../framework/platform/gather/gather.ts'
 import { BUILT_IN_MACHINES } from '../framework/store-api/built-in-names.ts'
 import { optimizeEarly, whenStoreIsUsed } from '../shared/os/early-optimization.ts'
 import { notedFilePath } from '../shared/os/sockets.ts'
-import { runAsAgent } from '../shared/os/user-code.ts'
 import { accessOptionsOf } from '../store/boundary/access-options.ts'
 import { FleetChild } from '../store/boundary/fleet-child.ts'
 import { STOP_TIMEOUT_MS } from '../store/boundary/stop-timeout.ts'
@@ -67,6 +66,8 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
   }
   const { mounted, modules } = await startHalves(agent)
   const lateSocket = (await hasRelay(config)) ? config.server.socket : null
+  // The first port responds before `startHttp` returns, and may already report the agent as ready.
+  const signalled = stopSignal()
   const http = await startHttp({
     ...running.http,
     ...mounted,
@@ -89,7 +90,7 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
   logServing(agent)
   if (!isEdge(config)) whenStoreIsUsed(clock, () => core.node.status().appliedIndex, optimizeEarly)
   const prepare = async () => modules && prepareStop(modules, running.resign, logger)
-  stopOnSignal({ clock, logger }, prepare, async () => {
+  void stopAfter(signalled, { clock, logger }, prepare, async () => {
     stopping.abort()
     signs?.remove()
     const deadline = pause(FINISH_TIMEOUT_MS)
@@ -166,27 +167,26 @@ function logServing({
   logger.info({ version, machine: machine.name, ...server, ...connections }, 'serving')
 }
 
-function stopOnSignal(
+/** Resolves with the first SIGTERM or SIGINT. From this call on, neither ends the process by itself. */
+function stopSignal(): Promise<string> {
+  return new Promise(resolve => {
+    for (const signal of ['SIGTERM', 'SIGINT']) process.on(signal, () => resolve(signal))
+  })
+}
+
+async function stopAfter(
+  signalled: Promise<string>,
   { clock, logger }: Pick<Process, 'clock' | 'logger'>,
   prepare: () => Promise<unknown>,
   stop: () => Promise<void>,
-): void {
-  let isStopping = false
-  const onSignal = async (signal: string): Promise<void> => {
-    if (isStopping) return
-    isStopping = true
-    logger.info({ signal }, 'stopping')
-    await prepare()
-    clock.after(STOP_TIMEOUT_MS, () => {
-      logger.warn('stopping took too long and was cut short; no acknowledged write is lost')
-      process.exit(1)
-    })
-    await stop()
-    logger.info('stopped')
-    process.exit(0)
-  }
-  // All listeners of a signal run in the context of the first one, which may be a module's.
-  for (const signal of ['SIGTERM', 'SIGINT']) {
-    process.on(signal, () => void runAsAgent(() => onSignal(signal)))
-  }
+): Promise<void> {
+  logger.info({ signal: await signalled }, 'stopping')
+  await prepare()
+  clock.after(STOP_TIMEOUT_MS, () => {
+    logger.warn('stopping took too long and was cut short; no acknowledged write is lost')
+    process.exit(1)
+  })
+  await stop()
+  logger.info('stopped')
+  process.exit(0)
 }

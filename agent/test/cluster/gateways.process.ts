@@ -5,6 +5,8 @@
  * agent/test/cluster/gateways.process.ts`.
  */
 
+import { once } from 'node:events'
+import { connect } from 'node:net'
 import t from 'tap'
 import { agentPid, startAgent } from '../../../scripts/lib/agent-server.ts'
 import { gatewayPid } from '../../../scripts/lib/gateway-server.ts'
@@ -97,6 +99,17 @@ longTest(
   },
 )
 
+t.test('an agent stops in good order as soon as its port is open', async t => {
+  const [node] = (await startCluster(t, { nodes: 1 })).nodes
+  if (node === undefined) throw new Error('the cluster has no nodes')
+  await stop(node)
+  const started = await startAgent(node)
+  // Without a pause, because the rest of the start takes only milliseconds.
+  while (started.ended() === null && !(await acceptsConnections(agentUrl(node))));
+  started.kill('SIGTERM')
+  t.equal(await until('the agent exits', started.ended), 'exit code 0')
+})
+
 t.test('nginx and the agent survive a crash of each other', async t => {
   const cluster = await startCluster(t)
   const [node] = cluster.nodes
@@ -150,4 +163,17 @@ longTest('operators can use the agents without nginx', async t => {
 /** Waits until the client reads the value. The local node may be slightly behind the leader. */
 async function seen(client: Client, key: string, value: string): Promise<void> {
   await until(`${key} is ${JSON.stringify(value)}`, async () => (await client.read(key)) === value)
+}
+
+async function acceptsConnections(url: string): Promise<boolean> {
+  const { hostname, port } = new URL(url)
+  const socket = connect(Number(port), hostname)
+  try {
+    await once(socket, 'connect')
+    return true
+  } catch {
+    return false
+  } finally {
+    socket.destroy()
+  }
 }
