@@ -48,7 +48,16 @@ const FILES = [
   ...testFiles().filter(isUnitTestOfModules),
   ...JOURNEYS.split(' ').map(name => `${MODULES}${name}.process.ts`),
 ]
-const PARTS = ['package.json', 'agent', 'njs', 'nginx', 'scripts', 'build/njs', 'build/qjs']
+const PARTS = [
+  'package.json',
+  'CHANGELOG.md',
+  'agent',
+  'njs',
+  'nginx',
+  'scripts',
+  'build/njs',
+  'build/qjs',
+]
 const DRIVER = 'better-sqlite3'
 const TIMEOUT_MS = 55 * 60_000
 
