@@ -1,4 +1,7 @@
-/** HTTP requests to servers that may not answer. */
+/** Connections and HTTP requests to servers that may not answer. */
+
+import { once } from 'node:events'
+import { connect, type NetConnectOpts } from 'node:net'
 
 export interface Answer {
   readonly status: number
@@ -26,4 +29,16 @@ export async function ask(url: string, { timeoutMs, ...init }: Probe): Promise<A
   const headers = { Connection: 'close' }
   const answer = await fetch(url, { ...init, signal: AbortSignal.timeout(timeoutMs), headers })
   return { status: answer.status, body: await answer.text() }
+}
+
+export async function acceptsConnections(address: NetConnectOpts): Promise<boolean> {
+  const socket = connect(address)
+  try {
+    await once(socket, 'connect')
+    return true
+  } catch {
+    return false
+  } finally {
+    socket.destroy()
+  }
 }

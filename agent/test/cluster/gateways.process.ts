@@ -5,8 +5,6 @@
  * agent/test/cluster/gateways.process.ts`.
  */
 
-import { once } from 'node:events'
-import { connect } from 'node:net'
 import t from 'tap'
 import { agentPid, startAgent } from '../../../scripts/lib/agent-server.ts'
 import { gatewayPid } from '../../../scripts/lib/gateway-server.ts'
@@ -19,6 +17,7 @@ import {
   startNginx,
   stop,
 } from '../../../scripts/lib/operations.ts'
+import { acceptsConnections } from '../../../scripts/lib/probe.ts'
 import { groupEnds } from '../../../scripts/lib/processes.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { promisedMs } from '../busy-host.ts'
@@ -104,8 +103,9 @@ t.test('an agent stops in good order as soon as its port is open', async t => {
   if (node === undefined) throw new Error('the cluster has no nodes')
   await stop(node)
   const started = await startAgent(node)
+  const address = { host: node.host, port: node.httpPort }
   // Without a pause, because the rest of the start takes only milliseconds.
-  while (started.ended() === null && !(await acceptsConnections(agentUrl(node))));
+  while (started.ended() === null && !(await acceptsConnections(address)));
   started.kill('SIGTERM')
   t.equal(await until('the agent exits', started.ended), 'exit code 0')
 })
@@ -163,17 +163,4 @@ longTest('operators can use the agents without nginx', async t => {
 /** Waits until the client reads the value. The local node may be slightly behind the leader. */
 async function seen(client: Client, key: string, value: string): Promise<void> {
   await until(`${key} is ${JSON.stringify(value)}`, async () => (await client.read(key)) === value)
-}
-
-async function acceptsConnections(url: string): Promise<boolean> {
-  const { hostname, port } = new URL(url)
-  const socket = connect(Number(port), hostname)
-  try {
-    await once(socket, 'connect')
-    return true
-  } catch {
-    return false
-  } finally {
-    socket.destroy()
-  }
 }

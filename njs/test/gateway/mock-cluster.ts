@@ -14,6 +14,7 @@ import { startRelay } from '../../../agent/src/store/nginx/relay/relay-server.ts
 import { Signs } from '../../../agent/src/store/nginx/signs.ts'
 import { asNodeId } from '../../../agent/src/store/raft/types.ts'
 import { NGINX } from '../../../agent/test/nginx-program.ts'
+import { acceptsConnections } from '../../../scripts/lib/probe.ts'
 import { childrenOf, commandLine, launch, type Started } from '../../../scripts/lib/processes.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { MockAgent } from './mock-agent.ts'
@@ -162,7 +163,7 @@ export class Nginx {
     // nginx listens before it writes its pid file and starts its workers.
     await until('nginx listens and has a worker', async () => {
       if (nginx.#master.ended() !== null) throw new Error(`nginx ended: ${nginx.#master.output()}`)
-      return nginx.workers().length > 0 && (await accepts(port))
+      return nginx.workers().length > 0 && (await acceptsConnections({ host: '127.0.0.1', port }))
     })
     return nginx
   }
@@ -259,15 +260,4 @@ async function isFree(port: number): Promise<boolean> {
   const free = await listening
   if (free) await new Promise(done => server.close(done))
   return free
-}
-
-function accepts(port: number): Promise<boolean> {
-  return new Promise(resolve => {
-    const socket = net.connect(port, '127.0.0.1')
-    socket.on('connect', () => {
-      socket.destroy()
-      resolve(true)
-    })
-    socket.on('error', () => resolve(false))
-  })
 }

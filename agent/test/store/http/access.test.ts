@@ -4,6 +4,7 @@ import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import t, { type Test } from 'tap'
+import { acceptsConnections } from '../../../../scripts/lib/probe.ts'
 import { until } from '../../../../scripts/lib/until.ts'
 import { PeerSockets } from '../../../src/framework/http/access.ts'
 import type { Api } from '../../../src/framework/http/exchange.ts'
@@ -180,21 +181,10 @@ t.test('a server has not ended while what came by way of another node is carried
     hasEnded = true
   })
   // With a new connection in every turn, the server would go on accepting its backlog.
-  await until('the server has stopped listening', async () => !(await accepts(tcp)))
+  await until('the server has stopped listening', async () => !(await acceptsConnections(tcp)))
   for (let turn = 0; turn < 20; turn++) await new Promise(resolve => setImmediate(resolve))
   t.equal(hasEnded, false)
   open()
   t.equal((await answer).status, 200)
   await closed
 })
-
-function accepts(at: Harness['tcp']): Promise<boolean> {
-  return new Promise(resolve => {
-    const socket = connect(at)
-    socket.once('connect', () => {
-      socket.destroy()
-      resolve(true)
-    })
-    socket.once('error', () => resolve(false))
-  })
-}

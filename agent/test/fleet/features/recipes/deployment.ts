@@ -1,12 +1,12 @@
 /** One application behind the site of its recipe. */
+
 import { execFile } from 'node:child_process'
-import { once } from 'node:events'
 import { readFileSync, statSync, writeFileSync } from 'node:fs'
-import { connect } from 'node:net'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import type { Test } from 'tap'
 import { agentUrl, ROOT } from '../../../../../scripts/lib/layout.ts'
+import { acceptsConnections } from '../../../../../scripts/lib/probe.ts'
 import type { Started } from '../../../../../scripts/lib/processes.ts'
 import { until } from '../../../../../scripts/lib/until.ts'
 import type { Served } from '../sites/served.ts'
@@ -80,7 +80,9 @@ export class Deployment {
     this.#t.teardown(() => server.end())
     const isReady = () => {
       if (server.ended() !== null) throw new Error(`${script}\nhas ended: ${server.output()}`)
-      return accepts(address)
+      return acceptsConnections(
+        typeof address === 'number' ? { host: '127.0.0.1', port: address } : { path: address },
+      )
     }
     await until(`a server accepts connections at ${address}`, isReady, START_MS_MAX)
     return server
@@ -133,14 +135,4 @@ export function found(text: string, pattern: RegExp): string {
   const value = pattern.exec(text)?.[1]
   if (value === undefined) throw new Error(`${pattern} is not in: ${text.slice(0, 3000)}`)
   return value
-}
-
-async function accepts(address: number | string): Promise<boolean> {
-  const socket = typeof address === 'number' ? connect(address, '127.0.0.1') : connect(address)
-  return once(socket, 'connect')
-    .then(
-      () => true,
-      () => false,
-    )
-    .finally(() => socket.destroy())
 }
