@@ -106,6 +106,8 @@ t.test('another Node.js', { skip: whyMissing ?? false, timeout: TIMEOUT_MS }, as
   const output = execFileSync(path, ['-e', COLLECT_STATEMENTS], { cwd, env, encoding: 'utf8' })
   t.equal(output, 'collected\n', `Node.js ${version} garbage-collects statements`)
   for (const file of FILES) {
-    await t.spawn(path, ['--import', 'tsx', file], { cwd, env, timeout: TIMEOUT_MS }, file)
+    // tap sets NODE_OPTIONS to measure coverage. V8 then frees no function, and optimizes less than it does for users.
+    const command = ['-u', 'NODE_OPTIONS', path, '--import', 'tsx', file]
+    await t.spawn('env', command, { cwd, env, timeout: TIMEOUT_MS }, file)
   }
 })
