@@ -159,7 +159,7 @@ export function onVoteDurable(core: Core): void {
   if (hasWon(core, state.role.granted)) becomeLeader(core)
 }
 
-/** Grants or refuses a vote (§5.2, §5.4.1). Granting a pre-vote changes nothing on this node. */
+/** Grants or refuses a vote (§5.2, §5.4.1). Granting a pre-vote changes neither term, vote nor timer. */
 export function onRequestVote(core: Core, message: RequestVote): void {
   const { options, state } = core
   // The candidate asks for the vote of another data directory under this name.
@@ -172,16 +172,34 @@ export function onRequestVote(core: Core, message: RequestVote): void {
     return
   }
   if (!message.preVote && message.term > state.term) becomeFollower(core, message.term, null)
+  const granted = deservesVote(core, message)
+  if (granted && message.preVote) giveWay(core, message)
+  else if (granted) voteFor(core, message.from)
+  reply(core, message, granted)
+}
+
+function deservesVote(core: Core, message: RequestVote): boolean {
+  const { state } = core
   const isVoteFree = state.vote === null ? state.leader === null : state.vote === message.from
   const isFutureTerm = message.preVote && message.term > state.term
   const mayGrant = message.term === state.term ? isVoteFree : isFutureTerm && !delaysElection(core)
-  const granted = mayGrant && atLeastAsUpToDate(message.last, core.log.last)
-  if (granted && !message.preVote) {
-    state.vote = message.from
-    restartElectionTimer(core)
-    followIfWiped(core, message.from)
-  }
-  reply(core, message, granted)
+  return mayGrant && atLeastAsUpToDate(message.last, core.log.last)
+}
+
+function voteFor(core: Core, candidate: NodeId): void {
+  core.state.vote = candidate
+  restartElectionTimer(core)
+  followIfWiped(core, candidate)
+}
+
+/**
+ * This node has granted a pre-vote while it asks for its own, for the same term. If both nodes went on to campaign, they
+ * would split the votes. So the one whose name sorts later ignores its pre-votes until its next timeout (B21).
+ */
+function giveWay({ options, state }: Core, { from: rival, term }: RequestVote): void {
+  const { role } = state
+  if (role.kind !== 'candidate' || !role.preVote || term !== state.term + 1) return
+  if (rival < options.id) state.role = { ...role, hasGivenWay: true }
 }
 
 /** Votes are counted as a set of voters, so a duplicated reply counts once (A7). */
@@ -205,8 +223,8 @@ function votesOf({ preVote, granted, lateVotes }: Candidate): Set<NodeId> | unde
   return preVote ? lateVotes : granted
 }
 
-function preVotesOf({ preVote, granted }: Candidate): Set<NodeId> | undefined {
-  return preVote ? granted : undefined
+function preVotesOf({ preVote, granted, hasGivenWay }: Candidate): Set<NodeId> | undefined {
+  return preVote && !hasGivenWay ? granted : undefined
 }
 
 /** §5.4.1: the log with the later last term is more up to date; with equal terms, the longer one. */

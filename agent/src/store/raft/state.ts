@@ -82,6 +82,8 @@ export interface Candidate {
   readonly granted: Set<NodeId>
   /** With `preVote`: the votes of its campaign in the current term, which has timed out. More may arrive. */
   readonly lateVotes?: Set<NodeId> | undefined
+  /** With `preVote`: it leaves the next term to another candidate, however many pre-votes it gets (B21). */
+  readonly hasGivenWay?: boolean
   /** the leader that has asked for this campaign */
   readonly predecessor?: NodeId | undefined
 }

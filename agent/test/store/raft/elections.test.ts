@@ -44,12 +44,17 @@ t.test('§5.2 a split vote is followed by another election', async t => {
   const cluster = new Cluster(equalNodes(4))
   cluster.startCampaign('a')
   cluster.startCampaign('b')
+  cluster.drop(/a→b|b→a/)
   cluster.deliver(/pre-vote\?/)
   cluster.deliver(/pre-vote t/)
   for (const name of ['a', 'b']) cluster.fsync(name)
   cluster.deliver(/a→c vote|b→d vote/)
   cluster.settle()
   t.equal(cluster.leader, null)
+  t.strictSame(
+    [...'abcd'].map(name => cluster.node(name).raft.state.vote),
+    [...'abab'],
+  )
   cluster.run(10 * ELECTION_TICKS)
   t.not(cluster.leader, null)
 })

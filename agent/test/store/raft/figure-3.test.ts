@@ -7,6 +7,7 @@ t.test('Figure 3, Election Safety: two candidates cannot both win a term', async
   const cluster = new Cluster(equalNodes(4))
   cluster.startCampaign('a')
   cluster.startCampaign('b')
+  cluster.drop(/a→b|b→a/)
   cluster.deliver(/pre-vote\?/)
   cluster.deliver(/pre-vote t/)
   t.hasStrict(cluster.node('a').raft.state, { term: 1, vote: 'a' })

@@ -30,7 +30,7 @@ interface Parts {
 
 /**
  * A real cluster has a leader within 10 E, since E is much longer than a round trip. Here E is ten ticks,
- * of which a pre-vote and a vote take four, so about 40 % of elections between two nodes are split votes.
+ * of which a pre-vote and a vote take four, so elections disturb each other more often.
  */
 const LEADER_WITHIN = 20 * ELECTION_TICKS
 /** round trip including the writes, at its slowest */

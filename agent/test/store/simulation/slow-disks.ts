@@ -23,7 +23,7 @@ const SYNC_TICKS = 34
 const WRITE_WITHIN = 2 * SYNC_TICKS + ELECTION_TICKS
 /** A timeout, the candidate's sync, and a voter's or the wait for it. */
 const ROUND_TICKS = 2 * ELECTION_TICKS + 2 * SYNC_TICKS
-/** An election may fail by a split vote, which is frequent here: see `LEADER_WITHIN` in liveness.ts. */
+/** An election may fail: see `LEADER_WITHIN` in liveness.ts. */
 const ROUNDS_MAX = 10
 
 /** With syncs of several election timeouts on some nodes or all, a leader stays, hands over, and is replaced (B19). */

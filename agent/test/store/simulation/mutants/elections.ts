@@ -129,4 +129,13 @@ export const ELECTION_MUTANTS: readonly Mutant[] = [
     scenario: 'raft/slow-disks.test.ts',
     seeds: 0,
   },
+  {
+    id: 'M114',
+    change: 'two nodes whose requests for pre-votes cross both campaign',
+    file: 'src/store/raft/election.ts',
+    find: 'preVote && !hasGivenWay',
+    replace: 'preVote',
+    scenario: 'raft/rivals.test.ts',
+    seeds: 0,
+  },
 ]
