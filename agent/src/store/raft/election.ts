@@ -78,9 +78,11 @@ export function onElectionTimeout(core: Core): void {
   restartElectionTimer(core)
   state.leader = null
   if (!mayLead(core)) return
-  const lateVotes = state.role.kind === 'candidate' ? votesOf(state.role) : undefined
+  const earlier = state.role.kind === 'candidate' ? state.role : undefined
+  const lateVotes = earlier && votesOf(earlier)
+  const gaveWay = earlier?.gaveWay && 'before'
   const granted = new Set([options.id])
-  state.role = { kind: 'candidate', preVote: true, granted, lateVotes }
+  state.role = { kind: 'candidate', preVote: true, granted, lateVotes, gaveWay }
   if (hasWon(core, granted)) campaign(core)
   else requestVotes(core, { preVote: true, transfer: false })
 }
@@ -194,12 +196,13 @@ function voteFor(core: Core, candidate: NodeId): void {
 
 /**
  * This node has granted a pre-vote while it asks for its own, for the same term. If both nodes went on to campaign, they
- * would split the votes. So the one whose name sorts later ignores its pre-votes until its next timeout (B21).
+ * would split the votes. So the one whose name sorts later ignores the pre-votes that it gets, until its next timeout (B21).
+ * It does so only once for that term, because the rival may be unable to win.
  */
 function giveWay({ options, state }: Core, { from: rival, term }: RequestVote): void {
   const { role } = state
   if (role.kind !== 'candidate' || !role.preVote || term !== state.term + 1) return
-  if (rival < options.id) state.role = { ...role, hasGivenWay: true }
+  if (rival < options.id && role.gaveWay === undefined) state.role = { ...role, gaveWay: 'now' }
 }
 
 /** Votes are counted as a set of voters, so a duplicated reply counts once (A7). */
@@ -223,8 +226,8 @@ function votesOf({ preVote, granted, lateVotes }: Candidate): Set<NodeId> | unde
   return preVote ? lateVotes : granted
 }
 
-function preVotesOf({ preVote, granted, hasGivenWay }: Candidate): Set<NodeId> | undefined {
-  return preVote && !hasGivenWay ? granted : undefined
+function preVotesOf({ preVote, granted, gaveWay }: Candidate): Set<NodeId> | undefined {
+  return preVote && gaveWay !== 'now' ? granted : undefined
 }
 
 /** §5.4.1: the log with the later last term is more up to date; with equal terms, the longer one. */

@@ -82,8 +82,8 @@ export interface Candidate {
   readonly granted: Set<NodeId>
   /** With `preVote`: the votes of its campaign in the current term, which has timed out. More may arrive. */
   readonly lateVotes?: Set<NodeId> | undefined
-  /** With `preVote`: it leaves the next term to another candidate, however many pre-votes it gets (B21). */
-  readonly hasGivenWay?: boolean
+  /** With `preVote`: it has left the next term to a rival, in this attempt or in one before it (B21). */
+  readonly gaveWay?: 'now' | 'before' | undefined
   /** the leader that has asked for this campaign */
   readonly predecessor?: NodeId | undefined
 }

@@ -49,16 +49,26 @@ t.test('to whom a node gives way', async t => {
   }
 })
 
-t.test('a rival that cannot win costs one attempt, however often it asks', async t => {
+t.test('a rival that asks in every attempt costs one attempt in each term', async t => {
+  const a = follower({}, {}, FIVE)
+  const terms = []
+  for (let attempt = 0; attempt < 4; attempt++) {
+    a.tickUntilCampaign()
+    const planned = a.raft.state.term + 1
+    t.strictSame(a.receive(asks('0', planned)), [`a→0 pre-vote t${planned} yes`])
+    for (const from of 'cd') a.receive(grants(from, planned))
+    a.fsync()
+    terms.push(a.raft.state.term)
+  }
+  t.strictSame(terms, [0, 1, 1, 2])
+})
+
+t.test('a rival does not restart the timer', async t => {
   const a = follower({}, {}, FIVE)
   a.tickUntilCampaign()
-  let asked = false
-  for (let ticks = 0; !asked && ticks < 2 * ELECTION_TICKS; ticks++) {
-    t.strictSame(a.receive(asks('0', 1)), ['a→0 pre-vote t1 yes'])
-    asked = a.tick().length > 0
-  }
-  for (const from of 'cd') a.receive(grants(from, 1))
-  t.hasStrict(a.raft.state, { term: 1, vote: 'a' })
+  a.tick(ELECTION_TICKS - 1)
+  a.receive(asks('0', 1))
+  t.equal(a.raft.state.electionElapsed, ELECTION_TICKS - 1)
 })
 
 t.test('late votes still elect a node that has given way (B19)', async t => {
