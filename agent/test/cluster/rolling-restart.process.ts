@@ -1,5 +1,5 @@
 // tier: long
-// runs: calm
+// runs: alone
 
 import t from 'tap'
 import { runEvent } from '../../../scripts/benchmark/rolling/events.ts'
