@@ -130,6 +130,8 @@ function isCut(sent: Sent, from: number, to: number): boolean {
 
 /** All responses until the connection closes, without what differs from run to run. */
 function responsesTo(where: NetConnectOpts, sent: Sent): Promise<string> {
+  const place = 'port' in where ? where.port : where.path
+  LATEST_SOCKETS.delete(place)
   return new Promise((resolve, reject) => {
     // Otherwise the kernel would hold back small parts until earlier ones are acknowledged, which takes longer than the ticks.
     const socket = connect(where).setNoDelay(true)
@@ -142,22 +144,24 @@ function responsesTo(where: NetConnectOpts, sent: Sent): Promise<string> {
     })
     const send = async (parts: Sent): Promise<void> => {
       for (const { bytes, next } of parts) {
+        // The write would fail, and Node would then drop the responses that it has not read yet.
+        if (LATEST_SOCKETS.get(place)?.destroyed) break
         if (bytes.length > 0) socket.write(bytes)
-        if (next === 'wait') await quiet(socket, where)
+        if (next === 'wait') await quiet(socket, place)
         else await tick()
       }
-      await quiet(socket, where)
+      await quiet(socket, place)
       socket.end()
     }
   })
 }
 
 /** Waits until both ends have received everything that was sent, and nothing more comes. */
-async function quiet(socket: Socket, where: NetConnectOpts): Promise<void> {
+async function quiet(socket: Socket, place: unknown): Promise<void> {
   let before = -1
   let ticks = 0
   for (let all = 0; all < TICKS_MAX && ticks < QUIET_TICKS && !socket.destroyed; all++) {
-    const other = LATEST_SOCKETS.get('port' in where ? where.port : where.path)
+    const other = LATEST_SOCKETS.get(place)
     const waits =
       other === undefined ||
       other.bytesRead !== socket.bytesWritten ||
