@@ -140,20 +140,22 @@ function responsesTo(where: NetConnectOpts, sent: Sent): Promise<string> {
     socket.on('error', () => {}) // after a reset, the responses before it count
     socket.on('close', () => resolve(masked(Buffer.concat(chunks).toString('latin1'))))
     socket.on('connect', () => {
-      send(sent).catch(reject)
+      send(socket, place, sent).catch(reject)
     })
-    const send = async (parts: Sent): Promise<void> => {
-      for (const { bytes, next } of parts) {
-        // The write would fail, and Node would then drop the responses that it has not read yet.
-        if (LATEST_SOCKETS.get(place)?.destroyed) break
-        if (bytes.length > 0) socket.write(bytes)
-        if (next === 'wait') await quiet(socket, place)
-        else await tick()
-      }
-      await quiet(socket, place)
-      socket.end()
-    }
   })
+}
+
+/** Sends the parts, and ends the connection. `place` is the server's key in `LATEST_SOCKETS`. */
+async function send(socket: Socket, place: unknown, parts: Sent): Promise<void> {
+  for (const { bytes, next } of parts) {
+    // The write would fail, and Node would then drop the responses that it has not read yet.
+    if (LATEST_SOCKETS.get(place)?.destroyed) break
+    if (bytes.length > 0) socket.write(bytes)
+    if (next === 'wait') await quiet(socket, place)
+    else await tick()
+  }
+  await quiet(socket, place)
+  socket.end()
 }
 
 /** Waits until both ends have received everything that was sent, and nothing more comes. */
