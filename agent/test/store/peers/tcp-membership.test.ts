@@ -60,6 +60,10 @@ t.test(
     const wiped = await started(t, node1, ports, {
       identity: identity(node1, { incarnation: 'new' }),
     })
+    // By then node0 has also read the last greeting of `b`, which would otherwise be the first of the new member.
+    await until('the new one is refused too', () =>
+      /node1 is not a member/.test(wiped.error(node0)),
+    )
     a.transport.setMembership({ members: membersAt(ports), mayBeStale: false })
     await until(
       'added again, it may have a new data directory',
