@@ -72,12 +72,12 @@ export class TestCluster {
     return this.nodes.map(gatewayUrl)
   }
 
-  /** A client that uses the node's nginx. */
+  /** A new client that uses the node's nginx. */
   gateway(node: NodePlace): Client {
     return this.#client(gatewayUrl(node))
   }
 
-  /** A client that uses the agent directly. */
+  /** A new client that uses the agent directly. */
   agent(node: NodePlace): Client {
     return this.#client(agentUrl(node))
   }
@@ -155,6 +155,7 @@ export class TestCluster {
     }
   }
 
+  /** Closes the connections of all clients from `gateway` and `agent`, which stay open until then. */
   close(): void {
     for (const client of this.#clients) client.close()
   }

@@ -4,6 +4,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import Database from 'better-sqlite3'
 import { messageOf } from '../../../agent/src/shared/lib/error-message.ts'
+import type { Client } from '../../../agent/test/cluster/client.ts'
 import type { TestCluster } from '../../../agent/test/cluster/harness.ts'
 import { judge } from '../../../agent/test/store/simulation/linearizability.ts'
 import type { Operation } from '../../../agent/test/store/simulation/model.ts'
@@ -32,10 +33,11 @@ export interface Shown {
 export async function converge(cluster: TestCluster, ledger: Ledger): Promise<readonly Shown[]> {
   let found: readonly Shown[] = []
   let differing = 'no node answers'
+  const hosts = hostsOf(cluster.place).map(node => ({ node, agent: cluster.agent(node) }))
   await until(
     'all nodes are ready, and have applied and show the same',
     async () => {
-      const states = await Promise.all(hostsOf(cluster.place).map(node => stateOf(cluster, node)))
+      const states = await Promise.all(hosts.map(({ node, agent }) => stateOf(node, agent)))
       const indexes = new Set(states.map(state => state?.index))
       if (states.includes(null) || indexes.size > 1) {
         differing = `indexes ${[...indexes].join(' ')}`
@@ -59,9 +61,9 @@ interface State extends Shown {
 }
 
 /** @returns null if the node is not ready or still applies entries */
-async function stateOf(cluster: TestCluster, node: NodePlace): Promise<State | null> {
+async function stateOf(node: NodePlace, agent: Client): Promise<State | null> {
   const before = await agentStatus(node)
-  const { status, body } = await cluster.agent(node).get(READ_PATH)
+  const { status, body } = await agent.get(READ_PATH)
   const after = await agentStatus(node)
   if (before?.ready !== true || after === null || status !== 200) return null
   const { index, hash } = after.chain

@@ -243,6 +243,8 @@ class MixedRun {
     say('converged; checking')
     await clients.checkModule()
     clients.check(shown)
+    // The checks' idle connections are no leak of an agent, which keeps them for longer than `grown` waits.
+    cluster.close()
     const { after, beyond } = await grown(agents.hosts, targets.firstUsages)
     for (const text of beyond) ledger.violation(text)
     this.#resources = compared(targets.firstUsages, after)

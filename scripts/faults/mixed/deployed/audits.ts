@@ -53,7 +53,8 @@ export class Audits {
     // Only clocks that were ahead make a timer due later than this.
     const dueByMs = Date.now() + SETTLED_MS / 2
     const settling = hosts.map(async node => {
-      const ask = (query: string) => cluster.agent(node).get(`${MODULE_PATH}/${query}?consistent`)
+      const agent = cluster.agent(node)
+      const ask = (query: string) => agent.get(`${MODULE_PATH}/${query}?consistent`)
       let lack = ''
       const isSettled = async (): Promise<boolean> => {
         const audit = await ask('audit')
