@@ -47,7 +47,7 @@ const inStore = (...names) => names.map(name => `store/${name}/`)
 
 const FEATURE = '^agent/src/(?:store|fleet)/features/'
 
-const MODULES = source('store/features/modules/')
+const MODULES = source('modules/')
 
 /** A module's process runs code that the agent does not trust. The two have only `shared/` in common. */
 const sideOfModules = (side, entry = `${side}/`) => ({

@@ -5,7 +5,7 @@ import { renameSync, rmSync } from 'node:fs'
 import { messageOf } from '../../agent/src/shared/lib/error-message.ts'
 import { INTERRUPT_EXTENSION, PACKAGE_ROOT } from '../../agent/src/shared/os/package-files.ts'
 
-const SOURCE = 'agent/src/store/features/modules/process/database/interrupt.c'
+const SOURCE = 'agent/src/modules/process/database/interrupt.c'
 const HEADERS = 'node_modules/better-sqlite3/deps/sqlite3'
 const FLAGS = ['-shared', '-fPIC', '-pthread', '-O2', '-s', '-Wl,-z,relro,-z,now']
 

@@ -39,13 +39,14 @@ function partOf(file: string): string | null {
 
 /** The tests in the folders called `name`, and those elsewhere that import from them or are named after them. */
 export function testsOfPart(name: string, files: readonly string[], graph: ImportGraph): string[] {
-  const isFeature = HALVES.some(half => existsSync(join(ROOT, 'agent/src', half, 'features', name)))
+  const folders = name === 'modules' ? [name] : HALVES.map(half => `${half}/features/${name}`)
+  const sources = folders.map(folder => `agent/src/${folder}/`)
+  const isFeature = sources.some(folder => existsSync(join(ROOT, folder)))
   const hasScreen = existsSync(join(ROOT, 'agent/ui', name))
   const word = new RegExp(`(?:^|-)${name.replace(/s$/, '')}s?[-.]`)
   const isOwn = (file: string) => partOf(file) === name || file.startsWith(`agent/test/${name}/`)
   const isSource = (file: string) =>
-    (file.startsWith('agent/src/') && file.includes(`/features/${name}/`)) ||
-    file.startsWith(`njs/src/${name}/`)
+    [...sources, `njs/src/${name}/`].some(folder => file.startsWith(folder))
   const belongs = (file: string) =>
     word.test(basename(file)) ||
     (graph.get(file) ?? []).some(isSource) ||
@@ -82,7 +83,7 @@ const GUARDS: readonly (readonly [RegExp, readonly string[]])[] = [
   [/^nginx\//, ['nginx', 'gateway', 'docs']],
   [/^(?:njs\/src\/[^/]+$|agent\/src\/(?:shared|store)\/nginx\/)/, ['gateway']],
   [
-    /^agent\/src\/(?!\w+\/features\/|cli\/|host\/|client\/)|^scripts\/(?:lib\/|cluster)/,
+    /^agent\/src\/(?!\w+\/features\/|modules\/|cli\/|host\/|client\/)|^scripts\/(?:lib\/|cluster)/,
     ['cluster'],
   ],
   [/^agent\/src\/store\/raft\//, ['simulation']],

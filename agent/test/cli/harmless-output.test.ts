@@ -177,6 +177,6 @@ t.test('no command writes past the streams of its context', async t => {
     './shared/nginx/render-main.ts',
     './store/features/backup/storage/s3.ts',
     // This prints nothing: it masks secrets in what a module writes.
-    './store/features/modules/process/module-main.ts',
+    './modules/process/module-main.ts',
   ])
 })

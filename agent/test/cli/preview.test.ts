@@ -176,7 +176,7 @@ const WITH_HOSTS = [
 /** features/contexts/contexts.test.ts previews these. */
 const WITH_HOME = ['context add', 'context set', 'context use', 'context remove']
 
-/** features/modules/commands.test.ts previews these. */
+/** modules/commands.test.ts previews these. */
 const WITH_MODULES = ['machine deploy', 'machine remove']
 
 function filesIn(directory: string): string[] {

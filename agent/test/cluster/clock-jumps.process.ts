@@ -11,7 +11,7 @@ import t from 'tap'
 import { agentStatus } from '../../../scripts/lib/agent-server.ts'
 import type { NodePlace } from '../../../scripts/lib/layout.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import { Operator } from '../store/features/modules/deployed.ts'
+import { Operator } from '../modules/deployed.ts'
 import { Clocks, skip } from './clocks.ts'
 
 t.setTimeout(240_000)

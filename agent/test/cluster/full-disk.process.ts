@@ -16,7 +16,7 @@ import { DEFAULT_SHAPE, type NodePlace, nodePlace } from '../../../scripts/lib/l
 import { until } from '../../../scripts/lib/until.ts'
 import { inside, isInside } from '../../../scripts/net/inside.ts'
 import { run } from '../../../scripts/net/tools.ts'
-import { Operator, post, send } from '../store/features/modules/deployed.ts'
+import { Operator, post, send } from '../modules/deployed.ts'
 import { startCluster, temporaryDirectory } from './harness.ts'
 
 /** Size of each disk. The agent reserves 6.4 MiB of it. */

@@ -14,7 +14,7 @@ import { kill, start } from '../../../scripts/lib/operations.ts'
 import { childrenOf, serverEnvironment } from '../../../scripts/lib/processes.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { Served, startServers } from '../fleet/features/sites/served.ts'
-import { Operator, post } from '../store/features/modules/deployed.ts'
+import { Operator, post } from '../modules/deployed.ts'
 import { CALM, startCluster } from './harness.ts'
 import { statusesText } from './load.ts'
 

@@ -3,7 +3,7 @@
 import t from 'tap'
 import { until } from '../../../scripts/lib/until.ts'
 import { cli, listed, succeed } from '../fleet/features/certificates/sites.ts'
-import { Operator } from '../store/features/modules/deployed.ts'
+import { Operator } from '../modules/deployed.ts'
 import { longTest, sized } from '../tier.ts'
 import { Clocks, skip } from './clocks.ts'
 import { temporaryDirectory } from './harness.ts'

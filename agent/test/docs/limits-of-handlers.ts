@@ -1,13 +1,14 @@
 /** The limits for the handlers, timers and actions of a module with a database. */
+
+import { HANDLERS_MAX } from '../../src/modules/shared/call-counts.ts'
+import { NOTED_LINES_BYTES } from '../../src/modules/shared/handler-note.ts'
+import { VISITOR_LIMITS } from '../../src/modules/shared/visitor-limits.ts'
 import { KEPT, LOG_CHARS_MAX, LOG_LINES } from '../../src/shared/model/machine-logs.ts'
 import { SHORT_RESULT_BYTES } from '../../src/store/engines/idempotency.ts'
-import { HANDLERS_MAX } from '../../src/store/features/modules/shared/call-counts.ts'
-import { NOTED_LINES_BYTES } from '../../src/store/features/modules/shared/handler-note.ts'
-import { VISITOR_LIMITS } from '../../src/store/features/modules/shared/visitor-limits.ts'
 import { bytes, constantIn, count, numberIn, time } from './source-figures.ts'
 
 const FOLDER = 'machine/database'
-const SENT = 'store/features/modules/process/sent-commands'
+const SENT = 'modules/process/sent-commands'
 
 export const HANDLERS: Readonly<Record<string, string>> = {
   'result of a command or query with a database': bytes(constantIn(FOLDER, 'RESULT_BYTES_MAX')),
@@ -28,11 +29,11 @@ export const HANDLERS: Readonly<Record<string, string>> = {
     constantIn(SENT, 'REPLY_RESULTS_BYTES'),
   ),
   'calls that throw `REQUEST_MOVED` in the first run of a route': count(
-    constantIn('store/features/modules/shared', 'MOVED_ERRORS_MAX'),
+    constantIn('modules/shared', 'MOVED_ERRORS_MAX'),
   ),
   'routes whose `auth` and keys the leader remembers': count(constantIn(SENT, 'REMEMBERED_MAX')),
   'wait of a deployment for routes that have written': time(
-    constantIn('store/features/modules/agent/deployments', 'DRAIN_MS'),
+    constantIn('modules/agent/deployments', 'DRAIN_MS'),
   ),
   'arguments of a timer': bytes(constantIn(FOLDER, 'TIMER_ARGUMENTS_BYTES_MAX')),
   'delay of a timer, in days': count(constantIn(FOLDER, 'DELAY_DAYS_MAX')),

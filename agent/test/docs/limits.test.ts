@@ -18,6 +18,8 @@ import {
 } from '../../src/framework/store-api/kv/row.ts'
 import { DEPTH_MAX } from '../../src/machine/cbor/encode.ts'
 import { ARGUMENTS_DEPTH_MAX } from '../../src/machine/operations.ts'
+import { HEAP_SHARE } from '../../src/modules/shared/protocol.ts'
+import { VISITOR_LIMITS } from '../../src/modules/shared/visitor-limits.ts'
 import { MIGRATIONS_MS, SELECT_LIMITS } from '../../src/shared/model/machine-data.ts'
 import {
   CODE_BYTES_MAX,
@@ -35,8 +37,6 @@ import {
 } from '../../src/store/engines/idempotency.ts'
 import { OPERATIONS_MAX } from '../../src/store/features/consul/txn.ts'
 import { DEFAULT_BOUNDS } from '../../src/store/features/key-versions/api-types.ts'
-import { HEAP_SHARE } from '../../src/store/features/modules/shared/protocol.ts'
-import { VISITOR_LIMITS } from '../../src/store/features/modules/shared/visitor-limits.ts'
 import { WAITING_LIMITS } from '../../src/store/node/write-queue.ts'
 import { DEFAULT_LIMITS } from '../../src/store/raft/state.ts'
 import { EDGES } from './limits-of-edges.ts'
@@ -545,7 +545,7 @@ const WEBHOOK: Readonly<Record<string, string>> = {
   ),
 }
 
-const inMachines = (name: string): number => constantIn('store/features/modules', name)
+const inMachines = (name: string): number => constantIn('modules', name)
 
 const MACHINES: Readonly<Record<string, string>> = {
   'modules in a cluster': count(MACHINES_MAX),
@@ -589,10 +589,10 @@ const MACHINES: Readonly<Record<string, string>> = {
     inMachines('RESULTS_BYTES_MAX'),
   ),
   'wait of a command for its module, as during a deployment': time(
-    numberIn('store/features/modules/agent/requests/requests.ts', 'const WAIT_MS = .* write: '),
+    numberIn('modules/agent/requests/requests.ts', 'const WAIT_MS = .* write: '),
   ),
   'wait of a query for its module': time(
-    numberIn('store/features/modules/agent/requests/requests.ts', 'const WAIT_MS = \\{ read: '),
+    numberIn('modules/agent/requests/requests.ts', 'const WAIT_MS = \\{ read: '),
   ),
   'unanswered requests for one module on one node': bytes(WAITING_LIMITS.bytes),
   'writes in the process of a module': count(inMachines('WRITES_IN_PROCESS')),
@@ -625,7 +625,7 @@ const VISITORS: Readonly<Record<string, string>> = {
     constantIn('fleet/features/sites/render', 'COOKIES_MAX'),
   ),
   "a stopping agent's wait for its visitors' requests": time(
-    constantIn('store/features/modules/agent/stop.ts', 'DRAIN_MS'),
+    constantIn('modules/agent/stop.ts', 'DRAIN_MS'),
   ),
   'time after an agent has left in which the relay lets visitors wait for any agent': time(
     constantIn('store/nginx/relay/visitor-relay.ts', 'RESTART_MS'),

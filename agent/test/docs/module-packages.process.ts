@@ -12,7 +12,7 @@ import t from 'tap'
 import { gatewayUrl } from '../../../scripts/lib/layout.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { CALM, startCluster, temporaryDirectory } from '../cluster/harness.ts'
-import { Operator, post } from '../store/features/modules/deployed.ts'
+import { Operator, post } from '../modules/deployed.ts'
 import { codeBelow } from './page-commands.ts'
 
 const PACKAGES = ['drizzle-orm@0.45.4', 'drizzle-kit@0.31.11', 'eventsource@4.0.0']

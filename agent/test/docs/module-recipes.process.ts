@@ -9,7 +9,7 @@ import { agentUrl, gatewayUrl, ROOT } from '../../../scripts/lib/layout.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { connect } from '../../src/client/client.ts'
 import { CALM, startCluster, temporaryDirectory } from '../cluster/harness.ts'
-import { post, send } from '../store/features/modules/deployed.ts'
+import { post, send } from '../modules/deployed.ts'
 import { codeBelow } from './page-commands.ts'
 
 const cwd = temporaryDirectory(t)

@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { exportJWK, generateKeyPair, SignJWT } from 'jose'
 import t from 'tap'
-import { readEnvFile } from '../../src/store/features/modules/cli/env-file.ts'
+import { readEnvFile } from '../../src/modules/cli/env-file.ts'
 import { codeBelow, commandsIn, readPage } from './page-commands.ts'
 
 const LIBRARY = new URL('../../src/machine/author.ts', import.meta.url).href

@@ -18,7 +18,7 @@ import { NODE_LTS } from '../../../scripts/packaging/node-binary.ts'
 import { isProcessTest, testFiles } from '../../../scripts/testing/selection.ts'
 import { temporaryDirectory } from '../cluster/harness.ts'
 
-const MODULES = 'agent/test/store/features/modules/'
+const MODULES = 'agent/test/modules/'
 const JOURNEYS = 'attackers bugs culprits database dev losses other-hono versions visitors'
 const isUnitTestOfModules = (file: string): boolean =>
   !isProcessTest(file) && (file.startsWith(MODULES) || file.startsWith('agent/test/machine/'))

@@ -15,7 +15,7 @@ import {
   marksSites,
   RestartVisitors,
   TALLY_MODULE,
-} from '../store/features/modules/restart-visitors.ts'
+} from '../modules/restart-visitors.ts'
 import { buildPackage } from './build.ts'
 import { addressOf, onThreeHosts, type Steps, type Three } from './machines.ts'
 

@@ -16,7 +16,7 @@ import { buildOfCommit, LAST_RELEASE, RELEASES } from '../../../scripts/lib/othe
 import { poll, until } from '../../../scripts/lib/until.ts'
 import { CALM, startCluster, temporaryDirectory } from '../cluster/harness.ts'
 import { Served } from '../fleet/features/sites/served.ts'
-import { moduleOf, Operator, post } from '../store/features/modules/deployed.ts'
+import { moduleOf, Operator, post } from '../modules/deployed.ts'
 import { longTest, sized } from '../tier.ts'
 import { runRelease } from './across/exports.ts'
 import { hasRaisedLevel, install } from './install.ts'

@@ -7,15 +7,10 @@ import { type NodePlace, ROOT } from '../../../scripts/lib/layout.ts'
 import { buildOfCommit, RELEASES } from '../../../scripts/lib/other-builds.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { CALM, startCluster } from '../cluster/harness.ts'
-import { Operator } from '../store/features/modules/deployed.ts'
-import { checkCases } from '../store/features/modules/route-table/cases.ts'
-import {
-  lateCommandIn,
-  siteAt,
-  siteCommand,
-  sourceOf,
-} from '../store/features/modules/route-table/gateways.ts'
-import { startService } from '../store/features/modules/route-table/service.ts'
+import { Operator } from '../modules/deployed.ts'
+import { checkCases } from '../modules/route-table/cases.ts'
+import { lateCommandIn, siteAt, siteCommand, sourceOf } from '../modules/route-table/gateways.ts'
+import { startService } from '../modules/route-table/service.ts'
 import { hasRaisedLevel, install } from './install.ts'
 
 t.setTimeout(15 * 60_000)

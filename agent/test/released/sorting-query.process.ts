@@ -11,7 +11,7 @@ import { reloadGateway, start, stop } from '../../../scripts/lib/operations.ts'
 import { buildOfCommit, RELEASES } from '../../../scripts/lib/other-builds.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { CALM, startCluster, temporaryDirectory } from '../cluster/harness.ts'
-import { Operator, post, send } from '../store/features/modules/deployed.ts'
+import { Operator, post, send } from '../modules/deployed.ts'
 import { runRelease } from './across/exports.ts'
 
 const TIMEOUT_MS = 15 * 60_000

@@ -10,6 +10,7 @@ import { addAgentCommands, type Services } from '../../host/agent-commands.ts'
 import { addHostCommands } from '../../host/commands.ts'
 import { addNginxCommands } from '../../host/nginx-commands.ts'
 import { addOperatorCommands } from '../../host/operators.ts'
+import { addMachineCommands, developModule } from '../../modules/commands.ts'
 import {
   addBackupCommands,
   addScheduleCommands,
@@ -19,7 +20,6 @@ import { addContextCommands } from '../../store/features/contexts/commands.ts'
 import { addEdgeCommands } from '../../store/features/edges/commands.ts'
 import { addEnrolCommands, addTlsCommands } from '../../store/features/enrolment/commands.ts'
 import { addKvCommands } from '../../store/features/keys/commands.ts'
-import { addMachineCommands, developModule } from '../../store/features/modules/commands.ts'
 import { addRotateCommands } from '../../store/features/rotation/commands.ts'
 import { addSecureCommands } from '../../store/features/secure/commands.ts'
 import { addAclCommands } from '../../store/features/tokens/commands.ts'

@@ -6,7 +6,7 @@ import { fingerprintOf, legacyHashOf } from '../../../src/machine/database/finge
 import { DatabaseMachine } from '../../../src/machine/database/machine.ts'
 import { isHistoryDifference } from '../../../src/machine/database/migration-comparison.ts'
 import { readMigrations } from '../../../src/machine/database/migration-files.ts'
-import { packedBundle } from '../../../src/store/features/modules/cli/bundle.ts'
+import { packedBundle } from '../../../src/modules/cli/bundle.ts'
 
 const root = t.testdir()
 const LEVEL_8 = { addsDetails: false }

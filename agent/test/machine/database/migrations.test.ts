@@ -1,6 +1,6 @@
 import t from 'tap'
 import { DatabaseMachine } from '../../../src/machine/database/machine.ts'
-import { runInTime, TOO_LONG } from '../../../src/store/features/modules/process/time-limit.ts'
+import { runInTime, TOO_LONG } from '../../../src/modules/process/time-limit.ts'
 import { opened } from './opened.ts'
 
 const FIRST = `CREATE TABLE a (n INTEGER PRIMARY KEY);

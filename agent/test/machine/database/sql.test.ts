@@ -1,6 +1,6 @@
 import Driver from 'better-sqlite3'
 import t from 'tap'
-import { runSlice, TOO_LONG } from '../../../src/store/features/modules/process/time-limit.ts'
+import { runSlice, TOO_LONG } from '../../../src/modules/process/time-limit.ts'
 import { opened } from './opened.ts'
 
 const TABLE = ['CREATE TABLE a (n UNIQUE); INSERT INTO a VALUES (1)']

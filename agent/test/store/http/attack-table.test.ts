@@ -11,7 +11,7 @@ const SHORT: Readonly<Record<string, readonly string[]>> = {
   A: ['agent/test/store/http/attacks.test.ts'],
   G: ['njs/test/gateway/attacks.ts'],
   C: CASES,
-  M: ['agent/test/store/features/modules/attackers.process.ts'],
+  M: ['agent/test/modules/attackers.process.ts'],
 }
 /** `file`:`title`, or a letter in place of the file. */
 const TEST = /(?:`([\w./-]+)`|\b([AGCM])):`([^`]+|[^`]*\$\{\w+\}[^`]*)`/g

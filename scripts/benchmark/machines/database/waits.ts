@@ -4,11 +4,8 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import Database from 'better-sqlite3'
 import { MACHINE_DATA } from '../../../../agent/src/framework/store-api/kv/change.ts'
-import type {
-  Head,
-  StoredSnapshot,
-} from '../../../../agent/src/store/features/modules/agent/records.ts'
-import { snapshotDueAt } from '../../../../agent/src/store/features/modules/agent/upkeep/database-chores.ts'
+import type { Head, StoredSnapshot } from '../../../../agent/src/modules/agent/records.ts'
+import { snapshotDueAt } from '../../../../agent/src/modules/agent/upkeep/database-chores.ts'
 import { gatewayUrl, type NodePlace } from '../../../lib/layout.ts'
 import { moduleProcesses } from '../../../lib/module-processes.ts'
 import { until } from '../../../lib/until.ts'

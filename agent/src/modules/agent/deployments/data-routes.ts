@@ -1,0 +1,123 @@
+/** The administrators' routes for the data of deployed state machines. */
+import { z } from 'zod'
+import { leaderReply } from '../../../framework/http/leader-forwarding.ts'
+import { THROUGH_GATEWAY } from '../../../framework/http/operation.ts'
+import { quote, type Refusal, refuse } from '../../../framework/http/reply.ts'
+import { FOR_ADMINS, type Request, type RouteOf, route } from '../../../framework/http/route.ts'
+import { NotServing } from '../../../framework/store-api/node-api.ts'
+import { messageOf } from '../../../shared/lib/error-message.ts'
+import {
+  chunk,
+  downloadRequest,
+  exported,
+  exportRequest,
+  MACHINE_DOWNLOAD_PATH,
+  MACHINE_EXPORT_PATH,
+  MACHINE_QUERY_PATH,
+  MACHINE_UPLOAD_PATH,
+  SELECT_LIMITS,
+  type SqlRows,
+  sqlRequest,
+  sqlRows,
+  transferId,
+  uploadRequest,
+} from '../../../shared/model/machine-data.ts'
+import type { Module } from '../module.ts'
+import { ProcessGone } from '../processes/module-process.ts'
+import { anonymous, isIdentified, type Service } from '../routes.ts'
+import { requireRunning } from './transfers.ts'
+
+const COMMON = {
+  ...FOR_ADMINS,
+  needsKeys: true,
+  forPage: true,
+  tag: 'cluster',
+  responses: { ...THROUGH_GATEWAY, 409: { description: 'It has failed; the message says why.' } },
+  examples: [{ name: 'an empty body', body: {}, status: 400 }],
+} as const
+
+export const DATA_ROUTES: readonly RouteOf<Service>[] = [
+  route(`POST ${MACHINE_QUERY_PATH}`, {
+    ...COMMON,
+    name: 'machine-query',
+    barrier: true,
+    summary: "Run a SELECT on a state machine's database. For those who may deploy.",
+    body: { schema: sqlRequest, large: true },
+    reply: { description: 'As of all acknowledged commands.', schema: sqlRows },
+    handle: (service: Service, request) =>
+      forAdministrator(request, () => select(named(service, request.body.name), request.body.sql)),
+  }),
+  route(`POST ${MACHINE_EXPORT_PATH}`, {
+    ...COMMON,
+    name: 'machine-export',
+    barrier: true,
+    summary: "Make a consistent copy of a state machine's data. For those who may deploy.",
+    body: { schema: exportRequest },
+    reply: { description: 'It can be downloaded from this node.', schema: exported },
+    handle: (service: Service, request) =>
+      forAdministrator(request, () =>
+        service.modules.transfers.export(named(service, request.body.name)),
+      ),
+  }),
+  route(`POST ${MACHINE_DOWNLOAD_PATH}`, {
+    ...COMMON,
+    name: 'machine-download',
+    summary: 'Read a chunk of an export. For those who may deploy.',
+    body: { schema: downloadRequest },
+    reply: { description: 'The chunk.', schema: chunk },
+    handle: ({ modules }: Service, request) =>
+      forAdministrator(request, () =>
+        modules.transfers.download(request.body.id, request.body.offset),
+      ),
+  }),
+  route(`POST ${MACHINE_UPLOAD_PATH}`, {
+    ...COMMON,
+    name: 'machine-upload',
+    summary: 'Send a chunk of the SQLite file for a deployment. For those who may deploy.',
+    body: { schema: uploadRequest, large: true },
+    reply: { description: 'The leader has it.', schema: z.object({ id: transferId }) },
+    handle: ({ modules }: Service, request) =>
+      forAdministrator(request, async () => {
+        const { api, body } = request
+        if (api.node.status().role === 'leader') return { id: await modules.transfers.upload(body) }
+        const forwarded = await leaderReply(api, request, JSON.stringify(body))
+        if (forwarded === null) throw new NotServing('no leader is known')
+        return forwarded
+      }),
+  }),
+]
+
+/** An administrator may see any error. */
+async function forAdministrator<Result>(
+  request: Request<unknown>,
+  act: () => Promise<Result>,
+): Promise<Result | Refusal> {
+  if (!(await isIdentified(request))) return anonymous("access to a state machine's data")
+  try {
+    return await act()
+  } catch (error) {
+    if (error instanceof NotServing) return refuse(503, 'NOT_SERVING', error.message)
+    return refuse(409, 'MACHINE_REFUSED', messageOf(error))
+  }
+}
+
+function named({ modules }: Service, name: string): Module {
+  const module = modules.get(name)
+  if (module === null) throw new Error(`no state machine ${quote(name)} is deployed`)
+  return module
+}
+
+async function select(module: Module, sql: string): Promise<SqlRows> {
+  if (module.current()?.head.database === undefined)
+    throw new Error(
+      `${module.records.name} keeps its state in memory, so it has no SQL; use "machine export"`,
+    )
+  try {
+    return await requireRunning(module).call('select', sql)
+  } catch (error) {
+    if (!(error instanceof ProcessGone)) throw error
+    throw new Error(
+      `${error.message}. A query may take ${SELECT_LIMITS.ms / 1000} s; run a longer one on the file of "machine export"`,
+    )
+  }
+}

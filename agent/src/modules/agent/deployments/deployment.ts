@@ -1,0 +1,294 @@
+/**
+ * One deployment, on the leader (rule F5). The running version serves on while a second process tries the new code:
+ *
+ *     load ─► prepare ─► freeze the running version ─► finish ─► store            See transition.ts.
+ */
+
+import { hash } from 'node:crypto'
+import { recordChange } from '../../../framework/platform/history/record.ts'
+import { BUILT_IN_MACHINES } from '../../../framework/store-api/built-in-names.ts'
+import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
+import type { Origin } from '../../../shared/model/history/api-types.ts'
+import {
+  type Deployed,
+  type DeployRequest,
+  MACHINES_MAX,
+  STATE_MIB,
+} from '../../../shared/model/machines.ts'
+import type { Loaded } from '../../shared/protocol.ts'
+import type { Module, ModuleAgent } from '../module.ts'
+import type { ModuleProcess } from '../processes/module-process.ts'
+import { sideProcess } from '../processes/side-process.ts'
+import {
+  Claim,
+  type Current,
+  DEPLOYMENTS,
+  type Deployment,
+  newId,
+  Overtaken,
+  writeRows,
+} from '../records.ts'
+import { type TrialContext, trialLogOf } from '../reports/trial-log.ts'
+import { CreationTransition, MigrationTransition } from './database-transition.ts'
+import {
+  isImport,
+  type Levels,
+  requireDatabaseLevel,
+  requireNoLoss,
+  stateLimitOf,
+} from './deployment-checks.ts'
+import { MemoryTransition } from './memory-transition.ts'
+import { NextSecrets } from './next-secrets.ts'
+import type { Standby } from './standby.ts'
+import {
+  DeploymentRefused,
+  type Planned,
+  refusing,
+  type Transition,
+  type TransitionContext,
+} from './transition.ts'
+
+const MIB = 2 ** 20
+/** How long it waits for the routes that have written, and have not yet responded. */
+const DRAIN_MS = 10_000
+
+export interface DeploymentContext extends TrialContext {
+  readonly agent: ModuleAgent
+  readonly levels: Levels
+  /** Null unless the request asks for it. */
+  readonly standby: Standby | null
+  /** Those that are deployed. */
+  all(): readonly Current[]
+  /** Also for a name that is not deployed. */
+  moduleOf(name: string): Module
+}
+
+export class DeploymentRun {
+  readonly #context: DeploymentContext
+  readonly #request: DeployRequest
+  readonly #packed: Buffer
+  #trial!: ModuleProcess
+  readonly #secrets: NextSecrets
+  #transition: Transition | null = null
+  readonly #warnings = new Set<string>()
+  /** The trial's process now runs the new version. */
+  #hasTakenOver = false
+  /** The first name that the new code has told. */
+  #name: string | null = null
+
+  constructor(context: DeploymentContext, request: DeployRequest) {
+    this.#context = context
+    this.#request = request
+    this.#packed = Buffer.from(request.bundle, 'base64')
+    this.#secrets = new NextSecrets(context.agent, request.env)
+  }
+
+  /** Starts a trial, in the place of an earlier one. @param module null while the name is not known */
+  async #load(module: Module | null): Promise<Loaded> {
+    const context = this.#context
+    this.#trial?.kill('it has told its name')
+    const readEnv = async (name: string) => {
+      this.#requireSameName(name)
+      return this.#secrets.read(name)
+    }
+    const subject = () => this.#transition
+    const { log, onFailure } = trialLogOf(context, module, this.#request.file)
+    const options = { module, subject, stateBytesMax: this.#trialStateBytes(), readEnv, log }
+    this.#trial = await refusing(
+      context.standby?.take(options) ?? sideProcess(context.agent, options),
+    )
+    const loaded = await refusing(this.#trial.call('load', this.#packed).catch(onFailure))
+    this.#requireSameName(loaded.name)
+    if (loaded.refusal) throw new DeploymentRefused(loaded.refusal)
+    return loaded
+  }
+
+  /** The largest limit of a state in memory, because the trial's name may not be known yet. */
+  #trialStateBytes(): number {
+    const limits = this.#context
+      .all()
+      .map(({ deployment, head }) => (head.database ? 0 : deployment.stateBytesMax))
+    const asked = Math.min(STATE_MIB.max, this.#request.maxStateMib ?? 0) * MIB
+    return Math.max(asked, ...limits)
+  }
+
+  /** Code that has got the secrets of one module must not get another's, nor be deployed as another. */
+  #requireSameName(name: string): void {
+    this.#name ??= name
+    if (name === this.#name) return
+    const why = `the module must have the same name each time it is loaded, but has called itself both "${this.#name}" and "${name}"`
+    this.#trial.kill(why)
+    throw new DeploymentRefused(why)
+  }
+
+  /** @throws DeploymentRefused | Overtaken | WriteFailed */
+  async run(origin: Origin): Promise<Deployed> {
+    const { standby } = this.#context
+    const likely = standby?.module ?? null
+    try {
+      // Only the code knows its name, and a running sandbox cannot be given the directory for that name.
+      const first = await this.#load(likely)
+      const module = this.#context.moduleOf(first.name)
+      const loaded = module === likely ? first : await this.#load(module)
+      if (loaded.warning) this.#warnings.add(loaded.warning)
+      if (loaded.hasDatabase)
+        await requireDatabaseLevel(this.#context.levels, this.#request, loaded)
+      const result = await module.upkeep.exclusively(() => this.#replace(module, loaded, origin))
+      return { ...result, warnings: [...this.#warnings] }
+    } finally {
+      if (!this.#hasTakenOver) this.#trial?.kill('the deployment is over')
+      if (this.#transition?.directory)
+        this.#context.agent.directories.release(this.#transition.directory)
+      standby?.renew(this.#name, this.#trialStateBytes())
+    }
+  }
+
+  async #replace(module: Module, loaded: Loaded, origin: Origin) {
+    const { agent } = this.#context
+    const { dryRun, replay } = this.#request
+    // A dry run changes nothing, and so has no claim.
+    const claim = dryRun ? null : await Claim.take(agent.clientNode, module.records)
+    const before = module.current()
+    requireNoLoss(this.#request, loaded, before)
+    const deployment = this.#describe(loaded, before)
+    const summary = {
+      name: loaded.name,
+      samples: loaded.samples,
+      ...(deployment.secrets && { secrets: deployment.secrets.names }),
+    }
+    if (
+      before !== null &&
+      !replay &&
+      !isImport(this.#request, before) &&
+      isSame(before.deployment, deployment)
+    ) {
+      const { stateBytes } = before.head.mark
+      return { ...summary, version: before.deployment.version, isChanged: false, stateBytes }
+    }
+
+    const transition = transitionOf(loaded, {
+      agent,
+      module,
+      request: this.#request,
+      deployment,
+      trial: this.#trial,
+      warnings: this.#warnings,
+    })
+    this.#transition = transition
+    await transition.prepare(claim)
+    if (claim !== null) {
+      // This may have to create the cluster's key, for which no command should wait.
+      await refusing(this.#secrets.operations(loaded.name))
+      const running = module.running()
+      module.successor = { deployment: deployment.id, process: this.#trial }
+      try {
+        const cut = await running?.call('freeze', DRAIN_MS).catch(() => 0)
+        if (cut) this.#warnings.add(cutWarning(cut))
+        const state = await transition.finish(claim)
+        // The key may have been replaced during a long migration.
+        const secrets = await refusing(this.#secrets.operations(loaded.name))
+        await this.#store({ module, claim, deployment, origin }, [...state, ...secrets])
+      } finally {
+        running?.tell('thaw')
+        module.update()
+        this.#hasTakenOver = module.successor === null
+        module.successor = null
+      }
+    }
+    const { version } = deployment
+    const { stateBytes, migrations, takenAsDone } = transition
+    return {
+      ...summary,
+      version,
+      isChanged: true,
+      stateBytes,
+      ...(migrations !== undefined && { migrations }),
+      ...(takenAsDone !== undefined && { takenAsDone }),
+    }
+  }
+
+  #describe(loaded: Loaded, before: Current | null): Planned {
+    const { name, isPlain } = loaded
+    if ((BUILT_IN_MACHINES as readonly string[]).includes(name))
+      throw new DeploymentRefused(`${name} is the name of a built-in state machine`)
+    if (before === null && this.#context.all().length >= MACHINES_MAX)
+      throw new DeploymentRefused(
+        `the cluster has ${MACHINES_MAX} state machines, which is the limit. Remove one first`,
+      )
+    const { file } = this.#request
+    const secrets = this.#secrets.describe(before?.deployment)
+    return {
+      id: newId(),
+      version: (before?.deployment.version ?? 0) + 1,
+      file,
+      hash: hash('sha256', this.#packed),
+      stateBytesMax: stateLimitOf(this.#request, loaded, before),
+      isPlain,
+      ...(secrets && { secrets }),
+    }
+  }
+
+  async #store(
+    { module, claim, deployment, origin }: Takeover,
+    state: readonly Operation[],
+  ): Promise<void> {
+    const { records } = module
+    const { clientNode, clock } = this.#context.agent
+    const before = module.current()
+    const data = isImport(this.#request, before) ? ', with the data of an uploaded file' : ''
+    const change = {
+      origin,
+      objects: [changedObject(records.name, before?.deployment ?? null, deployment)],
+      summary: `deployed version ${deployment.version} of the state machine ${records.name}, from ${deployment.file}${data}`,
+    }
+    const number = await recordChange(clientNode, change, [
+      claim.check,
+      ...state,
+      DEPLOYMENTS.set(records.name, { ...deployment, deployedAt: clock.clusterMs() }),
+      ...writeRows(records.code(deployment.id), this.#packed),
+    ])
+    if (number === null) throw new Overtaken()
+  }
+}
+
+function cutWarning(routes: number): string {
+  const which = routes === 1 ? '1 route was' : `${routes} routes were`
+  return `${which} cut, for having written and not responded within ${DRAIN_MS / 1000} s. A cut route can call no further command or query. Put steps that must finish into an action`
+}
+
+function transitionOf({ hasDatabase }: Loaded, context: TransitionContext): Transition {
+  if (!hasDatabase) return new MemoryTransition(context)
+  const before = context.module.current()
+  const database = before?.head.database
+  if (database === undefined || isImport(context.request, before))
+    return new CreationTransition(context)
+  return new MigrationTransition(context, database.id)
+}
+
+interface Takeover {
+  readonly module: Module
+  readonly claim: Claim
+  readonly deployment: Planned
+  readonly origin: Origin
+}
+
+/** For the history. */
+export function changedObject(name: string, before: Planned | null, after: Planned | null) {
+  const shown = (deployment: Planned | null) =>
+    deployment && {
+      version: deployment.version,
+      file: deployment.file,
+      hash: deployment.hash.slice(0, 12),
+      maxStateMib: deployment.stateBytesMax / MIB,
+      ...(deployment.secrets && { secrets: deployment.secrets.id }),
+    }
+  return { kind: 'machine', id: name, before: shown(before), after: shown(after) }
+}
+
+function isSame(old: Deployment, next: Planned): boolean {
+  return (
+    old.hash === next.hash &&
+    old.stateBytesMax === next.stateBytesMax &&
+    old.secrets?.id === next.secrets?.id
+  )
+}

@@ -1,0 +1,413 @@
+/**
+ * One deployed state machine on this node: keeps a process of its current version running, and connects it with the records
+ * and the requests.
+ *
+ *     starting ◄─► running ◄─► differs         A process that ends is started again at once.
+ *        └─► down ─► starting …                It is `down` if it has ended before it had its state.
+ */
+
+import { randomUUID } from 'node:crypto'
+import { notServingProblem, type Problem } from '../../framework/http/reply.ts'
+import type { Env } from '../../machine/contract/caller.ts'
+import { messageOf } from '../../shared/lib/error-message.ts'
+import type { MachineState } from '../../shared/model/machines.ts'
+import type { Cancel } from '../../shared/os/clock.ts'
+import type { Agent } from '../../store/features/feature.ts'
+import { FILE_ERROR, type Place } from '../shared/database-protocol.ts'
+import { SEE_SHOW } from '../shared/fsm-problems.ts'
+import {
+  type CommandsAnswer,
+  type Findings,
+  type NewBatch,
+  NO_FINDINGS,
+  type Report,
+  type RouteHead,
+  type SentRoute,
+} from '../shared/protocol.ts'
+import { readEnv, type SecretsAgent } from './deployments/stored-secrets.ts'
+import type { Directories } from './processes/directories.ts'
+import { upToIndex } from './processes/message-checks.ts'
+import {
+  ModuleProcess,
+  type Owner,
+  type ProcessEnding,
+  ProcessGone,
+} from './processes/module-process.ts'
+import {
+  type Confinement,
+  DIRECTORY_GONE,
+  NEEDS_NEW_SANDBOX,
+  type Sandbox,
+} from './processes/sandbox/sandbox.ts'
+import { type Current, type ModuleRecords, readRows } from './records.ts'
+import { HALTED, refusalFor } from './reports/memory-problems.ts'
+import { RecentOutput } from './reports/recent-output.ts'
+import { Requests } from './requests/requests.ts'
+import { Upkeep } from './upkeep/upkeep.ts'
+import { viewOf } from './view.ts'
+import { Writer } from './writer.ts'
+
+const RESTART = { MS_MIN: 500, MS_MAX: 30_000 }
+/** The process of a replaced version is killed after this time, even if it has not finished its requests. */
+const RETIRED_MS = 30_000
+/** How often an edge looks for secrets that it lacks. */
+const SECRETS_MS = 250
+
+const NOT_ALLOWED = notServingProblem(
+  'this host does not run deployed state machines, because it lacks the setting allow_machines; nothing was changed',
+)
+const NO_SECRETS = notServingProblem(
+  'this edge does not get the secrets of this state machine, because none of its sites names it; nothing was changed',
+)
+const DOWN = notServingProblem(
+  `this state machine does not run on this node; nothing was changed. An operator can ${SEE_SHOW}`,
+)
+const STOPPING = notServingProblem('this node is stopping; nothing was changed. Try again')
+const REMOVED: Problem = {
+  status: 404,
+  code: 'NOT_FOUND',
+  detail: 'this state machine was removed',
+  retryable: false,
+}
+
+/** For the routes of a voter that does not lead. */
+export interface ToLeader {
+  send(module: Module, request: RouteHead, route: SentRoute): Promise<CommandsAnswer>
+  routeEnded(module: Module, route: SentRoute['id']): void
+}
+
+export type ModuleAgent = SecretsAgent &
+  Pick<Agent, 'clientNode' | 'clock'> & {
+    readonly directories: Directories
+    readonly sandbox: Sandbox
+    readonly toLeader: ToLeader
+  }
+
+export class Module {
+  readonly records: ModuleRecords
+  /** What this node has applied; null if the state machine does not exist. */
+  readonly current: () => Current | null
+  readonly requests: Requests
+  readonly upkeep: Upkeep
+  readonly output: RecentOutput
+  state: MachineState = 'starting'
+  /** The running version lists something as `public`. */
+  isPublic = false
+  findings: Findings = NO_FINDINGS
+  /**
+   * Set when the agent is about to stop. It settles when the transfer of the leadership has ended. Commands wait for that, and
+   * then go to the next leader.
+   */
+  handover: Promise<unknown> | null = null
+  /** On the leader, the process that has tried a new version goes on to run it, since it has the state already. */
+  successor: {
+    readonly deployment: string
+    readonly process: ModuleProcess
+    hasFile?: true
+  } | null = null
+  readonly #agent: ModuleAgent
+  readonly #writer: Writer
+  /** The deployment to which `state` and `#process` belong. */
+  #deployment: string | null = null
+  #process: ModuleProcess | null = null
+  /** With the time at which each is killed. */
+  readonly #retired = new Map<ModuleProcess, number>()
+  /** Of the last process of this deployment. */
+  #lastEnding: ProcessEnding | null = null
+  #restartMs = RESTART.MS_MIN
+  #cancelRestart: Cancel = () => {}
+
+  constructor(agent: ModuleAgent, records: ModuleRecords, current: () => Current | null) {
+    this.#agent = agent
+    this.records = records
+    this.current = current
+    this.requests = new Requests(
+      agent,
+      () => this.#destination(),
+      () => this.#deployment,
+    )
+    this.upkeep = new Upkeep({ ...agent, records, current, running: () => this.running() })
+    this.output = new RecentOutput(records.name, agent.logger)
+    this.#writer = new Writer(agent.clientNode, records)
+  }
+
+  /** Nothing of it is left on this node. */
+  get isGone(): boolean {
+    return this.current() === null && this.#process === null && this.#retired.size === 0
+  }
+
+  /** The process of the current deployment, if it has its state. */
+  running(): ModuleProcess | null {
+    this.#followDeployment()
+    return this.state === 'running' ? this.#process : null
+  }
+
+  /** Call it soon after the records have changed, and a few times a second. */
+  update(): void {
+    this.#followDeployment()
+    if (this.#process?.isStuck) this.state = 'down'
+    if (this.#process?.isCongested === false) this.#process.tell('wake')
+    this.requests.dispatchSoon()
+    if (this.#agent.node.status().role === 'leader') this.upkeep.run()
+    // Only the next leader learns of their ends.
+    else this.requests.openRoutes.clear()
+    for (const [process, killAt] of this.#retired)
+      if (!this.requests.hasAnyIn(process) || this.#agent.clock.now() > killAt)
+        process.kill('its version was replaced')
+  }
+
+  /** If no node is right: replays past the differences. If a mark confirms that state, the leader stores it (rule F7). */
+  forceReplay(): void {
+    this.#process?.tell('accept')
+    this.upkeep.askForSnapshot(this.current()?.snapshot.id ?? '')
+  }
+
+  /** Makes the running version close its database, until the successor has taken over or failed (rule G3). */
+  lendFile(): void {
+    if (this.successor !== null) this.successor.hasFile = true
+    this.#process?.tell('wake')
+  }
+
+  /** Of a directory in this module's home. */
+  placeOf(id: string): Place {
+    return this.#agent.directories.placeOf(this.records.name, id)
+  }
+
+  /** For one new process of this module. @returns null if the host allows no sandbox */
+  async prepareSandbox(): Promise<Confinement | null> {
+    const { directories, sandbox } = this.#agent
+    const database = this.current()?.head.database?.id
+    return sandbox.prepare(await directories.makeHome(this.records.name, database))
+  }
+
+  close(): void {
+    this.#retire()
+    for (const process of this.#retired.keys()) process.kill('the agent stops')
+  }
+
+  #destination(): ModuleProcess | Problem | null {
+    const process = this.running()
+    if (this.#deployment === null) return REMOVED
+    if (this.state === 'not-allowed') return NOT_ALLOWED
+    if (this.state === 'no-secrets') return NO_SECRETS
+    if (this.findings.halt !== null) return this.#process
+    return this.state === 'down' ? DOWN : process
+  }
+
+  /** Why no command may run. */
+  #refusal(current: Current): Problem | null {
+    if (this.handover !== null) return STOPPING
+    return refusalFor(this.findings) ?? this.upkeep.refusal(current)
+  }
+
+  #setFindings(findings: Findings): void {
+    this.findings = findings
+    this.requests.onlyLocalReads = findings.halt === null ? null : HALTED
+  }
+
+  #followDeployment(): void {
+    const deployment = this.current()?.deployment.id ?? null
+    if (deployment === this.#deployment) return
+    this.#retire()
+    this.#deployment = deployment
+    this.#lastEnding = null
+    this.#restartMs = RESTART.MS_MIN
+    this.upkeep.reset()
+    this.output.clear()
+    this.#setFindings(NO_FINDINGS)
+    this.state = this.#agent.config.allowMachines ? 'starting' : 'not-allowed'
+    this.#start()
+  }
+
+  #retire(): void {
+    const process = this.#process
+    this.#cancelRestart()
+    this.#process = null
+    if (process === null) return
+    this.#retired.set(process, this.#agent.clock.now() + RETIRED_MS)
+    this.requests.streams.endEvents(process)
+    process.tell('wake')
+  }
+
+  #start(): void {
+    const first = this.current()
+    if (first?.deployment.id !== this.#deployment || this.state === 'not-allowed') return
+    const { successor } = this
+    if (successor?.deployment === this.#deployment && !successor.process.hasEnded) {
+      this.successor = null
+      this.#process = successor.process
+      successor.process.handTo(this.#ownerOf(() => successor.process, first))
+      successor.process.follow(first.snapshot)
+      return
+    }
+    void this.#prepareLaunch(first)
+  }
+
+  /** The code never runs without its secrets: a check of a signature or a password might then pass. */
+  async #prepareLaunch(first: Current): Promise<void> {
+    const { secrets } = first.deployment
+    const attempt = new AbortController()
+    this.#cancelRestart = () => attempt.abort()
+    try {
+      const found = secrets ? await readEnv(this.#agent, this.records.name, secrets.id) : {}
+      if (attempt.signal.aborted) return
+      if (typeof found === 'string') {
+        this.state = found
+        this.#cancelRestart = this.#agent.clock.after(SECRETS_MS, () => this.#start())
+        return
+      }
+      if (this.state === 'no-secrets') this.state = 'starting'
+      const confinement = await this.prepareSandbox()
+      if (!attempt.signal.aborted) this.#launch(first, found, confinement)
+    } catch (error) {
+      if (!attempt.signal.aborted) this.#restart(messageOf(error))
+    }
+  }
+
+  #launch(first: Current, env: Env, confinement: Confinement | null): void {
+    try {
+      const { clock } = this.#agent
+      const stateBytesMax = first.head.database ? 0 : first.deployment.stateBytesMax
+      const owner = this.#ownerOf(() => process, first, env)
+      const process: ModuleProcess = new ModuleProcess({
+        clock,
+        confinement,
+        stateBytesMax,
+        ...owner,
+      })
+      this.#process = process
+      this.#load(process, first).catch(error => {
+        if (!(error instanceof ProcessGone)) process.kill(messageOf(error))
+      })
+    } catch (error) {
+      this.#restart(`it could not be started: ${messageOf(error)}`)
+    }
+  }
+
+  async #load(process: ModuleProcess, { deployment, snapshot }: Current): Promise<void> {
+    const code = await readRows(this.#agent.node, this.records.code(deployment.id))
+    if (code === null) throw new Error('its code is not stored')
+    await process.call('load', code.bytes)
+    process.follow(snapshot, this.#lastEnding?.handler)
+  }
+
+  /**
+   * Connects a process with this module. Once its version is replaced, the process keeps the view that it last had, and can
+   * store nothing.
+   * @param first the records of the version that the process runs
+   * @param env the secrets, for a process that has yet to load its code
+   */
+  #ownerOf(process: () => ModuleProcess, first: Current, env: Env = {}): Owner {
+    const { node, toLeader } = this.#agent
+    const { requests } = this
+    const processId = randomUUID()
+    let last = first
+    const current = (): Current | null => {
+      const now = this.current()
+      if (now?.deployment.id !== first.deployment.id) return null
+      last = now
+      return now
+    }
+    return {
+      offers: {
+        ...this.records.source(node, current),
+        readEnv: async () => env,
+        prepare: async request => {
+          await this.handover
+          const problem = await this.#writer.prove(requests.patienceOf(request))
+          const now = current()
+          return problem ?? (now && this.#refusal(now))
+        },
+        append: batch => this.#append(process(), current(), batch),
+        sendCommands: (request, stage) => {
+          const id = `${processId} ${request.id}`
+          return toLeader.send(this, request, { id, deployment: first.deployment.id, stage })
+        },
+        routeEnded: request => toLeader.routeEnded(this, `${processId} ${request}`),
+        respond: responses =>
+          requests.respond(process(), upToIndex(responses, node.status().commitIndex)),
+        write: (request, chunk) => requests.streams.write(request, chunk),
+        push: results => requests.streams.push(results),
+        report: report => this.#onReport(process(), report),
+      },
+      log: this.output.log.sinkFor(this.records.name, first.deployment.version),
+      view: () => {
+        const isRetired = current() === null
+        const mayRun =
+          this.#writer.isProven && this.state !== 'differs' && this.#refusal(last) === null
+        const directory = isRetired || this.successor?.hasFile ? undefined : last.head.database?.id
+        return viewOf(
+          last,
+          this.#agent,
+          { isRetired, mayRun, openRoutes: requests.openRoutes.count() },
+          directory ? this.placeOf(directory) : null,
+        )
+      },
+      onEnd: ending => this.#onEnd(process(), ending),
+    }
+  }
+
+  async #append(
+    process: ModuleProcess,
+    current: Current | null,
+    batch: NewBatch,
+  ): ReturnType<Writer['append']> {
+    this.requests.noteProposals(batch.requests, 1)
+    const outcome = await this.#writer.append(current, batch, part =>
+      process.call('batchPart', part),
+    )
+    if (outcome === 'refused') this.requests.noteProposals(batch.requests, -1)
+    return outcome
+  }
+
+  #onReport(process: ModuleProcess, report: Report): void {
+    if (process !== this.#process) return
+    this.output.add(report, this.#agent.clock.now())
+    this.isPublic = report.isPublic ?? this.isPublic
+    this.#setFindings(report.findings)
+    const state = report.findings.halt === null ? report.state : 'differs'
+    // A process that is started again stays `down` until it has its state.
+    if (state === this.state || (state === 'starting' && this.state !== 'running')) return
+    this.state = state
+    this.#restartMs = RESTART.MS_MIN
+    this.requests.dispatchSoon()
+  }
+
+  #onEnd(process: ModuleProcess, ending: ProcessEnding): void {
+    const wasRetired = this.#retired.delete(process)
+    if (!wasRetired) {
+      this.#process = null
+      this.#setFindings(NO_FINDINGS)
+      if (!ending.isFromOutside) this.output.noteCrash(this.#agent.clock.clusterMs())
+      this.#lastEnding = ending
+      this.#restartAfter(ending)
+    }
+    this.requests.onEnd(process, wasRetired ? null : ending)
+  }
+
+  #restartAfter({ why, part, handler, isFromOutside }: ProcessEnding): void {
+    if (isFromOutside && why.startsWith(NEEDS_NEW_SANDBOX)) {
+      this.#agent.logger.info({ machine: this.records.name, why }, 'a module restarts')
+      this.state = 'starting'
+      this.#start()
+      return
+    }
+    const hasLostFile = why === DIRECTORY_GONE && this.current()?.head.database
+    const where = handler === null ? part : `the ${handler.name}`
+    this.#restart(new ProcessGone(why, where).message, hasLostFile ? FILE_ERROR : 'process')
+  }
+
+  #restart(message: string, part = 'process'): void {
+    const { clock } = this.#agent
+    const time = clock.clusterMs()
+    this.output.addError({ time, part, message, at: null })
+    const log = this.output.log.sinkFor(this.records.name, this.current()?.deployment.version ?? 0)
+    log({ time, handler: part, kind: 'error', text: message })
+    const hadState = this.state === 'running' || this.state === 'differs'
+    const waitMs = hadState ? 0 : this.#restartMs
+    // One failed start may be an accident, so requests keep waiting. After the second, the module is `down`, and they get 503.
+    this.state = waitMs > RESTART.MS_MIN ? 'down' : 'starting'
+    this.#restartMs = Math.min(RESTART.MS_MAX, Math.max(RESTART.MS_MIN, 2 * waitMs))
+    this.#cancelRestart = clock.after(waitMs, () => this.#start())
+  }
+}

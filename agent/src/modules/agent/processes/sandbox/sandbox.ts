@@ -1,0 +1,122 @@
+/**
+ * Confines the processes of modules with bubblewrap. They see the host as the agent does, apart from the files of raft-nginx
+ * and the processes of others.
+ *
+ *     own-places.ts ─► mounts.ts ─► the command line, which bubblewrap.ts begins
+ *
+ * A sandbox cannot be changed, so its process is ended when a place has changed. Once a sandbox has worked, no failure makes
+ * this agent run a module without one.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { privateTmp } from '../../../../shared/os/temporary-directory.ts'
+import type { Agent } from '../../../../store/features/feature.ts'
+import { findSupport, type Support } from './bubblewrap.ts'
+import {
+  arrange,
+  hiddenBy,
+  hideAll,
+  identityOf,
+  type Mount,
+  optionsFor,
+  type Places,
+  show,
+} from './mounts.ts'
+import { ownPlaces } from './own-places.ts'
+
+/** How often the places are looked up again. */
+const SURVEY_MS = 2_000
+/** A network share that hangs must not keep modules from starting. */
+const SHARE_MS = 5_000
+
+/** Begins the reason for a restart that is no error. */
+export const NEEDS_NEW_SANDBOX = 'it needs a new sandbox'
+export const DIRECTORY_GONE = 'its directory was deleted or replaced'
+
+/** The sandbox of one process. */
+export interface Confinement {
+  /** Goes before the command line of the process. */
+  readonly command: readonly string[]
+  /** Null while it still hides what it must. */
+  whyOutdated(): Promise<string | null>
+}
+
+export class Sandbox {
+  /** Why modules run without a sandbox, and the remedy. Known once one has started. */
+  lack: string | null = null
+  readonly #clock: Agent['clock']
+  readonly #places: Places
+  readonly #backupDirectory: () => string | null
+  /** Earlier directories still have backups. The value is a look-up that has not finished. */
+  readonly #backups = new Map<string, Promise<Mount[]> | null>()
+  #support: Promise<Support> | null = null
+  #survey: { readonly until: number; readonly mounts: Promise<Mount[]> } | null = null
+
+  constructor(agent: Pick<Agent, 'config' | 'clock'>, backupDirectory: () => string | null) {
+    this.#clock = agent.clock
+    this.#places = ownPlaces(agent.config)
+    this.#backupDirectory = backupDirectory
+  }
+
+  /**
+   * @param home the module's own directory. Null while its name is not known
+   * @returns null if the host allows no sandbox
+   */
+  async prepare(home: string | null): Promise<Confinement | null> {
+    this.#support ??= findSupport().catch(error => {
+      this.#support = null
+      throw error
+    })
+    const support = await this.#support
+    if ('lack' in support) {
+      this.lack = support.lack
+      return null
+    }
+    this.#survey = null
+    const hidden = await this.#hidden()
+    const shown = home === null ? [] : await show(home, 'own', hidden)
+    if (home !== null && shown.length === 0) throw new Error(DIRECTORY_GONE)
+    for (const path of this.#places.readOnly) shown.push(...(await show(path, 'read-only', hidden)))
+    const known = new Map(arrange(hidden).map(({ path, identity }) => [path, identity]))
+    const isHidden = hiddenBy(hidden)
+    const isExposed = ({ path, identity }: Mount): boolean =>
+      identity !== undefined && (known.has(path) ? known.get(path) !== identity : !isHidden(path))
+    return {
+      command: [...support.command, ...optionsFor(arrange([...hidden, ...shown])), '--'],
+      whyOutdated: async () => {
+        for (const { kind, path, identity } of shown)
+          if (identity !== undefined && identity !== (await identityOf(path)))
+            return kind === 'own' ? DIRECTORY_GONE : `${NEEDS_NEW_SANDBOX} for ${path}`
+        const now = arrange(await this.#hidden())
+        const exposed = now.find(isExposed)
+        return exposed ? `${NEEDS_NEW_SANDBOX} for ${exposed.path}` : null
+      },
+    }
+  }
+
+  #hidden(): Promise<Mount[]> {
+    const directory = this.#backupDirectory()
+    if (directory !== null && !this.#backups.has(directory)) {
+      this.#backups.set(directory, null)
+      this.#survey = null
+    }
+    if (this.#survey === null || this.#clock.now() > this.#survey.until) {
+      privateTmp()
+      const backups = [...this.#backups.keys()].map(path => this.#hideBackups(path))
+      const mounts = Promise.all([hideAll(this.#places), ...backups]).then(all => all.flat())
+      this.#survey = { until: this.#clock.now() + SURVEY_MS, mounts }
+    }
+    return this.#survey.mounts
+  }
+
+  /** One look-up at a time: each that hangs takes a thread of the pool that writes the Raft log. */
+  #hideBackups(path: string): Promise<Mount[]> {
+    const pending = this.#backups.get(path) ?? null
+    if (pending !== null) return pending
+    const lookUp = hideAll({ ...this.#places, hidden: [path], files: [] })
+      .catch(() => [])
+      .finally(() => this.#backups.set(path, null))
+    const limited = Promise.race([lookUp, sleep(SHARE_MS, [], { ref: false })])
+    this.#backups.set(path, limited)
+    return limited
+  }
+}

@@ -1,0 +1,23 @@
+/** The problem of a route that calls a command after its response has begun, on a node from which the request must move. */
+import type { NodeStatus } from '../../../framework/store-api/node-api.ts'
+import { featureLevelOf } from '../../../shared/lib/releases.ts'
+import type { Found } from '../../shared/effect-problems.ts'
+import type { Module } from '../module.ts'
+import type { Current } from '../records.ts'
+import { sendsCommands } from '../view.ts'
+
+const RISK =
+  'has lost a command, because a route called it after its response had begun, on a node that does not lead'
+const REMEDY = 'Let the route await its first command before it responds, and deploy that'
+
+export function lateCommandProblems(
+  { findings }: Module,
+  { head }: Current,
+  status: NodeStatus,
+): Found[] {
+  if (!findings.hasLateCommand || (head.database && sendsCommands(status))) return []
+  if (!head.database) return [['late-command', RISK, REMEDY]]
+  const isMixed = status.featureLevel < featureLevelOf('1.7')
+  const alternative = isMixed ? 'upgrade all members to 1.7' : 'serve the route only from voters'
+  return [['late-command', RISK, `${REMEDY}; or ${alternative}`]]
+}

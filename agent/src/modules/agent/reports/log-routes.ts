@@ -1,0 +1,69 @@
+/** The routes of logs.ts. */
+
+import { z } from 'zod'
+import { query, THROUGH_GATEWAY } from '../../../framework/http/operation.ts'
+import { type Refusal, refuse } from '../../../framework/http/reply.ts'
+import {
+  FOR_MONITORS,
+  firstFault,
+  parseQuery,
+  type Request,
+  type RouteOf,
+  route,
+} from '../../../framework/http/route.ts'
+import { LOG_LINES, LOGS_PATH, logsPart, machineLogs } from '../../../shared/model/machine-logs.ts'
+import { maySeeOutput, type Service } from '../routes.ts'
+import { logsQuery, OWN_LOGS_PATH } from './logs.ts'
+
+/** As for the list of modules. `maySeeOutput` then decides. */
+const COMMON = {
+  ...FOR_MONITORS,
+  needsKeys: true,
+  tag: 'cluster',
+  forEdges: true,
+  parameters: [
+    query('name', 'Of the state machine. Default: all.'),
+    query('limit', `Up to ${LOG_LINES.max} lines. Default: ${LOG_LINES.default}.`, z.int()),
+    query('after', 'Only later lines: the ends of a response as LOG:NUMBER, with commas between.'),
+  ],
+  responses: { ...THROUGH_GATEWAY, 400: { description: 'A parameter is invalid.' } },
+} as const
+
+const NOT_IDENTIFIED = refuse(
+  403,
+  'NOT_IDENTIFIED',
+  "the logs of a state machine may quote its data, so they need an admin's token, or an operator on the agent's host. Use sudo there, or set RAFT_NGINX_TOKEN",
+)
+
+export const LOG_ROUTES: readonly RouteOf<Service>[] = [
+  route(`GET ${LOGS_PATH}`, {
+    ...COMMON,
+    name: 'machine-logs',
+    summary: 'The latest console lines and errors of deployed state machines, from all nodes.',
+    reply: { description: 'The newest lines.', schema: machineLogs },
+    examples: [
+      { name: 'of one', target: `${LOGS_PATH}?name=seats`, status: 200 },
+      { name: 'too many', target: `${LOGS_PATH}?limit=9999`, status: 400 },
+    ],
+    handle: ({ logs }: Service, request) =>
+      withQueryOf(request, asked => logs.merged(asked, request.head.token)),
+  }),
+  route(`GET ${OWN_LOGS_PATH}`, {
+    ...COMMON,
+    name: 'machine-logs-self',
+    forPeers: true,
+    summary: "Between agents: this node's lines.",
+    reply: { description: 'The newest lines.', schema: logsPart },
+    examples: [{ name: 'of all', status: 200 }],
+    handle: ({ logs }: Service, request) => withQueryOf(request, asked => logs.own(asked)),
+  }),
+]
+
+async function withQueryOf<Result>(
+  request: Request,
+  read: (asked: z.output<typeof logsQuery>) => Result | Promise<Result>,
+): Promise<Result | Refusal> {
+  if (!(await maySeeOutput(request))) return NOT_IDENTIFIED
+  const parsed = parseQuery(logsQuery, request.target.query)
+  return parsed.success ? read(parsed.data) : refuse(400, 'BAD_QUERY', firstFault(parsed.error))
+}

@@ -1,0 +1,81 @@
+/** What a deployed state machine has reported on this node. It outlives the module's processes. */
+import type { Logger } from '../../../shared/lib/logger.ts'
+import type { ConsoleLine, MachineError } from '../../../shared/model/machines.ts'
+import { createErrorLog, type ErrorLog } from '../../../shared/os/error-log.ts'
+import { COMPARISON, type Failure, LOSSY_SNAPSHOT, type Report } from '../../shared/protocol.ts'
+import { HandlerTotals } from './handler-totals.ts'
+import { ModuleLog } from './module-log.ts'
+
+export const ERRORS_MAX = 10
+export const LINES_MAX = 20
+
+export class RecentOutput {
+  /** Equal errors are listed once. */
+  errors: MachineError[] = []
+  readonly log: ModuleLog = new ModuleLog()
+  handlers: HandlerTotals = new HandlerTotals()
+  errorCount = 0
+  timers: Report['timers']
+  /** When this node last differed, Unix ms; 0 if it never has. Other errors may have pushed that one out of the list. */
+  differedAt = 0
+  hasLossySnapshot = false
+  /** When its process has last ended through its own fault, and the time before that; Unix ms, or 0. */
+  crashedAt = { last: 0, before: 0 }
+  readonly #name: string
+  readonly #log: ErrorLog
+  /** Frequent errors must not keep a difference out of the agent's log. */
+  readonly #logDifference: ErrorLog
+
+  constructor(name: string, logger: Logger) {
+    this.#name = name
+    this.#log = createErrorLog(logger)
+    this.#logDifference = createErrorLog(logger)
+  }
+
+  /** @param nowMs monotonic */
+  add({ errors, timers, calls = [] }: Report, nowMs: number): void {
+    this.handlers.add(calls, nowMs)
+    this.timers = timers
+    for (const error of errors) this.addError(error)
+  }
+
+  /** For `machine show`. */
+  linesOf(version: number): ConsoleLine[] {
+    return this.log.consoleLines
+      .slice(-LINES_MAX)
+      .filter(line => line.version === version)
+      .map(({ time, text }) => ({ time, text }))
+  }
+
+  addError(failure: Failure): void {
+    const earlier = this.errors.find(error => keyOfError(error) === keyOfError(failure))
+    const others = this.errors.filter(error => error !== earlier)
+    this.errors = [...others, { ...failure, count: (earlier?.count ?? 0) + 1 }].slice(-ERRORS_MAX)
+    this.errorCount++
+    if (failure.part === COMPARISON) this.differedAt = failure.time
+    this.hasLossySnapshot ||= failure.part === LOSSY_SNAPSHOT
+    const log = failure.part === COMPARISON ? this.#logDifference : this.#log
+    log(textOfError(failure), `an error in the state machine ${this.#name}`)
+  }
+
+  noteCrash(time: number): void {
+    this.crashedAt = { last: time, before: this.crashedAt.last }
+  }
+
+  /** A new version has other errors and handlers. */
+  clear(): void {
+    this.handlers = new HandlerTotals()
+    this.errors = []
+    this.differedAt = 0
+    this.crashedAt = { last: 0, before: 0 }
+    this.hasLossySnapshot = false
+  }
+}
+
+export function keyOfError({ part, message, at }: Failure): string {
+  return JSON.stringify([part, message, at])
+}
+
+export function textOfError({ part, message, at }: Failure): string {
+  return `${part}: ${message}${at === null ? '' : ` (${at})`}`
+}

@@ -1,0 +1,117 @@
+/** A request to the state machine of a cluster made with `init --machine`. Its commands are entries of the Raft log. */
+
+import type { Api, Exchange, Plugin } from '../../../../framework/http/exchange.ts'
+import {
+  consistencyProblem,
+  maxStaleOf,
+  patienceOf,
+} from '../../../../framework/http/read-write.ts'
+import {
+  notServingProblem,
+  outcomeProblem,
+  type Problem,
+  type ReplyStatus,
+  rejectionProblem,
+} from '../../../../framework/http/reply.ts'
+import { NotServing } from '../../../../framework/store-api/node-api.ts'
+import { CommandKeys } from '../../../../machine/contract/command-keys.ts'
+import type { ErrorLog } from '../../../../shared/os/error-log.ts'
+import {
+  COMMAND_FAILED,
+  type Idempotency,
+  QueryFailed,
+} from '../../../../store/engines/state-machine.ts'
+import { HostedRequest, type Outcome } from '../../../shared/hosted-request.ts'
+
+export interface PluginContext {
+  readonly api: Api
+  readonly plugin: Plugin
+  readonly logError: ErrorLog
+  /** A new cluster needs a moment to reach the level from which a failing command stops no agent. */
+  awaitFirstLevel(): Promise<unknown>
+}
+
+export class PluginRequest extends HostedRequest {
+  /** The index of the newest log entry that the response shows. */
+  shown: number
+  /** The size of the last result, which stands for that of the response. */
+  resultBytes = 0
+  readonly #context: PluginContext
+  readonly #exchange: Exchange
+  /** The node to which a command was referred. */
+  #leader: ReplyStatus['leader'] = null
+
+  constructor(context: PluginContext, exchange: Exchange) {
+    const key = exchange.head.idempotencyKey
+    super(key === null ? null : new CommandKeys(key))
+    this.#context = context
+    this.#exchange = exchange
+    this.shown = context.api.node.status().appliedIndex
+  }
+
+  protected get node(): ReplyStatus {
+    const node = this.#context.api.node.status()
+    const leader = this.#leader ?? node.leader
+    // An edge's status has getters, which a copy lacks.
+    return leader === node.leader ? node : { ...node, leader }
+  }
+
+  protected async runCommand(
+    command: Uint8Array,
+    idempotency: Idempotency | null,
+  ): Promise<Outcome> {
+    const { node, tracer } = this.#context.api
+    const { featureLevel, module } = node.status()
+    if (module !== undefined && featureLevel === 0) await this.#context.awaitFirstLevel()
+    const proposal = node.propose(command, idempotency, patienceOf(this.#exchange))
+    tracer?.proposed(this.#exchange.incoming, proposal)
+    const outcome = await proposal
+    if (outcome.kind === 'not-leader') this.#leader = outcome.leader
+    if (outcome.kind === 'unknown') this.hasWritten = true
+    if (outcome.kind !== 'applied') return { problem: outcomeProblem(outcome) as Problem }
+    const { result, position } = outcome
+    this.shown = position.index
+    this.hasWritten ||= result.kind === 'done' || result.code === COMMAND_FAILED
+    if (result.kind === 'done') return this.#copyOf(result.value)
+    return { problem: rejectionProblem(result.code), isRejection: true }
+  }
+
+  protected async runQuery(query: Uint8Array): Promise<Outcome> {
+    const { api, plugin } = this.#context
+    const { target, head } = this.#exchange
+    const maxStaleMs = maxStaleOf(target.query)
+    const problem = await consistencyProblem(api, {
+      consistent: target.query.has('consistent'),
+      minIndex: head.minIndex,
+      // What is no duration may be a parameter of the route.
+      maxStaleMs: typeof maxStaleMs === 'number' ? maxStaleMs : null,
+    })
+    if (problem !== null) return { problem }
+    try {
+      const { applied, value } = await plugin.query(query)
+      this.shown = applied.index
+      return this.#copyOf(value)
+    } catch (error) {
+      if (error instanceof NotServing) return { problem: notServingProblem(error.message) }
+      const cause = error instanceof QueryFailed ? error.cause : error
+      return { problem: this.#failed('the query', cause), cause }
+    }
+  }
+
+  protected routeFailed(thrown: unknown): Problem {
+    return this.#failed('a route', thrown)
+  }
+
+  #copyOf(result: Uint8Array | null): Uint8Array<ArrayBuffer> {
+    this.resultBytes = result?.length ?? 0
+    return new Uint8Array(result ?? [])
+  }
+
+  /** Logs the error. The client learns which part has failed, but not the message: it could reveal paths or data. */
+  #failed(part: string, error: unknown): Problem {
+    const what = `${part} of the state machine ${this.#context.plugin.name}`
+    this.#context.logError(error, `a request failed in ${what}`)
+    const detail = `an error in ${what}; see this agent's log`
+    return { status: 500, code: 'INTERNAL', detail, retryable: false }
+  }
+}

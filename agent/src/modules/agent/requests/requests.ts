@@ -1,0 +1,391 @@
+/**
+ * The requests for one deployed state machine, from their arrival to their response. They outlive its processes:
+ *
+ *     waiting ─► in a process ─► answered
+ *        ▲            │ the process hands it back, or ends
+ *        └────────────┘
+ *
+ * When a process ends, a request that has proposed a command gets 504, and never runs again (rule F3). Of the others:
+ *
+ * - The *culprit*, whose handler was running, gets 500, and culprits.ts holds its caller back.
+ * - A *suspect* may have been the cause, as when the process has left no note. It goes to the next process, and gets 500 if it
+ *   is suspected a second time.
+ * - All other requests go to the next process.
+ */
+
+import type { Readable } from 'node:stream'
+import type { Api } from '../../../framework/http/exchange.ts'
+import { HTTP_LIMITS } from '../../../framework/http/limits.ts'
+import { consistencyProblem, LINEARIZABLE } from '../../../framework/http/read-write.ts'
+import { notServingProblem, OUTCOME_PROBLEMS, type Problem } from '../../../framework/http/reply.ts'
+import type { Patience } from '../../../framework/store-api/node-api.ts'
+import { ShortLived } from '../../../shared/lib/short-lived.ts'
+import type { Clock } from '../../../shared/os/clock.ts'
+import { isOverdue, WAITING_LIMITS } from '../../../store/node/write-queue.ts'
+import { bugProblem, OTHER_VERSION } from '../../shared/fsm-problems.ts'
+import { OpenRoutes } from '../../shared/open-routes.ts'
+import {
+  continuesRoute,
+  type NewRequest,
+  type PassedRequest,
+  type PassedResponse,
+} from '../../shared/protocol.ts'
+import type { ModuleProcess, ProcessEnding } from '../processes/module-process.ts'
+import { Culprits } from './culprits.ts'
+import { type Holder, type Share, Shares } from './shares/shares.ts'
+import { headerOf, wantsEvents } from './streams/event-source.ts'
+import { Streams } from './streams/streams.ts'
+
+/**
+ * The least size with which a request counts against `WAITING_LIMITS.bytes`, which thereby limits the number of requests too. A
+ * read counts most, because all reads go to the process at once. Most writes of a burst only wait here. Watchers count least,
+ * because thousands of them connect again together after a deployment.
+ */
+const BYTES_MIN = { read: 32 * 1024, write: 4 * 1024, watcher: 2 * 1024 }
+/** How many writes the process may have at a time. Further writes wait in the agent, which can still refuse them. */
+const WRITES_IN_PROCESS = 1024
+/**
+ * How long a request may wait before it runs. It then gets 503, before our client gives up after 15 s, or nginx after 20 s for
+ * a write.
+ */
+const WAIT_MS = { read: 13_000, write: 18_000 }
+
+type Response = Extract<PassedResponse, { kind: 'response' }>
+/** A problem of the agent, or the module's response. If `body` is null, the body comes from `stream`. */
+export type Answer =
+  Problem | (Response & { readonly stream: Readable | null; readonly hasWritten: boolean })
+
+export interface Client {
+  readonly kind: 'read' | 'write'
+  readonly holder: Holder
+  readonly patience: Patience
+  /** False once its token is revoked. */
+  mayRead(): boolean
+}
+
+interface Pending {
+  request: PassedRequest
+  readonly client: Client
+  answer: (answer: Answer) => void
+  /** Null while it waits. */
+  process: ModuleProcess | null
+  /** Its part of the memory for unanswered requests. */
+  readonly memory: Share | null
+  /** Its place among the writes in the process. */
+  slot: Share | null
+  readonly arrivedAt: number
+  waitsUntil: number
+  /** Its commands that are stored, or may be. */
+  proposals: number
+  /** The newest log entry of the commands that its route has sent to the leader. This node may not have it yet. */
+  leadersIndex: number
+  /** A process has ended while it was there, and it may have been the cause. */
+  isSuspect: boolean
+  /** For a watcher, the id of the last event that its client has got. */
+  seenIndex: number
+}
+
+/** Returns the process that takes requests now. A `Problem` refuses them all, as when the module is down. Null lets them wait. */
+export type Destination = () => ModuleProcess | Problem | null
+
+export class Requests {
+  /** While the module is halted: the response to writes and to consistent reads. */
+  onlyLocalReads: Problem | null = null
+  readonly streams: Streams
+  /** On the leader: the routes on other voters that have written through this node, by `SentRoute.id`. */
+  readonly openRoutes: OpenRoutes<string>
+  readonly #node: Api['node']
+  readonly #clock: Clock
+  readonly #destination: Destination
+  readonly #deployment: () => string | null
+  readonly #all = new ShortLived<Pending>()
+  readonly #budget = new Shares(WAITING_LIMITS.bytes, WAITING_LIMITS.bytes / 2)
+  readonly #writesInProcess = new Shares(WRITES_IN_PROCESS, WRITES_IN_PROCESS / 2)
+  readonly #culprits = new Culprits()
+  #waiting: Pending[] = []
+  #nextId = 0
+  #isScheduled = false
+
+  /** @param deployment returns the id of the version that `destination` runs */
+  constructor(
+    { clock, node }: { clock: Clock; node: Api['node'] },
+    destination: Destination,
+    deployment: () => string | null,
+  ) {
+    this.openRoutes = new OpenRoutes(() => clock.now())
+    this.#deployment = deployment
+    this.streams = new Streams(() => node.status().appliedIndex)
+    this.#node = node
+    this.#clock = clock
+    this.#destination = destination
+  }
+
+  /** @returns what to call if the client leaves */
+  add(given: Omit<PassedRequest, 'id'>, client: Client, answer: Pending['answer']): () => void {
+    const mayWatch = wantsToWatch(given, client)
+    const pending: Pending = {
+      request: Object.assign(given, { id: this.#nextId++, mayWatch }),
+      client,
+      answer,
+      process: null,
+      memory: this.#budget.take(client.holder, weightOf(given, client)),
+      slot: null,
+      arrivedAt: this.#clock.now(),
+      waitsUntil: 0,
+      proposals: 0,
+      leadersIndex: 0,
+      isSuspect: false,
+      seenIndex: mayWatch ? Number(headerOf(given, 'last-event-id')) : 0,
+    }
+    if (pending.memory !== null) {
+      this.#all.set(pending.request.id, pending)
+      this.#wait(pending)
+    } else answer(OUTCOME_PROBLEMS.overloaded)
+    return () => this.#clientLeft(pending)
+  }
+
+  patienceOf(request: number): Patience | undefined {
+    return this.#all.get(request)?.client.patience
+  }
+
+  /** @param change 1 before a batch is proposed, and -1 when it is known not to be stored */
+  noteProposals(requests: readonly number[], change: 1 | -1): void {
+    for (const id of requests) {
+      const pending = this.#all.get(id)
+      if (pending === undefined) continue
+      pending.proposals += change
+      const { route } = pending.request
+      if (route && route.stage !== 'returned') this.openRoutes.add(route.id)
+    }
+  }
+
+  noteLeadersIndex(request: number, index: number): void {
+    const pending = this.#all.get(request)
+    if (pending !== undefined) pending.leadersIndex = Math.max(pending.leadersIndex, index)
+  }
+
+  hasAnyIn(process: ModuleProcess): boolean {
+    return this.#in(process).length > 0 || this.streams.hasAnyOf(process)
+  }
+
+  /** Sends what waits, once all requests of this turn of the event loop have come. */
+  dispatchSoon(): void {
+    if (this.#isScheduled || this.#waiting.length === 0) return
+    this.#isScheduled = true
+    this.#clock.immediate(() => {
+      this.#isScheduled = false
+      this.#dispatch()
+    })
+  }
+
+  respond(process: ModuleProcess, responses: readonly PassedResponse[]): void {
+    for (const response of responses) {
+      const pending = this.#all.get(response.id)
+      if (pending?.process !== process) continue
+      if (response.kind === 'again') this.#wait(pending)
+      else if (response.kind === 'not-leader') this.#finish(pending, OUTCOME_PROBLEMS['not-leader'])
+      else if (response.kind !== 'response') this.#finish(pending, OUTCOME_PROBLEMS.unknown)
+      else this.#passOn(pending, process, response)
+    }
+  }
+
+  #passOn(
+    pending: Pending,
+    process: ModuleProcess,
+    response: Extract<PassedResponse, { kind: 'response' }>,
+  ): void {
+    if (response.index < pending.leadersIndex)
+      Object.assign(response, { index: pending.leadersIndex })
+    if (response.body === null || response.isWatched) this.#beginStream(pending, process, response)
+    else
+      this.#finish(
+        pending,
+        Object.assign(response, { stream: null, hasWritten: pending.proposals > 0 }),
+      )
+  }
+
+  /** @param ending null if the agent has ended the process because it was no longer needed */
+  onEnd(process: ModuleProcess, ending: ProcessEnding | null): void {
+    this.streams.onEnd(process)
+    const requests = this.#all.values().map(({ request }) => request)
+    for (const pending of this.#in(process)) {
+      const verdict = verdictOn(pending, ending)
+      if (verdict === CULPRIT) this.#culprits.add(pending.request, requests)
+      if (pending.proposals > 0) this.#finish(pending, OUTCOME_PROBLEMS.unknown)
+      else if (typeof verdict !== 'string') this.#finish(pending, verdict)
+      else {
+        // A suspect has its whole wait again, so that it gets a final answer.
+        if (verdict === 'suspect') pending.waitsUntil = 0
+        pending.isSuspect ||= verdict === 'suspect'
+        this.#wait(pending)
+      }
+    }
+  }
+
+  #in(process: ModuleProcess): Pending[] {
+    return this.#all.values().filter(pending => pending.process === process)
+  }
+
+  #wait(pending: Pending): void {
+    if (pending.waitsUntil === 0)
+      pending.waitsUntil = this.#clock.now() + WAIT_MS[pending.client.kind]
+    this.#moveTo(null, pending)
+    this.#waiting.push(pending)
+    this.dispatchSoon()
+  }
+
+  #dispatch(): void {
+    const destination = this.#destination()
+    const now = this.#clock.now()
+    const isProcess = destination !== null && 'tell' in destination
+    const refusalOf = ({ request, client, waitsUntil }: Pending): Problem | null => {
+      if (destination !== null && !isProcess) return destination
+      if (request.route && request.route.deployment !== this.#deployment()) return OTHER_VERSION
+      if (this.onlyLocalReads !== null && !isLocalRead(request, client)) return this.onlyLocalReads
+      return client.patience.connection.destroyed || now > waitsUntil ? NOT_READY : null
+    }
+    this.#waiting = this.#waiting.filter(pending => {
+      const refusal = refusalOf(pending)
+      if (refusal !== null) this.#finish(pending, refusal)
+      return refusal === null
+    })
+    if (!isProcess) return
+    this.#culprits.update(now)
+    const sent = this.#takeDue(now)
+    if (sent.length === 0) return
+    for (const pending of sent) this.#moveTo(destination, pending)
+    destination.tell(
+      'serve',
+      sent.map(({ request }) => request),
+    )
+  }
+
+  /** Removes all reads, and the writes for which the process has room. Refuses other writes if they have waited too long. */
+  #takeDue(now: number): Pending[] {
+    const due: Pending[] = []
+    for (const pending of this.#waiting.splice(0)) {
+      if (this.#culprits.holds(pending.request)) {
+        this.#waiting.push(pending)
+        continue
+      }
+      const { arrivedAt, client } = pending
+      // A route that has written needs no slot, or there would be a deadlock: a deployment waits for that route, and the writes
+      // that hold the slots wait for the deployment.
+      const needsSlot = client.kind === 'write' && !continuesRoute(pending.request)
+      if (needsSlot) pending.slot = this.#writesInProcess.take(client.holder)
+      if (!needsSlot || pending.slot !== null) due.push(pending)
+      else if (isOverdue({ arrivedAt, patience: client.patience }, now, WAITING_LIMITS.ms))
+        this.#finish(pending, OUTCOME_PROBLEMS.overloaded)
+      else this.#waiting.push(pending)
+    }
+    return due
+  }
+
+  #moveTo(process: ModuleProcess | null, pending: Pending): void {
+    if (process === null) pending.slot?.release()
+    pending.process = process
+    if (process !== null)
+      pending.request.waitMs = Math.round(pending.waitsUntil - this.#clock.now())
+  }
+
+  #beginStream(pending: Pending, process: ModuleProcess, response: Response): void {
+    // A watcher starts again if its client has already seen a newer result, or if this version was replaced meanwhile. In the
+    // second case `endEvents` has already run, and nothing would end the new stream.
+    const isOld = response.index < pending.seenIndex || this.#destination() !== process
+    if (response.isWatched && isOld) {
+      process.tell('clientLeft', response.id)
+      this.#catchUp(pending).catch(() => this.#finish(pending, NOT_READY))
+      return
+    }
+    const { request, client } = pending
+    const hasWritten = pending.proposals > 0
+    const { holder, mayRead } = client
+    const opened = this.streams.open({ request, process, holder, mayRead }, response)
+    if ('code' in opened) {
+      process.tell('clientLeft', response.id)
+      this.#finish(pending, hasWritten ? OUTCOME_PROBLEMS.unknown : opened)
+    } else this.#finish(pending, { ...response, ...opened, body: null, hasWritten })
+  }
+
+  /**
+   * Starts a watcher again once this node is at least as fresh as the client's last event. It uses a read barrier instead of
+   * waiting for the index of that event, because a cluster that was restored from a backup may never reach that index.
+   */
+  async #catchUp(pending: Pending): Promise<void> {
+    const node = this.#node
+    const isBehind = node.status().appliedIndex < pending.seenIndex
+    // The request gets a new id, because the process may still push older results under the old one.
+    this.#all.delete(pending.request.id)
+    pending.request = { ...pending.request, id: this.#nextId++ }
+    this.#all.set(pending.request.id, pending)
+    this.#moveTo(null, pending)
+    pending.seenIndex = 0
+    const problem = isBehind
+      ? await consistencyProblem({ node, limits: HTTP_LIMITS }, LINEARIZABLE)
+      : null
+    if (problem === null) this.#wait(pending)
+    else this.#finish(pending, problem)
+  }
+
+  /** The request keeps its shares until the process drops it, because its handler may still be running. */
+  #clientLeft(pending: Pending): void {
+    if (this.#all.has(pending.request.id)) pending.process?.tell('clientLeft', pending.request.id)
+  }
+
+  #finish(pending: Pending, answer: Answer): void {
+    this.#all.delete(pending.request.id)
+    pending.memory?.release()
+    this.#moveTo(null, pending)
+    this.dispatchSoon()
+    pending.answer(answer)
+    // The client's connection keeps `pending`, and would keep a second copy of the body.
+    pending.answer = ignore
+  }
+}
+
+function ignore(): void {}
+
+function wantsToWatch(request: NewRequest, { kind }: Client): boolean {
+  return kind === 'read' && request.method !== 'HEAD' && wantsEvents(headerOf(request, 'accept'))
+}
+
+/** The bytes that an unanswered request counts as. */
+export function weightOf(request: NewRequest, client: Client): number {
+  const { body, search, headers } = request
+  const bytes = headers.reduce((sum, { length }) => sum + length, body.length + search.length)
+  return Math.max(bytes, BYTES_MIN[wantsToWatch(request, client) ? 'watcher' : client.kind])
+}
+
+const NOT_READY = notServingProblem(
+  'this node is building the state of this state machine; nothing was changed. Try again',
+)
+
+function isLocalRead({ search }: PassedRequest, { kind }: Client): boolean {
+  return kind === 'read' && !new URLSearchParams(search).has('consistent')
+}
+
+const REPLACED = bugProblem(
+  'this request did not end in time after its version of the state machine was replaced',
+)
+const CULPRIT = bugProblem(
+  'this request has ended the process of the state machine, by the time limit or by its memory; nothing was changed',
+)
+const ENDED_TWICE = bugProblem(
+  'the process of the state machine has ended twice during this request; nothing was changed',
+)
+
+/** What becomes of a request whose process has ended. */
+function verdictOn(
+  { request, isSuspect }: Pending,
+  ending: ProcessEnding | null,
+): Problem | 'innocent' | 'suspect' {
+  if (ending === null) return REPLACED
+  const { handler, part, isFromOutside } = ending
+  if (handler === null) {
+    if (part !== null) return 'innocent'
+    return isSuspect ? ENDED_TWICE : 'suspect'
+  }
+  if (handler.request !== request.id) return 'innocent'
+  // The kernel may have killed it for this handler's memory, or an operator for any reason.
+  return isFromOutside && !isSuspect ? 'suspect' : CULPRIT
+}

@@ -1,0 +1,66 @@
+/**
+ * Takes the commands of routes from a module's process to the leader: see process/sent-commands/sender.ts. A list of commands
+ * travels like a forwarded request, with the list as its body. The process is not trusted, so the agent adds the module's name
+ * and version.
+ */
+import { buffer } from 'node:stream/consumers'
+import type { Api } from '../../../framework/http/exchange.ts'
+import { tokenIn } from '../../../framework/http/head.ts'
+import { OUTCOME_PROBLEMS, type Problem } from '../../../framework/http/reply.ts'
+import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
+import { latin1 } from '../../../shared/os/buffers.ts'
+import { callerIdOf } from '../../shared/caller-id.ts'
+import type { CommandsAnswer, RouteHead, SentRoute } from '../../shared/protocol.ts'
+import { UNAVAILABLE } from '../../shared/visitor-problems.ts'
+import type { Module, ToLeader } from '../module.ts'
+import type { Answer } from './requests.ts'
+import { headerOf } from './streams/event-source.ts'
+import type { Visitors } from './visitors/visitors.ts'
+
+/** A route's commands run even if its client has left. */
+const PATIENCE = { waitMs: null, connection: { destroyed: false } }
+
+export class RouteCommands implements ToLeader {
+  /** Null until the agent serves requests. */
+  serving: { readonly api: Api; readonly visitors: Visitors } | null = null
+
+  async send(
+    module: Module,
+    { id, ...head }: RouteHead,
+    route: SentRoute,
+  ): Promise<CommandsAnswer> {
+    if (this.serving === null) return UNAVAILABLE
+    const { api, visitors } = this.serving
+    const { name } = module.records
+    const request = { ...head, mayWrite: true, followsLeader: true, route }
+    const holder = { module: name, caller: callerIdOf(request) }
+    const client = { kind: 'write', holder, patience: PATIENCE, mayRead: () => true } as const
+    const token = request.caller?.site ? null : tokenIn(header => headerOf(request, header))
+    const asking = { request, client, outgoing: null, token }
+    // From now on the route's request must not run again if this process ends (rule F3).
+    module.requests.noteProposals([id], 1)
+    const answer = await visitors.withinShare(name, asking, () =>
+      visitors.askLeader(api, module, asking),
+    )
+    const mayHaveRun =
+      'code' in answer ? answer.code === OUTCOME_PROBLEMS.unknown.code : answer.hasWritten
+    if (!mayHaveRun) module.requests.noteProposals([id], -1)
+    if ('code' in answer) return answer
+    module.requests.noteLeadersIndex(id, answer.index)
+    return contentOf(answer).catch(() => OUTCOME_PROBLEMS.unknown)
+  }
+
+  routeEnded({ records }: Module, id: string): void {
+    this.serving?.visitors.routeEnded(this.serving.api, { name: records.name, id })
+  }
+}
+
+async function contentOf(answer: Exclude<Answer, Problem>): Promise<CommandsAnswer> {
+  const { status, stream, index } = answer
+  const body = stream === null ? (answer.body ?? '') : latin1(await buffer(stream))
+  if (status === 200) return { body, index }
+  // The leader's process has refused the whole list, as when `authenticate` fails. The body is that problem, as JSON.
+  const problem = parsedOrNull(() => JSON.parse(Buffer.from(body, 'latin1').toString()))
+  const { code, detail, data, retryable } = problem ?? OUTCOME_PROBLEMS.unknown
+  return { status, code, detail, data, retryable }
+}

@@ -1,0 +1,26 @@
+/** Reads the bodies of visitors' requests. Long ones take turns, so that they leave memory for the others. */
+import type { IncomingMessage } from 'node:http'
+import { readBody } from '../../../../framework/http/body.ts'
+import { MemoryBudget } from '../../../../framework/http/memory-budget.ts'
+import type { Refusal } from '../../../../framework/http/reply.ts'
+import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
+import type { Holder } from '../shares/shares.ts'
+import { Slots } from '../shares/slots.ts'
+
+/** A shorter body usually arrives with its head. */
+const LONG_BODY_BYTES = 32 * 1024
+
+export class Bodies {
+  readonly #budget = new MemoryBudget(VISITOR_LIMITS.bodiesBytes)
+  readonly #long = new Slots(VISITOR_LIMITS.longBodies, VISITOR_LIMITS.longBodies / 2)
+
+  read(incoming: IncomingMessage, holder: Holder, bytesMax: number): Promise<Buffer | Refusal> {
+    const read = async (): Promise<Buffer | Refusal> => {
+      const body = await readBody(incoming, { budget: this.#budget, bytesMax })
+      this.#budget.release(incoming)
+      return body
+    }
+    const isShort = Number(incoming.headers['content-length']) < LONG_BODY_BYTES
+    return isShort ? read() : this.#long.run(holder, read)
+  }
+}

@@ -1,0 +1,51 @@
+/**
+ * What agents send to the leader's agent for modules. The body of each POST is one line of JSON, followed by the bodies of the
+ * requests that it describes. The line is one of these:
+ *
+ *     a request    The response is the module's. This is all that release 1.6 knows.
+ *     a batch      Many requests. The response has a line of `BatchAnswer`s whenever some are answered.
+ *                  An empty list only shows that the agent is alive.
+ *     { parked }   Fetches a response that was too long for a batch, or is a stream.
+ */
+import { z } from 'zod'
+import type { Problem } from '../../../../framework/http/reply.ts'
+import type { ResponseHeaders } from '../../../shared/protocol.ts'
+import { requestHead, routeStage } from '../request-head.ts'
+
+export const LEADER_PATH = '/v1/cluster/machine-requests'
+/** Marks a response of the route's handler. Any other refuses the sending agent, and is not for its client. */
+export const ANSWER_HEADER = 'x-raft-answer'
+export const BATCH_REQUESTS_MAX = 256
+
+const single = requestHead.extend({ name: z.string() })
+/** `bytes` is the length of its body. Only voters may send a `route`. */
+const batched = single.extend({
+  bytes: z.int().min(0),
+  route: z
+    .object({ id: z.string().max(100), deployment: z.string(), stage: routeStage })
+    .exactOptional(),
+})
+const endedRoute = z.object({ name: z.string(), id: z.string() })
+
+export const firstLine = z.union([
+  z.object({ requests: z.array(batched).max(BATCH_REQUESTS_MAX), ended: z.array(endedRoute) }),
+  z.object({ parked: z.string() }),
+  single,
+])
+
+export type ForwardedHead = z.output<typeof single> & Pick<z.output<typeof batched>, 'route'>
+export type EndedRoute = z.output<typeof endedRoute>
+
+/** `at` is the place of its request in the batch. */
+export type BatchAnswer = { readonly at: number } & (
+  | { readonly problem: Problem }
+  | { readonly parked: string }
+  | {
+      readonly status: number
+      readonly headers: ResponseHeaders
+      /** One character for each byte. */
+      readonly body: string
+      readonly index: number
+      readonly hasWritten: boolean
+    }
+)

@@ -1,0 +1,184 @@
+/** Takes the requests that other agents send with `batches.ts` or `to-leader.ts`. They are never passed on again. */
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import { finished } from 'node:stream'
+import type { z } from 'zod'
+import { cameThroughGateway, isLocal } from '../../../../framework/http/access.ts'
+import type { Api, Exchange } from '../../../../framework/http/exchange.ts'
+import { accessorOf, checkWriteAll } from '../../../../framework/http/permissions.ts'
+import { patienceOf } from '../../../../framework/http/read-write.ts'
+import {
+  isRefusal,
+  OUTCOME_PROBLEMS,
+  type Problem,
+  type Refusal,
+  type Reply,
+  refuse,
+} from '../../../../framework/http/reply.ts'
+import type { RouteOf } from '../../../../framework/http/route.ts'
+import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
+import { latin1 } from '../../../../shared/os/buffers.ts'
+import { callerIdOf } from '../../../shared/caller-id.ts'
+import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
+import { replyOf, sendOrStream } from '../fsm-replies.ts'
+import { callerOfClient, keyOfModule } from '../fsm-route.ts'
+import type { Answer } from '../requests.ts'
+import type { Holder } from '../shares/shares.ts'
+import { Bodies } from './bodies.ts'
+import {
+  ANSWER_HEADER,
+  type BatchAnswer,
+  type ForwardedHead,
+  firstLine,
+  LEADER_PATH,
+} from './leader-protocol.ts'
+import { Parked } from './parked.ts'
+import { askHere, type Visitors } from './visitors.ts'
+
+/** Room for the longest list of commands, and for the requests that precede it in its batch. */
+const BODY_BYTES_MAX = VISITOR_LIMITS.commandsBytes + 2 ** 21
+/** A longer response to a request of a batch is parked. */
+const BATCHED_BYTES_MAX = 32 * 1024
+/** How often a node that has lost the leadership shows that it still works on a batch. Its sender would give up otherwise. */
+const SIGN_OF_LIFE_MS = 500
+
+export const AGENTS_ONLY = refuse(403, 'NOT_A_MEMBER', 'this path is for the agents of the cluster')
+const VOTERS_ONLY = refuse(403, 'NOT_A_VOTER', 'only a voter may send the commands of a route')
+const BAD_HEAD = refuse(400, 'BAD_BODY', 'the first line of the body does not describe a request')
+
+interface Context {
+  readonly api: Api
+  readonly exchange: Exchange<IncomingMessage>
+  readonly outgoing: ServerResponse
+  readonly visitors: Visitors
+  readonly parked: Parked
+}
+
+export const LEADER_ROUTE: RouteOf<{ readonly visitors: Visitors }> = {
+  name: 'machine-requests',
+  // The handler checks the sender.
+  permission: 'open',
+  needsKeys: true,
+  method: 'POST',
+  path: new RegExp(`^${LEADER_PATH}$`),
+  doc: null,
+  bodyBytesMax: BODY_BYTES_MAX,
+  bind({ service, off }) {
+    const bodies = new Bodies()
+    const parked = new Parked()
+    return {
+      async stream(api, exchange, outgoing) {
+        const { incoming } = exchange
+        if (off !== null || !isFromAgent(api, incoming)) return AGENTS_ONLY
+        // The module and the caller are named in the body, so the sending hosts take turns.
+        const sender = { module: '', caller: incoming.socket.remoteAddress ?? '' }
+        const body = await bodies.read(incoming, sender, BODY_BYTES_MAX)
+        if (isRefusal(body)) return body
+        outgoing.setHeader(ANSWER_HEADER, '1')
+        return serve({ api, exchange, outgoing, visitors: service.visitors, parked }, body)
+      },
+    }
+  },
+}
+
+export function isFromAgent({ peers }: Api, incoming: IncomingMessage): boolean {
+  const { socket, headers } = incoming
+  if (cameThroughGateway(incoming)) return false
+  if ((peers.edgeOf(socket) ?? peers.peerOf(socket)) !== null) return true
+  if (peers.authenticates) return peers.hostOf(socket)?.role === 'replica'
+  // Without authentication between agents, these senders could pose as a node on the Raft port anyway. Visitors of a site that
+  // proxies to this port could not, and `X-Forwarded-For` gives them away.
+  return (peers.insecure || isLocal(socket)) && headers['x-forwarded-for'] === undefined
+}
+
+/** Where agents do not authenticate each other, every sender could act as a voter on the Raft port. */
+function isFromVoter({ peers }: Api, { socket }: IncomingMessage): boolean {
+  if (peers.edgeOf(socket) !== null) return false
+  return !peers.authenticates || peers.peerOf(socket) !== null
+}
+
+async function serve(context: Context, bytes: Buffer): Promise<Reply | Refusal | null> {
+  const { api, exchange, outgoing, parked } = context
+  const end = bytes.indexOf('\n')
+  const line = parsedOrNull(() => firstLine.parse(JSON.parse(bytes.toString('utf8', 0, end))))
+  if (line === null) return BAD_HEAD
+  const body = latin1(bytes.subarray(end + 1))
+  if ('requests' in line) return serveBatch(context, line, body)
+  const answer =
+    'parked' in line
+      ? (parked.take(line.parked) ?? OUTCOME_PROBLEMS.unknown)
+      : await ask(context, line, body).answer
+  return sendOrStream(replyOf(api, exchange.incoming, answer), outgoing)
+}
+
+function serveBatch(
+  context: Context,
+  { requests, ended }: Extract<z.output<typeof firstLine>, { requests: unknown }>,
+  bodies: string,
+): null {
+  const { api, exchange, outgoing, visitors, parked } = context
+  if (isFromVoter(api, exchange.incoming)) for (const route of ended) visitors.forgetRoute(route)
+  // Each request listens for the end of the connection.
+  outgoing.setMaxListeners(0)
+  const ready: BatchAnswer[] = []
+  let unanswered = requests.length
+  const flush = (): void => {
+    const line = `${JSON.stringify(ready.splice(0))}\n`
+    if (unanswered === 0) outgoing.end(line)
+    else outgoing.write(line)
+  }
+  if (unanswered === 0) flush()
+  const signs = setInterval(() => {
+    if (unanswered > 0 && api.node.status().role !== 'leader') outgoing.write('[]\n')
+  }, SIGN_OF_LIFE_MS)
+  finished(outgoing, () => clearInterval(signs))
+  let end = 0
+  for (const [at, { bytes, ...head }] of requests.entries()) {
+    end += bytes
+    const { answer, holder } = ask(context, head, bodies.slice(end - bytes, end))
+    void answer.then(given => {
+      unanswered--
+      if (ready.push(batchAnswerOf(at, given, response => parked.add(response, holder))) === 1)
+        process.nextTick(flush)
+    })
+  }
+  return null
+}
+
+function batchAnswerOf(
+  at: number,
+  answer: Answer,
+  park: (response: Exclude<Answer, Problem>) => string | null,
+): BatchAnswer {
+  if ('code' in answer) return { at, problem: answer }
+  const { status, headers, body, index, hasWritten } = answer
+  if (body !== null && body.length <= BATCHED_BYTES_MAX)
+    return { at, status, headers, body, index, hasWritten }
+  const parked = park(answer)
+  if (parked !== null) return { at, parked }
+  return { at, problem: OUTCOME_PROBLEMS[hasWritten ? 'unknown' : 'overloaded'] }
+}
+
+function ask(
+  { api, exchange, outgoing, visitors }: Context,
+  { name, caller, ...head }: ForwardedHead,
+  body: string,
+): { readonly holder: Holder; readonly answer: Promise<Answer> } {
+  const isVisitor = caller.site !== null
+  const request = Object.assign(head, {
+    body,
+    author: isVisitor ? head.author : accessorOf(exchange),
+    mayWrite: true,
+    followsLeader: true,
+    caller: isVisitor ? { ...caller, token: null } : callerOfClient(exchange),
+  })
+  const holder = { module: name, caller: callerIdOf(request) }
+  const denial = () => (isVisitor ? null : checkWriteAll(exchange, keyOfModule(name)))
+  const denied = head.route && !isFromVoter(api, exchange.incoming) ? VOTERS_ONLY : denial()
+  if (denied !== null) return { holder, answer: Promise.resolve({ ...denied, retryable: false }) }
+  if (api.node.status().role !== 'leader')
+    return { holder, answer: Promise.resolve(OUTCOME_PROBLEMS['not-leader']) }
+  const patience = patienceOf(exchange)
+  const client = { kind: 'write', holder, patience, mayRead: () => denial() === null } as const
+  const asking = { request, client, outgoing, token: null }
+  return { holder, answer: visitors.withinShare(name, asking, module => askHere(module, asking)) }
+}

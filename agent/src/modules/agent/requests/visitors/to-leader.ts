@@ -1,0 +1,198 @@
+/**
+ * Sends one request for a module to the leader's agent, where `leader-route.ts` takes it. The leader runs `authenticate` and the
+ * route, so an edge can do no more than a visitor. Once all members run 1.7, `batches.ts` sends the requests instead.
+ */
+
+import type { IncomingMessage } from 'node:http'
+import { PassThrough } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import type { Api } from '../../../../framework/http/exchange.ts'
+import { OUTCOME_PROBLEMS, type Problem } from '../../../../framework/http/reply.ts'
+import type { AgentAddress } from '../../../../framework/platform/agent-client.ts'
+import { isEventStream } from '../../../../shared/lib/event-stream.ts'
+import { endWithWorker, WORKER_HEADER } from '../../../../shared/nginx/old-workers.ts'
+import { RequestFailed, readResponse } from '../../../../shared/os/http-request.ts'
+import { HOP_BY_HOP } from '../../../../store/http/hop-by-hop.ts'
+import type { NewRequest, ResponseHeaders } from '../../../shared/protocol.ts'
+import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
+import { UNAVAILABLE } from '../../../shared/visitor-problems.ts'
+import type { Answer, Client } from '../requests.ts'
+import { holdWhileOpen, Shares } from '../shares/shares.ts'
+import { headerOf } from '../streams/event-source.ts'
+import { ANSWER_HEADER, LEADER_PATH } from './leader-protocol.ts'
+
+/** A longer response is streamed. */
+const COLLECTED_BYTES_MAX = 2 ** 20
+const CHECK_MS = 500
+/** A node that has handed its leadership over still answers its last requests. It may be silent for so long. */
+const REPLACED_MS = 2_000
+
+export interface Forwarded {
+  readonly name: string
+  readonly request: NewRequest
+  readonly client: Client
+  /** The secret of a client of the store. The leader checks it again. */
+  readonly token: string | null
+}
+
+interface Post {
+  /** The first line of the body: see leader-protocol.ts. */
+  readonly line: object
+  /** One character for each byte. */
+  readonly body: string
+  readonly token: string | null
+  /** A client still waits. */
+  isWanted(): boolean
+  /** True once the client has got the head of a streamed response. The time limit then no longer applies. */
+  hasAnswer?(): boolean
+  /** @param onHeard call it for each sign that the other agent still works on the request */
+  read(incoming: IncomingMessage, onHeard: () => void): Promise<void>
+}
+
+export class LeaderLink {
+  readonly #streams = new Shares(VISITOR_LIMITS.leaderStreams)
+
+  /** Resolves with the head of the response. The answer is 421 if nothing has left this host. */
+  send(api: Api, leader: AgentAddress, forwarded: Forwarded): Promise<Answer> {
+    const content = { line: headOf(forwarded), body: forwarded.request.body }
+    return this.#ask(api, leader, forwarded, content)
+  }
+
+  /** Fetches a response that the leader has kept: see parked.ts. Its request has run, so a failure becomes 504. */
+  async fetchParked(
+    api: Api,
+    leader: AgentAddress,
+    forwarded: Forwarded,
+    parked: string,
+  ): Promise<Answer> {
+    const answer = await this.#ask(api, leader, forwarded, { line: { parked }, body: '' })
+    return 'code' in answer ? OUTCOME_PROBLEMS.unknown : answer
+  }
+
+  #ask(
+    api: Api,
+    leader: AgentAddress,
+    forwarded: Forwarded,
+    content: Pick<Post, 'line' | 'body'>,
+  ): Promise<Answer> {
+    return new Promise(resolve => {
+      let hasAnswer = false
+      const onAnswer = (answer: Answer): void => {
+        hasAnswer = true
+        resolve(answer)
+      }
+      void postToLeader(api, leader, {
+        ...content,
+        token: forwarded.token,
+        isWanted: () => !forwarded.client.patience.connection.destroyed,
+        hasAnswer: () => hasAnswer,
+        read: incoming => this.#read(incoming, forwarded, onAnswer),
+      }).then(failure => failure && resolve(failure))
+    })
+  }
+
+  async #read(
+    incoming: IncomingMessage,
+    { request, client }: Forwarded,
+    answer: (answer: Answer) => void,
+  ): Promise<void> {
+    const { statusCode: status = 0, headers: received } = incoming
+    const isKept = ([name]: [string, unknown]) =>
+      !HOP_BY_HOP.includes(name) && name !== ANSWER_HEADER
+    const headers = Object.fromEntries(Object.entries(received).filter(isKept)) as ResponseHeaders
+    const index = Number(received['x-raft-index'] ?? 0)
+    const head = { id: 0, kind: 'response', status, headers, index, hasWritten: true } as const
+    if (
+      received['transfer-encoding'] === undefined &&
+      Number(received['content-length'] ?? 0) <= COLLECTED_BYTES_MAX
+    ) {
+      const { body } = await readResponse(incoming, COLLECTED_BYTES_MAX)
+      const isRefused = received[ANSWER_HEADER] === undefined && status !== 413
+      return answer(
+        isRefused ? UNAVAILABLE : { ...head, body: body.toString('latin1'), stream: null },
+      )
+    }
+    const stream = new PassThrough()
+    const share = holdWhileOpen(stream, [this.#streams], client.holder)
+    if (share === null) {
+      incoming.destroy()
+      return answer(OUTCOME_PROBLEMS.unknown)
+    }
+    share.onLoss(() => stream.destroy())
+    const worker = { headers: { [WORKER_HEADER]: headerOf(request, WORKER_HEADER) } }
+    if (isEventStream(headers['content-type']))
+      endWithWorker(worker, stream, () => endEarly(incoming, stream))
+    answer({ ...head, body: null, stream })
+    await pipeline(incoming, stream)
+  }
+}
+
+/** Ends `stream` in good order, and then the leader's response that has fed it. */
+function endEarly(incoming: IncomingMessage, stream: PassThrough): void {
+  incoming.unpipe(stream)
+  stream.end().once('close', () => incoming.destroy())
+}
+
+/** What the leader's agent gets of a request, besides its body. */
+export function headOf({ name, request }: Forwarded): object {
+  const { method, path, search, idempotencyKey, author, caller, route } = request
+  // The id of nginx's worker means nothing on another host.
+  const headers = request.headers.filter(
+    (_, at, all) => all[at - (at % 2)]?.toLowerCase() !== WORKER_HEADER,
+  )
+  return { name, method, path, search, headers, idempotencyKey, author, caller, route }
+}
+
+/** Resolves with null when `read` has ended. Otherwise the problem is 421 if nothing has left this host, or else 504. */
+export async function postToLeader(
+  api: Api,
+  leader: AgentAddress,
+  post: Post,
+): Promise<Problem | null> {
+  const { line, body, token, read } = post
+  const late = new AbortController()
+  const { timer, onHeard } = whenLate(api, leader, post, () => late.abort())
+  const sent = {
+    method: 'POST',
+    path: LEADER_PATH,
+    headers: token === null ? {} : { 'X-Consul-Token': token },
+    maxHeaderSize: VISITOR_LIMITS.headBytes,
+    signal: late.signal,
+    isForClient: true as const,
+    read: (incoming: IncomingMessage) => read(incoming, onHeard),
+  }
+  const parts = [Buffer.from(`${JSON.stringify(line)}\n`), Buffer.from(body, 'latin1')]
+  try {
+    await api.peers.send(leader, sent, Buffer.concat(parts))
+    return null
+  } catch (error) {
+    const isUnsent = error instanceof RequestFailed && !error.wasConnected
+    return OUTCOME_PROBLEMS[isUnsent ? 'not-leader' : 'unknown']
+  } finally {
+    clearInterval(timer)
+  }
+}
+
+/**
+ * Calls `giveUp` at the time limit, when the node has been replaced as the leader and is silent, or when no client waits any more.
+ * So a leader that hangs holds up no request for long. The closed connection also tells the leader that the clients have left.
+ */
+function whenLate(
+  { node }: Api,
+  { id }: AgentAddress,
+  { isWanted, hasAnswer }: Post,
+  giveUp: () => void,
+): { readonly timer: NodeJS.Timeout; onHeard(): void } {
+  let leftMs: number = VISITOR_LIMITS.leaderResponseMs
+  let silentMs = 0
+  const timer = setInterval(() => {
+    if (hasAnswer?.()) return
+    leftMs -= CHECK_MS
+    if (silentMs > 0 || (node.status().leader ?? id) !== id) silentMs += CHECK_MS
+    if (leftMs <= 0 || silentMs > REPLACED_MS || !isWanted()) giveUp()
+  }, CHECK_MS)
+  const onHeard = (): void => {
+    silentMs = 0
+  }
+  return { timer, onHeard }
+}

@@ -1,0 +1,229 @@
+/**
+ * Serves the visitors of sites that name a module.
+ *
+ *     a site's nginx ─► server.ts ─► visit.ts ─► this file ─► ../requests.ts ─► the module's process
+ *                       own socket   the caller      │ a write, or a read that has to move
+ *                                                    └─► batches.ts ─► │ leader-route.ts ─► ../requests.ts
+ *
+ * Visitors never pass the store's HTTP server, so they meet neither its tokens nor its limits.
+ *
+ * What must never happen:
+ * - A visitor chooses their address or user, reaches a module that does not check `public`, or learns of a node (replies.ts).
+ * - A request without an `Idempotency-Key` is sent again although it may have been applied.
+ */
+import { setTimeout as pause } from 'node:timers/promises'
+import type { Api } from '../../../../framework/http/exchange.ts'
+import { READ_ONLY } from '../../../../framework/http/leader-forwarding.ts'
+import { consistencyProblem } from '../../../../framework/http/read-write.ts'
+import { OUTCOME_PROBLEMS, type Problem } from '../../../../framework/http/reply.ts'
+import type { MemberStatus, NodeStatus } from '../../../../framework/store-api/node-api.ts'
+import { featureLevelOf } from '../../../../shared/lib/releases.ts'
+import type { ModuleState } from '../../../../shared/model/visitors.ts'
+import { asLogIndex } from '../../../../store/raft/types.ts'
+import { continuesRoute, type NewRequest } from '../../../shared/protocol.ts'
+import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
+import { UNAVAILABLE } from '../../../shared/visitor-problems.ts'
+import type { Module } from '../../module.ts'
+import type { Modules } from '../../modules.ts'
+import { type Answer, type Client, weightOf } from '../requests.ts'
+import { Shares } from '../shares/shares.ts'
+import { Slots } from '../shares/slots.ts'
+import { LeaderBatches } from './batches.ts'
+import type { EndedRoute } from './leader-protocol.ts'
+import { BUSY } from './replies.ts'
+import { LeaderLink } from './to-leader.ts'
+import { Unfinished } from './unfinished.ts'
+import type { Visit } from './visit.ts'
+
+const RETRY_MS = 50
+/** How long the response to a write waits for this node to apply it. */
+const APPLY_MS = 1_000
+
+/** A request, and who waits for its answer. */
+export interface Asking {
+  readonly request: NewRequest
+  readonly client: Client
+  /** Emits `close` if the client leaves. */
+  readonly outgoing: NodeJS.EventEmitter | null
+  /** The secret of a client of the store. */
+  readonly token: string | null
+}
+
+/** What the visitors of one module use. */
+interface Usage {
+  readonly budget: Shares
+  /** The requests that are at the leader. */
+  readonly forwarded: Slots
+}
+
+export class Visitors {
+  readonly unfinished = new Unfinished()
+  readonly #modules: Modules
+  readonly #usage = new WeakMap<Module, Usage>()
+  readonly #link = new LeaderLink()
+  readonly #batches = new LeaderBatches(this.#link)
+
+  constructor(modules: Modules) {
+    this.#modules = modules
+  }
+
+  /** Whether requests would have to wait for a module. */
+  get isStarting(): boolean {
+    const starts = ({ module }: { module: Module }) => module.state === 'starting'
+    return !this.#modules.isReadable || this.#modules.deployed().some(starts)
+  }
+
+  /** For the health of sites. */
+  states(hasLeader: boolean): Map<string, ModuleState> | null {
+    if (!this.#modules.isReadable) return null
+    const stateOf = (module: Module): ModuleState => {
+      if (module.running() === null) return module.state
+      if (!module.isPublic) return 'private'
+      return hasLeader ? 'running' : 'no-leader'
+    }
+    const states = this.#modules
+      .deployed()
+      .map(({ module }) => [module.records.name, stateOf(module)] as const)
+    return new Map(states)
+  }
+
+  serve(api: Api, { name, consistency, isAccess }: Visit, asking: Asking): Promise<Answer> {
+    return this.withinShare(name, asking, async module => {
+      const early = consistency && (await consistencyProblem(api, consistency))
+      return early ?? this.ask(api, module, asking, !isAccess)
+    })
+  }
+
+  /**
+   * Runs a read here, unless it moves, and a write on the leader.
+   * @param awaitsCopy the answer waits until this node has its writes, since a page that reads next expects to see them
+   */
+  async ask(api: Api, module: Module, asking: Asking, awaitsCopy = true): Promise<Answer> {
+    const own = asking.client.kind === 'read' ? await askHere(module, asking) : null
+    const isServed = own !== null && own !== OUTCOME_PROBLEMS['not-leader']
+    const answer = isServed ? own : await this.askLeader(api, module, asking)
+    if ('index' in answer && awaitsCopy && (!isServed || answer.hasWritten))
+      await api.node.waitApplied(asLogIndex(answer.index), APPLY_MS)
+    return answer
+  }
+
+  async withinShare(
+    name: string,
+    asking: Asking,
+    ask: (module: Module) => Promise<Answer>,
+  ): Promise<Answer> {
+    const module = this.#modules.get(name)
+    if (module === null) return UNAVAILABLE
+    const { budget } = this.#usageOf(module)
+    const share = budget.take(asking.client.holder, weightOf(asking.request, asking.client))
+    if (share === null) return BUSY
+    this.unfinished.requests++
+    try {
+      return this.unfinished.addBodyOf(await ask(module))
+    } finally {
+      this.unfinished.requests--
+      share.release()
+    }
+  }
+
+  /** Runs the request on the node that leads, which may be this one. Waits through an election. */
+  async askLeader(api: Api, module: Module, asking: Asking): Promise<Answer> {
+    if (api.refusesWrites)
+      return { ...READ_ONLY, detail: 'this server accepts no changes', retryable: false }
+    const { request, client } = asking
+    const end = performance.now() + VISITOR_LIMITS.leaderWaitMs
+    const isWanted = (): boolean => performance.now() < end && !client.patience.connection.destroyed
+    let isInDoubt = false
+    do {
+      const answer =
+        api.node.status().role === 'leader'
+          ? await askHere(module, asking)
+          : await this.#inTurn(module, asking, async () =>
+              isWanted() ? this.#forward(api, module, asking) : BUSY,
+            )
+      if (isProblem(answer, OUTCOME_PROBLEMS.unknown) && request.idempotencyKey !== null)
+        isInDoubt = true
+      else if (isInDoubt && (answer.status === 503 || answer.status === 507)) break
+      else if (!isProblem(answer, OUTCOME_PROBLEMS['not-leader'])) return answer
+      await pause(RETRY_MS)
+    } while (isWanted() && !api.closing.aborted)
+    return OUTCOME_PROBLEMS[isInDoubt ? 'unknown' : 'no-leader']
+  }
+
+  /** Tells the leader that a deployment need not wait for this route any more. */
+  routeEnded(api: Api, route: EndedRoute): void {
+    const to = otherLeader(api.node.status())
+    if (to === undefined) this.forgetRoute(route)
+    else this.#batches.routeEnded(api, to, route)
+  }
+
+  forgetRoute({ name, id }: EndedRoute): void {
+    this.#modules.get(name)?.requests.openRoutes.delete(id)
+  }
+
+  async #forward(
+    api: Api,
+    { records }: Module,
+    { request, client, token }: Asking,
+  ): Promise<Answer> {
+    const status = api.node.status()
+    const to = otherLeader(status)
+    if (to === undefined) return OUTCOME_PROBLEMS['not-leader']
+    const link = status.featureLevel >= featureLevelOf('1.7') ? this.#batches : this.#link
+    return link.send(api, to, { name: records.name, request, client, token })
+  }
+
+  #inTurn(
+    module: Module,
+    { client: { holder }, request }: Asking,
+    forward: () => Promise<Answer>,
+  ): Promise<Answer> {
+    // A route that has written needs no slot, or there would be a deadlock: a deployment waits for that route, and the requests
+    // that hold the slots wait for the deployment.
+    if (continuesRoute(request)) return forward()
+    const { forwarded } = this.#usageOf(module)
+    forwarded.limit = Math.ceil(VISITOR_LIMITS.leaderRequests / (this.#modules.count || 1))
+    return forwarded.run(holder, forward)
+  }
+
+  #usageOf(module: Module): Usage {
+    const known = this.#usage.get(module)
+    if (known !== undefined) return known
+    const { requestsBytes, leaderRequests } = VISITOR_LIMITS
+    const usage = {
+      // The limit and its reserve add up to 32 MiB, the limit in ../requests.ts. So visitors never take the reserve that is on
+      // top of that.
+      budget: new Shares(requestsBytes, requestsBytes / 3),
+      forwarded: new Slots(leaderRequests, leaderRequests / 2),
+    }
+    this.#usage.set(module, usage)
+    return usage
+  }
+}
+
+function otherLeader({ id, leader, members }: NodeStatus): MemberStatus | undefined {
+  return members.find(member => member.id === leader && member.id !== id)
+}
+
+/**
+ * Compares the code too, because a route may respond with a 421 or 504 of its own. That is a final response, and must cause no
+ * retry.
+ */
+function isProblem(answer: Answer, { status, code }: Problem): boolean {
+  if (answer.status !== status) return false
+  return 'code' in answer ? answer.code === code : answer.body?.includes(`"${code}"`) === true
+}
+
+export function askHere(
+  { requests }: Module,
+  { request, client, outgoing }: Asking,
+): Promise<Answer> {
+  return new Promise(resolve => {
+    const onClose = (): void => onLeft()
+    outgoing?.on('close', onClose)
+    const onLeft = requests.add(request, client, answer => {
+      outgoing?.off('close', onClose)
+      resolve(answer)
+    })
+  })
+}

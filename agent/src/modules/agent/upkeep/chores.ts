@@ -1,0 +1,25 @@
+/** The part of upkeep.ts that depends on where the module keeps its state. */
+import type { Problem } from '../../../framework/http/reply.ts'
+import type { Agent } from '../../../store/features/feature.ts'
+import type { ModuleProcess } from '../processes/module-process.ts'
+import type { Current, ModuleRecords } from '../records.ts'
+
+export interface UpkeepOptions extends Pick<Agent, 'node' | 'clientNode' | 'clock'> {
+  readonly records: ModuleRecords
+  current(): Current | null
+  /** The process of the current deployment, if it has its state. */
+  running(): ModuleProcess | null
+}
+
+/** One object serves one version. */
+export interface Chores {
+  /** Why no command may run. `backlog`: too many batches have followed the snapshot. */
+  refusal(current: Current): Problem | 'backlog' | null
+  isDue(current: Current): boolean
+  /** Does what is due. */
+  run(current: Current, process: ModuleProcess): Promise<void>
+  /** From now on, what should be stored before the agent stops is due. @returns whether anything is left of that */
+  prepareStop?(current: Current): boolean
+  /** The stored snapshot with this id has not helped a node that differs. */
+  askForSnapshot?(insteadOf: string): void
+}

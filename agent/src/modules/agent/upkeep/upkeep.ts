@@ -1,0 +1,113 @@
+/** Runs what the leader does for a deployed state machine besides commands, such as snapshots, and tries again after a failure. */
+
+import { OUTCOME_PROBLEMS, type Problem } from '../../../framework/http/reply.ts'
+import { WriteFailed } from '../../../framework/platform/records.ts'
+import { NotServing } from '../../../framework/store-api/node-api.ts'
+import { messageOf } from '../../../shared/lib/error-message.ts'
+import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
+import { fullProblem } from '../../shared/fsm-problems.ts'
+import { ProcessGone } from '../processes/module-process.ts'
+import { type Current, Overtaken } from '../records.ts'
+import type { Chores, UpkeepOptions } from './chores.ts'
+import { DatabaseChores } from './database-chores.ts'
+import { MemoryChores } from './memory-chores.ts'
+
+const RETRY = { MS_MIN: 5_000, MS_MAX: 300_000 }
+
+export class Upkeep {
+  /** Why the last snapshot has failed; null if it has not. */
+  failure: string | null = null
+  readonly #inTurn = oneAtATime()
+  /** The number of calls of `exclusively` that wait for their turn. */
+  #waiting = 0
+  readonly #options: UpkeepOptions
+  #isBusy = false
+  #chores: Chores
+  #retryMs = RETRY.MS_MIN
+  /** The monotonic time of the next attempt. */
+  #notBefore = 0
+
+  constructor(options: UpkeepOptions) {
+    this.#options = options
+    this.#chores = new MemoryChores(options)
+  }
+
+  /** For a new version. */
+  reset(): void {
+    this.failure = null
+    this.#retryMs = RETRY.MS_MIN
+    this.#notBefore = 0
+    this.#chores = this.#options.current()?.head.database
+      ? new DatabaseChores(this.#options, () => this.#waiting > 0)
+      : new MemoryChores(this.#options)
+  }
+
+  /** Runs a deployment, or anything else that takes a claim. */
+  exclusively<Result>(act: () => Promise<Result>): Promise<Result> {
+    this.#waiting++
+    return this.#inTurn(() => {
+      this.#waiting--
+      return act()
+    })
+  }
+
+  askForSnapshot(insteadOf: string): void {
+    this.#chores.askForSnapshot?.(insteadOf)
+  }
+
+  /** As in `Chores`. */
+  prepareStop(): boolean {
+    const current = this.#options.current()
+    if (current === null || this.failure !== null) return false
+    this.#notBefore = 0
+    return this.#chores.prepareStop?.(current) ?? false
+  }
+
+  /** Why no command may run. */
+  refusal(current: Current): Problem | null {
+    const refusal = this.#chores.refusal(current)
+    if (refusal !== 'backlog') return refusal
+    if (this.failure === null) return OUTCOME_PROBLEMS.overloaded
+    return fullProblem('snapshots fail, and the commands since the last one have reached the limit')
+  }
+
+  /** Starts what is due. Call it on the leader. */
+  run(): void {
+    if (this.#isBusy || this.#due() === null) return
+    this.#isBusy = true
+    void this.exclusively(async () => {
+      await this.#do().catch(error => this.#onError(error))
+      this.#isBusy = false
+    })
+  }
+
+  /** Null if nothing is due. */
+  #due(): Current | null {
+    const current = this.#options.current()
+    if (current === null || this.#options.clock.now() < this.#notBefore) return null
+    return this.#chores.isDue(current) ? current : null
+  }
+
+  async #do(): Promise<void> {
+    const process = this.#options.running()
+    const current = this.#due()
+    if (current === null || process === null) return
+    await this.#chores.run(current, process)
+    this.failure = null
+    this.#retryMs = RETRY.MS_MIN
+  }
+
+  /**
+   * A change of leader, or a process that ends during other work, is only retried. Any other error becomes `failure`, which
+   * `status` shows.
+   */
+  #onError(error: unknown): void {
+    const isPassing =
+      [WriteFailed, Overtaken, NotServing].some(kind => error instanceof kind) ||
+      (error instanceof ProcessGone && error.part !== 'snapshot')
+    this.#notBefore = this.#options.clock.now() + (isPassing ? RETRY.MS_MIN : this.#retryMs)
+    if (isPassing) return
+    this.failure = messageOf(error)
+    this.#retryMs = Math.min(RETRY.MS_MAX, 2 * this.#retryMs)
+  }
+}

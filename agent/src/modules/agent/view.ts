@@ -1,0 +1,57 @@
+/** What the agent tells a module's process with each message. */
+import type { NodeStatus } from '../../framework/store-api/node-api.ts'
+import { featureLevelOf } from '../../shared/lib/releases.ts'
+import { clusterClock } from '../../shared/os/cluster-clock.ts'
+import type { Agent } from '../../store/features/feature.ts'
+import type { DatabaseView, Place } from '../shared/database-protocol.ts'
+import type { View } from '../shared/protocol.ts'
+import type { Current } from './records.ts'
+import { indexBaseOf } from './writer.ts'
+
+/** @param place where the process may have the file of the database */
+export function viewOf(
+  current: Current | null,
+  { node }: Pick<Agent, 'node'>,
+  flags: Pick<View, 'isRetired' | 'mayRun' | 'openRoutes'>,
+  place: Place | null,
+): View {
+  const status = node.status()
+  const { id, term, leader, appliedIndex, stalenessMs, featureLevel, members, edge } = status
+  const leaders = members.filter(member => member.id === leader)
+  const database = current && place && databaseViewOf(current, place)
+  return {
+    sequence: current?.head.sequence ?? 0,
+    marked: current?.head.mark.sequence ?? 0,
+    snapshot: current?.snapshot.id ?? '',
+    indexBase: indexBaseOf(status),
+    ...flags,
+    sendsCommands: sendsCommands(status),
+    ...(database && { database }),
+    clock: clusterClock.share(),
+    node: {
+      id,
+      term,
+      leader,
+      appliedIndex,
+      stalenessMs,
+      featureLevel,
+      members: leaders.map(member => ({ id: member.id, address: member.address })),
+      ...(edge && { edge: { parent: edge.parent } }),
+    },
+  }
+}
+
+/** A route may call private commands, so only voters send them. Edges and replicas pass the whole request on. */
+export function sendsCommands({ id, members, edge, featureLevel }: NodeStatus): boolean {
+  const isVoter = !edge && members.some(member => member.id === id && member.role === 'voter')
+  return isVoter && featureLevel >= featureLevelOf('1.7')
+}
+
+function databaseViewOf({ head, deployment }: Current, place: Place): DatabaseView | undefined {
+  const usage = {
+    commands: head.commands,
+    bytes: head.mark.stateBytes,
+    bytesMax: deployment.stateBytesMax,
+  }
+  return head.database && { ...head.database, ...place, ...usage }
+}

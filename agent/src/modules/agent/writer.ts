@@ -1,0 +1,106 @@
+/** Stores the batches that a module's process has run (rule F1), and decides whether the process may run commands now. */
+
+import { OUTCOME_PROBLEMS, outcomeProblem, type Problem } from '../../framework/http/reply.ts'
+import { hasLevelSoon } from '../../framework/platform/feature-level.ts'
+import { commit, WriteFailed } from '../../framework/platform/records.ts'
+import { restoredIndex } from '../../framework/platform/restored.ts'
+import type { NodeStatus, Patience } from '../../framework/store-api/node-api.ts'
+import { featureLevelOf } from '../../shared/lib/releases.ts'
+import type { Agent } from '../../store/features/feature.ts'
+import type { Appended, NewBatch } from '../shared/protocol.ts'
+import { type Current, commitAt, type ModuleRecords } from './records.ts'
+import { type BatchUpload, storeBatchParts } from './upkeep/stored-parts.ts'
+
+const INDEX_BASE_LEVEL = featureLevelOf('1.6')
+/** An honest process stores one batch at a time, but those of ended processes may still be under way. */
+const APPENDS_MAX = 4
+
+/** As in `View`. A restore leaves a gap in the indexes of the log, and so in those of commands. */
+export function indexBaseOf(status: NodeStatus): number {
+  return status.featureLevel >= INDEX_BASE_LEVEL ? restoredIndex(status) : 0
+}
+
+export class Writer {
+  readonly #node: Agent['clientNode']
+  readonly #records: ModuleRecords
+  /** The term in which the log has last taken a write of this node; null after it has refused one. */
+  #provenTerm: number | null = null
+  #appends = 0
+
+  constructor(node: Agent['clientNode'], records: ModuleRecords) {
+    this.#node = node
+    this.#records = records
+  }
+
+  /**
+   * This node leads, and has committed an entry in this term, so a batch will probably be stored. Commands run only then, because
+   * the process must undo a batch that is refused. Safety does not depend on this, but on the compare-and-set of the head.
+   */
+  get isProven(): boolean {
+    const { role, term } = this.#node.status()
+    return role === 'leader' && term === this.#provenTerm
+  }
+
+  /**
+   * Makes `isProven` true by committing an entry that changes nothing, or returns why that has failed. So a command waits for a
+   * leader, and is refused, exactly like the write of a key.
+   */
+  async prove(patience: Patience | undefined): Promise<Problem | null> {
+    if (this.isProven) return null
+    const node = {
+      propose: (command: Uint8Array) => this.#node.propose(command, null, patience),
+    }
+    try {
+      await commit(node, [this.#records.head.check({ id: '', index: 0 })])
+      const status = this.#node.status()
+      // A restored cluster begins with one member, at a low feature level. Until it rises, `indexBaseOf` is 0, and indexes
+      // would repeat.
+      if (restoredIndex(status) > 0 && status.members.length === 1)
+        await hasLevelSoon(this.#node, INDEX_BASE_LEVEL)
+      this.#provenTerm = status.term
+      return null
+    } catch (error) {
+      if (!(error instanceof WriteFailed)) throw error
+      const { outcome } = error
+      return outcome.kind === 'unknown' ? OUTCOME_PROBLEMS['no-leader'] : outcomeProblem(outcome)
+    }
+  }
+
+  /** @param current null if the process belongs to another deployment */
+  async append(
+    current: Current | null,
+    batch: NewBatch,
+    partOf: BatchUpload['partOf'],
+  ): Promise<Appended> {
+    if (current?.head.sequence !== batch.after || this.#appends >= APPENDS_MAX) return 'refused'
+    this.#appends++
+    try {
+      return await this.#store(current, batch, partOf)
+    } finally {
+      this.#appends--
+    }
+  }
+
+  async #store(
+    current: Current,
+    batch: NewBatch,
+    partOf: BatchUpload['partOf'],
+  ): Promise<Appended> {
+    const upload = { node: this.#node, records: this.#records, partOf }
+    // Stored parts have no effect until the head names their batch. So after any failure here, the batch is certainly not stored.
+    const partBytes = await storeBatchParts(upload, current, batch).catch(() => null)
+    if (partBytes === null) {
+      this.#provenTerm = null
+      return 'refused'
+    }
+    try {
+      return (
+        (await commitAt(this.#node, this.#records.append(current, batch, partBytes))) ?? 'refused'
+      )
+    } catch (error) {
+      if (!(error instanceof WriteFailed)) throw error
+      this.#provenTerm = null
+      return error.outcome.kind === 'unknown' ? 'unknown' : 'refused'
+    }
+  }
+}

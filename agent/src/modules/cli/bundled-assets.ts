@@ -1,0 +1,57 @@
+/** Reads the folder of a module's `assets` for its bundle. */
+import { isUtf8 } from 'node:buffer'
+import { existsSync, readFileSync, realpathSync, statSync } from 'node:fs'
+import { dirname, join, relative, sep } from 'node:path'
+import { firstLines } from '../../cli/changes.ts'
+import { failure } from '../../cli/command-error.ts'
+import { type AssetFile, listAssets } from '../../machine/database/asset-files.ts'
+import { messageOf } from '../../shared/lib/error-message.ts'
+import type { BundledAsset } from '../../shared/model/machines.ts'
+
+const SKIPPED_SHOWN_MAX = 5
+
+export interface FoundAssets {
+  /** The folder, seen from the module's file. */
+  readonly folder: string
+  readonly files: readonly AssetFile[]
+  readonly warnings: readonly string[]
+}
+
+/**
+ * Reads no file yet, since the folder may be far too large.
+ * @param folders those that the sources name. @param entry the real path of the module's file
+ */
+export function findAssets(folders: readonly string[], entry: string): FoundAssets {
+  const [folder, other] = folders
+  if (folder === undefined) return { folder: '', files: [], warnings: [] }
+  if (other !== undefined)
+    throw failure(`a module has one folder of assets, but its sources name ${folder} and ${other}`)
+  const subject = `the folder of the assets, ${folder},`
+  if (!existsSync(folder)) throw failure(`${subject} does not exist; build the page first`)
+  if (!statSync(folder).isDirectory()) throw failure(`${subject} is a file; name its folder`)
+  if (entry.startsWith(join(realpathSync(folder), sep)))
+    throw failure(`${subject} contains the module, and would publish it; give the page a folder`)
+  const { files, skipped } = reading(() => listAssets(folder))
+  if (files.length === 0) throw failure(`${subject} has no file to serve; build the page first`)
+  const warnings = skipped.map(reason => `assets: ${reason}, and is not deployed`)
+  return {
+    folder: relative(dirname(entry), folder),
+    files,
+    warnings: firstLines(warnings, SKIPPED_SHOWN_MAX),
+  }
+}
+
+export function readAsset({ name, path }: AssetFile): BundledAsset {
+  const bytes = reading(() => readFileSync(path))
+  // gzip packs text much better than its base64.
+  const encoding = isUtf8(bytes) ? 'utf8' : 'base64'
+  return { name, encoding, content: bytes.toString(encoding) }
+}
+
+function reading<Value>(read: () => Value): Value {
+  try {
+    return read()
+  } catch (error) {
+    throw failure(`cannot read the assets: ${messageOf(error)}`)
+  }
+}

@@ -1,0 +1,230 @@
+/** `raft-nginx machine deploy`: sends the bundle, and waits until the nodes run it. */
+
+import { basename } from 'node:path'
+import { askTerminal, mayAsk, type YesOption } from '../../cli/ask.ts'
+import { countOf, did, reportChange } from '../../cli/changes.ts'
+import { jsonRequest } from '../../cli/client.ts'
+import { CommandError, EXIT, failure, usageError } from '../../cli/command-error.ts'
+import { type Context, joinLines } from '../../cli/context.ts'
+import { needsUpgrade } from '../../framework/platform/feature-level.ts'
+import { waitFor } from '../../framework/platform/wait.ts'
+import { JSON_UNREAD } from '../../machine/database/json-import.ts'
+import { sizeText } from '../../shared/lib/size-text.ts'
+import { namesText } from '../../shared/model/gateways/progress-text.ts'
+import { WHOLE_DATABASE_MS } from '../../shared/model/machine-data.ts'
+import {
+  DATA_EXISTS,
+  type Deployed,
+  type DeployRequest,
+  MACHINES_PATH,
+  type MachineList,
+  MIGRATED_TO,
+  NEW_FIELDS,
+  partOfField,
+  STATE_MIB,
+} from '../../shared/model/machines.ts'
+import { mayMeanNewerField } from '../../shared/model/upgrade-messages.ts'
+import { readEnvFile } from './env-file.ts'
+import { askAgent, fetchMachines, type ListedMachine } from './requests.ts'
+import { errorText, STATE_TEXTS, sandboxLines } from './show.ts'
+import { upload } from './upload.ts'
+
+interface DeployOptions extends YesOption {
+  readonly envFile?: string | false
+  readonly from?: string
+  readonly migratedTo?: string
+  readonly maxState?: number
+  readonly replay?: true
+  readonly force?: true
+}
+
+type NodeGroup = ListedMachine['nodes'][number]
+
+/** What the leader may need to try the code with a large state. */
+const TRIAL_MS = 150_000
+/** What a node may need to fetch and restore a large state. */
+const START_MS = 60_000
+/** A slow node loads an imported database at this rate. */
+const LOADED_BYTES_PER_MS = 5_000
+/** A node on which the new version has failed gets this long to recover. */
+const RECOVERY_MS = 5_000
+const POLL_MS = 100
+
+export async function deploy(
+  context: Context,
+  file: string,
+  { maxState, replay, force, from, migratedTo, yes, envFile }: DeployOptions,
+): Promise<void> {
+  checkMigratedTo(migratedTo, from)
+  const env = typeof envFile === 'string' ? await readEnvFile(envFile) : {}
+  const { packedBundle } = await import('./bundle.ts')
+  const { packed, code, warnings } = await packedBundle(file)
+  context.checks.warn(warnings)
+  // The long waits are only for a cluster that responds.
+  await fetchMachines(context)
+  const request: DeployRequest = {
+    file: basename(file),
+    bundle: packed.toString('base64'),
+    ...(maxState !== undefined && { maxStateMib: maxState }),
+    ...(envFile !== undefined && { env }),
+    ...(replay && { replay }),
+    ...(force && { force }),
+    ...(from !== undefined && (await importFields(context, from, code, yes === true))),
+    ...(migratedTo !== undefined && { migratedTo }),
+    ...(context.preview && { dryRun: true }),
+  }
+  const isLarge = (maxState ?? 0) > STATE_MIB.max
+  const deployed = await sendDeployment(context, request).catch(async (error: unknown) => {
+    explainOlderLeader(request, error)
+    // Only the leader can tell whether the module has a database, and so which maximum applies.
+    if (error instanceof CommandError && error.code === 'BAD_BODY' && isLarge)
+      throw usageError(`--max-state ${maxState}: ${error.message}`)
+    await agreeToReplace(context, error)
+    return sendDeployment(context, { ...request, replace: true })
+  })
+  context.checks.warn(deployed.warnings)
+  const summary = [changeText(context, deployed, request)]
+  if (deployed.takenAsDone) summary.push(`taken as done: ${deployed.takenAsDone}`)
+  if (deployed.secrets || envFile === false)
+    summary.push(`secrets: ${deployed.secrets?.join(', ') ?? 'none'}`)
+  if (!context.preview) summary.push(await confirm(context, deployed))
+  reportChange(context, { summary, json: deployed })
+}
+
+function checkMigratedTo(migratedTo: string | undefined, from: string | undefined): void {
+  if (migratedTo !== undefined && from === undefined) throw usageError('--migrated-to needs --from')
+  if (migratedTo === '') throw usageError('--migrated-to needs the name or position of a migration')
+}
+
+/** Uploads the file of `--from`. @param code the module's bundled code */
+async function importFields(
+  context: Context,
+  file: string,
+  code: string,
+  replace: boolean,
+): Promise<Pick<DeployRequest, 'from' | 'replace' | 'requireRead'>> {
+  const { id, isJson } = await upload(context, file)
+  const { mayReadJson } = await import('./json-readers.ts')
+  const requireRead = isJson && !mayReadJson(code)
+  return { from: id, replace, ...(requireRead && { requireRead }) }
+}
+
+/** @throws if a node before 1.7 has refused a field of the request or of the definition */
+function explainOlderLeader({ migratedTo, requireRead }: DeployRequest, error: unknown): void {
+  if (!(error instanceof CommandError)) return
+  const field = NEW_FIELDS.find(each =>
+    error.message.includes(`"${each}" is unknown; the fields are name, migrations`),
+  )
+  if (field !== undefined) throw failure(needsUpgrade(partOfField(field)))
+  if (error.code !== 'BAD_BODY' || !mayMeanNewerField(error.message)) return
+  if (migratedTo !== undefined) throw failure(needsUpgrade(MIGRATED_TO))
+  if (requireRead) throw failure(JSON_UNREAD)
+}
+
+/** Returns when the leader has stored it. @throws CommandError */
+export function sendDeployment(
+  context: Context,
+  request: DeployRequest,
+  signal?: AbortSignal,
+): Promise<Deployed> {
+  const waitMs = request.from === undefined ? TRIAL_MS : WHOLE_DATABASE_MS
+  const timeoutMs = Math.max(context.client.timeoutMs, waitMs)
+  const client = context.client.with({ mayWrite: true, timeoutMs })
+  return askAgent(
+    { client },
+    { ...jsonRequest('POST', MACHINES_PATH, request), ...(signal && { signal }) },
+  )
+}
+
+/** @throws unless the deployment was refused because it replaces data, and the operator agrees to that */
+async function agreeToReplace(context: Context, error: unknown): Promise<void> {
+  if (!(error instanceof CommandError) || error.code !== DATA_EXISTS) throw error
+  if (!mayAsk(context, {}))
+    throw new CommandError(EXIT.failed, `${error.message}; to replace the data, add --yes`, {
+      status: 409,
+      code: DATA_EXISTS,
+    })
+  await askTerminal(context, `${error.message}.\nReplace the data on all nodes?`, {})
+}
+
+function changeText(context: Context, deployed: Deployed, { file, from }: DeployRequest): string {
+  const { name, version, isChanged, stateBytes, samples, migrations } = deployed
+  if (!isChanged) return `unchanged: version ${version} of ${name} has this code already`
+  const kept = version > 1 ? `; it takes over ${sizeText(stateBytes)} of state` : ''
+  const replaced = version > 1 ? ', in place of the present data' : ''
+  const state = from ? `; it starts from ${sizeText(stateBytes)} of imported data${replaced}` : kept
+  const migrated = migrations ? `; ${countOf(migrations, 'new migration')}` : ''
+  const tried = samples > 0 ? `; tried with ${countOf(samples, 'sample')}` : ''
+  return `${did(context, 'deploy')} ${file} as version ${version} of ${name}${state}${migrated}${tried}`
+}
+
+/**
+ * @returns the line that says where the version runs
+ * @throws CommandError unless it runs on all nodes that respond and allow it
+ */
+async function confirm(context: Context, deployed: Deployed): Promise<string> {
+  const { name, version } = deployed
+  const read = (): Promise<MachineList | null> =>
+    fetchMachines(context).catch((error: unknown) => {
+      if (error instanceof CommandError) return null
+      throw error
+    })
+  const machineIn = (list: MachineList | null): ListedMachine | undefined =>
+    list?.machines.find(each => each.name === name)
+  const list = await waitFor({
+    first: await read(),
+    read,
+    waitMs: each => patienceMs(machineIn(each), version),
+    pollMs: POLL_MS,
+  })
+  const machine = machineIn(list)
+  const stored = `version ${version} of ${name} is stored`
+  if (list === null || machine === undefined)
+    throw unconfirmed([`${stored}, but no node reports it; see "raft-nginx machine show"`])
+  context.checks.warn(sandboxLines(machine))
+  context.checks.warn(absenceWarnings(machine, list.silent))
+  const behind = groupsBehind(machine, version)
+  if (behind.length > 0) {
+    const reasons = behind.flatMap(group => reasonLines(machine, group))
+    throw unconfirmed([`${stored}, but does not run on all nodes:`, ...reasons])
+  }
+  const running = machine.nodes.flatMap(({ nodes, state }) => (state === 'running' ? nodes : []))
+  return `runs on ${countOf(running.length, 'node')}, at /fsm/${name}/`
+}
+
+function patienceMs(machine: ListedMachine | undefined, version: number): number {
+  if (machine === undefined) return START_MS
+  const behind = groupsBehind(machine, version)
+  if (behind.length === 0) return 0
+  const isStarting = behind.some(group => group.state === 'starting' || group.version < version)
+  return isStarting ? Math.max(START_MS, machine.stateBytes / LOADED_BYTES_PER_MS) : RECOVERY_MS
+}
+
+/** A later version counts too: somebody else has deployed it meanwhile. */
+function groupsBehind({ nodes }: ListedMachine, version: number): NodeGroup[] {
+  return nodes
+    .filter(({ state }) => state !== 'not-allowed')
+    .filter(group => !['running', 'no-secrets'].includes(group.state) || group.version < version)
+}
+
+function reasonLines(machine: ListedMachine, { nodes, version, state }: NodeGroup): string[] {
+  const reason = state === 'running' ? `still runs version ${version}` : STATE_TEXTS[state]
+  const last = machine.errors.findLast(error => error.nodes.some(node => nodes.includes(node)))
+  const hasFailed = state === 'down' || state === 'differs'
+  return [`${namesText(nodes)}: ${reason}`, ...(hasFailed && last ? [`  ${errorText(last)}`] : [])]
+}
+
+function absenceWarnings(machine: ListedMachine, silent: readonly string[]): string[] {
+  const warnings: string[] = []
+  if (silent.length > 0)
+    warnings.push(`${namesText(silent)}: no response; the new version starts there later`)
+  for (const reason of ['not-allowed', 'no-secrets'] as const) {
+    const absent = machine.nodes.flatMap(({ nodes, state }) => (state === reason ? nodes : []))
+    if (absent.length > 0) warnings.push(`${namesText(absent)}: ${STATE_TEXTS[reason]}`)
+  }
+  return warnings
+}
+
+function unconfirmed(lines: readonly string[]): CommandError {
+  return new CommandError(EXIT.unsettled, joinLines(lines), null)
+}

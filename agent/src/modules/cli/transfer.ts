@@ -1,0 +1,46 @@
+/** What the commands that move a module's data share. */
+import { Agent } from 'node:http'
+import { answerError, jsonRequest, parseBody } from '../../cli/client.ts'
+import { failure } from '../../cli/command-error.ts'
+import type { Context } from '../../cli/context.ts'
+import { sizeText } from '../../shared/lib/size-text.ts'
+
+/** For a node to copy or take a large file. */
+export const TRANSFER_MS = 180_000
+const PROGRESS_MS = 5_000
+
+type Post = <Result>(path: string, body: object) => Promise<Result>
+
+/** None of these requests changes the cluster's data, so a preview may send them too. They throw `CommandError`. */
+export function dataRequests(context: Context, waitMs: number, signal?: AbortSignal): Post {
+  const timeoutMs = Math.max(context.client.timeoutMs, waitMs)
+  // For each new local connection, the agent would search the host's sockets for its user.
+  const connections = new Agent({ keepAlive: true })
+  const endpoints = context.client.endpoints.map(endpoint => ({ ...endpoint, connections }))
+  // One client for all of them, so that they go to one node.
+  const client = context.client.with({ endpoints, mayWrite: true, timeoutMs })
+  return async (path, body) => {
+    const request = { ...jsonRequest('POST', path, body), repeatable: true }
+    const answer = await client.send(signal ? { ...request, signal } : request)
+    if (answer.status === 404)
+      throw failure(
+        'this needs raft-nginx 1.6 on all members; "raft-nginx status" shows their versions',
+      )
+    if (answer.status >= 300) throw answerError(answer)
+    return parseBody(answer)
+  }
+}
+
+/** Returns a function that now and then says on standard error how many bytes are done. @param verb such as `sent` */
+export function progressOf(
+  { stderr }: Context,
+  verb: string,
+  total: number,
+): (done: number) => void {
+  let shownAt = performance.now()
+  return done => {
+    if (performance.now() < shownAt + PROGRESS_MS) return
+    shownAt = performance.now()
+    stderr.write(`${verb} ${sizeText(done)} of ${sizeText(total)}\n`)
+  }
+}

@@ -1,0 +1,73 @@
+/** Sends the file of `machine deploy --from` to the leader. */
+import { statSync } from 'node:fs'
+import { mkdtemp, open, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
+import { crc32 } from 'node:zlib'
+import { failure } from '../../cli/command-error.ts'
+import type { Context } from '../../cli/context.ts'
+import { messageOf } from '../../shared/lib/error-message.ts'
+import { sizeText } from '../../shared/lib/size-text.ts'
+import { CHUNK_BYTES, MACHINE_UPLOAD_PATH } from '../../shared/model/machine-data.ts'
+import { DATABASE_MIB } from '../../shared/model/machines.ts'
+import { codeOf } from '../../shared/os/files.ts'
+import { DATA_FILE } from '../shared/database-formats.ts'
+import { copySource, emptyDatabase, SOURCE_ERRORS } from './import-source.ts'
+import { dataRequests, progressOf, TRANSFER_MS } from './transfer.ts'
+
+/** The leader needs a while for more than this. */
+const LARGE_BYTES = 32 * 2 ** 20
+
+/** @throws CommandError */
+export async function upload(
+  context: Context,
+  file: string,
+): Promise<{ readonly id: string; readonly isJson: boolean }> {
+  const { content, bytes, isJson } = await normalized(file)
+  const post = dataRequests(context, TRANSFER_MS)
+  const showProgress = progressOf(context, 'sent', bytes)
+  let id: string | undefined
+  let offset = 0
+  for await (const data of content) {
+    const chunk = { id, offset, data: data.toString('base64'), crc32: crc32(data) }
+    id = (await post<{ id: string }>(MACHINE_UPLOAD_PATH, chunk)).id
+    offset += data.length
+    showProgress(offset)
+  }
+  if (bytes > LARGE_BYTES) context.stderr.write(`sent ${sizeText(bytes)}; waiting for the leader\n`)
+  return { id: id as string, isJson }
+}
+
+/** Like `upload`, for a database without tables. @returns its id */
+export async function uploadEmpty(context: Context): Promise<string> {
+  const data = emptyDatabase()
+  const chunk = { offset: 0, data: data.toString('base64'), crc32: crc32(data) }
+  const post = dataRequests(context, TRANSFER_MS)
+  return (await post<{ id: string }>(MACHINE_UPLOAD_PATH, chunk)).id
+}
+
+/** A consistent copy, also of a database that is in use. It has no name, so nothing is left if the upload is interrupted. */
+async function normalized(
+  file: string,
+): Promise<{ content: AsyncIterable<Buffer>; bytes: number; isJson: boolean }> {
+  const directory = await mkdtemp(join(tmpdir(), 'raft-nginx-upload-'))
+  const copy = join(directory, DATA_FILE)
+  try {
+    const { isJson } = copySource(resolve(file), copy)
+    const bytes = statSync(copy).size
+    if (bytes > DATABASE_MIB.file * 2 ** 20)
+      throw new Error(`it has ${sizeText(bytes)}; the limit is ${DATABASE_MIB.file} MiB`)
+    return {
+      content: (await open(copy)).createReadStream({ highWaterMark: CHUNK_BYTES }),
+      bytes,
+      isJson,
+    }
+  } catch (error) {
+    const hint =
+      codeOf(error) === 'SQLITE_FULL' ? `; its copy needs room in ${tmpdir()}, or set TMPDIR` : ''
+    const cause = SOURCE_ERRORS[codeOf(error) ?? ''] ?? messageOf(error)
+    throw failure(`--from ${file}: ${cause}${hint}`)
+  } finally {
+    await rm(directory, { recursive: true, force: true })
+  }
+}

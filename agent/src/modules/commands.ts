@@ -1,0 +1,147 @@
+/**
+ * `raft-nginx machine`: deploys, shows and removes the users' own state machines.
+ *
+ *     FILE ─► cli/bundle.ts ─► POST: the leader tries the code, and stores it ─► cli/deploy.ts waits for the nodes
+ *
+ * The command never runs the user's code. It learns the module's name from the leader.
+ */
+
+import { InvalidArgumentError } from 'commander'
+import { askTerminal, YES_OPTION, type YesOption } from '../cli/ask.ts'
+import { did, reportChange, stateBefore } from '../cli/changes.ts'
+import { answerError } from '../cli/client.ts'
+import type { Command } from '../cli/command.ts'
+import type { Context } from '../cli/context.ts'
+import type { DevelopModule } from '../host/agent-commands.ts'
+import { sizeText } from '../shared/lib/size-text.ts'
+import { namesText } from '../shared/model/gateways/progress-text.ts'
+import { KEPT, LOG_LINES } from '../shared/model/machine-logs.ts'
+import { DATABASE_MIB, MACHINES_PATH, STATE_MIB } from '../shared/model/machines.ts'
+import { exportData, query } from './cli/data.ts'
+import { deploy } from './cli/deploy.ts'
+import { logs, parseLines } from './cli/logs.ts'
+import { fetchMachines, requireMachine } from './cli/requests.ts'
+import { show } from './cli/show.ts'
+
+const LOGS_EPILOGUE = `
+Each agent keeps up to ${KEPT.console.lines} console lines and ${KEPT.error.lines} errors of a module in memory.
+With --follow, --json prints one entry on each line.`
+
+export const developModule: DevelopModule = async (...args) =>
+  (await import('./cli/dev/dev.ts')).develop(...args)
+
+export function addMachineCommands(program: Command): void {
+  const group = program
+    .command('machine')
+    .description('run your own replicated state machines, beside keys and sites')
+  group
+    .command('deploy')
+    .description(
+      'bundle a module with its imports, and run it on all nodes under /fsm/NAME/. A new version takes over the state',
+    )
+    .argument('<file>', 'TypeScript or JavaScript')
+    .option(
+      '--max-state <mib>',
+      `limit for the size of its database, up to ${DATABASE_MIB.max}, or of its state in memory, up to ${STATE_MIB.max} (default: as before, at first ${DATABASE_MIB.default} or ${STATE_MIB.default})`,
+      parseMib,
+    )
+    .option(
+      '--replay',
+      'if the running version cannot take a snapshot: start from the last one, and run the commands after it with the new code',
+    )
+    .option(
+      '--force',
+      'go on although a snapshot seems incomplete, --replay gives other results, or a migration function was edited',
+    )
+    .option(
+      '--env-file <file>',
+      'replace its secrets by these lines of NAME=VALUE (default: they stay)',
+    )
+    .option('--no-env-file', 'delete its secrets')
+    .option('--from <file>', 'start from the data of an export or another SQLite file')
+    .option(
+      '--migrated-to <migration>',
+      'the last migration that the file of --from has had: the name of its file or subfolder, or its position from 1. Only later ones run',
+    )
+    .option('--yes', 'let --from replace existing data without asking')
+    .optionAlias('--dry-run', '--preview')
+    .examples('raft-nginx machine deploy seats.ts', 'raft-nginx machine deploy seats.ts --preview')
+    .writes(deploy)
+  group
+    .command('show')
+    .alias('list')
+    .description('show version, size, nodes, the last errors and the last lines of console.log')
+    .argument('[name]', 'default: all')
+    .examples('raft-nginx machine show seats')
+    .reads(show)
+  group
+    .command('logs')
+    .description('show its console lines and errors from all nodes, with handlers and stacks')
+    .argument('<name>', 'as in "machine show"')
+    .option('-n, --lines <count>', 'how many of the newest', parseLines, LOG_LINES.default)
+    .option('-f, --follow', 'go on with new lines, until Ctrl-C')
+    .addHelpText('after', LOGS_EPILOGUE)
+    .examples('raft-nginx machine logs seats --follow')
+    .reads(logs)
+  group
+    .command('query')
+    .description("run a SELECT on a state machine's database")
+    .argument('<name>', 'as in "machine show"')
+    .argument('<sql>', 'one statement that only reads')
+    .examples("raft-nginx machine query seats 'SELECT count(*) FROM seats'")
+    .reads(query)
+  group
+    .command('export')
+    .description(
+      'save a consistent copy of its database as a SQLite file, or of a state in memory as JSON',
+    )
+    .argument('<name>', 'as in "machine show"')
+    .argument('<file>', 'must not exist yet')
+    .examples('raft-nginx machine export seats seats.db')
+    .reads(exportData)
+  group
+    .command('remove')
+    .description('stop a state machine, and delete its code and its state')
+    .argument('<name>', 'as in "machine show"')
+    .option(...YES_OPTION)
+    .examples('raft-nginx machine remove seats')
+    .writes(remove)
+}
+
+function parseMib(text: string): number {
+  const mib = Number(text)
+  if (/^[0-9]+$/.test(text) && mib >= 1 && mib <= DATABASE_MIB.max) return mib
+  throw new InvalidArgumentError(
+    `It must be a whole number of MiB from 1 to ${STATE_MIB.max}, or to ${DATABASE_MIB.max} for a database.`,
+  )
+}
+
+/** Modules work without the sites, so this never fails, not even in a preview. */
+async function warnOfSites(context: Context, name: string): Promise<void> {
+  type SiteList = { sites?: { name: string; machines?: string[] }[] }
+  const list = await stateBefore({ ...context, preview: false }, ({ client }) =>
+    client.get<SiteList>('/v1/sites'),
+  )
+  const sites = (list?.sites ?? []).filter(site => site.machines?.includes(name))
+  if (sites.length === 0) return
+  context.checks.warn([
+    `without the state machine ${name}, the visitors of ${namesText(sites.map(site => site.name))} get errors. Change that by "site set" or "site remove"`,
+  ])
+}
+
+async function remove(context: Context, name: string, options: YesOption): Promise<void> {
+  const { version, stateBytes } = requireMachine(await fetchMachines(context), name)
+  await warnOfSites(context, name)
+  const question = `Remove the state machine ${name}? Its state is deleted on all nodes.`
+  await askTerminal(context, question, options)
+  if (!context.preview) {
+    const path = `${MACHINES_PATH}/${name}`
+    const answer = await context.client.send({ method: 'DELETE', path, repeatable: true })
+    // 404: an attempt whose response was lost has removed it.
+    if (answer.status >= 300 && answer.status !== 404) throw answerError(answer)
+  }
+  const summary = [
+    `${did(context, 'remove')} the state machine ${name}, version ${version}, and its state of ${sizeText(stateBytes)}`,
+  ]
+  reportChange(context, { summary, json: { name } })
+}

@@ -1,0 +1,120 @@
+/** The agent, as a module's process sees it. */
+
+import type { Channel } from '../../store/children/channel.ts'
+import { connectByPipe } from '../../store/children/parent.ts'
+import type {
+  AgentEnd,
+  Appended,
+  NewBatch,
+  NewResult,
+  ProcessEnd,
+  Report,
+  StateSource,
+  View,
+} from '../shared/protocol.ts'
+import { type Findings, NO_FINDINGS } from '../shared/protocol.ts'
+import { repairBuiltIns } from './built-ins.ts'
+import { takeCallCounts } from './call-counts.ts'
+import type { ModuleRoutes } from './module-state.ts'
+import { output } from './output.ts'
+import { agentClock } from './real-clocks.ts'
+
+const REPORT_MS = 500
+/**
+ * How often new `console` lines and errors are sent. They cannot be sent as they are written: the time limit could interrupt
+ * that write, and break the channel.
+ */
+const NEWS_MS = 50
+
+export class AgentLink {
+  /** As of the agent's last message. */
+  view!: View
+  /** For the next reports. */
+  timers: Report['timers']
+  readonly call: Channel<AgentEnd, ProcessEnd>['call']
+  readonly tell: Channel<AgentEnd, ProcessEnd>['tell']
+  readonly source: StateSource = {
+    readSnapshot: () => this.call('readSnapshot'),
+    readPart: (snapshot, part) => this.call('readPart', snapshot, part),
+    readBatches: after => this.call('readBatches', after),
+  }
+  #isPublic = false
+  /** Each report has them. */
+  readonly findings: Findings = { ...NO_FINDINGS }
+  #state: Report['state'] = 'starting'
+  /** The calls of `atLength` that are under way. */
+  readonly #works = new Set<{ readonly part: string }>()
+
+  constructor(offers: ProcessEnd) {
+    const channel = connectByPipe<AgentEnd, ProcessEnd>({
+      offers,
+      onError: error => this.end(error),
+      preface: repairBuiltIns,
+      onPreface: (view: View) => {
+        repairBuiltIns()
+        this.view = view
+        agentClock.adopt(view.clock)
+      },
+    })
+    this.call = channel.call
+    this.tell = channel.tell.bind(channel)
+    setInterval(() => this.report(takeCallCounts()), REPORT_MS)
+    setInterval(() => output.hasNews && this.report(), NEWS_MS)
+  }
+
+  append(batch: NewBatch): Promise<Appended> {
+    return this.call('append', batch)
+  }
+
+  push(results: readonly NewResult[]): Promise<number> {
+    return this.call('push', results)
+  }
+
+  enter(state: Report['state'], routes?: ModuleRoutes): void {
+    if (routes) this.#isPublic = Boolean(routes.public?.length || routes.assets)
+    if (state === this.#state) return
+    this.#state = state
+    this.report()
+  }
+
+  report(calls: Report['calls'] = []): void {
+    this.tell('report', {
+      state: this.#state,
+      isPublic: this.#isPublic,
+      findings: this.findings,
+      timers: this.timers,
+      calls,
+      ...output.take(),
+    })
+  }
+
+  /** Runs what has no time limit of its own. The agent waits longer for it, and blames no request if it ends the process. */
+  async atLength<Result>(
+    part: string,
+    act: () => Result | Promise<Result>,
+    limitMs?: number,
+  ): Promise<Result> {
+    const work = { part }
+    this.#works.add(work)
+    await this.call('working', part, limitMs)
+    output.work = part
+    try {
+      return await act()
+    } finally {
+      this.#works.delete(work)
+      output.work = [...this.#works].at(-1)?.part ?? null
+      if (output.hasNews) this.report()
+      this.tell('working', output.work)
+    }
+  }
+
+  /** This process cannot go on. The agent starts another one. */
+  end(error: unknown): void {
+    if (!output.hasErrors) output.addError('process', error)
+    void this.call('report', {
+      state: this.#state,
+      findings: this.findings,
+      ...output.take(),
+    }).finally(() => process.exit(1))
+  }
+}

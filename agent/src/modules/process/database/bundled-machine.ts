@@ -1,0 +1,40 @@
+/** Joins the definition of a module with a database and what the command has put into the bundle beside its code. */
+import { quote } from '../../../machine/bad-value.ts'
+import type { Env } from '../../../machine/contract/caller.ts'
+import type { AnyDatabaseDefinition } from '../../../machine/database/checks.ts'
+import { DatabaseMachine } from '../../../machine/database/machine.ts'
+import { type Bundle, NEW_FIELDS } from '../../../shared/model/machines.ts'
+import type { Loaded } from '../../shared/protocol.ts'
+
+const NAMES_SHOWN_MAX = 5
+
+export interface BundledMachine {
+  readonly machine: DatabaseMachine
+  /** What a deployment must know. */
+  readonly notes: Pick<Loaded, 'warning' | 'newField'>
+}
+
+/** @throws TypeError for a mistake in the definition */
+export function bundledMachine(
+  definition: AnyDatabaseDefinition,
+  env: Env,
+  { migrationFiles, assets, timerNames = [] }: Bundle,
+): BundledMachine {
+  const contents = assets?.map(
+    ({ name, encoding, content }) => [name, Buffer.from(content, encoding)] as const,
+  )
+  const machine = new DatabaseMachine(
+    definition,
+    env,
+    migrationFiles,
+    contents && new Map(contents),
+  )
+  const unknown = timerNames
+    .filter(({ name }) => machine.kindOf(name) === null)
+    .slice(0, NAMES_SHOWN_MAX)
+    .map(({ name, file }) => `${quote(name)} in ${file}`)
+  const warning = `after names no command or action of this module, and will throw: ${unknown.join(', ')}`
+  // An older node refuses the field even if it is undefined.
+  const newField = NEW_FIELDS.find(field => Object.hasOwn(definition, field)) ?? null
+  return { machine, notes: { warning: unknown.length > 0 ? warning : null, newField } }
+}

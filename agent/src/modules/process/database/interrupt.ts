@@ -1,0 +1,35 @@
+/**
+ * Ends a SQL statement at the time limit, through the extension in interrupt.c. The function that sets its timer is on a
+ * connection of its own. So an author's SQL cannot call the function, and no interrupt can hit the call.
+ */
+import Database from 'better-sqlite3'
+import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
+import { INTERRUPT_EXTENSION } from '../../../shared/os/package-files.ts'
+import type { Interrupt } from '../time-limit.ts'
+
+/** Null if the extension is missing or does not fit this host; undefined until it is first needed. */
+let setTimer: Database.Statement<[number]> | null | undefined
+let target: Database.Database | null = null
+
+export function canInterrupt(): boolean {
+  if (setTimer === undefined)
+    setTimer = parsedOrNull(() => {
+      const control = new Database(':memory:')
+      load(control, 'interrupt_control')
+      return control.prepare<[number]>('SELECT interrupt_after(?)').pluck()
+    })
+  return setTimer !== null
+}
+
+/** Valid until the next call. Null without the extension. */
+export function interruptOf(connection: Database.Database): Interrupt | null {
+  if (!canInterrupt()) return null
+  if (connection !== target) load(connection, 'interrupt_target')
+  target = connection
+  return { after: ms => setTimer?.get(ms), cancel: () => setTimer?.get(0) }
+}
+
+/** The driver's types lack the second parameter. */
+function load(db: { loadExtension(file: string, entry: string): void }, entry: string): void {
+  db.loadExtension(INTERRUPT_EXTENSION, entry)
+}

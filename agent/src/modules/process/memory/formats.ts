@@ -1,0 +1,110 @@
+/** The batches and snapshots of a deployed state machine. Both formats are stored data. */
+import { ByteReader, ByteWriter } from '../../../shared/lib/bytes.ts'
+import { MemoryIdempotencyStore } from '../../../store/engines/idempotency.ts'
+import type { Command } from '../module-state.ts'
+
+const BATCH_FORMAT = 1
+/** Has `indexBase` too. It needs feature level 8. */
+const BASED_BATCH_FORMAT = 2
+/** Has the same fields as format 2, and runs with `keepsKeys`. It needs feature level 9. */
+const KEY_KEEPING_BATCH_FORMAT = 3
+const SNAPSHOT_FORMAT = 1
+/** A snapshot travels in parts of this size, each compressed by itself. */
+export const PART_BYTES = 512 * 1024
+/** If the results for `Idempotency-Key` are larger, the oldest are deleted. It changes results, so it is equal on all nodes. */
+const RESULTS_BYTES_MAX = 32 * 1024 * 1024
+
+/** What `Date` and the sources of random values give to the user's code. */
+export interface Moment {
+  readonly timeMs: number
+  readonly seed: Uint8Array
+  /** As in `View`. Default: 0. */
+  readonly indexBase?: number
+  /** As in `MemoryIdempotencyStore`. Default: false. */
+  readonly keepsKeys?: boolean
+}
+
+/** One without commands is a *mark*. */
+export interface Batch extends Moment {
+  readonly commands: readonly Command[]
+  /** SHA-256 of the results; in a mark, of the state. */
+  readonly hash: Uint8Array
+}
+
+export function encodeBatch({
+  timeMs,
+  seed,
+  indexBase = 0,
+  keepsKeys,
+  hash,
+  commands,
+}: Batch): Uint8Array {
+  const writer = new ByteWriter()
+  if (keepsKeys) writer.u8(KEY_KEEPING_BATCH_FORMAT).f64(indexBase)
+  else if (indexBase === 0) writer.u8(BATCH_FORMAT)
+  else writer.u8(BASED_BATCH_FORMAT).f64(indexBase)
+  writer.f64(timeMs).bytes(seed).bytes(hash)
+  for (const { bytes, idempotency } of commands) {
+    writer.bytes(bytes).ascii(idempotency?.key ?? '')
+    if (idempotency !== null) writer.bytes(idempotency.requestHash)
+  }
+  return writer.view()
+}
+
+/** @throws DecodeError */
+export function decodeBatch(encoded: Uint8Array): Batch {
+  const reader = new ByteReader(plain(encoded))
+  const keepsKeys = encoded[0] === KEY_KEEPING_BATCH_FORMAT
+  const isBased = keepsKeys || encoded[0] === BASED_BATCH_FORMAT
+  if (isBased) reader.u8()
+  else reader.expect(BATCH_FORMAT, 'format of a batch')
+  const indexBase = isBased ? reader.f64() : 0
+  const head = { timeMs: reader.f64(), seed: reader.bytes(), hash: reader.bytes() }
+  const commands: Command[] = []
+  while (reader.remaining > 0) {
+    const bytes = reader.bytes()
+    const key = reader.ascii()
+    commands.push({ bytes, idempotency: key === '' ? null : { key, requestHash: reader.bytes() } })
+  }
+  return { ...head, indexBase, keepsKeys, commands }
+}
+
+/** What belongs to the state besides the user's own. */
+export interface Progress {
+  /** The number of commands so far. With `indexBase`, it is the `index` of the last one. */
+  commands: number
+  /** Of the last command. */
+  timeMs: number
+  readonly results: MemoryIdempotencyStore
+}
+
+export function noProgress(): Progress {
+  const results = new MemoryIdempotencyStore(undefined, RESULTS_BYTES_MAX)
+  return { commands: 0, timeMs: 0, results }
+}
+
+/** @param state what the user's `snapshot` has returned */
+export function encodeSnapshot(progress: Progress, state: Uint8Array): Uint8Array {
+  const writer = new ByteWriter().u8(SNAPSHOT_FORMAT).f64(progress.commands).f64(progress.timeMs)
+  progress.results.writeTo(writer)
+  return writer.bytes(state).view()
+}
+
+/** @throws DecodeError */
+export function decodeSnapshot(encoded: Uint8Array): { progress: Progress; state: Uint8Array } {
+  const reader = new ByteReader(plain(encoded))
+  reader.expect(SNAPSHOT_FORMAT, 'format of a snapshot')
+  const progress = {
+    commands: reader.f64(),
+    timeMs: reader.f64(),
+    results: MemoryIdempotencyStore.readFrom(reader, RESULTS_BYTES_MAX),
+  }
+  const state = reader.bytes().slice()
+  reader.end()
+  return { progress, state }
+}
+
+/** `slice` of a `Buffer` does not copy. */
+function plain(bytes: Uint8Array): Uint8Array {
+  return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
+}

@@ -1,0 +1,319 @@
+/** One copy of the state: an instance of the user's code, and how far it has got. It knows nothing of requests. */
+import { createHash, hash } from 'node:crypto'
+import { decode } from '../../../machine/cbor/decode.ts'
+import { applyOrReject } from '../../../machine/contract/commands.ts'
+import { comparedState, NEW_INSTANCE } from '../../../machine/contract/plain-routes.ts'
+import { guardedRun } from '../../../machine/effects.ts'
+import { ByteWriter } from '../../../shared/lib/bytes.ts'
+import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
+import type { Result } from '../../../store/engines/state-machine.ts'
+import type { Snapshot } from '../../shared/protocol.ts'
+import { keepingBuiltIns, type Pollution, repairBuiltIns, takePollution } from '../built-ins.ts'
+import type { Instance } from '../instance.ts'
+import type { Command, ModuleRoutes, Present } from '../module-state.ts'
+import { muted, output } from '../output.ts'
+import { runSlice } from '../time-limit.ts'
+import { CHECKPOINT_BYTES_MAX, Checkpoint, CheckpointBudget } from './checkpoint.ts'
+import { atMoment } from './determinism.ts'
+import {
+  type Batch,
+  decodeSnapshot,
+  encodeSnapshot,
+  type Moment,
+  noProgress,
+  PART_BYTES,
+  type Progress,
+} from './formats.ts'
+import { prototypeAssignments } from './prototype-watch.ts'
+import { watchLosses } from './snapshot-loss.ts'
+import { KeptSnapshot } from './snapshot-parts.ts'
+
+const NO_SEED = new Uint8Array(0)
+const RECENT_COMMANDS = 6
+
+/** The message names the part of the user's code that has failed. */
+export class PartFailed extends Error {
+  override readonly name = 'PartFailed'
+
+  constructor(part: string, cause: unknown) {
+    super(`${part} fails: ${output.textOf(cause)}`)
+    output.addError(part, cause)
+  }
+}
+
+/** What the user's `snapshot` has returned. */
+export interface State {
+  readonly bytes: Uint8Array
+  readonly hash: string
+  /** Says what it has certainly left out. */
+  readonly loss: Error | null
+}
+
+/** All that is needed to build a replica again, without its instance. */
+export interface Remains
+  extends Pick<Replica, 'sequence' | 'index' | 'stateHash' | 'origin' | 'recent'> {
+  readonly checkpoint: Checkpoint
+  readonly progress: Progress
+}
+
+export class Replica implements Present {
+  readonly instance: Instance
+  /** The last stored batch that it has run. */
+  sequence = 0
+  /** The log index of that batch; 0 after a restore. */
+  index = 0
+  /** The hash that the state must have; null if a command has run since the last mark. */
+  stateHash: string | null = null
+  /** The id of the snapshot from which it was restored. */
+  origin = ''
+  /** The last commands that it has run, oldest first. */
+  readonly recent: Uint8Array[] = []
+  /** Its last snapshot was small and complete, so it may have a checkpoint. */
+  isSmall = true
+  checkpoint: Checkpoint | null = null
+  readonly #prototypeChecks = new CheckpointBudget()
+  #progress: Progress = noProgress()
+  /**
+   * Release 1.5.0 stored commands that write into built-in objects, and the results of later commands may depend on those writes.
+   * So the writes are put back while a stored batch is replayed, and undone afterwards.
+   */
+  #pollution: readonly Pollution[] = []
+
+  constructor(instance: Instance) {
+    this.instance = instance
+  }
+
+  get routes(): ModuleRoutes {
+    return this.instance
+  }
+
+  /** The time of a command never falls. */
+  get timeMs(): number {
+    return this.#progress.timeMs
+  }
+
+  get commands(): number {
+    return this.#progress.commands
+  }
+
+  /** Null without a checkpoint. */
+  get remains(): Remains | null {
+    const { checkpoint, sequence, index, stateHash, origin, recent } = this
+    return (
+      checkpoint && {
+        checkpoint,
+        sequence,
+        index,
+        stateHash,
+        origin,
+        recent,
+        progress: this.#progress,
+      }
+    )
+  }
+
+  /** @throws PartFailed */
+  restore(snapshot: Snapshot, encoded: Uint8Array): void {
+    const { progress, state } = decodeSnapshot(encoded)
+    this.#restoreState(state, { timeMs: snapshot.timeMs, seed: Buffer.from(snapshot.id) })
+    this.#progress = progress
+    this.at(snapshot)
+  }
+
+  /** @returns whether the commands since the checkpoint have given the same results. @throws what the user's code throws */
+  revive({ progress, ...fields }: Remains): boolean {
+    const { state, since } = fields.checkpoint
+    this.#restoreState(new Uint8Array(state), { timeMs: progress.timeMs, seed: NO_SEED })
+    this.#progress = progress
+    Object.assign(this, fields)
+    return [...since].every(([moment, commands]) => {
+      const results = repeating(moment, () =>
+        commands.map(({ bytes, index }) => this.#execute(bytes, index, moment)),
+      )
+      return hashOfResults(results).equals(hashOfResults(commands.map(({ result }) => result)))
+    })
+  }
+
+  #restoreState(state: Uint8Array, moment: Moment): void {
+    callPart('restore', moment, () => {
+      const result: unknown = this.instance.machine.restore(state)
+      if (result instanceof Promise) throw new TypeError('restore must not be async')
+    })
+  }
+
+  /** Notes that its state is that of this snapshot. */
+  at(snapshot: Snapshot): this {
+    this.sequence = snapshot.sequence
+    this.stateHash = snapshot.stateHash
+    this.origin = snapshot.id
+    this.isSmall = snapshot.stateBytes <= CHECKPOINT_BYTES_MAX
+    return this
+  }
+
+  /** @throws PartFailed */
+  snapshot(): State {
+    const { machine } = this.instance
+    return callPart('snapshot', { timeMs: this.timeMs, seed: NO_SEED }, () => {
+      const { result: bytes, loss } = watchLosses((): unknown => machine.snapshot())
+      if (!(bytes instanceof Uint8Array))
+        throw new TypeError('snapshot must return bytes, and must not be async')
+      return { bytes, hash: hash('sha256', comparedState(machine, bytes)), loss }
+    })
+  }
+
+  /**
+   * If `snapshot` fails or reaches the time limit, there is no checkpoint, and the next mark reports the error. Only the first
+   * checkpoint is searched for lost data, because that search is slow.
+   */
+  takeCheckpoint(): void {
+    const take = () => runSlice([this.instance.machine], machine => machine.snapshot()).results[0]
+    const { result, loss } = callPart('snapshot', { timeMs: this.timeMs, seed: NO_SEED }, () =>
+      this.checkpoint === null ? watchLosses(take) : { result: take(), loss: null },
+    )
+    this.setCheckpoint(loss === null ? result : null)
+  }
+
+  /** @param state what `snapshot` has just returned */
+  setCheckpoint(state: unknown): void {
+    const fits = state instanceof Uint8Array && state.length <= CHECKPOINT_BYTES_MAX
+    this.isSmall = fits
+    this.checkpoint = fits ? new Checkpoint(state) : null
+  }
+
+  keep(state: State): KeptSnapshot {
+    const encoded = encodeSnapshot(this.#progress, state.bytes)
+    return new KeptSnapshot(encoded, {
+      sequence: this.sequence,
+      commands: this.#progress.commands,
+      parts: Math.ceil(encoded.length / PART_BYTES),
+      bytes: encoded.length,
+      hash: hash('sha256', encoded),
+      stateBytes: state.bytes.length,
+      stateHash: state.hash,
+    })
+  }
+
+  /**
+   * Runs a new command; call it inside `atMoment`.
+   * @throws what the user's code throws. Only `remains` is then of use
+   */
+  apply(command: Command, moment: Moment): Result {
+    const { bytes, idempotency } = command
+    command.onStart?.()
+    // The batch stores the key that is chosen here, so a replay does not search.
+    idempotency?.locate?.(
+      key => this.#progress.results.find(key, moment.timeMs)?.requestHash ?? null,
+    )
+    return this.#once(command, moment, index => {
+      const assignments = prototypeAssignments()
+      const result = keepingBuiltIns(() => this.#execute(bytes, index, moment))
+      if (prototypeAssignments() > assignments) this.#checkPrototypes(bytes)
+      this.checkpoint?.add(moment, { bytes, index, result })
+      return result
+    })
+  }
+
+  /**
+   * The snapshot of a short form throws if an object in the state has got another prototype. If the command's arguments lack the
+   * name `__proto__`, the assignment is probably the author's own, so it is checked only while that costs little.
+   */
+  #checkPrototypes(command: Uint8Array): void {
+    const { machine } = this.instance
+    if (!(NEW_INSTANCE in machine)) return
+    const text = Buffer.from(command).toString('latin1').toLowerCase()
+    if (text.includes('__proto__')) machine.snapshot()
+    else if (this.isSmall) this.#prototypeChecks.spend(() => machine.snapshot())
+  }
+
+  /** Runs all commands of a stored batch, even if one throws. @returns how that differs from their first run */
+  replay(batch: Batch): string | null {
+    const thrown: unknown[] = []
+    const run = (command: Command): Result[] => {
+      try {
+        return [this.#once(command, batch, index => this.#execute(command.bytes, index, batch))]
+      } catch (error) {
+        this.#progress.commands++
+        thrown.push(error)
+        return []
+      }
+    }
+    this.checkpoint = null
+    const results = repeating(batch, () => this.#polluted(() => batch.commands.flatMap(run)))
+    if (thrown.length > 0) return `the replay fails: ${output.textOf(thrown[0])}`
+    if (hashOfResults(results).equals(batch.hash)) return null
+    return 'the replay gives other results than the clients were told'
+  }
+
+  /** For the batch that it has just run, such as `commands 7 to 8 (hold, buy) of 2026-03-01T14:05:00.250Z`. It has no arguments. */
+  nameOf({ commands, timeMs }: Batch): string {
+    const last = this.commands
+    const first = last - commands.length + 1
+    const numbers = first === last ? `command ${last}` : `commands ${first} to ${last}`
+    const calls = NEW_INSTANCE in this.instance.machine ? commands : []
+    const names = new Set(
+      calls.flatMap(({ bytes }) => parsedOrNull(() => Object.keys(decode(bytes))[0]) ?? []),
+    )
+    const listed = names.size === 0 ? '' : ` (${[...names].join(', ')})`
+    return `${numbers}${listed} of ${new Date(timeMs).toISOString()}`
+  }
+
+  #polluted<Value>(act: () => Value): Value {
+    repairBuiltIns()
+    for (const { owner, key, value } of this.#pollution) owner[key] = value
+    try {
+      return act()
+    } finally {
+      this.#pollution = takePollution()
+    }
+  }
+
+  /** If `execute` throws, the progress stays as it was. */
+  #once(
+    { bytes, idempotency }: Command,
+    { timeMs, indexBase = 0, keepsKeys }: Moment,
+    execute: (index: number) => Result,
+  ): Result {
+    const progress = this.#progress
+    const run = (): Result => execute(indexBase + progress.commands + 1)
+    this.stateHash = null
+    const result =
+      idempotency === null ? run() : progress.results.runOnce(idempotency, timeMs, run, keepsKeys)
+    progress.commands++
+    progress.timeMs = timeMs
+    if (this.recent.push(bytes) > RECENT_COMMANDS) this.recent.shift()
+    return result
+  }
+
+  /** The user's code may change or keep the bytes that it gets, and reuse those that it returns, so both are copied. */
+  #execute(bytes: Uint8Array, index: number, { timeMs }: Moment): Result {
+    const result = applyOrReject({ index, timeMs }, context =>
+      this.instance.machine.apply(new Uint8Array(bytes), context),
+    )
+    const hasValue = result.kind === 'done' && result.value !== null
+    return hasValue ? { kind: 'done', value: new Uint8Array(result.value) } : result
+  }
+}
+
+/** Runs commands that no client waits for. They print nothing, and do not use the network. */
+export function repeating<Value>(moment: Moment, act: () => Value): Value {
+  return muted(() => guardedRun('repeated', () => atMoment(moment, act)))
+}
+
+function callPart<Result>(part: string, moment: Moment, act: () => Result): Result {
+  try {
+    return muted(() => atMoment(moment, act))
+  } catch (error) {
+    throw new PartFailed(part, error)
+  }
+}
+
+/** It is stored in each batch, so it never changes. */
+export function hashOfResults(results: readonly Result[]): Buffer {
+  const writer = new ByteWriter()
+  for (const result of results) {
+    if (result.kind === 'rejected') writer.u8(0).ascii(result.code)
+    else if (result.value === null) writer.u8(1)
+    else writer.u8(2).bytes(result.value)
+  }
+  return createHash('sha256').update(writer.view()).digest()
+}

@@ -1,0 +1,141 @@
+/** The process of a deployed state machine, which the agent starts: see ../agent/modules.ts. */
+
+import { gunzipSync } from 'node:zlib'
+import { definitionIn } from '../../machine/database/define.ts'
+import { watchEffects } from '../../machine/effects.ts'
+import { assert } from '../../shared/lib/assert.ts'
+import { WHOLE_DATABASE_MS } from '../../shared/model/machine-data.ts'
+import { codeOf } from '../../shared/os/files.ts'
+import { trustHostRoots } from '../../shared/os/trusted-roots.ts'
+import { ignoredOverrides, refusedOverrides } from '../../store/engines/plugin/short-form.ts'
+import { correctFetchedResponses } from '../shared/fetched-responses.ts'
+import { NOTE_FD } from '../shared/handler-note.ts'
+import { MOVED } from '../shared/hosted-request.ts'
+import { countLateWork, machineHost } from '../shared/machine-host.ts'
+import type { Loaded } from '../shared/protocol.ts'
+import { AgentLink } from './agent-link.ts'
+import { adoptBuiltIns } from './built-ins.ts'
+import { bundledMachine } from './database/bundled-machine.ts'
+import { DatabaseModule } from './database/database-module.ts'
+import { copyDatabase } from './database/new-file.ts'
+import { evaluatorOf, type Instance, type Instantiate, partsOf } from './instance.ts'
+import type { LoadedModule } from './loaded-module.ts'
+import { maskOf, maskWrites } from './mask.ts'
+import { replaceClocksAndRandomness } from './memory/determinism.ts'
+import { MemoryModule } from './memory/memory-module.ts'
+import { watchPrototypes } from './memory/prototype-watch.ts'
+import { PartFailed } from './memory/replica.ts'
+import { output } from './output.ts'
+import { traceEverything, writeNotesTo } from './running-handler.ts'
+import type { Server } from './server.ts'
+
+/** Enough to get through a library to the user's own line. */
+Error.stackTraceLimit = 30
+process.title = 'raft-nginx machine'
+// A terminal sends these to the agent too, which ends this process after its last response.
+for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP']) process.on(signal, () => {})
+process.on('uncaughtException', error => output.addError('a timer or an event', error))
+process.on('unhandledRejection', error => {
+  if (codeOf(error) !== MOVED.problem.code) output.addError('an unhandled promise', error)
+})
+
+let loaded: LoadedModule
+let server: Server
+
+const host = machineHost(() => agent.view.node)
+
+async function load(packed: Uint8Array): Promise<Loaded> {
+  const bundle = JSON.parse(gunzipSync(packed).toString())
+  output.stacks.mapText = bundle.map
+  const evaluate = evaluatorOf(bundle.code)
+  const first = await evaluate(async exports => {
+    const definition = definitionIn(exports)
+    if (definition === null) return partsOf(exports, host)
+    const env = await agent.call('readEnv', definition.name)
+    output.mask = maskOf(env)
+    // These go to the agent's log.
+    if (Object.keys(env).length > 0)
+      for (const stream of [process.stdout, process.stderr]) maskWrites(stream, output.mask)
+    return { database: bundledMachine(definition, env, bundle) }
+  }).catch(error => {
+    throw new PartFailed('loading', error)
+  })
+  adoptBuiltIns()
+  loaded =
+    'database' in first
+      ? new DatabaseModule(agent, first.database)
+      : memoryModuleOf(first, () => evaluate(exports => partsOf(exports, host)))
+  process.title = `raft-nginx machine ${loaded.description.name}`
+  return loaded.description
+}
+
+function memoryModuleOf(instance: Instance, instantiate: Instantiate): MemoryModule {
+  instance.dispose()
+  const { machine, plainRoutes, samples } = instance
+  const description = {
+    name: machine.name,
+    isPlain: plainRoutes !== null,
+    hasDatabase: false,
+    samples: samples.length,
+    refusal: refusedOverrides(machine),
+    warning: ignoredOverrides(machine),
+  }
+  return new MemoryModule(agent, instantiate, description)
+}
+
+function inMemory(): MemoryModule {
+  assert(loaded instanceof MemoryModule, 'this call is for a module in memory')
+  return loaded
+}
+
+function withDatabase(): DatabaseModule {
+  assert(loaded instanceof DatabaseModule, 'this call is for a module with a database')
+  return loaded
+}
+
+const agent: AgentLink = new AgentLink({
+  load: packed => agent.atLength('load', () => load(packed)),
+  follow(snapshot, culprit) {
+    if (culprit === null) traceEverything()
+    server = loaded.follow(snapshot, culprit?.timer)
+    server.runner.wake()
+  },
+  wake() {
+    loaded?.wake?.()
+    server?.wake()
+  },
+  probe: () => server.runner.task(async () => {}),
+  serve(requests) {
+    for (const request of requests) server.serve(request)
+  },
+  clientLeft(...requests) {
+    for (const request of requests) server.clientLeft(request)
+  },
+  freeze: drainMs => server.freeze(drainMs),
+  thaw: () => server.thaw(),
+  countLateWork: async () => countLateWork(),
+
+  tryState: options => inMemory().tryState(options),
+  mark: () => inMemory().mark(),
+  markAndKeep: isDoubted => inMemory().markAndKeep(isDoubted),
+  keep: isThorough => inMemory().keep(isThorough),
+  part: part => inMemory().part(part),
+  accept: () => inMemory().accept(),
+  exportJson: file => inMemory().exportJson(file),
+
+  copyDatabase: from => agent.atLength('copy', () => copyDatabase(agent, from), WHOLE_DATABASE_MS),
+  create: (place, options) => withDatabase().create(place, options),
+  migrate: options => withDatabase().migrate(options),
+  batchPart: part => withDatabase().batchPart(part),
+  fileParts: () => withDatabase().fileParts(),
+  filePart: (part, known) => withDatabase().filePart(part, known),
+  select: sql => withDatabase().select(sql),
+})
+
+writeNotesTo(NOTE_FD)
+output.captureConsole()
+trustHostRoots()
+correctFetchedResponses()
+replaceClocksAndRandomness()
+watchEffects()
+watchPrototypes()

@@ -1,0 +1,17 @@
+/** The clocks that go on while a command runs, for which a module's global ones stand still. */
+import { ClusterClock } from '../../shared/lib/cluster-time.ts'
+import { PROCESS_START_MS } from '../../shared/os/cluster-clock.ts'
+
+/** Monotonic. */
+export const realNow: () => number = performance.now.bind(performance)
+
+/** Each message of the agent sets it. */
+export const agentClock: ClusterClock = new ClusterClock(
+  { now: realNow, wallMs: Date.now },
+  PROCESS_START_MS,
+)
+
+/** The cluster's time, for stamps and timers. It can be earlier than a stored time. */
+export function realTime(): number {
+  return agentClock.ms()
+}

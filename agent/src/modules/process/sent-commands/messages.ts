@@ -1,0 +1,113 @@
+/**
+ * What the process of a voter and that of the leader tell each other about a route's commands. The agents between them pass it
+ * on as the bodies of a request and its response. Both processes run the same version of the module.
+ */
+import { hash } from 'node:crypto'
+import type { Problem } from '../../../framework/http/reply.ts'
+import { Rejection } from '../../../machine/contract/rejection.ts'
+import type { NamedCommand } from '../../../machine/database/inner-calls.ts'
+import { jsonText } from '../../../machine/result.ts'
+import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
+import { receivedError, type SentError, sentError } from '../../../shared/lib/portable-errors.ts'
+import { latin1 } from '../../../shared/os/buffers.ts'
+import { DROPPED_OUTCOME, type NoValue, type Outcome } from '../../shared/hosted-request.ts'
+import type { Thrown } from '../time-limit.ts'
+
+/** A query that the route has run on its node's copy. */
+export interface EarlierQuery {
+  /** As `encodeCall` has made it, in base64. */
+  readonly call: string
+  /** The copy had at least this batch. */
+  readonly sequence: number
+  /** See `digestOf`. */
+  readonly digest: string
+}
+
+export interface CommandList {
+  readonly commands: readonly NamedCommand[]
+  /** How many commands the route has sent before these. */
+  readonly before: number
+  /** The commands run only if these give the same results on the leader. */
+  readonly queries: readonly EarlierQuery[]
+  /** Likewise for the route's `caller.auth`: see `digestOfAuth`. Null if the request can no longer move. */
+  readonly auth: string | null
+}
+
+/** A schema refuses its arguments by a throw, before there is a command. */
+export type ListedOutcome = Outcome | Thrown
+
+export interface ListReply {
+  /** Null: a query or `authenticate` has another result on the leader, so no command has run. */
+  readonly outcomes: readonly ListedOutcome[] | null
+  readonly hasWritten: boolean
+  /** The leader's last batch, which includes these commands. */
+  readonly sequence: number
+}
+
+type SentCause = { readonly rejection: Problem } | { readonly error: SentError }
+/** A number is the length of a result. The results follow the first line, in their order. */
+type SentOutcome =
+  | number
+  | { readonly thrown: SentCause }
+  | (Pick<NoValue, 'problem' | 'isRejection'> & { readonly cause?: SentCause })
+
+/** Stands for the result of a query, or for the code of its error. */
+export function digestOf(result: Uint8Array | string): string {
+  return hash('sha256', result, 'base64')
+}
+
+/** Stands for `caller.auth`. All values that have no JSON, such as circular ones, count as equal. */
+export function digestOfAuth(auth: unknown): string {
+  return digestOf(parsedOrNull(() => jsonText(auth, 'auth')) ?? '')
+}
+
+/** Bodies have one character for each byte. */
+export function encodeList(list: CommandList): string {
+  return latin1(Buffer.from(JSON.stringify(list)))
+}
+
+export function decodeList(body: string): CommandList {
+  return JSON.parse(Buffer.from(body, 'latin1').toString())
+}
+
+export function encodeReply({ outcomes, ...rest }: ListReply): Uint8Array {
+  const head = JSON.stringify({ outcomes: outcomes?.map(sentOutcome) ?? null, ...rest })
+  const results = outcomes?.filter(outcome => outcome instanceof Uint8Array) ?? []
+  return Buffer.concat([Buffer.from(`${head}\n`), ...results])
+}
+
+export function decodeReply(body: string): ListReply {
+  const bytes = Buffer.from(body, 'latin1')
+  let end = bytes.indexOf('\n') + 1
+  const head = JSON.parse(bytes.toString('utf8', 0, end))
+  const received = (outcome: SentOutcome): ListedOutcome => {
+    if (typeof outcome !== 'number') return receivedFailure(outcome)
+    end += outcome
+    return bytes.subarray(end - outcome, end)
+  }
+  return { ...head, outcomes: head.outcomes?.map(received) ?? null }
+}
+
+function sentOutcome(outcome: ListedOutcome): SentOutcome {
+  if (outcome instanceof Uint8Array) return outcome.length
+  if ('thrown' in outcome) return { thrown: sentCause(outcome.thrown) }
+  const { problem, isRejection = false, cause } = outcome
+  return { problem, isRejection, ...(cause !== undefined && { cause: sentCause(cause) }) }
+}
+
+function receivedFailure(outcome: Exclude<SentOutcome, number>): NoValue | Thrown {
+  if ('thrown' in outcome) return { thrown: receivedCause(outcome.thrown) }
+  const { cause, problem } = outcome
+  if (cause !== undefined) return { ...outcome, cause: receivedCause(cause) }
+  return problem.code === DROPPED_OUTCOME.problem.code ? DROPPED_OUTCOME : outcome
+}
+
+function sentCause(cause: unknown): SentCause {
+  return cause instanceof Rejection ? { rejection: cause.problem } : { error: sentError(cause) }
+}
+
+function receivedCause(cause: SentCause): Error {
+  if ('error' in cause) return receivedError(cause.error)
+  const { code, status, detail: message, data } = cause.rejection
+  return new Rejection(code, { status, message, data })
+}

@@ -1,0 +1,222 @@
+/** Serves the requests that the agent passes to the process of a state machine. */
+
+import { setTimeout as pause } from 'node:timers/promises'
+import { OUTCOME_PROBLEMS, type Problem, problemReply } from '../../framework/http/reply.ts'
+import type { PlainRoutes } from '../../machine/contract/plain-routes.ts'
+import { ShortLived } from '../../shared/lib/short-lived.ts'
+import { callerIdOf } from '../shared/caller-id.ts'
+import { NO_ROUTES } from '../shared/fsm-problems.ts'
+import { OpenRoutes } from '../shared/open-routes.ts'
+import type { PassedRequest, PassedResponse, ResponseHeaders } from '../shared/protocol.ts'
+import type { AgentLink } from './agent-link.ts'
+import { countCall, verdictOfStatus } from './call-counts.ts'
+import { authenticated, NOTHING_PUBLIC } from './caller.ts'
+import { Call, type CallContext } from './calls.ts'
+import { serveFetch } from './fetch-routes.ts'
+import type { ModuleRoutes, ModuleState } from './module-state.ts'
+import { output } from './output.ts'
+import { realNow } from './real-clocks.ts'
+import { type NotRun, Runner } from './runner.ts'
+import { runTraced } from './running-handler.ts'
+import { CommandReceiver } from './sent-commands/receiver.ts'
+import { RouteSteps } from './turns/route-steps.ts'
+import { WatchedQueries } from './watching/watched-queries.ts'
+
+/** How long a deployment waits for a route that has written, and streams its response. It may never end. */
+const STREAMS_DRAIN_MS = 2_000
+const DRAIN_POLL_MS = 5
+
+/** The agent gets such a response in one message. */
+const PLAIN_BYTES_MAX = 16 * 1024 * 1024
+
+/** A message takes no further response once it has this size. */
+const MESSAGE_BYTES = 1024 * 1024
+
+export class Server implements CallContext {
+  readonly agent: AgentLink
+  readonly runner: Runner
+  readonly steps: RouteSteps = new RouteSteps()
+  readonly watched: WatchedQueries
+  readonly openRoutes: OpenRoutes<Call> = new OpenRoutes(realNow)
+  /** How many requests have come. */
+  served = 0
+  readonly #calls = new ShortLived<Call>()
+  readonly #receiver: CommandReceiver
+  readonly #responses: PassedResponse[] = []
+  #responseBytes = 0
+  /** Resolves when the agent has read the last full message. */
+  #delivery: Promise<void> = Promise.resolve()
+
+  constructor(agent: AgentLink, state: ModuleState) {
+    this.agent = agent
+    this.runner = new Runner(agent, state)
+    this.#receiver = new CommandReceiver(agent)
+    this.watched = new WatchedQueries(agent, this.runner)
+  }
+
+  /** The view has changed. */
+  wake(): void {
+    this.runner.wake()
+    this.watched.wake()
+  }
+
+  /** Ends the event streams of routes. Their clients reconnect. */
+  endEventStreams(): void {
+    for (const call of this.#calls.values()) call.onEnd?.('state-dropped')
+  }
+
+  serve(request: PassedRequest): void {
+    const call = new Call(this, request)
+    this.#calls.set(request.id, call)
+    this.served++
+    void this.#begin(call).then(() => this.#calls.delete(request.id))
+  }
+
+  clientLeft(request: number): void {
+    this.watched.remove(request)
+    const call = this.#calls.get(request)
+    if (call === undefined) return
+    call.hasClientLeft = true
+    call.onEnd?.('client-left')
+    // A command still runs, so the agent must count it against its caller's share until then.
+    if (!call.isDirectCommand) call.dismiss('gone')
+  }
+
+  /** The responses of one turn of the event loop share a message. */
+  send(response: PassedResponse): void {
+    if (response.kind !== 'response') this.#calls.delete(response.id)
+    else this.#responseBytes += response.body?.length ?? 0
+    if (this.#responses.push(response) === 1)
+      process.nextTick(() => this.steps.round.then(() => this.#flush()))
+    if (this.#responseBytes >= MESSAGE_BYTES) this.#flush()
+  }
+
+  #flush(): void {
+    if (this.#responses.length === 0) return
+    // The report goes first, so that a client who has a response finds its errors and `console` lines in `machine show`.
+    if (output.hasNews) this.agent.report()
+    const responses = this.#responses.splice(0)
+    if (this.#responseBytes < MESSAGE_BYTES) this.agent.tell('respond', responses)
+    else {
+      this.#delivery = this.agent.call('respond', responses)
+      // The runner waits, so that long results are not made faster than the agent reads them.
+      this.runner.task(() => this.#delivery).catch(() => {})
+    }
+    this.#responseBytes = 0
+  }
+
+  /** As in `ProcessEnd`. */
+  async freeze(drainMs: number): Promise<number> {
+    const { runner } = this
+    const start = realNow()
+    const countOpen = (): number => this.openRoutes.count() + this.agent.view.openRoutes
+    const isUnfinished = async (): Promise<boolean> => {
+      await new Promise(setImmediate)
+      const waitedMs = realNow() - start
+      if (countOpen() > 0) return waitedMs < drainMs
+      const isStreaming = ({ isInRoute, hasWritten }: Call): boolean => isInRoute && hasWritten
+      return waitedMs < STREAMS_DRAIN_MS && this.#calls.values().some(isStreaming)
+    }
+    runner.admits = 'continuations'
+    while (await runner.task(isUnfinished)) await pause(DRAIN_POLL_MS)
+    runner.admits = 'none'
+    return runner.task(async () => countOpen())
+  }
+
+  thaw(): void {
+    this.runner.admits = 'all'
+    this.runner.wake()
+  }
+
+  async #begin(call: Call): Promise<void> {
+    const { sequence, waitsUntil } = call
+    const start = (): Promise<ModuleRoutes | NotRun> =>
+      new Promise(settle => this.runner.start({ sequence, waitsUntil, settle }))
+    let routes = await start()
+    if (typeof routes !== 'string') {
+      await call.nextStep()
+      // A state that was built again meanwhile has new routes.
+      routes = realNow() > waitsUntil ? 'dropped' : await start()
+    }
+    if (routes === 'elsewhere') call.dismiss('again')
+    else if (routes === 'dropped') this.#refuse(call, OUTCOME_PROBLEMS.overloaded)
+    else if (!isAbandonedRead(call)) await this.#admit(routes, call)
+  }
+
+  async #admit(routes: ModuleRoutes, call: Call): Promise<void> {
+    const file = routes.assets?.responseTo(call.request, call.caller)
+    if (file) return call.respond(file.status, file.headers, file.body)
+    if (call.request.caller?.site && !routes.public?.length)
+      return this.#refuse(call, NOTHING_PUBLIC)
+    const { authenticate } = routes
+    const known = this.#receiver.authOf(call)
+    if (known) call.caller = { ...call.caller, auth: known.auth }
+    else if (authenticate) {
+      const handler = { name: 'function authenticate', request: call.request.id }
+      const start = realNow()
+      const caller = await runTraced(handler, () => authenticated(authenticate, call))
+      const verdict = 'code' in caller ? verdictOfStatus(caller.status) : 'done'
+      countCall(handler.name, realNow() - start, verdict, callerIdOf(call.request))
+      if ('code' in caller) return this.#refuse(call, caller)
+      call.caller = caller
+      // If `authenticate` has awaited I/O, the request's first step has ended, and the route must wait for its next turn.
+      if (!this.steps.isInStep) await call.nextStep()
+      if (isAbandonedRead(call)) return
+    }
+    return this.#route(routes, call)
+  }
+
+  async #route({ plainRoutes, app, ownRoutes }: ModuleRoutes, call: Call): Promise<void> {
+    const { path, caller, route } = call.request
+    const isForRoutes = ownRoutes?.takes(path, Boolean(caller?.site)) && ownRoutes
+    if (route) {
+      const problem = isForRoutes
+        ? await this.#receiver.serve(call, route.id, ownRoutes.calls)
+        : NOTHING_PUBLIC
+      return problem ? this.#refuse(call, problem) : undefined
+    }
+    if (isForRoutes) return serveFetch(this.agent, ownRoutes.app, call, ownRoutes.bind(call, path))
+    if (plainRoutes !== null) return servePlain(plainRoutes, call)
+    if (app !== null) return serveFetch(this.agent, app, call)
+    this.#refuse(call, NO_ROUTES)
+  }
+
+  #refuse(call: Call, problem: Problem): void {
+    const { status, headers, body } = problemReply(problem, this.agent.view.node)
+    call.respond(status, inLowerCase(headers), body)
+  }
+}
+
+function isAbandonedRead({ hasClientLeft, request: { method } }: Call): boolean {
+  return hasClientLeft && (method === 'GET' || method === 'HEAD')
+}
+
+async function servePlain(routes: PlainRoutes, call: Call): Promise<void> {
+  const { method, path, body } = call.request
+  try {
+    const response = await routes({
+      method,
+      path,
+      search: call.urlToken.rest,
+      body: Buffer.from(body, 'latin1'),
+      isVisitor: Boolean(call.request.caller?.site),
+      hasKey: call.hasKey,
+      propose: (command, requested) => call.propose(command, requested),
+      query: query => call.query(query),
+    })
+    if (response.body.length > PLAIN_BYTES_MAX)
+      throw new RangeError(`the result exceeds the limit of ${PLAIN_BYTES_MAX / 2 ** 20} MiB`)
+    call.respond(response.status, inLowerCase(response.headers), response.body)
+  } catch (error) {
+    const reply = call.replyTo(error)
+    if (reply !== null) return call.respond(reply.status, inLowerCase(reply.headers), reply.body)
+    const response = call.responseTo(error)
+    call.respond(response.status, Object.fromEntries(response.headers), await response.text())
+  }
+}
+
+function inLowerCase(headers: Readonly<Record<string, string>>): ResponseHeaders {
+  const lower: ResponseHeaders = {}
+  for (const name in headers) lower[name.toLowerCase()] = headers[name] as string
+  return lower
+}

@@ -1,0 +1,67 @@
+/** What ./protocol.ts has only for modules with a database. */
+
+import type { Migrated, MigrateOptions } from '../../machine/database/migrations.ts'
+import type { SqlRows } from '../../shared/model/machine-data.ts'
+
+export type { Migrated, MigrateOptions }
+
+/** The `part` of errors about the file. */
+export const FILE_ERROR = 'database file'
+
+/** A part of the head. */
+export interface DatabaseHead {
+  /** Random. It stays through deployments, unless one replaces the data. */
+  readonly id: string
+  /** Names the content of the file after the last batch: see checksums.ts. */
+  readonly digest: string
+  /** Of the last command. */
+  readonly timeMs: number
+}
+
+/** Where a process keeps its file. */
+export interface Place {
+  readonly directory: string
+  /**
+   * Changes when the agent starts or its store is replaced. The file may then have lost writes in a power cut, or contain batches
+   * that a restore has undone. So a process trusts the saved checksums only within one epoch (rule G2).
+   */
+  readonly epoch: string
+}
+
+export interface DatabaseView extends DatabaseHead, Place {
+  readonly commands: number
+  readonly bytes: number
+  readonly bytesMax: number
+}
+
+/** A part of a new batch. */
+export interface DatabaseChange extends Omit<DatabaseHead, 'id'> {
+  /** The digest before it. */
+  readonly base: string
+}
+
+export interface FileSummary {
+  readonly digest: string
+  readonly parts: number
+  readonly usedBytes: number
+}
+
+/** @template Batch a new batch of ./protocol.ts */
+export interface DatabaseCalls<Batch> {
+  /** In a trial: runs the migrations on the uploaded file at this place, or on an empty one. */
+  create(place: Place, options: MigrateOptions): Promise<Migrated & FileSummary>
+  /** In a trial: runs the migrations on the file that the view names. Their changes stay in the WAL. */
+  migrate(options: MigrateOptions): Promise<Migrated & { readonly batch: Batch }>
+  /** Of the batch that is being stored. */
+  batchPart(part: number): Uint8Array
+  /** The number of parts that the file has at the head. */
+  fileParts(): Promise<number>
+  /** @param known the hash that this part had before. `packed` is null if it still has that */
+  filePart(part: number, known: string): Promise<FilePart>
+  select(sql: string): Promise<SqlRows>
+}
+
+export interface FilePart {
+  readonly hash: string
+  readonly packed: Uint8Array | null
+}

@@ -1,0 +1,335 @@
+/**
+ * The channel between the agent and a module's process. The process calls the methods of `AgentEnd`, and the agent those of
+ * `ProcessEnd`. ../agent/modules.ts defines batch, head, mark and the other words.
+ */
+
+import type { Problem, ReplyStatus } from '../../framework/http/reply.ts'
+import type { Caller, Env } from '../../machine/contract/caller.ts'
+import type { Effect } from '../../machine/effects.ts'
+import type { LogLine } from '../../shared/model/machine-logs.ts'
+import type { MachineError, NewField, TimerSummary } from '../../shared/model/machines.ts'
+import type { CallCounts } from './call-counts.ts'
+import type { DatabaseCalls, DatabaseChange, DatabaseView } from './database-protocol.ts'
+import type { Handler } from './handler-note.ts'
+
+/** What the agent has applied. It is the preface of each of the agent's messages. */
+export interface View {
+  /** The number of the last stored batch. */
+  readonly sequence: number
+  /** The number of the last mark. */
+  readonly marked: number
+  /** The id of the stored snapshot. */
+  readonly snapshot: string
+  /**
+   * A command's `index` is this plus the command's number. A restore from a backup sets the numbers back, and raises this base,
+   * so that no index repeats.
+   */
+  readonly indexBase: number
+  /** A batch would probably be stored. Otherwise a command needs `prepare` first. */
+  readonly mayRun: boolean
+  /** A route here may send its commands to the leader, and stay in this process. */
+  readonly sendsCommands: boolean
+  /** How many routes on other nodes have written through this one, and have not yet returned. */
+  readonly openRoutes: number
+  /** Another version is deployed, or none. */
+  readonly isRetired: boolean
+  /** Missing unless the process may have the file of a database. */
+  readonly database?: DatabaseView
+  /** See `ClusterClock.share`. */
+  readonly clock: number | null
+  readonly node: ReplyStatus & { readonly featureLevel: number }
+}
+
+export interface PassedRequest {
+  readonly id: number
+  readonly method: string
+  /** What follows `/fsm/<name>`. */
+  readonly path: string
+  readonly search: string
+  /** Names and values in turn. */
+  readonly headers: readonly string[]
+  /** One character for each byte: the channel copies text much faster than a buffer. */
+  readonly body: string
+  readonly idempotencyKey: string | null
+  /** The accessor of its token. */
+  readonly author: string | null
+  readonly mayWrite: boolean
+  /** If its response is the result of a query, its client wants to watch that query. */
+  readonly mayWatch?: boolean
+  /** If its first command needs another node, the agent sends the whole request there. */
+  readonly followsLeader?: boolean
+  readonly caller?: PassedCaller
+  /**
+   * Set if the body is a list of commands that a route on another voter has sent. The other fields are those of the route's
+   * request.
+   */
+  readonly route?: SentRoute
+  /** How much longer it may wait for its turn. The agent sets it when it passes the request on. */
+  waitMs?: number
+}
+
+export type NewRequest = Omit<PassedRequest, 'id'>
+
+/** The route that has sent a list of commands. */
+export interface SentRoute {
+  /** Unique in the cluster. */
+  readonly id: string
+  /** The id of its version. Only that version may run the commands. */
+  readonly deployment: string
+  readonly stage: RouteStage
+}
+
+/**
+ * How far a route has come.
+ *
+ *     unwritten   It has changed nothing, so its request may still move to the leader, or be refused and repeated.
+ *     written     A command of it is stored, or may be. A deployment waits until the route returns.
+ *     returned    It has given its response. It may still call commands, from a stream or from `waitUntil`.
+ */
+export type RouteStage = 'unwritten' | 'written' | 'returned'
+
+/** Whether the request has commands of a route that has written or returned. Those must not wait behind others. */
+export function continuesRoute({ route }: Pick<PassedRequest, 'route'>): boolean {
+  return route !== undefined && route.stage !== 'unwritten'
+}
+
+/** What the leader needs of a route's request. `body` is the list of commands. */
+export type RouteHead = Omit<
+  PassedRequest,
+  'mayWrite' | 'mayWatch' | 'followsLeader' | 'route' | 'waitMs'
+>
+
+/** The reply of the leader's process and its log index, or why there is none. */
+export type CommandsAnswer = { readonly body: string; readonly index: number } | Problem
+
+export interface PassedCaller extends Pick<Caller, 'address' | 'user' | 'token'> {
+  /** Null for a client of the store. A visitor's URL is `origin`, `prefix`, and the request's path. */
+  readonly site: { readonly origin: string; readonly prefix: string } | null
+}
+
+export type ResponseHeaders = Record<string, string | string[]>
+
+export type PassedResponse =
+  | {
+      readonly id: number
+      readonly kind: 'response'
+      readonly status: number
+      /** Valid, in lower case, and without those about the connection. */
+      readonly headers: ResponseHeaders
+      /** As in `PassedRequest`. Null: it follows by `write`. */
+      readonly body: string | null
+      /** The newest log entry that it shows. */
+      readonly index: number
+      /** The body is the first result of a watched query. The others follow by `push`. */
+      readonly isWatched?: boolean
+    }
+  /**
+   * The process hands the request back without a response. `again`: it needs another process of this node. `not-leader`: it needs
+   * the leader. In both cases it has changed nothing. `gone`: its client has left.
+   */
+  | { readonly id: number; readonly kind: 'again' | 'not-leader' | 'gone' }
+
+/** The changed result of a watched query. */
+export interface NewResult {
+  readonly requests: readonly number[]
+  /** As in `PassedRequest`. Null ends their streams. */
+  readonly body: string | null
+}
+
+/** A snapshot that a process has taken. */
+export interface Taken {
+  /** The last batch that it includes. */
+  readonly sequence: number
+  readonly commands: number
+  readonly parts: number
+  /** Of all parts before compression, as is `hash`. */
+  readonly bytes: number
+  readonly hash: string
+  /** Of the user's state alone, as is `stateHash`. */
+  readonly stateBytes: number
+  readonly stateHash: string
+}
+
+export interface Checked {
+  readonly taken: Taken
+  /** Why the snapshots of this code seem to lose a part of the state. */
+  readonly loss: string | null
+  readonly warnings: readonly string[]
+}
+
+export interface Snapshot extends Taken {
+  /** Random. With `timeMs`, it is the moment at which `restore` runs. */
+  readonly id: string
+  readonly timeMs: number
+}
+
+export interface StoredBatch {
+  readonly bytes: Uint8Array
+  /** Of its log entry. */
+  readonly index: number
+  /** How long its commands have run on the leader. */
+  readonly ms: number
+}
+
+export interface NewBatch {
+  /** The number of the batch before it. */
+  readonly after: number
+  readonly bytes: Uint8Array
+  readonly ms: number
+  /** The request of each command. */
+  readonly requests: readonly number[]
+  /** In a mark, and if the size of a database may have changed. */
+  readonly stateBytes?: number
+  readonly database?: DatabaseChange
+}
+
+/** The log index of a batch that is stored. `refused`: it is not, and never will be. */
+export type Appended = number | 'refused' | 'unknown'
+
+/** The `part` of the error about a state that differs. */
+export const COMPARISON = 'comparison'
+/** The `part` of the error about a snapshot that has left something out. */
+export const LOSSY_SNAPSHOT = 'incomplete snapshot'
+
+export type Failure = Omit<MachineError, 'count'>
+
+/** A process numbers its lines from 1, so a gap shows how many it has dropped. */
+export type OutputLine = Pick<LogLine, 'number' | 'time' | 'handler' | 'kind' | 'text'>
+
+/** A report has only the newest lines of each kind. */
+export const REPORTED_LINES_MAX = { console: 1_000, error: 200 } as const
+
+/** What the process of a module has found out about it. */
+export interface Findings {
+  /** Where a forced replay has differed. The process then runs, but only for local reads (rule F7). */
+  halt: string | null
+  /** The effects of its handlers that count as problems. */
+  effects: ReadonlySet<Effect>
+  /** How much of the heap is in use, without garbage. It is measured only on the leader, and only if it may be much. */
+  heapShare: number
+  /** It has a database, and cannot load the extension that ends a statement at the time limit. */
+  lacksInterrupt?: boolean
+  /** A route has called a command after its response had begun, when the request could no longer move to the leader. */
+  hasLateCommand?: boolean
+}
+
+/** The rest of the heap is for snapshots, garbage, and a large `Map` that doubles its table. */
+export const HEAP_SHARE = { WARNING: 0.4, FULL: 0.6 } as const
+
+export const NO_FINDINGS: Readonly<Findings> = { halt: null, effects: new Set(), heapShare: 0 }
+
+/** The process sends one at least twice a second. The lists have what is new. */
+export interface Report {
+  readonly state: 'starting' | 'running' | 'differs'
+  /** The module lists something as `public`. */
+  readonly isPublic?: boolean
+  readonly findings: Findings
+  readonly errors: readonly Failure[]
+  readonly lines: readonly OutputLine[]
+  /** Empty but in the reports that come twice a second. */
+  readonly calls?: readonly CallCounts[]
+  /** Only from the leader of a module with a database. */
+  readonly timers?: TimerSummary | undefined
+}
+
+/** Where a process reads the stored snapshot and batches. Null means that the record is gone, because a newer one has replaced it. */
+export interface StateSource {
+  readSnapshot(): Promise<Snapshot | null>
+  readPart(snapshot: string, part: number): Promise<Uint8Array | null>
+  /** Some of the batches after this one; at least one. */
+  readBatches(after: number): Promise<StoredBatch[] | null>
+}
+
+export interface AgentEnd extends StateSource {
+  /** The secrets for the code that is loading, which has this name. */
+  readEnv(name: string): Promise<Env>
+  /** Waits until this node can store a batch, or returns why it cannot. */
+  prepare(request: number): Promise<Problem | null>
+  append(batch: NewBatch): Promise<Appended>
+  sendCommands(request: RouteHead, stage: RouteStage): Promise<CommandsAnswer>
+  /** The route of this request has returned, and no command of it is under way. */
+  routeEnded(request: number): void
+  respond(responses: readonly PassedResponse[]): void
+  /** Resolves when the client can take more. `end` completes the response, and `cut` breaks it off. */
+  write(request: number, chunk: Uint8Array | 'end' | 'cut'): Promise<void>
+  /** Waits for no client. @returns the milliseconds that the agent has spent on it */
+  push(results: readonly NewResult[]): Promise<number>
+  report(report: Report): void
+  /** The process begins work that may keep it silent for long; null: it has finished. */
+  working(part: string | null, limitMs?: number): void
+}
+
+export interface TrialOptions {
+  /** False for the first version, which begins with its initial state. */
+  readonly hasState: boolean
+  /** The last batch that it has to run after the snapshot. */
+  readonly upTo: number
+  /** The last mark. */
+  readonly marked: number
+  /** Goes on after a command that fails or gives another result. */
+  readonly isLenient: boolean
+  /** Also tests `snapshot` and `restore`, with the module's samples. */
+  readonly isThorough: boolean
+}
+
+export interface Loaded {
+  readonly name: string
+  /** It has `PlainRoutes`. */
+  readonly isPlain: boolean
+  readonly hasDatabase: boolean
+  readonly samples: number
+  /** Why it must not be deployed. A version that is deployed already goes on. */
+  readonly refusal?: string | null
+  readonly warning?: string | null
+  /** Its definition has this field, which needs a higher feature level. */
+  readonly newField?: NewField | null
+}
+
+/** Only for a module in memory. */
+export interface MemoryCalls {
+  /** Checks new code, and keeps its snapshot for `part`. */
+  tryState(options: TrialOptions): Promise<Checked>
+  /** Tries to store a mark. */
+  mark(): Promise<void>
+  /**
+   * Like `mark`, and keeps the snapshot for `part`. Null if the mark was not stored.
+   * @param isDoubted another node has another state, so this one first builds its own again
+   */
+  markAndKeep(isDoubted: boolean): Promise<Taken | null>
+  /** Keeps a snapshot for `part`, and stores nothing. @param isThorough tests `snapshot` and `restore` with the last commands */
+  keep(isThorough: boolean): Promise<Checked>
+  /** Compressed. The snapshot is dropped with its last part. */
+  part(part: number): Promise<Uint8Array>
+  /** No node has a state that agrees with the stored hashes, so this one replays past the differences. */
+  accept(): void
+  /** Writes the state of the short form into this file. */
+  exportJson(file: string): Promise<void>
+}
+
+/** The message of an error in these calls is for the operator. */
+export interface ProcessEnd extends MemoryCalls, DatabaseCalls<NewBatch> {
+  /** Needs no code. Copies the database in this directory to the place that the view names. */
+  copyDatabase(from: string): Promise<void>
+  /** The first call. @param packed a `Bundle` */
+  load(packed: Uint8Array): Promise<Loaded>
+  /**
+   * Builds the state, unless its last trial has left that of this snapshot, and follows the head from then on.
+   * @param culprit the handler in which the process before this one has ended; null if that is unknown
+   */
+  follow(snapshot: Snapshot, culprit?: Handler | null): void
+  /** The view has changed. */
+  wake(): void
+  /** Settles when its runner has had a turn. */
+  probe(): Promise<void>
+  serve(requests: readonly PassedRequest[]): void
+  clientLeft(...requests: number[]): void
+  /**
+   * Resolves when no command runs any more, until `thaw`.
+   * @param drainMs how long it waits for the routes that have written, and have not yet returned
+   * @returns how many of those it has not waited for
+   */
+  freeze(drainMs: number): Promise<number>
+  thaw(): void
+  /** How many promises that routes have passed to `waitUntil` are pending. */
+  countLateWork(): Promise<number>
+}

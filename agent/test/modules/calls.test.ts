@@ -1,0 +1,114 @@
+import { Hono } from 'hono'
+import t from 'tap'
+import { notServingProblem } from '../../src/framework/http/reply.ts'
+import { RESULT_DROPPED, Rejection } from '../../src/machine/contract/rejection.ts'
+import { Call } from '../../src/modules/process/calls.ts'
+import { runRoute } from '../../src/modules/shared/machine-host.ts'
+
+const NODE = { id: 'gw1', leader: 'gw2', members: [{ id: 'gw2', address: 'gw2:8185' }] }
+const VISITOR = { address: '::1', user: null, token: null, site: {} }
+const RESULT = Buffer.from('1\n')
+
+function callWith(request, { refusal = null, proposed = null } = {}) {
+  const sent = []
+  const watchers = []
+  const context = {
+    agent: { view: { node: NODE }, call: async () => refusal },
+    runner: { propose: async () => proposed, query: async () => ({ value: RESULT }) },
+    watched: { add: (_, watched) => watchers.push(watched) },
+    openRoutes: new Set(),
+    send: response => sent.push(response),
+  }
+  const usual = { search: '', headers: [], body: '', idempotencyKey: null, caller: VISITOR }
+  const call = new Call(context, { ...usual, mayWrite: true, mayWatch: true, ...request })
+  return { call, sent, watchers, context }
+}
+
+t.test("the errors of a visitor's route name no node", async t => {
+  const full = new Rejection('NO_SPACE', { message: 'the car park is full' })
+  for (const [outcome, expected] of [
+    [{ proposed: { value: full } }, /the car park is full/],
+    [{ proposed: 'unknown' }, /may still take effect/],
+    [{ refusal: notServingProblem('gw1 is behind') }, /not available/],
+  ]) {
+    for (const app of [new Hono(), new Hono().onError((error, c) => c.text(error.message))]) {
+      const { call } = callWith({}, outcome)
+      app.get('/', () => call.propose(RESULT))
+      const text = await (await runRoute(app, new Request('http://agent/'), call)).text()
+      t.notMatch(text, /gw\d/)
+      t.match(text, expected)
+    }
+  }
+})
+
+async function watch(request, auth) {
+  const { call, sent, watchers } = callWith(request)
+  if (auth !== undefined) call.caller = { ...call.caller, auth }
+  call.respond(200, { 'content-type': 'application/json' }, await call.query(Buffer.from('q')))
+  return { status: sent[0].status, lifetimeMs: watchers[0]?.lifetimeMs }
+}
+
+t.test('a long request is not watched, whichever part is long', async t => {
+  const long = ' '.repeat(17_000)
+  t.equal((await watch({})).status, 200)
+  for (const request of [{ body: long }, { search: long }, { headers: ['a', long] }])
+    t.equal((await watch(request)).status, 406)
+})
+
+t.test('a watch with credentials has a lifetime', async t => {
+  const inSeconds = seconds => ({ exp: Date.now() / 1000 + seconds })
+  t.equal((await watch({})).lifetimeMs, undefined)
+  for (const [request, auth, min, max] of [
+    [{ caller: { ...VISITOR, user: 'ann' } }, undefined, 300, 600],
+    [{}, null, 300, 600],
+    [{}, { exp: 'never' }, 300, 600],
+    [{}, { exp: 12 }, 300, 600],
+    [{}, inSeconds(1e9), 300, 600],
+    [{}, inSeconds(100), 50, 101],
+    [{}, inSeconds(-5), 1, 1],
+  ]) {
+    const seconds = (await watch(request, auth)).lifetimeMs / 1000
+    t.ok(seconds >= min && seconds <= max, `${JSON.stringify(auth)}: ${seconds} s`)
+  }
+})
+
+t.test('a dropped result gives 410, and its route runs no further command', async t => {
+  for (const value of [RESULT_DROPPED, { kind: 'rejected', code: 'dropped' }]) {
+    const proposed = { value }
+    const { call } = callWith({ idempotencyKey: 'key' }, { proposed })
+    const expected = { status: 410, code: 'RESULT_DROPPED', message: /took effect.*stored$/ }
+    await t.rejects(call.propose(RESULT), expected)
+    proposed.value = { kind: 'done', value: RESULT }
+    await t.rejects(call.propose(Buffer.from('undo')), expected)
+  }
+})
+
+t.test('a command that waits too long is dropped only until its route has responded', async t => {
+  for (const [hasResponded, expected] of [
+    [false, 'refused'],
+    [true, 'stored'],
+  ]) {
+    const { call, context } = callWith({ waitMs: 0, mayWatch: false })
+    context.steps = { turn: async () => {} }
+    context.runner.propose = async ({ waitsUntil }) => {
+      if (!Number.isFinite(waitsUntil)) return { value: { kind: 'done', value: RESULT }, index: 1 }
+      if (hasResponded) call.respond(202, {}, '')
+      return 'dropped'
+    }
+    call.isInRoute = true
+    const outcome = call.propose(RESULT).then(() => 'stored')
+    t.equal(await outcome.catch(() => 'refused'), expected)
+  }
+})
+
+t.test('a route that tries again after any error stops once its request has moved', async t => {
+  const { call } = callWith({})
+  call.moveToLeader()
+  let attempts = 0
+  async function route() {
+    while (++attempts < 10_000) await call.propose(RESULT).catch(() => {})
+  }
+  void route()
+  await new Promise(setImmediate)
+  t.equal(attempts, 101)
+})

@@ -1,0 +1,205 @@
+/** What each route of module.ts responds, stores and tells the outside service, wherever its visitor arrives. */
+import type { Test } from 'tap'
+import { poll } from '../../../../scripts/lib/until.ts'
+import type { Run } from './service.ts'
+
+export const VISITOR = { isVisitor: true, address: '127.0.0.7', user: null, token: null }
+const SETTLED_MS = 20_000
+
+interface Outcome {
+  readonly status: number
+  /** Parsed if it is JSON. Of a problem, only `code` and `data`. */
+  readonly body: unknown
+  readonly rows: readonly string[]
+  /** In any order. */
+  readonly steps: readonly string[]
+}
+
+interface Case extends Partial<Outcome> {
+  /** Default: GET. */
+  readonly method?: string
+  readonly path: string
+  readonly headers?: Record<string, string>
+  /** What differs where a request moves to the leader at its first command. */
+  readonly moved?: Partial<Outcome>
+  /** A leader of 1.6.0 lacks what the route uses. */
+  readonly isNew?: true
+}
+
+const SOLD_OUT = { code: 'SOLD_OUT', data: { item: 'jam' } }
+const AROUND = ['before', 'after']
+const TOO_LATE = { rows: [], steps: ['failed', 'gate'] }
+const call = (command: string, args: unknown): string =>
+  `/r/call/${command}?args=${encodeURIComponent(JSON.stringify(args))}`
+
+export const CASES: Record<string, Case> = {
+  'a private command in a GET': { path: '/r/note/a', body: 'a', rows: ['a'] },
+  'in a HEAD': { method: 'HEAD', path: '/r/note/a', rows: ['a'] },
+  'in a POST': { method: 'POST', path: '/r/note/a', body: 'a', rows: ['a'] },
+  'a private command without a route': {
+    method: 'POST',
+    path: '/greet',
+    status: 404,
+    body: { code: 'NOT_FOUND' },
+  },
+  'a command that the response does not wait for': {
+    path: '/r/unawaited',
+    status: 302,
+    rows: ['click'],
+    steps: ['stored'],
+    moved: { steps: ['failed', 'stored'] },
+  },
+  'the same with waitUntil': {
+    isNew: true,
+    path: '/r/wait-until',
+    status: 302,
+    rows: ['click'],
+    steps: ['stored'],
+    moved: { steps: ['failed', 'stored'] },
+  },
+  'a command after the response': {
+    path: '/r/after-response',
+    status: 302,
+    rows: ['click'],
+    steps: ['gate', 'stored'],
+    moved: TOO_LATE,
+  },
+  'a command at the end of a stream': {
+    path: '/r/download',
+    body: 'content',
+    rows: ['sent'],
+    steps: ['gate', 'stored'],
+    moved: TOO_LATE,
+  },
+  'commands in catch and finally': {
+    path: '/r/finally',
+    body: 'work',
+    rows: ['work', 'clean up'],
+    steps: ['stored'],
+    moved: { steps: ['failed', 'stored'] },
+  },
+  'a shared promise': { path: '/r/refresh', body: 'refreshed', rows: ['refreshed'] },
+  'the shared promise again': { path: '/r/refresh', body: 'refreshed', rows: ['refreshed'] },
+  'a one-time token': {
+    path: '/r/renew',
+    body: 'renewed',
+    rows: ['renewed'],
+    steps: ['spend'],
+    moved: { status: 401, body: 'spent', rows: [], steps: ['spend', 'spend'] },
+  },
+  'two commands between queries': {
+    path: '/r/read-write-read',
+    body: [[], ['first'], ['first', 'second']],
+    rows: ['first', 'second'],
+  },
+  'parallel commands': { path: '/r/parallel', body: ['a', 'b', 'c'], rows: ['a', 'b', 'c'] },
+  'a rejection': { path: '/r/call/refuse', status: 409, body: SOLD_OUT },
+  'a caught rejection': {
+    path: '/r/caught/refuse',
+    body: { status: 409, ...SOLD_OUT },
+    rows: AROUND,
+  },
+  'a caught violation of a constraint': {
+    path: '/r/caught/violate',
+    body: { status: 422, code: 'CONSTRAINT_NOTNULL' },
+    rows: AROUND,
+  },
+  'a caught refusal of a schema': {
+    path: '/r/caught/book',
+    body: {
+      status: 400,
+      code: 'BAD_BODY',
+      data: [{ field: 'seat', message: 'Invalid input: expected string, received number' }],
+    },
+    rows: AROUND,
+  },
+  'a command that throws': {
+    path: '/r/survived',
+    body: 'failed',
+    rows: AROUND,
+  },
+  'a schema that converts and adds a default': {
+    path: call('book', { seat: 'a' }),
+    body: ['seat a, row 1'],
+    rows: ['seat a, row 1'],
+  },
+  'a schema that throws a response': { path: call('pay', {}), status: 402, body: 'no credit' },
+  'no arguments, and no result': {
+    isNew: true,
+    path: '/r/call/greet',
+    body: [null],
+    rows: ['nobody'],
+  },
+  'arguments and results are JSON': {
+    path: call('echo', { text: 'é😀"\n', list: [1.5, null] }),
+    body: [
+      { args: { text: 'é😀"\n', list: [1.5, null] }, at: new Date(0).toJSON(), bytes: 'YQ==' },
+    ],
+  },
+  'long arguments and results': { path: '/r/long', body: true },
+  'arguments that are six times as long in JSON': { path: '/r/escaped/1000000', body: 1e6 },
+  'the same, too long to send to the leader': { path: '/r/escaped/2000000', body: 2e6 },
+  'the caller in a command': {
+    path: '/r/call/sign',
+    headers: { 'X-User': 'ann' },
+    body: [VISITOR],
+    rows: ['ann since 0'],
+  },
+  'a random result of authenticate is the same in the route and its command': {
+    path: '/r/same-auth',
+    headers: { 'X-User': 'guest' },
+    body: true,
+  },
+  'a caller that authenticate refuses': {
+    path: '/r/note/a',
+    headers: { 'X-User': 'forged' },
+    status: 401,
+    body: { code: 'UNAUTHENTICATED' },
+  },
+  'an access check that counts': { path: '/guarded', body: 'ok', rows: ['counted'] },
+}
+
+/** Where a visitor arrives. */
+export interface Place {
+  /** Resolves with the head of the response. */
+  fetch(path: string, init: { method?: string; headers: Record<string, string> }): Promise<Response>
+  readonly moves?: boolean
+  readonly hasOldLeader?: boolean
+}
+
+export async function checkCases(t: Test, place: Place, newRun: () => Run): Promise<void> {
+  for (const [name, { method, path, headers, moved, isNew, ...usual }] of Object.entries(CASES)) {
+    if (isNew && place.hasOldLeader) continue
+    const expected = {
+      status: 200,
+      body: '',
+      rows: [],
+      steps: [],
+      ...usual,
+      ...(place.moves && moved),
+    }
+    const run = newRun()
+    const response = await place.fetch(path, { method, headers: { ...run.headers, ...headers } })
+    run.openGate()
+    const body = await bodyOf(response)
+    await poll(() => run.steps.length >= expected.steps.length, SETTLED_MS)
+    const rows = await rowsOf(place, run)
+    t.strictSame(
+      { status: response.status, body, rows, steps: run.steps.toSorted() },
+      expected,
+      name,
+    )
+  }
+}
+
+export async function rowsOf(place: Place, { headers }: Run): Promise<string[]> {
+  return (await place.fetch('/notes?consistent', { headers })).json()
+}
+
+async function bodyOf(response: Response): Promise<unknown> {
+  const type = response.headers.get('Content-Type') ?? ''
+  if (!type.includes('json')) return response.text()
+  if (!type.includes('problem')) return response.json()
+  const { code, data } = await response.json()
+  return data === undefined ? { code } : { code, data }
+}

@@ -1,0 +1,176 @@
+/** Real sandboxes around a shell, and the agent's care with a module's directory. */
+import { spawnSync } from 'node:child_process'
+import fs from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import t from 'tap'
+import { until } from '../../../scripts/lib/until.ts'
+import { loadConfig } from '../../src/framework/config/config.ts'
+import { Transfers } from '../../src/modules/agent/deployments/transfers.ts'
+import { Directories } from '../../src/modules/agent/processes/directories.ts'
+import { findSupport } from '../../src/modules/agent/processes/sandbox/bubblewrap.ts'
+import { DIRECTORY_GONE, Sandbox } from '../../src/modules/agent/processes/sandbox/sandbox.ts'
+import { SystemClock } from '../../src/shared/os/clock.ts'
+import { PACKAGE_ROOT } from '../../src/shared/os/package-files.ts'
+import { temporaryDirectory } from '../../src/shared/os/temporary-directory.ts'
+
+t.setTimeout(5 * 60_000)
+
+const support = await findSupport()
+const skip = 'lack' in support && support.lack
+const top = fs.realpathSync(fs.mkdtempSync(join(tmpdir(), 'sandbox-')))
+process.chdir(top)
+t.teardown(() => fs.rmSync(top, { recursive: true }))
+
+/** Replaces the file by a rename, as the agent does. */
+function save(path: string, text = 'text'): void {
+  fs.mkdirSync(dirname(path), { recursive: true })
+  fs.writeFileSync(`${path}.new`, text, { mode: 0o700 })
+  fs.renameSync(`${path}.new`, path)
+}
+
+for (const path of [
+  ...['cluster/node0/agent.json', 'cluster/node1/data/kv', 'cluster/www/page'],
+  ...['disk/real/kv', 'disk/real/roots.pem', 'disk/real/modules/of-other/file'],
+  ...['keys/secret', 'keys/notes', 'run/agent.sock.site', 'links/notes', 'share/full', 'cwd.key'],
+])
+  save(path)
+fs.symlinkSync('../disk/real', 'links/data')
+Object.assign(process.env, {
+  SSL_CERT_FILE: 'links/data/roots.pem',
+  NODE_EXTRA_CA_CERTS: 'planted.pem',
+})
+fs.symlinkSync('keys/secret', 'planted.pem')
+const text = JSON.stringify({
+  nodes: [{ id: 'node0', address: '127.0.0.1:1', raft_bind: '127.0.0.1:2' }],
+  raft_dir: `${top}/links/data`,
+  peer_secret_file: `${top}/keys/secret`,
+  certificates: { key_file: `${top}/cwd.key` },
+  traffic: { directory: `${top}/run/traffic` },
+  server: { socket: `${top}/run/agent.sock` },
+})
+const loaded = loadConfig({ file: 'cluster/node0/agent.json', text, env: {}, overrides: {} })
+if (loaded.kind !== 'config') throw new Error(loaded.faults.join('\n'))
+const agent = { config: loaded.config, clock: new SystemClock() }
+const directories = new Directories(agent, { resets: 0 })
+let backups = `${top}/share`
+const sandbox = new Sandbox(agent, () => backups)
+
+async function confine() {
+  const confinement = await sandbox.prepare(await directories.makeHome('shop'))
+  if (confinement === null) throw new Error('no sandbox')
+  const [program = '', ...args] = confinement.command
+  const run = (line: string) =>
+    spawnSync(program, [...args, 'sh', '-c', line], { encoding: 'utf8' })
+  return { ...confinement, run }
+}
+
+t.test('what a module can and cannot do', { skip }, async t => {
+  const { run } = await confine()
+  save('keys/secret')
+  save('cluster/node2/data/kv')
+  for (const line of [
+    'echo >links/data/modules/of-shop/file',
+    'echo >new && echo >cluster/www/new && echo >>keys/notes && echo >/dev/null',
+    'rm "$(mktemp)"',
+    'cat links/data/roots.pem /proc/self/status',
+  ])
+    t.hasStrict(run(line), { status: 0, stderr: '' }, line)
+  for (const line of [
+    ...['cluster/node0/agent.json', 'cluster/node1/data/kv', 'cluster/node2/data/kv'].map(
+      path => `cat ${path}`,
+    ),
+    ...['links/data/kv', 'disk/real/kv', 'disk/real/modules/of-other/file'].map(
+      path => `cat ${path}`,
+    ),
+    ...['keys/secret', 'cwd.key', 'run/agent.sock.site', 'share/full'].map(path => `cat ${path}`),
+    ...['run/agent.sock', 'disk/real/new', 'cluster/node0/operators'].map(path => `touch ${path}`),
+    ...['disk', 'keys', 'links/data', 'cwd.key', top].map(path => `mv ${path} ${path}-moved`),
+    `ls ${temporaryDirectory()}`,
+    `test -w ${PACKAGE_ROOT}/agent/src`,
+    'test -w links/data/roots.pem',
+    `kill -0 ${process.pid}`,
+    `cat /proc/${process.pid}/cwd/keys/secret`,
+  ])
+    t.equal(run(`${line} || echo refused`).stdout, 'refused\n', line)
+})
+
+t.test('a sandbox is outdated only if something is no longer hidden', { skip }, async t => {
+  const first = await confine()
+  backups = `${top}/later`
+  for (const path of ['keys/secret', 'run/agent.sock.now', 'cluster/node3/kv']) save(path)
+  save('run/traffic/log')
+  t.equal(await first.whyOutdated(), null)
+  for (const [change, why] of [
+    [() => save('later/full'), `it needs a new sandbox for ${top}/later`],
+    [() => save('cwd.key'), `it needs a new sandbox for ${top}/cwd.key`],
+    [() => save('disk/real/roots.pem'), `it needs a new sandbox for ${top}/disk/real/roots.pem`],
+    [() => fs.renameSync('disk/real/modules', 'disk/old'), DIRECTORY_GONE],
+  ] as const) {
+    const { whyOutdated } = await confine()
+    change()
+    t.equal(await until(why, whyOutdated), why)
+  }
+  t.equal((await confine()).run('find share later').stdout, 'share\nlater\n')
+})
+
+t.test('only a lasting refusal lets modules run without a sandbox', async t => {
+  const supportWith = (script: string) => {
+    save('bwrap', `#!/bin/sh\n${script}`)
+    return findSupport([`${top}/bwrap`])
+  }
+  const failing = (why: string) => supportWith(`echo 'bwrap: ${why}' >&2; exit 1`)
+  t.match(await findSupport([`${top}/missing`]), { lack: /Install that package/ })
+  for (const why of [
+    'setting up uid map: Permission denied',
+    'No permissions to create new namespace',
+  ])
+    t.match(await failing(why), { lack: new RegExp(`${why}.*AppArmor`) })
+  for (const why of [
+    'Cannot allocate memory',
+    'Resource temporarily unavailable',
+    'Too many open files',
+  ])
+    await t.rejects(failing(why), new RegExp(why))
+  await t.rejects(supportWith('kill -KILL $$'), /SIGKILL/)
+})
+
+t.test('an export follows no link, and reads no pipe', async t => {
+  const transfers = new Transfers({ directories } as never)
+  const exportBy = (write: (file: string) => unknown) =>
+    transfers.export({
+      records: { name: 'shop' },
+      current: () => null,
+      placeOf: (id: string) => directories.placeOf('shop', id),
+      running: () => ({ call: (_: string, file: string) => write(file) }),
+    } as never)
+  save('outside/data.sqlite')
+  const link = (file: string) => fs.symlinkSync(`${top}/outside/data.sqlite`, file)
+  const pipe = (file: string) => spawnSync('mkfifo', [file])
+  const linkedParent = (file: string) => {
+    fs.rmdirSync(dirname(file))
+    fs.symlinkSync(`${top}/outside`, dirname(file))
+  }
+  for (const plant of [link, pipe, linkedParent]) await t.rejects(exportBy(plant), /has replaced/)
+  for (const plant of [link, pipe]) {
+    const { id } = await exportBy(save)
+    t.equal((await transfers.download(id, 0)).data, btoa('text'))
+    const file = `${directories.pathOf(id)}/data.sqlite`
+    fs.rmSync(file)
+    plant(file)
+    await t.rejects(transfers.download(id, 0), /ELOOP|has replaced/)
+    directories.release(id)
+  }
+})
+
+t.test('a database of 1.6.0 moves, and the rest is deleted without following links', async t => {
+  const id = 'a'.repeat(32)
+  save(`disk/real/modules/${id}/data.sqlite`, 'old')
+  await directories.makeHome('kept', id)
+  save('disk/real/modules/of-shop/a/b/file')
+  fs.symlinkSync(`${top}/outside`, 'disk/real/modules/of-shop/a/link')
+  directories.keep(['kept'], [id])
+  await until('one is left', () => `${fs.readdirSync('disk/real/modules')}` === 'of-kept')
+  t.equal(fs.readFileSync(`disk/real/modules/of-kept/${id}/data.sqlite`, 'utf8'), 'old')
+  t.strictSame(fs.readdirSync('outside'), ['data.sqlite'])
+})
