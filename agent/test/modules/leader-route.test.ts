@@ -4,7 +4,7 @@ import { createServer } from 'node:http'
 import t, { type Test } from 'tap'
 import { PeerSockets } from '../../src/framework/http/access.ts'
 import { sendToOperatorPort } from '../../src/framework/platform/agent-client.ts'
-import { LEADER_ROUTE } from '../../src/modules/agent/requests/visitors/leader-route.ts'
+import { LEADER_ROUTE } from '../../src/modules/agent/leader/leader-route.ts'
 import { sentCommand } from './route-table/sent-command.ts'
 
 /** The node does not lead, so this is its answer to a request that has passed all checks. */

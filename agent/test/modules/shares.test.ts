@@ -5,20 +5,20 @@ import { text } from 'node:stream/consumers'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import fc from 'fast-check'
 import t from 'tap'
+import { Holdings } from '../../src/modules/agent/admission/holdings.ts'
+import { Shares } from '../../src/modules/agent/admission/shares.ts'
+import { Slots } from '../../src/modules/agent/admission/slots.ts'
+import { Bodies } from '../../src/modules/agent/entries/visitors/bodies.ts'
+import { Connections } from '../../src/modules/agent/entries/visitors/connections.ts'
+import { Visitors } from '../../src/modules/agent/entries/visitors/visitors.ts'
+import { LeaderLink } from '../../src/modules/agent/leader/to-leader.ts'
 import { Requests } from '../../src/modules/agent/requests/requests.ts'
-import { Holdings } from '../../src/modules/agent/requests/shares/holdings.ts'
-import { Shares } from '../../src/modules/agent/requests/shares/shares.ts'
-import { Slots } from '../../src/modules/agent/requests/shares/slots.ts'
 import {
   dismiss,
   ResultEvent,
   ResultStream,
 } from '../../src/modules/agent/requests/streams/result-stream.ts'
 import { Streams } from '../../src/modules/agent/requests/streams/streams.ts'
-import { Bodies } from '../../src/modules/agent/requests/visitors/bodies.ts'
-import { Connections } from '../../src/modules/agent/requests/visitors/connections.ts'
-import { LeaderLink } from '../../src/modules/agent/requests/visitors/to-leader.ts'
-import { Visitors } from '../../src/modules/agent/requests/visitors/visitors.ts'
 import { callerIdOf } from '../../src/modules/shared/caller-id.ts'
 
 t.setTimeout(300_000)

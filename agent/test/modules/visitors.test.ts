@@ -9,9 +9,9 @@ import {
   accessReply,
   BUSY,
   visitorReply,
-} from '../../src/modules/agent/requests/visitors/replies.ts'
-import { readVisit } from '../../src/modules/agent/requests/visitors/visit.ts'
-import { Visitors } from '../../src/modules/agent/requests/visitors/visitors.ts'
+} from '../../src/modules/agent/entries/visitors/replies.ts'
+import { readVisit } from '../../src/modules/agent/entries/visitors/visit.ts'
+import { Visitors } from '../../src/modules/agent/entries/visitors/visitors.ts'
 import { VISITOR_LIMITS } from '../../src/modules/shared/visitor-limits.ts'
 
 const from = (address, purpose = 'target') => ({

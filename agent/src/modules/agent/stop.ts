@@ -3,10 +3,10 @@ import { once } from 'node:events'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Logger } from '../../shared/lib/logger.ts'
 import { waitUntilEmpty } from '../../shared/os/sockets.ts'
+import type { VisitorServer } from './entries/visitors/server.ts'
+import type { Visitors } from './entries/visitors/visitors.ts'
 import type { Modules } from './modules.ts'
 import type { ModuleProcess } from './processes/module-process.ts'
-import type { VisitorServer } from './requests/visitors/server.ts'
-import type { Visitors } from './requests/visitors/visitors.ts'
 
 /** For a request on a connection that nginx has just opened. */
 const ARRIVAL_MS = 100

@@ -30,9 +30,9 @@ import {
   type PassedRequest,
   type PassedResponse,
 } from '../../shared/protocol.ts'
+import { type Holder, type Share, Shares } from '../admission/shares.ts'
 import type { ModuleProcess, ProcessEnding } from '../processes/module-process.ts'
 import { Culprits } from './culprits.ts'
-import { type Holder, type Share, Shares } from './shares/shares.ts'
 import { headerOf, wantsEvents } from './streams/event-source.ts'
 import { Streams } from './streams/streams.ts'
 

@@ -1,7 +1,7 @@
 /**
  * On a voter that does not lead: sends the commands of one route to the leader, while the route stays in this process.
  *
- *     the route ─► this file ─► │ agent/requests/route-commands.ts ─► │ the leader's agent ─► │ receiver.ts
+ *     the route ─► this file ─► │ agent/leader/route-commands.ts ─► │ the leader's agent ─► │ receiver.ts
  *
  * Commands that the route calls together travel as one *list*. One list is under way at a time, so the commands keep their order.
  *

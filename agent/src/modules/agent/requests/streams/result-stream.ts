@@ -1,6 +1,6 @@
 /** The body of a watched query. While its client reads nothing, it keeps only the newest result. */
 import { Readable } from 'node:stream'
-import { type Holder, type Share, Shares } from '../shares/shares.ts'
+import { type Holder, type Share, Shares } from '../../admission/shares.ts'
 import { retryField } from './event-source.ts'
 import { COMMENT } from './keep-alive.ts'
 

@@ -12,8 +12,8 @@ import type {
   PassedResponse,
   ResponseHeaders,
 } from '../../../shared/protocol.ts'
+import { type Holder, holdWhileOpen, Shares } from '../../admission/shares.ts'
 import type { ModuleProcess } from '../../processes/module-process.ts'
-import { type Holder, holdWhileOpen, Shares } from '../shares/shares.ts'
 import { headerOf, retryField } from './event-source.ts'
 import { KeepAlive, keepOpen } from './keep-alive.ts'
 import { dismiss, ResultEvent, ResultStream } from './result-stream.ts'

@@ -2,7 +2,7 @@
 import type { Duplex, Readable } from 'node:stream'
 import { isEventStream } from '../../../../shared/lib/event-stream.ts'
 import { SHORT_REQUEST_MS } from '../../../../shared/model/visitors.ts'
-import type { Answer } from '../requests.ts'
+import type { Answer } from '../../requests/requests.ts'
 
 export class Unfinished {
   /** Of this host's nginx, and of other agents. */

@@ -4,8 +4,8 @@ import { readBody } from '../../../../framework/http/body.ts'
 import { MemoryBudget } from '../../../../framework/http/memory-budget.ts'
 import type { Refusal } from '../../../../framework/http/reply.ts'
 import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
-import type { Holder } from '../shares/shares.ts'
-import { Slots } from '../shares/slots.ts'
+import type { Holder } from '../../admission/shares.ts'
+import { Slots } from '../../admission/slots.ts'
 
 /** A shorter body usually arrives with its head. */
 const LONG_BODY_BYTES = 32 * 1024

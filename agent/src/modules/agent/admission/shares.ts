@@ -10,7 +10,7 @@
  *
  * Example, with a limit of 100 and a reserve of 50: caller `a` holds 100, and is refused. `b` still gets 25, and then `c` 13.
  */
-import type { CallerId } from '../../../shared/caller-id.ts'
+import type { CallerId } from '../../shared/caller-id.ts'
 import { Holdings } from './holdings.ts'
 
 export interface Holder {

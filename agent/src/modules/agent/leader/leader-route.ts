@@ -2,10 +2,10 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { finished } from 'node:stream'
 import type { z } from 'zod'
-import { cameThroughGateway, isLocal } from '../../../../framework/http/access.ts'
-import type { Api, Exchange } from '../../../../framework/http/exchange.ts'
-import { accessorOf, checkWriteAll } from '../../../../framework/http/permissions.ts'
-import { patienceOf } from '../../../../framework/http/read-write.ts'
+import { cameThroughGateway, isLocal } from '../../../framework/http/access.ts'
+import type { Api, Exchange } from '../../../framework/http/exchange.ts'
+import { accessorOf, checkWriteAll } from '../../../framework/http/permissions.ts'
+import { patienceOf } from '../../../framework/http/read-write.ts'
 import {
   isRefusal,
   OUTCOME_PROBLEMS,
@@ -13,17 +13,18 @@ import {
   type Refusal,
   type Reply,
   refuse,
-} from '../../../../framework/http/reply.ts'
-import type { RouteOf } from '../../../../framework/http/route.ts'
-import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
-import { latin1 } from '../../../../shared/os/buffers.ts'
-import { callerIdOf } from '../../../shared/caller-id.ts'
-import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
-import { replyOf, sendOrStream } from '../fsm-replies.ts'
-import { callerOfClient, keyOfModule } from '../fsm-route.ts'
-import type { Answer } from '../requests.ts'
-import type { Holder } from '../shares/shares.ts'
-import { Bodies } from './bodies.ts'
+} from '../../../framework/http/reply.ts'
+import type { RouteOf } from '../../../framework/http/route.ts'
+import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
+import { latin1 } from '../../../shared/os/buffers.ts'
+import { callerIdOf } from '../../shared/caller-id.ts'
+import { VISITOR_LIMITS } from '../../shared/visitor-limits.ts'
+import type { Holder } from '../admission/shares.ts'
+import { replyOf, sendOrStream } from '../entries/fsm-replies.ts'
+import { callerOfClient, keyOfModule } from '../entries/fsm-route.ts'
+import { Bodies } from '../entries/visitors/bodies.ts'
+import { askHere, type Visitors } from '../entries/visitors/visitors.ts'
+import type { Answer } from '../requests/requests.ts'
 import {
   ANSWER_HEADER,
   type BatchAnswer,
@@ -32,7 +33,6 @@ import {
   LEADER_PATH,
 } from './leader-protocol.ts'
 import { Parked } from './parked.ts'
-import { askHere, type Visitors } from './visitors.ts'
 
 /** Room for the longest list of commands, and for the requests that precede it in its batch. */
 const BODY_BYTES_MAX = VISITOR_LIMITS.commandsBytes + 2 ** 21

@@ -6,8 +6,8 @@
 import type { ServerResponse } from 'node:http'
 import { CONNECTIONS_RESERVE, LIMITS_HEADER } from '../../../../shared/model/visitors.ts'
 import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
-import { type Holder, holdWhileOpen, type Share, Shares } from '../shares/shares.ts'
-import { wantsEvents } from '../streams/event-source.ts'
+import { type Holder, holdWhileOpen, type Share, Shares } from '../../admission/shares.ts'
+import { wantsEvents } from '../../requests/streams/event-source.ts'
 
 const OF_AGENT = `${VISITOR_LIMITS.connections}:agent`
 const COUNTER = /^\d{1,5}:.{1,300}$/

@@ -5,13 +5,13 @@
 import type { IncomingMessage } from 'node:http'
 import { createInterface } from 'node:readline'
 import { finished } from 'node:stream/promises'
-import type { Api } from '../../../../framework/http/exchange.ts'
-import { OUTCOME_PROBLEMS } from '../../../../framework/http/reply.ts'
-import type { AgentAddress } from '../../../../framework/platform/agent-client.ts'
-import { SystemClock } from '../../../../shared/os/clock.ts'
-import { Batching } from '../../../../store/node/batching.ts'
-import { UNAVAILABLE } from '../../../shared/visitor-problems.ts'
-import type { Answer } from '../requests.ts'
+import type { Api } from '../../../framework/http/exchange.ts'
+import { OUTCOME_PROBLEMS } from '../../../framework/http/reply.ts'
+import type { AgentAddress } from '../../../framework/platform/agent-client.ts'
+import { SystemClock } from '../../../shared/os/clock.ts'
+import { Batching } from '../../../store/node/batching.ts'
+import { UNAVAILABLE } from '../../shared/visitor-problems.ts'
+import type { Answer } from '../requests/requests.ts'
 import {
   ANSWER_HEADER,
   BATCH_REQUESTS_MAX,

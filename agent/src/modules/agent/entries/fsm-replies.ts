@@ -12,8 +12,8 @@ import {
   raftHeaders,
 } from '../../../framework/http/reply.ts'
 import { LONG_REPLY_BYTES } from '../../../store/http/reply-memory.ts'
-import type { Answer } from './requests.ts'
-import { sendBody } from './streams/send-body.ts'
+import type { Answer } from '../requests/requests.ts'
+import { sendBody } from '../requests/streams/send-body.ts'
 
 /** For a body that the fast path has to collect. */
 const COLLECTED_BYTES_MAX = 32 * 2 ** 20

@@ -12,10 +12,10 @@ import { latin1 } from '../../../shared/os/buffers.ts'
 import { callerIdOf } from '../../shared/caller-id.ts'
 import type { CommandsAnswer, RouteHead, SentRoute } from '../../shared/protocol.ts'
 import { UNAVAILABLE } from '../../shared/visitor-problems.ts'
+import type { Visitors } from '../entries/visitors/visitors.ts'
 import type { Module, ToLeader } from '../module.ts'
-import type { Answer } from './requests.ts'
-import { headerOf } from './streams/event-source.ts'
-import type { Visitors } from './visitors/visitors.ts'
+import type { Answer } from '../requests/requests.ts'
+import { headerOf } from '../requests/streams/event-source.ts'
 
 /** A route's commands run even if its client has left. */
 const PATIENCE = { waitMs: null, connection: { destroyed: false } }

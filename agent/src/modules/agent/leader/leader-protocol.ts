@@ -8,9 +8,9 @@
  *     { parked }   Fetches a response that was too long for a batch, or is a stream.
  */
 import { z } from 'zod'
-import type { Problem } from '../../../../framework/http/reply.ts'
-import type { ResponseHeaders } from '../../../shared/protocol.ts'
-import { requestHead, routeStage } from '../request-head.ts'
+import type { Problem } from '../../../framework/http/reply.ts'
+import type { ResponseHeaders } from '../../shared/protocol.ts'
+import { requestHead, routeStage } from '../requests/request-head.ts'
 
 export const LEADER_PATH = '/v1/cluster/machine-requests'
 /** Marks a response of the route's handler. Any other refuses the sending agent, and is not for its client. */

@@ -4,8 +4,8 @@ import { Duplex } from 'node:stream'
 import { isRefusal, refuse } from '../../../../framework/http/reply.ts'
 import type { RouteOf } from '../../../../framework/http/route.ts'
 import { RELAYED_PATH, RELAYED_TYPE } from '../../../../shared/model/visitors.ts'
+import { AGENTS_ONLY, isFromAgent } from '../../leader/leader-route.ts'
 import { Bodies } from './bodies.ts'
-import { AGENTS_ONLY, isFromAgent } from './leader-route.ts'
 import type { VisitorServer } from './server.ts'
 
 const NOT_TAKEN = refuse(503, 'NOT_SERVING', 'this agent takes no visitors; nothing was changed')

@@ -6,7 +6,7 @@ import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
 import { ACCESS_STATUSES, STATUS_HEADER } from '../../../../shared/model/visitors.ts'
 import type { ResponseHeaders } from '../../../shared/protocol.ts'
 import { forVisitor } from '../../../shared/visitor-problems.ts'
-import type { Answer } from '../requests.ts'
+import type { Answer } from '../../requests/requests.ts'
 
 export interface VisitorReply {
   readonly status: number

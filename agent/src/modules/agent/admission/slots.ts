@@ -2,7 +2,7 @@
  * Limits how many tasks run at a time, by the rule of shares.ts. A caller waits for a slot instead of being refused, and its
  * tasks begin in order.
  */
-import type { CallerId } from '../../../shared/caller-id.ts'
+import type { CallerId } from '../../shared/caller-id.ts'
 import { type Holder, type Share, Shares } from './shares.ts'
 
 interface Waiter {

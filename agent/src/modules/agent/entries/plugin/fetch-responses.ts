@@ -6,7 +6,7 @@ import type { Exchange } from '../../../../framework/http/exchange.ts'
 import { isEventStream } from '../../../../shared/lib/event-stream.ts'
 import { endWithWorker } from '../../../../shared/nginx/old-workers.ts'
 import { runAsUser } from '../../../../shared/os/user-code.ts'
-import { keepOpen } from '../streams/keep-alive.ts'
+import { keepOpen } from '../../requests/streams/keep-alive.ts'
 
 /** If the body fails, the library logs that and sends 500, or cuts a response that has begun. */
 export async function writeResponse(

@@ -1,8 +1,8 @@
 /** On the leader: keeps the responses that do not fit into the answers of a batch, until their agents fetch them. */
 import { randomUUID } from 'node:crypto'
-import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
-import type { Answer } from '../requests.ts'
-import { type Holder, Shares } from '../shares/shares.ts'
+import { VISITOR_LIMITS } from '../../shared/visitor-limits.ts'
+import { type Holder, Shares } from '../admission/shares.ts'
+import type { Answer } from '../requests/requests.ts'
 
 const KEPT_MS = 10_000
 
