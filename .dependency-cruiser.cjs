@@ -57,6 +57,18 @@ const sideOfModules = (side, entry = `${side}/`) => ({
   to: { path: MODULES, pathNot: [`${MODULES}${side}/`, `${MODULES}shared/`] },
 })
 
+/** All that modules may use of the store. Their data go through the framework's records, like those of any feature. */
+const storeForModules = [
+  'store/features/(?:(?:backup|key-file)/)?feature\\.ts$',
+  'store/children/',
+  'store/http/(?:admission|edge-requests|hop-by-hop|listener|page-requests|reply-memory)\\.ts$',
+  'store/node/(?:batching|write-queue)\\.ts$',
+  'store/raft/types\\.ts$',
+  'store/engines/(?:idempotency|registry|state-machine)\\.ts$',
+  'store/engines/(?:kv/change-feed|sql/tokenizer|sqlite/checksums/wal-reader)\\.ts$',
+  'store/engines/plugin/(?:module|queries|short-form)\\.ts$',
+]
+
 module.exports = {
   forbidden: [
     { name: 'no cycle', severity: 'error', from: {}, to: { circular: true } },
@@ -196,6 +208,18 @@ module.exports = {
         pathNot: [`${FEATURE}$1/`, `${FEATURE}[^/]+/(?:feature|commands)\\.ts$`],
       },
     },
+    {
+      name: 'of the store, modules import only what storeForModules lists',
+      severity: 'error',
+      from: { path: MODULES },
+      to: { path: '^agent/src/store/', pathNot: storeForModules.map(source) },
+    },
+    {
+      name: 'only main/ imports the modules',
+      severity: 'error',
+      from: { path: '^agent/src/(?!modules/|main/)' },
+      to: { path: MODULES },
+    },
     sideOfModules('agent', 'feature\\.ts$'),
     sideOfModules('cli', 'commands\\.ts$'),
     sideOfModules('process'),
@@ -215,7 +239,7 @@ module.exports = {
     {
       name: 'the halves do not know who starts them',
       severity: 'error',
-      from: { path: '^agent/src/(?:store|fleet|framework)/' },
+      from: { path: '^agent/src/(?:store|fleet|framework|modules)/' },
       to: { path: '^agent/src/main/' },
     },
   ],
