@@ -10,7 +10,8 @@ export const RELEASES = {
   '1.4': { version: '1.4.0', commit: '62c51c04', featureLevel: 6 },
   '1.5': { version: '1.5.0', commit: 'b7abdf48', featureLevel: 7 },
   '1.6': { version: '1.6.0', commit: '6164a489', featureLevel: 8 },
-  '1.7': { version: '1.7.0', commit: null, featureLevel: 9 },
+  '1.7': { version: '1.7.0', commit: '47d27752a', featureLevel: 9 },
+  '1.8': { version: '1.8.0', commit: null, featureLevel: 10 },
 } as const
 
 export type Release = keyof typeof RELEASES
