@@ -244,8 +244,8 @@ export function isCheck({ name }: Stage): boolean {
 }
 
 /**
- * Data that released versions have stored, beside the checkout. CI opens only `archives`. Those of 1.1.0 to 1.4.0 are
- * mostly about rules, certificates and sites, and are left to `--long`.
+ * Data that released versions have stored, beside the checkout. CI opens only `archives`, which the first and the last
+ * two releases have. The others are left to `--long`.
  */
 const RELEASED_DATA = [
   { version: '1.0.0', program: '../shared/released/open.sh', archives: ['kv-killed'] },
@@ -253,14 +253,15 @@ const RELEASED_DATA = [
   { version: '1.2.0', program: '../shared/released/1.2.0/open.sh', archives: [] },
   { version: '1.3.0', program: '../shared/released/1.3.0/open.sh', archives: [] },
   { version: '1.4.0', program: '../shared/released/1.4.0/open.sh', archives: [] },
-  {
-    version: '1.5.0',
-    program: '../shared/released/1.5.0/open.sh',
-    archives: ['killed', 'sources'],
-  },
+  { version: '1.5.0', program: '../shared/released/1.5.0/open.sh', archives: [] },
   {
     version: '1.6.0',
     program: '../shared/released/1.6.0/open.sh',
+    archives: ['killed', 'sources'],
+  },
+  {
+    version: '1.7.0',
+    program: '../shared/released/1.7.0/open.sh',
     archives: ['killed', 'sources'],
   },
 ] as const

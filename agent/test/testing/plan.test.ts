@@ -7,7 +7,7 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
-import { LAST_RELEASE, RELEASES } from '../../../scripts/lib/other-builds.ts'
+import { RELEASES } from '../../../scripts/lib/other-builds.ts'
 import { inGroups } from '../../../scripts/testing/groups.ts'
 import { filesLeftOut, planOf, type Wishes } from '../../../scripts/testing/plan.ts'
 import { testFiles, testsOfChange, testsOfPart } from '../../../scripts/testing/selection.ts'
@@ -72,11 +72,12 @@ t.test('--long runs every test file, and CI all outside the long tier', async t 
     'cluster/machines.process',
     'faults/nemesis',
   ]
-  for (const part of [...parts, 'data of 1.0.0', 'data of 1.5.0', 'on the oldest nginx'])
+  for (const part of [...parts, 'data of 1.0.0', 'on the oldest nginx'])
     t.ok(short.join().includes(part), `CI has ${part}`)
   for (const version of Object.keys(RELEASES))
     t.ok(long.includes(`released data of ${version}`), `--long opens the data of ${version}`)
-  t.ok(short.includes(`released data of ${LAST_RELEASE}`), 'CI opens that of the last release')
+  for (const version of Object.keys(RELEASES).slice(-2))
+    t.ok(short.includes(`released data of ${version}`), `CI opens the data of ${version}`)
 })
 
 t.test('no two fault runs run at the same time', async t => {
