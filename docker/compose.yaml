@@ -11,7 +11,7 @@ x-make: &make RAFT_NGINX_MAKE_PEER_SECRET=yes
 x-machines: &machines RAFT_NGINX_ALLOW_MACHINES=true
 
 x-node: &node
-  image: raft-nginx:1.7.0
+  image: raft-nginx:1.8.0
   build:
     context: ..
     dockerfile: docker/Dockerfile
