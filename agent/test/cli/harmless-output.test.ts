@@ -174,9 +174,10 @@ t.test('no command writes past the streams of its context', async t => {
     './main/cli/raft-nginx.ts',
     './main/process.ts',
     './main/relay.ts',
-    './shared/nginx/render-main.ts',
-    './store/features/backup/storage/s3.ts',
     // This prints nothing: it masks secrets in what a module writes.
     './modules/process/module-main.ts',
+    // These two print only their own constants, or what is on this host.
+    './shared/nginx/render-main.ts',
+    './store/features/backup/storage/s3.ts',
   ])
 })

@@ -136,7 +136,8 @@ t.test('each feature has a process test in CI', async t => {
   const entries = ['store', 'fleet'].flatMap(half =>
     readdirSync(join(ROOT, 'agent/src', half, 'features'), { withFileTypes: true }),
   )
-  const features = entries.filter(entry => entry.isDirectory()).map(entry => entry.name)
+  const folders = entries.filter(entry => entry.isDirectory()).map(entry => entry.name)
+  const features = [...folders, 'modules']
   const hasTest = (feature: string) =>
     short.some(
       name => name.endsWith('.process.ts') && name.includes(TESTED_IN[feature] ?? `/${feature}/`),

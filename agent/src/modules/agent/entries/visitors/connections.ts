@@ -1,7 +1,7 @@
 /**
  * Divides connections fairly among visitors. The agent has a limit, and nginx has its own. When nginx reaches one, it refuses the
  * next visitor, even if a single other visitor holds all connections. So nginx lists its limits in `LIMITS_HEADER`, each as
- * `LIMIT:KEY`, and the agent enforces them first, by the rule of ../shares/shares.ts.
+ * `LIMIT:KEY`, and the agent enforces them first, by the rule of ../../admission/shares.ts.
  */
 import type { ServerResponse } from 'node:http'
 import { CONNECTIONS_RESERVE, LIMITS_HEADER } from '../../../../shared/model/visitors.ts'

@@ -1,9 +1,9 @@
 /**
  * Serves the visitors of sites that name a module.
  *
- *     a site's nginx ─► server.ts ─► visit.ts ─► this file ─► ../requests.ts ─► the module's process
+ *     a site's nginx ─► server.ts ─► visit.ts ─► this file ─► requests/requests.ts ─► the module's process
  *                       own socket   the caller      │ a write, or a read that has to move
- *                                                    └─► batches.ts ─► │ leader-route.ts ─► ../requests.ts
+ *                                                    └─► leader/batches.ts ─► │ leader-route.ts ─► requests/requests.ts
  *
  * Visitors never pass the store's HTTP server, so they meet neither its tokens nor its limits.
  *
@@ -191,7 +191,7 @@ export class Visitors {
     if (known !== undefined) return known
     const { requestsBytes, leaderRequests } = VISITOR_LIMITS
     const usage = {
-      // The limit and its reserve add up to 32 MiB, the limit in ../requests.ts. So visitors never take the reserve that is on
+      // The limit and its reserve add up to 32 MiB, the limit in requests/requests.ts. So visitors never take the reserve that is on
       // top of that.
       budget: new Shares(requestsBytes, requestsBytes / 3),
       forwarded: new Slots(leaderRequests, leaderRequests / 2),
