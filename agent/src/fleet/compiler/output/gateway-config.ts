@@ -86,7 +86,7 @@ export function gatewayText(
   return text.replace(INCLUDE, (line, name: string) => shared?.[name] ?? line)
 }
 
-/** The same with each `limit_conn_zone` one page larger. On a reload, nginx empties a zone whose size has changed. */
+/** The same with each `limit_conn_zone` 4 kB larger. On a reload, nginx empties a zone whose size has changed. */
 export function withResizedCounters(gateway: PrintedGateway): PrintedGateway {
   const resize = (_: string, start: string, size: string, unit: string): string => {
     const kibibytes = Number(size) * (KIB_PER_UNIT[unit.toLowerCase()] ?? 1 / 1024)

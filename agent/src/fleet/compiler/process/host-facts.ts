@@ -18,7 +18,7 @@ export function hostFacts(
   folder: string,
 ): Omit<
   HostFacts,
-  'listeners' | 'agentPorts' | 'http2' | 'hasHttp3' | 'capacity' | 'streamModule'
+  'listeners' | 'agentPorts' | 'http2' | 'hasHttp3' | 'capacity' | 'streamModule' | 'pageKb'
 > {
   return {
     hasIpv6: existsSync('/proc/net/tcp6'),

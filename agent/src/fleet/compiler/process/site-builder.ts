@@ -9,6 +9,7 @@ import { type LinkPaths, refusalOf, testMirrored } from '../../../shared/nginx/m
 import {
   defaultAccessLog,
   findStreamModule,
+  pageKbOf,
   runNginx,
   type StreamModule,
 } from '../../../shared/nginx/nginx-binary.ts'
@@ -80,7 +81,10 @@ export interface GenerationSites {
 
 const NO_SITES: GenerationSites = { part: undefined, gateway: null, printed: '', served: '[]' }
 
-type NginxFacts = Pick<HostFacts, 'http2' | 'hasHttp3' | 'listeners' | 'capacity' | 'streamModule'>
+type NginxFacts = Pick<
+  HostFacts,
+  'http2' | 'hasHttp3' | 'listeners' | 'capacity' | 'streamModule' | 'pageKb'
+>
 
 const KIND = 'site'
 
@@ -100,6 +104,7 @@ export class SiteBuilder {
   #master: number | null = null
   /** The output of `nginx -V`. */
   #build: string | null = null
+  #pageKb: number | null = null
   #neighbours: { readonly digest: string; readonly value: Neighbours } | null = null
   #last: { readonly from: string; readonly rendered: RenderedSites } | null = null
   /** What nginx has said of a site, while neither it nor the operator's configuration has changed. */
@@ -196,7 +201,9 @@ export class SiteBuilder {
     const mayAssume = isRoutine && this.#host?.listeners.every(each => each.isOfNginx) === true
     const used = generations.active?.sites?.sockets ?? []
     const listeners = await this.#listeners.look(master, used, mayAssume)
-    this.#nginx = { ...protocols, capacity, listeners, streamModule: this.#streamModule() }
+    this.#pageKb ??= pageKbOf(this.#options.paths.binary)
+    const streamModule = this.#streamModule()
+    this.#nginx = { ...protocols, capacity, listeners, streamModule, pageKb: this.#pageKb }
     this.#lookAtFiles(this.#nginx)
   }
 

@@ -13,6 +13,7 @@ import {
   hasCertificateCache,
   hasSharedDict,
   optionalModules,
+  pageKbOf,
   runNginx,
 } from '../nginx-binary.ts'
 import { type CommandLine, type MemberFile, readMemberFile } from './command-line.ts'
@@ -52,6 +53,7 @@ export async function inputFrom(line: CommandLine, binary: string): Promise<Rend
     ownScripts: ownScriptsFor(bundle, engine),
     jsModule,
     modules: optionalModules(binary),
+    pageKb: pageKbOf(binary),
     user: workerUser(line),
     workers: line.workers === 'auto' ? 'auto' : Number(line.workers),
     writeRate: writeRateOf(line['write-rate'] ?? (isDropIn ? '1000' : '0')),

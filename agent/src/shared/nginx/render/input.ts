@@ -37,6 +37,8 @@ export interface RenderOptions {
   readonly jsModule: string | null
   /** optional HTTP modules that are built into nginx, such as `sub` */
   readonly modules: readonly string[]
+  /** size of a page of memory; nginx refuses a zone of fewer than eight pages */
+  readonly pageKb: number
   /** user of the workers; null: nginx is not started by root, so it cannot change the user */
   readonly user: string | null
   readonly workers: number | 'auto'

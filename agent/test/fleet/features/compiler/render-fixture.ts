@@ -68,6 +68,7 @@ const HOST: HostFacts = {
   http2: 'server',
   hasHttp3: true,
   hasTraffic: true,
+  pageKb: 4,
   streamModule: { file: '/usr/lib/nginx/modules/ngx_stream_module.so' },
   hasSiteSnippets: true,
   roots: '/etc/ssl/certs/ca-certificates.crt',

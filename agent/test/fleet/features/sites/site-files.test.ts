@@ -23,6 +23,7 @@ const HOST: HostFacts = {
   http2: 'server',
   hasHttp3: true,
   hasTraffic: true,
+  pageKb: 4,
   hasSiteSnippets: true,
   capacity: { workers: 2, connections: 768, openFiles: 1_024, temporaryMb: 20_000 },
   roots: '/roots.pem',

@@ -32,7 +32,7 @@ const NAME_CHARS_MAX = 200
  * The size of the shared memory for a cache's keys: a hundredth of the cache's size, within these
  * bounds. A megabyte holds 8,000 keys, which is enough for responses of 12 kB on average.
  */
-const KEYS_ZONE = { partOfSize: 1 / 100, kbMin: 128, kbMax: 256 * 1_024 } as const
+const KEYS_ZONE = { partOfSize: 1 / 100, pagesMin: 32, kbMax: 256 * 1_024 } as const
 
 export function zoneNameOf(id: string, module: Module): string {
   return `raft-${cacheBaseName(id, module)}`
@@ -65,18 +65,25 @@ export function cacheBytesOf({ cacheSize }: Site, defaultMb: number): number {
   return cacheSize === undefined ? defaultMb * MIB : bytesOfSize(cacheSize)
 }
 
-/** Returns the cache's directive for the http level. */
-export function cachePathDirective({ module, name, directory, bytes }: CacheZone): Directive {
+/**
+ * Returns the cache's directive for the http level.
+ * @param pageKb the size of a page of memory on the gateway
+ */
+export function cachePathDirective(
+  { module, name, directory, bytes }: CacheZone,
+  pageKb: number,
+): Directive {
   const kilobytes = Math.ceil(bytes / 1_024)
 
   // The size of the keys zone is rounded up to a power of two, so that it seldom changes. Whenever
   // that size changes, nginx must scan all files of the cache again.
   const keysKb = 2 ** Math.ceil(Math.log2(kilobytes * KEYS_ZONE.partOfSize))
+  const kbMin = KEYS_ZONE.pagesMin * pageKb
   return directive(
     `${module}_cache_path`,
     verbatim(directory),
     'levels=1:2',
-    verbatim(`keys_zone=${name}:${Math.min(KEYS_ZONE.kbMax, Math.max(KEYS_ZONE.kbMin, keysKb))}k`),
+    verbatim(`keys_zone=${name}:${Math.min(KEYS_ZONE.kbMax, Math.max(kbMin, keysKb))}k`),
     verbatim(`max_size=${kilobytes}k`),
     'min_free=256m',
     'inactive=1d',

@@ -208,7 +208,7 @@ class Rendering {
 
   #config(served: readonly ServedSite[], caches: readonly CacheZone[]): GatewayConfig {
     const { sites, refused } = this.#selection
-    const { neighbours } = this.#sites.gateway
+    const { neighbours, host } = this.#sites.gateway
     const stored = [...refused.keys(), ...[...sites].flatMap(([id, site]) => namesOf(id, site))]
     // If a site is stored but not served on some port, its names are "reserved" on that port: a
     // separate server block refuses requests for them, so that they do not reach a wildcard or
@@ -232,7 +232,7 @@ class Rendering {
         // The cache zones are declared last so that nginx loads the configuration faster. For each
         // `limit_conn` line, nginx searches the list of all shared memory zones from the start, and
         // would otherwise have to pass every cache zone.
-        ...caches.map(cachePathDirective),
+        ...caches.map(cache => cachePathDirective(cache, host.pageKb)),
       ],
       shared: new Map([
         ...definitions

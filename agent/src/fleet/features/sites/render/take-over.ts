@@ -46,6 +46,8 @@ const CERTIFICATE_NOTE: readonly string[] = [
 ]
 
 const LOG_FOLDER = '/var/log/nginx'
+/** The file may be used on any host, so its zones must suit the largest pages of memory. */
+const PAGE_KB_MAX = 64
 const USUAL_LOG = `${LOG_FOLDER}/access.log`
 
 /**
@@ -147,7 +149,10 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
     ...caching.map(module => {
       const zone = context.cacheZoneOf(module)
       const bytes = cacheBytesOf(site, settings.cacheMb) / caching.length
-      return cachePathDirective({ module, name: zone, directory: `cache-${zone}`, bytes })
+      return cachePathDirective(
+        { module, name: zone, directory: `cache-${zone}`, bytes },
+        PAGE_KB_MAX,
+      )
     }),
   ]
 

@@ -21,7 +21,7 @@ import {
 import { verbatim } from '../../../../compiler/output/values.ts'
 import type { Gateway } from '../../../../compiler/site-renderer.ts'
 import { COMPILED_LINK, streamListFileOf } from '../../../../model/rules/compiled.ts'
-import { LIMIT_ZONES } from './stream-limits.ts'
+import { limitZones } from './stream-limits.ts'
 
 /**
  * A connection tries at most this many backends. The map `$raft_attempts` below has one entry for
@@ -112,7 +112,7 @@ export function streamBlockFiles(
   const contents = [
     comment('The TCP and UDP sites of raft-nginx. Do not edit: use "raft-nginx site set".'),
     BLANK_LINE,
-    ...LIMIT_ZONES,
+    ...limitZones(host.pageKb),
     BLANK_LINE,
     ...BANS,
     BLANK_LINE,

@@ -42,19 +42,21 @@ const PASSED_ZONE = 'raft_stream_passed'
 const ONE_CLIENT_PART = 15 / 16
 
 /** Only the used pages of a zone take memory. 32 MB hold about 250,000 clients. */
-export const LIMIT_ZONES: Statements = [
-  comment('These count sessions in each worker, so that nobody takes all worker_connections.'),
-  zone(SITE_ZONE, '$pid:$raft_site', '8m'),
-  zone(ALL_SITES_ZONE, '$pid', '1m'),
-  zone(CLIENT_SHARE_ZONE, '$pid:$raft_site:$binary_remote_addr', '32m'),
-  comment("Counts a client's sessions in all workers."),
-  zone(CLIENT_ZONE, '$raft_site:$binary_remote_addr', '32m'),
-  comment(
-    'Counts nothing. Reading its key empties $rn_refusal, so the log knows which limit refused.',
-  ),
-  zone(PASSED_ZONE, '$rn_passed', '32k'),
-  map('$pid', 'rn_passed', [entry('~(?<rn_refusal>)', '')]),
-]
+export function limitZones(pageKb: number): Statements {
+  return [
+    comment('These count sessions in each worker, so that nobody takes all worker_connections.'),
+    zone(SITE_ZONE, '$pid:$raft_site', '8m'),
+    zone(ALL_SITES_ZONE, '$pid', '1m'),
+    zone(CLIENT_SHARE_ZONE, '$pid:$raft_site:$binary_remote_addr', '32m'),
+    comment("Counts a client's sessions in all workers."),
+    zone(CLIENT_ZONE, '$raft_site:$binary_remote_addr', '32m'),
+    comment(
+      'Counts nothing. Reading its key empties $rn_refusal, so the log knows which limit refused.',
+    ),
+    zone(PASSED_ZONE, '$rn_passed', `${8 * pageKb}k`),
+    map('$pid', 'rn_passed', [entry('~(?<rn_refusal>)', '')]),
+  ]
+}
 
 /** nginx applies the lines in their order, and stops at the first that refuses. */
 export function streamLimits(site: Site, transport: Transport, budget: SiteBudget): Statements {
