@@ -37,6 +37,9 @@ export const HANDLERS: Readonly<Record<string, string>> = {
   ),
   'arguments of a timer': bytes(constantIn(FOLDER, 'TIMER_ARGUMENTS_BYTES_MAX')),
   'delay of a timer, in days': count(constantIn(FOLDER, 'DELAY_DAYS_MAX')),
+  "wait for the asynchronous schema of a timer's command": time(
+    constantIn(FOLDER, 'SCHEMA_WAIT_MS'),
+  ),
   'time of an action': time(constantIn(FOLDER, 'ACTION_MS_DEFAULT')),
   'largest `actionTimeoutMs`': time(constantIn(FOLDER, 'ACTION_MS_MAX')),
   'concurrent actions of a module in their first attempt': count(numberIn(FOLDER, ', action: ')),

@@ -237,7 +237,7 @@ export default defineMachine({
     note: db => db.prepare('INSERT INTO notes VALUES (?) RETURNING runs').pluck().get(runs),
     schedule(db, _, { after }) {
       db.exec('DELETE FROM notes')
-      for (let count = 0; count < 300; count++) after(0, 'work')
+      for (let count = 0; count < 30; count++) after(0, 'work')
       after(1, 'note')
       return runs
     },
@@ -245,7 +245,7 @@ export default defineMachine({
   routes: ({ queries }) => new Hono().get('/page', async c => c.json(await queries.runs(c).then(slow))),
 })`
 
-t.test("a visitor or timer does not wait for another's backlog", async t => {
+t.test("a visitor does not wait for another's backlog, and timers keep their order", async t => {
   await operator.deploy('busy.js', BUSY, '--token', admin)
   await printed('site set busy.example --tls off --machine busy')
   await listed(/busy.example +live/)
@@ -280,7 +280,7 @@ t.test("a visitor or timer does not wait for another's backlog", async t => {
   }
   const before = await ask(leader, 'POST /schedule')
   const noted = await until('it has run', async () => (await ask(leader, 'GET /notes'))[0])
-  t.ok(noted - before < 100, `the other timer came after ${noted - before}`)
+  t.equal(noted - before, 30, 'the later timer has come last')
   await operator.run('site', 'remove', 'busy.example', '--yes', '--token', admin)
   await operator.run('machine', 'remove', 'busy', '--yes', '--token', admin)
 })

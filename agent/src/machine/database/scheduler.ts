@@ -6,6 +6,7 @@
  *            └─► if either fails: note the time of the next attempt
  *
  * So a node that has lost the leadership starts nothing, and a timer that ends the process has its backoff too.
+ * Commands are claimed and proposed in the order in which they are due, and the channel must keep that order.
  */
 import type { TimerSummary } from '../../shared/model/machines.ts'
 import { encodeCall } from '../operations.ts'
@@ -15,8 +16,8 @@ import type { DatabaseMachine, TimerCalls } from './machine.ts'
 import { AuthorsRejection } from './reject.ts'
 import type { Running, Timer } from './timers.ts'
 
-/** A command that waits so long for its turn shows that the timers of its name have a backlog. */
-const BACKLOG_MS = 1_000
+/** A schema may be asynchronous. Later commands wait so long for it, and then overtake its command. */
+const SCHEMA_WAIT_MS = 5_000
 
 export class Scheduler {
   /** Begins an attempt. A module's process may delay it, and notes whose code runs. */
@@ -27,9 +28,10 @@ export class Scheduler {
   readonly #onError: (part: string, error: unknown) => void
   readonly #mayStoreOccurrences: () => boolean
   readonly #calls: InnerCalls
-  /** With the time at which each has started. */
-  readonly #running = new Map<Timer, number>()
+  readonly #running = new Set<Timer>()
   readonly #actions = new Set<AbortController>()
+  /** Settles when all commands that have begun are proposed, or have stepped aside. */
+  #proposed: Promise<void> = Promise.resolve()
 
   /**
    * @param channelOf for one timer, or for the scheduler itself. A channel throws a `Rejection` as it is
@@ -84,17 +86,13 @@ export class Scheduler {
   }
 
   #busy(): Running {
-    const now = performance.now()
-    return Array.from(this.#running, ([{ id, lane, name }, startedAt]) => {
-      const isLate = lane === 'command' && now > startedAt + BACKLOG_MS
-      return { id, lane, backlogOf: isLate ? name : null }
-    })
+    return Array.from(this.#running, ({ id, lane }) => ({ id, lane }))
   }
 
   async #run(timer: Timer): Promise<void> {
     const { name } = timer
     const kind = this.#machine.kindOf(name)
-    this.#running.set(timer, performance.now())
+    this.#running.add(timer)
     try {
       if (kind === null) throw new Error(`this version has no command or action ${name}`)
       await this.begin(timer, () =>
@@ -111,16 +109,31 @@ export class Scheduler {
   async #runCommand(timer: Timer): Promise<void> {
     const { id, name, args } = timer
     const channel = this.#channelOf(timer)
-    const propose = (call: Uint8Array): Promise<Uint8Array> =>
-      channel.propose(encode('.run', { id, call })).catch(error => {
+    const earlier = this.#proposed
+    let admitNext = (): void => {}
+    const own = new Promise<void>(resolve => {
+      admitNext = resolve
+    })
+    this.#proposed = earlier.then(() => own)
+    const limit = setTimeout(admitNext, SCHEMA_WAIT_MS)
+    const propose = async (call: Uint8Array): Promise<Uint8Array> => {
+      await earlier
+      admitNext()
+      return channel.propose(encode('.run', { id, call })).catch(error => {
         if (!(error instanceof AuthorsRejection)) throw error
         return this.#channel.propose(encode('.remove', id))
       })
-    await this.#calls.call(
-      { ...channel, propose },
-      name,
-      args === null ? undefined : JSON.parse(args),
-    )
+    }
+    try {
+      await this.#calls.call(
+        { ...channel, propose },
+        name,
+        args === null ? undefined : JSON.parse(args),
+      )
+    } finally {
+      clearTimeout(limit)
+      admitNext()
+    }
   }
 
   async #runAction(timer: Timer): Promise<void> {

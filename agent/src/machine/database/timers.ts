@@ -44,18 +44,12 @@ interface Scheduling {
   readonly newId: NewTimerId
 }
 
-/** A timer with `backlogOf` leaves its place in the lane to other names, and no further command of that name starts. */
-export type Running = readonly (Pick<Timer, 'id' | 'lane'> & {
-  readonly backlogOf: string | null
-})[]
+export type Running = readonly Pick<Timer, 'id' | 'lane'>[]
 
 const NEXT = `SELECT id, name, lane, due, attempts, args FROM _raft_timers
-  WHERE lane = ? AND due <= ? AND id NOT IN (SELECT value FROM json_each(?)) ORDER BY due LIMIT ?`
-/** No index has the names, so the search for other names ends after so many timers. */
-const SEARCHED_MAX = 10_000
-const NEXT_OF_OTHERS = `SELECT id, name, lane, due, attempts, args FROM _raft_timers
-  WHERE rowid IN (SELECT rowid FROM _raft_timers WHERE lane = 'command' AND due <= ? ORDER BY due LIMIT ${SEARCHED_MAX})
-  AND name NOT IN (SELECT value FROM json_each(?)) ORDER BY due, rowid LIMIT ?`
+  WHERE lane = ? AND due <= ? AND id NOT IN (SELECT value FROM json_each(?)) ORDER BY due, rowid LIMIT ?`
+const FAIL = `UPDATE _raft_timers
+  SET due = ?, failed = 1, lane = CASE lane WHEN 'command' THEN 'command-retry' ELSE lane END WHERE id = ?`
 /** A timer counts as overdue if it has not started this long after its time. */
 const LATE_MS = 10_000
 const LATE = `SELECT count(*) FROM _raft_timers
@@ -117,7 +111,10 @@ export class Timers {
     return firsts.length === 0 ? null : Math.min(...firsts.map(({ due }) => due))
   }
 
-  /** Begins an attempt of the timers that are due. The next one is scheduled already, in case that this one ends the process. */
+  /**
+   * Begins an attempt of the timers that are due. The next one is scheduled already, in case that this one ends the process.
+   * Only a command's first attempt leaves it in its place, so that a failover or a deployment does not let later ones overtake it.
+   */
   claim(running: Running, nowMs: number): Timer[] {
     const update = this.#session.sql(
       'UPDATE _raft_timers SET lane = ?, attempts = ?, due = ? WHERE id = ?',
@@ -125,15 +122,16 @@ export class Timers {
     return this.#startable(running, nowMs, Number.POSITIVE_INFINITY).map(timer => {
       const attempts = timer.attempts + 1
       const lane: Lane = `${this.#kindOf(timer.name) ?? 'command'}-retry`
-      update.run(lane, attempts, nowMs + backoffMs(attempts), timer.id)
+      if (timer.lane === 'command' && attempts === 1)
+        update.run(timer.lane, attempts, timer.due, timer.id)
+      else update.run(lane, attempts, nowMs + backoffMs(attempts), timer.id)
       return { ...timer, attempts }
     })
   }
 
   /** The error is not stored: it may quote a secret, which no export must have. */
   fail({ id, attempts }: Pick<Timer, 'id' | 'attempts'>, nowMs: number): void {
-    const update = this.#session.sql('UPDATE _raft_timers SET due = ?, failed = 1 WHERE id = ?')
-    update.run(nowMs + backoffMs(attempts), id)
+    this.#session.sql(FAIL).run(nowMs + backoffMs(attempts), id)
   }
 
   summary({ running, nowMs }: { running: Running; nowMs: number }): TimerSummary {
@@ -180,12 +178,8 @@ export class Timers {
   #startable(running: Running, dueBy: number, perLaneMax: number): Timer[] {
     const ids = JSON.stringify(running.map(({ id }) => id))
     return Object.entries(LANES).flatMap(([lane, size]) => {
-      const inLane = running.filter(timer => timer.lane === lane)
-      const backlogs = inLane.flatMap(({ backlogOf }) => backlogOf ?? [])
-      const room = Math.min(size - inLane.length + backlogs.length, perLaneMax)
-      return backlogs.length === 0
-        ? this.#session.sql<Timer>(NEXT).all(lane, dueBy, ids, room)
-        : this.#session.sql<Timer>(NEXT_OF_OTHERS).all(dueBy, JSON.stringify(backlogs), room)
+      const room = size - running.filter(timer => timer.lane === lane).length
+      return this.#session.sql<Timer>(NEXT).all(lane, dueBy, ids, Math.min(room, perLaneMax))
     })
   }
 }

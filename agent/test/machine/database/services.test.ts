@@ -1,5 +1,6 @@
 /** Modules with a database, through `test()`. */
 import { mock } from 'node:test'
+import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises'
 import { Hono } from 'hono'
 import { bodyLimit } from 'hono/body-limit'
 import t from 'tap'
@@ -84,6 +85,40 @@ t.test('timers run once, in order and not early', async t => {
   t.strictSame(await call('GET /all'), ['a', 'b', 'default'])
   t.equal(await call('POST /cancel', { json: id }), false)
   await t.resolves(call.advance(3_600_000))
+})
+
+t.test("a timer's schema does not let later timers overtake it", async t => {
+  const checked = (db, text) => void db.prepare('INSERT INTO notes VALUES (?)').run(text)
+  const withSchema = async (schema, text = 'a') => {
+    const call = started({ commands: { checked }, schemas: { checked: schema } })
+    await call('POST /later', { json: [0, 'checked', text] })
+    await call('POST /later', { json: [0, 'add', 'b'] })
+    return call
+  }
+  for (const schema of [z.string(), z.string().refine(() => pause(20, true))]) {
+    const call = await withSchema(schema)
+    await call.advance(0)
+    t.strictSame(await call('GET /all'), ['a', 'b'])
+  }
+  const refused = await withSchema(z.number())
+  await t.rejects(refused.advance(0), { code: 'BAD_BODY' })
+  t.strictSame(await refused('GET /all'), ['b'], 'one that is refused steps aside')
+
+  let accept = () => {}
+  const validate = value =>
+    new Promise(resolve => {
+      accept = () => resolve({ value })
+    })
+  const hanging = await withSchema({ '~standard': { validate } })
+  mock.timers.enable({ apis: ['setTimeout'] })
+  const advanced = hanging.advance(0)
+  await nextTurn()
+  mock.timers.tick(5_000)
+  mock.timers.reset()
+  await nextTurn()
+  accept()
+  await advanced
+  t.strictSame(await hanging('GET /all'), ['b', 'a'], 'so does one that hangs')
 })
 
 t.test('a timer that fails is tried again with a backoff, and holds up no other', async t => {

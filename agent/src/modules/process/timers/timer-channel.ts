@@ -1,6 +1,7 @@
 /** Carries the commands and queries of timers and actions to the runner. They belong to no request. */
 import { Rejection } from '../../../machine/contract/rejection.ts'
 import type { Channel } from '../../../machine/database/inner-calls.ts'
+import type { CallerId } from '../../shared/caller-id.ts'
 import type { Handler } from '../../shared/handler-note.ts'
 import type { AgentLink } from '../agent-link.ts'
 import type { Runner } from '../runner.ts'
@@ -17,9 +18,13 @@ const FAILURES = {
 /** The cause is outside the module, and `status` shows it. */
 export class NotServed extends Error {}
 
-/** @param handler of a timer, whose name counts as a caller; missing for the scheduler's own calls */
-export function timerChannel(agent: AgentLink, runner: Runner, handler?: Handler): Channel {
-  const callerId = handler?.name ?? 'scheduler'
+/** @param handler of a timer or an action; missing for the scheduler's own calls */
+export function timerChannel(
+  agent: AgentLink,
+  runner: Runner,
+  callerId: CallerId,
+  handler?: Handler,
+): Channel {
   return {
     async propose(bytes) {
       const problem = agent.view.mayRun ? null : await agent.call('prepare', NO_REQUEST)

@@ -1,6 +1,7 @@
 /** Starts a module's timers while this node leads. It remembers when the next one is due, so waiting reads no rows. */
 
 import { setTimeout as pause } from 'node:timers/promises'
+import type { Channel } from '../../../machine/database/inner-calls.ts'
 import type { DatabaseMachine } from '../../../machine/database/machine.ts'
 import { Scheduler } from '../../../machine/database/scheduler.ts'
 import { featureLevelOf } from '../../../shared/lib/releases.ts'
@@ -46,12 +47,14 @@ export class TimerLoop {
       name: `${machine.kindOf(name) === 'action' ? 'action' : 'timer'} ${name}`,
       timer: { id, name, attempts },
     })
-    this.#scheduler = new Scheduler(
-      machine,
-      timer => timerChannel(agent, runner, timer === null ? undefined : handlerOf(timer)),
-      onError,
-      mayStoreOccurrences,
-    )
+    const channelOf = (timer: TimerAttempt | null): Channel => {
+      if (timer === null) return timerChannel(agent, runner, 'scheduler')
+      const handler = handlerOf(timer)
+      // The runner keeps the order of one caller's commands. Actions have no order, and must not time out behind a backlog.
+      const callerId = machine.kindOf(timer.name) === 'action' ? handler.name : 'timers'
+      return timerChannel(agent, runner, callerId, handler)
+    }
+    this.#scheduler = new Scheduler(machine, channelOf, onError, mayStoreOccurrences)
     this.#scheduler.begin = async (timer, attempt) => {
       if (timer.name === this.#rest?.name) {
         const term = this.#term
