@@ -1,6 +1,6 @@
 /** The `db` that handlers get. `Database` in sql-types.ts describes it. */
 import type Driver from 'better-sqlite3'
-import { VARARGS } from './own-functions.ts'
+import { type OwnFunction, VARARGS } from './own-functions.ts'
 import type { Session } from './session.ts'
 import { checkSql, notAllowed, soleKeyword } from './sql-rules.ts'
 import { Statement } from './statement.ts'
@@ -9,8 +9,6 @@ import { fromSql, toSql } from './values.ts'
 type Callback = (...values: unknown[]) => unknown
 
 const UNAVAILABLE = ['backup', 'close', 'loadExtension', 'serialize', 'table', 'unsafeMode']
-/** No view or trigger may depend on a function that other nodes and exports lack. */
-const FUNCTION_OPTIONS = { directOnly: true, safeIntegers: true }
 
 export class Handle {
   readonly name: string
@@ -72,9 +70,13 @@ export class Handle {
   function(name: string, ...rest: [Callback] | [Driver.RegistrationOptions, Callback]): this {
     const options = rest.length === 1 ? {} : rest[0]
     const run = withExactValues(rest.at(-1) as Callback, options, 0)
-    return this.#define(name, options.varargs ? VARARGS : run.length, connection =>
-      connection.function(name, { ...options, ...FUNCTION_OPTIONS }, run),
-    )
+    return this.#define({
+      name,
+      arity: options.varargs ? VARARGS : run.length,
+      kind: options.deterministic ? 'deterministic' : 'volatile',
+      define: (connection, flags) =>
+        connection.function(name, { ...options, ...flags, safeIntegers: true }, run),
+    })
   }
 
   aggregate(name: string, options: Driver.AggregateOptions): this {
@@ -82,11 +84,14 @@ export class Handle {
     const inverse = options.inverse && withExactValues(options.inverse, options, 1)
     const result = (total: unknown): unknown =>
       toSql(options.result ? options.result(total) : total)
-    const exact = { ...options, ...FUNCTION_OPTIONS, step, inverse, result }
+    const exact = { ...options, safeIntegers: true, step, inverse, result }
     const arity = Math.max(step.length, inverse?.length ?? 0, 1) - 1
-    return this.#define(name, options.varargs ? VARARGS : arity, connection =>
-      connection.aggregate(name, exact),
-    )
+    return this.#define({
+      name,
+      arity: options.varargs ? VARARGS : arity,
+      kind: 'aggregate',
+      define: (connection, flags) => connection.aggregate(name, { ...exact, ...flags }),
+    })
   }
 
   defaultSafeIntegers(isOn = true): this {
@@ -95,10 +100,10 @@ export class Handle {
     return this
   }
 
-  #define(name: string, arity: number, define: (connection: Driver.Database) => void): this {
+  #define(own: OwnFunction): this {
     this.#session.requireOpen()
     const { functions, connection } = this.#session
-    functions.define(connection, { name: String(name).toLowerCase(), arity, define })
+    functions.define(connection, { ...own, name: String(own.name).toLowerCase() }, this.readonly)
     return this
   }
 }

@@ -134,6 +134,11 @@ export class DatabaseMachine {
     return this.#session.functions.hasOverrides
   }
 
+  /** A query has replaced an SQL function that writes need, so the next command needs another connection. */
+  get servesOnlyQueries(): boolean {
+    return this.#session.functions.servesOnlyQueries
+  }
+
   /** What a timer with this name runs. */
   kindOf(name: string): 'command' | 'action' | null {
     if (Object.hasOwn(this.actions, name)) return 'action'

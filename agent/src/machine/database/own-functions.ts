@@ -5,11 +5,15 @@
  * must never happen: an index on `lower(name)` gets an entry from the author's `lower`, which no other node can find. SQLite's
  * flag `directOnly` prevents that only for the parts of the schema that it reads after the definition. It reads views
  * and triggers anew for each statement, so they need no guard of ours.
+ *
+ * A query stores nothing, so it may replace a function that the schema needs only for writes, as in a CHECK. Commands must then
+ * get another connection, where that function is the built-in one.
  */
 import type Driver from 'better-sqlite3'
+import { assert } from '../../shared/lib/assert.ts'
 import { isSign, namesAfter, type Token, tokenize } from '../../store/engines/sql/tokenizer.ts'
 import { arityOf, callsIn, keywordOf } from './sql-calls.ts'
-import { schemaOf, schemaVersionOf } from './stored-schema.ts'
+import { type SchemaEntry, schemaOf, schemaVersionOf } from './stored-schema.ts'
 
 /** As an arity: any number of arguments. */
 export const VARARGS = -1
@@ -33,18 +37,32 @@ interface Signature {
   readonly arity: number
 }
 
-interface OwnFunction extends Signature {
-  readonly define: (connection: Driver.Database) => void
+export interface OwnFunction extends Signature {
+  /** `volatile`: a scalar function that is not declared as deterministic. */
+  readonly kind: 'deterministic' | 'volatile' | 'aggregate'
+  readonly define: (connection: Driver.Database, flags: { directOnly: boolean }) => void
 }
 
+/** The handlers that have a function. */
+type Scope = 'all' | 'queries'
+
 export class OwnFunctions {
-  readonly #defined = new Map<string, OwnFunction>()
+  readonly #defined: Record<Scope, Map<string, OwnFunction>> = {
+    all: new Map(),
+    queries: new Map(),
+  }
   #builtIns: ReadonlySet<unknown> | null = null
   /** Set while the connection has an override, with the version of the schema that allowed the first one. */
   #overridden: { readonly connection: Driver.Database; readonly version: unknown } | null = null
+  #servesOnlyQueries = false
 
   get hasOverrides(): boolean {
     return this.#overridden?.connection.open === true
+  }
+
+  /** The connection has a function that only queries may use. */
+  get servesOnlyQueries(): boolean {
+    return this.#servesOnlyQueries && this.hasOverrides
   }
 
   /** The schema has changed, and may now use a function that is overridden. */
@@ -54,34 +72,57 @@ export class OwnFunctions {
   }
 
   /** @throws Error if the function would override one that is in use */
-  define(connection: Driver.Database, own: OwnFunction): void {
-    const user = this.#defined.has(keyOf(own)) ? null : this.#userOf(connection, own)
-    if (user !== null)
+  define(connection: Driver.Database, own: OwnFunction, isQuery: boolean): void {
+    const scopes: readonly Scope[] = isQuery ? ['all', 'queries'] : ['all']
+    const scope =
+      scopes.find(each => this.#defined[each].get(keyOf(own))?.kind === own.kind) ??
+      scopes.find(each => this.#userOf(connection, own, each) === null)
+    if (scope === undefined) {
+      const user = this.#userOf(connection, own, isQuery ? 'queries' : 'all')
       throw new Error(
         `the SQL function ${own.name} cannot be replaced, because ${user} uses it; give your function another name`,
       )
-    this.#add(connection, own)
+    }
+    this.#add(connection, own, scope)
   }
 
   /** Defines the functions on a new connection, apart from those that its schema no longer allows. */
   attach(connection: Driver.Database): void {
     if (this.#overridden?.connection === connection) return
     this.#overridden = null
-    for (const [key, own] of this.#defined) {
-      if (this.#userOf(connection, own) === null) this.#add(connection, own)
-      else this.#defined.delete(key)
+    this.#servesOnlyQueries = false
+    this.#addAgain(connection, 'all')
+  }
+
+  /** Call it before each handler. */
+  prepare(connection: Driver.Database, isQuery: boolean): void {
+    if (!isQuery) assert(!this.#servesOnlyQueries, "no write meets a query's function")
+    else if (!this.#servesOnlyQueries) this.#addAgain(connection, 'queries')
+  }
+
+  #addAgain(connection: Driver.Database, scope: Scope): void {
+    for (const [key, own] of this.#defined[scope]) {
+      if (this.#userOf(connection, own, scope) === null) this.#add(connection, own, scope)
+      else this.#defined[scope].delete(key)
     }
   }
 
-  #add(connection: Driver.Database, own: OwnFunction): void {
+  #add(connection: Driver.Database, own: OwnFunction, scope: Scope): void {
     if (this.#builtIns?.has(own.name))
       this.#overridden ??= { connection, version: schemaVersionOf(connection) }
-    own.define(connection)
-    this.#defined.set(keyOf(own), own)
+    this.#servesOnlyQueries ||= scope === 'queries'
+    // No view or trigger may depend on a function that other nodes and exports lack. But if a table uses the name, the flag would
+    // make SQLite take the schema for corrupt when it reads it again.
+    const flags = { directOnly: scope === 'all' }
+    own.define(connection, flags)
+    // SQLite prepares cached statements anew only if a definition replaces one with the same arity.
+    if (own.arity === VARARGS) own.define(connection, flags)
+    this.#defined[scope === 'all' ? 'queries' : 'all'].delete(keyOf(own))
+    this.#defined[scope].set(keyOf(own), own)
   }
 
-  /** What needs the built-in function with this signature; null if nothing does. */
-  #userOf(connection: Driver.Database, own: Signature): string | null {
+  /** What needs the built-in function with this signature in these handlers; null if nothing does. */
+  #userOf(connection: Driver.Database, own: OwnFunction, scope: Scope): string | null {
     const isOwn = ({ name, arity }: Signature): boolean =>
       name === own.name && (arity === own.arity || arity === VARARGS || own.arity === VARARGS)
     this.#builtIns ??= new Set(
@@ -89,11 +130,30 @@ export class OwnFunctions {
     )
     if (own.name.startsWith('_raft_') || signaturesIn(INTERNAL_SQL).some(isOwn)) return 'raft-nginx'
     if (!this.#builtIns.has(own.name)) return null
+    const neededBy = (entry: SchemaEntry): Signature[] =>
+      scope === 'all' ? signaturesIn(entry.sql, entry.type) : neededInQueries(entry, own)
     const user = schemaOf(connection)
       .filter(({ type }) => type === 'index' || type === 'table')
-      .find(({ type, sql }) => signaturesIn(sql, type).some(isOwn))
+      .find(entry => neededBy(entry).some(isOwn))
     return user === undefined ? null : `the ${user.type} ${user.name}`
   }
+}
+
+/**
+ * Leaves out the calls that only a write makes: those of checks, defaults and stored columns. SQLite must still be able to parse
+ * them, which it cannot with an aggregate, or with a volatile function in a generated column.
+ */
+function neededInQueries({ type, sql }: SchemaEntry, { kind }: OwnFunction): Signature[] {
+  const tokens = tokenize(sql) ?? []
+  if (type !== 'table' || kind === 'aggregate' || keywordOf(tokens[1]) === 'virtual')
+    return signaturesIn(sql, type)
+  const generated = callsIn(tokens).filter(({ name }) => name === 'as')
+  return generated.flatMap(({ args }) => {
+    const end = args.at(-1)?.end ?? 0
+    const isStored = keywordOf(tokens.find(({ start }) => start > end)) === 'stored'
+    if (isStored && kind === 'deterministic') return []
+    return signaturesIn(sql.slice(args[0]?.tokens[0]?.start, end))
+  })
 }
 
 function keyOf({ name, arity }: Signature): string {

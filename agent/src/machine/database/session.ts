@@ -102,6 +102,7 @@ export class Session {
 
   /** Runs the author's code, inside a transaction. */
   handle<Value>(work: Work, act: () => Value): Value {
+    this.functions.prepare(this.connection, work === 'query')
     this.work = work
     try {
       const value = guardedRun('transaction', act)

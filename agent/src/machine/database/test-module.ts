@@ -34,6 +34,7 @@ export class TestModule {
   readonly #machine: DatabaseMachine
   /** What routes have passed to `waitUntil` since the last `advance`. */
   readonly #background: Promise<unknown>[] = []
+  #connection: Driver.Database
   #timeMs = Date.now()
   #index = 0
 
@@ -43,7 +44,8 @@ export class TestModule {
     const migrations = folder?.texts ?? given
     const assets = definition.assets instanceof URL ? readAssets(definition.assets) : undefined
     this.#machine = new DatabaseMachine({ ...definition, migrations }, env, folder?.files, assets)
-    this.#machine.attach(openInMemory())
+    this.#connection = openInMemory()
+    this.#machine.attach(this.#connection)
     this.#machine.migrate()
     this.#machine.trySamples({ index: 1, timeMs: this.#timeMs })
   }
@@ -137,6 +139,13 @@ export class TestModule {
     this.#background.push(work)
   }
 
+  #reconnect(): void {
+    const content = this.#connection.serialize()
+    this.#connection.close()
+    this.#connection = new Driver(content)
+    this.#machine.attach(this.#connection)
+  }
+
   #channel(caller: Caller, keys: CommandKeys | null): RouteCall {
     let closedWith: Rejection | null = null
     return {
@@ -144,6 +153,7 @@ export class TestModule {
       hasKey: keys !== null,
       propose: async (bytes, requested = bytes) => {
         if (closedWith !== null) throw closedWith
+        if (this.#machine.servesOnlyQueries) this.#reconnect()
         const command = { bytes, idempotency: keys?.next(requested) ?? null, caller: () => caller }
         const result = this.#machine.command(command, {
           index: ++this.#index,

@@ -1,5 +1,6 @@
 import Driver from 'better-sqlite3'
 import t from 'tap'
+import { defineMachine } from '../../../src/machine/author.ts'
 import { opened } from './opened.ts'
 
 const TABLE = 'CREATE TABLE a (n)'
@@ -19,10 +20,12 @@ t.test('a built-in function that is in use cannot be replaced', async t => {
     ['CREATE INDEX b ON a (n) WHERE length(n) > 1', one('length'), 'the index b'],
     ["CREATE INDEX b ON a (n) WHERE n LIKE 'a%'", two('like'), 'the index b'],
     ["CREATE INDEX b ON a (n ->> 'k')", two('->>'), 'the index b'],
-    ["CREATE TABLE b (n CHECK (trim(substr(n, 1, 2), ',') > ''))", two('trim'), 'the table b'],
     ['CREATE TABLE b (n, m AS (abs(n)))', one('abs'), 'the table b'],
-    ['CREATE TABLE b (n DEFAULT (random()))', any('random'), 'the table b'],
-    ['CREATE TABLE b (n DEFAULT CURRENT_DATE)', any('current_date'), 'the table b'],
+    ["CREATE TABLE b (n, m AS ((n) ->> 'k') VIRTUAL, stored)", two('->>'), 'the table b'],
+    ['CREATE TABLE b (n, m AS (abs(n)), o AS (n) STORED)', one('abs'), 'the table b'],
+    ['CREATE TABLE b (n, m AS (abs(n)) STORED)', any('abs'), 'the table b'],
+    ['CREATE TABLE b (n CHECK (abs(n)))', total('abs'), 'the table b'],
+    [`${INDEX}; CREATE TABLE c (n CHECK (lower(n)))`, one('lower'), 'the index b'],
     ['CREATE VIRTUAL TABLE b USING rtree(id, x, y)', one('length'), 'the table b'],
     [INDEX, total('max'), 'raft-nginx'],
     [INDEX, any('count'), 'raft-nginx'],
@@ -33,6 +36,44 @@ t.test('a built-in function that is in use cannot be replaced', async t => {
     t.throws(() => query(define), refusal, schema)
     t.throws(() => command(define), refusal, schema)
     t.throws(() => opened([TABLE, schema, define]), { cause: refusal }, schema)
+  }
+})
+
+t.test('only a query may replace a function that only writes need', async t => {
+  for (const [column, define, call] of [
+    ["m CHECK (lower(n) = 'a')", one('lower'), 'lower(1)'],
+    ["m CHECK (trim(substr(n, 1, 2), ',') = 'A')", two('trim'), 'trim(1, 2)'],
+    ["m CHECK (n LIKE 'a')", two('like'), '1 LIKE 2'],
+    ["m AS (n + 1), CHECK (lower(n) = 'a')", any('lower'), 'lower(1)'],
+    ['m DEFAULT (random())', any('random'), 'random()'],
+    ['m DEFAULT CURRENT_DATE', any('current_date'), 'CURRENT_DATE'],
+    ['m AS (lower(n)) STORED', one('lower'), 'lower(1)'],
+  ]) {
+    const table = `CREATE TABLE b (n, ${column})`
+    const ask = defineMachine({
+      name: 'own',
+      migrations: [table],
+      commands: {
+        define,
+        add: db => db.prepare("INSERT INTO b (n) VALUES ('A') RETURNING m").pluck().get(),
+        select: select(call),
+      },
+      queries: { replace: define, own: select(call) },
+    }).test()
+    await ask('GET /replace')
+    for (let round = 0; round < 2; round++) {
+      t.equal(await ask('GET /own'), 'own', column)
+      t.not(await ask('POST /add'), 'own', column)
+      t.not(await ask('POST /select'), 'own', column)
+    }
+    await t.rejects(ask('POST /define'), /because the table b uses it/, column)
+    t.throws(() => opened([table, define]), { cause: /because the table b uses it/ }, column)
+
+    const { query, command, connection } = opened([table])
+    query(define)
+    connection.exec('PRAGMA writable_schema = RESET')
+    t.equal(query(select('count(*) FROM b')), 0, 'SQLite can read the schema again')
+    t.throws(() => command(() => {}), /no write meets a query's function/)
   }
 })
 

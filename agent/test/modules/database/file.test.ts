@@ -5,6 +5,7 @@ import fs from 'node:fs'
 import { join } from 'node:path'
 import Database from 'better-sqlite3'
 import t, { type Test } from 'tap'
+import { encodeCall } from '../../../src/machine/operations.ts'
 import { requireDatabaseLevel } from '../../../src/modules/agent/deployments/deployment-checks.ts'
 import { Checksums, checksumOf } from '../../../src/modules/process/database/checksums.ts'
 import { PageFile } from '../../../src/modules/process/database/page-file.ts'
@@ -46,6 +47,22 @@ async function pair(t: Test) {
 function spoil(path: string): void {
   fs.writeFileSync(path, fs.readFileSync(path, 'latin1').replace('sound', 'round'), 'latin1')
 }
+
+t.test("a query's own function does not decide what a CHECK accepts", async t => {
+  const { leader, follower, write } = await pair(t)
+  await write('CREATE TABLE mails (address CHECK (address = lower(address)))')
+  const code = "db.function('lower', text => text)"
+  for (const node of [leader, follower]) {
+    await node.catchUp()
+    node.state.query([{ bytes: encodeCall('read', { code }) }])
+  }
+  for (const count of [1, 2]) {
+    const outcomes = await write("INSERT INTO mails VALUES ('A')", "INSERT INTO mails VALUES ('a')")
+    t.strictSame(outcomes, ['CONSTRAINT_CHECK', 'done'])
+    for (const node of [leader, follower])
+      t.equal(await node.query("SELECT lower('A'), count(*) FROM mails"), `[["A",${count}]]`)
+  }
+})
 
 t.test('a page that the disk has changed gets into no batch or snapshot', async t => {
   const { store, leader, follower, write } = await pair(t)

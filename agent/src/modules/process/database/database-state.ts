@@ -111,7 +111,7 @@ export class DatabaseState implements ModuleState {
   }
 
   #run(commands: readonly Command[]): Ran {
-    if (this.#machine.needsNewConnection) this.#copy.disconnect()
+    if (this.#machine.needsNewConnection || this.#machine.servesOnlyQueries) this.#copy.disconnect()
     const writer = this.#copy.writer()
     this.#attach(writer.db)
     const { database, indexBase } = this.#agent.view
