@@ -209,8 +209,11 @@ t.test('after --from, overdue timers are counted, and schedule the same ids agai
 })
 
 t.test('a kept fetch or timer in a command still works, and gets a warning', async t => {
-  const { problems } = await operator.shown('notes')
-  t.notMatch(JSON.stringify(problems), /uses the network/, 'that of an action gets none')
+  t.notMatch(
+    JSON.stringify(await operator.shown('notes')),
+    /uses the network/,
+    'that of an action gets none',
+  )
   const mailer = `import { defineMachine } from 'raft-nginx/machine'
 const kept = { fetch, setTimeout }
 export default defineMachine({ name: 'mailer', migrations: [], samples: [['wait']], commands: {
@@ -221,15 +224,29 @@ export default defineMachine({ name: 'mailer', migrations: [], samples: [['wait'
   t.match(await operator.tryDeploy('mailer.mjs', mailer), { code: 0, stderr: /starts a timer/ })
   t.equal((await post(follower, 'mailer/kept')).status, 200)
   const shown = () => operator.shown('mailer')
-  await until('it is a problem', async () => (await shown()).problems.length > 0, 60_000)
-  const found = await shown()
-  t.match(
-    found.problems.map(each => JSON.stringify(each)),
-    { length: 1, 0: /uses the network/ },
-  )
-  t.match(JSON.stringify(found), /mailer\.mjs:5/)
+  const warningIn = ({ errors }) => errors.find(({ message }) => /uses the network/.test(message))
+  const warning = await until('it has a warning', async () => warningIn(await shown()), 60_000)
+  t.match(warning, { part: 'warning', at: /mailer\.mjs:5/ })
+  t.strictSame((await shown()).problems, [], 'it raises no alert')
   t.equal((await post(follower, 'mailer/direct')).status, 500)
   await operator.run('machine', 'remove', 'mailer', '--yes')
+})
+
+t.test('timers keep their order in a backlog, also through a deployment', async t => {
+  const version = number =>
+    source(`version: () => ${number}, bill(db, args, context) {
+      for (const end = performance.now() + 20; performance.now() < end; );
+      note(db, args, context)
+    },
+    close: (db, _, context) => note(db, { text: 'sum ' + times(db, { text: 'bill' }).length }, context)`)
+  await operator.deploy('notes.mjs', version(1))
+  const bills = Array.from({ length: 400 }, () => [0, 'bill', { text: 'bill' }])
+  await later(...bills, [1, 'close'])
+  await noted('bill', 1)
+  await operator.deploy('notes.mjs', version(2))
+  await noted('bill', bills.length)
+  await timersAre('all have run', timers => timers?.waiting === 0)
+  t.equal((await timesOf(`sum ${bills.length}`)).length, 1)
 })
 
 t.test('in a failover, each timer counts once, and an action keeps its id', async t => {

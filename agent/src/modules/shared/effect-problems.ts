@@ -23,8 +23,9 @@ const TEXTS = {
 
 type ModuleKind = keyof typeof TEXTS
 
-export function effectProblem(kind: ModuleKind, effect: Effect): Found {
-  return [effect, TEXTS[kind][effect], TEXTS[kind].remedy]
+/** Only a module in memory has such problems. One with a database gets warnings. */
+export function effectProblem(effect: Effect): Found {
+  return [effect, TEXTS.memory[effect], TEXTS.memory.remedy]
 }
 
 export function effectWarning(kind: ModuleKind, effect: Effect): string {

@@ -230,8 +230,7 @@ function problemsOfState(
   { upkeep, output, findings, records }: Module,
   { deployment, head }: Current,
 ): Found[] {
-  const kind = head.database ? 'database' : 'memory'
-  const found = [...findings.effects].map(effect => effectProblem(kind, effect))
+  const found = [...findings.effects].map(effectProblem)
   found.push(...problemsOfHeap(findings))
   if (upkeep.failure !== null) {
     const remedy = head.database

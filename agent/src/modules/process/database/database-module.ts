@@ -171,11 +171,10 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
     }
   }
 
+  /** No effect can reach the database, so none is a problem that raises an alert. */
   #warnOf(effect: Effect): void {
     // The stack of an error gives the author's line.
     output.addError('warning', new Error(effectWarning('database', effect)))
-    // A timer cannot reach the database, so it raises no alert.
-    if (effect === 'network') this.#agent.findings.effects = new Set([effect])
   }
 
   #scrub(): void {
