@@ -249,4 +249,5 @@ async function upgradeFrom(t: Test, version: keyof typeof RELEASES, deployed): P
 }
 
 t.test(`modules of ${LAST_RELEASE}`, t => upgradeFrom(t, LAST_RELEASE, [SHORT, ROUTED, SHOP]))
+longTest('modules of 1.6.0', t => upgradeFrom(t, '1.6.0', [SHORT, ROUTED, SHOP]))
 longTest('modules of 1.5.0', t => upgradeFrom(t, '1.5.0', [SHORT, ROUTED, REPLACING]))
