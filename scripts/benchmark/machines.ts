@@ -1,10 +1,13 @@
 /** Measures modules: see `USAGE`. */
 
+import { resolve } from 'node:path'
+import { whyNoBuild } from '../lib/builds.ts'
 import { UsageError } from '../lib/command-line.ts'
 import { lineBreaks, writeFigures } from './figures.ts'
 import { describeSetup, setupText } from './host.ts'
 import { measureGateways } from './machines/database/gateways.ts'
 import { measureLarge } from './machines/database/large.ts'
+import { measureRoutes } from './machines/database/routes.ts'
 import { measureVisitors } from './machines/database/visitors.ts'
 import { measureWatchers } from './machines/database/watchers.ts'
 import { measureSaves } from './machines/saves.ts'
@@ -16,6 +19,7 @@ import {
   listOf,
   oneOf,
   option,
+  optional,
   positive,
   readOptions,
   whole,
@@ -24,13 +28,14 @@ import { inSession, requireNginx, within } from './session.ts'
 import { failureOf } from './sites/report.ts'
 
 export const USAGE = `Measures modules, with three agents on this host. A part takes one or two minutes;
-"gateways" and "visitors" take five; "large" takes longer, and needs 15 GB of disk. A part that fails does not stop the others.
+"gateways", "routes" and "visitors" take five; "large" takes longer, and needs 15 GB of disk. A part that fails does not stop the others.
 Exit status: 0 every "must" holds; 1 otherwise.
 
 usage: scripts/bench machines [options]
 
   --only LIST           parts, separated by commas (default: all). With a database, through nginx:
-                          gateways  a site against a Durable Object on workerd (fetched from npm); at a follower; a Hono route; a guarded site
+                          gateways  a site against a Durable Object on workerd (fetched from npm); at a follower; Hono routes; a guarded site
+                          routes    reads of one client and of many, and writes, against the same routes as one plain process
                           watchers  commands beside watchers, and the delay to the last one
                           visitors  clients of a site beside careless visitors and due timers
                           large     import, commands, memory, restart, deployment, a new node and a snapshot, against 1 MB
@@ -42,6 +47,7 @@ usage: scripts/bench machines [options]
   --repetitions N       how many times that is measured; the order changes (default 9)
   --short               2 repetitions of 0.2 s, to try a part. Its figures mean little
   --concurrency N       requests in flight (default 64)
+  --compare DIR         gateways, routes: each load also runs on a cluster of this built checkout, in turns; a second table
   --watchers N          watchers: their number (default 1000)
   --visitor-seconds N   visitors: measured time beside each of them (default 8)
   --database-mb N       large: the size of the database (default 1000)
@@ -54,6 +60,7 @@ ${COMMON_HELP}
 
 const WITH_DATABASE = {
   gateways: measureGateways,
+  routes: measureRoutes,
   watchers: measureWatchers,
   visitors: measureVisitors,
   large: measureLarge,
@@ -79,6 +86,7 @@ const OPTIONS = {
   repetitions: option(whole(1, 1000), 9),
   short: FLAG,
   concurrency: option(whole(1, 1024), 64),
+  compare: optional(path => resolve(path)),
   watchers: option(whole(1, 1_900), 1_000),
   visitorSeconds: option(positive, 8),
   databaseMb: option(whole(2, 2_000), 1_000),
@@ -93,6 +101,8 @@ export function main(args: readonly string[]): Promise<number> {
   const given = readOptions(OPTIONS, args)
   if (given.short && given.writeDocs)
     throw new UsageError('--write-docs cannot be used with --short')
+  const unbuilt = given.compare === null ? null : whyNoBuild(given.compare)
+  if (unbuilt !== null) throw new UsageError(`--compare: ${unbuilt}`)
   return inSession(given.short ? { ...given, ...SHORT } : given, async (session, options) => {
     let allHold = true
     for (const part of options.only) {

@@ -65,7 +65,7 @@ export class Accounts {
     this.nodes = nodes
   }
 
-  /** Starts three gateways, on the first 300 ports of the session. */
+  /** Starts three gateways, by default on the first 300 ports of the session. */
   static async startSmall(
     session: Session,
     options: Options,
@@ -76,6 +76,10 @@ export class Accounts {
     const accounts = new Accounts(session, options, nodes)
     await accounts.importFile(writeAccounts(session, SMALL_MB))
     return accounts
+  }
+
+  get serverPids(): number[] {
+    return this.nodes.flatMap(processesOf)
   }
 
   leader(): Promise<NodePlace> {
@@ -126,7 +130,7 @@ export class Accounts {
     return {
       dialect: 'raft-nginx',
       endpoint: loopback((await this.leader()).gatewayPort),
-      serverPids: this.nodes.flatMap(processesOf),
+      serverPids: this.serverPids,
       load: 'writes',
       keys: KEYS,
       valueBytes: 100,

@@ -1,64 +1,81 @@
 /** The rates of a site at the gateways where its visitors arrive. */
 
-import { agentStatus } from '../../../lib/agent-server.ts'
 import type { NodePlace } from '../../../lib/layout.ts'
-import { until } from '../../../lib/until.ts'
-import { succeeds } from '../../client.ts'
-import { command } from '../../edges/fleet.ts'
-import { type Endpoint, type Job, loopback } from '../../load/job.ts'
+import type { Job } from '../../load/job.ts'
 import type { Session } from '../../session.ts'
-import { deployVersion } from '../deployments.ts'
 import type { Part } from '../part.ts'
-import { Accounts, ADDRESSES, DEPOSIT, SITE, SITE_JOBS } from './accounts.ts'
-import { inTurns, type Load, loadText, type Options, Rows } from './rows.ts'
+import { ADDRESSES, DEPOSIT, SITE_JOBS } from './accounts.ts'
+import { Published, ROUTED, siteOf } from './published.ts'
+import { type Load, loadText, type Options, Rows, setsInTurns } from './rows.ts'
 import { startWorkerd } from './workerd.ts'
 
-const ROUTED = 'routed.test'
 const GUARDED = 'guarded.test'
 const OPEN = 'open.test'
 const PAGE = 'a page of the backend'
 
+const LABELS = {
+  commands: 'commands/s at three gateways',
+  queries: 'queries/s at three gateways',
+  port: "commands/s at the store's port",
+  leader: 'commands/s at the leader',
+  follower: 'commands/s at a follower',
+  route: 'commands/s through a Hono route',
+  get: 'commands/s through a GET route',
+  getAtFollower: 'commands/s through a GET route at a follower',
+  guarded: 'requests/s that a module guards',
+  open: 'unguarded requests/s',
+}
+type Name = keyof typeof LABELS
+
 export async function measureGateways(session: Session, options: Options): Promise<Part> {
   const rows = new Rows()
-  const peer = await rows.attempt('workerd', () => startWorkerd(session, session.basePort + 300))
-  const accounts = await Accounts.startSmall(session, options, { site: backendOf })
-  await publishSites(accounts)
-  const leader = await accounts.leader()
-  const follower = accounts.nodes.find(node => node !== leader) as NodePlace
-  const load = await loadsUnder(leader, accounts)
-  const { commands, queries } = SITE_JOBS
-  const endpoint = siteOf(leader)
-  const endpoints = accounts.nodes.map(siteOf)
-  const loads = {
-    port: load({ post: DEPOSIT }),
-    leader: load({ ...commands, endpoint }),
-    follower: load({ ...commands, endpoint: siteOf(follower) }),
-    route: load({ post: { ...commands.post, path: '/pay', host: ROUTED }, endpoint }),
-    commands: load({ ...commands, endpoints }),
-    queries: load({ ...queries, endpoints }),
-    guarded: load({ ...pagesOf(GUARDED), endpoints }),
-    open: load({ ...pagesOf(OPEN), endpoints }),
+  const peer = await rows.attempt('workerd', () => startWorkerd(session, session.basePort + 2))
+  const cluster = await Published.start(session, options, { site: backendOf })
+  const ownLoads = await loadsOf(cluster)
+  const other = await Published.startCompared(session, options, { site: backendOf })
+  const [own, compared, workerd] = await setsInTurns(options, [
+    ownLoads,
+    other ? await loadsOf(other) : {},
+    peer ? { commands: cluster.load(peer.deposits), queries: cluster.load(peer.balances) } : {},
+  ])
+  if (workerd.commands && workerd.queries) {
+    rows.addRates(`${LABELS.commands}, against workerd`, own.commands, workerd.commands, 1.2)
+    rows.addRates(`${LABELS.queries}, against workerd`, own.queries, workerd.queries, 2)
   }
-  const rates = await inTurns(options, {
-    ...loads,
-    ...(peer && { peerCommands: load(peer.deposits), peerQueries: load(peer.balances) }),
-  })
-  if (rates.peerCommands && rates.peerQueries) {
-    const spread = 'at three gateways, against workerd'
-    rows.addRates(`commands/s ${spread}`, rates.commands, rates.peerCommands, 1.2)
-    rows.addRates(`queries/s ${spread}`, rates.queries, rates.peerQueries, 2)
-  }
-  rows.addRatio('commands/s at a follower, against the leader', rates.follower, rates.leader, 0.75)
-  rows.addRatio("commands/s at the leader, against the store's port", rates.leader, rates.port, 0.9)
-  rows.addRatio('commands/s through a Hono route, against without', rates.route, rates.leader, 0.7)
-  rows.addRatio('requests/s that a module guards, against unguarded', rates.guarded, rates.open)
+  rows.addRatio(`${LABELS.follower}, against the leader`, own.follower, own.leader, 0.75)
+  rows.addRatio(`${LABELS.leader}, against the store's port`, own.leader, own.port, 0.9)
+  rows.addRatio(`${LABELS.route}, against without`, own.route, own.leader, 0.7)
+  rows.addRatio(`${LABELS.getAtFollower}, against the leader`, own.getAtFollower, own.get)
+  rows.addRatio(`${LABELS.guarded}, against unguarded`, own.guarded, own.open)
+  for (const name of Object.keys(LABELS) as Name[])
+    rows.addCompared(LABELS[name], own[name], compared[name])
   const clients = loadText(options, `a site, from ${ADDRESSES.length} addresses`)
   const guard = 'the guard is a route with one query, at three gateways'
   return { ...rows.report(), method: `${clients}; ${guard}; ${peer?.version ?? 'no workerd'}` }
 }
 
-function siteOf({ sitePorts }: NodePlace): Endpoint {
-  return loopback(sitePorts?.http ?? 0)
+/** Adds the sites of a backend, with and without a guard. */
+async function loadsOf(cluster: Published): Promise<Record<Name, Load>> {
+  const backend = ['--to', `127.0.0.1:${backendPortOf(cluster.leader)}`]
+  await cluster.addSite(OPEN, backend)
+  await cluster.addSite(GUARDED, [...backend, '--auth-url', 'machine:routed/check'])
+  const { commands, queries } = SITE_JOBS
+  const endpoint = siteOf(cluster.leader)
+  const atFollower = siteOf(cluster.follower)
+  const endpoints = cluster.accounts.nodes.map(siteOf)
+  const get = { ...queries, get: { path: '/visit', host: ROUTED } }
+  return {
+    commands: cluster.load({ ...commands, endpoints }),
+    queries: cluster.load({ ...queries, endpoints }),
+    port: cluster.load({ post: DEPOSIT }),
+    leader: cluster.load({ ...commands, endpoint }),
+    follower: cluster.load({ ...commands, endpoint: atFollower }),
+    route: cluster.load({ post: { ...commands.post, path: '/pay', host: ROUTED }, endpoint }),
+    get: cluster.load({ ...get, endpoint }),
+    getAtFollower: cluster.load({ ...get, endpoint: atFollower }),
+    guarded: cluster.load({ ...pagesOf(GUARDED), endpoints }),
+    open: cluster.load({ ...pagesOf(OPEN), endpoints }),
+  }
 }
 
 function backendPortOf({ gatewayPort }: NodePlace): number {
@@ -71,37 +88,4 @@ function backendOf(node: NodePlace): string {
 
 function pagesOf(host: string): Partial<Job> {
   return { load: 'reads', valueBytes: PAGE.length, get: { path: '/', host } }
-}
-
-/** Returns when each gateway serves the sites of both modules, and a backend's with and without a guard. */
-async function publishSites(accounts: Accounts): Promise<void> {
-  await accounts.publish()
-  const leader = await accounts.leader()
-  await deployVersion(leader, 'routed.ts', 1)
-  await command(leader, ['site', 'set', ROUTED, '--no-tls', '--machine', 'routed'])
-  const backend = ['--no-tls', '--to', `127.0.0.1:${backendPortOf(leader)}`]
-  await command(leader, ['site', 'set', OPEN, ...backend])
-  await command(leader, ['site', 'set', GUARDED, ...backend, '--auth-url', 'machine:routed/check'])
-  for (const { port } of accounts.nodes.map(siteOf)) {
-    for (const host of [SITE, OPEN, GUARDED]) {
-      const call = { path: '/balance', headers: { Host: host } }
-      await until(`${host} responds at port ${port}`, () => succeeds(port, call))
-    }
-  }
-}
-
-/** The loads throw after an election, because their gateways may then have other roles. */
-async function loadsUnder(
-  leader: NodePlace,
-  accounts: Accounts,
-): Promise<(job: Partial<Job>) => Load> {
-  const status = () => until('the leader responds', () => agentStatus(leader))
-  const { term } = await status()
-  return job => async seconds => {
-    const result = await accounts.load({ ...job, localAddresses: ADDRESSES })(seconds)
-    if (result.unanswered > 0) throw new Error(`${result.unanswered} requests got no response`)
-    const now = await status()
-    if (now.term !== term || now.role !== 'leader') throw new Error('the leader has changed')
-    return result
-  }
 }

@@ -13,6 +13,8 @@ export interface Options {
   readonly databaseMb: number
   readonly watchers: number
   readonly visitorSeconds: number
+  /** The root of another built checkout. */
+  readonly compare: string | null
 }
 
 /** A load that runs for so many seconds. */
@@ -25,6 +27,9 @@ interface Must {
 
 /** `TIMES` the measured time. Each new load makes V8 drop code that it has optimised for the others, so one round is not enough. */
 const WARM_UP = { ROUNDS: 2, TIMES: 3 }
+
+/** The least share of the compared build's rate. The rest is the error of a run. */
+const COMPARED_MIN = 0.95
 
 export function atMost(limit: number, value: number): Must {
   return { text: `≤ ${limit}`, holds: value <= limit }
@@ -42,6 +47,27 @@ export async function inTurns<Loads extends Record<string, Load>>(
   return Object.fromEntries(entries)
 }
 
+type Some<Name extends string, Each> = Partial<Record<Name, Each>>
+
+/** Measures a set of loads, and two sets that it is compared with. Loads of the same name follow each other. */
+export async function setsInTurns<Name extends string>(
+  options: Options,
+  sets: readonly [Record<Name, Load>, Some<NoInfer<Name>, Load>, Some<NoInfer<Name>, Load>],
+): Promise<[Record<Name, JobResult[]>, Some<Name, JobResult[]>, Some<Name, JobResult[]>]> {
+  const names = Object.keys(sets[0]) as Name[]
+  const loads: Record<string, Load> = {}
+  for (const name of names) {
+    for (const [at, { [name]: load }] of sets.entries()) if (load) loads[`${at} ${name}`] = load
+  }
+  const results = await inTurns(options, loads)
+  const resultsOf = (at: number) =>
+    Object.fromEntries(names.map(name => [name, results[`${at} ${name}`]])) as Record<
+      Name,
+      JobResult[]
+    >
+  return [resultsOf(0), resultsOf(1), resultsOf(2)]
+}
+
 /** The repetitions of a load, and of the load that it is compared with. */
 type Pair = readonly [own: JobResult[], other: JobResult[]]
 
@@ -53,6 +79,8 @@ export class Rows {
   readonly #rows: string[][] = []
   readonly #notes: string[] = []
   #holds = true
+  /** A table of their own keeps them out of the manual. */
+  #compared: Rows | null = null
 
   /** @param figures what was measured, what it is compared with, and their ratio */
   add(label: string, figures: readonly string[], must?: Must): void {
@@ -71,6 +99,13 @@ export class Rows {
   /** The ratio of two rates: the median of those of the repetitions. */
   addRatio(label: string, own: JobResult[], other: JobResult[], least?: number): void {
     this.#compare(label, [own, other], ['', ''], least)
+  }
+
+  /** @param compared the same load on the build of `--compare`, if there is one */
+  addCompared(label: string, own: JobResult[], compared: JobResult[] | undefined): void {
+    if (compared === undefined) return
+    this.#compared ??= new Rows()
+    this.#compared.addRates(`${label}, against --compare`, own, compared, COMPARED_MIN)
   }
 
   #compare(label: string, pair: Pair, rates: readonly string[], least?: number): void {
@@ -97,7 +132,9 @@ export class Rows {
 
   report(): Omit<Part, 'method'> {
     const rows = table([['what', 'measured', 'against', 'ratio', 'must', ''], ...this.#rows])
-    return { text: `${rows}\n\n${this.#notes.join('\n')}`.trimEnd(), holds: this.#holds }
+    const { text = '', holds = true } = this.#compared?.report() ?? {}
+    const parts = [rows, this.#notes.join('\n'), text]
+    return { text: parts.filter(Boolean).join('\n\n'), holds: this.#holds && holds }
   }
 
   note(text: string): void {
