@@ -69,8 +69,9 @@ export function defineMachine<
   Schemas extends object = None,
   Auth = unknown,
   Queries extends object = Handlers<Database, Schemas, [context: never]>,
+  Names extends string = never,
 >(
-  definition: DatabaseDefinition<Schemas, Commands, Queries, Auth>,
+  definition: DatabaseDefinition<Schemas, Commands, Queries, Auth, Names>,
 ): DefinedDatabaseMachine<Schemas, Commands, Queries, Auth>
 /** Makes a state machine in memory that serves visitors. Its commands get no caller, because every node runs them again. */
 export function defineMachine<
@@ -138,8 +139,8 @@ function refuseWithoutCallers(): never {
 
 function checkFields(definition: AnyDefinition): void {
   const unknown = Object.keys(definition ?? {}).find(field => !FIELDS.includes(field))
-  if (unknown === 'assets')
-    throw badDefinition('assets needs a module with a database, which has migrations')
+  if (unknown === 'assets' || unknown === 'fallback')
+    throw badDefinition(`${unknown} needs a module with a database, which has migrations`)
   if (unknown !== undefined) {
     throw badDefinition(`${quote(unknown)} is unknown; the fields are ${FIELDS.join(', ')}`)
   }

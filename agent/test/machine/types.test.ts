@@ -2,7 +2,12 @@
 import t from 'tap'
 import { z } from 'zod'
 import { connect, type Machine } from '../../src/client/client.ts'
-import { type CommandContext, defineMachine, type MemoryMachine } from '../../src/machine/author.ts'
+import {
+  type CommandContext,
+  type Database,
+  defineMachine,
+  type MemoryMachine,
+} from '../../src/machine/author.ts'
 
 type Same<One, Other> = [One, Other] extends [Other, One]
   ? 0 extends 1 & One
@@ -159,4 +164,18 @@ t.test('public and samples name commands whose parameters are inferred', async t
   const result = await call('POST /twice', { json: 2 })
   true satisfies Same<typeof result, number>
   t.equal(result, 4)
+})
+
+t.test('public names an inline query beside commands with annotated parameters', async t => {
+  const commands = { twice: (_db: Database, n: number) => 2 * n }
+  const call = defineMachine({
+    name: 'a',
+    migrations: [],
+    public: ['twice', 'one'],
+    commands,
+    queries: { one: db => db.prepare<[], number>('SELECT 1').pluck().all() },
+  }).test()
+  const result = await call('GET /one')
+  true satisfies Same<typeof result, number[]>
+  t.strictSame(result, [1])
 })

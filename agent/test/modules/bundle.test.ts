@@ -137,6 +137,14 @@ export const migrations = new URL(
   },
 )
 
+t.test('imports the text of any file', async t => {
+  for (const name of ['b.html', 'b.sql', 'b.json', 'b.js', 'b']) {
+    const text = '#!é "a"\n'
+    const source = `export { default as text } from './${name}' with { type: 'text' }`
+    t.equal((await exportsOf({ 'a.ts': source, [name]: text })).text, text, name)
+  }
+})
+
 t.test('finds a folder of migrations in any spelling, and only in code', async t => {
   const url = "new URL('./sql', import.meta.url)"
   const folder = { 'sql/1.sql': 'SELECT 1', 'empty/readme.md': '' }
@@ -289,7 +297,8 @@ t.test('says what is wrong, where, and what to do', async t => {
     [{ 'a.js': `import 'b'`, 'node_modules/b/index.js': `require('bindings')('b')` }, NATIVE],
     [{ 'a.js': `import 'b'`, 'node_modules/b/index.js': `require('node-gyp-build')` }, NATIVE],
     [{ 'a.js': Buffer.from('\n"é"', 'latin1') }, /a\.js: line 2 .* save the file as UTF-8$/],
-    [{ 'a.js': `import { f } from './b.wasm'; f()`, 'b.wasm': '' }, /are not deployed$/],
+    [{ 'a.js': `import { f } from './b.wasm'; f()`, 'b.wasm': '' }, /bytes of a .wasm file as/],
+    [{ 'a.js': `import b from './b.html'; b()`, 'b.html': '' }, /with \{ type: 'text' \}$/],
     [{ 'a.ts': WITH_ASSETS, dist: '' }, /dist, is a file/],
     [{ 'a.ts': WITH_ASSETS, 'dist/.keep': '' }, /dist, has no file to serve/],
     [{ 'a.ts': WITH_ASSETS.replace('./dist', '.') }, /contains the module, and would publish it/],

@@ -48,6 +48,7 @@ export default defineMachine({
   name: 'notes',
   migrations: new URL('./drizzle', import.meta.url),
   assets: new URL('./dist', import.meta.url),
+  fallback: '/index.html',
   public: ['add', 'mine', '/sign-in'],
   authenticate: ({ headers }, { env }) => userOf(headers.cookie ?? '', env.SESSION_KEY),
   commands: {
@@ -76,11 +77,13 @@ export default defineMachine({
 <form method="post" action="/sign-in"><input name="user" aria-label="Name"><button>Sign in</button></form>
 <input id="note" aria-label="Note"><button id="add">Add</button>
 <p></p>
+<h2></h2>
 <script type="module" src="/page.ts"></script>
 `,
   'page.css': 'h1 { color: rgb(0, 0, 128) }',
   'page.ts': `import './page.css'
 const find = (selector: string) => document.querySelector(selector)!
+find('h2').textContent = 'At ' + location.pathname
 new EventSource('/mine').onmessage = ({ data }) => {
   const { user, notes } = JSON.parse(data)
   find('h1').textContent = 'Notes of ' + (user ?? 'nobody')
@@ -109,6 +112,17 @@ async function signIn(tab: Tab, origin: string): Promise<void> {
   await tab.button('Sign in').click()
 }
 
+/** The second link has the name of a query, which the page then watches. */
+async function reloadDeepLinks(tab: Tab, origin: string, heading: string): Promise<void> {
+  for (const path of ['/notes/7', '/mine']) {
+    await tab.page.goto(origin)
+    await tab.page.evaluate(`history.pushState(null, '', '${path}')`)
+    await tab.page.reload()
+    await tab.sees(`At ${path}`)
+    await tab.sees(heading)
+  }
+}
+
 async function addNote(tab: Tab, note: string): Promise<void> {
   await tab.field('Note').fill(note)
   await tab.button('Add').click()
@@ -124,6 +138,7 @@ t.test('the terminal of dev leads to each bug', options, async t => {
   await dev.prints(/not deployed: .*build the page first/)
   await buildPage()
   await dev.prints(/version 1 of notes runs/)
+  await reloadDeepLinks(tab, origin, 'Notes of nobody')
 
   await signIn(tab, origin)
   await dev.prints(/sign-in {2}error: TypeError: Buffer\.form is not a function\n.*session\.ts:3/)
@@ -131,16 +146,17 @@ t.test('the terminal of dev leads to each bug', options, async t => {
   await dev.prints(/version 2 of notes runs/)
   await signIn(tab, origin)
   await tab.sees('Notes of ann')
+  await reloadDeepLinks(tab, origin, 'Notes of ann')
 
   await addNote(tab, 'tea')
-  await dev.prints(/command add {2}error: TypeError: .*trimmed is not a function\n.*app\.ts:18/)
+  await dev.prints(/command add {2}error: TypeError: .*trimmed is not a function\n.*app\.ts:19/)
   edit('app.ts', 'trimmed()', 'trim()')
   await dev.prints(/version 3 of notes runs/)
   await addNote(tab, 'tea')
   await dev.prints(/command add {2}ann has added note 1/)
   await tab.sees('tea is new')
 
-  await dev.prints(/file {2}error: ReferenceError: note is not defined\n.*app\.ts:22/)
+  await dev.prints(/file {2}error: ReferenceError: note is not defined\n.*app\.ts:23/)
   edit('app.ts', 'update(note)', 'update(notes)')
   await tab.sees('tea is filed')
 
@@ -163,6 +179,7 @@ t.test('one deployment takes the same folder to three gateways', options, async 
   await succeed(nodes, 'site', 'set', SITE, '--tls', 'off', '--machine', 'notes')
   const tab = await openTab(t, BROWSER as string, SITE)
   const origins = nodes.map(node => `http://${SITE}:${sitePortsOf(node).http}`)
+  await reloadDeepLinks(tab, origins[1], 'Written by nobody')
   for (const [at, origin] of origins.entries()) {
     await (at === 0 ? signIn(tab, origin) : tab.page.goto(origin))
     await tab.sees('Written by ann')
@@ -170,6 +187,7 @@ t.test('one deployment takes the same folder to three gateways', options, async 
     await tab.sees(`note ${at} is filed`)
   }
   await tab.sees('note 0 is filed, note 1 is filed, note 2 is filed')
+  await reloadDeepLinks(tab, origins[1], 'Written by ann')
   await until('the logs have the last note', async () =>
     (await succeed(nodes, 'machine', 'logs', 'notes')).includes('ann has added note 3'),
   )

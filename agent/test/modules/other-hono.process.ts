@@ -3,7 +3,7 @@
 
 /** A module bundles the Hono that its author has installed. These routes run with the first Hono 4, and with the newest Hono. */
 import { execFile } from 'node:child_process'
-import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
@@ -24,6 +24,7 @@ const MEMORY = `import { machineOf } from './other-hono/memory.ts'
 export const createMachine = () => machineOf`
 const FILES = {
   'package.json': '{"type": "module"}',
+  'other-hono/page/index.html': 'page',
   '.env': 'KEY=the-secret-key',
   'routes.ts': "import { moduleOf } from './route-table/module.ts'\nexport default moduleOf(1)",
   'web.ts': "export { web as default } from './other-hono/database.ts'",
@@ -35,6 +36,7 @@ const FORM = {
   headers: { 'Content-Type': 'application/x-www-form-urlencoded' },
   body: 'text=t%C3%A9a',
 }
+const NAVIGATION = { headers: { Accept: 'text/html' } }
 const timeout = 600_000
 
 t.setTimeout(2 * timeout)
@@ -43,6 +45,7 @@ type Fetch = (path: string, init?: RequestInit) => Promise<Response>
 
 async function authorsFolder(t: Test, version: string): Promise<string> {
   const folder = temporaryDirectory(t)
+  mkdirSync(join(folder, 'other-hono/page'), { recursive: true })
   for (const [name, text] of Object.entries(FILES)) writeFileSync(join(folder, name), text)
   for (const name of COPIED) cpSync(join(import.meta.dirname, name), join(folder, name))
   const args = ['install', '--ignore-scripts', '--no-audit', '--no-fund', `hono@${version}`]
@@ -72,6 +75,10 @@ async function checkWebRoutes(t: Test, fetch: Fetch): Promise<void> {
     ['/handled/refused', '418 handled SOLD_OUT'],
     ['/exception', '403 keep out'],
     ['/absent', '404 404 Not Found'],
+    ['/wrapped/absent', '200 page', NAVIGATION],
+    ['/handled/absent', '200 page', NAVIGATION],
+    ['/handled/refused', '418 handled SOLD_OUT', NAVIGATION],
+    ['/exception', '403 keep out', NAVIGATION],
   ] as const)
     t.equal(await summaryOf(await fetch(path, init)), expected, path)
   for (const [path, expected] of [

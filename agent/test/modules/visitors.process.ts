@@ -163,9 +163,12 @@ export default defineMachine({
   name: 'page',
   migrations: [],
   assets: new URL('./dist', import.meta.url),
+  fallback: '/index.html',
   authenticate({ isVisitor }) { if (isVisitor) throw new Error('log in') },
   commands: { start: (_db, _args, { after }) => after(0, 'strat') },
 })`
+
+const NAVIGATION = { Accept: 'text/html', 'Sec-Fetch-Mode': 'navigate' }
 
 t.test('one deployment carries the page to each gateway', async t => {
   const picture = randomBytes(200_000)
@@ -193,6 +196,15 @@ t.test('one deployment carries the page to each gateway', async t => {
       headers: { Host: 'page.example' },
     })
     t.ok(picture.equals(await buffer(response)))
+    t.hasStrict(await get(node, 'GET /app/', { Range: 'bytes=1-2' }), {
+      status: 206,
+      text: 'ir',
+      headers: { 'content-range': 'bytes 1-2/5' },
+    })
+    for (const path of ['/orders/7', '/app/orders/7']) {
+      t.hasStrict(await get(node, `GET ${path}`, NAVIGATION), { status: 200, text: 'first' })
+      t.equal((await get(node, `GET ${path}`)).status, 404)
+    }
   }
   t.ok((await get(follower, 'GET /app.js')).text === script)
   const head = await get(follower, 'HEAD /app/docs/')
@@ -200,6 +212,7 @@ t.test('one deployment carries the page to each gateway', async t => {
   t.equal((await get(follower, 'GET /app/docs?a=b')).headers.location, './docs/?a=b')
   t.equal((await get(follower, 'GET /.env')).status, 404)
   t.equal((await get(follower, 'GET /guarded/')).status, 500, 'a file admits nobody')
+  t.equal((await get(follower, 'GET /guarded/', NAVIGATION)).status, 500, 'nor does the fallback')
   t.equal((await send(follower, 'page/docs/')).text, 'docs')
 
   const { etag } = (await get(leader, 'GET /', { 'Accept-Encoding': 'gzip' })).headers

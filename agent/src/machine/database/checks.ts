@@ -27,6 +27,7 @@ const FIELDS = [
   'name',
   'migrations',
   'assets',
+  'fallback',
   'schemas',
   'public',
   'authenticate',
@@ -79,6 +80,24 @@ export function checkedAssets(
   if (assets instanceof URL && found !== undefined) return found
   throw badDefinition(
     "the folder of the assets was not found; write exactly assets: new URL('./FOLDER', import.meta.url) inside defineMachine({…}), and deploy with raft-nginx 1.7 or later",
+  )
+}
+
+/** @param files is empty in `test()` before the page is built */
+export function checkedFallback(
+  { fallback }: AnyDatabaseDefinition,
+  files: AssetContents | null,
+): string | undefined {
+  if (fallback === undefined) return undefined
+  if (typeof fallback !== 'string' || !fallback.startsWith('/')) {
+    const given = typeof fallback === 'string' ? quote(fallback) : kindOf(fallback)
+    throw badDefinition(`fallback must be a path such as "/index.html", but is ${given}`)
+  }
+  if (files === null) throw badDefinition('fallback needs assets, the folder that has its file')
+  const isFallback = (name: string): boolean => `/${name}`.normalize() === fallback.normalize()
+  if (files.size === 0 || [...files.keys()].some(isFallback)) return fallback
+  throw badDefinition(
+    `fallback is ${quote(fallback)}, but assets has no such file; the path begins in that folder, as "/index.html" does`,
   )
 }
 

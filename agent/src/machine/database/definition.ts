@@ -23,10 +23,12 @@ type Weakly<Type> = [Type] extends [unknown] ? Type : never
 /**
  * `Auth` is also inferred from the handlers and the routes. TypeScript checks those with annotated parameters before it
  * has read `authenticate`, and would refuse a `WriteContext<User>` while `Auth` is still unknown.
+ *
+ * It also checks `public` before it has inferred `Queries` from functions without annotations. It knows their `Names` by then.
  */
-export interface DatabaseDefinition<Schemas, Commands, Queries, Auth>
+export interface DatabaseDefinition<Schemas, Commands, Queries, Auth, Names extends string = never>
   extends ForVisitors<
-    NoInfer<(keyof Commands & string) | QueryNames<Queries>> | `/${string}`,
+    NoInfer<(keyof Commands & string) | QueryNames<Queries> | Names> | `/${string}`,
     Auth
   > {
   /** Part of the URL, `/fsm/<name>/`: a-z, 0-9 and `-`, at most 32 characters. */
@@ -44,6 +46,12 @@ export interface DatabaseDefinition<Schemas, Commands, Queries, Auth>
    * assets: new URL('./dist', import.meta.url)
    */
   readonly assets?: URL
+  /**
+   * The file of `assets` for a browser's navigation that no file and no route takes, as a page with a router needs.
+   * @example
+   * fallback: '/index.html'
+   */
+  readonly fallback?: string
   /** Schemas for arguments, such as zod's, by the name of the command or query. Without one, arguments are not checked. */
   readonly schemas?: Schemas & Readonly<Record<string, Schema>>
   /** `POST /fsm/<name>/<command>`, with the arguments as JSON. A command is one transaction, and is not async. */
@@ -51,6 +59,7 @@ export interface DatabaseDefinition<Schemas, Commands, Queries, Auth>
     Handlers<Database, NoInfer<Schemas>, [context: WriteContext<Weakly<Auth>>]>
   /** `GET /fsm/<name>/<query>?a=b`, or `POST /fsm/<name>/<query>/query` with JSON. A query only reads, and is not async. */
   readonly queries?: Queries &
+    Partial<Record<Names, unknown>> &
     Handlers<Database, NoInfer<Schemas>, [context: ReadContext<Weakly<Auth>>]>
   /**
    * Async functions that `after` starts on the leader. Each runs at least once. Write them below the commands and queries.

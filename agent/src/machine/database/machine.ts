@@ -25,6 +25,7 @@ import {
   type AnyDatabaseDefinition,
   actionTimeoutOf,
   checkedAssets,
+  checkedFallback,
   checkedOperations,
 } from './checks.ts'
 import { violationOf } from './constraints.ts'
@@ -32,6 +33,7 @@ import type { ReadContext, WriteContext } from './definition.ts'
 import { Handle } from './handle.ts'
 import { checkedMigrations, type MigrationStep } from './migration-step.ts'
 import { type Migrated, type MigrateOptions, migrate } from './migrations.ts'
+import { withVary } from './navigation.ts'
 import { OwnRoutes } from './own-routes.ts'
 import { QueryContext } from './query-context.ts'
 import { reject } from './reject.ts'
@@ -109,11 +111,13 @@ export class DatabaseMachine {
     this.actionTimeoutMs = actionTimeoutOf(definition)
     this.public = definition.public ?? []
     const contents = checkedAssets(definition, assets)
-    this.assets = contents && new Assets(contents, this.operations, this.public)
+    const fallback = checkedFallback(definition, contents)
     this.authenticate = authenticatorOf(authenticate, this.env)
-    this.plainRoutes = plainRoutesOf(this.operations, this.public, { recalls: true })
+    const plain = plainRoutesOf(this.operations, this.public, { recalls: true })
+    this.plainRoutes = fallback === undefined ? plain : request => plain(request).then(withVary)
     this.ownRoutes = definition.routes ? new OwnRoutes(definition, this.operations, this.env) : null
     this.app = this.ownRoutes?.app ?? null
+    this.assets = contents && new Assets(contents, fallback, this)
     this.timers = new Timers(this.#session, target => this.kindOf(target))
     this.#db = new Handle(name, this.#session) as unknown as Database
     this.#migrations = checkedMigrations(definition.migrations, files)

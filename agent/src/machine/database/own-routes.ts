@@ -8,6 +8,8 @@ import { badDefinition, type Operations } from '../operations.ts'
 import type { AnyDatabaseDefinition } from './checks.ts'
 import type { HonoContext } from './definition.ts'
 import { type Channel, InnerCalls } from './inner-calls.ts'
+import { DECIDING_HEADERS, isRead } from './navigation.ts'
+import { hasHandler, type Router } from './route-table.ts'
 
 /** One request, as its host knows it. */
 export interface RouteCall extends Channel {
@@ -15,6 +17,7 @@ export interface RouteCall extends Channel {
 }
 
 interface HonoApp extends WebApp {
+  readonly router: Router
   fetch(request: Request, env?: object, context?: ExecutionContext): Response | Promise<Response>
   getPath(request: { readonly url: string }, options?: HonoContext): string
 }
@@ -52,6 +55,7 @@ export class OwnRoutes {
     this.#operations = operations
     this.#public = definition.public ?? []
     this.#env = env
+    if (definition.fallback !== undefined) this.#varyWithoutHandler()
   }
 
   /** For a visitor, a command or query that is not public does not exist. */
@@ -64,11 +68,37 @@ export class OwnRoutes {
     return this.#public.some(start => folder.startsWith(start.endsWith('/') ? start : `${start}/`))
   }
 
+  /** Whether the app has more than middleware for a GET of this path. */
+  hasHandler(path: string): boolean {
+    const { app } = this
+    try {
+      return hasHandler(app.router, app.getPath({ url: `http://module${normalized(path)}` }))
+    } catch {
+      // The request meets the same error in the app, which reports it.
+      return true
+    }
+  }
+
   /** Returns the `c.env` of a request. */
   bind(call: RouteCall, path: string): object {
     const env = { ...this.#env }
     requests.set(env, { call, path: normalized(path) })
     return env
+  }
+
+  /** A navigation gets the page in place of a response of middleware or `notFound`, which may allow caching. */
+  #varyWithoutHandler(): void {
+    const { app } = this
+    const { fetch } = app
+    app.fetch = async (request, env, context) => {
+      const response = await fetch(request, env, context)
+      const path = requests.get(env as object)?.path
+      if (path === undefined || !isRead(request.method) || this.hasHandler(path)) return response
+      // The headers of a fetched response cannot be changed.
+      const copy = new Response(response.body, response)
+      copy.headers.append('Vary', DECIDING_HEADERS)
+      return copy
+    }
   }
 }
 

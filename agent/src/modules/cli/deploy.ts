@@ -109,7 +109,7 @@ async function importFields(
   return { from: id, replace, ...(requireRead && { requireRead }) }
 }
 
-/** @throws if a node before 1.7 has refused a field of the request or of the definition */
+/** @throws if an older node has refused a field of the request or of the definition */
 function explainOlderLeader({ migratedTo, requireRead }: DeployRequest, error: unknown): void {
   if (!(error instanceof CommandError)) return
   const field = NEW_FIELDS.find(each =>

@@ -2,7 +2,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join, relative, resolve } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
-import type { OnResolveArgs, OnResolveResult, Plugin, PluginBuild } from 'esbuild'
+import type { OnLoadArgs, OnResolveArgs, OnResolveResult, Plugin, PluginBuild } from 'esbuild'
 import { type MigrationFolder, readMigrations } from '../../machine/database/migration-files.ts'
 import { messageOf } from '../../shared/lib/error-message.ts'
 import { decodeText } from '../../shared/os/files.ts'
@@ -132,9 +132,10 @@ export function editorsText(found: Found): Plugin {
         found.inputs.files.add(path)
         return null
       })
-      build.onLoad({ filter: /\.(?:[cm]?[jt]sx?|json)$/, namespace: 'file' }, async ({ path }) => {
+      build.onLoad({ filter: /\.(?:[cm]?[jt]sx?|json)$/, namespace: 'file' }, async args => {
+        const { path } = args
         const file = relative(build.initialOptions.absWorkingDir ?? '', path)
-        if (file.includes('node_modules/')) return null
+        if (!isUsersCode(file, args)) return null
         try {
           // The bundle is evaluated, not started, so it must not begin with #!.
           const text = decodeText(readFileSync(path)).replace(/^#!/, '//')
@@ -150,6 +151,11 @@ export function editorsText(found: Found): Plugin {
       })
     },
   }
+}
+
+/** A file that is imported as text is no code. Older versions of esbuild lack `with`. */
+function isUsersCode(file: string, { with: { type } = {} }: OnLoadArgs): boolean {
+  return !file.includes('node_modules/') && type !== 'text'
 }
 
 /** The path of the folder that a source names, which is thus an input. */

@@ -76,12 +76,12 @@ const secretNames = z
 
 export const MIGRATED_TO = { since: '1.7', what: '--migrated-to' } as const
 
-/** The fields of a definition with which a node of 1.6.0 cannot load the module. */
-export const NEW_FIELDS = ['assets', 'actionTimeoutMs'] as const
+/** The fields of a definition with which an older node cannot load the module, the newest first. */
+export const NEW_FIELDS = ['fallback', 'assets', 'actionTimeoutMs'] as const
 export type NewField = (typeof NEW_FIELDS)[number]
 
 export function partOfField(field: NewField): NewPart {
-  return { since: '1.7', what: `a module with the field ${field}` }
+  return { since: field === 'fallback' ? '1.8' : '1.7', what: `a module with the field ${field}` }
 }
 
 export const deployRequest = z.strictObject({

@@ -18,6 +18,7 @@ const FILES = {
   'cafe\u0301.txt': 'decomposed',
   'latin.html': Buffer.from('é', 'latin1'),
   '.env': 'secret',
+  'digits.txt': '0123456789',
 }
 
 const folder = mkdtempSync(join(tmpdir(), 'raft-nginx-assets-'))
@@ -106,6 +107,40 @@ t.test('types, HEAD and ETags', async t => {
       status,
       known,
     )
+})
+
+t.test('one range of a file', async t => {
+  const { headers } = await visitor.fetch('/digits.txt')
+  t.equal(headers.get('accept-ranges'), 'bytes')
+  const whole = '200 null 0123456789'
+  const refused = '416 bytes */10 '
+  for (const [range, expected, more] of [
+    ['bytes=0-1', '206 bytes 0-1/10 01'],
+    ['bytes=0-', '206 bytes 0-9/10 0123456789'],
+    ['BYTES=9-9', '206 bytes 9-9/10 9'],
+    [`bytes=8-${'9'.repeat(400)}`, '206 bytes 8-9/10 89'],
+    ['bytes=-3', '206 bytes 7-9/10 789'],
+    ['bytes=-11', '206 bytes 0-9/10 0123456789'],
+    ['bytes=10-', refused],
+    ['bytes=5-4', refused],
+    ['bytes=-0', refused],
+    ['bytes=-', refused],
+    ['bytes=a-b', refused],
+    ['bytes=0-1,4-5', whole],
+    ['lines=0-1', whole],
+    ['bytes=2-3', '206 bytes 2-3/10 23', { 'If-Range': `${headers.get('etag')}` }],
+    ['bytes=2-3', whole, { 'If-Range': `W/${headers.get('etag')}` }],
+    ['bytes=2-3', whole, { 'If-Range': '"old"' }],
+    ['bytes=2-3', '304 null ', { 'If-None-Match': '*' }],
+  ] as const) {
+    const response = await visitor.fetch('/digits.txt', { headers: { range, ...more } })
+    const seen = `${response.status} ${response.headers.get('content-range')} ${await response.text()}`
+    t.equal(seen, expected, range.slice(0, 20))
+  }
+  const first = { headers: { range: 'bytes=0-1' } }
+  const head = await visitor.fetch('/digits.txt', { ...first, method: 'HEAD' })
+  t.strictSame([head.status, head.headers.get('content-length'), head.body], [206, '2', null])
+  t.equal((await visitor.fetch('/empty.css', first)).status, 200)
 })
 
 t.test('test() needs no built page, but a URL and a database', async t => {

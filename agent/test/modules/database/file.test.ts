@@ -190,6 +190,11 @@ t.test('an older member or edge keeps a database from being deployed', async t =
     /field assets needs version 1.7 .* edge1/,
   )
   await t.resolves(deployAt(9, {}, { newField: 'assets' }))
+  for (const request of [{}, { migratedTo: '1' }]) {
+    const deploy = (level: number) => deployAt(level, request, { newField: 'fallback' })
+    await t.rejects(deploy(9), /field fallback needs version 1.8 .* edge1/)
+    await t.resolves(deploy(10))
+  }
 })
 
 t.test("an operator's SQL only reads, within limits", async t => {

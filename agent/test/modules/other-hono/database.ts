@@ -10,6 +10,8 @@ import { defineMachine } from 'raft-nginx/machine'
 export const web = defineMachine({
   name: 'web',
   migrations: ['CREATE TABLE notes (text TEXT)'],
+  assets: new URL('./page', import.meta.url),
+  fallback: '/index.html',
   public: ['/'],
   commands: {
     note: (db, text) => db.prepare('INSERT INTO notes VALUES (?) RETURNING text').pluck().get(text),
@@ -20,6 +22,7 @@ export const web = defineMachine({
   },
   routes: ({ commands, queries, caller }) => {
     const handled = new Hono()
+      .use('*', (_c, next) => next())
       .get('/refused', c => commands.refuse(c))
       .onError((error, c) => c.text(`handled ${error.code}`, 418))
     return new Hono()

@@ -33,7 +33,8 @@ export async function requireDatabaseLevel(
   { newField }: Loaded,
 ): Promise<void> {
   const ofModule = newField ? partOfField(newField) : DATABASE
-  const part = migratedTo === undefined ? ofModule : MIGRATED_TO
+  const isModuleNewer = featureLevelOf(ofModule.since) > featureLevelOf(MIGRATED_TO.since)
+  const part = migratedTo === undefined || isModuleNewer ? ofModule : MIGRATED_TO
   const level = featureLevelOf(part.since)
   if (await hasLevelSoon(api.node, level)) return
   const upgrade = needsUpgrade(part)
