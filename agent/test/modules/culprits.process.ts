@@ -27,10 +27,13 @@ export default defineMachine({
     has: (db, { n }) => db.prepare('SELECT count(*) FROM t WHERE n = ?').pluck().get(n),
     endless: db => db.prepare('WITH RECURSIVE d(n) AS (SELECT 1 UNION ALL SELECT n FROM d) SELECT count(*) FROM d').get(),
     oneCallOfInstrOnVeryLongTexts: db => db.prepare('SELECT instr(?, ?)').get('a'.repeat(2e7), 'a'.repeat(1e7) + 'b'),
+    spin() { for (;;); },
+    listeners: () => process.listenerCount('SIGINT'),
     fragile: db => (db.prepare("SELECT 1 FROM t WHERE n = 'poison'").get() ? exit() : 0),
   },
   actions: { async mail() { await pause(20); exit() } },
-  routes: () => new Hono()
+  routes: ({ queries }) => new Hono()
+    .get('/busy', async c => { for (let n = 0; n < 200; n++) await queries.listeners(c); return c.json(await queries.listeners(c)) })
     .get('/slow', async c => { await pause(300); return c.text('done') })
     .get('/late/:secret', async () => { await pause(20); exit() }),
 })`
@@ -48,6 +51,18 @@ async function endsIn(name: string): Promise<number> {
 t.test('a slow statement fails, and the process lives', async t => {
   const pid = machinePid(node, 'shop')
   t.match(await send(node, 'shop/endless'), { status: 500, text: /reached the time limit/ })
+  t.equal(machinePid(node, 'shop'), pid)
+})
+
+t.test('a busy module keeps its time limit, and outlives a SIGINT', async t => {
+  const pid = machinePid(node, 'shop') as number
+  // The process gives up its listener when the thread of its time limit has started.
+  await until('the thread runs', async () => (await send(node, 'shop/busy')).text === '0')
+  for (const name of ['spin', 'endless']) {
+    process.kill(pid, 'SIGINT')
+    t.match(await send(node, `shop/${name}`), { status: 500, text: /reached the time limit/ }, name)
+  }
+  t.equal((await send(node, 'shop/busy')).text, '0')
   t.equal(machinePid(node, 'shop'), pid)
 })
 

@@ -19,6 +19,7 @@ import { bundledMachine } from './database/bundled-machine.ts'
 import { DatabaseModule } from './database/database-module.ts'
 import { copyDatabase } from './database/new-file.ts'
 import { evaluatorOf, type Instance, type Instantiate, partsOf } from './instance.ts'
+import { limitThread } from './limit-thread/limit-thread.ts'
 import type { LoadedModule } from './loaded-module.ts'
 import { maskOf, maskWrites } from './mask.ts'
 import { replaceClocksAndRandomness } from './memory/determinism.ts'
@@ -32,8 +33,9 @@ import type { Server } from './server.ts'
 /** Enough to get through a library to the user's own line. */
 Error.stackTraceLimit = 30
 process.title = 'raft-nginx machine'
-// A terminal sends these to the agent too, which ends this process after its last response.
-for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP']) process.on(signal, () => {})
+// A terminal sends these signals to the agent too, which ends this process after its last response.
+for (const signal of ['SIGTERM', 'SIGHUP']) process.on(signal, () => {})
+limitThread.takeSigint()
 process.on('uncaughtException', error => output.addError('a timer or an event', error))
 process.on('unhandledRejection', error => {
   if (codeOf(error) !== MOVED.problem.code) output.addError('an unhandled promise', error)

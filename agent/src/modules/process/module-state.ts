@@ -63,7 +63,7 @@ export interface ModuleState {
   readonly isStuck: boolean
   /** Takes one step towards the stored head. @throws if this process cannot go on */
   advance(): Promise<void>
-  /** Answers the first queries: at least one, unless the state has turned out to be damaged. */
+  /** Answers the first queries: at least one, unless the state has turned out to be damaged, or a signal has ended the query. */
   query(queries: readonly Query[]): (Uint8Array | Thrown)[]
   run(commands: readonly Command[]): Ran
   /** The batch is stored, in the log entry with this index. */

@@ -1,7 +1,8 @@
 /** Ends user's code that runs for too long, and keeps the process. If that fails, as inside some built-in functions, the agent kills it. */
 
-import { createContext, Script } from 'node:vm'
+import { runBreakable } from './breakable.ts'
 import { repairBuiltIns } from './built-ins.ts'
+import type { Ending, LimitThread } from './limit-thread/limit-thread.ts'
 import { realNow } from './real-clocks.ts'
 
 /** For one command or query. */
@@ -19,8 +20,8 @@ const UNWIND_MS = 300
 
 export const TOO_LONG = `it was ended at the time limit of ${TIME_LIMIT_MS / 1000} s, perhaps in an endless loop`
 
-const context = createContext({ run: null })
-const script = new Script('run()')
+/** Only with a `LimitThread`: a signal from outside has ended the slice. The item is not at fault, and must run again. */
+export const CUT_SHORT = 'it was ended by a signal'
 
 /** When the running slice is interrupted. */
 let deadline = Number.POSITIVE_INFINITY
@@ -38,7 +39,7 @@ export function requireTimeLeft(): void {
 
 /** What a command or query has thrown. In the result of `runSlice`, it belongs to the item after the last result. */
 export interface Thrown {
-  /** `TOO_LONG` after the time limit. */
+  /** `TOO_LONG` after the time limit, or `CUT_SHORT`. */
   readonly thrown: unknown
 }
 
@@ -47,6 +48,7 @@ export function runSlice<Item, Result>(
   items: readonly Item[],
   act: (item: Item) => Result,
   interrupt: Interrupt | null = null,
+  thread: LimitThread | null = null,
 ): { readonly results: Result[]; readonly failure: Thrown | null } {
   const results: Result[] = []
   let failure: Thrown | null = null
@@ -68,18 +70,21 @@ export function runSlice<Item, Result>(
   }
   repairBuiltIns()
   try {
-    const timeout = TIME_LIMIT_MS + SLICE_MS + (interrupt === null ? 0 : UNWIND_MS)
-    script.runInContext(Object.assign(context, { run }), { timeout })
-  } catch {
+    const limitMs = TIME_LIMIT_MS + SLICE_MS + (interrupt === null ? 0 : UNWIND_MS)
+    const ending = thread?.run(run, limitMs) ?? runWithTimeout(run, limitMs)
     // The limit may also strike just after the last item.
-    if (results.length < items.length) failure ??= { thrown: TOO_LONG }
+    if (ending !== 'returned' && results.length < items.length)
+      failure ??= { thrown: ending === 'signal' ? CUT_SHORT : TOO_LONG }
   } finally {
     interrupt?.cancel()
     deadline = Number.POSITIVE_INFINITY
     repairBuiltIns()
-    Object.assign(context, { run: null })
   }
   return { results, failure }
+}
+
+function runWithTimeout(run: () => void, timeout: number): Ending {
+  return runBreakable(run, { timeout }) ? 'returned' : 'too-long'
 }
 
 /** @throws what `act` throws, or `TOO_LONG` */

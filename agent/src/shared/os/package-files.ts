@@ -18,6 +18,7 @@ const SOURCES = {
   'gateway/render-main': 'shared/nginx/render-main',
   'machine/author': 'machine/author',
   'engines/kv/commit-worker': 'store/engines/kv/commit-worker',
+  'modules/limit-thread': 'modules/process/limit-thread/thread-main',
   'modules/process': 'modules/process/module-main',
   'engines/sql/query-child': 'store/engines/sql/query-child',
   'engines/sqlite/checkpoint-worker': 'store/engines/sqlite/checkpoint-worker',

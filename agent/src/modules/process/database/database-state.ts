@@ -9,10 +9,11 @@ import type { Result } from '../../../store/engines/state-machine.ts'
 import { PAGE_BYTES } from '../../shared/database-formats.ts'
 import type { View } from '../../shared/protocol.ts'
 import { keepingBuiltIns, repairBuiltIns } from '../built-ins.ts'
+import { limitThread } from '../limit-thread/limit-thread.ts'
 import type { Command, ModuleState, Present, Query, Ran } from '../module-state.ts'
 import { output } from '../output.ts'
 import { realNow, realTime } from '../real-clocks.ts'
-import { requireTimeLeft, runSlice, type Thrown, TOO_LONG } from '../time-limit.ts'
+import { CUT_SHORT, requireTimeLeft, runSlice, type Thrown, TOO_LONG } from '../time-limit.ts'
 import { interruptOf } from './interrupt.ts'
 import type { LocalCopy } from './local-copy.ts'
 import { ModuleClock } from './module-clock.ts'
@@ -74,9 +75,10 @@ export class DatabaseState implements ModuleState {
       const { results, failure } = this.#runSlice(queries, query =>
         attempt('query', query, () => this.#machine.query(query.bytes, query.caller)),
       )
-      if (failure?.thrown === TOO_LONG) this.#machine.recover()
+      const isCutShort = failure?.thrown === CUT_SHORT
+      if (isCutShort || failure?.thrown === TOO_LONG) this.#machine.recover()
       this.#copy.file.requireUntouched()
-      if (failure === null) return results
+      if (failure === null || isCutShort) return results
       this.#onFailure('query', queries[results.length] as Query, failure)
       return [...results, failure]
     } catch (error) {
@@ -135,6 +137,7 @@ export class DatabaseState implements ModuleState {
       this.#machine.recover()
       this.discard()
       this.#copy.file.requireUntouched()
+      if (failure.thrown === CUT_SHORT) return NOTHING_RAN
       const failed = commands[results.length] as Command
       this.#failed.set(failed, failure)
       this.#onFailure('command', failed, failure)
@@ -153,7 +156,7 @@ export class DatabaseState implements ModuleState {
     calls: readonly Call[],
     act: (call: Call) => Value,
   ): ReturnType<typeof runSlice<Call, Value>> {
-    return runSlice(calls, act, this.#attached && interruptOf(this.#attached))
+    return runSlice(calls, act, this.#attached && interruptOf(this.#attached), limitThread)
   }
 
   /**

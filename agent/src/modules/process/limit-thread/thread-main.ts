@@ -1,0 +1,42 @@
+/** The thread of limit-thread.ts. */
+import { parentPort, workerData } from 'node:worker_threads'
+import { announce, CELL, runUntilSigint, STATE } from './shared.ts'
+
+/** A slice is ended at most two ticks after its limit. */
+const TICK_MS = 50
+
+const cells = workerData as Int32Array
+const stateNow = (): number => Atomics.load(cells, CELL.STATE)
+
+function replace(state: number, next: number): boolean {
+  return Atomics.compareExchange(cells, CELL.STATE, state, next) === state
+}
+
+/** Waits for the next slice if none runs, and then for one tick. */
+function pause(): void {
+  replace(STATE.IDLE, STATE.ASLEEP)
+  Atomics.wait(cells, CELL.STATE, STATE.ASLEEP)
+  if (stateNow() !== STATE.LEAVING) Atomics.wait(cells, CELL.PAUSE, 0, TICK_MS)
+}
+
+function watch(): void {
+  if (replace(STATE.ENTERING, STATE.IDLE)) Atomics.notify(cells, CELL.STATE)
+  let seen = { state: stateNow(), at: performance.now() }
+  while (seen.state !== STATE.LEAVING) {
+    // A signal from outside ends this inner call, and neither the outer one nor a slice that has begun before it.
+    runUntilSigint(pause)
+    const state = stateNow()
+    if (state !== seen.state) seen = { state, at: performance.now() }
+    const isOverdue = state > 0 && performance.now() - seen.at >= Atomics.load(cells, CELL.LIMIT_MS)
+    if (isOverdue && replace(state, STATE.MARKED)) {
+      process.kill(process.pid, 'SIGINT')
+      // A further inner call would take the signal.
+      Atomics.wait(cells, CELL.STATE, STATE.MARKED)
+    }
+  }
+}
+
+parentPort?.postMessage('loaded')
+Atomics.wait(cells, CELL.STATE, STATE.LOADED)
+while (stateNow() !== STATE.LEAVING) runUntilSigint(watch)
+announce(cells, STATE.LEFT)
