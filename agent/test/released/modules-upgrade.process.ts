@@ -91,7 +91,13 @@ export default defineMachine({
   }),
 })`
 
-const NEW_FIELDS = { assets: "new URL('./dist', import.meta.url)", actionTimeoutMs: '60_000' }
+const ASSETS = "assets: new URL('./dist', import.meta.url)"
+/** The first field of each source is the new one. */
+const NEW_FIELDS = [
+  { lackedBy: '1.6.0', since: '1.7', fields: ASSETS },
+  { lackedBy: '1.6.0', since: '1.7', fields: 'actionTimeoutMs: 60_000' },
+  { lackedBy: '1.7.0', since: '1.8', fields: `fallback: '/index.html', ${ASSETS}` },
+]
 
 const SHORT = { name: 'short', source: SHORT_FORM, send: atStore('short/add') }
 const ROUTED = { name: 'routed', source: WITH_ROUTES, send: atStore('routed/') }
@@ -153,12 +159,12 @@ async function checkSteps(t: Test, operator: Operator, rows): Promise<void> {
 }
 
 /** @returns what the deployment of a module with each field has printed as an error */
-async function deployNewFields(operator: Operator): Promise<string[]> {
+async function deployNewFields(operator: Operator, rows = NEW_FIELDS): Promise<string[]> {
   operator.save('dist/index.html', 'page')
   const errors: string[] = []
-  for (const [field, value] of Object.entries(NEW_FIELDS)) {
+  for (const { fields } of rows) {
     const source = `import { defineMachine } from 'raft-nginx/machine'
-      export default defineMachine({ name: 'new', migrations: [], ${field}: ${value}, commands: {} })`
+      export default defineMachine({ name: 'new', migrations: [], ${fields}, commands: {} })`
     const { code, stderr } = await operator.tryDeploy('new.mjs', source)
     if (code !== 0) errors.push(stderr)
   }
@@ -204,9 +210,10 @@ async function upgradeFrom(t: Test, version: keyof typeof RELEASES, deployed): P
       await clients.progress()
     }
     const checkRefusals = async (leader: string) => {
-      if (version !== '1.6.0') return
-      const refusals = Object.keys(NEW_FIELDS).map(field => `${field} needs version 1.7`)
-      t.match(await deployNewFields(operator), refusals, `${leader} refuses the new fields`)
+      const rows = NEW_FIELDS.filter(({ lackedBy }) => lackedBy === version)
+      if (rows.length === 0) return
+      const refusals = rows.map(row => `${row.fields.split(':')[0]} needs version ${row.since}`)
+      t.match(await deployNewFields(operator, rows), refusals, `${leader} refuses the new fields`)
     }
     await clients.progress()
     await switchTo(first, ROOT)
