@@ -5,7 +5,6 @@ import type { PlainRequest, PlainResponse } from '../contract/plain-routes.ts'
 import type { Operations } from '../operations.ts'
 import { type Asset, assetOf, fileResponse, NO_BODY } from './file-response.ts'
 import { isNavigation, isRead, withVary } from './navigation.ts'
-import type { OwnRoutes } from './own-routes.ts'
 
 const INDEX = 'index.html'
 
@@ -16,7 +15,10 @@ export type AssetContents = ReadonlyMap<string, Uint8Array>
 interface Handlers {
   readonly operations: Operations
   readonly public: readonly string[]
-  readonly ownRoutes: OwnRoutes | null
+  readonly ownRoutes: {
+    takes(path: string, isVisitor: boolean): boolean
+    hasHandler(path: string): boolean
+  } | null
 }
 
 type Target = Pick<PlainRequest, 'method' | 'path' | 'search'>
