@@ -159,15 +159,36 @@ async function awaitAgent(r: NginxHTTPRequest): Promise<void> {
     agentDown(r)
     return
   }
-  while (!(await askStatus(r, AGENT_STATUS)) && !(await askRelay(r))) {
+  let upstream = await answeringUpstream(r)
+  while (!upstream) {
     if (r.variables.raft_fallback || !mayWait(r, begin, 1)) {
       agentDown(r)
       return
     }
     await pause(r, begin)
+    upstream = await answeringUpstream(r)
   }
   if (r.variables.raft_min_index) r.variables.raft_reread_index = r.variables.raft_min_index
-  r.internalRedirect(r.variables.raft_for_module ? '@raft_module_read' : '@raft_reread')
+  if (r.variables.raft_for_module) repeatModuleRead(r, upstream)
+  else r.internalRedirect('@raft_reread')
+}
+
+/** Empty if neither the agent on this host nor the relay answers. */
+async function answeringUpstream(r: NginxHTTPRequest): Promise<string> {
+  if (await askStatus(r, AGENT_STATUS)) return 'raft_local'
+  return (await askRelay(r)) ? 'raft_via_relay' : ''
+}
+
+/** Tells the next agent if the read may have run, so that its route runs no command twice. */
+function repeatModuleRead(r: NginxHTTPRequest, upstream: string): void {
+  // A configuration that an older release has rendered lacks the variable, and the location.
+  if (r.variables.raft_repeated === undefined) {
+    r.internalRedirect('@raft_module_read')
+    return
+  }
+  if (lostAttempts(attemptsOf(r)).length > 0) r.variables.raft_repeated = '1'
+  r.variables.raft_upstream = upstream
+  r.internalRedirect('@raft_module_reread')
 }
 
 /** Not a health check, which is about the agent on this host, nor a read that has used up its timeout. */

@@ -3,7 +3,7 @@
  *
  * Such a read may be what has ended or blocked an agent, so it must not go from one agent to the next. But an agent that is
  * killed for another reason also leaves reads unanswered. Those are young, whereas a query needs time to use up the memory.
- * So a read is repeated once, if the agent on this host has failed at once.
+ * So a read is repeated once, if the agent on this host has failed at once. Its route may then run no command.
  */
 
 /** nginx's variables `$upstream_addr`, `_status`, `_bytes_sent` and `_response_time`: lists with an item for each attempt. */
@@ -19,7 +19,6 @@ interface LostAttempt {
   readonly seconds: number
 }
 
-/** As `proxy_next_upstream_timeout` in @raft_module_read. */
 const AT_ONCE_SECONDS = 0.25
 /** The end of the path of the relay's socket. */
 const RELAY = /\.away$/

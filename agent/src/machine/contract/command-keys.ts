@@ -9,10 +9,14 @@
  *                                         order, mail    mail runs, because the last stored result has matched
  *                                         mail           stays at the position of create, and so gets `KEY_REUSED`
  *
- * A command that has failed without a result leaves its position free, so that a repeated request can run it there.
+ * A command that has failed without a result leaves its position free, so that a repeated request can run it there. But if the route
+ * goes on to a further command, the failure is stored with that one (rule G7). A repeated route then gets it, and takes the same path:
+ *
+ *     stored: reserve, failure of charge, release     repeated: reserve, charge     charge fails again, and does not run
  */
 import { createHash, hash } from 'node:crypto'
 import type { Idempotency } from '../../store/engines/state-machine.ts'
+import { type Failure, storedCodeOf } from './stored-failure.ts'
 
 /** A database stores only this many bytes of a hash. */
 export const REQUEST_HASH_BYTES = 16
@@ -22,22 +26,64 @@ const FREE_POSITIONS_MAX = 16
 export const KEY_REUSED_DETAIL =
   'this Idempotency-Key was used for a different command before. This command did not run, but the earlier request may have taken effect'
 
-/** Returns the request hash of the result that is stored for a key, or null if there is none. */
-export type StoredHashOf = (key: string) => Uint8Array | null
+/** What a command gets if its schema has refused it. Only a stored failure uses this status and code. */
+const SCHEMA_REFUSAL: Failure = { status: 400, code: 'BAD_BODY' }
+
+/** Describes the result that is stored for a key, or returns null if there is none. `hasRun` is false for a rejection or a failure. */
+export type StoredOf = (key: string) => { requestHash: Uint8Array; hasRun: boolean } | null
+
+/** It is stored like a rejection with this code. */
+export interface FailedCommand extends Idempotency {
+  readonly code: string
+}
 
 export interface CommandKey extends Idempotency {
   /**
-   * Sets `key`. No other command may run between this call and the command.
+   * Sets `key` and the fields below. No other command may run between this call and the command.
    * @param hasKeysWith whether any stored key has this prefix. It saves most requests a lookup for each free position
    */
-  readonly locate?: (storedHashOf: StoredHashOf, hasKeysWith?: (prefix: string) => boolean) => void
+  readonly locate?: (storedOf: StoredOf, hasKeysWith?: (prefix: string) => boolean) => void
+  /** What must be stored together with this command's result or rejection, also if that is stored already. */
+  readonly failures?: readonly FailedCommand[]
+  /** The route was told that an earlier command had failed, but that one has taken effect. This one gets `KEY_REUSED`. */
+  readonly isOvertaken?: boolean
+}
+
+/** One call of a command. */
+class Placed implements CommandKey {
+  key: string
+  readonly requestHash: Uint8Array
+  /** How many commands the route has called before it. */
+  readonly number: number
+  /** It only asks for a stored result, because its schema has refused its arguments. */
+  isRecall = false
+  locate?: NonNullable<CommandKey['locate']>
+  failures: FailedCommand[] = []
+  isOvertaken = false
+  /** The failed commands that need no storing once this one has a result. */
+  settles: readonly Failed[] = []
+
+  constructor(key: string, requestHash: Uint8Array, number: number) {
+    this.key = key
+    this.requestHash = requestHash
+    this.number = number
+  }
+}
+
+interface Failed {
+  readonly command: Placed
+  readonly failure: Failure
+  /** It has taken effect after all, and the route's next call of the same gets its result. */
+  heir?: Placed
 }
 
 export class CommandKeys {
   readonly #key: string
   readonly #hashSuffix: string
-  /** Of the commands that have ended without a result. */
-  readonly #open: CommandKey[] = []
+  /** The commands that have ended without a result, and whose failure is not stored. */
+  #failed: readonly Failed[] = []
+  #storesFailures = false
+  #hasStoredFailure = false
   #count = 0
   #keyDigest: string | null = null
   #positions: Positions | null = null
@@ -48,34 +94,111 @@ export class CommandKeys {
     this.#hashSuffix = hashSuffix
   }
 
-  /** Call it before an author's route runs. Any other request has one command, which must match the first stored result. */
-  allowSkipping(): void {
+  /** The route has met failures, and a repeated one would get each of them again. */
+  get areFailuresStored(): boolean {
+    return this.#hasStoredFailure && this.#failed.length === 0
+  }
+
+  /**
+   * Call it before an author's route runs. Any other request has one command, which must match the first stored result.
+   * @param storesFailures the cluster has feature level 10
+   */
+  allowSkipping(storesFailures: boolean): void {
     this.#positions = new Positions()
+    this.#storesFailures = storesFailures
   }
 
-  next(requested: Uint8Array): CommandKey {
+  /** @param command if it is empty and `requested` is not, it only asks for a stored result */
+  next(requested: Uint8Array, command = requested): CommandKey {
     const digest = createHash('sha256').update(requested).update(this.#hashSuffix).digest()
-    const retried = this.#open.findIndex(({ requestHash }) => digest.equals(requestHash))
-    if (retried >= 0) return this.#open.splice(retried, 1)[0] as CommandKey
-    const number = this.#count++
-    const commandKey = { key: this.#keyAt(number), requestHash: new Uint8Array(digest) }
-    const positions = this.#positions
-    if (positions === null) return commandKey
-
-    const locate: CommandKey['locate'] = (storedHashOf, hasKeysWith) => {
-      const mayHaveFurther = hasKeysWith?.(this.#furtherPrefix()) ?? true
-      const position = positions.assign(number, hashText(digest), at => {
-        const stored = at === 0 || mayHaveFurther ? storedHashOf(this.#keyAt(at)) : null
-        return stored && hashText(stored)
-      })
-      commandKey.key = this.#keyAt(position)
+    const retried = this.#storesFailures
+      ? undefined
+      : this.#failed.find(failed => isSame(failed, digest))
+    if (retried !== undefined) {
+      this.#failed = this.#failed.filter(failed => failed !== retried)
+      return retried.command
     }
-    return Object.assign(commandKey, { locate })
+    const placed = new Placed(this.#keyAt(this.#count), new Uint8Array(digest), this.#count++)
+    placed.isRecall = command.length === 0 && requested.length > 0
+    const positions = this.#positions
+    if (positions === null) return placed
+    const earlier = this.#storesFailures ? this.#failed : []
+    placed.locate = (storedOf, hasKeysWith) => {
+      const mayHaveFurther = hasKeysWith?.(this.#furtherPrefix()) ?? true
+      const storedAt = (at: number) =>
+        at === 0 || mayHaveFurther ? storedOf(this.#keyAt(at)) : null
+      placed.key = this.#keyAt(this.#place(placed, earlier, positions, storedAt))
+    }
+    return placed
   }
 
-  /** The route has got no result. If it proposes the same again, that is a retry and no further command. */
-  reopen(commandKey: CommandKey): void {
-    this.#open.push(commandKey)
+  noteResult(commandKey: CommandKey, result: Uint8Array): void {
+    const command = commandKey as Placed
+    this.#settle(command)
+    if (this.#storesFailures && command.isRecall && result.length === 0)
+      this.#failed = [...this.#failed, { command, failure: SCHEMA_REFUSAL }]
+  }
+
+  /**
+   * The route is told of this failure. Without `storesFailures`, its next call of the same command takes the same position.
+   * @param isRejection it is stored like a result, unless its cause is the size of the database or of the transaction
+   */
+  noteFailure(commandKey: CommandKey, failure: Failure, isRejection = false): void {
+    const command = commandKey as Placed
+    const isAboutSize = this.#storesFailures && (failure.status >= 500 || failure.status === 413)
+    if (isRejection && !isAboutSize) this.#settle(command)
+    else this.#failed = [...this.#failed, { command, failure }]
+  }
+
+  #settle({ settles }: Placed): void {
+    if (settles.length === 0) return
+    this.#hasStoredFailure ||= settles.some(({ heir }) => heir === undefined)
+    const settled = new Set(settles)
+    this.#failed = this.#failed.filter(failed => !settled.has(failed))
+  }
+
+  /** Finds the position of a command, and what has become of the commands that have failed before it was called. */
+  #place(
+    command: Placed,
+    earlier: readonly Failed[],
+    positions: Positions,
+    storedAt: (position: number) => ReturnType<StoredOf>,
+  ): number {
+    const assign = ({ number, requestHash }: Placed): number =>
+      positions.assign(number, hashText(requestHash), at => {
+        const stored = storedAt(at)
+        return stored && hashText(stored.requestHash)
+      })
+    const found = earlier
+      .filter(({ heir = command }) => heir === command)
+      .map(failed => ({ failed, at: assign(failed.command) }))
+      .map(({ failed, at }) => ({ failed, at, stored: storedAt(at) }))
+    const isOwn = ({ failed, stored }: (typeof found)[number]): boolean =>
+      stored !== null && isSame(failed, stored.requestHash)
+    const taken = found.filter(each => each.stored !== null && (each.stored.hasRun || !isOwn(each)))
+    const inherited =
+      found.find(({ failed }) => failed.heir === command) ??
+      taken.find(each => isOwn(each) && isSame(each.failed, command.requestHash))
+    command.failures = []
+    command.settles = []
+    command.isOvertaken = false
+    if (inherited !== undefined) {
+      inherited.failed.heir = command
+      command.settles = [inherited.failed]
+      return positions.share(command.number, inherited.at)
+    }
+    // The result at that position is of another command, so this one does not run.
+    if (taken[0] !== undefined) {
+      command.isOvertaken = isOwn(taken[0])
+      return taken[0].at
+    }
+    command.settles = found.map(({ failed }) => failed)
+    for (const { failed, at, stored } of found) {
+      const { requestHash } = failed.command
+      const code = storedCodeOf(failed.failure)
+      if (stored === null) command.failures.push({ key: this.#keyAt(at), requestHash, code })
+    }
+    return assign(command)
   }
 
   #keyAt(position: number): string {
@@ -87,6 +210,10 @@ export class CommandKeys {
     this.#keyDigest ??= hash('sha256', this.#key, 'base64url')
     return `${this.#keyDigest}#`
   }
+}
+
+function isSame({ command }: Failed, requestHash: Uint8Array): boolean {
+  return hashText(command.requestHash) === hashText(requestHash)
 }
 
 type HashAt = (position: number) => string | null
@@ -125,6 +252,13 @@ class Positions {
     this.#assigned.set(number, position)
     this.#taken.add(position)
     this.#unmatched.get(requestHash)?.delete(position)
+    return position
+  }
+
+  /** Gives a command the position of an earlier call of the same, so that it takes none of its own. */
+  share(number: number, position: number): number {
+    if (!this.#assigned.has(number)) this.#skipped--
+    this.#assigned.set(number, position)
     return position
   }
 

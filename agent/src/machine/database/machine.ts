@@ -10,6 +10,7 @@
  */
 import type Driver from 'better-sqlite3'
 import type { MigrationFile } from '../../shared/model/machines.ts'
+import { KEY_REUSED } from '../../store/engines/idempotency.ts'
 import type { Result } from '../../store/engines/state-machine.ts'
 import { type Authenticator, authenticatorOf } from '../authenticator.ts'
 import { decode } from '../cbor/decode.ts'
@@ -17,6 +18,7 @@ import { type Caller, type Env, NO_CALLER } from '../contract/caller.ts'
 import type { CommandKey } from '../contract/command-keys.ts'
 import type { PlainRoutes } from '../contract/plain-routes.ts'
 import { Rejection } from '../contract/rejection.ts'
+import { failureIn } from '../contract/stored-failure.ts'
 import { type Operations, runOperation, samplesOf } from '../operations.ts'
 import { encodeResult } from '../result.ts'
 import { plainRoutesOf } from '../routes.ts'
@@ -38,7 +40,7 @@ import { OwnRoutes } from './own-routes.ts'
 import { QueryContext } from './query-context.ts'
 import { reject } from './reject.ts'
 import { ResultSpace } from './result-space.ts'
-import { addResult, findResult, resultKeyOf } from './results.ts'
+import { addFailures, addResult, findResult, resultKeyOf } from './results.ts'
 import { Session } from './session.ts'
 import type { Database } from './sql-types.ts'
 import { idsOfAction, idsOfCommand, randomIds } from './timer-ids.ts'
@@ -198,13 +200,23 @@ export class DatabaseMachine {
     const session = this.#session
     if (at.keepsKeys) this.resultSpace.activate()
     const key = idempotency && resultKeyOf(session, idempotency, caller().isVisitor, at.timeMs)
+    const { timeMs } = at
+    const keepFailures = (): void => {
+      if (key) addFailures(session, this.resultSpace, idempotency, { ...key, timeMs })
+    }
     const keep = (result: Uint8Array | Rejection): void => {
-      if (key) addResult(session, this.resultSpace, key, { timeMs: at.timeMs, result })
+      keepFailures()
+      if (key) addResult(session, this.resultSpace, key, { timeMs, result })
     }
     try {
       return session.transaction('COMMIT', (): Result => {
-        const first = key && findResult(session, key, at.timeMs)
-        if (first || bytes.length === 0) return first ?? { kind: 'done', value: null }
+        const first = key && findResult(session, key, timeMs)
+        if (first || bytes.length === 0) {
+          if (first !== KEY_REUSED) keepFailures()
+          // The schema's own error says more than a stored failure.
+          const isFailure = first?.kind === 'rejected' && failureIn(first.code) !== null
+          return first && !(isFailure && bytes.length === 0) ? first : { kind: 'done', value: null }
+        }
         const value = this.#write(bytes, caller, at)
         keep(value)
         return { kind: 'done', value }

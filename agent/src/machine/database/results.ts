@@ -37,7 +37,7 @@ function sqlOf(table: string, queues: { readonly medium: number; readonly large:
     create: `CREATE TABLE IF NOT EXISTS ${table} (
   slot INTEGER PRIMARY KEY, key TEXT NOT NULL UNIQUE, request BLOB NOT NULL, time INTEGER NOT NULL, code TEXT, value BLOB NOT NULL)`,
     find: `SELECT request, code, value FROM ${table} WHERE key = ? AND time > ?`,
-    findHash: `SELECT request FROM ${table} WHERE key = ? AND time > ?`,
+    findHash: `SELECT request, code FROM ${table} WHERE key = ? AND time > ?`,
     findBetween: `SELECT 1 FROM ${table} WHERE key BETWEEN ? AND ?`,
     add: `REPLACE INTO ${table} VALUES (coalesce((SELECT max(slot) FROM ${table}), 0) + ?, ?, ?, ?, ?, ?)`,
     take: `DELETE FROM ${table} WHERE slot = ? RETURNING *`,
@@ -75,7 +75,14 @@ export function resultKeyOf(
   const { findHash, findBetween } = isVisitor ? OF_VISITORS : OF_OTHERS
   const expiredUpToMs = timeMs - IDEMPOTENCY_KEY_LIFETIME_MS
   commandKey.locate?.(
-    key => session.sql<Buffer>(findHash).pluck().get(key, expiredUpToMs) ?? null,
+    key => {
+      const row = session.sql<Omit<Row, 'value'>>(findHash).get(key, expiredUpToMs)
+      if (row === undefined) return null
+      return {
+        requestHash: row.request,
+        hasRun: row.code === null || row.code === RESULT_DROPPED.code,
+      }
+    },
     prefix => session.sql(findBetween).get(prefix, `${prefix}\u{10ffff}`) !== undefined,
   )
   return { key: commandKey.key, requestHash: commandKey.requestHash, isVisitor }
@@ -117,6 +124,19 @@ export function addResult(
   }
   if (space.isActive) space.track(() => enqueueIfLong(session, sql, insert(1), value.length))
   else insert(Math.ceil(value.length / SHORT_RESULT_BYTES))
+}
+
+/** Stores the failures that `resultKeyOf` has found for a command. Call it in the transaction that stores or finds its result. */
+export function addFailures(
+  session: Session,
+  space: ResultSpace,
+  { failures = [] }: CommandKey,
+  { isVisitor, timeMs }: { readonly isVisitor: boolean; readonly timeMs: number },
+): void {
+  for (const { key, requestHash, code } of failures) {
+    const result = new Rejection(code, { message: '' })
+    addResult(session, space, { key, requestHash, isVisitor }, { timeMs, result })
+  }
 }
 
 /** Drops the results that this one pushes out of its queue. */

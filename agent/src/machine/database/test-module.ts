@@ -5,10 +5,12 @@ import { inspect } from 'node:util'
 import Driver from 'better-sqlite3'
 import { type Query, withQuery } from '../../client/encoding.ts'
 import type { StreamOptions } from '../../client/events.ts'
+import type { Result } from '../../store/engines/state-machine.ts'
 import { type Caller, type Env, NO_CALLER } from '../contract/caller.ts'
 import { CommandKeys, KEY_REUSED_DETAIL } from '../contract/command-keys.ts'
 import { executionContext } from '../contract/execution-context.ts'
 import { RESULT_DROPPED, Rejection, rejectionOfCredentials } from '../contract/rejection.ts'
+import { failureIn, STORED_FAILURE_DETAIL } from '../contract/stored-failure.ts'
 import { UrlToken } from '../contract/url-token.ts'
 import { TestWatchers } from '../test-watch.ts'
 import { listAssets } from './asset-files.ts'
@@ -124,7 +126,7 @@ export class TestModule {
     const keys = key === null ? null : new CommandKeys(key, sender)
     const call = this.#channel(caller, keys)
     if (ownRoutes?.takes(path, isVisitor)) {
-      keys?.allowSkipping()
+      keys?.allowSkipping(true)
       const context = executionContext(work => this.#keep(work))
       return ownRoutes.app.fetch(request, ownRoutes.bind(call, path), context)
     }
@@ -146,6 +148,22 @@ export class TestModule {
     this.#machine.attach(this.#connection)
   }
 
+  /** Runs a command, and tells the request's keys its outcome. @throws the handler's own error */
+  #command(command: Parameters<DatabaseMachine['command']>[0], keys: CommandKeys | null): Result {
+    const { idempotency } = command
+    try {
+      const result = this.#machine.command(command, { index: ++this.#index, timeMs: this.#timeMs })
+      this.watchers.wake()
+      if (idempotency === null) return result
+      if (result.kind === 'done') keys?.noteResult(idempotency, result.value ?? new Uint8Array(0))
+      else if (result instanceof Rejection) keys?.noteFailure(idempotency, result, true)
+      return result
+    } catch (error) {
+      if (idempotency !== null) keys?.noteFailure(idempotency, { status: 500, code: 'INTERNAL' })
+      throw error
+    }
+  }
+
   #channel(caller: Caller, keys: CommandKeys | null): RouteCall {
     let closedWith: Rejection | null = null
     return {
@@ -154,13 +172,15 @@ export class TestModule {
       propose: async (bytes, requested = bytes) => {
         if (closedWith !== null) throw closedWith
         if (this.#machine.servesOnlyQueries) this.#reconnect()
-        const command = { bytes, idempotency: keys?.next(requested) ?? null, caller: () => caller }
-        const result = this.#machine.command(command, {
-          index: ++this.#index,
-          timeMs: this.#timeMs,
-        })
-        this.watchers.wake()
+        const idempotency = keys?.next(requested, bytes) ?? null
+        const result = this.#command({ bytes, idempotency, caller: () => caller }, keys)
         if (result.kind === 'done') return result.value ?? new Uint8Array(0)
+        const failure = failureIn(result.code)
+        if (failure !== null)
+          throw new Rejection(failure.code, {
+            status: failure.status,
+            message: STORED_FAILURE_DETAIL,
+          })
         if (result === RESULT_DROPPED) closedWith = RESULT_DROPPED
         if (result instanceof Rejection) throw result
         closedWith = new Rejection(result.code, { message: KEY_REUSED_DETAIL })

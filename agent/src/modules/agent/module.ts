@@ -6,7 +6,7 @@
  *        └─► down ─► starting …                It is `down` if it has ended before it had its state.
  */
 
-import { randomUUID } from 'node:crypto'
+import { randomBytes } from 'node:crypto'
 import { notServingProblem, type Problem } from '../../framework/http/reply.ts'
 import type { Env } from '../../machine/contract/caller.ts'
 import { messageOf } from '../../shared/lib/error-message.ts'
@@ -24,6 +24,7 @@ import {
   type RouteHead,
   type SentRoute,
 } from '../shared/protocol.ts'
+import { routesOf } from '../shared/route-ids.ts'
 import { readEnv, type SecretsAgent } from './deployments/stored-secrets.ts'
 import type { Directories } from './processes/directories.ts'
 import { upToIndex } from './processes/message-checks.ts'
@@ -53,6 +54,9 @@ const RETIRED_MS = 30_000
 /** How often an edge looks for secrets that it lacks. */
 const SECRETS_MS = 250
 
+/** How long a query of a route waits for a read barrier. It then reads this node's copy. */
+const BARRIER_MS = 1_000
+
 const NOT_ALLOWED = notServingProblem(
   'this host does not run deployed state machines, because it lacks the setting allow_machines; nothing was changed',
 )
@@ -73,7 +77,7 @@ const REMOVED: Problem = {
 /** For the routes of a voter that does not lead. */
 export interface ToLeader {
   send(module: Module, request: RouteHead, route: SentRoute): Promise<CommandsAnswer>
-  routeEnded(module: Module, route: SentRoute['id']): void
+  routeEnded(module: Module, route: SentRoute['id'], isOver: boolean): void
 }
 
 export type ModuleAgent = SecretsAgent &
@@ -148,9 +152,9 @@ export class Module {
     if (this.#process?.isStuck) this.state = 'down'
     if (this.#process?.isCongested === false) this.#process.tell('wake')
     this.requests.dispatchSoon()
-    if (this.#agent.node.status().role === 'leader') this.upkeep.run()
-    // Only the next leader learns of their ends.
-    else this.requests.openRoutes.clear()
+    const status = this.#agent.node.status()
+    if (status.role === 'leader') this.upkeep.run()
+    this.requests.remoteRoutes.update(status)
     for (const [process, killAt] of this.#retired)
       if (!this.requests.hasAnyIn(process) || this.#agent.clock.now() > killAt)
         process.kill('its version was replaced')
@@ -298,9 +302,10 @@ export class Module {
    * @param env the secrets, for a process that has yet to load its code
    */
   #ownerOf(process: () => ModuleProcess, first: Current, env: Env = {}): Owner {
-    const { node, toLeader } = this.#agent
+    const { node, clientNode, toLeader } = this.#agent
     const { requests } = this
-    const processId = randomUUID()
+    const routes = routesOf(node.status().id, randomBytes(8).toString('hex'))
+    let hasSent = false
     let last = first
     const current = (): Current | null => {
       const now = this.current()
@@ -320,10 +325,15 @@ export class Module {
         },
         append: batch => this.#append(process(), current(), batch),
         sendCommands: (request, stage) => {
-          const id = `${processId} ${request.id}`
+          const id = routes + request.id
+          hasSent = true
           return toLeader.send(this, request, { id, deployment: first.deployment.id, stage })
         },
-        routeEnded: request => toLeader.routeEnded(this, `${processId} ${request}`),
+        routeEnded: (request, isOver) => toLeader.routeEnded(this, routes + request, isOver),
+        readBarrier: async () => {
+          const { kind } = await clientNode.readBarrier(BARRIER_MS)
+          return kind === 'ready' ? (current()?.head.sequence ?? null) : null
+        },
         respond: responses =>
           requests.respond(process(), upToIndex(responses, node.status().commitIndex)),
         write: (request, chunk) => requests.streams.write(request, chunk),
@@ -339,11 +349,14 @@ export class Module {
         return viewOf(
           last,
           this.#agent,
-          { isRetired, mayRun, openRoutes: requests.openRoutes.count() },
+          { isRetired, mayRun, openRoutes: requests.remoteRoutes.open.count() },
           directory ? this.placeOf(directory) : null,
         )
       },
-      onEnd: ending => this.#onEnd(process(), ending),
+      onEnd: ending => {
+        if (hasSent) toLeader.routeEnded(this, routes, true)
+        this.#onEnd(process(), ending)
+      },
     }
   }
 
@@ -352,11 +365,11 @@ export class Module {
     current: Current | null,
     batch: NewBatch,
   ): ReturnType<Writer['append']> {
-    this.requests.noteProposals(batch.requests, 1)
+    const end = this.requests.begin(batch.requests)
     const outcome = await this.#writer.append(current, batch, part =>
       process.call('batchPart', part),
     )
-    if (outcome === 'refused') this.requests.noteProposals(batch.requests, -1)
+    end(outcome === 'refused' ? 'none' : 'written')
     return outcome
   }
 

@@ -15,6 +15,7 @@ import type {
 import { type Findings, NO_FINDINGS } from '../shared/protocol.ts'
 import { repairBuiltIns } from './built-ins.ts'
 import { takeCallCounts } from './call-counts.ts'
+import { OwnBatches } from './freshness.ts'
 import type { ModuleRoutes } from './module-state.ts'
 import { output } from './output.ts'
 import { agentClock } from './real-clocks.ts'
@@ -38,6 +39,7 @@ export class AgentLink {
     readPart: (snapshot, part) => this.call('readPart', snapshot, part),
     readBatches: after => this.call('readBatches', after),
   }
+  readonly ownBatches: OwnBatches = new OwnBatches()
   #isPublic = false
   /** Each report has them. */
   readonly findings: Findings = { ...NO_FINDINGS }
@@ -62,8 +64,10 @@ export class AgentLink {
     setInterval(() => output.hasNews && this.report(), NEWS_MS)
   }
 
-  append(batch: NewBatch): Promise<Appended> {
-    return this.call('append', batch)
+  async append(batch: NewBatch): Promise<Appended> {
+    const appended = await this.call('append', batch)
+    if (typeof appended === 'number') this.ownBatches.noteStored(batch.after)
+    return appended
   }
 
   push(results: readonly NewResult[]): Promise<number> {

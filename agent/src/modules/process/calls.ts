@@ -8,7 +8,7 @@
  * 1. It is *sent*: the route stays here, and sent-commands/sender.ts takes the command to the leader. That needs a module with a
  *    database, on a voter.
  * 2. The request *moves*: the process hands it back, and the agent runs it from its start on the leader. That is possible only
- *    before the request has written or responded. The route here gets the error `MOVED`, and its response is dropped.
+ *    while the request is clean and has not responded. The route here gets the error `MOVED`, and its response is dropped.
  * 3. It fails with 421. For a write to `/fsm/`, nginx then repeats the request on the leader.
  */
 
@@ -17,47 +17,43 @@ import {
   type Problem,
   problemReply,
   type ReplyStatus,
-  rejectionProblem,
 } from '../../framework/http/reply.ts'
 import type { Caller } from '../../machine/contract/caller.ts'
 import { type CommandKey, CommandKeys } from '../../machine/contract/command-keys.ts'
-import { RESULT_DROPPED, Rejection } from '../../machine/contract/rejection.ts'
 import { UrlToken } from '../../machine/contract/url-token.ts'
 import type { NamedCommand } from '../../machine/database/inner-calls.ts'
 import { featureLevelOf } from '../../shared/lib/releases.ts'
 import { latin1 } from '../../shared/os/buffers.ts'
-import { DROPPED } from '../../store/engines/idempotency.ts'
 import { type CallerId, callerIdOf } from '../shared/caller-id.ts'
-import { bugProblem, TOKEN_MAY_NOT_WRITE } from '../shared/fsm-problems.ts'
+import { TOKEN_MAY_NOT_WRITE } from '../shared/fsm-problems.ts'
 import type { Handler } from '../shared/handler-note.ts'
-import {
-  DROPPED_OUTCOME,
-  HostedRequest,
-  MOVED,
-  type NoValue,
-  type Outcome,
-  UNFINISHED,
-} from '../shared/hosted-request.ts'
-import type { OpenRoutes } from '../shared/open-routes.ts'
+import { HostedRequest } from '../shared/hosted-request.ts'
 import {
   continuesRoute,
   type PassedRequest,
-  type PassedResponse,
   type ResponseHeaders,
   type RouteStage,
 } from '../shared/protocol.ts'
-import { forVisitor } from '../shared/visitor-problems.ts'
-import type { AgentLink } from './agent-link.ts'
+import {
+  MOVED,
+  type NoValue,
+  type Outcome,
+  STALE,
+  UNFINISHED,
+  UNFINISHED_OUTCOME,
+} from '../shared/request-errors.ts'
+import type { CallContext } from './call-context.ts'
+import { effectOf, failureOf, outcomeOfCommand, seenIn, shownTo } from './call-outcomes.ts'
 import { callerOf } from './caller.ts'
+import { UnconfirmedQueries } from './freshness.ts'
 import { output } from './output.ts'
 import { realNow } from './real-clocks.ts'
-import type { NotRun, Proposed, Runner } from './runner.ts'
+import type { NotRun, Proposed, Queried, Runner } from './runner.ts'
 import { nameOfCall } from './running-handler.ts'
 import { CommandSender, type SendingRoute } from './sent-commands/sender.ts'
-import { type Thrown, TOO_LONG } from './time-limit.ts'
-import type { RouteSteps } from './turns/route-steps.ts'
 import { lifetimeOf } from './watching/lifetime.ts'
-import { WATCHED_BYTES_MAX, type Watched, type WatchedQueries } from './watching/watched-queries.ts'
+import { isShownBy, isTooLargeToWatch, TOO_LARGE_TO_WATCH } from './watching/watchable.ts'
+import type { Watched } from './watching/watched-queries.ts'
 
 const COMMAND_BYTES_MAX = 4 * 1024 * 1024
 const TOO_LARGE: Problem = {
@@ -66,64 +62,44 @@ const TOO_LARGE: Problem = {
   detail: `the command exceeds the limit of ${COMMAND_BYTES_MAX / 2 ** 20} MiB`,
   retryable: false,
 }
-/** A watcher keeps its request in memory. */
-const WATCHED_ARGUMENTS_BYTES_MAX = 16 * 1024
-const TOO_LARGE_TO_WATCH: Problem = {
-  status: 406,
-  code: 'TOO_LARGE_TO_WATCH',
-  detail: `a watched query can have arguments and headers of ${WATCHED_ARGUMENTS_BYTES_MAX / 1024} KiB and a result of ${WATCHED_BYTES_MAX / 2 ** 20} MiB; watch a smaller one`,
-  retryable: false,
-}
 /** How often a command is run again after its batch was refused. */
 const ATTEMPTS_MAX = 5
 /** It names a route in errors. The rest of a path may be a secret. */
 const FIRST_SEGMENT = /^\/[^/]{0,64}/
 
-export interface CallContext {
-  readonly agent: AgentLink
-  readonly runner: Runner
-  readonly steps: RouteSteps
-  readonly watched: WatchedQueries
-  readonly openRoutes: OpenRoutes<Call>
-  send(response: PassedResponse): void
-}
+type Proposal = Parameters<Runner['propose']>[0]
 
 export class Call extends HostedRequest implements SendingRoute {
   readonly request: PassedRequest
-  /** The last batch that the agent had applied when the request came (rule F4), or the one with its last command. */
+  /** The last batch that the agent had applied when the request came (rule F4), or a later one that its queries must see. */
   sequence: number
   /** Ends a response that is being streamed. */
   onEnd: ((why: 'client-left' | 'state-dropped') => void) | null = null
   hasClientLeft = false
-  /** The author's own route has begun. Otherwise the request is one command or query. */
-  isInRoute = false
-  /** The request is one command, which has been proposed. */
-  isDirectCommand = false
   /** Until when it may wait to begin, by `realNow`. */
   readonly waitsUntil: number
   /** Names this request in the handler note while its code runs outside commands and queries. */
   readonly route: Handler
   readonly urlToken: UrlToken
+  readonly queries: UnconfirmedQueries
+  earlyQueries: Promise<unknown> | null = null
   readonly #callerId: CallerId
   readonly #context: CallContext
   #caller: Caller | null = null
+  #isAuthenticated = false
   /** The last query, with its result. It is kept only if the client wants to watch. */
   #lastQuery: Watched | null = null
   /** Only for a route that could send its commands to the leader. */
   #sender: CommandSender | null = null
   #index: number
+  /** `none`: the request is one command or query. `returned`: its body may still be streamed. `closed`: that has ended too. */
+  #routeStage: 'none' | 'running' | 'returned' | 'closed' = 'none'
   #hasProposedHere = false
-  /** Its route has returned a response, whose body may still be streamed. */
-  #hasReturned = false
-  #hasResponded = false
-  /** A real response has gone to the agent. `#hasResponded` is also set when the client leaves first, or the request moves. */
-  #hasResponseBegun = false
-  #hasMoved = false
-  #isAuthenticated = false
 
   constructor(context: CallContext, request: PassedRequest) {
     const { idempotencyKey: key, author } = request
     super(key === null ? null : new CommandKeys(key, `\0${author ?? ''}`))
+    if (request.mayHaveRun) this.state.close(UNFINISHED_OUTCOME)
     this.#context = context
     this.request = request
     this.route = {
@@ -131,6 +107,10 @@ export class Call extends HostedRequest implements SendingRoute {
       request: request.id,
     }
     this.urlToken = new UrlToken(request.search, Boolean(request.caller?.site))
+    this.queries = new UnconfirmedQueries(
+      context.agent.ownBatches,
+      () => this.state.phase === 'responded',
+    )
     this.waitsUntil = endOfWait(request)
     this.#callerId = callerIdOf(request)
     this.sequence = context.agent.view.sequence
@@ -139,6 +119,15 @@ export class Call extends HostedRequest implements SendingRoute {
 
   get hasKey(): boolean {
     return this.request.idempotencyKey !== null
+  }
+
+  get isInRoute(): boolean {
+    return this.#routeStage !== 'none'
+  }
+
+  /** The request is one command, which has been proposed. */
+  get isDirectCommand(): boolean {
+    return this.#hasProposedHere && !this.isInRoute
   }
 
   get caller(): Caller {
@@ -152,17 +141,25 @@ export class Call extends HostedRequest implements SendingRoute {
   }
 
   get stage(): RouteStage {
-    if (this.#hasResponseBegun || (this.#hasReturned && this.hasWritten)) return 'returned'
-    return this.hasWritten ? 'written' : 'unwritten'
+    const { phase, hasWritten } = this.state
+    if (phase === 'responded') return 'returned'
+    if (!hasWritten) return 'unwritten'
+    return this.#routeStage === 'running' ? 'written' : 'returned'
   }
 
   /** Call it before the author's route runs. */
   beginRoute(): void {
-    const { agent } = this.#context
-    this.allowSkipping()
-    this.isInRoute = true
-    if (agent.view.sendsCommands && !this.request.route)
-      this.#sender = new CommandSender(agent, this)
+    const { view } = this.#context.agent
+    this.keys?.allowSkipping(view.node.featureLevel >= featureLevelOf('1.8'))
+    this.#routeStage = 'running'
+    if (view.sendsCommands && !this.request.route)
+      this.#sender = new CommandSender(this.#context, this)
+  }
+
+  /** Call it when the response of the author's route is complete, or its client has left. */
+  endRoute(): void {
+    if (this.#routeStage === 'returned') this.#routeStage = 'closed'
+    this.#noteIfOver()
   }
 
   /**
@@ -175,22 +172,19 @@ export class Call extends HostedRequest implements SendingRoute {
     const sender = this.#allowedSender()
     if (sender !== null)
       return this.proposeWith(() => this.#withNextStep(this.#send(sender, named)))
-    if (leader === null || !this.#canMove || this.#hasProposedHere) return null
     // The request must move at once. A route that does not await this command is about to respond, and then it could not move.
-    const moved = this.moveToLeader()
-    return this.proposeWith(async () => moved)
+    return leader !== null && this.moveToLeader() ? this.proposeWith(async () => MOVED) : null
   }
 
-  moveToLeader(): NoValue {
-    this.#handBack('not-leader')
-    return MOVED
+  moveToLeader(): boolean {
+    const { featureLevel } = this.#context.agent.view.node
+    const isAllowed = this.request.followsLeader === true && featureLevel >= featureLevelOf('1.6')
+    return isAllowed && this.#handBack('not-leader')
   }
 
-  noteWrite(): void {
-    this.hasWritten = true
+  holdDeployment(): void {
     // A list of commands from another node is not added: the agent counts its route, in `View.openRoutes`.
-    if (this.isInRoute && !this.#hasReturned && !this.request.route)
-      this.#context.openRoutes.add(this)
+    if (this.#routeStage === 'running' && !this.request.route) this.#context.openRoutes.add(this)
   }
 
   advanceTo(sequence: number, index: number): void {
@@ -198,11 +192,15 @@ export class Call extends HostedRequest implements SendingRoute {
     this.#index = Math.max(this.#index, index)
   }
 
-  override noteResponse(status: number): void {
-    super.noteResponse(status)
-    this.#hasReturned = true
+  override conclude(status: number, headers?: Headers): Problem | null {
+    if (this.isInRoute) this.#routeStage = 'returned'
     this.#context.openRoutes.delete(this)
-    this.#sender?.noteReturn()
+    this.#sender?.noteProgress('returned')
+    return super.conclude(status, headers)
+  }
+
+  override keep(work: Promise<unknown>): Promise<void> {
+    return super.keep(work).then(() => this.#noteIfOver())
   }
 
   /** Resolves when the code of this request may go on. */
@@ -214,27 +212,39 @@ export class Call extends HostedRequest implements SendingRoute {
     return steps.turn(this.#callerId, isUrgent, this.route)
   }
 
-  /** Ends the request here without a response. `PassedResponse` explains the kinds. */
-  dismiss(kind: 'again' | 'not-leader' | 'gone'): void {
-    if (!this.#hasResponded) this.#context.send({ id: this.request.id, kind })
-    this.#hasResponded = true
+  /** Ends the request without a response, because its client has left. */
+  abandon(): void {
+    if (this.state.finish('abandoned')) this.#context.send({ id: this.request.id, kind: 'gone' })
+  }
+
+  override restart(): boolean {
+    return this.#handBack('again')
+  }
+
+  /** The agent cannot deliver the response. @returns whether the client may hear that nothing was changed */
+  withdraw(): boolean {
+    return this.isUntouched && this.state.refuse(UNFINISHED_OUTCOME)
+  }
+
+  /** Responds with an error of raft-nginx. */
+  refuse(problem: Problem): void {
+    const isTrue = problem.status !== UNFINISHED.status && this.withdraw()
+    this.verdict = isTrue ? 'refused' : 'answered'
+    const { status, headers, body } = problemReply(problem, this.#context.agent.view.node)
+    this.respond(status, inLowerCase(headers), body)
   }
 
   /** @param body null: it is streamed */
   respond(status: number, headers: ResponseHeaders, body: string | Uint8Array | null): void {
-    if (this.#hasResponded) return
     const bytes = body === null ? null : latin1(typeof body === 'string' ? Buffer.from(body) : body)
-    // Two requests may await the same promise. If one of them moves, the other gets its `MOVED` too, and must start again.
-    if (status === MOVED.problem.status && bytes?.includes(`"code":"${MOVED.problem.code}"`))
-      if (!this.hasWritten && this.#handBack('again')) return
-    const watched = status === 200 ? this.#queryShownBy(headers, bytes) : null
-    if (watched && isTooLarge(watched, this.request)) {
+    const query = status === 200 && !this.state.hasWritten ? this.#lastQuery : null
+    const watched = query !== null && isShownBy(query, headers, bytes) ? query : null
+    if (watched && isTooLargeToWatch(watched, this.request)) {
       const refusal = problemReply(TOO_LARGE_TO_WATCH, this.node)
       this.respond(refusal.status, { 'content-type': 'application/problem+json' }, refusal.body)
       return
     }
-    this.#hasResponded = true
-    this.#hasResponseBegun = true
+    if (!this.state.finish('responded')) return
     const { id } = this.request
     const isWatched = watched !== null
     this.#context.send({
@@ -244,6 +254,8 @@ export class Call extends HostedRequest implements SendingRoute {
       headers,
       body: bytes,
       index: this.#index,
+      verdict: this.verdict,
+      hasWritten: !this.isUntouched || (this.lateWork > 0 && this.state.closedWith === null),
       isWatched,
     })
     if (!isWatched) return
@@ -252,12 +264,14 @@ export class Call extends HostedRequest implements SendingRoute {
     this.#context.watched.add(id, { ...watched, lifetimeMs })
   }
 
-  /** The query to watch: the response is its result, unchanged, and one line of JSON as `defineMachine` makes it. */
-  #queryShownBy(headers: ResponseHeaders, body: string | null): Watched | null {
-    const query = this.#lastQuery
-    if (query === null || this.hasWritten || headers['content-type'] !== 'application/json')
-      return null
-    return body === latin1(query.value) && /^.+\n$/.test(body) ? query : null
+  /** Runs the queries again that are not current, as the leader must before a command: see `UnconfirmedQueries.check`. */
+  checkQueries(): Promise<boolean | NotRun> | null {
+    const head = this.#context.agent.view.sequence
+    return this.queries.check(head, async bytes => {
+      this.advanceTo(head, 0)
+      const outcome = await this.#runInRunner(bytes)
+      return typeof outcome === 'string' ? outcome : seenIn(outcome)
+    })
   }
 
   protected get node(): ReplyStatus | null {
@@ -269,16 +283,24 @@ export class Call extends HostedRequest implements SendingRoute {
     idempotency: CommandKey | null,
     named?: NamedCommand,
   ): Promise<Outcome> {
-    this.isDirectCommand = !this.isInRoute
     this.#hasProposedHere = true
     return this.#withNextStep(this.#command(bytes, idempotency, named))
   }
 
   protected runQuery(bytes: Uint8Array): Promise<Outcome> {
-    const outcome = this.#query(bytes)
-    if (this.#sender !== null && this.stage === 'unwritten')
-      this.#sender.noteQuery(bytes, this.sequence, outcome)
+    const isEarly = !this.#hasProposedHere && !this.#sender?.hasSent
+    const outcome = this.#query(bytes, isEarly)
+    if (isEarly) this.earlyQueries = outcome
     return this.#withNextStep(outcome)
+  }
+
+  protected routeFailed(thrown: unknown): Problem {
+    output.addError('route', thrown)
+    return failureOf(this.request, 'a route', { thrown }).problem
+  }
+
+  #noteIfOver(): void {
+    if (this.#routeStage === 'closed' && this.lateWork === 0) this.#sender?.noteProgress('over')
   }
 
   /** Null if the commands of this request cannot go to the leader without it. */
@@ -292,16 +314,17 @@ export class Call extends HostedRequest implements SendingRoute {
   async #send(sender: CommandSender, named: NamedCommand): Promise<Outcome> {
     const outcome = await sender.send(named)
     if (!('problem' in outcome) || outcome.isRejection || outcome === MOVED) return outcome
-    return { ...outcome, problem: this.#shown(outcome.problem) }
+    return { ...outcome, problem: shownTo(this.request, outcome.problem) }
   }
 
-  /** Leaves the request to another process. @returns false if its response has begun */
+  /** Leaves the request to another process. `PassedResponse` explains the kinds. @returns whether this run of it has ended */
   #handBack(kind: 'again' | 'not-leader'): boolean {
-    if (this.#hasMoved) return true
-    if (this.#hasResponded) return false
-    this.#hasMoved = true
-    this.closeWith(MOVED)
-    this.dismiss(kind)
+    const { state } = this
+    if (state.phase === 'handed-back') return true
+    // Nobody waits for another run.
+    if (state.phase === 'abandoned') return state.refuse(MOVED)
+    if (!state.handBack(MOVED)) return false
+    this.#context.send({ id: this.request.id, kind })
     // Nothing more of this response may reach the agent, which uses the request's id again.
     this.onEnd?.('client-left')
     return true
@@ -312,20 +335,14 @@ export class Call extends HostedRequest implements SendingRoute {
     return outcome.then(value => this.nextStep().then(() => value))
   }
 
-  get #canMove(): boolean {
-    const { featureLevel } = this.#context.agent.view.node
-    const isAllowed = this.request.followsLeader === true && featureLevel >= featureLevelOf('1.6')
-    return isAllowed && !this.hasWritten && !this.#hasResponded
-  }
-
   /** Once a route has written or responded, its client could not repeat a refused call. */
   get #mustFinish(): boolean {
-    return this.isInRoute && (this.#isContinuation || (this.#hasResponded && !this.hasClientLeft))
+    return this.isInRoute && (this.#isContinuation || this.state.phase === 'responded')
   }
 
-  /** As in `Ticket`. */
+  /** An earlier command of the route is stored, or may be. */
   get #isContinuation(): boolean {
-    return this.hasWritten || continuesRoute(this.request)
+    return this.state.hasWritten || continuesRoute(this.request)
   }
 
   /** Until when the next command or query may wait for its turn. In a route, each call gets the whole waiting time again. */
@@ -342,7 +359,7 @@ export class Call extends HostedRequest implements SendingRoute {
     const { agent } = this.#context
     if (!this.request.mayWrite) return { problem: TOKEN_MAY_NOT_WRITE }
     if (bytes.length > COMMAND_BYTES_MAX) return { problem: TOO_LARGE }
-    const proposal = {
+    const proposal: Proposal = {
       bytes,
       idempotency,
       caller: () => this.caller,
@@ -351,32 +368,78 @@ export class Call extends HostedRequest implements SendingRoute {
       callerId: this.#callerId,
       waitsUntil: this.#endOfCallsWait(),
       isContinuation: this.#isContinuation,
-      isLast: () => !this.isInRoute || this.#hasReturned,
+      isLast: () => this.#routeStage !== 'running',
+      mayFollow: head => this.queries.areCurrent(head),
     }
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
       const problem = agent.view.mayRun ? null : await agent.call('prepare', this.request.id)
       if (problem !== null) return this.#refused(problem, named)
+      const check = this.checkQueries()
+      const isFresh = check === null || (await check)
+      if (isFresh !== true) return isFresh === false ? this.#stale() : this.#notRun(isFresh)
       const outcome = await this.#propose(proposal)
-      if (outcome === 'refused') continue
-      if (outcome === 'elsewhere' || outcome === 'dropped') return this.#notRun(outcome)
-      if (outcome !== 'unknown') return this.#resultOf(outcome)
-      this.noteWrite()
-      return { problem: OUTCOME_PROBLEMS.unknown }
+      if (outcome !== 'refused') return this.#outcomeOf(outcome)
     }
     return { problem: OUTCOME_PROBLEMS.overloaded }
   }
 
-  async #propose(proposal: Parameters<Runner['propose']>[0]): Promise<Proposed> {
-    const { runner } = this.#context
-    const outcome = await runner.propose(proposal)
+  /** @returns `NoValue` if the request is closed */
+  async #propose(proposal: Proposal): Promise<Proposed | NoValue> {
+    const closed = this.state.begin()
+    if (closed !== null) return closed
+    const outcome = await this.#context.runner.propose(proposal)
+    const effect = effectOf(outcome)
+    this.state.end(effect)
+    if (effect === 'written') this.holdDeployment()
     // The route may have responded, or stored another command, while this one waited.
-    if (outcome !== 'dropped' || !this.#mustFinish) return outcome
-    return runner.propose({ ...proposal, waitsUntil: Number.POSITIVE_INFINITY })
+    const mayWaitOn = this.#mustFinish && Number.isFinite(proposal.waitsUntil)
+    if (outcome !== 'dropped' || !mayWaitOn) return outcome
+    return this.#propose({ ...proposal, waitsUntil: Number.POSITIVE_INFINITY })
   }
 
-  async #query(bytes: Uint8Array): Promise<Outcome> {
+  #outcomeOf(outcome: Exclude<Proposed, 'refused'> | NoValue): Outcome {
+    if (outcome === 'unknown') return { problem: OUTCOME_PROBLEMS.unknown }
+    if (typeof outcome === 'string') return this.#notRun(outcome)
+    if ('problem' in outcome) return outcome
+    if ('index' in outcome) this.advanceTo(0, outcome.index)
+    return outcomeOfCommand(this.request, outcome)
+  }
+
+  /** Other commands of the request may still wait in the runner. If they have no effect, the request begins again after them. */
+  #stale(): NoValue {
+    if (this.restart()) return MOVED
+    const stale = { ...STALE, handBack: () => this.restart() }
+    this.state.close(stale)
+    return stale
+  }
+
+  async #query(bytes: Uint8Array, isEarly: boolean): Promise<Outcome> {
+    const { agent, barriers } = this.#context
+    const { phase, closedWith } = this.state
+    const mayDecideWrite =
+      this.isInRoute && closedWith === null && !(isEarly && phase === 'responded')
+    // After its first command a request may be unable to move, and a check would fail on any busy row.
+    const needsBarrier = mayDecideWrite && !isEarly
+    const waits = needsBarrier && !agent.view.mayRun && this.#allowedSender() !== null
+    const barrier = needsBarrier && !waits ? barriers.later() : null
+    const confirmed = waits ? await barriers.pass() : null
+    this.advanceTo(confirmed ?? 0, 0)
     const { sequence } = this
-    const outcome = await this.#context.runner.query(sequence, {
+    const outcome = await this.#runInRunner(bytes)
+    if (typeof outcome === 'string') return this.#notRun(outcome)
+    if (mayDecideWrite && confirmed === null)
+      this.queries.add({ bytes, isEarly, barrier, ...seenIn(outcome) })
+    if ('thrown' in outcome) return failureOf(this.request, 'the query', outcome)
+    this.advanceTo(0, outcome.index)
+    if (this.request.mayWatch) {
+      const { caller } = this
+      this.#lastQuery = { ...outcome, bytes, sequence, caller, callerId: this.#callerId }
+    }
+    return outcome.value as Uint8Array<ArrayBuffer>
+  }
+
+  #runInRunner(bytes: Uint8Array): Promise<Queried> {
+    return this.#context.runner.query(this.sequence, {
       bytes,
       caller: () => this.caller,
       callerId: this.#callerId,
@@ -385,33 +448,17 @@ export class Call extends HostedRequest implements SendingRoute {
       handler: { name: nameOfCall('query', bytes), request: this.request.id },
       isAbandoned: () => this.hasClientLeft && !this.isInRoute,
     })
-    if (typeof outcome === 'string') return this.#notRun(outcome)
-    if ('thrown' in outcome) return this.#failed('the query', outcome)
-    this.#index = Math.max(this.#index, outcome.index)
-    if (this.request.mayWatch)
-      this.#lastQuery = {
-        ...outcome,
-        bytes,
-        sequence,
-        caller: this.caller,
-        callerId: this.#callerId,
-      }
-    return outcome.value as Uint8Array<ArrayBuffer>
-  }
-
-  protected routeFailed(thrown: unknown): Problem {
-    output.addError('route', thrown)
-    return this.#failed('a route', { thrown }).problem
   }
 
   #refused(problem: Problem, named?: NamedCommand): Outcome | Promise<Outcome> {
-    if (problem.status !== 421) return { problem: this.#shown(problem) }
+    if (problem.status !== 421) return { problem: shownTo(this.request, problem) }
     // This node has just lost the leadership.
     const sender = this.#allowedSender()
     if (named && sender) return this.#send(sender, named)
     const handBack = (): boolean => {
-      if (this.#canMove || this.#hasMoved) return this.#handBack('not-leader')
-      if (this.#hasReturned) this.#context.agent.findings.hasLateCommand = true
+      if (this.moveToLeader()) return true
+      const isLate = this.#routeStage !== 'running' && this.isInRoute && !this.state.hasWritten
+      if (isLate) this.#context.agent.findings.hasLateCommand = true
       return false
     }
     return { problem, handBack }
@@ -419,39 +466,7 @@ export class Call extends HostedRequest implements SendingRoute {
 
   #notRun(why: NotRun): NoValue {
     if (why === 'dropped') return { problem: OUTCOME_PROBLEMS.overloaded }
-    return { problem: UNFINISHED, handBack: () => this.#handBack('again') }
-  }
-
-  #resultOf(outcome: Exclude<Awaited<ReturnType<Runner['propose']>>, string>): Outcome {
-    if ('thrown' in outcome) return this.#failed('the command', outcome)
-    const { value: result, index } = outcome
-    this.#index = Math.max(this.#index, index)
-    if (result === RESULT_DROPPED || (result.kind === 'rejected' && result.code === DROPPED.code)) {
-      this.hasWritten = true
-      return DROPPED_OUTCOME
-    }
-    if (result instanceof Rejection)
-      return { problem: this.#shown(result.problem), isRejection: true, cause: result }
-    if (result.kind === 'rejected')
-      return { problem: rejectionProblem(result.code), isRejection: true }
-    this.noteWrite()
-    // A result that is kept for its `Idempotency-Key` must not change.
-    return new Uint8Array(result.value ?? [])
-  }
-
-  #failed(part: string, { thrown }: Thrown): NoValue {
-    if (thrown instanceof Rejection)
-      return { problem: thrown.problem, isRejection: true, cause: thrown }
-    const what = thrown === TOO_LONG ? 'has reached the time limit' : 'has failed'
-    return {
-      problem: this.#shown(bugProblem(`${part} of this state machine ${what}`)),
-      cause: thrown,
-    }
-  }
-
-  /** Hides the texts for operators from a visitor. The agent does that too, but cannot if a route streams or quotes the error. */
-  #shown(problem: Problem): Problem {
-    return this.request.caller?.site ? forVisitor(problem) : problem
+    return { problem: UNFINISHED, handBack: () => this.restart() }
   }
 }
 
@@ -459,7 +474,8 @@ function endOfWait({ waitMs = Number.POSITIVE_INFINITY }: PassedRequest): number
   return realNow() + waitMs
 }
 
-function isTooLarge({ bytes, value }: Watched, { search, headers, body }: PassedRequest): boolean {
-  const requestBytes = Math.max(bytes.length, search.length + body.length) + headers.join().length
-  return requestBytes > WATCHED_ARGUMENTS_BYTES_MAX || value.length > WATCHED_BYTES_MAX
+export function inLowerCase(headers: Readonly<Record<string, string>>): ResponseHeaders {
+  const lower: ResponseHeaders = {}
+  for (const name in headers) lower[name.toLowerCase()] = headers[name] as string
+  return lower
 }

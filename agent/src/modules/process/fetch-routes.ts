@@ -98,7 +98,7 @@ class Outgoing extends Writable {
 
   override _destroy(error: Error | null, done: (error: Error | null) => void): void {
     this.#finish('cut')
-    this.call.dismiss('gone')
+    this.call.abandon()
     done(error)
   }
 

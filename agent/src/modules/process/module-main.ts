@@ -10,9 +10,9 @@ import { trustHostRoots } from '../../shared/os/trusted-roots.ts'
 import { ignoredOverrides, refusedOverrides } from '../../store/engines/plugin/short-form.ts'
 import { correctFetchedResponses } from '../shared/fetched-responses.ts'
 import { NOTE_FD } from '../shared/handler-note.ts'
-import { MOVED } from '../shared/hosted-request.ts'
 import { countLateWork, machineHost } from '../shared/machine-host.ts'
 import type { Loaded } from '../shared/protocol.ts'
+import { MOVED } from '../shared/request-errors.ts'
 import { AgentLink } from './agent-link.ts'
 import { adoptBuiltIns } from './built-ins.ts'
 import { bundledMachine } from './database/bundled-machine.ts'
@@ -113,6 +113,8 @@ const agent: AgentLink = new AgentLink({
   clientLeft(...requests) {
     for (const request of requests) server.clientLeft(request)
   },
+  withdraw: async request => server.withdraw(request),
+  routeOver: id => server?.receiver.noteOver(id),
   freeze: drainMs => server.freeze(drainMs),
   thaw: () => server.thaw(),
   countLateWork: async () => countLateWork(),

@@ -39,8 +39,10 @@ const OVERDUE_CHECK_MS = 200
 /** Nothing was changed. `elsewhere`: this process cannot do it. `dropped`: it has waited too long, or is no longer wanted. */
 export type NotRun = 'elsewhere' | 'dropped'
 type Served<Value> = { readonly value: Value; readonly index: number } | Thrown | NotRun
-/** `ms` is how long it has run. */
-export type Queried = (Exclude<Served<Uint8Array>, string> & { readonly ms: number }) | NotRun
+/** `ms` is how long it has run, and `sequence` the last batch that it has seen. */
+export type Queried =
+  | (Exclude<Served<Uint8Array>, string> & { readonly ms: number; readonly sequence: number })
+  | NotRun
 /** `refused`: the batch was not stored, and the command may be proposed again. */
 export type Proposed = Served<Result> | Exclude<Appended, number>
 
@@ -86,6 +88,8 @@ interface Proposal extends Command, Work {
   readonly request: number
   /** No response waits for a further command of its request. So it may run while a deployment waits for routes. */
   readonly isLast?: () => boolean
+  /** Whether it may run in the batch after this one (rule G6). If not, it is refused. */
+  readonly mayFollow?: (head: number) => boolean
   settle(outcome: Proposed): void
 }
 
@@ -292,7 +296,7 @@ export class Runner {
 
   /** Starts requests and answers queries, as far as the state is new enough. */
   #read(present: Present): void {
-    const { sequence, index } = present
+    const { sequence } = present
     this.#startRequests(present)
     const queries: Read[] = []
     for (const read of this.#reads.splice(0)) {
@@ -300,10 +304,10 @@ export class Runner {
       else if (read.sequence <= sequence && this.#hasTurn(read)) queries.push(read)
       else this.#reads.push(read)
     }
-    if (queries.length > 0) this.#answer(queries, index)
+    if (queries.length > 0) this.#answer(queries, present)
   }
 
-  #answer(queries: Read[], index: number): void {
+  #answer(queries: Read[], { sequence, index }: Present): void {
     const answers = this.#state.query(this.#turns.sort(queries))
     this.#switchTo(null)
     this.#reads = [...queries.splice(answers.length), ...this.#reads]
@@ -312,7 +316,8 @@ export class Runner {
       const { ms, callerId, settle } = read
       if ('thrown' in value) this.#lastFailed = callerId
       this.#noteTraffic(read)
-      const outcome = 'thrown' in value ? { ...value, ms } : { value, index, ms }
+      const outcome =
+        'thrown' in value ? { ...value, ms, sequence } : { value, index, ms, sequence }
       countWork(read, outcome)
       settle(outcome)
     }
@@ -350,11 +355,12 @@ export class Runner {
   }
 
   async #runCommands({ sequence: after }: Present): Promise<void> {
-    const taken = this.#takeProposals()
-    if (taken.length === 0 || !this.#agent.view.mayRun) {
-      for (const { settle } of taken) settle('refused')
-      return
-    }
+    const taken = this.#takeProposals().filter(({ mayFollow, settle }) => {
+      const mayRun = this.#agent.view.mayRun && mayFollow?.(after) !== false
+      if (!mayRun) settle('refused')
+      return mayRun
+    })
+    if (taken.length === 0) return
     const { outcomes, batch } = this.#state.run(taken)
     this.#switchTo(null)
     const failed = taken[outcomes.findLastIndex(outcome => 'thrown' in outcome)]

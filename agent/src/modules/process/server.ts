@@ -1,17 +1,20 @@
 /** Serves the requests that the agent passes to the process of a state machine. */
 
 import { setTimeout as pause } from 'node:timers/promises'
-import { OUTCOME_PROBLEMS, type Problem, problemReply } from '../../framework/http/reply.ts'
+import { OUTCOME_PROBLEMS } from '../../framework/http/reply.ts'
 import type { PlainRoutes } from '../../machine/contract/plain-routes.ts'
 import { ShortLived } from '../../shared/lib/short-lived.ts'
+import { SystemClock } from '../../shared/os/clock.ts'
 import { callerIdOf } from '../shared/caller-id.ts'
 import { NO_ROUTES } from '../shared/fsm-problems.ts'
 import { OpenRoutes } from '../shared/open-routes.ts'
-import type { PassedRequest, PassedResponse, ResponseHeaders } from '../shared/protocol.ts'
+import type { PassedRequest, PassedResponse } from '../shared/protocol.ts'
 import type { AgentLink } from './agent-link.ts'
+import { Barriers } from './barriers.ts'
+import type { CallContext } from './call-context.ts'
 import { countCall, verdictOfStatus } from './call-counts.ts'
 import { authenticated, NOTHING_PUBLIC } from './caller.ts'
-import { Call, type CallContext } from './calls.ts'
+import { Call, inLowerCase } from './calls.ts'
 import { serveFetch } from './fetch-routes.ts'
 import type { ModuleRoutes, ModuleState } from './module-state.ts'
 import { output } from './output.ts'
@@ -37,11 +40,13 @@ export class Server implements CallContext {
   readonly runner: Runner
   readonly steps: RouteSteps = new RouteSteps()
   readonly watched: WatchedQueries
-  readonly openRoutes: OpenRoutes<Call> = new OpenRoutes(realNow)
+  readonly openRoutes: OpenRoutes<object> = new OpenRoutes(realNow)
+  readonly clock: SystemClock = new SystemClock()
+  readonly barriers: Barriers
+  readonly receiver: CommandReceiver
   /** How many requests have come. */
   served = 0
   readonly #calls = new ShortLived<Call>()
-  readonly #receiver: CommandReceiver
   readonly #responses: PassedResponse[] = []
   #responseBytes = 0
   /** Resolves when the agent has read the last full message. */
@@ -50,7 +55,8 @@ export class Server implements CallContext {
   constructor(agent: AgentLink, state: ModuleState) {
     this.agent = agent
     this.runner = new Runner(agent, state)
-    this.#receiver = new CommandReceiver(agent)
+    this.barriers = new Barriers(agent, this.clock)
+    this.receiver = new CommandReceiver(agent)
     this.watched = new WatchedQueries(agent, this.runner)
   }
 
@@ -69,7 +75,11 @@ export class Server implements CallContext {
     const call = new Call(this, request)
     this.#calls.set(request.id, call)
     this.served++
-    void this.#begin(call).then(() => this.#calls.delete(request.id))
+    void this.#begin(call).then(() => {
+      // A request that has begun again has the same id.
+      if (this.#calls.get(request.id) === call) this.#calls.delete(request.id)
+      call.endRoute()
+    })
   }
 
   clientLeft(request: number): void {
@@ -79,7 +89,14 @@ export class Server implements CallContext {
     call.hasClientLeft = true
     call.onEnd?.('client-left')
     // A command still runs, so the agent must count it against its caller's share until then.
-    if (!call.isDirectCommand) call.dismiss('gone')
+    if (!call.isDirectCommand) call.abandon()
+  }
+
+  /** Implements `ProcessEnd.withdraw`. A route whose short stream has ended has said in its response whether it has written. */
+  withdraw(request: number): boolean {
+    const isClean = this.#calls.get(request)?.withdraw() ?? true
+    this.clientLeft(request)
+    return isClean
   }
 
   /** The responses of one turn of the event loop share a message. */
@@ -114,7 +131,7 @@ export class Server implements CallContext {
       await new Promise(setImmediate)
       const waitedMs = realNow() - start
       if (countOpen() > 0) return waitedMs < drainMs
-      const isStreaming = ({ isInRoute, hasWritten }: Call): boolean => isInRoute && hasWritten
+      const isStreaming = ({ isInRoute, state }: Call): boolean => isInRoute && state.hasWritten
       return waitedMs < STREAMS_DRAIN_MS && this.#calls.values().some(isStreaming)
     }
     runner.admits = 'continuations'
@@ -129,27 +146,29 @@ export class Server implements CallContext {
   }
 
   async #begin(call: Call): Promise<void> {
-    const { sequence, waitsUntil } = call
+    const { waitsUntil } = call
     const start = (): Promise<ModuleRoutes | NotRun> =>
-      new Promise(settle => this.runner.start({ sequence, waitsUntil, settle }))
+      new Promise(settle => this.runner.start({ sequence: call.sequence, waitsUntil, settle }))
+    // The queries of a write would otherwise miss the last leader's writes, and its route would have to begin again.
+    if (this.barriers.isNewLeader && isWrite(call))
+      call.advanceTo((await this.barriers.pass()) ?? 0, 0)
     let routes = await start()
     if (typeof routes !== 'string') {
       await call.nextStep()
       // A state that was built again meanwhile has new routes.
       routes = realNow() > waitsUntil ? 'dropped' : await start()
     }
-    if (routes === 'elsewhere') call.dismiss('again')
-    else if (routes === 'dropped') this.#refuse(call, OUTCOME_PROBLEMS.overloaded)
+    if (routes === 'elsewhere') call.restart()
+    else if (routes === 'dropped') call.refuse(OUTCOME_PROBLEMS.overloaded)
     else if (!isAbandonedRead(call)) await this.#admit(routes, call)
   }
 
   async #admit(routes: ModuleRoutes, call: Call): Promise<void> {
     const file = routes.assets?.responseTo(call.request, call.caller)
     if (file) return call.respond(file.status, file.headers, file.body)
-    if (call.request.caller?.site && !routes.public?.length)
-      return this.#refuse(call, NOTHING_PUBLIC)
+    if (call.request.caller?.site && !routes.public?.length) return call.refuse(NOTHING_PUBLIC)
     const { authenticate } = routes
-    const known = this.#receiver.authOf(call)
+    const known = this.receiver.authOf(call)
     if (known) call.caller = { ...call.caller, auth: known.auth }
     else if (authenticate) {
       const handler = { name: 'function authenticate', request: call.request.id }
@@ -157,7 +176,7 @@ export class Server implements CallContext {
       const caller = await runTraced(handler, () => authenticated(authenticate, call))
       const verdict = 'code' in caller ? verdictOfStatus(caller.status) : 'done'
       countCall(handler.name, realNow() - start, verdict, callerIdOf(call.request))
-      if ('code' in caller) return this.#refuse(call, caller)
+      if ('code' in caller) return call.refuse(caller)
       call.caller = caller
       // If `authenticate` has awaited I/O, the request's first step has ended, and the route must wait for its next turn.
       if (!this.steps.isInStep) await call.nextStep()
@@ -171,20 +190,19 @@ export class Server implements CallContext {
     const isForRoutes = ownRoutes?.takes(path, Boolean(caller?.site)) && ownRoutes
     if (route) {
       const problem = isForRoutes
-        ? await this.#receiver.serve(call, route.id, ownRoutes.calls)
+        ? await this.receiver.serve(call, route.id, ownRoutes.calls)
         : NOTHING_PUBLIC
-      return problem ? this.#refuse(call, problem) : undefined
+      return problem ? call.refuse(problem) : undefined
     }
     if (isForRoutes) return serveFetch(this.agent, ownRoutes.app, call, ownRoutes.bind(call, path))
     if (plainRoutes !== null) return servePlain(plainRoutes, call)
     if (app !== null) return serveFetch(this.agent, app, call)
-    this.#refuse(call, NO_ROUTES)
+    call.refuse(NO_ROUTES)
   }
+}
 
-  #refuse(call: Call, problem: Problem): void {
-    const { status, headers, body } = problemReply(problem, this.agent.view.node)
-    call.respond(status, inLowerCase(headers), body)
-  }
+function isWrite({ request: { method, path, route } }: Call): boolean {
+  return !route && !['GET', 'HEAD', 'OPTIONS'].includes(method) && !path.endsWith('/query')
 }
 
 function isAbandonedRead({ hasClientLeft, request: { method } }: Call): boolean {
@@ -209,14 +227,11 @@ async function servePlain(routes: PlainRoutes, call: Call): Promise<void> {
     call.respond(response.status, inLowerCase(response.headers), response.body)
   } catch (error) {
     const reply = call.replyTo(error)
-    if (reply !== null) return call.respond(reply.status, inLowerCase(reply.headers), reply.body)
+    if (reply !== null) {
+      call.conclude(reply.status)
+      return call.respond(reply.status, inLowerCase(reply.headers), reply.body)
+    }
     const response = call.responseTo(error)
     call.respond(response.status, Object.fromEntries(response.headers), await response.text())
   }
-}
-
-function inLowerCase(headers: Readonly<Record<string, string>>): ResponseHeaders {
-  const lower: ResponseHeaders = {}
-  for (const name in headers) lower[name.toLowerCase()] = headers[name] as string
-  return lower
 }

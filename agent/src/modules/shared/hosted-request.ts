@@ -1,13 +1,13 @@
 /**
- * One request to a module's routes: its commands and queries, and the errors that they throw. `Call` carries them out in the
- * process of a deployed module, and `PluginRequest` in a cluster made with `init --machine`.
+ * One request to a module's routes: its commands and queries, the errors that they throw, and the verdict on its response.
+ * `Call` carries them out in the process of a deployed module, and `PluginRequest` in a cluster made with `init --machine`.
  *
  * What must never happen: a command is dropped or takes effect twice, or an error says "nothing was changed" after a change.
- * Gateways and clients would send that request again.
+ * Gateways and clients would send that request again. request-state.ts decides that.
  */
 
+import { randomUUID } from 'node:crypto'
 import {
-  OUTCOME_PROBLEMS,
   type Problem,
   problemReply,
   type Reply,
@@ -15,67 +15,52 @@ import {
   toResponse,
 } from '../../framework/http/reply.ts'
 import { Unserved } from '../../machine/contract/api.ts'
-import {
-  type CommandKey,
-  type CommandKeys,
-  KEY_REUSED_DETAIL,
-} from '../../machine/contract/command-keys.ts'
-import { RESULT_DROPPED } from '../../machine/contract/rejection.ts'
+import type { CommandKey, CommandKeys } from '../../machine/contract/command-keys.ts'
 import type { NamedCommand } from '../../machine/database/inner-calls.ts'
-
-/** Why a command or query has no value. */
-export interface NoValue {
-  readonly problem: Problem
-  /** The state machine has rejected the command, and that is its stored result. */
-  readonly isRejection?: boolean
-  readonly cause?: unknown
-  /** Leaves the whole request to another process, or returns false if it is too late. Not called if the request has written. */
-  readonly handBack?: (() => boolean) | undefined
-}
-
-export type Outcome = Uint8Array<ArrayBuffer> | NoValue
-
-export const UNFINISHED: Problem = {
-  ...OUTCOME_PROBLEMS.unknown,
-  detail:
-    'a command of this request may have taken effect, but this node could not finish the request',
-}
-
-/** What a route gets after its request was handed back. The error lets its `finally` run, and its response is dropped. */
-export const MOVED: NoValue = {
-  problem: {
-    status: 503,
-    code: 'REQUEST_MOVED',
-    detail: 'this request begins again in another process; nothing was changed',
-    retryable: true,
-  },
-}
+import { CLAIM_HEADER } from '../../shared/model/module-requests.ts'
+import {
+  afterChange,
+  CLAIMS,
+  type Claim,
+  claimOf,
+  DROPPED_OUTCOME,
+  KEY_REUSED,
+  MOVED,
+  type NoValue,
+  type Outcome,
+  UNFINISHED,
+  UNFINISHED_OUTCOME,
+} from './request-errors.ts'
+import { RequestState, type Verdict } from './request-state.ts'
 
 /** After so many of these errors, a route's calls stay pending. A loop that tries again after any error would never end otherwise. */
 const MOVED_ERRORS_MAX = 100
 
-const KEY_REUSED: NoValue = {
-  problem: { status: 422, code: 'KEY_REUSED', detail: KEY_REUSED_DETAIL, retryable: false },
-  isRejection: true,
-}
+/** The values of `CLAIM_HEADER` begin with this, so that no response of another service has one. */
+const CLAIM_PREFIX = randomUUID()
 
-export const DROPPED_OUTCOME: NoValue = { problem: RESULT_DROPPED.problem, isRejection: true }
+const LATE_421 =
+  'the route has returned the status 421 after a command. Gateways and browsers would repeat the request, so its client gets 500'
 
 export abstract class HostedRequest {
-  /** A command of it is stored, or may be. */
-  hasWritten = false
+  readonly state: RequestState<NoValue> = new RequestState()
+  /** `conclude` sets it. */
+  verdict: Verdict = 'answered'
   /** The error of the last command or query that has failed, until the route begins another. */
   lastError: Unserved | null = null
-  /** Null if it has no `Idempotency-Key`. */
+  /** Null if the request has no `Idempotency-Key`. */
   keys: CommandKeys | null
-  #lastReply: (() => Reply) | null = null
+  /** How many promises that the route has passed to `waitUntil` are pending. */
+  protected lateWork = 0
+  #lastFailure: NoValue | null = null
+  /** A `REQUEST_MOVED` has reached the app's error handler. Through a shared promise, it may be that of another request. */
+  #hasMetMoved = false
   #first: Promise<Outcome> | null = null
-  #underWay = 0
+  /** The commands that the route has called, and that have no outcome yet. Some may not have left for the log. */
+  #pending = 0
   #movedErrors = 0
-  /** Errors that wait for the commands under way. */
+  /** Errors that wait for the pending commands. */
   readonly #waiting: (() => void)[] = []
-  /** The outcome of all further commands. */
-  #closedWith: NoValue | null = null
 
   constructor(keys: CommandKeys | null) {
     this.keys = keys
@@ -83,7 +68,7 @@ export abstract class HostedRequest {
 
   /** Null if the client must learn nothing of the nodes. */
   protected abstract get node(): ReplyStatus | null
-  /** Sets `hasWritten` where that is due. */
+  /** It must pass each attempt to store the command through `state.begin` and `state.end`. */
   protected abstract runCommand(
     command: Uint8Array,
     idempotency: CommandKey | null,
@@ -93,12 +78,17 @@ export abstract class HostedRequest {
   /** Reports the error to the operator. @returns what the client may know of it */
   protected abstract routeFailed(thrown: unknown): Problem
 
-  /** As in `CommandKeys`. `runCommand` must then have each key located. */
-  allowSkipping(): void {
-    this.keys?.allowSkipping()
+  /** Lets the request begin again on this node. @returns false if that is impossible */
+  protected restart(): boolean {
+    return false
   }
 
-  /** As in `MachineHost`. */
+  /** The request is clean, and the route waits for no command. Only then may an error say that nothing was changed. */
+  get isUntouched(): boolean {
+    return this.state.isClean && this.#pending === 0
+  }
+
+  /** Implements `MachineHost.propose`. */
   async propose(
     command: Uint8Array,
     requested = command,
@@ -108,13 +98,13 @@ export abstract class HostedRequest {
     return 'problem' in outcome ? this.#fail(outcome) : outcome
   }
 
-  /** The same, but a failure is returned and not thrown. */
+  /** Like `propose`, but a failure is returned and not thrown. */
   attempt(command: Uint8Array, requested = command, named?: NamedCommand): Promise<Outcome> {
     // Authors write JavaScript too. An ArrayBuffer or an object would become a malformed log entry.
     if (typeof command?.length !== 'number' || typeof command === 'string')
       throw new TypeError('a command must be a Uint8Array')
     const copy = new Uint8Array(command)
-    const key = this.keys?.next(requested) ?? null
+    const key = this.keys?.next(requested, command) ?? null
     const running = this.#run(() => this.runCommand(copy, key, named), key)
     this.#first ??= running
     return running
@@ -129,12 +119,7 @@ export abstract class HostedRequest {
     return 'problem' in outcome ? this.#fail(outcome) : outcome
   }
 
-  /** No further command runs. */
-  protected closeWith(outcome: NoValue): void {
-    this.#closedWith = outcome
-  }
-
-  /** As in `MachineHost`. */
+  /** Implements `MachineHost.query`. */
   async query(query: Uint8Array): Promise<Uint8Array<ArrayBuffer>> {
     this.lastError = null
     const outcome = await this.runQuery(query)
@@ -145,7 +130,11 @@ export abstract class HostedRequest {
   responseTo(thrown: unknown): Response {
     const hasResponse = typeof (thrown as Unserved | null)?.getResponse === 'function'
     if (hasResponse) return (thrown as Unserved).getResponse()
-    return toResponse(problemReply(this.routeFailed(thrown), this.node))
+    return this.responseOf(this.routeFailed(thrown))
+  }
+
+  responseOf(problem: Problem): Response {
+    return toResponse(problemReply(problem, this.node))
   }
 
   /**
@@ -153,79 +142,132 @@ export abstract class HostedRequest {
    * `lastError`.
    */
   replyTo(thrown: unknown): Reply | null {
-    return this.lastError !== null && thrown === this.lastError
-      ? (this.#lastReply?.() ?? null)
-      : null
+    if (this.#lastFailure === null || this.lastError === null || thrown !== this.lastError)
+      return null
+    return problemReply(this.#problemOf(this.#lastFailure), this.node)
+  }
+
+  /** Counts what a route has passed to `waitUntil`. No client sees its error, so even a rejection is reported to the operator. */
+  async keep(work: Promise<unknown>): Promise<void> {
+    this.lateWork++
+    try {
+      await work
+    } catch (thrown) {
+      if (!isMoved(thrown)) this.routeFailed(thrown)
+    } finally {
+      this.lateWork--
+    }
+  }
+
+  noteUncaught(thrown: unknown): void {
+    this.#hasMetMoved ||= isMoved(thrown)
   }
 
   /**
-   * For an error in `waitUntil`. No client sees such an error, so even a rejection is reported to the operator. `MOVED` is no
-   * fault, and is not.
+   * Sets the verdict on the route's response. The route may have called a command since an error was turned into that response,
+   * and the error may even be that of another request. So what the response claims is judged anew.
+   * @param headers those of the response, from which this removes `CLAIM_HEADER`
+   * @returns what to respond instead, if the response would be untrue
    */
-  reportLateError(thrown: unknown): void {
-    const hasMoved = thrown instanceof Unserved && thrown.code === MOVED.problem.code
-    if (!hasMoved) this.routeFailed(thrown)
+  conclude(status: number, headers?: Headers): Problem | null {
+    const claim = this.#claimOf(status, headers)
+    if (claim === 'moved' && this.restart()) return null
+    if (claim === 'unfinished') return this.#leaveUnfinished(null)
+    // nginx and browsers judge by the status alone, so even an author's 421 needs a clean request.
+    if (claim === null && status !== 421) return null
+    if (this.#pending === 0 && this.state.refuse(UNFINISHED_OUTCOME)) {
+      if (claim !== null) this.verdict = 'refused'
+      return null
+    }
+    return claim === null
+      ? this.routeFailed(new RangeError(LATE_421))
+      : this.#leaveUnfinished(UNFINISHED)
   }
 
-  /** If the status allows the client to send the request again, what is left of the route must not write any more. */
-  noteResponse(status: number): void {
-    if (promisesNoChange(status) && this.lastError !== null)
-      this.#closedWith ??= { problem: UNFINISHED }
+  #leaveUnfinished(instead: Problem | null): Problem | null {
+    // After a stored failure, each repetition would end in the same way.
+    if (!this.keys?.areFailuresStored) this.verdict = 'unfinished'
+    return instead
+  }
+
+  /** A response is ours if one of our errors has made it, or if it has the status of the error that the route has just got. */
+  #claimOf(status: number, headers?: Headers): Claim | null {
+    const marked = headers?.get(CLAIM_HEADER)
+    if (marked) headers?.delete(CLAIM_HEADER)
+    if (this.#hasMetMoved && status >= 500) return 'moved'
+    const claim = marked && CLAIMS.find(each => marked === claimText(each, status))
+    if (claim) return claim
+    if (this.#lastFailure === null || this.lastError?.status !== status) return null
+    return claimOf(this.#problemOf(this.#lastFailure), this.isUntouched)
   }
 
   async #run(run: () => Promise<Outcome>, idempotency: CommandKey | null): Promise<Outcome> {
     this.lastError = null
-    this.#underWay++
+    this.#pending++
     try {
       // The first command finds out whether the key belongs to another request.
       if (idempotency !== null && this.#first !== null) await this.#first
-      const outcome = this.#closedWith ?? (await run())
-      if (this.keys === null || !('problem' in outcome)) return outcome
-      if (outcome.problem.code === 'KEY_REUSED') {
-        // Only the author's own rejection with this code has a cause.
-        this.#closedWith = outcome.cause === undefined ? KEY_REUSED : outcome
-        return this.#closedWith
-      }
-      // A route that catches this error must not go on to undo or repeat the command.
-      if (outcome === DROPPED_OUTCOME) this.#closedWith = outcome
-      if (!outcome.isRejection && idempotency !== null) this.keys.reopen(idempotency)
-      return outcome
+      const outcome = this.state.closedWith ?? (await run())
+      return this.keys === null ? outcome : this.#withKey(outcome, idempotency)
     } finally {
-      if (--this.#underWay === 0) for (const goOn of this.#waiting.splice(0)) goOn()
+      if (--this.#pending === 0) for (const goOn of this.#waiting.splice(0)) goOn()
     }
   }
 
-  /**
-   * Throws the failure into the route. It first waits for the route's other commands, whose outcomes decide whether the request
-   * has written.
-   */
+  /** Applies the rules for retries to the outcome of a command. */
+  #withKey(outcome: Outcome, idempotency: CommandKey | null): Outcome {
+    if (!('problem' in outcome)) {
+      if (idempotency !== null) this.keys?.noteResult(idempotency, outcome)
+      return outcome
+    }
+    const failure = this.#closingFailure(outcome, idempotency)
+    if (failure !== null) this.state.close(failure)
+    const told = failure ?? outcome
+    const { status, code } = this.state.hasWritten ? afterChange(told) : told.problem
+    if (idempotency !== null)
+      this.keys?.noteFailure(idempotency, { status, code }, told.isRejection)
+    return told
+  }
+
+  /** After these failures, a route that catches the error must not go on to undo or repeat a command. */
+  #closingFailure(failure: NoValue, idempotency: CommandKey | null): NoValue | null {
+    if (failure === DROPPED_OUTCOME) return failure
+    if (failure.problem.code !== KEY_REUSED.problem.code) return null
+    // Only the author's own rejection with this code has a cause.
+    if (!idempotency?.isOvertaken) return failure.cause === undefined ? KEY_REUSED : failure
+    this.state.noteWrite()
+    return UNFINISHED_OUTCOME
+  }
+
+  /** Throws the failure into the route. It first waits for the route's other commands, which decide whether the request is clean. */
   async #fail(cause: NoValue): Promise<never> {
-    while (this.#underWay > 0) await new Promise<void>(resolve => this.#waiting.push(resolve))
-    const failure = !this.hasWritten && cause.handBack?.() ? MOVED : cause
+    while (this.#pending > 0) await new Promise<void>(resolve => this.#waiting.push(resolve))
+    const failure = cause.handBack?.() ? MOVED : cause
     if (failure === MOVED && ++this.#movedErrors > MOVED_ERRORS_MAX) return new Promise(() => {})
-    // A route may write between catching the error and throwing it again.
-    const problem = (): Problem =>
-      this.hasWritten || this.#underWay > 0 ? afterChange(failure) : failure.problem
-    const reply = (): Reply => problemReply(problem(), this.node)
-    this.#lastReply = reply
-    this.lastError = new Unserved(problem(), () => toResponse(reply()), failure)
+    this.#lastFailure = failure
+    this.lastError = new Unserved(this.#problemOf(failure), () => this.#marked(failure), failure)
     throw this.lastError
+  }
+
+  /** A route may write between catching an error and throwing it again, so this is decided as late as possible. */
+  #problemOf(failure: NoValue): Problem {
+    return this.isUntouched || failure === MOVED ? failure.problem : afterChange(failure)
+  }
+
+  #marked(failure: NoValue): Response {
+    const problem = this.#problemOf(failure)
+    const reply = problemReply(problem, this.node)
+    const claim = claimOf(problem, this.isUntouched)
+    if (claim !== null) reply.headers[CLAIM_HEADER] = claimText(claim, problem.status)
+    return toResponse(reply)
   }
 }
 
-function promisesNoChange(status: number): boolean {
-  return status === 421 || status === 503
+function claimText(claim: Claim, status: number): string {
+  return `${CLAIM_PREFIX} ${claim} ${status}`
 }
 
-/**
- * Rewrites a failure for a request that has written, so that it neither says "nothing was changed" nor invites a retry. A
- * rejection keeps its status.
- */
-function afterChange({ problem, isRejection }: NoValue): Problem {
-  if (problem.status === 500 || problem.code === UNFINISHED.code) return problem
-  if (problem === KEY_REUSED.problem || problem === DROPPED_OUTCOME.problem) return problem
-  if (problem.retryable && !isRejection) return UNFINISHED
-  const cause = problem.detail.replace('; nothing was changed', '')
-  const detail = `${cause}; another command of this request may have taken effect`
-  return { ...problem, status: isRejection ? problem.status : 500, detail }
+function isMoved(thrown: unknown): boolean {
+  const { status, code } = MOVED.problem
+  return thrown instanceof Unserved && thrown.status === status && thrown.code === code
 }

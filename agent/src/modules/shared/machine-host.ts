@@ -5,6 +5,7 @@ import {
   type ExecutionContext,
   executionContext,
 } from '../../machine/contract/execution-context.ts'
+import { parsedOrNull } from '../../shared/lib/parsed-or-null.ts'
 import { runAsAgent, runAsUser } from '../../shared/os/user-code.ts'
 import type { HostedRequest } from './hosted-request.ts'
 import type { View } from './protocol.ts'
@@ -15,7 +16,7 @@ export const ROUTES_ORIGIN = 'http://agent'
 /** Gateways and clients act on these: they find the leader, or try again. */
 const STATUSES_OF_CLUSTER = [421, 503, 504]
 
-const requests = new WeakMap<Request, HostedRequest>()
+const requests = new WeakMap<Request | ExecutionContext, HostedRequest>()
 const observedApps = new WeakSet<WebApp>()
 /** Errors that have reached the `onError` of an app. */
 const uncaught = new WeakSet<Error>()
@@ -58,8 +59,9 @@ export async function runRoute(
   requests.set(request, hosted)
   const context = executionContext(work => {
     lateWork++
-    work.catch(error => runAsAgent(() => hosted.reportLateError(error))).finally(() => lateWork--)
+    void runAsAgent(() => hosted.keep(work)).finally(() => lateWork--)
   })
+  requests.set(context, hosted)
   let response: Response
   try {
     observeErrors(app)
@@ -69,8 +71,16 @@ export async function runRoute(
   } catch (error) {
     response = hosted.responseTo(error)
   }
-  hosted.noteResponse(response.status)
-  return response
+  // Reading the headers is expensive, and a success claims nothing.
+  const instead = hosted.conclude(
+    response.status,
+    response.status < 400 ? undefined : response.headers,
+  )
+  return instead === null ? response : inPlaceOf(response, hosted.responseOf(instead))
+}
+
+interface HonoContext {
+  readonly executionCtx?: ExecutionContext
 }
 
 /** Hono keeps the function of `onError` in `errorHandler`. */
@@ -80,20 +90,28 @@ function observeErrors(app: WebApp): void {
   completeDefaultErrorHandler(app)
   const handle: unknown = Reflect.get(app, 'errorHandler')
   if (typeof handle !== 'function') return
-  Reflect.set(app, 'errorHandler', (error: unknown, ...rest: unknown[]) => {
+  Reflect.set(app, 'errorHandler', (error: unknown, ...rest: [HonoContext?]) => {
     if (error instanceof Error) uncaught.add(error)
+    // The getter throws for a request that the author has made with `app.request`.
+    const context = parsedOrNull(() => rest[0]?.executionCtx)
+    if (context) requests.get(context)?.noteUncaught(error)
     return handle.call(app, error, ...rest)
   })
 }
 
 /**
  * An app's `onError` typically responds with 500 to every error that it does not know, which would hide a rejection or a change of
- * leader. This returns the response for the original error instead, with the headers that middleware has added.
+ * leader. This returns the response for the original error instead.
  */
 function uncovered(response: Response, { lastError: error }: HostedRequest): Response {
   if (error === null || error.status === 500) return response
   if (!uncaught.has(error) && !STATUSES_OF_CLUSTER.includes(error.status)) return response
-  const own = error.getResponse()
+  return inPlaceOf(response, error.getResponse())
+}
+
+/** Gives `own` the headers that middleware has added to the route's response, and drops that. */
+function inPlaceOf(response: Response, own: Response): Response {
+  runAsUser(() => void response.body?.cancel().catch(() => {}))
   const ofMiddleware = [...response.headers].filter(
     ([name]) => !name.startsWith('content-') && !own.headers.has(name),
   )

@@ -23,6 +23,10 @@ export class OpenRoutes<Route> {
     this.#since.delete(route)
   }
 
+  deleteIf(hasEnded: (route: Route) => boolean): void {
+    for (const route of this.#since.keys()) if (hasEnded(route)) this.#since.delete(route)
+  }
+
   clear(): void {
     this.#since.clear()
   }

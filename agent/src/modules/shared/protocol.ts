@@ -11,6 +11,7 @@ import type { MachineError, NewField, TimerSummary } from '../../shared/model/ma
 import type { CallCounts } from './call-counts.ts'
 import type { DatabaseCalls, DatabaseChange, DatabaseView } from './database-protocol.ts'
 import type { Handler } from './handler-note.ts'
+import type { Verdict } from './request-state.ts'
 
 /** What the agent has applied. It is the preface of each of the agent's messages. */
 export interface View {
@@ -58,6 +59,8 @@ export interface PassedRequest {
   readonly mayWatch?: boolean
   /** If its first command needs another node, the agent sends the whole request there. */
   readonly followsLeader?: boolean
+  /** nginx has repeated it after an attempt without a response, and it has no `Idempotency-Key`. It may run no command. */
+  readonly mayHaveRun?: boolean
   readonly caller?: PassedCaller
   /**
    * Set if the body is a list of commands that a route on another voter has sent. The other fields are those of the route's
@@ -72,7 +75,7 @@ export type NewRequest = Omit<PassedRequest, 'id'>
 
 /** The route that has sent a list of commands. */
 export interface SentRoute {
-  /** Unique in the cluster. */
+  /** Unique in the cluster: see route-ids.ts. */
   readonly id: string
   /** The id of its version. Only that version may run the commands. */
   readonly deployment: string
@@ -96,11 +99,15 @@ export function continuesRoute({ route }: Pick<PassedRequest, 'route'>): boolean
 /** What the leader needs of a route's request. `body` is the list of commands. */
 export type RouteHead = Omit<
   PassedRequest,
-  'mayWrite' | 'mayWatch' | 'followsLeader' | 'route' | 'waitMs'
+  'mayWrite' | 'mayWatch' | 'followsLeader' | 'mayHaveRun' | 'route' | 'waitMs'
 >
 
-/** The reply of the leader's process and its log index, or why there is none. */
-export type CommandsAnswer = { readonly body: string; readonly index: number } | Problem
+/**
+ * The reply of the leader's process and its log index, or why there is none. `isInDoubt`: the agent has repeated the list after
+ * an attempt that may have run.
+ */
+export type CommandsAnswer =
+  { readonly body: string; readonly index: number; readonly isInDoubt: boolean } | Problem
 
 export interface PassedCaller extends Pick<Caller, 'address' | 'user' | 'token'> {
   /** Null for a client of the store. A visitor's URL is `origin`, `prefix`, and the request's path. */
@@ -120,6 +127,9 @@ export type PassedResponse =
       readonly body: string | null
       /** The newest log entry that it shows. */
       readonly index: number
+      readonly verdict: Verdict
+      /** A command of the request is stored, may be, or may still come from `waitUntil`. */
+      readonly hasWritten: boolean
       /** The body is the first result of a watched query. The others follow by `push`. */
       readonly isWatched?: boolean
     }
@@ -247,8 +257,13 @@ export interface AgentEnd extends StateSource {
   prepare(request: number): Promise<Problem | null>
   append(batch: NewBatch): Promise<Appended>
   sendCommands(request: RouteHead, stage: RouteStage): Promise<CommandsAnswer>
-  /** The route of this request has returned, and no command of it is under way. */
-  routeEnded(request: number): void
+  /**
+   * The route of this request has returned, and no command of it is under way.
+   * @param isOver its stream and its `waitUntil` have ended too, so the leader may forget it
+   */
+  routeEnded(request: number, isOver: boolean): void
+  /** Resolves with the last batch after a read barrier, or with null if no leader answers soon. */
+  readBarrier(): Promise<number | null>
   respond(responses: readonly PassedResponse[]): void
   /** Resolves when the client can take more. `end` completes the response, and `cut` breaks it off. */
   write(request: number, chunk: Uint8Array | 'end' | 'cut'): Promise<void>
@@ -323,6 +338,10 @@ export interface ProcessEnd extends MemoryCalls, DatabaseCalls<NewBatch> {
   probe(): Promise<void>
   serve(requests: readonly PassedRequest[]): void
   clientLeft(...requests: number[]): void
+  /** The agent has no room for this streamed response. @returns whether the request is clean; it is then closed */
+  withdraw(request: number): Promise<boolean>
+  /** A route on another voter is over, or a group of them: see route-ids.ts. */
+  routeOver(id: string): void
   /**
    * Resolves when no command runs any more, until `thaw`.
    * @param drainMs how long it waits for the routes that have written, and have not yet returned

@@ -43,9 +43,10 @@ import { checkReservedKeys, includesReserved } from '../../framework/http/reserv
 import { isStrict } from '../../framework/http/strict-mode.ts'
 import type { KeyScope } from '../../framework/store-api/kv/query.ts'
 import { NotServing } from '../../framework/store-api/node-api.ts'
+import { VERDICT_HEADER } from '../../shared/model/module-requests.ts'
 import { SCOPED_MARK } from '../../shared/model/scopes.ts'
 import { isPreflight, PREFLIGHT } from './cors.ts'
-import { admitOnEdge } from './edge-requests.ts'
+import { admitOnEdge, isFsmRead } from './edge-requests.ts'
 import { checkTlsRequest, isOverTls } from './operator-tls.ts'
 import { checkPageRequest, UI_API, withForwarding } from './page-requests.ts'
 import { checkParameters } from './parameters.ts'
@@ -290,10 +291,17 @@ const STOPPING: Problem = {
   retryable: true,
 }
 
-/** Makes the gateway ask another agent: it repeats a write after 421, and a read after a closed connection. */
-function sendElsewhere(api: Api, { method, socket }: IncomingRequest): Reply {
-  if (method === 'GET' || method === 'HEAD') socket.destroy()
-  return problemReply(STOPPING, statusOrNull(api))
+/**
+ * Makes the gateway ask another agent: it repeats a write after 421, and a read after a closed connection. A closed connection
+ * would keep a module's read from running a command, so that gets a 421 which names the location for repeated reads.
+ */
+function sendElsewhere(api: Api, { incoming, target }: Exchange): Reply {
+  const { method, socket } = incoming
+  const reply = problemReply(STOPPING, statusOrNull(api))
+  if (target.route.name === 'fsm' && api.plugin === null && isFsmRead(incoming, target))
+    reply.headers['X-Accel-Redirect'] = '@raft_wait'
+  else if (method === 'GET' || method === 'HEAD') socket.destroy()
+  return reply
 }
 
 /** Runs the handler. Never rejects: an error becomes its reply. */
@@ -303,8 +311,9 @@ export function runHandler(api: Api, handler: Handler, exchange: Exchange): Prom
     const checked = isRefusal(result) ? result : withinMemory(api, incoming, result)
     const reply = isRefusal(checked) ? refuseRequest(api, incoming, checked) : checked
     if (reply.status < 500) return reply
-    const isForOthers = reply.status === 503 && api.closing.aborted && cameThroughGateway(incoming)
-    return isForOthers ? sendElsewhere(api, incoming) : forConsulClient(reply, target, head)
+    const isRefused = reply.status === 503 && reply.headers[VERDICT_HEADER] === undefined
+    const isForOthers = isRefused && api.closing.aborted && cameThroughGateway(incoming)
+    return isForOthers ? sendElsewhere(api, exchange) : forConsulClient(reply, target, head)
   }
   return startHandler(api, handler, exchange).then(finish, (error: unknown) =>
     finish(

@@ -19,6 +19,7 @@ import {
   refuse,
 } from '../../../framework/http/reply.ts'
 import type { RouteOf } from '../../../framework/http/route.ts'
+import { REPEATED_HEADER } from '../../../shared/model/module-requests.ts'
 import { latin1 } from '../../../shared/os/buffers.ts'
 import { runHandler } from '../../../store/http/admission.ts'
 import { isFsmRead } from '../../../store/http/edge-requests.ts'
@@ -26,7 +27,8 @@ import { HOP_BY_HOP } from '../../../store/http/hop-by-hop.ts'
 import { limitSendTime } from '../../../store/http/listener.ts'
 import { callerIdOf } from '../../shared/caller-id.ts'
 import { locationForClient } from '../../shared/machine-host.ts'
-import type { PassedCaller } from '../../shared/protocol.ts'
+import type { NewRequest, PassedCaller } from '../../shared/protocol.ts'
+import { afterDoubt } from '../leader/attempts.ts'
 import type { Module } from '../module.ts'
 import type { Modules } from '../modules.ts'
 import type { Client } from '../requests/requests.ts'
@@ -110,19 +112,7 @@ async function serve(
 
   // A state machine that hangs must not use up the memory for the bodies of other requests.
   api.bodyBudget.release(incoming)
-  const request = {
-    method: incoming.method ?? 'GET',
-    path: target.path.slice(PREFIX.length + name.length),
-    search: target.search,
-    headers: headersOf(exchange),
-    body: latin1(body),
-    idempotencyKey: idempotencyKeyOf(exchange),
-    author: accessorOf(exchange),
-    mayWrite: writeDenied === null,
-    // nginx repeats a write on the leader after a 421, but not a read. So the agent forwards a read whose route calls a command.
-    followsLeader: isRead,
-    caller: callerOfClient(exchange),
-  }
+  const request = requestOf(exchange, name, { body: latin1(body), mayWrite: writeDenied === null })
   const client: Client = {
     kind: isRead ? 'read' : 'write',
     holder: { module: name, caller: callerIdOf(request) },
@@ -132,11 +122,48 @@ async function serve(
   const closing = outgoing ?? socketOfRead(exchange, client)
   const asking = { request, client, outgoing: closing, token: head.token }
   const answer = await (isRead ? visitors.ask(api, module, asking) : askHere(module, asking))
-  const reply = replyOf(api, incoming, answer)
+  const reply = replyOf(
+    api,
+    incoming,
+    mayHaveWritten(exchange, module) ? afterDoubt(answer) : answer,
+  )
   const { location } = reply.headers
   if (location)
     Object.assign(reply.headers, { location: locationForClient(location, PREFIX + name) })
   return reply
+}
+
+function requestOf(
+  exchange: Exchange,
+  name: string,
+  { body, mayWrite }: Pick<NewRequest, 'body' | 'mayWrite'>,
+): NewRequest {
+  const { incoming, target } = exchange
+  const idempotencyKey = idempotencyKeyOf(exchange)
+  const mayHaveRun = isRepeated(exchange) && idempotencyKey === null
+  return {
+    method: incoming.method ?? 'GET',
+    path: target.path.slice(PREFIX.length + name.length),
+    search: target.search,
+    headers: headersOf(exchange),
+    body,
+    idempotencyKey,
+    author: accessorOf(exchange),
+    mayWrite,
+    // nginx repeats a write on the leader after a 421, but not a read. So the agent forwards a read whose route calls a command.
+    followsLeader: isFsmRead(incoming, target) && !mayHaveRun,
+    mayHaveRun,
+    caller: callerOfClient(exchange),
+  }
+}
+
+function isRepeated({ incoming }: Exchange): boolean {
+  return incoming.headers[REPEATED_HEADER] !== undefined
+}
+
+/** Whether an earlier attempt of this read may have run a command. Only a module's own routes can do that. */
+function mayHaveWritten(exchange: Exchange, module: Module): boolean {
+  return isRepeated(exchange) && module.current()?.deployment.isPlain === false
 }
 
 /**

@@ -18,6 +18,7 @@ import {
   type BatchAnswer,
   type EndedRoute,
 } from './leader-protocol.ts'
+import { guessVerdict } from './legacy/guessed-verdict.ts'
 import { type Forwarded, headOf, type LeaderLink, postToLeader } from './to-leader.ts'
 
 /** A batch takes no further request once it has about this size. */
@@ -103,9 +104,12 @@ export class LeaderBatches {
     const onAnswer = (answer: BatchAnswer): void => {
       const item = unanswered.get(answer.at)
       if (unanswered.delete(answer.at)) this.#underWay--
-      if ('parked' in answer) item?.settle(this.#link.fetchParked(api, to, item, answer.parked))
+      if ('parked' in answer) item?.settle(this.#link.fetchParked(api, to, item, answer))
       else if ('problem' in answer) item?.settle(answer.problem)
-      else item?.settle({ id: 0, kind: 'response', stream: null, ...answer })
+      else {
+        const verdict = answer.verdict ?? guessVerdict(answer)
+        item?.settle({ id: 0, kind: 'response', stream: null, ...answer, verdict })
+      }
     }
     let isRefused = false
     const failure = await postToLeader(api, to, {

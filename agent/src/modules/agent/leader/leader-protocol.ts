@@ -10,6 +10,7 @@
 import { z } from 'zod'
 import type { Problem } from '../../../framework/http/reply.ts'
 import type { ResponseHeaders } from '../../shared/protocol.ts'
+import type { Verdict } from '../../shared/request-state.ts'
 import { requestHead, routeStage } from '../requests/request-head.ts'
 
 export const LEADER_PATH = '/v1/cluster/machine-requests'
@@ -25,7 +26,12 @@ const batched = single.extend({
     .object({ id: z.string().max(100), deployment: z.string(), stage: routeStage })
     .exactOptional(),
 })
-const endedRoute = z.object({ name: z.string(), id: z.string() })
+/** The route has returned. With `isOver`, its stream and its `waitUntil` have ended too. `id` may name a group: see route-ids.ts. */
+const endedRoute = z.object({
+  name: z.string(),
+  id: z.string(),
+  isOver: z.boolean().exactOptional(),
+})
 
 export const firstLine = z.union([
   z.object({ requests: z.array(batched).max(BATCH_REQUESTS_MAX), ended: z.array(endedRoute) }),
@@ -36,10 +42,10 @@ export const firstLine = z.union([
 export type ForwardedHead = z.output<typeof single> & Pick<z.output<typeof batched>, 'route'>
 export type EndedRoute = z.output<typeof endedRoute>
 
-/** `at` is the place of its request in the batch. */
+/** `at` is the place of its request in the batch. A leader of 1.7 sends no `verdict`. */
 export type BatchAnswer = { readonly at: number } & (
   | { readonly problem: Problem }
-  | { readonly parked: string }
+  | { readonly parked: string; readonly verdict?: Verdict }
   | {
       readonly status: number
       readonly headers: ResponseHeaders
@@ -47,5 +53,6 @@ export type BatchAnswer = { readonly at: number } & (
       readonly body: string
       readonly index: number
       readonly hasWritten: boolean
+      readonly verdict?: Verdict
     }
 )

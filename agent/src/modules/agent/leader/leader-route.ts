@@ -150,12 +150,13 @@ function batchAnswerOf(
   park: (response: Exclude<Answer, Problem>) => string | null,
 ): BatchAnswer {
   if ('code' in answer) return { at, problem: answer }
-  const { status, headers, body, index, hasWritten } = answer
+  const { status, headers, body, index, hasWritten, verdict } = answer
   if (body !== null && body.length <= BATCHED_BYTES_MAX)
-    return { at, status, headers, body, index, hasWritten }
+    return { at, status, headers, body, index, hasWritten, verdict }
   const parked = park(answer)
-  if (parked !== null) return { at, parked }
-  return { at, problem: OUTCOME_PROBLEMS[hasWritten ? 'unknown' : 'overloaded'] }
+  if (parked !== null) return { at, parked, verdict }
+  // The route of a stream is still running, and may call a command.
+  return { at, problem: OUTCOME_PROBLEMS[hasWritten || body === null ? 'unknown' : 'overloaded'] }
 }
 
 function ask(

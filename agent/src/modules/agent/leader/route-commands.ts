@@ -11,6 +11,7 @@ import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import { latin1 } from '../../../shared/os/buffers.ts'
 import { callerIdOf } from '../../shared/caller-id.ts'
 import type { CommandsAnswer, RouteHead, SentRoute } from '../../shared/protocol.ts'
+import { verdictOfProblem } from '../../shared/request-state.ts'
 import { UNAVAILABLE } from '../../shared/visitor-problems.ts'
 import type { Visitors } from '../entries/visitors/visitors.ts'
 import type { Module, ToLeader } from '../module.ts'
@@ -38,27 +39,27 @@ export class RouteCommands implements ToLeader {
     const token = request.caller?.site ? null : tokenIn(header => headerOf(request, header))
     const asking = { request, client, outgoing: null, token }
     // From now on the route's request must not run again if this process ends (rule F3).
-    module.requests.noteProposals([id], 1)
-    const answer = await visitors.withinShare(name, asking, () =>
-      visitors.askLeader(api, module, asking),
+    const end = module.requests.begin([id])
+    const answer = await visitors.askLeader(api, module, asking, attempt =>
+      visitors.withinShare(name, asking, attempt),
     )
-    const mayHaveRun =
-      'code' in answer ? answer.code === OUTCOME_PROBLEMS.unknown.code : answer.hasWritten
-    if (!mayHaveRun) module.requests.noteProposals([id], -1)
+    const mayHaveRun = 'code' in answer ? verdictOfProblem(answer) !== 'refused' : answer.hasWritten
+    end(mayHaveRun ? 'written' : 'none')
     if ('code' in answer) return answer
     module.requests.noteLeadersIndex(id, answer.index)
     return contentOf(answer).catch(() => OUTCOME_PROBLEMS.unknown)
   }
 
-  routeEnded({ records }: Module, id: string): void {
-    this.serving?.visitors.routeEnded(this.serving.api, { name: records.name, id })
+  routeEnded({ records }: Module, id: string, isOver: boolean): void {
+    const route = { name: records.name, id, ...(isOver && { isOver }) }
+    this.serving?.visitors.routeEnded(this.serving.api, route)
   }
 }
 
 async function contentOf(answer: Exclude<Answer, Problem>): Promise<CommandsAnswer> {
-  const { status, stream, index } = answer
+  const { status, stream, index, isInDoubt = false } = answer
   const body = stream === null ? (answer.body ?? '') : latin1(await buffer(stream))
-  if (status === 200) return { body, index }
+  if (status === 200) return { body, index, isInDoubt }
   // The leader's process has refused the whole list, as when `authenticate` fails. The body is that problem, as JSON.
   const problem = parsedOrNull(() => JSON.parse(Buffer.from(body, 'latin1').toString()))
   const { code, detail, data, retryable } = problem ?? OUTCOME_PROBLEMS.unknown

@@ -19,7 +19,8 @@ import { UNAVAILABLE } from '../../shared/visitor-problems.ts'
 import { holdWhileOpen, Shares } from '../admission/shares.ts'
 import type { Answer, Client } from '../requests/requests.ts'
 import { headerOf } from '../requests/streams/event-source.ts'
-import { ANSWER_HEADER, LEADER_PATH } from './leader-protocol.ts'
+import { ANSWER_HEADER, type BatchAnswer, LEADER_PATH } from './leader-protocol.ts'
+import { guessVerdict } from './legacy/guessed-verdict.ts'
 
 /** A longer response is streamed. */
 const COLLECTED_BYTES_MAX = 2 ** 20
@@ -63,10 +64,11 @@ export class LeaderLink {
     api: Api,
     leader: AgentAddress,
     forwarded: Forwarded,
-    parked: string,
+    { parked, verdict }: Extract<BatchAnswer, { parked: string }>,
   ): Promise<Answer> {
     const answer = await this.#ask(api, leader, forwarded, { line: { parked }, body: '' })
-    return 'code' in answer ? OUTCOME_PROBLEMS.unknown : answer
+    if ('code' in answer) return OUTCOME_PROBLEMS.unknown
+    return verdict === undefined ? answer : { ...answer, verdict }
   }
 
   #ask(
@@ -108,9 +110,9 @@ export class LeaderLink {
     ) {
       const { body } = await readResponse(incoming, COLLECTED_BYTES_MAX)
       const isRefused = received[ANSWER_HEADER] === undefined && status !== 413
-      return answer(
-        isRefused ? UNAVAILABLE : { ...head, body: body.toString('latin1'), stream: null },
-      )
+      const text = body.toString('latin1')
+      const verdict = guessVerdict({ status, body: text })
+      return answer(isRefused ? UNAVAILABLE : { ...head, verdict, body: text, stream: null })
     }
     const stream = new PassThrough()
     const share = holdWhileOpen(stream, [this.#streams], client.holder)
@@ -122,7 +124,7 @@ export class LeaderLink {
     const worker = { headers: { [WORKER_HEADER]: headerOf(request, WORKER_HEADER) } }
     if (isEventStream(headers['content-type']))
       endWithWorker(worker, stream, () => endEarly(incoming, stream))
-    answer({ ...head, body: null, stream })
+    answer({ ...head, verdict: 'answered', body: null, stream })
     await pipeline(incoming, stream)
   }
 }

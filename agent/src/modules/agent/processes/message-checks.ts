@@ -20,6 +20,7 @@ import {
   type ProcessEnd,
   REPORTED_LINES_MAX,
 } from '../../shared/protocol.ts'
+import { VERDICTS } from '../../shared/request-state.ts'
 import { VISITOR_LIMITS } from '../../shared/visitor-limits.ts'
 import { requestHead, routeStage } from '../requests/request-head.ts'
 import { allowedHeaders } from './response-headers.ts'
@@ -100,13 +101,14 @@ function hasValidHead(bytes: Uint8Array): boolean {
 /** Each request pays for this check, and a schema of zod would take several times as long. */
 const response = {
   parse(given: unknown): Required<PassedResponse> {
-    const { id, kind, status, headers, body, index, isWatched } = Object(given)
+    const { id, kind, status, headers, body, index, verdict, hasWritten, isWatched } = Object(given)
     requireField('id', Number.isSafeInteger(id))
     if (kind === 'again' || kind === 'not-leader' || kind === 'gone') return { id, kind }
     requireField('kind', kind === 'response')
     requireField('status', Number.isInteger(status) && status >= 200 && status <= 599)
     requireField('body', isBody(body))
     requireField('index', Number.isSafeInteger(index) && index >= 0)
+    requireField('verdict', VERDICTS.includes(verdict))
     // nginx would take the body of these for the response to its next request.
     const hasBody = status !== 204 && status !== 304
     return {
@@ -116,6 +118,8 @@ const response = {
       headers: allowedHeaders(headers),
       body: hasBody ? body : '',
       index,
+      verdict,
+      hasWritten: hasWritten !== false,
       isWatched: hasBody && isWatched === true,
     }
   },
@@ -189,7 +193,8 @@ const CALLS = {
   prepare: z.tuple([request]),
   append: z.tuple([batch]),
   sendCommands: z.tuple([routeHead, routeStage]),
-  routeEnded: z.tuple([request]),
+  routeEnded: z.tuple([request, z.boolean()]),
+  readBarrier: z.tuple([]),
   respond: z.tuple([listOf(response)]),
   write: z.tuple([request, z.union([bytesOf(MIB), z.enum(['end', 'cut'])])]),
   push: z.tuple([listOf(z.object({ requests: listOf(request), body }))]),
@@ -229,6 +234,7 @@ const REPLIES = {
   batchPart: part,
   fileParts: parts,
   freeze: count,
+  withdraw: z.boolean(),
   countLateWork: count,
   filePart: z.object({ hash, packed: part.nullable() }),
   select: z.object({

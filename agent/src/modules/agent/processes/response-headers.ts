@@ -8,7 +8,7 @@ const NAME = /^[a-z0-9!#$%&'*+.^_`|~-]+$/
 const NOT_IN_VALUE = /[^\t -~\x80-\xff]/
 /** Gateways and agents act on these. In nginx's variables, `_` and `-` are the same. */
 const OURS =
-  /^x[-_]raft[-_](?:index|term|node|served[-_]by|leader|staleness[-_]ms|noted|close|site|status|answer)$/
+  /^x[-_]raft[-_](?:index|term|node|served[-_]by|leader|staleness[-_]ms|noted|close|site|status|answer|verdict|claim)$/
 /** The gateway's internal locations. A module may name any other, like every backend. */
 const OUR_LOCATION = /^\s*(?:@raft_|\/_raft\/)/
 /** The agent reads these, and expects one value. */

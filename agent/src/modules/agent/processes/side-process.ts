@@ -55,6 +55,7 @@ export function sideOwner(
       append: async () => 'refused',
       sendCommands: async () => UNAVAILABLE,
       routeEnded: () => {},
+      readBarrier: async () => null,
       respond: () => {},
       write: async () => {},
       push: async () => 0,

@@ -3,6 +3,9 @@
  * process in many ways, and so the agent judges from outside: a process stalls while it owes a reply, and asks for nothing.
  */
 
+/** Timers and routes can still make these calls while the runner is stuck, so they do not count as progress. */
+const NO_PROGRESS = ['report', 'respond', 'write', 'sendCommands', 'routeEnded', 'readBarrier']
+
 export class StallWatch {
   /** The agent's calls that have no reply yet. */
   #owed = 0
@@ -29,14 +32,11 @@ export class StallWatch {
   }
 
   /**
-   * Wraps the functions that the agent offers to the process, so that a call of one counts as progress. The listed calls do not
-   * count: timers and routes can still make them while the runner is stuck.
+   * Wraps the functions that the agent offers to the process, so that a call of one counts as progress.
    */
   watch<Offers extends object>(offers: Offers): Offers {
     const watched = Object.entries(offers)
-      .filter(
-        ([name]) => !['report', 'respond', 'write', 'sendCommands', 'routeEnded'].includes(name),
-      )
+      .filter(([name]) => !NO_PROGRESS.includes(name))
       .map(([name, offer]) => [name, (...args: unknown[]) => this.#serve(() => offer(...args))])
     return { ...offers, ...Object.fromEntries(watched) }
   }

@@ -5,7 +5,7 @@
  *        ▲            │ the process hands it back, or ends
  *        └────────────┘
  *
- * When a process ends, a request that has proposed a command gets 504, and never runs again (rule F3). Of the others:
+ * When a process ends, a request that is not clean gets 504, and never runs again (rule F3). Of the others:
  *
  * - The *culprit*, whose handler was running, gets 500, and culprits.ts holds its caller back.
  * - A *suspect* may have been the cause, as when the process has left no note. It goes to the next process, and gets 500 if it
@@ -23,14 +23,15 @@ import { ShortLived } from '../../../shared/lib/short-lived.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
 import { isOverdue, WAITING_LIMITS } from '../../../store/node/write-queue.ts'
 import { bugProblem, OTHER_VERSION } from '../../shared/fsm-problems.ts'
-import { OpenRoutes } from '../../shared/open-routes.ts'
 import {
   continuesRoute,
   type NewRequest,
   type PassedRequest,
   type PassedResponse,
 } from '../../shared/protocol.ts'
+import { type Effect, RequestState } from '../../shared/request-state.ts'
 import { type Holder, type Share, Shares } from '../admission/shares.ts'
+import { RemoteRoutes } from '../leader/remote-routes.ts'
 import type { ModuleProcess, ProcessEnding } from '../processes/module-process.ts'
 import { Culprits } from './culprits.ts'
 import { headerOf, wantsEvents } from './streams/event-source.ts'
@@ -53,7 +54,7 @@ const WAIT_MS = { read: 13_000, write: 18_000 }
 type Response = Extract<PassedResponse, { kind: 'response' }>
 /** A problem of the agent, or the module's response. If `body` is null, the body comes from `stream`. */
 export type Answer =
-  Problem | (Response & { readonly stream: Readable | null; readonly hasWritten: boolean })
+  Problem | (Response & { readonly stream: Readable | null; readonly isInDoubt?: true })
 
 export interface Client {
   readonly kind: 'read' | 'write'
@@ -75,8 +76,8 @@ interface Pending {
   slot: Share | null
   readonly arrivedAt: number
   waitsUntil: number
-  /** Its commands that are stored, or may be. */
-  proposals: number
+  /** Follows the batches and lists with its commands, which the agent cannot tell from rejected ones. */
+  readonly state: RequestState
   /** The newest log entry of the commands that its route has sent to the leader. This node may not have it yet. */
   leadersIndex: number
   /** A process has ended while it was there, and it may have been the cause. */
@@ -92,8 +93,7 @@ export class Requests {
   /** While the module is halted: the response to writes and to consistent reads. */
   onlyLocalReads: Problem | null = null
   readonly streams: Streams
-  /** On the leader: the routes on other voters that have written through this node, by `SentRoute.id`. */
-  readonly openRoutes: OpenRoutes<string>
+  readonly remoteRoutes: RemoteRoutes
   readonly #node: Api['node']
   readonly #clock: Clock
   readonly #destination: Destination
@@ -112,7 +112,13 @@ export class Requests {
     destination: Destination,
     deployment: () => string | null,
   ) {
-    this.openRoutes = new OpenRoutes(() => clock.now())
+    this.remoteRoutes = new RemoteRoutes(
+      () => clock.now(),
+      id => {
+        const process = destination()
+        if (process !== null && 'tell' in process) process.tell('routeOver', id)
+      },
+    )
     this.#deployment = deployment
     this.streams = new Streams(() => node.status().appliedIndex)
     this.#node = node
@@ -132,7 +138,7 @@ export class Requests {
       slot: null,
       arrivedAt: this.#clock.now(),
       waitsUntil: 0,
-      proposals: 0,
+      state: new RequestState(),
       leadersIndex: 0,
       isSuspect: false,
       seenIndex: mayWatch ? Number(headerOf(given, 'last-event-id')) : 0,
@@ -148,14 +154,16 @@ export class Requests {
     return this.#all.get(request)?.client.patience
   }
 
-  /** @param change 1 before a batch is proposed, and -1 when it is known not to be stored */
-  noteProposals(requests: readonly number[], change: 1 | -1): void {
-    for (const id of requests) {
-      const pending = this.#all.get(id)
-      if (pending === undefined) continue
-      pending.proposals += change
-      const { route } = pending.request
-      if (route && route.stage !== 'returned') this.openRoutes.add(route.id)
+  /** Call it before commands of these requests leave for the log (rule F3). @returns what to call with their effect */
+  begin(requests: readonly number[]): (effect: Effect) => void {
+    const proposing = requests.flatMap(id => this.#all.get(id) ?? [])
+    for (const { state, request } of proposing) {
+      state.begin()
+      const { route } = request
+      if (route && route.stage !== 'returned') this.remoteRoutes.open.add(route.id)
+    }
+    return effect => {
+      for (const { state } of proposing) state.end(effect)
     }
   }
 
@@ -196,12 +204,9 @@ export class Requests {
   ): void {
     if (response.index < pending.leadersIndex)
       Object.assign(response, { index: pending.leadersIndex })
+    if (!pending.state.isClean) Object.assign(response, { hasWritten: true })
     if (response.body === null || response.isWatched) this.#beginStream(pending, process, response)
-    else
-      this.#finish(
-        pending,
-        Object.assign(response, { stream: null, hasWritten: pending.proposals > 0 }),
-      )
+    else this.#finish(pending, Object.assign(response, { stream: null }))
   }
 
   /** @param ending null if the agent has ended the process because it was no longer needed */
@@ -211,7 +216,7 @@ export class Requests {
     for (const pending of this.#in(process)) {
       const verdict = verdictOn(pending, ending)
       if (verdict === CULPRIT) this.#culprits.add(pending.request, requests)
-      if (pending.proposals > 0) this.#finish(pending, OUTCOME_PROBLEMS.unknown)
+      if (!pending.state.isClean) this.#finish(pending, OUTCOME_PROBLEMS.unknown)
       else if (typeof verdict !== 'string') this.#finish(pending, verdict)
       else {
         // A suspect has its whole wait again, so that it gets a final answer.
@@ -289,22 +294,36 @@ export class Requests {
   }
 
   #beginStream(pending: Pending, process: ModuleProcess, response: Response): void {
-    // A watcher starts again if its client has already seen a newer result, or if this version was replaced meanwhile. In the
-    // second case `endEvents` has already run, and nothing would end the new stream.
-    const isOld = response.index < pending.seenIndex || this.#destination() !== process
-    if (response.isWatched && isOld) {
-      process.tell('clientLeft', response.id)
+    // A clean watcher starts again if its client has already seen a newer result, or if this version was replaced meanwhile.
+    const isReplaced = this.#destination() !== process
+    const { id, isWatched, hasWritten } = response
+    if (isWatched && !hasWritten && (isReplaced || response.index < pending.seenIndex)) {
+      process.tell('clientLeft', id)
       this.#catchUp(pending).catch(() => this.#finish(pending, NOT_READY))
       return
     }
     const { request, client } = pending
-    const hasWritten = pending.proposals > 0
     const { holder, mayRead } = client
     const opened = this.streams.open({ request, process, holder, mayRead }, response)
-    if ('code' in opened) {
-      process.tell('clientLeft', response.id)
-      this.#finish(pending, hasWritten ? OUTCOME_PROBLEMS.unknown : opened)
-    } else this.#finish(pending, { ...response, ...opened, body: null, hasWritten })
+    if ('code' in opened) void this.#withdraw(pending, process, response, opened)
+    else this.#finish(pending, { ...response, ...opened, body: null })
+    // The streams of that version were ended before this one began.
+    if (isWatched && isReplaced) this.streams.endEvents(process)
+  }
+
+  /** Refuses a stream. Its route is still running, so only the process knows whether nothing was changed, and can keep it so. */
+  async #withdraw(
+    pending: Pending,
+    process: ModuleProcess,
+    { id, isWatched, hasWritten }: Response,
+    refusal: Problem,
+  ): Promise<void> {
+    // The request must not run again if the process ends meanwhile.
+    this.#moveTo(null, pending)
+    if (isWatched) process.tell('clientLeft', id)
+    const isClosed = isWatched || (await process.call('withdraw', id).catch(() => false))
+    const isClean = isClosed && !hasWritten && pending.state.isClean
+    this.#finish(pending, isClean ? refusal : OUTCOME_PROBLEMS.unknown)
   }
 
   /**

@@ -1,4 +1,5 @@
 /** The batches and snapshots of a deployed state machine. Both formats are stored data. */
+import type { CommandKey, FailedCommand } from '../../../machine/contract/command-keys.ts'
 import { ByteReader, ByteWriter } from '../../../shared/lib/bytes.ts'
 import { MemoryIdempotencyStore } from '../../../store/engines/idempotency.ts'
 import type { Command } from '../module-state.ts'
@@ -8,6 +9,8 @@ const BATCH_FORMAT = 1
 const BASED_BATCH_FORMAT = 2
 /** Has the same fields as format 2, and runs with `keepsKeys`. It needs feature level 9. */
 const KEY_KEEPING_BATCH_FORMAT = 3
+/** Like format 3, and each key is followed by the failures that are stored with its command. It needs feature level 10. */
+const FAILURES_BATCH_FORMAT = 4
 const SNAPSHOT_FORMAT = 1
 /** A snapshot travels in parts of this size, each compressed by itself. */
 export const PART_BYTES = 512 * 1024
@@ -40,13 +43,20 @@ export function encodeBatch({
   commands,
 }: Batch): Uint8Array {
   const writer = new ByteWriter()
-  if (keepsKeys) writer.u8(KEY_KEEPING_BATCH_FORMAT).f64(indexBase)
+  const hasFailures = commands.some(({ idempotency }) => idempotency?.failures?.length)
+  if (hasFailures) writer.u8(FAILURES_BATCH_FORMAT).f64(indexBase)
+  else if (keepsKeys) writer.u8(KEY_KEEPING_BATCH_FORMAT).f64(indexBase)
   else if (indexBase === 0) writer.u8(BATCH_FORMAT)
   else writer.u8(BASED_BATCH_FORMAT).f64(indexBase)
   writer.f64(timeMs).bytes(seed).bytes(hash)
   for (const { bytes, idempotency } of commands) {
     writer.bytes(bytes).ascii(idempotency?.key ?? '')
-    if (idempotency !== null) writer.bytes(idempotency.requestHash)
+    if (idempotency === null) continue
+    const { requestHash, failures = [] } = idempotency
+    writer.bytes(requestHash)
+    if (hasFailures) writer.u32(failures.length)
+    for (const failed of failures)
+      writer.ascii(failed.key).bytes(failed.requestHash).ascii(failed.code)
   }
   return writer.view()
 }
@@ -54,7 +64,8 @@ export function encodeBatch({
 /** @throws DecodeError */
 export function decodeBatch(encoded: Uint8Array): Batch {
   const reader = new ByteReader(plain(encoded))
-  const keepsKeys = encoded[0] === KEY_KEEPING_BATCH_FORMAT
+  const hasFailures = encoded[0] === FAILURES_BATCH_FORMAT
+  const keepsKeys = hasFailures || encoded[0] === KEY_KEEPING_BATCH_FORMAT
   const isBased = keepsKeys || encoded[0] === BASED_BATCH_FORMAT
   if (isBased) reader.u8()
   else reader.expect(BATCH_FORMAT, 'format of a batch')
@@ -64,9 +75,18 @@ export function decodeBatch(encoded: Uint8Array): Batch {
   while (reader.remaining > 0) {
     const bytes = reader.bytes()
     const key = reader.ascii()
-    commands.push({ bytes, idempotency: key === '' ? null : { key, requestHash: reader.bytes() } })
+    commands.push({ bytes, idempotency: key === '' ? null : readKey(key, reader, hasFailures) })
   }
   return { ...head, indexBase, keepsKeys, commands }
+}
+
+function readKey(key: string, reader: ByteReader, hasFailures: boolean): CommandKey {
+  const requestHash = reader.bytes()
+  if (!hasFailures) return { key, requestHash }
+  const failures: FailedCommand[] = []
+  for (let left = reader.u32(); left > 0; left--)
+    failures.push({ key: reader.ascii(), requestHash: reader.bytes(), code: reader.ascii() })
+  return { key, requestHash, failures }
 }
 
 /** What belongs to the state besides the user's own. */

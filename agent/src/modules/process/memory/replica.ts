@@ -6,6 +6,7 @@ import { comparedState, NEW_INSTANCE } from '../../../machine/contract/plain-rou
 import { guardedRun } from '../../../machine/effects.ts'
 import { ByteWriter } from '../../../shared/lib/bytes.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
+import { DROPPED, KEY_REUSED } from '../../../store/engines/idempotency.ts'
 import type { Result } from '../../../store/engines/state-machine.ts'
 import type { Snapshot } from '../../shared/protocol.ts'
 import { keepingBuiltIns, type Pollution, repairBuiltIns, takePollution } from '../built-ins.ts'
@@ -201,9 +202,11 @@ export class Replica implements Present {
     const { bytes, idempotency } = command
     command.onStart?.()
     // The batch stores the key that is chosen here, so a replay does not search.
-    idempotency?.locate?.(
-      key => this.#progress.results.find(key, moment.timeMs)?.requestHash ?? null,
-    )
+    idempotency?.locate?.(key => {
+      const { requestHash, result } = this.#progress.results.find(key, moment.timeMs) ?? {}
+      if (requestHash === undefined || result === undefined) return null
+      return { requestHash, hasRun: result.kind === 'done' || result.code === DROPPED.code }
+    })
     return this.#once(command, moment, index => {
       const assignments = prototypeAssignments()
       const result = keepingBuiltIns(() => this.#execute(bytes, index, moment))
@@ -278,6 +281,8 @@ export class Replica implements Present {
     this.stateHash = null
     const result =
       idempotency === null ? run() : progress.results.runOnce(idempotency, timeMs, run, keepsKeys)
+    for (const { code, ...key } of result === KEY_REUSED ? [] : (idempotency?.failures ?? []))
+      progress.results.runOnce(key, timeMs, () => ({ kind: 'rejected', code }), keepsKeys)
     progress.commands++
     progress.timeMs = timeMs
     if (this.recent.push(bytes) > RECENT_COMMANDS) this.recent.shift()

@@ -2,24 +2,30 @@
  * What the process of a voter and that of the leader tell each other about a route's commands. The agents between them pass it
  * on as the bodies of a request and its response. Both processes run the same version of the module.
  */
-import { hash } from 'node:crypto'
+import { isDeepStrictEqual } from 'node:util'
 import type { Problem } from '../../../framework/http/reply.ts'
+import { decode } from '../../../machine/cbor/decode.ts'
+import { encodeAsTree } from '../../../machine/cbor/encode.ts'
 import { Rejection } from '../../../machine/contract/rejection.ts'
 import type { NamedCommand } from '../../../machine/database/inner-calls.ts'
 import { jsonText } from '../../../machine/result.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import { receivedError, type SentError, sentError } from '../../../shared/lib/portable-errors.ts'
 import { latin1 } from '../../../shared/os/buffers.ts'
-import { DROPPED_OUTCOME, type NoValue, type Outcome } from '../../shared/hosted-request.ts'
+import { DROPPED_OUTCOME, type NoValue, type Outcome } from '../../shared/request-errors.ts'
+import { digestOf, digestOfSeen, type Seen } from '../freshness.ts'
 import type { Thrown } from '../time-limit.ts'
 
+/** A longer `caller.auth` is not sent. */
+const AUTH_BYTES_MAX = 64 * 1024
+
 /** A query that the route has run on its node's copy. */
-export interface EarlierQuery {
+interface EarlierQuery {
   /** As `encodeCall` has made it, in base64. */
   readonly call: string
   /** The copy had at least this batch. */
   readonly sequence: number
-  /** See `digestOf`. */
+  /** SHA-256 of its result or of the code of its error, in base64. */
   readonly digest: string
 }
 
@@ -29,7 +35,12 @@ export interface CommandList {
   readonly before: number
   /** The commands run only if these give the same results on the leader. */
   readonly queries: readonly EarlierQuery[]
-  /** Likewise for the route's `caller.auth`: see `digestOfAuth`. Null if the request can no longer move. */
+  /** The route's `caller.auth`, if it is plain data: see `encodeAuth`. It needs feature level 10. */
+  readonly plainAuth?: string
+  /**
+   * Without `plainAuth`, the leader runs `authenticate`, and the commands run only if its result has this digest. Null if the
+   * request can no longer move.
+   */
   readonly auth: string | null
 }
 
@@ -51,9 +62,22 @@ type SentOutcome =
   | { readonly thrown: SentCause }
   | (Pick<NoValue, 'problem' | 'isRejection'> & { readonly cause?: SentCause })
 
-/** Stands for the result of a query, or for the code of its error. */
-export function digestOf(result: Uint8Array | string): string {
-  return hash('sha256', result, 'base64')
+export function earlierQueryOf(query: Seen): EarlierQuery {
+  const call = Buffer.from(query.bytes).toString('base64')
+  return { call, sequence: query.sequence, digest: digestOfSeen(query) }
+}
+
+/** CBOR in base64. Null unless the leader would get an equal value, as for an instance of a class. */
+export function encodeAuth(auth: unknown): string | null {
+  return parsedOrNull(() => {
+    const bytes = encodeAsTree({ auth }, AUTH_BYTES_MAX)
+    if (bytes === null || !isDeepStrictEqual(decode(bytes), { auth })) return null
+    return Buffer.from(bytes).toString('base64')
+  })
+}
+
+export function decodeAuth(plainAuth: string): { readonly auth?: unknown } {
+  return decode(Buffer.from(plainAuth, 'base64'))
 }
 
 /** Stands for `caller.auth`. All values that have no JSON, such as circular ones, count as equal. */

@@ -1,43 +1,31 @@
 /**
  * On the leader: runs the commands that a route on another voter has sent with sender.ts. Each list arrives as a request with the
- * method, path, headers and caller of the route's request. So the leader checks the token and `public` as for that request, and
- * runs `authenticate` for the first list. It then repeats the route's earlier queries, and runs the commands only if the
- * results of both agree with the route's.
+ * method, path, headers and caller of the route's request. So the leader checks the token and `public` as for that request.
+ * It believes the route's `caller.auth`, since a voter may call any command anyway, and runs `authenticate` only if that is not
+ * plain data. It then runs the route's unconfirmed queries again, and the commands only if their results are the same.
  */
-import type { Problem } from '../../../framework/http/reply.ts'
-import type { Unserved } from '../../../machine/contract/api.ts'
-import type { CommandKeys } from '../../../machine/contract/command-keys.ts'
+import { OUTCOME_PROBLEMS, type Problem } from '../../../framework/http/reply.ts'
 import type { InnerCalls, NamedCommand } from '../../../machine/database/inner-calls.ts'
-import { type NoValue, UNFINISHED } from '../../shared/hosted-request.ts'
-import type { AgentLink } from '../agent-link.ts'
+import { type NoValue, UNFINISHED } from '../../shared/request-errors.ts'
+import type { CallContext } from '../call-context.ts'
 import type { Call } from '../calls.ts'
 import {
+  type CommandList,
+  decodeAuth,
   decodeList,
-  digestOf,
   digestOfAuth,
-  type EarlierQuery,
   encodeReply,
   type ListedOutcome,
 } from './messages.ts'
+import { RememberedRoutes } from './remembered-routes.ts'
 
-/**
- * How many routes are remembered. If a route was forgotten, its next list runs `authenticate` again, or gets 504 if the request
- * has an `Idempotency-Key`.
- */
-const REMEMBERED_MAX = 10_000
-/** Of all results in one reply. */
+/** Lower than the number of any batch, so such a query must run again. */
+const UNKNOWN_BATCH = -2
+/** The limit for all results in one reply. */
 const REPLY_RESULTS_BYTES = 32 * 1024 * 1024
 const TOO_LONG: Problem = {
   ...UNFINISHED,
   detail: `this command has taken effect, but the results of commands that a route calls together exceed ${REPLY_RESULTS_BYTES / 2 ** 20} MiB`,
-}
-
-/** What a route's next commands need of the earlier ones. */
-interface Remembered {
-  readonly auth: unknown
-  readonly keys: CommandKeys | null
-  /** How many of its commands have come. */
-  readonly commands: number
 }
 
 /** Carries the failure of a command out of `InnerCalls.run` as an exception, so that `run` can tell it from an error of the schema. */
@@ -50,69 +38,88 @@ class Failed {
 }
 
 export class CommandReceiver {
-  readonly #agent: AgentLink
-  /** By the id of the route. */
-  readonly #routes = new Map<string, Remembered>()
+  readonly #agent: CallContext['agent']
+  readonly #routes = new RememberedRoutes()
+  /** Each list is parsed once. */
+  readonly #lists = new WeakMap<Call, CommandList>()
 
-  constructor(agent: AgentLink) {
+  constructor(agent: CallContext['agent']) {
     this.#agent = agent
   }
 
-  /** What `authenticate` has returned for the earlier commands of this route. */
-  authOf({ request: { route } }: Call): Pick<Remembered, 'auth'> | undefined {
-    return route && this.#routes.get(route.id)
+  /** The `caller.auth` of a list, unless `authenticate` has to make it. */
+  authOf(call: Call): { readonly auth?: unknown } | undefined {
+    const { route } = call.request
+    if (route === undefined) return undefined
+    const { plainAuth } = this.#listOf(call)
+    return plainAuth === undefined ? this.#routes.get(route.id) : decodeAuth(plainAuth)
+  }
+
+  /** Implements `ProcessEnd.routeOver`. */
+  noteOver(id: string): void {
+    this.#routes.noteOver(id)
   }
 
   /** @returns null if it has responded to `call`; otherwise why no command has run, which the caller sends as the response */
   async serve(call: Call, id: string, calls: InnerCalls): Promise<Problem | null> {
     const agent = this.#agent
-    const { commands, queries, auth, before } = decodeList(call.request.body)
+    const { commands, auth } = this.#listOf(call)
     // A new leader may lack the last batches until it has committed an entry. The queries must not be compared before that.
     const problem = agent.view.mayRun ? null : await agent.call('prepare', call.request.id)
     if (problem !== null) return problem
     call.beginRoute()
-    call.advanceTo(agent.view.sequence, 0)
     const hasSameAuth = auth === null || auth === digestOfAuth(call.caller.auth)
-    if (!hasSameAuth || !(await areSame(queries, call))) return this.#respond(call, null)
-    if (call.hasKey && before > 0) {
-      const known = this.#routes.get(id)
-      if (known?.commands !== before) return UNFINISHED
-      call.keys = known.keys
-    }
-    this.#remember(id, {
-      auth: call.caller.auth,
-      keys: call.keys,
-      commands: before + commands.length,
-    })
+    const isFresh = hasSameAuth && (await (this.#checkQueries(call) ?? true))
+    if (isFresh === false) return this.#respond(call, null)
+    if (isFresh !== true)
+      return isFresh === 'elsewhere' && call.restart() ? null : OUTCOME_PROBLEMS.overloaded
+    if (!this.#continueRoute(call, id)) return UNFINISHED
     return this.#respond(call, await Promise.all(commands.map(each => run(each, call, calls))))
   }
 
-  #remember(id: string, route: Remembered): void {
-    this.#routes.delete(id)
-    this.#routes.set(id, route)
-    if (this.#routes.size > REMEMBERED_MAX)
-      this.#routes.delete(this.#routes.keys().next().value as string)
+  /** Gives a list the keys of the route's earlier lists, and remembers what its next one needs. @returns false if they are lost */
+  #continueRoute(call: Call, id: string): boolean {
+    const { commands, plainAuth, before } = this.#listOf(call)
+    if (call.hasKey && before > 0) {
+      const known = this.#routes.get(id)
+      if (known?.commands !== before) return false
+      call.keys = known.keys
+    }
+    const { keys, caller } = call
+    if (call.hasKey || plainAuth === undefined)
+      this.#routes.set(id, { auth: caller.auth, keys, commands: before + commands.length })
+    return true
+  }
+
+  #listOf(call: Call): CommandList {
+    const list = this.#lists.get(call) ?? decodeList(call.request.body)
+    this.#lists.set(call, list)
+    return list
+  }
+
+  #checkQueries(call: Call): ReturnType<Call['checkQueries']> {
+    const head = this.#agent.view.sequence
+    for (const { call: bytes, sequence, digest } of this.#listOf(call).queries)
+      call.queries.add({
+        bytes: Buffer.from(bytes, 'base64'),
+        result: digest,
+        // This process may have acknowledged any later batch before the query began, so only the newest makes it current.
+        sequence: sequence === head ? head : UNKNOWN_BATCH,
+        isEarly: false,
+        barrier: null,
+      })
+    return call.checkQueries()
   }
 
   #respond(call: Call, outcomes: readonly ListedOutcome[] | null): null {
-    const { hasWritten } = call
-    // If no command has written and one needs another leader or process, the whole list is handed back. `respond` then does nothing.
-    if (!hasWritten) outcomes?.find(outcome => 'handBack' in outcome && outcome.handBack?.())
+    // If the list is clean and a command needs another leader or process, the whole list is handed back. `respond` then does nothing.
+    outcomes?.find(outcome => 'handBack' in outcome && outcome.handBack?.())
+    const { hasWritten } = call.state
     const { sequence } = this.#agent.view
     const reply = { outcomes: outcomes && withinLimit(outcomes), hasWritten, sequence }
     call.respond(200, {}, encodeReply(reply))
     return null
   }
-}
-
-async function areSame(queries: readonly EarlierQuery[], call: Call): Promise<boolean> {
-  const isSame = async ({ call: bytes, sequence, digest }: EarlierQuery): Promise<boolean> => {
-    // The sender's copy had the leader's last batch, so the query has seen the same data.
-    if (sequence === call.sequence) return true
-    const result = call.query(Buffer.from(bytes, 'base64')).catch((error: Unserved) => error.code)
-    return digestOf(await result) === digest
-  }
-  return (await Promise.all(queries.map(isSame))).every(Boolean)
 }
 
 async function run(command: NamedCommand, call: Call, calls: InnerCalls): Promise<ListedOutcome> {

@@ -4,32 +4,35 @@
  *     the route ─► this file ─► │ agent/leader/route-commands.ts ─► │ the leader's agent ─► │ receiver.ts
  *
  * Commands that the route calls together travel as one *list*. One list is under way at a time, so the commands keep their order.
+ * A list carries the route's unconfirmed queries (see ../freshness.ts) and its `caller.auth`. If a query has another result on the
+ * leader, no command runs, and a clean request moves there.
  *
- * The route's queries read this node's copy of the database, which may be behind. Example: a query finds a coupon unused, and the
- * route redeems it, although the leader has already stored its use. So until the route has written or responded, a list carries the
- * route's earlier queries, with a digest of each result. If a result differs on the leader, no command runs, and the whole request
- * moves to the leader (see ../calls.ts). The same holds for `caller.auth`, which the leader makes itself: if `authenticate` draws
- * an id for a guest, the route must not put one id into a cookie while its command stores another.
- *
- * What must never happen (rule G6): a stale result leads to a write while the request could still move; or a command without an
- * `Idempotency-Key` is sent again after it may have run.
+ * What must never happen (rule G6): a stale result leads to a write; or a list is sent again after it may have run.
  */
-import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises'
-import { OUTCOME_PROBLEMS, type Problem } from '../../../framework/http/reply.ts'
+import type { Problem } from '../../../framework/http/reply.ts'
 import type { Caller } from '../../../machine/contract/caller.ts'
 import { Rejection } from '../../../machine/contract/rejection.ts'
 import type { NamedCommand } from '../../../machine/database/inner-calls.ts'
+import { featureLevelOf } from '../../../shared/lib/releases.ts'
 import { OTHER_VERSION } from '../../shared/fsm-problems.ts'
-import { type NoValue, type Outcome, UNFINISHED } from '../../shared/hosted-request.ts'
 import type { PassedRequest, RouteStage } from '../../shared/protocol.ts'
-import { VISITOR_LIMITS } from '../../shared/visitor-limits.ts'
-import type { AgentLink } from '../agent-link.ts'
-import { realNow } from '../real-clocks.ts'
 import {
+  MOVED,
+  type NoValue,
+  type Outcome,
+  STALE,
+  UNFINISHED_OUTCOME,
+} from '../../shared/request-errors.ts'
+import { type RequestState, verdictOfProblem } from '../../shared/request-state.ts'
+import { VISITOR_LIMITS } from '../../shared/visitor-limits.ts'
+import type { CallContext } from '../call-context.ts'
+import type { Seen, UnconfirmedQueries } from '../freshness.ts'
+import {
+  type CommandList,
   decodeReply,
-  digestOf,
   digestOfAuth,
-  type EarlierQuery,
+  earlierQueryOf,
+  encodeAuth,
   encodeList,
   type ListedOutcome,
   type ListReply,
@@ -37,13 +40,6 @@ import {
 
 /** A list stays within these, unless it is one long command. */
 const LIST = { COMMANDS_MAX: 128, CHARS_MAX: 256 * 1024 }
-/** After more queries than these, the request moves, which costs the leader less than checking them. */
-const QUERIES = { MAX: 256, BYTES_MAX: 256 * 1024 }
-/**
- * Once the route has written or responded, its client cannot repeat the request. A list that is refused without effect is then
- * sent again here.
- */
-const RETRY = { PAUSE_MS: 100, FOR_MS: 20_000 }
 /**
  * The limit of a command applies after its schema has run, and not to its JSON. So the leader might still accept this one, if the
  * request moves.
@@ -59,12 +55,17 @@ const TOO_LONG_TO_SEND: Problem = {
 export interface SendingRoute {
   readonly request: PassedRequest
   readonly caller: Caller
+  readonly state: RequestState<NoValue>
+  readonly queries: UnconfirmedQueries
+  /** Settles when the queries that the route has begun before its first command have ended. */
+  readonly earlyQueries: Promise<unknown> | null
   readonly stage: RouteStage
-  noteWrite(): void
-  /** Hands the request back to the agent, unless its client has left. @returns the outcome that all its commands get here */
-  moveToLeader(): NoValue
+  /** Hands the request back to the agent. @returns false if it is not clean, or has responded */
+  moveToLeader(): boolean
   /** Its next queries must see this batch, and its response shows this log index. */
   advanceTo(sequence: number, index: number): void
+  /** Call it when a command is stored, or may be. */
+  holdDeployment(): void
 }
 
 interface Waiting {
@@ -75,35 +76,20 @@ interface Waiting {
 export class CommandSender {
   /** After the first command, all further ones take this way too, even if this node becomes the leader. That keeps their order. */
   hasSent = false
-  readonly #agent: AgentLink
+  readonly #context: Pick<CallContext, 'agent' | 'clock'>
   readonly #route: SendingRoute
   readonly #waiting: Waiting[] = []
-  /** The queries that the leader has yet to check; null if they exceed `QUERIES`. */
-  #queries: Promise<EarlierQuery>[] | null = []
-  #queryBytes = 0
-  /** As in `CommandList`. */
+  /** How many commands the leader has got. */
   #before = 0
   #isSending = false
-  #hasReturned = false
-  /** The outcome of all further commands. */
-  #closedWith: NoValue | null = null
+  /** `over`: the route's stream and its `waitUntil` have ended too. */
+  #progress: 'running' | 'returned' | 'over' = 'running'
+  /** The leader keeps the route's keys or its `auth`. */
+  #isRemembered = false
 
-  constructor(agent: AgentLink, route: SendingRoute) {
-    this.#agent = agent
+  constructor(context: Pick<CallContext, 'agent' | 'clock'>, route: SendingRoute) {
+    this.#context = context
     this.#route = route
-  }
-
-  noteQuery(bytes: Uint8Array, sequence: number, outcome: Promise<Outcome>): void {
-    this.#queryBytes += bytes.length
-    if (this.#queries?.length === QUERIES.MAX || this.#queryBytes > QUERIES.BYTES_MAX)
-      this.#queries = null
-    this.#queries?.push(
-      outcome.then(result => ({
-        call: Buffer.from(bytes).toString('base64'),
-        sequence,
-        digest: digestOf('problem' in result ? result.problem.code : result),
-      })),
-    )
   }
 
   /** @throws what the command's schema has thrown */
@@ -117,29 +103,32 @@ export class CommandSender {
     return outcome
   }
 
-  /** The route has returned its response. */
-  noteReturn(): void {
-    this.#hasReturned = true
-    if (this.hasSent && !this.#isSending) this.#agent.tell('routeEnded', this.#route.request.id)
+  /** Tells the leader how far the route has come, as soon as no list is under way. */
+  noteProgress(progress: 'returned' | 'over'): void {
+    if (this.#progress !== 'over') this.#progress = progress
+    if (progress === 'returned' || this.#isRemembered) this.#notify()
   }
 
-  get #canMove(): boolean {
-    return this.#route.stage === 'unwritten'
+  #notify(): void {
+    if (!this.hasSent || this.#isSending || this.#progress === 'running') return
+    const isOver = this.#progress === 'over' && this.#isRemembered
+    this.#context.agent.tell('routeEnded', this.#route.request.id, isOver)
   }
 
   async #sendAll(): Promise<void> {
     this.#isSending = true
-    // Waiting for one turn of the event loop lets commands that are called together share a list. It also lets a route that does
+    // Waiting for one tick of the event loop lets commands that are called together share a list. It also lets a route that does
     // not await its commands respond first, so that `stage` is right.
-    await nextTurn()
+    await new Promise<void>(resolve => this.#context.clock.immediate(resolve))
+    await this.#route.earlyQueries
     while (this.#waiting.length > 0) {
       const list = this.#takeList()
-      const outcomes = this.#closedWith ?? (await this.#run(list.map(({ command }) => command)))
+      const outcomes = await this.#run(list.map(({ command }) => command))
       for (const [at, { settle }] of list.entries())
         settle('problem' in outcomes ? outcomes : (outcomes[at] as ListedOutcome))
     }
     this.#isSending = false
-    if (this.#hasReturned) this.noteReturn()
+    this.#notify()
   }
 
   #takeList(): Waiting[] {
@@ -153,68 +142,72 @@ export class CommandSender {
 
   /** @returns the outcome of each command, or why none has one */
   async #run(commands: readonly NamedCommand[]): Promise<readonly ListedOutcome[] | NoValue> {
-    const end = realNow() + RETRY.FOR_MS
-    for (;;) {
-      const queries = await this.#queriesToCheck()
-      if (queries === null) return this.#move()
-      const reply = await this.#ask(commands, queries)
-      if ('code' in reply) {
-        if (!this.#mayRetry(reply) || realNow() > end) return this.#failed(reply)
-        await pause(RETRY.PAUSE_MS)
-      } else if (reply.outcomes !== null) return this.#answered(reply.outcomes)
-      else if (this.#canMove) return this.#move()
-    }
-  }
-
-  #answered(outcomes: readonly ListedOutcome[]): readonly ListedOutcome[] | NoValue {
-    this.#before += outcomes.length
-    this.#queries = []
-    return this.#canMove && outcomes.some(isOwnError) ? this.#move() : outcomes
-  }
-
-  /** Null if they are too many. There are none once the request cannot move. */
-  async #queriesToCheck(): Promise<readonly EarlierQuery[] | null> {
-    const queries = this.#queries && (await Promise.all(this.#queries))
-    return this.#canMove ? queries : []
-  }
-
-  #mayRetry({ retryable, code }: Problem): boolean {
-    return retryable && code !== OTHER_VERSION.code && !this.#canMove
+    const route = this.#route
+    const { stage, state, queries } = route
+    const due = queries.due(null)
+    if (due === null) return this.#stale()
+    const closed = state.begin()
+    if (closed !== null) return closed
+    const reply = await this.#ask(commands, due)
+    const hasWritten = 'code' in reply ? verdictOfProblem(reply) !== 'refused' : reply.hasWritten
+    state.end(hasWritten ? 'written' : 'none')
+    if (hasWritten) route.holdDeployment()
+    const isRefused = 'code' in reply ? reply.retryable : reply.outcomes === null
+    // The route has responded while its list was under way. It can no longer move, so the list goes again under those rules.
+    if (isRefused && !hasWritten && stage !== route.stage) return this.#run(commands)
+    if ('code' in reply) return this.#failed(reply, hasWritten)
+    if (reply.outcomes === null) return this.#stale()
+    this.#before += commands.length
+    if (reply.outcomes.some(hasRunInBatch)) queries.confirm(due)
+    return reply.outcomes.some(isOwnError) && route.moveToLeader() ? MOVED : reply.outcomes
   }
 
   async #ask(
     commands: readonly NamedCommand[],
-    queries: readonly EarlierQuery[],
+    due: readonly Seen[],
   ): Promise<ListReply | Problem> {
     const route = this.#route
-    const auth = this.#canMove ? digestOfAuth(route.caller.auth) : null
-    const body = encodeList({ commands, queries, auth, before: this.#before })
+    const queries = due.map(earlierQueryOf)
+    const body = encodeList({ commands, queries, before: this.#before, ...this.#authFields() })
     if (body.length > VISITOR_LIMITS.commandsBytes) return TOO_LONG_TO_SEND
-    const answer = await this.#agent.call('sendCommands', { ...route.request, body }, route.stage)
+    const { agent } = this.#context
+    const answer = await agent.call('sendCommands', { ...route.request, body }, route.stage)
     if ('code' in answer) return answer
     const reply = decodeReply(answer.body)
-    if (reply.hasWritten) route.noteWrite()
     route.advanceTo(reply.sequence, answer.index)
-    return reply
+    return answer.isInDoubt ? { ...reply, hasWritten: true } : reply
   }
 
-  #move(): NoValue {
-    this.#closedWith = this.#route.moveToLeader()
-    return this.#closedWith
+  #authFields(): Pick<CommandList, 'auth' | 'plainAuth'> {
+    const { caller, request, stage } = this.#route
+    const isNew = this.#context.agent.view.node.featureLevel >= featureLevelOf('1.8')
+    const plainAuth = isNew ? encodeAuth(caller.auth) : null
+    this.#isRemembered ||= isNew && (plainAuth === null || request.idempotencyKey !== null)
+    if (plainAuth !== null) return { auth: null, plainAuth }
+    return { auth: stage === 'unwritten' ? digestOfAuth(caller.auth) : null }
   }
 
-  #failed(problem: Problem): NoValue {
+  #stale(): NoValue {
+    if (this.#route.moveToLeader()) return MOVED
+    const stale = { ...STALE, handBack: () => this.#route.moveToLeader() }
+    this.#route.state.close(stale)
+    return stale
+  }
+
+  #failed(problem: Problem, isUnknown: boolean): NoValue {
     const route = this.#route
     const needsMove = problem.code === OTHER_VERSION.code || problem === TOO_LONG_TO_SEND
-    if (needsMove && this.#canMove) return this.#move()
-    if (problem.code === OUTCOME_PROBLEMS.unknown.code) {
-      route.noteWrite()
-      // The leader derives a key for each command from the request's `Idempotency-Key`. It is now unknown which keys it has used, so
-      // a further command could get the key of one of these, or repeat its effect under a new key.
-      if (route.request.idempotencyKey !== null) this.#closedWith = { problem: UNFINISHED }
-    }
+    if (needsMove && route.moveToLeader()) return MOVED
+    // The leader derives a key for each command from the request's `Idempotency-Key`. It is now unknown which keys it has used, so
+    // a further command could get the key of one of these, or repeat its effect under a new key.
+    if (isUnknown && route.request.idempotencyKey !== null) route.state.close(UNFINISHED_OUTCOME)
     return { problem }
   }
+}
+
+/** Only a stored batch proves that the node which has compared the queries had the newest data. */
+function hasRunInBatch(outcome: ListedOutcome): boolean {
+  return outcome instanceof Uint8Array || ('problem' in outcome && outcome.isRejection === true)
 }
 
 /** An error that a schema has thrown, such as Hono's `HTTPException`. It arrives without its class, which the route may need. */

@@ -26,6 +26,7 @@ import { buffer } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isEventStream } from '../../../shared/lib/event-stream.ts'
 import type { Logger } from '../../../shared/lib/logger.ts'
+import { VERDICT_HEADER } from '../../../shared/model/module-requests.ts'
 import { endWithWorker, WORKER_HEADER } from '../../../shared/nginx/old-workers.ts'
 import {
   CONNECTIONS_MAX,
@@ -184,10 +185,11 @@ async function sendToAnyAgent(
   return 'unsent'
 }
 
-/** 421 and 503 both mean that the agent has not executed the request. */
+/** 421 and 503 both mean that the agent has not executed the request, unless a module's route has returned that 503 itself. */
 function mayRepeat(delivery: Delivery, mayRepeatLost: boolean): boolean {
   if (typeof delivery === 'string') return mayRepeatLost || delivery === 'unsent'
-  return delivery.statusCode === 421 || delivery.statusCode === 503
+  const { statusCode, headers } = delivery
+  return statusCode === 421 || (statusCode === 503 && headers[VERDICT_HEADER] === undefined)
 }
 
 function passResponse(response: IncomingMessage, outgoing: ServerResponse): void {

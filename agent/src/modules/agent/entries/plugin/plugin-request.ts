@@ -13,15 +13,18 @@ import {
   type ReplyStatus,
   rejectionProblem,
 } from '../../../../framework/http/reply.ts'
-import { NotServing } from '../../../../framework/store-api/node-api.ts'
+import { NotServing, type WriteOutcome } from '../../../../framework/store-api/node-api.ts'
 import { CommandKeys } from '../../../../machine/contract/command-keys.ts'
+import { REPEATED_HEADER } from '../../../../shared/model/module-requests.ts'
 import type { ErrorLog } from '../../../../shared/os/error-log.ts'
 import {
   COMMAND_FAILED,
   type Idempotency,
   QueryFailed,
 } from '../../../../store/engines/state-machine.ts'
-import { HostedRequest, type Outcome } from '../../../shared/hosted-request.ts'
+import { HostedRequest } from '../../../shared/hosted-request.ts'
+import { type Outcome, UNFINISHED_OUTCOME } from '../../../shared/request-errors.ts'
+import type { Effect } from '../../../shared/request-state.ts'
 
 export interface PluginContext {
   readonly api: Api
@@ -29,6 +32,13 @@ export interface PluginContext {
   readonly logError: ErrorLog
   /** A new cluster needs a moment to reach the level from which a failing command stops no agent. */
   awaitFirstLevel(): Promise<unknown>
+}
+
+/** What a failed command has changed until then stays. */
+function effectOf(outcome: WriteOutcome): Effect {
+  if (outcome.kind !== 'applied') return outcome.kind === 'unknown' ? 'written' : 'none'
+  const { result } = outcome
+  return result.kind === 'done' || result.code === COMMAND_FAILED ? 'written' : 'none'
 }
 
 export class PluginRequest extends HostedRequest {
@@ -47,6 +57,8 @@ export class PluginRequest extends HostedRequest {
     this.#context = context
     this.#exchange = exchange
     this.shown = context.api.node.status().appliedIndex
+    const isRepeated = exchange.incoming.headers[REPEATED_HEADER] !== undefined
+    if (isRepeated && key === null) this.state.close(UNFINISHED_OUTCOME)
   }
 
   protected get node(): ReplyStatus {
@@ -63,15 +75,16 @@ export class PluginRequest extends HostedRequest {
     const { node, tracer } = this.#context.api
     const { featureLevel, module } = node.status()
     if (module !== undefined && featureLevel === 0) await this.#context.awaitFirstLevel()
+    const closed = this.state.begin()
+    if (closed !== null) return closed
     const proposal = node.propose(command, idempotency, patienceOf(this.#exchange))
     tracer?.proposed(this.#exchange.incoming, proposal)
     const outcome = await proposal
     if (outcome.kind === 'not-leader') this.#leader = outcome.leader
-    if (outcome.kind === 'unknown') this.hasWritten = true
+    this.state.end(effectOf(outcome))
     if (outcome.kind !== 'applied') return { problem: outcomeProblem(outcome) as Problem }
     const { result, position } = outcome
     this.shown = position.index
-    this.hasWritten ||= result.kind === 'done' || result.code === COMMAND_FAILED
     if (result.kind === 'done') return this.#copyOf(result.value)
     return { problem: rejectionProblem(result.code), isRejection: true }
   }

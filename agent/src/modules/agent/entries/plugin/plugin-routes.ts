@@ -17,6 +17,7 @@ import { hasLevelSoon } from '../../../../framework/platform/feature-level.ts'
 import type { WebApp } from '../../../../machine/contract/api.ts'
 import { isEventStream } from '../../../../shared/lib/event-stream.ts'
 import { featureLevelOf } from '../../../../shared/lib/releases.ts'
+import { isAuthors503, VERDICT_HEADER } from '../../../../shared/model/module-requests.ts'
 import { createErrorLog } from '../../../../shared/os/error-log.ts'
 import { runAsUser } from '../../../../shared/os/user-code.ts'
 import { HOP_BY_HOP } from '../../../../store/http/hop-by-hop.ts'
@@ -29,6 +30,7 @@ import {
   ROUTES_ORIGIN,
   runRoute,
 } from '../../../shared/machine-host.ts'
+import { UNFINISHED_OUTCOME } from '../../../shared/request-errors.ts'
 import { type PluginContext, PluginRequest } from './plugin-request.ts'
 
 /** Returns the handler of all `/fsm/` routes. The limits for requests and bodies hold for plugins too. */
@@ -109,8 +111,9 @@ async function serve(
     const response = withRaftHeaders(pluginApp, hosted, given)
     if (outgoing.destroyed || isEventStream(response.headers.get('content-type'))) return response
     const bytes = Math.min(hosted.resultBytes, api.limits.repliesBytesMax)
-    const refusal = reserveReply(api, incoming, bytes, hosted.hasWritten)
+    const refusal = reserveReply(api, incoming, bytes, !hosted.isUntouched)
     if (refusal === null) return response
+    if (hosted.isUntouched) hosted.state.refuse(UNFINISHED_OUTCOME)
     runAsUser(() => void response.body?.cancel().catch(() => {}))
     return toResponse(refuseRequest(api, incoming, refusal))
   } catch (error) {
@@ -137,7 +140,7 @@ function abortWhenClientLeaves(request: Request, outgoing: ServerResponse): void
 
 function withRaftHeaders(
   { api, plugin }: PluginApp,
-  { shown }: PluginRequest,
+  { shown, verdict }: PluginRequest,
   response: Response,
 ): Response {
   const headers = new Headers(response.headers)
@@ -145,6 +148,8 @@ function withRaftHeaders(
   for (const [name, value] of headers) validateHeaderValue(name, value)
   const own = raftHeaders(api.node.status(), shown)
   for (const [name, value] of Object.entries(own)) headers.set(name, value)
+  headers.delete(VERDICT_HEADER)
+  if (isAuthors503({ status: response.status, verdict })) headers.set(VERDICT_HEADER, verdict)
   if (!headers.has('Cache-Control')) headers.set('Cache-Control', 'no-store')
   if (isEventStream(headers.get('content-type'))) headers.set('X-Accel-Buffering', 'no')
   const location = headers.get('location')

@@ -147,7 +147,9 @@ function ownKey(key: string, caller: PassedCaller, { authorization }: IncomingHt
  * If this hash differs from that of the first request, the visitor gets `KEY_REUSED` instead of another visitor's result.
  */
 function credentialsOf(search: string, headers: IncomingHttpHeaders): string {
-  const names = Object.keys(headers).filter(name => !VARYING_HEADER.test(name))
+  // The relay adds `Connection: close`.
+  const isOfWay = (name: string) => name === 'connection' && headers[name] === 'close'
+  const names = Object.keys(headers).filter(name => !VARYING_HEADER.test(name) && !isOfWay(name))
   // The gateways of one host have different ports.
   const textFor = (name: string) =>
     /host$|^origin$/.test(name) ? textOf(headers, name)?.replace(/:\d+$/, '') : headers[name]

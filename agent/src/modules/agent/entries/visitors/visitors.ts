@@ -9,22 +9,24 @@
  *
  * What must never happen:
  * - A visitor chooses their address or user, reaches a module that does not check `public`, or learns of a node (replies.ts).
- * - A request without an `Idempotency-Key` is sent again although it may have been applied.
+ * - A request without an `Idempotency-Key` is sent again although it may have been applied (../../leader/attempts.ts).
  */
-import { setTimeout as pause } from 'node:timers/promises'
+
 import type { Api } from '../../../../framework/http/exchange.ts'
 import { READ_ONLY } from '../../../../framework/http/leader-forwarding.ts'
 import { consistencyProblem } from '../../../../framework/http/read-write.ts'
-import { OUTCOME_PROBLEMS, type Problem } from '../../../../framework/http/reply.ts'
+import { OUTCOME_PROBLEMS } from '../../../../framework/http/reply.ts'
 import type { MemberStatus, NodeStatus } from '../../../../framework/store-api/node-api.ts'
 import { featureLevelOf } from '../../../../shared/lib/releases.ts'
 import type { ModuleState } from '../../../../shared/model/visitors.ts'
+import { SystemClock } from '../../../../shared/os/clock.ts'
 import { asLogIndex } from '../../../../store/raft/types.ts'
 import { continuesRoute, type NewRequest } from '../../../shared/protocol.ts'
 import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
 import { UNAVAILABLE } from '../../../shared/visitor-problems.ts'
 import { Shares } from '../../admission/shares.ts'
 import { Slots } from '../../admission/slots.ts'
+import { untilDecided } from '../../leader/attempts.ts'
 import { LeaderBatches } from '../../leader/batches.ts'
 import type { EndedRoute } from '../../leader/leader-protocol.ts'
 import { LeaderLink } from '../../leader/to-leader.ts'
@@ -35,7 +37,6 @@ import { BUSY } from './replies.ts'
 import { Unfinished } from './unfinished.ts'
 import type { Visit } from './visit.ts'
 
-const RETRY_MS = 50
 /** How long the response to a write waits for this node to apply it. */
 const APPLY_MS = 1_000
 
@@ -60,6 +61,7 @@ export class Visitors {
   readonly unfinished = new Unfinished()
   readonly #modules: Modules
   readonly #usage = new WeakMap<Module, Usage>()
+  readonly #clock = new SystemClock()
   readonly #link = new LeaderLink()
   readonly #batches = new LeaderBatches(this.#link)
 
@@ -126,28 +128,33 @@ export class Visitors {
     }
   }
 
-  /** Runs the request on the node that leads, which may be this one. Waits through an election. */
-  async askLeader(api: Api, module: Module, asking: Asking): Promise<Answer> {
+  /**
+   * Runs the request on the node that leads, which may be this one. Waits through an election.
+   * @param admit runs each attempt, or refuses it
+   */
+  async askLeader(
+    api: Api,
+    module: Module,
+    asking: Asking,
+    admit = (attempt: () => Promise<Answer>): Promise<Answer> => attempt(),
+  ): Promise<Answer> {
     if (api.refusesWrites)
       return { ...READ_ONLY, detail: 'this server accepts no changes', retryable: false }
     const { request, client } = asking
-    const end = performance.now() + VISITOR_LIMITS.leaderWaitMs
-    const isWanted = (): boolean => performance.now() < end && !client.patience.connection.destroyed
-    let isInDoubt = false
-    do {
-      const answer =
-        api.node.status().role === 'leader'
-          ? await askHere(module, asking)
-          : await this.#inTurn(module, asking, async () =>
-              isWanted() ? this.#forward(api, module, asking) : BUSY,
-            )
-      if (isProblem(answer, OUTCOME_PROBLEMS.unknown) && request.idempotencyKey !== null)
-        isInDoubt = true
-      else if (isInDoubt && (answer.status === 503 || answer.status === 507)) break
-      else if (!isProblem(answer, OUTCOME_PROBLEMS['not-leader'])) return answer
-      await pause(RETRY_MS)
-    } while (isWanted() && !api.closing.aborted)
-    return OUTCOME_PROBLEMS[isInDoubt ? 'unknown' : 'no-leader']
+    return untilDecided({
+      request,
+      clock: this.#clock,
+      isWanted: () => !client.patience.connection.destroyed,
+      isStopping: () => api.closing.aborted,
+      attempt: isWanted =>
+        admit(() =>
+          api.node.status().role === 'leader'
+            ? askHere(module, asking)
+            : this.#inTurn(module, asking, async () =>
+                isWanted() ? this.#forward(api, module, asking) : BUSY,
+              ),
+        ),
+    })
   }
 
   /** Tells the leader that a deployment need not wait for this route any more. */
@@ -157,8 +164,8 @@ export class Visitors {
     else this.#batches.routeEnded(api, to, route)
   }
 
-  forgetRoute({ name, id }: EndedRoute): void {
-    this.#modules.get(name)?.requests.openRoutes.delete(id)
+  forgetRoute(route: EndedRoute): void {
+    this.#modules.get(route.name)?.requests.remoteRoutes.noteEnd(route)
   }
 
   async #forward(
@@ -203,15 +210,6 @@ export class Visitors {
 
 function otherLeader({ id, leader, members }: NodeStatus): MemberStatus | undefined {
   return members.find(member => member.id === leader && member.id !== id)
-}
-
-/**
- * Compares the code too, because a route may respond with a 421 or 504 of its own. That is a final response, and must cause no
- * retry.
- */
-function isProblem(answer: Answer, { status, code }: Problem): boolean {
-  if (answer.status !== status) return false
-  return 'code' in answer ? answer.code === code : answer.body?.includes(`"${code}"`) === true
 }
 
 export function askHere(

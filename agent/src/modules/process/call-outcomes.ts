@@ -1,0 +1,71 @@
+/** Translates what the runner has made of a command or query into what its request gets. No I/O. */
+import { type Problem, rejectionProblem } from '../../framework/http/reply.ts'
+import { RESULT_DROPPED, Rejection } from '../../machine/contract/rejection.ts'
+import { failureIn } from '../../machine/contract/stored-failure.ts'
+import { DROPPED } from '../../store/engines/idempotency.ts'
+import type { Result } from '../../store/engines/state-machine.ts'
+import { bugProblem } from '../shared/fsm-problems.ts'
+import type { PassedRequest } from '../shared/protocol.ts'
+import {
+  DROPPED_OUTCOME,
+  type NoValue,
+  type Outcome,
+  outcomeOfFailure,
+  UNFINISHED,
+} from '../shared/request-errors.ts'
+import type { Effect } from '../shared/request-state.ts'
+import { forVisitor } from '../shared/visitor-problems.ts'
+import { keptResultOf, type Seen } from './freshness.ts'
+import type { NotRun, Proposed, Queried } from './runner.ts'
+import { type Thrown, TOO_LONG } from './time-limit.ts'
+
+/** The stored result of an earlier attempt counts like a new one. */
+export function effectOf(outcome: Proposed): Effect {
+  if (typeof outcome === 'string') return outcome === 'unknown' ? 'written' : 'none'
+  if ('thrown' in outcome) return 'none'
+  const { value: result } = outcome
+  if (result.kind === 'done' || isDropped(result)) return 'written'
+  return failureIn(result.code)?.status === UNFINISHED.status ? 'written' : 'none'
+}
+
+export function outcomeOfCommand(
+  request: PassedRequest,
+  outcome: Exclude<Proposed, string>,
+): Outcome {
+  if ('thrown' in outcome) return failureOf(request, 'the command', outcome)
+  const { value: result } = outcome
+  // A result that is kept for its `Idempotency-Key` must not change.
+  if (result.kind === 'done') return new Uint8Array(result.value ?? [])
+  if (isDropped(result)) return DROPPED_OUTCOME
+  const failure = failureIn(result.code)
+  if (failure !== null) return outcomeOfFailure(failure)
+  if (result instanceof Rejection)
+    return { problem: shownTo(request, result.problem), isRejection: true, cause: result }
+  return { problem: rejectionProblem(result.code), isRejection: true }
+}
+
+/** What freshness.ts keeps of a query's outcome. */
+export function seenIn(outcome: Exclude<Queried, NotRun>): Pick<Seen, 'result' | 'sequence'> {
+  const { sequence } = outcome
+  if ('value' in outcome) return { result: keptResultOf(outcome.value), sequence }
+  const code = outcome.thrown instanceof Rejection ? outcome.thrown.code : 'INTERNAL'
+  return { result: keptResultOf(code), sequence }
+}
+
+/** @param part what has thrown, such as `the query` */
+export function failureOf(request: PassedRequest, part: string, { thrown }: Thrown): NoValue {
+  if (thrown instanceof Rejection)
+    return { problem: thrown.problem, isRejection: true, cause: thrown }
+  const what = thrown === TOO_LONG ? 'has reached the time limit' : 'has failed'
+  const problem = bugProblem(`${part} of this state machine ${what}`)
+  return { problem: shownTo(request, problem), cause: thrown }
+}
+
+/** Hides the texts for operators from a visitor. The agent does that too, but cannot if a route streams or quotes the error. */
+export function shownTo({ caller }: PassedRequest, problem: Problem): Problem {
+  return caller?.site ? forVisitor(problem) : problem
+}
+
+function isDropped(result: Result): boolean {
+  return result === RESULT_DROPPED || (result.kind === 'rejected' && result.code === DROPPED.code)
+}
