@@ -8,6 +8,7 @@ import { SHORT_RESULT_BYTES } from '../../src/store/engines/idempotency.ts'
 import { bytes, constantIn, count, numberIn, time } from './source-figures.ts'
 
 const FOLDER = 'machine/database'
+const FRESHNESS = 'modules/process/freshness.ts'
 const SENT = 'modules/process/sent-commands'
 
 export const HANDLERS: Readonly<Record<string, string>> = {
@@ -21,8 +22,12 @@ export const HANDLERS: Readonly<Record<string, string>> = {
   'failed commands in a row that a repeated route can skip': count(
     constantIn('machine/contract', 'FREE_POSITIONS_MAX'),
   ),
-  'queries of a route before its first command': count(numberIn(SENT, 'QUERIES = { MAX: ')),
-  'arguments of those queries': bytes(numberIn(SENT, ', BYTES_MAX: ')),
+  'queries of a route that the leader must check': count(numberIn(FRESHNESS, 'QUERIES = { MAX: ')),
+  'arguments of those queries': bytes(numberIn(FRESHNESS, ', BYTES_MAX: ')),
+  'wait of a query for the leader, once its route has called a command': time(
+    constantIn('modules/agent/module.ts', 'BARRIER_MS'),
+  ),
+  '`caller.auth` that goes along with a command': bytes(constantIn(SENT, 'AUTH_BYTES_MAX')),
   'a command on its way, where `"` and `\\` count as 4 bytes, and control characters as up to 7':
     bytes(VISITOR_LIMITS.commandsBytes),
   'results of the commands that a route calls together': bytes(
@@ -31,7 +36,9 @@ export const HANDLERS: Readonly<Record<string, string>> = {
   'calls that throw `REQUEST_MOVED` in the first run of a route': count(
     constantIn('modules/shared', 'MOVED_ERRORS_MAX'),
   ),
-  'routes whose `auth` and keys the leader remembers': count(constantIn(SENT, 'REMEMBERED_MAX')),
+  'running routes for which the leader keeps keys or an `auth`': count(
+    constantIn(SENT, 'REMEMBERED_MAX'),
+  ),
   'wait of a deployment for routes that have written': time(
     constantIn('modules/agent/deployments', 'DRAIN_MS'),
   ),

@@ -17,6 +17,7 @@ function callWith(request, { refusal = null, proposed = null } = {}) {
     runner: { propose: async () => proposed, query: async () => ({ value: RESULT }) },
     watched: { add: (_, watched) => watchers.push(watched) },
     openRoutes: new Set(),
+    steps: { turn: async () => {} },
     send: response => sent.push(response),
   }
   const usual = { search: '', headers: [], body: '', idempotencyKey: null, caller: VISITOR }
@@ -89,13 +90,12 @@ t.test('a command that waits too long is dropped only until its route has respon
     [true, 'stored'],
   ]) {
     const { call, context } = callWith({ waitMs: 0, mayWatch: false })
-    context.steps = { turn: async () => {} }
     context.runner.propose = async ({ waitsUntil }) => {
       if (!Number.isFinite(waitsUntil)) return { value: { kind: 'done', value: RESULT }, index: 1 }
       if (hasResponded) call.respond(202, {}, '')
       return 'dropped'
     }
-    call.isInRoute = true
+    call.beginRoute()
     const outcome = call.propose(RESULT).then(() => 'stored')
     t.equal(await outcome.catch(() => 'refused'), expected)
   }
@@ -103,7 +103,7 @@ t.test('a command that waits too long is dropped only until its route has respon
 
 t.test('a route that tries again after any error stops once its request has moved', async t => {
   const { call } = callWith({})
-  call.moveToLeader()
+  call.restart()
   let attempts = 0
   async function route() {
     while (++attempts < 10_000) await call.propose(RESULT).catch(() => {})

@@ -5,8 +5,9 @@ import { OUTCOME_PROBLEMS, rejectionProblem } from '../../src/framework/http/rep
 import type { WebApp } from '../../src/machine/contract/api.ts'
 import { CommandKeys } from '../../src/machine/contract/command-keys.ts'
 import { bugProblem, fullProblem } from '../../src/modules/shared/fsm-problems.ts'
-import { HostedRequest, type Outcome } from '../../src/modules/shared/hosted-request.ts'
+import { HostedRequest } from '../../src/modules/shared/hosted-request.ts'
 import { machineHost, runRoute } from '../../src/modules/shared/machine-host.ts'
+import type { Outcome } from '../../src/modules/shared/request-errors.ts'
 import { MemoryIdempotencyStore } from '../../src/store/engines/idempotency.ts'
 import type { Idempotency, Result } from '../../src/store/engines/state-machine.ts'
 
@@ -47,7 +48,7 @@ function cluster() {
       )
       if (result.kind === 'rejected')
         return { problem: rejectionProblem(result.code), isRejection: true }
-      this.hasWritten = true
+      this.state.noteWrite()
       return isLost ? { problem: OUTCOME_PROBLEMS.unknown } : new Uint8Array(0)
     }
   }
@@ -104,6 +105,45 @@ t.test('each command takes effect once, also when the request is repeated', asyn
       [`${first.status} ${second.status}`, stored.join(' '), promisesNoChange],
       [statuses, effects, effects === ''],
       `case ${at}`,
+    )
+  }
+})
+
+t.test('only a clean request responds with 421, or says that nothing was changed', async t => {
+  const own = (status: number) => new Response('own', { status })
+  const ours = (run, word) => run(word).catch(error => error.getResponse())
+  const cases: [string, Route, number, string][] = [
+    ["the author's 421", async () => own(421), 421, ''],
+    ['the same after a command', run => run('a').then(() => own(421)), 500, 'a'],
+    ['the same while one is under way', async run => void run('a') ?? own(421), 500, 'a'],
+    [
+      'a command after it',
+      async run => void nextTurn().then(() => ours(run, 'a')) ?? own(421),
+      421,
+      '',
+    ],
+    ["the author's 503 after a command", run => run('a').then(() => own(503)), 503, 'a'],
+    [
+      'a command after our 421 was made',
+      run => ours(run, 'moved').then(made => run('a').then(() => made)),
+      504,
+      'a',
+    ],
+    [
+      'the same for 507',
+      run => ours(run, 'full').then(made => run('a').then(() => made)),
+      504,
+      'a',
+    ],
+  ]
+  for (const [name, route, status, effects] of cases) {
+    const { stored, send } = cluster()
+    const response = await send(appOf(route))
+    await nextTurn().then(() => nextTurn())
+    t.strictSame(
+      [response.status, stored.join(' '), response.headers.get('x-raft-claim')],
+      [status, effects, null],
+      name,
     )
   }
 })

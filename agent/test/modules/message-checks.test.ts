@@ -56,6 +56,8 @@ const RESPONSE = {
   headers: {},
   body: 'é',
   index: 5,
+  verdict: 'answered',
+  hasWritten: false,
   isWatched: false,
 }
 const respond = fields => call('respond', [{ ...RESPONSE, ...fields }])

@@ -8,7 +8,16 @@ import { CULPRIT_REST_MS } from '../../src/modules/shared/handler-note.ts'
 import { WAITING_LIMITS } from '../../src/store/node/write-queue.ts'
 import { ManualClock } from '../store/node/manual-clock.ts'
 
-const OK = { kind: 'response', status: 200, headers: {}, body: 'done', index: 7, isWatched: false }
+const OK = {
+  kind: 'response',
+  status: 200,
+  headers: {},
+  body: 'done',
+  index: 7,
+  verdict: 'answered',
+  hasWritten: false,
+  isWatched: false,
+}
 const EVENTS = ['Accept', 'text/event-stream']
 
 class Process {
@@ -86,7 +95,7 @@ t.test('requests wait for a process, reach it in order, and get one answer', asy
   )
   scene.respond(read, OK, new Process())
   t.strictSame(read.answers, [], 'another process cannot answer')
-  scene.requests.noteProposals([write.id], 1)
+  scene.requests.begin([write.id])('written')
   for (const each of [write, read, write]) scene.respond(each)
   t.strictSame([write, read].map(statusesOf), [[200], [200]])
   t.hasStrict(write.answers[0], { body: 'done', hasWritten: true })
@@ -150,16 +159,20 @@ t.test('when a process ends, no request that may have written runs again', async
     ['in its handler', own, [], 500],
     ['in its handler, killed from outside', { ...own, isFromOutside: true }, [], null],
     ['after a deployment', null, [], 500],
-    ['after a batch that was refused', {}, [1, -1], null],
-    ['after a batch', {}, [1], 504],
-    ['after a batch, and one that was refused', {}, [1, 1, -1], 504],
-    ['in its handler, after a batch', own, [1], 504],
-    ['after a deployment and a batch', null, [1], 504],
+    ['after a batch that was refused', {}, ['none'], null],
+    ['during a batch', {}, [null], 504],
+    ['after a batch', {}, ['written'], 504],
+    ['after a batch, and one that was refused', {}, ['written', 'none'], 504],
+    ['in its handler, after a batch', own, ['written'], 504],
+    ['after a deployment and a batch', null, ['written'], 504],
   ]) {
     const scene = new Scene()
     const asked = scene.add('write')
     await scene.after()
-    for (const change of proposals) scene.requests.noteProposals([asked.id], change)
+    for (const effect of proposals) {
+      const end = scene.requests.begin([asked.id])
+      if (effect !== null) end(effect)
+    }
     await scene.restart(ending)
     const expected = status === null ? [[], ['/a']] : [[status], []]
     t.strictSame([statusesOf(asked), scene.destination.paths], expected, what)
@@ -274,16 +287,50 @@ t.test('a route that has written or returned does not wait for room in the proce
 t.test("another node's route is open for a minute after its last command", async t => {
   const scene = new Scene()
   const { requests } = scene
-  const write = fields => requests.noteProposals([scene.add('write', fields).id], 1)
+  const write = fields => requests.begin([scene.add('write', fields).id])
   scene.add('write', routeAt('unwritten', 'waiting'))
   for (const fields of [{}, routeAt('returned', 'late'), routeAt('unwritten')]) write(fields)
-  t.equal(requests.openRoutes.count(), 1)
+  t.equal(requests.remoteRoutes.open.count(), 1)
   scene.clock.advance(30_000)
   write(routeAt('written'))
   scene.clock.advance(59_999)
-  t.equal(requests.openRoutes.count(), 1)
+  t.equal(requests.remoteRoutes.open.count(), 1)
   scene.clock.advance(1)
-  t.equal(requests.openRoutes.count(), 0)
+  t.equal(requests.remoteRoutes.open.count(), 0)
+})
+
+t.test('no deployment waits for the routes of an agent or a process that has gone', async t => {
+  const scene = new Scene()
+  const { requests } = scene
+  const { remoteRoutes } = requests
+  const links = (...peers) => peers.map(peer => ({ peer, connected: true }))
+  for (const id of ['a p 1', 'a p 2', 'a q 1', 'ab p 1', 'b p 1', 'b p 12'])
+    requests.begin([scene.add('write', routeAt('unwritten', id)).id])
+  remoteRoutes.update({ role: 'leader', links: links('a', 'ab', 'b') })
+  const counts = [
+    () => remoteRoutes.noteEnd({ id: 'b p 1' }),
+    () => remoteRoutes.noteEnd({ id: 'a p ', isOver: true }),
+    () => remoteRoutes.update({ role: 'leader', links: links('ab', 'b') }),
+    () => remoteRoutes.update({ role: 'follower', links: links('ab', 'b') }),
+  ].map(step => step() ?? remoteRoutes.open.count())
+  t.strictSame(counts, [5, 3, 2, 0])
+})
+
+t.test('a refused stream says that nothing was changed only if its process agrees', async t => {
+  for (const [isClean, hasWritten, status] of [
+    [true, false, 503],
+    [false, false, 504],
+    [true, true, 504],
+  ]) {
+    const scene = new Scene()
+    scene.destination.call = async () => isClean
+    scene.requests.streams.open = () => notServingProblem('no room')
+    const asked = scene.add('read')
+    await scene.after()
+    scene.respond(asked, { ...OK, body: null, hasWritten })
+    await scene.after()
+    t.strictSame(statusesOf(asked), [status])
+  }
 })
 
 t.test('a response has the log index of the commands that its route has sent', async t => {

@@ -12,6 +12,7 @@ import {
 } from '../../src/modules/agent/entries/visitors/replies.ts'
 import { readVisit } from '../../src/modules/agent/entries/visitors/visit.ts'
 import { Visitors } from '../../src/modules/agent/entries/visitors/visitors.ts'
+import { guessVerdict } from '../../src/modules/agent/leader/legacy/guessed-verdict.ts'
 import { VISITOR_LIMITS } from '../../src/modules/shared/visitor-limits.ts'
 
 const from = (address, purpose = 'target') => ({
@@ -119,21 +120,45 @@ function leaderWith(answer) {
 t.test('a write that may have been applied is repeated only with a key', async t => {
   const { unknown, overloaded, 'not-leader': moved } = OUTCOME_PROBLEMS
   const key = { 'idempotency-key': '1' }
-  const done = { status: 200 }
+  const done = { status: 200, verdict: 'answered' }
   for (const [headers, answers, status] of [
     [{}, [moved, done], 200],
     [{}, [unknown, done], 504],
     [key, [unknown, moved, done], 200],
-    [key, [{ status: 504, body: problemReply(unknown, null).body }, done], 200],
+    [key, [{ status: 504, verdict: 'unfinished' }, done], 200],
+    [
+      key,
+      [{ status: 504, verdict: 'answered', body: problemReply(unknown, null).body }, done],
+      504,
+    ],
     [key, [unknown, overloaded], 504],
-    [key, [unknown, { status: 507 }], 504],
-    [{}, [{ status: 421, body: problemReply(moved, null).body }, done], 200],
-    [{}, [{ status: 421, body: 'of a route' }, done], 421],
+    [key, [unknown, { status: 507, verdict: 'refused' }], 504],
+    [key, [unknown, { status: 401, verdict: 'refused' }], 504],
+    [key, [unknown, { status: 421, verdict: 'answered' }], 504],
+    [key, [unknown, { status: 503, verdict: 'answered' }], 503],
+    [{}, [{ status: 421, verdict: 'refused' }, done], 200],
+    [{}, [{ status: 421, verdict: 'answered', body: problemReply(moved, null).body }, done], 421],
   ]) {
     const write = leaderWith(resolve => resolve(answers.shift()))
     t.equal((await write(headers)).status, status)
   }
 })
+
+t.test(
+  'the verdict of an earlier release is guessed, and never repeats what has written',
+  async t => {
+    const { unknown, overloaded, 'not-leader': moved } = OUTCOME_PROBLEMS
+    for (const [response, verdict] of [
+      [problemReply(moved, null), 'refused'],
+      [{ ...problemReply(moved, null), hasWritten: true }, 'answered'],
+      [{ status: 421, body: 'of a route' }, 'answered'],
+      [problemReply(overloaded, null), 'refused'],
+      [{ ...problemReply(unknown, null), hasWritten: true }, 'unfinished'],
+      [{ status: 504, body: null }, 'answered'],
+    ])
+      t.equal(guessVerdict(response), verdict, JSON.stringify(response))
+  },
+)
 
 t.test("visitors get only their share of a module's requests", async t => {
   const held = []

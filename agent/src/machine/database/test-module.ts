@@ -24,6 +24,8 @@ import { Scheduler } from './scheduler.ts'
 /** Timers that start each other without a delay would keep `advance` from ever returning. */
 const ROUNDS_AT_ONE_TIME_MAX = 10_000
 
+type Command = Parameters<DatabaseMachine['command']>[0]
+
 export interface TestInput extends StreamOptions {
   readonly json?: unknown
   readonly query?: Query
@@ -149,19 +151,22 @@ export class TestModule {
   }
 
   /** Runs a command, and tells the request's keys its outcome. @throws the handler's own error */
-  #command(command: Parameters<DatabaseMachine['command']>[0], keys: CommandKeys | null): Result {
+  async #command(command: Command, keys: CommandKeys | null): Promise<Result> {
     const { idempotency } = command
-    try {
+    const run = async (): Promise<Result> => {
       const result = this.#machine.command(command, { index: ++this.#index, timeMs: this.#timeMs })
       this.watchers.wake()
-      if (idempotency === null) return result
-      if (result.kind === 'done') keys?.noteResult(idempotency, result.value ?? new Uint8Array(0))
-      else if (result instanceof Rejection) keys?.noteFailure(idempotency, result, true)
       return result
-    } catch (error) {
-      if (idempotency !== null) keys?.noteFailure(idempotency, { status: 500, code: 'INTERNAL' })
-      throw error
     }
+    if (keys === null || idempotency === null) return run()
+    // The keys learn of a failure only after the commands that were called together with this one have begun.
+    const result = await run().catch(error => {
+      keys.noteFailure(idempotency, { status: 500, code: 'INTERNAL' })
+      throw error
+    })
+    if (result.kind === 'done') keys.noteResult(idempotency, result.value ?? new Uint8Array(0))
+    else if (result instanceof Rejection) keys.noteFailure(idempotency, result, true)
+    return result
   }
 
   #channel(caller: Caller, keys: CommandKeys | null): RouteCall {
@@ -173,7 +178,7 @@ export class TestModule {
         if (closedWith !== null) throw closedWith
         if (this.#machine.servesOnlyQueries) this.#reconnect()
         const idempotency = keys?.next(requested, bytes) ?? null
-        const result = this.#command({ bytes, idempotency, caller: () => caller }, keys)
+        const result = await this.#command({ bytes, idempotency, caller: () => caller }, keys)
         if (result.kind === 'done') return result.value ?? new Uint8Array(0)
         const failure = failureIn(result.code)
         if (failure !== null)

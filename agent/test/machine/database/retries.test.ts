@@ -63,6 +63,14 @@ t.test('each command gets the next stored result with its hash', async t => {
     ['a invalid b', 'a invalid b', '1 - 2', 'a b'],
     ['a invalid b', 'b', '2', 'a b'],
     ['a+once+b', 'a+once+b', '1 3 2', 'a b once'],
+    ['a once', 'a once', '1 2', 'a once'],
+    ['a once b', 'a once b', '1 - 2', 'a b'],
+    ['a once no', 'a once no', '1 - -', 'a'],
+    ['a once bug', 'a once bug', '1 2 -', 'a once'],
+    ['once+a b', 'once+a b', '- 1 2', 'a b'],
+    ['once once b', 'once once b', '- 1 2', 'once b'],
+    ['once a once', 'once a once', '- 1 2', 'a once'],
+    ['a once b', 'once', '-', 'a b'],
     [`a ${'bug '.repeat(16)}b`, 'b', '2', 'a b'],
   ]
   for (const [first, repeated, response, rows] of cases) {
@@ -107,7 +115,8 @@ t.test('a batch runs nothing after a refused command', async t => {
   const keys = new CommandKeys('key')
   keys.allowSkipping()
   const batch = [keys.next(Uint8Array.of(1)), keys.next(Uint8Array.of(2))]
-  for (const command of batch) command.locate(key => (key === 'key' ? Buffer.alloc(32) : null))
+  for (const command of batch)
+    command.locate(key => (key === 'key' ? { requestHash: Buffer.alloc(32), hasRun: true } : null))
   t.strictSame(
     batch.map(({ key }) => key),
     ['key', 'key'],

@@ -30,7 +30,7 @@ const EXPLAINED: Readonly<Record<string, string>> = {
 /** For the checks `ssrf` and `http_splitting`, by variable. gixy takes any variable of njs for the visitor's text. */
 const HARMLESS: readonly (readonly [variables: RegExp, why: string])[] = [
   [
-    /^(?:raft_upstream|raft_to|raft_pool_pass|raft_min_index|raft_scheme|rn_retry_to)$/,
+    /^(?:raft_upstream|raft_to|raft_pool_pass|raft_min_index|raft_repeated|raft_scheme|rn_retry_to)$/,
     'Our own lines and scripts choose the value.',
   ],
   [/^http_x_raft_socket$/, 'Only the agent can reach the socket of this server.'],
