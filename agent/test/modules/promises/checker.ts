@@ -207,7 +207,16 @@ function failsOnLeaderToo(group: Group, call: Call): boolean {
   // A request that moves is under way until it has begun again.
   const endedAt = error?.code === 'REQUEST_MOVED' ? NEVER : call.endedAt
   if (error && faultsBetween(group, call.beganAt, endedAt).some(isOutage)) return true
-  return error !== undefined && (isClosed(call) || meetsOtherRun(group, call))
+  if (error === undefined) return false
+  return isClosed(call) || hasLostItsWay(group, call) || meetsOtherRun(group, call)
+}
+
+/** The request would have to begin again elsewhere, but an outage has cut it off from its client, who knows no outcome. */
+function hasLostItsWay(group: Group, { run, error, endedAt }: Call): boolean {
+  const { response } = run.attempt
+  const isCutOff = response === null || [502, 504].includes(response.status)
+  const mustMove = error?.code === 'NOT_LEADER' || error?.code === 'REQUEST_MOVED'
+  return isCutOff && mustMove && faultsBetween(group, run.beganAt, endedAt).some(isOutage)
 }
 
 /** A response that invites a repetition closes the request to further commands. */

@@ -89,8 +89,9 @@ class PlanRun {
   #own({ status, code }: PlannedResponse): RouteResponse {
     this.#host.note({ kind: 'responded', status })
     if (code === undefined) return { status, contentType: 'text/plain', body: AUTHORS_MARK }
-    const detail = `${AUTHORS_MARK}; nothing was changed`
-    const problem = { type: 'about:blank', status, code, detail, retryable: true, leader: null }
+    const detail = 'nothing was changed'
+    // The mark is not in `detail`, which a visitor may get in other words.
+    const problem = { title: AUTHORS_MARK, status, code, detail, retryable: true, leader: null }
     return { status, contentType: 'application/problem+json', body: JSON.stringify(problem) }
   }
 
