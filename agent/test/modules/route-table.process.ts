@@ -119,10 +119,15 @@ t.test('a request moves only if a result that it has read is stale', async t => 
   }
 })
 
-t.test('the leader runs authenticate once for all commands of a route', async t => {
-  const { run, finish } = await hold(atFollower, 'GET /r/checkout', { 'X-User': 'traced' })
-  t.strictSame(await finish(), paidBy(1))
-  t.strictSame(run.steps, ['authenticate', 'authenticate', 'gate'], 'and so does the follower')
+t.test('the leader runs authenticate only if its result is not plain data, and once', async t => {
+  for (const [user, steps] of [
+    ['traced', ['authenticate', 'gate']],
+    ['traced-instance', ['authenticate', 'authenticate', 'gate']],
+  ]) {
+    const { run, finish } = await hold(atFollower, 'GET /r/checkout', { 'X-User': user })
+    t.strictSame(await finish(), paidBy(1))
+    t.strictSame(run.steps, steps, user)
+  }
 })
 
 t.test('with an Idempotency-Key, both commands count once wherever it is repeated', async t => {

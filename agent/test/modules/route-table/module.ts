@@ -42,7 +42,8 @@ export function moduleOf(version: number) {
     async authenticate({ headers }) {
       if (headers['x-user'] === 'forged') throw new Error('bad signature')
       if (headers['x-user'] === 'guest') return { name: crypto.randomUUID() }
-      if (headers['x-user'] === 'traced') await tell(headers['x-run'], 'authenticate')
+      if (headers['x-user']?.startsWith('traced')) await tell(headers['x-run'], 'authenticate')
+      if (headers['x-user'] === 'traced-instance') return new URLSearchParams('name=ann')
       return headers['x-user'] ? { name: headers['x-user'], since: new Date(0) } : null
     },
     commands: {
