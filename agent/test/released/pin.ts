@@ -11,6 +11,7 @@ import {
 import { join } from 'node:path'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 import type { Owner } from '../cluster/harness.ts'
+import { withoutMemory } from '../nginx-program.ts'
 import type { Facts } from './facts.ts'
 import { readInterface } from './interface.ts'
 import { loadProgram } from './program.ts'
@@ -25,6 +26,13 @@ const { version } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
 const folder = join(import.meta.dirname, version)
 if (existsSync(folder)) {
   process.stderr.write(`${version} is pinned already, and its files never change: ${folder}\n`)
+  process.exit(1)
+}
+const whyNot = withoutMemory()
+if (whyNot) {
+  process.stderr.write(
+    `pinning needs an nginx with njs 0.8 or later, which NGINX_PROGRAM can name: ${whyNot}\n`,
+  )
   process.exit(1)
 }
 
