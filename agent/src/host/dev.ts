@@ -9,13 +9,14 @@ import {
   rmSync,
   writeFileSync,
 } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { failure } from '../cli/command-error.ts'
 import type { ProcessIo } from '../cli/context.ts'
 import { fetchAnswer, parseEndpoint } from '../cli/endpoint.ts'
+import { DEV_PREFIX, DEV_VARIABLE } from '../shared/os/dev-agent.ts'
 import { entryFile } from '../shared/os/package-files.ts'
+import { privateTmp } from '../shared/os/temporary-directory.ts'
 
 export interface DevOptions {
   readonly nodes: number
@@ -23,13 +24,15 @@ export interface DevOptions {
   readonly basePort: number
   /** null: in memory */
   readonly data: string | null
-  /** For a single agent: the socket on which it serves nginx. */
-  readonly socket?: string
+  /** A single agent also listens on a socket, as it would for nginx. */
+  readonly hasSocket?: boolean
 }
 
 export interface DevCluster {
   readonly nodes: readonly DevNode[]
   readonly directory: string
+  /** The path of that socket. */
+  readonly socket: string
   /** Aborted by Ctrl-C, and when an agent has exited. */
   readonly ending: AbortSignal
 }
@@ -49,6 +52,9 @@ const READY_MS = 20_000
 const POLL_MS = 100
 /** Longer than an agent needs for a clean stop. */
 const STOP_MS = 4_000
+/** On macOS, the path of a socket has at most 103 bytes. The agent adds a suffix of 6 to this one. */
+const SOCKET_BYTES_MAX = 97
+const SOCKET_NAME = 'a'
 
 /** `raft-nginx dev`: runs a cluster of agents on this host until Ctrl-C, without nginx. */
 export function dev(io: ProcessIo, options: DevOptions): Promise<void> {
@@ -68,29 +74,38 @@ export async function withAgents(
   use: (cluster: DevCluster) => Promise<void>,
 ): Promise<void> {
   const interrupted = io.interrupt()
-  const directory =
-    options.data === null ? mkdtempSync(join(tmpdir(), 'raft-nginx-dev-')) : resolve(options.data)
-  const nodes = writeConfigs(directory, options)
+  const temporary = makeTemporaryDirectory()
+  const directory = options.data === null ? temporary : resolve(options.data)
+  const socket = join(temporary, SOCKET_NAME)
   const agents: ChildProcess[] = []
   try {
-    for (const node of nodes) agents.push(startAgent(node))
+    const nodes = writeConfigs(directory, socket, options)
+    for (const node of nodes) agents.push(startAgent(node, temporary))
     await waitUntilReady(nodes, agents, interrupted)
     const end = new AbortController()
     interrupted.addEventListener('abort', () => end.abort())
     for (const agent of agents) agent.once('exit', () => end.abort())
     if (!interrupted.aborted && !agents.some(hasExited))
-      await use({ nodes, directory, ending: end.signal })
+      await use({ nodes, directory, socket, ending: end.signal })
     if (!interrupted.aborted) requireAllRunning(nodes, agents)
   } finally {
     await Promise.all(agents.map(stopAgent))
-    if (options.data === null) rmSync(directory, { recursive: true, force: true })
+    rmSync(temporary, { recursive: true, force: true })
   }
   io.stdout.write('stopped\n')
 }
 
+/** Its path is short enough for the agent's sockets, which that of `--data` or `TMPDIR` may not be. */
+function makeTemporaryDirectory(): string {
+  const usual = join(privateTmp(), DEV_PREFIX)
+  const fits = Buffer.byteLength(`${usual}XXXXXX/${SOCKET_NAME}`) <= SOCKET_BYTES_MAX
+  return mkdtempSync(fits ? usual : join('/tmp', DEV_PREFIX))
+}
+
 function writeConfigs(
   directory: string,
-  { nodes: count, basePort, data, socket }: DevOptions,
+  socket: string,
+  { nodes: count, basePort, data, hasSocket }: DevOptions,
 ): readonly DevNode[] {
   const nodes = Array.from({ length: count }, (_, at): DevNode => {
     const id = `node${at}`
@@ -111,18 +126,20 @@ function writeConfigs(
       raft_dir: 'data',
       in_memory: data === null,
       allow_machines: true,
-      ...(socket !== undefined && { server: { socket } }),
+      ...(hasSocket && { server: { socket } }),
     }
     writeFileSync(configFile, `${JSON.stringify(settings, null, 2)}\n`)
   }
   return nodes
 }
 
-function startAgent({ configFile, logFile }: DevNode): ChildProcess {
+function startAgent({ configFile, logFile }: DevNode, temporary: string): ChildProcess {
   const log = openSync(logFile, 'a')
   const args = [...process.execArgv, MAIN, '--config', configFile]
+  const env = { ...process.env, [DEV_VARIABLE]: temporary }
   // `detached` gives the agent its own process group. Otherwise the terminal would send Ctrl-C to the agents as well.
-  const agent = spawn(process.execPath, args, { stdio: ['ignore', log, log], detached: true })
+  // It ends when its stdin closes: see shared/os/dev-agent.ts.
+  const agent = spawn(process.execPath, args, { env, stdio: ['pipe', log, log], detached: true })
   closeSync(log)
   return agent
 }

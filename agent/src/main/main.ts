@@ -20,6 +20,7 @@
 import { setDefaultResultOrder } from 'node:dns'
 import { isEdge } from '../framework/config/tree.ts'
 import { SystemClock } from '../shared/os/clock.ts'
+import { endWithDev } from '../shared/os/dev-agent.ts'
 import { createFilesPrivately } from '../shared/os/files.ts'
 import { growHeapWhileBusy, saveMemory } from '../shared/os/heap-growth.ts'
 import { sqliteDriverProblem } from '../shared/os/sqlite-driver.ts'
@@ -31,6 +32,7 @@ void main()
 
 async function main(): Promise<void> {
   createFilesPrivately()
+  endWithDev()
   const config = configFromCommandLine()
   // The agent listens on the first address of a name, such as localhost. nginx connects to the IPv4 one.
   setDefaultResultOrder('ipv4first')

@@ -103,6 +103,8 @@ export async function tryDev(t: Test, project: Project): Promise<void> {
     },
   )
   await dev.prints(/adding 3/)
+  await ask('/clear', '{}')
+  await dev.prints(/POST \/clear 404 NOT_FOUND \d+ ms .*"public", which has neither "clear"/)
 
   save('lib/label.ts', labelFile('note.toUppercase()'))
   await dev.prints(/version 2 of notes runs/)
@@ -129,6 +131,8 @@ export async function tryDev(t: Test, project: Project): Promise<void> {
 
   save('.env', 'KEY=second-key\n')
   await until('it has the new secret', async () => (await json('/me')).hasKey === true)
+  save('.env', '# none\n')
+  await until('it has no secret', async () => (await json('/me')).hasKey === false)
   save('migrations/2.sql', 'ALTER TABLE notes ADD done INTEGER')
   await dev.prints(/runs, after 1 new migration/)
 

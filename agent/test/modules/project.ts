@@ -12,11 +12,12 @@ import { temporaryDirectory } from '../cluster/harness.ts'
 const PRINT_MS = 60_000
 
 export interface Terminal {
+  readonly pid: number
   /** Waits for a match after the previous one. */
   prints(pattern: RegExp): Promise<void>
   type(line: string): void
-  /** Presses Ctrl-C. @returns the exit status */
-  stop(): Promise<number | null>
+  /** By default, presses Ctrl-C. @returns the exit status */
+  stop(signal?: NodeJS.Signals): Promise<number | null>
 }
 
 /** Copies the files of the npm package, as if it was built without a C compiler. @returns the command `raft-nginx` */
@@ -60,12 +61,13 @@ export class Project {
     const closed = once(child, 'close')
     let unread = ''
     for (const stream of [child.stdout, child.stderr]) stream.on('data', part => (unread += part))
-    const stop = async () => {
-      child.kill('SIGINT')
+    const stop = async (signal: NodeJS.Signals = 'SIGINT') => {
+      child.kill(signal)
       return (await closed)[0]
     }
-    t.teardown(stop)
+    t.teardown(() => stop())
     return {
+      pid: child.pid ?? 0,
       async prints(pattern) {
         const what = `it prints ${pattern}`
         const isSettled = () => pattern.test(unread) || child.stdout.closed

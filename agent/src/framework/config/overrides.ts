@@ -20,6 +20,7 @@ const OTHER_VARIABLES: readonly string[] = [
   'CLUSTER_CA',
   'CONFIG',
   'CONTEXT',
+  'DEV_DIRECTORY',
   'ENDPOINT',
   'FAIL',
   'MAKE_PEER_SECRET',

@@ -1,6 +1,7 @@
 /** The users of this host who connect to the agent's port, and which of them root has named as operators. */
 import type { Socket } from 'node:net'
 import { parsedOrNull } from '../../shared/lib/parsed-or-null.ts'
+import { isDevAgent } from '../../shared/os/dev-agent.ts'
 import { namesIn, readOperatorsText } from '../../shared/os/operators-file.ts'
 import { TcpOwners } from '../../shared/os/tcp-owner.ts'
 import { findUser, type User } from '../../shared/os/users.ts'
@@ -46,7 +47,9 @@ export class HostUsers {
 
   /** Finds out who has opened a connection from this host. Never rejects. */
   async identify(socket: Socket): Promise<void> {
-    const uid = await this.#owners.ofOtherEnd(socket)
+    const owner = await this.#owners.ofOtherEnd(socket)
+    // On macOS, `dev` could deploy nothing otherwise. Other users gain no right: they could make the first admin's token anyway.
+    const uid = owner === 'untold' && isDevAgent() ? (process.geteuid?.() ?? owner) : owner
     if (uid === 'module') this.#bySocket.set(socket, MODULE_USER)
     else if (uid !== null)
       this.#bySocket.set(socket, uid === 'untold' ? uid : await this.#user(uid))

@@ -17,7 +17,11 @@ const NAME = /^(?:export[ \t]+)?([^\s=]+)[^\S\n]*=/
 const QUOTED = /^[^\S\n]*(?:"((?:\\.|[^"\\])*)"|'([^']*)'|`([^`]*)`)[^\S\n]*(?=[#\n]|$)/s
 const ESCAPES: Readonly<Record<string, string>> = { n: '\n', r: '\r' }
 
-export async function readEnvFile(file: string): Promise<Record<string, string>> {
+/** @param mayBeEmpty for a regular file, which cannot be the output of a command */
+export async function readEnvFile(
+  file: string,
+  mayBeEmpty = false,
+): Promise<Record<string, string>> {
   try {
     const bytes = await buffer(createReadStream(file, { end: ENV_FILE_BYTES_MAX }))
     if (bytes.length > ENV_FILE_BYTES_MAX)
@@ -26,7 +30,7 @@ export async function readEnvFile(file: string): Promise<Record<string, string>>
     const { data, error } = moduleEnv.safeParse(parse(text))
     if (error) throw new Error(error.issues[0]?.message)
     // It may be the output of a command that has failed.
-    if (Object.keys(data).length === 0)
+    if (Object.keys(data).length === 0 && !mayBeEmpty)
       throw new Error('it has no variables. To delete all secrets, use --no-env-file')
     return data
   } catch (error) {

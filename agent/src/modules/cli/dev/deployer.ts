@@ -6,6 +6,7 @@ import { countOf } from '../../../cli/changes.ts'
 import { CommandError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { isHistoryDifference } from '../../../machine/database/migration-comparison.ts'
+import { shellWord } from '../../../shared/lib/shell-word.ts'
 import type { Deployed, DeployRequest } from '../../../shared/model/machines.ts'
 import { packedBundle } from '../bundle.ts'
 import { sendDeployment } from '../deploy.ts'
@@ -17,6 +18,8 @@ import { FileStates } from './file-states.ts'
 export interface DeployerOptions {
   readonly file: string
   readonly envFile: string | undefined
+  /** The agent's port, as HOST:PORT. */
+  readonly endpoint: string
   print(line: string): void
   onDeployed(name: string): void
 }
@@ -30,6 +33,8 @@ type Build =
 const RETRY_MS = 1_000
 /** A word, so that no stray key deletes data. */
 const FRESH = 'fresh'
+/** The agent's advice is written for `machine deploy`, and may name an option that `dev` does not have. */
+const DEPLOY_OPTION = /--(?:replay|force|max-state|from|migrated-to|no-env-file)\b/
 
 export class Deployer {
   readonly #context: Context
@@ -84,7 +89,7 @@ export class Deployer {
     const { file, envFile } = this.#options
     const inputs: Inputs = { files: new Set(), folders: new Set() }
     try {
-      const env = envFile === undefined ? undefined : await readEnvFile(envFile)
+      const env = envFile === undefined ? undefined : await readEnvFile(envFile, true)
       const { packed, warnings } = await packedBundle(file, inputs)
       const bundle = packed.toString('base64')
       return {
@@ -116,7 +121,9 @@ export class Deployer {
       return !signal.aborted && this.#refused(error.message)
     }
     onDeployed(deployed.name)
-    for (const warning of [...build.warnings, ...deployed.warnings]) print(`warning: ${warning}`)
+    const warnings = [...build.warnings, ...deployed.warnings]
+    for (const warning of warnings) print(`warning: ${warning}`)
+    this.#explainOption(warnings.join('\n'))
     const { name, version, migrations } = deployed
     const data = isFresh ? ', with a fresh database' : ''
     const migrated = migrations ? `, after ${countOf(migrations, 'new migration')}` : ''
@@ -125,9 +132,18 @@ export class Deployer {
     return true
   }
 
+  #explainOption(message: string): void {
+    const [option] = DEPLOY_OPTION.exec(message) ?? []
+    if (option === undefined) return
+    const { file, endpoint, print } = this.#options
+    const command = `raft-nginx --endpoint ${endpoint} machine deploy ${shellWord(file)}`
+    print(`${option} is no option of dev. In another terminal, add it to: ${command}`)
+  }
+
   #refused(message: string): false {
     const { print } = this.#options
     for (const line of message.split('\n')) print(`not deployed: ${line}`)
+    this.#explainOption(message)
     if (!isHistoryDifference(message)) return false
     print(
       `To delete the data and run all migrations on a fresh database, type "${FRESH}" and Enter`,

@@ -8,7 +8,7 @@
  */
 import { statSync } from 'node:fs'
 import { createServer } from 'node:http'
-import { basename, join } from 'node:path'
+import { basename } from 'node:path'
 import { failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { parseEndpoint } from '../../../cli/endpoint.ts'
@@ -18,7 +18,6 @@ import { harmlessLine } from '../../../shared/lib/harmless.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import type { LogLine } from '../../../shared/model/machine-logs.ts'
 import { visitorSocketPath } from '../../../shared/os/sockets.ts'
-import { temporaryDirectory } from '../../../shared/os/temporary-directory.ts'
 import { sourceFile } from '../bundle.ts'
 import { readEnvFile } from '../env-file.ts'
 import { followLogs, formatLogLine } from '../logs.ts'
@@ -36,14 +35,12 @@ export const develop: DevelopModule = async (given, file, { basePort, data, envF
   const probe = createServer()
   await listenOnLoopback(probe, basePort + HTTP_OFFSET)
   probe.close()
-  // The path of `--data` may be too long for a socket.
-  const socket = join(temporaryDirectory(), 'agent')
   const print = (line: string): void => void given.stdout.write(`${harmlessLine(line)}\n`)
   let name: string | null = null
-  const socketPath = visitorSocketPath(socket)
-  const closeSite = await openSite({ port: basePort, socketPath, moduleName: () => name, print })
+  const site = await openSite({ port: basePort, moduleName: () => name, print })
 
-  async function serve({ nodes, directory, ending }: DevCluster): Promise<void> {
+  async function serve({ nodes, directory, socket, ending }: DevCluster): Promise<void> {
+    const endpoint = nodes[0]?.http ?? ''
     const endpoints = nodes.map(({ http }) => parseEndpoint(http))
     const context: Context = { ...given, client: given.client.with({ endpoints, mayWrite: true }) }
     function onDeployed(next: string): void {
@@ -57,10 +54,11 @@ export const develop: DevelopModule = async (given, file, { basePort, data, envF
       .filter(each => each.file === basename(file))
       .sort((a, b) => b.deployedAt - a.deployedAt)
     if (earlier[0] !== undefined) onDeployed(earlier[0].name)
+    site.passTo(visitorSocketPath(socket))
     given.stdout.write(`Serving ${file}. Each save deploys it again, and Ctrl-C stops.
 
   site   http://localhost:${basePort}  for visitors, who reach only what is public
-  agent  ${nodes[0]?.http}         for "raft-nginx --endpoint", and all of /fsm/NAME/
+  agent  ${endpoint}         for "raft-nginx --endpoint", and all of /fsm/NAME/
   data   ${data === null ? 'lost when you stop; --data DIRECTORY keeps them' : directory}
 
 `)
@@ -68,15 +66,15 @@ export const develop: DevelopModule = async (given, file, { basePort, data, envF
       given.stdout.write(`${formatLogLine(line, `v${line.version}`)}\n`)
     await Promise.all([
       followLogs(context, { pollMs: LOGS_POLL_MS }, printLog, ending),
-      new Deployer(context, { file, envFile, print, onDeployed }).run(ending),
+      new Deployer(context, { file, envFile, endpoint, print, onDeployed }).run(ending),
     ])
   }
 
-  await withAgents(given, { nodes: 1, basePort, data, socket }, serve).finally(closeSite)
+  await withAgents(given, { nodes: 1, basePort, data, hasSocket: true }, serve).finally(site.close)
 }
 
 async function requireEnvFile(path: string): Promise<void> {
   if (parsedOrNull(() => statSync(path).isFile()) === false)
     throw failure(`--env-file ${path}: dev reads it at each save, so it must be a regular file`)
-  await readEnvFile(path)
+  await readEnvFile(path, true)
 }

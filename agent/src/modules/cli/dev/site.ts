@@ -7,6 +7,7 @@ import {
   createServer,
   type IncomingHttpHeaders,
   type IncomingMessage,
+  type RequestOptions,
   request,
   type Server,
   type ServerResponse,
@@ -24,42 +25,84 @@ import { WORKER_HEADER } from '../../../shared/nginx/old-workers.ts'
 import { listen } from '../../../shared/os/sockets.ts'
 import { HOP_BY_HOP } from '../../../store/http/hop-by-hop.ts'
 import { VISITOR_LIMITS } from '../../shared/visitor-limits.ts'
+import {
+  HEAD_BYTES_MAX,
+  hangUp,
+  refusalOfNginx,
+  refuseTunnel,
+  sendErrorPage,
+} from './nginx-responses.ts'
+import { type Outcome, outcomeOf } from './outcome.ts'
 
 export interface SiteOptions {
   readonly port: number
-  /** The agent's socket for visitors. */
-  readonly socketPath: string
   /** Null while no version runs. */
   moduleName(): string | null
-  /** Gets one line for each request, when its response begins. */
+  /** Gets one line for each request. */
   print(line: string): void
+}
+
+export interface Site {
+  /** Requests wait for this call. @param socketPath the agent's socket for visitors */
+  passTo(socketPath: string): void
+  close(): void
 }
 
 /** The owner of any other name could point it at this host, and so give their page the module's origin (DNS rebinding). */
 const LOOPBACK_HOST = /^(?:(?:[a-z0-9-]+\.)*localhost|127\.0\.0\.1|\[::1\])(?::\d{1,5})?$/
 /** The agent believes the headers of a site, so no visitor may send one. */
 const NOT_PASSED = [...HOP_BY_HOP, 'expect', USER_HEADER, CORS_HEADER, LIMITS_HEADER, WORKER_HEADER]
+/** No module can have this name, so the agent responds as it does for one that is not deployed. */
+const NO_MODULE = '_'
+/** As long as the relay of a site waits for an agent. */
+const AGENT_WAIT_MS = 10_000
+/** A site's default `timeout`. */
+const SILENCE_MS = 3_600_000
 
-/** @returns what closes it. @throws CommandError if the port is in use */
-export async function openSite(options: SiteOptions): Promise<() => void> {
+/** @throws CommandError if the port is in use */
+export async function openSite(options: SiteOptions): Promise<Site> {
   const connections = new Agent({ keepAlive: true })
-  const server = createServer({ maxHeaderSize: VISITOR_LIMITS.headBytes }, (incoming, outgoing) => {
-    const startedAt = performance.now()
-    const print = (outcome: string | number): void => {
-      const ms = Math.round(performance.now() - startedAt)
-      options.print(`${incoming.method} ${incoming.url} ${outcome} ${ms} ms`)
-    }
-    serve(options, connections, outgoing).then(print, () => {
-      // As through nginx. An `EventSource` then tries again.
-      outgoing.destroy()
-      print('closed without a response after')
-    })
+  let passTo: Site['passTo'] = () => {}
+  const socketPath = new Promise<string>(resolve => {
+    passTo = resolve
   })
+
+  async function serve(incoming: IncomingMessage, outgoing: ServerResponse): Promise<Outcome> {
+    const status = refusalOfNginx(incoming)
+    if (status !== null) return sendErrorPage(outgoing, status)
+    const host = incoming.headers.host?.toLowerCase() ?? ''
+    if (!LOOPBACK_HOST.test(host)) return refuseHost(outgoing)
+    const body = await bodyOf(incoming)
+    if (body !== null && body.length > VISITOR_LIMITS.bodyBytes) return sendErrorPage(outgoing, 413)
+    const path = await orNullAfter(AGENT_WAIT_MS, socketPath)
+    if (path === null) return sendErrorPage(outgoing, 502)
+    const headers = siteHeaders(incoming, options.moduleName() ?? NO_MODULE, host)
+    if (body !== null) headers['content-length'] = String(body.length)
+    return pass({ socketPath: path, agent: connections, headers }, body, outgoing)
+  }
+
+  function onRequest(incoming: IncomingMessage, outgoing: ServerResponse): void {
+    const startedAt = performance.now()
+    const print = ({ result, remark }: Outcome): void => {
+      const ms = Math.round(performance.now() - startedAt)
+      const line = `${incoming.method} ${incoming.url} ${result} ${ms} ms`
+      options.print(remark ? `${line}  ${remark}` : line)
+    }
+    serve(incoming, outgoing).then(print, () => print(hangUp(outgoing)))
+  }
+
+  const server = createServer({ maxHeaderSize: HEAD_BYTES_MAX }, onRequest)
+  // nginx ignores an `Expect` that it does not know.
+  server.on('checkExpectation', onRequest)
+  server.on('connect', refuseTunnel)
   await listenOnLoopback(server, options.port)
-  return () => {
-    server.close()
-    server.closeAllConnections()
-    connections.destroy()
+  return {
+    passTo,
+    close() {
+      server.close()
+      server.closeAllConnections()
+      connections.destroy()
+    },
   }
 }
 
@@ -70,30 +113,38 @@ export async function listenOnLoopback(server: Server, port: number): Promise<vo
   })
 }
 
-/** @returns the status, when the response has begun */
-async function serve(site: SiteOptions, agent: Agent, outgoing: ServerResponse): Promise<number> {
-  const { req: incoming } = outgoing
-  const host = incoming.headers.host?.toLowerCase() ?? ''
-  if (!LOOPBACK_HOST.test(host))
-    return refuse(outgoing, 403, 'raft-nginx dev serves only localhost and 127.0.0.1')
-  const name = site.moduleName()
-  if (name === null) return refuse(outgoing, 503, 'no version runs yet; the terminal says why')
-  const body = await bodyOf(incoming)
-  const headers = siteHeaders(incoming, name, host)
-  if (body !== null) headers['content-length'] = String(body.length)
-  const response = await new Promise<IncomingMessage>((resolve, reject) => {
-    const { socketPath } = site
-    const { method, url: path } = incoming
-    const maxHeaderSize = VISITOR_LIMITS.headBytes
-    const passed = request({ socketPath, agent, method, path, headers, maxHeaderSize }, resolve)
+function orNullAfter<Value>(ms: number, promise: Promise<Value>): Promise<Value | null> {
+  return new Promise(resolve => {
+    const timer = setTimeout(resolve, ms, null).unref()
+    void promise.then(resolve).then(() => clearTimeout(timer))
+  })
+}
+
+/** @returns the outcome for the terminal, when the response has begun */
+async function pass(
+  options: RequestOptions,
+  body: Buffer | null,
+  outgoing: ServerResponse,
+): Promise<Outcome> {
+  const { method, url: path = '' } = outgoing.req
+  if (outgoing.destroyed) return hangUp(outgoing)
+  const response = await new Promise<IncomingMessage | 502 | 504>(resolve => {
+    const limits = { maxHeaderSize: VISITOR_LIMITS.headBytes, timeout: SILENCE_MS }
+    const passed = request({ ...options, ...limits, method, path }, resolve)
     // The agent must learn that a visitor has left.
     outgoing.once('close', () => passed.destroy())
-    passed.on('error', reject).end(body)
+    passed.on('timeout', () => {
+      resolve(504)
+      passed.destroy()
+    })
+    passed.on('error', () => resolve(502)).end(body)
   })
+  if (typeof response === 'number') return sendErrorPage(outgoing, response)
   const { statusCode = 502 } = response
   outgoing.writeHead(statusCode, without(response.headers, HOP_BY_HOP)).flushHeaders()
+  const outcome = outcomeOf(path, response)
   pipeline(response, outgoing, () => {})
-  return statusCode
+  return outcome
 }
 
 function siteHeaders(incoming: IncomingMessage, name: string, host: string): IncomingHttpHeaders {
@@ -113,7 +164,7 @@ function without(headers: IncomingHttpHeaders, names: readonly string[]): Incomi
   return Object.fromEntries(Object.entries(headers).filter(([name]) => !names.includes(name)))
 }
 
-/** The agent needs the length first. Of a body above its limit, it gets just enough to refuse the request. */
+/** The agent needs the length first. Of a body above the limit, just enough is kept to tell that. */
 async function bodyOf(incoming: IncomingMessage): Promise<Buffer | null> {
   const { 'content-length': length, 'transfer-encoding': encoding } = incoming.headers
   if (length === undefined && encoding === undefined) return null
@@ -126,8 +177,9 @@ async function bodyOf(incoming: IncomingMessage): Promise<Buffer | null> {
   return Buffer.concat(chunks)
 }
 
-function refuse(outgoing: ServerResponse, status: number, text: string): number {
-  outgoing.writeHead(status, { 'content-type': 'text/plain', 'cache-control': 'no-store' })
-  outgoing.end(`${text}\n`)
-  return status
+function refuseHost(outgoing: ServerResponse): Outcome {
+  const remark = 'raft-nginx dev serves only localhost and 127.0.0.1'
+  outgoing.writeHead(403, { 'content-type': 'text/plain', 'cache-control': 'no-store' })
+  outgoing.end(`${remark}\n`)
+  return { result: '403', remark }
 }
