@@ -29,7 +29,9 @@ export function checkNginx(host: Host): void {
     )
   const [, major = '0', minor = '0'] = version
   if (Number(major) === 1 && Number(minor) < 22)
-    throw new Error(`${text.trim()} is too old: install nginx 1.22 or later`)
+    throw new Error(
+      `${text.trim()} is too old: install nginx 1.22 or later. If your distribution has none, take the packages nginx and nginx-module-njs from https://nginx.org/en/linux_packages.html`,
+    )
   if (findJsModule(host.nginx) === null)
     throw new Error(
       "nginx has no njs module: install the package libnginx-mod-http-js for Debian's nginx, or nginx-module-njs for nginx.org's",

@@ -1,6 +1,6 @@
 /** Makes a host a node, or brings it up to date. An overview is in host.ts. */
 
-import { existsSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { Client } from '../cli/client.ts'
 import type { Config } from '../framework/config/config.ts'
@@ -16,6 +16,7 @@ import {
 } from '../framework/config/installation-paths.ts'
 import { isEdge } from '../framework/config/tree.ts'
 import { messageOf } from '../shared/lib/error-message.ts'
+import { parsedOrNull } from '../shared/lib/parsed-or-null.ts'
 import { LEFT_OUT } from '../shared/nginx/render-main.ts'
 import { parseHostPort } from '../shared/os/sockets.ts'
 import { userStep } from './account.ts'
@@ -245,6 +246,8 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
   const program = request.copy?.program ?? runningProgram()
   const own = config.nodes.find(node => node.id === config.nodeId)
   const nodeHost = parseHostPort(own?.address ?? '')?.host ?? 'localhost'
+  // Said at once, because a denial may keep the set-up from reaching its notes.
+  if (host.installed === null && isSelinuxEnforcing(host)) host.say(SELINUX_WARNING)
   const settings = await checkHost(host, request.settings ?? {}, nodeHost, program)
   const group = workerGroup(host)
   const files = agentFileSteps(host, {
@@ -277,6 +280,13 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
     ...reloadNotes(host, config),
   ]
   return { settings, files, gateway, services, notes }
+}
+
+const SELINUX_WARNING =
+  'WARNING: SELinux is enforcing, and may keep nginx from our ports, sockets and files. raft-nginx brings no policy: see "SELinux and AppArmor" in the manual, topics/packages.md'
+
+function isSelinuxEnforcing({ root }: Host): boolean {
+  return parsedOrNull(() => readFileSync(`${root}/sys/fs/selinux/enforce`, 'utf8').trim()) === '1'
 }
 
 /** An upgrade leaves the operator's files alone, and so does a first set-up that must not raise the limits. */

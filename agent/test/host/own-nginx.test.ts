@@ -130,6 +130,23 @@ t.test('nginx is reloaded only after a change, and is as before after the remova
   t.notMatch(read('shop'), 'include', 'a line that the operator has deleted stays away')
 })
 
+t.test('a new host is told of SELinux, and where to get a newer nginx', async t => {
+  const { root, put } = await createHost(t)
+  const said = async (nginx: string): Promise<string> => {
+    const lines: string[] = []
+    const host = openHost({ root, nginx, dryRun: true, say: line => lines.push(line) })
+    await setUpHost(host, { config: JSON.stringify({ nodes }), settings: { listen: 'off' } })
+    return lines.join('\n')
+  }
+  put('sys/fs/selinux/enforce', '0')
+  t.notMatch(await said(NGINX), /SELinux/)
+  put('sys/fs/selinux/enforce', '1')
+  t.match(await said(NGINX), /^WARNING: SELinux is enforcing/)
+  const old = put('old-nginx', '#!/bin/sh\necho nginx version: nginx/1.18.0 >&2')
+  chmodSync(old, 0o755)
+  await t.rejects(said(old), /1\.18\.0 is too old.*nginx-module-njs from https:\/\/nginx\.org/)
+})
+
 t.test("the gateway's files are not replaced during a reload by the compiler", async t => {
   const { root, folder, port, site, setUp } = await createHost(t)
   const nginx = await Nginx.start(folder, port)
