@@ -46,7 +46,9 @@ COPY docker/agent.json /etc/raft-nginx/agent.json
 COPY docker/entrypoint docker/healthcheck /usr/local/libexec/raft-nginx/
 # Neither nginx nor the agent needs root. A numeric user lets Kubernetes verify that (runAsNonRoot).
 USER 8100:8100
-ENV NODE_ENV=production \
+# With `container`, messages give advice that works without sudo and apt.
+ENV container=docker \
+    NODE_ENV=production \
     RAFT_NGINX_RAFT_DIR=/var/lib/raft-nginx/data \
     RAFT_NGINX_SERVER__SOCKET=/run/raft-nginx/agent.sock \
     RAFT_NGINX_TRAFFIC__DIRECTORY=/run/raft-nginx/traffic \

@@ -1,5 +1,5 @@
 import { readdirSync } from 'node:fs'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { parsedOrNull } from '../../agent/src/shared/lib/parsed-or-null.ts'
 import { agentPid } from './agent-server.ts'
 import type { NodePlace } from './layout.ts'
@@ -21,5 +21,5 @@ export function moduleDirectories({ dataDirectory }: NodePlace): string[] {
     (parsedOrNull(() => readdirSync(directory)) ?? []).flatMap(name =>
       name.startsWith('of-') ? entriesOf(join(directory, name)) : join(directory, name),
     )
-  return entriesOf(join(dataDirectory, 'modules'))
+  return entriesOf(join(dataDirectory, 'modules')).filter(path => basename(path) !== 'tmp')
 }

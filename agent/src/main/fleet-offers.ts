@@ -10,6 +10,7 @@ import {
 } from '../fleet/features/certificates/feature.ts'
 import type { ConfigSyncService } from '../fleet/features/config-sync/routes.ts'
 import type { FleetView } from '../fleet/features/overview/feature.ts'
+import type { Pools } from '../fleet/features/pools/feature.ts'
 import { parsedOrNull } from '../shared/lib/parsed-or-null.ts'
 import { parseScopes } from '../shared/model/scope-text.ts'
 import type { FleetFacts } from '../store/boundary/interface.ts'
@@ -22,9 +23,13 @@ interface Services {
   readonly rules: RuleBook | null
   readonly certificates: CertificateService | null
   readonly configSync: ConfigSyncService | null
+  readonly pools: Pools | null
 }
 
-export function fleetOffersOf({ rules, certificates }: Omit<Services, 'fleet'>): FleetOffers {
+export function fleetOffersOf({
+  rules,
+  certificates,
+}: Omit<Services, 'fleet' | 'pools'>): FleetOffers {
   return {
     parseScopes: texts => parseScopes(RULE_KINDS, texts),
     labelsOf: names => labelsOf(required(rules), names),
@@ -38,10 +43,11 @@ export function fleetOffersOf({ rules, certificates }: Omit<Services, 'fleet'>):
   }
 }
 
-export function factsOf({ fleet, configSync, certificates }: Services): FleetFacts {
+export function factsOf({ fleet, configSync, certificates, pools }: Services): FleetFacts {
   return {
     hasCompanion: (configSync?.tracker.status().state ?? 'none') !== 'none',
     followsOpenKey: parsedOrNull(() => certificates?.certificates.followsOpenKey()) ?? false,
+    cgiSockets: pools === null ? [] : pools.cgiSockets(),
     part: fleet.ownPart(),
   }
 }

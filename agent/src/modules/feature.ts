@@ -29,7 +29,10 @@ export const MODULES = {
   routes: [...ROUTES, ...DATA_ROUTES, ...LOG_ROUTES, FSM_ROUTE, LEADER_ROUTE, RELAYED_ROUTE],
   start(agent) {
     if (agent.machine.kind !== 'keys') return null
-    const sandbox = new Sandbox(agent, () => backupDirectoryOf(agent.ledger))
+    const sandbox = new Sandbox(agent, {
+      backupDirectory: () => backupDirectoryOf(agent.ledger),
+      cgiSockets: () => agent.fleet.facts()?.cgiSockets ?? null,
+    })
     const toLeader = new RouteCommands()
     const modules = new Modules({ ...agent, sandbox, toLeader }, agent.machine)
     const visitors = new Visitors(modules)

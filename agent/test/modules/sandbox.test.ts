@@ -1,21 +1,25 @@
 /** Real sandboxes around a shell, and the agent's care with a module's directory. */
 import { spawnSync } from 'node:child_process'
 import fs from 'node:fs'
+import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
-import t from 'tap'
+import t, { type Test } from 'tap'
 import { until } from '../../../scripts/lib/until.ts'
 import { loadConfig } from '../../src/framework/config/config.ts'
 import { Transfers } from '../../src/modules/agent/deployments/transfers.ts'
 import { Directories } from '../../src/modules/agent/processes/directories.ts'
 import { findSupport } from '../../src/modules/agent/processes/sandbox/bubblewrap.ts'
 import { DIRECTORY_GONE, Sandbox } from '../../src/modules/agent/processes/sandbox/sandbox.ts'
+import { allowAdvice, operatorAdvice } from '../../src/modules/shared/host-advice.ts'
 import { SystemClock } from '../../src/shared/os/clock.ts'
 import { PACKAGE_ROOT } from '../../src/shared/os/package-files.ts'
+import { listen } from '../../src/shared/os/sockets.ts'
 import { temporaryDirectory } from '../../src/shared/os/temporary-directory.ts'
 
 t.setTimeout(5 * 60_000)
 
+delete process.env.container
 const support = await findSupport()
 const skip = 'lack' in support && support.lack
 const top = fs.realpathSync(fs.mkdtempSync(join(tmpdir(), 'sandbox-')))
@@ -54,7 +58,8 @@ if (loaded.kind !== 'config') throw new Error(loaded.faults.join('\n'))
 const agent = { config: loaded.config, clock: new SystemClock() }
 const directories = new Directories(agent, { resets: 0 })
 let backups = `${top}/share`
-const sandbox = new Sandbox(agent, () => backups)
+let sockets: string[] | null = []
+const sandbox = new Sandbox(agent, { backupDirectory: () => backups, cgiSockets: () => sockets })
 
 async function confine() {
   const confinement = await sandbox.prepare(await directories.makeHome('shop'))
@@ -114,6 +119,80 @@ t.test('a sandbox is outdated only if something is no longer hidden', { skip }, 
   t.equal((await confine()).run('find share later').stdout, 'share\nlater\n')
 })
 
+async function listenAt(t: Test, path: string): Promise<void> {
+  const server = createServer()
+  fs.mkdirSync(dirname(path), { recursive: true })
+  await listen(server, { path })
+  t.teardown(() => server.close())
+}
+
+t.test(
+  'the sockets of FastCGI and uwsgi are hidden, and nothing beside them',
+  { skip },
+  async t => {
+    for (const path of ['app/cgi', 'app/redis', 'keys/cgi', 'real/cgi', 'top.sock'])
+      await listenAt(t, path)
+    for (const path of ['app/cgi.py', 'app/plain', 'stopped/notes']) save(path)
+    fs.symlinkSync('../real/cgi', 'links/cgi')
+    sockets = null
+    const waiting = confine()
+    await until('its home exists', () => fs.existsSync('disk/real/modules/of-shop/tmp'))
+    const named = [
+      'app/cgi',
+      'app/plain',
+      'keys/cgi',
+      'links/cgi',
+      'top.sock',
+      'stopped/cgi',
+      'no/cgi',
+    ]
+    sockets = named.map(path => `${top}/${path}`)
+    const { run, whyOutdated } = await waiting
+    fs.rmSync('app/cgi')
+    for (const path of ['app/cgi', 'stopped/cgi']) await listenAt(t, path)
+    const found = run('find app keys real stopped top.sock -xtype s -o -xtype f | sort').stdout
+    t.equal(found, 'app/cgi.py\napp/plain\napp/redis\nkeys/notes\nstopped/notes\n')
+
+    await listenAt(t, 'added/cgi')
+    sockets = [...sockets, `${top}/added/cgi`]
+    t.equal(
+      await until('a new site counts', whyOutdated),
+      `it needs a new sandbox for ${top}/added`,
+    )
+
+    sockets = Array.from({ length: 40 }, (_, site) => `${top}/many/${site}/cgi`)
+    for (const path of sockets) {
+      await listenAt(t, path)
+      for (let file = 0; file < 100; file++) fs.writeFileSync(`${path}${file}`, '')
+    }
+    const many = (await confine()).run('find many -xtype s; ls many/0 | wc -l')
+    t.hasStrict(many, { stdout: '101\n', stderr: '' }, "within bubblewrap's limit of arguments")
+    sockets = []
+  },
+)
+
+t.test("a module's temporary files last until the agent restarts", async t => {
+  const file = `${await directories.makeHome('shop')}/tmp/upload`
+  save(file)
+  await directories.makeHome('shop')
+  t.ok(fs.existsSync(file))
+  await new Directories(agent, { resets: 0 }).makeHome('shop')
+  t.strictSame(fs.readdirSync(dirname(file)), [])
+})
+
+t.test("a container's advice needs neither sudo nor apt", async t => {
+  process.env.container = 'docker'
+  t.teardown(() => delete process.env.container)
+  t.strictSame(
+    [await findSupport([`${top}/missing`]), allowAdvice('there'), operatorAdvice()],
+    [
+      { lack: 'bubblewrap is missing. See "The sandbox" in the manual for what a container needs' },
+      'set RAFT_NGINX_ALLOW_MACHINES=true there, and create the container again',
+      'Run the command in its container, or set RAFT_NGINX_TOKEN',
+    ],
+  )
+})
+
 t.test('only a lasting refusal lets modules run without a sandbox', async t => {
   const supportWith = (script: string) => {
     save('bwrap', `#!/bin/sh\n${script}`)
@@ -132,7 +211,19 @@ t.test('only a lasting refusal lets modules run without a sandbox', async t => {
     'Too many open files',
   ])
     await t.rejects(failing(why), new RegExp(why))
-  await t.rejects(supportWith('kill -KILL $$'), /SIGKILL/)
+  for (const [script, why] of [
+    ['kill -KILL $$', /SIGKILL/],
+    ['exit 137', /SIGKILL/],
+    ['exit 139', /SIGSEGV/],
+    ['echo no library >&2; exit 127', /\(exit status 127\): no library/],
+  ] as const)
+    await t.rejects(supportWith(script), why)
+  // The filter kills bubblewrap itself, or the child whose signal it reports.
+  for (const script of ['ulimit -c 0; kill -SYS $$', 'exit 159'])
+    t.match(await supportWith(script), { lack: /SystemCallFilter= of the unit raft-nginx/ })
+  t.match(await failing('Failed to make / slave: Operation not permitted'), { lack: /the unit/ })
+  fs.chmodSync('bwrap', 0o600)
+  t.match(await findSupport([`${top}/bwrap`]), { lack: /may not run bwrap/ })
 })
 
 t.test('an export follows no link, and reads no pipe', async t => {

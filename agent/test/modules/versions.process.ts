@@ -221,7 +221,7 @@ longTest('an edge, a new member and a backup have the modules', async t => {
   t.equal(machinePid(unwilling, 'seats'), undefined)
   t.match(await operator.tryDeploy('seats.ts', seats('who + who')), {
     code: 1,
-    stderr: /Run on node4: sudo raft-nginx host refresh --allow-machines/,
+    stderr: /run on node4: sudo raft-nginx host refresh --allow-machines/,
   })
   await until('it votes', async () => (await cluster.roles(first))[unwilling.id] === 'voter')
   await operator.run('leader', 'set', unwilling.id)

@@ -33,13 +33,9 @@ import {
   type Owner,
   type ProcessEnding,
   ProcessGone,
+  type Surroundings,
 } from './processes/module-process.ts'
-import {
-  type Confinement,
-  DIRECTORY_GONE,
-  NEEDS_NEW_SANDBOX,
-  type Sandbox,
-} from './processes/sandbox/sandbox.ts'
+import { DIRECTORY_GONE, NEEDS_NEW_SANDBOX, type Sandbox } from './processes/sandbox/sandbox.ts'
 import { type Current, type ModuleRecords, readRows } from './records.ts'
 import { HALTED, refusalFor } from './reports/memory-problems.ts'
 import { RecentOutput } from './reports/recent-output.ts'
@@ -177,11 +173,12 @@ export class Module {
     return this.#agent.directories.placeOf(this.records.name, id)
   }
 
-  /** For one new process of this module. @returns null if the host allows no sandbox */
-  async prepareSandbox(): Promise<Confinement | null> {
+  /** For one new process of this module. */
+  async prepareHome(): Promise<Surroundings> {
     const { directories, sandbox } = this.#agent
     const database = this.current()?.head.database?.id
-    return sandbox.prepare(await directories.makeHome(this.records.name, database))
+    const home = await directories.makeHome(this.records.name, database)
+    return { home, confinement: await sandbox.prepare(home) }
   }
 
   close(): void {
@@ -261,22 +258,22 @@ export class Module {
         return
       }
       if (this.state === 'no-secrets') this.state = 'starting'
-      const confinement = await this.prepareSandbox()
-      if (!attempt.signal.aborted) this.#launch(first, found, confinement)
+      const surroundings = await this.prepareHome()
+      if (!attempt.signal.aborted) this.#launch(first, found, surroundings)
     } catch (error) {
-      if (!attempt.signal.aborted) this.#restart(messageOf(error))
+      if (!attempt.signal.aborted) this.#restartAfterFailure(error)
     }
   }
 
-  #launch(first: Current, env: Env, confinement: Confinement | null): void {
+  #launch(first: Current, env: Env, surroundings: Surroundings): void {
     try {
       const { clock } = this.#agent
       const stateBytesMax = first.head.database ? 0 : first.deployment.stateBytesMax
       const owner = this.#ownerOf(() => process, first, env)
       const process: ModuleProcess = new ModuleProcess({
         clock,
-        confinement,
         stateBytesMax,
+        ...surroundings,
         ...owner,
       })
       this.#process = process
@@ -284,7 +281,7 @@ export class Module {
         if (!(error instanceof ProcessGone)) process.kill(messageOf(error))
       })
     } catch (error) {
-      this.#restart(`it could not be started: ${messageOf(error)}`)
+      this.#restartAfterFailure(error)
     }
   }
 
@@ -391,14 +388,23 @@ export class Module {
     if (!wasRetired) {
       this.#process = null
       this.#setFindings(NO_FINDINGS)
-      if (!ending.isFromOutside) this.output.noteCrash(this.#agent.clock.clusterMs())
+      this.output.hasHostFailed = !ending.hasRunCode
+      if (ending.hasRunCode && !ending.isFromOutside)
+        this.output.noteCrash(this.#agent.clock.clusterMs())
       this.#lastEnding = ending
       this.#restartAfter(ending)
     }
     this.requests.onEnd(process, wasRetired ? null : ending)
   }
 
-  #restartAfter({ why, part, handler, isFromOutside }: ProcessEnding): void {
+  /** No process has come about. */
+  #restartAfterFailure(error: unknown): void {
+    this.output.hasHostFailed = true
+    this.#restart(`the module's process could not be started on this host: ${messageOf(error)}`)
+  }
+
+  #restartAfter(ending: ProcessEnding): void {
+    const { why, part, handler, isFromOutside } = ending
     if (isFromOutside && why.startsWith(NEEDS_NEW_SANDBOX)) {
       this.#agent.logger.info({ machine: this.records.name, why }, 'a module restarts')
       this.state = 'starting'
@@ -407,7 +413,7 @@ export class Module {
     }
     const hasLostFile = why === DIRECTORY_GONE && this.current()?.head.database
     const where = handler === null ? part : `the ${handler.name}`
-    this.#restart(new ProcessGone(why, where).message, hasLostFile ? FILE_ERROR : 'process')
+    this.#restart(new ProcessGone(why, where, ending).message, hasLostFile ? FILE_ERROR : 'process')
   }
 
   #restart(message: string, part = 'process'): void {

@@ -33,9 +33,10 @@ import {
   nodeMachines,
   PACKED_CODE_BYTES_MAX,
 } from '../../shared/model/machines.ts'
+import { allowAdvice, operatorAdvice } from '../shared/host-advice.ts'
 import type { Modules } from './modules.ts'
 import type { Logs } from './reports/logs.ts'
-import { ALLOW_COMMAND, REPORT_PATH, type Reports } from './reports/reports.ts'
+import { REPORT_PATH, type Reports } from './reports/reports.ts'
 import { SNAPSHOT_PATH, snapshotReply, snapshotRequest } from './upkeep/healing.ts'
 
 export interface Service {
@@ -150,7 +151,7 @@ async function withoutOutput<Report extends { readonly machines: readonly object
 
 /** @param what the caller has tried */
 export function anonymous(what: string): Refusal {
-  const detail = `${what} needs an admin's token, or an operator on the host of a voter; with peer_insecure, on that of the leader. Use sudo there, or set RAFT_NGINX_TOKEN`
+  const detail = `${what} needs an admin's token, or an operator on the host of a voter; with peer_insecure, on that of the leader. ${operatorAdvice()}`
   return refuse(403, 'NOT_IDENTIFIED', detail)
 }
 
@@ -216,7 +217,8 @@ async function deploy(
   await catchUp(api.node)
   const unwilling = await unwillingMembers(service, request)
   if (unwilling.length > 0) {
-    const detail = `a deployed state machine runs its code on all hosts, so each host must agree first. Run on ${namesText(unwilling)}: ${ALLOW_COMMAND}`
+    const advice = allowAdvice(`on ${namesText(unwilling)}`)
+    const detail = `a deployed state machine runs its code on all hosts, so each host must agree first; ${advice}`
     return refuse(409, 'NOT_ALLOWED', detail)
   }
   const result = await service.modules.deploy(body, originOf(request), api)

@@ -4,6 +4,7 @@ import { sizeText } from '../../shared/lib/size-text.ts'
 import { thousands } from '../../shared/lib/thousands.ts'
 import { namesText } from '../../shared/model/gateways/progress-text.ts'
 import type { MachineError, MachineState } from '../../shared/model/machines.ts'
+import { allowAdvice } from '../shared/host-advice.ts'
 import { fetchMachines, type ListedMachine, requireMachine } from './requests.ts'
 
 const NONE = 'no state machines; "raft-nginx machine deploy FILE" adds one'
@@ -15,8 +16,7 @@ export const STATE_TEXTS: Readonly<Record<MachineState, string>> = {
   differs: 'its state differs from the stored results',
   down: 'its process is down',
   'no-secrets': 'not running: an edge gets its secrets only if it serves a site that names it',
-  'not-allowed':
-    'the host does not allow state machines; run there: sudo raft-nginx host refresh --allow-machines',
+  'not-allowed': `the host does not allow state machines; ${allowAdvice('there')}`,
 }
 
 export async function show(context: Context, name: string | undefined): Promise<void> {

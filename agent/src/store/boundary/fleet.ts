@@ -31,6 +31,8 @@ export interface FleetFacts {
   readonly hasCompanion: boolean
   /** A certificate follows a key that everybody may write. */
   readonly followsOpenKey: boolean
+  /** The unix sockets of the sites' FastCGI and uwsgi backends. Null until the rules have been read. */
+  readonly cgiSockets: readonly string[] | null
   readonly part: FleetPart
 }
 

@@ -2,6 +2,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { setPriority } from 'node:os'
+import type { Readable } from 'node:stream'
 import { parsedOrNull } from '../../shared/lib/parsed-or-null.ts'
 import { type EntryPoint, entryFile } from '../../shared/os/package-files.ts'
 import { nodeArguments } from '../../shared/os/worker-files.ts'
@@ -16,6 +17,8 @@ export interface LaunchOptions {
   readonly env?: NodeJS.ProcessEnv
   /** Default: the child writes to the agent's stdout and stderr. */
   readonly output?: 'inherit' | 'ignore'
+  /** Gets the child's stderr, in place of `output`. */
+  readonly readStderr?: (stderr: Readable) => void
   /** For a child that is not trusted: its channel uses pipe-port.ts in place of Node's IPC. */
   readonly hasPipe?: boolean
   /** The kernel refuses allocations beyond this (RLIMIT_DATA). */
@@ -34,17 +37,19 @@ const OOM_SCORE = '500'
 const KILL_WHEN_ORPHANED = 'trap "" HUP INT TERM; read -r line; kill -KILL "$0" 2>/dev/null'
 
 export function launch(options: LaunchOptions): ChildProcess {
-  const { env = process.env, output = 'inherit', nice, sandbox } = options
+  const { env = process.env, output = 'inherit', nice, sandbox, readStderr } = options
+  const errors = readStderr ? 'pipe' : output
   const [program = '', ...args] = [...(sandbox ?? []), ...commandOf(options)]
   const child = spawn(program, args, {
     env,
     // Ctrl-C would end bubblewrap before the child's last responses.
     detached: sandbox !== undefined,
     serialization: 'advanced',
-    stdio: ['ignore', output, output, options.hasPipe ? 'pipe' : 'ipc', ...(options.files ?? [])],
+    stdio: ['ignore', output, errors, options.hasPipe ? 'pipe' : 'ipc', ...(options.files ?? [])],
   })
   const { pid } = child
   if (pid === undefined) return child
+  if (child.stderr) readStderr?.(child.stderr)
   // If this fails, the child runs at the normal priority.
   if (nice !== undefined) parsedOrNull(() => setPriority(pid, nice))
   raiseOomScore(pid)

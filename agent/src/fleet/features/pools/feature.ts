@@ -25,6 +25,7 @@ import type { RuleBook } from '../../changes/rule-book.ts'
 import { withdrawTunnels } from '../../legacy/nginx/old-tunnels.ts'
 import { runsNginx } from '../../model/gateways/state.ts'
 import type { Feature } from '../feature.ts'
+import { followCgiSockets } from './cgi-sockets.ts'
 import { Observations } from './checks/observations.ts'
 import { ProbeScheduler } from './checks/scheduler.ts'
 import { EdgeCheckers } from './edge-checkers.ts'
@@ -74,6 +75,8 @@ export interface Pools {
   readonly localChecks: LocalChecks
   /** Sends requests down the tree of edges. */
   readonly tree: Tree
+  /** The sockets of FastCGI and uwsgi backends. Null until the rules have been read. */
+  cgiSockets(): readonly string[] | null
 }
 
 /** What this feature needs from other features. Pools stay off if either field is null. */
@@ -151,7 +154,8 @@ export const POOLS: Feature<Pools, Needs> = {
     // In an older release, nginx could reach backends through sockets of ours, called tunnels. That
     // release may have left entries for its tunnels in nginx's memory, and they are removed here.
     if (fillSocket !== null) void withdrawTunnels(fillSocket)
-    return { book, registry, requests, rounds, everyGateway, localChecks, tree }
+    const cgiSockets = followCgiSockets(book)
+    return { book, registry, requests, rounds, everyGateway, localChecks, tree, cgiSockets }
   },
   // The routes give this response if `start` has returned null.
   off: refuse(501, 'NO_KEYS', 'pools need the key-value state machine'),

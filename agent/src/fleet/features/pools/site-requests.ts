@@ -91,8 +91,7 @@ export class SiteRequests {
   periodicCheckOf(name: string, pool: Pick<Pool, 'check' | 'site'>): SiteCheck | undefined {
     const check = this.checkOf(name, pool)
     if (check?.path !== 'tcp' || check.port !== undefined) return check
-    if (this.#usesCgi(name) || this.#usesCgi(this.#stablePoolOf(name)))
-      return { ...check, isPassive: true }
+    if (this.hasCgiSite(name)) return { ...check, isPassive: true }
     return this.hasStreamSite(name) ? { ...check, mayBeMysql: true } : check
   }
 
@@ -126,6 +125,11 @@ export class SiteRequests {
   /** Whether a TCP or UDP site uses the pool. */
   hasStreamSite(name: string): boolean {
     return this.#sitesOf(name).some(id => this.#isStream(id))
+  }
+
+  /** Whether a site speaks FastCGI or uwsgi to the pool, directly or through a canary. */
+  hasCgiSite(name: string): boolean {
+    return this.#usesCgi(name) || this.#usesCgi(this.#stablePoolOf(name))
   }
 
   /** Whether a site sends requests to the pool, directly or through a canary. */

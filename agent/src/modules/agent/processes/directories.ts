@@ -3,7 +3,8 @@
  *
  *     of-NAME/        the "home" of a module, which is all that its processes see
  *     of-NAME/ID/     a database, a dry run, or an export that is being made
- *     ID/             an upload, a finished export, or a database of 1.6.0
+ *     of-NAME/tmp/    the module's `TMPDIR`
+ *     ID/             an upload, a finished export, a database of 1.6.0, or the home of code whose name is not known yet
  *
  * A module can put a link in the place of anything in its home, at any moment. So the agent uses no path that leads through
  * an entry of a home. It first moves that entry to the top, where the module cannot replace it.
@@ -22,6 +23,7 @@ const TRANSFER_IDLE_MS = 10 * 60_000
 /** Any other name is not ours. */
 const ID = /^[0-9a-f]{32}$/
 const HOME_PREFIX = 'of-'
+const TMP = 'tmp'
 
 /** `work`: the agent itself uses it, for any time. */
 type Use = 'upload' | 'export' | 'work'
@@ -36,6 +38,8 @@ export class Directories {
   #root: string | null
   /** The names of the homes, and the ids of the stored databases. */
   #kept = new Set<string>()
+  /** By home: the deletion of the temporary files that an earlier run of the agent has left. */
+  readonly #emptied = new Map<string, Promise<void>>()
   #isDeleting = false
   #mayHaveUnused = true
 
@@ -65,7 +69,17 @@ export class Directories {
     await chmod(home, 0o700)
     if (database !== undefined)
       await this.moveIn(name, database).catch(() => this.#delete(this.pathOf(database)))
+    if (!this.#emptied.has(home)) this.#emptied.set(home, this.#discard(tmpOf(home)))
+    await this.#emptied.get(home)
+    // A module can run without it, and may have put anything in its place.
+    await mkdir(tmpOf(home), { mode: 0o700 }).catch(() => {})
     return home
+  }
+
+  /** @param id reserved for `work`. @returns the path of a home that belongs to no module */
+  async makeNamelessHome(id: string): Promise<string> {
+    await mkdir(tmpOf(this.pathOf(id)), { recursive: true, mode: 0o700 })
+    return this.pathOf(id)
   }
 
   moveIn(name: string, id: string): Promise<void> {
@@ -112,6 +126,12 @@ export class Directories {
     })
   }
 
+  /** Moves an entry of a home away at once. It is deleted later, like any unused directory. */
+  async #discard(path: string): Promise<void> {
+    await rename(path, this.pathOf(newId())).catch(() => {})
+    this.#mayHaveUnused = true
+  }
+
   /** After a failure, the next change tries again. */
   async #deleteUnused(directory: string): Promise<void> {
     try {
@@ -141,6 +161,10 @@ export class Directories {
       // What is left has the name of an unused directory, so the next change tries again.
     }
   }
+}
+
+export function tmpOf(home: string): string {
+  return `${home}/${TMP}`
 }
 
 /** The name comes from the module's code. */

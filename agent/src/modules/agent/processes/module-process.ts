@@ -9,6 +9,8 @@ import { Child, type ChildOptions, type Ending } from '../../../store/children/c
 import type { Handler } from '../../shared/handler-note.ts'
 import type { AgentEnd, OutputLine, ProcessEnd, Snapshot, View } from '../../shared/protocol.ts'
 import type { LineSink } from '../reports/module-log.ts'
+import { tmpOf } from './directories.ts'
+import { ErrorOutput } from './error-output.ts'
 import { checkMessage } from './message-checks.ts'
 import { NoteFile } from './note-file.ts'
 import { type Confinement, NEEDS_NEW_SANDBOX } from './sandbox/sandbox.ts'
@@ -51,19 +53,32 @@ export const EVALUATION_FLAGS: readonly string[] = [
   '--no-compilation-cache',
 ]
 
+/** How far a process has come. */
+interface Start {
+  readonly hasRunCode: boolean
+  /** The last lines of its stderr. Empty once it has had its state, since they may then be about anything. */
+  readonly printed: readonly string[]
+}
+
+const STARTED: Start = { hasRunCode: true, printed: [] }
+
 /** The process has ended before it replied. */
 export class ProcessGone extends Error {
   override readonly name = 'ProcessGone'
   /** As in `ProcessEnding`. */
   readonly part: string | null
 
-  constructor(why: string, part: string | null) {
-    super(`the module's process has ended${part === null ? '' : ` in ${part}`}: ${why}`)
+  constructor(why: string, part: string | null, { hasRunCode, printed }: Start = STARTED) {
+    const what = hasRunCode
+      ? `has ended${part === null ? '' : ` in ${part}`}`
+      : "has failed on this host, before any of the module's code ran"
+    const output = printed.length === 0 ? '' : `. It printed:\n${printed.join('\n')}`
+    super(`the module's process ${what}: ${why}${output}`)
     this.part = part
   }
 }
 
-export interface ProcessEnding extends Ending {
+export interface ProcessEnding extends Ending, Start {
   readonly why: string
   /** The long work that the process had announced with `working`, such as `snapshot`; null if there was none. */
   readonly part: string | null
@@ -79,10 +94,16 @@ export interface Owner {
   onEnd(ending: ProcessEnding): void
 }
 
-interface ProcessOptions extends Owner {
-  readonly clock: Clock
+/** Where one new process will run. */
+export interface Surroundings {
+  /** See directories.ts. */
+  readonly home: string
   /** Null: the host allows no sandbox. */
   readonly confinement: Confinement | null
+}
+
+interface ProcessOptions extends Owner, Surroundings {
+  readonly clock: Clock
   /** Of a state in memory. */
   readonly stateBytesMax: number
 }
@@ -94,6 +115,7 @@ export class ModuleProcess {
   readonly #child: Child<ProcessEnd, AgentEnd>
   readonly #offers: AgentEnd
   readonly #note = new NoteFile()
+  readonly #errorOutput = new ErrorOutput()
   readonly #stalls = new StallWatch()
   /**
    * True if the process has got `follow`, and no probe is under way. A probe gives an idle process a call to answer, so a stall
@@ -103,11 +125,13 @@ export class ModuleProcess {
   #stopSandboxWatch: Cancel = () => {}
   #owner: Owner
   #part: string | null = 'load'
+  #hasRunCode = false
+  #hasHadState = false
   /** The number of the last line that the owner has got. */
   #logged = 0
 
   /** @throws if the host has no memory for another process */
-  constructor({ clock, confinement, stateBytesMax, ...owner }: ProcessOptions) {
+  constructor({ clock, home, confinement, stateBytesMax, ...owner }: ProcessOptions) {
     const stateMib = Math.max(STATE_MIB.default, stateBytesMax / 2 ** 20)
     const longMs = (LONG_SILENCE_MS * stateMib) / STATE_MIB.default
     const heapMib = HEAP_PER_STATE * stateMib
@@ -116,6 +140,8 @@ export class ModuleProcess {
       ...this.#offersOf(owner),
       working: (part, limitMs = longMs) => {
         this.#stalls.noteProgress()
+        // The process announces `load` before it evaluates the code.
+        this.#hasRunCode = true
         this.#part = part
         this.#child.silenceMsMax = part === null ? SILENCE_MS : limitMs
       },
@@ -127,14 +153,15 @@ export class ModuleProcess {
       // Buffers are outside the heap.
       memoryBytesMax: 2 * heapMib * 2 ** 20,
       nodeOptions: [`--max-old-space-size=${heapMib}`, ...EVALUATION_FLAGS],
-      env: environment(),
+      env: environment(home),
+      readStderr: stderr => this.#errorOutput.follow(stderr),
       sandbox: confinement?.command,
       hasPipe: true,
       check: checkMessage,
       files: [this.#note.fd],
       offers: this.#offers,
       preface: () => this.#owner.view(),
-      awayError: why => new ProcessGone(why, this.#part),
+      awayError: why => new ProcessGone(why, this.#part, this.#howFar()),
       onEnd: (why, ending) => {
         stopProbes()
         this.#stopSandboxWatch()
@@ -142,7 +169,7 @@ export class ModuleProcess {
         this.#log(this.#note.lines())
         const noted = this.#note.close()
         const handler = this.#part === null ? noted : null
-        this.#owner.onEnd({ ...ending, why, part: this.#part, handler })
+        this.#owner.onEnd({ ...ending, ...this.#howFar(), why, part: this.#part, handler })
       },
     })
     const { channel } = this.#child
@@ -176,10 +203,16 @@ export class ModuleProcess {
     this.#child.kill(why)
   }
 
+  #howFar(): Start {
+    if (this.#hasHadState) return STARTED
+    return { hasRunCode: this.#hasRunCode, printed: this.#errorOutput.lastLines() }
+  }
+
   #offersOf({ offers }: Owner): Owner['offers'] {
     return this.#stalls.watch<Owner['offers']>({
       ...offers,
       report: report => {
+        this.#hasHadState ||= report.state !== 'starting'
         this.#log(report.lines)
         offers.report(report)
       },
@@ -233,13 +266,14 @@ export class ModuleProcess {
   }
 }
 
-/** The agent's own, without its settings and tokens, and with one time zone and locale on all nodes. */
-function environment(): NodeJS.ProcessEnv {
+/** The agent's own, without its settings and tokens, with a `TMPDIR` of the module's own, and with one time zone and locale on all nodes. */
+function environment(home: string): NodeJS.ProcessEnv {
   const isForAgent = /^(?:RAFT_NGINX_|NOTIFY_SOCKET$|WATCHDOG_|LC_|LANG)/
   const kept = Object.entries(process.env).filter(([name]) => !isForAgent.test(name))
   return {
     ...Object.fromEntries(kept),
     [MODULE_MARK]: '1',
+    TMPDIR: tmpOf(home),
     TZ: 'UTC',
     LC_ALL: 'en_US.UTF-8',
   }

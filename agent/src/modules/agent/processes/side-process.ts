@@ -17,7 +17,7 @@ export interface Subject {
 }
 
 export interface SideOptions {
-  /** Whose directory the process gets. Null: it gets none. */
+  /** Whose directory the process gets. Null: it gets an empty one, until it ends. */
   readonly module: Module | null
   readonly subject: () => Subject | null
   /** Of a state in memory. */
@@ -31,12 +31,19 @@ export async function sideProcess(
   options: SideOptions,
 ): Promise<ModuleProcess> {
   const { module, stateBytesMax = 0 } = options
-  return new ModuleProcess({
-    clock: agent.clock,
-    confinement: await (module?.prepareSandbox() ?? agent.sandbox.prepare(null)),
-    stateBytesMax,
-    ...sideOwner(agent, options),
-  })
+  const { clock, directories, sandbox } = agent
+  const common = { clock, stateBytesMax, ...sideOwner(agent, options) }
+  if (module !== null) return new ModuleProcess({ ...common, ...(await module.prepareHome()) })
+  const id = directories.reserve('work')
+  const release = (): void => directories.release(id)
+  try {
+    const home = await directories.makeNamelessHome(id)
+    const confinement = await sandbox.prepare(home)
+    return new ModuleProcess({ ...common, home, confinement, onEnd: release })
+  } catch (error) {
+    release()
+    throw error
+  }
 }
 
 export function sideOwner(

@@ -12,6 +12,7 @@ import {
   route,
 } from '../../../framework/http/route.ts'
 import { LOG_LINES, LOGS_PATH, logsPart, machineLogs } from '../../../shared/model/machine-logs.ts'
+import { operatorAdvice } from '../../shared/host-advice.ts'
 import { maySeeOutput, type Service } from '../routes.ts'
 import { logsQuery, OWN_LOGS_PATH } from './logs.ts'
 
@@ -32,7 +33,7 @@ const COMMON = {
 const NOT_IDENTIFIED = refuse(
   403,
   'NOT_IDENTIFIED',
-  "the logs of a state machine may quote its data, so they need an admin's token, or an operator on the agent's host. Use sudo there, or set RAFT_NGINX_TOKEN",
+  `the logs of a state machine may quote its data, so they need an admin's token, or an operator on the agent's host. ${operatorAdvice()}`,
 )
 
 export const LOG_ROUTES: readonly RouteOf<Service>[] = [

@@ -19,6 +19,8 @@ export class RecentOutput {
   /** When this node last differed, Unix ms; 0 if it never has. Other errors may have pushed that one out of the list. */
   differedAt = 0
   hasLossySnapshot = false
+  /** The last start has failed before any of the module's code ran. */
+  hasHostFailed = false
   /** When its process has last ended through its own fault, and the time before that; Unix ms, or 0. */
   crashedAt = { last: 0, before: 0 }
   readonly #name: string
@@ -33,7 +35,8 @@ export class RecentOutput {
   }
 
   /** @param nowMs monotonic */
-  add({ errors, timers, calls = [] }: Report, nowMs: number): void {
+  add({ state, errors, timers, calls = [] }: Report, nowMs: number): void {
+    if (state !== 'starting') this.hasHostFailed = false
     this.handlers.add(calls, nowMs)
     this.timers = timers
     for (const error of errors) this.addError(error)
@@ -69,6 +72,7 @@ export class RecentOutput {
     this.differedAt = 0
     this.crashedAt = { last: 0, before: 0 }
     this.hasLossySnapshot = false
+    this.hasHostFailed = false
   }
 }
 

@@ -18,6 +18,7 @@ import {
 } from '../../../shared/model/machines.ts'
 import type { Agent } from '../../../store/features/feature.ts'
 import { effectProblem, type Found } from '../../shared/effect-problems.ts'
+import { allowAdvice } from '../../shared/host-advice.ts'
 import { mibText } from '../../shared/mib-text.ts'
 import type { Module } from '../module.ts'
 import type { Modules } from '../modules.ts'
@@ -28,7 +29,6 @@ import { haltProblem, problemsOfHeap, versionsText } from './memory-problems.ts'
 import { ERRORS_MAX, keyOfError, LINES_MAX } from './recent-output.ts'
 
 export const REPORT_PATH = '/v1/cluster/machine-report'
-export const ALLOW_COMMAND = 'sudo raft-nginx host refresh --allow-machines'
 
 const TIMEOUT_MS = 3_000
 /** `status` warns when the state has this share of its limit. */
@@ -188,6 +188,8 @@ function errorsOf(
 }
 
 const FIX = 'See the errors in "raft-nginx machine show", and deploy a corrected version'
+const FIX_HOST =
+  'Its code has not run. See the cause in "raft-nginx machine show", and correct it on that host'
 
 /** Monitors and the webhook get the problems, so none quotes an error: its message may quote the state. */
 function problemsOfNode(
@@ -196,8 +198,8 @@ function problemsOfNode(
   nowMs: number,
 ): Found[] {
   if (state === 'not-allowed')
-    return [['not-allowed', 'does not run on this host', `If it may, run there: ${ALLOW_COMMAND}`]]
-  if (state === 'down') return [['down', 'cannot start', FIX]]
+    return [['not-allowed', 'does not run on this host', `If it may, ${allowAdvice('there')}`]]
+  if (state === 'down') return [['down', 'cannot start', output.hasHostFailed ? FIX_HOST : FIX]]
   if (findings.halt !== null) return [haltProblem(findings.halt, current)]
   const versions = versionsText(current)
   const remedy = versions === '' ? FIX : 'Give all nodes the same version of Node.js'

@@ -1,7 +1,9 @@
 /** Finds out whether this host allows a sandbox, and with which options of bwrap(1). */
-import { execFile } from 'node:child_process'
+import { type ExecFileException, execFile } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
 import { parsedOrNull } from '../../../../shared/lib/parsed-or-null.ts'
+import { isInContainer } from '../../../../shared/os/container.ts'
+import { signalOfStatus } from '../../../../store/children/sandboxed.ts'
 
 /** `PATH` is not searched: it may have a directory in which a module can put a program of this name. */
 export const BWRAP_FILES: readonly string[] = ['/usr/bin/bwrap', '/usr/local/bin/bwrap']
@@ -18,6 +20,12 @@ const AS_USER = ['--unshare-user --proc /proc', '--unshare-user --ro-bind /proc 
 
 const SHORTAGE = /memory|temporarily unavailable|Too many open files|Interrupted/
 const NO_NAMESPACE_LEFT = /ENOSPC|No space left/
+/** Linux sends SIGSYS only for a call that a seccomp filter forbids, and a process cannot leave its filter. */
+const FILTERED = 'a filter of system calls kills bwrap'
+const FORBIDDEN = "the agent's user may not run bwrap"
+
+const IN_CONTAINER = 'See "The sandbox" in the manual for what a container needs'
+const UNIT = 'the unit raft-nginx.service'
 
 /** The start of a command line, or why there can be none and what the operator can do. */
 export type Support = { readonly command: readonly string[] } | { readonly lack: string }
@@ -26,8 +34,7 @@ export type Support = { readonly command: readonly string[] } | { readonly lack:
 export async function findSupport(files: readonly string[] = BWRAP_FILES): Promise<Support> {
   if (process.platform !== 'linux') return { lack: 'only Linux has one' }
   const program = files.find(existsSync)
-  if (program === undefined)
-    return { lack: 'bubblewrap is missing. Install that package, and restart the agent' }
+  if (program === undefined) return lackOf('bubblewrap is missing', 'Install that package')
   const isRoot = process.getuid?.() === 0
   const choices = isRoot ? [AS_ROOT, ...AS_USER].map(each => `${each} ${WITHOUT_DISKS}`) : AS_USER
   let refusal: string | null = null
@@ -36,21 +43,40 @@ export async function findSupport(files: readonly string[] = BWRAP_FILES): Promi
     refusal = await refusalOf(program, options)
     if (refusal === null) return { command: [program, ...options] }
   }
-  return {
-    lack: `the host refuses it (${refusal}). Allow bwrap to use user namespaces, in the kernel, AppArmor or the container's options, and restart the agent`,
-  }
+  return lackOf(`the host refuses it (${refusal})`, remedyFor(refusal, program))
 }
 
-function refusalOf(program: string, options: readonly string[]): Promise<string | null> {
+function lackOf(why: string, remedy: string): Support {
+  return { lack: `${why}. ${isInContainer() ? IN_CONTAINER : `${remedy}, and restart the agent`}` }
+}
+
+function remedyFor(refusal: string | null, program: string): string {
+  if (refusal === FILTERED) return `Allow @mount in SystemCallFilter= of ${UNIT}`
+  if (refusal === FORBIDDEN) return `Allow that by the mode of ${program}, and in ${UNIT}`
+  return `Allow bwrap user namespaces and mounts, in the kernel, AppArmor, the container's options or ${UNIT}`
+}
+
+/** @returns null if bubblewrap works with these options */
+async function refusalOf(program: string, options: readonly string[]): Promise<string | null> {
   const args = [...options, '/bin/sh', '-c', ':']
-  return new Promise((resolve, reject) => {
-    execFile(program, args, { env: {}, timeout: PROBE_MS }, (error, _, stderr) => {
-      const [message = ''] = stderr.split(/\n|, likely|\. /)
-      if (error === null) resolve(null)
-      else if (error.code === 1 && isPermanent(message)) resolve(message)
-      else reject(new Error(`bubblewrap has failed: ${message || error.signal || error.code}`))
-    })
+  const [error, stderr] = await new Promise<[ExecFileException | null, string]>(resolve => {
+    execFile(program, args, { env: {}, timeout: PROBE_MS }, (error, _, text) =>
+      resolve([error, text]),
+    )
   })
+  if (error === null) return null
+  const [message = ''] = stderr.split(/\n|, likely|\. /)
+  const ending = endingOf(error)
+  if (ending === 'SIGSYS') return FILTERED
+  if (ending === 'EACCES') return FORBIDDEN
+  if (error.code === 1 && isPermanent(message)) return message
+  throw new Error(`bubblewrap has failed (${ending})${message && `: ${message}`}`)
+}
+
+/** A signal, an error code such as `EAGAIN`, or an exit status. */
+function endingOf({ code, signal }: ExecFileException): string {
+  if (typeof code !== 'number') return String(signal ?? code)
+  return signalOfStatus(code) ?? `exit status ${code}`
 }
 
 function isPermanent(message: string): boolean {

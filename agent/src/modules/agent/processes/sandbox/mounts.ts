@@ -21,6 +21,8 @@ export interface Places {
   readonly hidden: readonly string[]
   /** Hidden together with their relatives, such as `agent.sock.site`. */
   readonly files: readonly string[]
+  /** Of other programs. A path that leads to another kind of file is ignored, since a token for one pool can name any path. */
+  readonly sockets: readonly string[]
   /** Further names that are hidden beside `files`. */
   readonly neighbours: RegExp | null
   /** These are visible even in a hidden directory. */
@@ -59,7 +61,7 @@ export interface Mount {
   readonly target?: string
 }
 
-/** Each kept entry costs a mount, so a larger directory is not filtered. */
+/** Each kept entry costs a mount, so a larger directory is not filtered. The directories of `sockets` share this number. */
 const ENTRIES_MAX = 200
 /** As in Linux. */
 const LINKS_MAX = 40
@@ -85,7 +87,7 @@ async function hide(given: string): Promise<Mount[]> {
   }
 }
 
-export async function hideAll({ hidden, files, neighbours }: Places): Promise<Mount[]> {
+export async function hideAll({ hidden, files, sockets, neighbours }: Places): Promise<Mount[]> {
   const mounts: Mount[] = []
   const links: Mount[] = []
   const names: string[] = []
@@ -97,12 +99,33 @@ export async function hideAll({ hidden, files, neighbours }: Places): Promise<Mo
   }
   for (const path of files) names.push(await follow(path, links))
   // In a filtered directory, a module cannot point a link elsewhere.
-  for (const [folder, paths] of groupBy([...names, ...links.map(({ path }) => path)], dirname)) {
+  const own = groupBy([...names, ...links.map(({ path }) => path)], dirname)
+  const ofSockets = groupBy(await realSockets(sockets), dirname)
+  for (const folder of new Set([...own.keys(), ...ofSockets.keys()])) {
     if (mounts.some(({ kind, path }) => kind === 'directory' && isWithin(folder, path))) continue
-    const ours = paths.filter(path => names.includes(path)).map(path => basename(path))
-    mounts.push(...(await hideEntries(folder, ours, neighbours)))
+    const ours = (own.get(folder) ?? []).filter(path => names.includes(path))
+    const unwanted = {
+      names: ours.map(path => basename(path)),
+      sockets: (ofSockets.get(folder) ?? []).map(path => basename(path)),
+      neighbours: own.has(folder) ? neighbours : null,
+    }
+    const entriesMax = own.has(folder) ? ENTRIES_MAX : ENTRIES_MAX / ofSockets.size
+    mounts.push(...(await hideEntries(folder, unwanted, entriesMax)))
   }
   return mounts
+}
+
+async function realSockets(given: readonly string[]): Promise<string[]> {
+  const paths: string[] = []
+  for (const path of given) if (await mayBeSocket(path)) paths.push(await follow(path, []))
+  return paths
+}
+
+/** Whether it is a socket, or is missing in a directory where its program may yet create it. */
+async function mayBeSocket(path: string): Promise<boolean> {
+  const found = await stat(path).catch(() => null)
+  if (found !== null) return found.isSocket()
+  return (await stat(dirname(path)).catch(() => null))?.isDirectory() === true
 }
 
 /** Returns a test of whether these mounts hide a real path. */
@@ -146,16 +169,23 @@ async function follow(given: string, links: Mount[], depth = 0): Promise<string>
   return follow(resolve(parent, target), links, depth + 1)
 }
 
+/** The entries of one directory that are to be hidden. */
+interface Unwanted extends Pick<Places, 'sockets' | 'neighbours'> {
+  readonly names: readonly string[]
+}
+
 async function hideEntries(
   folder: string,
-  names: readonly string[],
-  neighbours: RegExp | null,
+  { names, sockets, neighbours }: Unwanted,
+  entriesMax: number,
 ): Promise<Mount[]> {
   const entries = await readdir(folder, { withFileTypes: true }).catch(() => null)
   if (entries === null) return hide(folder)
   const isOurs = ({ name }: Dirent): boolean =>
-    neighbours?.test(name) || names.some(ours => `${name}.`.startsWith(`${ours}.`))
-  if (entries.length <= ENTRIES_MAX && !isCommon(folder))
+    sockets.includes(name) ||
+    neighbours?.test(name) ||
+    names.some(ours => `${name}.`.startsWith(`${ours}.`))
+  if (entries.length <= entriesMax && !isCommon(folder))
     return filter(
       folder,
       entries.filter(entry => entry.isSymbolicLink() || !isOurs(entry)),

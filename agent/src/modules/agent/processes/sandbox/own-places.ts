@@ -1,4 +1,4 @@
-/** Lists the files of raft-nginx on this host, which the sandbox keeps from modules. They need not exist. */
+/** Lists the files of raft-nginx on this host, and the usual ways to them, which the sandbox keeps from modules. They need not exist. */
 import { basename, dirname, join, resolve } from 'node:path'
 import type { Config } from '../../../../framework/config/config.ts'
 import { installationPaths } from '../../../../framework/config/installation-paths.ts'
@@ -13,6 +13,17 @@ const INSTALLED = installationPaths('')
 const PROGRAM = ['agent', 'build', 'nginx', 'njs', 'node_modules', 'scripts', 'package.json']
 /** What the demo and `dev` keep beside a node's directory or socket. */
 const OF_LOCAL_CLUSTER = /^(?:node\d+\b|tls-|peer-secret|cluster\.json|certificates\.key)/
+/**
+ * Where distributions keep the sockets of FastCGI and uwsgi. A module has nginx's group, and could run code through them as a
+ * user who reads the sites' keys.
+ */
+const CGI_PLACES = [
+  '/run/php',
+  '/run/php-fpm',
+  '/run/uwsgi',
+  '/run/fcgiwrap',
+  '/run/fcgiwrap.socket',
+]
 
 export function ownPlaces(config: Config): Places {
   const { NOTIFY_SOCKET, NODE_EXTRA_CA_CERTS, SSL_CERT_FILE } = process.env
@@ -35,6 +46,7 @@ export function ownPlaces(config: Config): Places {
       ...INSTALLED.caches,
       // A message to this socket can make systemd kill the agent.
       NOTIFY_SOCKET,
+      ...CGI_PLACES,
     ]),
     files: absolute([
       config.file,
@@ -44,6 +56,7 @@ export function ownPlaces(config: Config): Places {
       ...keyFiles(config),
       isLocalCluster ? dirname(config.file) : null,
     ]),
+    sockets: [],
     neighbours: isLocalCluster ? OF_LOCAL_CLUSTER : null,
     readOnly: absolute([
       ...PROGRAM.map(name => join(PACKAGE_ROOT, name)),

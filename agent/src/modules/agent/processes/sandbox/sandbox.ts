@@ -27,6 +27,8 @@ import { ownPlaces } from './own-places.ts'
 const SURVEY_MS = 2_000
 /** A network share that hangs must not keep modules from starting. */
 const SHARE_MS = 5_000
+/** How long after the agent's start a sandbox waits for the sites. Modules must run even if the site manager does not. */
+const SITES_WAIT = { MS: 10_000, POLL_MS: 20 }
 
 /** Begins the reason for a restart that is no error. */
 export const NEEDS_NEW_SANDBOX = 'it needs a new sandbox'
@@ -40,28 +42,38 @@ export interface Confinement {
   whyOutdated(): Promise<string | null>
 }
 
+/** What is to be hidden according to the cluster's data. */
+export interface StoredPlaces {
+  backupDirectory(): string | null
+  /** Of the sites' FastCGI and uwsgi backends. Null while the sites are not known. */
+  cgiSockets(): readonly string[] | null
+}
+
 export class Sandbox {
   /** Why modules run without a sandbox, and the remedy. Known once one has started. */
   lack: string | null = null
   readonly #clock: Agent['clock']
   readonly #places: Places
-  readonly #backupDirectory: () => string | null
+  readonly #stored: StoredPlaces
+  readonly #sitesDueAt: number
+  #sockets: readonly string[] = []
   /** Earlier directories still have backups. The value is a look-up that has not finished. */
   readonly #backups = new Map<string, Promise<Mount[]> | null>()
   #support: Promise<Support> | null = null
   #survey: { readonly until: number; readonly mounts: Promise<Mount[]> } | null = null
 
-  constructor(agent: Pick<Agent, 'config' | 'clock'>, backupDirectory: () => string | null) {
+  constructor(agent: Pick<Agent, 'config' | 'clock'>, stored: StoredPlaces) {
     this.#clock = agent.clock
     this.#places = ownPlaces(agent.config)
-    this.#backupDirectory = backupDirectory
+    this.#stored = stored
+    this.#sitesDueAt = agent.clock.now() + SITES_WAIT.MS
   }
 
   /**
-   * @param home the module's own directory. Null while its name is not known
+   * @param home the directory that this process may write
    * @returns null if the host allows no sandbox
    */
-  async prepare(home: string | null): Promise<Confinement | null> {
+  async prepare(home: string): Promise<Confinement | null> {
     this.#support ??= findSupport().catch(error => {
       this.#support = null
       throw error
@@ -71,10 +83,12 @@ export class Sandbox {
       this.lack = support.lack
       return null
     }
+    while (this.#stored.cgiSockets() === null && this.#clock.now() < this.#sitesDueAt)
+      await sleep(SITES_WAIT.POLL_MS)
     this.#survey = null
     const hidden = await this.#hidden()
-    const shown = home === null ? [] : await show(home, 'own', hidden)
-    if (home !== null && shown.length === 0) throw new Error(DIRECTORY_GONE)
+    const shown = await show(home, 'own', hidden)
+    if (shown.length === 0) throw new Error(DIRECTORY_GONE)
     for (const path of this.#places.readOnly) shown.push(...(await show(path, 'read-only', hidden)))
     const known = new Map(arrange(hidden).map(({ path, identity }) => [path, identity]))
     const isHidden = hiddenBy(hidden)
@@ -94,7 +108,7 @@ export class Sandbox {
   }
 
   #hidden(): Promise<Mount[]> {
-    const directory = this.#backupDirectory()
+    const directory = this.#stored.backupDirectory()
     if (directory !== null && !this.#backups.has(directory)) {
       this.#backups.set(directory, null)
       this.#survey = null
@@ -102,7 +116,9 @@ export class Sandbox {
     if (this.#survey === null || this.#clock.now() > this.#survey.until) {
       privateTmp()
       const backups = [...this.#backups.keys()].map(path => this.#hideBackups(path))
-      const mounts = Promise.all([hideAll(this.#places), ...backups]).then(all => all.flat())
+      this.#sockets = this.#stored.cgiSockets() ?? this.#sockets
+      const places = { ...this.#places, sockets: this.#sockets }
+      const mounts = Promise.all([hideAll(places), ...backups]).then(all => all.flat())
       this.#survey = { until: this.#clock.now() + SURVEY_MS, mounts }
     }
     return this.#survey.mounts

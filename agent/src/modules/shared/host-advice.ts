@@ -1,0 +1,15 @@
+/** Advice that depends on how raft-nginx is installed. */
+import { isInContainer } from '../../shared/os/container.ts'
+
+/** How a host agrees to run modules, in lower case. @param where such as `there` or `on node1` */
+export function allowAdvice(where: string): string {
+  return isInContainer()
+    ? `set RAFT_NGINX_ALLOW_MACHINES=true ${where}, and create the container again`
+    : `run ${where}: sudo raft-nginx host refresh --allow-machines`
+}
+
+/** How to pass for an operator of the host that the sentence before has named. */
+export function operatorAdvice(): string {
+  const way = isInContainer() ? 'Run the command in its container' : 'Use sudo there'
+  return `${way}, or set RAFT_NGINX_TOKEN`
+}
