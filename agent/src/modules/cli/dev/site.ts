@@ -57,7 +57,7 @@ const NO_MODULE = '_'
 /** As long as the relay of a site waits for an agent. */
 const AGENT_WAIT_MS = 10_000
 /** A site's default `timeout`. */
-const SILENCE_MS = 3_600_000
+const READ_TIMEOUT_MS = 3_600_000
 
 /** @throws CommandError if the port is in use */
 export async function openSite(options: SiteOptions): Promise<Site> {
@@ -129,7 +129,7 @@ async function pass(
   const { method, url: path = '' } = outgoing.req
   if (outgoing.destroyed) return hangUp(outgoing)
   const response = await new Promise<IncomingMessage | 502 | 504>(resolve => {
-    const limits = { maxHeaderSize: VISITOR_LIMITS.headBytes, timeout: SILENCE_MS }
+    const limits = { maxHeaderSize: VISITOR_LIMITS.headBytes, timeout: READ_TIMEOUT_MS }
     const passed = request({ ...options, ...limits, method, path }, resolve)
     // The agent must learn that a visitor has left.
     outgoing.once('close', () => passed.destroy())
