@@ -47,6 +47,8 @@ export interface CommandKey extends Idempotency {
   readonly failures?: readonly FailedCommand[]
   /** The route was told that an earlier command had failed, but that one has taken effect. This one gets `KEY_REUSED`. */
   readonly isOvertaken?: boolean
+  /** The command only asks for a stored result, because its schema has refused its arguments. Without one, it returns no bytes. */
+  readonly isRecall?: boolean
 }
 
 /** One call of a command. */
@@ -55,7 +57,6 @@ class Placed implements CommandKey {
   readonly requestHash: Uint8Array
   /** How many commands the route has called before it. */
   readonly number: number
-  /** It only asks for a stored result, because its schema has refused its arguments. */
   isRecall = false
   locate?: NonNullable<CommandKey['locate']>
   failures: FailedCommand[] = []

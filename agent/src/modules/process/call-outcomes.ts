@@ -1,5 +1,6 @@
 /** Translates what the runner has made of a command or query into what its request gets. No I/O. */
 import { type Problem, rejectionProblem } from '../../framework/http/reply.ts'
+import type { CommandKey } from '../../machine/contract/command-keys.ts'
 import { RESULT_DROPPED, Rejection } from '../../machine/contract/rejection.ts'
 import { failureIn } from '../../machine/contract/stored-failure.ts'
 import { DROPPED } from '../../store/engines/idempotency.ts'
@@ -20,11 +21,13 @@ import type { NotRun, Proposed, Queried } from './runner.ts'
 import { type Thrown, TOO_LONG } from './time-limit.ts'
 
 /** The stored result of an earlier attempt counts like a new one. */
-export function effectOf(outcome: Proposed): Effect {
+export function effectOf(outcome: Proposed, idempotency: CommandKey | null): Effect {
   if (typeof outcome === 'string') return outcome === 'unknown' ? 'written' : 'none'
   if ('thrown' in outcome) return 'none'
   const { value: result } = outcome
-  if (result.kind === 'done' || isDropped(result)) return 'written'
+  if (result.kind === 'done')
+    return idempotency?.isRecall && !result.value?.length ? 'none' : 'written'
+  if (isDropped(result)) return 'written'
   return failureIn(result.code)?.status === UNFINISHED.status ? 'written' : 'none'
 }
 

@@ -388,7 +388,7 @@ export class Call extends HostedRequest implements SendingRoute {
     const closed = this.state.begin()
     if (closed !== null) return closed
     const outcome = await this.#context.runner.propose(proposal)
-    const effect = effectOf(outcome)
+    const effect = effectOf(outcome, proposal.idempotency)
     this.state.end(effect)
     if (effect === 'written') this.holdDeployment()
     // The route may have responded, or stored another command, while this one waited.

@@ -49,13 +49,15 @@ export async function untilDecided<Response extends Judged>(
 ): Promise<Response | Problem> {
   const { request, clock } = attempts
   const state = new RequestState()
-  const end =
-    clock.now() + (continuesRoute(request) ? CONTINUATION_MS : VISITOR_LIMITS.leaderWaitMs)
+  const waitMs = continuesRoute(request) ? CONTINUATION_MS : VISITOR_LIMITS.leaderWaitMs
+  let end = clock.now() + waitMs
   const isWanted = (): boolean => clock.now() < end && attempts.isWanted()
-  for (;;) {
+  for (let isFirst = true; ; isFirst = false) {
     const answer = await attempts.attempt(isWanted)
     if (!mayRepeat(request, answer)) return state.isClean ? answer : afterDoubt(answer)
     if (verdictOf(answer) === 'unfinished') state.noteWrite()
+    // A slow route may have run for long before its node lost the leadership. Its wait for the next leader begins only now.
+    if (isFirst && answer.status === 421) end = clock.now() + waitMs
     drop(answer)
     await new Promise<void>(resolve => clock.after(PAUSE_MS, resolve))
     if (!isWanted() || attempts.isStopping())
