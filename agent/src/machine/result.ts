@@ -35,18 +35,30 @@ function jsonOf(value: unknown, ancestors: object[]): string {
 
 /** @param chain ends with `value` */
 function objectJson(value: object, chain: object[]): string {
-  const listOf = (items: Iterable<unknown>): string =>
-    `[${Array.from(items, item => jsonOf(item, chain)).join()}]`
-  if (Array.isArray(value) || value instanceof Set) return listOf(value)
-  if (value instanceof Map) return `[${Array.from(value, listOf).join()}]`
+  if (Array.isArray(value) || value instanceof Set) return listJson(value, chain)
+  if (value instanceof Map) return `[${Array.from(value, pair => listJson(pair, chain)).join()}]`
   if (value instanceof Uint8Array) return `"${Buffer.from(value).toString('base64')}"`
   if (value instanceof Date && Number.isNaN(value.getTime())) {
     throw unsendable(chain, 'an invalid Date')
   }
   if ('toJSON' in value && typeof value.toJSON === 'function') return jsonOf(value.toJSON(), chain)
   if (!isPlainObject(value)) throw unsendable(chain, kindOf(value))
-  const fields = Object.entries(value).filter(([, field]) => field !== undefined)
-  return `{${fields.map(([name, field]) => `${JSON.stringify(name)}:${jsonOf(field, chain)}`).join()}}`
+  return fieldsJson(value, chain)
+}
+
+function listJson(items: Iterable<unknown>, chain: object[]): string {
+  const texts: string[] = []
+  for (const item of items) texts.push(jsonOf(item, chain))
+  return `[${texts.join()}]`
+}
+
+function fieldsJson(value: object, chain: object[]): string {
+  let json = ''
+  for (const name of Object.keys(value)) {
+    const field: unknown = Reflect.get(value, name)
+    if (field !== undefined) json += `${json && ','}${JSON.stringify(name)}:${jsonOf(field, chain)}`
+  }
+  return `{${json}}`
 }
 
 function unsendable(chain: readonly unknown[], what: string): BadValue {
