@@ -147,6 +147,27 @@ t.test('a blocking query waits until the agent on this host is back', async t =>
   t.strictSame(r.returned, [])
 })
 
+t.test("a module's read is marked as repeated only if an agent may have run it", async t => {
+  const cases = [
+    ['nothing was sent', '502', '0', [LEADER], ['', 'raft_local']],
+    ['a stopping agent has refused it', '421', '120', [undefined, LEADER], ['', 'raft_via_relay']],
+    ['the agent has failed at once', '502', '120', [undefined, LEADER], ['1', 'raft_via_relay']],
+    ['and is back', '502 : 502', '120 : 0', [LEADER], ['1', 'raft_local']],
+  ] as const
+  const ofModule = { raft_for_module: '1', raft_in_doubt: '', upstream_response_time: '0.010' }
+  for (const [name, statuses, bytes, answers, expected] of cases) {
+    const attempts = { upstream_status: statuses, upstream_bytes_sent: bytes }
+    const r = new Request(undefined, { ...ofModule, ...attempts, raft_repeated: '' })
+    r.answers = [...answers]
+    await handlers.awaitAgent(r)
+    const { raft_repeated: repeated, raft_upstream: upstream } = r.variables
+    t.strictSame([r.redirected, repeated, upstream], [['@raft_module_reread'], ...expected], name)
+  }
+  const older = new Request(LEADER, ofModule)
+  await handlers.awaitAgent(older)
+  t.strictSame(older.redirected, ['@raft_module_read'], 'the files of 1.7.0 lack that location')
+})
+
 t.test('a read that has waited long enough fails', async t => {
   const r = new Request(undefined, { raft_agent_wait: '7000', request_time: '250' })
   const waiting = handlers.awaitAgent(r)

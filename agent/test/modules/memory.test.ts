@@ -2,6 +2,7 @@
 
 /** A module in memory on stored records, without an agent: what it keeps after a throw, a restart and a deployment. */
 import t from 'tap'
+import { CommandKeys } from '../../src/machine/contract/command-keys.ts'
 import { defineMachine } from '../../src/machine/define.ts'
 import { encodeCall } from '../../src/machine/operations.ts'
 import { Follower } from '../../src/modules/process/memory/follower.ts'
@@ -109,6 +110,29 @@ const COUNTER = {
   state: () => ({ n: 0 }),
   commands: { add: (state, _, { index }) => [++state.n, index], fail },
 }
+
+t.test('G7: a failure is stored with the next command, and a replay stores it too', async t => {
+  const host = new Host(COUNTER)
+  const attempt = () => {
+    const keys = new CommandKeys('key')
+    keys.allowSkipping(true)
+    const next = name => ({ ...call(name), idempotency: keys.next(encodeCall(name, {})) })
+    return { keys, next }
+  }
+  const first = attempt()
+  const failing = first.next('fail')
+  t.strictSame(await host.run(failing), ['a bug'])
+  first.keys.noteFailure(failing.idempotency, { status: 500, code: 'INTERNAL' })
+  await host.run(first.next('add'), call('add'), call('add', {}, 'another'))
+  host.restart()
+  const { next } = attempt()
+  t.strictSame(await host.run(next('fail'), next('add')), ['failed:500:INTERNAL', [1, 1]])
+  t.strictSame(
+    host.batches.map(({ bytes }) => bytes[0]),
+    [4, 3],
+    'only that batch has the new format',
+  )
+})
 
 t.test('a throw in a busy module reads no batch, and keeps keys and indexes', async t => {
   const host = new Host(COUNTER)

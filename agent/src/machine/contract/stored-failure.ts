@@ -1,5 +1,5 @@
 /**
- * The failure of a command, as it is stored for an `Idempotency-Key`: a rejection whose code is like `failed 500 INTERNAL`. No
+ * The failure of a command, as it is stored for an `Idempotency-Key`: a rejection whose code is like `failed:500:INTERNAL`. No
  * author can reject with such a code. The message is not stored, because it may quote a secret. It needs feature level 10.
  */
 
@@ -11,10 +11,10 @@ export interface Failure {
 export const STORED_FAILURE_DETAIL =
   'this command has failed in an earlier attempt with this Idempotency-Key, and the route has gone on without it. Use a new key to run it'
 
-const STORED = /^failed (\d{3}) (.*)$/
+const STORED = /^failed:(\d{3}):(.*)$/
 
 export function storedCodeOf({ status, code }: Failure): string {
-  return `failed ${status} ${code}`
+  return `failed:${status}:${code}`
 }
 
 /** Null for the code of an ordinary rejection. */

@@ -71,8 +71,8 @@ export function earlierQueryOf(query: Seen): EarlierQuery {
 export function encodeAuth(auth: unknown): string | null {
   return parsedOrNull(() => {
     const bytes = encodeAsTree({ auth }, AUTH_BYTES_MAX)
-    if (bytes === null || !isDeepStrictEqual(decode(bytes), { auth })) return null
-    return Buffer.from(bytes).toString('base64')
+    if (bytes === null || bytes.length > AUTH_BYTES_MAX) return null
+    return isDeepStrictEqual(decode(bytes), { auth }) ? Buffer.from(bytes).toString('base64') : null
   })
 }
 
