@@ -120,8 +120,8 @@ async function serve(
     mayRead: () => checkReadAll(exchange, key) === null,
   }
   const closing = outgoing ?? socketOfRead(exchange, client)
-  const asking = { request, client, outgoing: closing, token: head.token }
-  const answer = await (isRead ? visitors.ask(api, module, asking) : askHere(module, asking))
+  const pending = { request, client, outgoing: closing, token: head.token }
+  const answer = await (isRead ? visitors.ask(api, module, pending) : askHere(module, pending))
   const reply = replyOf(
     api,
     incoming,

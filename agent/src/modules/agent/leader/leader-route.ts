@@ -180,6 +180,6 @@ function ask(
     return { holder, answer: Promise.resolve(OUTCOME_PROBLEMS['not-leader']) }
   const patience = patienceOf(exchange)
   const client = { kind: 'write', holder, patience, mayRead: () => denial() === null } as const
-  const asking = { request, client, outgoing, token: null }
-  return { holder, answer: visitors.withinShare(name, asking, module => askHere(module, asking)) }
+  const pending = { request, client, outgoing, token: null }
+  return { holder, answer: visitors.withinShare(name, pending, module => askHere(module, pending)) }
 }

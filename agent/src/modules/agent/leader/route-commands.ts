@@ -37,11 +37,11 @@ export class RouteCommands implements ToLeader {
     const holder = { module: name, caller: callerIdOf(request) }
     const client = { kind: 'write', holder, patience: PATIENCE, mayRead: () => true } as const
     const token = request.caller?.site ? null : tokenIn(header => headerOf(request, header))
-    const asking = { request, client, outgoing: null, token }
+    const pending = { request, client, outgoing: null, token }
     // From now on the route's request must not run again if this process ends (rule F3).
     const end = module.requests.begin([id])
-    const answer = await visitors.askLeader(api, module, asking, attempt =>
-      visitors.withinShare(name, asking, attempt),
+    const answer = await visitors.askLeader(api, module, pending, attempt =>
+      visitors.withinShare(name, pending, attempt),
     )
     const mayHaveRun = 'code' in answer ? verdictOfProblem(answer) !== 'refused' : answer.hasWritten
     end(mayHaveRun ? 'written' : 'none')

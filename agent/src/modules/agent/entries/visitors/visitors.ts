@@ -41,7 +41,7 @@ import type { Visit } from './visit.ts'
 const APPLY_MS = 1_000
 
 /** A request, and who waits for its answer. */
-export interface Asking {
+export interface PendingRequest {
   readonly request: NewRequest
   readonly client: Client
   /** Emits `close` if the client leaves. */
@@ -89,10 +89,10 @@ export class Visitors {
     return new Map(states)
   }
 
-  serve(api: Api, { name, consistency, isAccess }: Visit, asking: Asking): Promise<Answer> {
-    return this.withinShare(name, asking, async module => {
+  serve(api: Api, { name, consistency, isAccess }: Visit, pending: PendingRequest): Promise<Answer> {
+    return this.withinShare(name, pending, async module => {
       const early = consistency && (await consistencyProblem(api, consistency))
-      return early ?? this.ask(api, module, asking, !isAccess)
+      return early ?? this.ask(api, module, pending, !isAccess)
     })
   }
 
@@ -100,10 +100,10 @@ export class Visitors {
    * Runs a read here, unless it moves, and a write on the leader.
    * @param awaitsCopy the answer waits until this node has its writes, since a page that reads next expects to see them
    */
-  async ask(api: Api, module: Module, asking: Asking, awaitsCopy = true): Promise<Answer> {
-    const own = asking.client.kind === 'read' ? await askHere(module, asking) : null
+  async ask(api: Api, module: Module, pending: PendingRequest, awaitsCopy = true): Promise<Answer> {
+    const own = pending.client.kind === 'read' ? await askHere(module, pending) : null
     const isServed = own !== null && own !== OUTCOME_PROBLEMS['not-leader']
-    const answer = isServed ? own : await this.askLeader(api, module, asking)
+    const answer = isServed ? own : await this.askLeader(api, module, pending)
     if ('index' in answer && awaitsCopy && (!isServed || answer.hasWritten))
       await api.node.waitApplied(asLogIndex(answer.index), APPLY_MS)
     return answer
@@ -111,13 +111,13 @@ export class Visitors {
 
   async withinShare(
     name: string,
-    asking: Asking,
+    pending: PendingRequest,
     ask: (module: Module) => Promise<Answer>,
   ): Promise<Answer> {
     const module = this.#modules.get(name)
     if (module === null) return UNAVAILABLE
     const { budget } = this.#usageOf(module)
-    const share = budget.take(asking.client.holder, weightOf(asking.request, asking.client))
+    const share = budget.take(pending.client.holder, weightOf(pending.request, pending.client))
     if (share === null) return BUSY
     this.unfinished.requests++
     try {
@@ -135,12 +135,12 @@ export class Visitors {
   async askLeader(
     api: Api,
     module: Module,
-    asking: Asking,
+    pending: PendingRequest,
     admit = (attempt: () => Promise<Answer>): Promise<Answer> => attempt(),
   ): Promise<Answer> {
     if (api.refusesWrites)
       return { ...READ_ONLY, detail: 'this server accepts no changes', retryable: false }
-    const { request, client } = asking
+    const { request, client } = pending
     return untilDecided({
       request,
       clock: this.#clock,
@@ -149,9 +149,9 @@ export class Visitors {
       attempt: isWanted =>
         admit(() =>
           api.node.status().role === 'leader'
-            ? askHere(module, asking)
-            : this.#inTurn(module, asking, async () =>
-                isWanted() ? this.#forward(api, module, asking) : BUSY,
+            ? askHere(module, pending)
+            : this.#inTurn(module, pending, async () =>
+                isWanted() ? this.#forward(api, module, pending) : BUSY,
               ),
         ),
     })
@@ -171,7 +171,7 @@ export class Visitors {
   async #forward(
     api: Api,
     { records }: Module,
-    { request, client, token }: Asking,
+    { request, client, token }: PendingRequest,
   ): Promise<Answer> {
     const status = api.node.status()
     const to = otherLeader(status)
@@ -182,7 +182,7 @@ export class Visitors {
 
   #inTurn(
     module: Module,
-    { client: { holder }, request }: Asking,
+    { client: { holder }, request }: PendingRequest,
     forward: () => Promise<Answer>,
   ): Promise<Answer> {
     // A route that has written needs no slot, or there would be a deadlock: a deployment waits for that route, and the requests
@@ -214,7 +214,7 @@ function otherLeader({ id, leader, members }: NodeStatus): MemberStatus | undefi
 
 export function askHere(
   { requests }: Module,
-  { request, client, outgoing }: Asking,
+  { request, client, outgoing }: PendingRequest,
 ): Promise<Answer> {
   return new Promise(resolve => {
     const onClose = (): void => onLeft()
