@@ -5,7 +5,7 @@ import { text } from 'node:stream/consumers'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import fc from 'fast-check'
 import t from 'tap'
-import { Holdings } from '../../src/modules/agent/admission/holdings.ts'
+import { UsageTree } from '../../src/modules/agent/admission/usage-tree.ts'
 import { Shares } from '../../src/modules/agent/admission/shares.ts'
 import { Slots } from '../../src/modules/agent/admission/slots.ts'
 import { Bodies } from '../../src/modules/agent/entries/visitors/bodies.ts'
@@ -53,7 +53,7 @@ t.test('who is one caller', async t => {
 t.test('the largest holder is known after any changes, and an empty one is forgotten', async t => {
   const changes = fc.array(fc.tuple(fc.nat(30), fc.nat(9)), { minLength: 200 })
   const isRight = list => {
-    const all = new Holdings()
+    const all = new UsageTree()
     const amounts = Array(31).fill(0)
     return list.every(([name, amount]) => {
       all.findOrAdd(name).add(amount - amounts[name])

@@ -11,7 +11,7 @@
  * Example, with a limit of 100 and a reserve of 50: caller `a` holds 100, and is refused. `b` still gets 25, and then `c` 13.
  */
 import type { CallerId } from '../../shared/caller-id.ts'
-import { Holdings } from './holdings.ts'
+import { UsageTree } from './usage-tree.ts'
 
 export interface Holder {
   readonly module: string
@@ -21,10 +21,10 @@ export interface Holder {
 /** What one request or stream has taken. */
 export class Share {
   readonly #amount: number
-  #caller: Holdings | null
+  #caller: UsageTree | null
   #ending: (() => void) | undefined
 
-  constructor(caller: Holdings, amount: number) {
+  constructor(caller: UsageTree, amount: number) {
     this.#caller = caller
     this.#amount = amount
     caller.add(amount)
@@ -52,7 +52,7 @@ export class Share {
 export class Shares {
   limit: number
   readonly #reserve: number
-  readonly #all = new Holdings()
+  readonly #all = new UsageTree()
 
   /** @param reserve comes on top of the limit */
   constructor(limit: number, reserve = 0) {
@@ -125,7 +125,7 @@ export function holdWhileOpen(
   }
 }
 
-function largestAbove(whole: Holdings | undefined, amount: number): Holdings | undefined {
+function largestAbove(whole: UsageTree | undefined, amount: number): UsageTree | undefined {
   const largest = whole?.largest
   return largest && largest.amount > amount ? largest : undefined
 }

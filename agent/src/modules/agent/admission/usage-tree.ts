@@ -1,34 +1,34 @@
 /** An amount and who holds it, as a tree: the whole, its modules, and their callers. A change takes logarithmic time. */
-export class Holdings {
+export class UsageTree {
   amount = 0
   /** For each share of this caller that can be taken away, the function that ends its stream. Oldest first. */
   endings: Set<() => void> | undefined
   readonly #name: string
-  readonly #whole: Holdings | undefined
+  readonly #whole: UsageTree | undefined
   /** Only those that hold something. */
-  #parts: Map<string, Holdings> | undefined
+  #parts: Map<string, UsageTree> | undefined
   /** The same parts as a binary heap, with the largest first. */
-  readonly #heap: Holdings[] = []
+  readonly #heap: UsageTree[] = []
   /** Its index in the heap of its whole. */
   #at = 0
 
-  constructor(name = '', whole?: Holdings) {
+  constructor(name = '', whole?: UsageTree) {
     this.#name = name
     this.#whole = whole
   }
 
-  get largest(): Holdings | undefined {
+  get largest(): UsageTree | undefined {
     return this.#heap[0]
   }
 
-  find(name: string): Holdings | undefined {
+  find(name: string): UsageTree | undefined {
     return this.#parts?.get(name)
   }
 
-  findOrAdd(name: string): Holdings {
+  findOrAdd(name: string): UsageTree {
     const known = this.find(name)
     if (known !== undefined) return known
-    const part = new Holdings(name, this)
+    const part = new UsageTree(name, this)
     this.#parts ??= new Map()
     this.#parts.set(name, part)
     part.#at = this.#heap.push(part) - 1
@@ -44,14 +44,14 @@ export class Holdings {
     else whole.#remove(this)
   }
 
-  #remove(part: Holdings): void {
+  #remove(part: UsageTree): void {
     this.#parts?.delete(part.#name)
-    const last = this.#heap.pop() as Holdings
+    const last = this.#heap.pop() as UsageTree
     if (last !== part) this.#sift(last, part.#at)
   }
 
   /** Puts a part into the heap at this index, and moves it up or down to where it belongs. */
-  #sift(part: Holdings, at: number): void {
+  #sift(part: UsageTree, at: number): void {
     const heap = this.#heap
     const parent = at > 0 ? heap[(at - 1) >> 1] : undefined
     const left = heap[2 * at + 1]
