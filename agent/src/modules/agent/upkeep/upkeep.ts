@@ -8,9 +8,9 @@ import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
 import { fullProblem } from '../../shared/fsm-problems.ts'
 import { ProcessGone } from '../processes/module-process.ts'
 import { type Current, Overtaken } from '../records.ts'
-import type { Chores, UpkeepOptions } from './chores.ts'
-import { DatabaseChores } from './database-chores.ts'
-import { MemoryChores } from './memory-chores.ts'
+import type { UpkeepStrategy, UpkeepOptions } from './strategy.ts'
+import { DatabaseUpkeep } from './database-upkeep.ts'
+import { MemoryUpkeep } from './memory-upkeep.ts'
 
 const RETRY = { MS_MIN: 5_000, MS_MAX: 300_000 }
 
@@ -22,14 +22,14 @@ export class Upkeep {
   #waiting = 0
   readonly #options: UpkeepOptions
   #isBusy = false
-  #chores: Chores
+  #strategy: UpkeepStrategy
   #retryMs = RETRY.MS_MIN
   /** The monotonic time of the next attempt. */
   #notBefore = 0
 
   constructor(options: UpkeepOptions) {
     this.#options = options
-    this.#chores = new MemoryChores(options)
+    this.#strategy = new MemoryUpkeep(options)
   }
 
   /** For a new version. */
@@ -37,9 +37,9 @@ export class Upkeep {
     this.failure = null
     this.#retryMs = RETRY.MS_MIN
     this.#notBefore = 0
-    this.#chores = this.#options.current()?.head.database
-      ? new DatabaseChores(this.#options, () => this.#waiting > 0)
-      : new MemoryChores(this.#options)
+    this.#strategy = this.#options.current()?.head.database
+      ? new DatabaseUpkeep(this.#options, () => this.#waiting > 0)
+      : new MemoryUpkeep(this.#options)
   }
 
   /** Runs a deployment, or anything else that takes a claim. */
@@ -52,20 +52,20 @@ export class Upkeep {
   }
 
   askForSnapshot(insteadOf: string): void {
-    this.#chores.askForSnapshot?.(insteadOf)
+    this.#strategy.askForSnapshot?.(insteadOf)
   }
 
-  /** As in `Chores`. */
+  /** As in `UpkeepStrategy`. */
   prepareStop(): boolean {
     const current = this.#options.current()
     if (current === null || this.failure !== null) return false
     this.#notBefore = 0
-    return this.#chores.prepareStop?.(current) ?? false
+    return this.#strategy.prepareStop?.(current) ?? false
   }
 
   /** Why no command may run. */
   refusal(current: Current): Problem | null {
-    const refusal = this.#chores.refusal(current)
+    const refusal = this.#strategy.refusal(current)
     if (refusal !== 'backlog') return refusal
     if (this.failure === null) return OUTCOME_PROBLEMS.overloaded
     return fullProblem('snapshots fail, and the commands since the last one have reached the limit')
@@ -85,14 +85,14 @@ export class Upkeep {
   #due(): Current | null {
     const current = this.#options.current()
     if (current === null || this.#options.clock.now() < this.#notBefore) return null
-    return this.#chores.isDue(current) ? current : null
+    return this.#strategy.isDue(current) ? current : null
   }
 
   async #do(): Promise<void> {
     const process = this.#options.running()
     const current = this.#due()
     if (current === null || process === null) return
-    await this.#chores.run(current, process)
+    await this.#strategy.run(current, process)
     this.failure = null
     this.#retryMs = RETRY.MS_MIN
   }

@@ -4,7 +4,7 @@
  *     commands ─► database-state.ts ─► SQLite's WAL ─► wal-batch.ts ─► the agent stores it ─► checkpoint ─┐
  *     stored batches and snapshots ─► recovery.ts ─────────────────────────────────────────► page-file.ts ◄┘
  *
- * local-copy.ts owns the file and its connection. In the agent, database-transition.ts deploys, database-chores.ts stores
+ * local-copy.ts owns the file and its connection. In the agent, database-transition.ts deploys, database-upkeep.ts stores
  * snapshots, and directories.ts deletes files.
  */
 import { promisify } from 'node:util'

@@ -12,7 +12,7 @@ export interface UpkeepOptions extends Pick<Agent, 'node' | 'clientNode' | 'cloc
 }
 
 /** One object serves one version. */
-export interface Chores {
+export interface UpkeepStrategy {
   /** Why no command may run. `backlog`: too many batches have followed the snapshot. */
   refusal(current: Current): Problem | 'backlog' | null
   isDue(current: Current): boolean

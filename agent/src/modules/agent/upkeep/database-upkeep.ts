@@ -3,7 +3,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import type { FilePart } from '../../shared/database-protocol.ts'
 import type { ModuleProcess } from '../processes/module-process.ts'
 import { Claim, type Current, Overtaken } from '../records.ts'
-import type { Chores, UpkeepOptions } from './chores.ts'
+import type { UpkeepStrategy, UpkeepOptions } from './strategy.ts'
 import { snapshotRecord, storeFile } from './stored-parts.ts'
 
 const MIB = 2 ** 20
@@ -25,7 +25,7 @@ export function snapshotDueAt({ weight, bytes }: Current['snapshot']): number {
   return weight + Math.max(SNAPSHOT_AFTER.WEIGHT, SNAPSHOT_AFTER.SHARE * bytes)
 }
 
-export class DatabaseChores implements Chores {
+export class DatabaseUpkeep implements UpkeepStrategy {
   readonly #options: UpkeepOptions
   readonly #isInTheWay: () => boolean
 

@@ -6,7 +6,7 @@ import { fullProblem } from '../../shared/fsm-problems.ts'
 import { mibText } from '../../shared/mib-text.ts'
 import type { ModuleProcess } from '../processes/module-process.ts'
 import { Claim, type Current, Overtaken } from '../records.ts'
-import type { Chores, UpkeepOptions } from './chores.ts'
+import type { UpkeepStrategy, UpkeepOptions } from './strategy.ts'
 import { lacksSpare, storesSpares } from './spare.ts'
 
 const MIB = 2 ** 20
@@ -30,7 +30,7 @@ const SPARE_REST = { MS_MIN: 5_000, TIMES: 20, BYTES_PER_MS: 16 }
 
 type Reason = 'asked' | 'snapshot' | 'spare'
 
-export class MemoryChores implements Chores {
+export class MemoryUpkeep implements UpkeepStrategy {
   readonly #options: UpkeepOptions
   /** The id of a snapshot from which a node could not build the right state. While it is the stored snapshot, a new one is due. */
   #askedInsteadOf = ''
