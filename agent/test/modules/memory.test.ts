@@ -35,7 +35,7 @@ class Host {
   findings = { halt: null }
   batches = []
   reads = 0
-  atLength = async (_, act) => act()
+  longOperation = async (_, act) => act()
   enter() {}
 
   constructor(definition) {

@@ -44,7 +44,7 @@ export class AgentLink {
   /** Each report has them. */
   readonly findings: Findings = { ...NO_FINDINGS }
   #state: Report['state'] = 'starting'
-  /** The calls of `atLength` that are under way. */
+  /** The calls of `longOperation` that are under way. */
   readonly #works = new Set<{ readonly part: string }>()
 
   constructor(offers: ProcessEnd) {
@@ -93,7 +93,7 @@ export class AgentLink {
   }
 
   /** Runs what has no time limit of its own. The agent waits longer for it, and blames no request if it ends the process. */
-  async atLength<Result>(
+  async longOperation<Result>(
     part: string,
     act: () => Result | Promise<Result>,
     limitMs?: number,

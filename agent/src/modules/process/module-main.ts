@@ -96,7 +96,7 @@ function withDatabase(): DatabaseModule {
 }
 
 const agent: AgentLink = new AgentLink({
-  load: packed => agent.atLength('load', () => load(packed)),
+  load: packed => agent.longOperation('load', () => load(packed)),
   follow(snapshot, culprit) {
     if (culprit === null) traceEverything()
     server = loaded.follow(snapshot, culprit?.timer)
@@ -127,7 +127,7 @@ const agent: AgentLink = new AgentLink({
   accept: () => inMemory().accept(),
   exportJson: file => inMemory().exportJson(file),
 
-  copyDatabase: from => agent.atLength('copy', () => copyDatabase(agent, from), WHOLE_DATABASE_MS),
+  copyDatabase: from => agent.longOperation('copy', () => copyDatabase(agent, from), WHOLE_DATABASE_MS),
   create: (place, options) => withDatabase().create(place, options),
   migrate: options => withDatabase().migrate(options),
   batchPart: part => withDatabase().batchPart(part),

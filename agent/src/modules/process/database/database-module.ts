@@ -151,7 +151,7 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
       return select(db, sql, text => sqlClock.rewrite(db, text))
     }
     return this.#server.runner.task(() =>
-      this.#agent.atLength('machine query', () => this.#verifying(read), SELECT_LIMITS.ms),
+      this.#agent.longOperation('machine query', () => this.#verifying(read), SELECT_LIMITS.ms),
     )
   }
 
@@ -188,7 +188,7 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
   }
 
   #migrating<Value>(act: () => Value): Promise<Value> {
-    return this.#agent.atLength('migrations', act, MIGRATIONS_MS)
+    return this.#agent.longOperation('migrations', act, MIGRATIONS_MS)
   }
 
   #migrate(db: Database.Database, options: MigrateOptions): Migrated {

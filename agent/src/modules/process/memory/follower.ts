@@ -178,7 +178,7 @@ export class Follower {
 
   /** @param fill gives a new replica its state, and says whether that has worked */
   #built(fill: (replica: Replica) => boolean | null): Promise<Replica | null> {
-    return this.#agent.atLength('restore', async () => {
+    return this.#agent.longOperation('restore', async () => {
       const replica = new Replica(await mutedUntil(this.#instantiate))
       if (fill(replica)) return replica
       replica.instance.dispose()
@@ -206,7 +206,7 @@ export class Follower {
       return null
     }
     const ms = batches.reduce((sum, batch) => sum + batch.ms, 0)
-    return ms > QUICK_MS ? this.#agent.atLength('apply', runAll) : runAll()
+    return ms > QUICK_MS ? this.#agent.longOperation('apply', runAll) : runAll()
   }
 
   /** A large state is compared with each mark only once. */
@@ -227,7 +227,7 @@ export class Follower {
 
   /** Empty if `snapshot` fails, which the stored state did not. */
   #hashOf(replica: Replica): Promise<string> {
-    return this.#agent.atLength('snapshot', () => {
+    return this.#agent.longOperation('snapshot', () => {
       try {
         return replica.snapshot().hash
       } catch (error) {

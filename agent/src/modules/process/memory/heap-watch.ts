@@ -46,7 +46,7 @@ export async function watchHeap(agent: AgentLink, runner: Runner): Promise<void>
     const mayBeFull =
       heapShare < HEAP_SHARE.FULL && used >= Math.max(HEAP_SHARE.FULL, heapShare + GROWTH)
     if (!mayBeFull && realNow() < last.end + REST * last.ms) continue
-    await runner.task(() => agent.atLength('garbage collection', measure)).catch(() => {})
+    await runner.task(() => agent.longOperation('garbage collection', measure)).catch(() => {})
   }
 }
 

@@ -50,7 +50,7 @@ export class Trial {
 
   /** @returns the state, as the new code stores it */
   async run(options: TrialOptions): Promise<KeptSnapshot> {
-    const replica = new Replica(await this.#agent.atLength('load', this.#instantiate))
+    const replica = new Replica(await this.#agent.longOperation('load', this.#instantiate))
     if (options.hasState) await this.#restore(replica, options)
     const kept = await this.keep(replica)
     if (!options.isThorough) {
@@ -77,7 +77,7 @@ export class Trial {
   }
 
   keep(replica: Replica): Promise<KeptSnapshot> {
-    return this.#agent.atLength('snapshot', async () => {
+    return this.#agent.longOperation('snapshot', async () => {
       const state = await this.#losses.snapshotOf(replica)
       const leftOut = insidesOf(replica.instance.machine)?.leftOut
       if (leftOut) this.warnings.push(leftOut)
@@ -87,7 +87,7 @@ export class Trial {
   }
 
   async #withFresh<Result>(act: (replica: Replica) => Promise<Result>): Promise<Result> {
-    const instance = await this.#agent.atLength('load', () => mutedUntil(this.#instantiate))
+    const instance = await this.#agent.longOperation('load', () => mutedUntil(this.#instantiate))
     return act(new Replica(instance)).finally(instance.dispose)
   }
 
@@ -96,13 +96,13 @@ export class Trial {
     const agent = this.#agent
     const stored = await fetchSnapshot(agent.source)
     if (stored === null) throw new Error(MOVED)
-    await agent.atLength('restore', () => replica.restore(stored.snapshot, stored.encoded))
+    await agent.longOperation('restore', () => replica.restore(stored.snapshot, stored.encoded))
     if (replica.sequence >= upTo) return
-    const replay = await agent.atLength('snapshot', () => new TrialReplay(replica, stored, options))
+    const replay = await agent.longOperation('snapshot', () => new TrialReplay(replica, stored, options))
     while (replica.sequence < upTo) {
       const batches = await agent.source.readBatches(replica.sequence)
       if (batches === null) throw new Error(MOVED)
-      await agent.atLength('apply', () => {
+      await agent.longOperation('apply', () => {
         for (const { bytes } of batches.slice(0, upTo - replica.sequence)) replay.run(bytes)
       })
     }
@@ -124,7 +124,7 @@ export class Trial {
   #compare(original: Replica, kept: KeptSnapshot, samples: readonly Sample[]): Promise<void> {
     const moment = this.#momentAfter(original)
     return this.#withFresh(async copy => {
-      const { hash } = await this.#agent.atLength('restore', () => {
+      const { hash } = await this.#agent.longOperation('restore', () => {
         copy.restore({ ...kept.taken, id: COPY, timeMs: moment.timeMs }, kept.encoded)
         return copy.snapshot()
       })
@@ -153,7 +153,7 @@ export class Trial {
       const message = `apply fails for ${name}${when}: ${output.textOf(failure.thrown)}`
       throw when === '' ? new Error(message) : new StateLost(message)
     }
-    return this.#agent.atLength('apply', () => repeating(moment, () => samples.flatMap(run)))
+    return this.#agent.longOperation('apply', () => repeating(moment, () => samples.flatMap(run)))
   }
 
   #momentAfter(replica: Replica): Moment {
