@@ -20,20 +20,20 @@ const BATCH_FORMAT = 2
 const WORD_BYTES = 4
 const PAGE_WORDS = PAGE_BYTES / WORD_BYTES
 
-export interface Batch {
+export interface PatchBatch {
   /** Random, if it has parts: two leaders may try to store a batch with the same number. */
   readonly attempt: string
   readonly parts: number
   readonly patches: Uint8Array
 }
 
-export function encodeBatch({ attempt, parts, patches }: Batch): Uint8Array {
+export function encodeBatch({ attempt, parts, patches }: PatchBatch): Uint8Array {
   const writer = new ByteWriter(patches.length + 64)
   return writer.u8(BATCH_FORMAT).ascii(attempt).u32(parts).raw(patches).view()
 }
 
 /** @throws DecodeError */
-export function decodeBatch(bytes: Uint8Array): Batch {
+export function decodeBatch(bytes: Uint8Array): PatchBatch {
   const reader = new ByteReader(bytes)
   reader.expect(BATCH_FORMAT, 'format of a batch')
   return { attempt: reader.ascii(), parts: reader.u32(), patches: reader.raw(reader.remaining) }

@@ -46,12 +46,12 @@ export interface FileSummary {
   readonly usedBytes: number
 }
 
-/** @template Batch a new batch of ./protocol.ts */
-export interface DatabaseCalls<Batch> {
+/** @template NewBatch a new batch of ./protocol.ts */
+export interface DatabaseCalls<NewBatch> {
   /** In a trial: runs the migrations on the uploaded file at this place, or on an empty one. */
   create(place: Place, options: MigrateOptions): Promise<Migrated & FileSummary>
   /** In a trial: runs the migrations on the file that the view names. Their changes stay in the WAL. */
-  migrate(options: MigrateOptions): Promise<Migrated & { readonly batch: Batch }>
+  migrate(options: MigrateOptions): Promise<Migrated & { readonly batch: NewBatch }>
   /** Of the batch that is being stored. */
   batchPart(part: number): Uint8Array
   /** The number of parts that the file has at the head. */

@@ -34,7 +34,7 @@ interface Item extends Forwarded {
  * The requests for one POST, which is unrelated to a batch of commands. The leader checks the POST's token, so they share one
  * token.
  */
-interface Batch {
+interface ForwardedBatch {
   readonly api: Api
   readonly to: AgentAddress
   readonly token: string | null
@@ -45,8 +45,8 @@ interface Batch {
 export class LeaderBatches {
   readonly #link: LeaderLink
   /** The unsent batches to which requests can be added, by their token. */
-  readonly #open = new Map<string | null, Batch>()
-  readonly #unsent: Batch[] = []
+  readonly #open = new Map<string | null, ForwardedBatch>()
+  readonly #unsent: ForwardedBatch[] = []
   readonly #ended: EndedRoute[] = []
   readonly #batching = new Batching(new SystemClock(), () => this.#sendIfDue(), 'forwarded')
   /** The requests in `#unsent`. */
@@ -75,7 +75,7 @@ export class LeaderBatches {
     setTimeout(sendAlone, ENDED_WAIT_MS).unref()
   }
 
-  #batchFor(api: Api, to: AgentAddress, token: string | null): Batch {
+  #batchFor(api: Api, to: AgentAddress, token: string | null): ForwardedBatch {
     if (!this.#isCheckDue) setImmediate(() => this.#sendIfDue())
     this.#isCheckDue = true
     const open = this.#open.get(token)
@@ -96,7 +96,7 @@ export class LeaderBatches {
     for (const batch of this.#unsent.splice(0)) void this.#post(batch)
   }
 
-  async #post({ api, to, token, items }: Batch): Promise<void> {
+  async #post({ api, to, token, items }: ForwardedBatch): Promise<void> {
     const requests = items.map(item =>
       Object.assign(headOf(item), { bytes: item.request.body.length }),
     )

@@ -11,7 +11,7 @@ import { COMPARISON, type View } from '../../shared/protocol.ts'
 import type { AgentLink } from '../agent-link.ts'
 import type { Instantiate } from '../instance.ts'
 import { mutedUntil, output } from '../output.ts'
-import { type Batch, decodeBatch } from './formats.ts'
+import { type CommandBatch, decodeBatch } from './formats.ts'
 import { PartFailed, type Remains, Replica, type State } from './replica.ts'
 import { fetchSnapshot } from './snapshot-parts.ts'
 
@@ -210,7 +210,7 @@ export class Follower {
   }
 
   /** A large state is compared with each mark only once. */
-  async #compare(replica: Replica, mark: Batch): Promise<Difference | null> {
+  async #compare(replica: Replica, mark: CommandBatch): Promise<Difference | null> {
     const sequence = replica.sequence + 1
     const expected = Buffer.from(mark.hash).toString('hex')
     const isDue = sequence > this.#verified || replica.isSmall || this.#forced !== null
@@ -238,7 +238,7 @@ export class Follower {
   }
 }
 
-function replay(replica: Replica, batch: Batch): Difference | null {
+function replay(replica: Replica, batch: CommandBatch): Difference | null {
   const how = batch.commands.length === 0 ? null : replica.replay(batch)
   return how === null ? null : { where: replica.nameOf(batch), how }
 }

@@ -28,7 +28,7 @@ export interface Moment {
 }
 
 /** One without commands is a *mark*. */
-export interface Batch extends Moment {
+export interface CommandBatch extends Moment {
   readonly commands: readonly Command[]
   /** SHA-256 of the results; in a mark, of the state. */
   readonly hash: Uint8Array
@@ -41,7 +41,7 @@ export function encodeBatch({
   keepsKeys,
   hash,
   commands,
-}: Batch): Uint8Array {
+}: CommandBatch): Uint8Array {
   const writer = new ByteWriter()
   const hasFailures = commands.some(({ idempotency }) => idempotency?.failures?.length)
   if (hasFailures) writer.u8(FAILURES_BATCH_FORMAT).f64(indexBase)
@@ -62,7 +62,7 @@ export function encodeBatch({
 }
 
 /** @throws DecodeError */
-export function decodeBatch(encoded: Uint8Array): Batch {
+export function decodeBatch(encoded: Uint8Array): CommandBatch {
   const reader = new ByteReader(plain(encoded))
   const hasFailures = encoded[0] === FAILURES_BATCH_FORMAT
   const keepsKeys = hasFailures || encoded[0] === KEY_KEEPING_BATCH_FORMAT

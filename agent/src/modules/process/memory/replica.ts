@@ -17,7 +17,7 @@ import { runSlice } from '../time-limit.ts'
 import { CHECKPOINT_BYTES_MAX, Checkpoint, CheckpointBudget } from './checkpoint.ts'
 import { atMoment } from './determinism.ts'
 import {
-  type Batch,
+  type CommandBatch,
   decodeSnapshot,
   encodeSnapshot,
   type Moment,
@@ -229,7 +229,7 @@ export class Replica implements Present {
   }
 
   /** Runs all commands of a stored batch, even if one throws. @returns how that differs from their first run */
-  replay(batch: Batch): string | null {
+  replay(batch: CommandBatch): string | null {
     const thrown: unknown[] = []
     const run = (command: Command): Result[] => {
       try {
@@ -248,7 +248,7 @@ export class Replica implements Present {
   }
 
   /** For the batch that it has just run, such as `commands 7 to 8 (hold, buy) of 2026-03-01T14:05:00.250Z`. It has no arguments. */
-  nameOf({ commands, timeMs }: Batch): string {
+  nameOf({ commands, timeMs }: CommandBatch): string {
     const last = this.commands
     const first = last - commands.length + 1
     const numbers = first === last ? `command ${last}` : `commands ${first} to ${last}`
