@@ -6,7 +6,7 @@ import type { Idempotency } from '../../store/engines/state-machine.ts'
 import { asLogIndex } from '../../store/raft/types.ts'
 import type { AnswerTo, KvQuery } from '../store-api/kv/query.ts'
 import type { KvRow } from '../store-api/kv/row.ts'
-import type { NodeStatus, Patience, WriteOutcome } from '../store-api/node-api.ts'
+import type { NodeStatus, WaitLimit, WriteOutcome } from '../store-api/node-api.ts'
 import { cameThroughGateway } from './access.ts'
 import type { Api, Exchange } from './exchange.ts'
 import { accessorOf } from './permissions.ts'
@@ -149,6 +149,6 @@ export function propose(
   return outcome
 }
 
-export function patienceOf({ head, incoming }: Pick<Exchange, 'head' | 'incoming'>): Patience {
+export function patienceOf({ head, incoming }: Pick<Exchange, 'head' | 'incoming'>): WaitLimit {
   return { waitMs: head.waitMs, connection: incoming.socket }
 }

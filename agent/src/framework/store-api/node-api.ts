@@ -204,7 +204,7 @@ export interface NodeStatus {
 }
 
 /** How long the client of a write waits for a leader, or for room in the log. */
-export interface Patience {
+export interface WaitLimit {
   /** null: as long as the node allows, which is also the upper limit */
   readonly waitMs: number | null
   /** The write is dropped once its client has closed the connection. */
@@ -220,7 +220,7 @@ export interface NodeApi<Query, Answer> {
   propose(
     command: Uint8Array,
     idempotency?: Idempotency | null,
-    patience?: Patience,
+    patience?: WaitLimit,
   ): Promise<WriteOutcome>
   /**
    * Reads this node's own state machine: a state that was committed, perhaps an old one.

@@ -4,7 +4,7 @@ import { OUTCOME_PROBLEMS, outcomeProblem, type Problem } from '../../framework/
 import { hasLevelSoon } from '../../framework/platform/feature-level.ts'
 import { commit, WriteFailed } from '../../framework/platform/records.ts'
 import { restoredIndex } from '../../framework/platform/restored.ts'
-import type { NodeStatus, Patience } from '../../framework/store-api/node-api.ts'
+import type { NodeStatus, WaitLimit } from '../../framework/store-api/node-api.ts'
 import { featureLevelOf } from '../../shared/lib/releases.ts'
 import type { Agent } from '../../store/features/feature.ts'
 import type { Appended, NewBatch } from '../shared/protocol.ts'
@@ -45,7 +45,7 @@ export class Writer {
    * Makes `isProven` true by committing an entry that changes nothing, or returns why that has failed. So a command waits for a
    * leader, and is refused, exactly like the write of a key.
    */
-  async prove(patience: Patience | undefined): Promise<Problem | null> {
+  async prove(patience: WaitLimit | undefined): Promise<Problem | null> {
     if (this.isProven) return null
     const node = {
       propose: (command: Uint8Array) => this.#node.propose(command, null, patience),

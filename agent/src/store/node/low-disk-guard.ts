@@ -2,7 +2,7 @@ import type {
   ChangeOutcome,
   NodeApi,
   NodeStatus,
-  Patience,
+  WaitLimit,
   ReadOutcome,
   TransferOutcome,
   WriteOutcome,
@@ -119,7 +119,7 @@ export class LowDiskGuard<Query, Answer> implements NodeApi<Query, Answer> {
   propose(
     command: Uint8Array,
     idempotency: Idempotency | null = null,
-    patience?: Patience,
+    patience?: WaitLimit,
   ): Promise<WriteOutcome> {
     if (this.#options.diskSpace.isLow && this.#node.status().role === 'leader') {
       return Promise.resolve({ kind: 'no-room' })

@@ -3,7 +3,7 @@ import {
   type NodeApi,
   type NodeStatus,
   NotServing,
-  type Patience,
+  type WaitLimit,
   type ReadOutcome,
   type TransferOutcome,
   type WriteOutcome,
@@ -210,7 +210,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
   propose(
     command: Uint8Array,
     idempotency: Idempotency | null = null,
-    patience?: Patience,
+    patience?: WaitLimit,
   ): Promise<WriteOutcome> {
     if (this.#stopped || this.#raft === null) return Promise.resolve({ kind: 'no-leader' })
     const guard = this.#moduleGuard

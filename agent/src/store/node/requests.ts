@@ -1,6 +1,6 @@
 import type {
   ChangeOutcome,
-  Patience,
+  WaitLimit,
   ReadOutcome,
   WriteOutcome,
 } from '../../framework/store-api/node-api.ts'
@@ -97,7 +97,7 @@ export class ClientRequests {
     }
   }
 
-  propose(payload: Uint8Array, patience?: Patience): Promise<WriteOutcome> {
+  propose(payload: Uint8Array, patience?: WaitLimit): Promise<WriteOutcome> {
     return new Promise(settle => {
       const arrivedAt = this.#node.now()
       this.#queue.add({ id: this.#nextId++, payload, settle, patience, arrivedAt })

@@ -3,7 +3,7 @@
  * a count, so a burst of small writes only takes longer. A write in it is not in the log, so refusing it changes nothing.
  */
 
-import type { Patience, WriteOutcome } from '../../framework/store-api/node-api.ts'
+import type { WaitLimit, WriteOutcome } from '../../framework/store-api/node-api.ts'
 import type { Proposal } from '../raft/inputs-and-effects.ts'
 import type { Settle } from './pending-requests.ts'
 
@@ -17,7 +17,7 @@ export const WAITING_LIMITS = {
 
 export interface WaitingWrite extends Proposal {
   readonly settle: Settle
-  readonly patience: Patience | undefined
+  readonly patience: WaitLimit | undefined
   readonly arrivedAt: number
 }
 

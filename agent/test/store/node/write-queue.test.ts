@@ -1,7 +1,7 @@
 /** The waiting of writes, with a stand-in for the Raft core. */
 
 import t from 'tap'
-import type { Patience } from '../../../src/framework/store-api/node-api.ts'
+import type { WaitLimit } from '../../../src/framework/store-api/node-api.ts'
 import { ClientRequests } from '../../../src/store/node/requests.ts'
 import { WAITING_LIMITS } from '../../../src/store/node/write-queue.ts'
 import type { RejectReason } from '../../../src/store/raft/inputs-and-effects.ts'
@@ -30,7 +30,7 @@ class Node {
     },
   )
 
-  write(count: number, bytes = 10, waitMs: Patience['waitMs'] = null): void {
+  write(count: number, bytes = 10, waitMs: WaitLimit['waitMs'] = null): void {
     const data = new Uint8Array(bytes)
     for (let left = count; left > 0; left--) {
       const payload = data.subarray()

@@ -18,7 +18,7 @@ import type { Api } from '../../../framework/http/exchange.ts'
 import { HTTP_LIMITS } from '../../../framework/http/limits.ts'
 import { consistencyProblem, LINEARIZABLE } from '../../../framework/http/read-write.ts'
 import { notServingProblem, OUTCOME_PROBLEMS, type Problem } from '../../../framework/http/reply.ts'
-import type { Patience } from '../../../framework/store-api/node-api.ts'
+import type { WaitLimit } from '../../../framework/store-api/node-api.ts'
 import { ShortLived } from '../../../shared/lib/short-lived.ts'
 import type { Clock } from '../../../shared/os/clock.ts'
 import { isOverdue, WAITING_LIMITS } from '../../../store/node/write-queue.ts'
@@ -59,7 +59,7 @@ export type Answer =
 export interface Client {
   readonly kind: 'read' | 'write'
   readonly holder: Holder
-  readonly patience: Patience
+  readonly patience: WaitLimit
   /** False once its token is revoked. */
   mayRead(): boolean
 }
@@ -150,7 +150,7 @@ export class Requests {
     return () => this.#clientLeft(pending)
   }
 
-  patienceOf(request: number): Patience | undefined {
+  patienceOf(request: number): WaitLimit | undefined {
     return this.#all.get(request)?.client.patience
   }
 

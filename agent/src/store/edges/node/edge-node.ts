@@ -17,7 +17,7 @@ import {
   type NodeApi,
   type NodeStatus,
   NotServing,
-  type Patience,
+  type WaitLimit,
   type ReadOutcome,
   type TransferOutcome,
   type WriteOutcome,
@@ -91,7 +91,7 @@ export class EdgeNode<Query, Answer> implements NodeApi<Query, Answer> {
   async propose(
     _command: Uint8Array,
     _idempotency?: Idempotency | null,
-    patience?: Patience,
+    patience?: WaitLimit,
   ): Promise<WriteOutcome> {
     const { clock, leaderWaitMs } = this.#options
     const deadline = clock.now() + Math.min(leaderWaitMs, patience?.waitMs ?? leaderWaitMs)
