@@ -78,7 +78,7 @@ export class Modules {
   /** Also those that are being deployed for the first time, or removed. */
   readonly #modules = new Map<string, Module>()
   /** Deployments and removals. */
-  readonly #inTurn = oneAtATime()
+  readonly #mutex = oneAtATime()
   readonly #stops: Cancel[]
   #changes = 0
   #isUpdateDue = false
@@ -204,7 +204,7 @@ export class Modules {
   /** Runs a deployment or a removal, one at a time. A sweep follows, whether the change has succeeded or not. */
   #change<Result>(change: () => Promise<Result>): Promise<Result> {
     this.#changes++
-    return this.#inTurn(change).finally(() => {
+    return this.#mutex(change).finally(() => {
       this.#changes--
       this.#sweptTerm = 0
     })
@@ -261,7 +261,7 @@ export class Modules {
     if (role !== 'leader' || !ready || term === this.#sweptTerm || this.#changes > 0) return
     this.#sweptTerm = term
     // The next change or leader tries again.
-    this.#inTurn(() => this.#sweep()).catch(() => {})
+    this.#mutex(() => this.#sweep()).catch(() => {})
   }
 
   async #sweep(): Promise<void> {

@@ -17,7 +17,7 @@
  */
 
 import { randomBytes } from 'node:crypto'
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { setImmediate as yieldToEventLoop } from 'node:timers/promises'
 import {
   execute,
   type RecordNode,
@@ -309,7 +309,7 @@ export class Claim {
     const records = this.#records
     const needed = new Set(await records.fileParts(this.#node, snapshot))
     for (const first of '0123456789abcdef') {
-      await nextTurn()
+      await yieldToEventLoop()
       const found = await records.rowsOf(database, `part/${first}`).folders(this.#node)
       for (const hash of found.map(rest => first + rest))
         if (!needed.has(hash))

@@ -103,7 +103,7 @@ class Outgoing extends Writable {
   }
 
   async #send(chunk: Buffer): Promise<void> {
-    // The head leaves with the other responses of this turn, and must be first.
+    // The head leaves with the other responses of this iteration of the event loop, and must be first.
     await new Promise(setImmediate)
     for (let at = 0; at < chunk.length && !this.#isComplete; at += CHUNK_BYTES)
       await this.#agent.call('write', this.call.request.id, chunk.subarray(at, at + CHUNK_BYTES))

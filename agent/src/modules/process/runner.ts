@@ -10,7 +10,7 @@
  */
 
 import { AsyncResource } from 'node:async_hooks'
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { setImmediate as yieldToEventLoop } from 'node:timers/promises'
 import { NotServing } from '../../framework/store-api/node-api.ts'
 import { Rejection } from '../../machine/contract/rejection.ts'
 import { SystemClock } from '../../shared/os/clock.ts'
@@ -219,7 +219,7 @@ export class Runner {
   async #work(): Promise<void> {
     while (this.#loop === 'due') {
       // The routes go on meanwhile, so that their commands share a batch.
-      await nextTurn()
+      await yieldToEventLoop()
       this.#loop = 'in-last-round'
       await this.#round()
     }
@@ -232,7 +232,7 @@ export class Runner {
     const start = realNow()
     if (present !== null) this.#read(present)
     // Lets a report go out. Slow queries and then a slow command could together exceed the time for which a process may be silent.
-    if (realNow() > start + LONG_READS_MS) await nextTurn()
+    if (realNow() > start + LONG_READS_MS) await yieldToEventLoop()
     if (present === null || this.#hasEnded) return this.#giveUp()
     this.#agent.enter('running', present.routes)
     if (this.#tasks.length > 0) await this.#atHead(async () => this.#tasks.shift()?.run())
@@ -261,7 +261,7 @@ export class Runner {
         // drops the state again.
         isAfterFailure = false
         this.#startRequests(present)
-        await nextTurn()
+        await yieldToEventLoop()
         continue
       }
       if (this.#hasEnded) return null

@@ -99,7 +99,7 @@ export class Server implements CallContext {
     return isClean
   }
 
-  /** The responses of one turn of the event loop share a message. */
+  /** The responses of one iteration of the event loop share a message. */
   send(response: PassedResponse): void {
     if (response.kind !== 'response') this.#calls.delete(response.id)
     else this.#responseBytes += response.body?.length ?? 0

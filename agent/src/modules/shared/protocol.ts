@@ -47,7 +47,7 @@ export interface PassedRequest {
   /** What follows `/fsm/<name>`. */
   readonly path: string
   readonly search: string
-  /** Names and values in turn. */
+  /** Names and values alternate. */
   readonly headers: readonly string[]
   /** One character for each byte: the channel copies text much faster than a buffer. */
   readonly body: string

@@ -176,7 +176,7 @@ export class Requests {
     return this.#in(process).length > 0 || this.streams.hasAnyOf(process)
   }
 
-  /** Sends what waits, once all requests of this turn of the event loop have come. */
+  /** Sends what waits, once all requests of this iteration of the event loop have come. */
   dispatchSoon(): void {
     if (this.#isScheduled || this.#waiting.length === 0) return
     this.#isScheduled = true

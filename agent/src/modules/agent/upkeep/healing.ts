@@ -2,7 +2,7 @@
  * Helps a module that cannot go on by itself on this node. A module *differs* if its replay does not give the stored hashes. On a
  * follower, it then asks the leader for a new snapshot. A leader's snapshot would spread its own difference, so a leader whose
  * module differs or does not run hands the leadership to a voter on which the module runs. If no voter has the right state, the
- * leader tries these in turn (rule F7):
+ * leader tries these in order (rule F7):
  *
  *     the spare snapshot ─► a forced replay ─► a mark confirms its state, or the module is halted until an operator decides
  *

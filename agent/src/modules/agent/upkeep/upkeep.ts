@@ -17,8 +17,8 @@ const RETRY = { MS_MIN: 5_000, MS_MAX: 300_000 }
 export class Upkeep {
   /** Why the last snapshot has failed; null if it has not. */
   failure: string | null = null
-  readonly #inTurn = oneAtATime()
-  /** The number of calls of `exclusively` that wait for their turn. */
+  readonly #mutex = oneAtATime()
+  /** The number of calls of `exclusively` that wait for the mutex. */
   #waiting = 0
   readonly #options: UpkeepOptions
   #isBusy = false
@@ -45,7 +45,7 @@ export class Upkeep {
   /** Runs a deployment, or anything else that takes a claim. */
   exclusively<Result>(act: () => Promise<Result>): Promise<Result> {
     this.#waiting++
-    return this.#inTurn(() => {
+    return this.#mutex(() => {
       this.#waiting--
       return act()
     })

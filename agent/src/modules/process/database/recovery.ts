@@ -25,7 +25,7 @@ import { FileDamaged, type PageFile } from './page-file.ts'
 import { deletePosition, readPosition } from './position.ts'
 
 /** Long work lets other work run after so many parts. */
-const PARTS_PER_TURN = 16
+const PARTS_PER_STEP = 16
 /**
  * The file can have batches that a restarted agent has not applied again yet. Waiting for the agent is quicker than loading a
  * large snapshot.
@@ -84,7 +84,7 @@ export class Recovery {
     this.#agent.enter('starting')
     const { parts } = this.#file
     for (let part = 0; part < parts; part++) {
-      if (part % PARTS_PER_TURN === 0) await this.#snapshot()
+      if (part % PARTS_PER_STEP === 0) await this.#snapshot()
       this.#file.scanPart(part)
     }
     for (let poll = 0; poll < AHEAD.POLLS; poll++) {
@@ -117,7 +117,7 @@ export class Recovery {
         const packed = await read(filePartFolder(id, hash))
         file.writePart(part, inflateRawSync(packed, { chunkSize: PART_BYTES + 1 }))
       }
-      if ((part + 1) % PARTS_PER_TURN === 0) await this.#flush()
+      if ((part + 1) % PARTS_PER_STEP === 0) await this.#flush()
     }
     this.sequence = snapshot.sequence
     this.appliedBytes += snapshot.bytes

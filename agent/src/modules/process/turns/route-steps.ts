@@ -4,7 +4,7 @@
  * while the runner stores a batch, and have turns of their own.
  */
 import { AsyncResource } from 'node:async_hooks'
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { setImmediate as yieldToEventLoop } from 'node:timers/promises'
 import { SystemClock } from '../../../shared/os/clock.ts'
 import type { CallerId } from '../../shared/caller-id.ts'
 import type { Handler } from '../../shared/handler-note.ts'
@@ -79,7 +79,7 @@ export class RouteSteps {
   }
 
   async #continueLater(): Promise<void> {
-    await nextTurn()
+    await yieldToEventLoop()
     this.round = this.#runRound()
   }
 }

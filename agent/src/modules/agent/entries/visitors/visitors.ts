@@ -150,7 +150,7 @@ export class Visitors {
         admit(() =>
           api.node.status().role === 'leader'
             ? askHere(module, pending)
-            : this.#inTurn(module, pending, async () =>
+            : this.#withinSlot(module, pending, async () =>
                 isWanted() ? this.#forward(api, module, pending) : BUSY,
               ),
         ),
@@ -180,7 +180,7 @@ export class Visitors {
     return link.send(api, to, { name: records.name, request, client, token })
   }
 
-  #inTurn(
+  #withinSlot(
     module: Module,
     { client: { holder }, request }: PendingRequest,
     forward: () => Promise<Answer>,

@@ -9,7 +9,7 @@ const INTERVAL = { SECONDS_MIN: 10, SECONDS_MAX: 50 }
 const COMMENTS_PER_SECOND = 100
 
 export class KeepAlive {
-  /** With the second of each one's last turn, oldest first. */
+  /** Each stream with the second in which it was added or last got a keep-alive, oldest first. */
   readonly #streams = new Map<() => void, number>()
   #second = 0
   #stop: () => void = () => {}

@@ -1,7 +1,7 @@
 /** The responses of one deployed module that are being streamed: long bodies, its own event streams, and watched queries. */
 
 import { PassThrough, type Readable } from 'node:stream'
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { setImmediate as yieldToEventLoop } from 'node:timers/promises'
 import { OUTCOME_PROBLEMS, type Problem } from '../../../../framework/http/reply.ts'
 import { isEventStream } from '../../../../shared/lib/event-stream.ts'
 import { endWithWorker, WORKER_HEADER } from '../../../../shared/nginx/old-workers.ts'
@@ -24,8 +24,8 @@ const STREAMS_MAX = 1024
 const WATCHERS_MAX = 7000
 /** Visitors leave the rest of both limits to the clients of the store. */
 const VISITORS_PART = 0.75
-/** Raft gets a turn after so many writes. */
-const WRITES_PER_TURN = 256
+/** After this many writes the event loop runs, so that Raft is not delayed. */
+const WRITES_PER_YIELD = 256
 
 const TOO_MANY_WATCHERS: Problem = {
   status: 429,
@@ -136,10 +136,10 @@ export class Streams {
     })
     let ms = 0
     while (writes.length > 0) {
-      await nextTurn()
+      await yieldToEventLoop()
       const capped = cpuTimeCap()
       const start = performance.now()
-      for (const { watcher, event } of writes.splice(0, WRITES_PER_TURN)) {
+      for (const { watcher, event } of writes.splice(0, WRITES_PER_YIELD)) {
         if (event !== null && watcher?.mayRead()) watcher.body.send(event)
         else watcher?.body.end()
       }
@@ -206,7 +206,7 @@ function register<Body extends PassThrough | ResultStream>(
   if (parts.hasEvents) endWithWorker({ headers }, body, () => parts.body.end())
 }
 
-/** The streams that close in one turn of the event loop share a message. There can be thousands. */
+/** The streams that close in one iteration of the event loop share a message. There can be thousands. */
 function tellClosed(process: Origin['process'], request: number): void {
   const requests = closed.get(process) ?? []
   if (requests.push(request) > 1) return
