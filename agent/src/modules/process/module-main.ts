@@ -127,7 +127,8 @@ const agent: AgentLink = new AgentLink({
   accept: () => inMemory().accept(),
   exportJson: file => inMemory().exportJson(file),
 
-  copyDatabase: from => agent.longOperation('copy', () => copyDatabase(agent, from), WHOLE_DATABASE_MS),
+  copyDatabase: from =>
+    agent.longOperation('copy', () => copyDatabase(agent, from), WHOLE_DATABASE_MS),
   create: (place, options) => withDatabase().create(place, options),
   migrate: options => withDatabase().migrate(options),
   batchPart: part => withDatabase().batchPart(part),

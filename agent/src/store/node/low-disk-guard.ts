@@ -2,9 +2,9 @@ import type {
   ChangeOutcome,
   NodeApi,
   NodeStatus,
-  WaitLimit,
   ReadOutcome,
   TransferOutcome,
+  WaitLimit,
   WriteOutcome,
 } from '../../framework/store-api/node-api.ts'
 import { reservedBytes } from '../../shared/lib/disk-reserve.ts'

@@ -3,9 +3,9 @@ import {
   type NodeApi,
   type NodeStatus,
   NotServing,
-  type WaitLimit,
   type ReadOutcome,
   type TransferOutcome,
+  type WaitLimit,
   type WriteOutcome,
 } from '../../framework/store-api/node-api.ts'
 import { type Idempotency, QueryFailed } from '../engines/state-machine.ts'

@@ -1,7 +1,7 @@
 import type {
   ChangeOutcome,
-  WaitLimit,
   ReadOutcome,
+  WaitLimit,
   WriteOutcome,
 } from '../../framework/store-api/node-api.ts'
 import type { CommittedEntry, Result } from '../engines/state-machine.ts'

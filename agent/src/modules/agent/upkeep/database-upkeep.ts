@@ -3,8 +3,8 @@ import { setTimeout as pause } from 'node:timers/promises'
 import type { FilePart } from '../../shared/database-protocol.ts'
 import type { ModuleProcess } from '../processes/module-process.ts'
 import { Claim, type Current, Overtaken } from '../records.ts'
-import type { UpkeepStrategy, UpkeepOptions } from './strategy.ts'
 import { snapshotRecord, storeFile } from './stored-parts.ts'
+import type { UpkeepOptions, UpkeepStrategy } from './strategy.ts'
 
 const MIB = 2 ** 20
 /**

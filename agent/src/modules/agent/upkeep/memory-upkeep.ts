@@ -6,8 +6,8 @@ import { fullProblem } from '../../shared/fsm-problems.ts'
 import { mibText } from '../../shared/mib-text.ts'
 import type { ModuleProcess } from '../processes/module-process.ts'
 import { Claim, type Current, Overtaken } from '../records.ts'
-import type { UpkeepStrategy, UpkeepOptions } from './strategy.ts'
 import { lacksSpare, storesSpares } from './spare.ts'
+import type { UpkeepOptions, UpkeepStrategy } from './strategy.ts'
 
 const MIB = 2 ** 20
 /**

@@ -8,9 +8,9 @@ import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
 import { fullProblem } from '../../shared/fsm-problems.ts'
 import { ProcessGone } from '../processes/module-process.ts'
 import { type Current, Overtaken } from '../records.ts'
-import type { UpkeepStrategy, UpkeepOptions } from './strategy.ts'
 import { DatabaseUpkeep } from './database-upkeep.ts'
 import { MemoryUpkeep } from './memory-upkeep.ts'
+import type { UpkeepOptions, UpkeepStrategy } from './strategy.ts'
 
 const RETRY = { MS_MIN: 5_000, MS_MAX: 300_000 }
 

@@ -89,7 +89,9 @@ export class MemoryModule implements LoadedModule, MemoryCalls {
     return this.#task(async present => {
       const replica = isDoubted ? await this.#follower.rebuildIfPossible(present) : present
       const state = await this.#mark(replica)
-      return state && this.#keep(await this.#agent.longOperation('snapshot', () => replica.keep(state)))
+      return (
+        state && this.#keep(await this.#agent.longOperation('snapshot', () => replica.keep(state)))
+      )
     })
   }
 
@@ -138,7 +140,9 @@ export class MemoryModule implements LoadedModule, MemoryCalls {
 
   /** Takes a snapshot, and stores its hash. Null if that was not stored. @throws PartFailed */
   async #mark(replica: Replica): Promise<State | null> {
-    const state = await this.#agent.longOperation('snapshot', () => this.#losses.snapshotOf(replica))
+    const state = await this.#agent.longOperation('snapshot', () =>
+      this.#losses.snapshotOf(replica),
+    )
     if (state.loss !== null) output.addError(LOSSY_SNAPSHOT, state.loss)
     const hash = Buffer.from(state.hash, 'hex')
     const index = await this.#agent.append({

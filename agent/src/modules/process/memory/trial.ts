@@ -98,7 +98,10 @@ export class Trial {
     if (stored === null) throw new Error(MOVED)
     await agent.longOperation('restore', () => replica.restore(stored.snapshot, stored.encoded))
     if (replica.sequence >= upTo) return
-    const replay = await agent.longOperation('snapshot', () => new TrialReplay(replica, stored, options))
+    const replay = await agent.longOperation(
+      'snapshot',
+      () => new TrialReplay(replica, stored, options),
+    )
     while (replica.sequence < upTo) {
       const batches = await agent.source.readBatches(replica.sequence)
       if (batches === null) throw new Error(MOVED)

@@ -17,9 +17,9 @@ import {
   type NodeApi,
   type NodeStatus,
   NotServing,
-  type WaitLimit,
   type ReadOutcome,
   type TransferOutcome,
+  type WaitLimit,
   type WriteOutcome,
 } from '../../../framework/store-api/node-api.ts'
 import { Histogram } from '../../../shared/lib/histogram.ts'

@@ -89,7 +89,11 @@ export class Visitors {
     return new Map(states)
   }
 
-  serve(api: Api, { name, consistency, isAccess }: Visit, pending: PendingRequest): Promise<Answer> {
+  serve(
+    api: Api,
+    { name, consistency, isAccess }: Visit,
+    pending: PendingRequest,
+  ): Promise<Answer> {
     return this.withinShare(name, pending, async module => {
       const early = consistency && (await consistencyProblem(api, consistency))
       return early ?? this.ask(api, module, pending, !isAccess)
