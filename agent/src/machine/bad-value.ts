@@ -1,7 +1,7 @@
 /** The error for a value that cannot be stored or sent. It names the value by its path. */
 
 const KEY_CHARS_MAX = 80
-/** Of a longer path, only the start is shown. */
+/** An error shows only this many steps of a path. */
 const STEPS_MAX = 24
 
 export class BadValue extends TypeError {
@@ -44,12 +44,12 @@ export function fieldStep(name: string): string {
   return /^[A-Za-z_$][\w$]{0,79}$/.test(name) ? `.${name}` : `[${quote(name)}]`
 }
 
-/** Users' text in a message: escaped, and cut if it is long. */
+/** Quotes a user's text for a message, and cuts it if it is long. */
 export function quote(text: string): string {
   return JSON.stringify(text.length > KEY_CHARS_MAX ? `${text.slice(0, KEY_CHARS_MAX)}…` : text)
 }
 
-/** Such as "a function" or "an instance of URL". */
+/** Describes a value for an error, as in "a function" or "an instance of URL". */
 export function kindOf(value: unknown): string {
   if (value === null || value === undefined) return String(value)
   if (typeof value !== 'object') return `a ${typeof value}`

@@ -149,10 +149,10 @@ type WithUrl<Arguments> = object extends Arguments
     ? { query?: Consistency | UrlOf<Extract<Arguments, object>> }
     : { query: UrlOf<Extract<Arguments, object>> }
 
-/** Without `queries`, the type is its constraint, which has all names. */
+/** If a definition has no `queries`, the type is its constraint, which has all names. */
 export type QueryNames<Queries> = keyof Queries & (string extends keyof Queries ? never : string)
 
-/** In the form that `Machine` of the client takes. */
+/** The routes of a definition, in the form that the client's `Machine` takes. */
 export type RoutesOf<Schemas, Commands, Queries> = {
   [Name in keyof Commands & string as `POST /${Name}`]: WithJson<
     ArgumentsOf<Commands, Schemas, Name>

@@ -20,9 +20,9 @@ type Run = 'first' | 'repeated' | 'transaction'
 
 /** Its methods must not throw: an error in an async hook ends the process. */
 export interface EffectListener {
-  /** Called once for each kind of effect, inside the author's call. */
+  /** This is called once for each kind of effect, inside the author's call. */
   onEffect(effect: Effect): void
-  /** Called around each callback that a handler has left behind, such as that of a timer. */
+  /** These are called around each callback that a handler has left behind, such as that of a timer. */
   beforeCallback?(): void
   afterCallback?(): void
 }
@@ -40,7 +40,7 @@ export const effects: Set<Effect> = new Set()
 let hook: AsyncHook | null = null
 let listener: EffectListener | null = null
 let running: Run | null = null
-/** The timers inside a network call are not the module's. */
+/** The running handler has made a network call. The timers inside such a call are not the module's. */
 let hasCalledOut = false
 /** The run from which a promise, timer or socket descends. Null until a handler has made one: the hook slows all promises. */
 let origins: WeakMap<object, Run> | null = null
@@ -143,7 +143,7 @@ function guardNetwork(): void {
   guard(dgram.Socket.prototype, 'send', () => {})
 }
 
-/** Like a connection that is refused. */
+/** Makes the socket fail as if its connection were refused. */
 function failing(socket: Socket): Socket {
   setImmediate(() => socket.destroy(new NotRepeated()))
   return Object.assign(socket, { connecting: true })

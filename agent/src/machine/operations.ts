@@ -7,7 +7,7 @@ import type { ForVisitors } from './contract/caller.ts'
 import type { Definition, Schema } from './definition.ts'
 import { hasDefault } from './parameters.ts'
 
-/** Far below the limit of the state, so that no client can send arguments that are too deep to be stored there. */
+/** This is far below the limit of the state, so that no client can send arguments that are too deep to be stored there. */
 export const ARGUMENTS_DEPTH_MAX = 64
 const NAME = /^[A-Za-z][\w-]{0,63}$/
 
@@ -20,7 +20,7 @@ export interface Operation {
   readonly kind: 'command' | 'query'
   readonly name: string
   readonly run: Handler
-  /** Its arguments have a default value, as in `(state, by = 1)`. */
+  /** Whether the handler's arguments have a default value, as in `(state, by = 1)`. */
   hasDefault(): boolean
   readonly schema: Schema | undefined
 }
@@ -88,7 +88,7 @@ function notAsync(kind: Operation['kind'], name: string): string {
   return `the ${kind} ${name} must not be async or return a promise; await in the caller, and pass the outcome as an argument`
 }
 
-/** `{ [name]: args }` in CBOR. Commands are stored, so this never changes. @throws BadValue */
+/** Encodes `{ [name]: args }` in CBOR. Commands are stored, so this never changes. @throws BadValue */
 export function encodeCall(name: string, args: unknown): Uint8Array {
   const call: Record<string, unknown> = {}
   call[name] = args

@@ -9,7 +9,7 @@ export function encodeResult(result: unknown): Uint8Array {
   return encoder.encode(`${jsonOf(result, [{ result }])}\n`)
 }
 
-/** The same rules for another value. @param name of the value, for errors */
+/** Encodes any value by the rules for results. @param name stands for the value in errors */
 export function jsonText(value: unknown, name: string): string {
   return jsonOf(value, [{ [name]: value }])
 }

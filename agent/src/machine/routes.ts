@@ -214,7 +214,7 @@ function wrongMethod({ operation: { kind, name }, methods }: Route): PlainRespon
   return { ...response, headers: { ...response.headers, Allow: methods.join(', ') } }
 }
 
-/** As `problemReply` of the store, which a deployed bundle cannot import. */
+/** Builds the same response as the store's `problemReply`, which a deployed bundle cannot import. */
 function problem(
   status: keyof typeof TITLES,
   fields: { code: string; detail: string; errors?: BadArguments['errors'] },

@@ -28,7 +28,7 @@ export function treeOf({ fields, state }: Stored): Uint8Array | null {
   return encodeAsTree({ fields, state }, TREE_BYTES_MAX)
 }
 
-/** A snapshot, so that each instance gets its own copy, even of objects that the module keeps in constants. */
+/** Takes a snapshot of the initial state, so that each instance gets its own copy, even of objects that the module keeps in constants. */
 export function firstSnapshot(state: unknown): Uint8Array {
   if (typeof state !== 'object' || state === null) {
     throw badDefinition(

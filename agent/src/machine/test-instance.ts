@@ -60,7 +60,7 @@ export function testInstance(machine: MemoryMachine, routes: PlainRoutes) {
   return Object.assign(call, { watch })
 }
 
-/** Has the fields of a `ClientError` that a test would compare. */
+/** The error has those fields of a `ClientError` that a test would compare. */
 function refusalOf({ status, code, detail, errors }: Record<string, unknown>): Error {
   return Object.assign(new Error(String(detail)), { status, code, errors })
 }

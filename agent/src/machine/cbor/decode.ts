@@ -1,6 +1,6 @@
 import * as cbor from './format.ts'
 
-/** Field names repeat, and a comparison costs less than a new string. By length, first and last byte. */
+/** Field names repeat, and a comparison costs less than a new string. The slot follows from a name's length and its first and last byte. */
 const recentNames = new Array<string>(1024).fill('')
 
 /**

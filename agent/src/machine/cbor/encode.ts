@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { BadValue, fieldStep, kindOf } from '../bad-value.ts'
 import * as cbor from './format.ts'
 
-/** Levels of objects within objects. Far below what the stack allows, so that all nodes fail alike. */
+/** The most levels of objects within objects. It is far below what the stack allows, so that all nodes fail alike. */
 export const DEPTH_MAX = 500
 
 const STORABLE = 'use plain objects, arrays, Map, Set, Date, BigInt and Uint8Array'
@@ -10,7 +10,7 @@ const LONE_SURROGATE = /\p{Surrogate}/u
 
 export interface EncodeOptions {
   readonly depthMax?: number
-  /** Gets all objects of the value, and must have none of them yet. */
+  /** The encoder adds each object of the value to this set, and refuses an object that is in it already. */
   readonly earlier?: WeakSet<object> | undefined
   /** Called if the value has two references to one object. */
   readonly onShared?: () => void
@@ -35,7 +35,7 @@ export function encode(root: Record<string, unknown>, options: EncodeOptions = {
   return new Encoder({ ...options, earlier: undefined }, first.repeated).encode(root)
 }
 
-/** Encodes a value that `encode` accepts as if no object were shared. Null if that is too large. */
+/** Encodes a value that `encode` accepts as if no object were shared. Returns null if that is too large. */
 export function encodeAsTree(
   root: Record<string, unknown>,
   treeBytesMax: number,
@@ -54,7 +54,7 @@ class Encoder {
   readonly #depthMax: number
   readonly #treeBytesMax: number | undefined
   readonly #earlier: WeakSet<object> | undefined
-  /** `repeated` of an earlier pass. */
+  /** The objects that an earlier pass has found to be `repeated`. */
   readonly #shared: ReadonlySet<object> | null
   readonly #seen = new Set<object>()
   #onLeftOut: EncodeOptions['onLeftOut']
@@ -261,7 +261,7 @@ class Encoder {
     this.#length += bytes.length
   }
 
-  /** The content must follow. */
+  /** Writes the tag and the name of a named value. The caller must write the content next. */
   #named(name: string): void {
     this.#head(cbor.TAG, cbor.TAG_NAMED)
     this.#head(cbor.ARRAY, 2)
@@ -303,14 +303,14 @@ class Encoder {
     return this.#buffer
   }
 
-  /** As from `map[key] = value`. */
+  /** Refuses a named field of a `Map` or `Set`, which a mistake such as `map[key] = value` creates. */
   #refuseFields(value: object, kind: string): void {
     const [name] = Object.keys(value)
     if (name === undefined) return
     this.#refuseCurrent(`${fieldStep(name)} is a named field of ${kind}, which cannot be stored`)
   }
 
-  /** `Object.keys` would list each byte. */
+  /** Detects named fields by a comparison, because `Object.keys` would list each byte. */
   #noteFieldsOfBytes(bytes: Uint8Array): void {
     if (this.#onLeftOut && !isDeepStrictEqual(bytes, bytes.subarray())) this.#leaveOutFields()
   }

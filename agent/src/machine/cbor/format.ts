@@ -24,11 +24,11 @@ export const NULL = 0xf6
 export const UNDEFINED = 0xf7
 export const FLOAT64 = 0xfb
 
-/** Seconds since 1970; NaN for an invalid date. */
+/** The content is the seconds since 1970, or NaN for an invalid date. */
 export const TAG_DATE = 1
 export const TAG_BIGINT = 2
 export const TAG_NEGATIVE_BIGINT = 3
-/** `[name, content]`, with one of the names below. */
+/** The content is `[name, content]`, with one of the names below. */
 export const TAG_NAMED = 27
 /** An object to which later ones refer, by its number among those with this tag. */
 export const TAG_SHARED = 28

@@ -10,7 +10,7 @@ export interface Caller<Auth = unknown> {
   readonly isVisitor: boolean
   /** The visitor's IP address. */
   readonly address: string | null
-  /** By their names in lower case. The sender chooses them. */
+  /** The request's headers, by their names in lower case. The sender chooses them. */
   readonly headers: Readonly<Record<string, string | undefined>>
   /** The user that the site has verified. */
   readonly user: string | null
@@ -38,11 +38,11 @@ export const NO_CALLER: Caller<never> = Object.freeze({
 export type Reject = (code: string, details?: RejectionDetails) => never
 
 export interface RejectionDetails {
-  /** From 400 to 499, except 421. Default: 422. */
+  /** The HTTP status, from 400 to 499, except 421. Default: 422. */
   readonly status?: number
-  /** For people. The response has it as `detail`. */
+  /** A text for people. The response has it as `detail`. */
   readonly message?: string
-  /** For programs. It is sent as JSON, like a result. */
+  /** Details for programs. They are sent as JSON, like a result. */
   readonly data?: unknown
 }
 

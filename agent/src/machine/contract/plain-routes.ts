@@ -28,23 +28,23 @@ export const DATABASE_DEFINITION: unique symbol = Symbol.for('raft-nginx.databas
 
 export interface PlainRequest {
   readonly method: string
-  /** What follows `/fsm/<name>`, as sent: it begins with a slash. */
+  /** The part of the path after `/fsm/<name>`, as it was sent. It begins with a slash. */
   readonly path: string
-  /** With its question mark, or empty. */
+  /** The query string with its question mark, or an empty string. */
   readonly search: string
   readonly body: Uint8Array
-  /** Since 1.6.0, and only for a state machine that lists something as `public`. */
+  /** The request has come through a site. Hosts set this since 1.6.0, and only if the state machine lists something as `public`. */
   readonly isVisitor?: boolean
-  /** It has an `Idempotency-Key`. Since 1.6.0. */
+  /** The request has an `Idempotency-Key`. Hosts set this since 1.6.0. */
   readonly hasKey?: boolean | undefined
-  /** As in `MachineHost`. The caller of the routes answers if these errors are not caught. */
+  /** This and `query` work like the methods of `MachineHost`. If the routes do not catch their errors, the host responds. */
   propose(command: Uint8Array, requested?: Uint8Array): Promise<Uint8Array>
   query(query: Uint8Array): Promise<Uint8Array>
 }
 
 export interface PlainResponse {
   readonly status: number
-  /** Without `Content-Length`. */
+  /** The headers do not include `Content-Length`. */
   readonly headers: Readonly<Record<string, string>>
   readonly body: string | Uint8Array
 }
@@ -72,9 +72,9 @@ interface Insides {
   readonly initial: object
   /** The author's functions. */
   readonly commands: readonly unknown[]
-  /** Since 1.7.0: what the author has passed to `defineMachine`. */
+  /** The definition that the author has passed to `defineMachine`. Bundles before 1.7.0 lack it. */
   readonly definition?: object
-  /** Since 1.7.0: names a field that the last snapshot has left out. */
+  /** Names a field that the last snapshot has left out. Bundles before 1.7.0 lack it. */
   readonly leftOut?: string | undefined
 }
 
@@ -82,7 +82,7 @@ export interface HasInsides {
   readonly [INSIDES]?: () => Insides
 }
 
-/** Null for any other state machine, and for a bundle of 1.5.0. */
+/** Returns null for any other kind of state machine, and for a bundle of 1.5.0. */
 export function insidesOf(machine: object): Insides | null {
   return (machine as HasInsides)[INSIDES]?.() ?? null
 }

@@ -2,7 +2,7 @@
 import { STATUS_CODES } from 'node:http'
 import type { RejectionDetails } from './caller.ts'
 
-/** It is also a `Result`, so that the client gets it only when its batch is stored. */
+/** A rejection is also a `Result`, so that the client gets it only when its batch is stored. */
 export class Rejection extends Error {
   override readonly name = 'Rejection'
   readonly kind = 'rejected'
@@ -38,7 +38,7 @@ export const RESULT_DROPPED: Rejection = new Rejection('RESULT_DROPPED', {
     'this command took effect earlier, and did not run again. Its result was long, and is no longer stored',
 })
 
-/** What an error of `authenticate` means for the client; null if it is the module's fault. */
+/** Returns the rejection for an error of `authenticate`, or null if the error is the module's fault. */
 export function rejectionOfCredentials(thrown: unknown): Rejection | null {
   if (thrown instanceof Rejection) return thrown
   // Libraries throw errors of their own for a bad token. These mean a bug, or a failed `fetch`.

@@ -3,9 +3,9 @@ import { existsSync, readdirSync, realpathSync, statSync } from 'node:fs'
 import { join, relative, sep } from 'node:path'
 
 export interface AssetFile {
-  /** Its path below the folder. */
+  /** The file's path below the folder. */
   readonly name: string
-  /** Its real path. */
+  /** The absolute path, with all links resolved. */
   readonly path: string
   readonly bytes: number
 }

@@ -24,7 +24,7 @@ interface Handlers {
 type Target = Pick<PlainRequest, 'method' | 'path' | 'search'>
 
 export class Assets {
-  /** By their decoded paths, which begin with a slash. */
+  /** The key is a file's decoded path, which begins with a slash. */
   readonly #files = new Map<string, Asset>()
   readonly #handlers: Handlers
   readonly #fallback: Asset | undefined
@@ -40,7 +40,7 @@ export class Assets {
     this.#fallback = fallback === undefined ? undefined : this.#files.get(fallback.normalize())
   }
 
-  /** Null if the request is not for a file. The names of the headers are in lower case. */
+  /** Returns null if the request is not for a file. The names of the headers are in lower case. */
   responseTo(request: Target, { isVisitor, headers }: Caller): PlainResponse | null {
     const { method, path } = request
     if (!isRead(method)) return null

@@ -3,7 +3,7 @@ import { namesAfter, tokenize } from '../../store/engines/sql/tokenizer.ts'
 import { Rejection } from '../contract/rejection.ts'
 import type { Session } from './session.ts'
 
-/** These depend on other rows. The rest are mistakes in the request itself. */
+/** These constraints depend on other rows, and give 409. Any other violation is a mistake in the request itself. */
 const CONFLICT = /_(?:UNIQUE|PRIMARYKEY|ROWID|FOREIGNKEY)$/
 
 interface ForeignKey {
@@ -19,7 +19,7 @@ const FOREIGN_KEYS = `
   FROM sqlite_schema AS t, pragma_foreign_key_list(t.name) AS k WHERE t.type = 'table' GROUP BY t.name, k.id`
 const COLUMNS = 'SELECT "from" FROM pragma_foreign_key_list(?) WHERE id = ? ORDER BY seq'
 
-/** Null for any other error. */
+/** Returns null if the error is no violation of a constraint. */
 export function violationOf(thrown: unknown, session: Session): Rejection | null {
   // Libraries such as Drizzle wrap the driver's error.
   const error = [thrown, (thrown as Error | null)?.cause].find(isViolation)

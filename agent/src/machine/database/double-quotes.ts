@@ -8,7 +8,7 @@ import { quoteName } from './sql-rules.ts'
 export const QUOTES_REMEDY = 'Write strings in single quotes, because double quotes mean a column'
 
 const SQLITE_MESSAGE = /no such column: "(.*)" - should this be a string literal/s
-/** In an order in which they can be created. A virtual table has no root page, and creates tables of its own. */
+/** Lists the schema's objects in an order in which they can be created. A virtual table has no root page, and creates tables of its own. */
 const OBJECTS = `SELECT type, name, tbl_name AS target, sql FROM main.sqlite_schema WHERE sql IS NOT NULL
   ORDER BY type <> 'table', type = 'trigger', rootpage > 0, rowid`
 
@@ -73,7 +73,7 @@ function stringAtUse(scratch: Driver.Database, object: SchemaObject): string | n
   return text
 }
 
-/** The string of this object at which `compile` fails. Other errors do not matter here. */
+/** Returns the double-quoted string of this object at which `compile` fails. Other errors do not matter here. */
 function stringIn({ sql }: SchemaObject, compile: () => unknown): string | null {
   try {
     compile()

@@ -7,9 +7,9 @@ import type { Migration } from './definition.ts'
 import { essenceOfFunction, respellingsOf } from './function-essence.ts'
 import { essenceOfSql } from './sql-essence.ts'
 
-/** A comment, quoted text, a word or any other character. */
+/** Matches a comment, quoted text, a word or any other character. */
 const LEGACY_SQL_TOKEN = /--.*|\/\*[\s\S]*?\*\/|'[^']*'|"[^"]*"|`[^`]*`|\w+|\S/g
-/** The same for JavaScript. A property keeps its dot, and a template is split like code. */
+/** Matches a token of JavaScript. A property keeps its dot, and a template is split like code. */
 const LEGACY_SCRIPT_TOKEN =
   /(?<!:)\/\/.*|\/\*[\s\S]*?\*\/|"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*'|\.{3}|\.?[\w$]+|\S/g
 

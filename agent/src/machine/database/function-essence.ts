@@ -11,7 +11,7 @@ import { essenceOfSql } from './sql-essence.ts'
 const SPELLING = new Set(['start', 'end', 'raw', 'shorthand'])
 const STATEMENT_START =
   /^(?:alter|analyze|begin|create|delete|drop|insert|pragma|reindex|replace|select|update|with) /i
-/** The endings that `respellingsOf` tries, for so many variables. */
+/** `respellingsOf` tries these endings on at most `RESPELLED_MAX` variables. */
 const ENDINGS = ['', '2', '3']
 const RESPELLED_MAX = 5
 
@@ -46,7 +46,7 @@ function essenceOfTemplate({ quasis }: TemplateLiteral): string {
   return text.replace(/\s+/g, space => (space.includes('\n') ? ' ' : space))
 }
 
-/** Whether the bundler can have made both names of one. */
+/** Whether the bundler can have derived both names from the same name. */
 export function mayBeSameName(a: string, b: string): boolean {
   return originsOf(a).some(origin => originsOf(b).includes(origin))
 }

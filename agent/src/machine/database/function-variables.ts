@@ -5,7 +5,7 @@ import { parsedOrNull } from '../../shared/lib/parsed-or-null.ts'
 
 export interface Variable {
   readonly name: string
-  /** It is declared outside the function. */
+  /** The variable is declared outside the function. */
   readonly isOuter: boolean
   readonly identifiers: Identifier[]
 }
@@ -30,7 +30,7 @@ const VAR_SCOPES = [...FUNCTIONS, 'StaticBlock']
 const LOOPS = ['ForInStatement', 'ForOfStatement', 'ForStatement']
 const BLOCK_SCOPES = [...LOOPS, 'BlockStatement', 'StaticBlock', 'SwitchStatement']
 
-/** Null for a function without a text, such as a bound one. */
+/** Returns null for a function without source text, such as a bound one. */
 export function parseFunction(source: string): ParsedFunction | null {
   // The text of a method is valid only in an object.
   const tree =
@@ -71,7 +71,7 @@ function variablesOf(tree: Node): Variable[] {
   return [...variables]
 }
 
-/** Undefined if the identifier is only assigned to. */
+/** Returns the scope in which this identifier declares a variable, or undefined if it is only assigned to. */
 function scopeDeclaredIn(node: Identifier, parents: readonly AnyNode[]): Node | undefined {
   const nearest = (types: readonly string[]) => parents.findLast(({ type }) => types.includes(type))
   const at = parents.findLastIndex(({ type }) => !PATTERNS.includes(type))

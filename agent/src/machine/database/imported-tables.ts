@@ -37,11 +37,11 @@ export class ImportedTables {
   readonly isJson: boolean
   readonly isEmpty: boolean
   readonly #session: Session
-  /** The names in the file, of the tables that are not dropped yet. */
+  /** The name that each table had in the imported file. A table that is dropped leaves this map. */
   readonly #names = new Map<Access['table'], string>()
-  /** By a table's name: the migration that has dropped it, or else the first that has changed it. */
+  /** Maps a table's name to the migration that has dropped it, or else to the first that has changed it. */
   readonly #changes = new Map<string, string>()
-  /** By the text of a statement, which a function may run for each row. */
+  /** Accesses are cached by the statement's text, because a function may run a statement for each row. */
   readonly #cache = new Map<string, Access[]>()
   #hasOpenedAny = false
 
@@ -114,7 +114,7 @@ export class ImportedTables {
     return accesses
   }
 
-  /** Empty for a wrong statement, which then fails with its own error. */
+  /** Returns no instructions for an invalid statement, which then fails with its own error. */
   #programOf(sql: string, parameters: unknown[]): Iterable<Instruction> {
     const { connection } = this.#session
     const explain = (): Iterable<Instruction> =>

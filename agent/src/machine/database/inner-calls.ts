@@ -14,7 +14,7 @@ export interface NamedCommand {
 /** Carries calls to the database. */
 export interface Channel extends Pick<PlainRequest, 'query' | 'hasKey'> {
   propose(command: Uint8Array, requested?: Uint8Array, named?: NamedCommand): Promise<Uint8Array>
-  /** Leaves a command and its schema to the leader. Null: they run here. */
+  /** Leaves a command and its schema to the leader. Returns null if they are to run here. */
   delegate?(named: NamedCommand): Promise<Uint8Array> | null
 }
 
@@ -35,7 +35,7 @@ export class InnerCalls {
     return parseJson(await this.run(channel, { name, json }))
   }
 
-  /** The same, with the result as JSON. */
+  /** Works like `call`, but takes the arguments and returns the result as JSON. */
   async run(channel: Channel, named: NamedCommand): Promise<string | Uint8Array> {
     const { name, json } = named
     const isQuery = this.#operations.get(name)?.kind === 'query'

@@ -49,7 +49,7 @@ import { type Running, Timers } from './timers.ts'
 const RESULT_BYTES_MAX = 16 * 1024 * 1024
 
 interface Command {
-  /** Empty: it only asks for the result that its key has. Without one, its value is null. */
+  /** An empty command only asks for the result that is stored for its key. If there is none, its value is null. */
   readonly bytes: Uint8Array
   readonly idempotency: CommandKey | null
   readonly caller?: (() => Caller) | undefined
@@ -130,7 +130,10 @@ export class DatabaseMachine {
     return this.#samples.length
   }
 
-  /** Closing the present one would free the memory of statements that are no longer cached, or drop functions that the schema may need. */
+  /**
+   * Whether to reconnect. Closing the present connection would free the memory of statements that are no longer cached, or drop functions
+   * that the schema may need.
+   */
   get needsNewConnection(): boolean {
     return this.#session.hasDroppedStatements || this.#session.functions.isOutdated
   }
@@ -145,19 +148,19 @@ export class DatabaseMachine {
     return this.#session.functions.servesOnlyQueries
   }
 
-  /** What a timer with this name runs. */
+  /** Tells whether a timer with this name runs a command or an action. */
   kindOf(name: string): 'command' | 'action' | null {
     if (Object.hasOwn(this.actions, name)) return 'action'
     return this.operations.get(name)?.kind === 'command' ? 'command' : null
   }
 
-  /** Uses this connection from now on. Writes nothing. @param rewrite as in `Session` */
+  /** Uses this connection from now on. Writes nothing. @param rewrite gives the text that SQLite gets for the author's SQL */
   attach(connection: Driver.Database, rewrite = (sql: string): string => sql): void {
     this.#session.rewrite = rewrite
     this.#session.attach(connection)
   }
 
-  /** @param requireTimeLeft as in `Session` */
+  /** @param requireTimeLeft is called before each statement, and throws once the handler has used up its time */
   limitTime(requireTimeLeft: () => void): void {
     this.#session.requireTimeLeft = requireTimeLeft
   }
@@ -290,7 +293,7 @@ export class DatabaseMachine {
   }
 }
 
-/** The name and the arguments. Any name that `TimerCalls` lacks is that of a handler. */
+/** Decodes the name and the arguments of a call. A name that `TimerCalls` lacks is that of a handler. */
 function callOf(bytes: Uint8Array): Call {
   return Object.entries(decode(bytes))[0] as Call
 }

@@ -66,7 +66,10 @@ function withNumber(steps: readonly MigrationStep[], digits: string): MigrationS
   })
 }
 
-/** A file, with or without its ending, or a subfolder. A shell's completion puts the folder of the migrations before it. */
+/**
+ * Finds the migrations that a path names: a file, with or without its ending, or a subfolder. A shell's completion puts the folder of the
+ * migrations before it.
+ */
 function withPath(steps: readonly MigrationStep[], path: string): MigrationStep[] {
   const parts = path
     .normalize()
@@ -87,7 +90,10 @@ function withPath(steps: readonly MigrationStep[], path: string): MigrationStep[
   return []
 }
 
-/** With the wrong name, a migration is left out or runs twice. The columns of the file often show that. */
+/**
+ * Compares the file's columns with those that the migrations in `done` create. A difference often shows a wrong `--migrated-to`, with which
+ * a migration is left out or runs twice.
+ */
 function schemaWarnings(connection: Driver.Database, done: readonly MigrationStep[]): string[] {
   return withScratchDatabase(connection, scratch => {
     scratch.exec('PRAGMA foreign_keys = OFF; BEGIN')
@@ -134,7 +140,7 @@ function changeSchema(scratch: Driver.Database, script: string): void {
   dropTemporary(scratch)
 }
 
-/** The table of each `table.column`. */
+/** Maps each `table.column` to its table, in lower case. */
 function columnsOf(connection: Driver.Database): Map<string, string> {
   const rows = connection.prepare<[], [string, string]>(COLUMNS).raw().all()
   return new Map(rows.map(([column, table]) => [column.toLowerCase(), table.toLowerCase()]))

@@ -8,7 +8,7 @@ import { upPartOf } from './undo-parts.ts'
 
 /** Some tools keep a file beside each migration that undoes it. */
 const UNDO_FILE = /(?:^|[/.])(?:down|rollback)\.sql$|(?:^|\/)(?:\d+\.undo\.|U\d[\d._]*__)/i
-/** Editors leave these. */
+/** Editors leave hidden files behind, which are no migrations. */
 const HIDDEN_FILE = /(?:^|\/)\./
 /** Tools also take migrations in these languages and formats. */
 const OTHER_LANGUAGE =

@@ -3,7 +3,7 @@ import { compareWithHistory, Offered, type Recorded } from './migration-comparis
 import type { MigrationStep } from './migration-step.ts'
 import type { Session } from './session.ts'
 
-/** It cannot get another column, because 1.6.0 inserts without naming them. */
+/** This table cannot get another column, because 1.6.0 inserts without naming them. */
 const SCHEMA =
   'CREATE TABLE IF NOT EXISTS _raft_migrations (number INTEGER PRIMARY KEY, hash TEXT NOT NULL)'
 /** A row counts only while `_raft_migrations` has the same hash: 1.6.0 may have replaced that. */

@@ -26,12 +26,12 @@ export function dropTemporary(connection: Driver.Database): void {
 }
 
 export class MigrationRun implements RunningMigration {
-  /** It has dropped or renamed something, for which SQLite counts no changed rows. */
+  /** The migration has dropped or renamed something, for which SQLite counts no changed rows. */
   mayHaveReplacedTable = false
   readonly #session: Session
   readonly #step: MigrationStep
   readonly #imported: ImportedTables | null
-  /** BEGINs minus COMMITs. Some files first commit their tool's transaction, and begin another at their end. */
+  /** Counts the BEGINs minus the COMMITs. Some files first commit their tool's transaction, and begin another at their end. */
   #openTransactions = 0
   /** The statement at which `exec` is, or has failed. */
   #current: SqlStatement | null = null
@@ -91,7 +91,7 @@ export class MigrationRun implements RunningMigration {
     return value
   }
 
-  /** The error of a function has its line in its stack. */
+  /** Names the line of a failed SQL statement. A function needs none, because its error has a stack. */
   #placeOfFailure(): string {
     const { body } = this.#step
     if (typeof body !== 'string' || this.#current === null) return ''

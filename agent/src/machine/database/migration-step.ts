@@ -7,12 +7,14 @@ import type { Migration } from './definition.ts'
 import { textIdOf } from './fingerprint.ts'
 
 export interface MigrationStep {
-  /** Its place in the list, from 1. */
+  /** The migration's position in the list, counted from 1. */
   readonly number: number
-  /** Its path below the folder of the migrations. Null if its text is not that of a file, or the command of 1.6.0 made the bundle. */
+  /**
+   * The path below the folder of the migrations. It is null if the text is not that of a file, or if the command of 1.6.0 made the bundle.
+   */
   readonly file: string | null
   readonly body: Migration
-  /** See `MigrationFile`. */
+  /** The hash of the text that 1.6.0 ran of this file. It is present only if that text differs from `body`. */
   readonly legacyHash?: string | undefined
 }
 

@@ -25,7 +25,7 @@ interface ImportOptions {
 }
 
 export interface MigrateOptions extends HistoryOptions {
-  /** Present if the database is the file of `--from`. */
+  /** These options are present if the database is the file of `--from`. */
   readonly imported?: ImportOptions | undefined
 }
 
@@ -104,7 +104,7 @@ function quoteWarnings({ connection }: Session): string[] {
   )
 }
 
-/** Adds how to go on to the end of an error, which is the message of its cause. */
+/** Appends advice to the message of an error's cause, or to the error's own message if it has no cause. */
 function withAdvice<Value>(session: Session, hints: readonly string[], act: () => Value): Value {
   try {
     return act()

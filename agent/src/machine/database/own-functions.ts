@@ -15,7 +15,7 @@ import { isSign, namesAfter, type Token, tokenize } from '../../store/engines/sq
 import { arityOf, callsIn, keywordOf } from './sql-calls.ts'
 import { type SchemaEntry, schemaOf, schemaVersionOf } from './stored-schema.ts'
 
-/** As an arity: any number of arguments. */
+/** The arity of a function that takes any number of arguments. */
 export const VARARGS = -1
 
 /** The calls in our own statements, and in those that SQLite's full-text search prepares. */
@@ -32,7 +32,7 @@ const VIRTUAL_TABLE_SQL = new Map([
 const KEYWORDS = ['like', 'glob', 'match', 'current_date', 'current_time', 'current_timestamp']
 
 interface Signature {
-  /** In lower case. */
+  /** The name is in lower case. */
   readonly name: string
   readonly arity: number
 }
@@ -43,7 +43,7 @@ export interface OwnFunction extends Signature {
   readonly define: (connection: Driver.Database, flags: { directOnly: boolean }) => void
 }
 
-/** The handlers that have a function. */
+/** Says which handlers may use a function. */
 type Scope = 'all' | 'queries'
 
 export class OwnFunctions {
@@ -52,7 +52,7 @@ export class OwnFunctions {
     queries: new Map(),
   }
   #builtIns: ReadonlySet<unknown> | null = null
-  /** Set while the connection has an override, with the version of the schema that allowed the first one. */
+  /** The connection that has an override, with the version of the schema that allowed the first one. */
   #overridden: { readonly connection: Driver.Database; readonly version: unknown } | null = null
   #servesOnlyQueries = false
 
@@ -121,7 +121,7 @@ export class OwnFunctions {
     this.#defined[scope].set(keyOf(own), own)
   }
 
-  /** What needs the built-in function with this signature in these handlers; null if nothing does. */
+  /** Names what needs the built-in function with this signature in these handlers. Returns null if nothing does. */
   #userOf(connection: Driver.Database, own: OwnFunction, scope: Scope): string | null {
     const isOwn = ({ name, arity }: Signature): boolean =>
       name === own.name && (arity === own.arity || arity === VARARGS || own.arity === VARARGS)

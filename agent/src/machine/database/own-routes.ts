@@ -22,11 +22,11 @@ interface HonoApp extends WebApp {
   getPath(request: { readonly url: string }, options?: HonoContext): string
 }
 
-/** By `c.env`, which outlives a middleware's copy of the request. */
+/** The key is `c.env`, which stays the same when a middleware copies the request. */
 const requests = new WeakMap<object, { readonly call: RouteCall; readonly path: string }>()
 
 export class OwnRoutes {
-  /** Its `fetch` needs the result of `bind` as the second argument. */
+  /** The app's `fetch` needs the result of `bind` as its second argument. */
   readonly app: HonoApp
   readonly calls: InnerCalls
   readonly #operations: Operations
@@ -58,7 +58,7 @@ export class OwnRoutes {
     if (definition.fallback !== undefined) this.#varyWithoutHandler()
   }
 
-  /** For a visitor, a command or query that is not public does not exist. */
+  /** Whether the app serves this path. For a visitor, a command or query that is not public does not exist. */
   takes(path: string, isVisitor: boolean): boolean {
     const name = path.slice(1).replace(/\/query$/, '')
     const isOperation = this.#operations.has(name)
@@ -102,7 +102,7 @@ export class OwnRoutes {
   }
 }
 
-/** Without dot segments. */
+/** Resolves the `.` and `..` segments of a path. */
 function normalized(path: string): string {
   return new URL(`http://module${path}`).pathname
 }

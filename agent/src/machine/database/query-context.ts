@@ -12,7 +12,7 @@ export class QueryContext implements ReadContext {
     },
   }
 
-  /** An own field, so that `{ ...context }` has it. */
+  /** This is an own field, so that `{ ...context }` has it. */
   declare readonly caller: Caller
   readonly env: Env
   readonly reject: ReadContext['reject'] = reject

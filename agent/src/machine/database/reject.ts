@@ -8,7 +8,7 @@ import { jsonText } from '../result.ts'
 const FIELDS = ['status', 'message', 'data']
 const REJECTION_BYTES_MAX = 64 * 1024
 
-/** Unlike a violated constraint or an exceeded limit, it is an answer and no failure. So it ends a timer. */
+/** Unlike a violated constraint or an exceeded limit, an author's rejection is no failure. So it ends a timer, which is not retried. */
 export class AuthorsRejection extends Rejection {}
 
 export function reject(code: string, details: RejectionDetails = {}): never {

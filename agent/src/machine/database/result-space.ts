@@ -9,7 +9,7 @@ const SCHEMA = `CREATE TABLE IF NOT EXISTS _raft_result_pages (id INTEGER PRIMAR
 CREATE TABLE IF NOT EXISTS _raft_long_results (
   queue INTEGER, position INTEGER, slot INTEGER NOT NULL, PRIMARY KEY (queue, position)) WITHOUT ROWID`
 const HAS_SCHEMA = "SELECT 1 FROM sqlite_schema WHERE name = '_raft_result_pages'"
-/** With `temp`, a table of the author cannot hide SQLite's `dbstat`. */
+/** The prefix `temp` keeps a table of the author from hiding SQLite's `dbstat`. */
 const RECOUNT = `REPLACE INTO _raft_result_pages SELECT 1, count(*) FROM temp.dbstat('main') WHERE name IN (
   SELECT name FROM sqlite_schema WHERE tbl_name IN ('_raft_results', '_raft_visitor_results', '_raft_long_results'))`
 const READ = 'SELECT pages FROM _raft_result_pages'
@@ -24,7 +24,7 @@ export class ResultSpace {
     this.#session = session
   }
 
-  /** Until it is active, results are stored and counted as 1.6.0 does it. */
+  /** Until this is true, results are stored and counted as in 1.6.0. */
   get isActive(): boolean {
     return this.#activeOn === this.#session.connection
   }
@@ -40,7 +40,10 @@ export class ResultSpace {
     this.#activeOn = this.#session.connection
   }
 
-  /** Like `activate`, for a file that another program may have changed. It reads all results. */
+  /**
+   * Creates the tables if they are missing, and counts the pages anew, which reads all results. Use it if another program may have changed
+   * the file.
+   */
   recount(): void {
     const { connection } = this.#session
     this.#session.transaction('COMMIT', () => connection.exec(`${SCHEMA};${RECOUNT}`))

@@ -18,7 +18,7 @@ import type { Session } from './session.ts'
 
 /** Longer results have a queue of their own, so that a few of them do not push out thousands of others. */
 const MEDIUM_RESULT_BYTES = 16 * 1024
-/** No less than the slots of 1.6.0 held, so no result goes earlier than it did there. */
+/** A queue holds no less than the slots of 1.6.0 did, so no result is dropped earlier than it was there. */
 const QUEUE_BYTES = 49 * 1024 * 1024
 /** Old rows are deleted once in so many slots. */
 const SWEEP_SLOTS = 32

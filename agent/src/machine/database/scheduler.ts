@@ -51,7 +51,7 @@ export class Scheduler {
     this.#calls = new InnerCalls(machine.operations)
   }
 
-  /** When `startDue` has something to start; Infinity if it has nothing. Ask again when a timer has ended. */
+  /** Returns the time at which `startDue` has something to start, or Infinity if it has nothing. Ask again when a timer has ended. */
   async nextDue(): Promise<number> {
     return (
       parseJson<number | null>(await this.#channel.query(encode('.next', this.#busy()))) ??
@@ -59,7 +59,7 @@ export class Scheduler {
     )
   }
 
-  /** Timers are running, so others may be waiting for their places. */
+  /** Timers are running, so others may be waiting for room in their lane. */
   get isBusy(): boolean {
     return this.#running.size > 0
   }

@@ -19,11 +19,11 @@ const FATAL = /^SQLITE_(?:CORRUPT(?!_VTAB)|NOTADB|IOERR|FULL)/
 export type Work = 'command' | 'query' | 'migration'
 export type RowShape = 'pluck' | 'raw' | 'expand' | null
 
-/** Shared by all of the author's statements with this text. */
+/** All of the author's statements with the same text share this. */
 export interface Prepared {
   readonly native: Driver.Statement
   readonly isDelete: boolean
-  /** Present in a migration. */
+  /** This is set only in a migration. */
   readonly statement: SqlStatement | undefined
   shape: RowShape
 }
@@ -36,13 +36,13 @@ export interface RunningMigration {
 }
 
 export class Session {
-  /** Null while none of the author's handlers runs. */
+  /** The kind of handler that is running, or null if none is. */
   work: Work | null = null
   migration: RunningMigration | null = null
   hasSafeIntegers = false
   /** Each of the author's writes in this transaction was a DELETE. */
   hasOnlyDeleted = true
-  /** An open iterator would block the connection. */
+  /** The open iterators. They are closed when the handler ends, because they would block the connection. */
   readonly iterators = new Set<Iterator<unknown>>()
   readonly functions: OwnFunctions = new OwnFunctions()
   /** Gives the text that SQLite gets for the author's SQL. */
@@ -51,7 +51,10 @@ export class Session {
   requireTimeLeft = (): void => {}
   /** The error of the last statement that has failed in this transaction. */
   failure: { readonly error: unknown; readonly sql: string } | null = null
-  /** Their memory is outside the heap, so garbage collection frees it too late. Closing the connection does it at once. */
+  /**
+   * Statements have left the cache. Their memory is outside the heap, so garbage collection frees it too late. Closing the connection does
+   * it at once.
+   */
   hasDroppedStatements = false
   #preparedChars = 0
   #connection: Driver.Database | null = null
@@ -74,7 +77,7 @@ export class Session {
     this.functions.attach(connection)
   }
 
-  /** One of our own statements. */
+  /** Prepares and caches a statement of raft-nginx itself. */
   sql<Row>(text: string): Driver.Statement<unknown[], Row> {
     let statement = this.#own.get(text)
     if (statement === undefined) {
@@ -150,7 +153,7 @@ export class Session {
     this.hasOnlyDeleted &&= isDelete
   }
 
-  /** One of the author's statements. */
+  /** Prepares and caches a statement of the author. */
   prepare(sql: string): Prepared {
     this.requireOpen()
     const cached = this.#authors.get(sql)

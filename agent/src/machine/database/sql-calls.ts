@@ -16,7 +16,7 @@ export interface SqlCall {
 }
 
 export interface SqlArgument {
-  /** Without those in further parentheses. `f()` has one argument without tokens. */
+  /** The argument's tokens, except those in nested parentheses. `f()` has one argument without tokens. */
   readonly tokens: Token[]
   /** Where the comma or parenthesis after it is in the text. */
   end: number
@@ -43,7 +43,7 @@ export function arityOf({ args }: SqlCall): number {
   return first === undefined || isSign(first, '*') ? 0 : args.length
 }
 
-/** '' for anything but a word without quotes. */
+/** Returns '' for anything but a word without quotes. */
 export function keywordOf(token: Token | undefined): string {
   return token?.kind === 'word' && !token.quoted ? token.word : ''
 }

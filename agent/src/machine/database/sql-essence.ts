@@ -1,6 +1,6 @@
 /** Tells SQL from its comments and layout. Stored fingerprints depend on these rules, so they never change. */
 
-/** A comment as SQLite ends it, quoted text, a word or any other character. */
+/** Matches a comment as SQLite ends it, quoted text, a word or any other character. */
 export const SQL_PIECE =
   /--[^\n]*|\/\*[\s\S]*?(?:\*\/|$)|'[^']*'|"[^"]*"|`[^`]*`|\[[^[\]]*\]|\w+|\S/g
 
@@ -8,7 +8,7 @@ export function isComment(piece: string): boolean {
   return piece.startsWith('--') || piece.startsWith('/*')
 }
 
-/** The text without comments, layout and semicolons. */
+/** Returns the text without comments, layout and semicolons. */
 export function essenceOfSql(sql: string): string {
   const pieces = sql.replaceAll('\r\n', '\n').match(SQL_PIECE) ?? []
   return pieces.filter(piece => !isComment(piece) && piece !== ';').join(' ')

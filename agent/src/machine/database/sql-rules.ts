@@ -23,13 +23,13 @@ const REASONS = new Map([
   ['vacuum', `${ONE_FILE}. Remove the statement; SQLite reuses free pages without it`],
 ])
 
-/** They only read, or their effect belongs to the transaction. */
+/** These pragmas are allowed, because they only read, or their effect belongs to the transaction. */
 const PRAGMAS = new Set(
   `application_id collation_list compile_options defer_foreign_keys foreign_key_check foreign_key_list freelist_count
   function_list index_info index_list index_xinfo integrity_check module_list optimize page_count quick_check table_info
   table_list table_xinfo user_version`.split(/\s+/),
 )
-/** Allowed without a value. */
+/** These pragmas may be read, but not set. */
 const SETTINGS = new Set(['encoding', 'foreign_keys', 'page_size', 'schema_version'])
 
 /** A migration may turn these on, until its end. */
@@ -56,14 +56,14 @@ export interface SqlStatement {
   readonly start: number
   /** The first of `tokens`, in lower case. */
   readonly keyword: string
-  /** Without EXPLAIN QUERY PLAN, and only up to a trigger's first semicolon. May be empty if no rule needs them. */
+  /** The tokens after any EXPLAIN QUERY PLAN, and only up to a trigger's first semicolon. The list may be empty if no rule needs it. */
   readonly tokens: readonly Token[]
 }
 
-/** No rule applies to these. They can be long, and splitting them takes far more time than running them. */
+/** No rule applies to statements with these keywords. They can be long, and splitting them takes far more time than running them. */
 const FOR_ROWS = new Set(['delete', 'insert', 'replace', 'select', 'update', 'values', 'with'])
 
-/** The first word of a text that is certainly one statement, and else ''. */
+/** Returns the first word of a text that is certainly one statement, and else ''. */
 export function soleKeyword(sql: string): string {
   return /;\s*\S/.test(sql) ? '' : (firstWord(sql) ?? '')
 }

@@ -28,9 +28,9 @@ export interface Database extends Unavailable {
   /** Defines an SQL function on this node. Call it in each handler that uses the function. */
   function(name: string, run: AnyFunction): this
   function(name: string, options: object, run: AnyFunction): this
-  /** Like `function`. */
+  /** Defines an aggregate on this node. Call it in each handler that uses the aggregate. */
   aggregate(name: string, options: object): this
-  /** Holds until the handler returns. */
+  /** The setting holds until the handler returns. */
   defaultSafeIntegers(isOn?: boolean): this
 }
 
@@ -66,7 +66,7 @@ interface Statement<Values extends unknown[], Row> {
   raw(isOn?: boolean): this
   /** Each row has an object for each table. */
   expand(isOn?: boolean): this
-  /** Each integer is a `bigint`. Otherwise only those are that a number cannot hold. */
+  /** Each integer is a `bigint`. Without this, an integer is a `bigint` only if a number cannot hold it. */
   safeIntegers(isOn?: boolean): this
   columns(): ({ name: string } & Record<'column' | 'table' | 'database' | 'type', string | null>)[]
 }

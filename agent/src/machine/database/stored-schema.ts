@@ -15,7 +15,7 @@ export function schemaOf(connection: Driver.Database): SchemaEntry[] {
 
 const versionStatements = new WeakMap<Driver.Database, Driver.Statement>()
 
-/** It changes with the schema. Reading it does not make SQLite parse the schema. */
+/** The version changes with the schema. Reading it does not make SQLite parse the schema. */
 export function schemaVersionOf(connection: Driver.Database): unknown {
   const statement = versionStatements.get(connection) ?? connection.prepare('PRAGMA schema_version')
   versionStatements.set(connection, statement)

@@ -137,7 +137,7 @@ export class TestModule {
     return new Response(response.body as string | Uint8Array<ArrayBuffer>, response)
   }
 
-  /** Its error is printed like that of a route, because a test need not call `advance`. */
+  /** Keeps a promise of `waitUntil` for `advance`. Its error is printed at once, because a test need not call `advance`. */
   #keep(work: Promise<unknown>): void {
     work.catch(error => process.stderr.write(`${inspect(error)}\n`))
     this.#background.push(work)
@@ -200,7 +200,7 @@ export class TestModule {
   }
 }
 
-/** Commands can be tested before the page is built. */
+/** A missing folder counts as empty, so that commands can be tested before the page is built. */
 function readAssets(folder: URL): AssetContents {
   const files = existsSync(folder) ? listAssets(fileURLToPath(folder)).files : []
   return new Map(files.map(({ name, path }) => [name, readFileSync(path)]))

@@ -11,7 +11,7 @@ import type { Session } from './session.ts'
 /** @param args JSON */
 export type NewTimerId = (name: string, args: string | null) => string
 
-/** Created on first use. Without a rowid, an INSERT leaves the author's `last_insert_rowid()` as it was. */
+/** The table is created on first use. Without a rowid, an INSERT leaves the author's `last_insert_rowid()` as it was. */
 const OCCURRENCES_SCHEMA = `CREATE TABLE _raft_occurrences (
   parent TEXT, call BLOB, count INTEGER NOT NULL, PRIMARY KEY (parent, call)) WITHOUT ROWID;
 CREATE TRIGGER _raft_end_timer AFTER DELETE ON _raft_timers BEGIN
@@ -21,10 +21,10 @@ const HAS_SCHEMA = "SELECT 1 FROM sqlite_schema WHERE name = '_raft_occurrences'
 const COUNT = `INSERT INTO _raft_occurrences SELECT id, ?, 1 FROM _raft_timers WHERE id = ?
   ON CONFLICT DO UPDATE SET count = count + 1 RETURNING count`
 
-/** For the command of a request, which has no parent. */
+/** The command of a request has no parent, so its timers get random ids. */
 export const randomIds: NewTimerId = () => randomUUID()
 
-/** For one attempt of a timer's command. Only one attempt is ever committed. */
+/** Derives ids for one attempt of a timer's command. The counts can stay in memory, because only one attempt is ever committed. */
 export function idsOfCommand(parent: string): NewTimerId {
   const counts = new Map<string, number>()
   return (name, args) => {
@@ -35,7 +35,7 @@ export function idsOfCommand(parent: string): NewTimerId {
   }
 }
 
-/** For the commands that an action calls. Each of its attempts may commit some, so the counts are stored until it ends. */
+/** Derives ids for the commands that an action calls. Each attempt may commit some, so the counts are stored until the action ends. */
 export function idsOfAction(session: Session, parent: string): NewTimerId {
   return (name, args) => {
     // `rewrite` must see each change of the schema, since a rollback makes SQLite forget the rewritten defaults and views.
@@ -53,7 +53,7 @@ function digestOf(parts: readonly unknown[]): Buffer {
   return hash('sha256', JSON.stringify(parts), 'buffer').subarray(0, 16)
 }
 
-/** Has the version and variant bits of a random UUID, like all other ids of timers, because a receiver may check them. */
+/** The id has the version and variant bits of a random UUID, like all other ids of timers, because a receiver may check them. */
 function uuidOf(parts: readonly unknown[]): string {
   const bytes = digestOf(parts)
   bytes.writeUInt8((bytes.readUInt8(6) & 0x0f) | 0x40, 6)

@@ -22,7 +22,7 @@ const LANES = { command: 128, 'command-retry': 1, action: 32, 'action-retry': 32
 type Lane = keyof typeof LANES
 
 const TIMER_ARGUMENTS_BYTES_MAX = 64 * 1024
-/** A Unix time that is given by mistake exceeds it. */
+/** The limit catches a Unix time that is passed as a delay by mistake. */
 const DELAY_DAYS_MAX = 3_660
 const BACKOFF = { MS_MIN: 1_000, MS_MAX: 600_000 }
 const NAMES_SHOWN_MAX = 10
@@ -32,9 +32,9 @@ export interface Timer {
   readonly name: string
   readonly lane: Lane
   readonly due: number
-  /** How many have begun. */
+  /** The number of attempts that have begun. */
   readonly attempts: number
-  /** JSON. */
+  /** The arguments as JSON. */
   readonly args: string | null
 }
 
@@ -105,7 +105,7 @@ export class Timers {
     return this.#session.sql('DELETE FROM _raft_timers WHERE id = ?').run(id).changes > 0
   }
 
-  /** When the next timer is due whose lane has room. */
+  /** Returns the time at which the next timer is due whose lane has room. */
   nextDue(running: Running): number | null {
     const firsts = this.#startable(running, Number.MAX_SAFE_INTEGER, 1)
     return firsts.length === 0 ? null : Math.min(...firsts.map(({ due }) => due))
@@ -147,7 +147,7 @@ export class Timers {
     }
   }
 
-  /** For a deployment: the names that timers wait for, and that this version lacks. */
+  /** Warns a deployment of the names that timers wait for, and that this version lacks. */
   warnings(): string[] {
     return this.#session
       .sql<{ name: string; count: number }>(
@@ -162,7 +162,7 @@ export class Timers {
       )
   }
 
-  /** For a deployment from a file: the timers that will start at once. */
+  /** Warns a deployment from a file of the timers that will start at once. */
   overdueWarnings(nowMs: number): string[] {
     const overdue = this.#session.sql<{ name: string; count: number }>(OVERDUE).all(nowMs)
     const total = overdue.reduce((sum, { count }) => sum + count, 0)

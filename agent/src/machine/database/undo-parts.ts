@@ -27,10 +27,10 @@ const SIMILAR =
   /^[^\w\n]*(?:[a-z\d]+[^a-z\d\n]+){0,2}(?:downs?|downgrade|teardown|undo|roll ?back|revert|reverse migration|drop below)\b/i
 
 interface Comment {
-  /** With its indentation. */
+  /** The text includes the comment's indentation. */
   readonly text: string
   readonly start: number
-  /** It follows a semicolon, or no statement at all. */
+  /** The comment follows a semicolon, or no statement at all. */
   readonly isBetweenStatements: boolean
 }
 
@@ -43,7 +43,7 @@ interface UpPart {
   readonly sql: string
   /** What 1.6.0 ran of this file. */
   readonly legacySql: string
-  /** Each begins with the number of a line. */
+  /** Each warning begins with the number of a line. */
   readonly warnings: readonly string[]
 }
 
@@ -88,7 +88,7 @@ function forSqlite(file: string): string {
   return text.replace(pieces, piece => piece.replace(/^#/, '-- #'))
 }
 
-/** Quoted text stays as it is. */
+/** Replaces each CR by a line feed, except in quoted text. */
 function withLineFeeds(file: string): string {
   return file
     .replaceAll('\r', '\n')
