@@ -3,7 +3,9 @@ import type { NewRequest } from './protocol.ts'
 
 export type CallerId = string
 
-/** The token, else the user that the site has verified, else the address. The sender chooses none of them. */
+/**
+ * A caller is identified by its token, else by the user that the site has verified, else by its address. The sender chooses none of them.
+ */
 export function callerIdOf({ caller, author }: Pick<NewRequest, 'caller' | 'author'>): CallerId {
   // Tokens may share a name, but not the accessor in `author`. Clients of the store without a token count as one.
   if (!caller?.site) return `token ${author ?? ''}`

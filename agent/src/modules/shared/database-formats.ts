@@ -13,7 +13,7 @@ export const PAGE_BYTES = 4096
 /** The file and large batches travel in parts of so many pages. */
 export const PART_PAGES = 128
 export const PART_BYTES = PART_PAGES * PAGE_BYTES
-/** In the directory of a database. */
+/** The name of the file in the directory of a database. */
 export const DATA_FILE = 'data.sqlite'
 
 const BATCH_FORMAT = 2
@@ -21,7 +21,7 @@ const WORD_BYTES = 4
 const PAGE_WORDS = PAGE_BYTES / WORD_BYTES
 
 export interface PatchBatch {
-  /** Random, if it has parts: two leaders may try to store a batch with the same number. */
+  /** A batch with parts has a random id here, because two leaders may try to store a batch with the same number. */
   readonly attempt: string
   readonly parts: number
   readonly patches: Uint8Array

@@ -8,13 +8,13 @@ export type { Migrated, MigrateOptions }
 /** The `part` of errors about the file. */
 export const FILE_ERROR = 'database file'
 
-/** A part of the head. */
+/** The fields of the head that describe the database. */
 export interface DatabaseHead {
-  /** Random. It stays through deployments, unless one replaces the data. */
+  /** The id is random. It stays through deployments, unless one replaces the data. */
   readonly id: string
   /** Names the content of the file after the last batch: see checksums.ts. */
   readonly digest: string
-  /** Of the last command. */
+  /** The time of the last command, in Unix ms. */
   readonly timeMs: number
 }
 
@@ -34,9 +34,9 @@ export interface DatabaseView extends DatabaseHead, Place {
   readonly bytesMax: number
 }
 
-/** A part of a new batch. */
+/** The fields of a new batch that describe the database after it. */
 export interface DatabaseChange extends Omit<DatabaseHead, 'id'> {
-  /** The digest before it. */
+  /** The digest of the file before this batch. */
   readonly base: string
 }
 
@@ -46,13 +46,13 @@ export interface FileSummary {
   readonly usedBytes: number
 }
 
-/** @template NewBatch a new batch of ./protocol.ts */
+/** @template NewBatch the type of this name in ./protocol.ts */
 export interface DatabaseCalls<NewBatch> {
-  /** In a trial: runs the migrations on the uploaded file at this place, or on an empty one. */
+  /** Runs the migrations of a trial on the uploaded file at this place, or on an empty one. */
   create(place: Place, options: MigrateOptions): Promise<Migrated & FileSummary>
-  /** In a trial: runs the migrations on the file that the view names. Their changes stay in the WAL. */
+  /** Runs the migrations of a trial on the file that the view names. Their changes stay in the WAL. */
   migrate(options: MigrateOptions): Promise<Migrated & { readonly batch: NewBatch }>
-  /** Of the batch that is being stored. */
+  /** Returns one part of the batch that is being stored. */
   batchPart(part: number): Uint8Array
   /** The number of parts that the file has at the head. */
   fileParts(): Promise<number>

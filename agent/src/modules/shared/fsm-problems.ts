@@ -17,7 +17,7 @@ export const NO_ROUTES: Problem = {
   retryable: false,
 }
 
-/** For the commands of a route on another node. */
+/** A route on another node gets this for its commands if the leader runs another version. */
 export const OTHER_VERSION: Problem = {
   status: 503,
   code: 'OTHER_VERSION',
@@ -31,7 +31,7 @@ export function bugProblem(what: string): Problem {
   return { status: 500, code: 'INTERNAL', detail: `${what}; ${SEE_SHOW}`, retryable: false }
 }
 
-/** A state machine that takes no commands until an operator acts. */
+/** The error of a state machine that takes no commands until an operator acts. */
 export function fullProblem(why: string): Problem {
   const detail = `${why}; nothing was changed. An operator can ${SEE_SHOW}`
   return { status: 507, code: 'MACHINE_FULL', detail, retryable: false }

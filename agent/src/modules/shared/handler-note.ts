@@ -17,7 +17,7 @@ export interface TimerAttempt {
 
 /** A piece of the author's code, and for whom it runs. A watched query has neither a request nor a timer. */
 export interface Handler {
-  /** Such as `query report`. */
+  /** The handler's kind and name, such as `query report`. */
   readonly name: string
   readonly request?: number | undefined
   readonly timer?: TimerAttempt | undefined

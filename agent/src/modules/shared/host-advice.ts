@@ -8,7 +8,7 @@ export function allowAdvice(where: string): string {
     : `run ${where}: sudo raft-nginx host refresh --allow-machines`
 }
 
-/** How to pass for an operator of the host that the sentence before has named. */
+/** Says how to be accepted as an operator of a host. It must follow a sentence that names the host. */
 export function operatorAdvice(): string {
   const way = isInContainer() ? 'Run the command in its container' : 'Use sudo there'
   return `${way}, or set RAFT_NGINX_TOKEN`

@@ -44,11 +44,10 @@ const LATE_421 =
 
 export abstract class HostedRequest {
   readonly state: RequestState<NoValue> = new RequestState()
-  /** `conclude` sets it. */
   verdict: Verdict = 'answered'
   /** The error of the last command or query that has failed, until the route begins another. */
   lastError: Unserved | null = null
-  /** Null if the request has no `Idempotency-Key`. */
+  /** This is null if the request has no `Idempotency-Key`. */
   keys: CommandKeys | null
   /** How many promises that the route has passed to `waitUntil` are pending. */
   protected lateWork = 0
@@ -66,7 +65,7 @@ export abstract class HostedRequest {
     this.keys = keys
   }
 
-  /** Null if the client must learn nothing of the nodes. */
+  /** What errors say about this node, or null if the client must learn nothing of the nodes. */
   protected abstract get node(): ReplyStatus | null
   /** It must pass each attempt to store the command through `state.begin` and `state.end`. */
   protected abstract runCommand(

@@ -10,7 +10,7 @@ import { runAsAgent, runAsUser } from '../../shared/os/user-code.ts'
 import type { HostedRequest } from './hosted-request.ts'
 import type { View } from './protocol.ts'
 
-/** In the URL that a route gets, which so does not depend on the client's Host header. */
+/** The origin of the URL that a route gets. It is fixed, so that the URL does not depend on the client's Host header. */
 export const ROUTES_ORIGIN = 'http://agent'
 
 /** Gateways and clients act on these: they find the leader, or try again. */
@@ -22,7 +22,7 @@ const observedApps = new WeakSet<WebApp>()
 const uncaught = new WeakSet<Error>()
 let lateWork = 0
 
-/** As in `ProcessEnd`. */
+/** Returns how many promises that routes have passed to `waitUntil` are pending. */
 export function countLateWork(): number {
   return lateWork
 }

@@ -5,7 +5,7 @@ const OPEN_MS = 60_000
 const ROUTES_MAX = 16_384
 
 export class OpenRoutes<Route> {
-  /** The time of each one's last command, oldest first. */
+  /** The time of each route's last command, oldest first. */
   readonly #since = new Map<Route, number>()
   readonly #now: () => number
 

@@ -34,9 +34,9 @@ export interface View {
   readonly openRoutes: number
   /** Another version is deployed, or none. */
   readonly isRetired: boolean
-  /** Missing unless the process may have the file of a database. */
+  /** This is missing unless the process may have the file of a database. */
   readonly database?: DatabaseView
-  /** See `ClusterClock.share`. */
+  /** The agent's clock, in the form that `ClusterClock.share` gives. */
   readonly clock: number | null
   readonly node: ReplyStatus & { readonly featureLevel: number }
 }
@@ -44,22 +44,22 @@ export interface View {
 export interface PassedRequest {
   readonly id: number
   readonly method: string
-  /** What follows `/fsm/<name>`. */
+  /** The part of the path after `/fsm/<name>`. */
   readonly path: string
   readonly search: string
   /** Names and values alternate. */
   readonly headers: readonly string[]
-  /** One character for each byte: the channel copies text much faster than a buffer. */
+  /** The body has one character for each byte, because the channel copies text much faster than a buffer. */
   readonly body: string
   readonly idempotencyKey: string | null
-  /** The accessor of its token. */
+  /** The accessor of the request's token. */
   readonly author: string | null
   readonly mayWrite: boolean
-  /** If its response is the result of a query, its client wants to watch that query. */
+  /** If the response is the result of a query, the client wants to watch that query. */
   readonly mayWatch?: boolean
-  /** If its first command needs another node, the agent sends the whole request there. */
+  /** If the request's first command needs another node, the agent sends the whole request there. */
   readonly followsLeader?: boolean
-  /** nginx has repeated it after an attempt without a response, and it has no `Idempotency-Key`. It may run no command. */
+  /** nginx has repeated the request after an attempt without a response, and it has no `Idempotency-Key`. It may run no command. */
   readonly mayHaveRun?: boolean
   readonly caller?: PassedCaller
   /**
@@ -67,7 +67,7 @@ export interface PassedRequest {
    * request.
    */
   readonly route?: SentRoute
-  /** How much longer it may wait for its turn. The agent sets it when it passes the request on. */
+  /** How much longer the request may wait for its turn. The agent sets it when it passes the request on. */
   waitMs?: number
 }
 
@@ -75,9 +75,9 @@ export type NewRequest = Omit<PassedRequest, 'id'>
 
 /** The route that has sent a list of commands. */
 export interface SentRoute {
-  /** Unique in the cluster: see route-ids.ts. */
+  /** The id is unique in the cluster: see route-ids.ts. */
   readonly id: string
-  /** The id of its version. Only that version may run the commands. */
+  /** The id of the route's version. Only that version may run the commands. */
   readonly deployment: string
   readonly stage: RouteStage
 }
@@ -110,7 +110,7 @@ export type CommandsAnswer =
   { readonly body: string; readonly index: number; readonly isInDoubt: boolean } | Problem
 
 export interface PassedCaller extends Pick<Caller, 'address' | 'user' | 'token'> {
-  /** Null for a client of the store. A visitor's URL is `origin`, `prefix`, and the request's path. */
+  /** This is null for a client of the store. A visitor's URL is `origin`, `prefix`, and the request's path. */
   readonly site: { readonly origin: string; readonly prefix: string } | null
 }
 
@@ -121,11 +121,11 @@ export type PassedResponse =
       readonly id: number
       readonly kind: 'response'
       readonly status: number
-      /** Valid, in lower case, and without those about the connection. */
+      /** The headers are valid, have names in lower case, and include none about the connection. */
       readonly headers: ResponseHeaders
-      /** As in `PassedRequest`. Null: it follows by `write`. */
+      /** The body has one character for each byte. If it is null, the body follows by `write`. */
       readonly body: string | null
-      /** The newest log entry that it shows. */
+      /** The index of the newest log entry that the response reflects. */
       readonly index: number
       readonly verdict: Verdict
       /** A command of the request is stored, may be, or may still come from `waitUntil`. */
@@ -142,20 +142,20 @@ export type PassedResponse =
 /** The changed result of a watched query. */
 export interface NewResult {
   readonly requests: readonly number[]
-  /** As in `PassedRequest`. Null ends their streams. */
+  /** The result has one character for each byte. Null ends the streams of these requests. */
   readonly body: string | null
 }
 
 /** A snapshot that a process has taken. */
 export interface Taken {
-  /** The last batch that it includes. */
+  /** The last batch that the snapshot includes. */
   readonly sequence: number
   readonly commands: number
   readonly parts: number
-  /** Of all parts before compression, as is `hash`. */
+  /** `bytes` and `hash` cover all parts, before compression. */
   readonly bytes: number
   readonly hash: string
-  /** Of the user's state alone, as is `stateHash`. */
+  /** `stateBytes` and `stateHash` cover only the user's state. */
   readonly stateBytes: number
   readonly stateHash: string
 }
@@ -168,27 +168,27 @@ export interface Checked {
 }
 
 export interface Snapshot extends Taken {
-  /** Random. With `timeMs`, it is the moment at which `restore` runs. */
+  /** The id is random. Together with `timeMs`, it fixes the random values and the time that `restore` sees. */
   readonly id: string
   readonly timeMs: number
 }
 
 export interface StoredBatch {
   readonly bytes: Uint8Array
-  /** Of its log entry. */
+  /** The index of the batch's log entry. */
   readonly index: number
-  /** How long its commands have run on the leader. */
+  /** How long the batch's commands have run on the leader. */
   readonly ms: number
 }
 
 export interface NewBatch {
-  /** The number of the batch before it. */
+  /** The number of the previous batch. */
   readonly after: number
   readonly bytes: Uint8Array
   readonly ms: number
   /** The request of each command. */
   readonly requests: readonly number[]
-  /** In a mark, and if the size of a database may have changed. */
+  /** The size of the state. It is present in a mark, and if the size of a database may have changed. */
   readonly stateBytes?: number
   readonly database?: DatabaseChange
 }
@@ -217,7 +217,7 @@ export interface Findings {
   effects: ReadonlySet<Effect>
   /** How much of the heap is in use, without garbage. It is measured only on the leader, and only if it may be much. */
   heapShare: number
-  /** It has a database, and cannot load the extension that ends a statement at the time limit. */
+  /** The module has a database, and cannot load the extension that ends a statement at the time limit. */
   lacksInterrupt?: boolean
   /** A route has called a command after its response had begun, when the request could no longer move to the leader. */
   hasLateCommand?: boolean
@@ -228,7 +228,7 @@ export const HEAP_SHARE = { WARNING: 0.4, FULL: 0.6 } as const
 
 export const NO_FINDINGS: Readonly<Findings> = { halt: null, effects: new Set(), heapShare: 0 }
 
-/** The process sends one at least twice a second. The lists have what is new. */
+/** The process sends a report at least twice a second. Its lists have only what is new since the last report. */
 export interface Report {
   readonly state: 'starting' | 'running' | 'differs'
   /** The module lists something as `public`. */
@@ -236,9 +236,9 @@ export interface Report {
   readonly findings: Findings
   readonly errors: readonly Failure[]
   readonly lines: readonly OutputLine[]
-  /** Empty but in the reports that come twice a second. */
+  /** Only the regular reports, which come twice a second, have entries here. */
   readonly calls?: readonly CallCounts[]
-  /** Only from the leader of a module with a database. */
+  /** Only the leader of a module with a database sends this. */
   readonly timers?: TimerSummary | undefined
 }
 
@@ -246,12 +246,12 @@ export interface Report {
 export interface StateSource {
   readSnapshot(): Promise<Snapshot | null>
   readPart(snapshot: string, part: number): Promise<Uint8Array | null>
-  /** Some of the batches after this one; at least one. */
+  /** Returns some of the batches after this one, and at least one. */
   readBatches(after: number): Promise<StoredBatch[] | null>
 }
 
 export interface AgentEnd extends StateSource {
-  /** The secrets for the code that is loading, which has this name. */
+  /** Returns the secrets for the code that is loading. @param name the name that this code gives its module */
   readEnv(name: string): Promise<Env>
   /** Waits until this node can store a batch, or returns why it cannot. */
   prepare(request: number): Promise<Problem | null>
@@ -277,30 +277,30 @@ export interface AgentEnd extends StateSource {
 export interface TrialOptions {
   /** False for the first version, which begins with its initial state. */
   readonly hasState: boolean
-  /** The last batch that it has to run after the snapshot. */
+  /** The last batch that the trial has to run after the snapshot. */
   readonly upTo: number
-  /** The last mark. */
+  /** The number of the last mark. */
   readonly marked: number
-  /** Goes on after a command that fails or gives another result. */
+  /** The trial goes on after a command that fails or gives another result. */
   readonly isLenient: boolean
-  /** Also tests `snapshot` and `restore`, with the module's samples. */
+  /** The trial also tests `snapshot` and `restore`, with the module's samples. */
   readonly isThorough: boolean
 }
 
 export interface Loaded {
   readonly name: string
-  /** It has `PlainRoutes`. */
+  /** The module has `PlainRoutes`. */
   readonly isPlain: boolean
   readonly hasDatabase: boolean
   readonly samples: number
-  /** Why it must not be deployed. A version that is deployed already goes on. */
+  /** Why the module must not be deployed. A version that is deployed already goes on. */
   readonly refusal?: string | null
   readonly warning?: string | null
-  /** Its definition has this field, which needs a higher feature level. */
+  /** The module's definition has this field, which needs a higher feature level. */
   readonly newField?: NewField | null
 }
 
-/** Only for a module in memory. */
+/** Only the process of a module in memory offers these calls. */
 export interface MemoryCalls {
   /** Checks new code, and keeps its snapshot for `part`. */
   tryState(options: TrialOptions): Promise<Checked>
@@ -313,7 +313,7 @@ export interface MemoryCalls {
   markAndKeep(isDoubted: boolean): Promise<Taken | null>
   /** Keeps a snapshot for `part`, and stores nothing. @param isThorough tests `snapshot` and `restore` with the last commands */
   keep(isThorough: boolean): Promise<Checked>
-  /** Compressed. The snapshot is dropped with its last part. */
+  /** Returns a compressed part of the kept snapshot. The snapshot is dropped after its last part. */
   part(part: number): Promise<Uint8Array>
   /** No node has a state that agrees with the stored hashes, so this one replays past the differences. */
   accept(): void
@@ -323,9 +323,9 @@ export interface MemoryCalls {
 
 /** The message of an error in these calls is for the operator. */
 export interface ProcessEnd extends MemoryCalls, DatabaseCalls<NewBatch> {
-  /** Needs no code. Copies the database in this directory to the place that the view names. */
+  /** Copies the database in this directory to the place that the view names. It works without `load`. */
   copyDatabase(from: string): Promise<void>
-  /** The first call. @param packed a `Bundle` */
+  /** Loads the module's code, which all calls but `copyDatabase` need. @param packed a `Bundle` as gzipped JSON */
   load(packed: Uint8Array): Promise<Loaded>
   /**
    * Builds the state, unless its last trial has left that of this snapshot, and follows the head from then on.
@@ -334,7 +334,7 @@ export interface ProcessEnd extends MemoryCalls, DatabaseCalls<NewBatch> {
   follow(snapshot: Snapshot, culprit?: Handler | null): void
   /** The view has changed. */
   wake(): void
-  /** Settles when its runner has had a turn. */
+  /** Settles when the process's runner has got to this call, which shows that it does not hang. */
   probe(): Promise<void>
   serve(requests: readonly PassedRequest[]): void
   clientLeft(...requests: number[]): void

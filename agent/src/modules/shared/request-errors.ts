@@ -61,7 +61,7 @@ export function outcomeOfFailure({ status, code }: Failure): NoValue {
 export const CLAIMS = ['moved', 'refused', 'unfinished'] as const
 export type Claim = (typeof CLAIMS)[number]
 
-/** Null if the error concerns only its own call. */
+/** Returns null if the error concerns only its own call. */
 export function claimOf(problem: Problem, isClean: boolean): Claim | null {
   if (problem === MOVED.problem) return 'moved'
   if (isClean && (problem.retryable || problem.status === 507)) return 'refused'

@@ -33,7 +33,7 @@ export type Verdict = (typeof VERDICTS)[number]
 /** `open`: it has no response yet. `abandoned`: its client has left first. `handed-back`: it begins again elsewhere. */
 export type Phase = 'open' | 'responded' | 'abandoned' | 'handed-back'
 
-/** For an error that raft-nginx has made itself, and that no author's code has seen. */
+/** Use this only for an error that raft-nginx has made itself, and that no author's code has seen. */
 export function verdictOfProblem({ status }: Problem): Verdict {
   return status === OUTCOME_PROBLEMS.unknown.status ? 'unfinished' : 'refused'
 }
@@ -72,7 +72,7 @@ export class RequestState<Reason = never> {
     if (effect === 'written') this.noteWrite()
   }
 
-  /** Also for a command that an earlier attempt has stored, or may have. */
+  /** Call it also for a command that an earlier attempt has stored, or may have stored. */
   noteWrite(): void {
     this.#hasWritten = true
   }

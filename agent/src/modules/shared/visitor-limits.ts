@@ -3,18 +3,18 @@
  * visitors cannot lock those clients out.
  */
 export const VISITOR_LIMITS = {
-  /** From nginx. Each watcher has one. */
+  /** The most connections from nginx. Each watcher has one. */
   connections: 16_384,
   headBytes: 64 * 1024,
-  /** With its head, a request must fit into one request to the leader. */
+  /** A request must fit into one request to the leader, together with its head. */
   bodyBytes: 512 * 1024,
-  /** For a list of commands that a route sends to the leader, as JSON inside JSON. */
+  /** The largest list of commands that a route may send to the leader, measured as JSON inside JSON. */
   commandsBytes: 12 * 2 ** 20,
-  /** For the bodies that are being read. */
+  /** The memory for all bodies that are being read. */
   bodiesBytes: 32 * 2 ** 20,
   /** How many long bodies are read at a time. With the reserve of 16 more, they take up to three quarters of `bodiesBytes`. */
   longBodies: 32,
-  /** For the long responses that nginx has not taken yet. */
+  /** The memory for all long responses that nginx has not taken yet. */
   repliesBytes: 128 * 2 ** 20,
   /** The visitors' part of the 32 MiB that each module has for unanswered requests. `weightOf` gives the size of a request. */
   requestsBytes: 24 * 2 ** 20,

@@ -8,7 +8,7 @@ export const UNAVAILABLE: Problem = {
   retryable: true,
 }
 
-/** By code. The agent's own texts are for operators, and may name nodes and settings. */
+/** The texts for visitors, by error code. The agent's own texts are for operators, and may name nodes and settings. */
 const DETAILS = new Map([
   ['NOT_SERVING', UNAVAILABLE.detail],
   ['NO_LEADER', UNAVAILABLE.detail],
