@@ -28,9 +28,9 @@ const REPORT_MS = 500
 const NEWS_MS = 50
 
 export class AgentLink {
-  /** As of the agent's last message. */
+  /** The view that came with the agent's last message. */
   view!: View
-  /** For the next reports. */
+  /** Each report includes this summary of the timers. */
   timers: Report['timers']
   readonly call: Channel<AgentEnd, ProcessEnd>['call']
   readonly tell: Channel<AgentEnd, ProcessEnd>['tell']
@@ -41,7 +41,7 @@ export class AgentLink {
   }
   readonly ownBatches: OwnBatches = new OwnBatches()
   #isPublic = false
-  /** Each report has them. */
+  /** Each report includes these. */
   readonly findings: Findings = { ...NO_FINDINGS }
   #state: Report['state'] = 'starting'
   /** The calls of `longOperation` that are under way. */
@@ -112,7 +112,7 @@ export class AgentLink {
     }
   }
 
-  /** This process cannot go on. The agent starts another one. */
+  /** Reports the error and exits, because this process cannot go on. The agent starts another one. */
   end(error: unknown): void {
     if (!output.hasErrors) output.addError('process', error)
     void this.call('report', {

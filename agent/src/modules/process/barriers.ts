@@ -36,7 +36,10 @@ export class Barriers {
     return this.#next
   }
 
-  /** For the queries of a leader, which need not wait: if it hands the leadership over later, they count as confirmed. */
+  /**
+   * Returns a barrier that passes in the background. A leader's queries need not wait for it, and still count as confirmed if the leader
+   * hands over later.
+   */
   later(): Barrier {
     if (this.#later !== null) return this.#later
     const barrier: Barrier = { sequence: null }

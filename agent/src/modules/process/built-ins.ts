@@ -17,7 +17,7 @@ export interface Pollution {
 
 interface Watched {
   readonly owner: Fields
-  /** The names of its methods, and their last values. */
+  /** The names of the object's methods. `methods` has their last values. */
   readonly keys: readonly string[]
   readonly methods: unknown[]
   /** What the module has added while it loaded. */
@@ -84,7 +84,7 @@ function takeFromMethods({ owner, keys, methods }: Watched, found: Pollution[]):
   }
 }
 
-/** Without a prototype, which may have got a field such as `get`. */
+/** The descriptor has no prototype, because `Object.prototype` may have got a field such as `get`. */
 function methodField(value: unknown): object {
   return { __proto__: null, value, writable: true, configurable: true }
 }
@@ -95,7 +95,7 @@ function errorOf({ key }: Pollution): Error {
   )
 }
 
-/** For a command that runs for the first time. @throws if `act` has written into a built-in object */
+/** Guards a command that runs for the first time. @throws if `act` has written into a built-in object */
 export function keepingBuiltIns<Result>(act: () => Result): Result {
   let result: Result
   let first: Pollution | undefined
@@ -108,7 +108,7 @@ export function keepingBuiltIns<Result>(act: () => Result): Result {
   return result
 }
 
-/** For the writes of queries, routes and timers. */
+/** Undoes and reports what queries, routes and timers have written into built-in objects. */
 export function repairBuiltIns(): void {
   const [first] = takePollution()
   if (first !== undefined) output.addError('a query, route or timer', errorOf(first))

@@ -15,7 +15,7 @@ export type Verdict = 'done' | 'rejected' | 'failed'
 class Failures {
   #recent: { readonly callerId: CallerId; readonly time: number }[] = []
 
-  /** @returns whether there are enough */
+  /** Notes a failure. @returns whether the handler now counts as failing */
   add(callerId: CallerId, time: number): boolean {
     const recent = this.#recent.filter(each => each.time > time - FAILING.MS)
     const own = recent.filter(each => each.callerId === callerId)
@@ -27,7 +27,7 @@ class Failures {
 }
 
 const newTally = () => ({ seconds: new Histogram(CALL_SECONDS), errors: 0, isFailing: false })
-/** Since the last report. */
+/** The counts of each handler since the last report. */
 const tallies = new Map<string, ReturnType<typeof newTally>>()
 const failures = new Map<string, Failures>()
 /** The names for the first segments of an app's paths. */
@@ -52,7 +52,7 @@ export function countCall(
     tally.isFailing = true
 }
 
-/** For a route, up to the head of its response. */
+/** Runs a route and counts the call. Its duration ends with the head of the response. */
 export async function countRoute(
   app: WebApp,
   { route, request }: { readonly route: Handler; readonly request: PassedRequest },

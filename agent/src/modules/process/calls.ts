@@ -64,7 +64,7 @@ const TOO_LARGE: Problem = {
 }
 /** How often a command is run again after its batch was refused. */
 const ATTEMPTS_MAX = 5
-/** It names a route in errors. The rest of a path may be a secret. */
+/** Errors name a route by the first segment of its path. The rest of a path may be a secret. */
 const FIRST_SEGMENT = /^\/[^/]{0,64}/
 
 type Proposal = Parameters<Runner['propose']>[0]
@@ -76,7 +76,7 @@ export class Call extends HostedRequest implements SendingRoute {
   /** Ends a response that is being streamed. */
   onEnd: ((why: 'client-left' | 'state-dropped') => void) | null = null
   hasClientLeft = false
-  /** Until when it may wait to begin, by `realNow`. */
+  /** The time, by `realNow`, until which the request may wait to begin. */
   readonly waitsUntil: number
   /** Names this request in the handler note while its code runs outside commands and queries. */
   readonly route: Handler
@@ -89,7 +89,7 @@ export class Call extends HostedRequest implements SendingRoute {
   #isAuthenticated = false
   /** The last query, with its result. It is kept only if the client wants to watch. */
   #lastQuery: Watched | null = null
-  /** Only for a route that could send its commands to the leader. */
+  /** This is set only for a route that could send its commands to the leader. */
   #sender: CommandSender | null = null
   #index: number
   /** `none`: the request is one command or query. `returned`: its body may still be streamed. `closed`: that has ended too. */
@@ -303,7 +303,7 @@ export class Call extends HostedRequest implements SendingRoute {
     if (this.#routeStage === 'closed' && this.lateWork === 0) this.#sender?.noteProgress('over')
   }
 
-  /** Null if the commands of this request cannot go to the leader without it. */
+  /** Returns null if the commands of this request cannot go to the leader while the request stays here. */
   #allowedSender(): CommandSender | null {
     // The leader would not know which keys this node has used.
     if (this.hasKey && this.#hasProposedHere) return null
@@ -345,7 +345,9 @@ export class Call extends HostedRequest implements SendingRoute {
     return this.state.hasWritten || continuesRoute(this.request)
   }
 
-  /** Until when the next command or query may wait for its turn. In a route, each call gets the whole waiting time again. */
+  /**
+   * Returns the time until which the next command or query may wait for its turn. In a route, each call gets the whole waiting time again.
+   */
   #endOfCallsWait(): number {
     if (!this.isInRoute) return this.waitsUntil
     return this.#mustFinish ? Number.POSITIVE_INFINITY : endOfWait(this.request)

@@ -14,9 +14,9 @@
 import { hash } from 'node:crypto'
 import type { NotRun } from './runner.ts'
 
-/** Of the queries beyond these limits, only the batches that they have seen are kept. They cannot run again. */
+/** Beyond these limits, only the batches that the queries have seen are remembered. Such queries cannot run again. */
 const QUERIES = { MAX: 256, BYTES_MAX: 256 * 1024 }
-/** Of a longer result, only the digest is kept. */
+/** A longer result is kept only as a digest. */
 const RESULT_BYTES_MAX = 4096
 
 /** The newest run of batches that this process has stored, with no batch of another process between them. */
@@ -37,7 +37,7 @@ export class OwnBatches {
   }
 }
 
-/** The last batch that the agent had after a read barrier. Null until then, and if no leader has answered. */
+/** The last batch that the agent had after a read barrier. It is null until then, and if no leader has answered. */
 export interface Barrier {
   readonly sequence: number | null
 }
@@ -45,11 +45,11 @@ export interface Barrier {
 /** A query that has run. */
 export interface Seen {
   readonly bytes: Uint8Array
-  /** Its result, or the digest of that. */
+  /** The query's result, or the digest of that result. */
   readonly result: Uint8Array | string
-  /** The last batch that it has seen, or with which it has had the same result again. */
+  /** The last batch that the query has seen, or with which it has had the same result again. */
   sequence: number
-  /** It began before the request's first command. */
+  /** The query began before the request's first command. */
   readonly isEarly: boolean
   /** A barrier that began after the query. */
   readonly barrier: Barrier | null
@@ -63,7 +63,7 @@ export function digestOf(result: Uint8Array | string): string {
   return hash('sha256', result, 'base64')
 }
 
-/** For `Seen.result`. @param result a text is the code of an error */
+/** Returns what `Seen.result` keeps of a result. @param result a text is the code of an error */
 export function keptResultOf(result: Uint8Array | string): Seen['result'] {
   return typeof result === 'string' || result.length > RESULT_BYTES_MAX ? digestOf(result) : result
 }
@@ -139,7 +139,7 @@ export class UnconfirmedQueries {
     return this.#check
   }
 
-  /** The leader has run these again, and has then stored a batch. */
+  /** Forgets these queries, because the leader has run them again and has then stored a batch. */
   confirm(queries: readonly Seen[]): void {
     const confirmed = new Set(queries)
     this.#drop(query => confirmed.has(query))

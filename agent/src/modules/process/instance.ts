@@ -16,7 +16,7 @@ import { BUNDLE_NAME } from './stacks.ts'
 export interface Instance extends ModuleRoutes {
   readonly machine: MemoryMachine
   readonly samples: readonly Uint8Array[]
-  /** Stops the intervals that it has started while it loaded: they would keep its state in memory. */
+  /** Stops the intervals that the instance has started while it loaded: they would keep its state in memory. */
   dispose(): void
 }
 
@@ -107,7 +107,7 @@ async function builtInModule(name: string): Promise<vm.Module> {
   return module
 }
 
-/** Of a module in memory. */
+/** Takes the parts of a module in memory from its exports, and checks them. */
 export function partsOf(exports: object, host: MachineHost): Omit<Instance, 'dispose'> {
   const machine = createPlugIn('the module', exports, { directory: null })
   if ('storage' in machine)

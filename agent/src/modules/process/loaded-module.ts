@@ -5,8 +5,8 @@ import type { Server } from './server.ts'
 /** A module in its process, wherever it keeps its state. */
 export interface LoadedModule {
   readonly description: Loaded
-  /** As in `ProcessEnd`. @returns the server of its requests */
+  /** Makes the module follow the head, for `ProcessEnd.follow`. @returns the server of its requests */
   follow(snapshot: Snapshot, culprit?: TimerAttempt): Server
-  /** As in `ProcessEnd`. */
+  /** This is called when the view has changed. */
   wake?(): void
 }

@@ -30,7 +30,7 @@ import { output } from './output.ts'
 import { traceEverything, writeNotesTo } from './running-handler.ts'
 import type { Server } from './server.ts'
 
-/** Enough to get through a library to the user's own line. */
+/** This many frames get through a library to the user's own line. */
 Error.stackTraceLimit = 30
 process.title = 'raft-nginx machine'
 // A terminal sends these signals to the agent too, which ends this process after its last response.

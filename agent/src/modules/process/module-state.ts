@@ -14,7 +14,7 @@ export interface Command {
   readonly bytes: Uint8Array
   readonly idempotency: CommandKey | null
   readonly caller?: () => Caller
-  /** A timer or an action has sent it, and lists its error under its own name. */
+  /** A timer or an action has sent the command, and lists its error under its own name. */
   readonly isOfTimer?: true
   /** Call it just before the handler: the time from then on is charged to its caller. */
   readonly onStart?: () => void
@@ -29,17 +29,17 @@ export interface Query extends Pick<Command, 'isOfTimer' | 'onStart'> {
 export interface ModuleRoutes {
   readonly plainRoutes: PlainRoutes | null
   readonly app: WebApp | null
-  /** Only a module with a database can have both. This then says which requests `app` gets. */
+  /** Only a module with a database can have both `plainRoutes` and `app`. This then says which requests `app` gets. */
   readonly ownRoutes?: OwnRoutes | null
   readonly assets?: Assets | null
-  /** Missing in a module whose routes do not know visitors, and so get none. */
+  /** This is missing if the module's routes do not know visitors. They then get none. */
   readonly public?: readonly string[]
   readonly authenticate?: Authenticator | null
 }
 
 /** A state that can be read. */
 export interface Present {
-  /** The last stored batch that it includes. */
+  /** The last stored batch that the state includes. */
   readonly sequence: number
   /** The log index of that batch; 0 if it is unknown. */
   readonly index: number
@@ -49,15 +49,15 @@ export interface Present {
 export type UnstoredBatch = Omit<NewBatch, 'after' | 'requests'>
 
 export interface Ran {
-  /** For the first commands; none if they have to run again. A command that has thrown is not in the batch. */
+  /** The outcomes of the first commands, or none if they have to run again. A command that has thrown is not in the batch. */
   readonly outcomes: readonly (Result | Thrown)[]
-  /** May be null if all of them have thrown. They are then answered at once. */
+  /** This may be null if all commands have thrown. They are then answered at once. */
   readonly batch: UnstoredBatch | null
 }
 
 /** The runner makes one call at a time. After `run` has returned a batch, the next call is `confirm` or `discard`. */
 export interface ModuleState {
-  /** Null until `advance` has built it. A command or query that fails may take it away again. */
+  /** This is null until `advance` has built the state. A command or query that fails may take it away again. */
   readonly present: Present | null
   /** `advance` would not help, until something else is stored. */
   readonly isStuck: boolean

@@ -16,15 +16,15 @@ import { realTime } from './real-clocks.ts'
 import { noteLine, runningHandler } from './running-handler.ts'
 import { Stacks } from './stacks.ts'
 
-/** For an error in `machine show`. */
+/** The longest text of an error in `machine show`. */
 const CHARS_MAX = 500
-/** Between two reports. */
+/** At most this many errors are kept between two reports. */
 const ERRORS_MAX = 50
 /** The name of the running handler says more than these parts do. */
 const PARTS_OF_HANDLERS = ['command', 'apply', 'query', 'route']
 
 export class Output {
-  /** Above 0 while the code runs something that it has run before. */
+  /** This is above 0 while the code runs something that it has run before. */
   repetitions = 0
   /** What runs outside handlers, such as `migrations`. */
   work: string | null = null
@@ -75,7 +75,7 @@ export class Output {
     this.#addLine('error', handler ?? part, message + frames)
   }
 
-  /** For an operator, such as `TypeError: who is undefined (seats.ts:12)`. */
+  /** Describes an error for an operator, as in `TypeError: who is undefined (seats.ts:12)`. */
   textOf(thrown: unknown): string {
     const { message, at } = this.#describe(thrown)
     return at === null ? message : `${message} (${at})`
@@ -138,7 +138,7 @@ export function muted<Result>(act: () => Result): Result {
   }
 }
 
-/** Like `muted`, until the promise has settled. */
+/** Works like `muted`, and stays muted until the promise has settled. */
 export function mutedUntil<Result>(act: () => Promise<Result>): Promise<Result> {
   output.repetitions++
   return act().finally(() => output.repetitions--)

@@ -2,10 +2,10 @@
 import { ClusterClock } from '../../shared/lib/cluster-time.ts'
 import { PROCESS_START_MS } from '../../shared/os/cluster-clock.ts'
 
-/** Monotonic. */
+/** Returns the monotonic time in milliseconds. */
 export const realNow: () => number = performance.now.bind(performance)
 
-/** Each message of the agent sets it. */
+/** Each message of the agent sets this clock. */
 export const agentClock: ClusterClock = new ClusterClock(
   { now: realNow, wallMs: Date.now },
   PROCESS_START_MS,

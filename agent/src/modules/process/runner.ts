@@ -39,7 +39,7 @@ const OVERDUE_CHECK_MS = 200
 /** Nothing was changed. `elsewhere`: this process cannot do it. `dropped`: it has waited too long, or is no longer wanted. */
 export type NotRun = 'elsewhere' | 'dropped'
 type Served<Value> = { readonly value: Value; readonly index: number } | Thrown | NotRun
-/** `ms` is how long it has run, and `sequence` the last batch that it has seen. */
+/** `ms` is how long the query has run, and `sequence` the last batch that it has seen. */
 export type Queried =
   | (Exclude<Served<Uint8Array>, string> & { readonly ms: number; readonly sequence: number })
   | NotRun
@@ -57,13 +57,13 @@ export interface RunnerAgent {
 /** For whom a command or query waits, and how long. */
 export interface Ticket {
   readonly callerId: CallerId
-  /** Missing if none of the author's code runs. */
+  /** This is missing if none of the author's code runs. */
   readonly handler?: Handler | undefined
-  /** By `realNow`. Only the work of a client has it. */
+  /** The work is dropped if it still waits at this time, by `realNow`. Only a client's work has such a deadline. */
   readonly waitsUntil?: number
   /** An earlier command of its request is stored, so the request cannot be sent to another process. */
   readonly isContinuation?: boolean
-  /** Only for a query: nobody wants its result any more. */
+  /** Whether nobody wants the result any more. Only a query has this. */
   readonly isAbandoned?: () => boolean
 }
 
@@ -75,7 +75,7 @@ interface Start extends Pick<Ticket, 'waitsUntil'> {
 }
 
 interface Work extends Ticket {
-  /** How long it has run. */
+  /** How long the command or query has run. */
   ms: number
 }
 
@@ -88,7 +88,7 @@ interface Proposal extends Command, Work {
   readonly request: number
   /** No response waits for a further command of its request. So it may run while a deployment waits for routes. */
   readonly isLast?: () => boolean
-  /** Whether it may run in the batch after this one (rule G6). If not, it is refused. */
+  /** Whether the command may run in the batch after this one (rule G6). If not, it is refused. */
   readonly mayFollow?: (head: number) => boolean
   settle(outcome: Proposed): void
 }
@@ -121,7 +121,7 @@ export class Runner {
   #overdueCheck: NodeJS.Timeout | null = null
   /** The loop must not inherit the asynchronous context of the user's code that wakes it. */
   readonly #scope = new AsyncResource('Runner')
-  /** `due`: another round follows. */
+  /** `due` means that another round follows. */
   #loop: 'asleep' | 'due' | 'in-last-round' = 'asleep'
 
   constructor(agent: RunnerAgent, state: ModuleState) {
@@ -176,7 +176,10 @@ export class Runner {
     this.wake()
   }
 
-  /** It has a timer, because a round can wait long for the state. The commands of a batch under way are in none of these lists. */
+  /**
+   * Drops the work that has waited too long. A timer calls this, because a round can wait long for the state. The commands of a batch under
+   * way are in none of these lists.
+   */
   #dropOverdue(): void {
     const now = realNow()
     const keeps = ({ waitsUntil = now, settle }: Start | Read | Proposal): boolean => {
@@ -247,7 +250,7 @@ export class Runner {
     return this.#agent.view.isRetired || this.#state.isStuck
   }
 
-  /** Brings the state to the head as it is now, so that nobody sees an older state than before. Null if it cannot. */
+  /** Brings the state to the head as it is now, so that nobody sees an older state than before. Returns null if it cannot. */
   async #catchUp(): Promise<Present | null> {
     const { sequence } = this.#agent.view
     const cause = this.#state.present === null ? this.#lastFailed : null
@@ -417,7 +420,7 @@ function proposedOf(outcome: Result | Thrown, index: Appended): Proposed {
   return typeof index === 'number' ? { value: outcome, index } : index
 }
 
-/** For a command or query. Those of a timer are a part of its own call. */
+/** Counts a command or query for the metrics. Those that a timer or an action calls count as a part of its own call. */
 function countWork({ handler, callerId, ms }: Work, outcome: Proposed | Queried): void {
   if (handler === undefined || handler.timer || typeof outcome === 'string') return
   countCall(handler.name, ms, verdictOf(outcome), callerId)

@@ -60,7 +60,7 @@ export class Server implements CallContext {
     this.watched = new WatchedQueries(agent, this.runner)
   }
 
-  /** The view has changed. */
+  /** Call it when the view has changed. */
   wake(): void {
     this.runner.wake()
     this.watched.wake()
@@ -122,7 +122,10 @@ export class Server implements CallContext {
     this.#responseBytes = 0
   }
 
-  /** As in `ProcessEnd`. */
+  /**
+   * Resolves when no command runs any more, until `thaw`. It waits up to `drainMs` for the routes that have written.
+   * @returns how many of those are still open
+   */
   async freeze(drainMs: number): Promise<number> {
     const { runner } = this
     const start = realNow()

@@ -5,7 +5,7 @@ import { repairBuiltIns } from './built-ins.ts'
 import type { Ending, LimitThread } from './limit-thread/limit-thread.ts'
 import { realNow } from './real-clocks.ts'
 
-/** For one command or query. */
+/** The time limit of one command or query. */
 const TIME_LIMIT_MS = 1_000
 /**
  * The timeout of `vm` starts a thread, which is expensive. So all commands or queries that begin within this time, a *slice*,
@@ -20,7 +20,7 @@ const UNWIND_MS = 300
 
 export const TOO_LONG = `it was ended at the time limit of ${TIME_LIMIT_MS / 1000} s, perhaps in an endless loop`
 
-/** Only with a `LimitThread`: a signal from outside has ended the slice. The item is not at fault, and must run again. */
+/** A signal from outside has ended the slice, which only a `LimitThread` can tell. The item is not at fault, and must run again. */
 export const CUT_SHORT = 'it was ended by a signal'
 
 /** When the running slice is interrupted. */
@@ -39,7 +39,7 @@ export function requireTimeLeft(): void {
 
 /** What a command or query has thrown. In the result of `runSlice`, it belongs to the item after the last result. */
 export interface Thrown {
-  /** `TOO_LONG` after the time limit, or `CUT_SHORT`. */
+  /** This is `TOO_LONG` after the time limit, and `CUT_SHORT` after a signal. */
   readonly thrown: unknown
 }
 

@@ -7,7 +7,7 @@ import { PAGE_BYTES } from '../../shared/database-formats.ts'
 
 const OF_ZEROS = crc32(Buffer.alloc(PAGE_BYTES))
 
-/** 0 for a page of zeros, which thus equals a page that was never written. */
+/** Returns 0 for a page of zeros, which thus equals a page that was never written. */
 export function checksumOf(content: Uint8Array): number {
   return crc32(content) ^ OF_ZEROS
 }
@@ -37,7 +37,7 @@ function mix(value: number): number {
 }
 
 export class Checksums {
-  /** By page. It may be longer or shorter than the file. */
+  /** The checksum of each page, by its number. The table may be longer or shorter than the file. */
   table: Int32Array
   readonly #digest = new Digest()
 
@@ -65,7 +65,7 @@ export class Checksums {
     this.table[page] = checksum
   }
 
-  /** What the digest would be with these checksums, by page. */
+  /** Returns the digest that the file would have if these pages had these checksums. */
   digestWith(changed: ReadonlyMap<number, number>): string {
     const digest = Object.assign(new Digest(), this.#digest)
     for (const [page, checksum] of changed) {

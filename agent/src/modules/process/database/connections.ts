@@ -27,7 +27,7 @@ function connect({ path }: PageFile, readonly: boolean): Database.Database {
   }
 }
 
-/** For a node that only follows. It keeps its lock between two batches, which saves each query several system calls. */
+/** The connection of a node that only follows. It keeps its lock between two batches, which saves each query several system calls. */
 export class ReadingConnection {
   readonly db: Database.Database
   readonly #file: PageFile
@@ -57,7 +57,7 @@ interface WalFrames {
   readonly checkpointed: number
 }
 
-/** For a node that runs commands. Their transactions stay in the WAL until their batch is stored (rule G1). */
+/** The connection of a node that runs commands. Their transactions stay in the WAL until their batch is stored (rule G1). */
 export class WritingConnection {
   readonly db: Database.Database
   readonly #file: PageFile
@@ -95,7 +95,7 @@ export class WritingConnection {
     process.on('exit', this.#emptyWal)
   }
 
-  /** Including the changes of an open transaction. */
+  /** The result includes the changes of an open transaction. */
   usedBytes(): number {
     return (Number(this.#pages.get()) - Number(this.#freePages.get())) * PAGE_BYTES
   }
@@ -122,7 +122,7 @@ export class WritingConnection {
     for (const [page, checksum] of checksums) this.#file.checksums.set(page, checksum)
   }
 
-  /** Drops what has had no checkpoint. */
+  /** Closes the connection, and drops the transactions that have had no checkpoint. */
   close(): void {
     this.#emptyWal()
     this.db.close()

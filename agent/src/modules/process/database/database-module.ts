@@ -102,7 +102,7 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
     )
   }
 
-  /** After a trial, this means that its result is stored. */
+  /** After a trial, this call means that the trial's result is stored. */
   follow({ sequence }: Snapshot, culprit?: TimerAttempt): Server {
     if (this.#created !== null) {
       const { place, file } = this.#created
@@ -155,7 +155,7 @@ export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
     )
   }
 
-  /** Between two batches. */
+  /** Runs `act` between two batches. */
   async #withFile<Value>(act: (file: PageFile) => Value): Promise<Value> {
     if (this.#created !== null) return act(this.#created.file)
     return this.#server.runner.task(async () => this.#verifying(() => act(this.#copy.file)))

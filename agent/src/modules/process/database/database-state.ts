@@ -176,7 +176,7 @@ export class DatabaseState implements ModuleState {
     return 'thrown' in outcome && codeOf(outcome.thrown) === 'SQLITE_FULL' ? DISK_FULL : outcome
   }
 
-  /** After the time limit, or damage that SQLite has found. */
+  /** Handles the time limit, or damage that SQLite has found. */
   #onFailure(part: string, call: Command | Query, { thrown }: Thrown): void {
     const error = asDamage(thrown)
     if (error instanceof FileDamaged) this.#copy.onDamage(error)
@@ -204,7 +204,7 @@ function attempt<Value>(part: string, call: Command | Query, act: () => Value): 
   }
 }
 
-/** Other errors stay as they are. */
+/** Converts SQLite's errors about a damaged file to `FileDamaged`, and returns any other error as it is. */
 function asDamage(error: unknown): unknown {
   const code = codeOf(error) ?? ''
   return DAMAGE.test(code) ? new FileDamaged(`SQLite reports ${code}`) : error

@@ -1,7 +1,7 @@
 /** The first bytes of a SQLite file: sqlite.org/fileformat2.html#the_database_header. */
 import { PAGE_BYTES } from '../../shared/database-formats.ts'
 
-/** Offsets. */
+/** These are the offsets of the header's fields, in bytes. */
 const PAGE_SIZE = 16
 const JOURNAL_MODE = 18
 const CHANGE_COUNTER = 24
@@ -30,7 +30,7 @@ export function pagesOf(header: Buffer): number {
   return header.readUInt32BE(PAGES)
 }
 
-/** Without the free pages. */
+/** Returns the size of the database without its free pages. */
 export function usedBytesOf(header: Buffer): number {
   return (pagesOf(header) - header.readUInt32BE(FREE_PAGES)) * PAGE_BYTES
 }

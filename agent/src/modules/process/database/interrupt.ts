@@ -7,7 +7,7 @@ import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import { INTERRUPT_EXTENSION } from '../../../shared/os/package-files.ts'
 import type { Interrupt } from '../time-limit.ts'
 
-/** Null if the extension is missing or does not fit this host; undefined until it is first needed. */
+/** This is null if the extension is missing or does not fit this host; undefined until it is first needed. */
 let setTimer: Database.Statement<[number]> | null | undefined
 let target: Database.Database | null = null
 
@@ -21,7 +21,7 @@ export function canInterrupt(): boolean {
   return setTimer !== null
 }
 
-/** Valid until the next call. Null without the extension. */
+/** The result is valid until the next call. It is null if the extension is missing. */
 export function interruptOf(connection: Database.Database): Interrupt | null {
   if (!canInterrupt()) return null
   if (connection !== target) load(connection, 'interrupt_target')

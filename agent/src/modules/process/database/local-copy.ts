@@ -85,7 +85,7 @@ export class LocalCopy {
     return connection
   }
 
-  /** The batch is stored. If the file does not take it, as on a full disk, it comes from the records later. */
+  /** Moves a stored batch into the file. If that fails, as on a full disk, the batch comes from the records later. */
   confirm(batch: WalBatch, index: number): void {
     if (this.#opened === null) return
     const { recovery } = this.#opened
@@ -119,7 +119,7 @@ export class LocalCopy {
       file.readPart(this.#scrubbedPart++ % all)
   }
 
-  /** The next `advance` loads the snapshot. @throws any other error than `FileDamaged` */
+  /** Gives up a damaged file, so that the next `advance` loads the snapshot. @throws any other error than `FileDamaged` */
   onDamage(error: unknown): void {
     if (!(error instanceof FileDamaged)) throw error
     const { file, place } = this.#open

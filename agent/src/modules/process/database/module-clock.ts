@@ -28,7 +28,7 @@ export class ModuleClock {
     this.#sources = sources
   }
 
-  /** Unix time in whole milliseconds. */
+  /** Returns the module's unix time in whole milliseconds. */
   ms(): number {
     this.#advance()
     return Math.max(Math.floor(this.#slowMs), this.#sources.clusterMs())

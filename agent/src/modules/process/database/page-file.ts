@@ -24,14 +24,14 @@ export class FileDamaged extends Error {
 
 export class PageFile {
   readonly path: string
-  /** They can be trusted once their digest has equalled that of the head (rule G2). */
+  /** The checksums can be trusted once their digest has equalled that of the head (rule G2). */
   checksums: Checksums = new Checksums()
   readonly #lock: FileLock
   readonly #descriptor: number
   readonly #buffer = Buffer.alloc(PART_BYTES)
   readonly #patched = Buffer.alloc(PATCHED_PAGES * PAGE_BYTES)
   #counter = 0
-  /** As of this process's last write. */
+  /** The file's status after this process's last write. */
   #stats: fs.Stats
 
   /** Creates what is missing. @returns null while another process has the file (rule G3) */
@@ -75,12 +75,12 @@ export class PageFile {
     return content
   }
 
-  /** Like `read`. The last part is filled up with zeros. */
+  /** Reads one part, as `read` does. The last part is filled up with zeros. */
   readPart(part: number): Buffer {
     return this.read(part * PART_PAGES, PART_PAGES)
   }
 
-  /** Like `readPart`, but takes the checksums from the content. */
+  /** Reads one part without verifying it, and takes the checksums from its content. */
   scanPart(part: number): Buffer {
     this.#noteChecksums(part * PART_PAGES, this.#readInto(this.#buffer, part * PART_PAGES))
     return this.#buffer
@@ -113,7 +113,7 @@ export class PageFile {
     if (bytes !== this.bytes) this.change(() => fs.ftruncateSync(this.#descriptor, bytes))
   }
 
-  /** Makes it a valid SQLite file again after raw writes. */
+  /** Makes the file a valid SQLite file again after raw writes. */
   prepareFor(mode: JournalMode): void {
     const header = this.read(0)
     this.resize(pagesOf(header) * PAGE_BYTES)
@@ -139,7 +139,7 @@ export class PageFile {
       throw new FileDamaged('another program has changed or deleted it')
   }
 
-  /** Not for durability: much unwritten data would hold up the fsync of the Raft log. */
+  /** This does not serve durability: much unwritten data would hold up the fsync of the Raft log. */
   flush(): Promise<void> {
     return promisify(fs.fdatasync)(this.#descriptor)
   }

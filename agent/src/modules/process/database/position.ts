@@ -14,7 +14,7 @@ const TABLE_OFFSET = 128
 export interface Position {
   /** The file has all batches up to this one, and perhaps parts of later ones. */
   readonly sequence: number
-  /** As in `DatabaseView`. */
+  /** The epoch in which the position was written. The checksums are trusted only within that epoch. */
   readonly epoch: string
   /** The checksums of the pages. */
   readonly table: Int32Array

@@ -36,7 +36,7 @@ const AHEAD = { POLL_MS: 100, POLLS: 50, STALE_MS: 500 }
 export interface RecordsLink {
   readonly view: Pick<View, 'sequence' | 'database' | 'node'>
   readonly source: StateSource
-  /** Called before work on the whole file, which can take minutes. The runner reports when the module runs again. */
+  /** This is called before work on the whole file, which can take minutes. The runner reports when the module runs again. */
   enter(state: 'starting'): void
 }
 
@@ -46,9 +46,9 @@ export class Interrupted extends Error {}
 export class Recovery {
   /** The last batch that the file has. */
   sequence = 0
-  /** Its log index; 0 if it is unknown. */
+  /** The log index of that batch, or 0 if it is unknown. */
   index = 0
-  /** Of the batches and snapshots that it has applied, until the owner resets it. */
+  /** The size of the batches and snapshots that were applied since the owner last reset this count. */
   appliedBytes = 0
   readonly #agent: RecordsLink
   readonly #file: PageFile
@@ -62,7 +62,7 @@ export class Recovery {
     this.#isOpen = isOpen
   }
 
-  /** For a file that was just opened. @throws FileDamaged | Interrupted */
+  /** Brings a file that was just opened to the head. @throws FileDamaged | Interrupted */
   async start(): Promise<void> {
     const position = readPosition(this.#database.directory)
     if (position === null) return this.#rebuild()
@@ -172,7 +172,7 @@ export class Recovery {
     return true
   }
 
-  /** Asking also renews the view, and shows the agent that this process is at work. */
+  /** Reads the stored snapshot. The call also renews the view, and shows the agent that this process is at work. */
   async #snapshot() {
     const snapshot = await this.#after(this.#agent.source.readSnapshot())
     if (snapshot === null) throw new Interrupted()

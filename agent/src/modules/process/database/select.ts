@@ -3,7 +3,7 @@ import type Database from 'better-sqlite3'
 import { SELECT_LIMITS, type SqlRows } from '../../../shared/model/machine-data.ts'
 import { firstWord } from '../../../store/engines/sql/tokenizer.ts'
 
-/** Checked first, since a pragma acts as soon as it is prepared. */
+/** The first word is checked before SQLite sees the text, because a pragma acts as soon as it is prepared. */
 const READS = ['select', 'with', 'values']
 const PLAN = /^\s*explain\s+query\s+plan\s/i
 const ONLY_READS =

@@ -7,7 +7,7 @@ import { mibText } from '../../shared/mib-text.ts'
 import type { WritingConnection } from './connections.ts'
 import { stateBytesOf } from './header.ts'
 
-/** For the pages that one command writes, and those of one batch. A migration may write more. */
+/** The limit for the pages that one command writes, and those of one batch. A migration may write more. */
 export const TRANSACTION_BYTES_MAX = 64 * 1024 * 1024
 
 export const TOO_LARGE: Rejection = new Rejection('TRANSACTION_TOO_LARGE', {
@@ -21,7 +21,7 @@ function full(why: string): Rejection {
   return new Rejection(code, { status, message: detail })
 }
 
-/** Call it before a command. Its result throws if the command has made the database grow beyond the limit. */
+/** Call it before a command. The function that it returns throws if the command has made the database grow beyond the limit. */
 export function growthCheck(
   writer: WritingConnection,
   { bytes, bytesMax }: DatabaseView,

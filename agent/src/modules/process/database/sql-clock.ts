@@ -29,9 +29,12 @@ const MAY_CHANGE_SCHEMA = /\b(?:create|drop|analyze|optimize)\b/i
 
 export class SqlClock {
   readonly #clock: Pick<ClusterClock, 'ms' | 'hostOffsetMs'>
-  /** The connections that have met a wrong clock, with the version of the schema that was rewritten; null: do that again. */
+  /**
+   * The connections that have met a wrong clock, with the version of the schema that was rewritten. Null means that it must be rewritten
+   * again.
+   */
   readonly #versions = new WeakMap<Database.Database, unknown>()
-  /** As in `2031-05-06 07:08:09.250Z`. */
+  /** The time that `'now'` stands for, such as `2031-05-06 07:08:09.250Z`. */
   #now = ''
 
   constructor(clock: Pick<ClusterClock, 'ms' | 'hostOffsetMs'>) {
@@ -54,7 +57,7 @@ export class SqlClock {
     return true
   }
 
-  /** Like `set`, but leaves the schema alone, which migrations read and change. */
+  /** Works like `set`, but leaves the schema alone, because migrations read and change it. */
   setForStatements(db: Database.Database): void {
     if (!this.#versions.has(db)) {
       if (Math.abs(this.#clock.hostOffsetMs()) <= CLOCK_TOLERANCE_MS) return
@@ -127,5 +130,5 @@ function shadowViews(db: Database.Database): void {
   for (const sql of rewritten) db.prepare(sql.replace(/^CREATE/i, 'CREATE TEMP')).run()
 }
 
-/** The one of a module's process. */
+/** All connections of a module's process share this clock. */
 export const sqlClock: SqlClock = new SqlClock(agentClock)

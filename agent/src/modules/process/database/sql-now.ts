@@ -26,11 +26,11 @@ const TIME_ARGUMENTS = new Map([
   ['strftime', [1]],
   ['timediff', [0, 1]],
 ])
-/** Saves splitting most statements, which takes longer than running them. */
+/** This quick test spares most statements the tokenizer, which takes longer than running them. */
 const MAY_CALL = new RegExp(`\\b(?:${[...TIME_ARGUMENTS.keys()].join('|')})\\W?\\s*\\(`, 'i')
-/** These return one of their arguments, as mere parentheses do. */
+/** These SQL functions return one of their arguments, as mere parentheses do. */
 const PASSING = ['', 'coalesce', 'ifnull']
-/** These have a condition before each result but the last. */
+/** These SQL functions have a condition before each result but the last. */
 const CHOOSING = ['iif', 'if']
 
 interface Insertion {
@@ -38,7 +38,7 @@ interface Insertion {
   readonly text: string
 }
 
-/** For statements that are run. CREATE and ALTER stay as they are, because SQLite stores their text. */
+/** Rewrites statements that are about to run. CREATE and ALTER stay as they are, because SQLite stores their text. */
 export function rewriteStatements(db: Database.Database, sql: string): string {
   if (!MAY_CALL.test(sql)) return sql
   const calls = callsIn(withoutDefinitions(tokenize(sql) ?? []))

@@ -26,7 +26,7 @@ const chunk = Buffer.alloc(CHUNK_FRAMES * FRAME_BYTES)
 const DAMAGED_WAL = 'its WAL has a wrong checksum'
 
 export class WalBatch {
-  /** Of the pages that it changes. */
+  /** The new checksum of each page that the batch changes. */
   readonly checksums: Map<number, number> = new Map()
   readonly #file: PageFile
   readonly #wal: number
@@ -53,7 +53,7 @@ export class WalBatch {
     file.requireUntouched()
   }
 
-  /** Without its parts. */
+  /** The size of the patches in the batch's own log entry, without its further parts. */
   get bytes(): number {
     return this.#patches.length
   }
@@ -125,7 +125,7 @@ export class WalBatch {
     return content
   }
 
-  /** Into `chunk`. */
+  /** Reads from the WAL into `chunk`, so the result is valid until the next read. */
   #read(offset: number, length: number): Buffer {
     if (readSync(this.#wal, chunk, 0, length, offset) < length) throw new FileDamaged(DAMAGED_WAL)
     return chunk.subarray(0, length)

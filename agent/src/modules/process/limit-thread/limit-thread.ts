@@ -20,7 +20,7 @@ const BUSY = { slices: 500, startMs: 10_000, endMs: 60_000 }
 const WAIT_MS = 1_000
 const SLICE_NUMBERS = 2 ** 30
 
-/** `signal`: a SIGINT from outside, as by Ctrl-C. */
+/** `signal` means a SIGINT from outside, as by Ctrl-C. */
 export type Ending = 'returned' | 'too-long' | 'signal'
 
 function ignore(): void {}
@@ -29,7 +29,7 @@ export class LimitThread {
   readonly #busy: typeof BUSY
   readonly #cells = new Int32Array(new SharedArrayBuffer(4 * Object.keys(CELL).length))
   #phase: 'absent' | 'changing' | 'watching' | 'ruled-out' = 'ruled-out'
-  /** Since `#countedFrom`. */
+  /** The number of slices since `#countedFrom`. */
   #slices = 0
   #countedFrom = 0
   #sliceNumber = 0

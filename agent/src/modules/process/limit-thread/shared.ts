@@ -7,7 +7,7 @@ export const CELL = {
   STATE: 0,
   /** The time limit of the running slice. */
   LIMIT_MS: 1,
-  /** It never changes, so waiting for it is a pause. */
+  /** This cell never changes, so waiting for it is a pause. */
   PAUSE: 2,
 } as const
 
@@ -17,7 +17,7 @@ export const STATE = {
   ENTERING: -1,
   /** No slice runs. */
   IDLE: -2,
-  /** Likewise, and the next slice must wake the thread. */
+  /** No slice runs, and the next one must wake the thread. */
   ASLEEP: -3,
   /** The slice has run too long, and a signal is on its way to it. */
   MARKED: -4,

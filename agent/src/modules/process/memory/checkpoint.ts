@@ -20,7 +20,7 @@ interface Executed {
 
 export class Checkpoint {
   readonly state: Uint8Array
-  /** In their order. The commands of one moment share its random values. */
+  /** The commands since the snapshot, in their order. The commands of one moment share its random values. */
   readonly since: Map<Moment, Executed[]> = new Map()
 
   constructor(state: Uint8Array) {

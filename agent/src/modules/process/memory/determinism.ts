@@ -83,7 +83,7 @@ function replaceDate(): void {
   real.prototype.constructor = Date
 }
 
-/** Without an argument, they format the present time. */
+/** Without an argument, the methods of `Intl.DateTimeFormat` format the present time. */
 function replaceFormats(): void {
   const { prototype } = Intl.DateTimeFormat
   replace(prototype, 'formatToParts', ({ timeMs }, real, date: unknown) => real(date ?? timeMs))
@@ -119,7 +119,7 @@ function replaceTemporal(): void {
   inZone('plainTimeISO', zoned => zoned.toPlainTime())
 }
 
-/** They count from 1970, so that values of different commands can be compared. */
+/** Inside a moment, `performance.now`, `uptime` and `hrtime` count from 1970, so that values of different commands can be compared. */
 function replaceStopwatches(): void {
   const { timeOrigin } = performance
   Object.defineProperty(performance, 'timeOrigin', { get: () => (moment ? 0 : timeOrigin) })
@@ -132,7 +132,7 @@ function replaceStopwatches(): void {
   })
 }
 
-/** Each calls the real function too, which checks the arguments and makes the result of the right type. */
+/** Replacements that take arguments call the real function too, which checks them and makes a result of the right type. */
 function replaceRandomness(): void {
   const webCrypto = Object.getPrototypeOf(crypto.webcrypto)
   replace(Math, 'random', fraction)
@@ -172,18 +172,18 @@ function fill<Array extends ArrayBufferView>({ seed }: Moment, array: Array): Ar
 
 const EIGHT_BYTES = Buffer.alloc(8)
 
-/** From 0 up to 1, with 53 bits. */
+/** Returns a number from 0 up to 1, with 53 random bits. */
 function fraction(now: Moment): number {
   const bytes = fill(now, EIGHT_BYTES)
   return ((bytes.readUInt32BE(0) >>> 11) * 2 ** 32 + bytes.readUInt32BE(4)) / 2 ** 53
 }
 
-/** Version 4: RFC 9562, 5.4. */
+/** Makes a UUID of version 4 (RFC 9562, 5.4). */
 function uuid(now: Moment): string {
   return uuidText(fill(now, Buffer.alloc(16)), 4)
 }
 
-/** RFC 9562, 5.7. */
+/** Makes a UUID of version 7 (RFC 9562, 5.7). */
 function uuidV7({ timeMs, seed }: Moment): string {
   const bytes = Buffer.alloc(16)
   seededV7 ??= new SeededBytes(Buffer.concat([seed, Buffer.from('v7')]))

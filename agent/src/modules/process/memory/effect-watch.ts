@@ -46,7 +46,7 @@ export class EffectWatch implements EffectListener {
   }
 }
 
-/** Null if the snapshot fails. */
+/** Returns null if the snapshot fails. */
 function hashOf(replica: Replica): string | null {
   return parsedOrNull(() => replica.snapshot().hash)
 }

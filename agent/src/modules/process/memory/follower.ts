@@ -34,19 +34,19 @@ const CHANGED_STATE =
   'the state differs from the stored one, although no command has run: a query, route or timer has changed it, and only apply may'
 
 interface Difference {
-  /** Quotes nothing of the state, unlike `how`. */
+  /** Unlike `how`, this text quotes nothing of the state. */
   readonly where: string
   readonly how: string
 }
 
-/** It is valid while the stored head and snapshot are these. */
+/** A forced replay is valid while the stored head and snapshot are these. */
 interface ForcedReplay extends Pick<View, 'sequence' | 'snapshot'> {
-  /** Those that no later mark has shown to be harmless. */
+  /** The differences that no later mark has shown to be harmless. */
   differences: string[]
 }
 
 export class Follower {
-  /** Null until it is built again. */
+  /** This is null until the replica is built, and after it was dropped. */
   replica: Replica | null = null
   /** The checkpoint and counters of a replica that was dropped after a failure. `restore` may rebuild the replica from them. */
   remains: Remains | null = null
@@ -90,7 +90,7 @@ export class Follower {
     this.#onDropped()
   }
 
-  /** Like `drop`, for a replica whose checkpoint is still right. */
+  /** Drops a replica whose checkpoint is still right, and keeps that checkpoint in `remains`. */
   setAside(): void {
     this.remains = this.replica?.remains ?? null
     this.drop()
@@ -225,7 +225,7 @@ export class Follower {
     return null
   }
 
-  /** Empty if `snapshot` fails, which the stored state did not. */
+  /** Returns '' if `snapshot` fails. That counts as a difference, since it did not fail for the stored state. */
   #hashOf(replica: Replica): Promise<string> {
     return this.#agent.longOperation('snapshot', () => {
       try {

@@ -5,11 +5,11 @@ import { MemoryIdempotencyStore } from '../../../store/engines/idempotency.ts'
 import type { Command } from '../module-state.ts'
 
 const BATCH_FORMAT = 1
-/** Has `indexBase` too. It needs feature level 8. */
+/** This format has `indexBase` too. It needs feature level 8. */
 const BASED_BATCH_FORMAT = 2
-/** Has the same fields as format 2, and runs with `keepsKeys`. It needs feature level 9. */
+/** This format has the same fields as format 2, and runs with `keepsKeys`. It needs feature level 9. */
 const KEY_KEEPING_BATCH_FORMAT = 3
-/** Like format 3, and each key is followed by the failures that are stored with its command. It needs feature level 10. */
+/** This is format 3 in which each key is followed by the failures that are stored with its command. It needs feature level 10. */
 const FAILURES_BATCH_FORMAT = 4
 const SNAPSHOT_FORMAT = 1
 /** A snapshot travels in parts of this size, each compressed by itself. */
@@ -21,16 +21,16 @@ const RESULTS_BYTES_MAX = 32 * 1024 * 1024
 export interface Moment {
   readonly timeMs: number
   readonly seed: Uint8Array
-  /** As in `View`. Default: 0. */
+  /** A command's `index` is this base plus the command's number. Default: 0. */
   readonly indexBase?: number
-  /** As in `MemoryIdempotencyStore`. Default: false. */
+  /** An idempotency key may outlive its result: see `MemoryIdempotencyStore`. Default: false. */
   readonly keepsKeys?: boolean
 }
 
-/** One without commands is a *mark*. */
+/** A batch without commands is a *mark*. */
 export interface CommandBatch extends Moment {
   readonly commands: readonly Command[]
-  /** SHA-256 of the results; in a mark, of the state. */
+  /** The SHA-256 of the results, or in a mark that of the state. */
   readonly hash: Uint8Array
 }
 
@@ -93,7 +93,7 @@ function readKey(key: string, reader: ByteReader, hasFailures: boolean): Command
 export interface Progress {
   /** The number of commands so far. With `indexBase`, it is the `index` of the last one. */
   commands: number
-  /** Of the last command. */
+  /** The time of the last command, in Unix ms. */
   timeMs: number
   readonly results: MemoryIdempotencyStore
 }

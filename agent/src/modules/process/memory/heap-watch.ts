@@ -15,7 +15,7 @@ const REST = 50
 /** The pause is cut short if the heap may be full, and has grown by this share since the last measurement. */
 const GROWTH = 0.03
 
-/** With the garbage. */
+/** Returns the share of the heap that is in use, including garbage. */
 function usedShare(): number {
   const { used_heap_size, heap_size_limit } = getHeapStatistics()
   return used_heap_size / heap_size_limit

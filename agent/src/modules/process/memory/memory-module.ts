@@ -36,7 +36,7 @@ import { Trial } from './trial.ts'
  * these bounds.
  */
 const RECHECK = { MS_MIN: 5_000, MS_MAX: 30_000, SHARE: 50 }
-/** A state whose hash takes less is compared even if no request has come: a timer may have changed it. */
+/** A state whose hash takes less time than this is compared even if no request has come: a timer may have changed it. */
 const CHEAP_MS = 20
 
 export class MemoryModule implements LoadedModule, MemoryCalls {
@@ -138,7 +138,7 @@ export class MemoryModule implements LoadedModule, MemoryCalls {
     return snapshot.taken
   }
 
-  /** Takes a snapshot, and stores its hash. Null if that was not stored. @throws PartFailed */
+  /** Takes a snapshot, and stores its hash. Returns null if that was not stored. @throws PartFailed */
   async #mark(replica: Replica): Promise<State | null> {
     const state = await this.#agent.longOperation('snapshot', () =>
       this.#losses.snapshotOf(replica),

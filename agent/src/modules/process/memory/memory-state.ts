@@ -44,7 +44,7 @@ export class MemoryState implements ModuleState {
     return this.#follower.differs
   }
 
-  /** For a task of the runner. */
+  /** Use this only inside a task of the runner, where the state is present. */
   get replica(): Replica {
     const { replica } = this.#follower
     assert(replica !== null, 'the runner uses only a state that is present')

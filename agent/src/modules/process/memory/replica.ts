@@ -46,7 +46,7 @@ export class PartFailed extends Error {
 export interface State {
   readonly bytes: Uint8Array
   readonly hash: string
-  /** Says what it has certainly left out. */
+  /** Says what the snapshot has certainly left out. */
   readonly loss: Error | null
 }
 
@@ -59,17 +59,17 @@ export interface Remains
 
 export class Replica implements Present {
   readonly instance: Instance
-  /** The last stored batch that it has run. */
+  /** The last stored batch that the replica has run. */
   sequence = 0
   /** The log index of that batch; 0 after a restore. */
   index = 0
-  /** The hash that the state must have; null if a command has run since the last mark. */
+  /** The hash that the state must have. It is null if a command has run since the last mark. */
   stateHash: string | null = null
-  /** The id of the snapshot from which it was restored. */
+  /** The id of the snapshot from which the replica was restored. */
   origin = ''
-  /** The last commands that it has run, oldest first. */
+  /** The last commands that the replica has run, oldest first. */
   readonly recent: Uint8Array[] = []
-  /** Its last snapshot was small and complete, so it may have a checkpoint. */
+  /** The replica's last snapshot was small and complete, so it may have a checkpoint. */
   isSmall = true
   checkpoint: Checkpoint | null = null
   readonly #prototypeChecks = new CheckpointBudget()
@@ -97,7 +97,7 @@ export class Replica implements Present {
     return this.#progress.commands
   }
 
-  /** Null without a checkpoint. */
+  /** This is null if the replica has no checkpoint. */
   get remains(): Remains | null {
     const { checkpoint, sequence, index, stateHash, origin, recent } = this
     return (
@@ -142,7 +142,7 @@ export class Replica implements Present {
     })
   }
 
-  /** Notes that its state is that of this snapshot. */
+  /** Notes that the replica has the state of this snapshot. */
   at(snapshot: Snapshot): this {
     this.sequence = snapshot.sequence
     this.stateHash = snapshot.stateHash
@@ -247,7 +247,7 @@ export class Replica implements Present {
     return 'the replay gives other results than the clients were told'
   }
 
-  /** For the batch that it has just run, such as `commands 7 to 8 (hold, buy) of 2026-03-01T14:05:00.250Z`. It has no arguments. */
+  /** Names the batch that has just run, as in `commands 7 to 8 (hold, buy) of 2026-03-01T14:05:00.250Z`. It shows no arguments. */
   nameOf({ commands, timeMs }: CommandBatch): string {
     const last = this.commands
     const first = last - commands.length + 1
@@ -312,7 +312,7 @@ function callPart<Result>(part: string, moment: Moment, act: () => Result): Resu
   }
 }
 
-/** It is stored in each batch, so it never changes. */
+/** This hash is stored in each batch, so how it is computed never changes. */
 export function hashOfResults(results: readonly Result[]): Buffer {
   const writer = new ByteWriter()
   for (const result of results) {

@@ -22,7 +22,7 @@ export class MapFields extends Error {
 
 interface Watched<Result> {
   readonly result: Result
-  /** For the first loss. Its stack has the line. */
+  /** Describes the first loss. The error's stack has the author's line. */
   readonly loss: Error | null
 }
 

@@ -21,7 +21,7 @@ export class KeptSnapshot {
   }
 }
 
-/** Null if the snapshot was replaced meanwhile. */
+/** Returns null if the snapshot was replaced meanwhile. */
 export async function fetchSnapshot(
   source: StateSource,
 ): Promise<{ readonly snapshot: Snapshot; readonly encoded: Uint8Array } | null> {

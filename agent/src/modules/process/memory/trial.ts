@@ -27,7 +27,7 @@ const MOVED = 'the stored state has changed meanwhile; try again'
 class StateLost extends Error {}
 
 interface Sample {
-  /** For the operator. */
+  /** Errors name the sample by this text. */
   readonly name: string
   readonly bytes: Uint8Array
 }
@@ -67,7 +67,10 @@ export class Trial {
     return kept
   }
 
-  /** For the version that hands its state over, which may have no samples. Commands that fail without their state prove nothing. */
+  /**
+   * Tests the version that hands its state over with its recent commands, since it may have no samples. Commands that fail without their
+   * state prove nothing.
+   */
   async tryRecent(commands: readonly Uint8Array[]): Promise<void> {
     await this.#tryFromStart(commands.map(bytes => ({ name: 'a recent command', bytes }))).catch(
       error => {

@@ -21,11 +21,11 @@ const AUTH_BYTES_MAX = 64 * 1024
 
 /** A query that the route has run on its node's copy. */
 interface EarlierQuery {
-  /** As `encodeCall` has made it, in base64. */
+  /** The bytes of `encodeCall`, in base64. */
   readonly call: string
   /** The copy had at least this batch. */
   readonly sequence: number
-  /** SHA-256 of its result or of the code of its error, in base64. */
+  /** The SHA-256 of the query's result or of the code of its error, in base64. */
   readonly digest: string
 }
 
@@ -48,7 +48,7 @@ export interface CommandList {
 export type ListedOutcome = Outcome | Thrown
 
 export interface ListReply {
-  /** Null: a query or `authenticate` has another result on the leader, so no command has run. */
+  /** This is null if a query or `authenticate` has another result on the leader, so no command has run. */
   readonly outcomes: readonly ListedOutcome[] | null
   readonly hasWritten: boolean
   /** The leader's last batch, which includes these commands. */
@@ -67,7 +67,10 @@ export function earlierQueryOf(query: Seen): EarlierQuery {
   return { call, sequence: query.sequence, digest: digestOfSeen(query) }
 }
 
-/** CBOR in base64. Null unless the leader would get an equal value, as for an instance of a class. */
+/**
+ * Encodes `auth` as CBOR in base64. Returns null if it is too long, or if the leader would not get an equal value, as for an instance of a
+ * class.
+ */
 export function encodeAuth(auth: unknown): string | null {
   return parsedOrNull(() => {
     const bytes = encodeAsTree({ auth }, AUTH_BYTES_MAX)

@@ -11,7 +11,7 @@ const REMEMBERED_MAX = 10_000
 interface Remembered {
   readonly auth: unknown
   readonly keys: CommandKeys | null
-  /** How many of its commands have come. */
+  /** How many of the route's commands have arrived. */
   readonly commands: number
 }
 

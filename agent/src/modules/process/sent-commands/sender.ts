@@ -62,7 +62,7 @@ export interface SendingRoute {
   readonly stage: RouteStage
   /** Hands the request back to the agent. @returns false if it is not clean, or has responded */
   moveToLeader(): boolean
-  /** Its next queries must see this batch, and its response shows this log index. */
+  /** The route's next queries must see this batch, and its response shows this log index. */
   advanceTo(sequence: number, index: number): void
   /** Call it when a command is stored, or may be. */
   holdDeployment(): void
@@ -82,7 +82,7 @@ export class CommandSender {
   /** How many commands the leader has got. */
   #before = 0
   #isSending = false
-  /** `over`: the route's stream and its `waitUntil` have ended too. */
+  /** `over` means that the route's stream and its `waitUntil` have ended too. */
   #progress: 'running' | 'returned' | 'over' = 'running'
   /** The leader keeps the route's keys or its `auth`. */
   #isRemembered = false

@@ -18,7 +18,7 @@ const FAILURES = {
 /** The cause is outside the module, and `status` shows it. */
 export class NotServed extends Error {}
 
-/** @param handler of a timer or an action; missing for the scheduler's own calls */
+/** @param handler names the timer or action. It is missing for the scheduler's own calls */
 export function timerChannel(
   agent: AgentLink,
   runner: Runner,

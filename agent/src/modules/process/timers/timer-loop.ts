@@ -15,9 +15,9 @@ import type { Runner } from '../runner.ts'
 import { runTraced } from '../running-handler.ts'
 import { NO_REQUEST, NotServed, timerChannel } from './timer-channel.ts'
 
-/** The role and the time can change without notice. */
+/** The loop wakes at least this often, because the node's role and the time can change without notice. */
 const SLEEP_MS_MAX = 500
-/** Counting reads an index of all timers. */
+/** The timers are counted at most this often, because that reads an index of all of them. */
 const SUMMARY_MS = 2_000
 
 export class TimerLoop {

@@ -18,14 +18,14 @@ const ROUND_MS = 50
 interface Step {
   readonly callerId: CallerId
   readonly handler: Handler | null
-  /** It does not wait for the end of its caller's rest. */
+  /** Whether the step may run although its caller rests. */
   isUrgent(): boolean
   begin(): void
 }
 
 export class RouteSteps {
   readonly #turns = new Turns(new SystemClock(), () => this.#wake())
-  /** As in the runner. */
+  /** A round must not inherit the asynchronous context of the user's code that wakes it. */
   readonly #scope = new AsyncResource('RouteSteps')
   #waiting: Step[] = []
   #isAwake = false

@@ -21,7 +21,7 @@ const FADE_STEP_MS = 100
 const LONG_ROUND_MS = 40
 /** However many callers are active, a share is at least 1 / `SHARES_MAX` of the time. */
 const SHARES_MAX = 8
-/** Shorter than the time for which a request may wait, so that a rest alone does not cause a 503. */
+/** This is shorter than the time for which a request may wait, so that a rest alone does not cause a 503. */
 const REST_MS_MAX = 10_000
 /**
  * How long the traffic of other clients keeps a caller resting. Each of their requests and responses adds `PART_OF_TURN` of the
@@ -29,18 +29,18 @@ const REST_MS_MAX = 10_000
  * ends at most `MS_MAX` after the last traffic.
  */
 const HOLD = { PART_OF_TURN: 1 / 60, EACH_MS_MAX: 2.5, MS_MIN: 1, MS_MAX: 150 }
-/** Beyond this, the half that has used least is forgotten. */
+/** Beyond this number of callers, the half that has used least time is forgotten. */
 const CALLERS_MAX = 4_096
 
 interface Account {
   usedMs: number
-  /** When it last sent a request or got a response. */
+  /** When the caller last sent a request or got a response. */
   activeAt: number
 }
 
 interface Rest {
   readonly turnMs: number
-  /** By then the others have had their shares. */
+  /** The rest ends at this time, when the other callers have had their shares. */
   readonly endsAt: number
   heldUntil: number
 }
@@ -52,12 +52,12 @@ export class Turns {
   /** The turns of this round. */
   readonly #turnsMs = new Map<CallerId, number>()
   readonly #rests = new Map<CallerId, Rest>()
-  /** Requests and responses in this round, of clients within their shares. */
+  /** Counts the requests and responses of this round, but only those of clients within their shares. */
   #traffic = 0
   #activeClients = 0
   #roundAt = 0
   #fadedAt = 0
-  /** Until then time counts as short, and `sort` orders work by the time that its callers have used. */
+  /** Until this moment, time counts as short, and `sort` orders work by the time that its callers have used. */
   #shortUntil = 0
   #cancelTimer: Cancel | null = null
 

@@ -26,7 +26,7 @@ import type { Runner } from '../runner.ts'
 import { nameOfCall } from '../running-handler.ts'
 
 export const WATCHED_BYTES_MAX = 1024 * 1024
-/** Results in one message to the agent. They fit even if each has `WATCHED_BYTES_MAX`. */
+/** The most results in one message to the agent. They fit even if each has `WATCHED_BYTES_MAX`. */
 const PUSHED_MAX = 24
 /** Each lane pauses so that evaluating and sending take at most 1 / `TIME_SHARE` of a core's time. */
 const TIME_SHARE = 10
@@ -51,7 +51,7 @@ export interface Watched {
   /** A batch that `value` includes. */
   readonly sequence: number
   readonly ms: number
-  /** Default: no limit. */
+  /** The watch ends after this time. Default: no limit. */
   readonly lifetimeMs?: number | undefined
 }
 
@@ -59,17 +59,17 @@ interface Watcher extends Pick<Watched, 'bytes' | 'caller' | 'callerId'> {
   readonly request: number
   readonly expiry: NodeJS.Timeout | undefined
   readonly queryKey: string
-  /** Equal only for the same query of callers who cannot be told apart. */
+  /** This key is equal only for the same query of callers who cannot be told apart. */
   readonly personalKey: string
   /** The last evaluation has read its caller. */
   isPersonal: boolean
-  /** It waits in the slow lane, so passes leave it out. */
+  /** The watcher waits in the slow lane, so passes leave it out. */
   isDeferred: boolean
   sequence: number
   last: { readonly hash: string; readonly bytes: number; readonly ms: number }
 }
 
-/** They share one evaluation. */
+/** The watchers of a group share one evaluation. */
 type Group = [Watcher, ...Watcher[]]
 
 interface Lane {
@@ -81,7 +81,7 @@ interface Lane {
 
 interface WatchersAgent {
   readonly view: Pick<View, 'sequence'>
-  /** As in `AgentEnd`. */
+  /** Sends changed results, and waits for no client. @returns the milliseconds that the agent has spent on it */
   push(results: readonly NewResult[]): Promise<number>
   end(error: unknown): void
 }
@@ -232,7 +232,7 @@ export class WatchedQueries {
     return group.some(({ request }) => this.#watchers.has(request))
   }
 
-  /** Its caller has used up their part of the pass, and nobody else waits for it. */
+  /** Whether the group's caller has used up their part of the pass, and no other caller waits for the result. */
   #isExcess(group: Group): boolean {
     const [{ callerId }] = group
     const usedMs = this.#usedMs.get(callerId) ?? 0
