@@ -70,7 +70,7 @@ const REMOVED: Problem = {
   retryable: false,
 }
 
-/** For the routes of a voter that does not lead. */
+/** Takes commands to the leader for the routes of a voter that does not lead. */
 export interface ToLeader {
   send(module: Module, request: RouteHead, route: SentRoute): Promise<CommandsAnswer>
   routeEnded(module: Module, route: SentRoute['id'], isOver: boolean): void
@@ -110,9 +110,9 @@ export class Module {
   /** The deployment to which `state` and `#process` belong. */
   #deployment: string | null = null
   #process: ModuleProcess | null = null
-  /** With the time at which each is killed. */
+  /** The processes of replaced versions, each with the time at which it is killed. */
   readonly #retired = new Map<ModuleProcess, number>()
-  /** Of the last process of this deployment. */
+  /** How the last process of this deployment has ended. */
   #lastEnding: ProcessEnding | null = null
   #restartMs = RESTART.MS_MIN
   #cancelRestart: Cancel = () => {}
@@ -131,7 +131,7 @@ export class Module {
     this.#writer = new Writer(agent.clientNode, records)
   }
 
-  /** Nothing of it is left on this node. */
+  /** Nothing of the module is left on this node. */
   get isGone(): boolean {
     return this.current() === null && this.#process === null && this.#retired.size === 0
   }
@@ -156,7 +156,10 @@ export class Module {
         process.kill('its version was replaced')
   }
 
-  /** If no node is right: replays past the differences. If a mark confirms that state, the leader stores it (rule F7). */
+  /**
+   * Replays past the differences, for the case that no node has the right state. If a mark confirms that state, the leader stores it (rule
+   * F7).
+   */
   forceReplay(): void {
     this.#process?.tell('accept')
     this.upkeep.askForSnapshot(this.current()?.snapshot.id ?? '')
@@ -168,12 +171,12 @@ export class Module {
     this.#process?.tell('wake')
   }
 
-  /** Of a directory in this module's home. */
+  /** Returns the place of the directory with this id in the module's home. */
   placeOf(id: string): Place {
     return this.#agent.directories.placeOf(this.records.name, id)
   }
 
-  /** For one new process of this module. */
+  /** Prepares the home directory and the sandbox for one new process of this module. */
   async prepareHome(): Promise<Surroundings> {
     const { directories, sandbox } = this.#agent
     const database = this.current()?.head.database?.id
@@ -397,7 +400,7 @@ export class Module {
     this.requests.onEnd(process, wasRetired ? null : ending)
   }
 
-  /** No process has come about. */
+  /** Tries again after a process could not even be started. */
   #restartAfterFailure(error: unknown): void {
     this.output.hasHostFailed = true
     this.#restart(`the module's process could not be started on this host: ${messageOf(error)}`)

@@ -62,7 +62,7 @@ const TICK_MS = 500
  * news at once.
  */
 const FOLLOW_MS = 100
-/** The same while queries are watched. */
+/** This delay replaces `FOLLOW_MS` while queries are watched. */
 const FOLLOW_WATCHED_MS = 25
 /** How long a voter that is to stop waits for spare snapshots. A follower does, because all voters may be stopping at once. */
 const STOP_WAIT_MS = { LEADER: 3_000, FOLLOWER: 1_500, POLL: 20 }
@@ -75,9 +75,9 @@ export class Modules {
   readonly #standby: Standby
   readonly #store: KeyStore
   readonly #names: () => readonly string[]
-  /** Also those that are being deployed for the first time, or removed. */
+  /** The map also has the modules that are being deployed for the first time, or removed. */
   readonly #modules = new Map<string, Module>()
-  /** Deployments and removals. */
+  /** Lets one deployment, removal or sweep run at a time. */
   readonly #mutex = oneAtATime()
   readonly #stops: Cancel[]
   #changes = 0
@@ -113,17 +113,17 @@ export class Modules {
     return this.#agent.sandbox.lack
   }
 
-  /** Null unless it is deployed, as far as this node has applied the log. */
+  /** Returns null unless the module is deployed, as far as this node has applied the log. */
   get(name: string): Module | null {
     return this.isReadable && this.#names().includes(name) ? this.#moduleOf(name) : null
   }
 
-  /** Cheaper than `deployed`. It also counts those that are being deployed or removed. */
+  /** This is cheaper than `deployed`, but also counts the modules that are being deployed or removed. */
   get count(): number {
     return this.#modules.size
   }
 
-  /** In the order of their names. */
+  /** Returns the deployed modules in the order of their names. */
   deployed(): { readonly module: Module; readonly current: Current }[] {
     return (this.isReadable ? this.#names() : []).flatMap(name => {
       const module = this.#moduleOf(name)
@@ -190,7 +190,7 @@ export class Modules {
     await waitFor({ first, read: patienceMs, waitMs: ms => ms, pollMs: STOP_WAIT_MS.POLL })
   }
 
-  /** Their clients connect to another node. */
+  /** Ends the event streams of all modules, so that their clients connect to another node. */
   endEventStreams(): void {
     for (const { requests } of this.#modules.values()) requests.streams.endEvents()
   }

@@ -32,7 +32,7 @@ import type { DatabaseHead } from '../shared/database-protocol.ts'
 import type { NewBatch, Snapshot, StateSource, StoredBatch } from '../shared/protocol.ts'
 
 export interface Deployment {
-  /** Random, and known only to those who have the cluster's data. */
+  /** The id is random, and known only to those who have the cluster's data. */
   readonly id: string
   readonly version: number
   readonly file: string
@@ -48,9 +48,9 @@ export interface Deployment {
 export interface Totals {
   readonly sequence: number
   readonly commands: number
-  /** Their bytes, plus `BATCH_WEIGHT` for each. It estimates the cost of a replay, and so decides when a snapshot is due. */
+  /** The bytes of the batches, plus `BATCH_WEIGHT` for each. It estimates the cost of a replay, and so decides when a snapshot is due. */
   readonly weight: number
-  /** The time for which their commands have run. */
+  /** The time for which the commands of the batches have run. */
   readonly ms: number
 }
 
@@ -67,7 +67,7 @@ export interface StoredSnapshot extends Snapshot, Totals {
   readonly keptAfter: number
   /** A later snapshot of a module in memory: see upkeep/spare.ts. */
   readonly spare?: StoredSnapshot
-  /** Of the Node.js that has computed a state in memory. */
+  /** The version of Node.js that has computed a state in memory. */
   readonly nodeVersion?: string
 }
 
@@ -88,19 +88,19 @@ const BATCH_WEIGHT = 4096
 const ROW_BYTES = 16 * 1024
 /** One entry deletes at most so many rows. */
 const SWEPT_ROWS = 128
-/** `readBatches` stops at one of these. */
+/** `readBatches` stops at whichever of these limits it reaches first. */
 const READ = { BATCHES: 128, BYTES: 512 * 1024 }
 
 export function newId(): string {
   return randomBytes(16).toString('hex')
 }
 
-/** Also those that were removed, or whose first deployment was broken off. */
+/** Lists the modules that have records, including those that were removed, or whose first deployment was broken off. */
 export function namesWithData(node: RecordReader): Promise<string[]> {
   return ALL_DATA.folders(node)
 }
 
-/** So that keys sort like their numbers. */
+/** Pads a number with zeros, so that keys sort like their numbers. */
 function digits(number: number, length: number): string {
   return String(number).padStart(length, '0')
 }
@@ -226,7 +226,10 @@ export function writeRows(rows: Records<Buffer>, bytes: Uint8Array, ms = 0): Ope
   )
 }
 
-/** Null if there are none. A sweep deletes them in order, so the first is missing if any is. */
+/**
+ * Joins the rows that `writeRows` has made, or returns null if there are none. A sweep deletes them in order, so the first is missing if
+ * any is.
+ */
 export async function readRows(
   node: RecordReader,
   rows: Records<Buffer>,
@@ -326,7 +329,7 @@ export class Claim {
   }
 }
 
-/** Like `commit`. @returns the index of the record that the first operation names; null if a condition did not hold */
+/** Commits a transaction. @returns the index of the record that the first operation names; null if a condition did not hold */
 export async function commitAt(
   node: Pick<RecordNode, 'propose'>,
   operations: readonly Operation[],

@@ -157,7 +157,7 @@ export function anonymous(what: string): Refusal {
 
 const ANONYMOUS = anonymous('deploying or removing a state machine')
 
-/** Stricter than the check of other changes: neither `peer_insecure` nor an opening lets anybody through. */
+/** This is stricter than the check of other changes: neither `peer_insecure` nor an opening lets anybody through. */
 export async function isIdentified(request: Request<unknown>): Promise<boolean> {
   const { api, incoming, head } = request
   // A voter has made this check before it passed the request on.
@@ -165,7 +165,7 @@ export async function isIdentified(request: Request<unknown>): Promise<boolean> 
   return isAdminsToken(request) ?? (isPassedOn || (await isLocalOperator(request)))
 }
 
-/** Null if the request has no token that counts. */
+/** Returns null if the request has no token that counts. */
 function isAdminsToken({ caller }: Request<unknown>): boolean | null {
   const rights = caller.rights()
   if (isRefusal(rights)) return false

@@ -8,9 +8,9 @@ import type { Visitors } from './entries/visitors/visitors.ts'
 import type { Modules } from './modules.ts'
 import type { ModuleProcess } from './processes/module-process.ts'
 
-/** For a request on a connection that nginx has just opened. */
+/** How long to wait for a request on a connection that nginx has just opened. */
 const ARRIVAL_MS = 100
-/** For a request of 5 s, which nginx may begin for one more second on a connection that it has kept. */
+/** This leaves time for a request of 5 s, which nginx may begin for one more second on a connection that it has kept. */
 const DRAIN_MS = 6_000
 /** The rest of the stop takes 1.8 s at most, and systemd and Docker wait 10 s. */
 const TOTAL_MS = 8_000

@@ -15,7 +15,7 @@ const INDEX_BASE_LEVEL = featureLevelOf('1.6')
 /** An honest process stores one batch at a time, but those of ended processes may still be under way. */
 const APPENDS_MAX = 4
 
-/** As in `View`. A restore leaves a gap in the indexes of the log, and so in those of commands. */
+/** Computes `View.indexBase`. A restore leaves a gap in the indexes of the log, and so in those of commands. */
 export function indexBaseOf(status: NodeStatus): number {
   return status.featureLevel >= INDEX_BASE_LEVEL ? restoredIndex(status) : 0
 }

@@ -64,7 +64,7 @@ export class Shares {
     return this.#all.amount === 0
   }
 
-  /** With the reserve. */
+  /** The amount that is still free, including the reserve. */
   get free(): number {
     return this.limit + this.#reserve - this.#all.amount
   }

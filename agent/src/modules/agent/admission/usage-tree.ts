@@ -1,15 +1,15 @@
 /** An amount and who holds it, as a tree: the whole, its modules, and their callers. A change takes logarithmic time. */
 export class UsageTree {
   amount = 0
-  /** For each share of this caller that can be taken away, the function that ends its stream. Oldest first. */
+  /** Holds, oldest first, a function that ends the stream for each share that this caller can lose. */
   endings: Set<() => void> | undefined
   readonly #name: string
   readonly #whole: UsageTree | undefined
-  /** Only those that hold something. */
+  /** A part is listed only while it holds something. */
   #parts: Map<string, UsageTree> | undefined
   /** The same parts as a binary heap, with the largest first. */
   readonly #heap: UsageTree[] = []
-  /** Its index in the heap of its whole. */
+  /** This part's index in the heap of `#whole`. */
   #at = 0
 
   constructor(name = '', whole?: UsageTree) {

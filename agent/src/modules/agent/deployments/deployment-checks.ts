@@ -24,7 +24,7 @@ const MIB = 2 ** 20
 
 export type Levels = Pick<Api, 'node' | 'edgesBelow'>
 
-/** An older node would run its batches as commands, and sweep its parts away. */
+/** An older node would run a database's batches as commands, and sweep its parts away. */
 const DATABASE: NewPart = { since: '1.6', what: 'a state machine with a database' }
 
 export async function requireDatabaseLevel(
@@ -41,7 +41,7 @@ export async function requireDatabaseLevel(
   throw new DeploymentRefused(withOlderEdges(upgrade, api.edgesBelow(level)))
 }
 
-/** False also for a request that is sent again after it has succeeded. */
+/** Whether the request replaces the data by an uploaded file. It is false for a request that is sent again after it has succeeded. */
 export function isImport({ from }: DeployRequest, before: Current | null): boolean {
   return from !== undefined && from !== before?.head.database?.id
 }

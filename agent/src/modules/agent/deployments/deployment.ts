@@ -49,17 +49,17 @@ import {
 } from './transition.ts'
 
 const MIB = 2 ** 20
-/** How long it waits for the routes that have written, and have not yet responded. */
+/** How long a deployment waits for the routes that have written, and have not yet responded. */
 const DRAIN_MS = 10_000
 
 export interface DeploymentContext extends TrialContext {
   readonly agent: ModuleAgent
   readonly levels: Levels
-  /** Null unless the request asks for it. */
+  /** This is null unless the request asks for the standby process. */
   readonly standby: Standby | null
-  /** Those that are deployed. */
+  /** Returns the records of all deployed modules. */
   all(): readonly Current[]
-  /** Also for a name that is not deployed. */
+  /** Returns a `Module` even for a name that is not deployed. */
   moduleOf(name: string): Module
 }
 
@@ -272,7 +272,7 @@ interface Takeover {
   readonly origin: Origin
 }
 
-/** For the history. */
+/** Describes a deployment or removal for the history of changes. */
 export function changedObject(name: string, before: Planned | null, after: Planned | null) {
   const shown = (deployment: Planned | null) =>
     deployment && {

@@ -17,7 +17,7 @@ import {
   type TransitionContext,
 } from './transition.ts'
 
-/** For the running version to have its state, as after a restart. */
+/** How long a deployment waits for the running version to have its state, as after a restart. */
 const RUNNING_WAIT_MS = 30_000
 const POLL_MS = 50
 /** A state that a deployment makes so much smaller has probably not been understood. */

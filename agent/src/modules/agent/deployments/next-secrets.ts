@@ -13,7 +13,7 @@ export class NextSecrets {
   readonly #given: Env | undefined
   readonly #key = new StoreKey()
   #storedId: string | undefined
-  /** Null: the stored variables stay. */
+  /** The new variables, or null if the stored ones stay. */
   #changed: Env | null = null
 
   constructor(agent: SecretsAgent, given: Env | undefined) {
@@ -40,7 +40,7 @@ export class NextSecrets {
     return names.length > 0 ? { id: this.#key.id, names } : undefined
   }
 
-  /** What is stored with the code. */
+  /** Returns the operations that store or delete the secrets together with the code. */
   async operations(name: string): Promise<Operation[]> {
     if (this.#changed === null) return []
     if (Object.keys(this.#changed).length === 0) return [MODULE_SECRETS.delete(name)]

@@ -29,12 +29,12 @@ export class Standby {
     this.#find = find
   }
 
-  /** The one that was deployed last, unless it has been removed. */
+  /** The module that was deployed last, unless it has been removed. */
   get module(): Module | null {
     return this.#find(this.#name)
   }
 
-  /** Like `sideProcess`, but returns the waiting process if that fits. */
+  /** Returns the waiting process if it fits these options, and else starts one with `sideProcess`. */
   async take(options: SideOptions): Promise<ModuleProcess> {
     const waiting = this.#waiting
     const fits =

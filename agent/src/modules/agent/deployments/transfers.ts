@@ -19,7 +19,7 @@ import { sideProcess } from '../processes/side-process.ts'
 
 /** An upload is flushed after so many bytes: much unwritten data would hold up the fsync of the Raft log. */
 const FLUSH_BYTES = 16 * CHUNK_BYTES
-/** Follows no link, and waits for no pipe. */
+/** With these flags, `open` follows no link and waits for no pipe. */
 const READ_UNTRUSTED = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK
 /** A file also has free pages, so it may exceed the limit of a database. */
 const EXPORT_BYTES_MAX = 4 * DATABASE_MIB.max * 2 ** 20
@@ -101,7 +101,7 @@ export class Transfers {
     return id
   }
 
-  /** In a process without the module's code, so it works even if that does not start. */
+  /** Copies the database in a process without the module's code, so that an export works even if that code does not start. */
   async #copy(module: Module, database: string, directory: string): Promise<void> {
     const { node } = this.#agent
     const current = () =>

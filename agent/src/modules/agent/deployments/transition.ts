@@ -15,14 +15,14 @@ export interface TransitionContext {
   readonly module: Module
   readonly request: DeployRequest
   readonly deployment: Planned
-  /** It has loaded the new code. */
+  /** This process has loaded the new code. */
   readonly trial: ModuleProcess
   readonly warnings: Set<string>
 }
 
 /** Brings the state from the running version to the new one. Its methods throw `DeploymentRefused` or `Overtaken`. */
 export interface Transition extends Subject {
-  /** With a database: how many have run. */
+  /** The number of migrations that have run. Only a module with a database has it. */
   readonly migrations?: number
   /** Names the migrations that `--migrated-to` has left out. */
   readonly takenAsDone?: string | undefined

@@ -16,13 +16,13 @@ import { LONG_REPLY_BYTES } from '../../../store/http/reply-memory.ts'
 import type { Answer } from '../requests/requests.ts'
 import { sendBody } from '../requests/streams/send-body.ts'
 
-/** For a body that the fast path has to collect. */
+/** The limit for a streamed body that the fast path has to collect. */
 const COLLECTED_BYTES_MAX = 32 * 2 ** 20
 
 /** The bodies of the replies that are streamed. */
 const streams = new WeakMap<Reply, Readable>()
 
-/** For a `StreamHandler`. */
+/** Sends a streamed reply itself, and returns null, as a `StreamHandler` does. Any other reply is returned unsent. */
 export function sendOrStream(reply: Reply, outgoing: ServerResponse): Reply | null {
   const stream = streams.get(reply)
   if (stream === undefined) return reply
@@ -76,7 +76,7 @@ function bytesOrText(body: string): string | Buffer {
     : body
 }
 
-/** Those of `raftHeaders`. */
+/** These are the headers of `raftHeaders`, which a module cannot set. */
 const OWN_HEADERS: ReadonlySet<string> = new Set(
   ['index', 'term', 'node', 'served-by', 'leader', 'staleness-ms'].map(name => `x-raft-${name}`),
 )

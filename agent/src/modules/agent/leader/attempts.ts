@@ -29,7 +29,7 @@ export interface Judged {
   readonly hasWritten: boolean
   /** An earlier attempt may have run. */
   readonly isInDoubt?: true
-  /** It is destroyed if the response is dropped. */
+  /** The stream is destroyed if the response is dropped. */
   readonly stream?: { destroy(): unknown } | null
 }
 

@@ -59,7 +59,7 @@ export class LeaderBatches {
     this.#link = link
   }
 
-  /** As in `LeaderLink`. */
+  /** Adds the request to a batch, and resolves with the head of its response. The answer is 421 if nothing has left this host. */
   send(api: Api, to: AgentAddress, forwarded: Forwarded): Promise<Answer> {
     const batch = this.#batchFor(api, to, forwarded.token)
     const { body, path, search, headers } = forwarded.request

@@ -19,7 +19,7 @@ export const ANSWER_HEADER = 'x-raft-answer'
 export const BATCH_REQUESTS_MAX = 256
 
 const single = requestHead.extend({ name: z.string() })
-/** `bytes` is the length of its body. Only voters may send a `route`. */
+/** `bytes` is the length of the request's body. Only voters may send a `route`. */
 const batched = single.extend({
   bytes: z.int().min(0),
   route: z
@@ -49,7 +49,7 @@ export type BatchAnswer = { readonly at: number } & (
   | {
       readonly status: number
       readonly headers: ResponseHeaders
-      /** One character for each byte. */
+      /** The body has one character for each byte. */
       readonly body: string
       readonly index: number
       readonly hasWritten: boolean

@@ -9,7 +9,7 @@ const KEPT_MS = 10_000
 type Response = Extract<Answer, { kind: 'response' }>
 
 export class Parked {
-  /** By ticket. Each function frees the place, and returns the response. */
+  /** The key is a ticket. Each function frees the response's memory, and returns the response. */
   readonly #takers = new Map<string, () => Response>()
   readonly #memory = new Shares(VISITOR_LIMITS.repliesBytes)
 

@@ -22,7 +22,7 @@ import { headerOf } from '../requests/streams/event-source.ts'
 const PATIENCE = { waitMs: null, connection: { destroyed: false } }
 
 export class RouteCommands implements ToLeader {
-  /** Null until the agent serves requests. */
+  /** This is null until the agent serves requests. */
   serving: { readonly api: Api; readonly visitors: Visitors } | null = null
 
   async send(

@@ -32,17 +32,17 @@ export interface Forwarded {
   readonly name: string
   readonly request: NewRequest
   readonly client: Client
-  /** The secret of a client of the store. The leader checks it again. */
+  /** The secret of the token that a client of the store has sent. The leader checks it again. */
   readonly token: string | null
 }
 
 interface Post {
   /** The first line of the body: see leader-protocol.ts. */
   readonly line: object
-  /** One character for each byte. */
+  /** The body has one character for each byte. */
   readonly body: string
   readonly token: string | null
-  /** A client still waits. */
+  /** Whether a client still waits. */
   isWanted(): boolean
   /** True once the client has got the head of a streamed response. The time limit then no longer applies. */
   hasAnswer?(): boolean

@@ -25,20 +25,20 @@ const ID = /^[0-9a-f]{32}$/
 const HOME_PREFIX = 'of-'
 const TMP = 'tmp'
 
-/** `work`: the agent itself uses it, for any time. */
+/** `work` means that the agent itself uses the directory. Such a reservation does not expire. */
 type Use = 'upload' | 'export' | 'work'
 
 export class Directories {
   readonly #agent: Pick<Agent, 'config' | 'clock'>
   readonly #feed: Pick<ChangeFeed, 'resets'>
   readonly #run = newId()
-  /** By id: the directories that are in use, but belong to no stored database. */
+  /** The ids of the directories that are in use, but belong to no stored database. */
   readonly #reserved = new Map<string, { readonly use: Use; readonly until: number }>()
   /** A node without a data directory makes one when it is needed. */
   #root: string | null
   /** The names of the homes, and the ids of the stored databases. */
   #kept = new Set<string>()
-  /** By home: the deletion of the temporary files that an earlier run of the agent has left. */
+  /** Maps each home to the deletion of the temporary files that an earlier run of the agent has left. */
   readonly #emptied = new Map<string, Promise<void>>()
   #isDeleting = false
   #mayHaveUnused = true
@@ -93,7 +93,7 @@ export class Directories {
       throw new Error('the module has replaced the directory of the export')
   }
 
-  /** Also renews a reservation. */
+  /** Keeps a directory from being deleted, or renews its reservation. @returns its id */
   reserve(use: Use, id: string = newId()): string {
     const until =
       use === 'work' ? Number.POSITIVE_INFINITY : this.#agent.clock.now() + TRANSFER_IDLE_MS
@@ -111,7 +111,7 @@ export class Directories {
     this.#kept.add(id)
   }
 
-  /** Deletes all that are not reserved, except for those of these modules and databases. Call it regularly. */
+  /** Deletes all directories that are not reserved, except for those of these modules and databases. Call it regularly. */
   keep(names: readonly string[], databases: readonly string[]): void {
     for (const [id, { until }] of this.#reserved)
       if (this.#agent.clock.now() > until) this.release(id)
@@ -167,7 +167,7 @@ export function tmpOf(home: string): string {
   return `${home}/${TMP}`
 }
 
-/** The name comes from the module's code. */
+/** The name is escaped, because it comes from the module's code. */
 function homeOf(name: string): string {
   return HOME_PREFIX + encodeURIComponent(name)
 }

@@ -7,7 +7,7 @@ const LINE_CHARS_MAX = 200
 /** After each part of this size, the agent reads nothing for `PAUSE_MS`. So a flood slows down the module, and not the agent. */
 const BURST_BYTES = 64 * 1024
 const PAUSE_MS = 10
-/** Blank lines, and the frames of JavaScript and of native code, which would push the error itself out. */
+/** Matches blank lines, and the frames of JavaScript and of native code, which would push the error itself out. */
 const NOISE = /^\s*(?:$|at |\d+: 0x)/
 
 export class ErrorOutput {

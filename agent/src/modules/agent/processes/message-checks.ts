@@ -28,10 +28,10 @@ import { allowedHeaders } from './response-headers.ts'
 const MIB = 2 ** 20
 /** A file also has free pages, so it can be larger than the limit for its used ones. */
 const PARTS_MAX = (8 * DATABASE_MIB.max * MIB) / PART_BYTES
-/** Twice the largest command. */
+/** A batch may be twice as large as the largest command. */
 const BATCH_BYTES_MAX = 8 * MIB
 const DAY_MS = 86_400_000
-/** Of each list in a report. */
+/** A report keeps at most this many errors, and as many failing timers. */
 const REPORTED_MAX = 100
 const WARNINGS_MAX = 1_000
 
@@ -54,7 +54,7 @@ function bytesOf(max: number) {
   return z.custom<Uint8Array>(fits, `expected at most ${max} bytes`)
 }
 
-/** Far below 2^53, so that the sums in the records stay integers. */
+/** The maximum is far below 2^53, so that the sums in the records stay integers. */
 const count = z
   .int()
   .min(0)
@@ -92,7 +92,7 @@ const batch = z
   })
   .refine(({ database, bytes }) => !database || hasValidHead(bytes), 'expected a batch of pages')
 
-/** Its `attempt` becomes a part of keys. */
+/** The head of a batch is checked, because its `attempt` becomes a part of keys. */
 function hasValidHead(bytes: Uint8Array): boolean {
   const head = decodeOrNull(decodeBatch, bytes)
   return head !== null && head.parts <= PARTS_MAX && /^[0-9a-f]{0,32}$/.test(head.attempt)
@@ -214,7 +214,7 @@ const taken = z.object({
 const checked = z.object({ taken, loss: longText.nullable(), warnings })
 const migrated = z.object({ applied: count, takenAsDone: longText.exactOptional(), warnings })
 
-/** Its replies to the agent's calls. */
+/** The schemas of the process's replies to the agent's calls. */
 const REPLIES = {
   load: z.object({
     name,
@@ -245,7 +245,7 @@ const REPLIES = {
 
 type Sent = { [Name in keyof AgentEnd]: Parameters<AgentEnd[Name]> }
 type Results = { [Name in keyof ProcessEnd]: Awaited<ReturnType<ProcessEnd[Name]>> }
-/** Without the calls that return nothing. */
+/** The results of the agent's calls, except of those that return nothing. */
 type Replied = {
   [Name in keyof Results as Results[Name] extends z.output<typeof nothing>
     ? never

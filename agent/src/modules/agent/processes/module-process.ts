@@ -56,7 +56,7 @@ export const EVALUATION_FLAGS: readonly string[] = [
 /** How far a process has come. */
 interface Start {
   readonly hasRunCode: boolean
-  /** The last lines of its stderr. Empty once it has had its state, since they may then be about anything. */
+  /** The last lines of the process's stderr. They are left out once it has had its state, since they may then be about anything. */
   readonly printed: readonly string[]
 }
 
@@ -65,7 +65,7 @@ const STARTED: Start = { hasRunCode: true, printed: [] }
 /** The process has ended before it replied. */
 export class ProcessGone extends Error {
   override readonly name = 'ProcessGone'
-  /** As in `ProcessEnding`. */
+  /** The long work that the process had announced, such as `snapshot`, or null if there was none. */
   readonly part: string | null
 
   constructor(why: string, part: string | null, { hasRunCode, printed }: Start = STARTED) {
@@ -82,7 +82,7 @@ export interface ProcessEnding extends Ending, Start {
   readonly why: string
   /** The long work that the process had announced with `working`, such as `snapshot`; null if there was none. */
   readonly part: string | null
-  /** If `part` is null: the handler that was running, according to the note file. */
+  /** The handler that was running, according to the note file. It is null if `part` is set. */
   readonly handler: Handler | null
 }
 
@@ -96,15 +96,15 @@ export interface Owner {
 
 /** Where one new process will run. */
 export interface Surroundings {
-  /** See directories.ts. */
+  /** The directory that the process may write: see directories.ts. */
   readonly home: string
-  /** Null: the host allows no sandbox. */
+  /** This is null if the host allows no sandbox. */
   readonly confinement: Confinement | null
 }
 
 interface ProcessOptions extends Owner, Surroundings {
   readonly clock: Clock
-  /** Of a state in memory. */
+  /** The limit of a state in memory, from which the limits for the heap and for long work follow. */
   readonly stateBytesMax: number
 }
 
@@ -184,7 +184,7 @@ export class ModuleProcess {
     return this.#child.channel.isCongested
   }
 
-  /** It was killed for its silence, and has not ended. The kernel keeps a process that waits for a disk. */
+  /** The process was killed for its silence, and has not ended. The kernel keeps a process that waits for a disk. */
   get isStuck(): boolean {
     return this.#child.silentMs > this.#child.silenceMsMax + EXIT_MS
   }
@@ -266,7 +266,10 @@ export class ModuleProcess {
   }
 }
 
-/** The agent's own, without its settings and tokens, with a `TMPDIR` of the module's own, and with one time zone and locale on all nodes. */
+/**
+ * A process gets the agent's environment without its settings and tokens. It has its own `TMPDIR`, and the same time zone and locale on all
+ * nodes.
+ */
 function environment(home: string): NodeJS.ProcessEnv {
   const isForAgent = /^(?:RAFT_NGINX_|NOTIFY_SOCKET$|WATCHDOG_|LC_|LANG)/
   const kept = Object.entries(process.env).filter(([name]) => !isForAgent.test(name))

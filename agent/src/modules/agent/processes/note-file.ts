@@ -16,7 +16,7 @@ const handler = z.object({
 })
 
 export class NoteFile {
-  /** In memory if possible, where no write waits for a disk. Without any place for it, no handler is named. */
+  /** The file is in memory if possible, where no write waits for a disk. Without any place for it, no handler is named. */
   readonly fd: number = openUnnamed('/dev/shm') ?? openUnnamed(tmpdir()) ?? openSync(devNull, 'r+')
 
   /** Frees whatever else the process has written. */

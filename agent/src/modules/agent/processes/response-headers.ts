@@ -6,12 +6,12 @@ import type { ResponseHeaders } from '../../shared/protocol.ts'
 /** A token and a field value of RFC 9110, the name in lower case. */
 const NAME = /^[a-z0-9!#$%&'*+.^_`|~-]+$/
 const NOT_IN_VALUE = /[^\t -~\x80-\xff]/
-/** Gateways and agents act on these. In nginx's variables, `_` and `-` are the same. */
+/** Gateways and agents act on these headers. In nginx's variables, `_` and `-` are the same. */
 const OURS =
   /^x[-_]raft[-_](?:index|term|node|served[-_]by|leader|staleness[-_]ms|noted|close|site|status|answer|verdict|claim)$/
 /** The gateway's internal locations. A module may name any other, like every backend. */
 const OUR_LOCATION = /^\s*(?:@raft_|\/_raft\/)/
-/** The agent reads these, and expects one value. */
+/** The agent reads these headers, and expects one value for each. */
 const SINGLE = ['content-length', 'content-type', 'location']
 
 export function allowedHeaders(given: unknown): ResponseHeaders {

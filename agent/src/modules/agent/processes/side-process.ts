@@ -11,16 +11,16 @@ import { ModuleProcess, type Owner } from './module-process.ts'
 /** What the process works on. */
 export interface Subject {
   readonly source: StateSource | null
-  /** With a database: the id of the directory of its file, and what that file has to reach. */
+  /** For a database, `directory` is the id of its file's directory, and `current` is what that file has to reach. */
   readonly directory?: string
   readonly current?: Current | null
 }
 
 export interface SideOptions {
-  /** Whose directory the process gets. Null: it gets an empty one, until it ends. */
+  /** The module whose home the process gets. With null, it gets an empty directory until it ends. */
   readonly module: Module | null
   readonly subject: () => Subject | null
-  /** Of a state in memory. */
+  /** The limit of a state in memory. Default: 0. */
   readonly stateBytesMax?: number
   readonly readEnv?: AgentEnd['readEnv']
   readonly log?: LineSink

@@ -13,7 +13,7 @@ export class StallWatch {
   #serving = 0
   #stalledMs = 0
 
-  /** Counted in the agent's ticks, so that a pause of the host does not count. @returns how long it has stalled */
+  /** A stall is counted in the agent's ticks, so that a pause of the host does not count. @returns how long it has stalled */
   tick(ms: number): number {
     this.#stalledMs = this.#owed > 0 && this.#serving === 0 ? this.#stalledMs + ms : 0
     return this.#stalledMs

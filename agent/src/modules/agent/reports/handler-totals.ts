@@ -7,7 +7,7 @@ export interface Total {
   readonly seconds: Histogram
   calls: number
   errors: number
-  /** By the agent's monotonic clock. */
+  /** The handler counts as failing until this time, by the agent's monotonic clock. */
   failingUntil: number
 }
 
@@ -28,7 +28,7 @@ export class HandlerTotals {
     }
   }
 
-  /** Their names, sorted. */
+  /** Returns the names of the failing handlers, sorted. */
   failing(nowMs: number): string[] {
     return [...this.byName]
       .flatMap(([name, total]) => (total.failingUntil > nowMs ? name : []))

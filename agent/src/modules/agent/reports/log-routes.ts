@@ -16,7 +16,7 @@ import { operatorAdvice } from '../../shared/host-advice.ts'
 import { maySeeOutput, type Service } from '../routes.ts'
 import { logsQuery, OWN_LOGS_PATH } from './logs.ts'
 
-/** As for the list of modules. `maySeeOutput` then decides. */
+/** These routes have the same permission as the list of modules. `maySeeOutput` then decides who gets the lines. */
 const COMMON = {
   ...FOR_MONITORS,
   needsKeys: true,

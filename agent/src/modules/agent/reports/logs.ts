@@ -25,9 +25,9 @@ import type { Modules } from '../modules.ts'
 export const OWN_LOGS_PATH = `${LOGS_PATH}/self`
 
 const TIMEOUT_MS = 3_000
-/** For a member that was late the last time. */
+/** How long to wait for a member that was late the last time. */
 const SLOW_MEMBER_WAIT_MS = 300
-/** For the lines of a response, as JSON. An edge may send 1 MiB. */
+/** The limit for the lines of a response, as JSON. An edge may send 1 MiB. */
 const BYTES_MAX = { MEMBER: 4 * 2 ** 20, EDGE: 2 ** 19 }
 
 export const logsQuery = z.object({

@@ -27,7 +27,7 @@ export function haltProblem(differences: string, current: Current): Found {
   ]
 }
 
-/** Empty unless another version of Node.js has computed the stored state. */
+/** Returns '' unless another version of Node.js has computed the stored state. */
 export function versionsText({ snapshot: { nodeVersion = process.version } }: Current): string {
   if (nodeVersion === process.version) return ''
   return `. This node has Node.js ${process.version}, but the leader that stored the state had ${nodeVersion}, which may compute other results`

@@ -30,7 +30,7 @@ const ROWS: readonly Row[] = [
   ['state_limit_bytes', 'The limit for its state.', ({ stateBytesMax }) => stateBytesMax],
 ]
 
-/** It has an alert of its own. */
+/** A failing handler has an alert of its own, so it does not count among the other problems. */
 function failing({ problems }: Known): number {
   return Number(problems.some(({ name }) => name.startsWith(`${FAILING_MACHINE}/`)))
 }

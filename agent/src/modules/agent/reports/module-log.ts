@@ -9,14 +9,14 @@ export type KeptLine = Omit<LogLine, 'node' | 'log' | 'dropped'>
 export type LineSink = (line: Omit<OutputLine, 'number'>, lost?: number) => void
 
 export class ModuleLog {
-  /** Tells its numbers from those of an earlier log. */
+  /** The id tells this log's line numbers from those of an earlier log. */
   readonly id: string = randomBytes(4).toString('hex')
   /** The number of the last line. Lines that were dropped count too. */
   end = 0
   readonly #lines: Record<KeptLine['kind'], KeptLine[]> = { console: [], error: [] }
   readonly #chars = { console: 0, error: 0 }
 
-  /** Oldest first. */
+  /** The oldest line comes first. */
   get consoleLines(): readonly KeptLine[] {
     return this.#lines.console
   }

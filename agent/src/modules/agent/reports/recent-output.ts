@@ -42,7 +42,7 @@ export class RecentOutput {
     for (const error of errors) this.addError(error)
   }
 
-  /** For `machine show`. */
+  /** Returns the last `console` lines of one version, for `machine show`. */
   linesOf(version: number): ConsoleLine[] {
     return this.log.consoleLines
       .slice(-LINES_MAX)
@@ -65,7 +65,7 @@ export class RecentOutput {
     this.crashedAt = { last: time, before: this.crashedAt.last }
   }
 
-  /** A new version has other errors and handlers. */
+  /** Forgets the errors and the counts of handlers, which do not apply to a new version. */
   clear(): void {
     this.handlers = new HandlerTotals()
     this.errors = []

@@ -47,7 +47,7 @@ export class Reports {
   readonly ask: Query<null, NodeMachines>
   readonly #agent: Pick<Agent, 'config' | 'node' | 'clock' | 'gather'>
   readonly #modules: Modules
-  /** By name: the number of commands at the last sample, and the rate up to it. */
+  /** Maps a module's name to the number of commands at the last sample, and the rate up to it. */
   #rates = new Map<string, { readonly commands: number; readonly perSecond: number }>()
 
   constructor(
@@ -116,7 +116,7 @@ export class Reports {
     })
   }
 
-  /** For the metrics. */
+  /** Returns what the metrics need of a module besides its report. */
   activity(name: string): {
     readonly watchers: number
     readonly handlers: HandlerTotals['byName']
@@ -266,7 +266,7 @@ function problemsOfSize({ database, mark: { stateBytes } }: Head, bytesMax: numb
   ]
 }
 
-/** Bounded, and without what would keep the reports of a thousand edges from being equal. */
+/** Cuts an edge's report to a bounded size, and drops what would keep the reports of a thousand edges from being equal. */
 function ofEdge({ isAllowed, noSandbox, machines }: NodeMachines): NodeMachines {
   const cut = (text: string): string => text.slice(0, EDGE_CHARS_MAX)
   const bounded = machines.slice(0, MACHINES_MAX).map(machine => ({

@@ -60,7 +60,7 @@ export interface Client {
   readonly kind: 'read' | 'write'
   readonly holder: Holder
   readonly patience: WaitLimit
-  /** False once its token is revoked. */
+  /** Returns false once the client's token is revoked. */
   mayRead(): boolean
 }
 
@@ -68,21 +68,21 @@ interface Pending {
   request: PassedRequest
   readonly client: Client
   answer: (answer: Answer) => void
-  /** Null while it waits. */
+  /** The process that has the request, or null while the request waits. */
   process: ModuleProcess | null
-  /** Its part of the memory for unanswered requests. */
+  /** The request's share of the memory for unanswered requests. */
   readonly memory: Share | null
-  /** Its place among the writes in the process. */
+  /** The request's share of the writes that the process may have at a time. */
   slot: Share | null
   readonly arrivedAt: number
   waitsUntil: number
-  /** Follows the batches and lists with its commands, which the agent cannot tell from rejected ones. */
+  /** Tracks the batches and lists that have this request's commands. The agent cannot tell whether such a command was rejected. */
   readonly state: RequestState
-  /** The newest log entry of the commands that its route has sent to the leader. This node may not have it yet. */
+  /** The newest log entry of the commands that the request's route has sent to the leader. This node may not have it yet. */
   leadersIndex: number
-  /** A process has ended while it was there, and it may have been the cause. */
+  /** A process has ended while it had this request, which may have been the cause. */
   isSuspect: boolean
-  /** For a watcher, the id of the last event that its client has got. */
+  /** The id of the last event that a watcher's client has got. */
   seenIndex: number
 }
 
@@ -90,7 +90,7 @@ interface Pending {
 export type Destination = () => ModuleProcess | Problem | null
 
 export class Requests {
-  /** While the module is halted: the response to writes and to consistent reads. */
+  /** While the module is halted, writes and consistent reads get this response. */
   onlyLocalReads: Problem | null = null
   readonly streams: Streams
   readonly remoteRoutes: RemoteRoutes

@@ -141,7 +141,7 @@ export class Healing {
 
 interface Voter {
   readonly node: string
-  /** Null if it is silent. */
+  /** This is null if the voter has not responded. */
   readonly report: NodeMachines | null
 }
 

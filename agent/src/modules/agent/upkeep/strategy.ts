@@ -13,10 +13,9 @@ export interface UpkeepOptions extends Pick<Agent, 'node' | 'clientNode' | 'cloc
 
 /** One object serves one version. */
 export interface UpkeepStrategy {
-  /** Why no command may run. `backlog`: too many batches have followed the snapshot. */
+  /** Says why no command may run. `backlog` means that too many batches have followed the snapshot. */
   refusal(current: Current): Problem | 'backlog' | null
   isDue(current: Current): boolean
-  /** Does what is due. */
   run(current: Current, process: ModuleProcess): Promise<void>
   /** From now on, what should be stored before the agent stops is due. @returns whether anything is left of that */
   prepareStop?(current: Current): boolean

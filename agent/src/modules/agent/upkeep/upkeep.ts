@@ -32,7 +32,7 @@ export class Upkeep {
     this.#strategy = new MemoryUpkeep(options)
   }
 
-  /** For a new version. */
+  /** Starts afresh for a new version. */
   reset(): void {
     this.failure = null
     this.#retryMs = RETRY.MS_MIN
@@ -55,7 +55,7 @@ export class Upkeep {
     this.#strategy.askForSnapshot?.(insteadOf)
   }
 
-  /** As in `UpkeepStrategy`. */
+  /** Makes due what should be stored before the agent stops. @returns whether any of that is left */
   prepareStop(): boolean {
     const current = this.#options.current()
     if (current === null || this.failure !== null) return false
@@ -81,7 +81,7 @@ export class Upkeep {
     })
   }
 
-  /** Null if nothing is due. */
+  /** Returns the module's records if some work is due, and else null. */
   #due(): Current | null {
     const current = this.#options.current()
     if (current === null || this.#options.clock.now() < this.#notBefore) return null

@@ -48,7 +48,7 @@ export function createPluginHandler(api: Api): PluginHandler {
   }
 }
 
-/** Null if the state machine has no routes. */
+/** Returns null if the state machine has no routes. */
 function appOf(api: Api): PluginApp | null {
   const { plugin } = api
   if (plugin === null || plugin.routes === null) return null
@@ -70,7 +70,7 @@ function appOf(api: Api): PluginApp | null {
 
 interface PluginApp extends PluginContext {
   readonly app: WebApp
-  /** `/fsm/<name>/` */
+  /** The path of the plugin's routes, `/fsm/<name>/`. */
   readonly prefix: string
 }
 

@@ -36,7 +36,7 @@ const POLL_MS = 100
 
 export class VisitorServer {
   readonly #visitors: Visitors
-  /** Null on a host without nginx. */
+  /** This is null on a host without nginx. */
   readonly #socket: VisitorSocket | null
   readonly #mode: number
   readonly #connections = new Connections()

@@ -5,17 +5,19 @@ import { SHORT_REQUEST_MS } from '../../../../shared/model/visitors.ts'
 import type { Answer } from '../../requests/requests.ts'
 
 export class Unfinished {
-  /** Of this host's nginx, and of other agents. */
+  /** The number of requests without a response yet, from this host's nginx and from other agents. */
   requests = 0
   readonly #bodies = new Set<Readable>()
-  /** On which nginx has sent a request. It may send another until it closes them, so the agent must not close them first. */
+  /**
+   * The connections on which nginx has sent a request. It may send another until it closes them, so the agent must not close them first.
+   */
   readonly #connections = new Set<Duplex>()
 
   get size(): number {
     return this.responses + this.#connections.size
   }
 
-  /** Those that have not begun, and those that are being streamed. */
+  /** Counts the responses that have not begun, and those that are being streamed. */
   get responses(): number {
     return this.requests + this.#bodies.size
   }

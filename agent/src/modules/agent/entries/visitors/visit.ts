@@ -17,14 +17,14 @@ import { isRead } from '../../../../store/http/page-requests.ts'
 import type { NewRequest, PassedCaller } from '../../../shared/protocol.ts'
 
 export interface Visit {
-  /** Of the module. */
+  /** The name of the module. */
   readonly name: string
   /** The module is asked as the site's access service. */
   readonly isAccess: boolean
   readonly kind: 'read' | 'write'
-  /** Null: any state of this node will do. */
+  /** This is null if any state of this node will do. */
   readonly consistency: ReadConsistency | null
-  /** With an empty body. */
+  /** The request's body is still empty here. */
   readonly request: NewRequest
 }
 

@@ -40,13 +40,13 @@ import type { Visit } from './visit.ts'
 /** How long the response to a write waits for this node to apply it. */
 const APPLY_MS = 1_000
 
-/** A request, and who waits for its answer. */
+/** A request, and the client that waits for its response. */
 export interface PendingRequest {
   readonly request: NewRequest
   readonly client: Client
   /** Emits `close` if the client leaves. */
   readonly outgoing: NodeJS.EventEmitter | null
-  /** The secret of a client of the store. */
+  /** The secret of the token that a client of the store has sent. */
   readonly token: string | null
 }
 
@@ -75,7 +75,7 @@ export class Visitors {
     return !this.#modules.isReadable || this.#modules.deployed().some(starts)
   }
 
-  /** For the health of sites. */
+  /** Returns each module's state for the health of sites, or null while this node's data cannot be read. */
   states(hasLeader: boolean): Map<string, ModuleState> | null {
     if (!this.#modules.isReadable) return null
     const stateOf = (module: Module): ModuleState => {

@@ -5,7 +5,7 @@ import type { Verdict } from '../../../shared/request-state.ts'
 interface Unjudged {
   readonly status: number
   readonly body: string | null
-  /** Only the answers of a batch have it. */
+  /** Only the answers of a batch have this field. */
   readonly hasWritten?: boolean
 }
 

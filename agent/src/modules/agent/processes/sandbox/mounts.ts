@@ -19,9 +19,9 @@ import { codeOf } from '../../../../shared/os/files.ts'
 export interface Places {
   /** Directories and files that are seldom replaced. */
   readonly hidden: readonly string[]
-  /** Hidden together with their relatives, such as `agent.sock.site`. */
+  /** These are hidden together with the files of related names, such as `agent.sock.site`. */
   readonly files: readonly string[]
-  /** Of other programs. A path that leads to another kind of file is ignored, since a token for one pool can name any path. */
+  /** The sockets of other programs. A path that leads to another kind of file is ignored, since a token for one pool can name any path. */
   readonly sockets: readonly string[]
   /** Further names that are hidden beside `files`. */
   readonly neighbours: RegExp | null
@@ -53,20 +53,20 @@ const KINDS = [
 
 export interface Mount {
   readonly kind: (typeof KINDS)[number]
-  /** Has no symbolic link before its last part. */
+  /** The path has no symbolic link before its last part. */
   readonly path: string
-  /** Changes when the file is replaced. */
+  /** This changes when the file is replaced. */
   readonly identity?: string
-  /** Of a link. */
+  /** The target of a symbolic link. */
   readonly target?: string
 }
 
 /** Each kept entry costs a mount, so a larger directory is not filtered. The directories of `sockets` share this number. */
 const ENTRIES_MAX = 200
-/** As in Linux. */
+/** Linux follows at most this many symbolic links in one path. */
 const LINKS_MAX = 40
 
-/** Nearest first, without `/`. */
+/** Returns the directories above a path, nearest first and without `/`. */
 export function ancestorsOf(path: string): string[] {
   const parent = dirname(path)
   return parent === '/' ? [] : [parent, ...ancestorsOf(parent)]
@@ -151,7 +151,7 @@ export async function show(
   return [...links, { kind, path, identity: await identityOf(path) }]
 }
 
-/** Empty for a missing file. */
+/** Returns '' for a missing file. */
 export async function identityOf(path: string): Promise<string> {
   return (await hide(path))[0]?.identity ?? ''
 }

@@ -9,7 +9,7 @@ import { BWRAP_FILES } from './bubblewrap.ts'
 import { ancestorsOf, type Places } from './mounts.ts'
 
 const INSTALLED = installationPaths('')
-/** Not the whole package: a checkout is also the working directory of the demo. */
+/** Only these parts of the package are read-only, because a checkout is also the working directory of the demo. */
 const PROGRAM = ['agent', 'build', 'nginx', 'njs', 'node_modules', 'scripts', 'package.json']
 /** What the demo and `dev` keep beside a node's directory or socket. */
 const OF_LOCAL_CLUSTER = /^(?:node\d+\b|tls-|peer-secret|cluster\.json|certificates\.key)/

@@ -36,21 +36,21 @@ export const DIRECTORY_GONE = 'its directory was deleted or replaced'
 
 /** The sandbox of one process. */
 export interface Confinement {
-  /** Goes before the command line of the process. */
+  /** These words go before the command line of the process. */
   readonly command: readonly string[]
-  /** Null while it still hides what it must. */
+  /** Resolves with null while the sandbox still hides what it must. */
   whyOutdated(): Promise<string | null>
 }
 
 /** What is to be hidden according to the cluster's data. */
 export interface StoredPlaces {
   backupDirectory(): string | null
-  /** Of the sites' FastCGI and uwsgi backends. Null while the sites are not known. */
+  /** The sockets of the sites' FastCGI and uwsgi backends, or null while the sites are not known. */
   cgiSockets(): readonly string[] | null
 }
 
 export class Sandbox {
-  /** Why modules run without a sandbox, and the remedy. Known once one has started. */
+  /** Why modules run without a sandbox, and the remedy. It is known once a module has started. */
   lack: string | null = null
   readonly #clock: Agent['clock']
   readonly #places: Places
@@ -124,7 +124,7 @@ export class Sandbox {
     return this.#survey.mounts
   }
 
-  /** One look-up at a time: each that hangs takes a thread of the pool that writes the Raft log. */
+  /** Only one look-up of a path runs at a time, because each that hangs takes a thread of the pool that writes the Raft log. */
   #hideBackups(path: string): Promise<Mount[]> {
     const pending = this.#backups.get(path) ?? null
     if (pending !== null) return pending

@@ -9,7 +9,7 @@ const INTERVAL = { SECONDS_MIN: 10, SECONDS_MAX: 50 }
 const COMMENTS_PER_SECOND = 100
 
 export class KeepAlive {
-  /** Each stream with the second in which it was added or last got a keep-alive, oldest first. */
+  /** Maps each stream to the second in which it was added or last got a comment, oldest first. */
   readonly #streams = new Map<() => void, number>()
   #second = 0
   #stop: () => void = () => {}

@@ -4,7 +4,7 @@ import { type Holder, type Share, Shares } from '../../admission/shares.ts'
 import { retryField } from './event-source.ts'
 import { COMMENT } from './keep-alive.ts'
 
-/** For the results of all modules that clients have not read yet. */
+/** The memory for the results of all modules that clients have not read yet. */
 const UNREAD_BYTES_MAX = 128 * 1024 * 1024
 const unread = new Shares(UNREAD_BYTES_MAX)
 /**
@@ -31,7 +31,7 @@ export class ResultEvent {
     this.bytes = Buffer.from(`${fields}id: ${index}\ndata: ${body}\n`, 'latin1')
   }
 
-  /** False if there is no memory for it. */
+  /** Keeps the event for this stream. @returns false if there is no memory for it */
   hold(stream: ResultStream): boolean {
     if (this.#share === null) this.#charge(stream)
     if (this.#share === null) return false
@@ -54,7 +54,7 @@ export class ResultEvent {
 
 export class ResultStream extends Readable {
   readonly holder: Holder
-  /** On its way to the client. */
+  /** The event that is on its way to the client. */
   #sent: ResultEvent | null = null
   #newest: ResultEvent | null = null
   #isWanted = false

@@ -62,7 +62,7 @@ interface Origin {
   readonly request: PassedRequest
   readonly holder: Holder
   readonly process: Pick<ModuleProcess, 'tell'>
-  /** False once its token is revoked. */
+  /** Returns false once the client's token is revoked. */
   mayRead(): boolean
 }
 
@@ -70,7 +70,7 @@ interface Stream<Body> extends Pick<Origin, 'process' | 'mayRead'> {
   readonly body: Body
   readonly hasEvents: boolean
   readonly onChunk?: ((chunk: Uint8Array) => void) | undefined
-  /** What its `Content-Length` still allows. nginx would take more for the response to another request. */
+  /** How many bytes the response's `Content-Length` still allows. nginx would take more for the response to another request. */
   bytesLeft?: number
 }
 
@@ -110,7 +110,7 @@ export class Streams {
     }
   }
 
-  /** As in `AgentEnd`. */
+  /** Resolves when the client can take more. `end` completes the response, and `cut` breaks it off. */
   async write(request: number, chunk: Uint8Array | 'end' | 'cut'): Promise<void> {
     const stream = this.#written.get(request)
     if (!stream?.body.writable) return
@@ -127,7 +127,7 @@ export class Streams {
     }
   }
 
-  /** As in `AgentEnd`. */
+  /** Sends changed results to their watchers, and waits for no client. @returns the milliseconds spent on that */
   async push(results: readonly NewResult[]): Promise<number> {
     const index = this.#appliedIndex()
     const writes = results.flatMap(({ requests, body }) => {
@@ -154,7 +154,7 @@ export class Streams {
     return [...this.#written.values()].some(stream => stream.process === process)
   }
 
-  /** Their clients connect anew. @param process default: of all */
+  /** Ends the event streams, so that their clients connect anew. @param process limits this to the streams of one process */
   endEvents(process?: ModuleProcess): void {
     for (const stream of [...this.#written.values(), ...this.#watchers.values()])
       if (stream.hasEvents && (process ?? stream.process) === stream.process) stream.body.end()
