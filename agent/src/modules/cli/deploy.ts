@@ -40,9 +40,9 @@ interface DeployOptions extends YesOption {
 
 type NodeGroup = ListedMachine['nodes'][number]
 
-/** What the leader may need to try the code with a large state. */
+/** How long the leader may need to try the code with a large state. */
 const TRIAL_MS = 150_000
-/** What a node may need to fetch and restore a large state. */
+/** How long a node may need to fetch and restore a large state. */
 const START_MS = 60_000
 /** A slow node loads an imported database at this rate. */
 const LOADED_BYTES_PER_MS = 5_000

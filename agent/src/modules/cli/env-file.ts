@@ -56,7 +56,7 @@ function parse(text: string): Record<string, string> {
   return env
 }
 
-/** `length` is that of its source. */
+/** Reads the value at the start of a text. `length` is the number of characters that it takes there. */
 function firstValue(text: string): { value: string; length: number } {
   const [quoted, double, single, backticks = ''] = QUOTED.exec(text) ?? []
   if (quoted !== undefined) {

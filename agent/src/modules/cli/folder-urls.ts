@@ -6,7 +6,7 @@ export interface FolderUrl {
   /** The place of `new URL(…)` in the source. */
   readonly start: number
   readonly end: number
-  /** Its first argument. */
+  /** The URL's first argument. */
   readonly folder: string
 }
 
@@ -46,7 +46,7 @@ function wordsOf(code: string): string[] {
   return tokens.filter(({ type }) => type !== tokTypes.backQuote).map(token => textOf(token, code))
 }
 
-/** Null unless the arguments have exactly one string. */
+/** Returns null unless the arguments have exactly one string. */
 function urlAt(source: string, start: number): FolderUrl | null {
   const rest = source.slice(start)
   const strings: string[] = []

@@ -67,7 +67,7 @@ function openSource(path: string): Driver.Database {
   return made
 }
 
-/** Null if the file is no SQLite database. */
+/** Returns null if the file is no SQLite database. */
 function openDatabase(Database: typeof Driver, path: string): Driver.Database | null {
   const db = new Database(path, { readonly: true })
   try {
@@ -103,7 +103,7 @@ function requireWhole(db: Driver.Database): void {
     throw new Error('the database has no tables; if it is a copy, it may lack its -wal file')
 }
 
-/** Not imported: the other commands run without it. */
+/** The driver is loaded on demand, so that the other commands run without it. */
 function loadDriver(): typeof Driver {
   try {
     const Database: typeof Driver = createRequire(import.meta.url)('better-sqlite3')

@@ -16,7 +16,7 @@ import { MACHINE_NAME } from '../../shared/model/machines.ts'
 import { fetchMachines, requireMachine } from './requests.ts'
 
 const POLL_MS = 500
-/** For the parameter `after`, which must fit into a request line. */
+/** The longest value of the parameter `after`, which must fit into a request line. */
 const AFTER_CHARS_MAX = 4_000
 
 export interface FollowOptions {

@@ -104,19 +104,19 @@ export const noNativeAddons: Plugin = {
 
 /** The absolute paths of what a bundle is made of, without the files that come with the program. */
 export interface Inputs {
-  /** Sources and libraries. */
+  /** The paths of sources and libraries. */
   readonly files: Set<string>
-  /** Those of migrations and assets, with all that is below them. They may be missing. */
+  /** The folders of migrations and assets, with all that is below them. They may be missing. */
   readonly folders: Set<string>
 }
 
 /** What a build has found in the user's sources. */
 export interface Found {
   readonly inputs: Inputs
-  /** By the path of the folder. */
+  /** The key is the path of the folder. */
   readonly migrations: Map<string, MigrationFolder>
   readonly assetFolders: Set<string>
-  /** By the source's path, seen from the module's file. */
+  /** The key is the source's path, seen from the module's file. */
   readonly timerNames: Map<string, readonly string[]>
 }
 

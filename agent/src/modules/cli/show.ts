@@ -27,7 +27,7 @@ export async function show(context: Context, name: string | undefined): Promise<
   printResult(context, { machines, silent }, machines.length === 0 ? NONE : lines)
 }
 
-/** Such as `apply at seats.ts:12: TypeError: who is undefined`. */
+/** Formats an error, as in `apply at seats.ts:12: TypeError: who is undefined`. */
 export function errorText({ part, at, message }: MachineError): string {
   return `${part}${at === null ? '' : ` at ${at}`}: ${message}`
 }

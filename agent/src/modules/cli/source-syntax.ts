@@ -5,7 +5,7 @@ import type { Loader } from 'esbuild'
 import { parsedOrNull } from '../../shared/lib/parsed-or-null.ts'
 import { loadEsbuild } from './esbuild.ts'
 
-/** For ES modules and CommonJS alike. */
+/** These options of the parser fit ES modules and CommonJS alike. */
 export const SYNTAX = {
   ecmaVersion: 'latest',
   allowAwaitOutsideFunction: true,
@@ -16,7 +16,7 @@ export const SYNTAX = {
 /** Stands for `import.meta`, with which esbuild would take a CommonJS file for an ES module. */
 export const IMPORT_META = 'importMeta'
 
-/** Empty for a source with a mistake, which the build then reports with its place. */
+/** Removes the types. Returns '' for a source with a mistake, which the build then reports with its place. */
 export async function asJavaScript(source: string, path: string): Promise<string> {
   const neutral = source.replace(/\bimport\s*\.\s*meta\b/g, IMPORT_META)
   const loader = extname(path).replace(/^\.[cm]?/, '') as Loader
@@ -43,7 +43,7 @@ export function stringOf(node: AnyNode | undefined): string | null {
   return node.quasis[0]?.value.cooked ?? null
 }
 
-/** `b` for the variable `b`, for `a.b`, and for the property `b: …`. */
+/** Returns `b` for the variable `b`, for `a.b`, and for the property `b: …`. */
 export function nameOf(node: AnyNode | undefined): string | null {
   if (node?.type === 'Identifier') return node.name
   if (node?.type === 'MemberExpression' && !node.computed) return nameOf(node.property)

@@ -5,7 +5,7 @@ import { failure } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
 import { sizeText } from '../../shared/lib/size-text.ts'
 
-/** For a node to copy or take a large file. */
+/** How long a node may take to copy or receive a large file. */
 export const TRANSFER_MS = 180_000
 const PROGRESS_MS = 5_000
 

@@ -38,7 +38,7 @@ export async function upload(
   return { id: id as string, isJson }
 }
 
-/** Like `upload`, for a database without tables. @returns its id */
+/** Uploads a database without tables. @returns the id of the upload */
 export async function uploadEmpty(context: Context): Promise<string> {
   const data = emptyDatabase()
   const chunk = { offset: 0, data: data.toString('base64'), crc32: crc32(data) }

@@ -31,7 +31,7 @@ type Build =
 
 /** What would fix an error may be a file that no build has read yet, such as a missing import. So it builds again this often. */
 const RETRY_MS = 1_000
-/** A word, so that no stray key deletes data. */
+/** The user must type a whole word, so that no stray key deletes data. */
 const FRESH = 'fresh'
 /** The agent's advice is written for `machine deploy`, and may name an option that `dev` does not have. */
 const DEPLOY_OPTION = /--(?:replay|force|max-state|from|migrated-to|no-env-file)\b/

@@ -3,12 +3,12 @@ import type { IncomingMessage } from 'node:http'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 
 export interface Outcome {
-  /** Such as `200` or `409 TAKEN`. */
+  /** The status and the error's code, such as `200` or `409 TAKEN`. */
   readonly result: string
   readonly remark?: string
 }
 
-/** Of a longer problem, the terminal shows only the status. */
+/** If the body of an error is longer than this, the terminal shows only the status. */
 const PROBLEM_BYTES_MAX = 2 ** 20
 const REMARK_CHARS_MAX = 200
 /** A visitor gets this for all that is not public, and so cannot tell whether it exists. */

@@ -36,7 +36,7 @@ import { type Outcome, outcomeOf } from './outcome.ts'
 
 export interface SiteOptions {
   readonly port: number
-  /** Null while no version runs. */
+  /** Returns null while no version runs. */
   moduleName(): string | null
   /** Gets one line for each request. */
   print(line: string): void
@@ -54,7 +54,7 @@ const LOOPBACK_HOST = /^(?:(?:[a-z0-9-]+\.)*localhost|127\.0\.0\.1|\[::1\])(?::\
 const NOT_PASSED = [...HOP_BY_HOP, 'expect', USER_HEADER, CORS_HEADER, LIMITS_HEADER, WORKER_HEADER]
 /** No module can have this name, so the agent responds as it does for one that is not deployed. */
 const NO_MODULE = '_'
-/** As long as the relay of a site waits for an agent. */
+/** A request waits for the agent as long as the relay of a site does. */
 const AGENT_WAIT_MS = 10_000
 /** A site's default `timeout`. */
 const READ_TIMEOUT_MS = 3_600_000
@@ -164,7 +164,7 @@ function without(headers: IncomingHttpHeaders, names: readonly string[]): Incomi
   return Object.fromEntries(Object.entries(headers).filter(([name]) => !names.includes(name)))
 }
 
-/** The agent needs the length first. Of a body above the limit, just enough is kept to tell that. */
+/** Reads the whole body, because the agent needs its length first. Above the limit, only enough is kept to tell that it is too long. */
 async function bodyOf(incoming: IncomingMessage): Promise<Buffer | null> {
   const { 'content-length': length, 'transfer-encoding': encoding } = incoming.headers
   if (length === undefined && encoding === undefined) return null
