@@ -177,8 +177,8 @@ export type DefinedMachine<Schemas, Commands, Queries> = MemoryMachine &
   RoutesOf<Schemas, Commands, Queries> & {
     readonly samples: readonly Uint8Array[]
     /**
-     * For unit tests: starts a new instance in this process, which is called like `client.machine()`. A call also fails if
-     * it leaves a state that cannot be stored, or if a query or a rejected command has changed the state. A failed call is undone.
+     * Starts a new instance in this process for unit tests. It is called like `client.machine()`. A call also fails if it leaves a state
+     * that cannot be stored, or if a query or a rejected command has changed the state. A failed call is undone.
      */
     test(): TestClient<NoInfer<RoutesOf<Schemas, Commands, Queries>>>
   }

@@ -18,7 +18,7 @@ import { Socket } from 'node:net'
 export type Effect = 'timer' | 'network'
 type Run = 'first' | 'repeated' | 'transaction'
 
-/** Its methods must not throw: an error in an async hook ends the process. */
+/** A listener's methods must not throw: an error in an async hook ends the process. */
 export interface EffectListener {
   /** This is called once for each kind of effect, inside the author's call. */
   onEffect(effect: Effect): void

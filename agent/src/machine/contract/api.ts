@@ -182,7 +182,7 @@ export interface MachineHost {
  */
 export interface HostStatus {
   readonly node: string
-  /** Null if this node knows no leader. */
+  /** This is null if this node knows no leader. */
   readonly leader: string | null
   readonly appliedIndex: number
   /** Feature level of the cluster: log entries may have formats up to this level. */

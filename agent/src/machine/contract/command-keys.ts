@@ -221,7 +221,7 @@ type HashAt = (position: number) => string | null
 
 /** Matches the commands of one run of a route with the results that other runs have stored. */
 class Positions {
-  /** By the command's number. A command keeps its position when it runs again, as after a batch that was not stored. */
+  /** Maps a command's number to its position. A command keeps its position when it runs again, as after a batch that was not stored. */
   readonly #assigned = new Map<number, number>()
   readonly #taken = new Set<number>()
   /** The positions of the stored results that no command has matched, by hash, in ascending order. */

@@ -11,7 +11,7 @@ export const PLAIN_ROUTES: unique symbol = Symbol.for('raft-nginx.plain-routes.1
 /** The property of such a state machine that creates another instance: a module exports only one, as its default. */
 export const NEW_INSTANCE: unique symbol = Symbol.for('raft-nginx.new-instance.1')
 
-/** Since 1.6.0: the property of an instance whose definition has `public`. */
+/** An instance has this property if its definition has `public`. Bundles before 1.6.0 lack it. */
 export const WITH_CALLERS: unique symbol = Symbol.for('raft-nginx.with-callers.1')
 
 export interface WithCallers extends ForVisitors<string, unknown> {
@@ -23,7 +23,7 @@ export function withCallersIn(machine: object): WithCallers | undefined {
   return Reflect.get(machine, WITH_CALLERS)
 }
 
-/** Since 1.6.0: a module with a database has only this property, with what its author has passed to `defineMachine`. */
+/** Since 1.6.0, a module with a database has only this property, with what its author has passed to `defineMachine`. */
 export const DATABASE_DEFINITION: unique symbol = Symbol.for('raft-nginx.database-definition.1')
 
 export interface PlainRequest {

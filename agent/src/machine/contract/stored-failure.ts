@@ -17,7 +17,7 @@ export function storedCodeOf({ status, code }: Failure): string {
   return `failed:${status}:${code}`
 }
 
-/** Null for the code of an ordinary rejection. */
+/** Returns null for the code of an ordinary rejection. */
 export function failureIn(storedCode: string): Failure | null {
   const [, status, code] = STORED.exec(storedCode) ?? []
   return code === undefined ? null : { status: Number(status), code }

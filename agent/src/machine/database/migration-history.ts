@@ -23,7 +23,7 @@ interface Row {
 export interface HistoryOptions {
   /** Takes a function whose text has changed for the one that has run. */
   readonly force: boolean
-  /** False while the cluster's feature level does not allow the table with fingerprints and the names of files. */
+  /** This is false while the cluster's feature level does not allow the table with fingerprints and the names of files. */
   readonly addsDetails?: boolean
 }
 

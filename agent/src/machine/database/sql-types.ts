@@ -13,7 +13,7 @@ export interface Database extends Unavailable {
   readonly name: string
   readonly open: boolean
   readonly memory: boolean
-  /** True in a query. */
+  /** This is true in a query. */
   readonly readonly: boolean
   readonly inTransaction: boolean
   /** Statements are cached by their text, so call this wherever you need one. */

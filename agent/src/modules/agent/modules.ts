@@ -102,7 +102,7 @@ export class Modules {
     this.#updateSoon()
   }
 
-  /** False while this node's data is incomplete or in doubt. */
+  /** This is false while this node's data is incomplete or in doubt. */
   get isReadable(): boolean {
     const { quarantine, needsSnapshot, isInConflict } = this.#agent.node.status()
     return quarantine === null && !needsSnapshot && !isInConflict

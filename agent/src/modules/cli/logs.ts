@@ -20,7 +20,7 @@ const POLL_MS = 500
 const AFTER_CHARS_MAX = 4_000
 
 export interface FollowOptions {
-  /** Default: all modules, and deployments that have failed before the code told its name. */
+  /** Without a name, the lines of all modules come, and those of deployments that have failed before the code told its name. */
   readonly name?: string
   /** How many of the existing lines come first. */
   readonly lines?: number
@@ -112,7 +112,8 @@ class Position {
 }
 
 /**
- * For a terminal, without the last line break. Further lines of the user's text are marked, so that none can pass for another entry.
+ * Formats a line for a terminal, without the last line break. Further lines of the user's text are marked, so that none can pass for
+ * another entry.
  * @param origin what precedes the handler. Default: time, node and version
  */
 export function formatLogLine(line: LogLine, origin: string = originOf(line)): string {

@@ -1,4 +1,4 @@
-/** In the module's process: makes the `caller` of a request, before any route runs. */
+/** Makes the `caller` of a request in the module's process, before any route runs. */
 
 import type { Problem } from '../../framework/http/reply.ts'
 import { type Caller, NO_CALLER } from '../../machine/contract/caller.ts'

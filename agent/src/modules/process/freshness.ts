@@ -118,7 +118,7 @@ export class UnconfirmedQueries {
   }
 
   /**
-   * On the leader: runs the queries again that are not current.
+   * The leader calls this to run the queries again that are not current.
    * @returns whether all have the same results, or why one has not run. Null if none has to run
    */
   check(head: number, run: RunAgain): Promise<boolean | NotRun> | null {

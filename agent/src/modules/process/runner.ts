@@ -54,7 +54,7 @@ export interface RunnerAgent {
   end(error: unknown): void
 }
 
-/** For whom a command or query waits, and how long. */
+/** Says for whom a command or query waits, and how long. */
 export interface Ticket {
   readonly callerId: CallerId
   /** This is missing if none of the author's code runs. */

@@ -20,7 +20,7 @@ let fd: number | null = null
 let written: Handler | null = null
 /** The handler of the last `noteRunning`. It takes precedence over a handler that the hook has traced. */
 let declared: Handler | null = null
-/** For each callback that is under way, the handler that has scheduled it. */
+/** Lists, for each callback that is under way, the handler that has scheduled it. */
 const traced: (Handler | undefined)[] = []
 const origins = new WeakMap<object, Handler>()
 /** Where the next line goes, after the note. */

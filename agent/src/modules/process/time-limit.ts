@@ -23,7 +23,7 @@ export const TOO_LONG = `it was ended at the time limit of ${TIME_LIMIT_MS / 100
 /** A signal from outside has ended the slice, which only a `LimitThread` can tell. The item is not at fault, and must run again. */
 export const CUT_SHORT = 'it was ended by a signal'
 
-/** When the running slice is interrupted. */
+/** The time at which the running slice is interrupted. */
 let deadline = Number.POSITIVE_INFINITY
 
 /** Ends a native call, which `vm` cannot do. */

@@ -97,7 +97,7 @@ export abstract class HostedRequest {
     return 'problem' in outcome ? this.#fail(outcome) : outcome
   }
 
-  /** Like `propose`, but a failure is returned and not thrown. */
+  /** Works like `propose`, but returns a failure instead of throwing it. */
   attempt(command: Uint8Array, requested = command, named?: NamedCommand): Promise<Outcome> {
     // Authors write JavaScript too. An ArrayBuffer or an object would become a malformed log entry.
     if (typeof command?.length !== 'number' || typeof command === 'string')
@@ -110,8 +110,7 @@ export abstract class HostedRequest {
   }
 
   /**
-   * Like `propose`, for a command that is sent to the leader. It takes no idempotency key here, because the leader derives the
-   * key.
+   * Works like `propose` for a command that is sent to the leader. It takes no idempotency key here, because the leader derives the key.
    */
   protected async proposeWith(run: () => Promise<Outcome>): Promise<Uint8Array<ArrayBuffer>> {
     const outcome = await this.#run(run, null)
@@ -137,7 +136,7 @@ export abstract class HostedRequest {
   }
 
   /**
-   * Like `responseTo`, but avoids creating a `Response`, which costs as much as several commands. Null unless `thrown` is
+   * Works like `responseTo`, but creates no `Response`, which costs as much as several commands. Returns null unless `thrown` is
    * `lastError`.
    */
   replyTo(thrown: unknown): Reply | null {

@@ -63,7 +63,7 @@ export interface PassedRequest {
   readonly mayHaveRun?: boolean
   readonly caller?: PassedCaller
   /**
-   * Set if the body is a list of commands that a route on another voter has sent. The other fields are those of the route's
+   * This is set if the body is a list of commands that a route on another voter has sent. The other fields are those of the route's
    * request.
    */
   readonly route?: SentRoute
@@ -275,7 +275,7 @@ export interface AgentEnd extends StateSource {
 }
 
 export interface TrialOptions {
-  /** False for the first version, which begins with its initial state. */
+  /** This is false for the first version, which begins with its initial state. */
   readonly hasState: boolean
   /** The last batch that the trial has to run after the snapshot. */
   readonly upTo: number
@@ -307,7 +307,7 @@ export interface MemoryCalls {
   /** Tries to store a mark. */
   mark(): Promise<void>
   /**
-   * Like `mark`, and keeps the snapshot for `part`. Null if the mark was not stored.
+   * Stores a mark, and keeps the snapshot for `part`. Returns null if the mark was not stored.
    * @param isDoubted another node has another state, so this one first builds its own again
    */
   markAndKeep(isDoubted: boolean): Promise<Taken | null>

@@ -1,4 +1,4 @@
-/** On the leader: keeps the responses that do not fit into the answers of a batch, until their agents fetch them. */
+/** The leader keeps here the responses that do not fit into the answers of a batch, until their agents fetch them. */
 import { randomUUID } from 'node:crypto'
 import { VISITOR_LIMITS } from '../../shared/visitor-limits.ts'
 import { type Holder, Shares } from '../admission/shares.ts'

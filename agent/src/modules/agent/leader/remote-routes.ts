@@ -1,4 +1,4 @@
-/** On the leader: what it knows of the routes on other voters that send it their commands. */
+/** Tracks the routes on other voters that send their commands to this leader. */
 import type { NodeStatus } from '../../../framework/store-api/node-api.ts'
 import { OpenRoutes } from '../../shared/open-routes.ts'
 import { isRouteGroup, routesOf } from '../../shared/route-ids.ts'

@@ -44,7 +44,7 @@ interface Post {
   readonly token: string | null
   /** Whether a client still waits. */
   isWanted(): boolean
-  /** True once the client has got the head of a streamed response. The time limit then no longer applies. */
+  /** Returns true once the client has got the head of a streamed response. The time limit then no longer applies. */
   hasAnswer?(): boolean
   /** @param onHeard call it for each sign that the other agent still works on the request */
   read(incoming: IncomingMessage, onHeard: () => void): Promise<void>

@@ -118,7 +118,7 @@ export class ModuleProcess {
   readonly #errorOutput = new ErrorOutput()
   readonly #stalls = new StallWatch()
   /**
-   * True if the process has got `follow`, and no probe is under way. A probe gives an idle process a call to answer, so a stall
+   * This is true if the process has got `follow`, and no probe is under way. A probe gives an idle process a call to answer, so a stall
    * shows.
    */
   #isProbeDue = false

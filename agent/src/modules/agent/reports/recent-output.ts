@@ -16,12 +16,12 @@ export class RecentOutput {
   handlers: HandlerTotals = new HandlerTotals()
   errorCount = 0
   timers: Report['timers']
-  /** When this node last differed, Unix ms; 0 if it never has. Other errors may have pushed that one out of the list. */
+  /** The Unix time in ms at which this node last differed, or 0. Other errors may have pushed that error out of the list. */
   differedAt = 0
   hasLossySnapshot = false
   /** The last start has failed before any of the module's code ran. */
   hasHostFailed = false
-  /** When its process has last ended through its own fault, and the time before that; Unix ms, or 0. */
+  /** The last two times at which the module's process has ended through its own fault, in Unix ms, or 0. */
   crashedAt = { last: 0, before: 0 }
   readonly #name: string
   readonly #log: ErrorLog

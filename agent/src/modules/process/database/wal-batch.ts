@@ -59,8 +59,8 @@ export class WalBatch {
   }
 
   /**
-   * @param timeMs of its commands
-   * @param resultPages as in `ResultSpace`
+   * @param timeMs the time of the batch's commands
+   * @param resultPages the pages that hold stored results, which do not count towards the limit
    */
   toStore(timeMs: number, resultPages: number): UnstoredBatch {
     const { checksums } = this.#file

@@ -35,7 +35,7 @@ export class Checkpoint {
 }
 
 export class CheckpointBudget {
-  /** When the checkpoints so far will have had their share of the time. */
+  /** At this time, the checkpoints so far will have had their share of the time. */
   #paidAt = 0
 
   /** Runs `act` if the budget allows it. */

@@ -143,8 +143,8 @@ export class Follower {
   }
 
   /**
-   * For a leader that has been told of a difference: builds the state again, in case it is this node that is wrong. If the
-   * commands then give other results, only the present state agrees with what clients were told, so it stays.
+   * A leader that has been told of a difference builds the state again, in case it is wrong itself. If the commands then give other
+   * results, only the present state agrees with what clients were told, so it stays.
    */
   async rebuildIfPossible(present: Replica): Promise<Replica> {
     const fresh = await this.#restored().catch(() => null)

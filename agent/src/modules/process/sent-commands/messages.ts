@@ -38,8 +38,8 @@ export interface CommandList {
   /** The route's `caller.auth`, if it is plain data: see `encodeAuth`. It needs feature level 10. */
   readonly plainAuth?: string
   /**
-   * Without `plainAuth`, the leader runs `authenticate`, and the commands run only if its result has this digest. Null if the
-   * request can no longer move.
+   * Without `plainAuth`, the leader runs `authenticate`, and the commands run only if its result has this digest. It is null if the request
+   * can no longer move.
    */
   readonly auth: string | null
 }

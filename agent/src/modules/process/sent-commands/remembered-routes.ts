@@ -1,4 +1,4 @@
-/** On the leader: what the next commands of a route on another voter need of its earlier ones. No I/O. */
+/** The leader remembers here what the next commands of a route on another voter need of its earlier ones. No I/O. */
 import type { CommandKeys } from '../../../machine/contract/command-keys.ts'
 import { isRouteGroup } from '../../shared/route-ids.ts'
 

@@ -37,7 +37,7 @@ export class KeepAlive {
 }
 
 /**
- * Separate from the instance for watchers, whose number can stretch the interval to `SECONDS_MAX`. A route's stream may be the
+ * This is separate from the instance for watchers, whose number can stretch the interval to `SECONDS_MAX`. A route's stream may be the
  * response to a write, for which nginx waits only 20 s.
  */
 const ofOwnRoutes = new KeepAlive()
