@@ -114,7 +114,7 @@ export function runOperation(
   if (operation?.kind !== kind) throw new Error(`this version has no ${kind} ${quote(name)}`)
   const result = operation.run(state, args, context)
   if (!(result instanceof Promise)) return result
-  // Its rejection would be a second error.
+  // An unhandled rejection of the promise would be a second error.
   result.catch(() => {})
   throw new TypeError(notAsync(kind, name))
 }

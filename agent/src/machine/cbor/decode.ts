@@ -66,7 +66,7 @@ class Decoder {
       case cbor.TAG_NAMED:
         return this.#named()
       case cbor.TAG_SHARED: {
-        // Its number is lower than those of the shared objects in it.
+        // A shared object has a lower number than the shared objects inside it.
         const number = this.#shared.push(undefined) - 1
         this.#shared[number] = this.#value()
         return this.#shared[number]

@@ -18,7 +18,7 @@ export function defineWithDatabase(definition: AnyDatabaseDefinition): object {
 /** The definition that a module exports; null if the module has no database. */
 export function definitionIn(exports: object): AnyDatabaseDefinition | null {
   const outer = Reflect.get(exports, 'default')
-  // Of a module that was compiled to CommonJS, the default export is the object with all exports.
+  // If a module was compiled to CommonJS, its default export is the object with all exports.
   const exported = outer?.[DATABASE_DEFINITION] ? outer : outer?.default
   const definition = exported?.[DATABASE_DEFINITION]
   if (definition === undefined) return null

@@ -191,7 +191,7 @@ export class DatabaseMachine {
         } catch (cause) {
           if (this.#rejectionOf(cause) === null)
             throw new Error(`samples[${place}] has failed`, { cause })
-          // As after INSERT OR ROLLBACK.
+          // The sample may have ended the transaction, as INSERT OR ROLLBACK does.
           if (!connection.inTransaction) connection.exec('BEGIN')
         }
       }

@@ -93,7 +93,7 @@ export const noNativeAddons: Plugin = {
     build.onLoad({ filter: /./, namespace: NO_DRIVER }, () => ({ contents: NO_DRIVER_CODE }))
     build.onResolve({ filter: NATIVE }, async ({ path, kind, resolveDir, pluginData }) => {
       if (pluginData === NESTED) return null
-      // Such as ./crypto.node for the file crypto.node.js.
+      // The path may name JavaScript, as ./crypto.node does for the file crypto.node.js.
       const found = await build.resolve(path, { kind, resolveDir, pluginData: NESTED })
       if (path.endsWith('.node') && /\.[cm]?[jt]s$/.test(found.path)) return null
       const text = `"${path}" is or loads a native addon, which a deployed state machine cannot use: that needs a cluster created with --machine`
