@@ -240,9 +240,11 @@ export class Runner {
     this.#agent.enter('running', present.routes)
     if (this.#tasks.length > 0) await this.#atHead(async () => this.#tasks.shift()?.run())
     if (this.#isBatchDue()) await this.#atHead(head => this.#runCommands(head))
-    const isBehind = (this.#state.present?.sequence ?? -1) < this.#agent.view.sequence
-    if (isBehind || this.#starts.length > 0 || this.#reads.some(read => this.#hasTurn(read)))
-      this.wake()
+    const { sequence } = this.#agent.view
+    const isBehind = (this.#state.present?.sequence ?? -1) < sequence
+    // A query that must see a batch which the agent still lacks waits for the agent's `wake`.
+    const isDue = (read: Read): boolean => read.sequence <= sequence && this.#hasTurn(read)
+    if (isBehind || this.#starts.length > 0 || this.#reads.some(isDue)) this.wake()
   }
 
   /** This process will get no further with what is stored. */
