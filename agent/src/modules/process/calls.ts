@@ -458,7 +458,8 @@ export class Call extends HostedRequest implements SendingRoute {
     const sender = this.#allowedSender()
     if (named && sender) return this.#send(sender, named)
     const handBack = (): boolean => {
-      if (this.moveToLeader()) return true
+      // nginx repeats a write after the agent's 421. If the route caught this error instead, the command would be lost.
+      if (this.moveToLeader() || (this.#sender && this.#handBack('not-leader'))) return true
       const isLate = this.#routeStage !== 'running' && this.isInRoute && !this.state.hasWritten
       if (isLate) this.#context.agent.findings.hasLateCommand = true
       return false
