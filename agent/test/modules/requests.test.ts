@@ -314,6 +314,9 @@ t.test('no deployment waits for the routes of an agent or a process that has gon
     () => remoteRoutes.update({ role: 'follower', links: links('ab', 'b') }),
   ].map(step => step() ?? remoteRoutes.open.count())
   t.strictSame(counts, [5, 3, 2, 0])
+  requests.begin([scene.add('write', routeAt('unwritten', 'a q 2')).id])
+  remoteRoutes.update({ role: 'leader', links: [{ peer: 'a', connected: false }] })
+  t.equal(remoteRoutes.open.count(), 0, 'nor for one whose command has run after that')
 })
 
 t.test('a refused stream says that nothing was changed only if its process agrees', async t => {

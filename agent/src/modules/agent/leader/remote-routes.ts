@@ -29,5 +29,8 @@ export class RemoteRoutes {
     for (const peer of this.#connected)
       if (!connected.includes(peer)) this.noteEnd({ id: routesOf(peer), isOver: true })
     this.#connected = connected
+    // The last commands of such an agent may run only after it has gone.
+    for (const { peer } of links.filter(link => !link.connected))
+      this.noteEnd({ id: routesOf(peer) })
   }
 }
