@@ -180,6 +180,7 @@ function* alike(group: Group): Iterable<string> {
   if (group.history.hasDatabase === false) return
   for (const run of group.runs) {
     if (!run.isOnVoter || run.attempt.hasPlainAuth === false) continue
+    if (run.isRepeated && !group.hasKey) continue
     const beganAgain = group.runs.some(
       other => other.attempt === run.attempt && other.beganAt > run.beganAt,
     )

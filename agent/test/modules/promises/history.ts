@@ -51,6 +51,8 @@ export interface Run {
   readonly attempt: string
   readonly node: string
   readonly isOnVoter: boolean
+  /** nginx has repeated its GET after an attempt that may have run. Without a key it then runs no command. */
+  readonly isRepeated?: boolean
   readonly beganAt: number
   /** In the order in which they were noted. */
   readonly events: readonly (RouteEvent & { readonly at: number })[]
