@@ -114,7 +114,7 @@ const agent: AgentLink = new AgentLink({
     for (const request of requests) server.clientLeft(request)
   },
   withdraw: async request => server.withdraw(request),
-  routeOver: id => server?.receiver.noteOver(id),
+  routeOver: id => server?.receiver.routes.noteOver(id),
   freeze: drainMs => server.freeze(drainMs),
   thaw: () => server.thaw(),
   countLateWork: async () => countLateWork(),

@@ -1,7 +1,7 @@
 import { ELECTION_MUTANTS } from './mutants/elections.ts'
 import { LOG_MUTANTS } from './mutants/log.ts'
 import { MEMBERSHIP_MUTANTS } from './mutants/membership.ts'
-import type { Mutant } from './mutants/mutant.ts'
+import type { Mutant, Simulator } from './mutants/mutant.ts'
 import { OLD_COPY_MUTANTS } from './mutants/old-copies.ts'
 import { READ_MUTANTS } from './mutants/reads.ts'
 import { REPLICATION_MUTANTS } from './mutants/replication.ts'
@@ -10,10 +10,7 @@ import { SNAPSHOT_MUTANTS } from './mutants/snapshots.ts'
 import { TRANSFER_MUTANTS } from './mutants/transfer.ts'
 import { WIPED_VOTER_MUTANTS } from './mutants/wiped-voters.ts'
 
-/** First seed for every mutant. */
-export const FIRST_SEED = 1
-
-export const MUTANTS: readonly Mutant[] = [
+const MUTANTS: readonly Mutant[] = [
   ...ELECTION_MUTANTS,
   ...REPLICATION_MUTANTS,
   ...READ_MUTANTS,
@@ -25,3 +22,5 @@ export const MUTANTS: readonly Mutant[] = [
   ...OLD_COPY_MUTANTS,
   ...WIPED_VOTER_MUTANTS,
 ]
+
+export const RAFT: Simulator = { folder: 'test/store/simulation', mutants: MUTANTS }

@@ -1,8 +1,7 @@
 import { join } from 'node:path'
 import { runChild } from '../../child.ts'
 import { SourceCopy } from '../../source-copy.ts'
-import { type Mutant, SCENARIOS } from './mutants/mutant.ts'
-import { FIRST_SEED, MUTANTS } from './mutants.ts'
+import { type Mutant, SCENARIOS, type Simulator } from './mutants/mutant.ts'
 
 type Verdict =
   | { readonly kind: 'killed'; readonly by: string }
@@ -14,21 +13,22 @@ type Verdict =
 
 const AGENT = join(import.meta.dirname, '../../..')
 const WORKERS = 2
+/** First seed for every mutant. */
+const FIRST_SEED = 1
 
 /**
  * Changes one line at a time in a copy of the sources, and runs the tests that have to fail, each in a
  * process of its own. Returns the number of changes that no test noticed.
  */
 export async function killMutants(
+  { folder, mutants: all }: Simulator,
   only: string | null,
   say: (line: string) => void,
 ): Promise<number> {
-  const mutants = MUTANTS.filter(({ id }) => only === null || id === only)
+  const mutants = all.filter(({ id }) => only === null || id === only)
   if (mutants.length === 0)
-    throw new RangeError(
-      `unknown mutant ${only}; the ids are in agent/test/store/simulation/mutants/`,
-    )
-  const benches: readonly Bench[] = Array.from({ length: WORKERS }, () => new Bench())
+    throw new RangeError(`unknown mutant ${only}; the ids are in agent/${folder}/mutants/`)
+  const benches: readonly Bench[] = Array.from({ length: WORKERS }, () => new Bench(folder))
   try {
     const queue = [...mutants]
     let unnoticed = 0
@@ -50,6 +50,11 @@ export async function killMutants(
 /** A copy of the sources that contains one mutant at a time. */
 class Bench {
   readonly #copy = new SourceCopy('mutants')
+  readonly #folder: string
+
+  constructor(folder: string) {
+    this.#folder = folder
+  }
 
   async try(mutant: Mutant): Promise<Verdict> {
     const { file, find, replace } = mutant
@@ -97,7 +102,7 @@ class Bench {
   /** @throws RangeError if the simulator ends without a report: then its failure says nothing */
   async #walk(agent: string, seeds: number): Promise<{ by: string | null; hash: string }> {
     const { code, output } = await runChild([
-      join(agent, 'test/store/simulation/run.ts'),
+      join(agent, this.#folder, 'run.ts'),
       ...['--seed', `${FIRST_SEED}`, '--seeds', `${seeds}`, '--first', '--json'],
     ])
     const hash = /"hash":"(\w+)"/.exec(output)?.[1] ?? ''

@@ -2,7 +2,9 @@ import { createHash } from 'node:crypto'
 import { parseLine, runProgram, UsageError } from '../../../../scripts/lib/command-line.ts'
 import { STATES } from './coverage.ts'
 import { drawFaultMix } from './fault-mix.ts'
+import { RAFT } from './mutants.ts'
 import { killMutants } from './mutation.ts'
+import { whole } from './seeds.ts'
 import { shrink } from './shrink.ts'
 import { Tally } from './tally.ts'
 import { tableOf } from './trace-table.ts'
@@ -50,7 +52,7 @@ async function main(): Promise<number> {
     say(HELP)
     return 0
   }
-  if (values.mutants) return (await killMutants(values.only ?? null, say)) > 0 ? 1 : 0
+  if (values.mutants) return (await killMutants(RAFT, values.only ?? null, say)) > 0 ? 1 : 0
   const { first, nodes, shrinks, stop, ...limits } = walkOf(values)
   const last = limits.until === null ? `to ${first + limits.seeds - 1}` : 'and following'
   say(`seeds ${first} ${last}`)
@@ -140,14 +142,6 @@ function reduce(seed: number, nodes: number | null): void {
   say(`  reduced in ${runs} runs: ${outcome.violation}`)
   say(`  ${JSON.stringify(scenario)}`)
   for (const line of tableOf(scenario, ROWS)) say(line)
-}
-
-function whole(name: string, text: string, least: number): number {
-  const value = Number(text)
-  if (!Number.isSafeInteger(value) || value < least) {
-    throw new UsageError(`--${name} must be a whole number of at least ${least}, not "${text}"`)
-  }
-  return value
 }
 
 function say(line: string): void {

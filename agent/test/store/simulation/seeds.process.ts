@@ -3,12 +3,12 @@
  * reach all states in coverage.ts.
  */
 
-import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import t from 'tap'
 import { runChild } from '../../child.ts'
 import { IS_SHORT_RUN, sized } from '../../tier.ts'
 import { STATES } from './coverage.ts'
+import { drawnFirst } from './seeds.ts'
 
 const RUN = join(import.meta.dirname, 'run.ts')
 const PART = sized(50, 500)
@@ -22,23 +22,10 @@ interface Report {
   readonly reached: Readonly<Record<string, number>>
 }
 
-/**
- * These seeds depend on the commit, so each commit tests new ones and every run of a commit the
- * same.
- */
-function drawnFirst(): number {
-  try {
-    const hash = execFileSync('git', ['rev-parse', 'HEAD'], { encoding: 'utf8' })
-    return PART * FIXED_PARTS + Number.parseInt(hash.slice(0, 7), 16)
-  } catch {
-    return PART * FIXED_PARTS
-  }
-}
-
 t.setTimeout(600_000)
 
 t.test(`${PART * (FIXED_PARTS + DRAWN_PARTS)} seeds keep all invariants`, async t => {
-  const drawn = drawnFirst()
+  const drawn = drawnFirst(PART * FIXED_PARTS)
   t.comment(`seeds 0 to ${PART * FIXED_PARTS - 1}`)
   t.comment(`seeds ${drawn} to ${drawn + PART * DRAWN_PARTS - 1}`)
   const firsts = Array.from({ length: FIXED_PARTS + DRAWN_PARTS }, (_, at) =>

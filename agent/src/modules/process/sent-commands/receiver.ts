@@ -38,8 +38,8 @@ class Failed {
 }
 
 export class CommandReceiver {
+  readonly routes: RememberedRoutes = new RememberedRoutes()
   readonly #agent: CallContext['agent']
-  readonly #routes = new RememberedRoutes()
   /** Each list is parsed once. */
   readonly #lists = new WeakMap<Call, CommandList>()
 
@@ -52,12 +52,7 @@ export class CommandReceiver {
     const { route } = call.request
     if (route === undefined) return undefined
     const { plainAuth } = this.#listOf(call)
-    return plainAuth === undefined ? this.#routes.get(route.id) : decodeAuth(plainAuth)
-  }
-
-  /** Implements `ProcessEnd.routeOver`. */
-  noteOver(id: string): void {
-    this.#routes.noteOver(id)
+    return plainAuth === undefined ? this.routes.get(route.id) : decodeAuth(plainAuth)
   }
 
   /** @returns null if it has responded to `call`; otherwise why no command has run, which the caller sends as the response */
@@ -81,13 +76,13 @@ export class CommandReceiver {
   #continueRoute(call: Call, id: string): boolean {
     const { commands, plainAuth, before } = this.#listOf(call)
     if (call.hasKey && before > 0) {
-      const known = this.#routes.get(id)
+      const known = this.routes.get(id)
       if (known?.commands !== before) return false
       call.keys = known.keys
     }
     const { keys, caller } = call
     if (call.hasKey || plainAuth === undefined)
-      this.#routes.set(id, { auth: caller.auth, keys, commands: before + commands.length })
+      this.routes.set(id, { auth: caller.auth, keys, commands: before + commands.length })
     return true
   }
 

@@ -16,3 +16,9 @@ export interface Mutant {
   /** number of seeds that may be needed at most; 0: only the test file can find it */
   readonly seeds: number
 }
+
+export interface Simulator {
+  /** Below agent/. Its run.ts takes `--seed`, `--seeds`, `--first` and `--json`. */
+  readonly folder: string
+  readonly mutants: readonly Mutant[]
+}

@@ -1,0 +1,153 @@
+/** Stands in for an agent's HTTP servers and its client: connects the product's three entries with the simulated network. */
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import { Readable } from 'node:stream'
+import type { Api, Exchange, Handlers } from '../../../src/framework/http/exchange.ts'
+import { HTTP_LIMITS } from '../../../src/framework/http/limits.ts'
+import { MemoryBudget } from '../../../src/framework/http/memory-budget.ts'
+import { isRefusal, refuse } from '../../../src/framework/http/reply.ts'
+import { FSM_ROUTE } from '../../../src/modules/agent/entries/fsm-route.ts'
+import { visitorReply } from '../../../src/modules/agent/entries/visitors/replies.ts'
+import { readVisit } from '../../../src/modules/agent/entries/visitors/visit.ts'
+import { Visitors } from '../../../src/modules/agent/entries/visitors/visitors.ts'
+import { LEADER_ROUTE } from '../../../src/modules/agent/leader/leader-route.ts'
+import type { Module } from '../../../src/modules/agent/module.ts'
+import type { Modules } from '../../../src/modules/agent/modules.ts'
+import { sendBody } from '../../../src/modules/agent/requests/streams/send-body.ts'
+import { callerIdOf } from '../../../src/modules/shared/caller-id.ts'
+import { RequestFailed } from '../../../src/shared/os/http-request.ts'
+import type { Headers, Outgoing } from './network.ts'
+import type { World } from './world.ts'
+
+const RIGHTS = { accessor: 'client', name: 'client', unrestricted: true }
+const TOKEN_ENDED = refuse(403, 'BAD_TOKEN', 'this token has ended')
+const NEVER_ABORTED = new AbortController().signal
+
+export interface HttpRequest {
+  readonly method: string
+  readonly path: string
+  readonly headers: Headers
+  readonly body?: Buffer
+}
+
+interface Post extends Omit<HttpRequest, 'body'> {
+  readonly signal: AbortSignal
+  read(incoming: IncomingMessage): Promise<void>
+}
+
+export class Entries {
+  readonly api: Api
+  readonly visitors: Visitors
+  readonly #world: World
+  readonly #fsm: Handlers
+  readonly #leader: Handlers
+
+  constructor(world: World, node: Api['node'], module: Module) {
+    this.#world = world
+    const modules = { get: () => module, count: 1 } as unknown as Modules
+    this.visitors = new Visitors(modules)
+    const peers = {
+      insecure: true,
+      edgeOf: () => null,
+      peerOf: () => null,
+      send: ({ id }: { id: string }, post: Post, body: Buffer) => this.#send(id, post, body),
+    }
+    const budget = new MemoryBudget(2 ** 30)
+    this.api = {
+      node,
+      peers,
+      limits: HTTP_LIMITS,
+      bodyBudget: budget,
+      replyBudget: budget,
+      tracer: null,
+      closing: NEVER_ABORTED,
+      log: { error: ({ err }: { err: unknown }) => world.recorder.noteError(err) },
+    } as unknown as Api
+    const binding = { service: { modules, visitors: this.visitors }, off: null } as never
+    this.#fsm = FSM_ROUTE.bind(binding)
+    this.#leader = LEADER_ROUTE.bind(binding)
+  }
+
+  /** As visitors/server.ts does it. */
+  async serveVisitor(given: HttpRequest, outgoing: Outgoing): Promise<void> {
+    const incoming = incomingOf(given, outgoing)
+    const visit = readVisit(incoming)
+    if (isRefusal(visit)) throw new Error(visit.detail)
+    const { request, kind, name } = visit
+    const holder = { module: name, caller: callerIdOf(request) }
+    const patience = { waitMs: null, connection: outgoing.socket }
+    const client = { kind, holder, patience, mayRead: () => true }
+    const asking = { request, client, outgoing, token: null }
+    const answer = await this.visitors.serve(this.api, visit, asking)
+    const { status, headers, body } = visitorReply(answer, incoming)
+    outgoing.writeHead(status, headers).flushHeaders()
+    if (typeof body === 'string') outgoing.end(body, 'latin1')
+    else sendBody(body, outgoing as unknown as ServerResponse)
+  }
+
+  serveClient(request: HttpRequest, outgoing: Outgoing): Promise<void> {
+    return this.#serve(this.#fsm, request, outgoing)
+  }
+
+  async #serve({ stream }: Handlers, request: HttpRequest, outgoing: Outgoing): Promise<void> {
+    const idempotencyKey = request.headers['idempotency-key'] ?? null
+    const exchange = {
+      incoming: incomingOf(request, outgoing),
+      target: { path: request.path, search: '', query: new Map() },
+      head: { token: null, idempotencyKey, minIndex: null, waitMs: null },
+      caller: { rights: () => (this.#world.hasStoreTokenEnded ? TOKEN_ENDED : RIGHTS) },
+    } as unknown as Exchange<IncomingMessage>
+    const reply = await stream?.(this.api, exchange, outgoing as unknown as ServerResponse)
+    if (!reply) return
+    if (isRefusal(reply)) throw new Error(reply.detail)
+    outgoing.writeHead(reply.status, reply.headers).end(reply.body)
+  }
+
+  #send(to: string, { read, signal, ...head }: Post, body: Buffer): Promise<void> {
+    const { network, scenario } = this.#world
+    const server = this.#world.agentOf(to)
+    if (server.isOver) return Promise.reject(new RequestFailed('refused', { wasConnected: false }))
+    const { entries } = server
+    const headers = { 'content-length': String(body.length) }
+    const isOld = scenario.oldNodes.includes(to)
+    return new Promise((resolve, reject) => {
+      const incoming = new Readable({ read() {} }).on('error', () => {})
+      const onBreak = (): void => {
+        const error = new RequestFailed('the connection has broken')
+        incoming.destroy(error)
+        reject(error)
+      }
+      const close = network.connect(
+        { server, isBetweenAgents: true },
+        outgoing => void entries.#serve(entries.#leader, { ...head, headers, body }, outgoing),
+        {
+          onHead(statusCode, headers) {
+            const response = Object.assign(incoming, { statusCode, headers })
+            read(response as IncomingMessage).then(resolve, reject)
+          },
+          onData: chunk => incoming.push(isOld ? withoutVerdicts(chunk) : chunk),
+          onEnd: () => incoming.push(null),
+          onBreak,
+        },
+      )
+      incoming.once('close', close)
+      signal.addEventListener('abort', onBreak)
+    })
+  }
+}
+
+/** A leader of 1.7.0 sends none. */
+function withoutVerdicts(chunk: Buffer): Buffer {
+  return Buffer.from(chunk.toString().replaceAll(/,"verdict":"\w+"/g, ''))
+}
+
+function incomingOf(
+  { method, path, headers, body }: HttpRequest,
+  { socket }: Outgoing,
+): IncomingMessage {
+  const incoming = new Readable({ read() {} })
+  if (body) incoming.push(body)
+  incoming.push(null)
+  const rawHeaders = Object.entries(headers).flat()
+  const fields = { method, url: path, headers, rawHeaders, socket, complete: true }
+  return Object.assign(incoming, fields) as unknown as IncomingMessage
+}

@@ -1,0 +1,93 @@
+/** Causes the faults of a scenario. At most one agent is down at a time, so the voters keep their majority. */
+import type { Member } from './log.ts'
+import type { PlannedFault } from './scenario.ts'
+import { time } from './time.ts'
+import type { World } from './world.ts'
+
+/** After a fault has ended, its late messages and the pauses of the loop may still take this long. */
+const RECOVERY_MS = 100
+const LATE_MESSAGES_MS = 10_000
+const DEPLOYMENT_MS = 20_000
+const FOR_EVER_MS = 50_000
+/** As many routes as the leader remembers. */
+const CROWD = 10_000
+
+type Cause = (world: World, member: Member, ms: number) => void
+
+const CAUSES: Record<PlannedFault['kind'], Cause> = {
+  lag({ recorder }, member, ms) {
+    member.lagsUntil = Math.max(member.lagsUntil, time.now + ms)
+    recorder.noteFault('lag', member.id, ms + RECOVERY_MS)
+  },
+  'bad-network'({ network, recorder }, { id }, ms) {
+    network.isBadUntil = time.now + ms
+    recorder.noteFault('lag', id, ms + LATE_MESSAGES_MS)
+  },
+  'new-leader': (world, member, ms) => elect(world, member, 'new-leader', ms),
+  handover: (world, member, ms) => elect(world, member, 'handover', ms),
+  'agent-down': crash,
+  'process-crash'(world, { id }) {
+    const { chance, recorder } = world
+    const restartMs = chance.oneOf([0, 5, 200])
+    world.agentOf(id).crashProcess(restartMs, chance.happens(0.3))
+    recorder.noteFault('process-crash', id, restartMs + RECOVERY_MS)
+  },
+  deployment(world, { id }) {
+    const leader = world.leader()
+    if (leader === null) return
+    time.after(0, () => void leader.deploy(), leader)
+    world.recorder.noteFault('deployment', id, DEPLOYMENT_MS)
+  },
+  crowd: world => world.leader()?.noteCrowd(CROWD),
+  'visitor-token-expiry'(world, { id }) {
+    world.hasVisitorTokenExpired = true
+    world.recorder.noteFault('visitor-token-expiry', id, 0)
+  },
+  'store-token-end'(world, { id }) {
+    world.hasStoreTokenEnded = true
+    world.recorder.noteFault('store-token-end', id, FOR_EVER_MS)
+  },
+}
+
+export function cause(world: World, { kind, node, ms }: PlannedFault): void {
+  const { log, chance, recorder } = world
+  const aimed = { route: world.busyMember, leader: log.leader, any: null }[node]
+  const member = aimed ?? chance.oneOf(log.members)
+  recorder.say('fault', `${kind} at ${member.id} for ${ms} ms`)
+  CAUSES[kind](world, member, ms)
+}
+
+/** @param favourite wins if it can */
+function elect(
+  world: World,
+  favourite: Member | null,
+  kind: 'new-leader' | 'handover',
+  ms: number,
+): void {
+  const { log, chance, recorder } = world
+  const isOrderly = kind === 'handover'
+  const candidates = log.members.filter(
+    member => member.role === 'voter' && member !== log.leader && !world.agentOf(member.id).isOver,
+  )
+  const winner = candidates.find(member => member === favourite) ?? chance.oneOf(candidates)
+  const winsAfterMs = isOrderly ? chance.within(1, 5) : chance.oneOf([1, 10, ms])
+  const commitsAfterMs = chance.oneOf(isOrderly ? [1, 5] : [1, 10, 100])
+  const noticedAfterMs = isOrderly ? 0 : chance.oneOf([0, 10, ms])
+  const election = { winsAfterMs, commitsAfterMs, noticedAfterMs, isOrderly }
+  recorder.say('fault', `${winner.id} is elected`, election)
+  log.elect({ winner, ...election })
+  const endMs = Math.max(winsAfterMs + commitsAfterMs, noticedAfterMs)
+  recorder.noteFault(kind, winner.id, endMs + RECOVERY_MS)
+}
+
+function crash(world: World, member: Member, ms: number): void {
+  const { log, recorder } = world
+  if (log.members.some(({ id }) => world.agentOf(id).isOver)) return
+  const needsElection = log.leader === member || log.leader === null
+  world.agentOf(member.id).crash()
+  log.forgetLeader(member, ms + world.chance.within(0, 20))
+  if (needsElection) elect(world, null, 'new-leader', world.chance.oneOf([10, 300]))
+  for (const { id } of log.members) world.agentOf(id).updateSoon()
+  time.after(ms, () => world.startAgent(member))
+  recorder.noteFault('agent-down', member.id, ms + RECOVERY_MS)
+}

@@ -1,0 +1,96 @@
+import type { Change } from './change.ts'
+
+/** Mutants of the rules for retries with a key, and for late commands. */
+export const RETRY_MUTANTS: readonly Change[] = [
+  {
+    id: 'R49',
+    change: 'a failure with an unknown outcome is not stored',
+    file: 'src/modules/shared/hosted-request.ts',
+    find: '    if (idempotency !== null)\n      this.keys?.noteFailure',
+    replace: '    if (idempotency !== null && status !== 504)\n      this.keys?.noteFailure',
+  },
+  {
+    id: 'R50',
+    change: 'a database stores no failures',
+    file: 'src/machine/database/machine.ts',
+    find: '      if (key) addFailures(',
+    replace: '      if (false) addFailures(',
+  },
+  {
+    id: 'R51',
+    change: 'a command runs although the failed one before it has a result by now',
+    file: 'src/machine/contract/command-keys.ts',
+    find: 'if (taken[0] !== undefined) {',
+    replace: 'if (false) {',
+  },
+  {
+    id: 'R52',
+    change: 'a failure is stored with a command that was called together with it',
+    file: 'src/machine/contract/command-keys.ts',
+    find: 'this.#place(placed, earlier, positions, storedAt)',
+    replace: 'this.#place(placed, this.#storesFailures ? this.#failed : [], positions, storedAt)',
+  },
+  {
+    id: 'R53',
+    change: 'a command that the route calls again keeps its place',
+    file: 'src/machine/contract/command-keys.ts',
+    find: 'const retried = this.#storesFailures\n',
+    replace: 'const retried = false\n',
+  },
+  {
+    id: 'R54',
+    change: 'a command that the route calls again does not get the result of its failed call',
+    file: 'src/machine/contract/command-keys.ts',
+    find: 'if (inherited !== undefined) {',
+    replace: 'if (false) {',
+  },
+  {
+    id: 'R55',
+    change: 'failures are stored below feature level 10',
+    file: 'src/modules/process/calls.ts',
+    find: "allowSkipping(view.node.featureLevel >= featureLevelOf('1.8'))",
+    replace: 'allowSkipping(true)',
+  },
+  {
+    id: 'R56',
+    change: 'a route with a key sends further commands after an unknown outcome',
+    file: 'src/modules/process/sent-commands/sender.ts',
+    find: 'if (isUnknown && route.request.idempotencyKey !== null)',
+    replace: 'if (false)',
+  },
+  {
+    id: 'R57',
+    change: 'the leader gives each list of a route new keys',
+    file: 'src/modules/process/sent-commands/receiver.ts',
+    find: '      call.keys = known.keys\n',
+    replace: '',
+  },
+  {
+    id: 'R58',
+    change: 'a new leader gives the next list of a route new keys',
+    file: 'src/modules/process/sent-commands/receiver.ts',
+    find: '      if (known?.commands !== before) return false\n      call.keys = known.keys\n',
+    replace: '      call.keys = known?.keys ?? call.keys\n',
+  },
+  {
+    id: 'R59',
+    change: 'a route that has used keys here sends its next command to the leader',
+    file: 'src/modules/process/calls.ts',
+    find: '    if (this.hasKey && this.#hasProposedHere) return null\n',
+    replace: '',
+  },
+  {
+    id: 'R60',
+    change: 'the leader forgets a route when it has returned, before its stream has ended',
+    file: 'src/modules/process/sent-commands/sender.ts',
+    find: "if (this.#progress !== 'over') this.#progress = progress",
+    replace: "this.#progress = 'over'",
+  },
+  {
+    id: 'R61',
+    change: 'the leader does not check the token of a client of the store',
+    file: 'src/modules/agent/leader/leader-route.ts',
+    find: '? VOTERS_ONLY : denial()',
+    replace: '? VOTERS_ONLY : null',
+  },
+]

@@ -1,0 +1,144 @@
+/** The rules that the five promises leave open: that a request gets through where it can, and costs no more than it must. */
+import { failureIn } from '../../../src/machine/contract/stored-failure.ts'
+import { VISITOR_LIMITS } from '../../../src/modules/shared/visitor-limits.ts'
+import { check } from '../promises/checker.ts'
+import { AUTHORS_MARK, type FaultKind, type History } from '../promises/history.ts'
+import { stepsOf } from '../promises/plan.ts'
+import type { LiveAttempt, LiveRun } from './recorder.ts'
+import type { World } from './world.ts'
+
+type Rule = (world: World, history: History) => Iterable<string>
+
+export function brokenRules(world: World, history: History): string[] {
+  const rules: Rule[] = [
+    ownResponsesArrive,
+    movedRequestsBeginAgain,
+    keysAreRepeated,
+    failuresAreStoredOnlyIfNeeded,
+    handoversFailNoRoute,
+    readsPayNothing,
+    newLeadersWait,
+    endedTokensWriteNothing,
+    endedRoutesHoldNoDeployment,
+  ]
+  return rules.flatMap(rule => [...rule(world, history)])
+}
+
+function* ownResponsesArrive(world: World): Iterable<string> {
+  if (!hasOnly(world, []) || isOld(world)) return
+  for (const attempt of world.recorder.attempts) {
+    const { id, planned, response } = attempt
+    if (stepsOf(planned.plan).some(({ kind }) => kind === 'shared')) continue
+    const runs = runsOf(world, attempt)
+    const run = runs.find(({ events }) => events.every(({ kind }) => kind !== 'failed'))
+    const { status = 421 } = run?.events.find(event => event.kind === 'responded') ?? {}
+    // A client that has left gets nothing, or the 504 of the model of nginx.
+    if (status === 421 || planned.attempts.some(each => each.leavesAfterMs !== null)) continue
+    if (response?.status !== status)
+      yield `${id} got ${response?.status}, not its route's ${status}`
+    else if (run !== runs.at(-1)) yield `${id} ran again after its route's ${status}`
+  }
+}
+
+function* movedRequestsBeginAgain({ recorder }: World): Iterable<string> {
+  for (const attempt of recorder.attempts)
+    if (hasOurCode(attempt, 'REQUEST_MOVED')) yield `${attempt.id} got REQUEST_MOVED`
+}
+
+/** A visitor's agent repeats a request with a key until its outcome is known, or the time is up. */
+function* keysAreRepeated(world: World): Iterable<string> {
+  // The repetition may also be refused, which leaves the outcome unknown.
+  if (hasStoredFailures(world) || world.hasVisitorTokenExpired) return
+  for (const attempt of world.recorder.attempts) {
+    const { id, hasKey, caller, ms } = attempt
+    const isEarly = hasKey && caller === 'site' && ms < VISITOR_LIMITS.leaderWaitMs
+    if (isEarly && hasOurCode(attempt, 'COMMIT_UNKNOWN')) yield `${id} got 504 after only ${ms} ms`
+  }
+}
+
+/** A failed command may run in a retry, unless its route has called another command after the failure. */
+function* failuresAreStoredOnlyIfNeeded(world: World): Iterable<string> {
+  const { runs } = world.recorder
+  if (isOld(world) && hasStoredFailures(world)) yield 'a failure is stored below feature level 10'
+  const hasGoneOn = ({ events }: LiveRun): boolean => {
+    const failedAt = events.findIndex(({ kind }) => kind === 'failed')
+    return failedAt >= 0 && events.findLastIndex(({ kind }) => kind === 'command') > failedAt
+  }
+  // On the leader, a command of a list can fail before its route has heard of it.
+  const hasHeardAll = hasOnly(world, [])
+  if (hasHeardAll && hasStoredFailures(world) && !runs.some(hasGoneOn))
+    yield 'a failure is stored, although no route has gone on after one'
+}
+
+function* handoversFailNoRoute(world: World, history: History): Iterable<string> {
+  const [only, ...others] = history.faults
+  if (only?.kind !== 'handover' || others.length > 0) return
+  const isDue = (name: string): boolean =>
+    world.recorder.attempts.every(
+      ({ request, hasKey, planned }) =>
+        request !== name || (!hasKey && planned.attempts[0]?.leavesAfterMs === null),
+    )
+  for (const { promise, request, what } of check({ ...history, faults: [] }))
+    if (promise === 'alike' && isDue(request)) yield `after a handover, ${what}`
+}
+
+function* readsPayNothing({ recorder }: World, { runs, faults }: History): Iterable<string> {
+  if (runs.some(({ events }) => events.some(({ kind }) => kind === 'command'))) return
+  // A new leader passes a barrier before it runs a write.
+  const hasElection = faults.some(({ kind }) => kind === 'new-leader' || kind === 'handover')
+  if (recorder.barriers > 0 && !hasElection) yield 'a route without commands has needed the leader'
+}
+
+function* newLeadersWait(world: World): Iterable<string> {
+  // After a second election, the barrier may be one of the wrong term.
+  const elections = world.recorder.faults.filter(
+    ({ kind }) => kind === 'new-leader' || kind === 'handover',
+  )
+  for (const attempt of elections.length === 1 ? world.recorder.attempts : []) {
+    const { id, caller, planned } = attempt
+    const isEarly = runsOf(world, attempt).some(({ isOnNewLeader }) => isOnNewLeader)
+    if (caller === 'site' && planned.method === 'POST' && isEarly)
+      yield `${id} began on a new leader that lacked the last writes`
+  }
+}
+
+/** The leader checks the token of each command that another node sends. */
+function* endedTokensWriteNothing(world: World, { faults }: History): Iterable<string> {
+  const end = faults.find(({ kind }) => kind === 'store-token-end')
+  if (end === undefined || !hasOnly(world, ['store-token-end', 'lag'])) return
+  for (const attempt of world.recorder.attempts.filter(({ caller }) => caller === 'port'))
+    for (const { node, events } of runsOf(world, attempt)) {
+      const late = events.flatMap(each =>
+        each.kind === 'command' && each.at > end.from ? each.call : [],
+      )
+      const hasWritten = events.some(each => each.kind === 'returned' && late.includes(each.call))
+      if (hasWritten && node !== world.log.leader?.id)
+        yield `${attempt.id} has written after the end of its token`
+    }
+}
+
+function* endedRoutesHoldNoDeployment(world: World): Iterable<string> {
+  if (!hasOnly(world, ['agent-down', 'process-crash'])) return
+  const open = world.leader()?.requests.remoteRoutes.open.count() ?? 0
+  if (open > 0) yield 'a deployment would wait for a route that has ended'
+}
+
+function hasOnly({ recorder }: World, kinds: readonly FaultKind[]): boolean {
+  return recorder.faults.every(({ kind }) => kinds.includes(kind))
+}
+
+function isOld({ scenario }: World): boolean {
+  return scenario.oldNodes.length > 0
+}
+
+function runsOf({ recorder }: World, { id }: LiveAttempt): LiveRun[] {
+  return recorder.runs.filter(({ attempt }) => attempt === id)
+}
+
+function hasOurCode({ response }: LiveAttempt, code: string): boolean {
+  return response?.body.includes(`"${code}"`) === true && !response.body.includes(AUTHORS_MARK)
+}
+
+function hasStoredFailures({ log }: World): boolean {
+  return log.last.data.results.flat(2).some(value => typeof value === 'string' && failureIn(value))
+}

@@ -1,0 +1,45 @@
+/** Runs the simulation of requests: the same seeds in every run, and at full size 100,000 more that depend on the commit. */
+import { join } from 'node:path'
+import t from 'tap'
+import { runChild } from '../../child.ts'
+import { drawnFirst } from '../../store/simulation/seeds.ts'
+import { sized } from '../../tier.ts'
+import { FIXED_SEEDS } from './mutants.ts'
+
+const RUN = join(import.meta.dirname, 'run.ts')
+const DRAWN = { PARTS: sized(0, 10), SEEDS: 10_000 }
+const WORKERS = 2
+
+t.setTimeout(2_400_000)
+
+t.test(`${FIXED_SEEDS + DRAWN.PARTS * DRAWN.SEEDS} seeds keep the promises`, async t => {
+  const drawn = drawnFirst(FIXED_SEEDS + 1)
+  const parts = [{ first: 1, seeds: FIXED_SEEDS }]
+  for (let part = 0; part < DRAWN.PARTS; part++)
+    parts.push({ first: drawn + part * DRAWN.SEEDS, seeds: DRAWN.SEEDS })
+  const work = async (): Promise<void> => {
+    for (let part = parts.shift(); part !== undefined; part = parts.shift()) {
+      const { first, seeds } = part
+      const args = ['--seed', `${first}`, '--seeds', `${seeds}`, '--json']
+      const { code, output } = await runChild([RUN, ...args])
+      for (const line of output.trimEnd().split('\n')) t.comment(line)
+      t.equal(code, 0, `seeds from ${first}`)
+      t.match(output, `{"seeds":${seeds},`, 'all have run')
+    }
+  }
+  await Promise.all(Array.from({ length: WORKERS }, work))
+})
+
+t.test('a seed tells the same story after other seeds', async t => {
+  const storyOfLast = async (first: number, seeds: number): Promise<string[]> => {
+    const args = ['--seed', `${first}`, '--seeds', `${seeds}`, '--story', '--json']
+    const lines = (await runChild([RUN, ...args])).output.trimEnd().split('\n')
+    return lines.slice(
+      lines.findLastIndex(line => line.startsWith('{"oldNodes"')),
+      -1,
+    )
+  }
+  const alone = await storyOfLast(20, 1)
+  t.ok(alone.length > 10)
+  t.strictSame(await storyOfLast(1, 20), alone)
+})

@@ -1,0 +1,24 @@
+/** Runs one seed, and judges it. time.ts must have been imported first. */
+import { check } from '../promises/checker.ts'
+import { brokenRules } from './rules.ts'
+import { drawScenario } from './scenario.ts'
+import { World } from './world.ts'
+
+let present: World | null = null
+process.on('unhandledRejection', error => present?.recorder.noteError(error))
+
+export async function simulate(
+  seed: number,
+  tellsStory: boolean,
+): Promise<{ readonly violations: readonly string[]; readonly world: World }> {
+  const scenario = drawScenario(seed)
+  const world = new World(seed, scenario, tellsStory)
+  present = world
+  const history = await world.run()
+  const broken = check(history)
+    // That promise needs feature level 10.
+    .filter(({ promise }) => promise !== 'one run' || scenario.oldNodes.length === 0)
+    .map(({ promise, what }) => `${promise}: ${what}`)
+  const violations = [...world.recorder.errors, ...broken, ...brokenRules(world, history)]
+  return { violations, world }
+}
