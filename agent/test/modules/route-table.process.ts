@@ -12,7 +12,7 @@ import { CALM, startCluster } from '../cluster/harness.ts'
 import { throughRelay } from '../cluster/through-relay.ts'
 import { longTest } from '../tier.ts'
 import { Operator } from './deployed.ts'
-import { checkCases, type Place, rowsOf, VISITOR } from './route-table/cases.ts'
+import { checkCases, checkWithKeys, type Place, rowsOf, VISITOR } from './route-table/cases.ts'
 import { lateCommandIn, siteAt, siteCommand, sourceOf, storeAt } from './route-table/gateways.ts'
 import { moduleOf } from './route-table/module.ts'
 import { sentCommand } from './route-table/sent-command.ts'
@@ -69,9 +69,23 @@ t.test('in test()', t => {
 
 t.test('at the leader', t => checkCases(t, atLeader, newRun))
 t.test('at a follower', t => checkCases(t, atFollower, newRun))
-t.test('through the relay', t =>
-  throughRelay(cluster, other, () => checkCases(t, siteAt(other), newRun)),
-)
+
+t.test('a retry at another gateway', async t => {
+  for (const at of [siteAt, storeAt]) {
+    const checkRetries = await checkWithKeys(t, at(follower), newRun)
+    await checkRetries(t, at(leader))
+  }
+})
+
+t.test('through the relay, also as a retry', async t => {
+  const ofVisitor = await checkWithKeys(t, siteAt(other), newRun)
+  const ofClient = await checkWithKeys(t, storeAt(other), newRun)
+  await throughRelay(cluster, other, async () => {
+    await checkCases(t, siteAt(other), newRun)
+    await ofVisitor(t, siteAt(other))
+    await ofClient(t, storeAt(other))
+  })
+})
 
 t.test('at an edge, where a late command is a problem', async t => {
   t.equal(await lateCommandIn(cluster), null, 'voters have none')

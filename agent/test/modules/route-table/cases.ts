@@ -22,6 +22,10 @@ interface Case extends Partial<Outcome> {
   readonly headers?: Record<string, string>
   /** What differs where a request moves to the leader at its first command. */
   readonly moved?: Partial<Outcome>
+  /** What differs in a retry with the same `Idempotency-Key`. */
+  readonly retried?: Partial<Outcome>
+  /** It needs a site. */
+  readonly isForVisitors?: true
   /** A leader of 1.6.0 lacks what the route uses. */
   readonly isNew?: true
 }
@@ -39,6 +43,7 @@ export const CASES: Record<string, Case> = {
   'a private command without a route': {
     method: 'POST',
     path: '/greet',
+    isForVisitors: true,
     status: 404,
     body: { code: 'NOT_FOUND' },
   },
@@ -86,11 +91,13 @@ export const CASES: Record<string, Case> = {
     rows: ['renewed'],
     steps: ['spend'],
     moved: { status: 401, body: 'spent', rows: [], steps: ['spend', 'spend'] },
+    retried: { status: 401, body: 'spent' },
   },
   'two commands between queries': {
     path: '/r/read-write-read',
     body: [[], ['first'], ['first', 'second']],
     rows: ['first', 'second'],
+    retried: { body: Array(3).fill(['first', 'second']) },
   },
   'parallel commands': { path: '/r/parallel', body: ['a', 'b', 'c'], rows: ['a', 'b', 'c'] },
   'a rejection': { path: '/r/call/refuse', status: 409, body: SOLD_OUT },
@@ -141,6 +148,7 @@ export const CASES: Record<string, Case> = {
   'the same, too long to send to the leader': { path: '/r/escaped/2000000', body: 2e6 },
   'the caller in a command': {
     path: '/r/call/sign',
+    isForVisitors: true,
     headers: { 'X-User': 'ann' },
     body: [VISITOR],
     rows: ['ann since 0'],
@@ -149,6 +157,7 @@ export const CASES: Record<string, Case> = {
     path: '/r/same-auth',
     headers: { 'X-User': 'guest' },
     body: true,
+    retried: { body: false },
   },
   'a caller that authenticate refuses': {
     path: '/r/note/a',
@@ -156,7 +165,13 @@ export const CASES: Record<string, Case> = {
     status: 401,
     body: { code: 'UNAUTHENTICATED' },
   },
-  'an access check that counts': { path: '/guarded', body: 'ok', rows: ['counted'] },
+  'an access check that counts': {
+    path: '/guarded',
+    isForVisitors: true,
+    body: 'ok',
+    rows: ['counted'],
+    retried: { rows: ['counted', 'counted'] },
+  },
 }
 
 /** Where a visitor arrives. */
@@ -164,32 +179,56 @@ export interface Place {
   /** Resolves with the head of the response. */
   fetch(path: string, init: { method?: string; headers: Record<string, string> }): Promise<Response>
   readonly moves?: boolean
+  /** It is the store's port, and no site. */
+  readonly isStore?: boolean
   readonly hasOldLeader?: boolean
 }
 
 export async function checkCases(t: Test, place: Place, newRun: () => Run): Promise<void> {
-  for (const [name, { method, path, headers, moved, isNew, ...usual }] of Object.entries(CASES)) {
-    if (isNew && place.hasOldLeader) continue
-    const expected = {
-      status: 200,
-      body: '',
-      rows: [],
-      steps: [],
-      ...usual,
-      ...(place.moves && moved),
-    }
-    const run = newRun()
-    const response = await place.fetch(path, { method, headers: { ...run.headers, ...headers } })
-    run.openGate()
-    const body = await bodyOf(response)
-    await poll(() => run.steps.length >= expected.steps.length, SETTLED_MS)
-    const rows = await rowsOf(place, run)
-    t.strictSame(
-      { status: response.status, body, rows, steps: run.steps.toSorted() },
-      expected,
-      name,
-    )
+  for (const [name, each] of Object.entries(CASES)) {
+    if (each.isNew && place.hasOldLeader) continue
+    const expected = outcomeOf({ ...each, ...(place.moves && each.moved) })
+    t.strictSame(await send(place, each, newRun(), expected), expected, name)
   }
+}
+
+/**
+ * Sends each case with an `Idempotency-Key`. A visitor sends it as a POST, because a site ignores the key of a GET.
+ * @returns a function that repeats them all at another place of the same kind, where they must store nothing more
+ */
+export async function checkWithKeys(t: Test, place: Place, newRun: () => Run) {
+  const cases = Object.entries(CASES).filter(([, { isForVisitors, method }]) =>
+    place.isStore ? !isForVisitors : method !== 'HEAD',
+  )
+  const sent: { name: string; keyed: Case; run: Run }[] = []
+  for (const [name, each] of cases) {
+    const run = newRun()
+    const headers = { ...each.headers, 'Idempotency-Key': run.headers['X-Run'] }
+    const keyed = { ...each, headers, method: place.isStore ? each.method : 'POST' }
+    t.strictSame(await send(place, keyed, run, outcomeOf(each)), outcomeOf(each), name)
+    sent.push({ name, keyed, run })
+  }
+  return async (t: Test, other: Place): Promise<void> => {
+    for (const { name, keyed, run } of sent) {
+      const steps = [...run.steps, ...(keyed.steps ?? [])].sort()
+      const expected = outcomeOf({ ...keyed, steps, ...keyed.retried })
+      t.strictSame(await send(other, keyed, run, expected), expected, `repeated: ${name}`)
+    }
+  }
+}
+
+function outcomeOf({ status = 200, body = '', rows = [], steps = [] }: Case): Outcome {
+  return { status, body, rows, steps }
+}
+
+async function send(place: Place, each: Case, run: Run, expected: Outcome): Promise<Outcome> {
+  const { method, path, headers } = each
+  const response = await place.fetch(path, { method, headers: { ...run.headers, ...headers } })
+  run.openGate()
+  const body = await bodyOf(response)
+  await poll(() => run.steps.length >= expected.steps.length, SETTLED_MS)
+  const rows = await rowsOf(place, run)
+  return { status: response.status, body, rows, steps: run.steps.toSorted() }
 }
 
 export async function rowsOf(place: Place, { headers }: Run): Promise<string[]> {

@@ -36,7 +36,11 @@ export function siteAt(node: NodePlace, moves = false, site = SITE): Place {
 
 /** For a client of the store. */
 export function storeAt(node: NodePlace): Place {
-  return { fetch: (path, init) => fetch(`${gatewayUrl(node)}/fsm/routes${path}`, init) }
+  const base = `${gatewayUrl(node)}/fsm/routes`
+  return {
+    isStore: true,
+    fetch: (path, init) => fetch(base + path, { ...init, redirect: 'manual' }),
+  }
 }
 
 /** What `status` prints, if a late command is among its problems. */

@@ -80,27 +80,27 @@ export function moduleOf(version: number) {
     routes: ({ commands, queries, caller }) => {
       const app = new Hono().basePath('/r')
       app.all('/note/:text', async c => c.text(await commands.note(c, c.req.param('text'))))
-      app.get('/unawaited', c => {
+      app.all('/unawaited', c => {
         void tellOutcome(c, commands.note(c, 'click'))
         return c.redirect('/')
       })
-      app.get('/wait-until', c => {
+      app.all('/wait-until', c => {
         c.executionCtx.waitUntil(tellOutcome(c, commands.note(c, 'click')))
         return c.redirect('/')
       })
-      app.get('/after-response', async c => {
+      app.all('/after-response', async c => {
         await queries.notes(c)
         void tell(runOf(c), 'gate').then(() => tellOutcome(c, commands.note(c, 'click')))
         return c.redirect('/')
       })
-      app.get('/download', c =>
+      app.all('/download', c =>
         stream(c, async out => {
           await out.write('content')
           await tell(runOf(c), 'gate')
           await tellOutcome(c, commands.note(c, 'sent'))
         }),
       )
-      app.get('/finally', async c => {
+      app.all('/finally', async c => {
         try {
           return c.text(await commands.note(c, 'work'))
         } catch {
@@ -110,53 +110,53 @@ export function moduleOf(version: number) {
           await tellOutcome(c, commands.note(c, 'clean up'))
         }
       })
-      app.get('/refresh', async c => {
+      app.all('/refresh', async c => {
         refreshing ??= commands.note(c, 'refreshed').finally(() => {
           refreshing = null
         })
         return c.text(await refreshing)
       })
-      app.get('/renew', async c => {
+      app.all('/renew', async c => {
         if (!(await tell(runOf(c), 'spend'))) return c.text('spent', 401)
         return c.text(await commands.note(c, 'renewed'))
       })
-      app.get('/read-write-read', async c => {
+      app.all('/read-write-read', async c => {
         const before = await queries.notes(c)
         await commands.note(c, 'first')
         const between = await queries.notes(c)
         await commands.note(c, 'second')
         return c.json([before, between, await queries.notes(c)])
       })
-      app.get('/parallel', async c =>
+      app.all('/parallel', async c =>
         c.json(await Promise.all(['a', 'b', 'c'].map(text => commands.note(c, text)))),
       )
-      app.get('/caught/:command', async c => {
+      app.all('/caught/:command', async c => {
         await commands.note(c, 'before')
         const call = commands[c.req.param('command')](c, { seat: 1 })
         const { status, code, data } = await call.catch(error => error)
         await commands.note(c, 'after')
         return c.json({ status, code, data })
       })
-      app.get('/survived', async c => {
+      app.all('/survived', async c => {
         await commands.note(c, 'before')
         const outcome = await commands.fail(c).catch(() => 'failed')
         await commands.note(c, 'after')
         return c.text(outcome)
       })
-      app.get('/call/:command', async c => {
+      app.all('/call/:command', async c => {
         const { args } = c.req.query()
         return c.json([await commands[c.req.param('command')](c, args && JSON.parse(args))])
       })
-      app.get('/long', async c => {
+      app.all('/long', async c => {
         const text = 'é😀'.repeat(100_000)
         return c.json((await commands.echo(c, text)).args === text)
       })
-      app.get('/escaped/:length', async c =>
+      app.all('/escaped/:length', async c =>
         c.json(await commands.measure(c, '\x01'.repeat(Number(c.req.param('length'))))),
       )
-      app.get('/same-auth', async c => c.json((await commands.whoAmI(c)) === caller(c).auth.name))
-      app.get('/check', async c => c.text((await commands.note(c, 'counted')) && 'ok'))
-      app.get('/decide', async c => {
+      app.all('/same-auth', async c => c.json((await commands.whoAmI(c)) === caller(c).auth.name))
+      app.all('/check', async c => c.text((await commands.note(c, 'counted')) && 'ok'))
+      app.all('/decide', async c => {
         try {
           const { length } = await queries.notes(c)
           await tell(runOf(c), 'gate')

@@ -25,9 +25,9 @@ export class Run {
 
 export async function startService(owner: Owner) {
   const runs: Run[] = []
-  const server = createServer(async ({ method, url = '' }, response) => {
+  const server = createServer(async ({ url = '' }, response) => {
     // It is also the backend of a guarded path.
-    if (method === 'GET') return response.end('ok')
+    if (url === '/guarded') return response.end('ok')
     const [, at, step] = url.split('/')
     const run = runs[at]
     if (step === 'spend' && run.steps.includes(step)) response.statusCode = 401

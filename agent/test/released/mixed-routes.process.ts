@@ -1,0 +1,41 @@
+// runs: calm, network
+
+/** The table of routes with a voter of 1.7.0, as the follower and as the leader. Such a cluster stays at feature level 9. */
+import t from 'tap'
+import { useBuild } from '../../../scripts/lib/builds.ts'
+import type { NodePlace } from '../../../scripts/lib/layout.ts'
+import { buildOfCommit, RELEASES } from '../../../scripts/lib/other-builds.ts'
+import { CALM, startCluster } from '../cluster/harness.ts'
+import { Operator } from '../modules/deployed.ts'
+import { checkCases, checkWithKeys } from '../modules/route-table/cases.ts'
+import { siteAt, siteCommand, sourceOf, storeAt } from '../modules/route-table/gateways.ts'
+import { startService } from '../modules/route-table/service.ts'
+import { hasRaisedLevel } from './install.ts'
+
+t.setTimeout(15 * 60_000)
+
+const released = buildOfCommit(RELEASES['1.7.0'])
+const { url, newRun } = await startService(t)
+const cluster = await startCluster(t, { nodes: 2, peers: 'secret', compiler: 'auto' }, node => {
+  if (node.id === 'node0') useBuild(node, released)
+  return { ...CALM, allow_machines: true }
+})
+const [old, upgraded] = cluster.nodes as [NodePlace, NodePlace]
+const operator = new Operator(t, cluster)
+await operator.deploy('routes.js', sourceOf(1))
+await operator.run(...siteCommand(url))
+
+for (const [name, leader, follower] of [
+  ['a follower of 1.7.0', upgraded, old],
+  ['a leader of 1.7.0', old, upgraded],
+] as const)
+  t.test(`${name}, and a retry at the other release`, async t => {
+    if ((await cluster.leader()).id !== leader.id) await operator.run('leader', 'set', leader.id)
+    await cluster.settled()
+    await checkCases(t, siteAt(follower), newRun)
+    for (const at of [siteAt, storeAt]) {
+      const checkRetries = await checkWithKeys(t, at(follower), newRun)
+      await checkRetries(t, at(leader))
+    }
+    t.notOk(cluster.nodes.some(hasRaisedLevel), 'the feature level has not risen')
+  })
