@@ -34,7 +34,8 @@ for (const [name, leader, follower] of [
     await cluster.settled()
     await checkCases(t, siteAt(follower), newRun)
     for (const at of [siteAt, storeAt]) {
-      const checkRetries = await checkWithKeys(t, at(follower), newRun)
+      const place = { ...at(follower), hasLeaderOf17: leader === old }
+      const checkRetries = await checkWithKeys(t, place, newRun)
       await checkRetries(t, at(leader))
     }
     t.notOk(cluster.nodes.some(hasRaisedLevel), 'the feature level has not risen')

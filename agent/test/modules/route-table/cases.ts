@@ -24,6 +24,8 @@ interface Case extends Partial<Outcome> {
   readonly moved?: Partial<Outcome>
   /** What differs in a retry with the same `Idempotency-Key`. */
   readonly retried?: Partial<Outcome>
+  /** What a leader of 1.7.0 makes of it, if a follower sends it the command of a route with a key. */
+  readonly sentTo17?: Partial<Outcome>
   /** It needs a site. */
   readonly isForVisitors?: true
   /** A leader of 1.6.0 lacks what the route uses. */
@@ -130,7 +132,12 @@ export const CASES: Record<string, Case> = {
     body: ['seat a, row 1'],
     rows: ['seat a, row 1'],
   },
-  'a schema that throws a response': { path: call('pay', {}), status: 402, body: 'no credit' },
+  'a schema that throws a response': {
+    path: call('pay', {}),
+    status: 402,
+    body: 'no credit',
+    sentTo17: { status: 500, body: 'Internal Server Error' },
+  },
   'no arguments, and no result': {
     isNew: true,
     path: '/r/call/greet',
@@ -182,6 +189,7 @@ export interface Place {
   /** It is the store's port, and no site. */
   readonly isStore?: boolean
   readonly hasOldLeader?: boolean
+  readonly hasLeaderOf17?: boolean
 }
 
 export async function checkCases(t: Test, place: Place, newRun: () => Run): Promise<void> {
@@ -205,7 +213,11 @@ export async function checkWithKeys(t: Test, place: Place, newRun: () => Run) {
     const run = newRun()
     const headers = { ...each.headers, 'Idempotency-Key': run.headers['X-Run'] }
     const keyed = { ...each, headers, method: place.isStore ? each.method : 'POST' }
-    t.strictSame(await send(place, keyed, run, outcomeOf(each)), outcomeOf(each), name)
+    const expected = outcomeOf({
+      ...each,
+      ...(place.isStore && place.hasLeaderOf17 && each.sentTo17),
+    })
+    t.strictSame(await send(place, keyed, run, expected), expected, name)
     sent.push({ name, keyed, run })
   }
   return async (t: Test, other: Place): Promise<void> => {
