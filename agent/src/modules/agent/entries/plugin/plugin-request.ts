@@ -70,8 +70,9 @@ export class PluginRequest extends HostedRequest {
 
   protected async runCommand(
     command: Uint8Array,
-    idempotency: Idempotency | null,
+    commandKey: Idempotency | null,
   ): Promise<Outcome> {
+    const idempotency = commandKey && { key: commandKey.key, requestHash: commandKey.requestHash }
     const { node, tracer } = this.#context.api
     const { featureLevel, module } = node.status()
     if (module !== undefined && featureLevel === 0) await this.#context.awaitFirstLevel()
