@@ -123,7 +123,8 @@ export class Sender {
       const limit = new Deadline(request.signal).set(leftMs)
       if (request.mayStopAgent) void this.#endIfSilent(endpoint, limit, attempts.limitMs)
       else limit.set(Math.min(leftMs, attempts.limitMs))
-      const result = await this.#follow(endpoint, request, limit.signal).finally(() => limit.end())
+      const sent = attempts.unanswered > 0 ? asRepetition(request) : request
+      const result = await this.#follow(endpoint, sent, limit.signal).finally(() => limit.end())
       if ('status' in result) {
         this.#preferred = endpoint
         return { ...result, inDoubt: attempts.unanswered > 0 }
@@ -195,9 +196,11 @@ export class Sender {
     if (!isBusy && status !== 502 && status !== 504) return answer
     if (status === 429 && isRejection(answer)) return answer
     const { code, message: reason } = refusalOf(answer)
-    // An agent answers 503 only if nothing was changed. After 502 or 504, often sent by a gateway, anything is possible.
+    // An agent answers 503 only if nothing was changed, and marks the 429 or 503 of a route that has written. After 502 or 504,
+    // often sent by a gateway, anything is possible.
+    const isRefused = isBusy && answer.headers['x-raft-verdict'] !== 'written'
     return {
-      kind: isBusy || code === 'MIN_INDEX_NOT_REACHED' ? 'refused' : 'lost',
+      kind: isRefused || code === 'MIN_INDEX_NOT_REACHED' ? 'refused' : 'lost',
       endpoint,
       reason,
     }
@@ -228,6 +231,12 @@ export class Sender {
 interface Target {
   readonly endpoint: string
   readonly path: string
+}
+
+/** A module's route may have run a command in the attempt before. With this header, it runs none unless the request has a key. */
+function asRepetition(request: SentRequest): SentRequest {
+  if (!request.mayStopAgent) return request
+  return { ...request, headers: { ...request.headers, 'x-raft-repeated': '1' } }
 }
 
 /** How often the request may be sent again after a lost response. */

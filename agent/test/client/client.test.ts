@@ -83,6 +83,23 @@ t.test('a read of a module is not taken to all the agents that it could stop', a
   }
 })
 
+t.test('a read of a module that may have written is marked when it is repeated', async t => {
+  const own = (status: number, verdict: string) => answer(status, '', { 'x-raft-verdict': verdict })
+  for (const [first, mark] of [
+    [answer(503), null],
+    [own(503, 'answered'), null],
+    [own(503, 'written'), '1'],
+    [own(429, 'written'), '1'],
+    [answer(504), '1'],
+  ] as const) {
+    const { store, sent } = scripted([first, json(1)])
+    await store.request('GET', '/fsm/own/x')
+    t.strictSame(sent('x-raft-repeated'), [null, mark])
+  }
+  const { store } = scripted([own(503, 'written')])
+  await t.rejects(store.request('POST', '/fsm/own/x', { timeoutMs: 100 }), { inDoubt: true })
+})
+
 t.test('an error is in doubt exactly if an attempt may have taken effect', async t => {
   const put = (replies: Reply[], timeoutMs?: number) =>
     scripted(replies).store.put('k', '', { timeoutMs })

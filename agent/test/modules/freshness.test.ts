@@ -64,8 +64,9 @@ t.test('a query with the same result is current from then on', async t => {
 })
 
 t.test('only plain data go along as caller.auth', async t => {
-  const circular = { name: 'ann' }
-  circular.self = circular
+  const roles = ['admin']
+  const { auth: copy } = decodeAuth(encodeAuth({ roles, same: roles }))
+  t.equal(copy.roles, copy.same)
   for (const auth of [
     null,
     undefined,
@@ -77,7 +78,6 @@ t.test('only plain data go along as caller.auth', async t => {
     new URLSearchParams(),
     { may: () => true },
     new (class User {})(),
-    circular,
     'a'.repeat(70_000),
   ])
     t.equal(encodeAuth(auth), null)

@@ -8,7 +8,7 @@ import { type MockCluster, startMockCluster, startRelayOf } from './mock-cluster
 import { type RawAnswer, request, send } from './raw-client.ts'
 
 const KEY = 'Idempotency-Key: one'
-/** `proxy_next_upstream_timeout` of the reads of modules, in server.conf. */
+/** `AT_ONCE_SECONDS` of module-read.ts. */
 const NEXT_UPSTREAM_MS = 250
 
 /** The last behaviour stays. */
@@ -127,8 +127,14 @@ export function repeats(t: Test): void {
     for (const line of ['GET /key/a', 'POST /fsm/sql/query', 'GET /fsm/level-kv/keys']) {
       t.equal(await outcome(line, [closeLater], lostOnce), '200 after 3', line)
     }
+    const markOf = ({ requests }: typeof agent1) => requests.at(-1)?.headers['x-raft-repeated']
+    await check(read, lostOnce, applies, '200 after 2')
+    t.equal(markOf(localAgent), '1', 'a repeated read may have run')
+    await check(read, [answerStopping, answerApplied], applies, '200 after 2')
+    t.equal(markOf(localAgent), undefined, 'a refused one has not')
     await localAgent.stop()
     t.equal(await outcome(read, applies, applies), '200 after 1', 'the agent is down')
+    t.equal(markOf(agent1), undefined, 'nor one that has reached no agent')
     t.equal(await outcome('POST /fsm/own/query', applies, applies), '200 after 1')
     t.hasStrict(agent1.requests.at(-1), { method: 'POST', body: Buffer.from('{}') })
     t.equal(await outcome(read, applies, closes), '500 after 1')

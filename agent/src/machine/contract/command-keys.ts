@@ -74,8 +74,6 @@ class Placed implements CommandKey {
 interface Failed {
   readonly command: Placed
   readonly failure: Failure
-  /** It has taken effect after all, and the route's next call of the same gets its result. */
-  heir?: Placed
 }
 
 export class CommandKeys {
@@ -112,14 +110,11 @@ export class CommandKeys {
   /** @param command if it is empty and `requested` is not, it only asks for a stored result */
   next(requested: Uint8Array, command = requested): CommandKey {
     const digest = createHash('sha256').update(requested).update(this.#hashSuffix).digest()
-    const retried = this.#storesFailures
-      ? undefined
-      : this.#failed.find(failed => isSame(failed, digest))
-    if (retried !== undefined) {
-      this.#failed = this.#failed.filter(failed => failed !== retried)
-      return retried.command
-    }
-    const placed = new Placed(this.#keyAt(this.#count), new Uint8Array(digest), this.#count++)
+    const retried = this.#failed.find(failed => isSame(failed, digest) && this.#keepsPlace(failed))
+    this.#failed = this.#failed.filter(failed => failed !== retried)
+    const placed =
+      retried?.command ??
+      new Placed(this.#keyAt(this.#count), new Uint8Array(digest), this.#count++)
     placed.isRecall = command.length === 0 && requested.length > 0
     const positions = this.#positions
     if (positions === null) return placed
@@ -141,7 +136,7 @@ export class CommandKeys {
   }
 
   /**
-   * The route is told of this failure. Without `storesFailures`, its next call of the same command takes the same position.
+   * The route is told of this failure.
    * @param isRejection it is stored like a result, unless its cause is the size of the database or of the transaction
    */
   noteFailure(commandKey: CommandKey, failure: Failure, isRejection = false): void {
@@ -151,9 +146,16 @@ export class CommandKeys {
     else this.#failed = [...this.#failed, { command, failure }]
   }
 
+  /** Whether a new call of a failed command takes its position. If the route has called nothing else, no failure is stored. */
+  #keepsPlace({ command }: Failed): boolean {
+    return (
+      !this.#storesFailures || (this.#failed.length === 1 && command.number === this.#count - 1)
+    )
+  }
+
   #settle({ settles }: Placed): void {
     if (settles.length === 0) return
-    this.#hasStoredFailure ||= settles.some(({ heir }) => heir === undefined)
+    this.#hasStoredFailure = true
     const settled = new Set(settles)
     this.#failed = this.#failed.filter(failed => !settled.has(failed))
   }
@@ -170,35 +172,21 @@ export class CommandKeys {
         const stored = storedAt(at)
         return stored && hashText(stored.requestHash)
       })
-    const found = earlier
-      .filter(({ heir = command }) => heir === command)
-      .map(failed => ({ failed, at: assign(failed.command) }))
-      .map(({ failed, at }) => ({ failed, at, stored: storedAt(at) }))
-    const isOwn = ({ failed, stored }: (typeof found)[number]): boolean =>
-      stored !== null && isSame(failed, stored.requestHash)
-    const taken = found.filter(each => each.stored !== null && (each.stored.hasRun || !isOwn(each)))
-    const inherited =
-      found.find(({ failed }) => failed.heir === command) ??
-      taken.find(each => isOwn(each) && isSame(each.failed, command.requestHash))
-    command.failures = []
-    command.settles = []
-    command.isOvertaken = false
-    if (inherited !== undefined) {
-      inherited.failed.heir = command
-      command.settles = [inherited.failed]
-      return positions.share(command.number, inherited.at)
-    }
-    // The result at that position is of another command, so this one does not run.
-    if (taken[0] !== undefined) {
-      command.isOvertaken = isOwn(taken[0])
-      return taken[0].at
-    }
-    command.settles = found.map(({ failed }) => failed)
-    for (const { failed, at, stored } of found) {
+    const failures: FailedCommand[] = []
+    Object.assign(command, { failures: [], settles: [], isOvertaken: false })
+    for (const failed of earlier) {
+      const at = assign(failed.command)
+      const stored = storedAt(at)
       const { requestHash } = failed.command
-      const code = storedCodeOf(failed.failure)
-      if (stored === null) command.failures.push({ key: this.#keyAt(at), requestHash, code })
+      if (stored === null)
+        failures.push({ key: this.#keyAt(at), requestHash, code: storedCodeOf(failed.failure) })
+      else if (stored.hasRun || !isSame(failed, stored.requestHash)) {
+        // Another attempt has taken another path, or the failed command has taken effect. This command meets that result.
+        command.isOvertaken = isSame(failed, stored.requestHash)
+        return at
+      }
     }
+    Object.assign(command, { failures, settles: earlier })
     return assign(command)
   }
 
@@ -253,13 +241,6 @@ class Positions {
     this.#assigned.set(number, position)
     this.#taken.add(position)
     this.#unmatched.get(requestHash)?.delete(position)
-    return position
-  }
-
-  /** Gives a command the position of an earlier call of the same, so that it takes none of its own. */
-  share(number: number, position: number): number {
-    if (!this.#assigned.has(number)) this.#skipped--
-    this.#assigned.set(number, position)
     return position
   }
 

@@ -165,7 +165,8 @@ export class TestModule {
       throw error
     })
     if (result.kind === 'done') keys.noteResult(idempotency, result.value ?? new Uint8Array(0))
-    else if (result instanceof Rejection) keys.noteFailure(idempotency, result, true)
+    else if (result instanceof Rejection)
+      keys.noteFailure(idempotency, failureIn(result.code) ?? result, true)
     return result
   }
 

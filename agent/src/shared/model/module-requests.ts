@@ -1,15 +1,21 @@
 /** The headers by which nginx, the relay and agents tell each other whether a request for a module may have run. */
 
-/** nginx sets it on a read that it repeats after an agent has got the read and has not responded. */
+/** nginx and our client set it on a read that they repeat after an attempt that may have run. */
 export const REPEATED_HEADER = 'x-raft-repeated'
 
-/** An agent sets it to `answered` on a 503 that is an author's own. Nobody may repeat that request. */
+/** An agent sets it on a 429 or 503 that is a module's own: to `written` if a command may have run, else to `answered`. */
 export const VERDICT_HEADER = 'x-raft-verdict'
 
 /** Marks the response of an error that a route has got from raft-nginx. It never leaves the route's process. */
 export const CLAIM_HEADER = 'x-raft-claim'
 
-/** For `VERDICT_HEADER`. Any other 503 says that the request has not run. */
-export function isAuthors503({ status, verdict }: { status: number; verdict: string }): boolean {
-  return status === 503 && verdict === 'answered'
+/** Returns the value of `VERDICT_HEADER`, or null if the response has none. Any other 429 or 503 says that the request has not run. */
+export function verdictHeaderOf(response: {
+  readonly status: number
+  readonly verdict: string
+  readonly hasWritten: boolean
+}): string | null {
+  const invitesRetry = response.status === 429 || response.status === 503
+  if (!invitesRetry || response.verdict !== 'answered') return null
+  return response.hasWritten ? 'written' : 'answered'
 }

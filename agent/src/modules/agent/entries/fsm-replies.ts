@@ -11,7 +11,7 @@ import {
   type ReplyHeaders,
   raftHeaders,
 } from '../../../framework/http/reply.ts'
-import { isAuthors503, VERDICT_HEADER } from '../../../shared/model/module-requests.ts'
+import { VERDICT_HEADER, verdictHeaderOf } from '../../../shared/model/module-requests.ts'
 import { LONG_REPLY_BYTES } from '../../../store/http/reply-memory.ts'
 import type { Answer } from '../requests/requests.ts'
 import { sendBody } from '../requests/streams/send-body.ts'
@@ -60,7 +60,8 @@ export function replyOf(api: Api, { method }: IncomingRequest, answer: Answer): 
     // Only Node's HTTP server gets a list, for Set-Cookie.
     if (!isAgents) headers[name] = answer.headers[name] as string
   }
-  if (isAuthors503(answer)) headers[VERDICT_HEADER] = answer.verdict
+  const verdict = verdictHeaderOf(answer)
+  if (verdict !== null) headers[VERDICT_HEADER] = verdict
   if (!('cache-control' in headers)) headers['Cache-Control'] = 'no-store'
   if (isSized) headers['Content-Length'] = String(body.length)
   const reply = { status, headers, body: bytesOrText(body ?? ''), hasWritten: answer.hasWritten }

@@ -5,7 +5,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Problem } from '../../../framework/http/reply.ts'
 import { decode } from '../../../machine/cbor/decode.ts'
-import { encodeAsTree } from '../../../machine/cbor/encode.ts'
+import { encode } from '../../../machine/cbor/encode.ts'
 import { Rejection } from '../../../machine/contract/rejection.ts'
 import type { NamedCommand } from '../../../machine/database/inner-calls.ts'
 import { jsonText } from '../../../machine/result.ts'
@@ -73,8 +73,8 @@ export function earlierQueryOf(query: Seen): EarlierQuery {
  */
 export function encodeAuth(auth: unknown): string | null {
   return parsedOrNull(() => {
-    const bytes = encodeAsTree({ auth }, AUTH_BYTES_MAX)
-    if (bytes === null || bytes.length > AUTH_BYTES_MAX) return null
+    const bytes = encode({ auth })
+    if (bytes.length > AUTH_BYTES_MAX) return null
     return isDeepStrictEqual(decode(bytes), { auth }) ? Buffer.from(bytes).toString('base64') : null
   })
 }

@@ -17,7 +17,7 @@ import { hasLevelSoon } from '../../../../framework/platform/feature-level.ts'
 import type { WebApp } from '../../../../machine/contract/api.ts'
 import { isEventStream } from '../../../../shared/lib/event-stream.ts'
 import { featureLevelOf } from '../../../../shared/lib/releases.ts'
-import { isAuthors503, VERDICT_HEADER } from '../../../../shared/model/module-requests.ts'
+import { VERDICT_HEADER, verdictHeaderOf } from '../../../../shared/model/module-requests.ts'
 import { createErrorLog } from '../../../../shared/os/error-log.ts'
 import { runAsUser } from '../../../../shared/os/user-code.ts'
 import { HOP_BY_HOP } from '../../../../store/http/hop-by-hop.ts'
@@ -140,7 +140,7 @@ function abortWhenClientLeaves(request: Request, outgoing: ServerResponse): void
 
 function withRaftHeaders(
   { api, plugin }: PluginApp,
-  { shown, verdict }: PluginRequest,
+  { shown, verdict, isUntouched }: PluginRequest,
   response: Response,
 ): Response {
   const headers = new Headers(response.headers)
@@ -149,7 +149,12 @@ function withRaftHeaders(
   const own = raftHeaders(api.node.status(), shown)
   for (const [name, value] of Object.entries(own)) headers.set(name, value)
   headers.delete(VERDICT_HEADER)
-  if (isAuthors503({ status: response.status, verdict })) headers.set(VERDICT_HEADER, verdict)
+  const shownVerdict = verdictHeaderOf({
+    status: response.status,
+    verdict,
+    hasWritten: !isUntouched,
+  })
+  if (shownVerdict !== null) headers.set(VERDICT_HEADER, shownVerdict)
   if (!headers.has('Cache-Control')) headers.set('Cache-Control', 'no-store')
   if (isEventStream(headers.get('content-type'))) headers.set('X-Accel-Buffering', 'no')
   const location = headers.get('location')
