@@ -73,7 +73,10 @@ t.test('without /proc, /dev/shm, tools and a short TMPDIR', { skip, timeout }, a
   mkdirSync(join(project.folder, 'node_modules'))
   run('ln', '-s', join(program, '../../../..'), 'node_modules/raft-nginx')
   t.equal(run(...wrapper, process.execPath, 'use.mjs'), '[["bob"],["ann"]]\n')
+  t.equal(await vote(port, 'cy'), 200)
   t.equal(await dev.stop(), 0)
+  const left = readdirSync(tmp, { recursive: true }).filter(path => `${path}`.includes('of-votes'))
+  t.strictSame(left, [], 'the agent has had the time to delete the database')
 })
 
 t.test('nothing outlives a killed dev', { timeout }, async t => {

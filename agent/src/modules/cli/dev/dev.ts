@@ -68,6 +68,8 @@ export const develop: DevelopModule = async (given, file, { basePort, data, envF
       followLogs(context, { pollMs: LOGS_POLL_MS }, printLog, ending),
       new Deployer(context, { file, envFile, endpoint, print, onDeployed }).run(ending),
     ])
+    // A stopping agent waits for the site's connections. It would be killed meanwhile, and leave its temporary files.
+    site.close()
   }
 
   await withAgents(given, { nodes: 1, basePort, data, hasSocket: true }, serve).finally(site.close)
