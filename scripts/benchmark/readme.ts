@@ -14,9 +14,12 @@ interface Source {
   readonly column: string
   /** default: with one decimal */
   readonly text?: (value: number) => string
+  /** The README names this figure's version right after it, so the table's heading does not cover it. */
+  readonly hasOwnVersion?: boolean
 }
 
 const STORE = { command: 'scripts/bench', column: 'ratio' }
+const BURSTS = { command: 'scripts/bench --bursts', column: 'ratio', hasOwnVersion: true }
 const MODULE = { command: 'scripts/bench machines --only gateways', column: 'ratio' }
 const SITE = { command: 'scripts/bench sites', column: 'raft-nginx' }
 const PAUSE = {
@@ -29,6 +32,7 @@ const MEMORY = { command: 'scripts/bench footprint', column: 'measured', text: S
 /** In the order of the numbers in the last column of a README's table. */
 const SOURCES: readonly Source[] = [
   { ...STORE, row: 'writes/s, 100 bytes' },
+  { ...BURSTS, row: 'writes/s, 100 bytes' },
   { ...STORE, row: 'local reads/s' },
   { ...MODULE, row: 'commands/s at three gateways, against workerd' },
   { ...MODULE, row: 'queries/s at three gateways, against workerd' },
@@ -46,20 +50,25 @@ const NUMBER_IN_LAST_CELL = /\d[\d.]*(?=[^|\n]*\|$)/gm
 /** The text between the markers of benchmarks.md, by command. */
 type Blocks = ReadonlyMap<string, string>
 
-/** The versions on which the figures of the READMEs were measured. */
+/** The versions that the heading of a README's table names. */
 export function versionsOf(blocks: Blocks): string[] {
-  const versions = SOURCES.map(
-    ({ command }) => /^raft-nginx (\S+) ·/m.exec(blocks.get(command) ?? '')?.[1],
-  )
-  return [...new Set(versions.map(version => version ?? 'unknown'))].sort()
+  const covered = SOURCES.filter(source => !source.hasOwnVersion)
+  return [...new Set(covered.map(source => versionOf(source, blocks)))].sort()
+}
+
+function versionOf({ command }: Source, blocks: Blocks): string {
+  return /^raft-nginx (\S+) ·/m.exec(blocks.get(command) ?? '')?.[1] ?? 'unknown'
 }
 
 /** @throws Error if benchmarks.md lacks a figure, or the README has no place for it */
 export function withReadmeFigures(readme: string, blocks: Blocks): string {
   const [table = '', rule = '', body = ''] = TABLE.exec(readme) ?? []
-  if (body.match(NUMBER_IN_LAST_CELL)?.length !== SOURCES.length)
-    throw new Error(`a README needs a table with ${SOURCES.length} figures`)
-  const figures = SOURCES.map(source => figureOf(source, blocks))
+  const figures = SOURCES.flatMap(source => {
+    const figure = figureOf(source, blocks)
+    return source.hasOwnVersion ? [figure, versionOf(source, blocks)] : [figure]
+  })
+  if (body.match(NUMBER_IN_LAST_CELL)?.length !== figures.length)
+    throw new Error(`a README needs a table with ${figures.length} numbers in its last column`)
   const rows = body.replace(NUMBER_IN_LAST_CELL, () => figures.shift() ?? '')
   const head = `| | raft-nginx ${versionsOf(blocks).join(', ')} |`
   return readme.replace(table, () => `${head}\n${rule}\n${rows}`)
