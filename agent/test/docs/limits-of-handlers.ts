@@ -14,9 +14,9 @@ const SENT = 'modules/process/sent-commands'
 export const HANDLERS: Readonly<Record<string, string>> = {
   'result of a command or query with a database': bytes(constantIn(FOLDER, 'RESULT_BYTES_MAX')),
   'message and data of a `reject`': bytes(constantIn(FOLDER, 'REJECTION_BYTES_MAX')),
-  'bytes of a result that is kept as long as its key': count(SHORT_RESULT_BYTES),
-  'size of a medium result': bytes(constantIn(FOLDER, 'MEDIUM_RESULT_BYTES')),
-  'stored medium results, and as much again for large ones': bytes(
+  'short result of a command, in bytes': count(SHORT_RESULT_BYTES),
+  'medium result of a command': bytes(constantIn(FOLDER, 'MEDIUM_RESULT_BYTES')),
+  'room for medium results, and the same room for large ones': bytes(
     constantIn(FOLDER, 'QUEUE_BYTES'),
   ),
   'failed commands in a row that a repeated route can skip': count(

@@ -649,12 +649,24 @@ const ZONES: Readonly<Record<string, string>> = {
   '`raft_certificates`': zoneSize('raft_certificates'),
 }
 
+const withoutHeads = (page: string): string => page.replace(/^\|.*\n\| ---.*$/gm, '')
+const [summary = '', details = ''] = withoutHeads(read('../../docs/reference/limits.md')).split(
+  /^## The store$/m,
+)
+const inner = withoutHeads(read('../../docs/internals/inner-limits.md'))
+const rows = [...(details + inner).matchAll(/^\| ([^|*]+) \| ([^|]+) \| /gm)]
+const found = rows.map(([, limit = '', value = '']) => [limit, value] as const)
+
+t.test('the first table repeats a few rows of the others', async t => {
+  const values = new Map(
+    found.map(([limit, value]) => [limit.replace(/\[(.*?)\]\(.*?\)/g, '$1'), value]),
+  )
+  const repeated = [...summary.matchAll(/^\|[^|]+\| ([^|]+) \| ([^|]+) \|/gm)]
+  t.ok(repeated.length >= 15 && repeated.length <= 25, `${repeated.length} rows`)
+  for (const [, limit = '', value] of repeated) t.equal(value, values.get(limit), limit)
+})
+
 t.test('the two pages list the limits of the source code, each once', async t => {
-  const pages =
-    read('../../docs/reference/limits.md') + read('../../docs/internals/inner-limits.md')
-  const page = pages.replace(/^\|.*\n\| ---.*$/gm, '')
-  const rows = [...page.matchAll(/^\| ([^|*]+) \| ([^|]+) \| /gm)]
-  const found = rows.map(([, limit = '', value = '']) => [limit, value] as const)
   const expected = {
     ...STORE,
     ...SQL,
