@@ -1,4 +1,4 @@
-/** Runs the manual's commands for the module `seats` as they stand there: deploy, call, watch, export and restore. */
+/** Runs the manual's commands for the module `seats` as they stand there: deploy, call, watch, export and restore, and a call from another module. */
 
 import { execFile, spawn } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
@@ -15,10 +15,10 @@ import { codeBelow } from './page-commands.ts'
 const cwd = temporaryDirectory(t)
 const cluster = await startCluster(t, { nodes: 1 }, CALM)
 const node = await cluster.leader()
+const program = `${ROOT}/scripts/raft-nginx --endpoint ${agentUrl(node)} --timeout 60`
 
 /** The lines of a page's first shell block, with the addresses of this cluster. */
 function commandsBelow(page: string, heading: string): string[] {
-  const program = `${ROOT}/scripts/raft-nginx --endpoint ${agentUrl(node)} --timeout 60`
   const lines = codeBelow(page, heading, 'sh').trim().split('\n')
   return lines.map(line =>
     line
@@ -83,4 +83,36 @@ t.test('export and restore', async t => {
   t.strictSame(await taken(), ['a1', 'a2', 'a3', 'a4'])
   await type(`${restore} --yes`)
   t.strictSame(await taken(), ['a1', 'a2', 'a3'])
+})
+
+t.test('a module reads and writes keys, and calls another module', async t => {
+  const heading = 'Keys and other modules'
+  writeFileSync(join(cwd, 'orders.ts'), codeBelow('modules.md', heading, 'ts'))
+  const [addToken = '', deploy, setPrice, order = '', list] = commandsBelow('modules.md', heading)
+  const { secret } = JSON.parse(await type(`${addToken} --json`))
+  writeFileSync(join(cwd, '.env'), `STORE_TOKEN=${secret}\nSTORE_URL=${gatewayUrl(node)}\n`)
+  await type(deploy)
+  await type(setPrice)
+  const outcomes = async (): Promise<string[]> =>
+    JSON.parse(await type(list)).map(({ outcome }: { outcome: string }) => outcome)
+  async function book(seat: string): Promise<string | undefined> {
+    const before = (await outcomes()).length
+    await type(order.replace('b1', seat))
+    await until(`the order of ${seat} is settled`, async () => (await outcomes()).length > before)
+    return (await outcomes()).at(-1)
+  }
+  const sold = async (seat: string) =>
+    (await fetch(`${gatewayUrl(node)}/key/sold%2F${seat}?consistent`)).json()
+
+  t.equal(await book('b1'), 'sold for 12')
+  t.strictSame(await sold('b1'), { 'sold/b1': 'yes' })
+  t.ok((await taken()).includes('b1'))
+  t.equal(await book('a1'), 'taken')
+  t.strictSame(await sold('a1'), { 'sold/a1': '' })
+
+  const admin = JSON.parse(await type(`${program} acl bootstrap --json`)).secret
+  const rules = '--rule /fsm/orders/=write --rule sold/=read'
+  await type(`RAFT_NGINX_TOKEN=${admin} ${program} acl set anonymous ${rules}`)
+  t.equal(await book('b2'), 'sold for 12', "the page's token suffices once tokens are required")
+  t.strictSame(await sold('b2'), { 'sold/b2': 'yes' })
 })
