@@ -173,10 +173,12 @@ async function awaitAgent(r: NginxHTTPRequest): Promise<void> {
   else r.internalRedirect('@raft_reread')
 }
 
-/** Empty if neither the agent on this host nor the relay answers. */
+/** Empty if neither the agent on this host nor the relay answers. A module's read avoids the agent that has just lost it. */
 async function answeringUpstream(r: NginxHTTPRequest): Promise<string> {
+  const avoidsAgent = !!r.variables.raft_for_module && lostAttempts(attemptsOf(r)).length > 0
+  if (avoidsAgent && (await askRelay(r))) return 'raft_via_relay'
   if (await askStatus(r, AGENT_STATUS)) return 'raft_local'
-  return (await askRelay(r)) ? 'raft_via_relay' : ''
+  return !avoidsAgent && (await askRelay(r)) ? 'raft_via_relay' : ''
 }
 
 /** Tells the next agent if the read may have run, so that its route runs no command twice. */

@@ -151,8 +151,8 @@ t.test("a module's read is marked as repeated only if an agent may have run it",
   const cases = [
     ['nothing was sent', '502', '0', [LEADER], ['', 'raft_local']],
     ['a stopping agent has refused it', '421', '120', [undefined, LEADER], ['', 'raft_via_relay']],
-    ['the agent has failed at once', '502', '120', [undefined, LEADER], ['1', 'raft_via_relay']],
-    ['and is back', '502 : 502', '120 : 0', [LEADER], ['1', 'raft_local']],
+    ['the agent has failed at once', '502', '120', [LEADER], ['1', 'raft_via_relay']],
+    ['and no relay runs', '502 : 502', '120 : 0', [undefined, LEADER], ['1', 'raft_local']],
   ] as const
   const ofModule = { raft_for_module: '1', raft_in_doubt: '', upstream_response_time: '0.010' }
   for (const [name, statuses, bytes, answers, expected] of cases) {

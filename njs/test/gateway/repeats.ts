@@ -128,8 +128,8 @@ export function repeats(t: Test): void {
       t.equal(await outcome(line, [closeLater], lostOnce), '200 after 3', line)
     }
     const markOf = ({ requests }: typeof agent1) => requests.at(-1)?.headers['x-raft-repeated']
-    await check(read, lostOnce, applies, '200 after 2')
-    t.equal(markOf(localAgent), '1', 'a repeated read may have run')
+    await check(read, closes, applies, '200 after 2')
+    t.equal(markOf(agent1), '1', 'a repeated read may have run')
     await check(read, [answerStopping, answerApplied], applies, '200 after 2')
     t.equal(markOf(localAgent), undefined, 'a refused one has not')
     await localAgent.stop()

@@ -4,11 +4,13 @@
  * - `Route`, `Endpoint`: an entry of the route table, made from the features' `route()`s
  * - `Exchange`: one request that passed all checks, as its handler gets it
  */
+
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { z } from 'zod'
 import type { PlugInAnswer, Routes } from '../../machine/contract/api.ts'
 import type { Logger } from '../../shared/lib/logger.ts'
 import type { Origin } from '../../shared/model/history/api-types.ts'
+import { REPEATED_HEADER } from '../../shared/model/module-requests.ts'
 import type { ChangeFeed } from '../../store/engines/kv/change-feed.ts'
 import type { Ledger } from '../platform/ledger.ts'
 import type { Metrics } from '../platform/metrics.ts'
@@ -37,6 +39,7 @@ import {
   internalErrorReply,
   noStore,
   notServingProblem,
+  OUTCOME_PROBLEMS,
   problemReply,
   quote,
   type Refusal,
@@ -287,10 +290,18 @@ export function bodyLimits({ bodyBudget, limits }: Pick<Api, 'bodyBudget' | 'lim
   return { budget: bodyBudget, bytesMax: limits.bodyBytesMax }
 }
 
+/** Whether nginx or our client has repeated this read of a module after an attempt that may have run a command. */
+export function isRepeated({ headers }: IncomingRequest): boolean {
+  return REPEATED_HEADER in headers
+}
+
 /** The reply to a refused request: plain text on Consul's paths, as its clients expect, and problem JSON elsewhere. */
 export function refuseRequest(api: Api, incoming: IncomingRequest, refusal: Refusal): Reply {
   const closes = discardBody(incoming, api.limits.bodyBytesMax)
   const node = statusOrNull(api)
+  // These statuses say that nothing was changed.
+  if ((refusal.status === 429 || refusal.status === 503) && isRepeated(incoming))
+    return withRefusalHeaders(problemReply(OUTCOME_PROBLEMS.unknown, node), refusal, closes)
   // The target may be malformed, so that no route was found.
   const path = (incoming.url ?? '').split('?', 1)[0] ?? ''
   const user = refusal.code === 'NOT_AN_OPERATOR' ? api.hostUsers.of(incoming.socket) : null

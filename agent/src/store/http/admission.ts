@@ -21,6 +21,7 @@ import {
   type Exchange,
   failureReply,
   type Handler,
+  isRepeated,
   type Plugin,
   type RequestTracer,
   type Route,
@@ -33,6 +34,7 @@ import { type Head, readHead } from '../../framework/http/head.ts'
 import { type Caller, callerOf, checkPermission } from '../../framework/http/permissions.ts'
 import {
   isRefusal,
+  OUTCOME_PROBLEMS,
   type Problem,
   problemReply,
   type Refusal,
@@ -312,6 +314,8 @@ export function runHandler(api: Api, handler: Handler, exchange: Exchange): Prom
     const reply = isRefusal(checked) ? refuseRequest(api, incoming, checked) : checked
     if (reply.status < 500) return reply
     const isRefused = reply.status === 503 && reply.headers[VERDICT_HEADER] === undefined
+    if (isRefused && isRepeated(incoming))
+      return problemReply(OUTCOME_PROBLEMS.unknown, statusOrNull(api))
     const isForOthers = isRefused && api.closing.aborted && cameThroughGateway(incoming)
     return isForOthers ? sendElsewhere(api, exchange) : forConsulClient(reply, target, head)
   }

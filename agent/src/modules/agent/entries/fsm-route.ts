@@ -7,6 +7,7 @@ import {
   bodyLimits,
   type Exchange,
   type FastRule,
+  isRepeated,
 } from '../../../framework/http/exchange.ts'
 import { accessorOf, checkReadAll, checkWriteAll } from '../../../framework/http/permissions.ts'
 import { awaitConsistency, maxStaleOf, patienceOf } from '../../../framework/http/read-write.ts'
@@ -19,7 +20,6 @@ import {
   refuse,
 } from '../../../framework/http/reply.ts'
 import type { RouteOf } from '../../../framework/http/route.ts'
-import { REPEATED_HEADER } from '../../../shared/model/module-requests.ts'
 import { latin1 } from '../../../shared/os/buffers.ts'
 import { runHandler } from '../../../store/http/admission.ts'
 import { isFsmRead } from '../../../store/http/edge-requests.ts'
@@ -122,11 +122,7 @@ async function serve(
   const closing = outgoing ?? socketOfRead(exchange, client)
   const pending = { request, client, outgoing: closing, token: head.token }
   const answer = await (isRead ? visitors.ask(api, module, pending) : askHere(module, pending))
-  const reply = replyOf(
-    api,
-    incoming,
-    mayHaveWritten(exchange, module) ? afterDoubt(answer) : answer,
-  )
+  const reply = replyOf(api, incoming, isRepeated(incoming) ? afterDoubt(answer) : answer)
   const { location } = reply.headers
   if (location)
     Object.assign(reply.headers, { location: locationForClient(location, PREFIX + name) })
@@ -140,7 +136,7 @@ function requestOf(
 ): NewRequest {
   const { incoming, target } = exchange
   const idempotencyKey = idempotencyKeyOf(exchange)
-  const mayHaveRun = isRepeated(exchange) && idempotencyKey === null
+  const mayHaveRun = isRepeated(incoming) && idempotencyKey === null
   return {
     method: incoming.method ?? 'GET',
     path: target.path.slice(PREFIX.length + name.length),
@@ -155,15 +151,6 @@ function requestOf(
     mayHaveRun,
     caller: callerOfClient(exchange),
   }
-}
-
-function isRepeated({ incoming }: Exchange): boolean {
-  return incoming.headers[REPEATED_HEADER] !== undefined
-}
-
-/** Whether an earlier attempt of this read may have run a command. Only a module's own routes can do that. */
-function mayHaveWritten(exchange: Exchange, module: Module): boolean {
-  return isRepeated(exchange) && module.current()?.deployment.isPlain === false
 }
 
 /**

@@ -1,6 +1,11 @@
 /** A request to the state machine of a cluster made with `init --machine`. Its commands are entries of the Raft log. */
 
-import type { Api, Exchange, Plugin } from '../../../../framework/http/exchange.ts'
+import {
+  type Api,
+  type Exchange,
+  isRepeated,
+  type Plugin,
+} from '../../../../framework/http/exchange.ts'
 import {
   consistencyProblem,
   maxStaleOf,
@@ -15,7 +20,6 @@ import {
 } from '../../../../framework/http/reply.ts'
 import { NotServing, type WriteOutcome } from '../../../../framework/store-api/node-api.ts'
 import { CommandKeys } from '../../../../machine/contract/command-keys.ts'
-import { REPEATED_HEADER } from '../../../../shared/model/module-requests.ts'
 import type { ErrorLog } from '../../../../shared/os/error-log.ts'
 import {
   COMMAND_FAILED,
@@ -57,8 +61,9 @@ export class PluginRequest extends HostedRequest {
     this.#context = context
     this.#exchange = exchange
     this.shown = context.api.node.status().appliedIndex
-    const isRepeated = exchange.incoming.headers[REPEATED_HEADER] !== undefined
-    if (isRepeated && key === null) this.state.close(UNFINISHED_OUTCOME)
+    if (!isRepeated(exchange.incoming)) return
+    this.state.noteWrite()
+    if (key === null) this.state.close(UNFINISHED_OUTCOME)
   }
 
   protected get node(): ReplyStatus {
