@@ -215,6 +215,8 @@ compile_database() {
 }
 
 begin_database() {
+  # Behind a link, another checkout may use the driver with another Node.js.
+  if [ ! -L node_modules ] && scripts/packaging/fetch-driver node_modules/better-sqlite3; then return; fi
   if ! database_loads; then
     say 'downloading the database driver: at most a minute'
     (cd node_modules/better-sqlite3 && timeout 60 npx --no-install prebuild-install) >/dev/null 2>&1 || true
@@ -249,13 +251,18 @@ packages_fit() {
     process.exit(Object.entries(wanted).every(fits) && !hasLeftovers ? 0 : 1)' 2>/dev/null
 }
 
+# npm leaves the driver out if its install script fails. Version 13 may have been fetched for another Node.js.
+driver_fits() {
+  grep -qs '"version": "12\.' node_modules/better-sqlite3/package.json || { [ -d node_modules/better-sqlite3 ] && database_loads; } 2>/dev/null
+}
+
 ensure_packages() {
-  packages_fit && return
+  packages_fit && driver_fits && return
   # `npm ci` first deletes the content of node_modules. Behind a link, another checkout may use it.
   [ ! -L node_modules ] || fail "node_modules is a link to $(readlink node_modules), whose packages differ from package-lock.json: remove the link, or run this script there."
   say 'installing npm packages (npm ci): about 20 seconds'
-  # Without install scripts: `ensure_database` compiles the database driver only if its binary cannot be downloaded.
-  npm ci --ignore-scripts --loglevel=error || fail 'npm ci failed: see above.'
+  # Without install scripts: `begin_database` compiles the database driver only if its binary cannot be downloaded.
+  npm ci --ignore-scripts --include=optional --loglevel=error || fail 'npm ci failed: see above.'
 }
 
 ensure_build() {
@@ -264,12 +271,13 @@ ensure_build() {
 
 # Programs that only the tests need, as PROGRAM:PACKAGE. Without one, its tests are skipped.
 TEST_TOOLS=(dpkg-shlibdeps:dpkg-dev lintian:lintian /usr/bin/esbuild:esbuild chromium:chromium pebble:pebble openssl:openssl promtool:prometheus
-  curl:curl faketime:faketime shellcheck:shellcheck uwsgi_python3:uwsgi-plugin-python3)
+  curl:curl faketime:faketime shellcheck:shellcheck uwsgi_python3:uwsgi-plugin-python3
+  python3:python3 make:make g++:g++)
 # For the nginx of other Debian releases, and for simulated hosts, networks and disks. Only root can use these.
 ROOT_TEST_TOOLS=(debootstrap:debootstrap patchelf:patchelf ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs)
 # The same, for the tests that CI leaves out.
 LONG_TEST_TOOLS=(knotd:knot knsupdate:knot-dnsutils)
-ROOT_LONG_TEST_TOOLS=(strace:strace)
+ROOT_LONG_TEST_TOOLS=(strace:strace qemu-aarch64:qemu-user)
 
 ensure_test_tools() {
   local tools=("${TEST_TOOLS[@]}") missing=() tool

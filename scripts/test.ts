@@ -36,12 +36,13 @@ import { runOptionsOf } from './testing/tiers.ts'
 
 const USAGE = `Runs the tests: types, style and import rules; unit tests; and tests with real processes.
 
-usage: test [FEATURE... | --changed] [--rest | --long] [--only PATTERN] [--matrix] [--list] [--record]
+usage: test [FEATURE... | --changed] [--quick | --rest | --long] [--only PATTERN] [--matrix] [--list] [--record]
 
 Without arguments it runs the quick tier: about five minutes on two cores, with only what scripts/run installs.
 
   --rest           run the other tests of CI: about 45 minutes. As root, this installs further programs and a newer nginx
   FEATURE          run all tests of a feature, such as certificates, or of another folder of tests, such as raft
+  --quick          of the tests that FEATURE or --only select, run those of the quick tier
   --changed        run the tests nearest to the files that are not committed or not pushed, else to the last commit.
                    Ends within two minutes, and names the tests that were left out
   --long           run every test, at its full size
@@ -79,6 +80,7 @@ async function main(): Promise<number> {
   const flag = { type: 'boolean', default: false } as const
   const options = {
     changed: flag,
+    quick: flag,
     rest: flag,
     long: flag,
     matrix: flag,
@@ -92,11 +94,8 @@ async function main(): Promise<number> {
     console.log(USAGE)
     return 0
   }
-  if (values.changed && (parts.length > 0 || values.matrix))
-    throw new UsageError('--changed chooses the tests itself: leave out the feature and --matrix')
-  if (values.rest && (values.long || values.changed || values.matrix))
-    throw new UsageError('--rest is a tier of its own: leave out --long, --changed and --matrix')
   const wishes = { ...values, only: values.only ?? null, parts }
+  refuseConflicts(wishes)
   const stages = await planOf(wishes)
   if (stages.length === 0) {
     console.error(`test: no test matches "${process.argv.slice(2).join(' ')}"`)
@@ -117,6 +116,17 @@ async function main(): Promise<number> {
   if (values.record) recordSeconds(seconds)
   console.log(report.summary(performance.now() / 1000))
   return report.isGreen ? 0 : 1
+}
+
+function refuseConflicts({ quick, rest, long, changed, matrix, parts }: Wishes): void {
+  if (changed && (parts.length > 0 || matrix))
+    throw new UsageError('--changed chooses the tests itself: leave out the feature and --matrix')
+  if (rest && (long || changed || matrix))
+    throw new UsageError('--rest is a tier of its own: leave out --long, --changed and --matrix')
+  if (quick && (rest || long || changed || matrix))
+    throw new UsageError(
+      '--quick is a tier of its own: leave out --rest, --long, --changed and --matrix',
+    )
 }
 
 /** The quick tier takes the nginx that `scripts/run` takes. Other runs may fetch a newer one. */

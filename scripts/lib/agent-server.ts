@@ -7,7 +7,7 @@ import { SAVING_ENVIRONMENT } from '../../agent/src/shared/os/heap-growth.ts'
 import { isSmallHost } from '../../agent/src/shared/os/host-memory.ts'
 import { UNFINISHED_RESTORE, unexpectedFiles } from '../../agent/src/store/log/identity-file.ts'
 import { clusterCommand } from './advice.ts'
-import { AGENT_PROGRAM, buildOf, hasFeature } from './builds.ts'
+import { AGENT_PROGRAM, buildOf, hasFeature, programOf } from './builds.ts'
 import { wantsCompiler } from './compiler-server.ts'
 import {
   agentSettings,
@@ -99,7 +99,7 @@ export async function startAgent(
     throw new Error(`${node.configFile} is missing: run "${command}"`)
   }
   return startServer(agentServer(node), {
-    program: process.execPath,
+    program: programOf(node, 'node'),
     args: [...nodeArgs, main, '--config', node.configFile],
     logFile: node.agentLog,
     env: {

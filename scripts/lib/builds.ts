@@ -1,9 +1,10 @@
 /** The build that a node runs: this checkout, unless `useBuild` has chosen another one. */
 
-import { existsSync, mkdirSync, readFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, realpathSync } from 'node:fs'
 import { join } from 'node:path'
 import { replaceDurablySync } from '../../agent/src/shared/os/files.ts'
 import { type NodePlace, ROOT } from './layout.ts'
+import { nginxProgram } from './matrix.ts'
 
 /** Path within a built checkout. */
 export const AGENT_PROGRAM = 'agent/dist/main.js'
@@ -13,6 +14,20 @@ export const RENDER_PROGRAM = 'agent/dist/gateway/render-main.js'
 export function buildOf(node: NodePlace): string {
   const file = fileOf(node)
   return existsSync(file) ? readFileSync(file, 'utf8').trimEnd() : ROOT
+}
+
+/** The Node.js or nginx that the node runs. A build may bring its own in the folder `bin`. */
+export function programOf(node: NodePlace, name: 'node' | 'nginx'): string {
+  const own = join(buildOf(node), 'bin', name)
+  if (existsSync(own)) return realpathSync(own)
+  return name === 'node' ? process.execPath : nginxProgram()
+}
+
+/** A build whose programs run in an emulator has this file. */
+export const EMULATED = 'bin/emulated'
+
+export function isEmulated(node: NodePlace): boolean {
+  return existsSync(join(buildOf(node), EMULATED))
 }
 
 /** Whether the node's build has this feature of the fleet. Up to 1.4, all features were in one folder. */

@@ -3,10 +3,9 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { COMPILE_PATH } from '../../agent/src/fleet/model/gateways/report.ts'
-import { buildOf, hasFeature } from './builds.ts'
+import { buildOf, hasFeature, programOf } from './builds.ts'
 import { DEFAULT_SHAPE, type NodePlace, type Place } from './layout.ts'
 import { tailOf } from './log-tail.ts'
-import { nginxProgram } from './matrix.ts'
 import { operate } from './operator.ts'
 import { runningPid, type Server, type Started, startServer } from './processes.ts'
 import { poll } from './until.ts'
@@ -64,11 +63,18 @@ export async function loadCompiled(node: NodePlace): Promise<void> {
 export function launchCompiler(node: NodePlace): Promise<Started> {
   const { configFile, directory, prefix } = node
   return startServer(compilerServer(node), {
-    program: process.execPath,
+    program: programOf(node, 'node'),
     args: [
       ...[join(buildOf(node), CLI_PROGRAM), 'compiler', '--config', configFile],
       ...['--dir', join(directory, 'compiled'), '--main', join(prefix, 'nginx.conf')],
-      ...['--nginx', nginxProgram(), '--prefix', prefix, '--pid', join(prefix, 'run/nginx.pid')],
+      ...[
+        '--nginx',
+        programOf(node, 'nginx'),
+        '--prefix',
+        prefix,
+        '--pid',
+        join(prefix, 'run/nginx.pid'),
+      ],
     ],
     logFile: compilerLog(node),
     namespace: node.namespace,

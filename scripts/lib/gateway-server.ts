@@ -3,10 +3,9 @@
 import { execFile } from 'node:child_process'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { buildOf, RENDER_PROGRAM } from './builds.ts'
+import { buildOf, programOf, RENDER_PROGRAM } from './builds.ts'
 import { useInstalledConfiguration } from './installed-nginx.ts'
 import { memberList, type NodePlace, type Place } from './layout.ts'
-import { nginxProgram } from './matrix.ts'
 import { commandIn, runningPid, type Server, type Started, startServer } from './processes.ts'
 
 export function gatewayServer({ nginxPidFile, prefix }: NodePlace): Server {
@@ -31,14 +30,14 @@ export async function renderGateway(place: Place, node: NodePlace): Promise<void
   const mode = ['--write-mode', node.writeMode]
   const edge = ['--edge-reads', 'auto', '--edge-socket', node.edgeSocket]
   const { NGINX_JS_ENGINE: engine = 'njs' } = process.env
-  const own = ['--prefix', node.prefix, '--nginx', nginxProgram(), '--js-engine', engine]
+  const own = ['--prefix', node.prefix, '--nginx', programOf(node, 'nginx'), '--js-engine', engine]
   const render = join(buildOf(node), RENDER_PROGRAM)
   const workers = ['--workers', `${place.shape.workers ?? 1}`]
   const { waitMs } = place.shape
   const waits = waitMs ? ['--agent-wait', `${waitMs}`, '--forward-timeout', `${waitMs}`] : []
   const args = [render, ...members, ...own, ...workers, ...listen, ...mode, ...edge, ...waits]
   // "nginx -t" binds the listen addresses, so it must run in the node's network namespace.
-  const [program, ...words] = commandIn(node.namespace, [process.execPath, ...args])
+  const [program, ...words] = commandIn(node.namespace, [programOf(node, 'node'), ...args])
   await new Promise<void>((resolve, reject) => {
     execFile(program, words, (error, _stdout, stderr) => {
       if (error === null) resolve()
@@ -52,7 +51,7 @@ export async function renderGateway(place: Place, node: NodePlace): Promise<void
 /** Runs nginx in the foreground of its own session, so that its process id is known. */
 export async function startGateway(node: NodePlace): Promise<Started> {
   return startServer(gatewayServer(node), {
-    program: nginxProgram(),
+    program: programOf(node, 'nginx'),
     // -e drops the notices of njs, which would fill the lines that a failed start shows. Errors still go to stderr.
     args: [
       '-p',

@@ -1,11 +1,19 @@
 /** Other builds that a node can run (see builds.ts), for tests of upgrades. */
 
 import { spawnSync } from 'node:child_process'
-import { cpSync, existsSync, mkdirSync, mkdtempSync, realpathSync } from 'node:fs'
+import { cpSync, existsSync, mkdirSync, readdirSync, realpathSync, symlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { RELEASES as ALL_RELEASES, type Release } from '../../agent/src/shared/lib/releases.ts'
 import { ROOT } from './layout.ts'
-import { installDriver } from './other-drivers.ts'
+import {
+  DRIVER,
+  driverVersionIn,
+  fetchDriver,
+  installDriver,
+  lockedDriver,
+  type NodeBinary,
+  OWN_NODE,
+} from './other-drivers.ts'
 
 /** The commit of each release. */
 export const RELEASES = Object.fromEntries(
@@ -79,13 +87,42 @@ const OLDER_DRIVER = '12.8.0'
 const PARTS = ['package.json', 'agent/dist', 'build/njs', 'build/qjs', 'nginx']
 
 /**
- * This build with an older SQLite. Compiles the database driver unless that was done before.
- * @returns the root of the build
+ * Copies this build to `root`, and links every package but the database driver.
+ * @param more further files and folders of this checkout
+ */
+export function copyWithoutDriver(root: string, more: readonly string[] = []): void {
+  for (const part of [...PARTS, ...more])
+    cpSync(join(ROOT, part), join(root, part), { recursive: true })
+  mkdirSync(join(root, 'node_modules'))
+  for (const name of readdirSync(join(ROOT, 'node_modules'))) {
+    const path = join('node_modules', name)
+    if (path !== DRIVER) symlinkSync(join(ROOT, path), join(root, path))
+  }
+}
+
+/**
+ * Makes `root` this build with an older SQLite. Compiles the database driver unless that was done before.
  * @throws Error if the driver cannot be installed
  */
-export function buildWithOlderSqlite(): string {
-  const root = mkdtempSync(join(BUILDS, 'older-sqlite-'))
-  for (const part of PARTS) cpSync(join(ROOT, part), join(root, part), { recursive: true })
+export function buildWithOlderSqlite(root: string): string {
+  copyWithoutDriver(root)
   installDriver(root, OLDER_DRIVER)
+  return root
+}
+
+/**
+ * Makes `root` this build with a version of the database driver, which runs with this Node.js.
+ * @throws Error if the driver cannot be installed
+ */
+export function buildWithDriver(root: string, major: 12 | 13, node: NodeBinary): string {
+  copyWithoutDriver(root)
+  mkdirSync(join(root, 'bin'))
+  symlinkSync(node.path, join(root, 'bin/node'))
+  if (major === 13) {
+    if (!fetchDriver(root, node))
+      throw new Error(`cannot fetch or load better-sqlite3 13 with Node.js ${node.version}`)
+  } else if (node.path === OWN_NODE.path && driverVersionIn(ROOT) === lockedDriver()) {
+    symlinkSync(join(ROOT, DRIVER), join(root, DRIVER))
+  } else installDriver(root, lockedDriver(), node, { isOptimized: true })
   return root
 }

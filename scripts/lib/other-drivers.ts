@@ -1,22 +1,23 @@
 /** Builds of the database driver for tests: another release of it, or one for another Node.js. */
 
-import { spawnSync } from 'node:child_process'
-import { cpSync, mkdirSync } from 'node:fs'
+import { execFileSync, spawnSync } from 'node:child_process'
+import { cpSync, mkdirSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { NODE_LTS } from '../packaging/node-binary.ts'
+import { ensureCondaPackages } from './conda.ts'
 import { ROOT } from './layout.ts'
 import { ROOTS } from './matrix.ts'
 
-const DRIVER = 'node_modules/better-sqlite3'
+export const DRIVER = 'node_modules/better-sqlite3'
 const INSTALL_MS_MAX = 10 * 60_000
 
 const INSTALL = `set -e
-folder=$1 version=$2 compile=$3
+folder=$1 version=$2 compile=$3 flags=$4
 [ ! -e "$folder/complete" ] || exit 0
 rm -rf "$folder"
 mkdir -p "$folder"
 npm install --silent --ignore-scripts --no-audit --no-fund --prefix "$folder" "better-sqlite3@$version"
-# Compiles faster without optimization.
-CFLAGS=-O0 CXXFLAGS=-O0 "$compile" "$folder/${DRIVER}"
+CFLAGS=$flags CXXFLAGS=$flags "$compile" "$folder/${DRIVER}"
 touch "$folder/complete"
 `
 
@@ -26,7 +27,18 @@ export interface NodeBinary {
   readonly version: string
 }
 
-const OWN_NODE: NodeBinary = { path: process.execPath, version: process.versions.node }
+export const OWN_NODE: NodeBinary = { path: process.execPath, version: process.versions.node }
+
+/** The newest LTS version of Node.js, from conda-forge, unless `TEST_NODE` names another. @returns it, or why it is missing */
+export function newestNode(): NodeBinary | string {
+  const { TEST_NODE } = process.env
+  const folder = join(ROOTS, `node-${NODE_LTS}`)
+  const whyMissing = TEST_NODE ? null : ensureCondaPackages(folder, `nodejs=${NODE_LTS}`)
+  if (whyMissing !== null) return whyMissing
+  const path = TEST_NODE || join(folder, 'bin/node')
+  const version = execFileSync(path, ['-p', 'process.versions.node'], { encoding: 'utf8' }).trim()
+  return { path, version }
+}
 
 /** The environment in which `node` and `npm` are those of this installation. */
 export function environmentOf(node: NodeBinary): NodeJS.ProcessEnv {
@@ -34,16 +46,33 @@ export function environmentOf(node: NodeBinary): NodeJS.ProcessEnv {
   return { ...process.env, PATH: `${dirname(node.path)}:${PATH}` }
 }
 
+/** The release of version 12 that the lock file has. */
+export function lockedDriver(): string {
+  return JSON.parse(readFileSync(join(ROOT, 'package-lock.json'), 'utf8')).packages[DRIVER].version
+}
+
+export function driverVersionIn(root: string): string {
+  return JSON.parse(readFileSync(join(root, DRIVER, 'package.json'), 'utf8')).version
+}
+
 /**
- * Puts a release of better-sqlite3 into the node_modules of `root`. The first call compiles it: about half a minute.
+ * Puts a release of better-sqlite3 12 into the node_modules of `root`. The first call compiles it: about half a minute, and
+ * three times as long with optimization.
  * @throws Error if the driver cannot be installed
  */
-export function installDriver(root: string, version: string, node: NodeBinary = OWN_NODE): void {
-  const folder = join(ROOTS, `better-sqlite3-${version}-node-${node.version}`)
+export function installDriver(
+  root: string,
+  version: string,
+  node: NodeBinary = OWN_NODE,
+  { isOptimized = false } = {},
+): void {
+  const name = `better-sqlite3-${version}-node-${node.version}${isOptimized ? '-optimized' : ''}`
+  const folder = join(ROOTS, name)
   mkdirSync(ROOTS, { recursive: true })
   const compile = join(ROOT, 'scripts/packaging/compile-driver')
+  const args = [folder, version, compile, isOptimized ? '' : '-O0']
   // Another test run may be installing it at the moment.
-  const command = [`${folder}.lock`, 'sh', '-c', INSTALL, 'sh', folder, version, compile]
+  const command = [`${folder}.lock`, 'sh', '-c', INSTALL, 'sh', ...args]
   const env = environmentOf(node)
   const made = spawnSync('flock', command, { env, encoding: 'utf8', timeout: INSTALL_MS_MAX })
   if (made.status !== 0) {
@@ -53,4 +82,11 @@ export function installDriver(root: string, version: string, node: NodeBinary = 
   for (const part of ['package.json', 'lib', 'build/Release/better_sqlite3.node']) {
     cpSync(join(folder, DRIVER, part), join(root, DRIVER, part), { recursive: true })
   }
+}
+
+/** Puts version 13 into the node_modules of `root`, as scripts/setup.sh does. @returns whether it loads in this Node.js */
+export function fetchDriver(root: string, node: NodeBinary): boolean {
+  const fetch = join(ROOT, 'scripts/packaging/fetch-driver')
+  const options = { env: environmentOf(node), timeout: INSTALL_MS_MAX }
+  return spawnSync(fetch, [join(root, DRIVER)], options).status === 0
 }

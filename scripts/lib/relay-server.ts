@@ -3,7 +3,7 @@
 import { existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { relaySocketPath } from '../../agent/src/shared/os/sockets.ts'
-import { buildOf } from './builds.ts'
+import { buildOf, programOf } from './builds.ts'
 import type { NodePlace, Place } from './layout.ts'
 import { tailOf } from './log-tail.ts'
 import { runningPid, type Server, type Started, startServer } from './processes.ts'
@@ -39,7 +39,7 @@ export async function startRelay(place: Place, node: NodePlace): Promise<void> {
 /** Starts the process without waiting until it listens. */
 export function launchRelay(node: NodePlace): Promise<Started> {
   return startServer(relayServer(node), {
-    program: process.execPath,
+    program: programOf(node, 'node'),
     args: [join(buildOf(node), RELAY_PROGRAM), '--config', node.configFile],
     logFile: logOf(node),
     namespace: node.namespace,

@@ -1,7 +1,8 @@
-/** The Node.js that runs this script. The database driver was compiled for its major version. */
+/** The Node.js that runs this script. The database driver was chosen or compiled for its version. */
 
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { NODE_RUNS_DRIVER_13 } from '../../agent/src/shared/os/sqlite-driver.ts'
 
 /** Major version → last day of security fixes, from schedule.json of github.com/nodejs/Release. */
 const END_OF_LIFE: Readonly<Record<number, string>> = {
@@ -47,7 +48,8 @@ export function includeNode(target: string): void {
 /** Debian's notation for the versions of Node.js that can run the program and load its driver. */
 export function nodeDependency(): string {
   const major = Number.parseInt(process.versions.node, 10)
-  const oldest = { 20: '20.19', 22: '22.12' }[major] ?? major
+  // Since Node.js 22.14, the package has version 13 of the driver, which needs that.
+  const oldest = { 20: '20.19', 22: NODE_RUNS_DRIVER_13 ? '22.14' : '22.12' }[major] ?? major
   return `nodejs (>= ${oldest}), nodejs (<< ${major + 1})`
 }
 

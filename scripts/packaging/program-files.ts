@@ -5,7 +5,8 @@ import { createRequire } from 'node:module'
 import { dirname, join, relative } from 'node:path'
 import { buildSync } from 'esbuild'
 import { PACKAGE_ROOT } from '../../agent/src/shared/os/package-files.ts'
-import { sqliteDriverProblem } from '../../agent/src/shared/os/sqlite-driver.ts'
+import { sqliteDriverProblem } from '../../agent/src/shared/os/sqlite-cleanup-hooks.ts'
+import { loadDriver } from '../../agent/src/shared/os/sqlite-driver.ts'
 import { DRIVERS, licencesOf, packagesOfFiles } from './libraries.ts'
 
 /** Compiled into the driver of LevelDB. SQLite is in the public domain. */
@@ -101,14 +102,14 @@ function driverModules(): string[] {
   return Object.keys(metafile.inputs)
 }
 
-/** Loads the drivers, to see which of their binaries fit this host. */
+/** Loads the drivers, to see which of their binaries fit this host. Version 13 of better-sqlite3 has a script for each binary. */
 function compiledModules(): string[] {
   const problem = sqliteDriverProblem()
   if (problem !== null) throw new Error(problem)
   const require = createRequire(import.meta.url)
   require('classic-level')
-  require('better-sqlite3')(':memory:').close()
+  loadDriver()
   return Object.keys(require.cache)
-    .filter(file => file.endsWith('.node'))
+    .filter(file => /\.node$|\/node_modules\/better-sqlite3\/lib\//.test(file))
     .map(file => file.slice(file.lastIndexOf('node_modules/')))
 }

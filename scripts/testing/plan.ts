@@ -11,6 +11,7 @@ import { changedFiles, isProcessTest, testFiles, testsOfChange, testsOfPart } fr
 import { runOptionsOf, tierOf } from './tiers.ts'
 
 export interface Wishes {
+  readonly quick?: boolean
   readonly rest: boolean
   readonly long: boolean
   readonly changed: boolean
@@ -60,7 +61,11 @@ function limitsOf(minutes: number): Limits {
 
 /** Whether the long tier is left out. Tests that were asked for by name run completely. */
 export function isShort(wishes: Wishes): boolean {
-  return isQuickTier(wishes) || (!wishes.long && (wishes.rest || wishes.changed))
+  return (
+    wishes.quick === true ||
+    isQuickTier(wishes) ||
+    (!wishes.long && (wishes.rest || wishes.changed))
+  )
 }
 
 /** A run that asks for nothing else is the quick tier. */
@@ -77,7 +82,8 @@ export async function planOf(wishes: Wishes): Promise<Stage[]> {
   if (isQuickTier(wishes)) return inOrder([SOURCE_CHECK, ...all.filter(isQuick).map(fileStage)])
   const graph = parts.length === 0 ? new Map() : await importGraph(all)
   const isNamed = (name: string) => only === null || name.includes(only)
-  const isWanted = (file: string) => !isShort(wishes) || tierOf(file) !== 'long'
+  const isWanted = (file: string) =>
+    wishes.quick ? isQuick(file) : !isShort(wishes) || tierOf(file) !== 'long'
   const chosen = parts.length === 0 ? all : parts.flatMap(name => testsOfPart(name, all, graph))
   const files = [...new Set(chosen)].filter(isWanted).filter(isNamed)
   const longFiles = isShort(wishes) ? [] : files
@@ -87,7 +93,8 @@ export async function planOf(wishes: Wishes): Promise<Stage[]> {
   ]
   const forNewest = longFiles.filter(file => runOptionsOf(file).includes('newest-nginx-in-long'))
   const checks = rest ? [STRUCTURE_CHECK] : CHECKS
-  const programs = parts.length === 0 ? [...checks, ...releasedStages(!isShort(wishes))] : []
+  const programs =
+    parts.length === 0 && !wishes.quick ? [...checks, ...releasedStages(!isShort(wishes))] : []
   const stages = matrix
     ? matrixStages(files.filter(file => file.startsWith('njs/') && isProcessTest(file)))
     : [

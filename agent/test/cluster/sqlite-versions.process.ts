@@ -2,19 +2,18 @@
 // runs: network
 
 /**
- * Nodes with an older SQLite are upgraded one after the other, while clients write SQL. Run it directly
+ * Nodes get another SQLite or another driver one after the other, while clients write SQL. Run it directly
  * with `npx tsx agent/test/cluster/sqlite-versions.process.ts`.
  */
 
-import { rmSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import t from 'tap'
+import t, { type Test } from 'tap'
 import { useBuild } from '../../../scripts/lib/builds.ts'
 import { DEFAULT_SHAPE, nodePlace, ROOT } from '../../../scripts/lib/layout.ts'
 import { start, stop } from '../../../scripts/lib/operations.ts'
-import { buildWithOlderSqlite } from '../../../scripts/lib/other-builds.ts'
+import { buildWithDriver, buildWithOlderSqlite } from '../../../scripts/lib/other-builds.ts'
+import { type NodeBinary, newestNode, OWN_NODE } from '../../../scripts/lib/other-drivers.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import { messageOf } from '../../src/shared/lib/error-message.ts'
 import type { Answer, Client } from './client.ts'
 import { startCluster, temporaryDirectory } from './harness.ts'
 
@@ -33,18 +32,21 @@ const SCHEMA = [
   'CREATE TABLE copies(id INTEGER PRIMARY KEY, source INTEGER, word TEXT)',
 ]
 
-let older = ''
-let skip: string | false = false
-try {
-  older = buildWithOlderSqlite()
-} catch (error) {
-  skip = `not run: ${messageOf(error)}`
+const newest = newestNode()
+const skip = typeof newest === 'string' && newest
+const builds = {
+  older: buildWithOlderSqlite,
+  own: () => ROOT,
+  12: (root: string) => buildWithDriver(root, 12, OWN_NODE),
+  13: (root: string) => buildWithDriver(root, 13, newest as NodeBinary),
 }
-t.teardown(() => {
-  if (older !== '') rmSync(older, { recursive: true, force: true })
-})
 
-t.test('two versions of SQLite compute the same under SQL writes', { skip }, async t => {
+t.test('two versions of SQLite compute the same under SQL writes', t => replace(t, 'older', 'own'))
+t.test('so do the drivers 12 and 13', { skip }, t => replace(t, 12, 13))
+t.test('also on the way back', { skip }, t => replace(t, 13, 12))
+
+async function replace(t: Test, ...names: (keyof typeof builds)[]): Promise<void> {
+  const [older = '', newer = ''] = names.map(name => builds[name](temporaryDirectory(t)))
   const directory = temporaryDirectory(t)
   for (let at = 0; at < SHAPE.nodes; at++) useBuild(nodePlace(directory, SHAPE, at), older)
   const cluster = await startCluster(t, SHAPE, { check_interval_sec: 1 }, directory)
@@ -64,7 +66,7 @@ t.test('two versions of SQLite compute the same under SQL writes', { skip }, asy
   await more()
   for (const node of cluster.nodes) {
     await stop(node)
-    useBuild(node, ROOT)
+    useBuild(node, newer)
     await start(cluster.place, node)
     await more()
   }
@@ -90,7 +92,7 @@ t.test('two versions of SQLite compute the same under SQL writes', { skip }, asy
   })
   const slowest = Math.round(Math.max(...writers.map(writer => writer.slowestMs)))
   t.ok(slowest < WRITE_MS_MAX, `the slowest write took ${slowest} ms`)
-})
+}
 
 /** Writes through all gateways, and repeats what was not acknowledged under the same key. */
 class Writer {
@@ -125,7 +127,8 @@ class Writer {
 
   /** The order of the copied rows is left to SQLite. */
   async #write(number: number): Promise<void> {
-    const word = `${(number * 7919) % 13}`
+    // Drivers differ in how they store half of a surrogate pair.
+    const word = `${(number * 7919) % 13}\ud83c`
     const statements = [
       {
         sql: 'INSERT INTO sources(client, number, word) VALUES(?, ?, ?)',

@@ -23,11 +23,13 @@ export interface Terminal {
 /** Copies the files of the npm package, as if it was built without a C compiler. @returns the command `raft-nginx` */
 export function copyOfPackage(t: Test): string {
   const root = temporaryDirectory(t)
-  const { bin, files, dependencies } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'))
+  const { bin, files, dependencies, optionalDependencies } = JSON.parse(
+    readFileSync(join(ROOT, 'package.json'), 'utf8'),
+  )
   const filter = (path: string) => !path.endsWith('.so')
   for (const name of ['package.json', ...files])
     cpSync(join(ROOT, name), join(root, name), { recursive: true, filter })
-  for (const name of Object.keys(dependencies)) {
+  for (const name of Object.keys({ ...dependencies, ...optionalDependencies })) {
     const link = join(root, 'node_modules', name)
     mkdirSync(dirname(link), { recursive: true })
     symlinkSync(join(ROOT, 'node_modules', name), link)
@@ -41,9 +43,9 @@ export class Project {
   readonly command: readonly string[]
 
   /** @param wrapper a command that executes its further arguments */
-  constructor(t: Test, program: string, wrapper: readonly string[] = []) {
+  constructor(t: Test, program: string, wrapper: readonly string[] = [], node = process.execPath) {
     this.folder = temporaryDirectory(t)
-    this.command = [...wrapper, process.execPath, program]
+    this.command = [...wrapper, node, program]
   }
 
   /** By a rename, as vim and JetBrains do. */

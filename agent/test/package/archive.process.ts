@@ -87,7 +87,7 @@ async function install(t: Test, hosts: Three): Promise<void> {
   for (const part of ['Node.js', 'better-sqlite3', 'zod']) t.match(licences, `==== ${part} `)
   await t.rejects(host.run(`${SHARE}/agent/dist/dns-hook.js`), /usage: dns-hook/, 'the hook starts')
   await t.rejects(
-    host.run(`cp -r raft-nginx-${NEWER} foreign; : >$(find foreign -name better_sqlite3.node)
+    host.run(`cp -r raft-nginx-${NEWER} foreign; : >$(find foreign -path '*/better-sqlite3/*.node')
       foreign/install`),
     /does not run here, and nothing was changed. It needs Linux on \w+, glibc 2\.\d+ or later/,
   )

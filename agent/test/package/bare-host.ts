@@ -1,14 +1,16 @@
-/** This host as it would be without a C compiler and bubblewrap. */
+/** This host as it would be without a C compiler, make, Python and bubblewrap. */
 
 import { spawnSync } from 'node:child_process'
+import { dirname } from 'node:path'
 import { type Owner, temporaryDirectory } from '../cluster/harness.ts'
 
-const PROGRAMS = 'bwrap cc c++ gcc g++ clang'
+const PROGRAMS = 'bwrap cc c++ gcc g++ clang make python python3'
 
 /** In an overlay, the device 0/0 hides the file of its name in the layers below. */
 const HIDE = `mount -t tmpfs tmpfs "$0"
 for name in ${PROGRAMS}; do mknod "$0/$name" c 0 0; done
 for folder in /usr/bin /usr/local/bin; do mount -t overlay overlay -o "lowerdir=$0:$folder" "$folder"; done
+export PATH='${dirname(process.execPath)}':/usr/local/bin:/usr/bin:/usr/sbin
 exec "$@"`
 
 /**

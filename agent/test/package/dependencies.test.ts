@@ -4,11 +4,13 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
+import { lockedDriver } from '../../../scripts/lib/other-drivers.ts'
 import { DRIVERS } from '../../../scripts/packaging/libraries.ts'
 import { filesIn } from '../../../scripts/packaging/program-files.ts'
 
 const read = (file: string): string => readFileSync(join(ROOT, file), 'utf8')
-const { dependencies } = JSON.parse(read('package.json'))
+const manifest = JSON.parse(read('package.json'))
+const dependencies = { ...manifest.dependencies, ...manifest.optionalDependencies }
 
 /** The packages that these files import, and that an installation lacks. */
 function missingIn(files: readonly string[]): string[] {
@@ -28,3 +30,21 @@ t.test('and what the manual and the examples import', async t => {
   const files = folders.flatMap(folder => filesIn(ROOT, folder))
   t.strictSame(missingIn(files), ['drizzle-orm'], 'readers install Drizzle themselves')
 })
+
+t.test('one file loads the SQLite driver', async t => {
+  const loads =
+    /^import (?!type ).*'better-sqlite3'|(?:\)|require|import)\('better-sqlite3|= 'better-sqlite3'/m
+  const files = filesIn(ROOT, 'agent/src').filter(file => loads.test(read(file)))
+  t.strictSame(files, ['agent/src/shared/os/sqlite-driver.ts'])
+})
+
+t.test(
+  'the lock file, the scripts and the messages name the versions that npm may choose',
+  async t => {
+    const [, fetched = ''] = /^version=(.*)/m.exec(read('scripts/packaging/fetch-driver')) ?? []
+    const minorOf = (version: string): string => version.replace(/\.\d+$/, '')
+    t.equal(dependencies['better-sqlite3'], `~${minorOf(lockedDriver())} || ~${fetched}`)
+    const advised = read('agent/src/shared/os/sqlite-driver.ts').match(/(?<=\}@)[\d.]+/g)
+    t.strictSame(advised, [fetched, lockedDriver()].map(minorOf))
+  },
+)

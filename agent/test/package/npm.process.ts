@@ -6,19 +6,19 @@
  * git URL. `dev` runs from both, on a host without a C compiler and bubblewrap.
  */
 
-import { execFileSync } from 'node:child_process'
+import { execFileSync, spawnSync } from 'node:child_process'
 import { cpSync, existsSync, readFileSync, symlinkSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import t from 'tap'
-import { ROOT } from '../../../scripts/lib/layout.ts'
+import t, { type Test } from 'tap'
+import { DEFAULT_SHAPE, ROOT } from '../../../scripts/lib/layout.ts'
 import { INTERRUPT_EXTENSION, VERSION } from '../../src/shared/os/package-files.ts'
-import { temporaryDirectory } from '../cluster/harness.ts'
+import { NODE_RUNS_DRIVER_13 } from '../../src/shared/os/sqlite-driver.ts'
+import { freeBasePort, temporaryDirectory } from '../cluster/harness.ts'
 import { tryDev } from '../modules/dev-journey.ts'
 import { Project } from '../modules/project.ts'
 import { bareHost } from './bare-host.ts'
 import { tryInstalledProgram } from './installed-program.ts'
 
-const DRIVER = 'node_modules/better-sqlite3/build/Release/better_sqlite3.node'
 const SOURCES = [
   'package.json',
   'package-lock.json',
@@ -28,6 +28,14 @@ const SOURCES = [
   'njs',
   'scripts',
 ]
+const APP = `import { defineMachine } from 'raft-nginx/machine'
+export default defineMachine({
+  name: 'app',
+  migrations: ['CREATE TABLE a (n); INSERT INTO a VALUES (42)'],
+  public: ['n'],
+  commands: {},
+  queries: { n: db => db.prepare('SELECT n FROM a').pluck().get() },
+})`
 const TIMEOUT_MS = 600_000
 
 t.setTimeout(2 * TIMEOUT_MS)
@@ -52,11 +60,15 @@ t.test('the npm package runs outside of the checkout', { timeout: TIMEOUT_MS }, 
       filter,
     })
   output(clone, 'npm', 'pack')
-  // Without scripts, which could compile SQLite for minutes. The binary of this checkout stands in.
+  // Without scripts, which could compile SQLite for minutes. The message about that has the command that mends it.
   const file = join(clone, `raft-nginx-${VERSION}.tgz`)
   output(prefix, 'npm', 'install', '-g', '--ignore-scripts', '--prefix', prefix, file)
   const root = join(prefix, 'lib/node_modules/raft-nginx')
-  cpSync(join(ROOT, DRIVER), join(root, DRIVER))
+  if (!NODE_RUNS_DRIVER_13) {
+    const project = new Project(t, join(prefix, 'bin/raft-nginx'))
+    const remedy = await remedyFor(t, project, /install script has not run/)
+    output(prefix, 'env', ...prebuiltDriver(t), 'sh', '-c', remedy)
+  }
 
   t.equal(output(prefix, join(prefix, 'bin/raft-nginx'), '--version'), VERSION)
   const script =
@@ -79,13 +91,15 @@ t.test('the npm package runs outside of the checkout', { timeout: TIMEOUT_MS }, 
   await tryDev(t, new Project(t, join(prefix, 'bin/raft-nginx'), bare ?? []))
 })
 
-/** A folder with this checkout's driver, packed like the build that the driver's installer would download. */
-function prebuiltDriver(folder: string): string {
+/** The variable that gives the install script of version 12 this checkout's binary, in place of a download. */
+function prebuiltDriver(t: Test): string[] {
+  if (NODE_RUNS_DRIVER_13) return []
+  const folder = temporaryDirectory(t)
   const driver = join(ROOT, 'node_modules/better-sqlite3')
   const { version } = JSON.parse(readFileSync(join(driver, 'package.json'), 'utf8'))
   const name = `better-sqlite3-v${version}-node-v${process.versions.modules}-linux-${process.arch}`
   output(driver, 'tar', 'czf', join(folder, `${name}.tar.gz`), 'build/Release/better_sqlite3.node')
-  return folder
+  return [`npm_config_better_sqlite3_local_prebuilds=${folder}`]
 }
 
 /** A repository with one commit, which has the files of this checkout as they are now. */
@@ -104,12 +118,32 @@ const skip = bare === null && 'hiding the C compiler and bubblewrap needs root a
 t.test('a project installs it from a git URL', { skip, timeout: TIMEOUT_MS }, async t => {
   const project = new Project(t, 'node_modules/.bin/raft-nginx', bare)
   project.save('package.json', '{}')
-  const prebuilt = `npm_config_better_sqlite3_local_prebuilds=${prebuiltDriver(temporaryDirectory(t))}`
   const url = repositoryUrl(temporaryDirectory(t))
-  output(project.folder, 'env', prebuilt, ...bare, 'npm', 'install', url)
+  output(
+    project.folder,
+    'env',
+    ...prebuiltDriver(t),
+    ...bare,
+    'npm',
+    'install',
+    '--allow-git=root',
+    url,
+  )
 
   const dist = join(project.folder, 'node_modules/raft-nginx/agent/dist')
   t.ok(existsSync(join(dist, 'machine/author.d.ts')), 'it is built, with its types')
   t.notOk(existsSync(join(dist, basename(INTERRUPT_EXTENSION))), 'but without the extension')
   await tryDev(t, project)
 })
+
+/** The command that `dev` advises when it fails for its driver. */
+async function remedyFor(t: Test, project: Project, cause: RegExp): Promise<string> {
+  project.save('app.ts', APP)
+  const [program, ...args] = project.command
+  const dev = ['dev', 'app.ts', '--base-port', `${await freeBasePort(DEFAULT_SHAPE)}`]
+  const options = { cwd: project.folder, encoding: 'utf8', timeout: 60_000 } as const
+  const { status, stderr } = spawnSync(program, [...args, ...dev], options)
+  t.equal(status, 1)
+  t.match(stderr, cause)
+  return /[Rr]un: (cd .*)/.exec(stderr)?.[1] ?? 'false'
+}

@@ -15,7 +15,7 @@ import { keyText, publicKeyText } from '../../../agent/src/shared/os/key-pairs.t
 import type { TreeHost } from '../../../agent/src/store/edges/links/link-api.ts'
 import { createTreeKey } from '../../../agent/src/store/edges/roster/keys.ts'
 import { newestLeader } from '../../lib/agent-server.ts'
-import { buildOf } from '../../lib/builds.ts'
+import { buildOf, programOf } from '../../lib/builds.ts'
 import { CLI_PROGRAM } from '../../lib/compiler-server.ts'
 import { addEdge } from '../../lib/edges.ts'
 import { agentUrl, type NodePlace, type Place } from '../../lib/layout.ts'
@@ -53,7 +53,8 @@ export function siteName(number: number): string {
 /** @returns what the command has printed */
 export async function command(node: NodePlace, words: readonly string[]): Promise<string> {
   const args = [join(buildOf(node), CLI_PROGRAM), ...words, '--endpoint', agentUrl(node)]
-  return (await promisify(execFile)(process.execPath, args, { env: serverEnvironment() })).stdout
+  const options = { env: serverEnvironment() }
+  return (await promisify(execFile)(programOf(node, 'node'), args, options)).stdout
 }
 
 export function leaderOf({ nodes }: Place): Promise<NodePlace> {

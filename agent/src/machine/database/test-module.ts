@@ -2,9 +2,10 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { inspect } from 'node:util'
-import Driver from 'better-sqlite3'
+import type Driver from 'better-sqlite3'
 import { type Query, withQuery } from '../../client/encoding.ts'
 import type { StreamOptions } from '../../client/events.ts'
+import { openSqlite } from '../../shared/os/sqlite-driver.ts'
 import type { Result } from '../../store/engines/state-machine.ts'
 import { type Caller, type Env, NO_CALLER } from '../contract/caller.ts'
 import { CommandKeys, KEY_REUSED_DETAIL } from '../contract/command-keys.ts'
@@ -48,7 +49,7 @@ export class TestModule {
     const migrations = folder?.texts ?? given
     const assets = definition.assets instanceof URL ? readAssets(definition.assets) : undefined
     this.#machine = new DatabaseMachine({ ...definition, migrations }, env, folder?.files, assets)
-    this.#connection = openInMemory()
+    this.#connection = openSqlite(':memory:')
     this.#machine.attach(this.#connection)
     this.#machine.migrate()
     this.#machine.trySamples({ index: 1, timeMs: this.#timeMs })
@@ -146,7 +147,7 @@ export class TestModule {
   #reconnect(): void {
     const content = this.#connection.serialize()
     this.#connection.close()
-    this.#connection = new Driver(content)
+    this.#connection = openSqlite(content)
     this.#machine.attach(this.#connection)
   }
 
@@ -205,15 +206,4 @@ export class TestModule {
 function readAssets(folder: URL): AssetContents {
   const files = existsSync(folder) ? listAssets(fileURLToPath(folder)).files : []
   return new Map(files.map(({ name, path }) => [name, readFileSync(path)]))
-}
-
-function openInMemory(): Driver.Database {
-  try {
-    return new Driver(':memory:')
-  } catch (cause) {
-    throw new Error(
-      'test() needs the SQLite driver for this Node.js: run "npm rebuild better-sqlite3"',
-      { cause },
-    )
-  }
 }

@@ -19,6 +19,9 @@ export function toSql(value: unknown): unknown {
     throw new TypeError(
       'a parameter has half of a surrogate pair, which UTF-8 cannot store; call toWellFormed() on it',
     )
+  // Version 13 of the driver aborts the process for a DataView.
+  if (value instanceof DataView)
+    return new Uint8Array(value.buffer, value.byteOffset, value.byteLength)
   return value
 }
 

@@ -1,6 +1,5 @@
 /** Copies the file of `machine deploy --from`, and refuses one that is incomplete or damaged. */
 import { readFileSync, statSync } from 'node:fs'
-import { createRequire } from 'node:module'
 import type Driver from 'better-sqlite3'
 import {
   doubleQuotedStrings,
@@ -10,6 +9,7 @@ import {
 import { JSON_SCHEMA, JSON_TABLE } from '../../machine/database/json-import.ts'
 import { parsedOrNull } from '../../shared/lib/parsed-or-null.ts'
 import { codeOf, decodeText } from '../../shared/os/files.ts'
+import { openSqlite } from '../../shared/os/sqlite-driver.ts'
 import { PAGE_BYTES } from '../shared/database-formats.ts'
 
 const LOAD_DUMP = 'make a database of it with "sqlite3 new.db < dump.sql"'
@@ -44,7 +44,7 @@ export function copySource(path: string, copy: string): { readonly isJson: boole
 
 /** The content of a file without tables, in the same format. */
 export function emptyDatabase(): Buffer {
-  const db = new (loadDriver())(':memory:')
+  const db = openSqlite(':memory:')
   try {
     return db.exec(`PRAGMA page_size = ${PAGE_BYTES}; VACUUM`).serialize()
   } finally {
@@ -57,19 +57,18 @@ function openSource(path: string): Driver.Database {
   if (found === undefined) throw new Error('there is no such file')
   if (!found.isFile()) throw new Error('it is not a regular file')
   if (found.size === 0) throw new Error('the file is empty')
-  const Database = loadDriver()
   // SQLite takes any file of one byte for an empty database.
-  const db = found.size > 1 ? openDatabase(Database, path) : null
+  const db = found.size > 1 ? openDatabase(path) : null
   if (db !== null) return db
   const json = readJson(path)
-  const made = new Database(':memory:').exec(JSON_SCHEMA)
+  const made = openSqlite(':memory:').exec(JSON_SCHEMA)
   made.prepare(`INSERT INTO ${JSON_TABLE} VALUES (?)`).run(json)
   return made
 }
 
 /** Returns null if the file is no SQLite database. */
-function openDatabase(Database: typeof Driver, path: string): Driver.Database | null {
-  const db = new Database(path, { readonly: true })
+function openDatabase(path: string): Driver.Database | null {
+  const db = openSqlite(path, { readonly: true })
   try {
     requireWhole(db)
     return db
@@ -101,17 +100,4 @@ function requireWhole(db: Driver.Database): void {
   if (verdict !== 'ok') throw new Error(`the database is damaged: ${verdict}`)
   if (db.prepare('SELECT 1 FROM sqlite_schema').get() === undefined)
     throw new Error('the database has no tables; if it is a copy, it may lack its -wal file')
-}
-
-/** The driver is loaded on demand, so that the other commands run without it. */
-function loadDriver(): typeof Driver {
-  try {
-    const Database: typeof Driver = createRequire(import.meta.url)('better-sqlite3')
-    new Database(':memory:').close()
-    return Database
-  } catch {
-    throw new Error(
-      'this installation lacks the SQLite driver; run "npm rebuild better-sqlite3", or use the command on a node',
-    )
-  }
 }

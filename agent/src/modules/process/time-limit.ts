@@ -13,8 +13,8 @@ const TIME_LIMIT_MS = 1_000
  */
 const SLICE_MS = 50
 /**
- * An interrupted SQL statement throws. If the SQLite driver throws after the timeout of `vm`, it aborts the process. So that
- * timeout comes this long after the interrupt.
+ * An interrupted SQL statement throws. If the SQLite driver throws after the timeout of `vm`, it aborts the process. Version 13
+ * also does so if it builds a statement's first row then. So that timeout comes this long after the interrupt.
  */
 const UNWIND_MS = 300
 

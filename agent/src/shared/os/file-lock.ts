@@ -1,5 +1,4 @@
-import { createRequire } from 'node:module'
-import type Driver from 'better-sqlite3'
+import { isSqliteError, loadDriver, openSqlite } from './sqlite-driver.ts'
 
 export interface FileLock {
   release(): void
@@ -17,16 +16,14 @@ export interface FileLock {
  * @returns null if another owner holds the lock
  */
 export function lockFile(path: string): FileLock | null {
-  // Not imported: the command line runs without the driver, as long as it locks nothing.
-  const Database: typeof Driver = createRequire(import.meta.url)('better-sqlite3')
-  const database = new Database(path, { timeout: 0 })
+  const database = openSqlite(path, { timeout: 0 })
   try {
     // In memory: a journal file could not be written on a full disk.
     database.pragma('journal_mode = MEMORY')
     database.exec('BEGIN EXCLUSIVE')
   } catch (cause) {
     database.close()
-    if (cause instanceof Database.SqliteError && cause.code.startsWith('SQLITE_BUSY')) return null
+    if (isSqliteError(cause) && cause.code.startsWith('SQLITE_BUSY')) return null
     throw cause
   }
   return { release: () => void database.close() }
@@ -38,6 +35,8 @@ export function lockFile(path: string): FileLock | null {
  * @throws if `file` has an owner, or if the lock file cannot be used
  */
 export function lockExclusively(file: string): FileLock {
+  // A driver that does not load is no fault of the lock file.
+  loadDriver()
   let lock: FileLock | null
   try {
     lock = lockFile(`${file}.lock`)

@@ -1,42 +1,93 @@
 /**
- * Detects a build of better-sqlite3 that makes this Node.js abort (nodejs/node issues 65446 and 65262).
+ * The only file that loads better-sqlite3, at its first use. So whatever opens no database also runs without the driver.
  *
- * With the headers of Node.js 24.19 or 26.4 and later, each statement removes a cleanup hook when it is garbage-collected.
- * Node.js 24 before 24.22 and 26 before 26.4 then fail an assertion. scripts/packaging/compile-driver leaves these hooks out.
+ * An installation has one of two versions. 13 brings its binaries, and 12 is compiled for one major version of Node.js.
  */
 
-import { readFileSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { createRequire } from 'node:module'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import type Driver from 'better-sqlite3'
+import { messageOf } from '../lib/error-message.ts'
+import { parsedOrNull } from '../lib/parsed-or-null.ts'
+import { shellWord } from '../lib/shell-word.ts'
 
-/** Major version → the first minor version that can remove the hook. */
-const FIXED_IN: Readonly<Record<number, number>> = { 24: 22, 26: 4 }
-/** Only a driver with the hooks imports this function. */
-const SYMBOL = 'RemoveEnvironmentCleanupHook'
+const NAME = 'better-sqlite3'
+const { napi } = process.versions
+/** Version 13 crashes a Node.js without Node-API 10, which came with 22.14. */
+export const NODE_RUNS_DRIVER_13: boolean = Number(napi) >= 10
 
-/**
- * @param nodeVersion such as "24.19.0"
- * @param readDriver returns the driver's binary; only called for an affected version
- * @returns the problem and its remedy, or null
- */
-export function sqliteDriverProblem(
-  nodeVersion: string = process.versions.node,
-  readDriver: () => Buffer = readInstalledDriver,
-): string | null {
-  const [major = 0, minor = 0] = nodeVersion.split('.').map(Number)
-  const fixedIn = FIXED_IN[major]
-  if (fixedIn === undefined || minor >= fixedIn || !readDriver().includes(SYMBOL)) return null
-  return (
-    `Node.js ${nodeVersion} aborts at random with this build of better-sqlite3 ("Assertion failed: (env) != nullptr"). ` +
-    `Update Node.js to ${major}.${fixedIn} or later. In a clone of raft-nginx, scripts/setup.sh compiles a driver that works`
-  )
+const require = createRequire(import.meta.url)
+let loaded: typeof Driver | undefined
+
+/** @throws Error as `loadDriver` does, or SQLite's own */
+export function openSqlite(source: string | Buffer, options?: Driver.Options): Driver.Database {
+  return new (loadDriver())(source, options)
 }
 
-/** Empty if the binary is missing. Loading the driver reports that. */
-function readInstalledDriver(): Buffer {
-  try {
-    const require = createRequire(import.meta.url)
-    return readFileSync(require.resolve('better-sqlite3/build/Release/better_sqlite3.node'))
-  } catch {
-    return Buffer.alloc(0)
+export function isSqliteError(error: unknown): error is InstanceType<Driver.SqliteError> {
+  return error instanceof loadDriver().SqliteError
+}
+
+/** @throws Error with the cause and the remedy, if the driver is missing or does not fit this host */
+export function loadDriver(): typeof Driver {
+  loaded ??= workingDriver()
+  return loaded
+}
+
+function workingDriver(): typeof Driver {
+  const version = parsedOrNull<string>(() => require(`${NAME}/package.json`).version)
+  const is13 = version !== null && Number.parseInt(version, 10) >= 13
+  const unfit = (problem: string): Error =>
+    new Error(
+      `the SQLite driver ${NAME} ${problem}. ${remedy(NODE_RUNS_DRIVER_13 && !is13 ? 13 : 12)}`,
+    )
+
+  if (version === null) throw unfit('is not installed')
+  if (is13 && !NODE_RUNS_DRIVER_13)
+    throw unfit(`${version} needs Node.js 22.14 or later, but this is ${process.version}`)
+  const failures: string[] = []
+  for (const entry of is13 ? prebuiltEntries() : [NAME]) {
+    try {
+      const driver: typeof Driver = require(entry)
+      // The binary is loaded only now.
+      new driver(':memory:').close()
+      return driver
+    } catch (error) {
+      failures.push(messageOf(error))
+    }
   }
+  const [failure = ''] = failures
+  const cause = failure.startsWith('Could not locate the bindings')
+    ? 'its install script has not run'
+    : failure.replace(/\s+/g, ' ').replace(/\.? Please try re-compiling.*/, '')
+  throw unfit(`${version} does not load in Node.js ${process.version}: ${cause}`)
+}
+
+/** The main entry of version 13 finds the C library with `process.report`, which waits for all threads and looks up host names. */
+function prebuiltEntries(): string[] {
+  const systems = process.platform === 'linux' ? ['linux', 'linuxmusl'] : [process.platform]
+  return systems.map(system => `${NAME}/${system}-${process.arch}`)
+}
+
+/** The commands work with npm 10 to 12, whichever install scripts it blocks. */
+function remedy(wanted: 12 | 13): string {
+  // This file may be in a user's bundle, where package-files.ts cannot be loaded.
+  const root = fileURLToPath(import.meta.url).replace(
+    /\/agent\/(?:src|dist)\/(?!.*\/agent\/).*/,
+    '',
+  )
+  const setup = join(root, 'scripts/setup.sh')
+  if (existsSync(setup)) return `Run: ${shellWord(setup)}`
+  const [, project] = /^(.*)\/node_modules\/[^/]+$/.exec(root) ?? []
+  if (project === undefined)
+    return 'Install a package of raft-nginx that was built for this system and this Node.js'
+
+  const isGlobal = !existsSync(join(project, 'package.json'))
+  const folder = `cd ${shellWord(isGlobal ? root : project)}`
+  const install = `${folder} && npm install --ignore-scripts${isGlobal ? ' --no-save --omit=dev' : ''}`
+  return wanted === 13
+    ? `Run: ${install} ${NAME}@13.0`
+    : `With Python, make and g++ installed, run: ${install} ${NAME}@12.11 && npm --prefix node_modules/${NAME} run install`
 }

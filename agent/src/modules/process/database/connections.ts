@@ -1,7 +1,8 @@
 /** SQLite's connections to a module's file. A process has at most one of them. */
 import fs from 'node:fs'
-import Database from 'better-sqlite3'
+import type Database from 'better-sqlite3'
 import { assert } from '../../../shared/lib/assert.ts'
+import { openSqlite } from '../../../shared/os/sqlite-driver.ts'
 import { walOf } from '../../../store/engines/sqlite/checksums/wal-reader.ts'
 import { PAGE_BYTES } from '../../shared/database-formats.ts'
 import type { PageFile } from './page-file.ts'
@@ -18,7 +19,7 @@ function deleteWal({ path }: PageFile): void {
 }
 
 function connect({ path }: PageFile, readonly: boolean): Database.Database {
-  const db = new Database(path, { readonly, timeout: 0 })
+  const db = openSqlite(path, { readonly, timeout: 0 })
   try {
     return db.exec(`PRAGMA locking_mode = EXCLUSIVE; PRAGMA cache_size = ${-CACHE_KIB}`)
   } catch (error) {

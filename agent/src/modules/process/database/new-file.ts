@@ -1,9 +1,10 @@
 /** Files that are not this node's copy: the first file of a database, and the copy for an export or a dry run. */
 import { constants, copyFile, mkdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import Database from 'better-sqlite3'
+import type Database from 'better-sqlite3'
 import { assert } from '../../../shared/lib/assert.ts'
 import { codeOf } from '../../../shared/os/files.ts'
+import { openSqlite } from '../../../shared/os/sqlite-driver.ts'
 import { DATA_FILE, PAGE_BYTES } from '../../shared/database-formats.ts'
 import { requireRoom } from '../../shared/disk-space.ts'
 import { WritingConnection } from './connections.ts'
@@ -19,7 +20,7 @@ export function createFile(directory: string, migrate: (db: Database.Database) =
   assert(file !== null, 'no other process knows a new database')
   if (file.bytes === 0)
     file.change(() =>
-      new Database(file.path)
+      openSqlite(file.path)
         .exec(`PRAGMA synchronous = OFF; PRAGMA page_size = ${PAGE_BYTES}; VACUUM`)
         .close(),
     )

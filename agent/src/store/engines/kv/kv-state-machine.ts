@@ -32,7 +32,6 @@
  * everything since the last COMMIT.
  */
 
-import Database from 'better-sqlite3'
 import { ChangeRecorder } from '../../../framework/store-api/kv/change.ts'
 import {
   decodeWithAuthor,
@@ -44,6 +43,7 @@ import {
 import type { AnswerTo, KvAnswer, KvQuery } from '../../../framework/store-api/kv/query.ts'
 import { decodeOrNull } from '../../../shared/lib/bytes.ts'
 import { abandon, finish, runWork, type Work } from '../../../shared/lib/work.ts'
+import { openSqlite } from '../../../shared/os/sqlite-driver.ts'
 import type { LogPosition } from '../../raft/types.ts'
 import type { BufferedRows } from '../sqlite/buffered-rows.ts'
 import type { ReplaceStep } from '../sqlite/database.ts'
@@ -176,7 +176,7 @@ class KvEngine implements Engine<KvQuery, KvAnswer>, Deferral<KvQuery> {
   }
 
   *executeInSteps(command: Uint8Array, context: EntryContext): Work<Result> {
-    const db = new Database(this.#file ?? '', { readonly: true, fileMustExist: true })
+    const db = openSqlite(this.#file ?? '', { readonly: true, fileMustExist: true })
     try {
       this.#committed = new Executor(db, new ChangeRecorder())
       return yield* this.#execute(command, context)

@@ -1,4 +1,5 @@
-import Database from 'better-sqlite3'
+import type Database from 'better-sqlite3'
+import { openSqlite } from '../../../shared/os/sqlite-driver.ts'
 import {
   type DecidedCommand,
   type SqlCommand,
@@ -210,7 +211,7 @@ class SchemaAhead {
 }
 
 function copySchema(db: Database.Database): Database.Database {
-  const copy = new Database(':memory:')
+  const copy = openSqlite(':memory:')
   const created = db
     .prepare<[], string>(
       `SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL AND name NOT GLOB 'sqlite_*'

@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto'
-import Database from 'better-sqlite3'
+import type Database from 'better-sqlite3'
+import { openSqlite } from '../../../shared/os/sqlite-driver.ts'
 import type { EntryContext } from '../sqlite/engine.ts'
 import { isWord, type Token } from './tokenizer.ts'
 
@@ -49,7 +50,7 @@ export class DeterministicFunctions {
   /** number of hashes used for random values of this entry */
   #hashes = 0
   /** A connection with SQLite's own functions, which the writer's connection no longer has. */
-  readonly #original = new Database(':memory:')
+  readonly #original = openSqlite(':memory:')
 
   constructor(db: Database.Database) {
     const replace = (name: string, run: (...args: readonly unknown[]) => unknown) =>

@@ -1,4 +1,5 @@
-import Database from 'better-sqlite3'
+import type Database from 'better-sqlite3'
+import { isSqliteError } from '../../../shared/os/sqlite-driver.ts'
 import { handlesChild, isEmptied, mayAddChildRows } from './child-rows.ts'
 import { SqlRejection } from './deterministic-functions.ts'
 import { type ForeignKeys, hasRows } from './foreign-keys.ts'
@@ -166,7 +167,7 @@ function withAdvice<T>(drop: () => T): T {
   try {
     return drop()
   } catch (error) {
-    if (!(error instanceof Database.SqliteError) || !error.message.startsWith('FOREIGN KEY')) {
+    if (!isSqliteError(error) || !error.message.startsWith('FOREIGN KEY')) {
       throw error
     }
     throw new SqlRejection(error.code, `${error.message}. ${REBUILD_ADVICE}`)

@@ -3,7 +3,8 @@
  * interrupted here, and a thread that is inside SQLite cannot be ended. A process can.
  */
 
-import Database from 'better-sqlite3'
+import type Database from 'better-sqlite3'
+import { openSqlite } from '../../../shared/os/sqlite-driver.ts'
 import { connectToAgent } from '../../children/parent.ts'
 import { type QueryCalls, runQuery } from './query.ts'
 
@@ -22,7 +23,7 @@ connectToAgent<object, QueryCalls>({
 })
 
 function open(file: string): Database.Database {
-  const opened = new Database(file, { readonly: true, fileMustExist: true, timeout: 1000 })
+  const opened = openSqlite(file, { readonly: true, fileMustExist: true, timeout: 1000 })
   opened.pragma('query_only = ON')
   opened.pragma('temp_store = MEMORY')
   return opened

@@ -60,7 +60,8 @@ export function runQuery(
     return check() ?? readRows(statement, params, resultBytesMax)
   } catch (error) {
     const { code = 'BAD_STATEMENT', message } = error as NodeJS.ErrnoException
-    if (code === 'SQLITE_NOMEM') return OUT_OF_MEMORY
+    // Version 13 of the driver reports the second if it cannot copy a blob.
+    if (code === 'SQLITE_NOMEM' || code === 'ERR_MEMORY_ALLOCATION_FAILED') return OUT_OF_MEMORY
     return { kind: 'refused', code, detail: message }
   }
 }

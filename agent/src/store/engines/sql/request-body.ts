@@ -18,7 +18,7 @@ export interface Body<Content> {
 const TOKEN = /("[^"\\]*(?:\\.[^"\\]*)*")(\s*:)?|(-?[0-9][0-9.eE+-]*)|[{}]/g
 const ESCAPED_SURROGATE = /\\ud[89a-f]/i
 /** With the flag `u`, the halves of a complete pair do not match. */
-const LONE_SURROGATE = /\p{Surrogate}/u
+const LONE_SURROGATES = /\p{Surrogate}/gu
 const INTEGER = /^(?:0|-?[1-9][0-9]{0,18})$/
 /** Limit of `toExponential`. */
 const DIGITS_MAX = 101
@@ -40,7 +40,7 @@ export function readBody<Content extends object>(
   return 'problem' in content ? content : { content, losses, warnings }
 }
 
-/** @returns as `exact` the same JSON, with an object for each number that needs one */
+/** @returns as `exact` the same JSON, with an object for each number that needs one, and with well-formed strings */
 function scan(json: string): { exact: string; losses: string[]; warnings: string[] } {
   const losses: string[] = []
   const warnings: string[] = []
@@ -67,10 +67,13 @@ function scan(json: string): { exact: string; losses: string[]; warnings: string
     if (token === '}') objects.pop()
     if (string === undefined) return token
     if (colon !== undefined) readKey(string)
-    if (ESCAPED_SURROGATE.test(string) && LONE_SURROGATE.test(JSON.parse(string) as string)) {
-      warnings.push('a string has half of a UTF-16 surrogate pair, which is read back as U+FFFD')
-    }
-    return token
+    if (!ESCAPED_SURROGATE.test(string)) return token
+    const text = JSON.parse(string) as string
+    // Versions of the driver and of Node.js would store different bytes for such a half.
+    const whole = text.replace(LONE_SURROGATES, '\ufffd')
+    if (whole === text) return token
+    warnings.push('a string has half of a UTF-16 surrogate pair, which is read back as U+FFFD')
+    return JSON.stringify(whole) + (colon ?? '')
   }
   return { exact: json.replace(TOKEN, read), losses, warnings }
 }

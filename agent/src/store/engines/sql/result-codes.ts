@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import Database from 'better-sqlite3'
+import { isSqliteError } from '../../../shared/os/sqlite-driver.ts'
 import { SqlRejection } from './deterministic-functions.ts'
 
 /**
@@ -73,7 +73,7 @@ const UNKNOWN = /^UNKNOWN_SQLITE_ERROR_(\d+)$/
  */
 export function answerTo(error: unknown): string | null {
   if (error instanceof SqlRejection) return error.code
-  if (error instanceof Database.SqliteError) return answerToCode(error.code)
+  if (isSqliteError(error)) return answerToCode(error.code)
   // From the driver: a wrong number of parameters, a missing name, more than one statement. V8 has the
   // same class for memory that it cannot get.
   const isOfDriver = error instanceof RangeError || error instanceof TypeError

@@ -1,4 +1,5 @@
-import Database from 'better-sqlite3'
+import type Database from 'better-sqlite3'
+import { isSqliteError } from '../../../shared/os/sqlite-driver.ts'
 import { quoteName, rowidName } from '../sqlite/database.ts'
 import { SqlRejection } from './deterministic-functions.ts'
 import { isSign, isWord, namesAfter, type Token } from './tokenizer.ts'
@@ -74,7 +75,7 @@ export class RowidGuard {
         return result
       })()
     } catch (error) {
-      const isFull = error instanceof Database.SqliteError && error.code === 'SQLITE_FULL'
+      const isFull = isSqliteError(error) && error.code === 'SQLITE_FULL'
       if (error !== repeat && !(isFull && this.#db.inTransaction)) throw error
       return this.#runGuarded(targets, execute)
     }
@@ -91,7 +92,7 @@ export class RowidGuard {
     try {
       return execute()
     } catch (error) {
-      if (!(error instanceof Database.SqliteError && error.message === NO_ID_LEFT)) throw error
+      if (!(isSqliteError(error) && error.message === NO_ID_LEFT)) throw error
       throw new SqlRejection('SQLITE_FULL', 'the table contains the largest id; give the row an id')
     } finally {
       // After an error of the disk SQLite may have rolled back the triggers, too.
@@ -137,7 +138,7 @@ export class RowidGuard {
       this.#db.prepare(`SELECT main.${table}.${id} FROM main.${table}`)
       return true
     } catch (error) {
-      if (error instanceof Database.SqliteError && error.code === 'SQLITE_ERROR') return false
+      if (isSqliteError(error) && error.code === 'SQLITE_ERROR') return false
       throw error
     }
   }

@@ -1,5 +1,4 @@
 import { join } from 'node:path'
-import Database from 'better-sqlite3'
 import { type Context, Hono } from 'hono'
 import {
   type MachineHost,
@@ -9,6 +8,7 @@ import {
   Unserved,
   type WebApp,
 } from '../../../machine/contract/api.ts'
+import { isSqliteError } from '../../../shared/os/sqlite-driver.ts'
 import { SqliteStateMachine } from '../sqlite/sqlite-state-machine.ts'
 import {
   DECIDED_LEVEL,
@@ -141,7 +141,7 @@ function decideOrRefuse(
     }
     return level >= DECIDED_LEVEL ? engine.decide(command, foreignKeys) : null
   } catch (error) {
-    if (!(error instanceof Database.SqliteError)) throw error
+    if (!isSqliteError(error)) throw error
     const detail = `this node cannot read its database (${error.message}); nothing was changed`
     return refused(c, 'NOT_SERVING', detail)
   }

@@ -1,8 +1,9 @@
 /** The steps of a checkpoint, on connections of their own. They block the thread that runs them. */
 
 import { closeSync, fdatasyncSync, openSync } from 'node:fs'
-import Database from 'better-sqlite3'
+import type Database from 'better-sqlite3'
 import { codeOf } from '../../../shared/os/files.ts'
+import { openSqlite } from '../../../shared/os/sqlite-driver.ts'
 
 export interface CheckpointOptions {
   readonly file: string
@@ -128,12 +129,12 @@ export class CheckpointSteps {
 }
 
 function open({ file, busyMs, walKeptBytes }: CheckpointOptions): Connections {
-  const db = new Database(file, { fileMustExist: true, timeout: busyMs })
+  const db = openSqlite(file, { fileMustExist: true, timeout: busyMs })
   try {
     db.pragma('synchronous = NORMAL')
     db.pragma('wal_autocheckpoint = 0')
     db.pragma(`journal_size_limit = ${walKeptBytes}`)
-    return { db, pin: new Database(file, { readonly: true, fileMustExist: true }) }
+    return { db, pin: openSqlite(file, { readonly: true, fileMustExist: true }) }
   } catch (error) {
     db.close()
     throw error

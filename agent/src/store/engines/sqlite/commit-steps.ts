@@ -2,7 +2,8 @@
 
 import { closeSync, fdatasyncSync, openSync } from 'node:fs'
 import type { MessagePort } from 'node:worker_threads'
-import Database from 'better-sqlite3'
+import type Database from 'better-sqlite3'
+import { openSqlite } from '../../../shared/os/sqlite-driver.ts'
 import type { LogPosition } from '../../raft/types.ts'
 import { walOf } from './checksums/wal-reader.ts'
 import { configureWriter } from './database.ts'
@@ -60,7 +61,7 @@ function open<Changes>(
   file: string,
   prepare: (db: Database.Database) => WriteChanges<Changes>,
 ): (request: CommitRequest<Changes>) => void {
-  const db = new Database(file, { fileMustExist: true })
+  const db = openSqlite(file, { fileMustExist: true })
   configureWriter(db, CACHE_KIB)
   const progressTable = new ProgressTable(db)
   const write = prepare(db)

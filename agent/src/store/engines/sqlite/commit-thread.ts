@@ -1,8 +1,8 @@
 /** Has a transaction written and committed by a worker thread. `commit-steps.ts` is the other side. */
 
 import { MessageChannel, receiveMessageOnPort, type Worker } from 'node:worker_threads'
-import Database from 'better-sqlite3'
 import type { EntryPoint } from '../../../shared/os/package-files.ts'
+import { loadDriver } from '../../../shared/os/sqlite-driver.ts'
 import { startWorkerThread } from '../../../shared/os/worker-files.ts'
 import type { CommitAnswer, CommitRequest, CommitWorkerData } from './commit-steps.ts'
 
@@ -81,6 +81,8 @@ export class CommitThread {
   }
 
   #onAnswer(answer: CommitAnswer): void {
-    this.#onDone?.(answer === null ? null : new Database.SqliteError(answer.message, answer.code))
+    this.#onDone?.(
+      answer === null ? null : new (loadDriver().SqliteError)(answer.message, answer.code),
+    )
   }
 }

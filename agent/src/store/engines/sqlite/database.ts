@@ -1,7 +1,8 @@
 import fs from 'node:fs'
 import { dirname } from 'node:path'
-import Database from 'better-sqlite3'
+import type Database from 'better-sqlite3'
 import { syncDirectorySync, syncFileSync } from '../../../shared/os/files.ts'
+import { openSqlite } from '../../../shared/os/sqlite-driver.ts'
 import type { Identity } from '../../raft/types.ts'
 import { StateHash } from '../state-hash.ts'
 import { MachineDamaged, requireSameIdentity } from '../state-machine.ts'
@@ -36,7 +37,7 @@ export function openDatabase(
   definition: OwnDefinition,
 ): Database.Database {
   const { file } = location
-  const db = new Database(file ?? location.image ?? ':memory:', { timeout: 1000 })
+  const db = openSqlite(file ?? location.image ?? ':memory:', { timeout: 1000 })
   try {
     requireSqliteVersion(String(db.prepare('SELECT sqlite_version()').pluck().get()))
     configure(db, file !== null)

@@ -1,5 +1,6 @@
-import Database from 'better-sqlite3'
+import type Database from 'better-sqlite3'
 import { assert } from '../../../shared/lib/assert.ts'
+import { openSqlite } from '../../../shared/os/sqlite-driver.ts'
 import { finishInTurns } from '../../../shared/os/turns.ts'
 import { asLogIndex, asTerm, type LogPosition } from '../../raft/types.ts'
 import type { EngineDefinition } from './engine.ts'
@@ -69,7 +70,7 @@ export class LongReads<Query, Answer> {
     assert(file !== null && definition.answerInSteps !== undefined, 'only files have long reads')
     await commit()
     signal.throwIfAborted()
-    const db = new Database(file, { readonly: true, fileMustExist: true })
+    const db = openSqlite(file, { readonly: true, fileMustExist: true })
     try {
       db.exec('BEGIN')
       return await finishInTurns(definition.answerInSteps(db, query, positionIn(db)), signal)

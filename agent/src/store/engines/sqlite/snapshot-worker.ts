@@ -10,9 +10,10 @@
 
 import fs from 'node:fs'
 import { parentPort, workerData } from 'node:worker_threads'
-import Database from 'better-sqlite3'
+import type Database from 'better-sqlite3'
 import { crc32c } from '../../../shared/lib/crc32c.ts'
 import { syncFileSync } from '../../../shared/os/files.ts'
+import { openSqlite } from '../../../shared/os/sqlite-driver.ts'
 import type { Identity } from '../../raft/types.ts'
 import type { ClusterStart } from '../state-machine.ts'
 import { SCHEMA_VERSION, SCHEMA_VERSION_WITHOUT_CHECKSUMS } from './schema.ts'
@@ -108,7 +109,7 @@ async function answerTo(request: SnapshotRequest): Promise<SnapshotAnswer> {
 async function carryOut(request: SnapshotRequest): Promise<StoredProgress | null> {
   switch (request.kind) {
     case 'pin':
-      view = new Database(databaseFile, { readonly: true, fileMustExist: true })
+      view = openSqlite(databaseFile, { readonly: true, fileMustExist: true })
       view.exec('BEGIN')
       return progressIn(view)
     case 'copy':
@@ -165,7 +166,7 @@ async function copy(from: Database.Database, to: string): Promise<void> {
 
 /** Opens a file that may contain anything. */
 function withDatabase<T>(file: string, act: (db: Database.Database) => T): T {
-  const db = new Database(file, { fileMustExist: true })
+  const db = openSqlite(file, { fileMustExist: true })
   try {
     db.pragma('trusted_schema = OFF')
     return act(db)

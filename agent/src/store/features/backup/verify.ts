@@ -4,8 +4,8 @@
  * load SQLite.
  */
 import { open, readFile } from 'node:fs/promises'
-import Database from 'better-sqlite3'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
+import { loadDriver, openSqlite } from '../../../shared/os/sqlite-driver.ts'
 import { decodeImage } from '../../engines/plugin/image.ts'
 
 /** What a backup file contains. */
@@ -37,11 +37,11 @@ export async function verifyBackup(file: string): Promise<BackupContents> {
 
 /** Whether SQLite's driver works. It does not if it was installed without its compiled code. */
 export function hasDriver(): boolean {
-  return parsedOrNull(() => new Database(':memory:').close()) !== null
+  return parsedOrNull(loadDriver) !== null
 }
 
 function verifyDatabase(file: string): BackupContents {
-  const db = new Database(file, { readonly: true, fileMustExist: true })
+  const db = openSqlite(file, { readonly: true, fileMustExist: true })
   try {
     db.pragma('trusted_schema = OFF')
     const result = String(db.pragma('integrity_check(1)', { simple: true }))

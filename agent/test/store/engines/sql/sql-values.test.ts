@@ -123,7 +123,8 @@ t.test('a text that was cut within an emoji is stored with a warning', async t =
     ]) {
       t.match(await client.post('execute', body), { status: 200, warnings: [/surrogate/] }, body)
       const found = await client.post('query', read('SELECT a FROM t WHERE a = ?', params))
-      t.match(rowsIn(found.text), /^\[\["done \ufffd+"\]\]$/)
+      t.equal(rowsIn(found.text), '[["done \ufffd"]]')
+      t.strictSame(await client.rows('SELECT hex(a) FROM t'), [['646F6E6520EFBFBD']])
       await client.run('DELETE FROM t')
     }
   }

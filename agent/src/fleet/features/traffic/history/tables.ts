@@ -11,9 +11,10 @@
  * whole gateway. For a backend, `name` is its pool and `server` its address. `pack` encodes
  * counters as bytes, and `addPacked` decodes them and adds them to an array.
  */
-import Database from 'better-sqlite3'
+import type Database from 'better-sqlite3'
 import { isSavingMemory } from '../../../../shared/os/heap-growth.ts'
 import { isSmallHost } from '../../../../shared/os/host-memory.ts'
+import { openSqlite } from '../../../../shared/os/sqlite-driver.ts'
 import { DIMENSIONS, type Dimension } from '../../../model/traffic/api-types.ts'
 import { addPacked, pack } from '../sums.ts'
 import { RankingsSum, type SiteRankings } from './notes.ts'
@@ -53,7 +54,7 @@ export class Tables {
    * @throws SqliteError
    */
   constructor(file: string | null, bytesMax: number) {
-    const db = new Database(file ?? ':memory:')
+    const db = openSqlite(file ?? ':memory:')
     this.#db = db
     try {
       db.exec(`PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
