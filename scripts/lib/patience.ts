@@ -3,12 +3,15 @@
 import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { agentStatus } from './agent-server.ts'
+import { isEmulated } from './builds.ts'
 import type { NodePlace } from './layout.ts'
 
 /** Time limit without progress, for a cluster with little data. */
 const QUIET_MS = 30_000
 /** The limit grows by `QUIET_MS` for every `QUIET_BYTES` in the largest data directory. */
 const QUIET_BYTES = 200_000_000
+/** An emulated program takes so many times as long. */
+const EMULATION_FACTOR = 10
 const TELL_MS = 5_000
 const LOOK_MS = 1_000
 const MB = 1_000_000
@@ -30,7 +33,8 @@ export class Patience {
   /** @param members the nodes whose data directories determine the time limit */
   constructor(members: readonly NodePlace[], { quietMs = QUIET_MS, lookMs = LOOK_MS } = {}) {
     const largest = Math.max(0, ...members.map(member => bytesIn(member.dataDirectory)))
-    this.#quietMs = quietMs * (1 + Math.floor(largest / QUIET_BYTES))
+    const factor = members.some(isEmulated) ? EMULATION_FACTOR : 1
+    this.#quietMs = factor * quietMs * (1 + Math.floor(largest / QUIET_BYTES))
     this.#lookMs = lookMs
   }
 
