@@ -27,7 +27,7 @@ import { defineMachine } from 'raft-nginx/machine'
 const folder = fs.mkdtempSync(os.tmpdir() + '/')
 if (!folder.includes('/modules/')) throw new Error('a shared TMPDIR')
 if (fs.existsSync('${codeFault}')) {
-  process.stderr.write('giving up')
+  fs.appendFileSync('/dev/stderr', 'giving up')
   process.exit(3)
 }
 export default defineMachine({

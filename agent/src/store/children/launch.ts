@@ -1,11 +1,12 @@
 /** Starts the process of a child, with its limits. child.ts watches it from then on. */
 import { type ChildProcess, spawn } from 'node:child_process'
-import { writeFileSync } from 'node:fs'
+import { closeSync, writeFileSync } from 'node:fs'
 import { setPriority } from 'node:os'
 import type { Readable } from 'node:stream'
 import { parsedOrNull } from '../../shared/lib/parsed-or-null.ts'
 import { type EntryPoint, entryFile } from '../../shared/os/package-files.ts'
 import { nodeArguments } from '../../shared/os/worker-files.ts'
+import { openErrorPipe } from './error-pipe.ts'
 
 export interface LaunchOptions {
   readonly entry: EntryPoint
@@ -38,7 +39,8 @@ const KILL_WHEN_ORPHANED = 'trap "" HUP INT TERM; read -r line; kill -KILL "$0" 
 
 export function launch(options: LaunchOptions): ChildProcess {
   const { env = process.env, output = 'inherit', nice, sandbox, readStderr } = options
-  const errors = readStderr ? 'pipe' : output
+  const pipe = readStderr ? openErrorPipe() : null
+  const errors = pipe?.writer ?? (readStderr ? 'pipe' : output)
   const [program = '', ...args] = [...(sandbox ?? []), ...commandOf(options)]
   const child = spawn(program, args, {
     env,
@@ -47,9 +49,11 @@ export function launch(options: LaunchOptions): ChildProcess {
     serialization: 'advanced',
     stdio: ['ignore', output, errors, options.hasPipe ? 'pipe' : 'ipc', ...(options.files ?? [])],
   })
+  if (pipe !== null) closeSync(pipe.writer)
+  const stderr = pipe?.reader ?? child.stderr
+  if (stderr) readStderr?.(stderr)
   const { pid } = child
   if (pid === undefined) return child
-  if (child.stderr) readStderr?.(child.stderr)
   // If this fails, the child runs at the normal priority.
   if (nice !== undefined) parsedOrNull(() => setPriority(pid, nice))
   raiseOomScore(pid)

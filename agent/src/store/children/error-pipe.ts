@@ -1,0 +1,31 @@
+/**
+ * A pipe for a child's stderr. Node.js would give the child a socket, and a program cannot open that by the path `/dev/stderr`,
+ * as some loggers do.
+ */
+import { execFileSync } from 'node:child_process'
+import { constants, mkdtempSync, openSync, rmSync } from 'node:fs'
+import { Socket } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { parsedOrNull } from '../../shared/lib/parsed-or-null.ts'
+
+interface ErrorPipe {
+  readonly reader: Socket
+  /** The descriptor for the child. The caller closes it once the child has it. */
+  readonly writer: number
+}
+
+/** @returns null if the host lacks `mkfifo`, or a temporary directory */
+export function openErrorPipe(): ErrorPipe | null {
+  const directory = parsedOrNull(() => mkdtempSync(join(tmpdir(), 'raft-nginx-pipe-')))
+  if (directory === null) return null
+  const path = join(directory, 'stderr')
+  const pipe = parsedOrNull((): ErrorPipe => {
+    execFileSync('mkfifo', [path], { stdio: 'ignore' })
+    const fd = openSync(path, constants.O_RDONLY | constants.O_NONBLOCK)
+    const writer = openSync(path, constants.O_WRONLY)
+    return { reader: new Socket({ fd, writable: false }).unref(), writer }
+  })
+  rmSync(directory, { recursive: true, force: true })
+  return pipe
+}
