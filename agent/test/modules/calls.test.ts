@@ -3,6 +3,7 @@ import t from 'tap'
 import { notServingProblem } from '../../src/framework/http/reply.ts'
 import { RESULT_DROPPED, Rejection } from '../../src/machine/contract/rejection.ts'
 import { Call } from '../../src/modules/process/calls.ts'
+import { decodeList, encodeReply } from '../../src/modules/process/sent-commands/messages.ts'
 import { runRoute } from '../../src/modules/shared/machine-host.ts'
 
 const NODE = { id: 'gw1', leader: 'gw2', members: [{ id: 'gw2', address: 'gw2:8185' }] }
@@ -101,9 +102,56 @@ t.test('a command that waits too long is dropped only until its route has respon
   }
 })
 
+t.test(
+  "a request that meets another's REQUEST_MOVED leaves, or begins again only once",
+  async t => {
+    const { call: first } = callWith({})
+    first.beginAgain()
+    const kept = first.propose(RESULT)
+    const app = new Hono().get('/', () => kept)
+    for (const [request, expected] of [
+      [{ followsLeader: true }, ['not-leader']],
+      [{}, ['again']],
+      [{ hasBegunAgain: true }, []],
+    ]) {
+      const { call, sent, context } = callWith(request)
+      context.agent.view.node = { ...NODE, featureLevel: 10 }
+      await runRoute(app, new Request('http://agent/'), call)
+      t.strictSame(
+        sent.map(({ kind }) => kind),
+        expected,
+      )
+    }
+  },
+)
+
+t.test(
+  'G7: with a key, only the same commands may follow a list that the leader has refused',
+  async t => {
+    for (const [idempotencyKey, names, expected] of [
+      ['key', ['charge', 'invoice', 'charge'], ['charge']],
+      ['key', ['charge', 'charge', 'mail'], ['charge', 'charge', 'mail']],
+      [null, ['charge', 'invoice'], ['charge', 'invoice']],
+    ]) {
+      const { call, context } = callWith({ idempotencyKey, followsLeader: true })
+      const lists = []
+      const reply = encodeReply({ outcomes: [RESULT], hasWritten: true, sequence: 1 })
+      context.clock = { immediate: setImmediate }
+      context.agent.view.sendsCommands = true
+      context.agent.call = async (_, { body }) =>
+        lists.push(decodeList(body).commands[0].name) === 1
+          ? notServingProblem('busy')
+          : { body: reply.toString('latin1'), index: 1 }
+      call.beginRoute()
+      for (const name of names) await call.delegate({ name, json: '' }).catch(() => {})
+      t.strictSame(lists, expected)
+    }
+  },
+)
+
 t.test('a route that tries again after any error stops once its request has moved', async t => {
   const { call } = callWith({})
-  call.restart()
+  call.beginAgain()
   let attempts = 0
   async function route() {
     while (++attempts < 10_000) await call.propose(RESULT).catch(() => {})

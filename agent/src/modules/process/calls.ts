@@ -217,8 +217,16 @@ export class Call extends HostedRequest implements SendingRoute {
     if (this.state.finish('abandoned')) this.#context.send({ id: this.request.id, kind: 'gone' })
   }
 
-  override restart(): boolean {
+  /** Lets a clean request begin again on this node. */
+  beginAgain(): boolean {
     return this.#handBack('again')
+  }
+
+  /** A module may keep the rejected promise for good. So the request leaves this process if it can, and begins again here only once. */
+  protected override restart(): boolean {
+    const { id, leader } = this.#context.agent.view.node
+    if (this.state.phase === 'handed-back' || (leader !== id && this.moveToLeader())) return true
+    return !this.request.hasBegunAgain && this.beginAgain()
   }
 
   /** The agent cannot deliver the response. @returns whether the client may hear that nothing was changed */
@@ -409,8 +417,8 @@ export class Call extends HostedRequest implements SendingRoute {
 
   /** Other commands of the request may still wait in the runner. If they have no effect, the request begins again after them. */
   #stale(): NoValue {
-    if (this.restart()) return MOVED
-    const stale = { ...STALE, handBack: () => this.restart() }
+    if (this.beginAgain()) return MOVED
+    const stale = { ...STALE, handBack: () => this.beginAgain() }
     this.state.close(stale)
     return stale
   }
@@ -469,7 +477,7 @@ export class Call extends HostedRequest implements SendingRoute {
 
   #notRun(why: NotRun): NoValue {
     if (why === 'dropped') return { problem: OUTCOME_PROBLEMS.overloaded }
-    return { problem: UNFINISHED, handBack: () => this.restart() }
+    return { problem: UNFINISHED, handBack: () => this.beginAgain() }
   }
 }
 

@@ -161,7 +161,7 @@ export class Server implements CallContext {
       // A state that was built again meanwhile has new routes.
       routes = realNow() > waitsUntil ? 'dropped' : await start()
     }
-    if (routes === 'elsewhere') call.restart()
+    if (routes === 'elsewhere') call.beginAgain()
     else if (routes === 'dropped') call.refuse(OUTCOME_PROBLEMS.overloaded)
     else if (!isAbandonedRead(call)) await this.#admit(routes, call)
   }

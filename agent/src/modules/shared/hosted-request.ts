@@ -77,7 +77,7 @@ export abstract class HostedRequest {
   /** Reports the error to the operator. @returns what the client may know of it */
   protected abstract routeFailed(thrown: unknown): Problem
 
-  /** Lets the request begin again on this node. @returns false if that is impossible */
+  /** Lets the request begin again, because it has met a `REQUEST_MOVED`. @returns false if that is impossible */
   protected restart(): boolean {
     return false
   }

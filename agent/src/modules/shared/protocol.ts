@@ -69,6 +69,8 @@ export interface PassedRequest {
   readonly route?: SentRoute
   /** How much longer the request may wait for its turn. The agent sets it when it passes the request on. */
   waitMs?: number
+  /** A process of this node has handed it back before. The agent sets it. */
+  hasBegunAgain?: true
 }
 
 export type NewRequest = Omit<PassedRequest, 'id'>
@@ -99,7 +101,7 @@ export function continuesRoute({ route }: Pick<PassedRequest, 'route'>): boolean
 /** What the leader needs of a route's request. `body` is the list of commands. */
 export type RouteHead = Omit<
   PassedRequest,
-  'mayWrite' | 'mayWatch' | 'followsLeader' | 'mayHaveRun' | 'route' | 'waitMs'
+  'mayWrite' | 'mayWatch' | 'followsLeader' | 'mayHaveRun' | 'route' | 'waitMs' | 'hasBegunAgain'
 >
 
 /**

@@ -190,8 +190,11 @@ export class Requests {
     for (const response of responses) {
       const pending = this.#all.get(response.id)
       if (pending?.process !== process) continue
-      if (response.kind === 'again') this.#wait(pending)
-      else if (response.kind === 'not-leader') this.#finish(pending, OUTCOME_PROBLEMS['not-leader'])
+      if (response.kind === 'again') {
+        pending.request.hasBegunAgain = true
+        this.#wait(pending)
+      } else if (response.kind === 'not-leader')
+        this.#finish(pending, OUTCOME_PROBLEMS['not-leader'])
       else if (response.kind !== 'response') this.#finish(pending, OUTCOME_PROBLEMS.unknown)
       else this.#passOn(pending, process, response)
     }

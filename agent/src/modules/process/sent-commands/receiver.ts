@@ -67,7 +67,7 @@ export class CommandReceiver {
     const isFresh = hasSameAuth && (await (this.#checkQueries(call) ?? true))
     if (isFresh === false) return this.#respond(call, null)
     if (isFresh !== true)
-      return isFresh === 'elsewhere' && call.restart() ? null : OUTCOME_PROBLEMS.overloaded
+      return isFresh === 'elsewhere' && call.beginAgain() ? null : OUTCOME_PROBLEMS.overloaded
     if (!this.#continueRoute(call, id)) return UNFINISHED
     return this.#respond(call, await Promise.all(commands.map(each => run(each, call, calls))))
   }

@@ -9,6 +9,7 @@
  *
  * What must never happen (rule G6): a stale result leads to a write; or a list is sent again after it may have run.
  */
+import { isDeepStrictEqual } from 'node:util'
 import type { Problem } from '../../../framework/http/reply.ts'
 import type { Caller } from '../../../machine/contract/caller.ts'
 import { Rejection } from '../../../machine/contract/rejection.ts'
@@ -82,6 +83,11 @@ export class CommandSender {
   /** How many commands the leader has got. */
   #before = 0
   #isSending = false
+  /**
+   * The last list, if the request has an `Idempotency-Key` and the list was refused as a whole. The leader could not store that
+   * failure with a further command (rule G7), so only the same commands may follow.
+   */
+  #refused: { readonly commands: readonly NamedCommand[]; readonly problem: Problem } | null = null
   /** `over` means that the route's stream and its `waitUntil` have ended too. */
   #progress: 'running' | 'returned' | 'over' = 'running'
   /** The leader keeps the route's keys or its `auth`. */
@@ -146,6 +152,9 @@ export class CommandSender {
     const { stage, state, queries } = route
     const due = queries.due(null)
     if (due === null) return this.#stale()
+    if (this.#refused !== null && !isDeepStrictEqual(commands, this.#refused.commands))
+      state.close({ problem: this.#refused.problem })
+    this.#refused = null
     const closed = state.begin()
     if (closed !== null) return closed
     const reply = await this.#ask(commands, due)
@@ -155,7 +164,7 @@ export class CommandSender {
     const isRefused = 'code' in reply ? reply.retryable : reply.outcomes === null
     // The route has responded while its list was under way. It can no longer move, so the list goes again under those rules.
     if (isRefused && !hasWritten && stage !== route.stage) return this.#run(commands)
-    if ('code' in reply) return this.#failed(reply, hasWritten)
+    if ('code' in reply) return this.#failed(commands, reply)
     if (reply.outcomes === null) return this.#stale()
     this.#before += commands.length
     if (reply.outcomes.some(hasRunInBatch)) queries.confirm(due)
@@ -194,13 +203,15 @@ export class CommandSender {
     return stale
   }
 
-  #failed(problem: Problem, isUnknown: boolean): NoValue {
+  #failed(commands: readonly NamedCommand[], problem: Problem): NoValue {
     const route = this.#route
     const needsMove = problem.code === OTHER_VERSION.code || problem === TOO_LONG_TO_SEND
     if (needsMove && route.moveToLeader()) return MOVED
+    if (route.request.idempotencyKey === null) return { problem }
     // The leader derives a key for each command from the request's `Idempotency-Key`. It is now unknown which keys it has used, so
     // a further command could get the key of one of these, or repeat its effect under a new key.
-    if (isUnknown && route.request.idempotencyKey !== null) route.state.close(UNFINISHED_OUTCOME)
+    if (verdictOfProblem(problem) !== 'refused') route.state.close(UNFINISHED_OUTCOME)
+    this.#refused = { commands, problem }
     return { problem }
   }
 }
