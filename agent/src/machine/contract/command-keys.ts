@@ -74,6 +74,8 @@ class Placed implements CommandKey {
 interface Failed {
   readonly command: Placed
   readonly failure: Failure
+  /** How many commands the route had called when this one failed. */
+  readonly count: number
 }
 
 export class CommandKeys {
@@ -132,7 +134,7 @@ export class CommandKeys {
     const command = commandKey as Placed
     this.#settle(command)
     if (this.#storesFailures && command.isRecall && result.length === 0)
-      this.#failed = [...this.#failed, { command, failure: SCHEMA_REFUSAL }]
+      this.#failed = [...this.#failed, { command, failure: SCHEMA_REFUSAL, count: this.#count }]
   }
 
   /**
@@ -143,14 +145,12 @@ export class CommandKeys {
     const command = commandKey as Placed
     const isAboutSize = this.#storesFailures && (failure.status >= 500 || failure.status === 413)
     if (isRejection && !isAboutSize) this.#settle(command)
-    else this.#failed = [...this.#failed, { command, failure }]
+    else this.#failed = [...this.#failed, { command, failure, count: this.#count }]
   }
 
-  /** Whether a new call of a failed command takes its position. If the route has called nothing else, no failure is stored. */
-  #keepsPlace({ command }: Failed): boolean {
-    return (
-      !this.#storesFailures || (this.#failed.length === 1 && command.number === this.#count - 1)
-    )
+  /** Whether a new call of a failed command takes its position. It does if no other has failed, or was called since. */
+  #keepsPlace({ count }: Failed): boolean {
+    return !this.#storesFailures || (this.#failed.length === 1 && count === this.#count)
   }
 
   #settle({ settles }: Placed): void {

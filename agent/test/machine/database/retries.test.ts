@@ -69,6 +69,7 @@ t.test('each command gets the next stored result with its hash', async t => {
     ['a once bug', 'a once bug', '1 2 -', 'a once'],
     ['once+a b', 'once+a b', '- 1 2', 'a b'],
     ['once once b', 'once b', '1 2', 'once b'],
+    ['once+a once', 'once+a', '2 1', 'a once'],
     ['bug bug b', 'bug bug b', '- - 1', 'b'],
     ['once a once', 'once a once', '- 1 2', 'a once'],
     ['a once b', 'once', '-', 'a b'],
