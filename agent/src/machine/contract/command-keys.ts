@@ -22,6 +22,8 @@ import { type Failure, storedCodeOf } from './stored-failure.ts'
 export const REQUEST_HASH_BYTES = 16
 /** The search for stored results passes this many free positions in a row. */
 const FREE_POSITIONS_MAX = 16
+/** It looks again at so many free positions that it has passed. */
+const PASSED_POSITIONS_MAX = 64
 
 export const KEY_REUSED_DETAIL =
   'this Idempotency-Key was used for a different command before. This command did not run, but the earlier request may have taken effect'
@@ -211,11 +213,14 @@ type HashAt = (position: number) => string | null
 class Positions {
   /** Maps a command's number to its position. A command keeps its position when it runs again, as after a batch that was not stored. */
   readonly #assigned = new Map<number, number>()
-  readonly #taken = new Set<number>()
-  /** The positions of the stored results that no command has matched, by hash, in ascending order. */
+  /** The hash of the command that has each position. */
+  readonly #taken = new Map<number, string>()
+  /** The positions of the stored results that no command has matched, by hash. */
   readonly #unmatched = new Map<string, Set<number>>()
   /** The search goes on from this position, since another run may still be storing results. */
   #searchFrom = 0
+  /** The free positions before that one. Another run may fill even one where a command of this run has failed. */
+  #passed: number[] = []
   /** How many positions the route has skipped. */
   #skipped = 0
   /** The position at which a command has met the result of a different one. */
@@ -239,21 +244,30 @@ class Positions {
     // A match at an earlier position was not skipped after all.
     this.#skipped += position < expected ? -1 : position - expected
     this.#assigned.set(number, position)
-    this.#taken.add(position)
+    this.#taken.set(position, requestHash)
     this.#unmatched.get(requestHash)?.delete(position)
     return position
   }
 
   /** Finds the next result with this hash, or else a skipped one: parallel commands arrive in any order. */
   #search(requestHash: string, expected: number, hashAt: HashAt): number | null {
+    const isFilled = (position: number): boolean => {
+      const stored = hashAt(position)
+      if (stored !== null && stored !== this.#taken.get(position))
+        this.#unmatched.set(
+          stored,
+          (this.#unmatched.get(stored) ?? new Set<number>()).add(position),
+        )
+      return stored !== null
+    }
+    const free = this.#passed.filter(position => !isFilled(position))
     let end = Math.max(this.#searchFrom, expected)
     for (let position = this.#searchFrom; position <= end + FREE_POSITIONS_MAX; position++) {
-      const stored = this.#taken.has(position) ? null : hashAt(position)
-      if (stored === null) continue
-      this.#unmatched.set(stored, (this.#unmatched.get(stored) ?? new Set<number>()).add(position))
-      end = Math.max(end, position + 1)
+      if (isFilled(position)) end = Math.max(end, position + 1)
+      else free.push(position)
     }
     this.#searchFrom = end
+    this.#passed = free.filter(position => position < end).slice(-PASSED_POSITIONS_MAX)
 
     const candidates = this.#unmatched.get(requestHash) ?? []
     for (const position of candidates) if (position > expected) return position

@@ -125,6 +125,21 @@ t.test('a batch runs nothing after a refused command', async t => {
   )
 })
 
+t.test('a command finds its result where a command of this run has failed', async t => {
+  const stored = new Map()
+  const run = (...commands) => {
+    const keys = new CommandKeys('key')
+    keys.allowSkipping(true)
+    return commands.map(byte => keys.next(Uint8Array.of(byte)))
+  }
+  const locate = command => command.locate(key => stored.get(key) ?? null) ?? command.key
+  const [failing, alsoFailing, mail] = run(1, 2, 3)
+  const [otherMail] = run(3)
+  for (const command of [failing, alsoFailing]) locate(command)
+  stored.set(locate(otherMail), { requestHash: otherMail.requestHash, hasRun: true })
+  t.equal(locate(mail), otherMail.key)
+})
+
 t.test('a new request looks up no free positions', async t => {
   const keys = new CommandKeys('key')
   keys.allowSkipping()
