@@ -1,16 +1,19 @@
 // tier: long
-// runs: network
+// runs: network, an-hour
 
 /**
  * `npm pack` of sources without the bundle and the scripts for nginx, then `npm install -g` of the file. And `npm install` of a
- * git URL. `dev` runs from both, on a host without a C compiler and bubblewrap.
+ * git URL. `dev` runs from both, on a host without a C compiler and bubblewrap. Then the manual's commands, with the newest Node.js
+ * and each version of npm.
  */
 
 import { execFileSync, spawnSync } from 'node:child_process'
-import { cpSync, existsSync, readFileSync, symlinkSync } from 'node:fs'
-import { basename, join } from 'node:path'
+import { cpSync, existsSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
+import { basename, dirname, join } from 'node:path'
 import t, { type Test } from 'tap'
 import { DEFAULT_SHAPE, ROOT } from '../../../scripts/lib/layout.ts'
+import { driverVersionIn, type NodeBinary, newestNode } from '../../../scripts/lib/other-drivers.ts'
+import { until } from '../../../scripts/lib/until.ts'
 import { INTERRUPT_EXTENSION, VERSION } from '../../src/shared/os/package-files.ts'
 import { NODE_RUNS_DRIVER_13 } from '../../src/shared/os/sqlite-driver.ts'
 import { freeBasePort, temporaryDirectory } from '../cluster/harness.ts'
@@ -38,7 +41,7 @@ export default defineMachine({
 })`
 const TIMEOUT_MS = 600_000
 
-t.setTimeout(2 * TIMEOUT_MS)
+t.setTimeout(5 * TIMEOUT_MS)
 
 const bare = bareHost(t)
 
@@ -146,4 +149,56 @@ async function remedyFor(t: Test, project: Project, cause: RegExp): Promise<stri
   t.equal(status, 1)
   t.match(stderr, cause)
   return /[Rr]un: (cd .*)/.exec(stderr)?.[1] ?? 'false'
+}
+
+async function servesApp(t: Test, project: Project, what: string): Promise<void> {
+  project.save('app.ts', APP)
+  const port = await freeBasePort(DEFAULT_SHAPE)
+  const dev = project.start(t, 'dev', 'app.ts', '--base-port', `${port}`)
+  const responds = async () => (await (await fetch(`http://127.0.0.1:${port}/n`)).json()) === 42
+  await until(`dev serves ${what}`, () => responds().catch(() => false), 120_000)
+  t.equal(await dev.stop(), 0, `dev serves ${what}`)
+}
+
+/** The line of the manual that begins with these words, without its comment. */
+function manualCommand(start: string): string {
+  const lines = readFileSync(join(ROOT, 'agent/docs/topics/packages.md'), 'utf8').split('\n')
+  return lines.find(line => line.startsWith(start))?.replace(/ +#.*/, '') ?? 'false'
+}
+
+const newest = newestNode()
+
+for (const version of [10, 11, 12]) {
+  const options = { skip: skip || (typeof newest === 'string' && newest), timeout: 2 * TIMEOUT_MS }
+  t.test(`the manual's commands with the newest Node.js and npm ${version}`, options, async t => {
+    const { path: node } = newest as NodeBinary
+    const prefix = temporaryDirectory(t)
+    const path = `PATH=${prefix}/bin:${dirname(node)}:/usr/bin`
+    const host = [...bare, 'env', path, `npm_config_prefix=${prefix}`]
+    const paste = (cwd: string, line: string) =>
+      output(cwd, ...(host as [string]), 'sh', '-c', line)
+    paste(prefix, `npm install -g npm@${version}`)
+    t.match(paste(prefix, 'npm --version'), new RegExp(`^${version}\\.`))
+    const url = repositoryUrl(temporaryDirectory(t))
+
+    const clone = temporaryDirectory(t)
+    paste(clone, `git clone ${url.replace('git+', '')} . && ${manualCommand('npm pack')}`)
+    t.match(driverVersionIn(join(prefix, 'lib/node_modules/raft-nginx')), /^13\./)
+    await servesApp(
+      t,
+      new Project(t, join(prefix, 'bin/raft-nginx'), host, node),
+      'from the package',
+    )
+
+    const project = new Project(t, 'node_modules/.bin/raft-nginx', host, node)
+    project.save('package.json', '{}')
+    paste(project.folder, manualCommand('npm install --allow-git').replace(/git\+\S+/, url))
+    t.match(driverVersionIn(project.folder), /^13\./)
+    await servesApp(t, project, 'from a git URL')
+
+    rmSync(join(project.folder, 'node_modules/better-sqlite3'), { recursive: true })
+    project.save('.npmrc', 'allow-git=root\n')
+    paste(project.folder, await remedyFor(t, project, /better-sqlite3 is not installed/))
+    await servesApp(t, project, 'after the advised command')
+  })
 }
