@@ -110,6 +110,16 @@ for (const [appended, expected] of [
   })
 }
 
+t.test('G6: a command is refused if it may not follow the head that it would run on', async t => {
+  const { runner, stored } = setUp([0, 5, 7])
+  const proposeAfter = seen =>
+    runner.propose({ bytes: ADD, idempotency: null, request: 1, mayFollow: head => head === seen })
+  const [stale, current] = await Promise.all([proposeAfter(1), proposeAfter(2)])
+  t.equal(stale, 'refused')
+  t.hasStrict(current, { index: 3 })
+  t.strictSame(stored, [0, 5, 7, 8])
+})
+
 t.test('F4: a request starts once the state includes its batch', async t => {
   const { runner, state } = setUp([0, 5, 7])
   const seen = new Promise(resolve =>

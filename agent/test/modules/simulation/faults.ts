@@ -12,6 +12,7 @@ const FOR_EVER_MS = 50_000
 /** As many routes as the leader remembers. */
 const CROWD = 10_000
 
+type ElectionKind = 'handover' | 'new-leader' | 'cut-off' | 'no-leader'
 type Cause = (world: World, member: Member, ms: number) => void
 
 const CAUSES: Record<PlannedFault['kind'], Cause> = {
@@ -24,6 +25,8 @@ const CAUSES: Record<PlannedFault['kind'], Cause> = {
     recorder.noteFault('lag', id, ms + LATE_MESSAGES_MS)
   },
   'new-leader': (world, member, ms) => elect(world, member, 'new-leader', ms),
+  'cut-off': (world, _member, ms) => elect(world, world.log.members[2] ?? null, 'cut-off', ms),
+  'no-leader': (world, member, ms) => elect(world, member, 'no-leader', ms),
   handover: (world, member, ms) => elect(world, member, 'handover', ms),
   'agent-down': crash,
   'process-crash'(world, { id }) {
@@ -51,33 +54,34 @@ const CAUSES: Record<PlannedFault['kind'], Cause> = {
 
 export function cause(world: World, { kind, node, ms }: PlannedFault): void {
   const { log, chance, recorder } = world
-  const aimed = { route: world.busyMember, leader: log.leader, any: null }[node]
+  const aimed = { route: world.busyMember, leader: log.leader, n1: log.members[0], any: null }[node]
   const member = aimed ?? chance.oneOf(log.members)
   recorder.say('fault', `${kind} at ${member.id} for ${ms} ms`)
   CAUSES[kind](world, member, ms)
 }
 
 /** @param favourite wins if it can */
-function elect(
-  world: World,
-  favourite: Member | null,
-  kind: 'new-leader' | 'handover',
-  ms: number,
-): void {
+function elect(world: World, favourite: Member | null, kind: ElectionKind, ms: number): void {
   const { log, chance, recorder } = world
-  const isOrderly = kind === 'handover'
   const candidates = log.members.filter(
     member => member.role === 'voter' && member !== log.leader && !world.agentOf(member.id).isOver,
   )
   const winner = candidates.find(member => member === favourite) ?? chance.oneOf(candidates)
-  const winsAfterMs = isOrderly ? chance.within(1, 5) : chance.oneOf([1, 10, ms])
-  const commitsAfterMs = chance.oneOf(isOrderly ? [1, 5] : [1, 10, 100])
-  const noticedAfterMs = isOrderly ? 0 : chance.oneOf([0, 10, ms])
+  const choices = {
+    handover: { wins: [1, 3, 5], commits: [1, 5], noticed: [0] },
+    'new-leader': { wins: [1, 10, ms], commits: [1, 10, 100], noticed: [0, 10, ms] },
+    'no-leader': { wins: [ms], commits: [1], noticed: [0] },
+    'cut-off': { wins: [1], commits: [1], noticed: [ms] },
+  }[kind]
+  const winsAfterMs = chance.oneOf(choices.wins)
+  const commitsAfterMs = chance.oneOf(choices.commits)
+  const noticedAfterMs = chance.oneOf(choices.noticed)
+  const isOrderly = kind === 'handover'
   const election = { winsAfterMs, commitsAfterMs, noticedAfterMs, isOrderly }
   recorder.say('fault', `${winner.id} is elected`, election)
   log.elect({ winner, ...election })
   const endMs = Math.max(winsAfterMs + commitsAfterMs, noticedAfterMs)
-  recorder.noteFault(kind, winner.id, endMs + RECOVERY_MS)
+  recorder.noteFault(isOrderly ? kind : 'new-leader', winner.id, endMs + RECOVERY_MS)
 }
 
 function crash(world: World, member: Member, ms: number): void {

@@ -33,7 +33,7 @@ export class Member {
   applied: Stored = FIRST
   term = 1
   leader: string | null
-  /** It applies nothing before this time, unless it leads. */
+  /** It learns nothing before this time, unless it leads. */
   lagsUntil = 0
   /** Tells its agent. */
   onChange: () => void = () => {}
@@ -137,11 +137,13 @@ export class Log {
     this.#tell(winner, null)
     for (const member of this.members.filter(each => each !== winner)) {
       const isOld = member.believesToLead
+      if (isOld) member.lagsUntil = time.now + noticedAfterMs
       const learn = (): void => this.#tell(member, this.leader?.id ?? null)
-      const missesAfterMs = isOld ? noticedAfterMs : this.#chance.within(0, 2 * winsAfterMs)
+      const lagMs = Math.max(0, member.lagsUntil - time.now)
+      const missesAfterMs = lagMs + (isOld ? 0 : this.#chance.within(0, 2 * winsAfterMs))
       if (isOld && isOrderly) learn()
       else inTerm(missesAfterMs, learn)
-      const learnsAfterMs = Math.max(winsAfterMs + 1, isOld ? noticedAfterMs : 0)
+      const learnsAfterMs = Math.max(winsAfterMs + 1, lagMs)
       inTerm(learnsAfterMs + this.#chance.within(0, 5), learn)
     }
     inTerm(winsAfterMs, () => {

@@ -10,6 +10,6 @@ export const FIXED_SEEDS = 3_000
 export const REQUESTS: Simulator = {
   folder: 'test/modules/simulation',
   mutants: [...FAULT_MUTANTS, ...VERDICT_MUTANTS, ...QUERY_MUTANTS, ...RETRY_MUTANTS].map(
-    change => ({ ...change, scenario: null, seeds: FIXED_SEEDS }),
+    change => ({ scenario: null, seeds: FIXED_SEEDS, ...change }),
   ),
 }

@@ -15,6 +15,7 @@ export function brokenRules(world: World, history: History): string[] {
     movedRequestsBeginAgain,
     keysAreRepeated,
     failuresAreStoredOnlyIfNeeded,
+    keysStoreNothingTwice,
     handoversFailNoRoute,
     readsPayNothing,
     newLeadersWait,
@@ -52,7 +53,10 @@ function* keysAreRepeated(world: World): Iterable<string> {
   for (const attempt of world.recorder.attempts) {
     const { id, hasKey, caller, ms } = attempt
     const isEarly = hasKey && caller === 'site' && ms < VISITOR_LIMITS.leaderWaitMs
-    if (isEarly && hasOurCode(attempt, 'COMMIT_UNKNOWN')) yield `${id} got 504 after only ${ms} ms`
+    const wasRefused = runsOf(world, attempt)
+      .flatMap(({ events }) => events)
+      .some(event => event.kind === 'failed' && event.error.code === 'NO_LEADER')
+    if (isEarly && !wasRefused && hasOurCode(attempt, 'COMMIT_UNKNOWN')) yield `${id} got 504 after only ${ms} ms`
   }
 }
 
@@ -60,14 +64,18 @@ function* keysAreRepeated(world: World): Iterable<string> {
 function* failuresAreStoredOnlyIfNeeded(world: World): Iterable<string> {
   const { runs } = world.recorder
   if (isOld(world) && hasStoredFailures(world)) yield 'a failure is stored below feature level 10'
-  const hasGoneOn = ({ events }: LiveRun): boolean => {
-    const failedAt = events.findIndex(({ kind }) => kind === 'failed')
-    return failedAt >= 0 && events.findLastIndex(({ kind }) => kind === 'command') > failedAt
-  }
   // On the leader, a command of a list can fail before its route has heard of it.
   const hasHeardAll = hasOnly(world, [])
   if (hasHeardAll && hasStoredFailures(world) && !runs.some(hasGoneOn))
     yield 'a failure is stored, although no route has gone on after one'
+}
+
+/** The promise *once* lets a route ask twice after an unknown outcome. With a key, the second call gets the result of the first. */
+function* keysStoreNothingTwice(world: World, { rows }: History): Iterable<string> {
+  for (const { name } of world.scenario.requests.filter(({ hasKey }) => hasKey)) {
+    const ids = rows.flatMap(row => (row.request === name && row.attempt ? row.id : []))
+    if (new Set(ids).size < ids.length) yield `${name} has stored a command twice with its key`
+  }
 }
 
 function* handoversFailNoRoute(world: World, history: History): Iterable<string> {
@@ -133,6 +141,17 @@ function isOld({ scenario }: World): boolean {
 
 function runsOf({ recorder }: World, { id }: LiveAttempt): LiveRun[] {
   return recorder.runs.filter(({ attempt }) => attempt === id)
+}
+
+/** Whether it has called a command after a failure. A new call of its last command takes the place of the failed one. */
+function hasGoneOn({ events }: LiveRun): boolean {
+  const commands = events.filter(event => event.kind === 'command')
+  return events.some(failure => {
+    if (failure.kind !== 'failed') return false
+    const at = commands.findIndex(({ call }) => call === failure.call)
+    const isAgain = commands.length === at + 2 && commands[at]?.id === commands[at + 1]?.id
+    return at >= 0 && !isAgain && commands.some(command => command.at > failure.at)
+  })
 }
 
 function hasOurCode({ response }: LiveAttempt, code: string): boolean {

@@ -1,7 +1,9 @@
 /** Runs one seed, and judges it. time.ts must have been imported first. */
 import { check } from '../promises/checker.ts'
 import { brokenRules } from './rules.ts'
-import { drawScenario } from './scenario.ts'
+import { aimScenario } from './aimed.ts'
+import { drawScenario } from './drawn.ts'
+import { Chance } from '../../store/simulation/chance.ts'
 import { World } from './world.ts'
 
 let present: World | null = null
@@ -11,7 +13,8 @@ export async function simulate(
   seed: number,
   tellsStory: boolean,
 ): Promise<{ readonly violations: readonly string[]; readonly world: World }> {
-  const scenario = drawScenario(seed)
+  const chance = new Chance(seed, 'scenario')
+  const scenario = seed % 3 === 0 ? drawScenario(chance) : aimScenario(chance)
   const world = new World(seed, scenario, tellsStory)
   present = world
   const history = await world.run()

@@ -27,7 +27,6 @@ import {
 } from './scenario.ts'
 import { type Life, time } from './time.ts'
 
-const HOLD_MS = [0, 1, 3, 10, 10, 30, 30, 300, 2_000]
 const END_MS = 600_000
 const EVENTS_MAX = 50_000
 
@@ -51,7 +50,7 @@ export class World implements Author {
   readonly #life: Life
   readonly #agents = new Map<string, Agent>()
   readonly #failed = new Set<string>()
-  readonly #moments: (Moment & { readonly happen: () => void })[] = []
+  #moments: (Moment & { readonly happen: () => void })[] = []
   #steps = 0
   #unanswered = 0
 
@@ -94,7 +93,7 @@ export class World implements Author {
     for (const request of requests)
       for (const [number, { at }] of request.attempts.entries())
         if (at !== null) this.#at(at, () => void this.#attempt(request, number))
-    this.#reachMoments()
+    this.#reach(0)
     if (!(await time.run(END_MS, EVENTS_MAX))) recorder.errors.push('the scenario does not end')
     else if (this.#unanswered > 0) recorder.errors.push('a client waits for ever')
     const { attempts, runs, faults: caused, writes: acknowledged } = recorder
@@ -120,8 +119,7 @@ export class World implements Author {
     const step = (what: string, details?: unknown): void => {
       recorder.say(name, what, details)
       this.busyMember = member
-      this.#steps++
-      this.#reachMoments()
+      this.#reach(++this.#steps)
     }
     step('begins')
     return {
@@ -129,11 +127,13 @@ export class World implements Author {
       shared,
       hold: point => {
         step(`waits at ${point}`)
-        return time.sleep(this.chance.oneOf(HOLD_MS))
+        this.#reach(point)
+        return time.sleep(this.chance.oneOf(this.scenario.holdsMs))
       },
-      note(event: RouteEvent) {
+      note: (event: RouteEvent) => {
         run.events.push({ ...event, at: recorder.stamp() })
         step('notes', event)
+        if (event.kind === 'command') this.#reach(event.id)
       },
     }
   }
@@ -150,9 +150,10 @@ export class World implements Author {
     this.#moments.push({ ...moment, happen })
   }
 
-  #reachMoments(): void {
-    for (const { step, ms, happen } of this.#moments)
-      if (step === this.#steps) time.after(ms, happen, this.#life)
+  #reach(step: Moment['step']): void {
+    const due = this.#moments.filter(moment => moment.step === step)
+    this.#moments = this.#moments.filter(moment => moment.step !== step)
+    for (const { ms, happen } of due) time.after(ms, happen, this.#life)
   }
 
   async #attempt(request: PlannedRequest, number: number): Promise<void> {
@@ -183,7 +184,7 @@ export class World implements Author {
 
   async #write(request: string): Promise<void> {
     const body = Buffer.from(JSON.stringify({ request, id: 'other' }))
-    const passage = new Passage(this, this.chance.oneOf(VOTERS), false)
+    const passage = new Passage(this, this.log.leader?.id ?? 'n3', false)
     const response = await passage.toStore({ method: 'POST', path: '/write', headers: {}, body })
     this.recorder.say(`another client of ${request}`, 'gets', response)
     if (response === 'lost' || response.status !== 200 || response.body === '') return

@@ -1,4 +1,4 @@
 import type { Mutant } from '../../../store/simulation/mutants/mutant.ts'
 
-/** The simulation itself has to notice each of these. */
-export type Change = Omit<Mutant, 'scenario' | 'seeds'>
+/** Without a `scenario`, the simulation has to notice it. */
+export type Change = Omit<Mutant, 'scenario' | 'seeds'> & Partial<Pick<Mutant, 'scenario'>>

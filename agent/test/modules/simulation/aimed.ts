@@ -1,0 +1,248 @@
+/**
+ * Draws scenarios that aim at one promise: a short route, with faults at the steps that matter. Most faults of 1.7.0 need three or four
+ * things to coincide, which the scenarios of drawn.ts seldom do. No I/O.
+ */
+import type { Chance } from '../../store/simulation/chance.ts'
+import type { Plan, Step, Steps } from '../promises/plan.ts'
+import { drawRequest } from './drawn.ts'
+import {
+  type Moment,
+  NODES,
+  type PlannedFault,
+  type PlannedRequest,
+  type Scenario,
+} from './scenario.ts'
+
+/** Long enough for an election and a write. */
+const HOLD_MS = 70
+const QUERY: Step = { kind: 'query' }
+/** More than a request keeps. */
+const MANY_QUERIES: Step = { kind: 'together', steps: Array.from({ length: 258 }, () => QUERY) }
+const FAILING: Step = { kind: 'command', id: 'c1', fails: { by: 'throw', when: 'once' } }
+const A = hold('a')
+const B = hold('b')
+const C = hold('c')
+const C0 = command('c0')
+const C1 = command('c1')
+const C2 = command('c2')
+
+type Kind = PlannedFault['kind']
+
+/** A scenario while it is drawn. */
+class Draft {
+  readonly requests: PlannedRequest[] = []
+  readonly writes: Scenario['writes'][number][] = []
+  readonly faults: PlannedFault[] = []
+  readonly chance: Chance
+  /** How often the first leader runs 1.7.0. */
+  oldShare = 0.08
+  relayedShare = 0
+
+  constructor(chance: Chance) {
+    this.chance = chance
+  }
+
+  /** What `given` lacks is drawn. @param retries as in `PlannedAttempt.at` */
+  request(
+    node: string,
+    given: Pick<PlannedRequest, 'plan'> & Partial<PlannedRequest>,
+    retries: readonly (Moment | null)[] = [],
+  ): void {
+    const { chance, requests } = this
+    const drawn = { ...drawRequest(chance, `r${requests.length}`, node), ...given }
+    // Only a GET runs elsewhere than on the leader, and a site ignores its key.
+    const method = given.method ?? (node === 'n1' ? drawn.method : 'GET')
+    const entry = drawn.hasKey && method === 'GET' ? 'port' : drawn.entry
+    const first = { at: after(0, 1 + 2 * requests.length), node }
+    const attempts = [first, ...retries.map(at => ({ at, node: chance.oneOf(NODES) }))].map(
+      each => ({ ...each, isRelayed: chance.happens(this.relayedShare), leavesAfterMs: null }),
+    )
+    requests.push({ ...drawn, method, entry, attempts })
+  }
+
+  /** Causes one of these, or none for a null. */
+  fault(
+    at: Moment,
+    kinds: readonly (Kind | null)[],
+    { node = 'route', ms = [5, 50] }: { node?: PlannedFault['node']; ms?: readonly number[] } = {},
+  ): void {
+    const kind = this.chance.oneOf(kinds)
+    if (kind !== null) this.faults.push({ kind, at, node, ms: this.chance.oneOf(ms) })
+  }
+
+  write(at: Moment, share = 1): void {
+    if (this.chance.happens(share)) this.writes.push({ request: 'r0', at })
+  }
+
+  /** While this command is under way. */
+  during(id: string): Moment {
+    return after(id, this.chance.within(1, 5))
+  }
+}
+
+/** The node falls behind at `a`, where another client writes. The leader may change again between the query and the command. */
+function staleQuery(draft: Draft): void {
+  const { chance } = draft
+  const node = chance.oneOf(['n1', 'n2'])
+  const plan = chance.oneOf<Plan>([
+    { steps: [A, QUERY, B, C1] },
+    { steps: [C0, A, QUERY, B, C1] },
+    { steps: [C0, A, QUERY, B, attempt(C1, C, C2)] },
+    { steps: [], stream: [C0, A, QUERY, B, C1] },
+    { steps: [chance.happens(0.1) ? MANY_QUERIES : QUERY, A, QUERY, B, C1] },
+  ])
+  draft.request(node, { plan, hasKey: chance.happens(0.15) })
+  if (node === 'n1') draft.fault(after('a'), ['cut-off'], { ms: [80, 80, 80, 1_200] })
+  else draft.fault(after(chance.oneOf(['a', 'a', 0])), ['lag'], { ms: [200, 1_500] })
+  draft.write(after('a', 10), 0.9)
+  draft.fault(after('b', 20), [null, null, 'handover', 'handover', 'new-leader'])
+  draft.write(after('b', 40), 0.6)
+}
+
+/** A follower and the leader that it knows have both missed an election, so the leader's check passes a stale query. */
+function staleLeader(draft: Draft): void {
+  draft.request('n2', { plan: { steps: [A, QUERY, attempt(C1, B, C2)] }, hasKey: false })
+  draft.fault(after('a'), ['lag'], { ms: [100, 200] })
+  draft.fault(after('a', 1), ['cut-off'], { ms: [100, 200] })
+  draft.write(after('a', 10))
+}
+
+/** Nothing is stale, but the rows are busy, and the leader may hand over. */
+function busyRows(draft: Draft): void {
+  const { chance } = draft
+  const plan = chance.oneOf<Plan>([
+    { steps: [C0, QUERY, A, C1] },
+    { steps: [C0, QUERY, A, C1] },
+    { steps: [QUERY, C0, A, C1] },
+    { steps: [QUERY], stream: [A, C1] },
+    { steps: [A, attempt(C1, B)] },
+    { steps: [A, QUERY] },
+  ])
+  draft.request(chance.oneOf(['n1', 'n1', 'n2']), { plan, hasKey: false })
+  draft.write(after('a', chance.oneOf([0, 45])), 0.8)
+  draft.fault(after('a', 28), [null, 'handover', 'handover', 'handover'], { node: 'any' })
+}
+
+/** A command fails. Its route goes on, and its client repeats the request. */
+function retryAfterFailure(draft: Draft): void {
+  const { chance } = draft
+  const middle = chance.oneOf<Step>([
+    attempt(FAILING, B, C2),
+    attempt(FAILING, B, FAILING),
+    { kind: 'together', steps: [FAILING, C2] },
+  ])
+  const steps = [...chance.oneOf([[], [C0], [C0, A]]), middle]
+  const retries = chance.oneOf([[null], [null], [after('b')], [after('b'), null]])
+  draft.relayedShare = 0.3
+  draft.request(chance.oneOf(['n1', 'n2']), { plan: { steps }, hasKey: true }, retries)
+  draft.fault(after('a'), [null, 'handover', 'handover', 'process-crash'], { node: 'leader' })
+}
+
+/** A command gets no outcome on the leader, which leads again when the route goes on. A retry may overtake it. */
+function retryAfterDoubt(draft: Draft): void {
+  const { chance } = draft
+  const steps = [...chance.oneOf([[], [C0]]), attempt(C1, B, C, chance.oneOf([C1, C2, C2]))]
+  const retries = chance.oneOf([[null], [after('b')], [after('b'), null]])
+  draft.request('n1', { plan: { steps }, hasKey: true }, retries)
+  draft.fault(draft.during('c1'), ['cut-off'])
+  draft.fault(after('c', 20), ['handover'], { node: 'n1' })
+}
+
+/** The first request has to move while the second awaits its promise. */
+function sharedPromise(draft: Draft): void {
+  const { chance } = draft
+  const node = chance.oneOf(['n2', 'n2', 'n2', 'replica'])
+  const shared: Step = { kind: 'shared', name: 'refresh', steps: [A, command('shared')] }
+  const before = chance.oneOf<Steps>([[], [C0], [unawaited(B, C, C1)]])
+  const onError = chance.oneOf(['throw', 'get-response'] as const)
+  draft.request(node, { plan: { steps: [QUERY, shared] }, hasKey: false })
+  draft.request(node, { plan: { steps: [...before, QUERY, shared], onError }, hasKey: false })
+  draft.write(after('a'))
+}
+
+/** A route on a follower calls a command long after its response has begun. */
+function lateCommand(draft: Draft): void {
+  const { chance } = draft
+  const steps = chance.oneOf([[], [C0], [C0]])
+  const plan = chance.oneOf<Plan>([
+    { steps, stream: [C, A, C1] },
+    { steps: [...steps, { kind: 'wait-until', steps: [C, A, C1] }] },
+  ])
+  draft.request('n2', { plan, hasKey: chance.happens(0.6) })
+  draft.fault(after('a', 30), ['visitor-token-expiry', 'store-token-end', 'crowd', 'handover'])
+}
+
+/** Something breaks while a command is under way. */
+function unknownOutcome(draft: Draft): void {
+  const { chance } = draft
+  const plan = chance.oneOf<Plan>([
+    { steps: [C0, B] },
+    { steps: [attempt(C0, C1)] },
+    { steps: [attempt(C0)], response: { status: 421 } },
+    { steps: [attempt(C0)], response: { status: 421 } },
+    { steps: [unawaited(B, C1), C0] },
+  ])
+  draft.request(chance.oneOf(['n1', 'n1', 'n2', 'n2', 'edge']), { plan, hasKey: false })
+  const kinds = ['cut-off', 'cut-off', 'process-crash', 'agent-down', 'bad-network'] as const
+  draft.fault(draft.during('c0'), kinds, { node: chance.oneOf(['route', 'leader']) })
+}
+
+/** A request with a key may have run, and its repetition may find no leader in time. */
+function repetitionInVain(draft: Draft): void {
+  const { chance } = draft
+  const plan = chance.oneOf<Plan>([{ steps: [C0] }, { steps: [attempt(C0, B, C1)] }])
+  const way = chance.oneOf([{ method: 'POST', entry: 'site' }, { method: 'GET' }] as const)
+  const at = draft.during('c0')
+  draft.oldShare = 0.3
+  draft.request('n2', { plan, hasKey: true, ...way }, [null])
+  if (way.method === 'GET') draft.fault(after(at.step, at.ms + 2), [null, 'agent-down'])
+  draft.fault(at, ['no-leader'], { node: 'any', ms: [50, 8_000, 8_000] })
+}
+
+/** A route returns a status that gateways act on, before or after its command. */
+function ownStatus(draft: Draft): void {
+  const { chance } = draft
+  const response = chance.oneOf([
+    { status: 421 },
+    { status: 503 },
+    { status: 504, code: 'COMMIT_UNKNOWN' },
+  ])
+  const plan = { steps: chance.oneOf([[C0], [C0], [unawaited(B, C0)]]), response }
+  const method = chance.oneOf(['GET', 'POST'] as const)
+  draft.relayedShare = 0.6
+  draft.request(chance.oneOf(NODES), { plan, method, hasKey: response.status === 504 })
+}
+
+const AIMS = [
+  ...[staleQuery, staleQuery, staleQuery, staleLeader, busyRows, busyRows, sharedPromise],
+  ...[retryAfterFailure, retryAfterFailure, retryAfterDoubt, retryAfterDoubt, lateCommand],
+  ...[lateCommand, unknownOutcome, unknownOutcome, repetitionInVain, repetitionInVain, ownStatus],
+]
+
+export function aimScenario(chance: Chance): Scenario {
+  const draft = new Draft(chance)
+  chance.oneOf(AIMS)(draft)
+  const { requests, writes, faults, oldShare } = draft
+  const oldNodes = chance.happens(oldShare) ? ['n1'] : []
+  return { oldNodes, holdsMs: [HOLD_MS], requests, writes, faults }
+}
+
+function after(step: Moment['step'], ms = 0): Moment {
+  return { step, ms }
+}
+
+function hold(point: string): Step {
+  return { kind: 'hold', point }
+}
+
+function command(id: string): Step {
+  return { kind: 'command', id }
+}
+
+function unawaited(...steps: Steps): Step {
+  return { kind: 'unawaited', steps }
+}
+
+function attempt(tried: Step, ...onError: Steps): Step {
+  return { kind: 'try', steps: [tried], onError, rethrows: false }
+}
