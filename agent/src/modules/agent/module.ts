@@ -324,10 +324,13 @@ export class Module {
           return problem ?? (now && this.#refusal(now))
         },
         append: batch => this.#append(process(), current(), batch),
-        sendCommands: (request, stage) => {
-          const id = routes + request.id
+        sendCommands: async (request, stage) => {
+          const route = { id: routes + request.id, deployment: first.deployment.id, stage }
           hasSent = true
-          return toLeader.send(this, request, { id, deployment: first.deployment.id, stage })
+          const answer = await toLeader.send(this, request, route)
+          // The notice of the process's end may have reached the leader before these commands ran.
+          if (process().hasEnded) toLeader.routeEnded(this, route.id, true)
+          return answer
         },
         routeEnded: (request, isOver) => toLeader.routeEnded(this, routes + request, isOver),
         readBarrier: async () => {
