@@ -169,10 +169,12 @@ export class Agent extends Life {
     const offers: Owner['offers'] = {
       prepare: () => this.#prove(),
       append: batch => this.#append(isCurrent(), batch),
-      sendCommands: (request, stage) => {
+      sendCommands: async (request, stage) => {
         hasSent = true
         const route = { id: routes + request.id, deployment, stage }
-        return this.#toLeader.send(this.#module, request, route).then(answer => ({ ...answer }))
+        const answer = await this.#toLeader.send(this.#module, request, route)
+        if (process.isOver) this.#toLeader.routeEnded(this.#module, route.id, true)
+        return { ...answer }
       },
       routeEnded: (id, isOver) => this.#toLeader.routeEnded(this.#module, routes + id, isOver),
       readBarrier: async () => {

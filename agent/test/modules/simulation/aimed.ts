@@ -89,7 +89,6 @@ function staleQuery(draft: Draft): void {
     { steps: [C0, A, QUERY, B, C1] },
     { steps: [C0, A, QUERY, B, attempt(C1, C, C2)] },
     { steps: [], stream: [C0, A, QUERY, B, C1] },
-    { steps: [chance.happens(0.1) ? MANY_QUERIES : QUERY, A, QUERY, B, C1] },
   ])
   draft.request(node, { plan, hasKey: chance.happens(0.15) })
   if (node === 'n1') draft.fault(after('a'), ['cut-off'], { ms: [80, 80, 80, 1_200] })
@@ -115,12 +114,28 @@ function busyRows(draft: Draft): void {
     { steps: [C0, QUERY, A, C1] },
     { steps: [QUERY, C0, A, C1] },
     { steps: [QUERY], stream: [A, C1] },
-    { steps: [A, attempt(C1, B)] },
     { steps: [A, QUERY] },
   ])
   draft.request(chance.oneOf(['n1', 'n1', 'n2']), { plan, hasKey: false })
   draft.write(after('a', chance.oneOf([0, 45])), 0.8)
   draft.fault(after('a', 28), [null, 'handover', 'handover', 'handover'], { node: 'any' })
+}
+
+/** A write at the store's port catches the error of a command that comes after a handover. */
+function caughtRefusal(draft: Draft): void {
+  const plan = { steps: [A, attempt(C1, B)] }
+  draft.request('n1', { plan, entry: 'port', method: 'POST', hasKey: false })
+  draft.fault(after('a'), ['handover'])
+}
+
+/** A leader stores a batch, reads while it is cut off, and stores another when it leads again. */
+function returningLeader(draft: Draft): void {
+  const steps = draft.chance.happens(0.15) ? [MANY_QUERIES] : [C0]
+  draft.request('n1', { plan: { steps: [...steps, A, QUERY, B, C1] }, hasKey: false })
+  draft.fault(after('a'), ['cut-off'], { ms: [80] })
+  draft.write(after('a', 10))
+  draft.fault(after('b', 20), ['handover'], { node: 'n1' })
+  draft.write(after('b', 35))
 }
 
 /** A command fails. Its route goes on, and its client repeats the request. */
@@ -183,20 +198,22 @@ function unknownOutcome(draft: Draft): void {
     { steps: [unawaited(B, C1), C0] },
   ])
   draft.request(chance.oneOf(['n1', 'n1', 'n2', 'n2', 'edge']), { plan, hasKey: false })
-  const kinds = ['cut-off', 'cut-off', 'process-crash', 'agent-down', 'bad-network'] as const
-  draft.fault(draft.during('c0'), kinds, { node: chance.oneOf(['route', 'leader']) })
+  const kinds = ['cut-off', 'process-crash', 'agent-down', 'bad-network'] as const
+  const at = after('c0', chance.within(1, 8))
+  draft.fault(at, kinds, { node: chance.oneOf(['route', 'leader']) })
 }
 
 /** A request with a key may have run, and its repetition may find no leader in time. */
 function repetitionInVain(draft: Draft): void {
   const { chance } = draft
-  const plan = chance.oneOf<Plan>([{ steps: [C0] }, { steps: [attempt(C0, B, C1)] }])
+  const plan = { steps: [chance.happens(0.35) ? C0 : attempt(C0, B, C1)] }
   const way = chance.oneOf([{ method: 'POST', entry: 'site' }, { method: 'GET' }] as const)
-  const at = draft.during('c0')
+  const at = after('c0', chance.oneOf([0, 3, 4, 5, 6]))
   draft.oldShare = 0.3
   draft.request('n2', { plan, hasKey: true, ...way }, [null])
-  if (way.method === 'GET') draft.fault(after(at.step, at.ms + 2), [null, 'agent-down'])
-  draft.fault(at, ['no-leader'], { node: 'any', ms: [50, 8_000, 8_000] })
+  const node = chance.oneOf(['route', 'leader'] as const)
+  if (way.method === 'GET') draft.fault(at, [null, 'agent-down', 'agent-down'], { node })
+  draft.fault(at, ['no-leader'], { node: 'any', ms: [50, 8_000, 8_000, 16_000] })
 }
 
 /** A route returns a status that gateways act on, before or after its command. */
@@ -209,14 +226,16 @@ function ownStatus(draft: Draft): void {
   ])
   const plan = { steps: chance.oneOf([[C0], [C0], [unawaited(B, C0)]]), response }
   const method = chance.oneOf(['GET', 'POST'] as const)
+  const entry = response.status === 503 ? 'port' : chance.oneOf(['site', 'port'] as const)
   draft.relayedShare = 0.6
-  draft.request(chance.oneOf(NODES), { plan, method, hasKey: response.status === 504 })
+  draft.request(chance.oneOf(NODES), { plan, method, entry, hasKey: response.status === 504 })
 }
 
 const AIMS = [
   ...[staleQuery, staleQuery, staleQuery, staleLeader, busyRows, busyRows, sharedPromise],
   ...[retryAfterFailure, retryAfterFailure, retryAfterDoubt, retryAfterDoubt, lateCommand],
   ...[lateCommand, unknownOutcome, unknownOutcome, repetitionInVain, repetitionInVain, ownStatus],
+  ...[caughtRefusal, returningLeader, repetitionInVain, unknownOutcome, ownStatus],
 ]
 
 export function aimScenario(chance: Chance): Scenario {

@@ -2,7 +2,15 @@
 import { Prng } from '../../../src/shared/lib/prng.ts'
 import type { Chance } from '../../store/simulation/chance.ts'
 import { drawPlan, type Step } from '../promises/plan.ts'
-import { type Moment, NODES, type PlannedAttempt, type PlannedFault, type PlannedRequest, type Scenario, VOTERS } from './scenario.ts'
+import {
+  type Moment,
+  NODES,
+  type PlannedAttempt,
+  type PlannedFault,
+  type PlannedRequest,
+  type Scenario,
+  VOTERS,
+} from './scenario.ts'
 
 const HOLDS_MS = [0, 1, 3, 10, 10, 30, 30, 300, 2_000]
 const FAULTS: readonly PlannedFault['kind'][] = [

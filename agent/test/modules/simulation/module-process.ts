@@ -148,8 +148,10 @@ export class SimulatedProcess extends Life {
     return new Promise((resolve, reject) => {
       this.#calls.add(reject)
       this.#toProcess(async () => {
-        const result = await this.#offers()[name]?.(...args)
-        this.#up.send(this.#place.network.latencyMs(), () => resolve(result))
+        const [outcome] = await Promise.allSettled([this.#offers()[name]?.(...args)])
+        this.#up.send(this.#place.network.latencyMs(), () =>
+          outcome.status === 'fulfilled' ? resolve(outcome.value) : reject(outcome.reason),
+        )
       })
     })
   }

@@ -56,7 +56,8 @@ function* keysAreRepeated(world: World): Iterable<string> {
     const wasRefused = runsOf(world, attempt)
       .flatMap(({ events }) => events)
       .some(event => event.kind === 'failed' && event.error.code === 'NO_LEADER')
-    if (isEarly && !wasRefused && hasOurCode(attempt, 'COMMIT_UNKNOWN')) yield `${id} got 504 after only ${ms} ms`
+    if (isEarly && !wasRefused && hasOurCode(attempt, 'COMMIT_UNKNOWN'))
+      yield `${id} got 504 after only ${ms} ms`
   }
 }
 

@@ -39,7 +39,12 @@ export interface PlannedFault {
    *     no-leader   None is elected for `ms`.
    *     crowd       Thousands of other routes send commands to the leader, and end.
    */
-  readonly kind: Exclude<FaultKind, 'key-forgotten'> | 'bad-network' | 'cut-off' | 'no-leader' | 'crowd'
+  readonly kind:
+    | Exclude<FaultKind, 'key-forgotten'>
+    | 'bad-network'
+    | 'cut-off'
+    | 'no-leader'
+    | 'crowd'
   readonly at: Moment
   /** `route`: the node on which the last step was made. */
   readonly node: 'route' | 'leader' | 'n1' | 'any'

@@ -1,9 +1,10 @@
 /** Runs one seed, and judges it. time.ts must have been imported first. */
+
+import { Chance } from '../../store/simulation/chance.ts'
 import { check } from '../promises/checker.ts'
-import { brokenRules } from './rules.ts'
 import { aimScenario } from './aimed.ts'
 import { drawScenario } from './drawn.ts'
-import { Chance } from '../../store/simulation/chance.ts'
+import { brokenRules } from './rules.ts'
 import { World } from './world.ts'
 
 let present: World | null = null

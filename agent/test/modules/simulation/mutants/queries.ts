@@ -67,6 +67,8 @@ export const QUERY_MUTANTS: readonly Change[] = [
     file: 'src/modules/process/freshness.ts',
     find: '    if (this.#excess !== null && !isCurrent(this.#excess.first)) return null\n',
     replace: '',
+    // All queries of a plan read the same rows, so the kept ones always notice the change too.
+    scenario: '../modules/freshness.test.ts',
   },
   {
     id: 'R41',

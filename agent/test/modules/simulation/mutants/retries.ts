@@ -18,10 +18,10 @@ export const RETRY_MUTANTS: readonly Change[] = [
   },
   {
     id: 'R50',
-    change: "a command runs although the failed one before it has a result by now",
+    change: 'a command runs although the failed one before it has a result by now',
     file: 'src/machine/contract/command-keys.ts',
-    find: "else if (stored.hasRun || !isSame(failed, stored.requestHash)) {",
-    replace: "else if (false) {",
+    find: 'else if (stored.hasRun || !isSame(failed, stored.requestHash)) {',
+    replace: 'else if (false) {',
   },
   {
     id: 'R51',
@@ -32,17 +32,17 @@ export const RETRY_MUTANTS: readonly Change[] = [
   },
   {
     id: 'R52',
-    change: "a command that the route calls again at once takes a new place",
+    change: 'a command that the route calls again at once takes a new place',
     file: 'src/machine/contract/command-keys.ts',
-    find: "(this.#failed.length === 1 && command.number === this.#count - 1)",
-    replace: "false",
+    find: '(this.#failed.length === 1 && count === this.#count)',
+    replace: 'false',
   },
   {
     id: 'R53',
-    change: "a route with a key sends another command after a list that was refused",
+    change: 'a route with a key sends another command after a list that was refused',
     file: 'src/modules/process/sent-commands/sender.ts',
-    find: "    this.#refused = { commands, problem }\n",
-    replace: "",
+    find: '    this.#refused = { commands, problem }\n',
+    replace: '',
   },
   {
     id: 'R54',
@@ -53,7 +53,7 @@ export const RETRY_MUTANTS: readonly Change[] = [
   },
   {
     id: 'R55',
-    change: "a route with a key sends further commands after an unknown outcome",
+    change: 'a route with a key sends further commands after an unknown outcome',
     file: 'src/modules/process/sent-commands/sender.ts',
     find: "    if (verdictOfProblem(problem) !== 'refused') route.state.close(UNFINISHED_OUTCOME)\n",
     replace: "    if (verdictOfProblem(problem) !== 'refused') return { problem }\n",
