@@ -215,7 +215,8 @@ function failsOnLeaderToo(group: Group, call: Call): boolean {
 /** The request would have to begin again elsewhere, but an outage has cut it off from its client, who knows no outcome. */
 function hasLostItsWay(group: Group, { run, error, endedAt }: Call): boolean {
   const { response } = run.attempt
-  const isCutOff = response === null || [502, 504].includes(response.status)
+  // A request that begins again is authenticated again, so it gets 401 if its token has expired meanwhile.
+  const isCutOff = response === null || [401, 502, 504].includes(response.status)
   const mustMove = error?.code === 'NOT_LEADER' || error?.code === 'REQUEST_MOVED'
   return isCutOff && mustMove && faultsBetween(group, run.beganAt, endedAt).some(isOutage)
 }
