@@ -7,6 +7,8 @@ import type { World } from './world.ts'
 /** After a fault has ended, its late messages and the pauses of the loop may still take this long. */
 const RECOVERY_MS = 100
 const LATE_MESSAGES_MS = 10_000
+/** An agent needs longer to start than a batch needs to be stored. */
+const START_MS = 50
 const DEPLOYMENT_MS = 20_000
 const FOR_EVER_MS = 50_000
 /** As many routes as the leader remembers. */
@@ -84,8 +86,9 @@ function elect(world: World, favourite: Member | null, kind: ElectionKind, ms: n
   recorder.noteFault(isOrderly ? kind : 'new-leader', winner.id, endMs + RECOVERY_MS)
 }
 
-function crash(world: World, member: Member, ms: number): void {
+function crash(world: World, member: Member, plannedMs: number): void {
   const { log, recorder } = world
+  const ms = Math.max(plannedMs, START_MS)
   if (log.members.some(({ id }) => world.agentOf(id).isOver)) return
   const needsElection = log.leader === member || log.leader === null
   world.agentOf(member.id).crash()

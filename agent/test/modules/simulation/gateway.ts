@@ -22,7 +22,7 @@ interface Response {
   readonly body: string
 }
 
-/** `lost`: the request was sent, and its connection was closed before the response began. */
+/** `lost`: the request was sent, and its connection was closed before the body of the response. */
 type Delivery = Response | 'lost'
 
 const NOT_APPLIED: Response = { status: 503, headers: {}, body: 'nginx: nothing was changed' }
@@ -145,7 +145,7 @@ export class Passage {
       const end = (): void => {
         // Only a route streams, and its stream may be cut before the mark has arrived.
         if (body === '' && head?.headers['transfer-encoding']) body = AUTHORS_MARK
-        resolve(head ? { ...head, body } : 'lost')
+        resolve(head && body !== '' ? { ...head, body } : 'lost')
       }
       const close = network.connect(
         { server, isBetweenAgents: false },

@@ -41,9 +41,11 @@ function* ownResponsesArrive(world: World): Iterable<string> {
   }
 }
 
-function* movedRequestsBeginAgain({ recorder }: World): Iterable<string> {
-  for (const attempt of recorder.attempts)
-    if (hasOurCode(attempt, 'REQUEST_MOVED')) yield `${attempt.id} got REQUEST_MOVED`
+/** A request begins again only once for that error, because a module may keep the rejected promise for good. */
+function* movedRequestsBeginAgain(world: World): Iterable<string> {
+  for (const attempt of world.recorder.attempts)
+    if (hasOurCode(attempt, 'REQUEST_MOVED') && runsOf(world, attempt).length === 1)
+      yield `${attempt.id} got REQUEST_MOVED`
 }
 
 /** A visitor's agent repeats a request with a key until its outcome is known, or the time is up. */
@@ -55,7 +57,7 @@ function* keysAreRepeated(world: World): Iterable<string> {
     const isEarly = hasKey && caller === 'site' && ms < VISITOR_LIMITS.leaderWaitMs
     const wasRefused = runsOf(world, attempt)
       .flatMap(({ events }) => events)
-      .some(event => event.kind === 'failed' && event.error.code === 'NO_LEADER')
+      .some(event => event.kind === 'responded' && [421, 503].includes(event.status))
     if (isEarly && !wasRefused && hasOurCode(attempt, 'COMMIT_UNKNOWN'))
       yield `${id} got 504 after only ${ms} ms`
   }
