@@ -400,6 +400,7 @@ export class Call extends HostedRequest implements SendingRoute {
     const outcome = await this.#context.runner.propose(proposal)
     const effect = effectOf(outcome, proposal.idempotency)
     this.state.end(effect)
+    this.queries.dropConfirmed()
     if (effect === 'written') this.holdDeployment()
     // The route may have responded, or stored another command, while this one waited.
     const mayWaitOn = this.#mustFinish && Number.isFinite(proposal.waitsUntil)

@@ -90,7 +90,7 @@ export class UnconfirmedQueries {
   }
 
   add(query: Seen): void {
-    if (!this.#hasRoomFor(query)) this.#dropConfirmed()
+    if (!this.#hasRoomFor(query)) this.dropConfirmed()
     if (this.#hasRoomFor(query)) {
       this.#kept.push(query)
       this.#bytes += query.bytes.length
@@ -110,7 +110,7 @@ export class UnconfirmedQueries {
   due(head: number | null): readonly Seen[] | null {
     if (this.#kept.length === 0 && this.#excess === null) return []
     if (this.#hasResponded()) this.#drop(({ isEarly }) => isEarly)
-    this.#dropConfirmed()
+    this.dropConfirmed()
     const isCurrent = (sequence: number): boolean =>
       head !== null && this.#own.spans(sequence, head)
     if (this.#excess !== null && !isCurrent(this.#excess.first)) return null
@@ -145,7 +145,9 @@ export class UnconfirmedQueries {
     this.#drop(query => confirmed.has(query))
   }
 
-  #dropConfirmed(): void {
+  /** Call it after each stored batch of the request, because `OwnBatches` forgets its run when another process stores one. */
+  dropConfirmed(): void {
+    if (this.#kept.length === 0 && this.#excess === null) return
     this.#drop(({ sequence, barrier }, first = sequence) => {
       if (this.#own.spans(first, sequence + 1)) return true
       const found = barrier?.sequence ?? null
