@@ -218,6 +218,8 @@ function hasLostItsWay(group: Group, { run, error, endedAt }: Call): boolean {
   // A request that begins again is authenticated again, so it gets 401 if its token has expired meanwhile.
   const isCutOff = response === null || [401, 502, 504].includes(response.status)
   const mustMove = error?.code === 'NOT_LEADER' || error?.code === 'REQUEST_MOVED'
+  // Nobody waits for another run if the client has left.
+  if (run.attempt.hasLeft && mustMove) return true
   return isCutOff && mustMove && faultsBetween(group, run.beganAt, endedAt).some(isOutage)
 }
 
@@ -249,16 +251,21 @@ function isExcepted(group: Group, call: Call): boolean {
   // raft-nginx can tell a stale result only by comparing it, unless it has confirmed the query when it ran.
   const isUnconfirmed = (query: Call): boolean =>
     hadOutage || query.begin < (run.commands[0]?.begin ?? NEVER)
-  const lacksOthersRow = ({ rows }: Call): boolean =>
+  // In an outage a later query may get no barrier. The route's own next commands then change its result too.
+  const countsOwnRows = ({ begin }: Call): boolean =>
+    hadOutage && begin > (run.commands[0]?.begin ?? NEVER)
+  const lacksRow = (query: Call): boolean =>
     group.history.rows.some(
       ({ request, attempt, row }) =>
-        request === group.request && attempt !== run.attempt.id && rows?.includes(row) === false,
+        request === group.request &&
+        (attempt !== run.attempt.id || countsOwnRows(query)) &&
+        query.rows?.includes(row) === false,
     )
   return run.queries.some(
     query =>
       query.begin < call.end &&
       !isExempt(query) &&
-      (isStale(group, query) || (isUnconfirmed(query) && lacksOthersRow(query))),
+      (isStale(group, query) || (isUnconfirmed(query) && lacksRow(query))),
   )
 }
 

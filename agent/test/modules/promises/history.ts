@@ -19,6 +19,8 @@ export interface Attempt {
   readonly hasKey: boolean
   /** Default: true. */
   readonly hasPlainAuth?: boolean
+  /** The client has closed its connection before the response. */
+  readonly hasLeft?: boolean
   /** Null if the connection was lost before the response began. */
   readonly response: { readonly status: number; readonly body: string } | null
 }
