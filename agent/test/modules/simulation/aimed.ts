@@ -138,6 +138,14 @@ function returningLeader(draft: Draft): void {
   draft.write(after('b', 35))
 }
 
+/** A leader's own command changes what its route has read. It then loses the leadership, and gets it back. */
+function interruptedLeader(draft: Draft): void {
+  draft.request('n1', { plan: { steps: [QUERY, C0, A, B, C1] }, hasKey: false })
+  draft.fault(after('a'), ['handover'])
+  draft.fault(after('b'), ['handover'], { node: 'n1' })
+  for (const point of ['a', 'b']) draft.writes.push({ request: 'other', at: after(point, 20) })
+}
+
 /** A command fails. Its route goes on, and its client repeats the request. */
 function retryAfterFailure(draft: Draft): void {
   const { chance } = draft
@@ -236,6 +244,7 @@ const AIMS = [
   ...[retryAfterFailure, retryAfterFailure, retryAfterDoubt, retryAfterDoubt, lateCommand],
   ...[lateCommand, unknownOutcome, unknownOutcome, repetitionInVain, repetitionInVain, ownStatus],
   ...[caughtRefusal, returningLeader, repetitionInVain, unknownOutcome, ownStatus],
+  interruptedLeader,
 ]
 
 export function aimScenario(chance: Chance): Scenario {

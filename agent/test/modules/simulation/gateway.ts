@@ -30,10 +30,10 @@ const UNKNOWN: Response = { status: 504, headers: {}, body: 'nginx: it may have 
 
 /** One attempt of a client at the gateway of one node. */
 export class Passage {
+  hasLeft = false
   readonly #world: World
   readonly #node: string
   readonly #isRelayed: boolean
-  #hasLeft = false
   #leave: () => void = () => {}
 
   /** @param isRelayed nginx takes its agent for away, even if that runs */
@@ -45,7 +45,7 @@ export class Passage {
 
   /** The client closes its connection. */
   leave(): void {
-    this.#hasLeft = true
+    this.hasLeft = true
     this.#leave()
   }
 
@@ -79,22 +79,24 @@ export class Passage {
 
   async #write(request: HttpRequest): Promise<Delivery> {
     let isInDoubt = false
+    let named: string | undefined
     for (let forwards = 0; forwards < FORWARDS_MAX; forwards++) {
-      const delivery = await this.#forward(request)
+      const delivery = await this.#forward(request, named)
       if (delivery === null) break
       if (delivery === 'lost' && !('idempotency-key' in request.headers)) return UNKNOWN
       if (delivery === 'lost') isInDoubt = true
       else if (isInDoubt && delivery.status === 503) return UNKNOWN
       else if (delivery.status !== 421) return delivery
+      named = namedLeaderOf(delivery)
       await time.sleep(PAUSE_MS)
     }
     return isInDoubt ? UNKNOWN : NOT_APPLIED
   }
 
-  /** @returns null if no leader is known */
-  async #forward(request: HttpRequest): Promise<Delivery | null> {
+  /** Returns null if no leader is known. @param named the leader that the last refusal has named */
+  async #forward(request: HttpRequest, named?: string): Promise<Delivery | null> {
     const find = (): Agent | null => {
-      const { leader } = (this.#local() ?? this.#other()).member
+      const leader = named ?? (this.#local() ?? this.#other()).member.leader
       return leader === null ? null : this.#ifUp(leader)
     }
     await this.#world.log.until(() => find() !== null, LEADER_WAIT_MS)
@@ -136,7 +138,7 @@ export class Passage {
     entry: 'serveVisitor' | 'serveClient',
     request: HttpRequest,
   ): Promise<Delivery> {
-    if (this.#hasLeft) return Promise.resolve('lost')
+    if (this.hasLeft) return Promise.resolve('lost')
     const { network, recorder } = this.#world
     recorder.say('nginx', `sends to ${server.member.id}`, request)
     return new Promise(resolve => {
@@ -167,4 +169,8 @@ export class Passage {
       }
     })
   }
+}
+
+function namedLeaderOf(delivery: Delivery): string | undefined {
+  return delivery === 'lost' ? undefined : delivery.headers['x-raft-leader']
 }

@@ -57,7 +57,11 @@ function* keysAreRepeated(world: World): Iterable<string> {
     const isEarly = hasKey && caller === 'site' && ms < VISITOR_LIMITS.leaderWaitMs
     const wasRefused = runsOf(world, attempt)
       .flatMap(({ events }) => events)
-      .some(event => event.kind === 'responded' && [421, 503].includes(event.status))
+      .some(event =>
+        event.kind === 'failed'
+          ? event.error.code === 'NO_LEADER'
+          : event.kind === 'responded' && [421, 503].includes(event.status),
+      )
     if (isEarly && !wasRefused && hasOurCode(attempt, 'COMMIT_UNKNOWN'))
       yield `${id} got 504 after only ${ms} ms`
   }
@@ -147,13 +151,15 @@ function runsOf({ recorder }: World, { id }: LiveAttempt): LiveRun[] {
 }
 
 /** Whether it has called a command after a failure. A new call of its last command takes the place of the failed one. */
-function hasGoneOn({ events }: LiveRun): boolean {
+function hasGoneOn({ events, node }: LiveRun): boolean {
   const commands = events.filter(event => event.kind === 'command')
   return events.some(failure => {
     if (failure.kind !== 'failed') return false
     const at = commands.findIndex(({ call }) => call === failure.call)
     const isAgain = commands.length === at + 2 && commands[at]?.id === commands[at + 1]?.id
-    return at >= 0 && !isAgain && commands.some(command => command.at > failure.at)
+    // A follower's later list may reach the leader after a failure of which the route has not yet heard.
+    const since = node === 'n1' ? failure.at : (commands[at]?.at ?? 0)
+    return at >= 0 && !isAgain && commands.some(command => command.at > since)
   })
 }
 

@@ -176,7 +176,7 @@ export class World implements Author {
     this.#unanswered++
     const response = await (entry === 'site' ? passage.visit(sent) : passage.toStore(sent))
     this.#unanswered--
-    attempt.ms = time.now - start
+    Object.assign(attempt, { ms: time.now - start, hasLeft: passage.hasLeft })
     this.recorder.say(id, 'gets', response)
     if (response !== 'lost') Object.assign(attempt, { response })
     if (attempts[number + 1]?.at === null) await this.#attempt(request, number + 1)

@@ -114,6 +114,13 @@ export const QUERY_MUTANTS: readonly Change[] = [
   },
   {
     id: 'R47',
+    change: 'a leader forgets that its own batch has confirmed a query when it leads again',
+    file: 'src/modules/process/calls.ts',
+    find: '    this.queries.dropConfirmed()\n',
+    replace: '',
+  },
+  {
+    id: 'R48',
     change: 'the runner spins while a query waits for a batch that its agent lacks',
     file: 'src/modules/process/runner.ts',
     find: '=> read.sequence <= sequence && this.#hasTurn(read)',
