@@ -140,7 +140,7 @@ function returningLeader(draft: Draft): void {
 
 /** A leader's own command changes what its route has read. It then loses the leadership, and gets it back. */
 function interruptedLeader(draft: Draft): void {
-  draft.request('n1', { plan: { steps: [QUERY, C0, A, B, C1] }, hasKey: false })
+  draft.request('n1', { plan: { steps: [QUERY, C0, A, B, C, C1] }, hasKey: false })
   draft.fault(after('a'), ['handover'])
   draft.fault(after('b'), ['handover'], { node: 'n1' })
   for (const point of ['a', 'b']) draft.writes.push({ request: 'other', at: after(point, 20) })
