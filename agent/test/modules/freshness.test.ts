@@ -97,3 +97,16 @@ t.test('routes that are over push out no running route', async t => {
     [true, false, false],
   )
 })
+
+t.test('a query passes if the batch that has changed it turns out to be its own', async t => {
+  const own = new OwnBatches()
+  const queries = new UnconfirmedQueries(own, () => false)
+  const bytes = Uint8Array.of(1)
+  queries.add({ bytes, result: 'before', sequence: 5, isEarly: true, barrier: null })
+  const isFresh = await queries.check(6, async () => {
+    own.noteStored(5)
+    return { result: 'after', sequence: 6 }
+  })
+  t.equal(isFresh, true)
+  t.ok(queries.areCurrent(6))
+})

@@ -128,6 +128,8 @@ export class UnconfirmedQueries {
     const isSame = async (query: Seen): Promise<boolean | NotRun> => {
       const again = await run(query.bytes)
       if (typeof again === 'string') return again
+      // The agent may show a batch as its head before this process has learned that it is its own.
+      if (this.#own.spans(query.sequence, again.sequence)) return true
       if (digestOfSeen(again) !== digestOfSeen(query)) return query.isEarly && this.#hasResponded()
       query.sequence = again.sequence
       return true
