@@ -1,7 +1,10 @@
 /** The response with one file of a module's `assets`: its type, its validator, and one range of its bytes. */
 import { isUtf8 } from 'node:buffer'
 import { hash } from 'node:crypto'
+import { extname } from 'node:path'
 import { getMimeType } from 'hono/utils/mime'
+import otherTypes from 'mime/types/other.js'
+import standardTypes from 'mime/types/standard.js'
 import type { Caller } from '../contract/caller.ts'
 import type { PlainResponse } from '../contract/plain-routes.ts'
 
@@ -53,7 +56,16 @@ function boundsOf(range: string, size: number): [start: number, end: number] {
 }
 
 function typeOf(name: string, body: Uint8Array): string {
-  const type = getMimeType(name) ?? 'application/octet-stream'
+  // Hono's short list is first, so that a file keeps the type that it had in 1.7.0.
+  const type = getMimeType(name) ?? listedTypeOf(name) ?? 'application/octet-stream'
   // The header would overrule the encoding that the file declares.
   return isUtf8(body) ? type : type.replace(UTF_8, '')
+}
+
+/** This searches the library's tables. Its `getType` would keep an index of them in the process of every module. */
+function listedTypeOf(name: string): string | undefined {
+  const extension = extname(name).slice(1).toLowerCase()
+  const all = [standardTypes, otherTypes].flatMap(table => Object.entries(table))
+  const [type] = all.find(([, extensions]) => extensions.includes(extension)) ?? []
+  return type?.startsWith('text/') ? type + UTF_8 : type
 }

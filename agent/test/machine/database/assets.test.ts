@@ -6,7 +6,22 @@ import { Hono } from 'hono'
 import t from 'tap'
 import { defineMachine } from '../../../src/machine/author.ts'
 
+const TYPES = {
+  'a.vtt': 'text/vtt; charset=utf-8',
+  'a.md': 'text/markdown; charset=utf-8',
+  'a.WAV': 'audio/wav',
+  'a.m4a': 'audio/mp4',
+  'a.ogg': 'audio/ogg',
+  'a.mov': 'video/quicktime',
+  'a.m3u8': 'application/vnd.apple.mpegurl',
+  'a.rss': 'application/rss+xml',
+  'a.ico': 'image/x-icon',
+  'a.constructor': 'application/octet-stream',
+  wav: 'application/octet-stream',
+}
+
 const FILES = {
+  ...Object.fromEntries(Object.keys(TYPES).map(name => [name, 'é'])),
   'index.html': 'home',
   'docs/index.html': 'docs',
   'login/index.html': 'form',
@@ -87,6 +102,7 @@ t.test('types, HEAD and ETags', async t => {
     ['/app.JS', 'text/javascript; charset=utf-8', '4'],
     ['/latin.html', 'text/html', '1'],
     ['/closed', 'application/octet-stream', '4'],
+    ...Object.entries(TYPES).map(([name, type]) => [`/${name}`, type, '2']),
   ]) {
     const { headers, body } = await visitor.fetch(url, { method: 'HEAD' })
     t.strictSame(
