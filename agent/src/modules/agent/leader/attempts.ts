@@ -52,17 +52,18 @@ export async function untilDecided<Response extends Judged>(
   const waitMs = continuesRoute(request) ? CONTINUATION_MS : VISITOR_LIMITS.leaderWaitMs
   let end = clock.now() + waitMs
   const isWanted = (): boolean => clock.now() < end && attempts.isWanted()
-  for (let isFirst = true; ; isFirst = false) {
-    const answer = await attempts.attempt(isWanted)
-    if (!mayRepeat(request, answer)) return state.isClean ? answer : afterDoubt(answer)
+  let answer = await attempts.attempt(isWanted)
+  // A slow route may have run for long before its node lost the leadership. Its wait for the next leader begins only now.
+  if (answer.status === 421) end = clock.now() + waitMs
+  while (mayRepeat(request, answer)) {
     if (verdictOf(answer) === 'unfinished') state.noteWrite()
-    // A slow route may have run for long before its node lost the leadership. Its wait for the next leader begins only now.
-    if (isFirst && answer.status === 421) end = clock.now() + waitMs
     drop(answer)
     await new Promise<void>(resolve => clock.after(PAUSE_MS, resolve))
     if (!isWanted() || attempts.isStopping())
       return OUTCOME_PROBLEMS[state.isClean ? 'no-leader' : 'unknown']
+    answer = await attempts.attempt(isWanted)
   }
+  return state.isClean ? answer : afterDoubt(answer)
 }
 
 /** Corrects the answer to a request of which an earlier attempt may have run. */
