@@ -174,6 +174,8 @@ t.test('no command writes past the streams of its context', async t => {
     './main/cli/raft-nginx.ts',
     './main/process.ts',
     './main/relay.ts',
+    // No command: the agent passes on the stderr that a module's process would otherwise inherit.
+    './modules/agent/processes/error-output.ts',
     // This prints nothing: it masks secrets in what a module writes.
     './modules/process/module-main.ts',
     // These two print only their own constants, or what is on this host.
