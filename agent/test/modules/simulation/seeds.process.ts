@@ -9,12 +9,15 @@ import { FIXED_SEEDS } from './mutants.ts'
 const RUN = join(import.meta.dirname, 'run.ts')
 const DRAWN = { PARTS: sized(0, 10), SEEDS: 10_000 }
 const WORKERS = 2
+/** Each has shown a fault of the product that the fixed seeds miss. */
+const RARE_SEEDS = [246_732_036]
 
 t.setTimeout(2_400_000)
 
 t.test(`${FIXED_SEEDS + DRAWN.PARTS * DRAWN.SEEDS} seeds keep the promises`, async t => {
   const drawn = drawnFirst(FIXED_SEEDS + 1)
   const parts = [{ first: 1, seeds: FIXED_SEEDS }]
+  for (const first of RARE_SEEDS) parts.push({ first, seeds: 1 })
   for (let part = 0; part < DRAWN.PARTS; part++)
     parts.push({ first: drawn + part * DRAWN.SEEDS, seeds: DRAWN.SEEDS })
   const work = async (): Promise<void> => {

@@ -60,6 +60,8 @@ async function contentOf(answer: Exclude<Answer, Problem>): Promise<CommandsAnsw
   const { status, stream, index, isInDoubt = false } = answer
   const body = stream === null ? (answer.body ?? '') : latin1(await buffer(stream))
   if (status === 200) return { body, index, isInDoubt }
+  // A leader of 1.7 sends no verdict, so the loop may have taken this refusal for an answer.
+  if (isInDoubt) return OUTCOME_PROBLEMS.unknown
   // The leader's process has refused the whole list, as when `authenticate` fails. The body is that problem, as JSON.
   const problem = parsedOrNull(() => JSON.parse(Buffer.from(body, 'latin1').toString()))
   const { code, detail, data, retryable } = problem ?? OUTCOME_PROBLEMS.unknown
