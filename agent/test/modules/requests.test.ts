@@ -51,7 +51,7 @@ class Scene {
     const request = { method, path, search: '', headers: [], body: '', caller, ...fields }
     const connection = { destroyed: false }
     const holder = { module: 'm', caller: from }
-    const client = { kind, holder, patience: { connection }, mayRead: () => true }
+    const client = { kind, holder, waitLimit: { connection }, mayRead: () => true }
     const answers = []
     const leave = this.requests.add(request, client, answer => answers.push(answer))
     return { id: request.id, answers, leave, connection }

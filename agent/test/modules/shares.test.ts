@@ -103,7 +103,7 @@ const newRequest = (path, site = null) => ({
   headers: [],
   caller: { site },
 })
-const newClient = (holder, kind) => ({ holder, kind, patience: { connection: {} } })
+const newClient = (holder, kind) => ({ holder, kind, waitLimit: { connection: {} } })
 const never = () => new Promise(() => {})
 const follower = { status: () => ({ leader: 'b', members: [{ id: 'b' }] }) }
 

@@ -111,7 +111,7 @@ function leaderWith(answer) {
       client: {
         kind: visit.kind,
         holder: { module: 'seats', caller: 'a' },
-        patience: { connection: {} },
+        waitLimit: { connection: {} },
       },
     })
   }

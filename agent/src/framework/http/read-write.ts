@@ -143,12 +143,12 @@ export function propose(
   const outcome = api.node.propose(
     command,
     idempotencyOf(idempotencyKey, requested, author),
-    patienceOf(exchange),
+    waitLimitOf(exchange),
   )
   api.tracer?.proposed(exchange.incoming, outcome)
   return outcome
 }
 
-export function patienceOf({ head, incoming }: Pick<Exchange, 'head' | 'incoming'>): WaitLimit {
+export function waitLimitOf({ head, incoming }: Pick<Exchange, 'head' | 'incoming'>): WaitLimit {
   return { waitMs: head.waitMs, connection: incoming.socket }
 }

@@ -319,7 +319,7 @@ export class Module {
         readEnv: async () => env,
         prepare: async request => {
           await this.handover
-          const problem = await this.#writer.prove(requests.patienceOf(request))
+          const problem = await this.#writer.prove(requests.waitLimitOf(request))
           const now = current()
           return problem ?? (now && this.#refusal(now))
         },

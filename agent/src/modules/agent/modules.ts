@@ -180,14 +180,14 @@ export class Modules {
       .map(({ module }) => module)
       .filter(module => module.upkeep.prepareStop())
     for (const module of modules) module.handover = handover
-    const patienceMs = async (): Promise<number> => {
+    const stopWaitMs = async (): Promise<number> => {
       const { role, leader } = this.#agent.node.status()
       if (leader === null || !modules.some(({ upkeep }) => upkeep.prepareStop())) return 0
       this.#update()
       return role === 'leader' ? STOP_WAIT_MS.LEADER : STOP_WAIT_MS.FOLLOWER
     }
-    const first = await patienceMs()
-    await waitFor({ first, read: patienceMs, waitMs: ms => ms, pollMs: STOP_WAIT_MS.POLL })
+    const first = await stopWaitMs()
+    await waitFor({ first, read: stopWaitMs, waitMs: ms => ms, pollMs: STOP_WAIT_MS.POLL })
   }
 
   /** Ends the event streams of all modules, so that their clients connect to another node. */

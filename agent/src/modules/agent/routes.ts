@@ -205,8 +205,8 @@ async function deploy(
   if (Buffer.byteLength(body.bundle, 'base64') > PACKED_CODE_BYTES_MAX)
     return refuse(413, 'BODY_TOO_LARGE', `the bundle exceeds ${PACKED_CODE_BYTES_MAX} bytes`)
   const leaderAnswerMs = body.from === undefined ? DEPLOY_MS : WHOLE_DATABASE_MS
-  const patient = { ...api, limits: { ...api.limits, leaderAnswerMs } }
-  const forwarded = await leaderReply(patient, request, JSON.stringify(body))
+  const withLongerWait = { ...api, limits: { ...api.limits, leaderAnswerMs } }
+  const forwarded = await leaderReply(withLongerWait, request, JSON.stringify(body))
   if (forwarded !== null) return forwarded
 
   const level = featureLevelOf('1.5')

@@ -45,10 +45,10 @@ export class Writer {
    * Makes `isProven` true by committing an entry that changes nothing, or returns why that has failed. So a command waits for a
    * leader, and is refused, exactly like the write of a key.
    */
-  async prove(patience: WaitLimit | undefined): Promise<Problem | null> {
+  async prove(waitLimit: WaitLimit | undefined): Promise<Problem | null> {
     if (this.isProven) return null
     const node = {
-      propose: (command: Uint8Array) => this.#node.propose(command, null, patience),
+      propose: (command: Uint8Array) => this.#node.propose(command, null, waitLimit),
     }
     try {
       await commit(node, [this.#records.head.check({ id: '', index: 0 })])

@@ -174,7 +174,7 @@ async function confirm(context: Context, deployed: Deployed): Promise<string> {
   const list = await waitFor({
     first: await read(),
     read,
-    waitMs: each => patienceMs(machineIn(each), version),
+    waitMs: each => waitLimitMs(machineIn(each), version),
     pollMs: POLL_MS,
   })
   const machine = machineIn(list)
@@ -192,7 +192,7 @@ async function confirm(context: Context, deployed: Deployed): Promise<string> {
   return `runs on ${countOf(running.length, 'node')}, at /fsm/${name}/`
 }
 
-function patienceMs(machine: ListedMachine | undefined, version: number): number {
+function waitLimitMs(machine: ListedMachine | undefined, version: number): number {
   if (machine === undefined) return START_MS
   const behind = groupsBehind(machine, version)
   if (behind.length === 0) return 0

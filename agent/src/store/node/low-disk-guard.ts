@@ -119,12 +119,12 @@ export class LowDiskGuard<Query, Answer> implements NodeApi<Query, Answer> {
   propose(
     command: Uint8Array,
     idempotency: Idempotency | null = null,
-    patience?: WaitLimit,
+    waitLimit?: WaitLimit,
   ): Promise<WriteOutcome> {
     if (this.#options.diskSpace.isLow && this.#node.status().role === 'leader') {
       return Promise.resolve({ kind: 'no-room' })
     }
-    return this.#node.propose(command, idempotency, patience)
+    return this.#node.propose(command, idempotency, waitLimit)
   }
 
   query(query: Query): Promise<Answer> {

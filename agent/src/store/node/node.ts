@@ -210,19 +210,19 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
   propose(
     command: Uint8Array,
     idempotency: Idempotency | null = null,
-    patience?: WaitLimit,
+    waitLimit?: WaitLimit,
   ): Promise<WriteOutcome> {
     if (this.#stopped || this.#raft === null) return Promise.resolve({ kind: 'no-leader' })
     const guard = this.#moduleGuard
     if (guard?.withheld && this.#raft.state.role.kind === 'leader') {
       // The result would come from a state that may be wrong.
       const retry = (): WriteOutcome | Promise<WriteOutcome> =>
-        guard.withheld ? { kind: 'no-leader' } : this.propose(command, idempotency, patience)
+        guard.withheld ? { kind: 'no-leader' } : this.propose(command, idempotency, waitLimit)
       return guard.awaitComparison().then(retry)
     }
     this.#schedule()
     // It gets its time in `#step`: it may have to wait for an election, before which the cluster's time is unknown.
-    return this.#requests.propose(encodeEnvelope({ timeMs: 0, idempotency, command }), patience)
+    return this.#requests.propose(encodeEnvelope({ timeMs: 0, idempotency, command }), waitLimit)
   }
 
   /**

@@ -97,10 +97,10 @@ export class ClientRequests {
     }
   }
 
-  propose(payload: Uint8Array, patience?: WaitLimit): Promise<WriteOutcome> {
+  propose(payload: Uint8Array, waitLimit?: WaitLimit): Promise<WriteOutcome> {
     return new Promise(settle => {
       const arrivedAt = this.#node.now()
-      this.#queue.add({ id: this.#nextId++, payload, settle, patience, arrivedAt })
+      this.#queue.add({ id: this.#nextId++, payload, settle, waitLimit, arrivedAt })
     })
   }
 

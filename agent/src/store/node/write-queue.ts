@@ -17,18 +17,18 @@ export const WAITING_LIMITS = {
 
 export interface WaitingWrite extends Proposal {
   readonly settle: Settle
-  readonly patience: WaitLimit | undefined
+  readonly waitLimit: WaitLimit | undefined
   readonly arrivedAt: number
 }
 
 /** Whether a write has waited for `limitMs`, or for as long as its client does. */
 export function isOverdue(
-  { arrivedAt, patience }: Pick<WaitingWrite, 'arrivedAt' | 'patience'>,
+  { arrivedAt, waitLimit }: Pick<WaitingWrite, 'arrivedAt' | 'waitLimit'>,
   now: number,
   limitMs: number,
 ): boolean {
-  const waitMs = Math.min(limitMs, patience?.waitMs ?? limitMs)
-  return now >= arrivedAt + waitMs || patience?.connection.destroyed === true
+  const waitMs = Math.min(limitMs, waitLimit?.waitMs ?? limitMs)
+  return now >= arrivedAt + waitMs || waitLimit?.connection.destroyed === true
 }
 
 /** First in, first out: a write must not overtake an earlier one, such as the revocation of its token. */

@@ -74,8 +74,8 @@ export class Entries {
     if (isRefusal(visit)) throw new Error(visit.detail)
     const { request, kind, name } = visit
     const holder = { module: name, caller: callerIdOf(request) }
-    const patience = { waitMs: null, connection: outgoing.socket }
-    const client = { kind, holder, patience, mayRead: () => true }
+    const waitLimit = { waitMs: null, connection: outgoing.socket }
+    const client = { kind, holder, waitLimit, mayRead: () => true }
     const asking = { request, client, outgoing, token: null }
     const answer = await this.visitors.serve(this.api, visit, asking)
     const { status, headers, body } = visitorReply(answer, incoming)

@@ -18,8 +18,8 @@ for (const { way, fast } of WAYS) {
     const harness = await serve(t, { fast })
     const node: Api['node'] = harness.node
     const waits: unknown[] = []
-    node.propose = async (_command, _idempotency, patience) => {
-      waits.push(patience?.waitMs)
+    node.propose = async (_command, _idempotency, waitLimit) => {
+      waits.push(waitLimit?.waitMs)
       return { kind: 'no-leader' }
     }
     for (const [values, waitMs] of CASES) {

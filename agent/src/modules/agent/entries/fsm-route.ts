@@ -10,7 +10,7 @@ import {
   isRepeated,
 } from '../../../framework/http/exchange.ts'
 import { accessorOf, checkReadAll, checkWriteAll } from '../../../framework/http/permissions.ts'
-import { awaitConsistency, maxStaleOf, patienceOf } from '../../../framework/http/read-write.ts'
+import { awaitConsistency, maxStaleOf, waitLimitOf } from '../../../framework/http/read-write.ts'
 import {
   isRefusal,
   outcomeReply,
@@ -116,7 +116,7 @@ async function serve(
   const client: Client = {
     kind: isRead ? 'read' : 'write',
     holder: { module: name, caller: callerIdOf(request) },
-    patience: patienceOf(exchange),
+    waitLimit: waitLimitOf(exchange),
     mayRead: () => checkReadAll(exchange, key) === null,
   }
   const closing = outgoing ?? socketOfRead(exchange, client)

@@ -117,7 +117,7 @@ export class LeaderBatches {
       body: items.map(({ request }) => request.body).join(''),
       token,
       isWanted: () =>
-        [...unanswered.values()].some(({ client }) => !client.patience.connection.destroyed),
+        [...unanswered.values()].some(({ client }) => !client.waitLimit.connection.destroyed),
       read: (incoming, onHeard) => {
         isRefused = incoming.statusCode !== 200 || incoming.headers[ANSWER_HEADER] === undefined
         return isRefused ? finished(incoming.resume()) : readAnswers(incoming, onAnswer, onHeard)

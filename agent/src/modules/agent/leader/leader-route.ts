@@ -5,7 +5,7 @@ import type { z } from 'zod'
 import { cameThroughGateway, isLocal } from '../../../framework/http/access.ts'
 import type { Api, Exchange } from '../../../framework/http/exchange.ts'
 import { accessorOf, checkWriteAll } from '../../../framework/http/permissions.ts'
-import { patienceOf } from '../../../framework/http/read-write.ts'
+import { waitLimitOf } from '../../../framework/http/read-write.ts'
 import {
   isRefusal,
   OUTCOME_PROBLEMS,
@@ -178,8 +178,8 @@ function ask(
   if (denied !== null) return { holder, answer: Promise.resolve({ ...denied, retryable: false }) }
   if (api.node.status().role !== 'leader')
     return { holder, answer: Promise.resolve(OUTCOME_PROBLEMS['not-leader']) }
-  const patience = patienceOf(exchange)
-  const client = { kind: 'write', holder, patience, mayRead: () => denial() === null } as const
+  const waitLimit = waitLimitOf(exchange)
+  const client = { kind: 'write', holder, waitLimit, mayRead: () => denial() === null } as const
   const pending = { request, client, outgoing, token: null }
   return { holder, answer: visitors.withinShare(name, pending, module => askHere(module, pending)) }
 }

@@ -19,7 +19,7 @@ import type { Answer } from '../requests/requests.ts'
 import { headerOf } from '../requests/streams/event-source.ts'
 
 /** A route's commands run even if its client has left. */
-const PATIENCE = { waitMs: null, connection: { destroyed: false } }
+const NO_WAIT_LIMIT = { waitMs: null, connection: { destroyed: false } }
 
 export class RouteCommands implements ToLeader {
   /** This is null until the agent serves requests. */
@@ -35,7 +35,7 @@ export class RouteCommands implements ToLeader {
     const { name } = module.records
     const request = { ...head, mayWrite: true, followsLeader: true, route }
     const holder = { module: name, caller: callerIdOf(request) }
-    const client = { kind: 'write', holder, patience: PATIENCE, mayRead: () => true } as const
+    const client = { kind: 'write', holder, waitLimit: NO_WAIT_LIMIT, mayRead: () => true } as const
     const token = request.caller?.site ? null : tokenIn(header => headerOf(request, header))
     const pending = { request, client, outgoing: null, token }
     // From now on the route's request must not run again if this process ends (rule F3).

@@ -86,7 +86,7 @@ export class LeaderLink {
       void postToLeader(api, leader, {
         ...content,
         token: forwarded.token,
-        isWanted: () => !forwarded.client.patience.connection.destroyed,
+        isWanted: () => !forwarded.client.waitLimit.connection.destroyed,
         hasAnswer: () => hasAnswer,
         read: incoming => this.#read(incoming, forwarded, onAnswer),
       }).then(failure => failure && resolve(failure))

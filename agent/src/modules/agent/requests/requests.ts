@@ -59,7 +59,7 @@ export type Answer =
 export interface Client {
   readonly kind: 'read' | 'write'
   readonly holder: Holder
-  readonly patience: WaitLimit
+  readonly waitLimit: WaitLimit
   /** Returns false once the client's token is revoked. */
   mayRead(): boolean
 }
@@ -150,8 +150,8 @@ export class Requests {
     return () => this.#clientLeft(pending)
   }
 
-  patienceOf(request: number): WaitLimit | undefined {
-    return this.#all.get(request)?.client.patience
+  waitLimitOf(request: number): WaitLimit | undefined {
+    return this.#all.get(request)?.client.waitLimit
   }
 
   /** Call it before commands of these requests leave for the log (rule F3). @returns what to call with their effect */
@@ -250,7 +250,7 @@ export class Requests {
       if (destination !== null && !isProcess) return destination
       if (request.route && request.route.deployment !== this.#deployment()) return OTHER_VERSION
       if (this.onlyLocalReads !== null && !isLocalRead(request, client)) return this.onlyLocalReads
-      return client.patience.connection.destroyed || now > waitsUntil ? NOT_READY : null
+      return client.waitLimit.connection.destroyed || now > waitsUntil ? NOT_READY : null
     }
     this.#waiting = this.#waiting.filter(pending => {
       const refusal = refusalOf(pending)
@@ -282,7 +282,7 @@ export class Requests {
       const needsSlot = client.kind === 'write' && !continuesRoute(pending.request)
       if (needsSlot) pending.slot = this.#writesInProcess.take(client.holder)
       if (!needsSlot || pending.slot !== null) due.push(pending)
-      else if (isOverdue({ arrivedAt, patience: client.patience }, now, WAITING_LIMITS.ms))
+      else if (isOverdue({ arrivedAt, waitLimit: client.waitLimit }, now, WAITING_LIMITS.ms))
         this.#finish(pending, OUTCOME_PROBLEMS.overloaded)
       else this.#waiting.push(pending)
     }

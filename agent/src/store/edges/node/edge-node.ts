@@ -91,11 +91,11 @@ export class EdgeNode<Query, Answer> implements NodeApi<Query, Answer> {
   async propose(
     _command: Uint8Array,
     _idempotency?: Idempotency | null,
-    patience?: WaitLimit,
+    waitLimit?: WaitLimit,
   ): Promise<WriteOutcome> {
     const { clock, leaderWaitMs } = this.#options
-    const deadline = clock.now() + Math.min(leaderWaitMs, patience?.waitMs ?? leaderWaitMs)
-    while (this.#leader() === null && !patience?.connection.destroyed) {
+    const deadline = clock.now() + Math.min(leaderWaitMs, waitLimit?.waitMs ?? leaderWaitMs)
+    while (this.#leader() === null && !waitLimit?.connection.destroyed) {
       if (!(await this.#pauseBefore(deadline))) break
     }
     return this.#elsewhere()

@@ -9,7 +9,7 @@ import {
 import {
   consistencyProblem,
   maxStaleOf,
-  patienceOf,
+  waitLimitOf,
 } from '../../../../framework/http/read-write.ts'
 import {
   notServingProblem,
@@ -83,7 +83,7 @@ export class PluginRequest extends HostedRequest {
     if (module !== undefined && featureLevel === 0) await this.#context.awaitFirstLevel()
     const closed = this.state.begin()
     if (closed !== null) return closed
-    const proposal = node.propose(command, idempotency, patienceOf(this.#exchange))
+    const proposal = node.propose(command, idempotency, waitLimitOf(this.#exchange))
     tracer?.proposed(this.#exchange.incoming, proposal)
     const outcome = await proposal
     if (outcome.kind === 'not-leader') this.#leader = outcome.leader

@@ -139,8 +139,8 @@ export class VisitorServer {
       if (isRefusal(body)) return problemOf(body)
       request = { ...request, body: latin1(body) }
     }
-    const patience = { waitMs: null, connection: incoming.socket }
-    const client = { kind: visit.kind, holder, patience, mayRead: () => true }
+    const waitLimit = { waitMs: null, connection: incoming.socket }
+    const client = { kind: visit.kind, holder, waitLimit, mayRead: () => true }
     const answer = await this.#visitors.serve(api, visit, {
       request,
       client,

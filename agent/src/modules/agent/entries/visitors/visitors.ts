@@ -148,7 +148,7 @@ export class Visitors {
     return untilDecided({
       request,
       clock: this.#clock,
-      isWanted: () => !client.patience.connection.destroyed,
+      isWanted: () => !client.waitLimit.connection.destroyed,
       isStopping: () => api.closing.aborted,
       attempt: isWanted =>
         admit(() =>
