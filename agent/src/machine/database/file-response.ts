@@ -28,11 +28,11 @@ export function fileResponse(
   asked: Caller['headers'],
 ): PlainResponse {
   const { 'if-none-match': known = '', 'if-range': begun = etag, range = '' } = asked
+  // Some clients resume a download with `If-Match`, and must not get a part of another version.
+  if (!matches(asked['if-match'] ?? '*', etag)) return { status: 412, headers: {}, body: NO_BODY }
   // A browser asks again before each use, so a deployment shows at once.
   const validation = { etag, 'cache-control': 'no-cache' }
-  // This also matches the weak form, which nginx makes of the ETag when it compresses.
-  if (known === '*' || known.includes(etag))
-    return { status: 304, headers: validation, body: NO_BODY }
+  if (matches(known, etag)) return { status: 304, headers: validation, body: NO_BODY }
   const withBytes = (status: number, bytes: Uint8Array, more: object): PlainResponse => ({
     status,
     headers: { ...validation, 'content-type': type, 'content-length': `${bytes.length}`, ...more },
@@ -46,6 +46,11 @@ export function fileResponse(
     return { status: 416, headers: { 'content-range': `bytes */${body.length}` }, body: NO_BODY }
   const contentRange = `bytes ${start}-${end - 1}/${body.length}`
   return withBytes(206, body.subarray(start, end), { 'content-range': contentRange })
+}
+
+/** This also matches the weak form, which nginx makes of the ETag when it compresses. */
+function matches(condition: string, etag: string): boolean {
+  return condition === '*' || condition.includes(etag)
 }
 
 /** The end is exclusive. A malformed range is empty, since nginx refuses it too. */

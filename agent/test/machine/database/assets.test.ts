@@ -147,6 +147,9 @@ t.test('one range of a file', async t => {
     ['bytes=2-3', '206 bytes 2-3/10 23', { 'If-Range': `${headers.get('etag')}` }],
     ['bytes=2-3', whole, { 'If-Range': `W/${headers.get('etag')}` }],
     ['bytes=2-3', whole, { 'If-Range': '"old"' }],
+    ['bytes=2-3', '206 bytes 2-3/10 23', { 'If-Match': `"old", ${headers.get('etag')}` }],
+    ['bytes=2-3', '206 bytes 2-3/10 23', { 'If-Match': '*' }],
+    ['bytes=2-3', '412 null ', { 'If-Match': '"old"' }],
     ['bytes=2-3', '304 null ', { 'If-None-Match': '*' }],
   ] as const) {
     const response = await visitor.fetch('/digits.txt', { headers: { range, ...more } })
