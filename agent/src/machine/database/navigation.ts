@@ -7,9 +7,16 @@ import type { PlainResponse } from '../contract/plain-routes.ts'
 
 export const DECIDING_HEADERS = 'Accept, Sec-Fetch-Mode'
 
-/** Browsers send `Sec-Fetch-Mode` only over HTTPS and to localhost. Only their navigations prefer HTML. */
+/** Browsers put HTML first only for a navigation. Java's HttpURLConnection does so for every request, and has GIF second. */
+const ACCEPT_OF_NAVIGATION = /^text\/html *(?:,(?! *image\/gif)|$)/i
+
+/**
+ * Browsers send `Sec-Fetch-Mode` only over HTTPS and to localhost. A navigation's mode becomes `same-origin` if a service worker
+ * passes it on with options of its own.
+ */
 export function isNavigation({ 'sec-fetch-mode': mode, accept = '' }: Caller['headers']): boolean {
-  return mode === undefined ? /^text\/html *(?:,|$)/i.test(accept) : mode === 'navigate'
+  if (mode === undefined || mode === 'same-origin') return ACCEPT_OF_NAVIGATION.test(accept)
+  return mode === 'navigate'
 }
 
 export function isRead(method: string): boolean {
