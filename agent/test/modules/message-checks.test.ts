@@ -1,4 +1,5 @@
 /** What the agent does with the bytes that a module's process sends: row 51 of `docs/internals/attacks.md`. */
+import { once } from 'node:events'
 import { Duplex } from 'node:stream'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import t from 'tap'
@@ -93,6 +94,20 @@ t.test('values arrive as they were sent, in chunks of any size', async t => {
     t.strictSame([got.length, got[0], got[2][0].findings, faults], [3, [[RESPONSE]], FINDINGS, []])
   }
 })
+
+t.test(
+  "the agent's messages arrive whole, also beyond the limits for those of the process",
+  async t => {
+    const toChild = new Duplex({ read() {}, write() {} })
+    const write = (chunk, _, done) => done(void toChild.push(chunk))
+    const agent = new PipePort(new Duplex({ read() {}, write }), 'agent', t.fail)
+    const child = new PipePort(toChild, 'child', t.fail)
+    const message = { args: [Buffer.from('ab'), undefined, null, 'é\0'], many: Array(MIB).fill(1) }
+    agent.send(message, () => {})
+    const [{ args, many }] = await once(child, 'message')
+    t.strictSame([args, many.length], [message.args, MIB])
+  },
+)
 
 t.test('a bad message ends the process, and nothing after it counts', async t => {
   const rows = [

@@ -1,4 +1,5 @@
 /** The `routes` of a module with a database: a Hono app for the paths that no command or query has. */
+import { attachment } from '../../shared/lib/attachment.ts'
 import type { WebApp } from '../contract/api.ts'
 import type { Caller, Env } from '../contract/caller.ts'
 import { completeDefaultErrorHandler } from '../contract/error-responses.ts'
@@ -23,7 +24,7 @@ interface HonoApp extends WebApp {
 }
 
 /** The key is `c.env`, which stays the same when a middleware copies the request. */
-const requests = new WeakMap<object, { readonly call: RouteCall; readonly path: string }>()
+const requests = attachment<object, { readonly call: RouteCall; readonly path: string }>()
 
 export class OwnRoutes {
   /** The app's `fetch` needs the result of `bind` as its second argument. */
@@ -46,7 +47,7 @@ export class OwnRoutes {
     // The URL is the visitor's, but the app matches only what follows the place where the module is published.
     const { getPath } = app
     app.getPath = (request, options) => {
-      const bound = requests.get(options?.env as object)
+      const bound = requests.get(options?.env)
       return getPath(bound ? { url: `http://module${bound.path}` } : request, options)
     }
     completeDefaultErrorHandler(app)
@@ -92,7 +93,7 @@ export class OwnRoutes {
     const { fetch } = app
     app.fetch = async (request, env, context) => {
       const response = await fetch(request, env, context)
-      const path = requests.get(env as object)?.path
+      const path = requests.get(env)?.path
       if (path === undefined || !isRead(request.method) || this.hasHandler(path)) return response
       // The headers of a fetched response cannot be changed.
       const copy = new Response(response.body, response)
@@ -108,7 +109,7 @@ function normalized(path: string): string {
 }
 
 function requestOf(c: HonoContext) {
-  const request = requests.get(c?.env as object)
+  const request = requests.get(c?.env)
   if (request !== undefined) return request
   throw new TypeError("the first argument must be the route's context, as in commands.add(c, args)")
 }

@@ -5,6 +5,7 @@ import {
   type ExecutionContext,
   executionContext,
 } from '../../machine/contract/execution-context.ts'
+import { attachment } from '../../shared/lib/attachment.ts'
 import { parsedOrNull } from '../../shared/lib/parsed-or-null.ts'
 import { runAsAgent, runAsUser } from '../../shared/os/user-code.ts'
 import type { HostedRequest } from './hosted-request.ts'
@@ -16,7 +17,7 @@ export const ROUTES_ORIGIN = 'http://agent'
 /** Gateways and clients act on these: they find the leader, or try again. */
 const STATUSES_OF_CLUSTER = [421, 503, 504]
 
-const requests = new WeakMap<Request | ExecutionContext, HostedRequest>()
+const requests = attachment<Request | ExecutionContext, HostedRequest>()
 const observedApps = new WeakSet<WebApp>()
 /** Errors that have reached the `onError` of an app. */
 const uncaught = new WeakSet<Error>()

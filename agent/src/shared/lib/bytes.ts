@@ -168,7 +168,7 @@ export class ByteReader {
   }
 
   u8(): number {
-    return this.#view.getUint8(this.#take(1))
+    return this.#view.getUint8(this.skip(1))
   }
 
   /** Reads a byte that must be `value`, such as a version. `what` names it in the error. */
@@ -178,16 +178,16 @@ export class ByteReader {
   }
 
   u32(): number {
-    return this.#view.getUint32(this.#take(4), true)
+    return this.#view.getUint32(this.skip(4), true)
   }
 
   /** An integer in [0, 2^53). */
   f64(): number {
-    return asCount(this.#view.getFloat64(this.#take(8), true))
+    return asCount(this.#view.getFloat64(this.skip(8), true))
   }
 
   raw(length: number): Uint8Array {
-    const start = this.#take(length)
+    const start = this.skip(length)
     return this.#bytes.subarray(start, start + length)
   }
 
@@ -212,7 +212,8 @@ export class ByteReader {
     if (this.remaining !== 0) throw new DecodeError(`${this.remaining} bytes after the end`)
   }
 
-  #take(size: number): number {
+  /** Goes past so many bytes. Returns the offset of the first. */
+  skip(size: number): number {
     if (size > this.remaining)
       throw new DecodeError(`the last ${size - this.remaining} bytes are missing`)
     const start = this.#at

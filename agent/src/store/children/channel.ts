@@ -2,7 +2,7 @@
  * The one ordered channel between the agent and a child process: each end calls functions that the other end offers.
  *
  *     const channel = new Channel<Theirs, Ours>(port, { offers: { query: key => … }, onError })
- *     const sites = await channel.call('list')       // resolves with a structured clone of the result
+ *     const sites = await channel.call('list')       // resolves with a copy of the result
  *     channel.tell('changed', 7)                     // the same, without a reply
  *
  * Calls start in the order in which they were sent. Each message can carry a *preface*, which the other end sees first. With

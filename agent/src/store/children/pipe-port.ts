@@ -4,10 +4,9 @@
  */
 import { EventEmitter } from 'node:events'
 import type { Duplex } from 'node:stream'
-import { deserialize, serialize } from 'node:v8'
 import { messageOf } from '../../shared/lib/error-message.ts'
 import type { Port } from './channel.ts'
-import { decodePlain, encodePlain } from './plain-data.ts'
+import { decodePlain, encodePlain, VALUES_MAX } from './plain-data.ts'
 
 /** The pipe's descriptor in the child. */
 export const PIPE_FD = 3
@@ -23,25 +22,22 @@ const CONGESTED_BYTES = 128 * 1024
 const WRITE_BYTES = 512
 
 interface End {
-  encode(message: unknown): Uint8Array
-  decode(bytes: Buffer): { readonly value: unknown; readonly weight?: number }
-  /** Of one message that it receives. */
+  /** `bytesMax` and `valuesMax` limit one message that this end receives. */
   readonly bytesMax: number
-  /** Of all that it has sent, and the other end has not read. */
+  readonly valuesMax: number
+  /** Limits what this end has sent, and the other end has not read. */
   readonly unreadBytesMax: number
 }
 
 const ENDS: Readonly<Record<'agent' | 'child', End>> = {
   agent: {
-    encode: serialize,
-    decode: decodePlain,
     bytesMax: MESSAGE_BYTES_MAX,
+    valuesMax: VALUES_MAX,
     unreadBytesMax: HELD_BYTES_MAX,
   },
   child: {
-    encode: encodePlain,
-    decode: bytes => ({ value: deserialize(bytes) }),
     bytesMax: Number.POSITIVE_INFINITY,
+    valuesMax: Number.POSITIVE_INFINITY,
     unreadBytesMax: Number.POSITIVE_INFINITY,
   },
 }
@@ -74,8 +70,8 @@ export class PipePort extends EventEmitter implements Port {
   }
 
   send(message: unknown, onWritten: (error: Error | null) => void): boolean {
-    const { encode, unreadBytesMax } = this.#end
-    const bytes = encode(message)
+    const { unreadBytesMax } = this.#end
+    const bytes = encodePlain(message)
     const frame = Buffer.allocUnsafe(LENGTH_BYTES + bytes.length)
     frame.writeUInt32LE(bytes.length)
     frame.set(bytes, LENGTH_BYTES)
@@ -99,7 +95,7 @@ export class PipePort extends EventEmitter implements Port {
   }
 
   #take(received: Buffer): void {
-    const { decode, bytesMax } = this.#end
+    const { bytesMax, valuesMax } = this.#end
     const isMessage = !this.#isLength
     const next = isMessage ? LENGTH_BYTES : received.readUInt32LE()
     if (next === 0 || next > bytesMax)
@@ -108,7 +104,7 @@ export class PipePort extends EventEmitter implements Port {
     this.#filled = 0
     this.#isLength = isMessage
     if (!isMessage) return
-    const { value, weight } = decode(received)
+    const { value, weight } = decodePlain(received, valuesMax)
     this.emit('message', value, weight)
   }
 

@@ -1,6 +1,8 @@
 /**
- * The encoding of an untrusted child's messages: JSON's values, `undefined` and bytes. A set becomes a list. V8's own format would not do, since
- * a few bytes of it can stand for a huge array, or for many references to one object.
+ * The encoding of the messages to and from an untrusted child: JSON's values, `undefined` and bytes. A set becomes a list.
+ *
+ * V8's own format would not do. A few bytes of it can stand for a huge array, or for many references to one object. Its serializer
+ * and deserializer also keep each object of a message alive until the next full garbage collection.
  */
 import { ByteReader, ByteWriter, DecodeError } from '../../shared/lib/bytes.ts'
 import { bufferOf } from '../../shared/os/buffers.ts'
@@ -13,7 +15,7 @@ const WORD_CHARS_MAX = 32
 export const BEYOND_LATIN1 = /[\u0100-\uffff]/
 
 /** The result of `machine query` can have half as many. */
-const VALUES_MAX = 2 ** 20
+export const VALUES_MAX = 2 ** 20
 const DEPTH_MAX = 16
 /** V8 hashes much longer keys by their length alone, so many of them would take quadratic time. */
 const KEY_CHARS_MAX = 8192
@@ -25,9 +27,12 @@ export function encodePlain(value: unknown): Uint8Array {
 }
 
 /** @returns the value, and the bytes of memory that it counts as. @throws DecodeError */
-export function decodePlain(bytes: Uint8Array): { value: unknown; weight: number } {
+export function decodePlain(
+  bytes: Uint8Array,
+  valuesMax = VALUES_MAX,
+): { value: unknown; weight: number } {
   const reader = new ByteReader(bytes)
-  const decoder = new Decoder(reader)
+  const decoder = new Decoder(reader, bufferOf(bytes), valuesMax)
   const value = decoder.read(0)
   reader.end()
   return { value, weight: bytes.length + decoder.values * VALUE_BYTES }
@@ -79,21 +84,25 @@ class Encoder {
 class Decoder {
   values = 0
   readonly #reader: ByteReader
+  readonly #bytes: Buffer
+  readonly #valuesMax: number
   readonly #words: string[] = []
 
-  constructor(reader: ByteReader) {
+  constructor(reader: ByteReader, bytes: Buffer, valuesMax: number) {
     this.#reader = reader
+    this.#bytes = bytes
+    this.#valuesMax = valuesMax
   }
 
   read(depth: number): unknown {
-    if (++this.values > VALUES_MAX || depth > DEPTH_MAX)
-      throw new DecodeError(`more than ${VALUES_MAX} values or ${DEPTH_MAX} levels`)
+    if (++this.values > this.#valuesMax || depth > DEPTH_MAX)
+      throw new DecodeError(`more than ${this.#valuesMax} values or ${DEPTH_MAX} levels`)
     const reader = this.#reader
     const tag = reader.u8()
     if (tag < CONSTANTS.length) return CONSTANTS[tag]
     if (tag === TAG.word) return this.#words[reader.u32()]
     if (tag === TAG.u32) return reader.u32()
-    if (tag === TAG.float) return bufferOf(reader.raw(8)).readDoubleLE()
+    if (tag === TAG.float) return this.#bytes.readDoubleLE(reader.skip(8))
     if (tag === TAG.latin1) return this.#readText('latin1')
     if (tag === TAG.utf16) return this.#readText('utf16le')
     if (tag === TAG.bytes) return reader.bytes()
@@ -103,7 +112,8 @@ class Decoder {
   }
 
   #readText(encoding: BufferEncoding): string {
-    const text = bufferOf(this.#reader.bytes()).toString(encoding)
+    const start = this.#reader.skip(this.#reader.u32())
+    const text = this.#bytes.toString(encoding, start, this.#reader.offset)
     if (text.length <= WORD_CHARS_MAX) this.#words.push(text)
     return text
   }
