@@ -149,6 +149,30 @@ t.test(
   },
 )
 
+t.test('the leader hears that a route is over, also if its client has left first', async t => {
+  for (const steps of [
+    ['conclude', 'endRoute'],
+    ['endRoute', 'conclude'],
+  ]) {
+    const { call, context } = callWith({ idempotencyKey: 'key', followsLeader: true })
+    const reply = encodeReply({ outcomes: [RESULT], hasWritten: true, sequence: 1 })
+    const told = []
+    context.clock = { immediate: setImmediate }
+    context.agent = {
+      view: { sendsCommands: true, node: { ...NODE, featureLevel: 10 } },
+      call: async () => ({ body: reply.toString('latin1'), index: 1 }),
+      tell: (_, _request, isOver) => told.push(isOver),
+    }
+    call.beginRoute()
+    await call.delegate({ name: 'charge', json: '' })
+    const isOverAfter = step => {
+      call[step](200)
+      return told.includes(true)
+    }
+    t.strictSame(steps.map(isOverAfter), [false, true])
+  }
+})
+
 t.test('a route that tries again after any error stops once its request has moved', async t => {
   const { call } = callWith({})
   call.beginAgain()

@@ -92,8 +92,10 @@ export class Call extends HostedRequest implements SendingRoute {
   /** This is set only for a route that could send its commands to the leader. */
   #sender: CommandSender | null = null
   #index: number
-  /** `none`: the request is one command or query. `returned`: its body may still be streamed. `closed`: that has ended too. */
-  #routeStage: 'none' | 'running' | 'returned' | 'closed' = 'none'
+  /** `none`: the request is one command or query. `returned`: its body may still be streamed. */
+  #routeStage: 'none' | 'running' | 'returned' = 'none'
+  /** The response is complete, or its client has left. That may happen before the route returns. */
+  #hasResponseEnded = false
   #hasProposedHere = false
 
   constructor(context: CallContext, request: PassedRequest) {
@@ -158,7 +160,7 @@ export class Call extends HostedRequest implements SendingRoute {
 
   /** Call it when the response of the author's route is complete, or its client has left. */
   endRoute(): void {
-    if (this.#routeStage === 'returned') this.#routeStage = 'closed'
+    this.#hasResponseEnded = true
     this.#noteIfOver()
   }
 
@@ -196,6 +198,7 @@ export class Call extends HostedRequest implements SendingRoute {
     if (this.isInRoute) this.#routeStage = 'returned'
     this.#context.openRoutes.delete(this)
     this.#sender?.noteProgress('returned')
+    this.#noteIfOver()
     return super.conclude(status, headers)
   }
 
@@ -308,7 +311,8 @@ export class Call extends HostedRequest implements SendingRoute {
   }
 
   #noteIfOver(): void {
-    if (this.#routeStage === 'closed' && this.lateWork === 0) this.#sender?.noteProgress('over')
+    if (this.#routeStage === 'returned' && this.#hasResponseEnded && this.lateWork === 0)
+      this.#sender?.noteProgress('over')
   }
 
   /** Returns null if the commands of this request cannot go to the leader while the request stays here. */
