@@ -40,7 +40,7 @@ export interface Deployment {
   readonly deployedAt: number
   readonly stateBytesMax: number
   readonly isPlain: boolean
-  /** `id` is that of its `ModuleSecrets`. */
+  /** `id` names the `ModuleSecrets` that has the values. */
   readonly secrets?: { readonly id: string; readonly names: readonly string[] }
 }
 

@@ -22,7 +22,7 @@ export interface ServedModules {
   readonly visitorServer: VisitorServer
 }
 
-/** @param resign lets another node lead, so that other gateways send no more visitors here. Null on an edge */
+/** @param resign lets another node lead, so that other gateways send no more visitors here. It is null on an edge */
 export async function prepareStop(
   { modules, visitors: { unfinished }, visitorServer }: ServedModules,
   resign: (() => Promise<void>) | null,

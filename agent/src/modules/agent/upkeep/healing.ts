@@ -49,7 +49,7 @@ export class Healing {
   #isBusy = false
   /** The last transfer went to this voter and failed, perhaps because its disk hangs. One other voter is tried at once. */
   #failedTarget: string | null = null
-  #notBefore = { asking: 0, handover: 0 }
+  #notBefore = { poll: 0, handover: 0 }
 
   constructor(api: Api, clock: Agent['clock'], modules: Modules, reports: Reports) {
     this.#api = api
@@ -109,8 +109,8 @@ export class Healing {
 
   async #onLeader(ill: readonly Module[]): Promise<void> {
     const now = this.#clock.now()
-    if (now < this.#notBefore.asking) return
-    this.#notBefore.asking = now + ASK_MS
+    if (now < this.#notBefore.poll) return
+    this.#notBefore.poll = now + ASK_MS
     const { responses } = await this.#reports.ask(null, {
       members: ({ role }) => role === 'voter',
       withEdges: false,
