@@ -1,5 +1,5 @@
 import { decodeText, type Query, toBytes, type Value, withQuery } from './encoding.ts'
-import type { CallOptions, Sender, SentRequest } from './sender.ts'
+import { type CallOptions, isModuleRead, type Sender, type SentRequest } from './sender.ts'
 import type { Answer, HeaderMap, Method } from './transport.ts'
 
 export interface WriteOptions extends CallOptions {
@@ -23,11 +23,6 @@ export interface RequestOptions extends WriteOptions, Pick<SentRequest, 'waitMs'
 /** The routes of data: they heed `Idempotency-Key` and `X-Raft-Min-Index`. */
 const DATA_PATH = /^\/(?:key|fsm|v1\/(?:kv|txn|session|versions))(?:[/?]|$)/
 
-/** The routes of a user's module. */
-const MODULE_PATH = /^\/fsm\/(?!sql\/|level-kv\/)/
-/** Gateways treat a POST to such a path as a read. */
-const QUERY_PATH = /^[^?]+\/query(?:\?|$)/
-
 /** Adds the headers by which a write takes effect once, and a read shows everything that this client has seen. */
 export class Requests {
   readonly sender: Sender
@@ -49,7 +44,6 @@ export class Requests {
     const isRead = method === 'GET' || method === 'HEAD'
     const { json, repeatable = isRead || isData } = options
     const body = json === undefined ? options.body : JSON.stringify(json)
-    const isModuleRead = MODULE_PATH.test(path) && (isRead || QUERY_PATH.test(path))
     const before = this.index
     const answer = await this.sender.send({
       ...options,
@@ -63,7 +57,7 @@ export class Requests {
       },
       body: body === undefined ? body : toBytes(body),
       repeatable,
-      mayStopAgent: isModuleRead && options.repeatable === undefined,
+      mayStopAgent: isModuleRead({ method, path }) && options.repeatable === undefined,
     })
     const shown = indexOf(answer)
     // Only a cluster that was restored from a backup goes back. Stale reads would wait in vain for the old index.

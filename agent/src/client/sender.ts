@@ -50,6 +50,8 @@ interface Failure {
   readonly kind: 'unreachable' | 'refused' | 'lost' | 'late'
   readonly endpoint: string
   readonly reason: string
+  /** The response was a module's own, and its route has called no command. */
+  readonly isUnwritten?: boolean
 }
 
 interface Attempts {
@@ -59,6 +61,8 @@ interface Attempts {
   limitMs: number
   /** number of attempts that may have taken effect */
   unanswered: number
+  /** whether a module's route may have run a command in one of them */
+  mayHaveWritten: boolean
 }
 
 const RETRY_PAUSE_MS = 200
@@ -67,6 +71,10 @@ const ROUND_MS_MIN = 300
 const REDIRECTS_MAX = 3
 /** nginx refuses this itself, without its agent. */
 const PROBE: HttpRequest = { method: 'GET', path: '/key' }
+/** The routes of a user's module. */
+const MODULE_PATH = /^\/fsm\/(?!sql\/|level-kv\/)/
+/** Gateways treat a POST to such a path as a read. */
+const QUERY_PATH = /^[^?]+\/query(?:\?|$)/
 
 /**
  * Sends requests to the first endpoint that can answer them. It follows redirects, looks up the leader if a follower refuses a
@@ -102,6 +110,7 @@ export class Sender {
       failures: new Map(),
       limitMs: (repeatable ? attemptMs : timeoutMs) + waitMs,
       unanswered: 0,
+      mayHaveWritten: false,
     }
     for (;;) {
       const answer = await this.#round(request, attempts)
@@ -123,7 +132,7 @@ export class Sender {
       const limit = new Deadline(request.signal).set(leftMs)
       if (request.mayStopAgent) void this.#endIfSilent(endpoint, limit, attempts.limitMs)
       else limit.set(Math.min(leftMs, attempts.limitMs))
-      const sent = attempts.unanswered > 0 ? asRepetition(request) : request
+      const sent = attempts.mayHaveWritten ? asRepetition(request) : request
       const result = await this.#follow(endpoint, sent, limit.signal).finally(() => limit.end())
       if ('status' in result) {
         this.#preferred = endpoint
@@ -198,11 +207,13 @@ export class Sender {
     const { code, message: reason } = refusalOf(answer)
     // An agent answers 503 only if nothing was changed, and marks the 429 or 503 of a route that has written. After 502 or 504,
     // often sent by a gateway, anything is possible.
-    const isRefused = isBusy && answer.headers['x-raft-verdict'] !== 'written'
+    const verdict = answer.headers['x-raft-verdict']
+    const isRefused = isBusy && verdict !== 'written'
     return {
       kind: isRefused || code === 'MIN_INDEX_NOT_REACHED' ? 'refused' : 'lost',
       endpoint,
       reason,
+      isUnwritten: verdict === 'answered',
     }
   }
 
@@ -233,9 +244,13 @@ interface Target {
   readonly path: string
 }
 
-/** A module's route may have run a command in the attempt before. With this header, it runs none unless the request has a key. */
+export function isModuleRead({ method, path }: Pick<HttpRequest, 'method' | 'path'>): boolean {
+  return MODULE_PATH.test(path) && (method === 'GET' || method === 'HEAD' || QUERY_PATH.test(path))
+}
+
+/** A module's route may have run a command in an earlier attempt. With this header, it runs none unless the request has a key. */
 function asRepetition(request: SentRequest): SentRequest {
-  if (!request.mayStopAgent) return request
+  if (!isModuleRead(request)) return request
   return { ...request, headers: { ...request.headers, 'x-raft-repeated': '1' } }
 }
 
@@ -251,7 +266,10 @@ function record(attempts: Attempts, endpoint: string, failure: Failure): void {
   const hidesCause = failure.kind === 'late' && before?.kind === 'refused'
   const reason = failure.reason + (hidesCause ? `; the attempt before: ${before.reason}` : '')
   attempts.failures.set(endpoint, { ...failure, reason })
-  if (failure.kind === 'lost' || failure.kind === 'late') attempts.unanswered++
+  if (failure.kind === 'lost' || failure.kind === 'late') {
+    attempts.unanswered++
+    attempts.mayHaveWritten ||= !failure.isUnwritten
+  }
   if (failure.kind === 'late') attempts.limitMs *= 2
 }
 

@@ -91,6 +91,9 @@ t.test('a read of a module that may have written is marked when it is repeated',
     [own(503, 'written'), '1'],
     [own(429, 'written'), '1'],
     [answer(504), '1'],
+    [own(502, 'answered'), null],
+    [own(504, 'answered'), null],
+    [own(502, 'written'), '1'],
   ] as const) {
     const { store, sent } = scripted([first, json(1)])
     await store.request('GET', '/fsm/own/x')
@@ -98,6 +101,20 @@ t.test('a read of a module that may have written is marked when it is repeated',
   }
   const { store } = scripted([own(503, 'written')])
   await t.rejects(store.request('POST', '/fsm/own/x', { timeoutMs: 100 }), { inDoubt: true })
+})
+
+t.test('with "repeatable", too, the reads of a module are marked, and nothing else', async t => {
+  for (const [method, path, mark] of [
+    ['GET', '/fsm/own/x', '1'],
+    ['POST', '/fsm/own/x/query', '1'],
+    ['POST', '/fsm/own/x', null],
+    ['GET', '/fsm/sql/x', null],
+    ['GET', '/key/x', null],
+  ] as const) {
+    const { store, sent } = scripted([answer(504), json(1)])
+    await store.request(method, path, { repeatable: true })
+    t.strictSame(sent('x-raft-repeated'), [null, mark], `${method} ${path}`)
+  }
 })
 
 t.test('an error is in doubt exactly if an attempt may have taken effect', async t => {

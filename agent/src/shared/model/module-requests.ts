@@ -3,7 +3,7 @@
 /** nginx and our client set it on a read that they repeat after an attempt that may have run. */
 export const REPEATED_HEADER = 'x-raft-repeated'
 
-/** An agent sets it on a 429 or 503 that is a module's own: to `written` if a command may have run, else to `answered`. */
+/** An agent sets it on a 429, 502, 503 or 504 that is a module's own: to `written` if a command may have run, else to `answered`. */
 export const VERDICT_HEADER = 'x-raft-verdict'
 
 /** Marks the response of an error that a route has got from raft-nginx. It never leaves the route's process. */
@@ -15,7 +15,7 @@ export function verdictHeaderOf(response: {
   readonly verdict: string
   readonly hasWritten: boolean
 }): string | null {
-  const invitesRetry = response.status === 429 || response.status === 503
+  const invitesRetry = response.status === 429 || (response.status >= 502 && response.status <= 504)
   if (!invitesRetry || response.verdict !== 'answered') return null
   return response.hasWritten ? 'written' : 'answered'
 }

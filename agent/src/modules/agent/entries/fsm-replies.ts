@@ -77,7 +77,8 @@ function bytesOrText(body: string): string | Buffer {
     : body
 }
 
-/** These are the headers of `raftHeaders`, which a module cannot set. */
-const OWN_HEADERS: ReadonlySet<string> = new Set(
-  ['index', 'term', 'node', 'served-by', 'leader', 'staleness-ms'].map(name => `x-raft-${name}`),
-)
+/** A module cannot set the headers of `raftHeaders`, nor the verdict, which a route may have fetched with another module's response. */
+const OWN_HEADERS: ReadonlySet<string> = new Set([
+  ...['index', 'term', 'node', 'served-by', 'leader', 'staleness-ms'].map(name => `x-raft-${name}`),
+  VERDICT_HEADER,
+])
