@@ -81,6 +81,8 @@ t.test('only plain data go along as caller.auth', async t => {
     'a'.repeat(70_000),
   ])
     t.equal(encodeAuth(auth), null)
+  const rights = new Proxy({}, { get: (_, name) => name === 'mayEdit' || undefined })
+  t.equal(encodeAuth({ rights }), null, 'the copy of a Proxy would lack what its handler makes')
 })
 
 t.test('routes that are over push out no running route', async t => {

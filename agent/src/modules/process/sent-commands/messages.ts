@@ -75,6 +75,8 @@ export function encodeAuth(auth: unknown): string | null {
   return parsedOrNull(() => {
     const bytes = encode({ auth })
     if (bytes.length > AUTH_BYTES_MAX) return null
+    // This throws for a `Proxy`, which looks like its target to the encoder and to the comparison.
+    if (typeof auth === 'object' && auth !== null) structuredClone(auth)
     return isDeepStrictEqual(decode(bytes), { auth }) ? Buffer.from(bytes).toString('base64') : null
   })
 }
