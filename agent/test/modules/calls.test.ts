@@ -3,7 +3,11 @@ import t from 'tap'
 import { notServingProblem } from '../../src/framework/http/reply.ts'
 import { RESULT_DROPPED, Rejection } from '../../src/machine/contract/rejection.ts'
 import { Call } from '../../src/modules/process/calls.ts'
-import { decodeList, encodeReply } from '../../src/modules/process/sent-commands/messages.ts'
+import {
+  decodeList,
+  decodeReply,
+  encodeReply,
+} from '../../src/modules/process/sent-commands/messages.ts'
 import { runRoute } from '../../src/modules/shared/machine-host.ts'
 
 const NODE = { id: 'gw1', leader: 'gw2', members: [{ id: 'gw2', address: 'gw2:8185' }] }
@@ -83,6 +87,43 @@ t.test('a dropped result gives 410, and its route runs no further command', asyn
     proposed.value = { kind: 'done', value: RESULT }
     await t.rejects(call.propose(Buffer.from('undo')), expected)
   }
+})
+
+t.test(
+  'a stored failure has the first message for the route, and advice for the client',
+  async t => {
+    const stored = { value: new Rejection('failed:500:INTERNAL', { message: '' }) }
+    for (const caller of [VISITOR, { ...VISITOR, site: null }]) {
+      const run = proposed => callWith({ idempotencyKey: 'key', caller }, { proposed }).call
+      const first = await run({ thrown: new Error('a bug') })
+        .propose(RESULT)
+        .catch(error => error)
+      const again = await run(stored)
+        .propose(RESULT)
+        .catch(error => error)
+      t.equal(again.message, first.message)
+      t.match(await again.getResponse().text(), /new key/)
+      const reply = encodeReply({
+        outcomes: [await run(stored).attempt(RESULT)],
+        hasWritten: false,
+        sequence: 1,
+      })
+      t.equal(
+        decodeReply(reply.toString('latin1')).outcomes[0].message,
+        first.message,
+        'at a follower',
+      )
+    }
+  },
+)
+
+t.test('a route may have an effect while its waitUntil is pending', async t => {
+  const { call } = callWith({})
+  t.equal(call.mayHaveEffect, false)
+  const kept = call.keep(Promise.resolve())
+  t.equal(call.mayHaveEffect, true)
+  await kept
+  t.equal(call.mayHaveEffect, false)
 })
 
 t.test('a command that waits too long is dropped only until its route has responded', async t => {

@@ -6,12 +6,12 @@ import type Driver from 'better-sqlite3'
 import { type Query, withQuery } from '../../client/encoding.ts'
 import type { StreamOptions } from '../../client/events.ts'
 import { openSqlite } from '../../shared/os/sqlite-driver.ts'
-import type { Result } from '../../store/engines/state-machine.ts'
+import type { Idempotency, Result } from '../../store/engines/state-machine.ts'
 import { type Caller, type Env, NO_CALLER } from '../contract/caller.ts'
 import { CommandKeys, KEY_REUSED_DETAIL } from '../contract/command-keys.ts'
 import { executionContext } from '../contract/execution-context.ts'
 import { RESULT_DROPPED, Rejection, rejectionOfCredentials } from '../contract/rejection.ts'
-import { failureIn, STORED_FAILURE_DETAIL } from '../contract/stored-failure.ts'
+import { type Failure, failureIn, STORED_FAILURE_DETAIL } from '../contract/stored-failure.ts'
 import { UrlToken } from '../contract/url-token.ts'
 import { TestWatchers } from '../test-watch.ts'
 import { listAssets } from './asset-files.ts'
@@ -39,6 +39,8 @@ export class TestModule {
   readonly #machine: DatabaseMachine
   /** What routes have passed to `waitUntil` since the last `advance`. */
   readonly #background: Promise<unknown>[] = []
+  /** What commands with an `Idempotency-Key` have thrown, by `idOf`. A retry that meets the stored failure gets the same error. */
+  readonly #thrown = new Map<string, unknown>()
   #connection: Driver.Database
   #timeMs = Date.now()
   #index = 0
@@ -163,12 +165,18 @@ export class TestModule {
     // The keys learn of a failure only after the commands that were called together with this one have begun.
     const result = await run().catch(error => {
       keys.noteFailure(idempotency, { status: 500, code: 'INTERNAL' })
+      this.#thrown.set(idOf(idempotency), error)
       throw error
     })
     if (result.kind === 'done') keys.noteResult(idempotency, result.value ?? new Uint8Array(0))
     else if (result instanceof Rejection)
       keys.noteFailure(idempotency, failureIn(result.code) ?? result, true)
     return result
+  }
+
+  #errorOf({ code, status }: Failure, idempotency: Idempotency | null): unknown {
+    const thrown = idempotency && this.#thrown.get(idOf(idempotency))
+    return thrown ?? new Rejection(code, { status, message: STORED_FAILURE_DETAIL })
   }
 
   #channel(caller: Caller, keys: CommandKeys | null): RouteCall {
@@ -183,11 +191,7 @@ export class TestModule {
         const result = await this.#command({ bytes, idempotency, caller: () => caller }, keys)
         if (result.kind === 'done') return result.value ?? new Uint8Array(0)
         const failure = failureIn(result.code)
-        if (failure !== null)
-          throw new Rejection(failure.code, {
-            status: failure.status,
-            message: STORED_FAILURE_DETAIL,
-          })
+        if (failure !== null) throw this.#errorOf(failure, idempotency)
         if (result === RESULT_DROPPED) closedWith = RESULT_DROPPED
         if (result instanceof Rejection) throw result
         closedWith = new Rejection(result.code, { message: KEY_REUSED_DETAIL })
@@ -200,6 +204,10 @@ export class TestModule {
       },
     }
   }
+}
+
+function idOf({ key, requestHash }: Idempotency): string {
+  return `${Buffer.from(requestHash).toString('hex')} ${key}`
 }
 
 /** A missing folder counts as empty, so that commands can be tested before the page is built. */

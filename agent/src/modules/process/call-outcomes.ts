@@ -2,7 +2,7 @@
 import { type Problem, rejectionProblem } from '../../framework/http/reply.ts'
 import type { CommandKey } from '../../machine/contract/command-keys.ts'
 import { RESULT_DROPPED, Rejection } from '../../machine/contract/rejection.ts'
-import { failureIn } from '../../machine/contract/stored-failure.ts'
+import { type Failure, failureIn } from '../../machine/contract/stored-failure.ts'
 import { DROPPED } from '../../store/engines/idempotency.ts'
 import type { Result } from '../../store/engines/state-machine.ts'
 import { bugProblem } from '../shared/fsm-problems.ts'
@@ -41,10 +41,20 @@ export function outcomeOfCommand(
   if (result.kind === 'done') return new Uint8Array(result.value ?? [])
   if (isDropped(result)) return DROPPED_OUTCOME
   const failure = failureIn(result.code)
-  if (failure !== null) return outcomeOfFailure(failure)
+  if (failure !== null) return repeatedFailure(request, failure)
   if (result instanceof Rejection)
     return { problem: shownTo(request, result.problem), isRejection: true, cause: result }
   return { problem: rejectionProblem(result.code), isRejection: true }
+}
+
+/**
+ * The route may have passed its error's message to its next command, which matches the stored one only with the same message. That
+ * message is known for a command that has thrown.
+ */
+function repeatedFailure(request: PassedRequest, failure: Failure): NoValue {
+  const { code, detail } = failureOf(request, 'the command', { thrown: null }).problem
+  const outcome = outcomeOfFailure(failure)
+  return failure.code === code ? { ...outcome, message: detail } : outcome
 }
 
 /** What freshness.ts keeps of a query's outcome. */

@@ -266,7 +266,7 @@ export class Call extends HostedRequest implements SendingRoute {
       body: bytes,
       index: this.#index,
       verdict: this.verdict,
-      hasWritten: !this.isUntouched || (this.lateWork > 0 && this.state.closedWith === null),
+      hasWritten: this.mayHaveEffect,
       isWatched,
     })
     if (!isWatched) return

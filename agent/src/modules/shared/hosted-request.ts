@@ -87,6 +87,11 @@ export abstract class HostedRequest {
     return this.state.isClean && this.#pending === 0
   }
 
+  /** A command of the request is stored, or may be, or may still come from what the route has passed to `waitUntil`. */
+  get mayHaveEffect(): boolean {
+    return !this.isUntouched || (this.lateWork > 0 && this.state.closedWith === null)
+  }
+
   /** Implements `MachineHost.propose`. */
   async propose(
     command: Uint8Array,
@@ -243,7 +248,9 @@ export abstract class HostedRequest {
     const failure = cause.handBack?.() ? MOVED : cause
     if (failure === MOVED && ++this.#movedErrors > MOVED_ERRORS_MAX) return new Promise(() => {})
     this.#lastFailure = failure
-    this.lastError = new Unserved(this.#problemOf(failure), () => this.#marked(failure), failure)
+    const problem = this.#problemOf(failure)
+    const told = { ...problem, detail: failure.message ?? problem.detail }
+    this.lastError = new Unserved(told, () => this.#marked(failure), failure)
     throw this.lastError
   }
 

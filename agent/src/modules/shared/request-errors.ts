@@ -10,6 +10,8 @@ export interface NoValue {
   /** The state machine has rejected the command, so the status stays even if another command has written. */
   readonly isRejection?: boolean
   readonly cause?: unknown
+  /** The message of the route's error, if that is not the problem's `detail`. */
+  readonly message?: string
   /** Leaves the whole request to another process. It returns false if the request is not clean, or has responded. */
   readonly handBack?: (() => boolean) | undefined
 }

@@ -102,6 +102,27 @@ t.test("a direct call with a route's key is another request", async t => {
   })
 })
 
+t.test("a route that stores its error's message gets the first results in a retry", async t => {
+  let runs = 0
+  const call = defineMachine({
+    name: 'orders',
+    migrations: ['CREATE TABLE failures (message)'],
+    commands: {
+      charge() {
+        throw new Error(`attempt ${++runs} has failed`)
+      },
+      note: (db, message) =>
+        db.prepare('INSERT INTO failures VALUES (?)').run(message).lastInsertRowid,
+    },
+    routes: ({ commands }) =>
+      new Hono().post('/', async c =>
+        c.json(await commands.charge(c).catch(error => commands.note(c, error.message))),
+      ),
+  }).test()
+  const send = () => call('POST /', { idempotencyKey: 'key' })
+  t.strictSame([await send(), await send(), runs], [1, 1, 1])
+})
+
 t.test('keys stay those of 1.6.0, also when a batch runs again', async t => {
   const keys = new CommandKeys('key')
   keys.allowSkipping()

@@ -60,7 +60,7 @@ type SentCause = { readonly rejection: Problem } | { readonly error: SentError }
 type SentOutcome =
   | number
   | { readonly thrown: SentCause }
-  | (Pick<NoValue, 'problem' | 'isRejection'> & { readonly cause?: SentCause })
+  | (Pick<NoValue, 'problem' | 'isRejection' | 'message'> & { readonly cause?: SentCause })
 
 export function earlierQueryOf(query: Seen): EarlierQuery {
   const call = Buffer.from(query.bytes).toString('base64')
@@ -120,8 +120,13 @@ export function decodeReply(body: string): ListReply {
 function sentOutcome(outcome: ListedOutcome): SentOutcome {
   if (outcome instanceof Uint8Array) return outcome.length
   if ('thrown' in outcome) return { thrown: sentCause(outcome.thrown) }
-  const { problem, isRejection = false, cause } = outcome
-  return { problem, isRejection, ...(cause !== undefined && { cause: sentCause(cause) }) }
+  const { problem, isRejection = false, cause, message } = outcome
+  return {
+    problem,
+    isRejection,
+    ...(message !== undefined && { message }),
+    ...(cause !== undefined && { cause: sentCause(cause) }),
+  }
 }
 
 function receivedFailure(outcome: Exclude<SentOutcome, number>): NoValue | Thrown {

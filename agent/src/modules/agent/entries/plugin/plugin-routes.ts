@@ -140,7 +140,7 @@ function abortWhenClientLeaves(request: Request, outgoing: ServerResponse): void
 
 function withRaftHeaders(
   { api, plugin }: PluginApp,
-  { shown, verdict, isUntouched }: PluginRequest,
+  { shown, verdict, mayHaveEffect }: PluginRequest,
   response: Response,
 ): Response {
   const headers = new Headers(response.headers)
@@ -152,7 +152,7 @@ function withRaftHeaders(
   const shownVerdict = verdictHeaderOf({
     status: response.status,
     verdict,
-    hasWritten: !isUntouched,
+    hasWritten: mayHaveEffect,
   })
   if (shownVerdict !== null) headers.set(VERDICT_HEADER, shownVerdict)
   if (!headers.has('Cache-Control')) headers.set('Cache-Control', 'no-store')
