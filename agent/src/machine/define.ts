@@ -64,12 +64,12 @@ type WithCaller<Auth> = [context: { readonly caller: Caller<Auth> }]
  * })
  */
 export function defineMachine<
-  // `typeof defineMachine<State, Commands>` must meet the constraints of every overload, so the parameter has those of this one.
+  // `typeof defineMachine<State, Commands>` must meet the constraints of every overload, so those of this one are loose.
   Commands extends object = Handlers<Database, None, [context: never]>,
   Schemas extends object = None,
   Auth = unknown,
-  Queries extends object = Handlers<Database, Schemas, [context: never]>,
-  Names extends string = never,
+  Queries = Handlers<Database, Schemas, [context: never]>,
+  Names = never,
 >(
   definition: DatabaseDefinition<Schemas, Commands, Queries, Auth, Names>,
 ): DefinedDatabaseMachine<Schemas, Commands, Queries, Auth>

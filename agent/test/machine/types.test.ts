@@ -137,6 +137,10 @@ t.test('test() stands in for the client, and explicit type arguments fit', async
   const definition = { name: 'tally', state: () => ({ n: 0 }), commands, queries }
   definition satisfies Parameters<typeof defineMachine<State, typeof commands>>[0]
   definition satisfies Parameters<typeof defineMachine<State, typeof commands, None>>[0]
+  const forVisitors = { ...definition, public: ['count'] }
+  forVisitors satisfies Parameters<
+    typeof defineMachine<State, typeof commands, None, unknown, typeof queries>
+  >[0]
   const tally: ReturnType<typeof defineMachine<State, typeof commands, None, typeof queries>> =
     defineMachine(definition)
   const add = (call = connect('localhost:8100').machine<typeof tally>('tally')) => call('POST /add')

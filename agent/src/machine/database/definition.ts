@@ -26,9 +26,9 @@ type Weakly<Type> = [Type] extends [unknown] ? Type : never
  *
  * It also checks `public` before it has inferred `Queries` from functions without annotations. It knows their `Names` by then.
  */
-export interface DatabaseDefinition<Schemas, Commands, Queries, Auth, Names extends string = never>
+export interface DatabaseDefinition<Schemas, Commands, Queries, Auth, Names = never>
   extends ForVisitors<
-    NoInfer<(keyof Commands & string) | QueryNames<Queries> | Names> | `/${string}`,
+    NoInfer<((keyof Commands | Names) & string) | QueryNames<Queries>> | `/${string}`,
     Auth
   > {
   /** Part of the URL, `/fsm/<name>/`: a-z, 0-9 and `-`, at most 32 characters. */
@@ -59,7 +59,7 @@ export interface DatabaseDefinition<Schemas, Commands, Queries, Auth, Names exte
     Handlers<Database, NoInfer<Schemas>, [context: WriteContext<Weakly<Auth>>]>
   /** `GET /fsm/<name>/<query>?a=b`, or `POST /fsm/<name>/<query>/query` with JSON. A query only reads, and is not async. */
   readonly queries?: Queries &
-    Partial<Record<Names, unknown>> &
+    Partial<Record<Names & string, unknown>> &
     Handlers<Database, NoInfer<Schemas>, [context: ReadContext<Weakly<Auth>>]>
   /**
    * Async functions that `after` starts on the leader. Each runs at least once. Write them below the commands and queries.
