@@ -140,6 +140,11 @@ const SCENARIOS: Record<string, () => Promise<void>> = {
     await staysAbsent(thread)
   },
 
+  async preloadedListener() {
+    process.on('SIGINT', () => {})
+    await staysAbsent(threadOf())
+  },
+
   async lateListener() {
     const thread = await started(threadOf())
     let signals = 0

@@ -18,6 +18,7 @@ for (const [scenario, title] of Object.entries({
   seldom: 'a module with few requests gets no thread',
   smallHost: 'nor does one on a small host',
   earlyListener: 'nor one that listens to SIGINT',
+  preloadedListener: 'also if a preloaded file has added the listener',
   lateListener: 'a later listener gets no signal of the thread, but those from outside',
   database: 'a database fails a handler at the limit, and none for a signal from outside',
 })) {

@@ -40,8 +40,9 @@ export class LimitThread {
 
   /** Keeps a SIGINT from ending the process, and allows the thread. Call it once, before any code of the user. */
   takeSigint(): void {
+    // A file that NODE_OPTIONS preloads may already listen.
+    if (!isSmallHost() && process.listenerCount('SIGINT') === 0) this.#phase = 'absent'
     process.on('SIGINT', ignore)
-    if (!isSmallHost()) this.#phase = 'absent'
     process.on('newListener', (event, listener) => {
       if (event === 'SIGINT' && listener !== ignore) this.#ruleOut()
     })
