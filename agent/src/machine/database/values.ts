@@ -19,8 +19,8 @@ export function toSql(value: unknown): unknown {
     throw new TypeError(
       'a parameter has half of a surrogate pair, which UTF-8 cannot store; call toWellFormed() on it',
     )
-  // Version 13 of the driver aborts the process for a DataView.
-  if (value instanceof DataView)
+  // Version 13 of the driver aborts the process for a DataView, and takes a Float16Array as empty.
+  if (ArrayBuffer.isView(value) && !(value instanceof Uint8Array))
     return new Uint8Array(value.buffer, value.byteOffset, value.byteLength)
   return value
 }

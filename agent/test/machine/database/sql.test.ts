@@ -1,3 +1,4 @@
+import { runInNewContext } from 'node:vm'
 import Driver from 'better-sqlite3'
 import t from 'tap'
 import { runSlice, TOO_LONG } from '../../../src/modules/process/time-limit.ts'
@@ -123,8 +124,11 @@ t.test('values stay exact', async t => {
     for (const n of [5, 0.5, 2n ** 53n + 1n, 1e300, '😀', null, Buffer.of(1)])
       t.strictSame(db.prepare('SELECT ? AS a, same(:n) AS b').get([n], { n }), { a: n, b: n })
     t.strictSame(db.prepare("SELECT ? || '', added(2) || ''").raw().get(5), ['5', '2'])
-    const view = new DataView(Uint8Array.of(1, 2, 3).buffer, 1, 1)
-    t.equal(db.prepare('SELECT hex(?)').pluck().get(view), '02')
+    const bytes = 'Uint8Array.of(1, 2, 3, 4, 5, 6).buffer'
+    for (const type of ['Float16Array', 'Uint16Array', 'DataView'].filter(n => n in globalThis)) {
+      const view = runInNewContext(`new ${type}(${bytes}, 4)`)
+      t.equal(db.prepare('SELECT hex(?)').pluck().get(view), '0506', type)
+    }
     t.equal(db.prepare('SELECT ?').bind(5).safeIntegers().pluck().get(), 5n)
   })
 })
