@@ -86,7 +86,9 @@ function remedy(wanted: 12 | 13): string {
 
   const isGlobal = !existsSync(join(project, 'package.json'))
   const folder = `cd ${shellWord(isGlobal ? root : project)}`
-  const install = `${folder} && npm install --ignore-scripts${isGlobal ? ' --no-save --omit=dev' : ''}`
+  // If the project required the driver, a later `npm ci` without Python would install nothing at all.
+  const saving = isGlobal ? '--no-save --omit=dev' : '--save-optional'
+  const install = `${folder} && npm install --ignore-scripts ${saving}`
   return wanted === 13
     ? `Run: ${install} ${NAME}@13.0`
     : `With Python, make and g++ installed, run: ${install} ${NAME}@12.11 && npm --prefix node_modules/${NAME} run install`

@@ -45,7 +45,7 @@ function messageOf(root: string, napi: number, files: Record<string, string>): s
 }
 
 const COMPILE = 'better-sqlite3@12.11 && npm --prefix node_modules/better-sqlite3 run install'
-const INSTALL = 'cd /here && npm install --ignore-scripts'
+const INSTALL = 'cd /here && npm install --ignore-scripts --save-optional'
 const TO_12 = `With Python, make and g++ installed, run: ${INSTALL} ${COMPILE}`
 const TO_13 = `Run: ${INSTALL} better-sqlite3@13.0`
 
