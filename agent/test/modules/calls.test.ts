@@ -214,6 +214,26 @@ t.test('the leader hears that a route is over, also if its client has left first
   }
 })
 
+t.test('without a leader, only one query of a route waits for a barrier', async t => {
+  const { call, context } = callWith({ followsLeader: true, mayWatch: false })
+  let waits = 0
+  context.clock = { immediate() {} }
+  context.barriers = {
+    pass: async () => {
+      waits++
+      return null
+    },
+  }
+  context.agent.view = { sendsCommands: true, node: { ...NODE, leader: null } }
+  call.beginRoute()
+  void call.delegate({ name: 'count', json: '' })
+  for (let n = 0; n < 3; n++) await call.query(RESULT)
+  t.equal(waits, 1)
+  context.agent.view.node = NODE
+  await call.query(RESULT)
+  t.equal(waits, 2, 'a new leader is asked again')
+})
+
 t.test('a route that tries again after any error stops once its request has moved', async t => {
   const { call } = callWith({})
   call.beginAgain()

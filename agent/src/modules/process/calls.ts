@@ -97,6 +97,8 @@ export class Call extends HostedRequest implements SendingRoute {
   /** The response is complete, or its client has left. That may happen before the route returns. */
   #hasResponseEnded = false
   #hasProposedHere = false
+  /** No leader has answered the last barrier that a query has waited for. */
+  #hasMissedBarrier = false
 
   constructor(context: CallContext, request: PassedRequest) {
     const { idempotencyKey: key, author } = request
@@ -437,7 +439,7 @@ export class Call extends HostedRequest implements SendingRoute {
     const needsBarrier = mayDecideWrite && !isEarly
     const waits = needsBarrier && !agent.view.mayRun && this.#allowedSender() !== null
     const barrier = needsBarrier && !waits ? barriers.later() : null
-    const confirmed = waits ? await barriers.pass() : null
+    const confirmed = waits ? await this.#passBarrier() : null
     this.advanceTo(confirmed ?? 0, 0)
     const { sequence } = this
     const outcome = await this.#runInRunner(bytes)
@@ -451,6 +453,15 @@ export class Call extends HostedRequest implements SendingRoute {
       this.#lastQuery = { ...outcome, bytes, sequence, caller, callerId: this.#callerId }
     }
     return outcome.value as Uint8Array<ArrayBuffer>
+  }
+
+  /** While there is no leader, a request waits only once. Otherwise each of its queries would take a second. */
+  async #passBarrier(): Promise<number | null> {
+    const { agent, barriers } = this.#context
+    if (this.#hasMissedBarrier && agent.view.node.leader === null) return null
+    const confirmed = await barriers.pass()
+    this.#hasMissedBarrier = confirmed === null
+    return confirmed
   }
 
   #runInRunner(bytes: Uint8Array): Promise<Queried> {
