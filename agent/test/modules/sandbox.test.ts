@@ -16,8 +16,11 @@ import { SystemClock } from '../../src/shared/os/clock.ts'
 import { PACKAGE_ROOT } from '../../src/shared/os/package-files.ts'
 import { listen } from '../../src/shared/os/sockets.ts'
 import { temporaryDirectory } from '../../src/shared/os/temporary-directory.ts'
+import { openErrorPipe } from '../../src/store/children/error-pipe.ts'
 
 t.setTimeout(5 * 60_000)
+
+const NOBODY = 65534
 
 delete process.env.container
 const support = await findSupport()
@@ -178,6 +181,48 @@ t.test("a module's temporary files last until the agent restarts", async t => {
   t.ok(fs.existsSync(file))
   await new Directories(agent, { resets: 0 }).makeHome('shop')
   t.strictSame(fs.readdirSync(dirname(file)), [])
+})
+
+t.test("a module cannot interfere with the pipe for a process's stderr", { skip }, async t => {
+  const { run } = await confine()
+  const { PATH } = process.env
+  t.teardown(() => void Object.assign(process.env, { PATH }))
+  save('bin/mkfifo', `#!/bin/sh\n: >${top}/has-run`)
+  Object.assign(process.env, { PATH: `${top}/bin:${PATH}` })
+  const pipe = openErrorPipe()
+  t.notOk(fs.existsSync('has-run'), 'no program of the PATH runs outside the sandbox')
+  if (pipe === null) throw new Error('no pipe')
+  const directory = dirname(fs.readlinkSync(`/proc/self/fd/${pipe.writer}`))
+  fs.closeSync(pipe.writer)
+  pipe.reader.destroy()
+  t.match(
+    run(`mkdir ${directory} && rmdir ${directory}`).stderr,
+    /Read-only/,
+    'its place is hidden',
+  )
+})
+
+t.test('read-only directories of a module are deleted too', async t => {
+  // Root may change any directory.
+  const isRoot = process.getuid?.() === 0
+  const raftDir = fs.mkdtempSync(join(tmpdir(), 'read-only-'))
+  if (isRoot) {
+    fs.chownSync(raftDir, NOBODY, NOBODY)
+    process.seteuid?.(NOBODY)
+  }
+  t.teardown(() => {
+    if (isRoot) process.seteuid?.(0)
+    fs.rmSync(raftDir, { recursive: true })
+  })
+  const own = new Directories({ ...agent, config: { ...agent.config, raftDir } }, { resets: 0 })
+  const tmp = `${await own.makeHome('shop')}/tmp`
+  save(`${tmp}/a/b/file`)
+  fs.mkdirSync(`${raftDir}/other`, 0o500)
+  fs.symlinkSync(`${raftDir}/other`, `${tmp}/a/link`)
+  for (const path of ['a/b', 'a', '.']) fs.chmodSync(join(tmp, path), 0o500)
+  own.keep([], [])
+  await until('all is deleted', () => fs.readdirSync(`${raftDir}/modules`).length === 0)
+  t.equal(fs.statSync(`${raftDir}/other`).mode & 0o777, 0o500, 'no link is followed')
 })
 
 t.test("a container's advice needs neither sudo nor apt", async t => {

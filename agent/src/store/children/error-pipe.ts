@@ -5,9 +5,12 @@
 import { execFileSync } from 'node:child_process'
 import { constants, mkdtempSync, openSync, rmSync } from 'node:fs'
 import { Socket } from 'node:net'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parsedOrNull } from '../../shared/lib/parsed-or-null.ts'
+import { privateTmp } from '../../shared/os/temporary-directory.ts'
+
+/** The agent's own `PATH` may have a directory in which a module can put a program. */
+const SYSTEM_PATH = '/usr/bin:/bin'
 
 interface ErrorPipe {
   readonly reader: Socket
@@ -17,11 +20,12 @@ interface ErrorPipe {
 
 /** @returns null if the host lacks `mkfifo`, or a temporary directory */
 export function openErrorPipe(): ErrorPipe | null {
-  const directory = parsedOrNull(() => mkdtempSync(join(tmpdir(), 'raft-nginx-pipe-')))
+  // In a directory that modules see, one could open the pipe or replace it with a link.
+  const directory = parsedOrNull(() => mkdtempSync(join(privateTmp(), 'raft-nginx-pipe-')))
   if (directory === null) return null
   const path = join(directory, 'stderr')
   const pipe = parsedOrNull((): ErrorPipe => {
-    execFileSync('mkfifo', [path], { stdio: 'ignore' })
+    execFileSync('mkfifo', [path], { stdio: 'ignore', env: { PATH: SYSTEM_PATH } })
     const fd = openSync(path, constants.O_RDONLY | constants.O_NONBLOCK)
     const writer = openSync(path, constants.O_WRONLY)
     return { reader: new Socket({ fd, writable: false }).unref(), writer }

@@ -9,7 +9,8 @@
  * A module can put a link in the place of anything in its home, at any moment. So the agent uses no path that leads through
  * an entry of a home. It first moves that entry to the top, where the module cannot replace it.
  */
-import { chmod, lstat, mkdir, opendir, rename, rmdir, unlink } from 'node:fs/promises'
+import { constants } from 'node:fs'
+import { chmod, lstat, mkdir, open, opendir, rename, rmdir, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { codeOf } from '../../../shared/os/files.ts'
 import { temporaryDirectory } from '../../../shared/os/temporary-directory.ts'
@@ -128,6 +129,7 @@ export class Directories {
 
   /** Moves an entry of a home away at once. It is deleted later, like any unused directory. */
   async #discard(path: string): Promise<void> {
+    await makeWritable(path)
     await rename(path, this.pathOf(newId())).catch(() => {})
     this.#mayHaveUnused = true
   }
@@ -152,6 +154,7 @@ export class Directories {
     const failure = await unlink(path).catch(codeOf)
     if (failure === undefined || failure === 'ENOENT') return
     const moved = this.pathOf(newId())
+    await makeWritable(path)
     try {
       await rename(path, moved)
       if (!(await lstat(moved)).isDirectory()) return await unlink(moved)
@@ -161,6 +164,14 @@ export class Directories {
       // What is left has the name of an unused directory, so the next change tries again.
     }
   }
+}
+
+/** A read-only directory, such as one from an archive, can be neither moved nor emptied. A link is not followed. */
+async function makeWritable(path: string): Promise<void> {
+  const { O_DIRECTORY, O_NOFOLLOW } = constants
+  const directory = await open(path, O_DIRECTORY | O_NOFOLLOW).catch(() => null)
+  await directory?.chmod(0o700).catch(() => {})
+  await directory?.close()
 }
 
 export function tmpOf(home: string): string {
