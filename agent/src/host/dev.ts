@@ -9,13 +9,16 @@ import {
   rmSync,
   writeFileSync,
 } from 'node:fs'
+import { createServer, type Server } from 'node:net'
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { failure } from '../cli/command-error.ts'
 import type { ProcessIo } from '../cli/context.ts'
 import { fetchAnswer, parseEndpoint } from '../cli/endpoint.ts'
+import { messageOf } from '../shared/lib/error-message.ts'
 import { DEV_PREFIX, DEV_VARIABLE } from '../shared/os/dev-agent.ts'
 import { entryFile } from '../shared/os/package-files.ts'
+import { listen } from '../shared/os/sockets.ts'
 import { privateTmp } from '../shared/os/temporary-directory.ts'
 
 export interface DevOptions {
@@ -46,7 +49,7 @@ interface DevNode {
 }
 
 /** From the base port to the first agent's port for HTTP. */
-export const HTTP_OFFSET = 85
+const HTTP_OFFSET = 85
 const MAIN = entryFile('main')
 const READY_MS = 20_000
 const POLL_MS = 100
@@ -55,6 +58,7 @@ const STOP_MS = 4_000
 /** On macOS, the path of a socket has at most 103 bytes. The agent adds a suffix of 6 to this one. */
 const SOCKET_BYTES_MAX = 97
 const SOCKET_NAME = 'a'
+const OTHER_TMPDIR = 'set TMPDIR to a directory that you can write'
 
 /** `raft-nginx dev`: runs a cluster of agents on this host until Ctrl-C, without nginx. */
 export function dev(io: ProcessIo, options: DevOptions): Promise<void> {
@@ -66,7 +70,7 @@ export function dev(io: ProcessIo, options: DevOptions): Promise<void> {
 
 /**
  * Starts the agents, and stops them when `use` has returned.
- * @throws CommandError if an agent exits
+ * @throws CommandError if a port is in use, a directory cannot be written, or an agent exits
  */
 export async function withAgents(
   io: ProcessIo,
@@ -74,13 +78,15 @@ export async function withAgents(
   use: (cluster: DevCluster) => Promise<void>,
 ): Promise<void> {
   const interrupted = io.interrupt()
-  const temporary = makeTemporaryDirectory()
+  await requireFreePorts(options)
+  const temporary = orAdvise(OTHER_TMPDIR, makeTemporaryDirectory)
   const directory = options.data === null ? temporary : resolve(options.data)
   const socket = join(temporary, SOCKET_NAME)
   const agents: ChildProcess[] = []
   try {
-    const nodes = writeConfigs(directory, socket, options)
-    for (const node of nodes) agents.push(startAgent(node, temporary))
+    const advice = options.data === null ? OTHER_TMPDIR : 'choose another directory for --data'
+    const nodes = orAdvise(advice, () => writeConfigs(directory, socket, options))
+    for (const node of nodes) agents.push(orAdvise(advice, () => startAgent(node, temporary)))
     await waitUntilReady(nodes, agents, interrupted)
     const end = new AbortController()
     interrupted.addEventListener('abort', () => end.abort())
@@ -93,6 +99,37 @@ export async function withAgents(
     rmSync(temporary, { recursive: true, force: true })
   }
   io.stdout.write('stopped\n')
+}
+
+/** @throws CommandError if the port is in use */
+export async function listenOnLoopback(server: Server, port: number): Promise<void> {
+  await listen(server, { host: '127.0.0.1', port }).catch(error => {
+    throw failure(`${messageOf(error)}; choose other ports with --base-port`)
+  })
+}
+
+/** Another agent on one of our ports would pass for ours, and get the deployments. */
+async function requireFreePorts({ nodes, basePort }: DevOptions): Promise<void> {
+  for (let at = 0; at < nodes; at++) {
+    const http = httpPortOf(basePort, at)
+    for (const port of [http, http + 1]) {
+      const probe = createServer(connection => connection.destroy())
+      await listenOnLoopback(probe, port)
+      probe.close()
+    }
+  }
+}
+
+function httpPortOf(basePort: number, node: number): number {
+  return basePort + 100 * node + HTTP_OFFSET
+}
+
+function orAdvise<Result>(advice: string, write: () => Result): Result {
+  try {
+    return write()
+  } catch (error) {
+    throw failure(`${messageOf(error)}; ${advice}`)
+  }
 }
 
 /** Its path is short enough for the agent's sockets, which that of `--data` or `TMPDIR` may not be. */
@@ -109,7 +146,7 @@ function writeConfigs(
 ): readonly DevNode[] {
   const nodes = Array.from({ length: count }, (_, at): DevNode => {
     const id = `node${at}`
-    const port = basePort + 100 * at + HTTP_OFFSET
+    const port = httpPortOf(basePort, at)
     return {
       id,
       http: `127.0.0.1:${port}`,
@@ -155,7 +192,9 @@ async function waitUntilReady(
     while (!interrupted.aborted && !(await isReady(node))) {
       requireAllRunning(nodes, agents)
       if (performance.now() > deadline) {
-        throw failure(`${node.id} is not ready after ${READY_MS / 1000} s; see ${node.logFile}`)
+        // Without `--data`, the log is about to be deleted.
+        const last = `its log ends with: ${lastLogMessage(node)}`
+        throw failure(`${node.id} is not ready after ${READY_MS / 1000} s; ${last}`)
       }
       await sleep(POLL_MS)
     }
@@ -173,10 +212,13 @@ async function isReady({ http }: DevNode): Promise<boolean> {
 }
 
 function requireAllRunning(nodes: readonly DevNode[], agents: readonly ChildProcess[]): void {
-  const node = nodes[agents.findIndex(hasExited)]
-  if (node !== undefined) {
-    throw failure(`the agent of ${node.id} has exited: ${lastLogMessage(node)}`)
-  }
+  const at = agents.findIndex(hasExited)
+  const node = nodes[at]
+  if (node === undefined) return
+  // An agent that was killed has logged no reason.
+  const signal = agents[at]?.signalCode
+  const why = signal ? `it got the signal ${signal}` : lastLogMessage(node)
+  throw failure(`the agent of ${node.id} has exited: ${why}`)
 }
 
 /** The message in the last line of an agent's log, which normally is JSON. */

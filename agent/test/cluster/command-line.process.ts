@@ -149,6 +149,6 @@ t.test('dev stops all agents and says why if one exits or cannot start', async t
     text += chunk
   })
   t.equal(await ended(taken), 1)
-  t.match(text, /the agent of node0 has exited: cannot start: .*EADDRINUSE/)
+  t.match(text, /EADDRINUSE.*--base-port/)
   t.strictSame(processesUsing(elsewhere), [])
 })

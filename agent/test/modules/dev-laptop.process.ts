@@ -1,6 +1,8 @@
 /** `dev`, `test()`, the client and remote commands on a host that has as little of Linux as a mount namespace can hide. */
 import { execFileSync, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
 import { existsSync, mkdirSync, readdirSync, readFileSync } from 'node:fs'
+import { createServer } from 'node:net'
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import { DEFAULT_SHAPE, ROOT } from '../../../scripts/lib/layout.ts'
@@ -98,6 +100,35 @@ t.test('nothing outlives a killed dev', { timeout }, async t => {
   const all = () => fetch(`http://127.0.0.1:${port}/all`).catch(() => null)
   const response = await until('its port is open', all, 60_000)
   t.strictSame(await response.json(), ['ann'], 'the first request waits for the agent')
+})
+
+t.test('what keeps dev from starting gets one line with the remedy', { timeout }, async t => {
+  const project = new Project(t, program)
+  const port = await freeBasePort(DEFAULT_SHAPE)
+  project.save('app.mjs', APP)
+  const refusal = (env: object, ...args: string[]): string => {
+    const words = [program, 'dev', ...args, '--base-port', `${port}`]
+    const options = { cwd: project.folder, env: { ...process.env, ...env }, timeout: 60_000 }
+    const { stdout, stderr } = spawnSync(process.execPath, words, options)
+    return `${stdout}${stderr}`
+  }
+  t.match(refusal({ TMPDIR: '/nowhere' }, 'app.mjs'), /^raft-nginx: ENOENT.*; set TMPDIR.*\n$/)
+  t.match(refusal({}, 'app.mjs', '--data', 'app.mjs'), /^raft-nginx: ENOTDIR.* --data\n$/)
+  const other = createServer().listen(port + 286, '127.0.0.1')
+  t.teardown(() => void other.close())
+  await once(other, 'listening')
+  t.match(refusal({}), /^raft-nginx: .*EADDRINUSE.* --base-port\n$/, "the last agent's Raft port")
+})
+
+t.test('a relative TMPDIR, and an agent that is killed', { timeout }, async t => {
+  const project = new Project(t, program, ['env', 'TMPDIR=.'])
+  project.save('app.mjs', APP)
+  const port = await freeBasePort(DEFAULT_SHAPE)
+  const dev = project.start(t, 'dev', 'app.mjs', '--base-port', `${port}`, '--data', 'data')
+  await dev.prints(/version 1 of votes runs/)
+  const agent = withDescendants(dev.pid).find(pid => commandLine(pid).includes('agent.json'))
+  process.kill(agent as number, 'SIGKILL')
+  await dev.prints(/the agent of node0 has exited: it got the signal SIGKILL/)
 })
 
 t.test('no two files of the clone or the package differ only in case', t => {

@@ -7,13 +7,12 @@
  * What must never happen: data are deleted unasked; another host or a foreign page reaches the module.
  */
 import { statSync } from 'node:fs'
-import { createServer } from 'node:http'
 import { basename } from 'node:path'
 import { failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { parseEndpoint } from '../../../cli/endpoint.ts'
 import type { DevelopModule } from '../../../host/agent-commands.ts'
-import { type DevCluster, HTTP_OFFSET, withAgents } from '../../../host/dev.ts'
+import { type DevCluster, withAgents } from '../../../host/dev.ts'
 import { harmlessLine } from '../../../shared/lib/harmless.ts'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import type { LogLine } from '../../../shared/model/machine-logs.ts'
@@ -23,7 +22,7 @@ import { readEnvFile } from '../env-file.ts'
 import { followLogs, formatLogLine } from '../logs.ts'
 import { fetchMachines } from '../requests.ts'
 import { Deployer } from './deployer.ts'
-import { listenOnLoopback, openSite } from './site.ts'
+import { openSite } from './site.ts'
 
 const LOGS_POLL_MS = 100
 
@@ -31,10 +30,6 @@ export const develop: DevelopModule = async (given, file, { basePort, data, envF
   // A wrong argument ends the command. Later errors do not.
   sourceFile(file)
   if (envFile !== undefined) await requireEnvFile(envFile)
-  // Another agent on that port would pass for ours, and get the deployments.
-  const probe = createServer()
-  await listenOnLoopback(probe, basePort + HTTP_OFFSET)
-  probe.close()
   const print = (line: string): void => void given.stdout.write(`${harmlessLine(line)}\n`)
   let name: string | null = null
   const site = await openSite({ port: basePort, moduleName: () => name, print })

@@ -9,12 +9,10 @@ import {
   type IncomingMessage,
   type RequestOptions,
   request,
-  type Server,
   type ServerResponse,
 } from 'node:http'
 import { pipeline } from 'node:stream'
-import { failure } from '../../../cli/command-error.ts'
-import { messageOf } from '../../../shared/lib/error-message.ts'
+import { listenOnLoopback } from '../../../host/dev.ts'
 import {
   CORS_HEADER,
   LIMITS_HEADER,
@@ -22,7 +20,6 @@ import {
   USER_HEADER,
 } from '../../../shared/model/visitors.ts'
 import { WORKER_HEADER } from '../../../shared/nginx/old-workers.ts'
-import { listen } from '../../../shared/os/sockets.ts'
 import { HOP_BY_HOP } from '../../../store/http/hop-by-hop.ts'
 import { VISITOR_LIMITS } from '../../shared/visitor-limits.ts'
 import {
@@ -104,13 +101,6 @@ export async function openSite(options: SiteOptions): Promise<Site> {
       connections.destroy()
     },
   }
-}
-
-/** @throws CommandError if the port is in use */
-export async function listenOnLoopback(server: Server, port: number): Promise<void> {
-  await listen(server, { host: '127.0.0.1', port }).catch(error => {
-    throw failure(`${messageOf(error)}; choose other ports with --base-port`)
-  })
 }
 
 function orNullAfter<Value>(ms: number, promise: Promise<Value>): Promise<Value | null> {
