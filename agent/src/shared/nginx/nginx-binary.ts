@@ -120,26 +120,27 @@ export function hasCertificateCache(binary: string): boolean {
 /** Whether this nginx supports `js_shared_dict_zone`. */
 export function hasSharedDict(binary: string, jsModule: string | null): boolean {
   const load = jsModule === null ? '' : `load_module ${jsModule};`
-  return testAlone(binary, load, 'js_shared_dict_zone zone=probe:1m;').ok
+  return testAlone(binary, tmpdir(), load, 'js_shared_dict_zone zone=probe:1m;').ok
 }
 
 /**
  * The size of a page of memory in KiB, as this nginx sees it: 4 on x64, and 4, 16 or 64 on arm64. Node.js has no call for it.
  * nginx stops at the first zone of fewer than eight pages, so each zone here is named after the smallest page that it is too small for.
  * The last one always stops it, before it would change the owner of its temporary directories.
+ * @param directory gets the probe's files for a moment
  */
-export function pageKbOf(binary: string): number {
+export function pageKbOf(binary: string, directory: string = tmpdir()): number {
   const zones = [64, 16, 4].map(kb => `limit_conn_zone $pid zone=page_${kb}:${4 * kb}k;`)
-  const { text } = testAlone(binary, '', zones.join(' '))
+  const { text } = testAlone(binary, directory, '', zones.join(' '))
   return Number(/page_(\d+):\w+" is too small/.exec(text)?.[1] ?? 4)
 }
 
 /** Tests a configuration that contains only these lines, of the main level and of `http`. */
-function testAlone(binary: string, main: string, http: string): NginxResult {
-  const folder = mkdtempSync(path.join(tmpdir(), 'raft-nginx-probe-'))
+function testAlone(binary: string, directory: string, main: string, http: string): NginxResult {
+  const folder = mkdtempSync(path.resolve(directory, 'raft-nginx-probe-'))
   try {
     const file = path.join(folder, 'nginx.conf')
-    writeFileSync(file, `${main} pid ${folder}/pid; events {} http { ${http} }\n`)
+    writeFileSync(file, `${main} pid pid; events {} http { ${http} }\n`)
     return runNginx(binary, ['-t', '-q', '-e', 'stderr', '-p', folder, '-c', file])
   } finally {
     rmSync(folder, { recursive: true, force: true })

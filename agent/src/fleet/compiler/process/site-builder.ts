@@ -201,7 +201,8 @@ export class SiteBuilder {
     const mayAssume = isRoutine && this.#host?.listeners.every(each => each.isOfNginx) === true
     const used = generations.active?.sites?.sockets ?? []
     const listeners = await this.#listeners.look(master, used, mayAssume)
-    this.#pageKb ??= pageKbOf(this.#options.paths.binary)
+    // Sites must not depend on room in /tmp.
+    this.#pageKb ??= pageKbOf(this.#options.paths.binary, this.#options.paths.workDirectory)
     const streamModule = this.#streamModule()
     this.#nginx = { ...protocols, capacity, listeners, streamModule, pageKb: this.#pageKb }
     this.#lookAtFiles(this.#nginx)

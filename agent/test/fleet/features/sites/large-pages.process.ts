@@ -2,7 +2,7 @@
 
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
-import { readFileSync } from 'node:fs'
+import { mkdirSync, readFileSync } from 'node:fs'
 import { createServer, get } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -40,9 +40,11 @@ async function visit(port: number | undefined): Promise<string> {
 }
 
 t.test('nginx tells the size of a page', async t => {
+  const directory = join(folder, 'with a space')
+  mkdirSync(directory)
   for (const kb of [4, 16, 64]) {
     usePagesOf(kb)
-    t.equal(pageKbOf(NGINX), kb)
+    t.equal(pageKbOf(NGINX, directory), kb)
   }
 })
 
