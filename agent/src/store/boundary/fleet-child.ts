@@ -77,7 +77,10 @@ export class FleetChild implements Fleet {
   }
 
   facts(): FleetFacts | null {
-    return (this.#report.get('facts') as FleetFacts | undefined) ?? null
+    const facts = (this.#report.get('facts') as FleetFacts | undefined) ?? null
+    // Modules do not start until the sockets are known.
+    if (facts?.cgiSockets === null) this.#askForReport()
+    return facts
   }
 
   start(services: LentServices): void {
@@ -215,9 +218,13 @@ export class FleetChild implements Fleet {
 
   /** Never waits for the fleet. But whoever polls gets a newer report the next time. */
   #field(name: string): object | null {
+    this.#askForReport()
+    return (this.#report.get(name) as object | undefined) ?? null
+  }
+
+  #askForReport(): void {
     if (!this.#isReportWanted) this.#ifIdle()?.tell('reportSoon')
     this.#isReportWanted = true
-    return (this.#report.get(name) as object | undefined) ?? null
   }
 
   #beat(): void {
