@@ -133,9 +133,10 @@ t.test('a request moves only if a result that it has read is stale', async t => 
   }
 })
 
-t.test('the leader runs authenticate only if its result is not plain data, and once', async t => {
+t.test('the leader runs authenticate only if its result is an object, and once', async t => {
   for (const [user, steps] of [
-    ['traced', ['authenticate', 'gate']],
+    ['traced-text', ['authenticate', 'gate']],
+    ['traced', ['authenticate', 'authenticate', 'gate']],
     ['traced-instance', ['authenticate', 'authenticate', 'gate']],
   ]) {
     const { run, finish } = await hold(atFollower, 'GET /r/checkout', { 'X-User': user })

@@ -171,16 +171,14 @@ export class Server implements CallContext {
     if (file) return call.respond(file.status, file.headers, file.body)
     if (call.request.caller?.site && !routes.public?.length) return call.refuse(NOTHING_PUBLIC)
     const { authenticate } = routes
-    const known = this.receiver.authOf(call)
-    if (known) call.caller = { ...call.caller, auth: known.auth }
-    else if (authenticate) {
+    if (authenticate && !this.receiver.knowsAuth(call)) {
       const handler = { name: 'function authenticate', request: call.request.id }
       const start = realNow()
       const caller = await runTraced(handler, () => authenticated(authenticate, call))
       const verdict = 'code' in caller ? verdictOfStatus(caller.status) : 'done'
       countCall(handler.name, realNow() - start, verdict, callerIdOf(call.request))
-      if ('code' in caller) return call.refuse(caller)
-      call.caller = caller
+      if (!('code' in caller)) call.caller = caller
+      else if (this.receiver.copyOfAuth(call) === null) return call.refuse(caller)
       // If `authenticate` has awaited I/O, the request's first step has ended, and the route must wait for its next turn.
       if (!this.steps.isInStep) await call.nextStep()
       if (isAbandonedRead(call)) return

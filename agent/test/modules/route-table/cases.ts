@@ -166,6 +166,11 @@ export const CASES: Record<string, Case> = {
     body: true,
     retried: { body: false },
   },
+  'a constant that authenticate returns is the same object in each command': {
+    path: '/r/is-guest',
+    headers: { 'X-User': 'constant' },
+    body: [true, true],
+  },
   'a caller that authenticate refuses': {
     path: '/r/note/a',
     headers: { 'X-User': 'forged' },

@@ -23,6 +23,7 @@ function insert(db, { caller }, text) {
 }
 
 let refreshing = null
+const GUEST = { name: 'nobody' }
 
 export function moduleOf(version: number) {
   return defineMachine({
@@ -43,6 +44,8 @@ export function moduleOf(version: number) {
       if (headers['x-user'] === 'forged') throw new Error('bad signature')
       if (headers['x-user'] === 'guest') return { name: crypto.randomUUID() }
       if (headers['x-user']?.startsWith('traced')) await tell(headers['x-run'], 'authenticate')
+      if (headers['x-user'] === 'constant') return GUEST
+      if (headers['x-user'] === 'traced-text') return 'ann'
       if (headers['x-user'] === 'traced-instance') return new URLSearchParams('name=ann')
       return headers['x-user'] ? { name: headers['x-user'], since: new Date(0) } : null
     },
@@ -53,6 +56,7 @@ export function moduleOf(version: number) {
       echo: (_db, args) => ({ args, at: new Date(0), bytes: Buffer.from('a') }),
       measure: (_db, text) => text.length,
       whoAmI: (_db, _, { caller }) => caller.auth.name,
+      isGuest: (_db, _, { caller }) => caller.auth === GUEST,
       pay: (db, _, context) => insert(db, context, 'paid'),
       stamp: (db, step, context) => insert(db, context, `${step} by version ${version}`),
       sign(db, _, context) {
@@ -155,6 +159,9 @@ export function moduleOf(version: number) {
         c.json(await commands.measure(c, '\x01'.repeat(Number(c.req.param('length'))))),
       )
       app.all('/same-auth', async c => c.json((await commands.whoAmI(c)) === caller(c).auth.name))
+      app.all('/is-guest', async c =>
+        c.json([await commands.isGuest(c), await commands.isGuest(c)]),
+      )
       app.all('/check', async c => c.text((await commands.note(c, 'counted')) && 'ok'))
       app.all('/decide', async c => {
         try {

@@ -85,6 +85,11 @@ export function decodeAuth(plainAuth: string): { readonly auth?: unknown } {
   return decode(Buffer.from(plainAuth, 'base64'))
 }
 
+/** Only the copy of such a value cannot be told from the original. */
+export function isPrimitive(value: unknown): boolean {
+  return Object(value) !== value
+}
+
 /** Stands for `caller.auth`. All values that have no JSON, such as circular ones, count as equal. */
 export function digestOfAuth(auth: unknown): string {
   return digestOf(parsedOrNull(() => jsonText(auth, 'auth')) ?? '')

@@ -1,11 +1,16 @@
 /**
  * On the leader: runs the commands that a route on another voter has sent with sender.ts. Each list arrives as a request with the
  * method, path, headers and caller of the route's request. So the leader checks the token and `public` as for that request.
- * It believes the route's `caller.auth`, since a voter may call any command anyway, and runs `authenticate` only if that is not
- * plain data. It then runs the route's unconfirmed queries again, and the commands only if their results are the same.
+ * It believes a copy of the route's `caller.auth`, since a voter may call any command anyway. It then runs the route's unconfirmed
+ * queries again, and the commands only if their results are the same.
+ *
+ * A command may test `caller.auth === GUEST`, which is false for a copy. So if `auth` is an object, `authenticate` runs here too,
+ * once for each route. The commands get that result if it equals the copy.
  */
+import { isDeepStrictEqual } from 'node:util'
 import { OUTCOME_PROBLEMS, type Problem } from '../../../framework/http/reply.ts'
 import type { InnerCalls, NamedCommand } from '../../../machine/database/inner-calls.ts'
+import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
 import { type NoValue, UNFINISHED } from '../../shared/request-errors.ts'
 import type { CallContext } from '../call-context.ts'
 import type { Call } from '../calls.ts'
@@ -15,6 +20,7 @@ import {
   decodeList,
   digestOfAuth,
   encodeReply,
+  isPrimitive,
   type ListedOutcome,
 } from './messages.ts'
 import { RememberedRoutes } from './remembered-routes.ts'
@@ -47,18 +53,24 @@ export class CommandReceiver {
     this.#agent = agent
   }
 
-  /** The `caller.auth` of a list, unless `authenticate` has to make it. */
-  authOf(call: Call): { readonly auth?: unknown } | undefined {
+  /** Whether this request is a list for which `authenticate` need not run. */
+  knowsAuth(call: Call): boolean {
     const { route } = call.request
-    if (route === undefined) return undefined
-    const { plainAuth } = this.#listOf(call)
-    return plainAuth === undefined ? this.routes.get(route.id) : decodeAuth(plainAuth)
+    if (route === undefined) return false
+    return this.routes.get(route.id) !== undefined || this.#hasPrimitiveAuth(call)
+  }
+
+  /** Returns null unless this request is a list whose route has plain data as its `caller.auth`. */
+  copyOfAuth(call: Call): { readonly auth?: unknown } | null {
+    const plainAuth = call.request.route && this.#listOf(call).plainAuth
+    return plainAuth === undefined ? null : decodeAuth(plainAuth)
   }
 
   /** @returns null if it has responded to `call`; otherwise why no command has run, which the caller sends as the response */
   async serve(call: Call, id: string, calls: InnerCalls): Promise<Problem | null> {
     const agent = this.#agent
     const { commands, auth } = this.#listOf(call)
+    call.caller = { ...call.caller, auth: this.#authOf(call, id) }
     // A new leader may lack the last batches until it has committed an entry. The queries must not be compared before that.
     const problem = agent.view.mayRun ? null : await agent.call('prepare', call.request.id)
     if (problem !== null) return problem
@@ -72,16 +84,30 @@ export class CommandReceiver {
     return this.#respond(call, await Promise.all(commands.map(each => run(each, call, calls))))
   }
 
+  #hasPrimitiveAuth(call: Call): boolean {
+    const copy = this.copyOfAuth(call)
+    return copy !== null && isPrimitive(copy.auth)
+  }
+
+  #authOf(call: Call, id: string): unknown {
+    const { auth } = this.routes.get(id) ?? call.caller
+    const copy = this.copyOfAuth(call)
+    // The comparison runs the author's getters.
+    return copy === null || parsedOrNull(() => isDeepStrictEqual(auth, copy.auth))
+      ? auth
+      : copy.auth
+  }
+
   /** Gives a list the keys of the route's earlier lists, and remembers what its next one needs. @returns false if they are lost */
   #continueRoute(call: Call, id: string): boolean {
-    const { commands, plainAuth, before } = this.#listOf(call)
+    const { commands, before } = this.#listOf(call)
     if (call.hasKey && before > 0) {
       const known = this.routes.get(id)
       if (known?.commands !== before) return false
       call.keys = known.keys
     }
     const { keys, caller } = call
-    if (call.hasKey || plainAuth === undefined)
+    if (call.hasKey || !this.#hasPrimitiveAuth(call))
       this.routes.set(id, { auth: caller.auth, keys, commands: before + commands.length })
     return true
   }

@@ -35,6 +35,7 @@ import {
   earlierQueryOf,
   encodeAuth,
   encodeList,
+  isPrimitive,
   type ListedOutcome,
   type ListReply,
 } from './messages.ts'
@@ -191,7 +192,8 @@ export class CommandSender {
     const { caller, request, stage } = this.#route
     const isNew = this.#context.agent.view.node.featureLevel >= featureLevelOf('1.8')
     const plainAuth = isNew ? encodeAuth(caller.auth) : null
-    this.#isRemembered ||= isNew && (plainAuth === null || request.idempotencyKey !== null)
+    const hasPrimitiveAuth = plainAuth !== null && isPrimitive(caller.auth)
+    this.#isRemembered ||= isNew && (!hasPrimitiveAuth || request.idempotencyKey !== null)
     if (plainAuth !== null) return { auth: null, plainAuth }
     return { auth: stage === 'unwritten' ? digestOfAuth(caller.auth) : null }
   }
