@@ -205,7 +205,8 @@ t.test("a module cannot interfere with the pipe for a process's stderr", { skip 
 t.test('read-only directories of a module are deleted too', async t => {
   // Root may change any directory.
   const isRoot = process.getuid?.() === 0
-  const raftDir = fs.mkdtempSync(join(tmpdir(), 'read-only-'))
+  // Another user cannot enter the TMPDIR of a test run.
+  const raftDir = fs.mkdtempSync('/tmp/raft-nginx-read-only-')
   if (isRoot) {
     fs.chownSync(raftDir, NOBODY, NOBODY)
     process.seteuid?.(NOBODY)
