@@ -65,7 +65,7 @@ t.test("the page's EventSource gets each result, also after a deployment", async
   await operator.deploy('seats.mjs', seats('nobody'))
   const { EventSource } = createRequire(`${project}/`)('eventsource')
   const code = codeBelow('module-watching.md', 'Watch a query', 'js')
-  const page = `${code.replace('/api/', `${gatewayUrl(node)}/fsm/seats/`)}\nreturn taken`
+  const page = `${code.replace('/taken', `${gatewayUrl(node)}/fsm/seats/taken`)}\nreturn taken`
   const shown: string[] = []
   const source = new Function('EventSource', 'show', page)(EventSource, shown.push.bind(shown))
   t.teardown(() => source.close())
