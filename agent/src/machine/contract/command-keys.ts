@@ -169,11 +169,12 @@ export class CommandKeys {
     positions: Positions,
     storedAt: (position: number) => ReturnType<StoredOf>,
   ): number {
+    const hashAt: HashAt = at => {
+      const stored = storedAt(at)
+      return stored && hashText(stored.requestHash)
+    }
     const assign = ({ number, requestHash }: Placed): number =>
-      positions.assign(number, hashText(requestHash), at => {
-        const stored = storedAt(at)
-        return stored && hashText(stored.requestHash)
-      })
+      positions.assign(number, hashText(requestHash), hashAt)
     const failures: FailedCommand[] = []
     Object.assign(command, { failures: [], settles: [], isOvertaken: false })
     for (const failed of earlier) {
@@ -189,6 +190,7 @@ export class CommandKeys {
       }
     }
     Object.assign(command, { failures, settles: earlier })
+    positions.followResult(command.number, hashText(command.requestHash), hashAt)
     return assign(command)
   }
 
@@ -243,10 +245,22 @@ class Positions {
     const position = match ?? expected
     // A match at an earlier position was not skipped after all.
     this.#skipped += position < expected ? -1 : position - expected
+    this.#take(position, number, requestHash)
+    return position
+  }
+
+  /** Call it before a command runs again. Since its first try, another run may have stored it at a different position. */
+  followResult(number: number, requestHash: string, hashAt: HashAt): void {
+    const assigned = this.#assigned.get(number)
+    if (assigned === undefined || hashAt(assigned) !== null) return
+    const match = this.#search(requestHash, assigned, hashAt)
+    if (match !== null) this.#take(match, number, requestHash)
+  }
+
+  #take(position: number, number: number, requestHash: string): void {
     this.#assigned.set(number, position)
     this.#taken.set(position, requestHash)
     this.#unmatched.get(requestHash)?.delete(position)
-    return position
   }
 
   /** Finds the next result with this hash, or else a skipped one: parallel commands arrive in any order. */

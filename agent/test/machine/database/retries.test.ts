@@ -161,6 +161,26 @@ t.test('a command finds its result where a command of this run has failed', asyn
   t.equal(locate(mail), otherMail.key)
 })
 
+t.test('a command that runs again finds the result that another run has stored since', async t => {
+  const stored = new Map()
+  const run = (...commands) => {
+    const keys = new CommandKeys('key')
+    keys.allowSkipping(true)
+    return commands.map(byte => keys.next(Uint8Array.of(byte)))
+  }
+  const locate = command => command.locate(key => stored.get(key) ?? null) ?? command.key
+  const store = command =>
+    stored.set(locate(command), { requestHash: command.requestHash, hasRun: true })
+  const [charge, mail] = run(1, 2)
+  const first = locate(charge)
+  store(mail)
+  const [otherMail, otherCharge] = run(2, 1)
+  t.equal(locate(otherMail), mail.key)
+  store(otherCharge)
+  t.not(otherCharge.key, first)
+  t.equal(locate(charge), otherCharge.key)
+})
+
 t.test('a new request looks up no free positions', async t => {
   const keys = new CommandKeys('key')
   keys.allowSkipping()
