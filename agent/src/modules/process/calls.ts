@@ -97,6 +97,8 @@ export class Call extends HostedRequest implements SendingRoute {
   /** The response is complete, or its client has left. That may happen before the route returns. */
   #hasResponseEnded = false
   #hasProposedHere = false
+  /** The response has begun before any command was known to be stored, or had an unknown outcome. */
+  #hasRespondedFirst = false
   /** No leader has answered the last barrier that a query has waited for. */
   #hasMissedBarrier = false
 
@@ -111,10 +113,7 @@ export class Call extends HostedRequest implements SendingRoute {
       request: request.id,
     }
     this.urlToken = new UrlToken(request.search, Boolean(request.caller?.site))
-    this.queries = new UnconfirmedQueries(
-      context.agent.ownBatches,
-      () => this.state.phase === 'responded',
-    )
+    this.queries = new UnconfirmedQueries(context.agent.ownBatches, () => this.#hasRespondedFirst)
     this.waitsUntil = endOfWait(request)
     this.#callerId = callerIdOf(request)
     this.sequence = context.agent.view.sequence
@@ -258,6 +257,7 @@ export class Call extends HostedRequest implements SendingRoute {
       return
     }
     if (!this.state.finish('responded')) return
+    this.#hasRespondedFirst = !this.state.hasWritten
     const { id } = this.request
     const isWatched = watched !== null
     this.#context.send({

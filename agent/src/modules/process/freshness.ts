@@ -75,7 +75,7 @@ export function digestOfSeen({ result }: Pick<Seen, 'result'>): string {
 /** The queries of one request that are not known to be confirmed. */
 export class UnconfirmedQueries {
   readonly #own: OwnBatches
-  readonly #hasResponded: () => boolean
+  readonly #hasRespondedFirst: () => boolean
   #kept: Seen[] = []
   #bytes = 0
   /** The queries beyond the limits: the batch that the first has seen, and the last query. */
@@ -83,10 +83,13 @@ export class UnconfirmedQueries {
   /** Commands that are called together share one check, and so keep their order. */
   #check: Promise<boolean | NotRun> | null = null
 
-  /** @param hasResponded such a request cannot move, so its commands run without a check of the queries before the first */
-  constructor(own: OwnBatches, hasResponded: () => boolean) {
+  /**
+   * @param hasRespondedFirst the response has begun before a command has written. The request cannot move then, so its
+   * commands run without a check of the queries before the first
+   */
+  constructor(own: OwnBatches, hasRespondedFirst: () => boolean) {
     this.#own = own
-    this.#hasResponded = hasResponded
+    this.#hasRespondedFirst = hasRespondedFirst
   }
 
   add(query: Seen): void {
@@ -109,7 +112,7 @@ export class UnconfirmedQueries {
    */
   due(head: number | null): readonly Seen[] | null {
     if (this.#kept.length === 0 && this.#excess === null) return []
-    if (this.#hasResponded()) this.#drop(({ isEarly }) => isEarly)
+    if (this.#hasRespondedFirst()) this.#drop(({ isEarly }) => isEarly)
     this.dropConfirmed()
     const isCurrent = (sequence: number): boolean =>
       head !== null && this.#own.spans(sequence, head)
@@ -130,7 +133,8 @@ export class UnconfirmedQueries {
       if (typeof again === 'string') return again
       // The agent may show a batch as its head before this process has learned that it is its own.
       if (this.#own.spans(query.sequence, again.sequence)) return true
-      if (digestOfSeen(again) !== digestOfSeen(query)) return query.isEarly && this.#hasResponded()
+      if (digestOfSeen(again) !== digestOfSeen(query))
+        return query.isEarly && this.#hasRespondedFirst()
       query.sequence = again.sequence
       return true
     }

@@ -10,7 +10,7 @@ const RUN = join(import.meta.dirname, 'run.ts')
 const DRAWN = { PARTS: sized(0, 10), SEEDS: 10_000 }
 const WORKERS = 2
 /** Each has shown a fault of the product that the fixed seeds miss. */
-const RARE_SEEDS = [246_732_036]
+const RARE_SEEDS = [246_732_036, 218_050_866, 218_084_433]
 
 t.setTimeout(2_400_000)
 

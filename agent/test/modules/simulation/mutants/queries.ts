@@ -95,7 +95,7 @@ export const QUERY_MUTANTS: readonly Change[] = [
     id: 'R44',
     change: 'the first queries of a response that has begun fail its commands',
     file: 'src/modules/process/freshness.ts',
-    find: '    if (this.#hasResponded()) this.#drop(({ isEarly }) => isEarly)\n',
+    find: '    if (this.#hasRespondedFirst()) this.#drop(({ isEarly }) => isEarly)\n',
     replace: '',
   },
   {
