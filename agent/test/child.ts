@@ -11,10 +11,17 @@ export interface ChildEnd {
   readonly output: string
 }
 
-/** Runs a TypeScript file in a process of its own: a loop without end there does not end here. */
-export function runChild(args: readonly string[]): Promise<ChildEnd> {
+/**
+ * Runs a TypeScript file in a process of its own: a loop without end there does not end here.
+ * @param wrapper a command that goes before that of Node.js
+ */
+export function runChild(
+  args: readonly string[],
+  wrapper: readonly string[] = [],
+): Promise<ChildEnd> {
+  const [program, ...words] = [...wrapper, process.execPath, '--import', LOADER, ...args]
   return new Promise((resolve, reject) => {
-    const child = spawn(process.execPath, ['--import', LOADER, ...args], {
+    const child = spawn(program as string, words, {
       stdio: ['ignore', 'pipe', 'ignore'],
       timeout: RUN_MS_MAX,
     })

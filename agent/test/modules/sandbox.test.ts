@@ -17,10 +17,9 @@ import { PACKAGE_ROOT } from '../../src/shared/os/package-files.ts'
 import { listen } from '../../src/shared/os/sockets.ts'
 import { temporaryDirectory } from '../../src/shared/os/temporary-directory.ts'
 import { openErrorPipe } from '../../src/store/children/error-pipe.ts'
+import { runChild } from '../child.ts'
 
 t.setTimeout(5 * 60_000)
-
-const NOBODY = 65534
 
 delete process.env.container
 const support = await findSupport()
@@ -202,28 +201,12 @@ t.test("a module cannot interfere with the pipe for a process's stderr", { skip 
   )
 })
 
-t.test('read-only directories of a module are deleted too', async t => {
-  // Root may change any directory.
-  const isRoot = process.getuid?.() === 0
-  // Another user cannot enter the TMPDIR of a test run.
-  const raftDir = fs.mkdtempSync('/tmp/raft-nginx-read-only-')
-  if (isRoot) {
-    fs.chownSync(raftDir, NOBODY, NOBODY)
-    process.seteuid?.(NOBODY)
-  }
-  t.teardown(() => {
-    if (isRoot) process.seteuid?.(0)
-    fs.rmSync(raftDir, { recursive: true })
-  })
-  const own = new Directories({ ...agent, config: { ...agent.config, raftDir } }, { resets: 0 })
-  const tmp = `${await own.makeHome('shop')}/tmp`
-  save(`${tmp}/a/b/file`)
-  fs.mkdirSync(`${raftDir}/other`, 0o500)
-  fs.symlinkSync(`${raftDir}/other`, `${tmp}/a/link`)
-  for (const path of ['a/b', 'a', '.']) fs.chmodSync(join(tmp, path), 0o500)
-  own.keep([], [])
-  await until('all is deleted', () => fs.readdirSync(`${raftDir}/modules`).length === 0)
-  t.equal(fs.statSync(`${raftDir}/other`).mode & 0o777, 0o500, 'no link is followed')
+t.test('read-only directories of a module are deleted too, and no link is followed', async t => {
+  // With its capabilities, root may change any directory.
+  const limits = process.getuid?.() === 0 ? ['setpriv', '--bounding-set=-all'] : []
+  const program = join(import.meta.dirname, 'read-only-child.ts')
+  const ended = await runChild([program, `${top}/read-only`], limits)
+  t.strictSame(ended, { code: 0, output: '500' })
 })
 
 t.test("a container's advice needs neither sudo nor apt", async t => {
