@@ -56,10 +56,13 @@ const FLEET_FAULTS = {
 
 let visitors: Visitors
 
+// This needs the registry, which the hosts' namespace cannot reach.
+const releasedBuild = buildOfCommit(RELEASES['1.1.0'])
+
 await onThreeHosts(t, ['trixie', 'bookworm', 'trixie'], async (t, hosts): Promise<Steps> => {
   const directory = temporaryDirectory(t)
   const files = await Promise.all([
-    buildPackageOf(buildOfCommit(RELEASES['1.1.0']), directory, '--uncompressed'),
+    buildPackageOf(releasedBuild, directory, '--uncompressed'),
     buildPackage(directory, '--uncompressed'),
     buildPackage(directory, '--uncompressed', '--as-version', `${VERSION}+next`),
   ])

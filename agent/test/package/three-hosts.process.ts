@@ -91,7 +91,7 @@ async function deployMachine(t: Test, [first, second, third]: Three): Promise<vo
   t.match(await first.run(command), 'runs on 3 nodes')
   t.equal((await second.run(`curl -fsS ${GATEWAYS[1]}/fsm/seats/reserve -d '{}'`)).trim(), '2')
   await third.run('raft-nginx host refresh --no-allow-machines')
-  await t.rejects(first.run(command), /Run on gw3: .*--allow-machines/)
+  await t.rejects(first.run(command), /run on gw3: .*--allow-machines/)
   t.match(await first.run('raft-nginx machine show'), 'gw3: the host does not allow')
   await first.run('raft-nginx machine remove seats')
   await third.run('raft-nginx host refresh --allow-machines')
