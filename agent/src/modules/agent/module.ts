@@ -12,6 +12,7 @@ import type { Env } from '../../machine/contract/caller.ts'
 import { messageOf } from '../../shared/lib/error-message.ts'
 import type { MachineState } from '../../shared/model/machines.ts'
 import type { Cancel } from '../../shared/os/clock.ts'
+import type { ChangeFeed } from '../../store/engines/kv/change-feed.ts'
 import type { Agent } from '../../store/features/feature.ts'
 import { FILE_ERROR, type Place } from '../shared/database-protocol.ts'
 import { SEE_SHOW } from '../shared/fsm-problems.ts'
@@ -78,6 +79,7 @@ export interface ToLeader {
 
 export type ModuleAgent = SecretsAgent &
   Pick<Agent, 'clientNode' | 'clock'> & {
+    readonly changes: Pick<ChangeFeed, 'appliedIndex'>
     readonly directories: Directories
     readonly sandbox: Sandbox
     readonly toLeader: ToLeader

@@ -85,12 +85,12 @@ export class Modules {
   /** The term in which this leader has last *swept*: deleted the records of old versions and of unfinished uploads. */
   #sweptTerm = 0
 
-  constructor(agent: Omit<ModuleAgent, 'directories'>, store: KeyStore) {
-    this.#agent = { ...agent, directories: new Directories(agent, store.changes) }
+  constructor(agent: Omit<ModuleAgent, 'changes' | 'directories'>, store: KeyStore) {
+    const { machine, changes } = store
+    this.#agent = { ...agent, changes, directories: new Directories(agent, changes) }
     this.transfers = new Transfers(this.#agent)
     this.#standby = new Standby(this.#agent, name => this.get(name))
     this.#store = store
-    const { machine, changes } = store
     this.#names = cachedUntilChange(changes, () => DEPLOYMENTS.allNow(machine).map(({ id }) => id))
     let version = changes.machineDataVersion
     const onBatch = (): void => {

@@ -2,7 +2,9 @@
 import type { NodeStatus } from '../../framework/store-api/node-api.ts'
 import { featureLevelOf } from '../../shared/lib/releases.ts'
 import { clusterClock } from '../../shared/os/cluster-clock.ts'
+import type { ChangeFeed } from '../../store/engines/kv/change-feed.ts'
 import type { Agent } from '../../store/features/feature.ts'
+import { asLogIndex } from '../../store/raft/types.ts'
 import type { DatabaseView, Place } from '../shared/database-protocol.ts'
 import type { View } from '../shared/protocol.ts'
 import type { Current } from './records.ts'
@@ -11,12 +13,14 @@ import { indexBaseOf } from './writer.ts'
 /** @param place where the process may have the file of the database */
 export function viewOf(
   current: Current | null,
-  { node }: Pick<Agent, 'node'>,
+  { node, changes }: Pick<Agent, 'node'> & { readonly changes: Pick<ChangeFeed, 'appliedIndex'> },
   flags: Pick<View, 'isRetired' | 'mayRun' | 'openRoutes'>,
   place: Place | null,
 ): View {
   const status = node.status()
-  const { id, term, leader, appliedIndex, stalenessMs, featureLevel, members, edge } = status
+  const { id, term, leader, stalenessMs, featureLevel, members, edge } = status
+  // While the store hashes its data after a batch, reads of keys show that batch, but the status does not yet.
+  const appliedIndex = asLogIndex(Math.max(status.appliedIndex, changes.appliedIndex))
   const leaders = members.filter(member => member.id === leader)
   const database = current && place && databaseViewOf(current, place)
   return {
