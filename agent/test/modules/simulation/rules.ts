@@ -52,6 +52,8 @@ function* movedRequestsBeginAgain(world: World): Iterable<string> {
 function* keysAreRepeated(world: World): Iterable<string> {
   // The repetition may also be refused, which leaves the outcome unknown.
   if (hasStoredFailures(world) || world.hasVisitorTokenExpired) return
+  // A leader of 1.7 sends no verdict, so a route's own 507 cannot be told from a refusal.
+  const refusals = world.scenario.oldNodes.length > 0 ? [421, 503, 507] : [421, 503]
   for (const attempt of world.recorder.attempts) {
     const { id, hasKey, caller, ms } = attempt
     const isEarly = hasKey && caller === 'site' && ms < VISITOR_LIMITS.leaderWaitMs
@@ -60,7 +62,7 @@ function* keysAreRepeated(world: World): Iterable<string> {
       .some(event =>
         event.kind === 'failed'
           ? event.error.code === 'NO_LEADER'
-          : event.kind === 'responded' && [421, 503].includes(event.status),
+          : event.kind === 'responded' && refusals.includes(event.status),
       )
     if (isEarly && !wasRefused && hasOurCode(attempt, 'COMMIT_UNKNOWN'))
       yield `${id} got 504 after only ${ms} ms`
