@@ -40,7 +40,7 @@ t.test('sends what the URL and the request say, and returns any status', async t
 })
 
 t.test('tells a request that was not sent from one that may have taken effect', async t => {
-  const socketPath = `${t.testdir()}/none`
+  const socketPath = '/nonexistent/agent.sock'
   const unsent = { code: 'ENOENT', wasConnected: false, isLate: false }
   await t.rejects(sendRequest({ socketPath, ...LIMITS }), unsent)
   const server = await serve(t, ({ url, socket }, outgoing) =>

@@ -210,7 +210,7 @@ function application(request: http.IncomingMessage, response: http.ServerRespons
 export async function startServers(owner: Owner) {
   const start = async (server: Server) => {
     await listen(server, { host: '127.0.0.1', port: 0 })
-    owner.teardown(() => void server.close().unref())
+    owner.teardown(() => void server.unref().close())
     server.on('connection', socket => socket.unref())
     return `127.0.0.1:${(server.address() as AddressInfo).port}`
   }
