@@ -351,6 +351,9 @@ export const AIMED: Readonly<Record<string, Scenario>> = {
   },
 
   'the leader crashes between two commands': {
+    // nginx may repeat a GET at the store's port on an agent of 1.7.0, which runs its commands again.
+    broken: ['once'],
+    isRace: true,
     async play(trial) {
       const all = await holdCheckouts(trial)
       await crashAgent(trial, trial.roles.leader, () => open(all))
