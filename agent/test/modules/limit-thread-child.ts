@@ -1,13 +1,21 @@
 /** The scenarios of limit-thread.test.ts. Each needs a process of its own, in which nothing else listens to SIGINT. */
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { until } from '../../../scripts/lib/until.ts'
 import { encodeCall } from '../../src/machine/operations.ts'
 import { LimitThread, limitThread } from '../../src/modules/process/limit-thread/limit-thread.ts'
+import {
+  announce,
+  CELL,
+  runUntilSigint,
+  STATE,
+} from '../../src/modules/process/limit-thread/shared.ts'
 import { TOO_LONG } from '../../src/modules/process/time-limit.ts'
 import { temporaryDirectory } from '../../src/shared/os/temporary-directory.ts'
+import { startWorkerThread } from '../../src/shared/os/worker-files.ts'
 
 const BUSY = { slices: 5, startMs: 60_000, endMs: 600_000 }
 const NEVER_MS = 60_000
@@ -100,6 +108,20 @@ const SCENARIOS: Record<string, () => Promise<void>> = {
     }
     await until('a long slice outlives a signal', () => thread.run(late, 600) === 'too-long')
     assert.equal(runNothing(thread), 'returned')
+  },
+
+  async lateThread() {
+    const cells = new Int32Array(new SharedArrayBuffer(4 * Object.keys(CELL).length))
+    const thread = startWorkerThread('modules/limit-thread', cells)
+    await once(thread, 'message')
+    thread.unref()
+    const hasReturned = runUntilSigint(() => {
+      announce(cells, STATE.ENTERING)
+      Atomics.wait(cells, CELL.STATE, STATE.ENTERING)
+      announce(cells, 1)
+      spin(20_000)
+    })
+    assert.equal(hasReturned, false)
   },
 
   async idle() {

@@ -13,6 +13,7 @@ for (const [scenario, title] of Object.entries({
   limit: 'it ends a slice after its limit, and only that one',
   race: 'a slice that ends at its limit leaves no signal for the next one',
   outside: 'a signal from outside is no time limit, and ends neither the thread nor the process',
+  lateThread: 'it ends a slice that has begun before its own call, as after such a signal',
   idle: 'the thread does not wake while no slice runs',
   quiet: 'the thread ends when the module is quiet, and starts again',
   seldom: 'a module with few requests gets no thread',

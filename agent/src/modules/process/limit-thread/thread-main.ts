@@ -28,15 +28,21 @@ function watch(): void {
     const state = stateNow()
     if (state !== seen.state) seen = { state, at: performance.now() }
     const isOverdue = state > 0 && performance.now() - seen.at >= Atomics.load(cells, CELL.LIMIT_MS)
-    if (isOverdue && replace(state, STATE.MARKED)) {
-      process.kill(process.pid, 'SIGINT')
-      // A further inner call would take the signal.
-      Atomics.wait(cells, CELL.STATE, STATE.MARKED)
-    }
+    if (isOverdue && replace(state, STATE.MARKED)) endSlice()
   }
+}
+
+function endSlice(): void {
+  process.kill(process.pid, 'SIGINT')
+  // A further call of this thread would take the signal.
+  Atomics.wait(cells, CELL.STATE, STATE.MARKED)
 }
 
 parentPort?.postMessage('loaded')
 Atomics.wait(cells, CELL.STATE, STATE.LOADED)
-while (stateNow() !== STATE.LEAVING) runUntilSigint(watch)
+while (stateNow() !== STATE.LEAVING) {
+  runUntilSigint(watch)
+  // After a signal from outside, this call may have begun later than the slice. It has then taken the signal that was meant for the slice.
+  if (stateNow() === STATE.MARKED) endSlice()
+}
 announce(cells, STATE.LEFT)
