@@ -5,13 +5,12 @@ export interface Attachment<Owner extends object, Value> {
   get(owner: unknown): Value | undefined
 }
 
-/** A subclass adds its private fields to the object that this constructor returns. */
-class Existing {
-  constructor(object: object) {
-    // biome-ignore lint/correctness/noConstructorReturn: Only so can another class's object get a private field.
-    return object
-  }
+function identity(object: object): object {
+  return object
 }
+
+/** A subclass adds its private fields to the object that the constructor of its base class returns. */
+const Existing = identity as unknown as new (object: object) => object
 
 /**
  * Works like a `WeakMap`, for owners that come and go by the thousand, such as requests. V8 keeps an entry of a `WeakMap` until the next
