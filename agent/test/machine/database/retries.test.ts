@@ -146,22 +146,7 @@ t.test('a batch runs nothing after a refused command', async t => {
   )
 })
 
-t.test('a command finds its result where a command of this run has failed', async t => {
-  const stored = new Map()
-  const run = (...commands) => {
-    const keys = new CommandKeys('key')
-    keys.allowSkipping(true)
-    return commands.map(byte => keys.next(Uint8Array.of(byte)))
-  }
-  const locate = command => command.locate(key => stored.get(key) ?? null) ?? command.key
-  const [failing, alsoFailing, mail] = run(1, 2, 3)
-  const [otherMail] = run(3)
-  for (const command of [failing, alsoFailing]) locate(command)
-  stored.set(locate(otherMail), { requestHash: otherMail.requestHash, hasRun: true })
-  t.equal(locate(mail), otherMail.key)
-})
-
-t.test('a command that runs again finds the result that another run has stored since', async t => {
+function runsOfOneRequest() {
   const stored = new Map()
   const run = (...commands) => {
     const keys = new CommandKeys('key')
@@ -171,6 +156,20 @@ t.test('a command that runs again finds the result that another run has stored s
   const locate = command => command.locate(key => stored.get(key) ?? null) ?? command.key
   const store = command =>
     stored.set(locate(command), { requestHash: command.requestHash, hasRun: true })
+  return { run, locate, store }
+}
+
+t.test('a command finds its result where a command of this run has failed', async t => {
+  const { run, locate, store } = runsOfOneRequest()
+  const [failing, alsoFailing, mail] = run(1, 2, 3)
+  const [otherMail] = run(3)
+  for (const command of [failing, alsoFailing]) locate(command)
+  store(otherMail)
+  t.equal(locate(mail), otherMail.key)
+})
+
+t.test('a command that runs again finds the result that another run has stored since', async t => {
+  const { run, locate, store } = runsOfOneRequest()
   const [charge, mail] = run(1, 2)
   const first = locate(charge)
   store(mail)
