@@ -1,13 +1,17 @@
 /** The agent's end of ../../shared/handler-note.ts. The file has no name, so the process can change only its content. */
 import { randomUUID } from 'node:crypto'
-import { closeSync, ftruncateSync, openSync, readSync, unlinkSync } from 'node:fs'
-import { devNull, tmpdir } from 'node:os'
+import { closeSync, constants, ftruncateSync, openSync, readSync, unlinkSync } from 'node:fs'
+import { devNull } from 'node:os'
 import { join } from 'node:path'
 import { z } from 'zod'
 import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
+import { privateTmp } from '../../../shared/os/temporary-directory.ts'
 import { type Handler, NOTE_BYTES_MAX, NOTED_LINES_BYTES } from '../../shared/handler-note.ts'
 import type { OutputLine } from '../../shared/protocol.ts'
 import { outputLine } from './message-checks.ts'
+
+/** The flag of Linux's open(2), which Node.js does not export. */
+const O_TMPFILE = 0o20000000 | constants.O_DIRECTORY
 
 const handler = z.object({
   name: z.string().transform(name => name.replace(/[^ -~]/g, '?')),
@@ -17,7 +21,7 @@ const handler = z.object({
 
 export class NoteFile {
   /** The file is in memory if possible, where no write waits for a disk. Without any place for it, no handler is named. */
-  readonly fd: number = openUnnamed('/dev/shm') ?? openUnnamed(tmpdir()) ?? openSync(devNull, 'r+')
+  readonly fd: number = openInMemory() ?? openInPrivateTmp() ?? openSync(devNull, 'r+')
 
   /** Frees whatever else the process has written. */
   trim(): void {
@@ -44,9 +48,14 @@ export class NoteFile {
   }
 }
 
-function openUnnamed(directory: string): number | null {
+/** All modules see /dev/shm. If the file had a name there for a moment, another module could open it and read the log lines. */
+function openInMemory(): number | null {
+  return parsedOrNull(() => openSync('/dev/shm', O_TMPFILE | constants.O_RDWR, 0o600))
+}
+
+function openInPrivateTmp(): number | null {
   return parsedOrNull(() => {
-    const path = join(directory, `raft-nginx-${randomUUID()}`)
+    const path = join(privateTmp(), `raft-nginx-${randomUUID()}`)
     const fd = openSync(path, 'wx+', 0o600)
     unlinkSync(path)
     return fd
