@@ -38,14 +38,13 @@ import {
   MOVED,
   type NoValue,
   type Outcome,
-  STALE,
   UNFINISHED,
   UNFINISHED_OUTCOME,
 } from '../shared/request-errors.ts'
 import type { CallContext } from './call-context.ts'
 import { effectOf, failureOf, outcomeOfCommand, seenIn, shownTo } from './call-outcomes.ts'
 import { callerOf } from './caller.ts'
-import { UnconfirmedQueries } from './freshness.ts'
+import { endStaleRun, UnconfirmedQueries } from './freshness.ts'
 import { output } from './output.ts'
 import { realNow } from './real-clocks.ts'
 import type { NotRun, Proposed, Queried, Runner } from './runner.ts'
@@ -392,7 +391,8 @@ export class Call extends HostedRequest implements SendingRoute {
       if (problem !== null) return this.#refused(problem, named)
       const check = this.checkQueries()
       const isFresh = check === null || (await check)
-      if (isFresh !== true) return isFresh === false ? this.#stale() : this.#notRun(isFresh)
+      if (isFresh === false) return endStaleRun(this.state, () => this.beginAgain())
+      if (isFresh !== true) return this.#notRun(isFresh)
       const outcome = await this.#propose(proposal)
       if (outcome !== 'refused') return this.#outcomeOf(outcome)
     }
@@ -420,14 +420,6 @@ export class Call extends HostedRequest implements SendingRoute {
     if ('problem' in outcome) return outcome
     if ('index' in outcome) this.advanceTo(0, outcome.index)
     return outcomeOfCommand(this.request, outcome)
-  }
-
-  /** Other commands of the request may still wait in the runner. If they have no effect, the request begins again after them. */
-  #stale(): NoValue {
-    if (this.beginAgain()) return MOVED
-    const stale = { ...STALE, handBack: () => this.beginAgain() }
-    this.state.close(stale)
-    return stale
   }
 
   async #query(bytes: Uint8Array, isEarly: boolean): Promise<Outcome> {

@@ -12,6 +12,8 @@
  * its leadership never runs a query twice, however busy its rows are.
  */
 import { hash } from 'node:crypto'
+import { MOVED, type NoValue, STALE } from '../shared/request-errors.ts'
+import type { RequestState } from '../shared/request-state.ts'
 import type { NotRun } from './runner.ts'
 
 /** Beyond these limits, only the batches that the queries have seen are remembered. Such queries cannot run again. */
@@ -70,6 +72,17 @@ export function keptResultOf(result: Uint8Array | string): Seen['result'] {
 
 export function digestOfSeen({ result }: Pick<Seen, 'result'>): string {
   return typeof result === 'string' ? result : digestOf(result)
+}
+
+/**
+ * Ends a run of a request that has a stale query, and returns what its command gets. If other commands are still under way and then
+ * have no effect, the request begins again after them.
+ */
+export function endStaleRun(state: RequestState<NoValue>, handBack: () => boolean): NoValue {
+  if (handBack()) return MOVED
+  const stale = { ...STALE, handBack }
+  state.close(stale)
+  return stale
 }
 
 /** The queries of one request that are not known to be confirmed. */

@@ -21,13 +21,12 @@ import {
   MOVED,
   type NoValue,
   type Outcome,
-  STALE,
   UNFINISHED_OUTCOME,
 } from '../../shared/request-errors.ts'
 import { type RequestState, verdictOfProblem } from '../../shared/request-state.ts'
 import { VISITOR_LIMITS } from '../../shared/visitor-limits.ts'
 import type { CallContext } from '../call-context.ts'
-import type { Seen, UnconfirmedQueries } from '../freshness.ts'
+import { endStaleRun, type Seen, type UnconfirmedQueries } from '../freshness.ts'
 import {
   type CommandList,
   decodeReply,
@@ -152,7 +151,7 @@ export class CommandSender {
     const route = this.#route
     const { stage, state, queries } = route
     const due = queries.due(null)
-    if (due === null) return this.#stale()
+    if (due === null) return endStaleRun(state, () => route.moveToLeader())
     if (this.#refused !== null && !isDeepStrictEqual(commands, this.#refused.commands))
       state.close({ problem: this.#refused.problem })
     this.#refused = null
@@ -166,7 +165,7 @@ export class CommandSender {
     // The route has responded while its list was under way. It can no longer move, so the list goes again under those rules.
     if (isRefused && !hasWritten && stage !== route.stage) return this.#run(commands)
     if ('code' in reply) return this.#failed(commands, reply)
-    if (reply.outcomes === null) return this.#stale()
+    if (reply.outcomes === null) return endStaleRun(state, () => route.moveToLeader())
     this.#before += commands.length
     if (reply.outcomes.some(hasRunInBatch)) queries.confirm(due)
     return reply.outcomes.some(isOwnError) && route.moveToLeader() ? MOVED : reply.outcomes
@@ -196,13 +195,6 @@ export class CommandSender {
     this.#isRemembered ||= isNew && (!hasPrimitiveAuth || request.idempotencyKey !== null)
     if (plainAuth !== null) return { auth: null, plainAuth }
     return { auth: stage === 'unwritten' ? digestOfAuth(caller.auth) : null }
-  }
-
-  #stale(): NoValue {
-    if (this.#route.moveToLeader()) return MOVED
-    const stale = { ...STALE, handBack: () => this.#route.moveToLeader() }
-    this.#route.state.close(stale)
-    return stale
   }
 
   #failed(commands: readonly NamedCommand[], problem: Problem): NoValue {
