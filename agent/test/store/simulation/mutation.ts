@@ -13,8 +13,6 @@ type Verdict =
 
 const AGENT = join(import.meta.dirname, '../../..')
 const WORKERS = 2
-/** First seed for every mutant. */
-const FIRST_SEED = 1
 
 /**
  * Changes one line at a time in a copy of the sources, and runs the tests that have to fail, each in a
@@ -74,15 +72,15 @@ class Bench {
     this.#copy.remove()
   }
 
-  async #judge({ scenario, seeds }: Mutant): Promise<Verdict> {
+  async #judge({ scenario, seeds, firstSeed = 1 }: Mutant): Promise<Verdict> {
     if (scenario !== null) {
       const name = await this.#scenario(scenario)
       if (name !== null) return { kind: 'killed', by: `by scenario "${name}"` }
     }
     if (seeds === 0) return { kind: 'survived' }
-    const mutated = await this.#walk(this.#copy.agent, seeds)
+    const mutated = await this.#walk(this.#copy.agent, firstSeed, seeds)
     if (mutated.by !== null) return { kind: 'killed', by: mutated.by }
-    const original = await this.#walk(AGENT, seeds)
+    const original = await this.#walk(AGENT, firstSeed, seeds)
     return { kind: mutated.hash === original.hash ? 'not reached' : 'survived' }
   }
 
@@ -100,10 +98,14 @@ class Bench {
   }
 
   /** @throws RangeError if the simulator ends without a report: then its failure says nothing */
-  async #walk(agent: string, seeds: number): Promise<{ by: string | null; hash: string }> {
+  async #walk(
+    agent: string,
+    first: number,
+    seeds: number,
+  ): Promise<{ by: string | null; hash: string }> {
     const { code, output } = await runChild([
       join(agent, this.#folder, 'run.ts'),
-      ...['--seed', `${FIRST_SEED}`, '--seeds', `${seeds}`, '--first', '--json'],
+      ...['--seed', `${first}`, '--seeds', `${seeds}`, '--first', '--json'],
     ])
     const hash = /"hash":"(\w+)"/.exec(output)?.[1] ?? ''
     const violation = /^seed (\d+): (.*)$/m.exec(output)

@@ -126,4 +126,12 @@ export const QUERY_MUTANTS: readonly Change[] = [
     find: '=> read.sequence <= sequence && this.#hasTurn(read)',
     replace: '=> this.#hasTurn(read)',
   },
+  {
+    id: 'R63',
+    change: 'early queries go unchecked after the response to an unknown outcome',
+    file: 'src/modules/process/calls.ts',
+    find: 'this.#hasRespondedFirst = !this.state.hasWritten',
+    replace: 'this.#hasRespondedFirst = true',
+    firstSeed: 218_084_433,
+  },
 ]

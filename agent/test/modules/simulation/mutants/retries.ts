@@ -93,4 +93,13 @@ export const RETRY_MUTANTS: readonly Change[] = [
     find: '? VOTERS_ONLY : denial()',
     replace: '? VOTERS_ONLY : null',
   },
+  {
+    id: 'R62',
+    change:
+      'a failed command runs again although another attempt has stored it at a later position',
+    file: 'src/machine/contract/command-keys.ts',
+    find: '    positions.followResult(command.number, hashText(command.requestHash), hashAt)\n',
+    replace: '',
+    scenario: '../machine/database/retries.test.ts',
+  },
 ]
