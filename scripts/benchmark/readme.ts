@@ -14,12 +14,10 @@ interface Source {
   readonly column: string
   /** default: with one decimal */
   readonly text?: (value: number) => string
-  /** The README names this figure's version right after it, so the table's heading does not cover it. */
-  readonly hasOwnVersion?: boolean
 }
 
 const STORE = { command: 'scripts/bench', column: 'ratio' }
-const BURSTS = { command: 'scripts/bench --bursts', column: 'ratio', hasOwnVersion: true }
+const BURSTS = { command: 'scripts/bench --bursts', column: 'ratio' }
 const MODULE = { command: 'scripts/bench machines --only gateways', column: 'ratio' }
 const SITE = { command: 'scripts/bench sites', column: 'raft-nginx' }
 const PAUSE = {
@@ -52,8 +50,7 @@ type Blocks = ReadonlyMap<string, string>
 
 /** The versions that the heading of a README's table names. */
 export function versionsOf(blocks: Blocks): string[] {
-  const covered = SOURCES.filter(source => !source.hasOwnVersion)
-  return [...new Set(covered.map(source => versionOf(source, blocks)))].sort()
+  return [...new Set(SOURCES.map(source => versionOf(source, blocks)))].sort()
 }
 
 function versionOf({ command }: Source, blocks: Blocks): string {
@@ -63,10 +60,7 @@ function versionOf({ command }: Source, blocks: Blocks): string {
 /** @throws Error if benchmarks.md lacks a figure, or the README has no place for it */
 export function withReadmeFigures(readme: string, blocks: Blocks): string {
   const [table = '', rule = '', body = ''] = TABLE.exec(readme) ?? []
-  const figures = SOURCES.flatMap(source => {
-    const figure = figureOf(source, blocks)
-    return source.hasOwnVersion ? [figure, versionOf(source, blocks)] : [figure]
-  })
+  const figures = SOURCES.map(source => figureOf(source, blocks))
   if (body.match(NUMBER_IN_LAST_CELL)?.length !== figures.length)
     throw new Error(`a README needs a table with ${figures.length} numbers in its last column`)
   const rows = body.replace(NUMBER_IN_LAST_CELL, () => figures.shift() ?? '')

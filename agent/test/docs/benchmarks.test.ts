@@ -27,17 +27,14 @@ t.test('each block has a table, and names its version', async t => {
 t.test('the READMEs have the figures of the manual', async t => {
   for (const file of READMES) {
     const readme = readFileSync(file, 'utf8')
-    const stale = readme
-      .replace(/\d+ MiB \|$/m, '1 MiB |')
-      .replace(/\d+\.\d+\.\d+(?=[)）] \|$)/m, '0.0.1')
-    t.match(stale, '0.0.1', 'the figure for bursts names its version')
+    const stale = readme.replace(/\d+ MiB \|$/m, '1 MiB |')
     t.not(stale, readme)
     t.equal(withReadmeFigures(stale, BLOCKS), readme, file)
     t.throws(() => withReadmeFigures(readme, new Map()), /lacks "writes\/s, 100 bytes"/)
   }
 })
 
-t.test('all figures without a version of their own were measured on the same one', async t => {
+t.test('all figures of the READMEs were measured on one version', async t => {
   t.match(versionsOf(BLOCKS).join(), /^[\d.]+$/)
 })
 
