@@ -224,12 +224,14 @@ function hasLostItsWay(group: Group, { run, error, endedAt }: Call): boolean {
 }
 
 /** A response that invites a repetition closes the request to further commands. */
-function isClosed({ run: { response, commands, queries }, end }: Call): boolean {
+function isClosed({ run: { attempt, response, commands, queries }, end }: Call): boolean {
   if (response === null || response.position > end) return false
   const followsError = [...commands, ...queries].some(
     call => call.error !== undefined && call.end < response.position,
   )
-  return response.status === 421 || (response.status === 503 && followsError)
+  // If a route's 500 hides one of our errors, its client gets that error instead.
+  const status = response.status === 500 ? attempt.response?.status : response.status
+  return response.status === 421 || (status === 503 && followsError)
 }
 
 /** With a key, a run gets the failures that another has stored, and stops where they have taken different paths. */
@@ -246,6 +248,7 @@ function isExcepted(group: Group, call: Call): boolean {
   const { run } = call
   const faults = faultsBetween(group, run.beganAt, call.endedAt)
   if (faults.some(({ kind }) => kind === 'deployment' || kind === 'store-token-end')) return true
+  if (hasMovedAfterItsToken(group, call) || followsLostReply(group, call)) return true
   const hadOutage = faults.some(isOutage)
   if (group.hasKey && hadOutage) return true
   // raft-nginx can tell a stale result only by comparing it, unless it has confirmed the query when it ran.
@@ -266,6 +269,24 @@ function isExcepted(group: Group, call: Call): boolean {
       query.begin < call.end &&
       !isExempt(query) &&
       (isStale(group, query) || (isUnconfirmed(query) && lacksRow(query))),
+  )
+}
+
+/** The store's token has ended while the request was moving, so the leader has refused it. */
+function hasMovedAfterItsToken(group: Group, { run, error, endedAt }: Call): boolean {
+  if (error?.code !== 'REQUEST_MOVED' || run.attempt.response?.status !== 403) return false
+  return faultsBetween(group, endedAt, NEVER).some(({ kind }) => kind === 'store-token-end')
+}
+
+/** Only a reply confirms the queries before a command. If it is lost, the leader compares them again, and finds that command's row. */
+function followsLostReply({ rows }: Group, { run, error, end }: Call): boolean {
+  const earlier = run.commands.filter(command => command.end < end)
+  if (error?.status !== 504 || earlier.some(({ row }) => row !== undefined)) return false
+  return earlier.some(
+    lost =>
+      lost.error?.status === 504 &&
+      run.queries.some(query => query.begin < lost.begin && !isExempt(query)) &&
+      rows.some(({ attempt, id }) => attempt === run.attempt.id && id === lost.id),
   )
 }
 
