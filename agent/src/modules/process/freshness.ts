@@ -164,6 +164,12 @@ export class UnconfirmedQueries {
     this.#drop(query => confirmed.has(query))
   }
 
+  /** Whether one of these queries, which were due, has been confirmed since. */
+  hasConfirmedAny(queries: readonly Seen[]): boolean {
+    this.dropConfirmed()
+    return queries.some(query => !this.#kept.includes(query))
+  }
+
   /** Call it after each stored batch of the request, because `OwnBatches` forgets its run when another process stores one. */
   dropConfirmed(): void {
     if (this.#kept.length === 0 && this.#excess === null) return

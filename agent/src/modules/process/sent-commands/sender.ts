@@ -162,13 +162,20 @@ export class CommandSender {
     state.end(hasWritten ? 'written' : 'none')
     if (hasWritten) route.holdDeployment()
     const isRefused = 'code' in reply ? reply.retryable : reply.outcomes === null
-    // The route has responded while its list was under way. It can no longer move, so the list goes again under those rules.
-    if (isRefused && !hasWritten && stage !== route.stage) return this.#run(commands)
+    if (isRefused && !hasWritten && this.#hasChangedSince(stage, due)) return this.#run(commands)
     if ('code' in reply) return this.#failed(commands, reply)
     if (reply.outcomes === null) return endStaleRun(state, () => route.moveToLeader())
     this.#before += commands.length
     if (reply.outcomes.some(hasRunInBatch)) queries.confirm(due)
     return reply.outcomes.some(isOwnError) && route.moveToLeader() ? MOVED : reply.outcomes
+  }
+
+  /**
+   * Whether a refused list may succeed now. While it was under way, the route may have responded, and then it can no longer move.
+   * Or a barrier may have confirmed a query, which the leader then need not compare.
+   */
+  #hasChangedSince(stage: RouteStage, due: readonly Seen[]): boolean {
+    return stage !== this.#route.stage || this.#route.queries.hasConfirmedAny(due)
   }
 
   async #ask(

@@ -134,4 +134,12 @@ export const QUERY_MUTANTS: readonly Change[] = [
     replace: 'this.#hasRespondedFirst = true',
     firstSeed: 218_084_433,
   },
+  {
+    id: 'R64',
+    change: 'a query that is confirmed while its list is under way fails the route',
+    file: 'src/modules/process/sent-commands/sender.ts',
+    find: ' || this.#route.queries.hasConfirmedAny(due)',
+    replace: '',
+    firstSeed: 300_167_454,
+  },
 ]
