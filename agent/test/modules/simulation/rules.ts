@@ -64,7 +64,12 @@ function* keysAreRepeated(world: World): Iterable<string> {
           ? event.error.code === 'NO_LEADER'
           : event.kind === 'responded' && refusals.includes(event.status),
       )
-    if (isEarly && !wasRefused && hasOurCode(attempt, 'COMMIT_UNKNOWN'))
+    if (
+      isEarly &&
+      !wasRefused &&
+      !hasCrashedTwice(world, attempt) &&
+      hasOurCode(attempt, 'COMMIT_UNKNOWN')
+    )
       yield `${id} got 504 after only ${ms} ms`
   }
 }
@@ -150,6 +155,17 @@ function isOld({ scenario }: World): boolean {
 
 function runsOf({ recorder }: World, { id }: LiveAttempt): LiveRun[] {
   return recorder.runs.filter(({ attempt }) => attempt === id)
+}
+
+/** The agent refuses a request during which a process has ended twice, since that request may be the cause. */
+function hasCrashedTwice(world: World, attempt: LiveAttempt): boolean {
+  const runs = runsOf(world, attempt)
+  const isCrashed = ({ node, beganAt, events }: LiveRun): boolean =>
+    events.every(({ kind }) => kind !== 'responded') &&
+    world.recorder.faults.some(
+      fault => fault.kind === 'process-crash' && fault.node === node && fault.from > beganAt,
+    )
+  return runs.filter(isCrashed).length > 1
 }
 
 /** Whether it has called a command after a failure. A new call of its last command takes the place of the failed one. */
