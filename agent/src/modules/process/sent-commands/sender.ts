@@ -10,7 +10,7 @@
  * What must never happen (rule G6): a stale result leads to a write; or a list is sent again after it may have run.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { Problem } from '../../../framework/http/reply.ts'
+import { OUTCOME_PROBLEMS, type Problem } from '../../../framework/http/reply.ts'
 import type { Caller } from '../../../machine/contract/caller.ts'
 import { Rejection } from '../../../machine/contract/rejection.ts'
 import type { NamedCommand } from '../../../machine/database/inner-calls.ts'
@@ -18,6 +18,7 @@ import { featureLevelOf } from '../../../shared/lib/releases.ts'
 import { OTHER_VERSION } from '../../shared/fsm-problems.ts'
 import type { PassedRequest, RouteStage } from '../../shared/protocol.ts'
 import {
+  KEY_REUSED,
   MOVED,
   type NoValue,
   type Outcome,
@@ -191,7 +192,10 @@ export class CommandSender {
     if ('code' in answer) return answer
     const reply = decodeReply(answer.body)
     route.advanceTo(reply.sequence, answer.index)
-    return answer.isInDoubt ? { ...reply, hasWritten: true } : reply
+    if (!answer.isInDoubt) return reply
+    // The list was sent again. A conflict with another attempt's command hides whether it has stored a command the first time.
+    if (reply.outcomes?.some(isKeyConflict)) return OUTCOME_PROBLEMS.unknown
+    return { ...reply, hasWritten: true }
   }
 
   #authFields(): Pick<CommandList, 'auth' | 'plainAuth'> {
@@ -220,6 +224,12 @@ export class CommandSender {
 /** Only a stored batch proves that the node which has compared the queries had the newest data. */
 function hasRunInBatch(outcome: ListedOutcome): boolean {
   return outcome instanceof Uint8Array || ('problem' in outcome && outcome.isRejection === true)
+}
+
+/** The author's own rejection with this code has a cause. */
+function isKeyConflict(outcome: ListedOutcome): boolean {
+  if (!('problem' in outcome)) return false
+  return outcome.problem.code === KEY_REUSED.problem.code && outcome.cause === undefined
 }
 
 /** An error that a schema has thrown, such as Hono's `HTTPException`. It arrives without its class, which the route may need. */

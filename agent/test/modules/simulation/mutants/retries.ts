@@ -102,4 +102,12 @@ export const RETRY_MUTANTS: readonly Change[] = [
     replace: '',
     scenario: '../machine/database/retries.test.ts',
   },
+  {
+    id: 'R65',
+    change: 'a list that was sent again gets KEY_REUSED for a command that it has stored',
+    file: 'src/modules/process/sent-commands/sender.ts',
+    find: 'reply.outcomes?.some(isKeyConflict)',
+    replace: 'false',
+    firstSeed: 136_514_607,
+  },
 ]
