@@ -60,6 +60,8 @@ t.test('a busy module keeps its time limit, and outlives a SIGINT', async t => {
   await until('the thread runs', async () => (await send(node, 'shop/busy')).text === '0')
   for (const name of ['spin', 'endless']) {
     process.kill(pid, 'SIGINT')
+    // Node.js acts on the signal in another thread. That must happen before the SQL statement begins: see `UNWIND_MS`.
+    t.equal((await send(node, 'shop/busy')).text, '0')
     t.match(await send(node, `shop/${name}`), { status: 500, text: /reached the time limit/ }, name)
   }
   t.equal((await send(node, 'shop/busy')).text, '0')
