@@ -175,7 +175,7 @@ export class Call extends HostedRequest implements SendingRoute {
     if (sender !== null)
       return this.proposeWith(() => this.#withNextStep(this.#send(sender, named)))
     // The request must move at once. A route that does not await this command is about to respond, and then it could not move.
-    return leader !== null && this.moveToLeader() ? this.proposeWith(async () => MOVED) : null
+    return leader !== null && this.#leaveToLeader() ? this.proposeWith(async () => MOVED) : null
   }
 
   moveToLeader(): boolean {
@@ -330,6 +330,13 @@ export class Call extends HostedRequest implements SendingRoute {
     return { ...outcome, problem: shownTo(this.request, outcome.problem) }
   }
 
+  /** Moves the request. A route's write to `/fsm/` gets 421 from the agent instead, and nginx repeats it on the leader. */
+  #leaveToLeader(): boolean {
+    // The leader would not know that nginx has repeated it.
+    if (this.request.mayHaveRun) return false
+    return this.moveToLeader() || (this.#sender !== null && this.#handBack('not-leader'))
+  }
+
   /** Leaves the request to another process. `PassedResponse` explains the kinds. @returns whether this run of it has ended */
   #handBack(kind: 'again' | 'not-leader'): boolean {
     const { state } = this
@@ -474,8 +481,8 @@ export class Call extends HostedRequest implements SendingRoute {
     const sender = this.#allowedSender()
     if (named && sender) return this.#send(sender, named)
     const handBack = (): boolean => {
-      // nginx repeats a write after the agent's 421. If the route caught this error instead, the command would be lost.
-      if (this.moveToLeader() || (this.#sender && this.#handBack('not-leader'))) return true
+      // If the route caught this error instead, the command would be lost.
+      if (this.#leaveToLeader()) return true
       const isLate = this.#routeStage !== 'running' && this.isInRoute && !this.state.hasWritten
       if (isLate) this.#context.agent.findings.hasLateCommand = true
       return false

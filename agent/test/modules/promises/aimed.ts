@@ -341,6 +341,20 @@ export const AIMED: Readonly<Record<string, Scenario>> = {
     },
   },
 
+  'a write reaches a former leader, and its route does not await its command': {
+    // nginx must still know the former leader.
+    broken: ['alike'],
+    isRace: true,
+    async play(trial) {
+      const { leader, follower, other } = trial.roles
+      const plan: Plan = { steps: [{ kind: 'unawaited', steps: [command('click')] }] }
+      const send = () => sendEach(trial, [plan], [...KEYED, ...WRITES], [leader, follower, other])
+      await end(send())
+      await handOver(trial, follower)
+      for (const sent of send()) trial.expect(sent, 200)
+    },
+  },
+
   "the leader's process crashes between two commands": {
     async play(trial) {
       const all = await holdCheckouts(trial)

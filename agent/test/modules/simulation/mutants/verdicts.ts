@@ -132,7 +132,14 @@ export const VERDICT_MUTANTS: readonly Change[] = [
     id: 'R31',
     change: 'a route can catch the 421 with which its write should have gone to the next leader',
     file: 'src/modules/process/calls.ts',
-    find: " || (this.#sender && this.#handBack('not-leader'))",
+    find: " || (this.#sender !== null && this.#handBack('not-leader'))",
+    replace: '',
+  },
+  {
+    id: 'R66',
+    change: 'a GET that nginx has repeated begins again on the leader',
+    file: 'src/modules/process/calls.ts',
+    find: '    if (this.request.mayHaveRun) return false\n',
     replace: '',
   },
 ]
