@@ -12,7 +12,7 @@ const WORKERS = 2
 /** Each has shown a fault of the product, or an exception to a promise, that the fixed seeds miss. */
 const RARE_SEEDS = [
   246_732_036, 218_050_866, 218_084_433, 150_765_876, 150_830_361, 300_007_023, 300_167_454,
-  136_497_471, 136_514_607,
+  136_497_471, 136_514_607, 48_393_582,
 ]
 
 t.setTimeout(2_400_000)

@@ -389,11 +389,12 @@ function isLocalRead({ search }: PassedRequest, { kind }: Client): boolean {
 const REPLACED = bugProblem(
   'this request did not end in time after its version of the state machine was replaced',
 )
+// No 500 may say that nothing was changed: nginx repeats a write with a key after a lost attempt, and corrects only a 421 or 503.
 const CULPRIT = bugProblem(
-  'this request has ended the process of the state machine, by the time limit or by its memory; nothing was changed',
+  'this request has ended the process of the state machine, by the time limit or by its memory',
 )
 const ENDED_TWICE = bugProblem(
-  'the process of the state machine has ended twice during this request; nothing was changed',
+  'the process of the state machine has ended twice during this request',
 )
 
 /** What becomes of a request whose process has ended. */
