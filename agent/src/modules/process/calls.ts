@@ -175,7 +175,9 @@ export class Call extends HostedRequest implements SendingRoute {
     if (sender !== null)
       return this.proposeWith(() => this.#withNextStep(this.#send(sender, named)))
     // The request must move at once. A route that does not await this command is about to respond, and then it could not move.
-    return leader !== null && this.#leaveToLeader() ? this.proposeWith(async () => MOVED) : null
+    // A write to `/fsm/` without a key may stay, because its command can still be sent after the response.
+    const hasLeft = leader !== null && (this.hasKey ? this.#leaveToLeader() : this.moveToLeader())
+    return hasLeft ? this.proposeWith(async () => MOVED) : null
   }
 
   moveToLeader(): boolean {
@@ -332,8 +334,6 @@ export class Call extends HostedRequest implements SendingRoute {
 
   /** Moves the request. A route's write to `/fsm/` gets 421 from the agent instead, and nginx repeats it on the leader. */
   #leaveToLeader(): boolean {
-    // The leader would not know that nginx has repeated it.
-    if (this.request.mayHaveRun) return false
     return this.moveToLeader() || (this.#sender !== null && this.#handBack('not-leader'))
   }
 

@@ -139,7 +139,7 @@ export const VERDICT_MUTANTS: readonly Change[] = [
     id: 'R66',
     change: 'a GET that nginx has repeated begins again on the leader',
     file: 'src/modules/process/calls.ts',
-    find: '    if (this.request.mayHaveRun) return false\n',
-    replace: '',
+    find: 'this.hasKey ? this.#leaveToLeader()',
+    replace: 'true ? this.#leaveToLeader()',
   },
 ]
