@@ -7,7 +7,7 @@ import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync
 import { basename, dirname, join } from 'node:path'
 import { inspect } from 'node:util'
 import { build, type Plugin } from 'esbuild'
-import { ENTRY_POINTS, PACKAGE_ROOT, sourceOf } from '../agent/src/shared/os/package-files.ts'
+import { ENTRY_POINTS, PACKAGE_ROOT, sourceOf } from '../agent/src/lib/os/package-files.ts'
 import { buildUi } from './build-ui.ts'
 import { asScript, codeCacheOf, entryModule, LOADER, providedByLoader } from './packaging/chunks.ts'
 import { compileExtension } from './packaging/extension.ts'
@@ -74,14 +74,14 @@ const WARM = [
   'cli/short-programs',
   'cli/compiler-program',
   'agent',
-  'fleet-features',
+  'site-manager-features',
 ].map(name => `agent/src/main/${name}.ts`)
 
 /**
  * Large chunks for which no command waits, and that of a state machine's process, whose V8 flags rule a cache out. Their code
  * cache would add over 200 kB to the package.
  */
-const UNCACHED = /^(?:openapi\.built|s3|agent|module-main)-/
+const UNCACHED = /^(?:openapi\.built|s3|agent|machine-main)-/
 /** Likewise the chunks that contain one of these files. */
 const UNCACHED_SOURCES = [
   // Only certificates and backups load these.
@@ -89,10 +89,10 @@ const UNCACHED_SOURCES = [
   // Only agents load this.
   /node_modules\/prom-client\//,
   // These files stand for the largest chunks of the agent and of its site manager. Compiling each takes 30 ms.
-  /\/(?:edge-reads\/filler|traffic\/replies)\.ts$/,
+  /\/(?:memory-reads\/filler|traffic\/replies)\.ts$/,
   // Only deployments and a module's process load these.
   /node_modules\/acorn\//,
-  /\/machine\/database\/(?:session|test-module)\.ts$/,
+  /\/machine\/database\/(?:session|test-machine)\.ts$/,
   // Few clusters load these, and only once.
   /\/(?:sql-state-machine|level-state-machine|orderer|uploader-child)\.ts$/,
 ]
@@ -149,7 +149,7 @@ const entries = PROGRAMS.map(name => ({
 // One file without imports, which a browser can load as it is.
 const client = await build({
   absWorkingDir: PACKAGE_ROOT,
-  entryPoints: ['agent/src/client/client.ts'],
+  entryPoints: ['agent/src/sdk/client/client.ts'],
   outdir: join(DIST, 'client'),
   bundle: true,
   minify: true,

@@ -8,7 +8,7 @@ import { basename, dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { type BuildOptions, build, type Plugin } from 'esbuild'
 import { RULE_KINDS } from '../agent/src/main/rule-kinds.ts'
-import { RULE_STEPS_FILE } from '../agent/src/shared/nginx/render/rule-steps.ts'
+import { RULE_STEPS_FILE } from '../agent/src/nginx/render/rule-steps.ts'
 import { LAZY_HANDLERS, type Parts, scriptOfParts, sharedPart } from './lib/lazy-scripts.ts'
 import { bulkKindsOf, rulesEntry, stepsOf } from './lib/rule-script.ts'
 
@@ -28,10 +28,10 @@ const common: BuildOptions = {
 /** Sources below `njs/src`. nginx's configuration names each bundle by the last part, so that never changes. */
 const sources = [
   'gateway',
-  'edge-reads/edge',
-  'edge-reads/edge-fill',
-  'edge-reads/edge-wrote',
-  'edge-reads/raft-kv',
+  'memory-reads/edge',
+  'memory-reads/edge-fill',
+  'memory-reads/edge-wrote',
+  'memory-reads/raft-kv',
 ]
 
 /** The parts of `all.js`. Generations on disk name its functions by these paths. */
@@ -43,16 +43,16 @@ const ALL: Parts = {
     variables: 'rules/variables',
     pools: 'pools/pools',
     patterns: 'rules/patterns',
-    edge: 'edge-reads/edge',
+    edge: 'memory-reads/edge',
     rare: {
       tls: 'certificates/certificates',
       traffic: 'traffic/traffic',
       gateway: 'gateway',
-      wrote: 'edge-reads/edge-wrote',
+      wrote: 'memory-reads/edge-wrote',
       rules: 'rules/rules-fill',
       counts: 'limits/rules-counts',
       certificates: 'certificates/certificates-fill',
-      fill: 'edge-reads/edge-fill',
+      fill: 'memory-reads/edge-fill',
       access: 'pools/access',
     },
   },

@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { build, type OutputFile, type Plugin } from 'esbuild'
-import { PACKAGE_ROOT } from '../agent/src/shared/os/package-files.ts'
+import { PACKAGE_ROOT } from '../agent/src/lib/os/package-files.ts'
 import { licencesOf, packagesOfFiles } from './packaging/libraries.ts'
 
 const FOLDER = join(PACKAGE_ROOT, 'agent/dist/ui')

@@ -1,7 +1,7 @@
 /** Manages a local cluster: see `USAGE`. */
 
 import { resolve } from 'node:path'
-import { parseLabels } from '../agent/src/framework/config/labels.ts'
+import { parseLabels } from '../agent/src/platform/settings/labels.ts'
 import { clusterCommand } from './lib/advice.ts'
 import { agentPid } from './lib/agent-server.ts'
 import { parseLine, runProgram, UsageError } from './lib/command-line.ts'

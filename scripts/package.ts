@@ -2,7 +2,7 @@
 
 import { existsSync, statSync } from 'node:fs'
 import { resolve } from 'node:path'
-import { INTERRUPT_EXTENSION, VERSION } from '../agent/src/shared/os/package-files.ts'
+import { INTERRUPT_EXTENSION, VERSION } from '../agent/src/lib/os/package-files.ts'
 import { parseLine, runProgram, UsageError } from './lib/command-line.ts'
 import { buildArchive } from './packaging/archive.ts'
 import { buildClientPackage } from './packaging/client-package.ts'

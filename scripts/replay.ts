@@ -1,9 +1,9 @@
 /** Replays a flight log: see `USAGE`. */
 
 import { readFileSync } from 'node:fs'
-import { messageOf } from '../agent/src/shared/lib/error-message.ts'
+import { messageOf } from '../agent/src/lib/pure/error-message.ts'
+import { Raft } from '../agent/src/raft/raft.ts'
 import { decodeFlightLog, type FlightLog } from '../agent/src/store/node/flight-recorder.ts'
-import { Raft } from '../agent/src/store/raft/raft.ts'
 import { parseLine, runProgram, UsageError } from './lib/command-line.ts'
 
 const USAGE = `Replays a flight log through the Raft core. An agent writes this file when it stops because of a failed assertion.

@@ -1,7 +1,7 @@
 /** Shows on real gateways that stages catch mistakes, and only mistakes: see `USAGE`. */
 import { setTimeout as pause } from 'node:timers/promises'
-import { type Rollout, STAGE_SECONDS } from '../agent/src/fleet/model/rollouts/api-types.ts'
-import type { Owner } from '../agent/test/cluster/harness.ts'
+import { type Rollout, STAGE_SECONDS } from '../agent/src/sites/model/stages/api-types.ts'
+import type { Owner } from '../agent/test/whole-cluster/harness.ts'
 import { parseLine, runProgram, whole } from './lib/command-line.ts'
 import { resultText, scoreOf, shuffledMutations } from './rollouts/generated/score.ts'
 import { type Result, Trial, type TrialOptions } from './rollouts/generated/trial.ts'

@@ -1,15 +1,15 @@
 /** What surrounds or replaces the views. */
 import type { JSX } from 'preact'
 import { useLayoutEffect, useRef } from 'preact/hooks'
-import type { Fleet } from '../src/fleet/features/overview/fleet-types.ts'
+import type { Fleet } from '../src/sites/status/fleet-types.ts'
 import { codeOf, statusOf, token } from './lib/api.ts'
 import { connection, fleetNow } from './lib/connection.ts'
 import { formatTime } from './lib/format.ts'
 import { useRights } from './lib/rights.ts'
 import { Store, useStore } from './lib/store.ts'
 import { theme, toggleTheme } from './lib/theme.ts'
-import { ProblemsLink } from './overview/problems.tsx'
 import { Button, Command, Failure, Notice, type Parent, State } from './parts/basics.tsx'
+import { ProblemsLink } from './status/problems.tsx'
 
 /** A reader who needs no token may still want to show one. */
 export const isSigningIn = new Store(false)

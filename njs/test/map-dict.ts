@@ -1,4 +1,4 @@
-import type { Dict } from '../src/edge-reads/shared-dict.ts'
+import type { Dict } from '../src/memory-reads/shared-dict.ts'
 
 /** The scripts' global `njs`. Tests may set an older version. */
 export const njs = { version_number: 0x809 }

@@ -2,7 +2,7 @@
 
 import { Agent } from 'node:http'
 import { finished } from 'node:stream/promises'
-import { openRequest } from '../../agent/src/shared/os/http-request.ts'
+import { openRequest } from '../../agent/src/lib/os/http-request.ts'
 import { probe } from '../lib/probe.ts'
 import { authorizationAt } from './tokens.ts'
 

@@ -47,7 +47,7 @@ const OPTIONS = {
   roundTripMs: option(whole(0, 1_000), 100),
   seconds: option(whole(1, 3_600), 60),
   fastUpTo: option(whole(0, 1_000), 100),
-  only: option(listOf(oneOf(['writes'], { faults: 'scripts/test --only store/edges' })), []),
+  only: option(listOf(oneOf(['writes'], { faults: 'scripts/test --only server/edges' })), []),
   writeDocs: FLAG,
 }
 type Options = Values<typeof OPTIONS>

@@ -1,7 +1,7 @@
 /** Measures how long others wait beside a request at its limit: see `USAGE`. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { DELETE_TREE_KEYS_MAX } from '../../agent/src/framework/store-api/kv/row.ts'
+import { DELETE_TREE_KEYS_MAX } from '../../agent/src/store/api/kv/row.ts'
 import { besideClients, type Call, fill, send, writeOf } from './client.ts'
 import { medianOf, quantile, table } from './figures.ts'
 import { describeSetup, setupText } from './host.ts'

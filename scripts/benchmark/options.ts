@@ -1,6 +1,6 @@
 /** The options of a benchmark are a table. The key `valueBytes` is the option `--value-bytes`. */
 
-import { messageOf } from '../../agent/src/shared/lib/error-message.ts'
+import { messageOf } from '../../agent/src/lib/pure/error-message.ts'
 import { parseLine, UsageError } from '../lib/command-line.ts'
 
 /** @throws RangeError with a text that follows the option's name */

@@ -2,7 +2,7 @@
 
 import { mkdirSync, mkdtempSync, readdirSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { runNginx } from '../../agent/src/shared/nginx/nginx-binary.ts'
+import { runNginx } from '../../agent/src/nginx/nginx-binary.ts'
 import { useBuild, whyNoBuild } from '../lib/builds.ts'
 import {
   DEFAULT_SHAPE,

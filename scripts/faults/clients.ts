@@ -1,8 +1,8 @@
 /** Clients that increment the counter through random gateways while agents are killed. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Prng } from '../../agent/src/shared/lib/prng.ts'
-import { type Answer, type Ask, Client } from '../../agent/test/cluster/client.ts'
+import { Prng } from '../../agent/src/lib/pure/prng.ts'
+import { type Answer, type Ask, Client } from '../../agent/test/whole-cluster/client.ts'
 import type { Subject } from './subjects.ts'
 import { endingOf, type Tally } from './tally.ts'
 

@@ -4,9 +4,9 @@
  */
 
 import { fileURLToPath } from 'node:url'
-import { Prng } from '../../agent/src/shared/lib/prng.ts'
+import { Prng } from '../../agent/src/lib/pure/prng.ts'
 import type { FAULT_POINTS } from '../../agent/src/store/node/fault-points.ts'
-import { startCluster, type TestCluster } from '../../agent/test/cluster/harness.ts'
+import { startCluster, type TestCluster } from '../../agent/test/whole-cluster/harness.ts'
 import { agentStatus } from '../lib/agent-server.ts'
 import { DEFAULT_SHAPE, type NodePlace, nodePlace } from '../lib/layout.ts'
 import { until } from '../lib/until.ts'

@@ -6,7 +6,7 @@
 import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Prng } from '../../agent/src/shared/lib/prng.ts'
+import type { Prng } from '../../agent/src/lib/pure/prng.ts'
 import {
   FAULT_POINTS,
   type FaultPoint,

@@ -6,7 +6,7 @@
 import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { FaultPoint, PlannedCrash } from '../../agent/src/store/node/fault-points.ts'
-import type { TestCluster } from '../../agent/test/cluster/harness.ts'
+import type { TestCluster } from '../../agent/test/whole-cluster/harness.ts'
 import { agentPid, newestLeader, startAgent } from '../lib/agent-server.ts'
 import type { NodePlace } from '../lib/layout.ts'
 import { parseLogLine } from '../lib/log-tail.ts'

@@ -1,5 +1,5 @@
-import { messageOf } from '../../agent/src/shared/lib/error-message.ts'
-import type { Owner } from '../../agent/test/cluster/harness.ts'
+import { messageOf } from '../../agent/src/lib/pure/error-message.ts'
+import type { Owner } from '../../agent/test/whole-cluster/harness.ts'
 
 /** Cleanup functions of a run outside of tests. They run in reverse order. */
 export class Lifetime implements Owner {

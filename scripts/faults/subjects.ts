@@ -1,7 +1,7 @@
 /** State machines that count, and the HTTP requests for them. */
 
 import { join } from 'node:path'
-import type { Answer, Ask } from '../../agent/test/cluster/client.ts'
+import type { Answer, Ask } from '../../agent/test/whole-cluster/client.ts'
 import { ROOT } from '../lib/layout.ts'
 import { machineOf } from '../lib/machine-path.ts'
 

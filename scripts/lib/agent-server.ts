@@ -2,12 +2,12 @@
 
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { replaceDurablySync } from '../../agent/src/shared/os/files.ts'
-import { SAVING_ENVIRONMENT } from '../../agent/src/shared/os/heap-growth.ts'
-import { isSmallHost } from '../../agent/src/shared/os/host-memory.ts'
+import { replaceDurablySync } from '../../agent/src/lib/os/files.ts'
+import { SAVING_ENVIRONMENT } from '../../agent/src/lib/os/heap-growth.ts'
+import { isSmallHost } from '../../agent/src/lib/os/host-memory.ts'
 import { UNFINISHED_RESTORE, unexpectedFiles } from '../../agent/src/store/log/identity-file.ts'
 import { clusterCommand } from './advice.ts'
-import { AGENT_PROGRAM, buildOf, hasFeature, programOf } from './builds.ts'
+import { AGENT_PROGRAM, buildOf, hasSites, programOf } from './builds.ts'
 import { wantsCompiler } from './compiler-server.ts'
 import {
   agentSettings,
@@ -40,10 +40,9 @@ export function writeAgentConfig(
   const edge = memory ? { edge: { socket: node.edgeSocket } } : {}
   const { rules, sites, tree } = extra as Partial<Record<'rules' | 'sites' | 'tree', object>>
   const roots = ['/var/www', '/srv', join(dirname(node.directory), 'www')]
-  const knowsSites = hasFeature(node, 'sites')
   const forCompiler = {
     rules: { reload: place.shape.compiler, ...rules },
-    ...(knowsSites && { sites: { ...node.sitePorts, address: node.host, roots, ...sites } }),
+    ...(hasSites(node) && { sites: { ...node.sitePorts, address: node.host, roots, ...sites } }),
   }
   const settings = {
     ...agentSettings(place, node),

@@ -9,7 +9,7 @@ import { spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { messageOf } from '../../agent/src/shared/lib/error-message.ts'
+import { messageOf } from '../../agent/src/lib/pure/error-message.ts'
 import { ensureCondaPackages } from './conda.ts'
 import { nginxOf, ROOTS } from './matrix.ts'
 

@@ -2,7 +2,7 @@
 
 import { existsSync, mkdirSync, readFileSync, realpathSync } from 'node:fs'
 import { join } from 'node:path'
-import { replaceDurablySync } from '../../agent/src/shared/os/files.ts'
+import { replaceDurablySync } from '../../agent/src/lib/os/files.ts'
 import { type NodePlace, ROOT } from './layout.ts'
 import { nginxProgram } from './matrix.ts'
 
@@ -30,10 +30,12 @@ export function isEmulated(node: NodePlace): boolean {
   return existsSync(join(buildOf(node), EMULATED))
 }
 
-/** Whether the node's build has this feature of the fleet. Up to 1.4, all features were in one folder. */
-export function hasFeature(node: NodePlace, path: string): boolean {
-  const folders = ['agent/src/fleet/features', 'agent/src/features']
-  return folders.some(folder => existsSync(join(buildOf(node), folder, path)))
+/** Whether the node's build has sites and the compiler. Both came with 1.2.0. */
+export function hasSites(node: NodePlace): boolean {
+  const { version } = JSON.parse(readFileSync(join(buildOf(node), 'package.json'), 'utf8')) as {
+    readonly version: string
+  }
+  return !/^1\.[01]\./.test(version)
 }
 
 /** Takes effect at the next start of the agent, and when the gateway is rendered next. */

@@ -1,7 +1,7 @@
 /** How the programs of this repository read their command line, and how they fail. */
 
 import { parseArgs } from 'node:util'
-import { messageOf } from '../../agent/src/shared/lib/error-message.ts'
+import { messageOf } from '../../agent/src/lib/pure/error-message.ts'
 
 /** The command line is wrong. The exit code is 2. */
 export class UsageError extends Error {}

@@ -2,8 +2,8 @@
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { COMPILE_PATH } from '../../agent/src/fleet/model/gateways/report.ts'
-import { buildOf, hasFeature, programOf } from './builds.ts'
+import { COMPILE_PATH } from '../../agent/src/sites/model/gateways/report.ts'
+import { buildOf, hasSites, isEmulated, programOf } from './builds.ts'
 import { DEFAULT_SHAPE, type NodePlace, type Place } from './layout.ts'
 import { tailOf } from './log-tail.ts'
 import { operate } from './operator.ts'
@@ -11,8 +11,6 @@ import { runningPid, type Server, type Started, startServer } from './processes.
 import { poll } from './until.ts'
 
 export const CLI_PROGRAM = 'agent/dist/cli/raft-nginx.js'
-/** Missing in checkouts up to 1.1. */
-const COMPILER_SOURCE = 'compiler/commands.ts'
 const START_MS = 60_000
 
 export function compilerServer({ directory, configFile }: NodePlace): Server {
@@ -30,7 +28,7 @@ export function compiledLink({ prefix }: NodePlace): string {
 }
 
 export function wantsCompiler({ shape }: Place, node: NodePlace): boolean {
-  const isAble = hasFeature(node, COMPILER_SOURCE)
+  const isAble = hasSites(node) && !isEmulated(node)
   // Only a cluster with keys has rules.
   const hasRules = shape.machine === DEFAULT_SHAPE.machine
   return shape.nginx && shape.compiler !== 'none' && isAble && hasRules

@@ -1,9 +1,9 @@
 /** Adds edges to a running local cluster and removes them. */
 
 import { mkdirSync, rmSync } from 'node:fs'
-import { replaceDurablySync } from '../../agent/src/shared/os/files.ts'
-import { keyText, publicKeyText } from '../../agent/src/shared/os/key-pairs.ts'
-import { createTreeKey } from '../../agent/src/store/edges/roster/keys.ts'
+import { replaceDurablySync } from '../../agent/src/lib/os/files.ts'
+import { keyText, publicKeyText } from '../../agent/src/lib/os/key-pairs.ts'
+import { createTreeKey } from '../../agent/src/server/edges/roster/keys.ts'
 import { agentPid, startAgent, wipeAgentData, writeAgentConfig } from './agent-server.ts'
 import { startCompiler } from './compiler-server.ts'
 import { renderGateway, startGateway } from './gateway-server.ts'

@@ -11,11 +11,11 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { dirname, join } from 'node:path'
-import type { InstallationPaths } from '../../agent/src/framework/config/installation-paths.ts'
 import { removeStep } from '../../agent/src/host/file-steps.ts'
 import type { Host } from '../../agent/src/host/host.ts'
 import { type Removal, removeHost } from '../../agent/src/host/removal.ts'
 import type { Outcome, Step } from '../../agent/src/host/steps.ts'
+import type { InstallationPaths } from '../../agent/src/platform/settings/installation-paths.ts'
 
 const CLI = 'agent/dist/cli/raft-nginx.js'
 /** File in the installed package with a hash of its contents. */

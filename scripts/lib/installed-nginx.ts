@@ -6,7 +6,7 @@
 
 import { existsSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { parseDirectives } from '../../agent/src/shared/nginx/config/syntax.ts'
+import { parseDirectives } from '../../agent/src/nginx/config/syntax.ts'
 import { nginxProgram } from './matrix.ts'
 
 const TUNING = /^(?: *#.*\n)? *(?:pcre_jit|multi_accept) .*\n/gm

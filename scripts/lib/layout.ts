@@ -4,8 +4,8 @@ import { createHash } from 'node:crypto'
 import { existsSync, mkdirSync, readFileSync, realpathSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { parsedOrNull } from '../../agent/src/shared/lib/parsed-or-null.ts'
-import { decodeText, replaceDurablySync } from '../../agent/src/shared/os/files.ts'
+import { decodeText, replaceDurablySync } from '../../agent/src/lib/os/files.ts'
+import { parsedOrNull } from '../../agent/src/lib/pure/parsed-or-null.ts'
 
 export const ROOT = fileURLToPath(new URL('../..', import.meta.url)).replace(/\/$/, '')
 

@@ -2,7 +2,7 @@
 
 import { existsSync, statSync } from 'node:fs'
 import { basename, join, relative, resolve } from 'node:path'
-import { BUILT_IN_MACHINES } from '../../agent/src/framework/store-api/built-in-names.ts'
+import { BUILT_IN_MACHINES } from '../../agent/src/store/api/built-in-names.ts'
 import { UsageError } from './command-line.ts'
 import { ROOT } from './layout.ts'
 

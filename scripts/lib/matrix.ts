@@ -8,13 +8,13 @@
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { messageOf } from '../../agent/src/shared/lib/error-message.ts'
+import { messageOf } from '../../agent/src/lib/pure/error-message.ts'
 import {
   findJsModule,
   findStreamModule,
   hasSharedDict,
   runNginx,
-} from '../../agent/src/shared/nginx/nginx-binary.ts'
+} from '../../agent/src/nginx/nginx-binary.ts'
 import { debianMirror } from './debian.ts'
 
 /** Debian 12 (nginx 1.22, njs 0.7.9), Debian 13 (nginx 1.26, njs 0.8.9) and the development release (QuickJS). */

@@ -1,7 +1,7 @@
 /** Adds nodes to a running local cluster and removes them. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { messageOf } from '../../agent/src/shared/lib/error-message.ts'
+import { messageOf } from '../../agent/src/lib/pure/error-message.ts'
 import { clusterCommand } from './advice.ts'
 import {
   agentPid,

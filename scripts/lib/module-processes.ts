@@ -1,6 +1,6 @@
 import { readdirSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { parsedOrNull } from '../../agent/src/shared/lib/parsed-or-null.ts'
+import { parsedOrNull } from '../../agent/src/lib/pure/parsed-or-null.ts'
 import { agentPid } from './agent-server.ts'
 import type { NodePlace } from './layout.ts'
 import { commandLine, withDescendants } from './processes.ts'

@@ -3,7 +3,7 @@
 import { spawnSync } from 'node:child_process'
 import { cpSync, existsSync, mkdirSync, readdirSync, realpathSync, symlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { RELEASES as ALL_RELEASES, type Release } from '../../agent/src/shared/lib/releases.ts'
+import { RELEASES as ALL_RELEASES, type Release } from '../../agent/src/lib/pure/releases.ts'
 import { ROOT } from './layout.ts'
 import {
   DRIVER,

@@ -2,7 +2,7 @@
 
 import { existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { relaySocketPath } from '../../agent/src/shared/os/sockets.ts'
+import { relaySocketPath } from '../../agent/src/lib/os/sockets.ts'
 import { buildOf, programOf } from './builds.ts'
 import type { NodePlace, Place } from './layout.ts'
 import { tailOf } from './log-tail.ts'

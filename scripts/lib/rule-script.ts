@@ -2,10 +2,10 @@
 
 import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { headsRowName } from '../../agent/src/fleet/model/rules/heads-row.ts'
-import type { RuleKind } from '../../agent/src/fleet/model/rules/kind.ts'
-import type { RuleStep } from '../../agent/src/shared/nginx/render/rule-steps.ts'
-import { PACKAGE_ROOT } from '../../agent/src/shared/os/package-files.ts'
+import { PACKAGE_ROOT } from '../../agent/src/lib/os/package-files.ts'
+import type { RuleStep } from '../../agent/src/nginx/render/rule-steps.ts'
+import { headsRowName } from '../../agent/src/sites/model/rules/heads-row.ts'
+import type { RuleKind } from '../../agent/src/sites/model/rules/kind.ts'
 
 const SOURCES = join(PACKAGE_ROOT, 'njs/src')
 /** Two longer names do not fit into one bucket of nginx's variables_hash. */

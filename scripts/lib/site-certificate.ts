@@ -2,8 +2,8 @@ import {
   type CertificateAndKey,
   createCaCertificate,
   issueNodeCertificate,
-} from '../../agent/src/store/features/enrolment/signing.ts'
-import { asNodeId } from '../../agent/src/store/raft/types.ts'
+} from '../../agent/src/cluster/join/signing.ts'
+import { asNodeId } from '../../agent/src/raft/types.ts'
 
 /** A certificate for 30 days from a CA of its own, for tests and benchmarks. */
 export async function siteCertificate(

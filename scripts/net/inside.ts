@@ -4,7 +4,7 @@
  */
 
 import { spawn } from 'node:child_process'
-import { messageOf } from '../../agent/src/shared/lib/error-message.ts'
+import { messageOf } from '../../agent/src/lib/pure/error-message.ts'
 import { childrenOf } from '../lib/processes.ts'
 import { run } from './tools.ts'
 

@@ -4,8 +4,8 @@ import { readFileSync } from 'node:fs'
 import { basename, dirname, join, relative } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { type Plugin, transform } from 'esbuild'
-import { type EntryPoint, PACKAGE_ROOT, sourceOf } from '../../agent/src/shared/os/package-files.ts'
-import { SURVIVED_SIGNALS } from '../../agent/src/shared/os/signals.ts'
+import { type EntryPoint, PACKAGE_ROOT, sourceOf } from '../../agent/src/lib/os/package-files.ts'
+import { SURVIVED_SIGNALS } from '../../agent/src/lib/os/signals.ts'
 
 /** Without its extension, below agent/dist. */
 export const LOADER = 'chunks/loader'

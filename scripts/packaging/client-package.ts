@@ -4,7 +4,7 @@ import { execFileSync } from 'node:child_process'
 import { copyFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { PACKAGE_ROOT } from '../../agent/src/shared/os/package-files.ts'
+import { PACKAGE_ROOT } from '../../agent/src/lib/os/package-files.ts'
 import { filesIn } from './program-files.ts'
 
 const NAME = 'raft-nginx-client'
@@ -53,7 +53,7 @@ function writeDeclarations(folder: string): void {
     `--declaration --emitDeclarationOnly --noCheck --strict --exactOptionalPropertyTypes
     --module nodenext --target es2023 --typeRoots none`.split(/\s+/)
   execFileSync(process.execPath, [tsc, ...options, '--outDir', folder, 'client.ts'], {
-    cwd: join(PACKAGE_ROOT, 'agent/src/client'),
+    cwd: join(PACKAGE_ROOT, 'agent/src/sdk/client'),
     stdio: ['ignore', 2, 2],
   })
   for (const file of filesIn(folder, '.').map(name => join(folder, name))) {

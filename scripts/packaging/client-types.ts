@@ -9,7 +9,7 @@ import { RULE_KINDS } from '../../agent/src/main/rule-kinds.ts'
 import { ROOT } from '../lib/layout.ts'
 import { declarationsOf, type NamedSchema, type Schema } from './type-text.ts'
 
-export const CLIENT_TYPES_FILE = join(ROOT, 'agent/src/client/api-types.ts')
+export const CLIENT_TYPES_FILE = join(ROOT, 'agent/src/sdk/client/api-types.ts')
 
 const PATHS = /^\/v1\/(?:sites|pools|rules|certificates)(?:\/|$)/
 /** For agents and the companion. */

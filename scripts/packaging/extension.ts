@@ -2,10 +2,10 @@
 
 import { execFileSync } from 'node:child_process'
 import { renameSync, rmSync } from 'node:fs'
-import { messageOf } from '../../agent/src/shared/lib/error-message.ts'
-import { INTERRUPT_EXTENSION, PACKAGE_ROOT } from '../../agent/src/shared/os/package-files.ts'
+import { INTERRUPT_EXTENSION, PACKAGE_ROOT } from '../../agent/src/lib/os/package-files.ts'
+import { messageOf } from '../../agent/src/lib/pure/error-message.ts'
 
-const SOURCE = 'agent/src/modules/process/database/interrupt.c'
+const SOURCE = 'agent/src/machines/process/database/interrupt.c'
 const HEADERS = 'node_modules/better-sqlite3/deps/sqlite3'
 const FLAGS = ['-shared', '-fPIC', '-pthread', '-O2', '-s', '-Wl,-z,relro,-z,now']
 

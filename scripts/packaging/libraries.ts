@@ -2,7 +2,7 @@
 
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { PACKAGE_ROOT } from '../../agent/src/shared/os/package-files.ts'
+import { PACKAGE_ROOT } from '../../agent/src/lib/os/package-files.ts'
 
 /** Packages with compiled code, which cannot be bundled. */
 export const DRIVERS = ['better-sqlite3', 'classic-level'] as const

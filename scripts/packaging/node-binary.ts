@@ -2,7 +2,7 @@
 
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { NODE_RUNS_DRIVER_13 } from '../../agent/src/shared/os/sqlite-driver.ts'
+import { NODE_RUNS_DRIVER_13 } from '../../agent/src/lib/os/sqlite-driver.ts'
 
 /** Major version → last day of security fixes, from schedule.json of github.com/nodejs/Release. */
 const END_OF_LIFE: Readonly<Record<number, string>> = {

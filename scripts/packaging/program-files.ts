@@ -5,9 +5,9 @@ import { createRequire } from 'node:module'
 import { dirname, join, relative } from 'node:path'
 import { buildSync } from 'esbuild'
 import { filesBelow } from '../../agent/src/host/file-steps.ts'
-import { PACKAGE_ROOT } from '../../agent/src/shared/os/package-files.ts'
-import { sqliteDriverProblem } from '../../agent/src/shared/os/sqlite-cleanup-hooks.ts'
-import { loadDriver } from '../../agent/src/shared/os/sqlite-driver.ts'
+import { PACKAGE_ROOT } from '../../agent/src/lib/os/package-files.ts'
+import { sqliteDriverProblem } from '../../agent/src/lib/os/sqlite-cleanup-hooks.ts'
+import { loadDriver } from '../../agent/src/lib/os/sqlite-driver.ts'
 import { DRIVERS, licencesOf, packagesOfFiles } from './libraries.ts'
 
 /** Compiled into the driver of LevelDB. SQLite is in the public domain. */

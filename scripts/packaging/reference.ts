@@ -2,14 +2,14 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { CommandHelp } from '../../agent/src/cli/command-help.ts'
-import { SCHEMA_FILE, schemaText } from '../../agent/src/fleet/features/apply/file/json-schema.ts'
+import { helpOfCommands } from '../../agent/src/main/cli/program.ts'
+import { RULE_KINDS } from '../../agent/src/main/rule-kinds.ts'
+import { SCHEMA_FILE, schemaText } from '../../agent/src/sites/apply/file/json-schema.ts'
 import {
   GROUPS,
   VALUE_FIELDS,
   type ValueField,
-} from '../../agent/src/fleet/model/sites/options/table.ts'
-import { helpOfCommands } from '../../agent/src/main/cli/program.ts'
-import { RULE_KINDS } from '../../agent/src/main/rule-kinds.ts'
+} from '../../agent/src/sites/model/sites/options/table.ts'
 import { ROOT } from '../lib/layout.ts'
 
 export const REFERENCE_FILE = join(ROOT, 'agent/docs/reference/commands.md')

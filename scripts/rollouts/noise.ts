@@ -1,5 +1,5 @@
 /** Traffic that is as untidy as that of real visitors, whatever the rules are. Seeded; for real gateways and for the judge alone. */
-import { Prng } from '../../agent/src/shared/lib/prng.ts'
+import { Prng } from '../../agent/src/lib/pure/prng.ts'
 
 /** What a visitor asks the backend for. */
 export interface Visit {

@@ -3,15 +3,15 @@ import { once } from 'node:events'
 import { Agent, createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { setTimeout as pause } from 'node:timers/promises'
-import type { RolloutList } from '../../agent/src/fleet/model/rollouts/api-types.ts'
-import { sendRequest } from '../../agent/src/shared/os/http-request.ts'
+import { sendRequest } from '../../agent/src/lib/os/http-request.ts'
+import type { RolloutList } from '../../agent/src/sites/model/stages/api-types.ts'
 import { type Ran, run } from '../../agent/test/cli/harness.ts'
 import {
   CALM,
   type Owner,
   startCluster,
   type TestCluster,
-} from '../../agent/test/cluster/harness.ts'
+} from '../../agent/test/whole-cluster/harness.ts'
 import { agentUrl, type NodePlace } from '../lib/layout.ts'
 import { kill, start } from '../lib/operations.ts'
 import { until } from '../lib/until.ts'

@@ -2,7 +2,7 @@
 
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { messageOf } from '../../agent/src/shared/lib/error-message.ts'
+import { messageOf } from '../../agent/src/lib/pure/error-message.ts'
 import { ROOT } from '../lib/layout.ts'
 import { nginxOf, oldestNginx } from '../lib/matrix.ts'
 import { importGraph } from './bundles.ts'

@@ -27,30 +27,44 @@ export function declaredTests(file: string): number {
   return source.match(/\b(?:t\.test|longTest)\(/g)?.length ?? 1
 }
 
-/** The folders that hold features, in sources and tests. */
-const HALVES = ['store', 'fleet']
-const PART =
-  /^(?:agent|njs)\/(?:src|test|ui)\/(?:(?:store|fleet|framework|shared)\/)?(?:features\/)?([^/]+)\//
+/** The first two folders of a file below `src`, `test` or `ui`, such as `sites` and `pools`. */
+function foldersOf(file: string): string[] {
+  return /^(?:agent|njs)\/(?:src|test|ui)\/(.*)\//.exec(file)?.[1]?.split('/').slice(0, 2) ?? []
+}
 
-/** The feature or part to which a file belongs: the name of its first folder in its half, the same in sources and tests. */
+/** In these folders, `feature.ts` only defines what a feature is. */
+const NO_FEATURES = ['platform', 'server', 'sites']
+
+/** The folders that hold a feature, relative to `agent/src`, such as `machines` and `sites/pools`. */
+export const FEATURES: readonly string[] = readdirSync(join(ROOT, 'agent/src'), {
+  recursive: true,
+  encoding: 'utf8',
+})
+  .flatMap(file => (basename(file) === 'feature.ts' ? dirname(file) : []))
+  .filter(folder => !NO_FEATURES.includes(folder))
+
+/** The feature or other part to which a file belongs. It has the same name in sources and tests. */
 function partOf(file: string): string | null {
-  return PART.exec(file)?.[1] ?? null
+  const [top, second] = foldersOf(file)
+  if (top === undefined) return null
+  const isWhole = !file.startsWith('agent/') || FEATURES.includes(top)
+  return isWhole ? top : (second ?? top)
 }
 
 /** The tests in the folders called `name`, and those elsewhere that import from them or are named after them. */
 export function testsOfPart(name: string, files: readonly string[], graph: ImportGraph): string[] {
-  const folders = name === 'modules' ? [name] : HALVES.map(half => `${half}/features/${name}`)
-  const sources = folders.map(folder => `agent/src/${folder}/`)
-  const isFeature = sources.some(folder => existsSync(join(ROOT, folder)))
+  const features = FEATURES.filter(folder => folder.split('/').slice(0, 2).at(-1) === name)
+  const sources = features.map(folder => `agent/src/${folder}/`)
+  const isFeature = sources.length > 0
   const hasScreen = existsSync(join(ROOT, 'agent/ui', name))
   const word = new RegExp(`(?:^|-)${name.replace(/s$/, '')}s?[-.]`)
-  const isOwn = (file: string) => partOf(file) === name || file.startsWith(`agent/test/${name}/`)
+  const isOwn = (file: string) => foldersOf(file).includes(name)
   const isSource = (file: string) =>
     [...sources, `njs/src/${name}/`].some(folder => file.startsWith(folder))
   const belongs = (file: string) =>
     word.test(basename(file)) ||
     (graph.get(file) ?? []).some(isSource) ||
-    (hasScreen && partOf(file) === 'ui')
+    (hasScreen && file.startsWith('agent/test/ui/'))
   return files.filter(file => isOwn(file) || (isFeature && belongs(file)))
 }
 
@@ -81,12 +95,12 @@ const GUARDS: readonly (readonly [RegExp, readonly string[]])[] = [
   [/\.md$/, ['docs']],
   [/^agent\/ui\//, ['ui']],
   [/^nginx\//, ['nginx', 'gateway', 'docs']],
-  [/^(?:njs\/src\/[^/]+$|agent\/src\/(?:shared|store)\/nginx\/)/, ['gateway']],
+  [/^(?:njs\/src\/[^/]+$|agent\/src\/(?:nginx|server\/(?:forwarder|relay))\/)/, ['gateway']],
   [
-    /^agent\/src\/(?!\w+\/features\/|modules\/|cli\/|host\/|client\/)|^scripts\/(?:lib\/|cluster)/,
-    ['cluster'],
+    /^agent\/src\/(?:main|server|platform|store|raft|types|lib)\/|^scripts\/(?:lib\/|cluster)/,
+    ['whole-cluster'],
   ],
-  [/^agent\/src\/store\/raft\//, ['simulation']],
+  [/^agent\/src\/raft\//, ['simulation']],
   [/^agent\/examples\//, ['machine', 'engines']],
   [/^(?:package|docker\/|scripts\/packag)/, ['package']],
 ]
@@ -114,12 +128,11 @@ export function testsOfChange(
   )
   const found = files.map(file => {
     const text = readFileSync(join(ROOT, file), 'utf8')
-    const part = partOf(file) ?? ''
     const distance = Math.min(
       distances.get(file) ?? Infinity,
       names.some(name => text.includes(name)) ? 1 : Infinity,
       ofParts.has(file) ? 2 : Infinity,
-      guards.has(part) ? 3 : Infinity,
+      foldersOf(file).some(folder => guards.has(folder)) ? 3 : Infinity,
     )
     return [file, distance] as const
   })

@@ -1,7 +1,7 @@
 /** Node.js puts U+FFFD in the place of an argument's bytes that are not UTF-8. A command must not store that, or take it for a name. */
 import { isUtf8 } from 'node:buffer'
 import { readFileSync } from 'node:fs'
-import { parsedOrNull } from '../shared/lib/parsed-or-null.ts'
+import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
 
 /** Returns the error for this process's arguments, or null if they have arrived as they were given. */
 export function wrongArgumentIn(args: readonly string[]): string | null {

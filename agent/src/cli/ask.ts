@@ -1,8 +1,8 @@
 /** Questions at the terminal: before a loss (platform/strict.ts), before a removal by name, and for a secret. Scripts are never asked. */
 import { createInterface } from 'node:readline'
 import { Option } from 'commander'
-import { firstWarnings, lossRefusal } from '../framework/platform/strict.ts'
-import { type Finding, findingText, GUARD_REFUSED } from '../shared/model/rules/guards.ts'
+import { firstWarnings, lossRefusal } from '../platform/strict.ts'
+import { type Finding, findingText, GUARD_REFUSED } from '../types/rules/guards.ts'
 import { answerError, parseBody } from './client.ts'
 import { CommandError, EXIT, failure } from './command-error.ts'
 import type { Context } from './context.ts'

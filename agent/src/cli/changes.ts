@@ -46,7 +46,7 @@ export function did({ preview }: Pick<Context, 'preview'>, verb: Verb): string {
   return preview ? `would ${verb}` : PAST[verb]
 }
 
-export { countOf } from '../shared/lib/count-of.ts'
+export { countOf } from '../lib/pure/count-of.ts'
 
 /** The first lines, and how many more there are. */
 export function firstLines(lines: readonly string[], max = LINES_MAX): string[] {

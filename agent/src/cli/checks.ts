@@ -1,12 +1,12 @@
 /** The warnings of one command, and what its user has accepted: see platform/strict.ts. */
 
+import { harmlessLine } from '../lib/pure/harmless.ts'
 import {
   firstWarnings,
   STRICT_PATH,
   type StrictSetting,
   strictRefusal,
-} from '../framework/platform/strict.ts'
-import { harmlessLine } from '../shared/lib/harmless.ts'
+} from '../platform/strict.ts'
 import { answerError, type Client, parseBody } from './client.ts'
 import { failure } from './command-error.ts'
 

@@ -1,6 +1,7 @@
 /** A command that turns a duration into a point in time counts from the cluster's time, since this host's clock may be wrong. */
-import { originRange } from '../shared/lib/cluster-time.ts'
-import { clusterClock } from '../shared/os/cluster-clock.ts'
+
+import { clusterClock } from '../lib/os/cluster-clock.ts'
+import { originRange } from '../lib/pure/cluster-time.ts'
 import { type Client, parseBody } from './client.ts'
 
 /**

@@ -1,5 +1,5 @@
 /** What the command line says about itself: the source of completion, the manual page and the reference. */
-import { USAGE as RENDER_USAGE } from '../shared/nginx/render/command-line.ts'
+import { USAGE as RENDER_USAGE } from '../nginx/render/command-line.ts'
 import type { Command, Effect } from './command.ts'
 import { examplesText, FULL_HELP } from './help-layout.ts'
 

@@ -2,12 +2,12 @@
 
 import type { Readable } from 'node:stream'
 import { InvalidArgumentError, Option } from 'commander'
-import type { Config } from '../framework/config/config.ts'
-import type { RecordReader } from '../framework/platform/records.ts'
-import { harmlessLine } from '../shared/lib/harmless.ts'
-import type { Contents } from '../shared/model/backup-contents.ts'
-import type { ScopeKind } from '../shared/model/scope-text.ts'
-import type { Output } from '../shared/os/whole-output.ts'
+import type { Output } from '../lib/os/whole-output.ts'
+import { harmlessLine } from '../lib/pure/harmless.ts'
+import type { RecordReader } from '../platform/records.ts'
+import type { Config } from '../platform/settings/config.ts'
+import type { Contents } from '../types/backup-contents.ts'
+import type { ScopeKind } from '../types/scope-text.ts'
 import type { Checks } from './checks.ts'
 import type { Client } from './client.ts'
 

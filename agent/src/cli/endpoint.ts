@@ -3,21 +3,21 @@ import type { Agent, IncomingMessage } from 'node:http'
 import { isIPv6, type Socket } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import {
-  type HeaderMap,
-  type HttpRequest,
-  NotConnected,
-  type Transport,
-} from '../client/transport.ts'
-import { isLoopback } from '../framework/config/cross-checks.ts'
-import { messageOf } from '../shared/lib/error-message.ts'
-import { parsedOrNull } from '../shared/lib/parsed-or-null.ts'
-import { FORWARD_HEADER } from '../shared/model/forward-header.ts'
-import {
   type HttpResponse,
   openRequest,
   RequestFailed,
   readResponse,
-} from '../shared/os/http-request.ts'
+} from '../lib/os/http-request.ts'
+import { messageOf } from '../lib/pure/error-message.ts'
+import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
+import { isLoopback } from '../platform/settings/cross-checks.ts'
+import {
+  type HeaderMap,
+  type HttpRequest,
+  NotConnected,
+  type Transport,
+} from '../sdk/client/transport.ts'
+import { FORWARD_HEADER } from '../types/forward-header.ts'
 import { usageError } from './command-error.ts'
 import { connectVerified, PUBLIC_TLS, type TlsSettings } from './tls.ts'
 

@@ -5,7 +5,7 @@
  * - Bytes pass unchanged. They are for data that must be exact, such as the value of `kv get`, and for the screen of `top`.
  * - The streams cannot tell whose a line break is. `formatTable` and `joinLines` escape those within a cell or a line.
  */
-import { harmlessLines } from '../shared/lib/harmless.ts'
+import { harmlessLines } from '../lib/pure/harmless.ts'
 import type { ProcessIo } from './context.ts'
 
 export function withHarmlessOutput(io: ProcessIo): ProcessIo {

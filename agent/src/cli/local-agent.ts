@@ -1,9 +1,9 @@
 /** The agent that is installed on this host, as commands find it. */
 
-import { type Config, readConfig } from '../framework/config/config.ts'
-import { type SendToAgent, sendToPeerPort } from '../framework/platform/agent-client.ts'
-import { messageOf } from '../shared/lib/error-message.ts'
-import { parsedOrNull } from '../shared/lib/parsed-or-null.ts'
+import { messageOf } from '../lib/pure/error-message.ts'
+import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
+import { type SendToAgent, sendToPeerPort } from '../platform/agent-client.ts'
+import { type Config, readConfig } from '../platform/settings/config.ts'
 import { readCredentials } from '../store/peers/credentials.ts'
 import { TlsConnector } from '../store/peers/tls-connector.ts'
 import { failure } from './command-error.ts'

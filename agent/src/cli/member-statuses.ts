@@ -5,10 +5,10 @@
  * token.
  */
 
-import type { Config } from '../framework/config/config.ts'
-import type { AgentResponse } from '../framework/platform/agent-client.ts'
-import type { WithFleetState } from '../shared/model/fleet-absence.ts'
-import { isStatusWithheld } from '../shared/model/token-advice.ts'
+import type { AgentResponse } from '../platform/agent-client.ts'
+import type { Config } from '../platform/settings/config.ts'
+import type { WithFleetState } from '../types/site-manager-absence.ts'
+import { isStatusWithheld } from '../types/token-advice.ts'
 import { type Client, parseBody } from './client.ts'
 import { fetchAnswer, mayCarryToken, parseEndpoint } from './endpoint.ts'
 import { localAddress, sendAsNode } from './local-agent.ts'

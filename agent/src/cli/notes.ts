@@ -1,8 +1,8 @@
 /** What a command tells the history about its writes: the message of `-m`, its own name, and who runs it. */
 import { hostname, userInfo } from 'node:os'
 import { InvalidArgumentError, Option } from 'commander'
-import { parsedOrNull } from '../shared/lib/parsed-or-null.ts'
-import { NOTE_HEADERS, NOTE_LENGTH_MAX } from '../shared/model/history/api-types.ts'
+import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
+import { NOTE_HEADERS, NOTE_LENGTH_MAX } from '../types/changes.ts'
 import type { ProcessIo } from './context.ts'
 
 export const MESSAGE_HINT = '\nWith -m TEXT it gives the reason, for "raft-nginx log".'

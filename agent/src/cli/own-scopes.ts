@@ -1,5 +1,5 @@
-import { CALLER_PATH, type CallerJson } from '../shared/model/caller.ts'
-import { Scopes } from '../shared/model/scopes.ts'
+import { CALLER_PATH, type CallerJson } from '../types/caller.ts'
+import { Scopes } from '../types/scopes.ts'
 import type { Context } from './context.ts'
 
 /** The scopes that limit the command's token. Null if it has none, or if there is no token. @throws CommandError */

@@ -1,7 +1,7 @@
 /** Reads a file that a command line names. It may be a pipe such as `<(pass show backup)`, so its size is unknown at first. */
 import { createReadStream } from 'node:fs'
-import { messageOf } from '../shared/lib/error-message.ts'
-import { codeOf } from '../shared/os/files.ts'
+import { codeOf } from '../lib/os/files.ts'
+import { messageOf } from '../lib/pure/error-message.ts'
 import { failure } from './command-error.ts'
 import type { ProcessIo } from './context.ts'
 

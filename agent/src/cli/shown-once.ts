@@ -1,5 +1,5 @@
 /** A secret that is shown only once must not stay in force if its output is lost. */
-import { messageOf } from '../shared/lib/error-message.ts'
+import { messageOf } from '../lib/pure/error-message.ts'
 import { CommandError, EXIT } from './command-error.ts'
 import type { Context } from './context.ts'
 

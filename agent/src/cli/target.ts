@@ -7,10 +7,10 @@
  * acts on a context.
  */
 import { readFileSync } from 'node:fs'
-import type { Config } from '../framework/config/config.ts'
-import { installationPaths } from '../framework/config/installation-paths.ts'
-import { messageOf } from '../shared/lib/error-message.ts'
-import { decodeText } from '../shared/os/files.ts'
+import { decodeText } from '../lib/os/files.ts'
+import { messageOf } from '../lib/pure/error-message.ts'
+import type { Config } from '../platform/settings/config.ts'
+import { installationPaths } from '../platform/settings/installation-paths.ts'
 import { usageError } from './command-error.ts'
 import { type ProcessIo, parseList } from './context.ts'
 import {

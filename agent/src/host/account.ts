@@ -10,7 +10,7 @@ import {
   rmSync,
   statSync,
 } from 'node:fs'
-import { type InstallationPaths, USER } from '../framework/config/installation-paths.ts'
+import { type InstallationPaths, USER } from '../platform/settings/installation-paths.ts'
 import { must, run } from './programs.ts'
 import { actStep, checkStep, type Step } from './steps.ts'
 

@@ -4,8 +4,8 @@ import type { Command } from '../cli/command.ts'
 import { failure, usageError } from '../cli/command-error.ts'
 import { type Context, printResult } from '../cli/context.ts'
 import { agentEnvironment } from '../cli/installed-service.ts'
-import { readConfig } from '../framework/config/config.ts'
-import { settingShape } from '../framework/config/shape.ts'
+import { readConfig } from '../platform/settings/config.ts'
+import { settingShape } from '../platform/settings/shape.ts'
 import { type DevOptions, dev } from './dev.ts'
 
 export interface Services {

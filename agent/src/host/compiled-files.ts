@@ -1,8 +1,8 @@
 /** Steps around the files of the compiler. nginx includes them by a pattern, so it can always do without them. */
 
 import { rmSync } from 'node:fs'
-import type { Config } from '../framework/config/config.ts'
-import { COMPILER_UNIT, type InstallationPaths } from '../framework/config/installation-paths.ts'
+import type { Config } from '../platform/settings/config.ts'
+import { COMPILER_UNIT, type InstallationPaths } from '../platform/settings/installation-paths.ts'
 import { isThere, takeFileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
 import { writtenFiles } from './services.ts'

@@ -16,12 +16,12 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { failure } from '../cli/command-error.ts'
 import type { ProcessIo } from '../cli/context.ts'
 import { fetchAnswer, parseEndpoint } from '../cli/endpoint.ts'
-import { messageOf } from '../shared/lib/error-message.ts'
-import { DEV_PREFIX, DEV_TOKEN_VARIABLE, DEV_VARIABLE } from '../shared/os/dev-agent.ts'
-import { entryFile } from '../shared/os/package-files.ts'
-import { listen } from '../shared/os/sockets.ts'
-import { listsSockets } from '../shared/os/tcp-owner.ts'
-import { privateTmp } from '../shared/os/temporary-directory.ts'
+import { DEV_PREFIX, DEV_TOKEN_VARIABLE, DEV_VARIABLE } from '../lib/os/dev-agent.ts'
+import { entryFile } from '../lib/os/package-files.ts'
+import { listen } from '../lib/os/sockets.ts'
+import { listsSockets } from '../lib/os/tcp-owner.ts'
+import { privateTmp } from '../lib/os/temporary-directory.ts'
+import { messageOf } from '../lib/pure/error-message.ts'
 
 export interface DevOptions {
   readonly nodes: number
@@ -191,7 +191,7 @@ function startAgent({ configFile, logFile }: DevNode, env: NodeJS.ProcessEnv): C
   const log = openSync(logFile, 'a')
   const args = [...process.execArgv, MAIN, '--config', configFile]
   // `detached` gives the agent its own process group. Otherwise the terminal would send Ctrl-C to the agents as well.
-  // It ends when its stdin closes: see shared/os/dev-agent.ts.
+  // It ends when its stdin closes: see lib/os/dev-agent.ts.
   const agent = spawn(process.execPath, args, { env, stdio: ['pipe', log, log], detached: true })
   closeSync(log)
   return agent

@@ -22,7 +22,7 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
-import { codeOf } from '../shared/os/files.ts'
+import { codeOf } from '../lib/os/files.ts'
 import { actStep, type Step } from './steps.ts'
 
 /**

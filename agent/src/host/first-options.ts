@@ -6,7 +6,7 @@ import {
   type InstallationPaths,
   SNIPPETS,
   UNIT,
-} from '../framework/config/installation-paths.ts'
+} from '../platform/settings/installation-paths.ts'
 import { bytesAsText } from './file-steps.ts'
 
 /** Reads the options of a host without host.json, as 1.0.0 has installed it, from its rendered files. */

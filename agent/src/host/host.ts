@@ -21,7 +21,7 @@ import {
   type InstallationPaths,
   installationPaths,
   UNIT,
-} from '../framework/config/installation-paths.ts'
+} from '../platform/settings/installation-paths.ts'
 import { POLICY_FILE, Policy } from './policy.ts'
 import { type HostSettings, installedSettings } from './settings.ts'
 import type { StepOptions } from './steps.ts'

@@ -6,8 +6,8 @@
  */
 
 import { isIPv6 } from 'node:net'
-import type { InstallationPaths } from '../framework/config/installation-paths.ts'
-import { parseHostPort } from '../shared/os/sockets.ts'
+import { parseHostPort } from '../lib/os/sockets.ts'
+import type { InstallationPaths } from '../platform/settings/installation-paths.ts'
 import { needsAddress } from './own-server.ts'
 
 export interface LateAddress {

@@ -4,8 +4,8 @@
  */
 
 import { isDeepStrictEqual } from 'node:util'
-import type { Config } from '../framework/config/config.ts'
-import type { RawSettings } from '../framework/config/overrides.ts'
+import type { Config } from '../platform/settings/config.ts'
+import type { RawSettings } from '../platform/settings/overrides.ts'
 import type { Host } from './host.ts'
 import type { GivenSettings } from './settings.ts'
 

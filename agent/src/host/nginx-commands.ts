@@ -5,8 +5,8 @@ import { countOf, did, firstLines, reportChange } from '../cli/changes.ts'
 import type { Command } from '../cli/command.ts'
 import { CommandError, EXIT, failure, usageError } from '../cli/command-error.ts'
 import type { Context } from '../cli/context.ts'
-import { messageWithCauses } from '../shared/lib/error-message.ts'
-import { type Installation, main as render } from '../shared/nginx/render-main.ts'
+import { messageWithCauses } from '../lib/pure/error-message.ts'
+import { type Installation, main as render } from '../nginx/render-main.ts'
 
 interface FileChange {
   readonly action: 'create' | 'change'

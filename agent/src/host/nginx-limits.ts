@@ -4,23 +4,19 @@
  */
 
 import { realpathSync } from 'node:fs'
-import { isWithin } from '../framework/config/installation-paths.ts'
-import { thousands } from '../shared/lib/thousands.ts'
-import {
-  RAISED_COMMENT,
-  RAISED_LIMITS,
-  type WorkerLimits,
-} from '../shared/nginx/config/raised-limits.ts'
+import { thousands } from '../lib/pure/thousands.ts'
+import { RAISED_COMMENT, RAISED_LIMITS, type WorkerLimits } from '../nginx/config/raised-limits.ts'
 import {
   argumentSpans,
   childrenOf,
   type Directive,
   named,
   parseDirectives,
-} from '../shared/nginx/config/syntax.ts'
-import { openFilesMaxOf } from '../shared/nginx/file-limits.ts'
-import { configuredLimits } from '../shared/nginx/render/worker-limits.ts'
-import { writesOfWorker } from '../shared/nginx/render/write-limits.ts'
+} from '../nginx/config/syntax.ts'
+import { openFilesMaxOf } from '../nginx/file-limits.ts'
+import { configuredLimits } from '../nginx/render/worker-limits.ts'
+import { writesOfWorker } from '../nginx/render/write-limits.ts'
+import { isWithin } from '../platform/settings/installation-paths.ts'
 import { bytesAsText, fileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
 import { mainFileOf, runningNginx, testNginx } from './nginx.ts'

@@ -5,17 +5,17 @@ import { did, reportChange } from '../cli/changes.ts'
 import type { Command } from '../cli/command.ts'
 import { failure } from '../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../cli/context.ts'
-import { installationPaths, USER } from '../framework/config/installation-paths.ts'
-import { messageOf } from '../shared/lib/error-message.ts'
-import { codeOf } from '../shared/os/files.ts'
+import { codeOf } from '../lib/os/files.ts'
 import {
   isOfInstalledHost,
   nameInLine,
   namesIn,
   operatorsFileOf,
   readOperatorsText,
-} from '../shared/os/operators-file.ts'
-import { findUser } from '../shared/os/users.ts'
+} from '../lib/os/operators-file.ts'
+import { findUser } from '../lib/os/users.ts'
+import { messageOf } from '../lib/pure/error-message.ts'
+import { installationPaths, USER } from '../platform/settings/installation-paths.ts'
 import { fileStep } from './file-steps.ts'
 import type { Step } from './steps.ts'
 

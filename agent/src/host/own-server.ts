@@ -3,11 +3,11 @@
 import { lookup } from 'node:dns/promises'
 import { BlockList, createServer, isIP, isIPv6 } from 'node:net'
 import { networkInterfaces } from 'node:os'
-import { isLoopback } from '../framework/config/cross-checks.ts'
-import { SNIPPETS } from '../framework/config/installation-paths.ts'
-import { parseAddress } from '../shared/nginx/render/input.ts'
-import { codeOf } from '../shared/os/files.ts'
-import { bracketed, listen, parseHostPort } from '../shared/os/sockets.ts'
+import { codeOf } from '../lib/os/files.ts'
+import { bracketed, listen, parseHostPort } from '../lib/os/sockets.ts'
+import { parseAddress } from '../nginx/render/input.ts'
+import { isLoopback } from '../platform/settings/cross-checks.ts'
+import { SNIPPETS } from '../platform/settings/installation-paths.ts'
 
 const DEFAULT_PORT = 8100
 

@@ -5,7 +5,7 @@
 
 import { spawnSync } from 'node:child_process'
 import { accessSync, constants } from 'node:fs'
-import { parsedOrNull } from '../shared/lib/parsed-or-null.ts'
+import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
 import type { Step } from './steps.ts'
 
 export const POLICY_FILE = '/usr/sbin/policy-rc.d'

@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join, relative, resolve } from 'node:path'
-import { PACKAGE_ROOT } from '../shared/os/package-files.ts'
+import { PACKAGE_ROOT } from '../lib/os/package-files.ts'
 import { filesBelow } from './file-steps.ts'
 
 export interface Program {

@@ -2,7 +2,12 @@
 
 import { existsSync, realpathSync, statSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
-import { readConfig } from '../framework/config/config.ts'
+import { messageOf } from '../lib/pure/error-message.ts'
+import { flatten, named, parseDirectives } from '../nginx/config/syntax.ts'
+import { findScripts, withImports } from '../nginx/script-imports.ts'
+import { SITES_LINE_FILE } from '../nginx/sites-line.ts'
+import { STREAM_LINE_FILE } from '../nginx/stream-line.ts'
+import { readConfig } from '../platform/settings/config.ts'
 import {
   COMPANION_UNIT,
   COMPILER_UNIT,
@@ -16,12 +21,7 @@ import {
   UNIT,
   UNITS,
   USER,
-} from '../framework/config/installation-paths.ts'
-import { messageOf } from '../shared/lib/error-message.ts'
-import { flatten, named, parseDirectives } from '../shared/nginx/config/syntax.ts'
-import { findScripts, withImports } from '../shared/nginx/script-imports.ts'
-import { SITES_LINE_FILE } from '../shared/nginx/sites-line.ts'
-import { STREAM_LINE_FILE } from '../shared/nginx/stream-line.ts'
+} from '../platform/settings/installation-paths.ts'
 import { endedStep, removeUserStep } from './account.ts'
 import { serviceEnvironment } from './agent-files.ts'
 import {

@@ -4,15 +4,15 @@ import { existsSync } from 'node:fs'
 import { connect } from 'node:net'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { sendRequest } from '../lib/os/http-request.ts'
+import { type HostPort, relaySocketPath } from '../lib/os/sockets.ts'
 import {
   type InstallationPaths,
   RELAY_UNIT,
   UNIT,
   type Unit,
   USER,
-} from '../framework/config/installation-paths.ts'
-import { sendRequest } from '../shared/os/http-request.ts'
-import { type HostPort, relaySocketPath } from '../shared/os/sockets.ts'
+} from '../platform/settings/installation-paths.ts'
 import { processesOf } from './account.ts'
 import { bytesAsText, fileStep, takeFileStep } from './file-steps.ts'
 import type { Host } from './host.ts'

@@ -3,7 +3,11 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { Client } from '../cli/client.ts'
-import type { Config } from '../framework/config/config.ts'
+import { parseHostPort } from '../lib/os/sockets.ts'
+import { messageOf } from '../lib/pure/error-message.ts'
+import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
+import { LEFT_OUT } from '../nginx/render-main.ts'
+import type { Config } from '../platform/settings/config.ts'
 import {
   COMPANION_UNIT,
   COMPILER_UNIT,
@@ -13,13 +17,9 @@ import {
   UNIT,
   UNITS,
   type Unit,
-} from '../framework/config/installation-paths.ts'
-import { isEdge } from '../framework/config/tree.ts'
-import { messageOf } from '../shared/lib/error-message.ts'
-import { parsedOrNull } from '../shared/lib/parsed-or-null.ts'
-import { storesTokens } from '../shared/model/token-advice.ts'
-import { LEFT_OUT } from '../shared/nginx/render-main.ts'
-import { parseHostPort } from '../shared/os/sockets.ts'
+} from '../platform/settings/installation-paths.ts'
+import { isEdge } from '../platform/settings/tree.ts'
+import { storesTokens } from '../types/token-advice.ts'
 import { userStep } from './account.ts'
 import {
   type AgentFileSteps,

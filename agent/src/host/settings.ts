@@ -2,9 +2,9 @@
 
 import { existsSync, readFileSync } from 'node:fs'
 import { z } from 'zod'
-import type { InstallationPaths } from '../framework/config/installation-paths.ts'
-import { messageOf } from '../shared/lib/error-message.ts'
-import { decodeText } from '../shared/os/files.ts'
+import { decodeText } from '../lib/os/files.ts'
+import { messageOf } from '../lib/pure/error-message.ts'
+import type { InstallationPaths } from '../platform/settings/installation-paths.ts'
 import { fileStep } from './file-steps.ts'
 import { optionsOfFirstRelease } from './first-options.ts'
 import type { Step } from './steps.ts'

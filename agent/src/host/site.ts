@@ -3,11 +3,11 @@
  * removing the line gives exactly the text from before.
  */
 
-import { SNIPPETS } from '../framework/config/installation-paths.ts'
-import type { Location } from '../shared/nginx/config/location.ts'
-import { parseServer, type Server } from '../shared/nginx/config/server.ts'
-import { expandName } from '../shared/nginx/config/server-name.ts'
-import { type Directive, lineOf, named, parseDirectives } from '../shared/nginx/config/syntax.ts'
+import type { Location } from '../nginx/config/location.ts'
+import { parseServer, type Server } from '../nginx/config/server.ts'
+import { expandName } from '../nginx/config/server-name.ts'
+import { type Directive, lineOf, named, parseDirectives } from '../nginx/config/syntax.ts'
+import { SNIPPETS } from '../platform/settings/installation-paths.ts'
 
 const SERVER_SNIPPET = `${SNIPPETS}/server.conf`
 const LINE = `include ${SERVER_SNIPPET}; # raft-nginx`

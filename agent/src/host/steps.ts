@@ -2,7 +2,7 @@
  * Installation steps. They run in order; if one fails, those before it are undone in reverse order.
  */
 
-import { messageOf } from '../shared/lib/error-message.ts'
+import { messageOf } from '../lib/pure/error-message.ts'
 
 export interface Step {
   /** an imperative such as "write /etc/…"; '' is not printed */

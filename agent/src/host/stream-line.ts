@@ -3,9 +3,9 @@
  * `modules-enabled` needs that. Texts have one character for each byte of the file.
  */
 import { realpathSync } from 'node:fs'
-import { isWithin } from '../framework/config/installation-paths.ts'
-import { named, parseDirectives } from '../shared/nginx/config/syntax.ts'
-import { STREAM_BLOCK_LINE, streamPlaceOf } from '../shared/nginx/stream-line.ts'
+import { named, parseDirectives } from '../nginx/config/syntax.ts'
+import { STREAM_BLOCK_LINE, streamPlaceOf } from '../nginx/stream-line.ts'
+import { isWithin } from '../platform/settings/installation-paths.ts'
 import { bytesAsText, fileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
 import { mainFileOf, testNginx } from './nginx.ts'

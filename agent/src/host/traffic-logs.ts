@@ -1,6 +1,6 @@
 /** The traffic logs of an installed host. After a boot, systemd-tmpfiles creates the same. */
 
-import { mendTrafficFiles, TRAFFIC_MODES, trafficFiles } from '../shared/nginx/traffic-logs.ts'
+import { mendTrafficFiles, TRAFFIC_MODES, trafficFiles } from '../nginx/traffic-logs.ts'
 import { folderStep } from './account.ts'
 import { must } from './programs.ts'
 import { checkStep, type Step } from './steps.ts'

@@ -4,6 +4,10 @@
  */
 
 import { dirname, join } from 'node:path'
+import { SAVING_ENVIRONMENT } from '../lib/os/heap-growth.ts'
+import { isSmallHost } from '../lib/os/host-memory.ts'
+import { http2FileIn, LACKS_HTTP2_COMMAND } from '../nginx/http2-file.ts'
+import { TRAFFIC_MODES, trafficFiles } from '../nginx/traffic-logs.ts'
 import {
   COMPANION_UNIT,
   COMPILER_UNIT,
@@ -14,11 +18,7 @@ import {
   UNITS,
   type Unit,
   USER,
-} from '../framework/config/installation-paths.ts'
-import { http2FileIn, LACKS_HTTP2_COMMAND } from '../shared/nginx/http2-file.ts'
-import { TRAFFIC_MODES, trafficFiles } from '../shared/nginx/traffic-logs.ts'
-import { SAVING_ENVIRONMENT } from '../shared/os/heap-growth.ts'
-import { isSmallHost } from '../shared/os/host-memory.ts'
+} from '../platform/settings/installation-paths.ts'
 import type { Program } from './program.ts'
 
 /** How all files of ours begin, also those of version 1.0. */

@@ -1,6 +1,6 @@
 import { type Logger, pino } from 'pino'
-import type { Config } from '../framework/config/config.ts'
-import { journalHooks } from '../shared/os/journal.ts'
+import { journalHooks } from '../lib/os/journal.ts'
+import type { Config } from '../platform/settings/config.ts'
 
 /** Writes JSON lines to stdout, which the agent shares with the fleet's process. */
 export function agentLogger({ log, nodeId }: Pick<Config, 'log' | 'nodeId'>): Logger {

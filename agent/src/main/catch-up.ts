@@ -1,7 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises'
-import type { Config } from '../framework/config/config.ts'
-import type { NodeStatus } from '../framework/store-api/node-api.ts'
-import { hasListener, relaySocketPath } from '../shared/os/sockets.ts'
+import { hasListener, relaySocketPath } from '../lib/os/sockets.ts'
+import type { Config } from '../platform/settings/config.ts'
+import type { NodeStatus } from '../store/api/node-api.ts'
 
 /** If no leader is heard for this long, other agents can hardly answer better than this one. */
 const LEADERLESS_MS = 1_000

@@ -9,8 +9,8 @@
 
 import { createRequire } from 'node:module'
 import { Script } from 'node:vm'
-import * as unreadableFile from '../shared/lib/unreadable-file.ts'
-import * as stateMachine from '../store/engines/state-machine.ts'
+import * as unreadableFile from '../lib/pure/unreadable-file.ts'
+import * as stateMachine from '../sdk/engine/state-machine.ts'
 
 type Exports = Record<string, unknown>
 
@@ -30,8 +30,8 @@ const scripts = new Map<string, Script>()
  * state machine must have the same error classes.
  */
 const loaded = new Map<string, Exports>([
-  ['agent/src/shared/lib/unreadable-file.ts', unreadableFile],
-  ['agent/src/store/engines/state-machine.ts', stateMachine],
+  ['agent/src/lib/pure/unreadable-file.ts', unreadableFile],
+  ['agent/src/sdk/engine/state-machine.ts', stateMachine],
 ])
 
 /** Runs a file of agent/dist/chunks, once. @returns its exports */

@@ -7,19 +7,19 @@
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { z } from 'zod'
-import type { Logger } from '../shared/lib/logger.ts'
-import { replaceDurably } from '../shared/os/files.ts'
-import type { TreeHost } from '../store/edges/links/link-api.ts'
-import { dataFilePrefixIn } from '../store/engines/registry.ts'
-import { systemDisk } from '../store/log/disk.ts'
-import { lockDirectory } from '../store/log/identity-file.ts'
-import { QUARANTINE_FILE, readJsonFile, removeIfPresent } from '../store/repair/repair-files.ts'
+import { QUARANTINE_FILE, readJsonFile, removeIfPresent } from '../cluster/repair/repair-files.ts'
 import {
   DAMAGED_DIRECTORY,
   finishSetAside,
   setAside,
   setAsideName,
-} from '../store/repair/set-aside.ts'
+} from '../cluster/repair/set-aside.ts'
+import { replaceDurably } from '../lib/os/files.ts'
+import type { Logger } from '../lib/pure/logger.ts'
+import type { TreeHost } from '../server/edges/links/link-api.ts'
+import { dataFilePrefixIn } from '../store/engines/registry.ts'
+import { systemDisk } from '../store/log/disk.ts'
+import { lockDirectory } from '../store/log/identity-file.ts'
 
 const OWNER_FILE = 'edge.json'
 const FAILED_ENTRY_FILE = 'failed-entry.json'

@@ -1,14 +1,14 @@
 /** Both halves in one process, for an edge. A member has the fleet in a child process: see `startHalves` in agent.ts. */
 
-import { sentReport } from '../fleet/features/overview/feature.ts'
-import type { MountedFeature } from '../framework/http/exchange.ts'
-import { visibleStatus } from '../framework/http/visible-report.ts'
-import { FleetAway } from '../store/boundary/fleet-away.ts'
-import type { Fleet } from '../store/boundary/interface.ts'
-import { localCalls } from '../store/children/calls.ts'
-import type { Agent } from '../store/features/feature.ts'
-import { type FleetServices, mountFleet, startFleet } from './fleet-features.ts'
-import { factsOf, fleetOffersOf } from './fleet-offers.ts'
+import { localCalls } from '../lib/children/calls.ts'
+import type { MountedFeature } from '../platform/http/exchange.ts'
+import { visibleStatus } from '../platform/http/visible-report.ts'
+import type { Agent } from '../server/feature.ts'
+import { FleetAway } from '../server/site-manager/away.ts'
+import type { Fleet } from '../server/site-manager/interface.ts'
+import { sentReport } from '../sites/status/feature.ts'
+import { type FleetServices, mountFleet, startFleet } from './site-manager-features.ts'
+import { factsOf, fleetOffersOf } from './site-manager-offers.ts'
 import { type Mounted, mountStore, type StoreServices, startStore } from './store-features.ts'
 import { memoryReadsStateOf, storeOffersOf } from './store-offers.ts'
 

@@ -1,8 +1,8 @@
 /** What the lists of features of both halves have in common. */
 
-import { type Feature, mount } from '../framework/feature.ts'
-import type { MountedFeature } from '../framework/http/exchange.ts'
-import { refuse } from '../framework/http/reply.ts'
+import { type Feature, mount } from '../platform/feature.ts'
+import type { MountedFeature } from '../platform/http/exchange.ts'
+import { refuse } from '../platform/http/reply.ts'
 
 type AnyFeature = Pick<Feature<never, never, never>, 'routes'> & {
   readonly start?: (...args: never) => unknown

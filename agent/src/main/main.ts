@@ -6,11 +6,11 @@
  * 1. the configuration (`config/`)
  * 2. the node, which repairs a damaged disk: a member's with Raft (`main/member.ts`), or an edge's (`main/edge.ts`)
  * 3. the forwarder, on which nginx sends writes to the leader
- * 4. the store's features (`main/store-features.ts`), the fleet (`main/fleet-main.ts`), and the HTTP server with the routes of both (`http/`)
+ * 4. the store's features (`main/store-features.ts`), the fleet (`main/site-manager-main.ts`), and the HTTP server with the routes of both (`http/`)
  * 5. with the setting `join`: requests to the agents of the cluster to add this node
  * 6. if a relay serves nginx meanwhile: the socket for nginx, once the node has caught up (`main/catch-up.ts`)
  *
- * On SIGTERM and SIGINT the visitors of modules go to the relay (`modules/agent/stop.ts`), and a leader lets another node take over.
+ * On SIGTERM and SIGINT the visitors of modules go to the relay (`machines/agent/stop.ts`), and a leader lets another node take over.
  * Then the agent answers the requests that it has, while
  * gateways send new ones elsewhere (`http/shutdown.ts`). The node stops last, because those requests need it.
  *
@@ -18,13 +18,13 @@
  */
 
 import { setDefaultResultOrder } from 'node:dns'
-import { isEdge } from '../framework/config/tree.ts'
-import { SystemClock } from '../shared/os/clock.ts'
-import { endWithDev } from '../shared/os/dev-agent.ts'
-import { createFilesPrivately } from '../shared/os/files.ts'
-import { growHeapWhileBusy, saveMemory } from '../shared/os/heap-growth.ts'
-import { sqliteDriverProblem } from '../shared/os/sqlite-cleanup-hooks.ts'
-import { feedWatchdog } from '../shared/os/watchdog.ts'
+import { SystemClock } from '../lib/os/clock.ts'
+import { endWithDev } from '../lib/os/dev-agent.ts'
+import { createFilesPrivately } from '../lib/os/files.ts'
+import { growHeapWhileBusy, saveMemory } from '../lib/os/heap-growth.ts'
+import { sqliteDriverProblem } from '../lib/os/sqlite-cleanup-hooks.ts'
+import { feedWatchdog } from '../lib/os/watchdog.ts'
+import { isEdge } from '../platform/settings/tree.ts'
 import { agentLogger } from './agent-logger.ts'
 import { configFromCommandLine, errorMessage, plannedCrash } from './process.ts'
 

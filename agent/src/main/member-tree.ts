@@ -1,15 +1,15 @@
 /** A member's part in the tree of edges. It opens no port and runs no timer unless it votes and the cluster has edges. */
 
 import { randomBytes } from 'node:crypto'
-import type { Config } from '../framework/config/config.ts'
-import type { Ledger } from '../framework/platform/ledger.ts'
-import type { Cancel, Clock } from '../shared/os/clock.ts'
-import { VoterFeed } from '../store/edges/feed/voter-feed.ts'
-import { Links } from '../store/edges/links/links.ts'
-import { directoryOf } from '../store/edges/node/directory.ts'
-import { openFeedPort } from '../store/edges/node/feed-port.ts'
-import { feedKeyOf } from '../store/edges/roster/keys.ts'
-import type { Roster } from '../store/edges/roster/roster.ts'
+import type { Cancel, Clock } from '../lib/os/clock.ts'
+import type { Ledger } from '../platform/ledger.ts'
+import type { Config } from '../platform/settings/config.ts'
+import { VoterFeed } from '../server/edges/feed/voter-feed.ts'
+import { Links } from '../server/edges/links/links.ts'
+import { directoryOf } from '../server/edges/node/directory.ts'
+import { openFeedPort } from '../server/edges/node/feed-port.ts'
+import { feedKeyOf } from '../server/edges/roster/keys.ts'
+import type { Roster } from '../server/edges/roster/roster.ts'
 import type { AgentContext, AgentNode } from './agent-node.ts'
 
 const RETRY_MS = 1_000

@@ -1,13 +1,9 @@
 /** Starts this agent as a member: its Raft node, its connections to the other members, and its part in the tree of edges. */
 
-import type { Config } from '../framework/config/config.ts'
-import {
-  alsoInStreams,
-  sendToOperatorPort,
-  startJoining,
-} from '../framework/platform/agent-client.ts'
-import { Ledger } from '../framework/platform/ledger.ts'
-import { Roster } from '../store/edges/roster/roster.ts'
+import { alsoInStreams, sendToOperatorPort, startJoining } from '../platform/agent-client.ts'
+import { Ledger } from '../platform/ledger.ts'
+import type { Config } from '../platform/settings/config.ts'
+import { Roster } from '../server/edges/roster/roster.ts'
 import type { EdgeLevel } from '../store/node/node-options.ts'
 import { HTTP_STREAM } from '../store/peers/stream.ts'
 import type { NodeAddresses } from '../store/peers/transport.ts'

@@ -1,8 +1,8 @@
-/** The OpenAPI document of both halves. The build computes it: see fleet-outline.built.ts. */
+/** The OpenAPI document of both halves. The build computes it: see site-manager-outline.built.ts. */
 
-import { VERSION } from '../shared/os/package-files.ts'
-import { openApi } from '../store/http/openapi.ts'
-import { routeTable } from '../store/http/target.ts'
+import { VERSION } from '../lib/os/package-files.ts'
+import { openApi } from '../server/http/openapi.ts'
+import { routeTable } from '../server/http/target.ts'
 import { mountFeatures, type Services } from './features.ts'
 
 const { features } = mountFeatures({} as Services)

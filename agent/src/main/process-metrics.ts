@@ -1,6 +1,6 @@
 /** The usual metrics of a Node.js process. */
 import { collectDefaultMetrics, Gauge, register } from 'prom-client'
-import { timerDelays } from '../shared/os/beat.ts'
+import { timerDelays } from '../lib/os/beat.ts'
 
 const DAY_MS = 86_400_000
 

@@ -1,18 +1,14 @@
 /** Builds the relay from the agent's configuration: its socket, the members that it asks, and how it connects to them. */
 
-import type { Config } from '../framework/config/config.ts'
-import { messageOf } from '../shared/lib/error-message.ts'
-import type { Logger } from '../shared/lib/logger.ts'
-import { SystemClock } from '../shared/os/clock.ts'
-import { parseHostPort, relaySocketPath } from '../shared/os/sockets.ts'
-import { VisitorSocket } from '../shared/os/visitor-socket.ts'
-import { type AgentLink, authenticatedLink, plainLink } from '../store/nginx/relay/agent-link.ts'
-import {
-  type KnownMember,
-  type MemberFile,
-  readMemberFile,
-} from '../store/nginx/relay/member-file.ts'
-import { type Relay, startRelay } from '../store/nginx/relay/relay-server.ts'
+import { SystemClock } from '../lib/os/clock.ts'
+import { parseHostPort, relaySocketPath } from '../lib/os/sockets.ts'
+import { VisitorSocket } from '../lib/os/visitor-socket.ts'
+import { messageOf } from '../lib/pure/error-message.ts'
+import type { Logger } from '../lib/pure/logger.ts'
+import type { Config } from '../platform/settings/config.ts'
+import { type AgentLink, authenticatedLink, plainLink } from '../server/relay/agent-link.ts'
+import { type KnownMember, type MemberFile, readMemberFile } from '../server/relay/member-file.ts'
+import { type Relay, startRelay } from '../server/relay/relay-server.ts'
 import { type CredentialOwner, readCredentials } from '../store/peers/credentials.ts'
 import { HTTP_STREAM } from '../store/peers/stream.ts'
 import { StreamPool } from '../store/peers/stream-pool.ts'

@@ -1,19 +1,19 @@
 /**
  * The relay process of one host: `raft-nginx relay --config FILE`, or `node agent/dist/relay.js --config FILE`. It uses the
- * agent's configuration and credentials. `nginx/relay/relay-server.ts` explains what it does.
+ * agent's configuration and credentials. `server/relay/relay-server.ts` explains what it does.
  */
 
 import { setDefaultResultOrder } from 'node:dns'
 import { unwatchFile, watchFile } from 'node:fs'
 import { isDeepStrictEqual, parseArgs } from 'node:util'
 import { pino } from 'pino'
-import { type Config, readConfig } from '../framework/config/config.ts'
-import { isEdge } from '../framework/config/tree.ts'
-import { messageOf } from '../shared/lib/error-message.ts'
-import { createFilesPrivately } from '../shared/os/files.ts'
-import { keepHeapSmall } from '../shared/os/heap-growth.ts'
-import { isSmallHost } from '../shared/os/host-memory.ts'
-import { journalHooks } from '../shared/os/journal.ts'
+import { createFilesPrivately } from '../lib/os/files.ts'
+import { keepHeapSmall } from '../lib/os/heap-growth.ts'
+import { isSmallHost } from '../lib/os/host-memory.ts'
+import { journalHooks } from '../lib/os/journal.ts'
+import { messageOf } from '../lib/pure/error-message.ts'
+import { type Config, readConfig } from '../platform/settings/config.ts'
+import { isEdge } from '../platform/settings/tree.ts'
 import { type PreparedRelay, prepareRelay, relaySettingsOf } from './relay-setup.ts'
 
 const WATCH_MS = 1_000

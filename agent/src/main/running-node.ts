@@ -1,10 +1,10 @@
 /** What `main.ts` needs of this agent's node, be it a member (`member.ts`) or an edge (`edge.ts`). */
 
 import type { Logger } from 'pino'
-import type { Clock } from '../shared/os/clock.ts'
-import type { Agent } from '../store/features/feature.ts'
-import type { HttpOptions, HttpServer } from '../store/http/server.ts'
-import type { Forwarder } from '../store/nginx/forward/forwarder.ts'
+import type { Clock } from '../lib/os/clock.ts'
+import type { Agent } from '../server/feature.ts'
+import type { Forwarder } from '../server/forwarder/forwarder.ts'
+import type { HttpOptions, HttpServer } from '../server/http/server.ts'
 import type { FaultPointHook } from '../store/node/fault-points.ts'
 
 export interface Process {

@@ -1,12 +1,16 @@
 import { randomUUID } from 'node:crypto'
 import { join } from 'node:path'
 import { Gauge } from 'prom-client'
-import type { Config } from '../framework/config/config.ts'
-import type { NodeApi } from '../framework/store-api/node-api.ts'
-import type { Logger } from '../shared/lib/logger.ts'
-import type { Clock } from '../shared/os/clock.ts'
-import { type FreeSpace, freeSpace } from '../shared/os/files.ts'
-import { temporaryDirectory } from '../shared/os/temporary-directory.ts'
+import { foreignFileNames } from '../cluster/repair/repair.ts'
+import { type Rejoin, readRejoin } from '../cluster/repair/repair-files.ts'
+import { newestSetAside } from '../cluster/repair/set-aside.ts'
+import type { Clock } from '../lib/os/clock.ts'
+import { type FreeSpace, freeSpace } from '../lib/os/files.ts'
+import { temporaryDirectory } from '../lib/os/temporary-directory.ts'
+import type { Logger } from '../lib/pure/logger.ts'
+import type { Config } from '../platform/settings/config.ts'
+import type { Identity, NodeId } from '../raft/types.ts'
+import type { NodeApi } from '../store/api/node-api.ts'
 import { type ConfiguredMachine, createStateMachine } from '../store/engines/registry.ts'
 import { systemDisk } from '../store/log/disk.ts'
 import { loadOrCreateIdentity } from '../store/log/identity-file.ts'
@@ -21,10 +25,6 @@ import {
   MemoryPeerIdentities,
   type PeerIdentities,
 } from '../store/peers/admission.ts'
-import type { Identity, NodeId } from '../store/raft/types.ts'
-import { foreignFileNames } from '../store/repair/repair.ts'
-import { type Rejoin, readRejoin } from '../store/repair/repair-files.ts'
-import { newestSetAside } from '../store/repair/set-aside.ts'
 
 /** Everything that a node keeps on disk, or in memory with the setting `in_memory`. */
 export interface Storage {

@@ -1,8 +1,8 @@
 /** What the store does for the fleet. */
 
-import { addToKeyFile, ownKey, StoreKey } from '../framework/platform/key-file.ts'
-import type { StoreOffers } from '../store/boundary/offers.ts'
-import { type KeyFileAgent, obtainKey } from '../store/features/key-file/feature.ts'
+import { type KeyFileAgent, obtainKey } from '../access/key-file/feature.ts'
+import { addToKeyFile, ownKey, StoreKey } from '../platform/key-file.ts'
+import type { StoreOffers } from '../platform/offers.ts'
 import type { StoreServices } from './store-features.ts'
 
 export function storeOffersOf(

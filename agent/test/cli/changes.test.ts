@@ -3,7 +3,7 @@
 /** The verbs, and what commands say about their changes, with a real agent. */
 import t, { type Test } from 'tap'
 import { helpOfCommands } from '../../src/main/cli/program.ts'
-import { realAgent } from '../store/http/real-agent.ts'
+import { realAgent } from '../server/http/real-agent.ts'
 import { type Ran, run } from './harness.ts'
 
 type Cli = (line: string, given?: Parameters<typeof run>[1]) => Promise<Ran>

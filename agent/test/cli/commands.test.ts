@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { SseParser } from '../../src/client/sse.ts'
+import { SseParser } from '../../src/sdk/client/sse.ts'
 import { run, speaker, writeSpeaker } from './harness.ts'
 
 t.test('wrong usage has exit status 2 and names the mistake', async t => {

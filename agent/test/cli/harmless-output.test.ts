@@ -8,10 +8,10 @@ import { Readable } from 'node:stream'
 import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 import { formatTable } from '../../src/cli/context.ts'
+import { harmless } from '../../src/lib/pure/harmless.ts'
+import { shellQuoted } from '../../src/lib/pure/shell-word.ts'
 import { runProgram } from '../../src/main/cli/short-programs.ts'
-import { harmless } from '../../src/shared/lib/harmless.ts'
-import { shellQuoted } from '../../src/shared/lib/shell-word.ts'
-import { realAgent } from '../store/http/real-agent.ts'
+import { realAgent } from '../server/http/real-agent.ts'
 
 t.setTimeout(300_000)
 
@@ -165,22 +165,22 @@ t.test('no command writes past the streams of its context', async t => {
     encoding: 'utf8',
   })
   t.strictSame(stdout.trim().split('\n').sort(), [
-    // Outside of main/cli, these print only their own constants, or what is on this host.
-    './fleet/features/certificates/dns/hook-main.ts',
-    './fleet/features/certificates/dns/tools.ts',
-    // No command: `test()` prints an author's error in the author's own test.
-    './machine/database/test-module.ts',
+    // This prints only its own constants, or what is on this host. So do the others that have no comment.
+    './backup/storage/s3.ts',
+    './lib/os/whole-output.ts',
+    // No command: the agent passes on the stderr that a module's process would otherwise inherit.
+    './machines/agent/processes/error-output.ts',
+    // This prints nothing: it masks secrets in what a module writes.
+    './machines/process/secrets.ts',
+    // These four make the streams of the context, or belong to the agent and the relay.
     './main/cli/program.ts',
     './main/cli/raft-nginx.ts',
     './main/process.ts',
     './main/relay.ts',
-    // No command: the agent passes on the stderr that a module's process would otherwise inherit.
-    './modules/agent/processes/error-output.ts',
-    // This prints nothing: it masks secrets in what a module writes.
-    './modules/process/secrets.ts',
-    // These three print only their own constants, or what is on this host.
-    './shared/nginx/render-main.ts',
-    './shared/os/whole-output.ts',
-    './store/features/backup/storage/s3.ts',
+    './nginx/render-main.ts',
+    // No command: `test()` prints an author's error in the author's own test.
+    './sdk/machine/database/test-machine.ts',
+    './sites/certificates/dns/hook-main.ts',
+    './sites/certificates/dns/tools.ts',
   ])
 })

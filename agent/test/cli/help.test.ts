@@ -27,7 +27,7 @@ const SOURCES = [
     name => `scripts/${name}.ts`,
   ),
   ...BENCHMARKS.map(name => `scripts/bench.ts ${name}`),
-  ...['store/simulation', 'fuzz', 'store/engines/conformance'].map(
+  ...['raft/simulation', 'fuzz', 'store/engines/conformance'].map(
     name => `agent/test/${name}/run.ts`,
   ),
 ]

@@ -1,9 +1,9 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import t from 'tap'
-import { installationPaths, UNIT } from '../../src/framework/config/installation-paths.ts'
 import { packagedUnits } from '../../src/host/units.ts'
-import { realAgent } from '../store/http/real-agent.ts'
+import { installationPaths, UNIT } from '../../src/platform/settings/installation-paths.ts'
+import { realAgent } from '../server/http/real-agent.ts'
 import { run } from './harness.ts'
 
 t.test('commands use the data directory of the installed service', async t => {

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import Database from 'better-sqlite3'
 import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
-import { realAgent } from '../store/http/real-agent.ts'
+import { realAgent } from '../server/http/real-agent.ts'
 import { run } from './harness.ts'
 
 t.setTimeout(240_000)

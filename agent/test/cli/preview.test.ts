@@ -9,9 +9,9 @@ import { siteCertificate } from '../../../scripts/lib/site-certificate.ts'
 import { Client } from '../../src/cli/client.ts'
 import { parseEndpoint } from '../../src/cli/endpoint.ts'
 import { helpOfCommands } from '../../src/main/cli/program.ts'
+import { keysBackup, writeConfig } from '../backup/backup-fixtures.ts'
 import { NGINX } from '../nginx-program.ts'
-import { keysBackup, writeConfig } from '../store/features/backup/backup-fixtures.ts'
-import { realAgent } from '../store/http/real-agent.ts'
+import { realAgent } from '../server/http/real-agent.ts'
 import { run, speaker } from './harness.ts'
 
 t.setTimeout(300_000)
@@ -157,7 +157,7 @@ const WITH_STAND_IN: Cases = {
   'rotate cancel': ['', 'would stop the rotation'],
 }
 
-/** The tests in features/enrolment and features/two-hosts preview these, on hosts of a real cluster. */
+/** The tests in cluster/join and cluster/two-hosts preview these, on hosts of a real cluster. */
 const WITH_HOSTS = [
   'init',
   'join',
@@ -169,10 +169,10 @@ const WITH_HOSTS = [
   'rejoin',
 ]
 
-/** features/contexts/contexts.test.ts previews these. */
+/** cluster/contexts/contexts.test.ts previews these. */
 const WITH_HOME = ['context add', 'context set', 'context use', 'context remove']
 
-/** modules/commands.test.ts and modules/repair.process.ts preview these. */
+/** machines/commands.test.ts and machines/repair.process.ts preview these. */
 const WITH_MODULES = ['machine deploy', 'machine query', 'machine remove']
 
 function filesIn(directory: string): string[] {

@@ -13,7 +13,7 @@ import { createMachine as createVotes } from '../../examples/5-engine/engine.ts'
 import { codeBelow, readPage } from './page-commands.ts'
 import { CLIENT_EXAMPLES, examplesIn } from './source-examples.ts'
 
-const SOURCE = join(ROOT, 'agent/src/machine')
+const SOURCE = join(ROOT, 'agent/src/sdk/machine')
 const JWT_KEY = new Uint8Array(32)
 
 const examplesOf = (file: string, declaration: string) => examplesIn(`machine/${file}`, declaration)
@@ -108,12 +108,12 @@ async function watchSeats(show: (result: unknown[]) => void) {
 }
 
 async function useClient(show: (result: object | null) => void) {
-  ${examplesIn('client/client.ts', 'export function connect')}
+  ${examplesIn('sdk/client/client.ts', 'export function connect')}
   ${CLIENT_EXAMPLES.map(example => `{ ${example} }`).join('\n')}
-  ${examplesIn('client/client.ts', 'machine<')
+  ${examplesIn('sdk/client/client.ts', 'machine<')
     .join()
     .replace(/^import .*/, '')}
-  ${examplesIn('client/machine.ts', 'watch<')}
+  ${examplesIn('sdk/client/machine.ts', 'watch<')}
 }
 
 export async function tryTest() {
@@ -154,11 +154,11 @@ t.test('each export has an example', async t => {
   )
 })
 
-t.test('their types are right, as are those in machine/types.test.ts', async t => {
+t.test('their types are right, as are those in sdk/machine/types.test.ts', async t => {
   const project = {
     extends: join(ROOT, 'agent/tsconfig.json'),
     compilerOptions: { noUnusedLocals: false },
-    include: ['examples.mts', 'notes.ts', join(ROOT, 'agent/test/machine/types.test.ts')],
+    include: ['examples.mts', 'notes.ts', join(ROOT, 'agent/test/sdk/machine/types.test.ts')],
   }
   writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify(project))
   const tsc = join(ROOT, 'node_modules/typescript-7/bin/tsc')

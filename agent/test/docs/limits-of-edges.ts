@@ -1,6 +1,6 @@
 /** The documented limits of edges, for `limits.test.ts`. */
-import { DEPTH_MAX, HANDOVERS_MAX } from '../../src/store/edges/feed/messages.ts'
-import { HANDSHAKES } from '../../src/store/edges/links/gate.ts'
+import { DEPTH_MAX, HANDOVERS_MAX } from '../../src/server/edges/feed/messages.ts'
+import { HANDSHAKES } from '../../src/server/edges/links/gate.ts'
 import {
   type ChildLimits,
   FEEDER,
@@ -8,8 +8,8 @@ import {
   QUESTIONS_FROM_EDGES,
   TUNNEL,
   TUNNELS_PER_HOST,
-} from '../../src/store/edges/links/limits.ts'
-import { OVERHEAD_BYTES } from '../../src/store/edges/links/requests.ts'
+} from '../../src/server/edges/links/limits.ts'
+import { OVERHEAD_BYTES } from '../../src/server/edges/links/requests.ts'
 import { bytes, constantIn, count } from './source-figures.ts'
 
 const ofChild = (figure: (limits: ChildLimits) => string) => [LEAF, FEEDER].map(figure).join('; ')
@@ -30,40 +30,38 @@ export const EDGES = {
     QUESTIONS_FROM_EDGES.perSecond,
   ),
   '[edges](../topics/edges.md) in a cluster': count(
-    constantIn('store/edges/roster/roster.ts', 'EDGES_MAX'),
+    constantIn('server/edges/roster/roster.ts', 'EDGES_MAX'),
   ),
   'edges in a cluster that was made with `init --machine`': count(
-    constantIn('store/edges/roster/roster.ts', 'EDGES_IN_LEDGER_MAX'),
+    constantIn('server/edges/roster/roster.ts', 'EDGES_IN_LEDGER_MAX'),
   ),
-  'edges that one request adds': count(constantIn('store/edges/roster', 'EDGES_PER_REQUEST_MAX')),
-  'edges that wait to join at one voter': count(
-    constantIn('store/features/enrolment', 'WAITING_MAX'),
-  ),
+  'edges that one request adds': count(constantIn('server/edges/roster', 'EDGES_PER_REQUEST_MAX')),
+  'edges that wait to join at one voter': count(constantIn('cluster/join', 'WAITING_MAX')),
   'visitors whose counts for rate limits one edge reports each second': count(
-    constantIn('fleet/features/limits', 'EDGE_COSTS_PER_SECOND'),
+    constantIn('sites/limits', 'EDGE_COSTS_PER_SECOND'),
   ),
   'visitors whose counts a feeder reports each second': count(
-    constantIn('fleet/features/limits', 'FEEDER_COSTS_PER_SECOND'),
+    constantIn('sites/limits', 'FEEDER_COSTS_PER_SECOND'),
   ),
   'visitors whose counts a parent accepts from all its children each second': count(
-    constantIn('fleet/features/limits', 'ALL_CHILDREN_COSTS_PER_SECOND'),
+    constantIn('sites/limits', 'ALL_CHILDREN_COSTS_PER_SECOND'),
   ),
   'visitors near a limit who are announced to all edges each second': count(
-    constantIn('fleet/features/limits', 'DEBTS_PER_SECOND'),
+    constantIn('sites/limits', 'DEBTS_PER_SECOND'),
   ),
   'rules of one kind for which the edges report hits': count(
-    constantIn('fleet/features/limits', 'RULES_PER_KIND'),
+    constantIn('sites/limits', 'RULES_PER_KIND'),
   ),
   'edges with a row of their own in the traffic': count(
-    constantIn('fleet/features/traffic', 'EDGE_ROWS_MAX'),
+    constantIn('sites/traffic', 'EDGE_ROWS_MAX'),
   ),
   "sites, pools or backends in an overview of the edges' traffic": count(
-    constantIn('fleet/features/traffic', 'OVERVIEW_ROWS_MAX'),
+    constantIn('sites/traffic', 'OVERVIEW_ROWS_MAX'),
   ),
   'sites, pools or backends in a detailed view, each': count(
-    constantIn('fleet/features/traffic', 'DETAIL_ROWS_MAX'),
+    constantIn('sites/traffic', 'DETAIL_ROWS_MAX'),
   ),
   'addresses that an edge finds for the host names of a pool': count(
-    constantIn('fleet/features/pools/sighting.ts', 'ADDRESSES_MAX'),
+    constantIn('sites/pools/sighting.ts', 'ADDRESSES_MAX'),
   ),
 }

@@ -1,15 +1,15 @@
 /** The limits for the handlers, timers and actions of a module with a database. */
 
-import { HANDLERS_MAX } from '../../src/modules/shared/call-counts.ts'
-import { NOTED_LINES_BYTES } from '../../src/modules/shared/handler-note.ts'
-import { VISITOR_LIMITS } from '../../src/modules/shared/visitor-limits.ts'
-import { KEPT, LOG_CHARS_MAX, LOG_LINES } from '../../src/shared/model/machine-logs.ts'
-import { SHORT_RESULT_BYTES } from '../../src/store/engines/idempotency.ts'
+import { HANDLERS_MAX } from '../../src/machines/shared/call-counts.ts'
+import { NOTED_LINES_BYTES } from '../../src/machines/shared/handler-note.ts'
+import { VISITOR_LIMITS } from '../../src/machines/shared/visitor-limits.ts'
+import { SHORT_RESULT_BYTES } from '../../src/sdk/engine/idempotency.ts'
+import { KEPT, LOG_CHARS_MAX, LOG_LINES } from '../../src/types/machine-logs.ts'
 import { bytes, constantIn, count, numberIn, time } from './source-figures.ts'
 
-const FOLDER = 'machine/database'
-const FRESHNESS = 'modules/process/freshness.ts'
-const SENT = 'modules/process/sent-commands'
+const FOLDER = 'sdk/machine/database'
+const FRESHNESS = 'machines/process/freshness.ts'
+const SENT = 'machines/process/sent-commands'
 
 export const HANDLERS: Readonly<Record<string, string>> = {
   'result of a command or query with a database': bytes(constantIn(FOLDER, 'RESULT_BYTES_MAX')),
@@ -20,12 +20,12 @@ export const HANDLERS: Readonly<Record<string, string>> = {
     constantIn(FOLDER, 'QUEUE_BYTES'),
   ),
   'failed commands in a row that a repeated route can skip': count(
-    constantIn('machine/contract', 'FREE_POSITIONS_MAX'),
+    constantIn('sdk/machine/contract', 'FREE_POSITIONS_MAX'),
   ),
   'queries of a route that the leader must check': count(numberIn(FRESHNESS, 'QUERIES = { MAX: ')),
   'arguments of those queries': bytes(numberIn(FRESHNESS, ', BYTES_MAX: ')),
   'wait of a query for the leader, once its route has called a command': time(
-    constantIn('modules/agent/module.ts', 'BARRIER_MS'),
+    constantIn('machines/agent/machine.ts', 'BARRIER_MS'),
   ),
   '`caller.auth` that goes along with a command': bytes(constantIn(SENT, 'AUTH_BYTES_MAX')),
   'a command on its way, where `"` and `\\` count as 4 bytes, and control characters as up to 7':
@@ -34,17 +34,17 @@ export const HANDLERS: Readonly<Record<string, string>> = {
     constantIn(SENT, 'REPLY_RESULTS_BYTES'),
   ),
   'calls that throw `REQUEST_MOVED` in the first run of a route': count(
-    constantIn('modules/shared', 'MOVED_ERRORS_MAX'),
+    constantIn('machines/shared', 'MOVED_ERRORS_MAX'),
   ),
   'running routes for which the leader keeps an `auth`': count(constantIn(SENT, 'REMEMBERED_MAX')),
   'wait of a command for a leader that takes it, once its route has written or responded': time(
-    constantIn('modules/agent/leader', 'CONTINUATION_MS'),
+    constantIn('machines/agent/leader', 'CONTINUATION_MS'),
   ),
   "age of a route's last command or response, up to which a deployment waits for it": time(
-    constantIn('modules/shared', 'OPEN_MS'),
+    constantIn('machines/shared', 'OPEN_MS'),
   ),
   'wait of a deployment for routes that have written, and for `waitUntil`': time(
-    constantIn('modules/agent/deployments', 'DRAIN_MS'),
+    constantIn('machines/agent/deployments', 'DRAIN_MS'),
   ),
   'arguments of a timer': bytes(constantIn(FOLDER, 'TIMER_ARGUMENTS_BYTES_MAX')),
   'delay of a timer, in days': count(constantIn(FOLDER, 'DELAY_DAYS_MAX')),

@@ -1,29 +1,40 @@
 /** Checks that `agent/docs/reference/limits.md` and `agent/docs/internals/inner-limits.md` have the figures of the source code. */
 
 import t from 'tap'
-import { RETENTION_LIMITS, type RetentionLimits } from '../../src/fleet/features/history/upkeep.ts'
+import { OPERATIONS_MAX } from '../../src/keys/consul/txn.ts'
+import { DEFAULT_BOUNDS } from '../../src/keys/versions/api-types.ts'
+import { DATA_NESTING_MAX, NESTING_MAX } from '../../src/lib/pure/nesting.ts'
+import { HEAP_SHARE } from '../../src/machines/shared/protocol.ts'
+import { VISITOR_LIMITS } from '../../src/machines/shared/visitor-limits.ts'
+import { DEFAULTS } from '../../src/nginx/render/render.ts'
+import { WRITES_AT_GATEWAY, writesOfWorker } from '../../src/nginx/render/write-limits.ts'
+import { HTTP_LIMITS } from '../../src/platform/http/limits.ts'
+import { settings } from '../../src/platform/settings/settings.ts'
+import { DEFAULT_LIMITS } from '../../src/raft/state.ts'
+import {
+  IDEMPOTENCY_KEY_LIFETIME_MS,
+  IDEMPOTENCY_KEYS_MAX,
+  RESULTS_MAX,
+} from '../../src/sdk/engine/idempotency.ts'
+import { DEPTH_MAX } from '../../src/sdk/machine/cbor/encode.ts'
+import { ARGUMENTS_DEPTH_MAX } from '../../src/sdk/machine/operations.ts'
 import {
   SERVERS_MAX,
   SLOW_START_MS,
   TTL_MS,
   WEIGHT,
-} from '../../src/fleet/model/pools/api-types.ts'
-import { DEFAULT_SHARES } from '../../src/fleet/model/sites/options/shares.ts'
-import { settings } from '../../src/framework/config/settings.ts'
-import { HTTP_LIMITS } from '../../src/framework/http/limits.ts'
+} from '../../src/sites/model/pools/api-types.ts'
+import { DEFAULT_SHARES } from '../../src/sites/model/sites/options/shares.ts'
+import { RETENTION_LIMITS, type RetentionLimits } from '../../src/sites/undo/upkeep.ts'
 import {
   ANSWER_ROWS_BYTES_MAX,
   DELETE_TREE_KEYS_MAX,
   KEY_LIST_BYTES_MAX,
-} from '../../src/framework/store-api/kv/row.ts'
-import { DEPTH_MAX } from '../../src/machine/cbor/encode.ts'
-import { ARGUMENTS_DEPTH_MAX } from '../../src/machine/operations.ts'
-import { HEAP_SHARE } from '../../src/modules/shared/protocol.ts'
-import { VISITOR_LIMITS } from '../../src/modules/shared/visitor-limits.ts'
-import { DATA_NESTING_MAX, NESTING_MAX } from '../../src/shared/lib/nesting.ts'
-import { MIGRATIONS_MS, SELECT_LIMITS } from '../../src/shared/model/machine-data.ts'
-import { PARTS } from '../../src/shared/model/machine-parts.ts'
-import { REPAIR_LIMITS } from '../../src/shared/model/machine-repair.ts'
+} from '../../src/store/api/kv/row.ts'
+import { WAITING_LIMITS } from '../../src/store/node/write-queue.ts'
+import { MIGRATIONS_MS, SELECT_LIMITS } from '../../src/types/machine-data.ts'
+import { PARTS } from '../../src/types/machine-parts.ts'
+import { REPAIR_LIMITS } from '../../src/types/machine-repair.ts'
 import {
   BUNDLE_BYTES_MAX,
   CODE_BYTES_MAX,
@@ -32,19 +43,8 @@ import {
   MACHINES_MAX,
   PACKED_CODE_BYTES_MAX,
   STATE_MIB,
-} from '../../src/shared/model/machines.ts'
-import { MODULE_BODY_BYTES } from '../../src/shared/model/visitors.ts'
-import { DEFAULTS } from '../../src/shared/nginx/render/render.ts'
-import { WRITES_AT_GATEWAY, writesOfWorker } from '../../src/shared/nginx/render/write-limits.ts'
-import {
-  IDEMPOTENCY_KEY_LIFETIME_MS,
-  IDEMPOTENCY_KEYS_MAX,
-  RESULTS_MAX,
-} from '../../src/store/engines/idempotency.ts'
-import { OPERATIONS_MAX } from '../../src/store/features/consul/txn.ts'
-import { DEFAULT_BOUNDS } from '../../src/store/features/key-versions/api-types.ts'
-import { WAITING_LIMITS } from '../../src/store/node/write-queue.ts'
-import { DEFAULT_LIMITS } from '../../src/store/raft/state.ts'
+} from '../../src/types/machines.ts'
+import { MODULE_BODY_BYTES } from '../../src/types/visitors.ts'
 import { EDGES } from './limits-of-edges.ts'
 import { HANDLERS } from './limits-of-handlers.ts'
 import {
@@ -86,11 +86,9 @@ const STORE: Readonly<Record<string, string>> = {
   'concurrent writes of 100 kB or more at one gateway': count(WRITES_AT_GATEWAY.large),
   'a write waits for its turn at the leader': time(WAITING_LIMITS.ms),
   "requests that an agent's fast path starts in one turn of its event loop": count(
-    constantIn('store/http/fast/turn-queue.ts', 'REQUESTS_PER_TURN'),
+    constantIn('server/http/fast/turn-queue.ts', 'REQUESTS_PER_TURN'),
   ),
-  'writes per second of one client address': count(
-    numberIn('shared/nginx', "write-rate.*isDropIn \\? '"),
-  ),
+  'writes per second of one client address': count(numberIn('nginx', "write-rate.*isDropIn \\? '")),
   "writes in the leader's log that are not yet applied": count(
     constantIn('store/node/requests.ts', 'WRITES_IN_LOG'),
   ),
@@ -99,19 +97,19 @@ const STORE: Readonly<Record<string, string>> = {
   "request bodies in an agent's memory": bytes(HTTP_LIMITS.bodiesBytesMax),
   'long responses that clients have not read yet': bytes(HTTP_LIMITS.repliesBytesMax),
   'requests about sites and rules that wait for the site manager': count(
-    constantIn('store/boundary', 'WAITING_MAX'),
+    constantIn('main/channel', 'WAITING_MAX'),
   ),
   'watches and blocking queries': count(HTTP_LIMITS.watchersMax),
   'HTTP connections on one port or socket': count(HTTP_LIMITS.connectionsMax),
   'unanswered requests on one connection': count(
-    constantIn('store/http/fast/request-queue.ts', 'REQUESTS_MAX'),
+    constantIn('server/http/fast/request-queue.ts', 'REQUESTS_MAX'),
   ),
   'a write waits for a new leader': time(defaults.leader_wait_ms),
   'a write waits for a majority': time(defaults.commit_timeout_ms),
   'a gateway waits for a write on another host': time(DEFAULTS.forwardTimeoutMs),
   'a `?consistent` read waits for the leader': time(HTTP_LIMITS.consistentWaitMs),
   'a read waits for `X-Raft-Min-Index`': time(HTTP_LIMITS.minIndexWaitMs),
-  'a blocking query waits for a change': time(constantIn('store/features/consul', 'WAIT_MS_MAX')),
+  'a blocking query waits for a change': time(constantIn('keys/consul', 'WAIT_MS_MAX')),
   'a client sends the headers': time(HTTP_LIMITS.headTimeoutMs),
   'a client sends the whole request': time(HTTP_LIMITS.requestTimeoutMs),
   'a connection without requests': time(HTTP_LIMITS.keepAliveMs),
@@ -137,26 +135,24 @@ const STORE: Readonly<Record<string, string>> = {
   'size of the versions of a prefix, by default': bytes(DEFAULT_BOUNDS.maxBytes),
   'age of a version, by default': `${DEFAULT_BOUNDS.maxDays} days`,
   'keys that one rollback changes': count(DELETE_TREE_KEYS_MAX),
-  'versions in one page': count(numberIn('store/features/key-versions', 'usual: 20, max: ')),
-  tokens: count(constantIn('store/features/tokens', 'TOKENS_MAX')),
+  'versions in one page': count(numberIn('keys/versions', 'usual: 20, max: ')),
+  tokens: count(constantIn('access/tokens', 'TOKENS_MAX')),
   '[join tokens](../topics/credentials.md#join-tokens) that have not expired': count(
-    constantIn('store/features/enrolment', 'TOKENS_MAX'),
+    constantIn('cluster/join', 'TOKENS_MAX'),
   ),
-  'uses of a join token for members': count(
-    constantIn('store/features/enrolment', 'MEMBER_USES_MAX'),
-  ),
-  'lifetime of a join token': time(constantIn('store/features/enrolment', 'TOKEN_TTL_MS_MAX')),
+  'uses of a join token for members': count(constantIn('cluster/join', 'MEMBER_USES_MAX')),
+  'lifetime of a join token': time(constantIn('cluster/join', 'TOKEN_TTL_MS_MAX')),
   'hosts that `join-token list` names for one token': count(
-    constantIn('store/features/enrolment', 'JOINED_MAX'),
+    constantIn('cluster/join', 'JOINED_MAX'),
   ),
-  'key rules of a token': count(constantIn('store/features/tokens', 'RULES_MAX')),
-  'scopes of a token': count(constantIn('store/features/tokens', 'SCOPES_MAX')),
-  'characters of a scope': count(constantIn('store/features/tokens', 'SCOPE_CHARS_MAX')),
+  'key rules of a token': count(constantIn('access/tokens', 'RULES_MAX')),
+  'scopes of a token': count(constantIn('access/tokens', 'SCOPES_MAX')),
+  'characters of a scope': count(constantIn('access/tokens', 'SCOPE_CHARS_MAX')),
   'free disk space that a node needs': bytes(
-    constantIn('shared/lib/disk-reserve.ts', 'RESERVE_BYTES'),
+    constantIn('lib/pure/disk-reserve.ts', 'RESERVE_BYTES'),
   ),
   'earlier repairs whose files are still in `raft_dir/damaged/`': count(
-    constantIn('store/repair', 'REPAIRS_MAX'),
+    constantIn('cluster/repair', 'REPAIRS_MAX'),
   ),
 }
 
@@ -188,96 +184,94 @@ const SQL: Readonly<Record<string, string>> = {
   ),
 }
 
-const UPLOADS = 'fleet/changes/store/import-uploads.ts'
+const UPLOADS = 'sites/changes/store/import-uploads.ts'
 
 const RULES: Readonly<Record<string, string>> = {
   'changes in one `POST /v1/rules`': count(
-    numberIn('fleet/model/rules', 'export const CHANGES_MAX = '),
+    numberIn('sites/model/rules', 'export const CHANGES_MAX = '),
   ),
-  'changes in one import': count(constantIn('fleet/model/rules', 'IMPORT_CHANGES_MAX')),
+  'changes in one import': count(constantIn('sites/model/rules', 'IMPORT_CHANGES_MAX')),
   'imports that are sent at the same time': count(constantIn(UPLOADS, 'UPLOADS_MAX')),
   'total size of concurrent imports, as JSON': bytes(constantIn(UPLOADS, 'BYTES_MAX')),
   'pause between two parts of an import': time(constantIn(UPLOADS, 'IDLE_MS')),
-  'all rules': count(constantIn('fleet/changes/plan/room.ts', 'RULES_MAX')),
-  'a file of rules': `${constantIn('fleet/changes/cli', 'INPUT_MIB_MAX')} MiB`,
+  'all rules': count(constantIn('sites/changes/plan/room.ts', 'RULES_MAX')),
+  'a file of rules': `${constantIn('sites/changes/cli', 'INPUT_MIB_MAX')} MiB`,
   'columns in a file of redirects or headers': count(
-    constantIn('fleet/features/rules/pattern-formats', 'COLUMNS_MAX'),
+    constantIn('sites/rules/pattern-formats', 'COLUMNS_MAX'),
   ),
   'characters of one value in a [file of redirects](../topics/rules.md#redirects)': count(
-    constantIn('fleet/features/rules/pattern-formats', 'CHARS_MAX'),
+    constantIn('sites/rules/pattern-formats', 'CHARS_MAX'),
   ),
   '[matching steps of regular expressions](../topics/rules.md#regular-expressions), for each request and kind of rule': `${count(constantIn('../../njs/src/rules', 'STEPS_MAX'))}, and ${count(constantIn('../../njs/src/rules', 'STEPS_EACH'))} for each expression`,
-  'URLs that one write checks for [redirect loops](../topics/rules.md#redirects)': `${count(constantIn('fleet/features/rules/redirect-loops', 'REQUESTS_MAX'))}, and ${constantIn('fleet/features/rules/redirect-loops', 'REQUESTS_PER_CHANGE')} for each change`,
+  'URLs that one write checks for [redirect loops](../topics/rules.md#redirects)': `${count(constantIn('sites/rules/redirect-loops', 'REQUESTS_MAX'))}, and ${constantIn('sites/rules/redirect-loops', 'REQUESTS_PER_CHANGE')} for each change`,
   'steps of the bounded matcher, for each kind and request': count(
     constantIn('../../njs/src/rules', 'BOUNDED_STEPS_MAX'),
   ),
   'regular expressions of one kind of rule that begin with the same text': count(
-    constantIn('fleet/features/rules', 'EXPRESSIONS_PER_START_MAX'),
+    constantIn('sites/rules', 'EXPRESSIONS_PER_START_MAX'),
   ),
-  'rules that an import removes from its `--source`': `half of them; ${constantIn('fleet/changes/cli', 'FREE_REMOVALS')} are allowed if any remain`,
+  'rules that an import removes from its `--source`': `half of them; ${constantIn('sites/changes/cli', 'FREE_REMOVALS')} are allowed if any remain`,
   'networks in one [file of addresses](../topics/rules.md#address-lists), after ranges are split':
-    count(constantIn('fleet/changes/cli/address-files', 'NETWORKS_MAX')),
+    count(constantIn('sites/changes/cli/address-files', 'NETWORKS_MAX')),
   'characters of a line in a file of addresses, unless it is JSON or has a header row': count(
-    constantIn('fleet/changes/cli/address-files', 'LINE_CHARS_MAX'),
+    constantIn('sites/changes/cli/address-files', 'LINE_CHARS_MAX'),
   ),
-  'headers of one rule': count(constantIn('fleet/features/rules', 'HEADERS_MAX')),
+  'headers of one rule': count(constantIn('sites/rules', 'HEADERS_MAX')),
   'exceptions of one maintenance rule': count(
-    numberIn('fleet/features/rules', 'except: z\\n.*\\n +\\.max\\('),
+    numberIn('sites/rules', 'except: z\\n.*\\n +\\.max\\('),
   ),
   'networks of [trusted proxies](../topics/sites.md#behind-a-load-balancer-or-cdn)': count(
-    constantIn('fleet/features/proxies', 'NETWORKS_MAX'),
+    constantIn('sites/rules/proxies', 'NETWORKS_MAX'),
   ),
   "shortest prefix length of a trusted proxy's network": count(
-    constantIn('fleet/features/proxies', 'PREFIX_BITS_MIN'),
+    constantIn('sites/rules/proxies', 'PREFIX_BITS_MIN'),
   ),
-  'findings that `rules check` names': count(constantIn('fleet/model/rules', 'FINDINGS_MAX')),
+  'findings that `rules check` names': count(constantIn('sites/model/rules', 'FINDINGS_MAX')),
   'rules of one kind that have their own series in `/metrics`': count(
-    constantIn('fleet/features', 'SERIES_PER_KIND'),
+    constantIn('sites', 'SERIES_PER_KIND'),
   ),
   '`rules compile` waits for one gateway': time(
-    constantIn('fleet/model/gateways', 'COMPILE_MS_MAX'),
+    constantIn('sites/model/gateways', 'COMPILE_MS_MAX'),
   ),
   'time for which the [compiled files](compiled-rules.md#files) lag under a stream of changes':
-    time(constantIn('fleet/compiler/process', 'PAUSE_MS_MAX')),
+    time(constantIn('sites/compiler/process', 'PAUSE_MS_MAX')),
   '[old workers](../internals/compiled-rules.md#old-workers) of nginx': count(
-    constantIn('fleet/compiler/process', 'OLD_WORKERS_MAX'),
+    constantIn('sites/compiler/process', 'OLD_WORKERS_MAX'),
   ),
   'records that are collected from [partial DNS responses](../topics/pools.md#host-names)': count(
-    constantIn('shared/os/dns-records.ts', 'COLLECTED_MAX'),
+    constantIn('lib/os/dns-records.ts', 'COLLECTED_MAX'),
   ),
-  'DNS queries in one lookup of a name': count(
-    constantIn('shared/os/dns-records.ts', 'QUERIES_MAX'),
-  ),
+  'DNS queries in one lookup of a name': count(constantIn('lib/os/dns-records.ts', 'QUERIES_MAX')),
   'DNS lookups in a row whose partial responses lack a record': count(
-    numberIn('shared/os', 'export const LOOKUPS_KEPT = '),
+    numberIn('lib/os', 'export const LOOKUPS_KEPT = '),
   ),
   'earlier configurations that old workers still run after optional reloads': count(
-    numberIn('shared/nginx', 'export const LINGERING_MAX = '),
+    numberIn('nginx', 'export const LINGERING_MAX = '),
   ),
   'header names that nginx sets [without a script](compiled-rules.md#which-requests-run-njs)':
-    count(constantIn('fleet/features/rules/compiled', 'NAMES_MAX')),
+    count(constantIn('sites/rules/compiled', 'NAMES_MAX')),
   'combinations of host and path for headers without a script': count(
-    constantIn('fleet/features/rules/compiled', 'CELLS_MAX'),
+    constantIn('sites/rules/compiled', 'CELLS_MAX'),
   ),
   'lookup tables in the static configuration, one for each combination of host, path and condition types':
-    count(constantIn('fleet/compiler/rules', 'LOOKUPS_MAX')),
+    count(constantIn('sites/compiler/rules', 'LOOKUPS_MAX')),
   'regular expressions that are indexed by a text in the middle of the path': count(
-    constantIn('fleet/compiler/rules', 'PARTS_MAX'),
+    constantIn('sites/compiler/rules', 'PARTS_MAX'),
   ),
   'bytes of the rules that nginx looks up together, such as all limits for one host and path':
     count(
-      constantIn('fleet/model/rules', 'ROW_BYTES_MAX') *
-        constantIn('fleet/model/rules', 'WORD_BYTES_MAX'),
+      constantIn('sites/model/rules', 'ROW_BYTES_MAX') *
+        constantIn('sites/model/rules', 'WORD_BYTES_MAX'),
     ),
   "combinations of one limit's `--match` values that are indexed": count(
-    constantIn('fleet/features/limits', 'COPIES_PER_LIMIT_MAX'),
+    constantIn('sites/limits', 'COPIES_PER_LIMIT_MAX'),
   ),
   'visitors who are counted [without shared memory](../topics/rules.md#how-exact-it-is)': count(
     constantIn('../../njs/src/limits', 'SETS') * constantIn('../../njs/src/limits', 'SLOTS'),
   ),
-  'rate, in requests a second': count(constantIn('fleet/model/rules', 'PER_SECOND_MAX')),
-  burst: count(constantIn('fleet/model/rules', 'BURST_MAX')),
-  'conditions of one limit': count(maximumOf('fleet/features/limits', 'match')),
+  'rate, in requests a second': count(constantIn('sites/model/rules', 'PER_SECOND_MAX')),
+  burst: count(constantIn('sites/model/rules', 'BURST_MAX')),
+  'conditions of one limit': count(maximumOf('sites/limits', 'match')),
   'last part of the memory for visitors, which is rationed among limits and networks': bytes(
     constantIn('../../njs/src/limits', 'RESERVE_BYTES'),
   ),
@@ -288,154 +282,154 @@ const RULES: Readonly<Record<string, string>> = {
     constantIn('../../njs/src/limits', 'VISITORS_MAX'),
   ),
   'methods, headers, cookies and parameters that nginx compares without a script': count(
-    constantIn('fleet/features/limits', 'FIELDS_MAX'),
+    constantIn('sites/limits', 'FIELDS_MAX'),
   ),
-  'visitors that an agent tracks': count(constantIn('fleet/features/limits', 'BUCKETS_MAX')),
+  'visitors that an agent tracks': count(constantIn('sites/limits', 'BUCKETS_MAX')),
   'different visitors a second whose counts the members exchange': count(
-    constantIn('fleet/features/limits', 'FLEET_COSTS_PER_SECOND'),
+    constantIn('sites/limits', 'FLEET_COSTS_PER_SECOND'),
   ),
   'visitors whose counts an agent receives when it reconnects': count(
-    constantIn('fleet/features/limits', 'CATCH_UP_MAX'),
+    constantIn('sites/limits', 'CATCH_UP_MAX'),
   ),
   'backends of one pool': count(SERVERS_MAX),
   'registered backends of one pool, in addition': count(SERVERS_MAX),
   "sum of the weights in a pool with [nginx's hash](../topics/pools.md#balancing)": count(
-    constantIn('fleet/features/pools', 'RING_WEIGHT_MAX'),
+    constantIn('sites/pools', 'RING_WEIGHT_MAX'),
   ),
   'backends of a sticky pool whose cookie a site reads without a script': count(
-    constantIn('fleet/model/pools', 'STICKY_BACKENDS_MAX'),
+    constantIn('sites/model/pools', 'STICKY_BACKENDS_MAX'),
   ),
   'backends of one SRV name': count(SERVERS_MAX),
   'lifetime of a registered backend': `${time(TTL_MS.minValue ?? 0)} to ${time(TTL_MS.maxValue ?? 0)}`,
   'slow start': `${time(SLOW_START_MS.minValue ?? 0)} to ${time(SLOW_START_MS.maxValue ?? 0)}`,
-  "path of a backend's unix socket": `${constantIn('shared/os', 'SOCKET_PATH_BYTES_MAX')} bytes`,
+  "path of a backend's unix socket": `${constantIn('lib/os', 'SOCKET_PATH_BYTES_MAX')} bytes`,
   'weight of a backend': count(WEIGHT.maxValue ?? 0),
   'names of [headers that the compiler repeats](../topics/own-nginx.md#pools)': count(
-    constantIn('fleet/compiler/operator', 'POOL_HEADERS_MAX'),
+    constantIn('sites/compiler/operator', 'POOL_HEADERS_MAX'),
   ),
   'attempts for one request': count(constantIn('../../njs/src/pools', 'ATTEMPTS_MAX')),
 }
 
 const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
-  certificates: count(constantIn('fleet/features/certificates', 'CERTIFICATES_MAX')),
+  certificates: count(constantIn('sites/certificates', 'CERTIFICATES_MAX')),
   '[replaced certificates](../topics/credentials.md#replace-secrets) that can be revoked later':
-    count(constantIn('fleet/features/certificates', 'REPLACED_MAX')),
-  'size of all certificates': bytes(constantIn('fleet/features/certificates', 'BYTES_MAX')),
-  'size of one chain': bytes(constantIn('fleet/features/certificates', 'CHAIN_BYTES_MAX')),
-  'certificates in one chain': count(constantIn('fleet/features/certificates', 'CHAIN_MAX')),
+    count(constantIn('sites/certificates', 'REPLACED_MAX')),
+  'size of all certificates': bytes(constantIn('sites/certificates', 'BYTES_MAX')),
+  'size of one chain': bytes(constantIn('sites/certificates', 'CHAIN_BYTES_MAX')),
+  'certificates in one chain': count(constantIn('sites/certificates', 'CHAIN_MAX')),
   'certificates given to one import': count(
-    constantIn('fleet/features/certificates', 'IMPORT_CERTIFICATES_MAX'),
+    constantIn('sites/certificates', 'IMPORT_CERTIFICATES_MAX'),
   ),
   'size of one file of `cert import`': bytes(
-    constantIn('fleet/features/certificates/cli', 'FILE_BYTES_MAX'),
+    constantIn('sites/certificates/cli', 'FILE_BYTES_MAX'),
   ),
-  'size of `pem` in an import': bytes(constantIn('fleet/features/certificates', 'PEM_BYTES_MAX')),
+  'size of `pem` in an import': bytes(constantIn('sites/certificates', 'PEM_BYTES_MAX')),
   'former roots of the internal CA that clients may still use': count(
-    constantIn('fleet/features/certificates', 'BRIDGES_MAX'),
+    constantIn('sites/certificates', 'BRIDGES_MAX'),
   ),
-  'headers given to `explain`': count(numberIn('fleet/model/explain.ts', '\\)\\)\\n +\\.max\\(')),
+  'headers given to `explain`': count(numberIn('sites/model/explain.ts', '\\)\\)\\n +\\.max\\(')),
   'characters of a URL or header given to `explain`': count(
-    maximumOf('fleet/model/explain.ts', 'url'),
+    maximumOf('sites/model/explain.ts', 'url'),
   ),
   'description of your own `server` blocks for `explain`': bytes(
-    constantIn('fleet/compiler/operator/own-servers.ts', 'BYTES_MAX'),
+    constantIn('sites/compiler/operator/own-servers.ts', 'BYTES_MAX'),
   ),
   'folders below `raft-compiled/certificates` that your own `server` blocks name': count(
-    constantIn('fleet/features/certificates', 'FOLDERS_MAX'),
+    constantIn('sites/certificates', 'FOLDERS_MAX'),
   ),
   'names of one ordered certificate': count(
-    numberIn('fleet/model/host-names.ts', "\\.max\\((?=\\d+, 'a certificate has)"),
+    numberIn('sites/model/host-names.ts', "\\.max\\((?=\\d+, 'a certificate has)"),
   ),
   'trial orders (`cert add --trial`) that run at a time': count(
-    constantIn('fleet/features/certificates', 'TRIALS_MAX'),
+    constantIn('sites/certificates', 'TRIALS_MAX'),
   ),
-  'time of the tool that the supplied DNS hook runs': `${constantIn('fleet/features/certificates', 'TOOL_SECONDS')} s`,
-  '`DNS_HOOK_WAIT`': `${constantIn('fleet/features/certificates', 'WAIT_SECONDS_MAX')} s`,
-  'size of `dns-hook.env`': bytes(constantIn('fleet/features/certificates', 'SETTINGS_BYTES_MAX')),
+  'time of the tool that the supplied DNS hook runs': `${constantIn('sites/certificates', 'TOOL_SECONDS')} s`,
+  '`DNS_HOOK_WAIT`': `${constantIn('sites/certificates', 'WAIT_SECONDS_MAX')} s`,
+  'size of `dns-hook.env`': bytes(constantIn('sites/certificates', 'SETTINGS_BYTES_MAX')),
   'CNAME records that the supplied DNS hook follows': count(
-    constantIn('fleet/features/certificates', 'ALIASES_MAX'),
+    constantIn('sites/certificates', 'ALIASES_MAX'),
   ),
-  'time of the DNS hook': time(constantIn('fleet/features/certificates', 'HOOK_MS')),
-  files: count(numberIn('fleet/features/config-sync', 'LIMITS = {\\s+files: ')),
-  'size of one file': bytes(numberIn('fleet/features/config-sync', 'LIMITS = {[^}]* fileBytes: ')),
-  'size of all files': bytes(numberIn('fleet/features/config-sync', 'LIMITS = {[^}]* bytes: ')),
-  'large files of all revisions': bytes(constantIn('fleet/features/config-sync', 'KEPT_BYTES_MAX')),
+  'time of the DNS hook': time(constantIn('sites/certificates', 'HOOK_MS')),
+  files: count(numberIn('sites/config-sync', 'LIMITS = {\\s+files: ')),
+  'size of one file': bytes(numberIn('sites/config-sync', 'LIMITS = {[^}]* fileBytes: ')),
+  'size of all files': bytes(numberIn('sites/config-sync', 'LIMITS = {[^}]* bytes: ')),
+  'large files of all revisions': bytes(constantIn('sites/config-sync', 'KEPT_BYTES_MAX')),
   "characters of a file's name": count(
-    numberIn('fleet/features/config-sync', 'LIMITS = {[^}]* nameBytes: '),
+    numberIn('sites/config-sync', 'LIMITS = {[^}]* nameBytes: '),
   ),
 }
 
-const SCHEMAS = 'fleet/model/sites/schemas.ts'
+const SCHEMAS = 'sites/model/sites/schemas.ts'
 
 /** The first number after `before` in the declaration of a site's option. */
 const inOption = (file: string, name: string, before: string): number =>
-  numberIn(`fleet/model/sites/options/${file}`, `\\b${name}: option\\([^]*?${before}`)
+  numberIn(`sites/model/sites/options/${file}`, `\\b${name}: option\\([^]*?${before}`)
 
 const SITES: Readonly<Record<string, string>> = {
   'labels of one gateway, or of one group': count(
-    constantIn('framework/config/labels.ts', 'LABELS_MAX'),
+    constantIn('platform/settings/labels.ts', 'LABELS_MAX'),
   ),
   "characters of a label's name, and of its value": count(
-    constantIn('framework/config/labels.ts', 'WORD_CHARS_MAX'),
+    constantIn('platform/settings/labels.ts', 'WORD_CHARS_MAX'),
   ),
   'staged rules that later bans and purges may replace while their rollout runs': count(
-    constantIn('fleet/changes/staging/staged-writer.ts', 'SKIPPED_MAX'),
+    constantIn('sites/changes/staging/staged-writer.ts', 'SKIPPED_MAX'),
   ),
   'names of one site': count(inOption('tls.ts', 'aliases', 'max: ') + 1),
   "bytes of a header's value or a redirect target, where each `$` counts as 8": count(
-    constantIn('fleet/compiler/output/print.ts', 'WORD_BYTES_MAX'),
+    constantIn('sites/compiler/output/print.ts', 'WORD_BYTES_MAX'),
   ),
   '[further ports](../topics/sites.md#listeners) of one site': count(
-    constantIn('fleet/model/sites/options/listeners.ts', 'PORTS_MAX'),
+    constantIn('sites/model/sites/options/listeners.ts', 'PORTS_MAX'),
   ),
   'sites of one gateway with their own access log': count(
-    constantIn('shared/nginx/site-logs.ts', 'SITE_LOGS_MAX'),
+    constantIn('nginx/site-logs.ts', 'SITE_LOGS_MAX'),
   ),
-  'paths of one site': count(constantIn('fleet/model/sites/site.ts', 'PATHS_MAX')),
-  'size of the headers, error pages and cookie flags of a site': `${constantIn('fleet/model/sites/size.ts', 'REPEATED_BYTES_MAX') / 1e6} MB`,
-  'nginx configuration of one site': `${constantIn('fleet/features/sites/site-text.ts', 'TEXT_BYTES_MAX') / 1e6} MB`,
+  'paths of one site': count(constantIn('sites/model/sites/site.ts', 'PATHS_MAX')),
+  'size of the headers, error pages and cookie flags of a site': `${constantIn('sites/model/sites/size.ts', 'REPEATED_BYTES_MAX') / 1e6} MB`,
+  'nginx configuration of one site': `${constantIn('sites/site/site-text.ts', 'TEXT_BYTES_MAX') / 1e6} MB`,
   'characters of all patterns of a site': count(
-    constantIn('fleet/model/sites/size.ts', 'PATTERN_STEPS_MAX'),
+    constantIn('sites/model/sites/size.ts', 'PATTERN_STEPS_MAX'),
   ),
   'characters of the name of a TCP or UDP site': count(
-    constantIn('fleet/model/sites/streams.ts', 'NAME_CHARS_MAX'),
+    constantIn('sites/model/sites/streams.ts', 'NAME_CHARS_MAX'),
   ),
   'backends that one TCP connection tries': count(
-    constantIn('fleet/features/sites/render/streams/stream-block.ts', 'ATTEMPTS_MAX'),
+    constantIn('sites/site/render/streams/stream-block.ts', 'ATTEMPTS_MAX'),
   ),
   'passwords in one change of a site': count(
-    constantIn('fleet/model/sites/size.ts', 'PASSWORDS_MAX'),
+    constantIn('sites/model/sites/size.ts', 'PASSWORDS_MAX'),
   ),
   'JSON values in one rule or site': count(
-    constantIn('fleet/model/rules/value-count.ts', 'VALUES_MAX'),
+    constantIn('sites/model/rules/value-count.ts', 'VALUES_MAX'),
   ),
   'time to check a large site or an imported certificate': time(
-    constantIn('shared/os/job-thread.ts', 'JOB_MS'),
+    constantIn('lib/os/job-thread.ts', 'JOB_MS'),
   ),
   'characters of a path': count(numberIn(SCHEMAS, 'such as /api, of at most ')),
-  'limits of one site': count(numberIn('fleet/model/sites/options/limits.ts', '\\.max\\(')),
+  'limits of one site': count(numberIn('sites/model/sites/options/limits.ts', '\\.max\\(')),
   "paths that stay open during a site's maintenance": count(
     inOption('lifecycle.ts', 'except', 'max: '),
   ),
   'headers of a site or path, in each direction': count(
-    numberIn('fleet/model/sites/options/value-types.ts', 'const HEADERS\\b[^]*?entriesMax: '),
+    numberIn('sites/model/sites/options/value-types.ts', 'const HEADERS\\b[^]*?entriesMax: '),
   ),
   "characters of a header's name": count(numberIn(SCHEMAS, 'header, of at most ')),
   "characters of a header's value": count(numberIn(SCHEMAS, 'HEADER_VALUE = LINE\\.max\\(')),
   'users of a site or path, and networks in each of its address lists': count(
-    constantIn('fleet/model/sites', 'USERS_MAX'),
+    constantIn('sites/model/sites', 'USERS_MAX'),
   ),
   'characters of a password': count(inOption('access.ts', 'passwords', '\\.max\\(')),
-  'cost of a bcrypt hash': count(constantIn('fleet/model/sites', 'BCRYPT_COST_MAX')),
+  'cost of a bcrypt hash': count(constantIn('sites/model/sites', 'BCRYPT_COST_MAX')),
   'characters of a maintenance page, or of a file of root certificates': count(
-    numberIn('fleet/model/sites/options/value-types.ts', 'const HTML\\b[^]*?\\.max\\('),
+    numberIn('sites/model/sites/options/value-types.ts', 'const HTML\\b[^]*?\\.max\\('),
   ),
   "share of nginx's [connections](../topics/sites.md#connections) that one of several sites may use": `${DEFAULT_SHARES.connections} %`,
   "share of the free disk space that one site's [temporary files](../topics/sites.md#temporary-files) may use": `${DEFAULT_SHARES.disk} %`,
-  'sites in one `GET /v1/sites`': count(constantIn('fleet/features/sites', 'PAGE_SITES_MAX')),
+  'sites in one `GET /v1/sites`': count(constantIn('sites/site', 'PAGE_SITES_MAX')),
 }
 
-const TRAFFIC_CODE = 'fleet/features/traffic'
+const TRAFFIC_CODE = 'sites/traffic'
 
 const bound = ({ bytes: size, days }: RetentionLimits['people']): string =>
   `${bytes(size)}, ${days} days`
@@ -443,31 +437,27 @@ const bound = ({ bytes: size, days }: RetentionLimits['people']): string =>
 const CHANGES: Readonly<Record<string, string>> = {
   'history of the changes that people have made': bound(RETENTION_LIMITS.people),
   'file of `--recovery-key` or `--certificates-key`': bytes(
-    constantIn('store/features/backup', 'KEY_FILE_BYTES_MAX'),
+    constantIn('backup', 'KEY_FILE_BYTES_MAX'),
   ),
   'history of automatic changes, such as the bans of a program': bound(RETENTION_LIMITS.programs),
-  'replaced secrets that the history keeps': `${constantIn('fleet/changes/history', 'FORMER_SECRETS_DAYS')} days`,
+  'replaced secrets that the history keeps': `${constantIn('sites/changes/recording', 'FORMER_SECRETS_DAYS')} days`,
   'characters of a message, or of a claimed author': count(
-    constantIn('shared/model/history', 'NOTE_LENGTH_MAX'),
+    constantIn('types/history', 'NOTE_LENGTH_MAX'),
   ),
   'changes, and objects of a diff, in one response': ['CHANGES_MAX', 'OBJECTS_MAX']
-    .map(name => count(constantIn('fleet/features/history', name)))
+    .map(name => count(constantIn('sites/undo', name)))
     .join('; '),
 }
 
 const APPLIED: Readonly<Record<string, string>> = {
-  'size of a file': `${constantIn('fleet/features/apply', 'FILE_MIB_MAX')} MiB`,
-  'values in a file, with YAML anchors expanded': count(
-    constantIn('fleet/features/apply', 'VALUES_MAX'),
-  ),
-  "characters of a file's declared name": count(
-    numberIn('fleet/features/apply', 'FILE_NAME = .*\\.max\\('),
-  ),
-  'errors that one run shows': count(constantIn('fleet/features/apply', 'MISTAKES_SHOWN')),
-  'entries in `GET /v1/export`': count(constantIn('fleet/features/apply', 'EXPORTED_MAX')),
-  'rules that one `POST /v1/apply` writes': count(constantIn('fleet/model/rules', 'CHANGES_MAX')),
+  'size of a file': `${constantIn('sites/apply', 'FILE_MIB_MAX')} MiB`,
+  'values in a file, with YAML anchors expanded': count(constantIn('sites/apply', 'VALUES_MAX')),
+  "characters of a file's declared name": count(numberIn('sites/apply', 'FILE_NAME = .*\\.max\\(')),
+  'errors that one run shows': count(constantIn('sites/apply', 'MISTAKES_SHOWN')),
+  'entries in `GET /v1/export`': count(constantIn('sites/apply', 'EXPORTED_MAX')),
+  'rules that one `POST /v1/apply` writes': count(constantIn('sites/model/rules', 'CHANGES_MAX')),
   'stored rules that `POST /v1/apply` compares, except bans that expire or were imported': count(
-    constantIn('fleet/features/apply', 'COMPARED_MAX'),
+    constantIn('sites/apply', 'COMPARED_MAX'),
   ),
 }
 
@@ -478,7 +468,7 @@ const loggedPathBytes =
 
 const HISTORY: Readonly<Record<string, string>> = {
   'each of the two [traffic logs](../topics/monitoring.md#how-nginx-counts)': bytes(
-    2 ** numberIn('shared/nginx/render/traffic.ts', 'LOG_BYTES_MAX = 2 \\*\\* '),
+    2 ** numberIn('nginx/render/traffic.ts', 'LOG_BYTES_MAX = 2 \\*\\* '),
   ),
   'a path in the traffic': bytes(loggedPathBytes),
   '[history of traffic](../topics/monitoring.md#traffic) of one gateway, on disk': bytes(
@@ -503,7 +493,7 @@ const HISTORY: Readonly<Record<string, string>> = {
     constantIn(TRAFFIC_CODE, 'RECENT_BYTES_MAX'),
   ),
   'requests in one response of `site logs`': count(
-    constantIn('fleet/model/traffic', 'REQUESTS_MAX'),
+    constantIn('sites/model/traffic', 'REQUESTS_MAX'),
   ),
   'concurrent queries for recent requests': count(constantIn(TRAFFIC_CODE, 'REQUEST_QUERIES_MAX')),
   'counters for host names and paths that one gateway keeps for the last hour': count(
@@ -522,38 +512,38 @@ const HISTORY: Readonly<Record<string, string>> = {
 
 const STAGES: Readonly<Record<string, string>> = {
   'time of a [stage](../topics/stages.md)': time(
-    1000 * numberIn('fleet/model/rollouts', 'positive\\(\\).max\\('),
+    1000 * numberIn('sites/model/stages', 'positive\\(\\).max\\('),
   ),
-  'probes of a rollout': count(constantIn('fleet/model/rollouts', 'PROBES_MAX')),
+  'probes of a rollout': count(constantIn('sites/model/stages', 'PROBES_MAX')),
   'sites and pools of a rollout that are judged one by one': count(
-    constantIn('fleet/features/rollouts', 'SUBJECTS_MAX'),
+    constantIn('sites/stages', 'SUBJECTS_MAX'),
   ),
   'names and paths of a rollout that are judged one by one': count(
-    constantIn('fleet/features/rollouts', 'SERIES_MAX'),
+    constantIn('sites/stages', 'SERIES_MAX'),
   ),
   'sites of one change that are checked against recent requests': count(
-    constantIn('fleet/features/explain/replay.ts', 'SITES_MAX'),
+    constantIn('sites/explain/replay.ts', 'SITES_MAX'),
   ),
   'clients of a TCP or UDP site that are checked': count(
-    constantIn('fleet/features/traffic/usage.ts', 'CLIENTS_MAX'),
+    constantIn('sites/traffic/usage.ts', 'CLIENTS_MAX'),
   ),
-  'rollouts that are kept': count(constantIn('fleet/features/rollouts', 'ROLLOUTS_KEPT')),
+  'rollouts that are kept': count(constantIn('sites/stages', 'ROLLOUTS_KEPT')),
 }
 
 const WEBHOOK: Readonly<Record<string, string>> = {
   'URL of the [webhook](../topics/monitoring.md#webhook), in characters': count(
-    constantIn('fleet/features/webhook', 'URL_CHARS_MAX'),
+    constantIn('sites/status/webhook', 'URL_CHARS_MAX'),
   ),
-  'a post to the webhook': time(constantIn('fleet/features/webhook', 'POST_MS')),
-  'attempts to post one message': count(constantIn('fleet/features/webhook', 'ATTEMPTS_MAX')),
-  'text of a message, in bytes': count(constantIn('fleet/features/webhook', 'LINES_BYTES_MAX')),
-  'problems in each list of a message': count(constantIn('fleet/features/webhook', 'LISTED_MAX')),
+  'a post to the webhook': time(constantIn('sites/status/webhook', 'POST_MS')),
+  'attempts to post one message': count(constantIn('sites/status/webhook', 'ATTEMPTS_MAX')),
+  'text of a message, in bytes': count(constantIn('sites/status/webhook', 'LINES_BYTES_MAX')),
+  'problems in each list of a message': count(constantIn('sites/status/webhook', 'LISTED_MAX')),
   'problems of one kind that the webhook reports separately': count(
-    constantIn('fleet/features/webhook', 'TRACKED_MAX'),
+    constantIn('sites/status/webhook', 'TRACKED_MAX'),
   ),
 }
 
-const inMachines = (name: string): number => constantIn('modules', name)
+const inMachines = (name: string): number => constantIn('machines', name)
 
 const MACHINES: Readonly<Record<string, string>> = {
   'modules in a cluster': count(MACHINES_MAX),
@@ -588,10 +578,10 @@ const MACHINES: Readonly<Record<string, string>> = {
     inMachines('SILENCE_MS'),
   ),
   "one message from the module's process to the agent": bytes(
-    constantIn('store/children', 'MESSAGE_BYTES_MAX'),
+    constantIn('lib/children', 'MESSAGE_BYTES_MAX'),
   ),
   "messages between the agent and the module's process that wait, in each direction": bytes(
-    constantIn('store/children', 'HELD_BYTES_MAX'),
+    constantIn('lib/children', 'HELD_BYTES_MAX'),
   ),
   'JavaScript heap of a module, by default': `${inMachines('HEAP_PER_STATE') * STATE_MIB.default} MiB`,
   "share of the module's JavaScript heap that its state may fill": `${Math.round(100 * HEAP_SHARE.FULL)} %`,
@@ -605,10 +595,10 @@ const MACHINES: Readonly<Record<string, string>> = {
     inMachines('RESULTS_BYTES_MAX'),
   ),
   'wait of a command for its module, as during a deployment': time(
-    numberIn('modules/agent/requests/requests.ts', 'const WAIT_MS = .* write: '),
+    numberIn('machines/agent/requests/requests.ts', 'const WAIT_MS = .* write: '),
   ),
   'wait of a query for its module': time(
-    numberIn('modules/agent/requests/requests.ts', 'const WAIT_MS = \\{ read: '),
+    numberIn('machines/agent/requests/requests.ts', 'const WAIT_MS = \\{ read: '),
   ),
   'unanswered requests for one module on one node': bytes(WAITING_LIMITS.bytes),
   'writes in the process of a module': count(inMachines('WRITES_IN_PROCESS')),
@@ -630,7 +620,7 @@ const VISITORS: Readonly<Record<string, string>> = {
   ),
   'fields of an upload that is a multipart form': count(inMachines('FORM_FIELDS_MAX')),
   'JSON values in an upload for a public command or query': count(
-    constantIn('machine/contract/exact-arguments.ts', 'VISITOR_VALUES_MAX'),
+    constantIn('sdk/machine/contract/exact-arguments.ts', 'VISITOR_VALUES_MAX'),
   ),
   'wait of an upload at its gateway': time(VISITOR_LIMITS.uploadWaitMs),
   'time in which an upload travels from its gateway to the leader': time(
@@ -654,34 +644,34 @@ const VISITORS: Readonly<Record<string, string>> = {
   "a visitor's wait for a leader": time(VISITOR_LIMITS.leaderWaitMs),
   "time until the leader's response to a visitor begins": time(VISITOR_LIMITS.leaderResponseMs),
   'cookies that an access service sets in one response': count(
-    constantIn('fleet/features/sites/render', 'COOKIES_MAX'),
+    constantIn('sites/site/render', 'COOKIES_MAX'),
   ),
   "JSON body of an access service's refusal": bytes(
-    numberIn('modules/agent/entries/visitors/replies.ts', 'REFUSAL = { BYTES_MAX: '),
+    numberIn('machines/agent/entries/visitors/replies.ts', 'REFUSAL = { BYTES_MAX: '),
   ),
   'headers from the result of an access service': bytes(
-    constantIn('modules/process/access-verdict.ts', 'FIELDS_BYTES_MAX'),
+    constantIn('machines/process/access-verdict.ts', 'FIELDS_BYTES_MAX'),
   ),
   "a stopping agent's wait for its visitors' requests": time(
-    constantIn('modules/agent/stop.ts', 'DRAIN_MS'),
+    constantIn('machines/agent/stop.ts', 'DRAIN_MS'),
   ),
   'time after an agent has left in which the relay lets visitors wait for any agent': time(
-    constantIn('store/nginx/relay/visitor-relay.ts', 'RESTART_MS'),
+    constantIn('server/relay/visitor-relay.ts', 'RESTART_MS'),
   ),
   "visitors' bodies in one relay": bytes(
-    constantIn('store/nginx/relay/visitor-relay.ts', 'BODIES_BYTES_MAX'),
+    constantIn('server/relay/visitor-relay.ts', 'BODIES_BYTES_MAX'),
   ),
   "visitors' connections to one relay, with watchers": count(
-    constantIn('shared/os/sockets.ts', 'CONNECTIONS_MAX'),
+    constantIn('lib/os/sockets.ts', 'CONNECTIONS_MAX'),
   ),
   'time of `authenticate`': time(VISITOR_LIMITS.authenticateMs),
 }
 
-const keysZoneMiB = numberIn('shared/nginx', "const DEFAULT_EDGE_SIZE = '")
+const keysZoneMiB = numberIn('nginx', "const DEFAULT_EDGE_SIZE = '")
 
 const ZONES: Readonly<Record<string, string>> = {
   '`raft_kv`': `${keysZoneMiB} MiB`,
-  '`raft_rules`': `${keysZoneMiB * numberIn('shared/nginx', "'rules_size', `\\$\\{")} MiB`,
+  '`raft_rules`': `${keysZoneMiB * numberIn('nginx', "'rules_size', `\\$\\{")} MiB`,
   '`raft_limits`': zoneSize('raft_limits'),
   '`raft_cache_tags`': zoneSize('raft_cache_tags'),
   '`raft_certificates`': zoneSize('raft_certificates'),
@@ -703,25 +693,21 @@ const UNPACKED: Readonly<Record<string, string>> = {
   'levels of nesting in a JSON file that a module imports, or of `--from`': count(DATA_NESTING_MAX),
   'the same unpacked, as the JSON of a bundle': bytes(BUNDLE_BYTES_MAX),
   'values in a YAML file of redirects': count(
-    numberIn('fleet/features/rules/pattern-formats/ghost-yaml.ts', 'values: '),
+    numberIn('sites/rules/pattern-formats/ghost-yaml.ts', 'values: '),
   ),
-  'lines in a file of rules': count(constantIn('fleet/changes/cli/input.ts', 'LINES_MAX')),
-  'YAML documents in a file': count(constantIn('shared/os/bounded-yaml.ts', 'DOCUMENTS_MAX')),
+  'lines in a file of rules': count(constantIn('sites/changes/cli/input.ts', 'LINES_MAX')),
+  'YAML documents in a file': count(constantIn('lib/os/bounded-yaml.ts', 'DOCUMENTS_MAX')),
   'free space that a restore leaves when it unpacks a backup': bytes(
-    constantIn('shared/lib/disk-reserve.ts', 'RESERVE_BYTES'),
+    constantIn('lib/pure/disk-reserve.ts', 'RESERVE_BYTES'),
   ),
-  'entries in one log file of a backup': bytes(
-    constantIn('store/features/backup', 'LOG_FILE_BYTES_MAX'),
-  ),
+  'entries in one log file of a backup': bytes(constantIn('backup', 'LOG_FILE_BYTES_MAX')),
   'manifest, settings and keys in one file of a backup': bytes(
-    constantIn('store/features/backup', 'LABEL_BYTES_MAX'),
+    constantIn('backup', 'LABEL_BYTES_MAX'),
   ),
   'blocks without content in the tar archive of a backup': count(
-    constantIn('store/features/backup/archive/tar.ts', 'HEADERS_MAX'),
+    constantIn('backup/archive/tar.ts', 'HEADERS_MAX'),
   ),
-  'one part of a change in the history': bytes(
-    constantIn('fleet/features/history', 'UNPACKED_PART_BYTES_MAX'),
-  ),
+  'one part of a change in the history': bytes(constantIn('sites/undo', 'UNPACKED_PART_BYTES_MAX')),
 }
 
 t.test('the first table repeats a few rows of the others', async t => {

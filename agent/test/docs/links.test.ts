@@ -107,7 +107,7 @@ t.test('a broken link is detected', async t => {
   t.match(problemOf('README.md', '#nowhere'), /no such heading/)
 })
 
-/** `features/keys/watches.ts` or `watches.ts` in backticks. */
+/** `keys/api/watches.ts` or `watches.ts` in backticks. */
 const SOURCE_FILE = /`((?:[\w.-]+\/)*[\w-][\w.-]*\.tsx?)`/g
 /** Files that the reader is told to write. */
 const INVENTED = /(?:^|\/)(?:login|NAME)\.ts$/

@@ -11,8 +11,8 @@ import { promisify } from 'node:util'
 import t from 'tap'
 import { gatewayUrl } from '../../../scripts/lib/layout.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import { CALM, startCluster, temporaryDirectory } from '../cluster/harness.ts'
-import { Operator, post } from '../modules/deployed.ts'
+import { Operator, post } from '../machines/deployed.ts'
+import { CALM, startCluster, temporaryDirectory } from '../whole-cluster/harness.ts'
 import { codeBelow } from './page-commands.ts'
 
 const PACKAGES = ['drizzle-orm@0.45.4', 'drizzle-kit@0.31.11', 'eventsource@4.0.0']

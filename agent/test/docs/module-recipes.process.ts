@@ -7,9 +7,9 @@ import { promisify } from 'node:util'
 import t from 'tap'
 import { agentUrl, gatewayUrl, ROOT } from '../../../scripts/lib/layout.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import { connect } from '../../src/client/client.ts'
-import { CALM, startCluster, temporaryDirectory } from '../cluster/harness.ts'
-import { post, send } from '../modules/deployed.ts'
+import { connect } from '../../src/sdk/client/client.ts'
+import { post, send } from '../machines/deployed.ts'
+import { CALM, startCluster, temporaryDirectory } from '../whole-cluster/harness.ts'
 import { codeBelow } from './page-commands.ts'
 
 const cwd = temporaryDirectory(t)

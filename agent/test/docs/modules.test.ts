@@ -8,10 +8,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { exportJWK, generateKeyPair, SignJWT } from 'jose'
 import t from 'tap'
-import { readEnvFile } from '../../src/modules/cli/env-file.ts'
+import { readEnvFile } from '../../src/machines/cli/env-file.ts'
 import { codeBelow, commandsIn, readPage } from './page-commands.ts'
 
-const LIBRARY = new URL('../../src/machine/author.ts', import.meta.url).href
+const LIBRARY = new URL('../../src/sdk/machine/author.ts', import.meta.url).href
 
 const folder = mkdtempSync(join(tmpdir(), 'modules-page-'))
 writeFileSync(join(folder, 'package.json'), '{"type": "module"}')

@@ -5,7 +5,7 @@ import { cpSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'nod
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
-import { temporaryDirectory } from '../cluster/harness.ts'
+import { temporaryDirectory } from '../whole-cluster/harness.ts'
 
 const GUIDE = 'agent/docs/guide'
 /** The target of a redirection in a shell command. */

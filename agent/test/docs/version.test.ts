@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs'
 import t from 'tap'
-import { RELEASES, THIS_RELEASE } from '../../src/shared/lib/releases.ts'
+import { RELEASES, THIS_RELEASE } from '../../src/lib/pure/releases.ts'
 
 const read = (file: string) => readFileSync(new URL(`../../../${file}`, import.meta.url), 'utf8')
 

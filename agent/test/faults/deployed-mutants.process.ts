@@ -31,7 +31,7 @@ const MUTANTS: readonly Mutant[] = [
   {
     without: 'the rebuild after a failed command',
     patch: {
-      file: 'src/modules/process/memory/memory-state.ts',
+      file: 'src/machines/process/memory/memory-state.ts',
       find: '      else this.#follower.setAside()\n',
       replace: '',
     },
@@ -47,7 +47,7 @@ const MUTANTS: readonly Mutant[] = [
   {
     without: 'the deletion of the WAL',
     patch: {
-      file: 'src/modules/process/database/connections.ts',
+      file: 'src/machines/process/database/connections.ts',
       find: 'of [walOf(path), ',
       replace: 'of [',
     },
@@ -61,7 +61,7 @@ const MUTANTS: readonly Mutant[] = [
   {
     without: 'the checksums',
     patch: {
-      file: 'src/modules/process/database/checksums.ts',
+      file: 'src/machines/process/database/checksums.ts',
       find: 'return crc32(content) ^ OF_ZEROS',
       replace: 'return 0',
     },

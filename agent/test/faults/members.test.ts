@@ -7,7 +7,7 @@ import t, { type Test } from 'tap'
 import { FaultTargets } from '../../../scripts/faults/mixed/fault-targets.ts'
 import { addAndRemove, leave, repairMembers } from '../../../scripts/faults/mixed/kinds/members.ts'
 import { DEFAULT_SHAPE, type NodePlace, placeOf } from '../../../scripts/lib/layout.ts'
-import { Chance } from '../store/simulation/chance.ts'
+import { Chance } from '../raft/simulation/chance.ts'
 
 /** Faults on a cluster whose additional node could not be removed before. */
 function targetsOf(dataDirectory: string, remove: () => Promise<void>) {

@@ -8,8 +8,8 @@
  */
 
 import t from 'tap'
+import { Chance } from '../raft/simulation/chance.ts'
 import { seedOf } from '../seed.ts'
-import { Chance } from '../store/simulation/chance.ts'
 import { sized } from '../tier.ts'
 import { runFaults } from './run-faults.ts'
 

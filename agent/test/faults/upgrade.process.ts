@@ -10,7 +10,7 @@
 
 import t from 'tap'
 import { buildOfCommit, LAST_RELEASE, RELEASES } from '../../../scripts/lib/other-builds.ts'
-import { messageOf } from '../../src/shared/lib/error-message.ts'
+import { messageOf } from '../../src/lib/pure/error-message.ts'
 import { seedOf } from '../seed.ts'
 import { runFaults } from './run-faults.ts'
 

@@ -1,5 +1,5 @@
-import { messageOf } from '../../src/shared/lib/error-message.ts'
-import { Chance } from '../store/simulation/chance.ts'
+import { messageOf } from '../../src/lib/pure/error-message.ts'
+import { Chance } from '../raft/simulation/chance.ts'
 import { Mutator } from './mutator.ts'
 import type { Target } from './target.ts'
 

@@ -1,6 +1,6 @@
-import { ParserComparison, type Sent } from '../store/http/compare-parsers.ts'
-import { HOSTILE_REQUESTS } from '../store/http/hostile-requests.ts'
-import { FOURS } from '../store/http/pipelined-requests.ts'
+import { ParserComparison, type Sent } from '../server/http/compare-parsers.ts'
+import { HOSTILE_REQUESTS } from '../server/http/hostile-requests.ts'
+import { FOURS } from '../server/http/pipelined-requests.ts'
 import { HTTP_SEEDS } from './http-target.ts'
 import type { Target } from './target.ts'
 

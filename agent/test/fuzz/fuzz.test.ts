@@ -2,8 +2,8 @@
 
 import { readFileSync } from 'node:fs'
 import t from 'tap'
+import { Chance } from '../raft/simulation/chance.ts'
 import { seedOf } from '../seed.ts'
-import { Chance } from '../store/simulation/chance.ts'
 import { sized } from '../tier.ts'
 import { FuzzFailure, fuzz, takeOne } from './campaign.ts'
 import { Mutator } from './mutator.ts'

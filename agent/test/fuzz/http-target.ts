@@ -1,7 +1,7 @@
 import { connect, type TcpNetConnectOpts } from 'node:net'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { serve } from '../store/http/harness.ts'
+import { serve } from '../server/http/harness.ts'
 import type { Target } from './target.ts'
 
 const HOST = 'Host: agent\r\n'

@@ -1,4 +1,4 @@
-import type { Chance } from '../store/simulation/chance.ts'
+import type { Chance } from '../raft/simulation/chance.ts'
 
 /** Changes per case. More would leave nothing of the valid input. */
 const CHANGES_MAX = 6

@@ -1,8 +1,8 @@
-import { metadataOf, rawValue, rowJson } from '../../../njs/src/edge-reads/consul-row.ts'
-import { canonicalKey } from '../../../njs/src/edge-reads/shared-dict.ts'
+import { metadataOf, rawValue, rowJson } from '../../../njs/src/memory-reads/consul-row.ts'
+import { canonicalKey } from '../../../njs/src/memory-reads/shared-dict.ts'
 import { parseBriefStatus, routeWrite, wasNotSent } from '../../../njs/src/write-route.ts'
-import { percentDecode } from '../../src/shared/os/buffers.ts'
-import { encodeKey, encodeRow } from '../../src/store/features/edge-reads/rows.ts'
+import { encodeKey, encodeRow } from '../../src/keys/memory-reads/rows.ts'
+import { percentDecode } from '../../src/lib/os/buffers.ts'
 import type { Target } from './target.ts'
 
 const BRIEF = {

@@ -1,5 +1,5 @@
 import fc from 'fast-check'
-import { ByteReader, ByteWriter, DecodeError } from '../../src/shared/lib/bytes.ts'
+import { ByteReader, ByteWriter, DecodeError } from '../../src/lib/pure/bytes.ts'
 import { FRAME_HEADER_BYTES, FrameReader } from '../../src/store/peers/frame.ts'
 import { decodeHandshake, greetingFrame, refusalFrame } from '../../src/store/peers/handshake.ts'
 import {

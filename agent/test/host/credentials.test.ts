@@ -2,14 +2,14 @@ import { createPublicKey } from 'node:crypto'
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { type Config, loadConfig } from '../../src/framework/config/config.ts'
-import { credentialFiles } from '../../src/host/agent-files.ts'
 import {
   createCaCertificate,
   issueNodeCertificate,
   signNodeCertificate,
-} from '../../src/store/features/enrolment/signing.ts'
-import { asNodeId } from '../../src/store/raft/types.ts'
+} from '../../src/cluster/join/signing.ts'
+import { credentialFiles } from '../../src/host/agent-files.ts'
+import { type Config, loadConfig } from '../../src/platform/settings/config.ts'
+import { asNodeId } from '../../src/raft/types.ts'
 
 t.test('certificates are installed with the configuration, but not over a renewed one', async t => {
   const request = { cluster: 'c', node: asNodeId('a'), hosts: [], from: new Date(), days: 10 }

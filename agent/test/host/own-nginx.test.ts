@@ -20,6 +20,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import { freePort, NGINX, Nginx, temporaryFolder } from '../../../njs/test/gateway/mock-cluster.ts'
 import { until } from '../../../scripts/lib/until.ts'
+import { splitOldSettings } from '../../src/backup/recovery/old-settings.ts'
 import type { Client } from '../../src/cli/client.ts'
 import { isCompanionHeld } from '../../src/host/config-sync.ts'
 import { openHost } from '../../src/host/host.ts'
@@ -30,9 +31,8 @@ import { checkPortIsFree, isPrivate, parseListen } from '../../src/host/own-serv
 import { removeHost } from '../../src/host/removal.ts'
 import { refreshHost, setUpHost } from '../../src/host/set-up.ts'
 import type { GivenSettings } from '../../src/host/settings.ts'
-import { findJsModule } from '../../src/shared/nginx/nginx-binary.ts'
-import { lockFile } from '../../src/shared/os/file-lock.ts'
-import { splitOldSettings } from '../../src/store/features/backup/recovery/old-settings.ts'
+import { lockFile } from '../../src/lib/os/file-lock.ts'
+import { findJsModule } from '../../src/nginx/nginx-binary.ts'
 
 const nodes = [
   {

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { withInclude, withoutInclude } from '../../src/host/site.ts'
-import { named, parseDirectives } from '../../src/shared/nginx/config/syntax.ts'
+import { named, parseDirectives } from '../../src/nginx/config/syntax.ts'
 
 const SHOP = 'server {\n  listen 443 ssl;\n  server_name shop.example www.shop.example;\n}\n'
 const ADMIN = 'server { listen [::1]:8443; server_name .admin.example; }'

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import { waitUntilReady } from '../../src/host/services.ts'
-import { temporaryDirectory } from '../cluster/harness.ts'
+import { temporaryDirectory } from '../whole-cluster/harness.ts'
 
 t.test('the time that an agent needs to start does not count as waiting for it', async t => {
   const programs = t.testdir({ systemctl: '#!/bin/sh\n' })

@@ -4,7 +4,6 @@ import assert from 'node:assert'
 import { existsSync, readdirSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { installationPaths } from '../../src/framework/config/installation-paths.ts'
 import { folderStep } from '../../src/host/account.ts'
 import { orWithoutGeneration, withAutoReload } from '../../src/host/compiled-files.ts'
 import { fileStep, isThere, removeStep, takeFileStep } from '../../src/host/file-steps.ts'
@@ -20,7 +19,8 @@ import {
   type Step,
 } from '../../src/host/steps.ts'
 import { Systemd } from '../../src/host/systemd.ts'
-import { messageOf } from '../../src/shared/lib/error-message.ts'
+import { messageOf } from '../../src/lib/pure/error-message.ts'
+import { installationPaths } from '../../src/platform/settings/installation-paths.ts'
 
 const failing = actStep('fail', () => {
   throw new Error('planned failure')

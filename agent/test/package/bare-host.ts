@@ -2,7 +2,7 @@
 
 import { spawnSync } from 'node:child_process'
 import { dirname } from 'node:path'
-import { type Owner, temporaryDirectory } from '../cluster/harness.ts'
+import { type Owner, temporaryDirectory } from '../whole-cluster/harness.ts'
 
 const PROGRAMS = 'bwrap cc c++ gcc g++ clang make python python3'
 

@@ -36,7 +36,7 @@ t.test('one file loads the SQLite driver', async t => {
   const loads =
     /^import (?!type ).*'better-sqlite3'|(?:\)|require|import)\('better-sqlite3|= 'better-sqlite3'/m
   const files = filesIn(ROOT, 'agent/src').filter(file => loads.test(read(file)))
-  t.strictSame(files, ['agent/src/shared/os/sqlite-driver.ts'])
+  t.strictSame(files, ['agent/src/lib/os/sqlite-driver.ts'])
 })
 
 t.test(
@@ -45,7 +45,7 @@ t.test(
     const [, fetched = ''] = /^version=(.*)/m.exec(read('scripts/packaging/download-driver')) ?? []
     const minorOf = (version: string): string => version.replace(/\.\d+$/, '')
     t.equal(dependencies['better-sqlite3'], `~${minorOf(lockedDriver())} || ~${fetched}`)
-    const advised = read('agent/src/shared/os/sqlite-driver.ts').match(/(?<=\}@)[\d.]+/g)
+    const advised = read('agent/src/lib/os/sqlite-driver.ts').match(/(?<=\}@)[\d.]+/g)
     t.strictSame(advised, [fetched, lockedDriver()].map(minorOf))
   },
 )

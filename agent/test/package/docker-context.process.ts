@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import t from 'tap'
 import { DEPENDS } from '../../../scripts/packaging/debian-package.ts'
-import { PACKAGE_ROOT, VERSION } from '../../src/shared/os/package-files.ts'
-import { temporaryDirectory } from '../cluster/harness.ts'
+import { PACKAGE_ROOT, VERSION } from '../../src/lib/os/package-files.ts'
+import { temporaryDirectory } from '../whole-cluster/harness.ts'
 
 const run = promisify(execFile)
 const dockerfile = readFileSync(join(PACKAGE_ROOT, 'docker/Dockerfile'), 'utf8')

@@ -7,10 +7,10 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import type { SystemdHost } from '../../../scripts/net/systemd-host.ts'
-import { messageOf } from '../../src/shared/lib/error-message.ts'
-import { temporaryDirectory } from '../cluster/harness.ts'
+import { messageOf } from '../../src/lib/pure/error-message.ts'
 import { withJoinToken } from '../docs/page-commands.ts'
 import { followPage, guidePages, type Ran, type Shell } from '../docs/reader.ts'
+import { temporaryDirectory } from '../whole-cluster/harness.ts'
 import { buildPackage } from './build.ts'
 import {
   startStorageHost,

@@ -12,8 +12,8 @@ import { buildOfCommit, LAST_RELEASE, RELEASES } from '../../../scripts/lib/othe
 import { poll, until } from '../../../scripts/lib/until.ts'
 import type { SystemdHost } from '../../../scripts/net/systemd-host.ts'
 import { ip } from '../../../scripts/net/tools.ts'
-import { VERSION } from '../../src/shared/os/package-files.ts'
-import { temporaryDirectory } from '../cluster/harness.ts'
+import { VERSION } from '../../src/lib/os/package-files.ts'
+import { temporaryDirectory } from '../whole-cluster/harness.ts'
 import { buildPackage, buildPackageOf } from './build.ts'
 import { addressOf, OPEN_STORE, onThreeHosts, type Steps, type Three } from './machines.ts'
 import { Visitors, type Watched } from './visitors.ts'
@@ -162,7 +162,7 @@ async function withHangingAgent(t: Test, host: SystemdHost): Promise<void> {
 }
 
 async function withFailingFleet(t: Test, host: SystemdHost): Promise<void> {
-  host.upload(join(import.meta.dirname, '../store/boundary/fleet-faults.cjs'))
+  host.upload(join(import.meta.dirname, '../main/channel/fleet-faults.cjs'))
   await host.run(`install -m 644 fleet-faults.cjs /opt
     echo 'NODE_OPTIONS="--require /opt/fleet-faults.cjs --max-old-space-size=300"' >${ENVIRONMENT}
     echo FLEET_FAULT=/opt/fleet-fault >>${ENVIRONMENT}

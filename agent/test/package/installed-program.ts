@@ -10,8 +10,8 @@ import { DEFAULT_SHAPE } from '../../../scripts/lib/layout.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { run } from '../../../scripts/net/tools.ts'
 import { speaker } from '../cli/harness.ts'
-import { Client } from '../cluster/client.ts'
-import { freeBasePort, temporaryDirectory } from '../cluster/harness.ts'
+import { Client } from '../whole-cluster/client.ts'
+import { freeBasePort, temporaryDirectory } from '../whole-cluster/harness.ts'
 
 /** It imports only what needs no installation. */
 export const SEATS_MODULE = `import { cors } from 'hono/cors'

@@ -6,8 +6,8 @@ import { Hosts } from '../../../scripts/net/hosts.ts'
 import { inside, isInside, whyNoMachine } from '../../../scripts/net/inside.ts'
 import { makeBootableRoot, SystemdHost } from '../../../scripts/net/systemd-host.ts'
 import { isNodeSelfContained } from '../../../scripts/packaging/node-binary.ts'
-import { messageOf } from '../../src/shared/lib/error-message.ts'
-import { temporaryDirectory } from '../cluster/harness.ts'
+import { messageOf } from '../../src/lib/pure/error-message.ts'
+import { temporaryDirectory } from '../whole-cluster/harness.ts'
 import { NO_DEBIAN_TOOLS } from './build.ts'
 
 export type Three = readonly [SystemdHost, SystemdHost, SystemdHost]

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { includedNodeWarning, NODE_LTS } from '../../../scripts/packaging/node-binary.ts'
-import { sqliteDriverProblem } from '../../src/shared/os/sqlite-cleanup-hooks.ts'
+import { sqliteDriverProblem } from '../../src/lib/os/sqlite-cleanup-hooks.ts'
 
 t.test('a package warns of a Node.js that is past its end of life or unsupported', async t => {
   const warning = (version: string, day: string) => includedNodeWarning(version, new Date(day))

@@ -14,11 +14,11 @@ import t, { type Test } from 'tap'
 import { DEFAULT_SHAPE, ROOT } from '../../../scripts/lib/layout.ts'
 import { driverVersionIn, type NodeBinary, newestNode } from '../../../scripts/lib/other-drivers.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import { INTERRUPT_EXTENSION, VERSION } from '../../src/shared/os/package-files.ts'
-import { NODE_RUNS_DRIVER_13 } from '../../src/shared/os/sqlite-driver.ts'
-import { freeBasePort, temporaryDirectory } from '../cluster/harness.ts'
-import { tryDev } from '../modules/dev-journey.ts'
-import { Project } from '../modules/project.ts'
+import { INTERRUPT_EXTENSION, VERSION } from '../../src/lib/os/package-files.ts'
+import { NODE_RUNS_DRIVER_13 } from '../../src/lib/os/sqlite-driver.ts'
+import { tryDev } from '../machines/dev-journey.ts'
+import { Project } from '../machines/project.ts'
+import { freeBasePort, temporaryDirectory } from '../whole-cluster/harness.ts'
 import { bareHost } from './bare-host.ts'
 import { tryInstalledProgram } from './installed-program.ts'
 
@@ -81,14 +81,14 @@ t.test('the npm package runs outside of the checkout', { timeout: TIMEOUT_MS }, 
     'function',
     'raft-nginx/machine',
   )
-  t.ok(existsSync(join(root, 'agent/dist/machine/author.d.ts')), 'with its types')
+  t.ok(existsSync(join(root, 'agent/dist/sdk/machine/author.d.ts')), 'with its types')
   const client = "import('raft-nginx/client').then(module => console.log(typeof module.connect))"
   t.equal(
     output(join(prefix, 'lib'), process.execPath, '-e', client),
     'function',
     'raft-nginx/client',
   )
-  t.ok(existsSync(join(root, 'agent/dist/client/client.d.ts')), 'with its types')
+  t.ok(existsSync(join(root, 'agent/dist/sdk/client/client.d.ts')), 'with its types')
   t.notOk(existsSync(join(root, 'node_modules/@aws-sdk')), 'bundled libraries are not installed')
   await tryInstalledProgram(t, root)
   await tryDev(t, new Project(t, join(prefix, 'bin/raft-nginx'), bare ?? []))
@@ -134,7 +134,7 @@ t.test('a project installs it from a git URL', { skip, timeout: TIMEOUT_MS }, as
   )
 
   const dist = join(project.folder, 'node_modules/raft-nginx/agent/dist')
-  t.ok(existsSync(join(dist, 'machine/author.d.ts')), 'it is built, with its types')
+  t.ok(existsSync(join(dist, 'sdk/machine/author.d.ts')), 'it is built, with its types')
   t.notOk(existsSync(join(dist, basename(INTERRUPT_EXTENSION))), 'but without the extension')
   await tryDev(t, project)
 })

@@ -18,32 +18,32 @@ import {
 } from '../../../scripts/lib/other-drivers.ts'
 import { isProcessTest, testFiles } from '../../../scripts/testing/selection.ts'
 import { tierOf } from '../../../scripts/testing/tiers.ts'
-import { temporaryDirectory } from '../cluster/harness.ts'
 import { longSubtest } from '../tier.ts'
+import { temporaryDirectory } from '../whole-cluster/harness.ts'
 
-const MODULES = 'agent/test/modules/'
+const MODULES = 'agent/test/machines/'
 const JOURNEYS = 'attackers bugs culprits database dev losses other-hono versions visitors'
-const FOLDERS = [MODULES, 'agent/test/machine/', 'agent/test/store/engines/']
+const FOLDERS = [MODULES, 'agent/test/sdk/machine/', 'agent/test/store/engines/']
 const isUnitTest = (file: string): boolean =>
   !isProcessTest(file) && FOLDERS.some(folder => file.startsWith(folder))
 
 const FILES = [
   // These use Node's undocumented fields and V8's flags.
-  'agent/test/shared/os/direct-io.test.ts',
-  'agent/test/shared/os/early-optimization.test.ts',
-  'agent/test/shared/os/heap-growth.test.ts',
-  'agent/test/shared/os/host-memory.test.ts',
-  'agent/test/shared/os/trusted-roots.test.ts',
-  'agent/test/store/http/fast-connection.test.ts',
+  'agent/test/lib/os/direct-io.test.ts',
+  'agent/test/lib/os/early-optimization.test.ts',
+  'agent/test/lib/os/heap-growth.test.ts',
+  'agent/test/lib/os/host-memory.test.ts',
+  'agent/test/lib/os/trusted-roots.test.ts',
+  'agent/test/server/http/fast-connection.test.ts',
   // These extend Node's HTTP client.
-  'agent/test/framework/platform/agent-client.test.ts',
-  'agent/test/framework/platform/kept-connections.test.ts',
+  'agent/test/platform/agent-client.test.ts',
+  'agent/test/platform/kept-connections.test.ts',
   // Files.
   'agent/test/store/log/log-store.test.ts',
   // OpenSSL.
   'agent/test/store/peers/tls-transport.test.ts',
   // Whole clusters.
-  'agent/test/cluster/snapshots.process.ts',
+  'agent/test/whole-cluster/snapshots.process.ts',
   // Modules use vm, async_hooks, a sandbox and a SQLite extension. Engines use worker threads and child processes.
   ...testFiles().filter(file => isUnitTest(file) && tierOf(file) !== 'quick'),
   ...JOURNEYS.split(' ').map(name => `${MODULES}${name}.process.ts`),
@@ -51,7 +51,7 @@ const FILES = [
 const SOURCES = ['CHANGELOG.md', 'agent', 'njs', 'scripts']
 const TIMEOUT_MS = 55 * 60_000
 
-/** This script aborts Node.js if the SQLite driver has the faulty cleanup hooks: see agent/src/shared/os/sqlite-cleanup-hooks.ts. */
+/** This script aborts Node.js if the SQLite driver has the faulty cleanup hooks: see agent/src/lib/os/sqlite-cleanup-hooks.ts. */
 const COLLECT_STATEMENTS = `const db = require('better-sqlite3')(':memory:')
 let garbage = []
 for (let count = 0; count < 3_000_000; count++) {
@@ -83,7 +83,7 @@ t.test('another Node.js', { skip, timeout: TIMEOUT_MS }, async t => {
 
   const output = execFileSync(path, ['-e', COLLECT_STATEMENTS], { cwd, env, encoding: 'utf8' })
   t.equal(output, 'collected\n', `Node.js ${version} garbage-collects statements`)
-  const runner = ['--import', 'tsx', 'scripts/test.ts', '--quick', 'modules', 'machine', 'engines']
+  const runner = ['--import', 'tsx', 'scripts/test.ts', '--quick', 'machines', 'machine', 'engines']
   const { status, stdout } = spawnSync(path, runner, {
     cwd,
     env,

@@ -8,7 +8,7 @@ import { basename, join } from 'node:path'
 import t, { type Test } from 'tap'
 import { until } from '../../../scripts/lib/until.ts'
 import type { SystemdHost } from '../../../scripts/net/systemd-host.ts'
-import { temporaryDirectory } from '../cluster/harness.ts'
+import { temporaryDirectory } from '../whole-cluster/harness.ts'
 import { buildPackage } from './build.ts'
 import { addressOf, type BootThree, onThreeHosts, type Steps, type Three } from './machines.ts'
 

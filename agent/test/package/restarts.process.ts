@@ -7,15 +7,15 @@ import { basename } from 'node:path'
 import t, { type Test } from 'tap'
 import { until } from '../../../scripts/lib/until.ts'
 import type { SystemdHost } from '../../../scripts/net/systemd-host.ts'
-import { VERSION } from '../../src/shared/os/package-files.ts'
-import { temporaryDirectory } from '../cluster/harness.ts'
+import { VERSION } from '../../src/lib/os/package-files.ts'
 import { fromPage } from '../docs/page-commands.ts'
 import {
   MARKS_MODULE,
   marksSites,
   RestartVisitors,
   TALLY_MODULE,
-} from '../modules/restart-visitors.ts'
+} from '../machines/restart-visitors.ts'
+import { temporaryDirectory } from '../whole-cluster/harness.ts'
 import { buildPackage } from './build.ts'
 import { addressOf, onThreeHosts, type Steps, type Three } from './machines.ts'
 

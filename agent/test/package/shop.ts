@@ -6,7 +6,7 @@ import type { Test } from 'tap'
 import { siteCertificate } from '../../../scripts/lib/site-certificate.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import type { SystemdHost } from '../../../scripts/net/systemd-host.ts'
-import { temporaryDirectory } from '../cluster/harness.ts'
+import { temporaryDirectory } from '../whole-cluster/harness.ts'
 
 const SITE_FILE = '/etc/nginx/conf.d/shop.conf'
 const SITE = `server {

@@ -1,7 +1,7 @@
 /** A steady client at each gateway, which writes and then reads in every way. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type Answer, type Ask, Client } from '../cluster/client.ts'
+import { type Answer, type Ask, Client } from '../whole-cluster/client.ts'
 
 const PAUSE_MS = 30
 

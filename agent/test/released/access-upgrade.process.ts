@@ -18,9 +18,14 @@ import {
 } from '../../../scripts/lib/layout.ts'
 import { buildOfCommit, RELEASES } from '../../../scripts/lib/other-builds.ts'
 import { poll, until } from '../../../scripts/lib/until.ts'
-import { CALM, startCluster, type TestCluster, temporaryDirectory } from '../cluster/harness.ts'
-import { succeed } from '../fleet/features/certificates/sites.ts'
+import { succeed } from '../sites/certificates/sites.ts'
 import { longTest } from '../tier.ts'
+import {
+  CALM,
+  startCluster,
+  type TestCluster,
+  temporaryDirectory,
+} from '../whole-cluster/harness.ts'
 import { runRelease } from './across/exports.ts'
 import { Applications, COUNTER, DATA, MODULE, type Tokens } from './applications.ts'
 import { hasRaisedLevel, install } from './install.ts'

@@ -2,7 +2,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { agentUrl, gatewayUrl, type NodePlace } from '../../../scripts/lib/layout.ts'
-import { type Client, connect } from '../../src/client/client.ts'
+import { type Client, connect } from '../../src/sdk/client/client.ts'
 
 export const MODULE = `import { defineMachine } from 'raft-nginx/machine'
 export default defineMachine({

@@ -4,10 +4,10 @@
 /** Release 1.7.0 breaks each of the five promises for a module's request. So the trials and their checker can find a fault. */
 import t from 'tap'
 import { buildOfCommit } from '../../../scripts/lib/other-builds.ts'
-import { AIMED } from '../modules/promises/aimed.ts'
-import { PROMISES } from '../modules/promises/checker.ts'
-import { PlanCluster } from '../modules/promises/plan-cluster.ts'
-import { Trial } from '../modules/promises/trial.ts'
+import { AIMED } from '../machines/promises/aimed.ts'
+import { PROMISES } from '../machines/promises/checker.ts'
+import { PlanCluster } from '../machines/promises/plan-cluster.ts'
+import { Trial } from '../machines/promises/trial.ts'
 
 t.setTimeout(20 * 60_000)
 

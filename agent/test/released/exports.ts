@@ -19,11 +19,11 @@ const IMPLEMENTED = ['raft-nginx/machine CreateMachine']
 /** Reads the sources, because only a full build writes declarations. */
 export function readExports(root: string): Exports {
   const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
-    exports: Record<string, { default: string }>
+    exports: Record<string, { types: string }>
   }
-  const modules = Object.entries(manifest.exports).map(([name, { default: built }]) => ({
+  const modules = Object.entries(manifest.exports).map(([name, { types }]) => ({
     name: join('raft-nginx', name),
-    file: join(root, built.replace('/dist/', '/src/').replace(/\.js$/, '.ts')),
+    file: join(root, types.replace('/dist/', '/src/').replace(/\.d\.ts$/, '.ts')),
   }))
   const program = ts.createProgram(
     modules.map(({ file }) => file),

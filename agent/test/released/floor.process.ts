@@ -15,11 +15,11 @@ import {
 import { kill, start, stop, wipe } from '../../../scripts/lib/operations.ts'
 import { buildOfCommit } from '../../../scripts/lib/other-builds.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import { FLOOR_LEVEL } from '../../src/shared/lib/releases.ts'
-import { FEATURE_LEVEL } from '../../src/store/raft/configuration.ts'
+import { FLOOR_LEVEL } from '../../src/lib/pure/releases.ts'
+import { FEATURE_LEVEL } from '../../src/raft/configuration.ts'
 import { run } from '../cli/harness.ts'
-import { CALM, startCluster, type TestCluster } from '../cluster/harness.ts'
 import { longTest } from '../tier.ts'
+import { CALM, startCluster, type TestCluster } from '../whole-cluster/harness.ts'
 
 t.setTimeout(20 * 60_000)
 

@@ -3,19 +3,14 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { RuleSet } from '../../src/fleet/changes/active/rule-set.ts'
-import { RULES } from '../../src/fleet/changes/store/storage.ts'
-import { CertificateStore } from '../../src/fleet/features/certificates/store.ts'
-import { RevisionStore } from '../../src/fleet/features/config-sync/revisions/store.ts'
-import {
-  addToKeyFile,
-  ownKey,
-  readKeyFile,
-  StoreKey,
-} from '../../src/framework/platform/key-file.ts'
-import { commit, Records } from '../../src/framework/platform/records.ts'
 import { RULE_KINDS } from '../../src/main/rule-kinds.ts'
-import { SimulatedNode } from '../store/http/simulated-node.ts'
+import { addToKeyFile, ownKey, readKeyFile, StoreKey } from '../../src/platform/key-file.ts'
+import { commit, Records } from '../../src/platform/records.ts'
+import { CertificateStore } from '../../src/sites/certificates/store.ts'
+import { RuleSet } from '../../src/sites/changes/active/rule-set.ts'
+import { RULES } from '../../src/sites/changes/store/storage.ts'
+import { RevisionStore } from '../../src/sites/config-sync/revisions/store.ts'
+import { SimulatedNode } from '../server/http/simulated-node.ts'
 
 /** A node with these hidden keys. */
 async function nodeWith(records: Readonly<Record<string, unknown>>): Promise<SimulatedNode> {

@@ -13,9 +13,9 @@ import { nginxProgram } from '../../../scripts/lib/matrix.ts'
 import { GRACE_MS, reloadGateway, start, stop } from '../../../scripts/lib/operations.ts'
 import { endServer } from '../../../scripts/lib/processes.ts'
 import { relayServer } from '../../../scripts/lib/relay-server.ts'
-import { NginxControl } from '../../src/shared/nginx/nginx-control.ts'
-import { FEATURE_LEVEL } from '../../src/store/raft/configuration.ts'
-import type { TestCluster } from '../cluster/harness.ts'
+import { NginxControl } from '../../src/nginx/nginx-control.ts'
+import { FEATURE_LEVEL } from '../../src/raft/configuration.ts'
+import type { TestCluster } from '../whole-cluster/harness.ts'
 
 /**
  * In the order of host/set-up.ts: relay, nginx, agent, compiler.

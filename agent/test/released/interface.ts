@@ -11,7 +11,7 @@
  * needs an entry in accepted.ts.
  */
 
-import type { Owner } from '../cluster/harness.ts'
+import type { Owner } from '../whole-cluster/harness.ts'
 import { type CommandTree, compareCommands } from './commands.ts'
 import { compareExports, type Exports, readExports } from './exports.ts'
 import { compareFacts, type Facts, metricsIn } from './facts.ts'

@@ -5,9 +5,9 @@
 import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 import { buildOfCommit, LAST_RELEASE, RELEASES } from '../../../scripts/lib/other-builds.ts'
-import { AIMED } from '../modules/promises/aimed.ts'
-import { PlanCluster } from '../modules/promises/plan-cluster.ts'
-import { storyOf, Trial } from '../modules/promises/trial.ts'
+import { AIMED } from '../machines/promises/aimed.ts'
+import { PlanCluster } from '../machines/promises/plan-cluster.ts'
+import { storyOf, Trial } from '../machines/promises/trial.ts'
 
 t.setTimeout(20 * 60_000)
 

@@ -6,9 +6,7 @@ import t from 'tap'
 import { useBuild } from '../../../scripts/lib/builds.ts'
 import type { NodePlace } from '../../../scripts/lib/layout.ts'
 import { buildOfCommit, LAST_RELEASE, RELEASES } from '../../../scripts/lib/other-builds.ts'
-import { CALM, startCluster } from '../cluster/harness.ts'
-import { throughRelay } from '../cluster/through-relay.ts'
-import { Operator } from '../modules/deployed.ts'
+import { Operator } from '../machines/deployed.ts'
 import {
   download,
   downloadOf,
@@ -17,7 +15,9 @@ import {
   photoOf,
   SITE_COMMAND,
   upload,
-} from '../modules/photos.ts'
+} from '../machines/photos.ts'
+import { CALM, startCluster } from '../whole-cluster/harness.ts'
+import { throughRelay } from '../whole-cluster/through-relay.ts'
 
 t.setTimeout(15 * 60_000)
 

@@ -1,9 +1,9 @@
 /** A site that an older release cannot read, and the ways in which users send it. */
 
-import { SITE } from '../../src/fleet/features/sites/kind.ts'
-import { FIELDS } from '../../src/fleet/model/sites/options/table.ts'
-import type { Site } from '../../src/fleet/model/sites/site.ts'
-import { featureLevelOf, PREVIOUS_RELEASE, releaseOf } from '../../src/shared/lib/releases.ts'
+import { featureLevelOf, PREVIOUS_RELEASE, releaseOf } from '../../src/lib/pure/releases.ts'
+import { FIELDS } from '../../src/sites/model/sites/options/table.ts'
+import type { Site } from '../../src/sites/model/sites/site.ts'
+import { SITE } from '../../src/sites/site/kind.ts'
 import { run } from '../cli/harness.ts'
 
 const NAME = 'newer.example'

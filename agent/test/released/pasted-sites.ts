@@ -7,7 +7,7 @@ import { dirname, join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import type { Test } from 'tap'
 import { until } from '../../../scripts/lib/until.ts'
-import type { Served } from '../fleet/features/sites/served.ts'
+import type { Served } from '../sites/site/served.ts'
 import { PRINTED, SITE_FILES } from './site-files.ts'
 
 /** Does what the comments of each file ask for. @param service the address of the access service */

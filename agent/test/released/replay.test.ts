@@ -8,10 +8,10 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { defineMachine } from '../../src/machine/author.ts'
-import { replaceClocksAndRandomness } from '../../src/modules/process/memory/determinism.ts'
-import { decodeBatch } from '../../src/modules/process/memory/formats.ts'
-import { Replica } from '../../src/modules/process/memory/replica.ts'
+import { replaceClocksAndRandomness } from '../../src/machines/process/memory/determinism.ts'
+import { decodeBatch } from '../../src/machines/process/memory/formats.ts'
+import { Replica } from '../../src/machines/process/memory/replica.ts'
+import { defineMachine } from '../../src/sdk/machine/author.ts'
 import { REPLAYED } from './1.5.0/replay/module.ts'
 
 const stored = JSON.parse(

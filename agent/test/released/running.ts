@@ -14,8 +14,8 @@ import {
   placeOf,
 } from '../../../scripts/lib/layout.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import { sendRequest } from '../../src/shared/os/http-request.ts'
-import { CALM, type Owner, startCluster, temporaryDirectory } from '../cluster/harness.ts'
+import { sendRequest } from '../../src/lib/os/http-request.ts'
+import { CALM, type Owner, startCluster, temporaryDirectory } from '../whole-cluster/harness.ts'
 import { type Facts, shapeOf, snippetsIn } from './facts.ts'
 import type { OpenApi } from './openapi.ts'
 import type { Program } from './program.ts'

@@ -6,8 +6,8 @@
 import { useBuild } from '../../../scripts/lib/builds.ts'
 import { agentUrl } from '../../../scripts/lib/layout.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import type { Site } from '../../src/fleet/model/sites/site.ts'
-import { CALM, type Owner, startCluster } from '../cluster/harness.ts'
+import type { Site } from '../../src/sites/model/sites/site.ts'
+import { CALM, type Owner, startCluster } from '../whole-cluster/harness.ts'
 import type { Program } from './program.ts'
 
 export const SITE_FILES = 'site-files'

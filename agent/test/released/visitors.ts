@@ -5,8 +5,8 @@ import type { IncomingMessage } from 'node:http'
 import { buffer } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { TLSSocket } from 'node:tls'
-import { messageOf } from '../../src/shared/lib/error-message.ts'
-import type { Served, Visit } from '../fleet/features/sites/served.ts'
+import { messageOf } from '../../src/lib/pure/error-message.ts'
+import type { Served, Visit } from '../sites/site/served.ts'
 import { sized } from '../tier.ts'
 
 export interface Expectation {

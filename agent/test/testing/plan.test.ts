@@ -3,14 +3,19 @@
 /** Tests which stages `scripts/test` chooses. A test file that no run chooses would guard nothing. */
 
 import { spawnSync } from 'node:child_process'
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { basename, join } from 'node:path'
 import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 import { LAST_RELEASE } from '../../../scripts/lib/other-builds.ts'
 import { inGroups } from '../../../scripts/testing/groups.ts'
 import { filesLeftOut, planOf, type Wishes } from '../../../scripts/testing/plan.ts'
-import { testFiles, testsOfChange, testsOfPart } from '../../../scripts/testing/selection.ts'
+import {
+  FEATURES,
+  testFiles,
+  testsOfChange,
+  testsOfPart,
+} from '../../../scripts/testing/selection.ts'
 import { runOptionsOf, tierOf } from '../../../scripts/testing/tiers.ts'
 
 const FILES = testFiles()
@@ -106,18 +111,18 @@ t.test('the quick tier has the check of the source, unit tests, and the journey'
   const quick = await namesOf({})
   t.strictSame(
     quick.filter(name => !name.endsWith('.test.ts')),
-    ['check-source', 'agent/test/cluster/journey.process.ts'],
+    ['check-source', 'agent/test/whole-cluster/journey.process.ts'],
   )
   const core = [
-    'simulation/simulation',
+    'raft/simulation/simulation',
     'raft/reads',
-    'log/log-store',
-    'node/node',
-    'node/snapshots',
-    'engines/kv/kv-state-machine',
-    'engines/sqlite/crash',
+    'store/log/log-store',
+    'store/node/node',
+    'store/node/snapshots',
+    'store/engines/kv/kv-state-machine',
+    'store/engines/sqlite/crash',
   ]
-  for (const file of core) t.ok(quick.includes(`agent/test/store/${file}.test.ts`), file)
+  for (const file of core) t.ok(quick.includes(`agent/test/${file}.test.ts`), file)
 })
 
 t.test('no test of the quick tier starts a program that scripts/run does not install', async t => {
@@ -139,28 +144,25 @@ t.test('a test that builds a release can reach the npm registry', async t => {
 
 /** Features whose main process tests are not in a folder of their name. */
 const TESTED_IN: Readonly<Record<string, string>> = {
-  keys: 'cluster/gateways',
-  'key-file': 'boundary/fleet-faults',
-  recorder: 'boundary/fleet-faults',
-  overview: 'client/client',
-  'insecure-peers': 'modules/attackers',
-  operators: 'released/rolling-upgrade',
+  'keys/api': 'whole-cluster/gateways',
+  'access/key-file': 'channel/site-manager-faults',
+  'access/operators': 'released/rolling-upgrade',
+  'cluster/recorder': 'channel/site-manager-faults',
+  'cluster/insecure-peers': 'machines/attackers',
+  'sites/compiler/agent': 'sites/compiler/',
 }
 
 t.test('each feature has a process test in CI', async t => {
   const short = await namesInCi()
-  const entries = ['store', 'fleet'].flatMap(half =>
-    readdirSync(join(ROOT, 'agent/src', half, 'features'), { withFileTypes: true }),
-  )
-  const folders = entries.filter(entry => entry.isDirectory()).map(entry => entry.name)
-  const features = [...folders, 'modules']
   const hasTest = (feature: string) =>
     short.some(
-      name => name.endsWith('.process.ts') && name.includes(TESTED_IN[feature] ?? `/${feature}/`),
+      name =>
+        name.endsWith('.process.ts') &&
+        name.includes(TESTED_IN[feature] ?? `/${basename(feature)}/`),
     )
-  t.ok(features.includes('sites'))
+  t.ok(FEATURES.includes('sites/site'))
   t.strictSame(
-    features.filter(feature => !hasTest(feature)),
+    FEATURES.filter(feature => !hasTest(feature)),
     [],
   )
 })
@@ -180,10 +182,10 @@ t.test('the unit tests of a folder share a stage, and no file is lost', async t 
   const filesOf = (stages: typeof planned) => stages.flatMap(stage => stage.files).sort()
   t.strictSame(filesOf(grouped), filesOf(planned))
   t.equal(grouped[0]?.name, 'check-source')
-  const raft = grouped.find(stage => stage.name === 'agent/test/store/raft/*.test.ts')
+  const raft = grouped.find(stage => stage.name === 'agent/test/raft/*.test.ts')
   t.strictSame(
     raft?.files,
-    FILES.filter(file => file.startsWith('agent/test/store/raft/')),
+    FILES.filter(file => file.startsWith('agent/test/raft/')),
   )
   const shared = filesOf(grouped.filter(stage => stage.files.length > 1))
   t.strictSame(
@@ -231,29 +233,29 @@ t.test('--matrix fails if an nginx cannot be fetched', async t => {
 })
 
 const GRAPH = new Map([
-  ['agent/test/store/http/a.test.ts', ['agent/src/store/features/tokens/acl.ts']],
-  ['agent/test/store/http/b.test.ts', ['agent/test/store/http/harness.ts']],
-  ['agent/test/store/http/harness.ts', ['agent/src/store/features/tokens/acl.ts']],
+  ['agent/test/server/http/a.test.ts', ['agent/src/access/tokens/acl.ts']],
+  ['agent/test/server/http/b.test.ts', ['agent/test/server/http/harness.ts']],
+  ['agent/test/server/http/harness.ts', ['agent/src/access/tokens/acl.ts']],
 ])
 
 t.test(
   'a feature has the tests in its folders, and those that import it or bear its name',
   async t => {
     const own = [
-      'agent/test/store/features/tokens/c.test.ts',
+      'agent/test/access/tokens/c.test.ts',
       'njs/test/tokens/d.process.ts',
       'njs/test/gateway/tls-and-tokens.process.ts',
-      'agent/test/store/http/a.test.ts',
+      'agent/test/server/http/a.test.ts',
     ]
-    t.strictSame(testsOfPart('tokens', [...own, 'agent/test/store/http/b.test.ts'], GRAPH), own)
+    t.strictSame(testsOfPart('tokens', [...own, 'agent/test/server/http/b.test.ts'], GRAPH), own)
   },
 )
 
 t.test(
   'a change selects its importers, the process tests of its feature, and nothing else',
   async t => {
-    const [near = '', far = ''] = FILES.filter(file => file.startsWith('agent/test/store/raft/'))
-    const source = `agent/src/store/features/enrolment/${'new'}.ts`
+    const [near = '', far = ''] = FILES.filter(file => file.startsWith('agent/test/raft/'))
+    const source = `agent/src/cluster/join/${'new'}.ts`
     const graph = new Map([
       [near, [source]],
       [far, [near]],
@@ -261,8 +263,8 @@ t.test(
     const found = testsOfChange([source], FILES, graph)
     t.strictSame([found.get(near), found.get(far)], [1, 2])
     const others = [...found.keys()].filter(file => !graph.has(file))
-    t.strictSame(others, testsOfPart('enrolment', FILES, new Map()))
-    t.equal(found.get('agent/test/store/features/enrolment/enrolment.process.ts'), 2)
+    t.strictSame(others, testsOfPart('join', FILES, new Map()))
+    t.equal(found.get('agent/test/cluster/join/enrolment.process.ts'), 2)
     t.equal(testsOfChange([near], FILES, new Map()).get(near), 0)
   },
 )

@@ -2,7 +2,7 @@
 
 /** Files, the history and rollouts in Chromium, with real gateways and servers. `--screenshots DIR` saves every screen. */
 import t, { type Test } from 'tap'
-import { startCluster } from '../cluster/harness.ts'
+import { startCluster } from '../whole-cluster/harness.ts'
 import { BROWSER, openTab } from './browser.ts'
 import { files, promotion } from './file-flows.ts'
 import { groupsAndBackups, history, largeHistory, rollouts } from './history-flows.ts'

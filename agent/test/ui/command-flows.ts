@@ -1,7 +1,7 @@
 /** Each change is made twice: as the form sends it, and by the command that the form shows. */
 import type { Test } from 'tap'
-import type { ListedRule, RuleChange, RuleList } from '../../src/fleet/model/rules/api-types.ts'
-import type { SiteSpec } from '../../src/fleet/model/sites/site.ts'
+import type { ListedRule, RuleChange, RuleList } from '../../src/sites/model/rules/api-types.ts'
+import type { SiteSpec } from '../../src/sites/model/sites/site.ts'
 import type { Values } from '../../ui/forms/fields.ts'
 import { commandFor } from '../../ui/lib/intent.ts'
 import { CANARY_FORM, POOL_FORM } from '../../ui/pools/forms.ts'

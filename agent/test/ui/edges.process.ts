@@ -2,8 +2,8 @@
 
 /** The page in Chromium, with 1,000 edges in memory. `--screenshots DIR` saves its screens. */
 import t from 'tap'
-import { NAMES, thousandEdges } from '../fleet/features/overview/thousand.ts'
-import { serve } from '../store/http/harness.ts'
+import { serve } from '../server/http/harness.ts'
+import { NAMES, thousandEdges } from '../sites/status/thousand.ts'
 import { BROWSER, openTab } from './browser.ts'
 
 const TIMEOUT_MS = 300_000

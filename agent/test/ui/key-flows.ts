@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs'
 import type { Test } from 'tap'
-import type { KeyHistory } from '../../src/store/features/keys/api-types.ts'
+import type { KeyHistory } from '../../src/keys/api/api-types.ts'
 import { OPTIONS } from './browser.ts'
 import type { Scene } from './scene.ts'
 

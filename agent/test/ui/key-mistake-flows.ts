@@ -1,8 +1,8 @@
 import type { Test } from 'tap'
 import { agentUrl } from '../../../scripts/lib/layout.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import type { KeyHistory } from '../../src/store/features/keys/api-types.ts'
-import type { CreatedToken } from '../store/features/tokens/acl-requests.ts'
+import type { KeyHistory } from '../../src/keys/api/api-types.ts'
+import type { CreatedToken } from '../access/tokens/acl-requests.ts'
 import type { Scene } from './scene.ts'
 
 export async function expiry(t: Test, { tab, store, open }: Scene): Promise<void> {

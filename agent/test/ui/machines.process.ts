@@ -2,7 +2,7 @@
 
 /** State machines in Chromium, with large tables, a failover and tokens. `--screenshots DIR` saves every screen. */
 import t from 'tap'
-import { startCluster } from '../cluster/harness.ts'
+import { startCluster } from '../whole-cluster/harness.ts'
 import { BROWSER, openTab } from './browser.ts'
 import { largeTables, manyLines, outages, overview, tokens } from './machine-flows.ts'
 import { sceneOf } from './scene.ts'

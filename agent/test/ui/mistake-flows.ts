@@ -1,9 +1,9 @@
 import type { Test } from 'tap'
 import { siteCertificate } from '../../../scripts/lib/site-certificate.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import type { CertificateList } from '../../src/fleet/features/certificates/api-types.ts'
-import type { PoolList } from '../../src/fleet/model/pools/api-types.ts'
-import type { RuleChange, RuleList } from '../../src/fleet/model/rules/api-types.ts'
+import type { CertificateList } from '../../src/sites/certificates/api-types.ts'
+import type { PoolList } from '../../src/sites/model/pools/api-types.ts'
+import type { RuleChange, RuleList } from '../../src/sites/model/rules/api-types.ts'
 import type { SiteScene } from './site-scene.ts'
 
 const SHOP = 'shop.example'

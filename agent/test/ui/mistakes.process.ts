@@ -2,8 +2,8 @@
 
 /** What the page says and stores when a change is risky or goes wrong, in Chromium. `--screenshots DIR` saves its screens. */
 import t, { type Test } from 'tap'
-import { startCluster } from '../cluster/harness.ts'
 import { longSubtest } from '../tier.ts'
+import { startCluster } from '../whole-cluster/harness.ts'
 import { BROWSER, openTab } from './browser.ts'
 import { exactValues, expiry, lostReplies, signingOut } from './key-mistake-flows.ts'
 import {

@@ -1,4 +1,4 @@
-import type { SiteSpec } from '../../src/fleet/model/sites/site.ts'
+import type { SiteSpec } from '../../src/sites/model/sites/site.ts'
 
 /** Text that a shell would act on. */
 export const AWKWARD = `it's "$(false)" \`a\` $HOME; * -x`

@@ -2,8 +2,8 @@ import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { agentUrl, type NodePlace, ROOT } from '../../../scripts/lib/layout.ts'
-import { type Client, connect } from '../../src/client/client.ts'
-import type { TestCluster } from '../cluster/harness.ts'
+import { type Client, connect } from '../../src/sdk/client/client.ts'
+import type { TestCluster } from '../whole-cluster/harness.ts'
 import type { Tab } from './browser.ts'
 
 /** What the flows share. */

@@ -5,7 +5,7 @@ import type { Test } from 'tap'
 import { parse } from 'yaml'
 import { agentUrl } from '../../../scripts/lib/layout.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import type { CreatedToken } from '../store/features/tokens/acl-requests.ts'
+import type { CreatedToken } from '../access/tokens/acl-requests.ts'
 import type { Tab } from './browser.ts'
 import type { SiteScene } from './site-scene.ts'
 

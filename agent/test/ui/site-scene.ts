@@ -2,8 +2,8 @@ import { once } from 'node:events'
 import { createServer, get } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import type { Test } from 'tap'
-import type { SiteInfo } from '../../src/fleet/model/sites/api-types.ts'
-import type { SiteSpec } from '../../src/fleet/model/sites/site.ts'
+import type { SiteInfo } from '../../src/sites/model/sites/api-types.ts'
+import type { SiteSpec } from '../../src/sites/model/sites/site.ts'
 import type { Scene } from './scene.ts'
 
 interface Backend {

@@ -2,7 +2,7 @@
 
 /** Sites, pools and their forms in Chromium, with real gateways and servers. `--screenshots DIR` saves every screen. */
 import t, { type Test } from 'tap'
-import { startCluster } from '../cluster/harness.ts'
+import { startCluster } from '../whole-cluster/harness.ts'
 import { BROWSER, openTab } from './browser.ts'
 import { equalCommands } from './command-flows.ts'
 import { sceneOf } from './scene.ts'

@@ -2,9 +2,9 @@
 
 /** The page's statements for tables, on real SQLite and within the limits of `machine query`. */
 import t from 'tap'
-import { select } from '../../src/modules/process/database/select.ts'
-import { sqlRequest } from '../../src/shared/model/machine-data.ts'
-import { openSqlite } from '../../src/shared/os/sqlite-driver.ts'
+import { openSqlite } from '../../src/lib/os/sqlite-driver.ts'
+import { select } from '../../src/machines/process/database/select.ts'
+import { sqlRequest } from '../../src/types/machine-data.ts'
 import {
   type Cursor,
   listTables,

@@ -1,7 +1,7 @@
 import type { Test } from 'tap'
 import { agentUrl, nodeOf } from '../../../scripts/lib/layout.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import type { CreatedToken } from '../store/features/tokens/acl-requests.ts'
+import type { CreatedToken } from '../access/tokens/acl-requests.ts'
 import { IS_SHORT_RUN } from '../tier.ts'
 import type { Scene } from './scene.ts'
 

@@ -1,9 +1,6 @@
 import type { JSX } from 'preact'
-import type {
-  CertificateInfo,
-  CertificateList,
-} from '../../src/fleet/features/certificates/api-types.ts'
-import { servedText } from '../../src/fleet/features/certificates/served-text.ts'
+import type { CertificateInfo, CertificateList } from '../../src/sites/certificates/api-types.ts'
+import { servedText } from '../../src/sites/certificates/served-text.ts'
 import { postJson } from '../lib/api.ts'
 import type { Tone } from '../lib/condition.ts'
 import { commandLine, formatDate, formatTime, NONE, plural } from '../lib/format.ts'

@@ -1,6 +1,6 @@
 /** Stores a certificate that the operator has. */
 import type { JSX } from 'preact'
-import type { ImportedName } from '../../src/fleet/features/certificates/api-types.ts'
+import type { ImportedName } from '../../src/sites/certificates/api-types.ts'
 import type { Section, Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'
 import { postJson } from '../lib/api.ts'

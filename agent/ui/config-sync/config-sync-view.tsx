@@ -7,8 +7,8 @@ import type {
   RevisionDiff,
   RevisionList,
   TrialPush,
-} from '../../src/fleet/features/config-sync/api-types.ts'
-import { namesText } from '../../src/shared/model/gateways/progress-text.ts'
+} from '../../src/sites/config-sync/api-types.ts'
+import { namesText } from '../../src/types/gateways/progress-text.ts'
 import { codeOf, postJson } from '../lib/api.ts'
 import { formatTime, NONE, plural } from '../lib/format.ts'
 import { linkTo, place } from '../lib/location.ts'

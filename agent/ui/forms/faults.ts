@@ -1,5 +1,5 @@
 /** Puts the API's errors at the fields that they name. */
-import type { FieldError } from '../../src/shared/model/field-errors.ts'
+import type { FieldError } from '../../src/types/field-errors.ts'
 import { capitalize } from '../lib/format.ts'
 import type { PlacedField } from './fields.ts'
 

@@ -1,7 +1,7 @@
 /** The fields of a form, as elements. */
 import type { JSX } from 'preact'
 import { useId, useLayoutEffect, useRef, useState } from 'preact/hooks'
-import { parsedOrNull } from '../../src/shared/lib/parsed-or-null.ts'
+import { parsedOrNull } from '../../src/lib/pure/parsed-or-null.ts'
 import { messageOf } from '../lib/api.ts'
 import { Button } from '../parts/basics.tsx'
 import type { Faults } from './faults.ts'

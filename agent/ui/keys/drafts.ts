@@ -1,5 +1,5 @@
 /** Edits that are not saved yet. They are kept while the reader looks at other keys. */
-import type { CurrentVersion } from '../../src/store/features/keys/api-types.ts'
+import type { CurrentVersion } from '../../src/keys/api/api-types.ts'
 import { token } from '../lib/api.ts'
 import { Store } from '../lib/store.ts'
 import { type Bytes, classify, decodeValue, lineEndOf } from './values.ts'

@@ -1,6 +1,6 @@
 import type { JSX } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
-import type { CurrentVersion } from '../../src/store/features/keys/api-types.ts'
+import type { CurrentVersion } from '../../src/keys/api/api-types.ts'
 import { isInDoubt, statusOf } from '../lib/api.ts'
 import { formatBytes } from '../lib/format.ts'
 import { linkTo } from '../lib/location.ts'

@@ -1,10 +1,6 @@
 import type { JSX } from 'preact'
 import { useMemo } from 'preact/hooks'
-import type {
-  CurrentVersion,
-  KeyHistory,
-  KeyVersion,
-} from '../../src/store/features/keys/api-types.ts'
+import type { CurrentVersion, KeyHistory, KeyVersion } from '../../src/keys/api/api-types.ts'
 import { getJson } from '../lib/api.ts'
 import { download } from '../lib/download.ts'
 import { formatBytes, formatSpan } from '../lib/format.ts'

@@ -1,6 +1,6 @@
 import type { JSX } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
-import type { Change } from '../../src/client/client.ts'
+import type { Change } from '../../src/sdk/client/client.ts'
 import { client } from '../lib/api.ts'
 import { commandLine, formatClock, plural } from '../lib/format.ts'
 import { linkTo } from '../lib/location.ts'

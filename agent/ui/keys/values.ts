@@ -1,5 +1,5 @@
 /** Tells JSON, text and binary values apart, and lays them out. */
-import { contentOf, exactText } from '../../src/client/encoding.ts'
+import { contentOf, exactText } from '../../src/sdk/client/encoding.ts'
 
 export type Bytes = Uint8Array<ArrayBuffer>
 

@@ -1,8 +1,8 @@
 /** Every write names the version that it replaces, so that nobody's change is overwritten unseen. */
 
-import { keyPath } from '../../src/client/encoding.ts'
-import { writtenOf } from '../../src/client/keys.ts'
-import type { CurrentVersion, KeyVersion } from '../../src/store/features/keys/api-types.ts'
+import type { CurrentVersion, KeyVersion } from '../../src/keys/api/api-types.ts'
+import { keyPath } from '../../src/sdk/client/encoding.ts'
+import { writtenOf } from '../../src/sdk/client/keys.ts'
 import { send } from '../lib/api.ts'
 import { commandLine } from '../lib/format.ts'
 import type { Done } from '../parts/actions.tsx'

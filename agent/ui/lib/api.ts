@@ -1,10 +1,10 @@
-/** Requests to the page's own origin: see `agent/src/store/http/page-requests.ts`. */
-import { BasicClient, requestsTo } from '../../src/client/basic-client.ts'
-import { ClientError, expectSuccess } from '../../src/client/errors.ts'
-import { bodyOf, indexOf, type RequestOptions } from '../../src/client/requests.ts'
-import type { Answer, Method } from '../../src/client/transport.ts'
-import { BadFields, type FieldError, OUTDATED_INDEX } from '../../src/shared/model/field-errors.ts'
-import { messagesOf } from '../../src/shared/model/rules/guards.ts'
+/** Requests to the page's own origin: see `agent/src/server/http/page-requests.ts`. */
+import { BasicClient, requestsTo } from '../../src/sdk/client/basic-client.ts'
+import { ClientError, expectSuccess } from '../../src/sdk/client/errors.ts'
+import { bodyOf, indexOf, type RequestOptions } from '../../src/sdk/client/requests.ts'
+import type { Answer, Method } from '../../src/sdk/client/transport.ts'
+import { BadFields, type FieldError, OUTDATED_INDEX } from '../../src/types/field-errors.ts'
+import { messagesOf } from '../../src/types/rules/guards.ts'
 import { capitalize } from './format.ts'
 import { headersOf, type Intent } from './intent.ts'
 import { type Receipt, receiptOf } from './receipt.ts'

@@ -1,6 +1,6 @@
 /** Follows the fleet's event stream. A hidden tab lets go of it, since browsers open only six connections to a server. */
-import type { Fleet, FleetHistory } from '../../src/fleet/features/overview/fleet-types.ts'
-import type { CallerJson } from '../../src/shared/model/caller.ts'
+import type { Fleet, FleetHistory } from '../../src/sites/status/fleet-types.ts'
+import type { CallerJson } from '../../src/types/caller.ts'
 import { client, getJson, statusOf, token } from './api.ts'
 import { NO_RIGHTS, Rights, rightsNow } from './rights.ts'
 import { Store } from './store.ts'

@@ -1,6 +1,6 @@
 /** Numbers, times and commands as people read them. */
 
-import { shellQuoted } from '../../src/shared/lib/shell-word.ts'
+import { shellQuoted } from '../../src/lib/pure/shell-word.ts'
 
 export const NONE = '–'
 

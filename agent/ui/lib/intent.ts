@@ -1,7 +1,7 @@
 /** What the reader says about a change besides its content: why, whether it goes out in stages, and whether a refusal is accepted. */
 
-import type { Signal } from '../../src/fleet/model/rollouts/api-types.ts'
-import type { NOTE_HEADERS } from '../../src/shared/model/history/api-types.ts'
+import type { Signal } from '../../src/sites/model/stages/api-types.ts'
+import type { NOTE_HEADERS } from '../../src/types/changes.ts'
 import { shellWord } from './format.ts'
 
 /** A copy, since their module would bring zod into the page. */

@@ -1,5 +1,5 @@
 /** What the response to any change, or to its preview, says besides its own data. */
-import { adviceOf, type Finding, messagesOf } from '../../src/shared/model/rules/guards.ts'
+import { adviceOf, type Finding, messagesOf } from '../../src/types/rules/guards.ts'
 
 interface Reply {
   readonly warnings?: readonly string[] | undefined

@@ -1,6 +1,6 @@
 /** What the reader may do, as the agent describes it. The views offer nothing else. */
-import type { CallerJson } from '../../src/shared/model/caller.ts'
-import { Scopes, splitScope } from '../../src/shared/model/scopes.ts'
+import type { CallerJson } from '../../src/types/caller.ts'
+import { Scopes, splitScope } from '../../src/types/scopes.ts'
 import { Store, useStore } from './store.ts'
 
 type Access = CallerJson['rules'][number]['access']

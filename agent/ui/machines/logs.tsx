@@ -1,9 +1,9 @@
 /** The errors and `console` lines of a state machine from all nodes, as they come. The newest is at the top. */
 import type { JSX } from 'preact'
 import { useMemo, useState } from 'preact/hooks'
-import { withQuery } from '../../src/client/encoding.ts'
-import { LogPosition } from '../../src/shared/model/log-position.ts'
-import type { LogLine, MachineLogs } from '../../src/shared/model/machine-logs.ts'
+import { withQuery } from '../../src/sdk/client/encoding.ts'
+import { LogPosition } from '../../src/types/log-position.ts'
+import type { LogLine, MachineLogs } from '../../src/types/machine-logs.ts'
 import { getJson } from '../lib/api.ts'
 import { commandLine, formatTime, plural } from '../lib/format.ts'
 import { usePolled } from '../lib/polling.ts'

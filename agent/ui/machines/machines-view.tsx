@@ -1,7 +1,7 @@
 /** All deployed state machines. With `?name=` it shows one, and `?tab=` chooses its overview, logs, tables or SQL. */
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
-import type { MachineList } from '../../src/shared/model/machines.ts'
+import type { MachineList } from '../../src/types/machines.ts'
 import { getJson } from '../lib/api.ts'
 import { commandLine, formatNumber, formatTime, NONE, plural } from '../lib/format.ts'
 import { linkTo, place } from '../lib/location.ts'

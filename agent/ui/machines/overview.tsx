@@ -1,8 +1,8 @@
 /** How one state machine is doing: its figures, nodes, sites, timers and last errors. */
 import type { JSX } from 'preact'
-import type { SiteStatus } from '../../src/fleet/model/sites/api-types.ts'
-import { namesText } from '../../src/shared/model/gateways/progress-text.ts'
-import type { MachineState } from '../../src/shared/model/machines.ts'
+import type { SiteStatus } from '../../src/sites/model/sites/api-types.ts'
+import { namesText } from '../../src/types/gateways/progress-text.ts'
+import type { MachineState } from '../../src/types/machines.ts'
 import { type Condition, worstFirst } from '../lib/condition.ts'
 import { capitalize, formatBytes, formatNumber, formatTime, NONE, plural } from '../lib/format.ts'
 import { linkTo } from '../lib/location.ts'

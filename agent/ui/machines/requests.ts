@@ -1,7 +1,7 @@
 /** What the view of state machines asks the agent. */
 import { useEffect, useState } from 'preact/hooks'
-import type { SqlRows } from '../../src/shared/model/machine-data.ts'
-import type { MachineList } from '../../src/shared/model/machines.ts'
+import type { SqlRows } from '../../src/types/machine-data.ts'
+import type { MachineList } from '../../src/types/machines.ts'
 import { client } from '../lib/api.ts'
 import type { Polled } from '../lib/polling.ts'
 import { Store, useStore } from '../lib/store.ts'

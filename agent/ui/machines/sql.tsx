@@ -1,7 +1,7 @@
 /** A field for a SELECT, and its result. */
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
-import type { SqlRows } from '../../src/shared/model/machine-data.ts'
+import type { SqlRows } from '../../src/types/machine-data.ts'
 import { commandLine, formatClock, formatNumber, plural } from '../lib/format.ts'
 import { ask } from '../parts/actions.tsx'
 import { Card, Command, Failure, Listing, Pager } from '../parts/basics.tsx'

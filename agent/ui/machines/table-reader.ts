@@ -5,7 +5,7 @@
  * page begins after the key of the previous page's last row, a cell has only the start of a long value, and a wide table is
  * read in groups of columns.
  */
-import type { SqlRows } from '../../src/shared/model/machine-data.ts'
+import type { SqlRows } from '../../src/types/machine-data.ts'
 import type { Bytes } from '../keys/values.ts'
 
 export type Select = (sql: string) => Promise<SqlRows['rows']>

@@ -1,9 +1,9 @@
 /** The end of each dialog: the message for the history, stages, and the equal command. */
 import type { JSX } from 'preact'
-import type { Signal } from '../../src/fleet/model/rollouts/api-types.ts'
+import type { Signal } from '../../src/sites/model/stages/api-types.ts'
 import { commandFor, type Intent } from '../lib/intent.ts'
 import { useStore } from '../lib/store.ts'
-import { rolloutsNow } from '../rollouts/following.ts'
+import { rolloutsNow } from '../stages/following.ts'
 import { Command } from './basics.tsx'
 
 /** `message`: the history records the change. `stages`: it can also go out in stages. */

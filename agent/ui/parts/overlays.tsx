@@ -1,9 +1,9 @@
 /** The open dialog, and the message of the last change. */
 import type { JSX } from 'preact'
 import { useEffect } from 'preact/hooks'
-import { askToUndo, undoChange } from '../history/reverting.tsx'
 import { describeError, lossesOf } from '../lib/api.ts'
 import { useStore } from '../lib/store.ts'
+import { askToUndo, undoChange } from '../undo/reverting.tsx'
 import { attempt, type Done, dialog, lastDone, perform } from './actions.tsx'
 import { Button } from './basics.tsx'
 import { Warnings } from './question.tsx'

@@ -1,5 +1,5 @@
 /** The forms of a pool and of a canary. */
-import { parseServerWord } from '../../src/fleet/model/pools/spelling.ts'
+import { parseServerWord } from '../../src/sites/model/pools/spelling.ts'
 import { type Values, valueAt } from '../forms/fields.ts'
 import type { KindForm } from '../rules/rule-draft.ts'
 

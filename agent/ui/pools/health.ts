@@ -1,9 +1,9 @@
 /** Turns the status of a server or pool into a `Condition`: a colour and a short text. Green needs a health check that passes, and requests that succeed. */
 
-import { isUnobserved } from '../../src/fleet/model/health/site.ts'
-import type { PoolStatus, ServerStatus } from '../../src/fleet/model/pools/api-types.ts'
-import { OWN_SOCKETS } from '../../src/fleet/model/pools/details.ts'
-import type { TrafficRow } from '../../src/fleet/model/traffic/api-types.ts'
+import { isUnobserved } from '../../src/sites/model/health/site.ts'
+import type { PoolStatus, ServerStatus } from '../../src/sites/model/pools/api-types.ts'
+import { OWN_SOCKETS } from '../../src/sites/model/pools/details.ts'
+import type { TrafficRow } from '../../src/sites/model/traffic/api-types.ts'
 import { type Condition, worstOf } from '../lib/condition.ts'
 
 type Server = Pick<ServerStatus, 'healthy'> & { readonly state: string; readonly detail?: string }

@@ -1,6 +1,6 @@
 /** The buttons of a server, a pool and a canary. */
 import type { JSX } from 'preact'
-import type { PoolStatus, ServerStatus } from '../../src/fleet/model/pools/api-types.ts'
+import type { PoolStatus, ServerStatus } from '../../src/sites/model/pools/api-types.ts'
 import { postJson } from '../lib/api.ts'
 import { commandLine } from '../lib/format.ts'
 import { ask, attempt, Confirm, type Done } from '../parts/actions.tsx'

@@ -4,8 +4,8 @@ import type {
   OpenRequests,
   PoolStatus,
   ServerStatus,
-} from '../../src/fleet/model/pools/api-types.ts'
-import type { TrafficDetail, TrafficRow } from '../../src/fleet/model/traffic/api-types.ts'
+} from '../../src/sites/model/pools/api-types.ts'
+import type { TrafficDetail, TrafficRow } from '../../src/sites/model/traffic/api-types.ts'
 import { askJson } from '../lib/api.ts'
 import { formatNumber, formatSeconds, formatShare, NONE, plural } from '../lib/format.ts'
 import { usePolled } from '../lib/polling.ts'

@@ -1,6 +1,6 @@
 import type { JSX } from 'preact'
-import type { PoolList } from '../../src/fleet/model/pools/api-types.ts'
-import type { TrafficDetail } from '../../src/fleet/model/traffic/api-types.ts'
+import type { PoolList } from '../../src/sites/model/pools/api-types.ts'
+import type { TrafficDetail } from '../../src/sites/model/traffic/api-types.ts'
 import { worstFirst } from '../lib/condition.ts'
 import { plural } from '../lib/format.ts'
 import { useJson } from '../lib/polling.ts'

@@ -1,6 +1,6 @@
 /** Gives a pool the servers of its canary, as `canary remove --promote` does. */
 import type { JSX } from 'preact'
-import type { ListedRule } from '../../src/fleet/model/rules/api-types.ts'
+import type { ListedRule } from '../../src/sites/model/rules/api-types.ts'
 import { statusOf } from '../lib/api.ts'
 import { commandLine } from '../lib/format.ts'
 import { ask, Confirm, type Done } from '../parts/actions.tsx'

@@ -1,16 +1,16 @@
 /** Which rules each gateway has applied, and which it has compiled. */
 import type { JSX } from 'preact'
-import type { FleetMember } from '../../src/fleet/features/overview/fleet-types.ts'
-import type { RulesState } from '../../src/fleet/model/gateways/report.ts'
-import { isWorthShowing, notesOf } from '../../src/fleet/model/gateways/state.ts'
-import type { GatewayReport } from '../../src/shared/model/gateways/rules-status.ts'
+import type { RulesState } from '../../src/sites/model/gateways/report.ts'
+import { isWorthShowing, notesOf } from '../../src/sites/model/gateways/state.ts'
+import type { FleetMember } from '../../src/sites/status/fleet-types.ts'
+import type { GatewayReport } from '../../src/types/gateways/rules-status.ts'
 import type { Tone } from '../lib/condition.ts'
 import { fleetNow } from '../lib/connection.ts'
 import { NONE } from '../lib/format.ts'
 import { useStore } from '../lib/store.ts'
-import { FIGURES } from '../overview/figures.ts'
 import { Card, State } from '../parts/basics.tsx'
 import { type Column, Table } from '../parts/table.tsx'
+import { FIGURES } from '../status/figures.ts'
 
 const TONES: Readonly<Record<string, Tone>> = {
   none: 'idle',

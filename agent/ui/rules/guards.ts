@@ -5,8 +5,8 @@ import {
   NEW_BACKENDS_DOWN,
   POOL_EXPIRES,
   SITE_BACKENDS_DOWN,
-} from '../../src/fleet/model/pools/reasons.ts'
-import { type GuardRequest, severitiesOf } from '../../src/shared/model/rules/guards.ts'
+} from '../../src/sites/model/pools/reasons.ts'
+import { type GuardRequest, severitiesOf } from '../../src/types/rules/guards.ts'
 
 /** Asks for all findings, and for two that only `pool set` turns on. */
 export const GUARDS: GuardRequest = {

@@ -1,6 +1,6 @@
 /** The form of each kind of rule. Those of pools and canaries are in pools/forms.ts. */
-import { VISITOR_HINT } from '../../src/fleet/model/sites/options/limits.ts'
-import { REDIRECT_STATUSES } from '../../src/fleet/model/sites/options/redirects.ts'
+import { VISITOR_HINT } from '../../src/sites/model/sites/options/limits.ts'
+import { REDIRECT_STATUSES } from '../../src/sites/model/sites/options/redirects.ts'
 import { type FieldSpec, pairLines } from '../forms/fields.ts'
 import type { KindForm } from './rule-draft.ts'
 

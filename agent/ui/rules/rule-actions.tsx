@@ -1,5 +1,5 @@
 import type { JSX } from 'preact'
-import type { ListedRule } from '../../src/fleet/model/rules/api-types.ts'
+import type { ListedRule } from '../../src/sites/model/rules/api-types.ts'
 import { commandLine } from '../lib/format.ts'
 import { ask, attempt, Confirm, type Done } from '../parts/actions.tsx'
 import { Button } from '../parts/basics.tsx'

@@ -1,9 +1,9 @@
 /** From the values of a form to the change of a rule, and to the command that makes the same change. */
 
-import type { ListedRule, RuleChange } from '../../src/fleet/model/rules/api-types.ts'
-import { LEADERS_FIELDS } from '../../src/fleet/model/rules/leaders-fields.ts'
-import { parseDuration } from '../../src/shared/lib/duration.ts'
-import { badField } from '../../src/shared/model/field-errors.ts'
+import { parseDuration } from '../../src/lib/pure/duration.ts'
+import type { ListedRule, RuleChange } from '../../src/sites/model/rules/api-types.ts'
+import { LEADERS_FIELDS } from '../../src/sites/model/rules/leaders-fields.ts'
+import { badField } from '../../src/types/field-errors.ts'
 import {
   type FieldSpec,
   fieldsOf,

@@ -1,14 +1,14 @@
 /** Creates and edits a rule of any kind. */
 
 import type { JSX } from 'preact'
-import { withQuery } from '../../src/client/encoding.ts'
+import { withQuery } from '../../src/sdk/client/encoding.ts'
 import type {
   ListedRule,
   RuleChange,
   RuleList,
   RulesChanged,
-} from '../../src/fleet/model/rules/api-types.ts'
-import { badField } from '../../src/shared/model/field-errors.ts'
+} from '../../src/sites/model/rules/api-types.ts'
+import { badField } from '../../src/types/field-errors.ts'
 import type { Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'
 import { askJson, getJson, isOutdated, postJson } from '../lib/api.ts'

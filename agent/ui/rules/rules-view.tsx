@@ -1,6 +1,6 @@
 import type { JSX } from 'preact'
-import { withQuery } from '../../src/client/encoding.ts'
-import type { ListedRule, RuleList } from '../../src/fleet/model/rules/api-types.ts'
+import { withQuery } from '../../src/sdk/client/encoding.ts'
+import type { ListedRule, RuleList } from '../../src/sites/model/rules/api-types.ts'
 import { formatNumber, formatTime, NONE, plural } from '../lib/format.ts'
 import { linkTo, MOVED_KINDS, place, replacePlace } from '../lib/location.ts'
 import { useJson } from '../lib/polling.ts'

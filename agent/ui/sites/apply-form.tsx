@@ -2,7 +2,7 @@
 
 import type { JSX } from 'preact'
 import { useRef } from 'preact/hooks'
-import type { ApplyResponse } from '../../src/fleet/features/apply/api-types.ts'
+import type { ApplyResponse } from '../../src/sites/apply/api-types.ts'
 import { fieldsOf, optionsOf, type Section, type Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'
 import { askJson, postJson } from '../lib/api.ts'

@@ -1,6 +1,6 @@
 /** What would handle a request. */
 import type { JSX } from 'preact'
-import type { ExplainStep, Explanation } from '../../src/fleet/model/explain.ts'
+import type { ExplainStep, Explanation } from '../../src/sites/model/explain.ts'
 import { fieldsOf, optionsOf, type Section, type Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'
 import { askJson } from '../lib/api.ts'

@@ -1,10 +1,10 @@
 /** Turns the status of a site, its certificate, gateways and pools into a `Condition`: a colour and a short text. */
 
-import type { SiteStatus } from '../../src/fleet/model/sites/api-types.ts'
-import type { SiteCertificate } from '../../src/fleet/model/sites/certificate.ts'
-import { siteVerdict } from '../../src/fleet/model/sites/gateways.ts'
-import type { TrafficRow } from '../../src/fleet/model/traffic/api-types.ts'
-import { thousands } from '../../src/shared/lib/thousands.ts'
+import { thousands } from '../../src/lib/pure/thousands.ts'
+import type { SiteStatus } from '../../src/sites/model/sites/api-types.ts'
+import type { SiteCertificate } from '../../src/sites/model/sites/certificate.ts'
+import { siteVerdict } from '../../src/sites/model/sites/gateways.ts'
+import type { TrafficRow } from '../../src/sites/model/traffic/api-types.ts'
 import { type Condition, type Tone, worstOf } from '../lib/condition.ts'
 import { plural } from '../lib/format.ts'
 import { byTraffic, serversCondition } from '../pools/health.ts'

@@ -1,6 +1,6 @@
 /** A site as a configuration of nginx. */
 import type { JSX } from 'preact'
-import type { SiteInfo } from '../../src/fleet/model/sites/api-types.ts'
+import type { SiteInfo } from '../../src/sites/model/sites/api-types.ts'
 import { getJson } from '../lib/api.ts'
 import { download } from '../lib/download.ts'
 import { commandLine } from '../lib/format.ts'

@@ -1,6 +1,6 @@
 /** The form's fields for the table of site options. */
-import type { OptionGroup } from '../../src/fleet/model/sites/options/option.ts'
-import { fitsStreams, isStream } from '../../src/fleet/model/sites/options/streams.ts'
+import type { OptionGroup } from '../../src/sites/model/sites/options/option.ts'
+import { fitsStreams, isStream } from '../../src/sites/model/sites/options/streams.ts'
 import {
   AFTER_FILES,
   isOffUnlessSet,
@@ -9,7 +9,7 @@ import {
   VALUE_FIELDS,
   type ValueField,
   withOwnFields,
-} from '../../src/fleet/model/sites/options/table.ts'
+} from '../../src/sites/model/sites/options/table.ts'
 import type { FieldSpec, Values } from '../forms/fields.ts'
 
 type Level = 'site' | 'path'

@@ -1,8 +1,8 @@
 /** The buttons of a site. */
 import type { JSX } from 'preact'
-import type { SiteChanged, SiteInfo } from '../../src/fleet/model/sites/api-types.ts'
-import { locationsOf } from '../../src/fleet/model/sites/parts.ts'
-import { isStream } from '../../src/fleet/model/sites/streams.ts'
+import type { SiteChanged, SiteInfo } from '../../src/sites/model/sites/api-types.ts'
+import { locationsOf } from '../../src/sites/model/sites/parts.ts'
+import { isStream } from '../../src/sites/model/sites/streams.ts'
 import { getJson, writeJson } from '../lib/api.ts'
 import { download } from '../lib/download.ts'
 import { commandLine } from '../lib/format.ts'

@@ -1,14 +1,14 @@
 /** The form of a site, and the way from its values to a spec and to a command. */
-import { shortIfOpen } from '../../src/fleet/model/sites/access.ts'
-import type { SiteInfo } from '../../src/fleet/model/sites/api-types.ts'
-import { commandWords } from '../../src/fleet/model/sites/command-words.ts'
-import { BACKENDS } from '../../src/fleet/model/sites/options/backends.ts'
-import type { OptionGroup } from '../../src/fleet/model/sites/options/option.ts'
-import { isStream } from '../../src/fleet/model/sites/options/streams.ts'
-import { GROUPS, targetsOf } from '../../src/fleet/model/sites/options/table.ts'
-import { namesAcmeDirectory, TLS } from '../../src/fleet/model/sites/options/tls.ts'
-import { readValues } from '../../src/fleet/model/sites/options/values.ts'
-import type { SiteSpec } from '../../src/fleet/model/sites/site.ts'
+import { shortIfOpen } from '../../src/sites/model/sites/access.ts'
+import type { SiteInfo } from '../../src/sites/model/sites/api-types.ts'
+import { commandWords } from '../../src/sites/model/sites/command-words.ts'
+import { BACKENDS } from '../../src/sites/model/sites/options/backends.ts'
+import type { OptionGroup } from '../../src/sites/model/sites/options/option.ts'
+import { isStream } from '../../src/sites/model/sites/options/streams.ts'
+import { GROUPS, targetsOf } from '../../src/sites/model/sites/options/table.ts'
+import { namesAcmeDirectory, TLS } from '../../src/sites/model/sites/options/tls.ts'
+import { readValues } from '../../src/sites/model/sites/options/values.ts'
+import type { SiteSpec } from '../../src/sites/model/sites/site.ts'
 import {
   type FieldSpec,
   rowsAt,

@@ -1,9 +1,9 @@
 /** Creates and edits a site. */
 
 import type { JSX } from 'preact'
-import type { SiteChanged, SiteInfo, SitePut } from '../../src/fleet/model/sites/api-types.ts'
-import { behindOf, namesBehind } from '../../src/fleet/model/sites/gateways.ts'
-import { badField } from '../../src/shared/model/field-errors.ts'
+import type { SiteChanged, SiteInfo, SitePut } from '../../src/sites/model/sites/api-types.ts'
+import { behindOf, namesBehind } from '../../src/sites/model/sites/gateways.ts'
+import { badField } from '../../src/types/field-errors.ts'
 import type { Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'
 import { client, getJson, isOutdated, writeJson } from '../lib/api.ts'

@@ -4,7 +4,7 @@ import type {
   Range,
   TrafficDetail,
   TrafficFigures,
-} from '../../src/fleet/model/traffic/api-types.ts'
+} from '../../src/sites/model/traffic/api-types.ts'
 import { formatNumber, formatSeconds, formatShare, NONE } from '../lib/format.ts'
 import { linkTo, place, replacePlace } from '../lib/location.ts'
 import { useStore } from '../lib/store.ts'

@@ -1,9 +1,9 @@
 /** A site's recent requests, and the paths that fail most. */
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
-import { withQuery } from '../../src/client/encoding.ts'
-import type { LoggedRequest, SiteRequests } from '../../src/fleet/model/traffic/requests.ts'
-import { harmless } from '../../src/shared/lib/harmless.ts'
+import { harmless } from '../../src/lib/pure/harmless.ts'
+import { withQuery } from '../../src/sdk/client/encoding.ts'
+import type { LoggedRequest, SiteRequests } from '../../src/sites/model/traffic/requests.ts'
 import { formatSeconds, formatTime, NONE } from '../lib/format.ts'
 import { useJson } from '../lib/polling.ts'
 import { Button, Card, Failure, State } from '../parts/basics.tsx'

@@ -1,15 +1,15 @@
 /** The requests of one site: curves, gateways, and who asks for what. */
 import type { ComponentChildren, JSX } from 'preact'
-import type { TrafficDetail } from '../../src/fleet/model/traffic/api-types.ts'
-import { harmless } from '../../src/shared/lib/harmless.ts'
-import { type Subject, useChangeMarks } from '../history/marks.tsx'
+import { harmless } from '../../src/lib/pure/harmless.ts'
+import type { TrafficDetail } from '../../src/sites/model/traffic/api-types.ts'
 import { formatBytes, formatNumber, formatSeconds, formatShare, plural } from '../lib/format.ts'
 import { linkTo } from '../lib/location.ts'
 import { useRights } from '../lib/rights.ts'
-import { Chart, type Curve } from '../overview/chart.tsx'
 import { Button, Card } from '../parts/basics.tsx'
 import { DENY_FORM } from '../rules/kind-forms.ts'
 import { newRule } from '../rules/rule-form.tsx'
+import { Chart, type Curve } from '../status/chart.tsx'
+import { type Subject, useChangeMarks } from '../undo/marks.tsx'
 
 const CLASSES = [
   ['2xx', 'accent'],

@@ -1,6 +1,6 @@
 /** Receives the rows of `certificates.ts` from the agent. Nothing can be read back. */
 
-import type { CertificatesRequest } from '../../../agent/src/shared/model/njs-types.ts'
+import type { CertificatesRequest } from '../../../agent/src/types/njs-types.ts'
 
 const ROWS_MAX = 1_000_000
 

@@ -78,7 +78,7 @@ export function challenge(r: NginxHTTPRequest): void {
 }
 
 /**
- * Where a challenge goes in a plain site: see agent/src/fleet/compiler/rules/site-gate.ts. A request that has passed a rule only as a
+ * Where a challenge goes in a plain site: see agent/src/sites/compiler/rules/site-gate.ts. A request that has passed a rule only as a
  * challenge must not reach the site. Without shared memory, acme-site.conf asks the agent.
  */
 export function route(r: NginxHTTPRequest): string {

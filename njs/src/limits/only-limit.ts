@@ -2,7 +2,7 @@ import { clearZone } from '../clear-zone.ts'
 import { type Buckets, RESERVE_BYTES } from './bucket.ts'
 
 /**
- * Charges the one limit that a generation has for all requests, or for all of a site: agent/src/fleet/features/limits/native.ts defines its variables.
+ * Charges the one limit that a generation has for all requests, or for all of a site: agent/src/sites/limits/native.ts defines its variables.
  * It repeats the usual cases of bucket.ts, because each function that is loaded, variable and built-in call costs 2 to 5 % here.
  * @returns empty if the request passes; `1` if nothing was charged, and the whole step must decide
  */

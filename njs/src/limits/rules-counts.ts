@@ -1,6 +1,6 @@
-/** Gives the agent what this nginx has counted, and receives the debts of the whole fleet. Overview: agent/src/fleet/features/limits/counts.ts. */
+/** Gives the agent what this nginx has counted, and receives the debts of the whole fleet. Overview: agent/src/sites/limits/counts.ts. */
 
-import type { Collected, CollectRequest, Count } from '../../../agent/src/shared/model/njs-types.ts'
+import type { Collected, CollectRequest, Count } from '../../../agent/src/types/njs-types.ts'
 import { answerAgent } from '../rules/memory.ts'
 import { RESERVE_BYTES } from './bucket.ts'
 

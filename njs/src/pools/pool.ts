@@ -13,7 +13,7 @@
  * is kept in the request object until `proxy_pass`, and only then in a variable, which outlives internal redirects.
  */
 
-import type { PoolRow } from '../../../agent/src/shared/model/njs-types.ts'
+import type { PoolRow } from '../../../agent/src/types/njs-types.ts'
 import type { Rows } from '../rules/rows.ts'
 
 /** Each further attempt takes two of the ten internal redirects that nginx allows a request. */

@@ -1,4 +1,4 @@
-/** Looks the client up in the rows of an address list. agent/src/fleet/features/rules/kinds/address-lists.ts describes them. */
+/** Looks the client up in the rows of an address list. agent/src/sites/rules/kinds/address-lists.ts describes them. */
 
 export interface Found {
   /** the client's address, in hexadecimal */

@@ -9,7 +9,7 @@ import { countHit, row } from './memory.ts'
  */
 export function isListed(r: NginxHTTPRequest, kind: string, depths: string): boolean {
   if (depths === '!') {
-    // agent/src/fleet/features/rules/compiled/native-addresses.ts describes the value.
+    // agent/src/sites/rules/compiled/native-addresses.ts describes the value.
     const words = (r.variables[`raft_in_${kind}`] as string).split(' ')
     for (let at = 1; at < words.length; at++) countHit(kind, words[at] as string)
     return words[0]?.endsWith('!') === true

@@ -1,4 +1,4 @@
-/** The question of a request without a marker. agent/src/fleet/features/rules/compiled/worker-markers.ts describes the row `#versions`. */
+/** The question of a request without a marker. agent/src/sites/rules/compiled/worker-markers.ts describes the row `#versions`. */
 import { networkOf } from './address-rows.ts'
 import compareVersions from './handlers/compare-versions.ts'
 

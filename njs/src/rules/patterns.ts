@@ -1,4 +1,4 @@
-/** Finds the rules whose pattern matches a request. agent/src/fleet/features/rules/pattern-compiler.ts describes the rows. */
+/** Finds the rules whose pattern matches a request. agent/src/sites/rules/pattern-compiler.ts describes the rows. */
 import queryKey from './handlers/query-key.ts'
 import tryEntries from './handlers/try-entries.ts'
 import { encodePath, type Match } from './request.ts'

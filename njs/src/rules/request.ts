@@ -1,5 +1,5 @@
 /** The parts of a request that rules read, and what a pattern has matched of them. */
-import type { PatternEntry } from '../../../agent/src/shared/model/njs-types.ts'
+import type { PatternEntry } from '../../../agent/src/types/njs-types.ts'
 
 /** The path as rules see it: decoded, without `.` and `..`, and with single slashes even if `merge_slashes` is off. */
 export function pathOf(r: NginxHTTPRequest): string {

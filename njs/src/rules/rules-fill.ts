@@ -1,5 +1,5 @@
 /**
- * Receives the compiled rules from the agent of this host: see agent/src/fleet/features/rules/filler.ts.
+ * Receives the compiled rules from the agent of this host: see agent/src/sites/rules/filler.ts.
  *
  * Other workers read while this one writes, and a change may take many batches. So the row `#versions` ends in a number, the
  * epoch. A request reads it once, and then sees every row as it was in that epoch:
@@ -9,7 +9,7 @@
  *     settle    seconds later, when no request has an earlier epoch, the row becomes its plain text again
  */
 
-import type { RulesRequest, RulesResponse } from '../../../agent/src/shared/model/njs-types.ts'
+import type { RulesRequest, RulesResponse } from '../../../agent/src/types/njs-types.ts'
 import { answerAgent } from './memory.ts'
 
 type Zone = NgxSharedDict<string>

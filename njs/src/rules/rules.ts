@@ -7,7 +7,7 @@
  * The classic engine runs this file's top level for each request that needs it, so keep it short: a file in a folder
  * `handlers` costs next to nothing until it is called (scripts/lib/lazy-scripts.ts).
  */
-import type { FixedHeaders } from '../../../agent/src/shared/model/njs-types.ts'
+import type { FixedHeaders } from '../../../agent/src/types/njs-types.ts'
 import { blame, countHit, row } from './memory.ts'
 import type { Rows } from './rows.ts'
 import { tableRow } from './table.ts'

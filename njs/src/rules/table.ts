@@ -1,5 +1,5 @@
 /**
- * A row of a compiled table; undefined if there is none. `rowTable` in agent/src/fleet/compiler/output/tables.ts describes it.
+ * A row of a compiled table; undefined if there is none. `rowTable` in agent/src/sites/compiler/output/tables.ts describes it.
  * @param table its variable
  */
 export function tableRow(r: NginxHTTPRequest, table: string, name: string): string | undefined {

@@ -1,4 +1,4 @@
-/** Bounds the traffic logs while no agent reads them: see agent/src/fleet/features/traffic/collect/collector.ts. */
+/** Bounds the traffic logs while no agent reads them: see agent/src/sites/traffic/collect/collector.ts. */
 
 interface Stats {
   readonly size: number

@@ -1,14 +1,14 @@
 /** Generates sites, and requests that match the generated rules or nearly match them. */
 import fc from 'fast-check'
+import { finish } from '../../../agent/src/lib/pure/work.ts'
+import { RULE_KINDS } from '../../../agent/src/main/rule-kinds.ts'
 import {
   BadRule,
   checkRawFields,
   kindNamed,
   parseId,
   parseRule,
-} from '../../../agent/src/fleet/changes/plan/validation.ts'
-import { RULE_KINDS } from '../../../agent/src/main/rule-kinds.ts'
-import { finish } from '../../../agent/src/shared/lib/work.ts'
+} from '../../../agent/src/sites/changes/plan/validation.ts'
 import {
   type Block,
   type Case,

@@ -1,5 +1,5 @@
 /** What the generators make and the model reads: rules, sites and requests, as structures instead of text. */
-import type { RuleChange } from '../../../agent/src/fleet/model/rules/api-types.ts'
+import type { RuleChange } from '../../../agent/src/sites/model/rules/api-types.ts'
 
 export interface Pattern {
   /** empty: both */

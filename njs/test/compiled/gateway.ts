@@ -4,15 +4,15 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 
 import http from 'node:http'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
+import { messageOf } from '../../../agent/src/lib/pure/error-message.ts'
 import {
   COMPILE_PATH,
   type FleetRules,
   GATEWAYS_PATH,
-} from '../../../agent/src/fleet/model/gateways/report.ts'
-import type { RuleChange, RuleList } from '../../../agent/src/fleet/model/rules/api-types.ts'
-import { messageOf } from '../../../agent/src/shared/lib/error-message.ts'
-import type { GatewayReport } from '../../../agent/src/shared/model/gateways/rules-status.ts'
-import { signalProcess } from '../../../agent/test/cluster/harness.ts'
+} from '../../../agent/src/sites/model/gateways/report.ts'
+import type { RuleChange, RuleList } from '../../../agent/src/sites/model/rules/api-types.ts'
+import type { GatewayReport } from '../../../agent/src/types/gateways/rules-status.ts'
+import { signalProcess } from '../../../agent/test/whole-cluster/harness.ts'
 import {
   gatewayErrorLog,
   gatewayPid,

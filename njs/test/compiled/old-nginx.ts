@@ -1,5 +1,5 @@
 import type { Test } from 'tap'
-import { messageOf } from '../../../agent/src/shared/lib/error-message.ts'
+import { messageOf } from '../../../agent/src/lib/pure/error-message.ts'
 import { NGINX } from '../../../agent/test/nginx-program.ts'
 import { oldestNginx } from '../../../scripts/lib/matrix.ts'
 

@@ -1,9 +1,9 @@
 /** A shop with a rule of every kind, on the first gateway of a cluster that has all its processes. */
 import { createServer, type ServerResponse } from 'node:http'
 import type { Test } from 'tap'
-import type { RuleChange } from '../../../agent/src/fleet/model/rules/api-types.ts'
-import { listen } from '../../../agent/src/shared/os/sockets.ts'
-import { CALM, startCluster } from '../../../agent/test/cluster/harness.ts'
+import { listen } from '../../../agent/src/lib/os/sockets.ts'
+import type { RuleChange } from '../../../agent/src/sites/model/rules/api-types.ts'
+import { CALM, startCluster } from '../../../agent/test/whole-cluster/harness.ts'
 import { agentServer } from '../../../scripts/lib/agent-server.ts'
 import { compilerServer } from '../../../scripts/lib/compiler-server.ts'
 import type { NodePlace, Shape } from '../../../scripts/lib/layout.ts'

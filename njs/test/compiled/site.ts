@@ -1,6 +1,6 @@
 /** The configuration of a generated site, and the servers behind it. */
 import { createServer } from 'node:net'
-import { listen } from '../../../agent/src/shared/os/sockets.ts'
+import { listen } from '../../../agent/src/lib/os/sockets.ts'
 import { freePort, type TestScope } from '../gateway/mock-cluster.ts'
 import type { Block, Site, Step } from './case.ts'
 

@@ -1,9 +1,9 @@
 /** Runs one generated case on a gateway, step by step, with the model beside it. */
 import { createHash } from 'node:crypto'
 import http from 'node:http'
-import { kindNamed, parseId } from '../../../agent/src/fleet/changes/plan/validation.ts'
+import { messageOf } from '../../../agent/src/lib/pure/error-message.ts'
 import { RULE_KINDS } from '../../../agent/src/main/rule-kinds.ts'
-import { messageOf } from '../../../agent/src/shared/lib/error-message.ts'
+import { kindNamed, parseId } from '../../../agent/src/sites/changes/plan/validation.ts'
 import { hasMemory } from '../../../scripts/lib/matrix.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { addressText, changeOf, idOf, type Rule, type Site, type Visit } from './case.ts'

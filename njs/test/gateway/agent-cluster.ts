@@ -3,8 +3,8 @@
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
-import { main as render } from '../../../agent/src/shared/nginx/render-main.ts'
-import { CALM } from '../../../agent/test/cluster/harness.ts'
+import { main as render } from '../../../agent/src/nginx/render-main.ts'
+import { CALM } from '../../../agent/test/whole-cluster/harness.ts'
 import { startAgent, writeAgentConfig } from '../../../scripts/lib/agent-server.ts'
 import { RENDER_PROGRAM, useBuild } from '../../../scripts/lib/builds.ts'
 import {

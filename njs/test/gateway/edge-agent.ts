@@ -3,7 +3,7 @@
 import type { Test } from 'tap'
 import { startAgent } from '../../../scripts/lib/agent-server.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import { servedBy } from '../edge-reads/mock-edge-cluster.ts'
+import { servedBy } from '../memory-reads/mock-edge-cluster.ts'
 import { type AgentNode, postKeys, startAgentCluster } from './agent-cluster.ts'
 import { request, send } from './raw-client.ts'
 

@@ -19,7 +19,7 @@ import {
 import path from 'node:path'
 import { fileURLToPath } from 'node:url'
 import t, { type Test } from 'tap'
-import { findJsModule, hasSharedDict } from '../../../agent/src/shared/nginx/nginx-binary.ts'
+import { findJsModule, hasSharedDict } from '../../../agent/src/nginx/nginx-binary.ts'
 import { launch, type Started } from '../../../scripts/lib/processes.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { postKeys } from './agent-cluster.ts'

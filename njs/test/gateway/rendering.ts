@@ -3,8 +3,8 @@
 import { cpSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import type { Test } from 'tap'
-import { findJsModule } from '../../../agent/src/shared/nginx/nginx-binary.ts'
-import { main } from '../../../agent/src/shared/nginx/render-main.ts'
+import { findJsModule } from '../../../agent/src/nginx/nginx-binary.ts'
+import { main } from '../../../agent/src/nginx/render-main.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import {
   ENGINE,

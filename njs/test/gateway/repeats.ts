@@ -1,7 +1,7 @@
 /** Which requests nginx and the relay send a second time, and which they never do. */
 
 import type { Test } from 'tap'
-import { MISDIRECTED } from '../../../agent/src/shared/os/sockets.ts'
+import { MISDIRECTED } from '../../../agent/src/lib/os/sockets.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { answerApplied, answerNotLeader, type Behaviour, closeUnanswered } from './mock-agent.ts'
 import { type MockCluster, startMockCluster, startRelayOf } from './mock-cluster.ts'

@@ -1,7 +1,7 @@
 /** Rate limits on three gateways with 1, 4 and 2 workers. Rates are per day, so no result depends on the host's speed. */
 
 import type { Test } from 'tap'
-import type { RuleFields, RuleList } from '../../../agent/src/fleet/model/rules/api-types.ts'
+import type { RuleFields, RuleList } from '../../../agent/src/sites/model/rules/api-types.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import type { AgentNode } from '../gateway/agent-cluster.ts'
 import { freePort, Nginx } from '../gateway/mock-cluster.ts'

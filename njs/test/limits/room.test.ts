@@ -2,7 +2,7 @@
 
 /** The zone of buckets under floods. On real nginx: evasion.process.ts. */
 import t from 'tap'
-import type { CompiledLimit } from '../../../agent/src/shared/model/njs-types.ts'
+import type { CompiledLimit } from '../../../agent/src/types/njs-types.ts'
 import { charge, RESERVE_BYTES } from '../../src/limits/bucket.ts'
 import chargeReserve from '../../src/limits/handlers/limit-room.ts'
 import chargeOnlyLimit from '../../src/limits/only-limit.ts'

@@ -2,8 +2,8 @@
 
 /** The agent's rows and nginx's search together: they find the right limits, and read as much among 1,000 as among ten. */
 import t from 'tap'
-import { LIMIT } from '../../../agent/src/fleet/features/limits/limit.ts'
-import type { LimitIndex } from '../../../agent/src/shared/model/njs-types.ts'
+import { LIMIT } from '../../../agent/src/sites/limits/limit.ts'
+import type { LimitIndex } from '../../../agent/src/types/njs-types.ts'
 import credentialsOf from '../../src/limits/handlers/limit-credentials.ts'
 import search from '../../src/limits/handlers/limit-search.ts'
 

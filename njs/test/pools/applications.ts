@@ -2,7 +2,7 @@
 import { chmodSync } from 'node:fs'
 import { createServer, type Server, type ServerResponse } from 'node:http'
 import { join } from 'node:path'
-import { listen } from '../../../agent/src/shared/os/sockets.ts'
+import { listen } from '../../../agent/src/lib/os/sockets.ts'
 import { withoutMemory } from '../../../agent/test/nginx-program.ts'
 import { launchCompiler } from '../../../scripts/lib/compiler-server.ts'
 import { until } from '../../../scripts/lib/until.ts'

@@ -5,7 +5,7 @@ import { request } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { fileURLToPath } from 'node:url'
 import type { Test } from 'tap'
-import type { PoolList } from '../../../agent/src/fleet/model/pools/api-types.ts'
+import type { PoolList } from '../../../agent/src/sites/model/pools/api-types.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { App, deadServer, GATEWAYS, type Gateways } from './applications.ts'
 

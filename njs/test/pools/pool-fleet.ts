@@ -1,6 +1,6 @@
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { text } from 'node:stream/consumers'
-import { listen } from '../../../agent/src/shared/os/sockets.ts'
+import { listen } from '../../../agent/src/lib/os/sockets.ts'
 import { launchCompiler } from '../../../scripts/lib/compiler-server.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { freePort, type TestScope } from '../gateway/mock-cluster.ts'

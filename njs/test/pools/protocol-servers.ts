@@ -9,7 +9,7 @@ import net from 'node:net'
 import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import type { TLSSocket } from 'node:tls'
-import { listen } from '../../../agent/src/shared/os/sockets.ts'
+import { listen } from '../../../agent/src/lib/os/sockets.ts'
 import { freePort, type TestScope, temporaryFolder } from '../gateway/mock-cluster.ts'
 
 /** the values of `X-Drop-Once` that have had their drop */

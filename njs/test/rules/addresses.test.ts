@@ -4,8 +4,8 @@
 import { BlockList } from 'node:net'
 import fc from 'fast-check'
 import t from 'tap'
-import { DENY } from '../../../agent/src/fleet/features/rules/kinds/address-lists.ts'
-import { formatNetwork, type Network } from '../../../agent/src/fleet/model/network.ts'
+import { formatNetwork, type Network } from '../../../agent/src/sites/model/network.ts'
+import { DENY } from '../../../agent/src/sites/rules/kinds/address-lists.ts'
 import { seedOf } from '../../../agent/test/seed.ts'
 import { isListed } from '../../src/rules/addresses.ts'
 

@@ -2,7 +2,7 @@
 
 /** rules-answer.conf responds from a location of its own. The site must not be able to tell that from `return`. */
 import t from 'tap'
-import { startCluster } from '../../../agent/test/cluster/harness.ts'
+import { startCluster } from '../../../agent/test/whole-cluster/harness.ts'
 import type { NodePlace } from '../../../scripts/lib/layout.ts'
 import { Gateway, headerOf, send } from '../compiled/gateway.ts'
 import { freePort } from '../gateway/mock-cluster.ts'

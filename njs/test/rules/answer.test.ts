@@ -1,5 +1,5 @@
 import t from 'tap'
-import { fixtureFiles } from '../../../agent/test/fleet/features/compiler/render-fixture.ts'
+import { fixtureFiles } from '../../../agent/test/sites/compiler/render-fixture.ts'
 import answer from '../../src/rules/handlers/answer.ts'
 
 function answerTo(variables: object): string {

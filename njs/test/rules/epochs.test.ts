@@ -3,7 +3,7 @@
 /** Whenever the agent's script writes to nginx's memory, other workers may read. Each request must see the rows of one moment. */
 import fc from 'fast-check'
 import t from 'tap'
-import type { RulesRequest, RulesResponse } from '../../../agent/src/shared/model/njs-types.ts'
+import type { RulesRequest, RulesResponse } from '../../../agent/src/types/njs-types.ts'
 import { seedOf } from '../../../agent/test/seed.ts'
 import { behindOf, row } from '../../src/rules/memory.ts'
 import fill from '../../src/rules/rules-fill.ts'

@@ -12,7 +12,7 @@ import { until } from '../../../scripts/lib/until.ts'
 import { withEdgeNginx } from '../gateway/edge-nginx.ts'
 import type { Fleet, startFleet } from './fleet.ts'
 
-const KIND_FILE = 'src/fleet/features/rules/kinds/login.ts'
+const KIND_FILE = 'src/sites/rules/kinds/login.ts'
 const HANDLER_FILE = '../njs/src/rules/handlers/login.ts'
 
 /** The blocks of the manual's example: the kind, and its handler. */
@@ -42,7 +42,7 @@ function addKind(copy: SourceCopy): void {
   writeFileSync(join(copy.agent, HANDLER_FILE), handler)
   const file = 'src/main/rule-kinds.ts'
   const list = '/** Every kind'
-  const imported = "import { LOGIN } from '../fleet/features/rules/kinds/login.ts'"
+  const imported = "import { LOGIN } from '../sites/rules/kinds/login.ts'"
   copy.patch({ file, find: list, replace: `${imported}\n${list}` })
   copy.patch({ file, find: '  LIMIT,\n', replace: '  LIMIT,\n  LOGIN,\n' })
 }

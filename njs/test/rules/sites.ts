@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import http from 'node:http'
 import type { AddressInfo } from 'node:net'
 import type { Test } from 'tap'
-import type { ListedRule } from '../../../agent/src/fleet/model/rules/api-types.ts'
+import type { ListedRule } from '../../../agent/src/sites/model/rules/api-types.ts'
 import { type Page, pasted, startFleet, type Visit } from './fleet.ts'
 
 export const IS_LONG = process.argv.includes('--long')

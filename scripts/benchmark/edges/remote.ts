@@ -3,7 +3,7 @@
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
-import { messageOf } from '../../../agent/src/shared/lib/error-message.ts'
+import { messageOf } from '../../../agent/src/lib/pure/error-message.ts'
 
 type Functions = Record<string, (argument: never) => unknown>
 type Reply = { readonly result?: unknown; readonly error?: string }

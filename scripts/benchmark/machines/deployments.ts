@@ -2,7 +2,7 @@
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Deployed } from '../../../agent/src/shared/model/machines.ts'
+import type { Deployed } from '../../../agent/src/types/machines.ts'
 import { type NodePlace, ROOT } from '../../lib/layout.ts'
 import { until } from '../../lib/until.ts'
 import { type Call, succeeds } from '../client.ts'

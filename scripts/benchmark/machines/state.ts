@@ -2,7 +2,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { PART_BYTES } from '../../../agent/src/modules/process/memory/formats.ts'
+import { PART_BYTES } from '../../../agent/src/machines/process/memory/formats.ts'
 import { type AgentStatus, agentStatus } from '../../lib/agent-server.ts'
 import type { NodePlace, Place } from '../../lib/layout.ts'
 import { until } from '../../lib/until.ts'

@@ -1,6 +1,6 @@
 /** What the parts of `scripts/bench rules` share. */
 
-import type { RuleChange } from '../../../agent/src/fleet/model/rules/api-types.ts'
+import type { RuleChange } from '../../../agent/src/sites/model/rules/api-types.ts'
 import { agentUrl, type NodePlace } from '../../lib/layout.ts'
 import { until } from '../../lib/until.ts'
 

@@ -5,10 +5,7 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { Agent, get } from 'node:http'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import {
-  SimulatedFleet,
-  VOTERS,
-} from '../../../agent/test/fleet/features/limits/simulated-fleet.ts'
+import { SimulatedFleet, VOTERS } from '../../../agent/test/sites/limits/simulated-fleet.ts'
 import { addEdge } from '../../lib/edges.ts'
 import { type NodePlace, type Place, placeOf } from '../../lib/layout.ts'
 import { pause, resume } from '../../lib/operations.ts'

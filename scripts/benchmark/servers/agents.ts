@@ -1,6 +1,6 @@
 /** A cluster of agents as the target of a load. */
 
-import { messageOf } from '../../../agent/src/shared/lib/error-message.ts'
+import { messageOf } from '../../../agent/src/lib/pure/error-message.ts'
 import { agentServer, newestLeader, startAgent, writeAgentConfig } from '../../lib/agent-server.ts'
 import { useBuild } from '../../lib/builds.ts'
 import { gatewayServer } from '../../lib/gateway-server.ts'

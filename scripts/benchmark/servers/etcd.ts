@@ -3,7 +3,7 @@
 import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { messageOf } from '../../../agent/src/shared/lib/error-message.ts'
+import { messageOf } from '../../../agent/src/lib/pure/error-message.ts'
 import { tailOf } from '../../lib/log-tail.ts'
 import { killServer, startServer } from '../../lib/processes.ts'
 import { until } from '../../lib/until.ts'

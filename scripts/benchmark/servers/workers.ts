@@ -1,4 +1,4 @@
-import { workersOf as workersOfMaster } from '../../../agent/src/shared/nginx/nginx-processes.ts'
+import { workersOf as workersOfMaster } from '../../../agent/src/nginx/nginx-processes.ts'
 import { gatewayPid } from '../../lib/gateway-server.ts'
 import type { NodePlace } from '../../lib/layout.ts'
 

@@ -3,7 +3,7 @@
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import type { RuleChange } from '../../../agent/src/fleet/model/rules/api-types.ts'
+import type { RuleChange } from '../../../agent/src/sites/model/rules/api-types.ts'
 import { agentServer, newestLeader } from '../../lib/agent-server.ts'
 import { buildOf } from '../../lib/builds.ts'
 import { CLI_PROGRAM, compilerServer } from '../../lib/compiler-server.ts'

@@ -1,6 +1,6 @@
 /** The tables and verdicts of `scripts/bench sites`. */
 
-import { messageOf } from '../../../agent/src/shared/lib/error-message.ts'
+import { messageOf } from '../../../agent/src/lib/pure/error-message.ts'
 import { figure, table } from '../figures.ts'
 import { RIVAL_NAMES } from './rivals.ts'
 import { CONTROL, type Row } from './rows.ts'

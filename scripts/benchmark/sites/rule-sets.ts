@@ -1,6 +1,6 @@
 /** The rules of the measured site. */
 
-import type { RuleChange } from '../../../agent/src/fleet/model/rules/api-types.ts'
+import type { RuleChange } from '../../../agent/src/sites/model/rules/api-types.ts'
 
 export const HEADER = { name: 'X-Frame-Options', value: 'DENY' }
 /** The first of the denied networks, and of the redirects. */

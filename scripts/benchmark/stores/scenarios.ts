@@ -1,7 +1,7 @@
 /** The table of scenarios: what `scripts/bench` measures after its loads. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { messageOf } from '../../../agent/src/shared/lib/error-message.ts'
+import { messageOf } from '../../../agent/src/lib/pure/error-message.ts'
 import { withDescendants } from '../../lib/processes.ts'
 import { timeOf } from '../client.ts'
 import { figure } from '../figures.ts'

@@ -5,7 +5,7 @@
 
 import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { TestCluster } from '../../../agent/test/cluster/harness.ts'
+import type { TestCluster } from '../../../agent/test/whole-cluster/harness.ts'
 import { agentPid, agentStatus, newestLeader, startAgent } from '../../lib/agent-server.ts'
 import { hostsOf, type NodePlace } from '../../lib/layout.ts'
 import { parseLogLine } from '../../lib/log-tail.ts'

@@ -1,7 +1,7 @@
 /** Common parts of all clients: choice of gateways, pace, and recording of answers. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Chance } from '../../../agent/test/store/simulation/chance.ts'
+import { Chance } from '../../../agent/test/raft/simulation/chance.ts'
 import { call, type Reply, type Request } from './caller.ts'
 import type { Ledger } from './record.ts'
 

@@ -4,8 +4,8 @@
  */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { messageOf } from '../../../agent/src/shared/lib/error-message.ts'
-import { Chance } from '../../../agent/test/store/simulation/chance.ts'
+import { messageOf } from '../../../agent/src/lib/pure/error-message.ts'
+import { Chance } from '../../../agent/test/raft/simulation/chance.ts'
 import { Calm } from './calm.ts'
 import type { Fault, FaultTargets, StartFault } from './fault-targets.ts'
 import { rotate } from './kinds/certificates.ts'

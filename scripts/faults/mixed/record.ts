@@ -1,7 +1,7 @@
 /** The history of a run: answers that clients received, and failures that were found. */
 
 import { appendFileSync } from 'node:fs'
-import type { Operation } from '../../../agent/test/store/simulation/model.ts'
+import type { Operation } from '../../../agent/test/raft/simulation/model.ts'
 import { indexOf, type Reply } from './caller.ts'
 
 /** Number of failure messages that are kept. All failures are counted. */

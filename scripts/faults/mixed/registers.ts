@@ -3,7 +3,7 @@
  * time.
  */
 
-import type { Action, Answer, Operation } from '../../../agent/test/store/simulation/model.ts'
+import type { Action, Answer, Operation } from '../../../agent/test/raft/simulation/model.ts'
 import { indexOf, type Reply, type Request } from './caller.ts'
 import { Client, type ClientContext, type Row, rowsOf, textIn } from './clients.ts'
 

@@ -6,9 +6,9 @@
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import { messageOf } from '../../../agent/src/shared/lib/error-message.ts'
-import { startCluster } from '../../../agent/test/cluster/harness.ts'
-import { Chance } from '../../../agent/test/store/simulation/chance.ts'
+import { messageOf } from '../../../agent/src/lib/pure/error-message.ts'
+import { Chance } from '../../../agent/test/raft/simulation/chance.ts'
+import { startCluster } from '../../../agent/test/whole-cluster/harness.ts'
 import { buildOf, useBuild } from '../../lib/builds.ts'
 import {
   DEFAULT_SHAPE,

@@ -5,7 +5,7 @@
 
 import http from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Chance } from '../../../agent/test/store/simulation/chance.ts'
+import { Chance } from '../../../agent/test/raft/simulation/chance.ts'
 import type { ClientContext } from './clients.ts'
 import type { Acknowledged } from './record.ts'
 

@@ -7,7 +7,7 @@ import { type Host, openHost } from '../../../agent/src/host/host.ts'
 import { fingerprint } from '../../../agent/src/host/program.ts'
 import { refreshHost } from '../../../agent/src/host/set-up.ts'
 import { type Outcome, outcomeOf, performAll, summaryOf } from '../../../agent/src/host/steps.ts'
-import { PACKAGE_ROOT } from '../../../agent/src/shared/os/package-files.ts'
+import { PACKAGE_ROOT } from '../../../agent/src/lib/os/package-files.ts'
 import { parseLine, runProgram, UsageError } from '../../lib/command-line.ts'
 import { checkNotPackaged, copySteps, forgetOldCopy, uninstall } from '../../lib/installed-copy.ts'
 

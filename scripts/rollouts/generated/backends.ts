@@ -1,7 +1,7 @@
 /** The shop's servers. They have a process of their own, so that the client's work does not slow them down. */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
-import type { Owner } from '../../../agent/test/cluster/harness.ts'
+import type { Owner } from '../../../agent/test/whole-cluster/harness.ts'
 import type { Servers } from './mutations.ts'
 
 /** By site, the label of its mutation. */

@@ -1,9 +1,9 @@
 /** Changes of a site, made from the table of options and from the behaviours of a backend. Nothing here says which do harm. */
 import { isDeepStrictEqual } from 'node:util'
-import { valueAt } from '../../../agent/src/fleet/model/sites/options/option.ts'
-import { VALUE_FIELDS } from '../../../agent/src/fleet/model/sites/options/table.ts'
-import { type SiteSpec, siteSpec } from '../../../agent/src/fleet/model/sites/site.ts'
-import { examplesOf } from '../../../agent/test/fleet/features/sites/option-examples.ts'
+import { valueAt } from '../../../agent/src/sites/model/sites/options/option.ts'
+import { VALUE_FIELDS } from '../../../agent/src/sites/model/sites/options/table.ts'
+import { type SiteSpec, siteSpec } from '../../../agent/src/sites/model/sites/site.ts'
+import { examplesOf } from '../../../agent/test/sites/site/option-examples.ts'
 import { withValue } from '../../../agent/ui/forms/fields.ts'
 import { BEHAVIOURS, type Behaviour, EXTENTS, type Extent, wrongPage } from './application.ts'
 

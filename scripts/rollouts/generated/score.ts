@@ -1,5 +1,5 @@
 /** The choice of generated changes, and what their results say about stages. Pure. */
-import { Prng } from '../../../agent/src/shared/lib/prng.ts'
+import { Prng } from '../../../agent/src/lib/pure/prng.ts'
 import { allMutations, type Mutation } from './mutations.ts'
 import type { Result } from './trial.ts'
 

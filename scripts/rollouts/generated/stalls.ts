@@ -1,5 +1,5 @@
 /** The times in which this machine has kept the client from running. What failed then says nothing about a change. */
-import type { Owner } from '../../../agent/test/cluster/harness.ts'
+import type { Owner } from '../../../agent/test/whole-cluster/harness.ts'
 
 const TICK_MS = 250
 const STALL_MS = 1_000

@@ -6,13 +6,13 @@ import http from 'node:http'
 import https from 'node:https'
 import { createSecureContext } from 'node:tls'
 import { gunzipSync } from 'node:zlib'
-import { parsedOrNull } from '../../../agent/src/shared/lib/parsed-or-null.ts'
-import type { Prng } from '../../../agent/src/shared/lib/prng.ts'
 import {
   type HttpResponse,
   RequestFailed,
   sendRequest,
-} from '../../../agent/src/shared/os/http-request.ts'
+} from '../../../agent/src/lib/os/http-request.ts'
+import { parsedOrNull } from '../../../agent/src/lib/pure/parsed-or-null.ts'
+import type { Prng } from '../../../agent/src/lib/pure/prng.ts'
 import type { NodePlace } from '../../lib/layout.ts'
 import { bodyOf, PAGES, type Page } from './application.ts'
 

@@ -5,15 +5,15 @@
  */
 
 import { existsSync } from 'node:fs'
-import { recordsOfKind } from '../../fleet/changes/store/storage.ts'
-import { storedCertificates } from '../../fleet/features/certificates/store.ts'
-import type { Site } from '../../fleet/model/sites/site.ts'
-import { query, type RecordReader } from '../../framework/platform/records.ts'
-import { DEPLOYMENTS } from '../../modules/agent/records.ts'
-import type { Contents } from '../../shared/model/backup-contents.ts'
-import { GATEWAY_KIND, type Labels, labelText } from '../../shared/model/rules/groups.ts'
-import { edgesInBackup } from '../../store/edges/roster/roster.ts'
-import { listLine } from '../../store/features/backup/recovery/report-text.ts'
+import { listLine } from '../../backup/recovery/report-text.ts'
+import { DEPLOYMENTS } from '../../machines/agent/records.ts'
+import { query, type RecordReader } from '../../platform/records.ts'
+import { edgesInBackup } from '../../server/edges/roster/roster.ts'
+import { storedCertificates } from '../../sites/certificates/store.ts'
+import { recordsOfKind } from '../../sites/changes/store/storage.ts'
+import type { Site } from '../../sites/model/sites/site.ts'
+import type { Contents } from '../../types/backup-contents.ts'
+import { GATEWAY_KIND, type Labels, labelText } from '../../types/rules/groups.ts'
 
 const PAGE_KEYS = 10_000
 /** Matches a backend that only the gateway's own host can reach. */

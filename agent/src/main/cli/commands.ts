@@ -1,29 +1,29 @@
 /** The list of commands, in the order of `--help-all`. short-programs.ts loads the frequent ones alone. */
 
-import type { Command } from '../../cli/command.ts'
-import { addCertCommands } from '../../fleet/features/certificates/commands.ts'
-import { addConfigSyncCommands } from '../../fleet/features/config-sync/commands.ts'
-import { addHistoryCommands } from '../../fleet/features/history/commands.ts'
-import { addTopCommand } from '../../fleet/features/traffic/commands.ts'
-import { addWebhookCommands } from '../../fleet/features/webhook/commands.ts'
-import { addAgentCommands, type Services } from '../../host/agent-commands.ts'
-import { addHostCommands } from '../../host/commands.ts'
-import { addNginxCommands } from '../../host/nginx-commands.ts'
-import { addOperatorCommands } from '../../host/operators.ts'
-import { addMachineCommands, developModule } from '../../modules/commands.ts'
+import { addAclCommands } from '../../access/tokens/commands.ts'
 import {
   addBackupCommands,
   addReplayOptions,
   addScheduleCommands,
   addVerifyCommand,
-} from '../../store/features/backup/commands.ts'
-import { addContextCommands } from '../../store/features/contexts/commands.ts'
-import { addEdgeCommands } from '../../store/features/edges/commands.ts'
-import { addEnrolCommands, addTlsCommands } from '../../store/features/enrolment/commands.ts'
-import { addKvCommands } from '../../store/features/keys/commands.ts'
-import { addRotateCommands } from '../../store/features/rotation/commands.ts'
-import { addAclCommands } from '../../store/features/tokens/commands.ts'
-import { addTakeoverCommands } from '../../store/features/two-hosts/commands.ts'
+} from '../../backup/commands.ts'
+import type { Command } from '../../cli/command.ts'
+import { addContextCommands } from '../../cluster/contexts/commands.ts'
+import { addEdgeCommands } from '../../cluster/edges/commands.ts'
+import { addEnrolCommands, addTlsCommands } from '../../cluster/join/commands.ts'
+import { addRotateCommands } from '../../cluster/rotation/commands.ts'
+import { addTakeoverCommands } from '../../cluster/two-hosts/commands.ts'
+import { addAgentCommands, type Services } from '../../host/agent-commands.ts'
+import { addHostCommands } from '../../host/commands.ts'
+import { addNginxCommands } from '../../host/nginx-commands.ts'
+import { addOperatorCommands } from '../../host/operators.ts'
+import { addKvCommands } from '../../keys/api/commands.ts'
+import { addMachineCommands, developModule } from '../../machines/commands.ts'
+import { addCertCommands } from '../../sites/certificates/commands.ts'
+import { addConfigSyncCommands } from '../../sites/config-sync/commands.ts'
+import { addWebhookCommands } from '../../sites/status/webhook/commands.ts'
+import { addTopCommand } from '../../sites/traffic/commands.ts'
+import { addHistoryCommands } from '../../sites/undo/commands.ts'
 import { addCompiler } from './compiler-program.ts'
 import { addRulesSection } from './rules-section.ts'
 import { addStatusSection } from './status/status.ts'
@@ -36,7 +36,7 @@ export function addCommands(program: Command, services: Services): void {
   addKvCommands(program)
   program.commandsGroup('State machines:')
   addMachineCommands(program, addReplayOptions, async (...args) =>
-    (await import('./module-backup.ts')).exportFromBackup(...args),
+    (await import('./machine-backup.ts')).exportFromBackup(...args),
   )
   addRulesSection(program)
   program.commandsGroup('History:')

@@ -2,11 +2,11 @@
 import type { Command } from '../../cli/command.ts'
 import type { ExitCode } from '../../cli/command-error.ts'
 import type { ProcessIo } from '../../cli/context.ts'
-import { renderCertificateFiles } from '../../fleet/features/certificates/compiled/files.ts'
-import { addCompilerCommand } from '../../fleet/features/compiler/cli/compiler-command.ts'
-import { SITE_RENDERER } from '../../fleet/features/sites/render/gateway.ts'
-import { keepHeapSmall } from '../../shared/os/heap-growth.ts'
-import { hostMemoryBytes } from '../../shared/os/host-memory.ts'
+import { keepHeapSmall } from '../../lib/os/heap-growth.ts'
+import { hostMemoryBytes } from '../../lib/os/host-memory.ts'
+import { renderCertificateFiles } from '../../sites/certificates/compiled/files.ts'
+import { addCompilerCommand } from '../../sites/compiler/agent/cli/compiler-command.ts'
+import { SITE_RENDERER } from '../../sites/site/render/gateway.ts'
 import { emptyProgram, runCommand } from './runner.ts'
 
 export function addCompiler(program: Command): void {

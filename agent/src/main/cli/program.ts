@@ -1,7 +1,7 @@
 /**
  * The command line `raft-nginx`.
  *
- *     raft-nginx.ts ─► runProgram ─► commands.ts ─► features/NAME/commands.ts, host/commands.ts
+ *     raft-nginx.ts ─► runProgram ─► commands.ts ─► the commands.ts of each feature, and of host/
  *                                                       │
  *                                    runner.ts      global options, the context of a command, errors
  *                                    command.ts     a command declares whether it reads, writes or runs

@@ -2,9 +2,9 @@
 /** Entry point of the command line. See program.ts, and `raft-nginx --help`. */
 import { wrongArgumentIn } from '../../cli/argument-bytes.ts'
 import { CommandError, EXIT, errorText } from '../../cli/command-error.ts'
-import { VERSION } from '../../shared/os/package-files.ts'
-import { SURVIVED_SIGNALS } from '../../shared/os/signals.ts'
-import { guardOutput } from '../../shared/os/whole-output.ts'
+import { VERSION } from '../../lib/os/package-files.ts'
+import { SURVIVED_SIGNALS } from '../../lib/os/signals.ts'
+import { guardOutput } from '../../lib/os/whole-output.ts'
 
 /**
  * Also aborted when output is lost, as in `raft-nginx kv watch | head -1`. That interrupts a command as Ctrl-C does, if the command

@@ -22,10 +22,10 @@ import {
   type TargetOptions,
   targetOf,
 } from '../../cli/target.ts'
-import { stagedWrites } from '../../fleet/features/rollouts/cli/staging.ts'
-import { harmlessLines } from '../../shared/lib/harmless.ts'
-import { TOKEN_ADVICE } from '../../shared/model/token-advice.ts'
-import { looksLikeJoinToken } from '../../store/features/enrolment/join-token.ts'
+import { looksLikeJoinToken } from '../../cluster/join/join-token.ts'
+import { harmlessLines } from '../../lib/pure/harmless.ts'
+import { stagedWrites } from '../../sites/stages/cli/staging.ts'
+import { TOKEN_ADVICE } from '../../types/token-advice.ts'
 import { RULE_KINDS } from '../rule-kinds.ts'
 
 const TIMEOUT_MS = 10_000

@@ -8,7 +8,7 @@ import type { Command } from '../../cli/command.ts'
 import type { ExitCode } from '../../cli/command-error.ts'
 import type { ProcessIo } from '../../cli/context.ts'
 import { messageOption } from '../../cli/notes.ts'
-import { addStagingOptions } from '../../fleet/features/rollouts/cli/staging.ts'
+import { addStagingOptions } from '../../sites/stages/cli/staging.ts'
 import { markEveryday } from './everyday.ts'
 import type { ProgramOptions } from './program.ts'
 import { emptyProgram, type OutputMode, runCommand } from './runner.ts'
@@ -19,13 +19,13 @@ type AddCommands = (program: Command) => void
 export const SECTIONS: Readonly<Record<string, () => Promise<AddCommands>>> = {
   'site rules deny allow redirect header purge maintenance pool canary limit proxy explain apply export rollout':
     async () => (await import('./rules-section.ts')).addRulesSection,
-  kv: async () => unstaged((await import('../../store/features/keys/commands.ts')).addKvCommands),
+  kv: async () => unstaged((await import('../../keys/api/commands.ts')).addKvCommands),
   'log undo': async () =>
-    unstaged((await import('../../fleet/features/history/commands.ts')).addHistoryCommands),
+    unstaged((await import('../../sites/undo/commands.ts')).addHistoryCommands),
   'status members leader': async () =>
     unstaged((await import('./status/status.ts')).addStatusSection),
   cert: async () =>
-    unstaged((await import('../../fleet/features/certificates/commands.ts')).addCertCommands),
+    unstaged((await import('../../sites/certificates/commands.ts')).addCertCommands),
 }
 
 /** The global options that often come before a command, with the number of their words. */

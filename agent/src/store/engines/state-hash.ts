@@ -1,5 +1,5 @@
 import { hash } from 'node:crypto'
-import type { CommittedEntry, Result } from './state-machine.ts'
+import type { CommittedEntry, Result } from '../../sdk/engine/state-machine.ts'
 
 export const STATE_HASH_BYTES = 32
 /** Entries are collected up to this size and then hashed together. */

@@ -2,8 +2,8 @@ import fs from 'node:fs'
 import { mkdir, readdir, rename, unlink } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { promisify } from 'node:util'
-import { lockFile } from '../../shared/os/file-lock.ts'
-import { codeOf, readError, syncDirectory } from '../../shared/os/files.ts'
+import { lockFile } from '../../lib/os/file-lock.ts'
+import { codeOf, readError, syncDirectory } from '../../lib/os/files.ts'
 
 /** An open file. Except for `UnreadableFile`, every method rejects with the unchanged error of the operating system. */
 export interface DiskFile {

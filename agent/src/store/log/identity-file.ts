@@ -1,6 +1,6 @@
 import { join } from 'node:path'
-import { UnreadableFile } from '../../shared/os/files.ts'
-import { asNodeId, type Identity, type NodeId } from '../raft/types.ts'
+import { UnreadableFile } from '../../lib/os/files.ts'
+import { asNodeId, type Identity, type NodeId } from '../../raft/types.ts'
 import { type Disk, makeDirectoryDurably, systemDisk, writeFileDurably } from './disk.ts'
 import { UnusableData } from './log-store.ts'
 

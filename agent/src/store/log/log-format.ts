@@ -8,9 +8,9 @@
  * One frame is one write. Its parts share a checksum, so after a crash all of them are valid or
  * none is.
  */
-import { ByteReader, ByteWriter, DecodeError } from '../../shared/lib/bytes.ts'
-import { crc32c } from '../../shared/lib/crc32c.ts'
-import { decodeEntry, ENTRY_OVERHEAD_BYTES, encodeEntry } from '../raft/codec.ts'
+import { ByteReader, ByteWriter, DecodeError } from '../../lib/pure/bytes.ts'
+import { crc32c } from '../../lib/pure/crc32c.ts'
+import { decodeEntry, ENTRY_OVERHEAD_BYTES, encodeEntry } from '../../raft/codec.ts'
 import {
   asLogIndex,
   asNodeId,
@@ -22,7 +22,7 @@ import {
   type LogPosition,
   type SnapshotHeader,
   type TermStart,
-} from '../raft/types.ts'
+} from '../../raft/types.ts'
 
 /** Size of a segment head. */
 export const SEGMENT_HEAD_BYTES = 1024

@@ -1,4 +1,4 @@
-import { assert } from '../../shared/lib/assert.ts'
+import { assert } from '../../lib/pure/assert.ts'
 import {
   asLogIndex,
   asTerm,
@@ -10,7 +10,7 @@ import {
   type Term,
   type TermStart,
   ZERO_POSITION,
-} from '../raft/types.ts'
+} from '../../raft/types.ts'
 import type { FrameSummary } from './log-format.ts'
 import { type LogBatch, LogCompacted, type LogState, termAt } from './log-store.ts'
 

@@ -1,7 +1,7 @@
 import { join } from 'node:path'
-import { DecodeError } from '../../shared/lib/bytes.ts'
-import { UnreadableFile } from '../../shared/os/files.ts'
-import { type Identity, ZERO_POSITION } from '../raft/types.ts'
+import { UnreadableFile } from '../../lib/os/files.ts'
+import { DecodeError } from '../../lib/pure/bytes.ts'
+import { type Identity, ZERO_POSITION } from '../../raft/types.ts'
 import type { Disk, DiskFile } from './disk.ts'
 import {
   decodeSegmentHead,

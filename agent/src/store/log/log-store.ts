@@ -36,7 +36,7 @@ import type {
   SnapshotHeader,
   Term,
   TermStart,
-} from '../raft/types.ts'
+} from '../../raft/types.ts'
 
 /** What a log holds, without the entries themselves. */
 export interface LogState {

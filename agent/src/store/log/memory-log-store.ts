@@ -1,6 +1,6 @@
-import { assert } from '../../shared/lib/assert.ts'
-import { ENTRY_OVERHEAD_BYTES } from '../raft/codec.ts'
-import type { Entry, Identity, LogIndex, LogPosition, SnapshotHeader } from '../raft/types.ts'
+import { assert } from '../../lib/pure/assert.ts'
+import { ENTRY_OVERHEAD_BYTES } from '../../raft/codec.ts'
+import type { Entry, Identity, LogIndex, LogPosition, SnapshotHeader } from '../../raft/types.ts'
 import type { FrameSummary } from './log-format.ts'
 import {
   batchFrame,

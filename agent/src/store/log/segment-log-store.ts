@@ -1,6 +1,6 @@
 import { join } from 'node:path'
-import { AssertionError, assert } from '../../shared/lib/assert.ts'
-import { DecodeError } from '../../shared/lib/bytes.ts'
+import { AssertionError, assert } from '../../lib/pure/assert.ts'
+import { DecodeError } from '../../lib/pure/bytes.ts'
 import {
   asLogIndex,
   type Entry,
@@ -8,7 +8,7 @@ import {
   type LogIndex,
   type LogPosition,
   type SnapshotHeader,
-} from '../raft/types.ts'
+} from '../../raft/types.ts'
 import { type Disk, type DiskFile, makeDirectoryDurably, systemDisk } from './disk.ts'
 import { encodeFrame, type FrameSummary, frameSalt } from './log-format.ts'
 import {

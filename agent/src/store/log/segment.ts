@@ -1,8 +1,8 @@
 import { join } from 'node:path'
-import { AssertionError } from '../../shared/lib/assert.ts'
-import { ByteReader, DecodeError } from '../../shared/lib/bytes.ts'
-import { bufferOf } from '../../shared/os/buffers.ts'
-import type { Entry, LogIndex } from '../raft/types.ts'
+import { bufferOf } from '../../lib/os/buffers.ts'
+import { AssertionError } from '../../lib/pure/assert.ts'
+import { ByteReader, DecodeError } from '../../lib/pure/bytes.ts'
+import type { Entry, LogIndex } from '../../raft/types.ts'
 import { type Disk, type DiskFile, writeFileDurably } from './disk.ts'
 import {
   decodeEntries,

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
-import { crc32c } from '../../shared/lib/crc32c.ts'
-import { UnreadableFile } from '../../shared/os/files.ts'
+import { UnreadableFile } from '../../lib/os/files.ts'
+import { crc32c } from '../../lib/pure/crc32c.ts'
 import type { Disk, DiskFile } from './disk.ts'
 import { FileAppender } from './file-appender.ts'
 

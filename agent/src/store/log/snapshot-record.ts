@@ -1,7 +1,7 @@
-import { ByteReader, ByteWriter, DecodeError } from '../../shared/lib/bytes.ts'
-import { crc32c } from '../../shared/lib/crc32c.ts'
-import { decodeSnapshotHeader, encodeSnapshotHeader } from '../raft/codec.ts'
-import type { SnapshotHeader } from '../raft/types.ts'
+import { ByteReader, ByteWriter, DecodeError } from '../../lib/pure/bytes.ts'
+import { crc32c } from '../../lib/pure/crc32c.ts'
+import { decodeSnapshotHeader, encodeSnapshotHeader } from '../../raft/codec.ts'
+import type { SnapshotHeader } from '../../raft/types.ts'
 import type { FileChecksums } from './snapshot-file.ts'
 
 const MAGIC = 0x314e5352 // "RSN1"

@@ -1,10 +1,10 @@
 import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
-import { DecodeError } from '../../shared/lib/bytes.ts'
-import { reservedBytes } from '../../shared/lib/disk-reserve.ts'
-import { messageOf } from '../../shared/lib/error-message.ts'
-import { freeSpace } from '../../shared/os/files.ts'
-import type { LogPosition, SnapshotHeader } from '../raft/types.ts'
+import { freeSpace } from '../../lib/os/files.ts'
+import { DecodeError } from '../../lib/pure/bytes.ts'
+import { reservedBytes } from '../../lib/pure/disk-reserve.ts'
+import { messageOf } from '../../lib/pure/error-message.ts'
+import type { LogPosition, SnapshotHeader } from '../../raft/types.ts'
 import { type Disk, makeDirectoryDurably, systemDisk, writeFileDurably } from './disk.ts'
 import {
   checksumFile,

@@ -1,16 +1,16 @@
 import { hash } from 'node:crypto'
-import { Prng } from '../../shared/lib/prng.ts'
-import type { CommittedEntry, Result, StateMachine } from '../engines/state-machine.ts'
+import { Prng } from '../../lib/pure/prng.ts'
+import { decodeConfiguration, encodeConfiguration } from '../../raft/codec.ts'
+import type { Configuration } from '../../raft/configuration.ts'
+import type { Effect } from '../../raft/inputs-and-effects.ts'
+import { asLogIndex, type Entry, type LogPosition } from '../../raft/types.ts'
+import type { CommittedEntry, Result, StateMachine } from '../../sdk/engine/state-machine.ts'
 import type { LogStore } from '../log/log-store.ts'
-import { decodeConfiguration, encodeConfiguration } from '../raft/codec.ts'
-import type { Configuration } from '../raft/configuration.ts'
-import type { Effect } from '../raft/inputs-and-effects.ts'
-import { asLogIndex, type Entry, type LogPosition } from '../raft/types.ts'
 import type { StateHashReport } from './divergence.ts'
+import type { ModuleGuard } from './engine-guard.ts'
 import { decodeEnvelope } from './envelope.ts'
 import type { FaultPointHook } from './fault-points.ts'
 import type { Stopwatch } from './metrics.ts'
-import type { ModuleGuard } from './module-guard.ts'
 
 type Apply = Extract<Effect, { kind: 'apply' }>
 type AppliedMachine = Pick<

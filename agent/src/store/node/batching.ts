@@ -1,5 +1,5 @@
-import type { Cancel, Clock } from '../../shared/os/clock.ts'
-import type { State } from '../raft/state.ts'
+import type { Cancel, Clock } from '../../lib/os/clock.ts'
+import type { State } from '../../raft/state.ts'
 
 /**
  * `commands`: those of a deployed state machine, which has one batch under way, and several messages for each.

@@ -1,6 +1,6 @@
-import type { Progress } from '../raft/progress.ts'
-import type { State } from '../raft/state.ts'
-import type { LogIndex, NodeId } from '../raft/types.ts'
+import type { Progress } from '../../raft/progress.ts'
+import type { State } from '../../raft/state.ts'
+import type { LogIndex, NodeId } from '../../raft/types.ts'
 
 /** A follower has this time, and that of its transfer, to install a snapshot. It gets both again whenever its lag has shrunk. */
 const PATIENCE_MS = 60_000

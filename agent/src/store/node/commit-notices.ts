@@ -1,6 +1,6 @@
-import type { Clock } from '../../shared/os/clock.ts'
-import type { Message } from '../raft/messages.ts'
-import type { NodeId } from '../raft/types.ts'
+import type { Clock } from '../../lib/os/clock.ts'
+import type { Message } from '../../raft/messages.ts'
+import type { NodeId } from '../../raft/types.ts'
 
 /** How long a notice waits for the next entries, ms. */
 const WAIT_MS = 3

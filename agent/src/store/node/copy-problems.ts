@@ -1,6 +1,7 @@
 /** What the log and `status` say about copies of a node: an old one, and two that run at the same time. */
+
+import type { NodeId } from '../../raft/types.ts'
 import type { Duplicate } from '../peers/transport.ts'
-import type { NodeId } from '../raft/types.ts'
 
 export interface CopyProblem {
   /** The same on every node that reports the problem. */

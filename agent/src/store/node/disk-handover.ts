@@ -1,6 +1,6 @@
-import type { TransferOutcome } from '../../framework/store-api/node-api.ts'
-import type { Raft } from '../raft/raft.ts'
-import type { LogIndex, NodeId } from '../raft/types.ts'
+import type { Raft } from '../../raft/raft.ts'
+import type { LogIndex, NodeId } from '../../raft/types.ts'
+import type { TransferOutcome } from '../api/node-api.ts'
 import type { NodeOptions } from './node-options.ts'
 import type { StateHashChecker } from './state-hash-checker.ts'
 

@@ -1,6 +1,6 @@
-import type { Logger } from '../../shared/lib/logger.ts'
-import type { Clock } from '../../shared/os/clock.ts'
-import type { State } from '../raft/state.ts'
+import type { Clock } from '../../lib/os/clock.ts'
+import type { Logger } from '../../lib/pure/logger.ts'
+import type { State } from '../../raft/state.ts'
 import type { NodeOptions } from './node-options.ts'
 
 type Machine = NodeOptions<never, unknown>['machine']

@@ -1,8 +1,14 @@
-import { NOTICE } from '../../framework/store-api/notices.ts'
-import { ByteReader, ByteWriter, DecodeError } from '../../shared/lib/bytes.ts'
-import { type Computed, differenceOf, type ModuleState } from '../engines/module-states.ts'
-import { type Configuration, isQuorum, voterSetsOf } from '../raft/configuration.ts'
-import { asLogIndex, asTerm, type LogIndex, type LogPosition, type NodeId } from '../raft/types.ts'
+import { ByteReader, ByteWriter, DecodeError } from '../../lib/pure/bytes.ts'
+import { type Configuration, isQuorum, voterSetsOf } from '../../raft/configuration.ts'
+import {
+  asLogIndex,
+  asTerm,
+  type LogIndex,
+  type LogPosition,
+  type NodeId,
+} from '../../raft/types.ts'
+import { NOTICE } from '../api/notices.ts'
+import { type Computed, differenceOf, type ModuleState } from '../engines/attached/states.ts'
 
 /**
  * Why a node is quarantined: after a `check` entry its state hash differed from that of a majority

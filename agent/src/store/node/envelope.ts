@@ -1,5 +1,5 @@
-import { asCount, ByteReader, ByteWriter } from '../../shared/lib/bytes.ts'
-import type { Idempotency } from '../engines/state-machine.ts'
+import { asCount, ByteReader, ByteWriter } from '../../lib/pure/bytes.ts'
+import type { Idempotency } from '../../sdk/engine/state-machine.ts'
 
 /**
  * The payload of a `command` entry in the log. It is stored data: never change how a field is

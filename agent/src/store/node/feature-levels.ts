@@ -1,8 +1,8 @@
-import { NOTICE } from '../../framework/store-api/notices.ts'
-import { ByteReader, ByteWriter, DecodeError } from '../../shared/lib/bytes.ts'
-import { belowFloorText, FLOOR_LEVEL } from '../../shared/lib/releases.ts'
-import { FEATURE_LEVEL, isNewborn, type MembershipChange } from '../raft/configuration.ts'
-import type { NodeId } from '../raft/types.ts'
+import { ByteReader, ByteWriter, DecodeError } from '../../lib/pure/bytes.ts'
+import { belowFloorText, FLOOR_LEVEL } from '../../lib/pure/releases.ts'
+import { FEATURE_LEVEL, isNewborn, type MembershipChange } from '../../raft/configuration.ts'
+import type { NodeId } from '../../raft/types.ts'
+import { NOTICE } from '../api/notices.ts'
 import type { CoreHandle, NodeOptions } from './node-options.ts'
 
 const ANNOUNCE_MS = 1_000

@@ -1,5 +1,5 @@
-import type { Input } from '../raft/inputs-and-effects.ts'
-import type { CoreImage } from '../raft/state.ts'
+import type { Input } from '../../raft/inputs-and-effects.ts'
+import type { CoreImage } from '../../raft/state.ts'
 
 /** A state of the Raft core, and all inputs since. */
 export interface Recording {

@@ -5,21 +5,22 @@
  * different entries with equal indexes and terms. So each connection begins with samples of the sender's log. Two histories
  * part where a leader begins, so the samples are the first entries of each term.
  */
-import { NOTICE } from '../../framework/store-api/notices.ts'
-import { ByteReader, ByteWriter, decodeOrNull } from '../../shared/lib/bytes.ts'
-import { crc32c } from '../../shared/lib/crc32c.ts'
-import { LogCompacted, termAt } from '../log/log-store.ts'
-import type { KnownPeer } from '../peers/transport.ts'
-import { isVoter } from '../raft/configuration.ts'
-import { ConflictingLeader, fitInOneLog } from '../raft/conflict.ts'
-import type { Message } from '../raft/messages.ts'
+
+import { ByteReader, ByteWriter, decodeOrNull } from '../../lib/pure/bytes.ts'
+import { crc32c } from '../../lib/pure/crc32c.ts'
+import { isVoter } from '../../raft/configuration.ts'
+import { ConflictingLeader, fitInOneLog } from '../../raft/conflict.ts'
+import type { Message } from '../../raft/messages.ts'
 import {
   asLogIndex,
   type LogIndex,
   type LogPosition,
   type NodeId,
   type Term,
-} from '../raft/types.ts'
+} from '../../raft/types.ts'
+import { NOTICE } from '../api/notices.ts'
+import { LogCompacted, termAt } from '../log/log-store.ts'
+import type { KnownPeer } from '../peers/transport.ts'
 import type { CoreHandle, NodeOptions } from './node-options.ts'
 
 /** A term begins with a no-op and a check, which are the same for every leader. */

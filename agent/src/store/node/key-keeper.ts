@@ -1,4 +1,14 @@
 /** The leader's part of `peers/member-keys.ts`: records the key of each member, and revokes it when the member goes. */
+
+import {
+  type Configuration,
+  type Member,
+  type MembershipChange,
+  memberOf,
+  planChange,
+} from '../../raft/configuration.ts'
+import { LEDGER_LEVEL, type LedgerEdit, NO_LINES } from '../../raft/ledger.ts'
+import { asNodeId, type NodeId } from '../../raft/types.ts'
 import {
   everyKeyOf,
   formerVotersEdit,
@@ -12,15 +22,6 @@ import {
   revocationEdit,
   revocationsIn,
 } from '../peers/member-keys.ts'
-import {
-  type Configuration,
-  type Member,
-  type MembershipChange,
-  memberOf,
-  planChange,
-} from '../raft/configuration.ts'
-import { LEDGER_LEVEL, type LedgerEdit, NO_LINES } from '../raft/ledger.ts'
-import { asNodeId, type NodeId } from '../raft/types.ts'
 
 /** Only agents with certificates have these. Keys and CAs are named by their fingerprints. */
 export interface KeySource {

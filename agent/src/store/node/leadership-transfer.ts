@@ -1,10 +1,10 @@
-import type { TransferOutcome } from '../../framework/store-api/node-api.ts'
-import type { Clock } from '../../shared/os/clock.ts'
-import { isVoter, votersOf } from '../raft/configuration.ts'
-import type { Input } from '../raft/inputs-and-effects.ts'
-import { TRANSFER_TIMEOUTS_MAX } from '../raft/leader.ts'
-import type { State } from '../raft/state.ts'
-import type { Identity, NodeId } from '../raft/types.ts'
+import type { Clock } from '../../lib/os/clock.ts'
+import { isVoter, votersOf } from '../../raft/configuration.ts'
+import type { Input } from '../../raft/inputs-and-effects.ts'
+import { TRANSFER_TIMEOUTS_MAX } from '../../raft/leader.ts'
+import type { State } from '../../raft/state.ts'
+import type { Identity, NodeId } from '../../raft/types.ts'
+import type { TransferOutcome } from '../api/node-api.ts'
 
 export interface LeadershipTransferOptions {
   readonly identity: Identity

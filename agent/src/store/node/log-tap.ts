@@ -1,12 +1,12 @@
 /** Lets a voter feed edges (`edges/feed/`): it reads what this node has applied, and keeps no entry from being compacted. */
 
-import type { NodeStatus } from '../../framework/store-api/node-api.ts'
-import type { Cancel } from '../../shared/os/clock.ts'
-import type { Applied } from '../engines/state-machine.ts'
+import type { Cancel } from '../../lib/os/clock.ts'
+import type { State } from '../../raft/state.ts'
+import { asLogIndex, type Entry, type LogPosition, type SnapshotHeader } from '../../raft/types.ts'
+import type { Applied } from '../../sdk/engine/state-machine.ts'
+import type { NodeStatus } from '../api/node-api.ts'
 import { LogCompacted, termAt } from '../log/log-store.ts'
 import { SnapshotDamage } from '../log/snapshot-store.ts'
-import type { State } from '../raft/state.ts'
-import { asLogIndex, type Entry, type LogPosition, type SnapshotHeader } from '../raft/types.ts'
 import type { NodeOptions } from './node-options.ts'
 
 /** It stays readable until `close`, even if the node deletes it. */

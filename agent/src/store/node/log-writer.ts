@@ -1,6 +1,6 @@
+import type { Persist } from '../../raft/inputs-and-effects.ts'
+import { asLogIndex, type Entry, type LogIndex } from '../../raft/types.ts'
 import type { LogBatch, LogStore } from '../log/log-store.ts'
-import type { Persist } from '../raft/inputs-and-effects.ts'
-import { asLogIndex, type Entry, type LogIndex } from '../raft/types.ts'
 import type { DiskWatch } from './disk-watch.ts'
 import type { FaultPointHook } from './fault-points.ts'
 import type { Stopwatch } from './metrics.ts'

@@ -1,3 +1,8 @@
+import type { Cancel, Clock } from '../../lib/os/clock.ts'
+import { reservedBytes } from '../../lib/pure/disk-reserve.ts'
+import type { MembershipChange } from '../../raft/configuration.ts'
+import type { LogIndex, NodeId } from '../../raft/types.ts'
+import type { Idempotency } from '../../sdk/engine/state-machine.ts'
 import type {
   ChangeOutcome,
   NodeApi,
@@ -6,12 +11,7 @@ import type {
   TransferOutcome,
   WaitLimit,
   WriteOutcome,
-} from '../../framework/store-api/node-api.ts'
-import { reservedBytes } from '../../shared/lib/disk-reserve.ts'
-import type { Cancel, Clock } from '../../shared/os/clock.ts'
-import type { Idempotency } from '../engines/state-machine.ts'
-import type { MembershipChange } from '../raft/configuration.ts'
-import type { LogIndex, NodeId } from '../raft/types.ts'
+} from '../api/node-api.ts'
 import type { NodeMetrics } from './metrics.ts'
 
 /** A low disk counts as usable again when its free space is 1.25 times the reserve, so that the state does not flap. */

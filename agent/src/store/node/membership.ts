@@ -1,14 +1,5 @@
-import type { MemberAddress, MemberStatus } from '../../framework/store-api/node-api.ts'
-import { NOTICE } from '../../framework/store-api/notices.ts'
-import { ByteReader, ByteWriter, decodeOrNull } from '../../shared/lib/bytes.ts'
-import type { Cancel } from '../../shared/os/clock.ts'
-import type {
-  KnownPeer,
-  NodeAddresses,
-  Membership as PeerList,
-  Transport,
-  TransportMember,
-} from '../peers/transport.ts'
+import type { Cancel } from '../../lib/os/clock.ts'
+import { ByteReader, ByteWriter, decodeOrNull } from '../../lib/pure/bytes.ts'
 import {
   type Configuration,
   EMPTY_CONFIGURATION,
@@ -16,9 +7,18 @@ import {
   type Member,
   type MembershipChange,
   memberOf,
-} from '../raft/configuration.ts'
-import { WITHOUT_NGINX } from '../raft/ledger.ts'
-import type { Identity, NodeId } from '../raft/types.ts'
+} from '../../raft/configuration.ts'
+import { WITHOUT_NGINX } from '../../raft/ledger.ts'
+import type { Identity, NodeId } from '../../raft/types.ts'
+import type { MemberAddress, MemberStatus } from '../api/node-api.ts'
+import { NOTICE } from '../api/notices.ts'
+import type {
+  KnownPeer,
+  NodeAddresses,
+  Membership as PeerList,
+  Transport,
+  TransportMember,
+} from '../peers/transport.ts'
 import { decodeLeader, decodeVoterKeys, encodeLeader, encodeVoterKeys } from './vouching.ts'
 
 export interface MembershipOptions {

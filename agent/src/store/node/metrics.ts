@@ -1,6 +1,6 @@
-import { Histogram } from '../../shared/lib/histogram.ts'
-import type { Role } from '../raft/state.ts'
-import type { NodeId } from '../raft/types.ts'
+import { Histogram } from '../../lib/pure/histogram.ts'
+import type { Role } from '../../raft/state.ts'
+import type { NodeId } from '../../raft/types.ts'
 
 /** Counters and queue lengths of a node. */
 export interface NodeMetrics {

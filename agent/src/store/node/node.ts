@@ -1,3 +1,12 @@
+import { featureLevelOf } from '../../lib/pure/releases.ts'
+import { type MembershipChange, planChange, votersOf } from '../../raft/configuration.ts'
+import { ConflictingLeader } from '../../raft/conflict.ts'
+import type { Input, Proposal } from '../../raft/inputs-and-effects.ts'
+import { LEDGER_CONFLICT } from '../../raft/ledger.ts'
+import type { Raft } from '../../raft/raft.ts'
+import type { State } from '../../raft/state.ts'
+import type { LogIndex, NodeId } from '../../raft/types.ts'
+import { type Idempotency, QueryFailed } from '../../sdk/engine/state-machine.ts'
 import {
   type ChangeOutcome,
   type NodeApi,
@@ -7,20 +16,12 @@ import {
   type TransferOutcome,
   type WaitLimit,
   type WriteOutcome,
-} from '../../framework/store-api/node-api.ts'
-import { featureLevelOf } from '../../shared/lib/releases.ts'
-import { type Idempotency, QueryFailed } from '../engines/state-machine.ts'
-import { type MembershipChange, planChange, votersOf } from '../raft/configuration.ts'
-import { ConflictingLeader } from '../raft/conflict.ts'
-import type { Input, Proposal } from '../raft/inputs-and-effects.ts'
-import { LEDGER_CONFLICT } from '../raft/ledger.ts'
-import type { Raft } from '../raft/raft.ts'
-import type { State } from '../raft/state.ts'
-import type { LogIndex, NodeId } from '../raft/types.ts'
+} from '../api/node-api.ts'
 import { type Batches, batchesOf, uncommittedIn } from './batching.ts'
 import { DiskHandover } from './disk-handover.ts'
 import { DiskWatch } from './disk-watch.ts'
 import { EffectRunner } from './effects.ts'
+import { ModuleGuard } from './engine-guard.ts'
 import { encodeEnvelope, stamp } from './envelope.ts'
 import { FeatureLevels } from './feature-levels.ts'
 import { FlightRecorder } from './flight-recorder.ts'
@@ -30,7 +31,6 @@ import { LeadershipTransfers } from './leadership-transfer.ts'
 import { type LogTap, logTap } from './log-tap.ts'
 import { type JoinPeer, Membership } from './membership.ts'
 import { NodeCounters, type NodeMetrics } from './metrics.ts'
-import { ModuleGuard } from './module-guard.ts'
 import type { CoreHandle, NodeOptions } from './node-options.ts'
 import { Freshness, isCurrent, MISSING_SNAPSHOT, statusOf } from './node-status.ts'
 import { IN_CONFLICT, OldCopyGuard } from './old-copy.ts'
@@ -50,7 +50,7 @@ const LONG_APPLY_MS = 30_000
 
 /**
  * One node of the cluster. It connects the Raft core with clients, other nodes, the log and the
- * state machine. The rules of Raft are not here but in ../raft.
+ * state machine. The rules of Raft are not here but in ../../raft.
  *
  *     clients ─▶ ClientRequests ─┐               ┌─▶ LogWriter ─▶ log
  *     peers ───▶ Transport ──────┼─▶ Raft.step ──┼─▶ Transport ─▶ peers

@@ -1,5 +1,5 @@
 /** The record on a node's disk that it has gone back in time: see old-copy.ts. */
-import type { NodeId } from '../raft/types.ts'
+import type { NodeId } from '../../raft/types.ts'
 
 /** How the old copy was found. */
 export interface OldCopy {

@@ -7,8 +7,8 @@
  * have its original removed.
  */
 
-import type { MemberStatus } from '../../framework/store-api/node-api.ts'
-import type { ConflictingLeader } from '../raft/conflict.ts'
+import type { ConflictingLeader } from '../../raft/conflict.ts'
+import type { MemberStatus } from '../api/node-api.ts'
 import { type CopyProblem, conflictProblem, oldCopyProblem } from './copy-problems.ts'
 import type { NodeOptions } from './node-options.ts'
 import type { OldCopy, OldCopyRecord } from './old-copy-store.ts'

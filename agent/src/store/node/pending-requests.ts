@@ -1,6 +1,6 @@
-import type { ReadOutcome, WriteOutcome } from '../../framework/store-api/node-api.ts'
-import type { CommittedEntry, Result } from '../engines/state-machine.ts'
-import type { LogIndex, LogPosition, RequestId, Term } from '../raft/types.ts'
+import type { LogIndex, LogPosition, RequestId, Term } from '../../raft/types.ts'
+import type { CommittedEntry, Result } from '../../sdk/engine/state-machine.ts'
+import type { ReadOutcome, WriteOutcome } from '../api/node-api.ts'
 
 /** Resolves the promise of one write. */
 export type Settle = (outcome: WriteOutcome) => void

@@ -13,23 +13,23 @@
  * has entry 100, so the start is refused.
  */
 
-import type { MemberAddress } from '../../framework/store-api/node-api.ts'
-import { unreachable } from '../../shared/lib/assert.ts'
-import type { Logger } from '../../shared/lib/logger.ts'
-import { type Applied, MachineDamaged, toMachineDamaged } from '../engines/state-machine.ts'
-import { type LogState, termAt, UnusableData } from '../log/log-store.ts'
-import type { StoredSnapshot } from '../log/snapshot-store.ts'
-import { decodeConfiguration } from '../raft/codec.ts'
-import { type Configuration, initialConfiguration } from '../raft/configuration.ts'
-import { Raft } from '../raft/raft.ts'
-import { DEFAULT_LIMITS } from '../raft/state.ts'
+import { unreachable } from '../../lib/pure/assert.ts'
+import type { Logger } from '../../lib/pure/logger.ts'
+import { decodeConfiguration } from '../../raft/codec.ts'
+import { type Configuration, initialConfiguration } from '../../raft/configuration.ts'
+import { Raft } from '../../raft/raft.ts'
+import { DEFAULT_LIMITS } from '../../raft/state.ts'
 import {
   asLogIndex,
   type LogIndex,
   type LogPosition,
   type SnapshotHeader,
   ZERO_POSITION,
-} from '../raft/types.ts'
+} from '../../raft/types.ts'
+import { type Applied, MachineDamaged, toMachineDamaged } from '../../sdk/engine/state-machine.ts'
+import type { MemberAddress } from '../api/node-api.ts'
+import { type LogState, termAt, UnusableData } from '../log/log-store.ts'
+import type { StoredSnapshot } from '../log/snapshot-store.ts'
 import type { NodeOptions } from './node-options.ts'
 import type { OldCopyRecord } from './old-copy-store.ts'
 import { restoreReceived, restoreStored } from './snapshot-installer.ts'

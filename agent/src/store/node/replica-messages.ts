@@ -1,5 +1,5 @@
-import type { Message } from '../raft/messages.ts'
-import type { LogIndex, Term } from '../raft/types.ts'
+import type { Message } from '../../raft/messages.ts'
+import type { LogIndex, Term } from '../../raft/types.ts'
 
 /** This node's term, and the end of its log. */
 interface Receiver {

@@ -1,13 +1,8 @@
-import type {
-  ChangeOutcome,
-  ReadOutcome,
-  WaitLimit,
-  WriteOutcome,
-} from '../../framework/store-api/node-api.ts'
-import type { CommittedEntry, Result } from '../engines/state-machine.ts'
-import type { MembershipChange } from '../raft/configuration.ts'
-import type { Effect, Input, RejectReason } from '../raft/inputs-and-effects.ts'
-import { asLogIndex, type LogIndex, type NodeId, type RequestId } from '../raft/types.ts'
+import type { MembershipChange } from '../../raft/configuration.ts'
+import type { Effect, Input, RejectReason } from '../../raft/inputs-and-effects.ts'
+import { asLogIndex, type LogIndex, type NodeId, type RequestId } from '../../raft/types.ts'
+import type { CommittedEntry, Result } from '../../sdk/engine/state-machine.ts'
+import type { ChangeOutcome, ReadOutcome, WaitLimit, WriteOutcome } from '../api/node-api.ts'
 import type { Batches } from './batching.ts'
 import type { NodeMetrics } from './metrics.ts'
 import { IndexWaiters, PendingReads, PendingWrites, type Settle } from './pending-requests.ts'

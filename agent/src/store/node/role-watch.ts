@@ -1,5 +1,5 @@
-import type { Logger } from '../../shared/lib/logger.ts'
-import type { Raft } from '../raft/raft.ts'
+import type { Logger } from '../../lib/pure/logger.ts'
+import type { Raft } from '../../raft/raft.ts'
 import type { NodeCounters } from './metrics.ts'
 import type { Freshness } from './node-status.ts'
 

@@ -1,8 +1,8 @@
-import type { Logger } from '../../shared/lib/logger.ts'
-import type { Clock } from '../../shared/os/clock.ts'
-import type { SnapshotView } from '../engines/state-machine.ts'
+import type { Clock } from '../../lib/os/clock.ts'
+import type { Logger } from '../../lib/pure/logger.ts'
+import type { LogIndex } from '../../raft/types.ts'
+import type { SnapshotView } from '../../sdk/engine/state-machine.ts'
 import type { SnapshotStore, StoredSnapshot } from '../log/snapshot-store.ts'
-import type { LogIndex } from '../raft/types.ts'
 import type { FaultPointHook } from './fault-points.ts'
 import type { SnapshotCounters } from './metrics.ts'
 

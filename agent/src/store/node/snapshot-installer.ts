@@ -1,9 +1,9 @@
-import { assert } from '../../shared/lib/assert.ts'
-import { rejectRollback, type StateMachine } from '../engines/state-machine.ts'
+import { assert } from '../../lib/pure/assert.ts'
+import type { Effect } from '../../raft/inputs-and-effects.ts'
+import type { SnapshotHeader } from '../../raft/types.ts'
+import { rejectRollback, type StateMachine } from '../../sdk/engine/state-machine.ts'
 import type { LogStore } from '../log/log-store.ts'
 import type { SnapshotStore, StoredSnapshot } from '../log/snapshot-store.ts'
-import type { Effect } from '../raft/inputs-and-effects.ts'
-import type { SnapshotHeader } from '../raft/types.ts'
 import type { FaultPointHook } from './fault-points.ts'
 
 export type InstallEffect = Extract<Effect, { kind: 'install-snapshot' }>

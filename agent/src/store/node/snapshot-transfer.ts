@@ -1,7 +1,7 @@
-import type { Clock } from '../../shared/os/clock.ts'
+import type { Clock } from '../../lib/os/clock.ts'
+import type { NodeId } from '../../raft/types.ts'
 import type { SnapshotStore, StoredSnapshot } from '../log/snapshot-store.ts'
 import { CHUNK_BYTES_MAX, type ChunkAnswer, type SnapshotChunk } from '../peers/transport.ts'
-import type { NodeId } from '../raft/types.ts'
 import type { FaultPointHook } from './fault-points.ts'
 import type { SnapshotCounters } from './metrics.ts'
 

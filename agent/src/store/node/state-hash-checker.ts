@@ -1,7 +1,7 @@
-import { type CheckStatus, NotServing } from '../../framework/store-api/node-api.ts'
-import { DecodeError } from '../../shared/lib/bytes.ts'
-import { votersOf } from '../raft/configuration.ts'
-import type { NodeId } from '../raft/types.ts'
+import { DecodeError } from '../../lib/pure/bytes.ts'
+import { votersOf } from '../../raft/configuration.ts'
+import type { NodeId } from '../../raft/types.ts'
+import { type CheckStatus, NotServing } from '../api/node-api.ts'
 import {
   DivergenceDetector,
   decodeNotice,
@@ -14,7 +14,7 @@ import {
   type StateHashReport,
   type Verdict,
 } from './divergence.ts'
-import type { ModuleGuard } from './module-guard.ts'
+import type { ModuleGuard } from './engine-guard.ts'
 import type { CoreHandle, NodeOptions } from './node-options.ts'
 
 /** Default time between two checks. */

@@ -1,6 +1,6 @@
-import { votersOf } from '../raft/configuration.ts'
-import type { State } from '../raft/state.ts'
-import type { NodeId, Term } from '../raft/types.ts'
+import { votersOf } from '../../raft/configuration.ts'
+import type { State } from '../../raft/state.ts'
+import type { NodeId, Term } from '../../raft/types.ts'
 
 /** Timer ticks before the first turn, in which the other followers notice the loss too. */
 const FIRST_TURN_TICKS = 2

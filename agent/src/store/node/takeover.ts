@@ -1,12 +1,12 @@
-/** The node's part of a takeover: see `raft/takeover.ts`, and `features/two-hosts` for the checks before it. */
+/** The node's part of a takeover: see `raft/takeover.ts`, and `cluster/two-hosts` for the checks before it. */
 
-import { assert } from '../../shared/lib/assert.ts'
-import { FLOOR_LEVEL } from '../../shared/lib/releases.ts'
+import { assert } from '../../lib/pure/assert.ts'
+import { FLOOR_LEVEL } from '../../lib/pure/releases.ts'
+import { decodeConfiguration, encodeConfiguration } from '../../raft/codec.ts'
+import { type Configuration, type MembershipChange, planChange } from '../../raft/configuration.ts'
+import type { LedgerEdit } from '../../raft/ledger.ts'
+import { asLogIndex, type LogPosition, type NodeId } from '../../raft/types.ts'
 import { type LogStore, termAt } from '../log/log-store.ts'
-import { decodeConfiguration, encodeConfiguration } from '../raft/codec.ts'
-import { type Configuration, type MembershipChange, planChange } from '../raft/configuration.ts'
-import type { LedgerEdit } from '../raft/ledger.ts'
-import { asLogIndex, type LogPosition, type NodeId } from '../raft/types.ts'
 import type { KeyKeeper } from './key-keeper.ts'
 import type { CoreHandle } from './node-options.ts'
 

@@ -1,7 +1,7 @@
-import type { Cancel, Clock } from '../../shared/os/clock.ts'
-import type { Input } from '../raft/inputs-and-effects.ts'
-import type { Message } from '../raft/messages.ts'
-import type { State } from '../raft/state.ts'
+import type { Cancel, Clock } from '../../lib/os/clock.ts'
+import type { Input } from '../../raft/inputs-and-effects.ts'
+import type { Message } from '../../raft/messages.ts'
+import type { State } from '../../raft/state.ts'
 
 export interface TickerOptions {
   readonly clock: Clock

@@ -1,14 +1,14 @@
-import type { ClockStatus } from '../../framework/store-api/node-api.ts'
-import { NOTICE } from '../../framework/store-api/notices.ts'
-import { ByteReader, ByteWriter, decodeOrNull } from '../../shared/lib/bytes.ts'
+import { ByteReader, ByteWriter, decodeOrNull } from '../../lib/pure/bytes.ts'
 import {
   CLOCK_TOLERANCE_MS,
   ClusterClock,
   type OriginRange,
   originRange,
-} from '../../shared/lib/cluster-time.ts'
-import { majority } from '../raft/configuration.ts'
-import type { NodeId } from '../raft/types.ts'
+} from '../../lib/pure/cluster-time.ts'
+import { majority } from '../../raft/configuration.ts'
+import type { NodeId } from '../../raft/types.ts'
+import type { ClockStatus } from '../api/node-api.ts'
+import { NOTICE } from '../api/notices.ts'
 import type { NodeOptions } from './node-options.ts'
 
 const ASK_MS = 2_000
@@ -21,7 +21,7 @@ interface Reading extends OriginRange {
 }
 
 /**
- * Reads the clocks of the voters, and keeps the cluster's time (shared/lib/cluster-time.ts) between the latest time that a
+ * Reads the clocks of the voters, and keeps the cluster's time (lib/pure/cluster-time.ts) between the latest time that a
  * majority has reached and the earliest that a majority has not passed. With all of three voters, both are the middle clock.
  *
  *     question: kind u8 │ the asker's monotonic time f64          response: the same │ Unix time f64

@@ -1,11 +1,11 @@
 /** What a voter tells its peers, so that one that has missed changes of the membership accepts the leader. */
 
-import { NOTICE, NOTICE_BYTES_MAX } from '../../framework/store-api/notices.ts'
-import { ByteReader, ByteWriter } from '../../shared/lib/bytes.ts'
+import { ByteReader, ByteWriter } from '../../lib/pure/bytes.ts'
+import { type Configuration, memberOf } from '../../raft/configuration.ts'
+import type { NodeId } from '../../raft/types.ts'
+import { NOTICE, NOTICE_BYTES_MAX } from '../api/notices.ts'
 import { keysOf } from '../peers/member-keys.ts'
 import type { VouchedLeader } from '../peers/transport.ts'
-import { type Configuration, memberOf } from '../raft/configuration.ts'
-import type { NodeId } from '../raft/types.ts'
 
 /** Null if no key is recorded. Voters that do not fit into a notice are left out. */
 export function encodeVoterKeys({ members, ledger }: Configuration): Uint8Array | null {

@@ -1,6 +1,6 @@
 /** Tells the core that this node is wiped (`raft/wiped.ts`), and keeps that on disk: the voter that knows it may go down. */
-import type { NodeId } from '../raft/types.ts'
-import { recordsIncarnation } from '../raft/wiped.ts'
+import type { NodeId } from '../../raft/types.ts'
+import { recordsIncarnation } from '../../raft/wiped.ts'
 import type { Membership } from './membership.ts'
 import type { CoreHandle, NodeOptions } from './node-options.ts'
 

@@ -3,8 +3,8 @@
  * a count, so a burst of small writes only takes longer. A write in it is not in the log, so refusing it changes nothing.
  */
 
-import type { WaitLimit, WriteOutcome } from '../../framework/store-api/node-api.ts'
-import type { Proposal } from '../raft/inputs-and-effects.ts'
+import type { Proposal } from '../../raft/inputs-and-effects.ts'
+import type { WaitLimit, WriteOutcome } from '../api/node-api.ts'
 import type { Settle } from './pending-requests.ts'
 
 export const WAITING_LIMITS = {

@@ -1,7 +1,7 @@
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { readIfExists, replaceDurably } from '../../shared/os/files.ts'
-import type { NodeId } from '../raft/types.ts'
+import { readIfExists, replaceDurably } from '../../lib/os/files.ts'
+import type { NodeId } from '../../raft/types.ts'
 import type { Membership, TransportMember, VouchedLeader } from './transport.ts'
 
 /**

@@ -1,7 +1,7 @@
 import { connect, createServer, type Server, type Socket } from 'node:net'
-import type { Cancel } from '../../shared/os/clock.ts'
-import type { HostPort } from '../../shared/os/sockets.ts'
-import type { NodeId } from '../raft/types.ts'
+import type { Cancel } from '../../lib/os/clock.ts'
+import type { HostPort } from '../../lib/os/sockets.ts'
+import type { NodeId } from '../../raft/types.ts'
 import type { Trust } from './trust.ts'
 
 /**

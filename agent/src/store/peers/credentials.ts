@@ -1,10 +1,10 @@
 import { createPrivateKey, hkdfSync, X509Certificate } from 'node:crypto'
 import { closeSync, fstatSync, openSync, readFileSync } from 'node:fs'
-import { NODE_ID } from '../../shared/lib/node-id.ts'
-import { parsedOrNull } from '../../shared/lib/parsed-or-null.ts'
-import { decodeAsciiText } from '../../shared/os/files.ts'
-import type { MemberRole } from '../raft/configuration.ts'
-import { asNodeId, type NodeId } from '../raft/types.ts'
+import { decodeAsciiText } from '../../lib/os/files.ts'
+import { NODE_ID } from '../../lib/pure/node-id.ts'
+import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
+import type { MemberRole } from '../../raft/configuration.ts'
+import { asNodeId, type NodeId } from '../../raft/types.ts'
 
 const SCHEME = 'raft-nginx://'
 

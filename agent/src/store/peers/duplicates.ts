@@ -1,4 +1,4 @@
-import type { NodeId } from '../raft/types.ts'
+import type { NodeId } from '../../raft/types.ts'
 import type { Duplicate } from './transport.ts'
 
 /** An agent that is refused or displaced connects again within a second, so one that is silent for this long is gone. */

@@ -1,5 +1,5 @@
-import { ByteWriter, DecodeError } from '../../shared/lib/bytes.ts'
-import { crc32c } from '../../shared/lib/crc32c.ts'
+import { ByteWriter, DecodeError } from '../../lib/pure/bytes.ts'
+import { crc32c } from '../../lib/pure/crc32c.ts'
 
 /**
  * A frame of a Raft connection, little-endian:

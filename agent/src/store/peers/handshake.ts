@@ -1,6 +1,6 @@
-import { ByteReader, DecodeError } from '../../shared/lib/bytes.ts'
-import { parseHostPort } from '../../shared/os/sockets.ts'
-import { asNodeId, type Identity, type NodeId } from '../raft/types.ts'
+import { parseHostPort } from '../../lib/os/sockets.ts'
+import { ByteReader, DecodeError } from '../../lib/pure/bytes.ts'
+import { asNodeId, type Identity, type NodeId } from '../../raft/types.ts'
 import { BODY_TYPE, encodeFrame } from './frame.ts'
 import type { NodeAddresses } from './transport.ts'
 

@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net'
-import type { Cancel } from '../../shared/os/clock.ts'
-import type { NodeId } from '../raft/types.ts'
+import type { Cancel } from '../../lib/os/clock.ts'
+import type { NodeId } from '../../raft/types.ts'
 import { FrameReader } from './frame.ts'
 import { HANDSHAKE_BYTES_MAX } from './handshake.ts'
 

@@ -1,8 +1,8 @@
 import type { Socket } from 'node:net'
-import { DecodeError } from '../../shared/lib/bytes.ts'
-import type { HostPort } from '../../shared/os/sockets.ts'
-import type { Message } from '../raft/messages.ts'
-import type { NodeId } from '../raft/types.ts'
+import type { HostPort } from '../../lib/os/sockets.ts'
+import { DecodeError } from '../../lib/pure/bytes.ts'
+import type { Message } from '../../raft/messages.ts'
+import type { NodeId } from '../../raft/types.ts'
 import {
   type AcceptedConnection,
   describeError,

@@ -1,7 +1,7 @@
 /** Any host can connect to the port for peers. These two classes bound what that costs: log lines, and connections. */
 
 import type { Socket } from 'node:net'
-import type { NodeId } from '../raft/types.ts'
+import type { NodeId } from '../../raft/types.ts'
 import type { PeerProtocol } from './connector.ts'
 import type { TcpContext } from './tcp-context.ts'
 

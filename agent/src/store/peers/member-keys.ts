@@ -9,8 +9,8 @@
  * A removed voter has the CA's key, so no list of revoked certificates could stop it. Its CA is *exposed* instead, and a
  * certificate of such a CA counts only for a key that is recorded here. `trust.ts` applies that to connections.
  */
-import type { LedgerEdit } from '../raft/ledger.ts'
-import type { NodeId } from '../raft/types.ts'
+import type { LedgerEdit } from '../../raft/ledger.ts'
+import type { NodeId } from '../../raft/types.ts'
 import type { HostRole } from './credentials.ts'
 
 /** `Ledger`, or the lines of a configuration. */

@@ -1,13 +1,13 @@
-import { unreachable } from '../../shared/lib/assert.ts'
-import { type ByteReader, type ByteWriter, DecodeError } from '../../shared/lib/bytes.ts'
+import { unreachable } from '../../lib/pure/assert.ts'
+import { type ByteReader, type ByteWriter, DecodeError } from '../../lib/pure/bytes.ts'
 import {
   decodeEntry,
   decodeSnapshotHeader,
   ENTRY_OVERHEAD_BYTES,
   encodeEntry,
   encodeSnapshotHeader,
-} from '../raft/codec.ts'
-import type { Message } from '../raft/messages.ts'
+} from '../../raft/codec.ts'
+import type { Message } from '../../raft/messages.ts'
 import {
   asLogIndex,
   asTerm,
@@ -16,7 +16,7 @@ import {
   type LogPosition,
   type NodeId,
   type Term,
-} from '../raft/types.ts'
+} from '../../raft/types.ts'
 
 /** First byte of a message. On the wire: never change a number or use it for something else. */
 const CODES = {

@@ -1,5 +1,5 @@
 import { createServer, type Socket } from 'node:net'
-import { mayRunAgents, TcpOwners } from '../../shared/os/tcp-owner.ts'
+import { mayRunAgents, TcpOwners } from '../../lib/os/tcp-owner.ts'
 import { type Connector, PLAIN_TCP } from './connector.ts'
 
 const OTHER_USER =

@@ -1,11 +1,11 @@
 /** Everything that verified peers exchange after the handshake: messages, snapshot chunks, notices and pings. */
 
-import { NOTICE_BYTES_MAX } from '../../framework/store-api/notices.ts'
-import { ByteReader, DecodeError } from '../../shared/lib/bytes.ts'
-import { decodeSnapshotHeader, encodeSnapshotHeader } from '../raft/codec.ts'
-import { LEDGER_BYTES_MAX } from '../raft/ledger.ts'
-import type { Message } from '../raft/messages.ts'
-import type { SnapshotHeader } from '../raft/types.ts'
+import { ByteReader, DecodeError } from '../../lib/pure/bytes.ts'
+import { decodeSnapshotHeader, encodeSnapshotHeader } from '../../raft/codec.ts'
+import { LEDGER_BYTES_MAX } from '../../raft/ledger.ts'
+import type { Message } from '../../raft/messages.ts'
+import type { SnapshotHeader } from '../../raft/types.ts'
+import { NOTICE_BYTES_MAX } from '../api/notices.ts'
 import { BODY_BYTES_MAX, BODY_TYPE, encodeFrame } from './frame.ts'
 import { decodeHandshake } from './handshake.ts'
 import { type Direction, decodeMessage, encodeMessage, messageBytesMax } from './message-codec.ts'

@@ -1,6 +1,6 @@
 import type { Duplex } from 'node:stream'
-import { DecodeError } from '../../shared/lib/bytes.ts'
-import type { Cancel, Clock } from '../../shared/os/clock.ts'
+import type { Cancel, Clock } from '../../lib/os/clock.ts'
+import { DecodeError } from '../../lib/pure/bytes.ts'
 import { DATA_BYTES_MAX, PeerStream, type StreamCarrier } from './stream.ts'
 
 /** Kinds of frames. On the wire: never change a number. Only `data`, `ping` and `open` are followed by bytes. */

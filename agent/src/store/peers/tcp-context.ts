@@ -1,5 +1,5 @@
-import type { Prng } from '../../shared/lib/prng.ts'
-import type { Clock } from '../../shared/os/clock.ts'
+import type { Clock } from '../../lib/os/clock.ts'
+import type { Prng } from '../../lib/pure/prng.ts'
 import type { Admission } from './admission.ts'
 import type { Connector } from './connector.ts'
 import { BODY_BYTES_MAX } from './frame.ts'

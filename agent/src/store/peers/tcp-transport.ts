@@ -34,12 +34,12 @@
  */
 
 import type { Socket } from 'node:net'
-import { assert } from '../../shared/lib/assert.ts'
-import { Prng } from '../../shared/lib/prng.ts'
-import type { Cancel, Clock } from '../../shared/os/clock.ts'
-import { type HostPort, parseHostPort } from '../../shared/os/sockets.ts'
-import type { Message } from '../raft/messages.ts'
-import type { Identity, NodeId } from '../raft/types.ts'
+import type { Cancel, Clock } from '../../lib/os/clock.ts'
+import { type HostPort, parseHostPort } from '../../lib/os/sockets.ts'
+import { assert } from '../../lib/pure/assert.ts'
+import { Prng } from '../../lib/pure/prng.ts'
+import type { Message } from '../../raft/messages.ts'
+import type { Identity, NodeId } from '../../raft/types.ts'
 import { Admission, type PeerIdentities } from './admission.ts'
 import { type Connector, describeError, type PeerProtocol, PLAIN_TCP } from './connector.ts'
 import { InboundConnections } from './inbound-connections.ts'

@@ -10,11 +10,11 @@ import {
   type TlsOptions,
   type Server as TlsServer,
 } from 'node:tls'
-import { NODE_ID } from '../../shared/lib/node-id.ts'
-import type { Cancel } from '../../shared/os/clock.ts'
-import { fingerprintOf } from '../../shared/os/key-pairs.ts'
-import type { HostPort } from '../../shared/os/sockets.ts'
-import { asNodeId, type NodeId } from '../raft/types.ts'
+import type { Cancel } from '../../lib/os/clock.ts'
+import { fingerprintOf } from '../../lib/os/key-pairs.ts'
+import type { HostPort } from '../../lib/os/sockets.ts'
+import { NODE_ID } from '../../lib/pure/node-id.ts'
+import { asNodeId, type NodeId } from '../../raft/types.ts'
 import {
   type Connector,
   type DialOptions,

@@ -1,7 +1,7 @@
-import type { MemberRole } from '../raft/configuration.ts'
-import type { LedgerLines } from '../raft/ledger.ts'
-import type { Message } from '../raft/messages.ts'
-import type { NodeId, SnapshotHeader } from '../raft/types.ts'
+import type { MemberRole } from '../../raft/configuration.ts'
+import type { LedgerLines } from '../../raft/ledger.ts'
+import type { Message } from '../../raft/messages.ts'
+import type { NodeId, SnapshotHeader } from '../../raft/types.ts'
 
 /** The addresses of a node; `address` (HTTP API) and `raftBind` (other agents) are `host:port`. */
 export interface NodeAddresses {

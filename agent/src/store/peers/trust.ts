@@ -12,9 +12,9 @@
 import type { X509Certificate } from 'node:crypto'
 import type { Socket } from 'node:net'
 import { isDeepStrictEqual } from 'node:util'
-import { fingerprintOf } from '../../shared/os/key-pairs.ts'
-import { type HostPort, parseHostPort } from '../../shared/os/sockets.ts'
-import type { NodeId } from '../raft/types.ts'
+import { fingerprintOf } from '../../lib/os/key-pairs.ts'
+import { type HostPort, parseHostPort } from '../../lib/os/sockets.ts'
+import type { NodeId } from '../../raft/types.ts'
 import { issuerOf, roleInCertificate } from './credentials.ts'
 import {
   everyKeyOf,

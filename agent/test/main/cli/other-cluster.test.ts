@@ -1,6 +1,6 @@
 /** Nodes that have the names of members, but belong to another cluster. */
 import t from 'tap'
-import { findSplits } from '../../../src/store/features/recorder/split-watch.ts'
+import { findSplits } from '../../../src/cluster/recorder/split-watch.ts'
 import { run, speaker } from '../../cli/harness.ts'
 
 t.test('status does not count a node of another cluster', async t => {

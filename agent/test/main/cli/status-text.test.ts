@@ -1,12 +1,5 @@
 /** The layout of `raft-nginx status`. */
 import t from 'tap'
-import type { EdgeFleet } from '../../../src/fleet/features/overview/commands.ts'
-import { statusFields } from '../../../src/fleet/model/gateways/report-fields.ts'
-import {
-  evaluateAlerts,
-  HEALTH_ALERTS,
-  type NodeAlertFacts,
-} from '../../../src/framework/platform/conditions.ts'
 import { problemLines, statusProblems } from '../../../src/main/cli/status/problems.ts'
 import { sitesLine } from '../../../src/main/cli/status/sites-line.ts'
 import { statusText } from '../../../src/main/cli/status/status-text.ts'
@@ -15,10 +8,17 @@ import {
   type Status,
   withoutStaleFields,
 } from '../../../src/main/cli/status/statuses.ts'
-import { condition } from '../../../src/shared/model/gateways/reasons.ts'
-import type { GatewayReport } from '../../../src/shared/model/gateways/rules-status.ts'
-import type { Serving, ServingProblem } from '../../../src/shared/model/gateways/serving-status.ts'
-import { toleranceOf } from '../../../src/shared/model/tolerance.ts'
+import {
+  evaluateAlerts,
+  HEALTH_ALERTS,
+  type NodeAlertFacts,
+} from '../../../src/platform/conditions.ts'
+import { statusFields } from '../../../src/sites/model/gateways/report-fields.ts'
+import type { EdgeFleet } from '../../../src/sites/status/commands.ts'
+import { condition } from '../../../src/types/gateways/reasons.ts'
+import type { GatewayReport } from '../../../src/types/gateways/rules-status.ts'
+import type { Serving, ServingProblem } from '../../../src/types/gateways/serving-status.ts'
+import { toleranceOf } from '../../../src/types/tolerance.ts'
 
 const IDS = ['gw0', 'gw1', 'gw2']
 const SERVING: Serving = { nginx: 'up', hasSites: true, problems: [] }

@@ -6,16 +6,12 @@ import { join } from 'node:path'
 import { until } from '../../../../scripts/lib/until.ts'
 import type { SystemdHost } from '../../../../scripts/net/systemd-host.ts'
 import { requireConfig, sendAsNode } from '../../../src/cli/local-agent.ts'
-import type { Config } from '../../../src/framework/config/config.ts'
-import { assert } from '../../../src/shared/lib/assert.ts'
-import { createKeyPair, keyText } from '../../../src/shared/os/key-pairs.ts'
-import {
-  certifyNodeKey,
-  readCa,
-  readCertificates,
-} from '../../../src/store/features/enrolment/ca.ts'
-import { CA_KEY_PATH, signStatement } from '../../../src/store/features/enrolment/messages.ts'
-import { asNodeId } from '../../../src/store/raft/types.ts'
+import { certifyNodeKey, readCa, readCertificates } from '../../../src/cluster/join/ca.ts'
+import { CA_KEY_PATH, signStatement } from '../../../src/cluster/join/messages.ts'
+import { createKeyPair, keyText } from '../../../src/lib/os/key-pairs.ts'
+import { assert } from '../../../src/lib/pure/assert.ts'
+import type { Config } from '../../../src/platform/settings/config.ts'
+import { asNodeId } from '../../../src/raft/types.ts'
 import { addressOf } from '../machines.ts'
 
 export interface Request {

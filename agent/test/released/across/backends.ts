@@ -3,9 +3,9 @@
  * as headers, and stream its response back. So one backend records what all three have received.
  */
 import type { Test } from 'tap'
-import { startPhp, startUwsgi } from '../../fleet/features/sites/cgi-backends.ts'
-import type { Served } from '../../fleet/features/sites/served.ts'
-import { Backend } from '../../fleet/features/sites/transparency/backend.ts'
+import { startPhp, startUwsgi } from '../../sites/site/cgi-backends.ts'
+import type { Served } from '../../sites/site/served.ts'
+import { Backend } from '../../sites/site/transparency/backend.ts'
 
 export interface Backends {
   readonly http: Backend

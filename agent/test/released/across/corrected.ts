@@ -4,7 +4,7 @@
  * Empty this list when `LAST_RELEASE` moves on.
  */
 import { unescape as unescapeQuery } from 'node:querystring'
-import { isCommonHeader } from '../../../src/fleet/model/sites/common-headers.ts'
+import { isCommonHeader } from '../../../src/sites/model/sites/common-headers.ts'
 import { PATH } from './seeded-sites.ts'
 import type { View, Visit } from './visits.ts'
 

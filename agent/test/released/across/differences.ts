@@ -1,5 +1,5 @@
 /** Compares two views of the same visit, and describes the differences for a failed test. */
-import { titleOf } from '../../fleet/features/sites/transparency/exchanges.ts'
+import { titleOf } from '../../sites/site/transparency/exchanges.ts'
 import type { Difference } from './corrected.ts'
 import type { View, Visit } from './visits.ts'
 

@@ -5,9 +5,9 @@ import { promisify } from 'node:util'
 import type { Test } from 'tap'
 import { CLI_PROGRAM } from '../../../../scripts/lib/compiler-server.ts'
 import { agentUrl, type NodePlace } from '../../../../scripts/lib/layout.ts'
-import { connect } from '../../../src/client/client.ts'
+import { connect } from '../../../src/sdk/client/client.ts'
 import { run } from '../../cli/harness.ts'
-import { realAgent } from '../../store/http/real-agent.ts'
+import { realAgent } from '../../server/http/real-agent.ts'
 
 /** The exit status if the sites are stored, but not served yet. */
 const STORED = 3

@@ -1,7 +1,7 @@
 /** Sites with each kind of target, first alone, then with each option, then with random options and paths. All backends are on loopback. */
 
-import { hashPassword } from '../../../src/fleet/model/sites/passwords.ts'
-import { Prng } from '../../../src/shared/lib/prng.ts'
+import { Prng } from '../../../src/lib/pure/prng.ts'
+import { hashPassword } from '../../../src/sites/model/sites/passwords.ts'
 import type { Backends } from './backends.ts'
 
 export type Spec = Readonly<Record<string, unknown>>

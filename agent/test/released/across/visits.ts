@@ -1,15 +1,15 @@
 /** Chooses the exchanges for a site, sends them, and returns what visitor and backend have seen. */
-import { Prng } from '../../../src/shared/lib/prng.ts'
-import type { Served } from '../../fleet/features/sites/served.ts'
-import type { Backend } from '../../fleet/features/sites/transparency/backend.ts'
-import { Client, type Observation } from '../../fleet/features/sites/transparency/client.ts'
+import { Prng } from '../../../src/lib/pure/prng.ts'
+import type { Served } from '../../sites/site/served.ts'
+import type { Backend } from '../../sites/site/transparency/backend.ts'
+import { Client, type Observation } from '../../sites/site/transparency/client.ts'
 import {
   type Exchange,
   type Field,
   mixedExchanges,
   PLAIN,
   singleExchanges,
-} from '../../fleet/features/sites/transparency/exchanges.ts'
+} from '../../sites/site/transparency/exchanges.ts'
 import { FILE_TARGETS } from './files.ts'
 import { PATH, type Spec } from './seeded-sites.ts'
 

@@ -1,10 +1,10 @@
 // tier: rest
 
 import t from 'tap'
+import type { CommittedEntry, StateMachine } from '../../../src/sdk/engine/state-machine.ts'
 import { KvStateMachine } from '../../../src/store/engines/kv/kv-state-machine.ts'
 import { encodeCommand } from '../../../src/store/engines/sql/command.ts'
 import { SqlStateMachine } from '../../../src/store/engines/sql/sql-state-machine.ts'
-import type { CommittedEntry, StateMachine } from '../../../src/store/engines/state-machine.ts'
 import { seedOf } from '../../seed.ts'
 import { entry, IDENTITY, NONE } from './entries.ts'
 import { fillingEntries } from './kv/filled-machine.ts'

@@ -1,5 +1,5 @@
-import type { CommittedEntry } from '../../../src/store/engines/state-machine.ts'
-import { asLogIndex, asNodeId, asTerm, type Identity } from '../../../src/store/raft/types.ts'
+import { asLogIndex, asNodeId, asTerm, type Identity } from '../../../src/raft/types.ts'
+import type { CommittedEntry } from '../../../src/sdk/engine/state-machine.ts'
 
 export const IDENTITY: Identity = {
   clusterId: 'cluster-1',

@@ -2,7 +2,7 @@ import t from 'tap'
 import {
   IDEMPOTENCY_KEY_LIFETIME_MS as DAY,
   MemoryIdempotencyStore,
-} from '../../../src/store/engines/idempotency.ts'
+} from '../../../src/sdk/engine/idempotency.ts'
 
 t.test(
   'results are deleted oldest first, also after the store was empty or a key was renewed',

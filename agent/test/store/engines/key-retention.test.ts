@@ -1,16 +1,16 @@
 /** How long the stores of idempotency keys keep them, from feature level 11 on. */
 import Driver from 'better-sqlite3'
 import t from 'tap'
-import { CommandKeys } from '../../../src/machine/contract/command-keys.ts'
 import {
   IDEMPOTENCY_KEYS_MAX as KNOWN,
   MemoryIdempotencyStore,
   YOUNG_KEY_MS as MINUTE,
   RESULTS_MAX,
-} from '../../../src/store/engines/idempotency.ts'
+} from '../../../src/sdk/engine/idempotency.ts'
+import { CommandKeys } from '../../../src/sdk/machine/contract/command-keys.ts'
 import { IdempotencyStore } from '../../../src/store/engines/sqlite/idempotency-store.ts'
 import { decodeEnvelope, encodeEnvelope } from '../../../src/store/node/envelope.ts'
-import { opened } from '../../machine/database/opened.ts'
+import { opened } from '../../sdk/machine/database/opened.ts'
 
 const requestHash = new Uint8Array(32)
 const DONE = { kind: 'done', value: null } as const

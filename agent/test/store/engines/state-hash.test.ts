@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import t from 'tap'
+import type { Result } from '../../../src/sdk/engine/state-machine.ts'
 import { StateHash } from '../../../src/store/engines/state-hash.ts'
-import type { Result } from '../../../src/store/engines/state-machine.ts'
 import { seedOf } from '../../seed.ts'
 import { entry } from './entries.ts'
 

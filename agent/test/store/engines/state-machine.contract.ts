@@ -3,6 +3,7 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import type { Test } from 'tap'
+import { asNodeId, ZERO_POSITION } from '../../../src/raft/types.ts'
 import {
   type Applied,
   type CommittedEntry,
@@ -10,8 +11,7 @@ import {
   Gap,
   type Result,
   type StateMachine,
-} from '../../../src/store/engines/state-machine.ts'
-import { asNodeId, ZERO_POSITION } from '../../../src/store/raft/types.ts'
+} from '../../../src/sdk/engine/state-machine.ts'
 import { seedOf } from '../../seed.ts'
 import { sized } from '../../tier.ts'
 import { appliedPositionContract, comparableApplied } from './applied-position.contract.ts'

@@ -1,8 +1,8 @@
 // tier: rest
 
 import t from 'tap'
+import { asLogIndex, asTerm } from '../../../src/raft/types.ts'
 import { SegmentLogStore } from '../../../src/store/log/segment-log-store.ts'
-import { asLogIndex, asTerm } from '../../../src/store/raft/types.ts'
 import { seedOf } from '../../seed.ts'
 import { sized } from '../../tier.ts'
 import { afterCall, callHistory, type LogCall, perform } from './log-calls.ts'

@@ -1,8 +1,8 @@
 import fc from 'fast-check'
 import type { Test } from 'tap'
-import { AssertionError } from '../../../src/shared/lib/assert.ts'
+import { AssertionError } from '../../../src/lib/pure/assert.ts'
+import { asLogIndex, asTerm } from '../../../src/raft/types.ts'
 import type { LogStore } from '../../../src/store/log/log-store.ts'
-import { asLogIndex, asTerm } from '../../../src/store/raft/types.ts'
 import { seedOf } from '../../seed.ts'
 import { afterCall, callFor, callWish, perform } from './log-calls.ts'
 import {

@@ -2,8 +2,9 @@
 
 import fc from 'fast-check'
 import t, { type Test } from 'tap'
-import { crc32c } from '../../../src/shared/lib/crc32c.ts'
-import { Prng } from '../../../src/shared/lib/prng.ts'
+import { crc32c } from '../../../src/lib/pure/crc32c.ts'
+import { Prng } from '../../../src/lib/pure/prng.ts'
+import { asLogIndex } from '../../../src/raft/types.ts'
 import {
   decodeFrameHeader,
   frameSalt,
@@ -11,7 +12,6 @@ import {
 } from '../../../src/store/log/log-format.ts'
 import type { LogBatch } from '../../../src/store/log/log-store.ts'
 import { SegmentLogStore } from '../../../src/store/log/segment-log-store.ts'
-import { asLogIndex } from '../../../src/store/raft/types.ts'
 import { seedOf } from '../../seed.ts'
 import { sized } from '../../tier.ts'
 import {

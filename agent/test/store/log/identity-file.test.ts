@@ -1,7 +1,7 @@
 import t from 'tap'
+import { asNodeId } from '../../../src/raft/types.ts'
 import { loadOrCreateIdentity } from '../../../src/store/log/identity-file.ts'
 import { SegmentLogStore } from '../../../src/store/log/segment-log-store.ts'
-import { asNodeId } from '../../../src/store/raft/types.ts'
 import { SimulatedDisk } from './simulated-disk.ts'
 
 const NAME = { clusterId: 'c', nodeId: asNodeId('node0') }

@@ -1,11 +1,11 @@
 import fc from 'fast-check'
-import type { LogBatch, LogStore } from '../../../src/store/log/log-store.ts'
 import {
   asLogIndex,
   asTerm,
   type LogPosition,
   type SnapshotHeader,
-} from '../../../src/store/raft/types.ts'
+} from '../../../src/raft/types.ts'
+import type { LogBatch, LogStore } from '../../../src/store/log/log-store.ts'
 import {
   after,
   batchFor,

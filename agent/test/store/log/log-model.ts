@@ -1,5 +1,4 @@
 import fc from 'fast-check'
-import type { LogBatch, LogState, LogStore } from '../../../src/store/log/log-store.ts'
 import {
   asLogIndex,
   asNodeId,
@@ -11,7 +10,8 @@ import {
   type SnapshotHeader,
   type TermStart,
   ZERO_POSITION,
-} from '../../../src/store/raft/types.ts'
+} from '../../../src/raft/types.ts'
+import type { LogBatch, LogState, LogStore } from '../../../src/store/log/log-store.ts'
 
 export const IDENTITY: Identity = {
   clusterId: 'test-cluster',

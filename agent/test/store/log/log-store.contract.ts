@@ -1,9 +1,9 @@
 import fc from 'fast-check'
 import type { Test } from 'tap'
-import { AssertionError } from '../../../src/shared/lib/assert.ts'
-import { crc32c } from '../../../src/shared/lib/crc32c.ts'
+import { AssertionError } from '../../../src/lib/pure/assert.ts'
+import { crc32c } from '../../../src/lib/pure/crc32c.ts'
+import { asLogIndex, asNodeId } from '../../../src/raft/types.ts'
 import type { LogStore } from '../../../src/store/log/log-store.ts'
-import { asLogIndex, asNodeId } from '../../../src/store/raft/types.ts'
 import { seedOf } from '../../seed.ts'
 import { compactionContract } from './compaction.contract.ts'
 import {

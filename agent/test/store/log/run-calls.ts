@@ -1,4 +1,4 @@
-import { crc32c } from '../../../src/shared/lib/crc32c.ts'
+import { crc32c } from '../../../src/lib/pure/crc32c.ts'
 import type { LogStore } from '../../../src/store/log/log-store.ts'
 import { type LogCall, perform } from './log-calls.ts'
 import { IDENTITY, type Model, readAll } from './log-model.ts'

@@ -1,5 +1,5 @@
 import { dirname } from 'node:path'
-import { UnreadableFile } from '../../../src/shared/os/files.ts'
+import { UnreadableFile } from '../../../src/lib/os/files.ts'
 import type { Disk, DiskFile } from '../../../src/store/log/disk.ts'
 
 /** A call that changes the disk. The plan decides whether it succeeds. */

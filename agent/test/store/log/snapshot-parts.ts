@@ -1,12 +1,12 @@
 import { createHash } from 'node:crypto'
 import type { Test } from 'tap'
+import { asLogIndex, asTerm, type SnapshotHeader } from '../../../src/raft/types.ts'
 import type { Disk } from '../../../src/store/log/disk.ts'
 import {
   type SnapshotSource,
   SnapshotStore,
   type StoredSnapshot,
 } from '../../../src/store/log/snapshot-store.ts'
-import { asLogIndex, asTerm, type SnapshotHeader } from '../../../src/store/raft/types.ts'
 import type { SimulatedDisk } from './simulated-disk.ts'
 
 /** The contents of a test snapshot at this index. */

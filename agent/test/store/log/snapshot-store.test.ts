@@ -1,8 +1,8 @@
 import t from 'tap'
+import { asLogIndex } from '../../../src/raft/types.ts'
 import { APPEND_BYTES } from '../../../src/store/log/file-appender.ts'
 import { BLOCK_BYTES } from '../../../src/store/log/snapshot-file.ts'
 import { SnapshotDamage, SnapshotRefused } from '../../../src/store/log/snapshot-store.ts'
-import { asLogIndex } from '../../../src/store/raft/types.ts'
 import { SimulatedDisk } from './simulated-disk.ts'
 import {
   contentOf,

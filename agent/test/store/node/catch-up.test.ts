@@ -1,6 +1,6 @@
 import t from 'tap'
 import { catchUp } from '../../../src/main/catch-up.ts'
-import { asNodeId } from '../../../src/store/raft/types.ts'
+import { asNodeId } from '../../../src/raft/types.ts'
 
 t.test('a started node leaves its gateway to the relay until it is ready', async t => {
   let checks = 0

@@ -1,5 +1,16 @@
 import fc from 'fast-check'
 import t, { type Test } from 'tap'
+import type { Input } from '../../../src/raft/inputs-and-effects.ts'
+import { Progress } from '../../../src/raft/progress.ts'
+import type { Role, State } from '../../../src/raft/state.ts'
+import {
+  asLogIndex,
+  asNodeId,
+  asTerm,
+  type LogIndex,
+  type LogPosition,
+  ZERO_POSITION,
+} from '../../../src/raft/types.ts'
 import { MemoryLogStore } from '../../../src/store/log/memory-log-store.ts'
 import {
   type CompactionInput,
@@ -9,17 +20,6 @@ import {
   type FollowerProgress,
 } from '../../../src/store/node/compactor.ts'
 import type { CompactionSettings } from '../../../src/store/node/node-options.ts'
-import type { Input } from '../../../src/store/raft/inputs-and-effects.ts'
-import { Progress } from '../../../src/store/raft/progress.ts'
-import type { Role, State } from '../../../src/store/raft/state.ts'
-import {
-  asLogIndex,
-  asNodeId,
-  asTerm,
-  type LogIndex,
-  type LogPosition,
-  ZERO_POSITION,
-} from '../../../src/store/raft/types.ts'
 import { seedOf } from '../../seed.ts'
 import { batchOf, entriesBetween, hardState, IDENTITY } from '../log/log-model.ts'
 

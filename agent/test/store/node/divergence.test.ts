@@ -1,12 +1,12 @@
 import t from 'tap'
+import { type Configuration, initialConfiguration } from '../../../src/raft/configuration.ts'
+import { asLogIndex, asNodeId, asTerm } from '../../../src/raft/types.ts'
 import {
   DivergenceDetector,
   decodeNotice,
   encodeNotice,
   type StateHashReport,
 } from '../../../src/store/node/divergence.ts'
-import { type Configuration, initialConfiguration } from '../../../src/store/raft/configuration.ts'
-import { asLogIndex, asNodeId, asTerm } from '../../../src/store/raft/types.ts'
 
 const id = asNodeId
 const address = (name: string) => {

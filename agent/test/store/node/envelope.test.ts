@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import t from 'tap'
-import { DecodeError } from '../../../src/shared/lib/bytes.ts'
+import { DecodeError } from '../../../src/lib/pure/bytes.ts'
 import { decodeEnvelope, encodeEnvelope } from '../../../src/store/node/envelope.ts'
 import { seedOf } from '../../seed.ts'
 

@@ -1,10 +1,8 @@
 /** Members of different releases that join, leave and restart in any order. */
 import fc from 'fast-check'
 import t from 'tap'
-import { assert } from '../../../src/shared/lib/assert.ts'
-import { FLOOR_LEVEL } from '../../../src/shared/lib/releases.ts'
-import { FeatureLevels } from '../../../src/store/node/feature-levels.ts'
-import type { CoreHandle, NodeOptions } from '../../../src/store/node/node-options.ts'
+import { assert } from '../../../src/lib/pure/assert.ts'
+import { FLOOR_LEVEL } from '../../../src/lib/pure/releases.ts'
 import {
   type Configuration,
   EMPTY_CONFIGURATION,
@@ -13,8 +11,10 @@ import {
   type MembershipChange,
   planChange,
   votersOf,
-} from '../../../src/store/raft/configuration.ts'
-import { asNodeId, type NodeId } from '../../../src/store/raft/types.ts'
+} from '../../../src/raft/configuration.ts'
+import { asNodeId, type NodeId } from '../../../src/raft/types.ts'
+import { FeatureLevels } from '../../../src/store/node/feature-levels.ts'
+import type { CoreHandle, NodeOptions } from '../../../src/store/node/node-options.ts'
 import { seedOf } from '../../seed.ts'
 import { ManualClock } from './manual-clock.ts'
 

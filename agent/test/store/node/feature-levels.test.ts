@@ -1,9 +1,9 @@
 import t, { type Test } from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
-import { FLOOR_LEVEL } from '../../../src/shared/lib/releases.ts'
-import { decodeConfiguration } from '../../../src/store/raft/codec.ts'
-import { FEATURE_LEVEL } from '../../../src/store/raft/configuration.ts'
-import { asLogIndex } from '../../../src/store/raft/types.ts'
+import { FLOOR_LEVEL } from '../../../src/lib/pure/releases.ts'
+import { decodeConfiguration } from '../../../src/raft/codec.ts'
+import { FEATURE_LEVEL } from '../../../src/raft/configuration.ts'
+import { asLogIndex } from '../../../src/raft/types.ts'
 import { type ClusterOptions, InProcessCluster, type Replica } from './in-process-cluster.ts'
 
 async function start(t: Test, options: ClusterOptions): Promise<InProcessCluster> {

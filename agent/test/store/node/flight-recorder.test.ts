@@ -1,21 +1,21 @@
 import t from 'tap'
-import {
-  decodeFlightLog,
-  encodeFlightLog,
-  FlightRecorder,
-} from '../../../src/store/node/flight-recorder.ts'
-import type { Effect, Input } from '../../../src/store/raft/inputs-and-effects.ts'
-import type { Message } from '../../../src/store/raft/messages.ts'
-import { Raft } from '../../../src/store/raft/raft.ts'
-import { DEFAULT_LIMITS } from '../../../src/store/raft/state.ts'
+import type { Effect, Input } from '../../../src/raft/inputs-and-effects.ts'
+import type { Message } from '../../../src/raft/messages.ts'
+import { Raft } from '../../../src/raft/raft.ts'
+import { DEFAULT_LIMITS } from '../../../src/raft/state.ts'
 import {
   asLogIndex,
   asNodeId,
   asTerm,
   type NodeId,
   ZERO_POSITION,
-} from '../../../src/store/raft/types.ts'
-import { configurationOf } from '../raft/harness.ts'
+} from '../../../src/raft/types.ts'
+import {
+  decodeFlightLog,
+  encodeFlightLog,
+  FlightRecorder,
+} from '../../../src/store/node/flight-recorder.ts'
+import { configurationOf } from '../../raft/harness.ts'
 
 const IDS = ['n1', 'n2', 'n3'].map(asNodeId)
 

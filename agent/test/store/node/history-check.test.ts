@@ -1,12 +1,12 @@
 /** B20: two nodes find out whether their committed entries conflict. */
 import t from 'tap'
-import { NOTICE_BYTES_MAX } from '../../../src/framework/store-api/notices.ts'
+import { asLogIndex, asNodeId, asTerm } from '../../../src/raft/types.ts'
+import { NOTICE_BYTES_MAX } from '../../../src/store/api/notices.ts'
 import { MemoryLogStore } from '../../../src/store/log/memory-log-store.ts'
 import { HistoryCheck } from '../../../src/store/node/history-check.ts'
 import type { Transport } from '../../../src/store/peers/transport.ts'
-import { asLogIndex, asNodeId, asTerm } from '../../../src/store/raft/types.ts'
-import { follower } from '../raft/harness.ts'
-import { heartbeat, readIndexReply, voteRequest } from '../raft/messages.ts'
+import { follower } from '../../raft/harness.ts'
+import { heartbeat, readIndexReply, voteRequest } from '../../raft/messages.ts'
 
 const logger = { debug() {}, info() {}, warn() {}, error() {} }
 const b = asNodeId('b')

@@ -1,9 +1,9 @@
 import t from 'tap'
-import { SystemClock } from '../../../src/shared/os/clock.ts'
+import { SystemClock } from '../../../src/lib/os/clock.ts'
+import type { Input } from '../../../src/raft/inputs-and-effects.ts'
+import { asNodeId } from '../../../src/raft/types.ts'
 import { LeadershipTransfers } from '../../../src/store/node/leadership-transfer.ts'
-import type { Input } from '../../../src/store/raft/inputs-and-effects.ts'
-import { asNodeId } from '../../../src/store/raft/types.ts'
-import { leader } from '../raft/harness.ts'
+import { leader } from '../../raft/harness.ts'
 
 const a = asNodeId('a')
 const b = asNodeId('b')

@@ -1,13 +1,13 @@
 import { readFile, writeFile } from 'node:fs/promises'
-import { StateHash } from '../../../src/store/engines/state-hash.ts'
+import { type Identity, type LogPosition, ZERO_POSITION } from '../../../src/raft/types.ts'
 import type {
   Applied,
   CommittedEntry,
   Result,
   SnapshotView,
   StateMachine,
-} from '../../../src/store/engines/state-machine.ts'
-import { type Identity, type LogPosition, ZERO_POSITION } from '../../../src/store/raft/types.ts'
+} from '../../../src/sdk/engine/state-machine.ts'
+import { StateHash } from '../../../src/store/engines/state-hash.ts'
 
 interface Image {
   readonly position: LogPosition

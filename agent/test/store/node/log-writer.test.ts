@@ -1,8 +1,8 @@
 import fc from 'fast-check'
 import t from 'tap'
+import type { Persist } from '../../../src/raft/inputs-and-effects.ts'
+import { asLogIndex, asTerm, type Entry, type LogIndex } from '../../../src/raft/types.ts'
 import { mergePersists } from '../../../src/store/node/log-writer.ts'
-import type { Persist } from '../../../src/store/raft/inputs-and-effects.ts'
-import { asLogIndex, asTerm, type Entry, type LogIndex } from '../../../src/store/raft/types.ts'
 import { seedOf } from '../../seed.ts'
 
 const NOTHING = new Uint8Array(0)

@@ -1,8 +1,8 @@
 import t from 'tap'
-import type { TransferOutcome } from '../../../src/framework/store-api/node-api.ts'
+import { asNodeId, type NodeId } from '../../../src/raft/types.ts'
+import type { TransferOutcome } from '../../../src/store/api/node-api.ts'
 import { DiskSpaceMonitor, LowDiskGuard } from '../../../src/store/node/low-disk-guard.ts'
-import { asNodeId, type NodeId } from '../../../src/store/raft/types.ts'
-import { MEMBERS, SimulatedNode } from '../http/simulated-node.ts'
+import { MEMBERS, SimulatedNode } from '../../server/http/simulated-node.ts'
 import { ManualClock } from './manual-clock.ts'
 
 const MB = 1024 * 1024

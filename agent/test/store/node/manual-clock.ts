@@ -1,4 +1,4 @@
-import type { Cancel, Clock } from '../../../src/shared/os/clock.ts'
+import type { Cancel, Clock } from '../../../src/lib/os/clock.ts'
 
 interface Timer {
   at: number

@@ -1,4 +1,11 @@
 import t from 'tap'
+import {
+  type Configuration,
+  EMPTY_CONFIGURATION,
+  initialConfiguration,
+  type MembershipChange,
+} from '../../../src/raft/configuration.ts'
+import { asNodeId } from '../../../src/raft/types.ts'
 import { decodeNotice } from '../../../src/store/node/divergence.ts'
 import { Membership } from '../../../src/store/node/membership.ts'
 import type {
@@ -6,13 +13,6 @@ import type {
   Transport,
   Membership as TransportMembership,
 } from '../../../src/store/peers/transport.ts'
-import {
-  type Configuration,
-  EMPTY_CONFIGURATION,
-  initialConfiguration,
-  type MembershipChange,
-} from '../../../src/store/raft/configuration.ts'
-import { asNodeId } from '../../../src/store/raft/types.ts'
 
 const address = (id: string) => {
   return { id: asNodeId(id), address: `${id}:1`, raftBind: `${id}:2`, gateway: null }

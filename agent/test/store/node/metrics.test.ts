@@ -1,7 +1,7 @@
 import t from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
+import { asNodeId } from '../../../src/raft/types.ts'
 import { NodeCounters } from '../../../src/store/node/metrics.ts'
-import { asNodeId } from '../../../src/store/raft/types.ts'
 import { InProcessCluster } from './in-process-cluster.ts'
 
 const A = asNodeId('a')

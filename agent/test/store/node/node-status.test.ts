@@ -1,8 +1,8 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import t from 'tap'
+import type { Message } from '../../../src/raft/messages.ts'
+import { asLogIndex, asNodeId, asTerm } from '../../../src/raft/types.ts'
 import { Freshness } from '../../../src/store/node/node-status.ts'
-import type { Message } from '../../../src/store/raft/messages.ts'
-import { asLogIndex, asNodeId, asTerm } from '../../../src/store/raft/types.ts'
 
 const index = asLogIndex
 const leader = asNodeId('leader')

@@ -1,8 +1,8 @@
 import t from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
-import type { WriteOutcome } from '../../../src/framework/store-api/node-api.ts'
+import { asLogIndex, asNodeId } from '../../../src/raft/types.ts'
+import type { WriteOutcome } from '../../../src/store/api/node-api.ts'
 import { LeadershipTransfers } from '../../../src/store/node/leadership-transfer.ts'
-import { asLogIndex, asNodeId } from '../../../src/store/raft/types.ts'
 import { InProcessCluster } from './in-process-cluster.ts'
 
 const bytes = (text: string) => Buffer.from(text)

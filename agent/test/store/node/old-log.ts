@@ -1,8 +1,8 @@
+import { encodeConfiguration } from '../../../src/raft/codec.ts'
+import type { Configuration } from '../../../src/raft/configuration.ts'
+import { asLogIndex, asTerm, type Identity } from '../../../src/raft/types.ts'
 import type { LogStore } from '../../../src/store/log/log-store.ts'
 import { encodeEnvelope } from '../../../src/store/node/envelope.ts'
-import { encodeConfiguration } from '../../../src/store/raft/codec.ts'
-import type { Configuration } from '../../../src/store/raft/configuration.ts'
-import { asLogIndex, asTerm, type Identity } from '../../../src/store/raft/types.ts'
 
 /** Fills an empty log as an earlier release has left it: with this configuration and these commands, all committed. */
 export async function fillOldLog(

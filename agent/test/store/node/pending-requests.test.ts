@@ -1,8 +1,8 @@
 import t from 'tap'
-import type { WriteOutcome } from '../../../src/framework/store-api/node-api.ts'
-import type { Result } from '../../../src/store/engines/state-machine.ts'
+import { asLogIndex, asTerm } from '../../../src/raft/types.ts'
+import type { Result } from '../../../src/sdk/engine/state-machine.ts'
+import type { WriteOutcome } from '../../../src/store/api/node-api.ts'
 import { PendingWrites } from '../../../src/store/node/pending-requests.ts'
-import { asLogIndex, asTerm } from '../../../src/store/raft/types.ts'
 
 const at = (index: number, term: number) => ({ index: asLogIndex(index), term: asTerm(term) })
 const committed = (index: number, term: number) => ({

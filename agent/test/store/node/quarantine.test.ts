@@ -6,10 +6,10 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
-import type { CommittedEntry, Result } from '../../../src/store/engines/state-machine.ts'
+import { FEATURE_LEVEL } from '../../../src/raft/configuration.ts'
+import { asLogIndex, asNodeId, asTerm, type NodeId } from '../../../src/raft/types.ts'
+import type { CommittedEntry, Result } from '../../../src/sdk/engine/state-machine.ts'
 import type { Quarantine, QuarantineStore } from '../../../src/store/node/divergence.ts'
-import { FEATURE_LEVEL } from '../../../src/store/raft/configuration.ts'
-import { asLogIndex, asNodeId, asTerm, type NodeId } from '../../../src/store/raft/types.ts'
 import { InProcessCluster, ListMachine, type Replica } from './in-process-cluster.ts'
 
 const id = asNodeId

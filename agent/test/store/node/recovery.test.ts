@@ -1,5 +1,13 @@
 import t from 'tap'
-import { UnreadableFile } from '../../../src/shared/os/files.ts'
+import { UnreadableFile } from '../../../src/lib/os/files.ts'
+import {
+  asLogIndex,
+  asNodeId,
+  asTerm,
+  type LogPosition,
+  type SnapshotHeader,
+  ZERO_POSITION,
+} from '../../../src/raft/types.ts'
 import type { LogState } from '../../../src/store/log/log-store.ts'
 import { MemoryLogStore } from '../../../src/store/log/memory-log-store.ts'
 import type { NodeOptions } from '../../../src/store/node/node-options.ts'
@@ -9,14 +17,6 @@ import {
   recoverStorage,
   type StoredState,
 } from '../../../src/store/node/recovery.ts'
-import {
-  asLogIndex,
-  asNodeId,
-  asTerm,
-  type LogPosition,
-  type SnapshotHeader,
-  ZERO_POSITION,
-} from '../../../src/store/raft/types.ts'
 
 const position = (index: number, term: number): LogPosition => ({
   index: asLogIndex(index),

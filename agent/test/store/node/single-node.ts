@@ -1,9 +1,9 @@
-import { SystemClock } from '../../../src/shared/os/clock.ts'
+import { SystemClock } from '../../../src/lib/os/clock.ts'
+import { asNodeId } from '../../../src/raft/types.ts'
 import type { Disk } from '../../../src/store/log/disk.ts'
 import { SegmentLogStore } from '../../../src/store/log/segment-log-store.ts'
 import { RaftNode } from '../../../src/store/node/node.ts'
 import type { NodeOptions } from '../../../src/store/node/node-options.ts'
-import { asNodeId } from '../../../src/store/raft/types.ts'
 import { MemoryNetwork } from '../peers/memory-transport.ts'
 import { uncompacted } from './uncompacted.ts'
 

@@ -1,7 +1,7 @@
 // tier: rest
 
 import t from 'tap'
-import { Prng } from '../../../src/shared/lib/prng.ts'
+import { Prng } from '../../../src/lib/pure/prng.ts'
 import { CHUNK_BYTES_MAX, type SnapshotChunk } from '../../../src/store/peers/transport.ts'
 import { seedOf } from '../../seed.ts'
 import { contentOf, headerOf } from '../log/snapshot-parts.ts'

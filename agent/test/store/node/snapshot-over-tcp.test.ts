@@ -5,23 +5,18 @@ import { mkdir, readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
-import { SystemClock } from '../../../src/shared/os/clock.ts'
+import { SystemClock } from '../../../src/lib/os/clock.ts'
+import type { Input } from '../../../src/raft/inputs-and-effects.ts'
+import type { State } from '../../../src/raft/state.ts'
+import { asLogIndex, asTerm, type NodeId, type SnapshotHeader } from '../../../src/raft/types.ts'
+import type { CommittedEntry } from '../../../src/sdk/engine/state-machine.ts'
 import { KvStateMachine } from '../../../src/store/engines/kv/kv-state-machine.ts'
-import type { CommittedEntry } from '../../../src/store/engines/state-machine.ts'
 import { SnapshotStore } from '../../../src/store/log/snapshot-store.ts'
 import { SnapshotCounters } from '../../../src/store/node/metrics.ts'
 import { SnapshotBuilder } from '../../../src/store/node/snapshot-builder.ts'
 import { SnapshotReceiver } from '../../../src/store/node/snapshot-receiver.ts'
 import { SnapshotSender } from '../../../src/store/node/snapshot-sender.ts'
 import { CHUNK_BYTES_MAX } from '../../../src/store/peers/transport.ts'
-import type { Input } from '../../../src/store/raft/inputs-and-effects.ts'
-import type { State } from '../../../src/store/raft/state.ts'
-import {
-  asLogIndex,
-  asTerm,
-  type NodeId,
-  type SnapshotHeader,
-} from '../../../src/store/raft/types.ts'
 import { entry } from '../engines/entries.ts'
 import { set, text } from '../engines/kv/kv-subject.ts'
 import { tamperSnapshot } from '../engines/sqlite/tamper.ts'

@@ -1,4 +1,14 @@
-import type { Applied, SnapshotView } from '../../../src/store/engines/state-machine.ts'
+import type { Input } from '../../../src/raft/inputs-and-effects.ts'
+import type { Message } from '../../../src/raft/messages.ts'
+import type { State } from '../../../src/raft/state.ts'
+import {
+  asLogIndex,
+  asNodeId,
+  asTerm,
+  type NodeId,
+  type SnapshotHeader,
+} from '../../../src/raft/types.ts'
+import type { Applied, SnapshotView } from '../../../src/sdk/engine/state-machine.ts'
 import type { Disk } from '../../../src/store/log/disk.ts'
 import { SnapshotStore } from '../../../src/store/log/snapshot-store.ts'
 import type { FaultPoint } from '../../../src/store/node/fault-points.ts'
@@ -9,16 +19,6 @@ import { SnapshotSender } from '../../../src/store/node/snapshot-sender.ts'
 import { FRAME_HEADER_BYTES } from '../../../src/store/peers/frame.ts'
 import { chunkFrame, decodeChunk } from '../../../src/store/peers/payload-codec.ts'
 import type { ChunkAnswer, SnapshotChunk } from '../../../src/store/peers/transport.ts'
-import type { Input } from '../../../src/store/raft/inputs-and-effects.ts'
-import type { Message } from '../../../src/store/raft/messages.ts'
-import type { State } from '../../../src/store/raft/state.ts'
-import {
-  asLogIndex,
-  asNodeId,
-  asTerm,
-  type NodeId,
-  type SnapshotHeader,
-} from '../../../src/store/raft/types.ts'
 import { SimulatedDisk } from '../log/simulated-disk.ts'
 import { sourceOf } from '../log/snapshot-parts.ts'
 import { ManualClock } from './manual-clock.ts'

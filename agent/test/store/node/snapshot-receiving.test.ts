@@ -1,7 +1,7 @@
 import t from 'tap'
-import type { Applied } from '../../../src/store/engines/state-machine.ts'
+import { asNodeId, asTerm, type SnapshotHeader } from '../../../src/raft/types.ts'
+import type { Applied } from '../../../src/sdk/engine/state-machine.ts'
 import { CHUNK_BYTES_MAX, type SnapshotChunk } from '../../../src/store/peers/transport.ts'
-import { asNodeId, asTerm, type SnapshotHeader } from '../../../src/store/raft/types.ts'
 import { contentOf, headerOf } from '../log/snapshot-parts.ts'
 import { DIRECTORY, leader, Pair } from './snapshot-pair.ts'
 

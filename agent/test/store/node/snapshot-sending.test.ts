@@ -1,8 +1,8 @@
 // tier: rest
 
 import t from 'tap'
+import { asLogIndex } from '../../../src/raft/types.ts'
 import { CHUNK_BYTES_MAX } from '../../../src/store/peers/transport.ts'
-import { asLogIndex } from '../../../src/store/raft/types.ts'
 import { contentOf } from '../log/snapshot-parts.ts'
 import { DIRECTORY, follower, leader, Pair, peerAt } from './snapshot-pair.ts'
 

@@ -2,8 +2,8 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
+import { asNodeId } from '../../../src/raft/types.ts'
 import type { FaultPoint } from '../../../src/store/node/fault-points.ts'
-import { asNodeId } from '../../../src/store/raft/types.ts'
 import { contactOf, KEPT_MAX, Member, StoredCluster } from './stored-cluster.ts'
 
 t.setTimeout(120_000)

@@ -1,7 +1,7 @@
 import t from 'tap'
+import { asNodeId, asTerm, type NodeId } from '../../../src/raft/types.ts'
 import { Succession } from '../../../src/store/node/succession.ts'
-import { asNodeId, asTerm, type NodeId } from '../../../src/store/raft/types.ts'
-import { leader } from '../raft/harness.ts'
+import { leader } from '../../raft/harness.ts'
 
 /** Voters a, b and c, of which a leads. */
 const { state } = leader().raft

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { Ticker } from '../../../src/store/node/ticker.ts'
-import { follower, leader } from '../raft/harness.ts'
-import { appendEntries } from '../raft/messages.ts'
+import { follower, leader } from '../../raft/harness.ts'
+import { appendEntries } from '../../raft/messages.ts'
 import { ManualClock } from './manual-clock.ts'
 
 const LOG = { log: [1], term: 1, commit: 1 }

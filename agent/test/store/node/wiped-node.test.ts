@@ -1,8 +1,8 @@
 import t from 'tap'
+import { WipedFile } from '../../../src/cluster/repair/repair-files.ts'
+import { asNodeId } from '../../../src/raft/types.ts'
 import { WipedNodeGuard } from '../../../src/store/node/wiped-node.ts'
-import { asNodeId } from '../../../src/store/raft/types.ts'
-import { WipedFile } from '../../../src/store/repair/repair-files.ts'
-import { follower, type Start } from '../raft/harness.ts'
+import { follower, type Start } from '../../raft/harness.ts'
 
 const logger = { debug() {}, info() {}, warn() {}, error() {} }
 const identity = { clusterId: 'test', nodeId: asNodeId('a'), incarnation: 'i-new' }

@@ -1,10 +1,10 @@
 /** The waiting of writes, with a stand-in for the Raft core. */
 
 import t from 'tap'
-import type { WaitLimit } from '../../../src/framework/store-api/node-api.ts'
+import type { RejectReason } from '../../../src/raft/inputs-and-effects.ts'
+import type { WaitLimit } from '../../../src/store/api/node-api.ts'
 import { ClientRequests } from '../../../src/store/node/requests.ts'
 import { WAITING_LIMITS } from '../../../src/store/node/write-queue.ts'
-import type { RejectReason } from '../../../src/store/raft/inputs-and-effects.ts'
 
 const MIB = 2 ** 20
 const LEADER_WAIT_MS = 3_000

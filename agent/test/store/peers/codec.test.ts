@@ -1,6 +1,8 @@
 import fc from 'fast-check'
 import t from 'tap'
-import { ByteReader, ByteWriter, DecodeError } from '../../../src/shared/lib/bytes.ts'
+import { ByteReader, ByteWriter, DecodeError } from '../../../src/lib/pure/bytes.ts'
+import type { Message } from '../../../src/raft/messages.ts'
+import { asTerm } from '../../../src/raft/types.ts'
 import {
   BODY_TYPE,
   encodeFrame,
@@ -13,8 +15,6 @@ import {
   messageBytesMax,
 } from '../../../src/store/peers/message-codec.ts'
 import { decodeMessages, encodeMessages } from '../../../src/store/peers/payload-codec.ts'
-import type { Message } from '../../../src/store/raft/messages.ts'
-import { asTerm } from '../../../src/store/raft/types.ts'
 import { seedOf } from '../../seed.ts'
 import { anyMessage, append, heartbeat, node0, node1, texts } from './harness.ts'
 

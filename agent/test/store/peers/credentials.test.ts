@@ -1,12 +1,12 @@
 import { chmodSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
+import { asNodeId } from '../../../src/raft/types.ts'
 import {
   nodeInCertificate,
   nodeUri,
   readCredentials,
 } from '../../../src/store/peers/credentials.ts'
-import { asNodeId } from '../../../src/store/raft/types.ts'
 import { createCa, issue } from './tls-harness.ts'
 
 const node0 = asNodeId('node0')

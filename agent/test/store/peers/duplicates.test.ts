@@ -1,8 +1,8 @@
 import t from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
+import { asNodeId } from '../../../src/raft/types.ts'
 import { Duplicates } from '../../../src/store/peers/duplicates.ts'
 import { greetingFrame } from '../../../src/store/peers/handshake.ts'
-import { asNodeId } from '../../../src/store/raft/types.ts'
 import { freePort, node0, node1 } from './harness.ts'
 import { freePorts, identity, raw, started } from './tcp-harness.ts'
 

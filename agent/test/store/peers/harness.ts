@@ -2,7 +2,17 @@ import { randomInt } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer } from 'node:net'
 import fc from 'fast-check'
-import { SystemClock } from '../../../src/shared/os/clock.ts'
+import { SystemClock } from '../../../src/lib/os/clock.ts'
+import type { AppendEntries, Message } from '../../../src/raft/messages.ts'
+import {
+  asLogIndex,
+  asNodeId,
+  asTerm,
+  type Entry,
+  type LogPosition,
+  type NodeId,
+  type SnapshotHeader,
+} from '../../../src/raft/types.ts'
 import { MemoryPeerIdentities } from '../../../src/store/peers/admission.ts'
 import type { TcpLimits } from '../../../src/store/peers/tcp-context.ts'
 import { TcpTransport, type TcpTransportOptions } from '../../../src/store/peers/tcp-transport.ts'
@@ -13,16 +23,6 @@ import type {
   TransportHandler,
   TransportMember,
 } from '../../../src/store/peers/transport.ts'
-import type { AppendEntries, Message } from '../../../src/store/raft/messages.ts'
-import {
-  asLogIndex,
-  asNodeId,
-  asTerm,
-  type Entry,
-  type LogPosition,
-  type NodeId,
-  type SnapshotHeader,
-} from '../../../src/store/raft/types.ts'
 
 export const [node0, node1, node2] = ['node0', 'node1', 'node2'].map(asNodeId) as [
   NodeId,

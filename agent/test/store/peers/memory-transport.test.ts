@@ -1,6 +1,6 @@
 import t from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
-import type { NodeId } from '../../../src/store/raft/types.ts'
+import type { NodeId } from '../../../src/raft/types.ts'
 import { addressesOf, heartbeat, membersAt, node0, node1, node2, Recorder } from './harness.ts'
 import { MemoryNetwork } from './memory-transport.ts'
 import { transportContract } from './transport.contract.ts'

@@ -1,4 +1,6 @@
-import { ByteReader, ByteWriter } from '../../../src/shared/lib/bytes.ts'
+import { ByteReader, ByteWriter } from '../../../src/lib/pure/bytes.ts'
+import type { Message } from '../../../src/raft/messages.ts'
+import type { NodeId } from '../../../src/raft/types.ts'
 import { FRAME_HEADER_BYTES } from '../../../src/store/peers/frame.ts'
 import { decodeMessage, encodeMessage } from '../../../src/store/peers/message-codec.ts'
 import { chunkFrame, decodeChunk } from '../../../src/store/peers/payload-codec.ts'
@@ -11,8 +13,6 @@ import type {
   Transport,
   TransportHandler,
 } from '../../../src/store/peers/transport.ts'
-import type { Message } from '../../../src/store/raft/messages.ts'
-import type { NodeId } from '../../../src/store/raft/types.ts'
 
 /**
  * Connects nodes within one process. Each message is encoded and decoded, so that receivers share no memory with senders,

@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import t from 'tap'
-import { MODULE_MARK } from '../../../src/shared/os/process-sockets.ts'
+import { MODULE_MARK } from '../../../src/lib/os/process-sockets.ts'
 import { OWN_USER_TCP } from '../../../src/store/peers/own-user-connector.ts'
 
 const skip = (process.platform !== 'linux' || process.geteuid?.() !== 0) && 'needs root on Linux'

@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { parseHostPort } from '../../../src/shared/os/sockets.ts'
+import { parseHostPort } from '../../../src/lib/os/sockets.ts'
 import { FilePeerIdentities } from '../../../src/store/peers/admission.ts'
 import { node0, node1, node2 } from './harness.ts'
 

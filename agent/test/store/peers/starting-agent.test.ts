@@ -2,12 +2,12 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { pino } from 'pino'
 import t from 'tap'
-import type { Config } from '../../../src/framework/config/config.ts'
+import { SystemClock } from '../../../src/lib/os/clock.ts'
+import { listen } from '../../../src/lib/os/sockets.ts'
 import { createPeerConnections } from '../../../src/main/peer-connections.ts'
-import { SystemClock } from '../../../src/shared/os/clock.ts'
-import { listen } from '../../../src/shared/os/sockets.ts'
+import type { Config } from '../../../src/platform/settings/config.ts'
+import { asNodeId } from '../../../src/raft/types.ts'
 import { StreamMultiplexer } from '../../../src/store/peers/stream-multiplexer.ts'
-import { asNodeId } from '../../../src/store/raft/types.ts'
 
 t.test('a starting agent answers forwarded writes with 421 until it serves HTTP', async t => {
   const clock = new SystemClock()

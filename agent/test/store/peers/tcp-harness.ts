@@ -1,9 +1,9 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import type { Test } from 'tap'
+import type { Identity, NodeId } from '../../../src/raft/types.ts'
 import type { LocalNode } from '../../../src/store/peers/handshake.ts'
 import type { TcpTransportOptions } from '../../../src/store/peers/tcp-transport.ts'
-import type { Identity, NodeId } from '../../../src/store/raft/types.ts'
 import { addressesOf, freePort, node0, node1, node2, Recorder, tcp } from './harness.ts'
 
 /** A free port for each of the three nodes. */

@@ -5,6 +5,7 @@ import { once } from 'node:events'
 import { createServer, type Socket } from 'node:net'
 import t, { type Test } from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
+import type { NodeId } from '../../../src/raft/types.ts'
 import {
   FilePeerIdentities,
   MemoryPeerIdentities,
@@ -14,7 +15,6 @@ import { BODY_TYPE, encodeFrame } from '../../../src/store/peers/frame.ts'
 import { greetingFrame, refusalFrame } from '../../../src/store/peers/handshake.ts'
 import { encodeMessages } from '../../../src/store/peers/payload-codec.ts'
 import type { TcpTransportOptions } from '../../../src/store/peers/tcp-transport.ts'
-import type { NodeId } from '../../../src/store/raft/types.ts'
 import {
   append,
   freePort,

@@ -5,10 +5,10 @@ import {
   type CertificateAndKey,
   createCaCertificate,
   issueNodeCertificate,
-} from '../../../src/store/features/enrolment/signing.ts'
+} from '../../../src/cluster/join/signing.ts'
+import type { NodeId } from '../../../src/raft/types.ts'
 import type { Credentials } from '../../../src/store/peers/credentials.ts'
 import { type KeyLimits, TlsConnector } from '../../../src/store/peers/tls-connector.ts'
-import type { NodeId } from '../../../src/store/raft/types.ts'
 
 export const CLUSTER = 'test'
 

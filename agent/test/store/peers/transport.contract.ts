@@ -1,12 +1,12 @@
 import type { Test } from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
-import { NOTICE_BYTES_MAX } from '../../../src/framework/store-api/notices.ts'
+import type { NodeId } from '../../../src/raft/types.ts'
+import { NOTICE_BYTES_MAX } from '../../../src/store/api/notices.ts'
 import {
   CHUNK_BYTES_MAX,
   type ChunkAnswer,
   type Transport,
 } from '../../../src/store/peers/transport.ts'
-import type { NodeId } from '../../../src/store/raft/types.ts'
 import { append, chunk, heartbeat, node0, node1, node2, Recorder, texts } from './harness.ts'
 
 /** Creates the transports of several nodes that can reach each other. */

@@ -1,9 +1,18 @@
 /** Recorded keys, revocation and roles, without a network: the leader's edits, and what a node concludes from them. */
 import { Socket } from 'node:net'
 import t from 'tap'
-import { assert } from '../../../src/shared/lib/assert.ts'
-import { returnRightEdits, selfJoinProblem } from '../../../src/store/features/cluster/self-join.ts'
-import { secretsProblems } from '../../../src/store/features/rotation/problems.ts'
+import { returnRightEdits, selfJoinProblem } from '../../../src/cluster/members/self-join.ts'
+import { secretsProblems } from '../../../src/cluster/rotation/problems.ts'
+import { assert } from '../../../src/lib/pure/assert.ts'
+import {
+  type Configuration,
+  type MemberRole,
+  type MembershipChange,
+  planChange,
+} from '../../../src/raft/configuration.ts'
+import { LEDGER_LEVEL, NO_LINES } from '../../../src/raft/ledger.ts'
+import type { Message } from '../../../src/raft/messages.ts'
+import { asLogIndex, asNodeId, asTerm, ZERO_POSITION } from '../../../src/raft/types.ts'
 import { KeyKeeper } from '../../../src/store/node/key-keeper.ts'
 import { replicaMessages } from '../../../src/store/node/replica-messages.ts'
 import { roleInCertificate } from '../../../src/store/peers/credentials.ts'
@@ -16,15 +25,6 @@ import {
 } from '../../../src/store/peers/member-keys.ts'
 import type { Membership } from '../../../src/store/peers/transport.ts'
 import { Trust } from '../../../src/store/peers/trust.ts'
-import {
-  type Configuration,
-  type MemberRole,
-  type MembershipChange,
-  planChange,
-} from '../../../src/store/raft/configuration.ts'
-import { LEDGER_LEVEL, NO_LINES } from '../../../src/store/raft/ledger.ts'
-import type { Message } from '../../../src/store/raft/messages.ts'
-import { asLogIndex, asNodeId, asTerm, ZERO_POSITION } from '../../../src/store/raft/types.ts'
 
 const a = asNodeId('a')
 const b = asNodeId('b')

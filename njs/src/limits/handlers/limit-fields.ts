@@ -1,6 +1,6 @@
 /**
  * The parts of a request, in all ways that an application may read them. nginx's variables have only the first of several
- * fields with one name, and do not decode it. agent/src/fleet/features/limits/native.ts must know all that differs.
+ * fields with one name, and do not decode it. agent/src/sites/limits/native.ts must know all that differs.
  */
 import { pathOf } from '../../rules/request.ts'
 

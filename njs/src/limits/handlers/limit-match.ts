@@ -1,6 +1,6 @@
 /** Compares limits with a request. */
 
-import type { CompiledLimit, LimitCondition } from '../../../../agent/src/shared/model/njs-types.ts'
+import type { CompiledLimit, LimitCondition } from '../../../../agent/src/types/njs-types.ts'
 import { pathOf } from '../../rules/request.ts'
 import valuesOf from './limit-fields.ts'
 

@@ -5,7 +5,7 @@
  *
  * A ration is a bucket too. Its period is the time for which one request keeps a visitor's place.
  */
-import type { LimitCheck } from '../../../../agent/src/shared/model/njs-types.ts'
+import type { LimitCheck } from '../../../../agent/src/types/njs-types.ts'
 import { type Buckets, charge, type Rate } from '../bucket.ts'
 
 const BUCKET_BYTES = 256

@@ -1,6 +1,6 @@
-/** The limits whose conditions a request meets. agent/src/fleet/features/limits/rows.ts describes the rows. */
+/** The limits whose conditions a request meets. agent/src/sites/limits/rows.ts describes the rows. */
 
-import type { CompiledLimit, LimitIndex } from '../../../../agent/src/shared/model/njs-types.ts'
+import type { CompiledLimit, LimitIndex } from '../../../../agent/src/types/njs-types.ts'
 import { pathOf } from '../../rules/request.ts'
 import type { Rows } from '../../rules/rows.ts'
 import valuesOf from './limit-fields.ts'

@@ -1,9 +1,6 @@
 /** As with `limit_req`, a request must pass all its limits, and a refused one counts for none. */
 
-import type {
-  LimitCheck as Check,
-  CompiledLimit,
-} from '../../../../agent/src/shared/model/njs-types.ts'
+import type { LimitCheck as Check, CompiledLimit } from '../../../../agent/src/types/njs-types.ts'
 import isChallenge from '../../rules/handlers/is-challenge.ts'
 import { blame, countHit } from '../../rules/memory.ts'
 import { type Buckets, charge, type Rate, recordUsage } from '../bucket.ts'

@@ -1,6 +1,6 @@
 /** The keys of the buckets that a request fills. */
 
-import type { CompiledLimit } from '../../../../agent/src/shared/model/njs-types.ts'
+import type { CompiledLimit } from '../../../../agent/src/types/njs-types.ts'
 import credentialsOf from './limit-credentials.ts'
 import valuesOf from './limit-fields.ts'
 

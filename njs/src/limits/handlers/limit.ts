@@ -3,7 +3,7 @@
  * in further handlers, because the classic engine pays for each function and object that a request loads.
  */
 
-import type { CompiledLimit, LimitIndex } from '../../../../agent/src/shared/model/njs-types.ts'
+import type { CompiledLimit, LimitIndex } from '../../../../agent/src/types/njs-types.ts'
 import type { Rows } from '../../rules/rows.ts'
 import { type Buckets, charge, recordUsage } from '../bucket.ts'
 import chargeOnlyLimit from '../only-limit.ts'

@@ -1,4 +1,4 @@
-import type { CanaryRow, PoolRow } from '../../../../agent/src/shared/model/njs-types.ts'
+import type { CanaryRow, PoolRow } from '../../../../agent/src/types/njs-types.ts'
 import { countHit } from '../../rules/memory.ts'
 import type { Rows } from '../../rules/rows.ts'
 import { poolRow } from '../pool.ts'
@@ -47,7 +47,7 @@ function numberOf(r: NginxHTTPRequest, canary: CanaryRow): number {
   return number
 }
 
-/** agent/src/fleet/features/sites/render/canary.ts lets `split_clients` draw the same. */
+/** agent/src/sites/site/render/canary.ts lets `split_clients` draw the same. */
 function drawnNumber(r: NginxHTTPRequest, canary: CanaryRow): number {
   const by = canary.by
   const key = by && canary.splits && keyOf(r, by)

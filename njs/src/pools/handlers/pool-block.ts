@@ -1,11 +1,11 @@
-import { blockKey } from '../../../../agent/src/fleet/model/pools/block-key.ts'
+import { blockKey } from '../../../../agent/src/sites/model/pools/block-key.ts'
 import { rowsOf } from '../../rules/rows.ts'
 import { tableRow } from '../../rules/table.ts'
 import { type Attempt, poolRow } from '../pool.ts'
 
 /**
  * The upstream block with all servers of the attempt's pool, while it has exactly those that get requests now. Only nginx
- * knows their connections, and only it can repeat a gRPC call. agent/src/fleet/features/pools/native-servers.ts writes the rows.
+ * knows their connections, and only it can repeat a gRPC call. agent/src/sites/pools/native-backends.ts writes the rows.
  */
 export default function (r: NginxHTTPRequest, attempt: Attempt, mark: string): string | undefined {
   const row = tableRow(r, 'raft_row', `pool${mark}${attempt.home} ${attempt.pool}`)

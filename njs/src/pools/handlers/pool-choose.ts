@@ -1,4 +1,4 @@
-import type { PoolRow } from '../../../../agent/src/shared/model/njs-types.ts'
+import type { PoolRow } from '../../../../agent/src/types/njs-types.ts'
 import { countHit, weightOf } from '../../rules/memory.ts'
 import { isLive, rowsOf } from '../../rules/rows.ts'
 import { AVOID_MS, hasMark, nextTurn, serverAt } from '../balancer.ts'

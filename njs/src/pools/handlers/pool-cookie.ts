@@ -1,4 +1,4 @@
-import type { PoolRow, ServerGroup } from '../../../../agent/src/shared/model/njs-types.ts'
+import type { PoolRow, ServerGroup } from '../../../../agent/src/types/njs-types.ts'
 
 /** Gives the visitor of a sticky pool the id of this server, in place of that of an earlier attempt. */
 export default function (r: NginxHTTPRequest, pool: PoolRow, server: string): void {

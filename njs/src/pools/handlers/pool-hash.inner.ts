@@ -1,4 +1,4 @@
-import type { ServerGroup } from '../../../../agent/src/shared/model/njs-types.ts'
+import type { ServerGroup } from '../../../../agent/src/types/njs-types.ts'
 
 /** njs's module `crypto`. The build imports it under this name. */
 declare const njsCrypto: {

@@ -1,4 +1,4 @@
-import type { ServerGroup } from '../../../../agent/src/shared/model/njs-types.ts'
+import type { ServerGroup } from '../../../../agent/src/types/njs-types.ts'
 
 const POINT_DIGITS = 8
 const ENTRY_DIGITS = 10
@@ -12,7 +12,7 @@ const CRC_TABLE = [
 
 /**
  * Chooses as nginx's `hash KEY consistent` does: the server of the first point at or after the key's checksum.
- * @param ring of the servers in `pool`: see agent/src/fleet/features/pools/ring.ts
+ * @param ring of the servers in `pool`: see agent/src/sites/pools/ring.ts
  * @param group those that may take the request. One that starts slowly has a part of its weight, and so of its points
  * @returns empty if it finds none
  */

@@ -1,4 +1,4 @@
-import type { PoolRow, ServerGroup } from '../../../../agent/src/shared/model/njs-types.ts'
+import type { PoolRow, ServerGroup } from '../../../../agent/src/types/njs-types.ts'
 import { rowsOf } from '../../rules/rows.ts'
 import { AVOID_MS, hasMark, type Mark, nextTurn, serverAt } from '../balancer.ts'
 import { ATTEMPTS_MAX } from '../pool.ts'

@@ -1,4 +1,4 @@
-import type { ServerGroup } from '../../../../agent/src/shared/model/njs-types.ts'
+import type { ServerGroup } from '../../../../agent/src/types/njs-types.ts'
 import { row } from '../../rules/memory.ts'
 import { poolRow } from '../pool.ts'
 import followsPool from './follows-pool.inner.ts'

@@ -2,7 +2,7 @@ import type {
   CapturePlace,
   ExpressionProgram,
   PatternFlags,
-} from '../../../../agent/src/shared/model/njs-types.ts'
+} from '../../../../agent/src/types/njs-types.ts'
 import { encodePath, type Match, pathOf } from '../request.ts'
 import sentPath, { type SentPath } from './sent-path.inner.ts'
 import sentText from './sent-text.inner.ts'

@@ -1,9 +1,9 @@
-import { FOR_CACHES } from '../../../../agent/src/fleet/model/rules/cache-headers.ts'
+import { FOR_CACHES } from '../../../../agent/src/sites/model/rules/cache-headers.ts'
 import type {
   FixedHeaders,
   HeaderAction,
   PatternFlags,
-} from '../../../../agent/src/shared/model/njs-types.ts'
+} from '../../../../agent/src/types/njs-types.ts'
 import { countHit, row, weightOf } from '../memory.ts'
 import matchesOf from '../patterns.ts'
 import { type Match, pathOf } from '../request.ts'
@@ -18,7 +18,7 @@ export default function header(r: NginxHTTPRequest, head: string, rows: Rows): n
   // Otherwise the generation's `add_header` lines would add some of them again. ../ask.ts does this for dynamic rules.
   if (rows !== row) r.variables.raft_cell = ''
   if (head === '!') return addFixed(r, r.variables.raft_fixed as string)
-  // The only rule is for `/*`: see agent/src/fleet/features/rules/kinds/header.ts.
+  // The only rule is for `/*`: see agent/src/sites/rules/kinds/header.ts.
   if (head.length > 6) return addFixed(r, head.slice(6))
   const matches = matchesOf<HeaderAction>(r, ['header', head, rows], pathOf(r))
   if (matches === null) return 0

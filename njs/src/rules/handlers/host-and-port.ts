@@ -1,6 +1,6 @@
 /**
  * `$raft_authority`. A `map` with an expression would overwrite the `$1` of the line that uses it.
- * agent/src/fleet/features/proxies/native.ts defines `$rn_fh` and `$rn_fp`, the headers of a trusted proxy. Only a valid name and
+ * agent/src/sites/rules/proxies/native.ts defines `$rn_fh` and `$rn_fp`, the headers of a trusted proxy. Only a valid name and
  * number pass, because both become part of `Location`. Of a list, only the last item is from the nearest proxy.
  */
 export default function hostAndPort(r: NginxHTTPRequest): string {

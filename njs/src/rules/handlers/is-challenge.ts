@@ -2,7 +2,7 @@ import { tableRow } from '../table.ts'
 
 /**
  * Whether the request fetches an ACME challenge, and nothing else. Certificates must be renewed even while a site is closed or
- * has moved, or the CA's network is banned. agent/src/fleet/compiler/audit/challenges.ts finds the servers in which such a
+ * has moved, or the CA's network is banned. agent/src/sites/compiler/audit/challenges.ts finds the servers in which such a
  * request cannot reach the application.
  */
 export default function isChallenge(r: NginxHTTPRequest): boolean {

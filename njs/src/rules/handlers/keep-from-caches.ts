@@ -1,4 +1,4 @@
-import { FOR_CACHES } from '../../../../agent/src/fleet/model/rules/cache-headers.ts'
+import { FOR_CACHES } from '../../../../agent/src/sites/model/rules/cache-headers.ts'
 
 /** A cache in front of nginx must not give a refusal to other visitors, or after the rule has ended. */
 export default function (r: NginxHTTPRequest): void {

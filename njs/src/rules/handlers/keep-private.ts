@@ -1,4 +1,4 @@
-import { FOR_CACHES } from '../../../../agent/src/fleet/model/rules/cache-headers.ts'
+import { FOR_CACHES } from '../../../../agent/src/sites/model/rules/cache-headers.ts'
 
 /** For a response that its backend has marked `private` or `no-store`: takes back what header rules have told caches. */
 export default function keepPrivate(r: NginxHTTPRequest): string {

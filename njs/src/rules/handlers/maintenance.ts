@@ -1,4 +1,4 @@
-import type { MaintenanceRow } from '../../../../agent/src/shared/model/njs-types.ts'
+import type { MaintenanceRow } from '../../../../agent/src/types/njs-types.ts'
 import { countHit } from '../memory.ts'
 import { pathOf } from '../request.ts'
 import type { Rows } from '../rows.ts'

@@ -3,7 +3,7 @@ import sentText from './sent-text.inner.ts'
 /** The index and the entries ask about the same query. */
 let last: readonly [query: string, isLoose: boolean, key: string] = ['', false, '']
 
-/** The request's query in one spelling, as by `queryKey` in agent/src/fleet/features/rules/pattern.ts. @param isLoose for purges */
+/** The request's query in one spelling, as by `queryKey` in agent/src/sites/rules/pattern.ts. @param isLoose for purges */
 export default function queryKey(r: NginxHTTPRequest, isLoose: boolean): string {
   const query = sentText(r, isLoose ? 'asked' : 'args')
   if (last[0] !== query || last[1] !== isLoose) {

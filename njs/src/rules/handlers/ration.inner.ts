@@ -1,7 +1,4 @@
-import type {
-  ExpressionCost,
-  ExpressionProgram,
-} from '../../../../agent/src/shared/model/njs-types.ts'
+import type { ExpressionCost, ExpressionProgram } from '../../../../agent/src/types/njs-types.ts'
 import type { Match } from '../request.ts'
 
 /** What is known of one subject. */
@@ -44,7 +41,7 @@ export default function ration(
   return verdicts
 }
 
-/** As in agent/src/fleet/model/expressions/cost.ts, which explains it. */
+/** As in agent/src/sites/model/expressions/cost.ts, which explains it. */
 function stepsOf(cost: ExpressionCost, census: Census): number {
   const degree = cost[2]
   const length = census.subject.length

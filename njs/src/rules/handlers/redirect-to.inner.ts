@@ -1,4 +1,4 @@
-import type { PatternFlags, RedirectAction } from '../../../../agent/src/shared/model/njs-types.ts'
+import type { PatternFlags, RedirectAction } from '../../../../agent/src/types/njs-types.ts'
 import { countHit } from '../memory.ts'
 import type { Match } from '../request.ts'
 import capturesOf from './captures.ts'

@@ -1,4 +1,4 @@
-import type { RedirectAction } from '../../../../agent/src/shared/model/njs-types.ts'
+import type { RedirectAction } from '../../../../agent/src/types/njs-types.ts'
 import matchesOf from '../patterns.ts'
 import { pathOf } from '../request.ts'
 import type { Rows } from '../rows.ts'

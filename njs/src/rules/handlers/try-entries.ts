@@ -1,4 +1,4 @@
-import type { PatternFlags } from '../../../../agent/src/shared/model/njs-types.ts'
+import type { PatternFlags } from '../../../../agent/src/types/njs-types.ts'
 import type { Match } from '../request.ts'
 import queryKey from './query-key.ts'
 import tryExpressions from './try-expressions.inner.ts'

@@ -1,15 +1,12 @@
-import boundedMatch from '../../../../agent/src/fleet/model/rules/bounded-match.inner.ts'
-import type {
-  ExpressionProgram,
-  PatternFlags,
-} from '../../../../agent/src/shared/model/njs-types.ts'
+import boundedMatch from '../../../../agent/src/sites/model/rules/bounded-match.inner.ts'
+import type { ExpressionProgram, PatternFlags } from '../../../../agent/src/types/njs-types.ts'
 import type { Match } from '../request.ts'
 import ration from './ration.inner.ts'
 import sentText from './sent-text.inner.ts'
 
 const QUERY: PatternFlags['query'] = 8
 const ENCODED: PatternFlags['encoded'] = 16
-/** For all expressions of one kind. As in agent/src/fleet/model/expressions/expression.ts. */
+/** For all expressions of one kind. As in agent/src/sites/model/expressions/expression.ts. */
 const STEPS_MAX = 1_000_000
 /** Each expression adds this, so that many plain ones all fit. */
 const STEPS_EACH = 1_000

@@ -3,7 +3,7 @@
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import Database from 'better-sqlite3'
-import { DATABASE_MIB } from '../../../../agent/src/shared/model/machines.ts'
+import { DATABASE_MIB } from '../../../../agent/src/types/machines.ts'
 import { agentServer, newestLeader } from '../../../lib/agent-server.ts'
 import { gatewayServer } from '../../../lib/gateway-server.ts'
 import type { NodePlace } from '../../../lib/layout.ts'

@@ -8,7 +8,7 @@ import {
   openRequest,
   type RequestFailed,
   sendRequest,
-} from '../../../../agent/src/shared/os/http-request.ts'
+} from '../../../../agent/src/lib/os/http-request.ts'
 import { timeOf } from '../../client.ts'
 import { loopback } from '../../load/job.ts'
 import { SLOW_MS } from '../modules/accounts-sql.ts'

@@ -3,7 +3,7 @@
 import type { IncomingMessage } from 'node:http'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { openRequest } from '../../../../agent/src/shared/os/http-request.ts'
+import { openRequest } from '../../../../agent/src/lib/os/http-request.ts'
 import { until } from '../../../lib/until.ts'
 import { median, thousands } from '../../figures.ts'
 import type { Session } from '../../session.ts'

@@ -3,7 +3,7 @@
  * old requests, read consistently, and send half-done commands: those increment, and then throw or loop.
  */
 
-import type { Operation } from '../../../../agent/test/store/simulation/model.ts'
+import type { Operation } from '../../../../agent/test/raft/simulation/model.ts'
 import type { NodePlace } from '../../../lib/layout.ts'
 import type { Reply, Request } from '../caller.ts'
 import { Client, type ClientContext } from '../clients.ts'

@@ -1,8 +1,8 @@
 /** What the nodes say about the deployed module: differences during the run, and their counters at its end. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { REPORT_PATH } from '../../../../agent/src/modules/agent/reports/reports.ts'
-import type { MachineOnNode, NodeMachines } from '../../../../agent/src/shared/model/machines.ts'
+import { REPORT_PATH } from '../../../../agent/src/machines/agent/reports/reports.ts'
+import type { MachineOnNode, NodeMachines } from '../../../../agent/src/types/machines.ts'
 import { agentJson } from '../../../lib/agent-server.ts'
 import type { NodePlace } from '../../../lib/layout.ts'
 import { poll } from '../../../lib/until.ts'

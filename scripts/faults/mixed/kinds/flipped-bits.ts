@@ -8,7 +8,7 @@
 import { execFileSync } from 'node:child_process'
 import fs from 'node:fs'
 import { join } from 'node:path'
-import { DATA_FILE } from '../../../../agent/src/modules/shared/database-formats.ts'
+import { DATA_FILE } from '../../../../agent/src/machines/shared/database-formats.ts'
 import type { NodePlace } from '../../../lib/layout.ts'
 import { moduleDirectories, moduleProcesses } from '../../../lib/module-processes.ts'
 import { signalIfAlive } from '../../../lib/processes.ts'

@@ -2,8 +2,8 @@
 
 import { rmSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { messageOf } from '../../../../agent/src/shared/lib/error-message.ts'
-import type { TestCluster } from '../../../../agent/test/cluster/harness.ts'
+import { messageOf } from '../../../../agent/src/lib/pure/error-message.ts'
+import type { TestCluster } from '../../../../agent/test/whole-cluster/harness.ts'
 import { agentStatus } from '../../../lib/agent-server.ts'
 import type { NodePlace } from '../../../lib/layout.ts'
 import { anyNodeOf } from '../../../lib/membership.ts'

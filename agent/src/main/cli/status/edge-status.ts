@@ -7,14 +7,10 @@ import type { Client } from '../../../cli/client.ts'
 import { CommandError } from '../../../cli/command-error.ts'
 import { fetchAnswer } from '../../../cli/endpoint.ts'
 import { fetchAsNode } from '../../../cli/member-statuses.ts'
-import {
-  EDGES_PATH,
-  type EdgeDetail,
-  type EdgeFleet,
-} from '../../../fleet/features/overview/commands.ts'
-import type { Config } from '../../../framework/config/config.ts'
-import { messageOf } from '../../../shared/lib/error-message.ts'
-import { fleetAbsence } from '../../../shared/model/fleet-absence.ts'
+import { messageOf } from '../../../lib/pure/error-message.ts'
+import type { Config } from '../../../platform/settings/config.ts'
+import { EDGES_PATH, type EdgeDetail, type EdgeFleet } from '../../../sites/status/commands.ts'
+import { fleetAbsence } from '../../../types/site-manager-absence.ts'
 import type { Status } from './statuses.ts'
 
 /**

@@ -6,29 +6,25 @@
  * the problems and finds their root causes.
  */
 
-import {
-  adviceFor,
-  type EdgeFleet,
-  problemsByTrouble,
-} from '../../../fleet/features/overview/commands.ts'
-import { notReadyReasonOf } from '../../../fleet/model/gateways/report-fields.ts'
+import { notReadyReasonOf } from '../../../sites/model/gateways/report-fields.ts'
 import {
   alertOf,
   hasProblem,
   hasReason,
   mainCondition,
-} from '../../../fleet/model/gateways/state.ts'
+} from '../../../sites/model/gateways/state.ts'
 import {
   affectedText,
   type Listing,
   listProblems,
   type ReportedProblem,
   rootCauses,
-} from '../../../fleet/model/problems.ts'
-import { type FeatureProblem, featureAlert, PROBLEM_SOURCES } from '../../../shared/model/alerts.ts'
-import { fleetAbsence } from '../../../shared/model/fleet-absence.ts'
-import type { Condition } from '../../../shared/model/recording.ts'
+} from '../../../sites/model/problems.ts'
+import { adviceFor, type EdgeFleet, problemsByTrouble } from '../../../sites/status/commands.ts'
 import { foreignMemberProblem } from '../../../store/node/copy-problems.ts'
+import { type FeatureProblem, featureAlert, PROBLEM_SOURCES } from '../../../types/alerts.ts'
+import type { Condition } from '../../../types/recording.ts'
+import { fleetAbsence } from '../../../types/site-manager-absence.ts'
 import { isCutOffEdge, isReadyOrExplained, type MemberStatus, type Status } from './statuses.ts'
 
 type ProblemWithRemedy = ReportedProblem & Pick<FeatureProblem, 'name' | 'remedy'>

@@ -1,7 +1,7 @@
 /** The lines of `raft-nginx status` about the clients that were refused for lack of a token. */
 
-import { harmlessLine } from '../../../shared/lib/harmless.ts'
-import { refusedText, TOKEN_ADVICE } from '../../../shared/model/token-advice.ts'
+import { harmlessLine } from '../../../lib/pure/harmless.ts'
+import { refusedText, TOKEN_ADVICE } from '../../../types/token-advice.ts'
 import type { MemberStatus } from './statuses.ts'
 
 /** `--json` has the others. */

@@ -5,9 +5,9 @@
  */
 
 import { formatTable } from '../../../cli/context.ts'
-import { isWorthShowing, remarksOf } from '../../../fleet/model/gateways/state.ts'
-import type { GatewayReport } from '../../../shared/model/gateways/rules-status.ts'
-import { labelText } from '../../../shared/model/rules/groups.ts'
+import { isWorthShowing, remarksOf } from '../../../sites/model/gateways/state.ts'
+import type { GatewayReport } from '../../../types/gateways/rules-status.ts'
+import { labelText } from '../../../types/rules/groups.ts'
 
 interface Member {
   readonly id: string

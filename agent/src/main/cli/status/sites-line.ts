@@ -4,9 +4,9 @@
  * their nginx and its traffic.
  */
 
-import type { EdgeFleet } from '../../../fleet/features/overview/commands.ts'
-import { namesText } from '../../../shared/model/gateways/progress-text.ts'
-import type { ServingProblem } from '../../../shared/model/gateways/serving-status.ts'
+import type { EdgeFleet } from '../../../sites/status/commands.ts'
+import { namesText } from '../../../types/gateways/progress-text.ts'
+import type { ServingProblem } from '../../../types/gateways/serving-status.ts'
 import type { MemberStatus } from './statuses.ts'
 
 /** A problem that visitors notice. `alert` is its type, and `node` the gateway that reports it. */

@@ -14,8 +14,8 @@
  */
 import { formatTable, joinLines } from '../../../cli/context.ts'
 import { configSyncText } from '../../../cli/member-statuses.ts'
-import { type EdgeFleet, edgeSummaryLines } from '../../../fleet/features/overview/commands.ts'
-import type { Tolerance } from '../../../shared/model/tolerance.ts'
+import { type EdgeFleet, edgeSummaryLines } from '../../../sites/status/commands.ts'
+import type { Tolerance } from '../../../types/tolerance.ts'
 import { ownEdgeLines } from './edge-status.ts'
 import { rulesText } from './rules-text.ts'
 import { sitesLine } from './sites-line.ts'

@@ -1,17 +1,17 @@
 /** The fields of `GET /status` that `raft-nginx status` reads, from both halves of an agent. */
 
+import type { RefusedCaller, RefusedClient } from '../../../access/operators/feature.ts'
 import type * as cluster from '../../../cli/member-statuses.ts'
-import type { RolloutProblem } from '../../../fleet/features/rollouts/commands.ts'
-import type { FeatureProblem } from '../../../shared/model/alerts.ts'
-import { fleetAbsence } from '../../../shared/model/fleet-absence.ts'
-import type { GatewayReport } from '../../../shared/model/gateways/rules-status.ts'
-import type { Serving } from '../../../shared/model/gateways/serving-status.ts'
-import type { Condition } from '../../../shared/model/recording.ts'
-import type { SecretsProblem } from '../../../shared/model/rotation/api-types.ts'
-import type { Opening } from '../../../store/features/insecure-peers/feature.ts'
-import type { RefusedCaller, RefusedClient } from '../../../store/features/operators/feature.ts'
-import type { TreeStatus } from '../../../store/features/recorder/feature.ts'
+import type { Opening } from '../../../cluster/insecure-peers/feature.ts'
+import type { TreeStatus } from '../../../cluster/recorder/feature.ts'
+import type { RolloutProblem } from '../../../sites/stages/commands.ts'
 import { oldCopySubject } from '../../../store/node/copy-problems.ts'
+import type { FeatureProblem } from '../../../types/alerts.ts'
+import type { GatewayReport } from '../../../types/gateways/rules-status.ts'
+import type { Serving } from '../../../types/gateways/serving-status.ts'
+import type { Condition } from '../../../types/recording.ts'
+import type { SecretsProblem } from '../../../types/rotation.ts'
+import { fleetAbsence } from '../../../types/site-manager-absence.ts'
 
 /** A field is missing or null if its feature is off, or if the caller may not see it. */
 export interface Status extends cluster.Status {

@@ -1,6 +1,6 @@
 /** The lines of `raft-nginx status` about the paths of sites that the upgrade to 2.0.0 has made stricter. */
 
-import { harmlessLine } from '../../../shared/lib/harmless.ts'
+import { harmlessLine } from '../../../lib/pure/harmless.ts'
 import type { MemberStatus } from './statuses.ts'
 
 export function stricterPathLines(nodes: readonly MemberStatus[]): string[] {

@@ -4,15 +4,10 @@
  * a kind (u8).
  */
 
-import type { Change, EntryChanges } from '../../../framework/store-api/kv/change.ts'
-import {
-  decodeFastSet,
-  type Lifetime,
-  readExpiry,
-  writeExpiry,
-} from '../../../framework/store-api/kv/command.ts'
-import type { KeptFields } from '../../../framework/store-api/kv/row.ts'
-import { ByteReader, type ByteWriter, DecodeError } from '../../../shared/lib/bytes.ts'
+import { ByteReader, type ByteWriter, DecodeError } from '../../../lib/pure/bytes.ts'
+import type { Change, EntryChanges } from '../../api/kv/change.ts'
+import { decodeFastSet, type Lifetime, readExpiry, writeExpiry } from '../../api/kv/command.ts'
+import type { KeptFields } from '../../api/kv/row.ts'
 
 const ENTRY_KIND = {
   /** a list of changes and a list of lifetimes */

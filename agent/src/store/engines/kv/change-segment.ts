@@ -1,6 +1,6 @@
-import type { EntryChanges } from '../../../framework/store-api/kv/change.ts'
-import type { KeptFields } from '../../../framework/store-api/kv/row.ts'
-import { ByteReader, ByteWriter } from '../../../shared/lib/bytes.ts'
+import { ByteReader, ByteWriter } from '../../../lib/pure/bytes.ts'
+import type { EntryChanges } from '../../api/kv/change.ts'
+import type { KeptFields } from '../../api/kv/row.ts'
 import { readEntryChanges, writeEntryChanges, writeFastSetChange } from './change-codec.ts'
 
 /** Enough for some hundreds of small changes. An entry that is larger gets a segment of its own. */

@@ -1,6 +1,6 @@
 import type { Database, Statement } from 'better-sqlite3'
-import type { EntryChanges } from '../../../framework/store-api/kv/change.ts'
-import { ByteReader, ByteWriter, DecodeError } from '../../../shared/lib/bytes.ts'
+import { ByteReader, ByteWriter, DecodeError } from '../../../lib/pure/bytes.ts'
+import type { EntryChanges } from '../../api/kv/change.ts'
 import { decodeEntryChanges } from './change-codec.ts'
 import type { ChangeFeed, RecentChanges } from './change-feed.ts'
 import { CHANGES_TABLE } from './schema.ts'

@@ -1,23 +1,14 @@
 import type { Database } from 'better-sqlite3'
-import type { ChangeRecorder } from '../../../framework/store-api/kv/change.ts'
-import type {
-  Expiry,
-  KvCommand,
-  Moment,
-  NewSession,
-} from '../../../framework/store-api/kv/command.ts'
-import type { KeyScope, KvAnswer, KvQuery } from '../../../framework/store-api/kv/query.ts'
-import {
-  encodeOutcome,
-  type FailureReason,
-  operation,
-} from '../../../framework/store-api/kv/transaction.ts'
-import { unreachable } from '../../../shared/lib/assert.ts'
-import { finish, rowCost, type Work } from '../../../shared/lib/work.ts'
-import { latin1 } from '../../../shared/os/buffers.ts'
-import type { LogPosition } from '../../raft/types.ts'
+import { latin1 } from '../../../lib/os/buffers.ts'
+import { unreachable } from '../../../lib/pure/assert.ts'
+import { finish, rowCost, type Work } from '../../../lib/pure/work.ts'
+import type { LogPosition } from '../../../raft/types.ts'
+import type { Result } from '../../../sdk/engine/state-machine.ts'
+import type { ChangeRecorder } from '../../api/kv/change.ts'
+import type { Expiry, KvCommand, Moment, NewSession } from '../../api/kv/command.ts'
+import type { KeyScope, KvAnswer, KvQuery } from '../../api/kv/query.ts'
+import { encodeOutcome, type FailureReason, operation } from '../../api/kv/transaction.ts'
 import type { EntryContext } from '../sqlite/engine.ts'
-import type { Result } from '../state-machine.ts'
 import { hasPrefix } from './flush-before.ts'
 import { KvTable } from './kv-table.ts'
 import { LockSessions } from './lock-sessions.ts'

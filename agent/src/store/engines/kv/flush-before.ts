@@ -1,10 +1,10 @@
 /** Which buffered rows a command or a query needs in the table. */
 
-import type { Expiry, KvCommand } from '../../../framework/store-api/kv/command.ts'
-import type { KvQuery } from '../../../framework/store-api/kv/query.ts'
-import type { Operation } from '../../../framework/store-api/kv/transaction.ts'
-import { unreachable } from '../../../shared/lib/assert.ts'
-import { latin1 } from '../../../shared/os/buffers.ts'
+import { latin1 } from '../../../lib/os/buffers.ts'
+import { unreachable } from '../../../lib/pure/assert.ts'
+import type { Expiry, KvCommand } from '../../api/kv/command.ts'
+import type { KvQuery } from '../../api/kv/query.ts'
+import type { Operation } from '../../api/kv/transaction.ts'
 import type { WriteBuffer } from './write-buffer.ts'
 
 const NO_PREFIXES: readonly Uint8Array[] = []

@@ -4,14 +4,10 @@
  */
 
 import type { Database, Statement } from 'better-sqlite3'
-import type { KeyPage, KeyScope } from '../../../framework/store-api/kv/query.ts'
-import {
-  FIRST_CLIENT_KEY,
-  KEY_LIST_BYTES_MAX,
-  listedKeyBytes,
-} from '../../../framework/store-api/kv/row.ts'
-import { rowCost, type Work } from '../../../shared/lib/work.ts'
-import { bufferOf } from '../../../shared/os/buffers.ts'
+import { bufferOf } from '../../../lib/os/buffers.ts'
+import { rowCost, type Work } from '../../../lib/pure/work.ts'
+import type { KeyPage, KeyScope } from '../../api/kv/query.ts'
+import { FIRST_CLIENT_KEY, KEY_LIST_BYTES_MAX, listedKeyBytes } from '../../api/kv/row.ts'
 
 /**
  * A SQL statement for the keys with a prefix. It selects a range of the primary key: `app/` becomes

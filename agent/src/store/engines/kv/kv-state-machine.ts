@@ -32,19 +32,20 @@
  * everything since the last COMMIT.
  */
 
-import { ChangeRecorder } from '../../../framework/store-api/kv/change.ts'
+import { openSqlite } from '../../../lib/os/sqlite-driver.ts'
+import { decodeOrNull } from '../../../lib/pure/bytes.ts'
+import { abandon, finish, runWork, type Work } from '../../../lib/pure/work.ts'
+import type { LogPosition } from '../../../raft/types.ts'
+import type { Result } from '../../../sdk/engine/state-machine.ts'
+import { ChangeRecorder } from '../../api/kv/change.ts'
 import {
   decodeWithAuthor,
   fastSetKeyLength,
   isRenewal,
   type KvCommand,
   keyOffset,
-} from '../../../framework/store-api/kv/command.ts'
-import type { AnswerTo, KvAnswer, KvQuery } from '../../../framework/store-api/kv/query.ts'
-import { decodeOrNull } from '../../../shared/lib/bytes.ts'
-import { abandon, finish, runWork, type Work } from '../../../shared/lib/work.ts'
-import { openSqlite } from '../../../shared/os/sqlite-driver.ts'
-import type { LogPosition } from '../../raft/types.ts'
+} from '../../api/kv/command.ts'
+import type { AnswerTo, KvAnswer, KvQuery } from '../../api/kv/query.ts'
 import type { BufferedRows } from '../sqlite/buffered-rows.ts'
 import type { ReplaceStep } from '../sqlite/database.ts'
 import type {
@@ -55,7 +56,6 @@ import type {
   UncommittedChanges,
 } from '../sqlite/engine.ts'
 import { SqliteStateMachine } from '../sqlite/sqlite-state-machine.ts'
-import type { Result } from '../state-machine.ts'
 import { ChangeFeed } from './change-feed.ts'
 import { ChangeTable } from './change-table.ts'
 import type { DeferredChanges } from './commit-worker.ts'

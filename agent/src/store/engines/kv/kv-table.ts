@@ -1,4 +1,8 @@
 import type { Database, Statement } from 'better-sqlite3'
+import { latin1 } from '../../../lib/os/buffers.ts'
+import { assert } from '../../../lib/pure/assert.ts'
+import type { Work } from '../../../lib/pure/work.ts'
+import { MachineDamaged } from '../../../sdk/engine/state-machine.ts'
 import {
   ANSWER_ROWS_BYTES_MAX,
   checksumOf,
@@ -9,11 +13,7 @@ import {
   ROW_OVERHEAD_BYTES,
   rowBytes,
   type StoredRow,
-} from '../../../framework/store-api/kv/row.ts'
-import { assert } from '../../../shared/lib/assert.ts'
-import type { Work } from '../../../shared/lib/work.ts'
-import { latin1 } from '../../../shared/os/buffers.ts'
-import { MachineDamaged } from '../state-machine.ts'
+} from '../../api/kv/row.ts'
 import { KeyListing, PrefixAggregate, PrefixScan, Tombstones } from './key-ranges.ts'
 import { RowCache } from './row-cache.ts'
 import { FastSetStatements, WriteBuffer } from './write-buffer.ts'

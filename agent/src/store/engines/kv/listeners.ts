@@ -1,5 +1,5 @@
-import type { EntryChanges, WatchTarget } from '../../../framework/store-api/kv/change.ts'
-import { latin1 } from '../../../shared/os/buffers.ts'
+import { latin1 } from '../../../lib/os/buffers.ts'
+import type { EntryChanges, WatchTarget } from '../../api/kv/change.ts'
 
 /** @param first the changes that concern the listener are at this log index or after it */
 export type Listener = (first: number) => void

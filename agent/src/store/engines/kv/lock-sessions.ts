@@ -1,7 +1,7 @@
 import type { Database, Statement } from 'better-sqlite3'
-import type { Lifetime, NewSession, Session } from '../../../framework/store-api/kv/command.ts'
-import { mapInSteps, type Work } from '../../../shared/lib/work.ts'
-import { latin1 } from '../../../shared/os/buffers.ts'
+import { latin1 } from '../../../lib/os/buffers.ts'
+import { mapInSteps, type Work } from '../../../lib/pure/work.ts'
+import type { Lifetime, NewSession, Session } from '../../api/kv/command.ts'
 
 const COLUMNS = `id, name, node, behavior, ttl_ms AS ttlMs, lock_delay_ms AS lockDelayMs,
   create_index AS createIndex, renew_index AS renewIndex`

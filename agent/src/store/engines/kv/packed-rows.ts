@@ -1,11 +1,7 @@
 /** Buffered rows in a form that moves to another thread without being copied again. */
 
-import {
-  fastSetKeyLength,
-  keyOffset,
-  valueOffset,
-} from '../../../framework/store-api/kv/command.ts'
-import type { KvRow } from '../../../framework/store-api/kv/row.ts'
+import { fastSetKeyLength, keyOffset, valueOffset } from '../../api/kv/command.ts'
+import type { KvRow } from '../../api/kv/row.ts'
 
 export interface PackedRows {
   /** the fast-path sets, one after the other */

@@ -1,4 +1,4 @@
-import type { StoredRow } from '../../../framework/store-api/kv/row.ts'
+import type { StoredRow } from '../../api/kv/row.ts'
 
 /** The cache has two generations and so at most twice this size. */
 const GENERATION_BYTES = 8 * 1024 * 1024

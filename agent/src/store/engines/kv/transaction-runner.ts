@@ -1,10 +1,8 @@
 import type { Database, Statement } from 'better-sqlite3'
-import type { ChangeRecorder } from '../../../framework/store-api/kv/change.ts'
-import {
-  ANSWER_ROWS_BYTES_MAX,
-  rowBytes,
-  type StoredRow,
-} from '../../../framework/store-api/kv/row.ts'
+import { unreachable } from '../../../lib/pure/assert.ts'
+import type { Work } from '../../../lib/pure/work.ts'
+import type { ChangeRecorder } from '../../api/kv/change.ts'
+import { ANSWER_ROWS_BYTES_MAX, rowBytes, type StoredRow } from '../../api/kv/row.ts'
 import {
   type FailureReason,
   isWrite,
@@ -12,9 +10,7 @@ import {
   type Operation,
   type OperationFailure,
   type ResultRow,
-} from '../../../framework/store-api/kv/transaction.ts'
-import { unreachable } from '../../../shared/lib/assert.ts'
-import type { Work } from '../../../shared/lib/work.ts'
+} from '../../api/kv/transaction.ts'
 import type { KvTable } from './kv-table.ts'
 import type { LockSessions } from './lock-sessions.ts'
 

@@ -18,16 +18,16 @@
  */
 
 import type { Database, Statement } from 'better-sqlite3'
-import { keyOffset, valueOffset } from '../../../framework/store-api/kv/command.ts'
+import { latin1 } from '../../../lib/os/buffers.ts'
+import { assert } from '../../../lib/pure/assert.ts'
+import { keyOffset, valueOffset } from '../../api/kv/command.ts'
 import {
   checksumOf,
   isReservedKey,
   type KeptFields,
   type KvRow,
   type StoredRow,
-} from '../../../framework/store-api/kv/row.ts'
-import { assert } from '../../../shared/lib/assert.ts'
-import { latin1 } from '../../../shared/os/buffers.ts'
+} from '../../api/kv/row.ts'
 import type { BufferedRows } from '../sqlite/buffered-rows.ts'
 import type { ChangeSegment } from './change-segment.ts'
 import { type PackedRows, pack } from './packed-rows.ts'

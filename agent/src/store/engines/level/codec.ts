@@ -9,11 +9,17 @@
  */
 
 import { crc32 } from 'node:zlib'
-import { ByteReader, ByteWriter, DecodeError } from '../../../shared/lib/bytes.ts'
-import { bufferOf } from '../../../shared/os/buffers.ts'
-import { asLogIndex, asNodeId, asTerm, type Identity, type LogPosition } from '../../raft/types.ts'
+import { bufferOf } from '../../../lib/os/buffers.ts'
+import { ByteReader, ByteWriter, DecodeError } from '../../../lib/pure/bytes.ts'
+import {
+  asLogIndex,
+  asNodeId,
+  asTerm,
+  type Identity,
+  type LogPosition,
+} from '../../../raft/types.ts'
+import type { Applied } from '../../../sdk/engine/state-machine.ts'
 import { StateHash } from '../state-hash.ts'
-import type { Applied } from '../state-machine.ts'
 
 export type LevelCommand =
   | { readonly kind: 'put'; readonly key: Uint8Array; readonly value: Uint8Array }

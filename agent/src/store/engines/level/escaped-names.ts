@@ -11,7 +11,7 @@
 
 import { isUtf8 } from 'node:buffer'
 import { createHash } from 'node:crypto'
-import type { MachineHost } from '../../../machine/contract/api.ts'
+import type { MachineHost } from '../../../sdk/machine/contract/api.ts'
 import { decodeRow, encodeCommand, encodeQuery } from './codec.ts'
 
 /** Sorts after all tombstones, and before all keys of clients. */

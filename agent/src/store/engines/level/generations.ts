@@ -1,8 +1,8 @@
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { crc32 } from 'node:zlib'
-import { readIfExists, replaceDurably, syncDirectory } from '../../../shared/os/files.ts'
-import { MachineDamaged } from '../state-machine.ts'
+import { readIfExists, replaceDurably, syncDirectory } from '../../../lib/os/files.ts'
+import { MachineDamaged } from '../../../sdk/engine/state-machine.ts'
 
 const CURRENT = 'current'
 /** Exists while the first generation is created, when there is no `current` yet. */

@@ -1,8 +1,8 @@
 import { isUtf8 } from 'node:buffer'
 import { type Context, Hono } from 'hono'
-import type { MachineHost, WebApp } from '../../../machine/contract/api.ts'
-import { assert } from '../../../shared/lib/assert.ts'
-import { bufferOf, percentDecode } from '../../../shared/os/buffers.ts'
+import { bufferOf, percentDecode } from '../../../lib/os/buffers.ts'
+import { assert } from '../../../lib/pure/assert.ts'
+import type { MachineHost, WebApp } from '../../../sdk/machine/contract/api.ts'
 import {
   decodeKeys,
   encodeCommand,

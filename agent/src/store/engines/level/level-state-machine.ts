@@ -1,12 +1,15 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
-import type { PlugInAnswer, PlugInPlace } from '../../../machine/contract/api.ts'
-import { decodeOrNull } from '../../../shared/lib/bytes.ts'
-import { type FileLock, lockExclusively } from '../../../shared/os/file-lock.ts'
-import { type Identity, type LogIndex, type LogPosition, ZERO_POSITION } from '../../raft/types.ts'
-import { MemoryIdempotencyStore } from '../idempotency.ts'
-import { StateHash } from '../state-hash.ts'
+import { type FileLock, lockExclusively } from '../../../lib/os/file-lock.ts'
+import { decodeOrNull } from '../../../lib/pure/bytes.ts'
+import {
+  type Identity,
+  type LogIndex,
+  type LogPosition,
+  ZERO_POSITION,
+} from '../../../raft/types.ts'
+import { MemoryIdempotencyStore } from '../../../sdk/engine/idempotency.ts'
 import {
   type Applied,
   type BackupInfo,
@@ -19,7 +22,9 @@ import {
   requireSameIdentity,
   type SnapshotView,
   type StateMachine,
-} from '../state-machine.ts'
+} from '../../../sdk/engine/state-machine.ts'
+import type { PlugInAnswer, PlugInPlace } from '../../../sdk/machine/contract/api.ts'
+import { StateHash } from '../state-hash.ts'
 import {
   decodeCommand,
   decodeQuery,

@@ -1,10 +1,14 @@
 import { dirname } from 'node:path'
 import { ClassicLevel } from 'classic-level'
-import { ByteReader, ByteWriter, DecodeError } from '../../../shared/lib/bytes.ts'
-import { latin1 } from '../../../shared/os/buffers.ts'
-import { UnreadableFile } from '../../../shared/os/files.ts'
-import { type RecordedResult, readRecordedResult, writeRecordedResult } from '../idempotency.ts'
-import { MachineDamaged } from '../state-machine.ts'
+import { latin1 } from '../../../lib/os/buffers.ts'
+import { UnreadableFile } from '../../../lib/os/files.ts'
+import { ByteReader, ByteWriter, DecodeError } from '../../../lib/pure/bytes.ts'
+import {
+  type RecordedResult,
+  readRecordedResult,
+  writeRecordedResult,
+} from '../../../sdk/engine/idempotency.ts'
+import { MachineDamaged } from '../../../sdk/engine/state-machine.ts'
 import {
   addPair,
   type ChecksumTotal,

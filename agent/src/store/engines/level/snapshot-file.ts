@@ -1,8 +1,8 @@
 import { createHash, type Hash } from 'node:crypto'
 import { type FileHandle, open } from 'node:fs/promises'
-import { ByteWriter, DecodeError } from '../../../shared/lib/bytes.ts'
-import { writeFully } from '../../../shared/os/files.ts'
-import { MachineDamaged } from '../state-machine.ts'
+import { writeFully } from '../../../lib/os/files.ts'
+import { ByteWriter, DecodeError } from '../../../lib/pure/bytes.ts'
+import { MachineDamaged } from '../../../sdk/engine/state-machine.ts'
 import {
   addPair,
   decodeProgress,

@@ -7,10 +7,10 @@
  */
 
 import { join } from 'node:path'
-import { ByteReader, DecodeError } from '../../../shared/lib/bytes.ts'
-import { crc32c } from '../../../shared/lib/crc32c.ts'
-import { bufferOf } from '../../../shared/os/buffers.ts'
-import { readIfExists } from '../../../shared/os/files.ts'
+import { bufferOf } from '../../../lib/os/buffers.ts'
+import { readIfExists } from '../../../lib/os/files.ts'
+import { ByteReader, DecodeError } from '../../../lib/pure/bytes.ts'
+import { crc32c } from '../../../lib/pure/crc32c.ts'
 
 const LOG_BLOCK_BYTES = 32 * 1024
 const LOG_HEADER_BYTES = 7

@@ -4,9 +4,9 @@
  */
 import { hash } from 'node:crypto'
 import type Database from 'better-sqlite3'
+import { changesSchema, droppedTable, type Token } from '../../../lib/pure/sql-tokenizer.ts'
 import { quoteName, rowidName } from '../sqlite/database.ts'
 import type { SqliteValue } from './command.ts'
-import { changesSchema, droppedTable, type Token } from './tokenizer.ts'
 
 const FUNCTION = '_raft_change'
 /** A function of SQLite takes at most 1,000 arguments, and a table may have 2,000 columns. */

@@ -9,7 +9,13 @@
  * `at` is the index of the DROP. Names are in lower case.
  */
 
-import { droppedTable, isWord, nameAt, namesAfter, type Token } from './tokenizer.ts'
+import {
+  droppedTable,
+  isWord,
+  nameAt,
+  namesAfter,
+  type Token,
+} from '../../../lib/pure/sql-tokenizer.ts'
 
 type Tokens = readonly Token[]
 

@@ -7,7 +7,7 @@
  */
 
 import { z } from 'zod'
-import { messageOf } from '../../../shared/lib/error-message.ts'
+import { messageOf } from '../../../lib/pure/error-message.ts'
 
 /**
  * A value of SQLite in JSON. Blobs and large integers, which JSON lacks, are objects with one

@@ -1,5 +1,6 @@
 import type Database from 'better-sqlite3'
-import { openSqlite } from '../../../shared/os/sqlite-driver.ts'
+import { openSqlite } from '../../../lib/os/sqlite-driver.ts'
+import { changesSchema, type Token, tokenize } from '../../../lib/pure/sql-tokenizer.ts'
 import {
   type DecidedCommand,
   type SqlCommand,
@@ -10,7 +11,6 @@ import { PlanCost, ROWS_VISITED_MAX } from './plan-cost.ts'
 import { answerTo } from './result-codes.ts'
 import { withRowOrder } from './row-order.ts'
 import { TableSizes } from './table-sizes.ts'
-import { changesSchema, type Token, tokenize } from './tokenizer.ts'
 import { controlOf } from './transaction-plan.ts'
 import { EXPANDED_TOKENS_MAX, expandViews } from './view-expansion.ts'
 

@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto'
 import type Database from 'better-sqlite3'
-import { openSqlite } from '../../../shared/os/sqlite-driver.ts'
+import { openSqlite } from '../../../lib/os/sqlite-driver.ts'
+import { isWord, type Token } from '../../../lib/pure/sql-tokenizer.ts'
 import type { EntryContext } from '../sqlite/engine.ts'
-import { isWord, type Token } from './tokenizer.ts'
 
 /** A statement is rejected, with the same code on every node. */
 export class SqlRejection extends Error {

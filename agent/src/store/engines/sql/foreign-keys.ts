@@ -1,7 +1,7 @@
 import type Database from 'better-sqlite3'
+import { type Token, tokenize } from '../../../lib/pure/sql-tokenizer.ts'
 import { quoteName } from '../sqlite/database.ts'
 import { SqlRejection } from './deterministic-functions.ts'
-import { type Token, tokenize } from './tokenizer.ts'
 
 interface Reference {
   readonly child: string

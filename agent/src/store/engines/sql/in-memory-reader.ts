@@ -1,8 +1,8 @@
 import type { Database } from 'better-sqlite3'
+import { tokenize } from '../../../lib/pure/sql-tokenizer.ts'
 import { PlanCost, ROWS_VISITED_MAX } from './plan-cost.ts'
 import { type QueryRefusal, type QueryRequest, type QueryResponse, runQuery } from './query.ts'
 import { checkWrite } from './statement-rules.ts'
-import { tokenize } from './tokenizer.ts'
 import { EXPANDED_TOKENS_MAX, expandViews } from './view-expansion.ts'
 
 /**

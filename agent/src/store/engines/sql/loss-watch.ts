@@ -1,12 +1,19 @@
 import type Database from 'better-sqlite3'
-import { isSqliteError } from '../../../shared/os/sqlite-driver.ts'
+import { isSqliteError } from '../../../lib/os/sqlite-driver.ts'
+import {
+  droppedTable,
+  isWord,
+  nameAt,
+  namesAfter,
+  type Token,
+  tokenize,
+} from '../../../lib/pure/sql-tokenizer.ts'
 import { handlesChild } from './child-rows.ts'
 import { SqlRejection } from './deterministic-functions.ts'
 import type { ForeignKeys } from './foreign-keys.ts'
 import type { Notice, StatementNotice } from './notices.ts'
 import { REBUILD_ADVICE } from './statement-rules.ts'
 import { copyOf } from './table-copies.ts'
-import { droppedTable, isWord, nameAt, namesAfter, type Token, tokenize } from './tokenizer.ts'
 import { isReplacedLater } from './transaction-plan.ts'
 
 type Tokens = readonly Token[]

@@ -1,6 +1,6 @@
 import type { Database } from 'better-sqlite3'
+import type { Token } from '../../../lib/pure/sql-tokenizer.ts'
 import { TableSizes } from './table-sizes.ts'
-import type { Token } from './tokenizer.ts'
 import type { ExpandedStatement } from './view-expansion.ts'
 
 /** Limit for the estimates of one command. Every node needs some seconds for that many rows. */

@@ -4,8 +4,8 @@
  */
 
 import type Database from 'better-sqlite3'
-import { openSqlite } from '../../../shared/os/sqlite-driver.ts'
-import { connectToAgent } from '../../children/parent.ts'
+import { connectToAgent } from '../../../lib/children/parent.ts'
+import { openSqlite } from '../../../lib/os/sqlite-driver.ts'
 import { type QueryCalls, runQuery } from './query.ts'
 
 const RESULT_BYTES_MAX = 4 * 1024 * 1024

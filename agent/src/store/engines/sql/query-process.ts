@@ -1,5 +1,5 @@
-import { SystemClock } from '../../../shared/os/clock.ts'
-import { Child } from '../../children/child.ts'
+import { Child } from '../../../lib/children/child.ts'
+import { SystemClock } from '../../../lib/os/clock.ts'
 import { OUT_OF_MEMORY, type QueryCalls, type QueryRequest, type QueryResponse } from './query.ts'
 
 type QueryChild = Child<QueryCalls, object>

@@ -1,5 +1,5 @@
 import type { Database, Statement } from 'better-sqlite3'
-import { isWord, tokenize } from './tokenizer.ts'
+import { isWord, tokenize } from '../../../lib/pure/sql-tokenizer.ts'
 
 export interface QueryRequest {
   readonly sql: string

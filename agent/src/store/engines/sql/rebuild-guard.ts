@@ -3,9 +3,15 @@
  * and the counter of AUTOINCREMENT. Stored logs depend on these rules: others need a new version of the command.
  */
 import type Database from 'better-sqlite3'
+import {
+  droppedTable,
+  isWord,
+  nameAt,
+  type Token,
+  tokenize,
+} from '../../../lib/pure/sql-tokenizer.ts'
 import { SqlRejection } from './deterministic-functions.ts'
 import { hasRows } from './foreign-keys.ts'
-import { droppedTable, isWord, nameAt, type Token, tokenize } from './tokenizer.ts'
 import { newTableName } from './transaction-plan.ts'
 
 const TABLE = "SELECT name, sql FROM sqlite_schema WHERE type = 'table' AND name = ? COLLATE NOCASE"

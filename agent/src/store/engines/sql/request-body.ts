@@ -4,9 +4,9 @@
  */
 
 import { isUtf8 } from 'node:buffer'
-import { checkString, isRounded, jsonLoss, lossText } from '../../../shared/lib/json-loss.ts'
+import { checkString, isRounded, jsonLoss, lossText } from '../../../lib/pure/json-loss.ts'
+import { tokenize } from '../../../lib/pure/sql-tokenizer.ts'
 import type { BodyParser, JsonValue, Problem, SqlStatement } from './command.ts'
-import { tokenize } from './tokenizer.ts'
 
 export interface Body<Content> {
   readonly content: Content

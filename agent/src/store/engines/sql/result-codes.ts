@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { isSqliteError } from '../../../shared/os/sqlite-driver.ts'
+import { isSqliteError } from '../../../lib/os/sqlite-driver.ts'
 import { SqlRejection } from './deterministic-functions.ts'
 
 /**

@@ -1,6 +1,6 @@
 import type { Database } from 'better-sqlite3'
+import { isSign, isWord, type Token } from '../../../lib/pure/sql-tokenizer.ts'
 import { quoteName } from '../sqlite/database.ts'
-import { isSign, isWord, type Token } from './tokenizer.ts'
 
 type Tokens = readonly Token[]
 

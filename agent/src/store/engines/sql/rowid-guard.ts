@@ -1,8 +1,8 @@
 import type Database from 'better-sqlite3'
-import { isSqliteError } from '../../../shared/os/sqlite-driver.ts'
+import { isSqliteError } from '../../../lib/os/sqlite-driver.ts'
+import { isSign, isWord, namesAfter, type Token } from '../../../lib/pure/sql-tokenizer.ts'
 import { quoteName, rowidName } from '../sqlite/database.ts'
 import { SqlRejection } from './deterministic-functions.ts'
-import { isSign, isWord, namesAfter, type Token } from './tokenizer.ts'
 import type { ExpandedStatement } from './view-expansion.ts'
 
 /** Largest id of a row. A table that contains it has no next id. */

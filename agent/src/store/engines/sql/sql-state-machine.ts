@@ -1,5 +1,7 @@
 import { join } from 'node:path'
 import { type Context, Hono } from 'hono'
+import { isSqliteError, sqliteVersion } from '../../../lib/os/sqlite-driver.ts'
+import { featureLevelOf } from '../../../lib/pure/releases.ts'
 import {
   type MachineHost,
   type PlugInAnswer,
@@ -7,9 +9,7 @@ import {
   type Routes,
   Unserved,
   type WebApp,
-} from '../../../machine/contract/api.ts'
-import { featureLevelOf } from '../../../shared/lib/releases.ts'
-import { isSqliteError, sqliteVersion } from '../../../shared/os/sqlite-driver.ts'
+} from '../../../sdk/machine/contract/api.ts'
 import { SqliteStateMachine } from '../sqlite/sqlite-state-machine.ts'
 import {
   type DecidedCommand,

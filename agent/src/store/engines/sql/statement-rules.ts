@@ -1,5 +1,11 @@
+import {
+  commonTableExpressions,
+  isSign,
+  isWord,
+  type Token,
+  tokenize,
+} from '../../../lib/pure/sql-tokenizer.ts'
 import { DATE_AND_TIME_FUNCTIONS } from '../sqlite/schema.ts'
-import { commonTableExpressions, isSign, isWord, type Token, tokenize } from './tokenizer.ts'
 
 /** Why a statement is refused: a stable code, and an explanation for its author. */
 export interface SqlError {

@@ -14,10 +14,17 @@
  * SQLite never sees the PRAGMA, BEGIN and COMMIT of a client. They decide how the whole request runs.
  */
 
+import {
+  droppedTable,
+  firstWord,
+  isSign,
+  isWord,
+  type Token,
+  tokenize,
+} from '../../../lib/pure/sql-tokenizer.ts'
 import { mayRestoreChild } from './child-rows.ts'
 import type { SqlCommand } from './command.ts'
 import { REBUILD_ADVICE } from './statement-rules.ts'
-import { droppedTable, firstWord, isSign, isWord, type Token, tokenize } from './tokenizer.ts'
 
 type Tokens = readonly Token[]
 

@@ -1,5 +1,11 @@
 import type { Database, Statement } from 'better-sqlite3'
-import { commonTableExpressions, isSign, isWord, type Token, tokenize } from './tokenizer.ts'
+import {
+  commonTableExpressions,
+  isSign,
+  isWord,
+  type Token,
+  tokenize,
+} from '../../../lib/pure/sql-tokenizer.ts'
 
 /**
  * Limit for the tokens that views and common table expressions add to one statement. SQLite needs

@@ -1,7 +1,11 @@
 import type { Database, Statement, Transaction } from 'better-sqlite3'
-import type { Work } from '../../../shared/lib/work.ts'
+import type { Work } from '../../../lib/pure/work.ts'
+import {
+  type CommittedEntry,
+  noteFailedEntry,
+  type Result,
+} from '../../../sdk/engine/state-machine.ts'
 import type { StateHash } from '../state-hash.ts'
-import { type CommittedEntry, noteFailedEntry, type Result } from '../state-machine.ts'
 import type { Engine } from './engine.ts'
 import { IdempotencyStore } from './idempotency-store.ts'
 import type { ProgressRow } from './progress-table.ts'

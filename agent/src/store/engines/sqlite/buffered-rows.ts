@@ -1,6 +1,6 @@
 /** Lets content-hash.ts see a table as if the rows that an engine has in memory were written. Its key is a BLOB. */
 
-import { latin1 } from '../../../shared/os/buffers.ts'
+import { latin1 } from '../../../lib/os/buffers.ts'
 
 /** The id of a row, or the key of one in a table without ids. */
 export type Key = bigint | Uint8Array

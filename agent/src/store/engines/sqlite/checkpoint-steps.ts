@@ -2,8 +2,8 @@
 
 import { closeSync, fdatasyncSync, openSync } from 'node:fs'
 import type Database from 'better-sqlite3'
-import { codeOf } from '../../../shared/os/files.ts'
-import { openSqlite } from '../../../shared/os/sqlite-driver.ts'
+import { codeOf } from '../../../lib/os/files.ts'
+import { openSqlite } from '../../../lib/os/sqlite-driver.ts'
 
 export interface CheckpointOptions {
   readonly file: string

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import type { Worker } from 'node:worker_threads'
-import { isSavingMemory } from '../../../shared/os/heap-growth.ts'
-import { startWorkerThread } from '../../../shared/os/worker-files.ts'
+import { isSavingMemory } from '../../../lib/os/heap-growth.ts'
+import { startWorkerThread } from '../../../lib/os/worker-files.ts'
 import {
   type CheckpointAnswer,
   type CheckpointOptions,

@@ -1,9 +1,9 @@
 /** Has a transaction written and committed by a worker thread. `commit-steps.ts` is the other side. */
 
 import { MessageChannel, receiveMessageOnPort, type Worker } from 'node:worker_threads'
-import type { EntryPoint } from '../../../shared/os/package-files.ts'
-import { loadDriver } from '../../../shared/os/sqlite-driver.ts'
-import { startWorkerThread } from '../../../shared/os/worker-files.ts'
+import type { EntryPoint } from '../../../lib/os/package-files.ts'
+import { loadDriver } from '../../../lib/os/sqlite-driver.ts'
+import { startWorkerThread } from '../../../lib/os/worker-files.ts'
 import type { CommitAnswer, CommitRequest, CommitWorkerData } from './commit-steps.ts'
 
 /** `finish` gives the thread up after this time. */

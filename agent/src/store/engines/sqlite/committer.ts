@@ -1,5 +1,5 @@
 import { setImmediate } from 'node:timers/promises'
-import type { CommittedEntry } from '../state-machine.ts'
+import type { CommittedEntry } from '../../../sdk/engine/state-machine.ts'
 import type { SqliteStore } from './store.ts'
 
 /** A transaction is committed after this time, ms, or earlier if it has reached its limits. */

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import type { Database } from 'better-sqlite3'
-import { Prng } from '../../../shared/lib/prng.ts'
+import { Prng } from '../../../lib/pure/prng.ts'
 import {
   type BufferedRows,
   type Cell,

@@ -1,8 +1,8 @@
 import type { Database } from 'better-sqlite3'
-import type { Work } from '../../../shared/lib/work.ts'
-import type { EntryPoint } from '../../../shared/os/package-files.ts'
-import type { LogPosition } from '../../raft/types.ts'
-import type { Result } from '../state-machine.ts'
+import type { EntryPoint } from '../../../lib/os/package-files.ts'
+import type { Work } from '../../../lib/pure/work.ts'
+import type { LogPosition } from '../../../raft/types.ts'
+import type { Result } from '../../../sdk/engine/state-machine.ts'
 import type { BufferedRows } from './buffered-rows.ts'
 
 /** What the SQLite state machine gives to its engine. */

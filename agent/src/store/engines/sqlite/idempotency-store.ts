@@ -7,8 +7,8 @@ import {
   KEYS_FULL,
   RESULTS_MAX,
   YOUNG_KEY_MS,
-} from '../idempotency.ts'
-import type { Idempotency, Result } from '../state-machine.ts'
+} from '../../../sdk/engine/idempotency.ts'
+import type { Idempotency, Result } from '../../../sdk/engine/state-machine.ts'
 
 interface StoredResult {
   readonly requestHash: Uint8Array

@@ -1,8 +1,8 @@
 import type Database from 'better-sqlite3'
-import { assert } from '../../../shared/lib/assert.ts'
-import { openSqlite } from '../../../shared/os/sqlite-driver.ts'
-import { finishInTurns } from '../../../shared/os/turns.ts'
-import { asLogIndex, asTerm, type LogPosition } from '../../raft/types.ts'
+import { openSqlite } from '../../../lib/os/sqlite-driver.ts'
+import { finishInTurns } from '../../../lib/os/turns.ts'
+import { assert } from '../../../lib/pure/assert.ts'
+import { asLogIndex, asTerm, type LogPosition } from '../../../raft/types.ts'
 import type { EngineDefinition } from './engine.ts'
 
 interface LongReadsOptions<Query, Answer> {

@@ -1,6 +1,6 @@
 import type { Database, Statement } from 'better-sqlite3'
-import { assert } from '../../../shared/lib/assert.ts'
-import type { LogPosition } from '../../raft/types.ts'
+import { assert } from '../../../lib/pure/assert.ts'
+import type { LogPosition } from '../../../raft/types.ts'
 
 /** The applied position and what belongs to it. */
 export interface ProgressRow extends LogPosition {

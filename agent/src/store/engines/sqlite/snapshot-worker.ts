@@ -10,12 +10,12 @@
 
 import { parentPort, workerData } from 'node:worker_threads'
 import type Database from 'better-sqlite3'
-import { crc32c } from '../../../shared/lib/crc32c.ts'
-import { syncFileSync } from '../../../shared/os/files.ts'
-import { openSqlite } from '../../../shared/os/sqlite-driver.ts'
-import { removeSqliteFile } from '../../../shared/os/sqlite-files.ts'
-import type { Identity } from '../../raft/types.ts'
-import type { ClusterStart } from '../state-machine.ts'
+import { syncFileSync } from '../../../lib/os/files.ts'
+import { openSqlite } from '../../../lib/os/sqlite-driver.ts'
+import { removeSqliteFile } from '../../../lib/os/sqlite-files.ts'
+import { crc32c } from '../../../lib/pure/crc32c.ts'
+import type { Identity } from '../../../raft/types.ts'
+import type { ClusterStart } from '../../../sdk/engine/state-machine.ts'
 import { SCHEMA_VERSION, SCHEMA_VERSION_WITHOUT_CHECKSUMS } from './schema.ts'
 
 export interface SnapshotWorkerData {

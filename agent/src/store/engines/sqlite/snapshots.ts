@@ -1,17 +1,17 @@
 import { once } from 'node:events'
 import type { Worker } from 'node:worker_threads'
-import { messageOf } from '../../../shared/lib/error-message.ts'
-import { writeSynced } from '../../../shared/os/files.ts'
-import { startWorkerThread } from '../../../shared/os/worker-files.ts'
-import { asLogIndex, asTerm, type Identity } from '../../raft/types.ts'
-import { StateHash } from '../state-hash.ts'
+import { writeSynced } from '../../../lib/os/files.ts'
+import { startWorkerThread } from '../../../lib/os/worker-files.ts'
+import { messageOf } from '../../../lib/pure/error-message.ts'
+import { asLogIndex, asTerm, type Identity } from '../../../raft/types.ts'
 import {
   type Applied,
   type BackupInfo,
   type ClusterStart,
   MachineDamaged,
   type SnapshotView,
-} from '../state-machine.ts'
+} from '../../../sdk/engine/state-machine.ts'
+import { StateHash } from '../state-hash.ts'
 import {
   appendTrailer,
   type ChecksumTrailer,

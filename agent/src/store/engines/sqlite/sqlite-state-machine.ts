@@ -1,5 +1,5 @@
-import { finishInTurns, nextTurn } from '../../../shared/os/turns.ts'
-import { type Identity, type LogPosition, ZERO_POSITION } from '../../raft/types.ts'
+import { finishInTurns, nextTurn } from '../../../lib/os/turns.ts'
+import { type Identity, type LogPosition, ZERO_POSITION } from '../../../raft/types.ts'
 import {
   type Applied,
   type BackupInfo,
@@ -10,7 +10,7 @@ import {
   type SnapshotView,
   type StateMachine,
   toMachineDamaged,
-} from '../state-machine.ts'
+} from '../../../sdk/engine/state-machine.ts'
 import type { Checkpointer } from './checkpointer.ts'
 import { verifyTrailer } from './checksums/checksum-trailer.ts'
 import type { PageVerifier } from './checksums/page-verifier.ts'

@@ -1,10 +1,15 @@
 import type { Database, Statement } from 'better-sqlite3'
-import { assert } from '../../../shared/lib/assert.ts'
-import type { Work } from '../../../shared/lib/work.ts'
-import { isSavingMemory } from '../../../shared/os/heap-growth.ts'
-import type { LogPosition } from '../../raft/types.ts'
+import { isSavingMemory } from '../../../lib/os/heap-growth.ts'
+import { assert } from '../../../lib/pure/assert.ts'
+import type { Work } from '../../../lib/pure/work.ts'
+import type { LogPosition } from '../../../raft/types.ts'
+import {
+  type Applied,
+  type CommittedEntry,
+  countApplied,
+  type Result,
+} from '../../../sdk/engine/state-machine.ts'
 import { StateHash, type StateHashMark } from '../state-hash.ts'
-import { type Applied, type CommittedEntry, countApplied, type Result } from '../state-machine.ts'
 import { BatchRunner } from './batch-runner.ts'
 import { CommitPolicy } from './commit-policy.ts'
 import { CommitThread } from './commit-thread.ts'

@@ -2,9 +2,9 @@
 
 import { deepStrictEqual, rejects, strictEqual } from 'node:assert'
 import { readFileSync, writeFileSync } from 'node:fs'
-import { Prng } from '../../../../src/shared/lib/prng.ts'
-import type { CommittedEntry } from '../../../../src/store/engines/state-machine.ts'
-import { asLogIndex, asTerm } from '../../../../src/store/raft/types.ts'
+import { Prng } from '../../../../src/lib/pure/prng.ts'
+import { asLogIndex, asTerm } from '../../../../src/raft/types.ts'
+import type { CommittedEntry } from '../../../../src/sdk/engine/state-machine.ts'
 import { appliedText, applyAll, configurationAt, stateOf, textOf, toBatches } from './scenario.ts'
 import { type Instance, identityOf, type Subject, within } from './subject.ts'
 

@@ -4,7 +4,7 @@
  */
 
 import { writeSync } from 'node:fs'
-import { Prng } from '../../../../src/shared/lib/prng.ts'
+import { Prng } from '../../../../src/lib/pure/prng.ts'
 import { configurationAt, randomLog } from './scenario.ts'
 import { identityOf, Subject, within } from './subject.ts'
 

@@ -4,7 +4,7 @@
  * of Math.random.
  */
 
-import { Prng } from '../../../../src/shared/lib/prng.ts'
+import { Prng } from '../../../../src/lib/pure/prng.ts'
 import { applyAll, randomLog, stateOf, toBatches } from './scenario.ts'
 import { identityOf, Subject } from './subject.ts'
 

@@ -10,7 +10,7 @@ import {
   UsageError,
   whole,
 } from '../../../../../scripts/lib/command-line.ts'
-import { messageWithCauses } from '../../../../src/shared/lib/error-message.ts'
+import { messageWithCauses } from '../../../../src/lib/pure/error-message.ts'
 import { CHECKS, type Check } from './checks.ts'
 import { killAndReopen } from './crash.ts'
 import { determinism } from './determinism.ts'

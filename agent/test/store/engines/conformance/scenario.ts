@@ -1,13 +1,9 @@
 /** Logs made of an author's sample commands, and results and states as text. */
 
 import { createHash } from 'node:crypto'
-import { Prng } from '../../../../src/shared/lib/prng.ts'
-import type {
-  Applied,
-  CommittedEntry,
-  Result,
-} from '../../../../src/store/engines/state-machine.ts'
-import { asLogIndex, asTerm } from '../../../../src/store/raft/types.ts'
+import { Prng } from '../../../../src/lib/pure/prng.ts'
+import { asLogIndex, asTerm } from '../../../../src/raft/types.ts'
+import type { Applied, CommittedEntry, Result } from '../../../../src/sdk/engine/state-machine.ts'
 import type { Instance } from './subject.ts'
 
 const START_MS = 1_700_000_000_000

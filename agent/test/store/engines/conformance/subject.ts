@@ -3,14 +3,14 @@
 import { createHash } from 'node:crypto'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import type { PlugInAnswer } from '../../../../src/machine/contract/api.ts'
+import { asNodeId, type Identity } from '../../../../src/raft/types.ts'
+import type { StateMachine } from '../../../../src/sdk/engine/state-machine.ts'
+import type { PlugInAnswer } from '../../../../src/sdk/machine/contract/api.ts'
 import {
   asStateMachine,
   createPlugIn,
   importModule,
-} from '../../../../src/store/engines/plugin/module.ts'
-import type { StateMachine } from '../../../../src/store/engines/state-machine.ts'
-import { asNodeId, type Identity } from '../../../../src/store/raft/types.ts'
+} from '../../../../src/store/engines/attached/load.ts'
 
 /** What a module exports for these checks, besides `createMachine`. */
 export interface Samples {

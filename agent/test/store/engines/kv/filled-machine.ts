@@ -1,9 +1,9 @@
 import { createHash } from 'node:crypto'
-import { encodeCommand, type KvCommand } from '../../../../src/framework/store-api/kv/command.ts'
-import { operation } from '../../../../src/framework/store-api/kv/transaction.ts'
-import { Prng } from '../../../../src/shared/lib/prng.ts'
+import { Prng } from '../../../../src/lib/pure/prng.ts'
+import type { CommittedEntry } from '../../../../src/sdk/engine/state-machine.ts'
+import { encodeCommand, type KvCommand } from '../../../../src/store/api/kv/command.ts'
+import { operation } from '../../../../src/store/api/kv/transaction.ts'
 import type { KvStateMachine } from '../../../../src/store/engines/kv/kv-state-machine.ts'
-import type { CommittedEntry } from '../../../../src/store/engines/state-machine.ts'
 import { entry } from '../entries.ts'
 import { text } from './kv-subject.ts'
 

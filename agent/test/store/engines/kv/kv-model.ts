@@ -1,9 +1,12 @@
+import { DecodeError } from '../../../../src/lib/pure/bytes.ts'
+import { finish } from '../../../../src/lib/pure/work.ts'
+import type { CommittedEntry, Result } from '../../../../src/sdk/engine/state-machine.ts'
 import {
   decodeCommand,
   type Expiry,
   type KvCommand,
   type Session,
-} from '../../../../src/framework/store-api/kv/command.ts'
+} from '../../../../src/store/api/kv/command.ts'
 import {
   encodeOutcome,
   type FailureReason,
@@ -11,10 +14,7 @@ import {
   type OperationFailure,
   type ResultRow,
   type Verb,
-} from '../../../../src/framework/store-api/kv/transaction.ts'
-import { DecodeError } from '../../../../src/shared/lib/bytes.ts'
-import { finish } from '../../../../src/shared/lib/work.ts'
-import type { CommittedEntry, Result } from '../../../../src/store/engines/state-machine.ts'
+} from '../../../../src/store/api/kv/transaction.ts'
 import type { Model } from '../state-machine.contract.ts'
 
 /** A row of the model. Bytes are hexadecimal text. */

@@ -1,6 +1,6 @@
 import t, { type Test } from 'tap'
-import { encodeCommand, type KvCommand } from '../../../../src/framework/store-api/kv/command.ts'
-import { operation } from '../../../../src/framework/store-api/kv/transaction.ts'
+import { encodeCommand, type KvCommand } from '../../../../src/store/api/kv/command.ts'
+import { operation } from '../../../../src/store/api/kv/transaction.ts'
 import { KvStateMachine } from '../../../../src/store/engines/kv/kv-state-machine.ts'
 import { entry, IDENTITY, NONE } from '../entries.ts'
 

@@ -1,9 +1,9 @@
 /** The row cache must not change any answer. */
 
 import t from 'tap'
-import { encodeCommand } from '../../../../src/framework/store-api/kv/command.ts'
-import type { StoredRow } from '../../../../src/framework/store-api/kv/row.ts'
-import { operation } from '../../../../src/framework/store-api/kv/transaction.ts'
+import { encodeCommand } from '../../../../src/store/api/kv/command.ts'
+import type { StoredRow } from '../../../../src/store/api/kv/row.ts'
+import { operation } from '../../../../src/store/api/kv/transaction.ts'
 import { KvStateMachine } from '../../../../src/store/engines/kv/kv-state-machine.ts'
 import { RowCache } from '../../../../src/store/engines/kv/row-cache.ts'
 import { entry, IDENTITY, NONE } from '../entries.ts'

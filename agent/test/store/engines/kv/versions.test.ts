@@ -8,9 +8,9 @@ import {
   type KvCommand,
   type Moment,
   withAuthor,
-} from '../../../../src/framework/store-api/kv/command.ts'
-import { type KeyedRow, rowBytes } from '../../../../src/framework/store-api/kv/row.ts'
-import { operation } from '../../../../src/framework/store-api/kv/transaction.ts'
+} from '../../../../src/store/api/kv/command.ts'
+import { type KeyedRow, rowBytes } from '../../../../src/store/api/kv/row.ts'
+import { operation } from '../../../../src/store/api/kv/transaction.ts'
 import { KvStateMachine } from '../../../../src/store/engines/kv/kv-state-machine.ts'
 import { seedOf } from '../../../seed.ts'
 import { entry, IDENTITY, NONE } from '../entries.ts'

@@ -12,9 +12,15 @@ import {
 import { join } from 'node:path'
 import fc from 'fast-check'
 import t, { type Test } from 'tap'
-import type { PlugInAnswer } from '../../../../src/machine/contract/api.ts'
-import { decodeOrNull } from '../../../../src/shared/lib/bytes.ts'
-import { Prng } from '../../../../src/shared/lib/prng.ts'
+import { decodeOrNull } from '../../../../src/lib/pure/bytes.ts'
+import { Prng } from '../../../../src/lib/pure/prng.ts'
+import {
+  type CommittedEntry,
+  failedEntryOf,
+  MachineDamaged,
+  type Result,
+} from '../../../../src/sdk/engine/state-machine.ts'
+import type { PlugInAnswer } from '../../../../src/sdk/machine/contract/api.ts'
 import {
   decodeCommand,
   decodeKeys,
@@ -23,12 +29,6 @@ import {
   encodeQuery,
 } from '../../../../src/store/engines/level/codec.ts'
 import { LevelStateMachine } from '../../../../src/store/engines/level/level-state-machine.ts'
-import {
-  type CommittedEntry,
-  failedEntryOf,
-  MachineDamaged,
-  type Result,
-} from '../../../../src/store/engines/state-machine.ts'
 import { seedOf } from '../../../seed.ts'
 import { sized } from '../../../tier.ts'
 import { entry, IDENTITY, NONE } from '../entries.ts'

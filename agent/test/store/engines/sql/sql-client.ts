@@ -1,12 +1,12 @@
 import { hash } from 'node:crypto'
 import type { Test } from 'tap'
-import { Unserved } from '../../../../src/machine/contract/api.ts'
+import { FEATURE_LEVEL } from '../../../../src/raft/configuration.ts'
+import type { CommittedEntry, Result } from '../../../../src/sdk/engine/state-machine.ts'
+import { Unserved } from '../../../../src/sdk/machine/contract/api.ts'
 import { encodeCommand } from '../../../../src/store/engines/sql/command.ts'
 import { splitNotices } from '../../../../src/store/engines/sql/notices.ts'
 import type { SqlAnswer } from '../../../../src/store/engines/sql/sql-engine.ts'
 import { SqlStateMachine } from '../../../../src/store/engines/sql/sql-state-machine.ts'
-import type { CommittedEntry, Result } from '../../../../src/store/engines/state-machine.ts'
-import { FEATURE_LEVEL } from '../../../../src/store/raft/configuration.ts'
 import { entry, IDENTITY, NONE } from '../entries.ts'
 
 /** When the leader proposed each command. */

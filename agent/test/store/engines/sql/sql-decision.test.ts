@@ -1,8 +1,8 @@
 import Database from 'better-sqlite3'
 import t from 'tap'
+import { tokenize } from '../../../../src/lib/pure/sql-tokenizer.ts'
 import { encodeWatched } from '../../../../src/store/engines/sql/command.ts'
 import { withRowOrder } from '../../../../src/store/engines/sql/row-order.ts'
-import { tokenize } from '../../../../src/store/engines/sql/tokenizer.ts'
 import { SqlClient } from './sql-client.ts'
 
 /** Statement that visits 5,000 x 5,000 rows. */

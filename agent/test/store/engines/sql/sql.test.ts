@@ -2,10 +2,10 @@
 
 import { join } from 'node:path'
 import t from 'tap'
+import { tokenize } from '../../../../src/lib/pure/sql-tokenizer.ts'
 import { QueryProcess } from '../../../../src/store/engines/sql/query-process.ts'
 import { SqlStateMachine } from '../../../../src/store/engines/sql/sql-state-machine.ts'
 import { checkRead, checkWrite } from '../../../../src/store/engines/sql/statement-rules.ts'
-import { tokenize } from '../../../../src/store/engines/sql/tokenizer.ts'
 import { IDENTITY } from '../entries.ts'
 import { SqlClient, TIME_MS } from './sql-client.ts'
 

@@ -3,7 +3,7 @@
  * the index of the last entry after some of them, and makes a checkpoint from time to time.
  */
 import { writeSync } from 'node:fs'
-import { Prng } from '../../../../src/shared/lib/prng.ts'
+import { Prng } from '../../../../src/lib/pure/prng.ts'
 import { KvStateMachine } from '../../../../src/store/engines/kv/kv-state-machine.ts'
 import { entry, IDENTITY, NONE } from '../entries.ts'
 import { crashCommand } from './crash-command.ts'

@@ -1,10 +1,10 @@
 import { createHash } from 'node:crypto'
 import fc from 'fast-check'
 import t from 'tap'
-import { encodeCommand } from '../../../../src/framework/store-api/kv/command.ts'
-import { IDEMPOTENCY_KEY_LIFETIME_MS } from '../../../../src/store/engines/idempotency.ts'
+import { IDEMPOTENCY_KEY_LIFETIME_MS } from '../../../../src/sdk/engine/idempotency.ts'
+import type { CommittedEntry, Result } from '../../../../src/sdk/engine/state-machine.ts'
+import { encodeCommand } from '../../../../src/store/api/kv/command.ts'
 import { KvStateMachine } from '../../../../src/store/engines/kv/kv-state-machine.ts'
-import type { CommittedEntry, Result } from '../../../../src/store/engines/state-machine.ts'
 import { seedOf } from '../../../seed.ts'
 import { entry, IDENTITY, NONE } from '../entries.ts'
 

@@ -1,4 +1,4 @@
-import { asNodeId, type Identity } from '../../../../src/store/raft/types.ts'
+import { asNodeId, type Identity } from '../../../../src/raft/types.ts'
 
 export const SENDER: Identity = {
   clusterId: 'cluster-1',

@@ -7,18 +7,18 @@ import { readFileSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { until } from '../../../../../scripts/lib/until.ts'
-import { KvStateMachine } from '../../../../src/store/engines/kv/kv-state-machine.ts'
-import { SnapshotStore, type StoredSnapshot } from '../../../../src/store/log/snapshot-store.ts'
-import { decodeEnvelope } from '../../../../src/store/node/envelope.ts'
-import { encodeConfiguration } from '../../../../src/store/raft/codec.ts'
-import { initialConfiguration } from '../../../../src/store/raft/configuration.ts'
+import { encodeConfiguration } from '../../../../src/raft/codec.ts'
+import { initialConfiguration } from '../../../../src/raft/configuration.ts'
 import {
   asLogIndex,
   asNodeId,
   asTerm,
   type Entry,
   ZERO_POSITION,
-} from '../../../../src/store/raft/types.ts'
+} from '../../../../src/raft/types.ts'
+import { KvStateMachine } from '../../../../src/store/engines/kv/kv-state-machine.ts'
+import { SnapshotStore, type StoredSnapshot } from '../../../../src/store/log/snapshot-store.ts'
+import { decodeEnvelope } from '../../../../src/store/node/envelope.ts'
 import { Recorder } from '../../peers/harness.ts'
 import type { MemoryNetwork } from '../../peers/memory-transport.ts'
 import { contactOf, entriesOf, IDENTITY, NAMES, runScenario, SELF } from './scenario.ts'

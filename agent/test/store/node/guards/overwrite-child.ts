@@ -2,7 +2,7 @@
  * `overwrite-child.ts <directory>`: a node has three committed and applied entries. A leader of a
  * later term sends other entries from the second one on. Prints the `Result` as JSON.
  */
-import { asLogIndex, asNodeId, asTerm } from '../../../../src/store/raft/types.ts'
+import { asLogIndex, asNodeId, asTerm } from '../../../../src/raft/types.ts'
 import { leadWith, runScenario } from './scenario.ts'
 
 const prev = { index: asLogIndex(1), term: asTerm(1) }

@@ -24,18 +24,18 @@ type GuardPatches = Readonly<Record<Guard, readonly Patch[]>>
 const ENTRIES: GuardPatches = {
   core: [
     {
-      file: 'src/store/raft/follower.ts',
+      file: 'src/raft/follower.ts',
       find: '  assertCommittedUnchanged(core, message)\n',
       replace: '',
     },
     {
-      file: 'src/store/raft/follower.ts',
+      file: 'src/raft/follower.ts',
       find: '  if (message.prev.index < state.commit) {',
       replace: '  if (message.prev.index < log.base.index) {',
     },
     {
       // The leader is trusted completely: the entries that it replaces count as neither committed nor applied.
-      file: 'src/store/raft/follower.ts',
+      file: 'src/raft/follower.ts',
       find: "  assert(first.index > state.commit, 'a committed entry is never replaced')\n",
       replace:
         '  if (first.index <= state.commit) state.commit = state.applying = state.applied = first.index - 1\n',
@@ -55,7 +55,7 @@ const ENTRIES: GuardPatches = {
   ],
   machine: [
     {
-      file: 'src/store/engines/state-machine.ts',
+      file: 'src/sdk/engine/state-machine.ts',
       find: '      requireSameHistory(applied, position)\n      skipped += 1\n',
       replace: '',
     },
@@ -66,22 +66,22 @@ const ENTRIES: GuardPatches = {
 const SNAPSHOT: GuardPatches = {
   core: [
     {
-      file: 'src/store/raft/snapshot.ts',
+      file: 'src/raft/snapshot.ts',
       find: '  requireSameHistory(core, message, position)\n',
       replace: '',
     },
     {
-      file: 'src/store/raft/snapshot.ts',
+      file: 'src/raft/snapshot.ts',
       find: '  if (position.index <= state.commit && !isNeeded) {',
       replace: '  if (position.index < log.base.index) {',
     },
     {
-      file: 'src/store/raft/snapshot.ts',
+      file: 'src/raft/snapshot.ts',
       find: "  assert(position.index > state.applied, 'a snapshot never moves the state machine back')\n",
       replace: '',
     },
     {
-      file: 'src/store/raft/snapshot.ts',
+      file: 'src/raft/snapshot.ts',
       find: "  assert(isInLog || position.index > state.commit, 'an install removes no committed entry')\n",
       replace: '',
     },
@@ -95,7 +95,7 @@ const SNAPSHOT: GuardPatches = {
   ],
   machine: [
     {
-      file: 'src/store/engines/state-machine.ts',
+      file: 'src/sdk/engine/state-machine.ts',
       find: '  const same = snapshot.index === applied.index && snapshot.term === applied.term\n',
       replace: '  const same = snapshot.index >= 0\n',
     },

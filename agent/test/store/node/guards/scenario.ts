@@ -1,13 +1,7 @@
 /** A node with three committed and applied entries, and leaders that contradict them. */
 import { join } from 'node:path'
 import { until } from '../../../../../scripts/lib/until.ts'
-import { encodeCommand } from '../../../../src/framework/store-api/kv/command.ts'
-import { SystemClock } from '../../../../src/shared/os/clock.ts'
-import { KvStateMachine } from '../../../../src/store/engines/kv/kv-state-machine.ts'
-import { SegmentLogStore } from '../../../../src/store/log/segment-log-store.ts'
-import { SnapshotStore } from '../../../../src/store/log/snapshot-store.ts'
-import { encodeEnvelope } from '../../../../src/store/node/envelope.ts'
-import { RaftNode } from '../../../../src/store/node/node.ts'
+import { SystemClock } from '../../../../src/lib/os/clock.ts'
 import {
   asLogIndex,
   asNodeId,
@@ -16,7 +10,13 @@ import {
   type LogPosition,
   type NodeId,
   ZERO_POSITION,
-} from '../../../../src/store/raft/types.ts'
+} from '../../../../src/raft/types.ts'
+import { encodeCommand } from '../../../../src/store/api/kv/command.ts'
+import { KvStateMachine } from '../../../../src/store/engines/kv/kv-state-machine.ts'
+import { SegmentLogStore } from '../../../../src/store/log/segment-log-store.ts'
+import { SnapshotStore } from '../../../../src/store/log/snapshot-store.ts'
+import { encodeEnvelope } from '../../../../src/store/node/envelope.ts'
+import { RaftNode } from '../../../../src/store/node/node.ts'
 import { Recorder } from '../../peers/harness.ts'
 import { MemoryNetwork } from '../../peers/memory-transport.ts'
 

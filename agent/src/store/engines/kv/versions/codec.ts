@@ -8,10 +8,10 @@
  *     \0versions/k/<key>\0<index>            empty; finds the entries that changed a key
  */
 
-import type { StoredRow } from '../../../../framework/store-api/kv/row.ts'
-import { readFlags, writeFlags } from '../../../../framework/store-api/kv/transaction.ts'
-import { ByteReader, ByteWriter } from '../../../../shared/lib/bytes.ts'
-import { bufferOf, latin1 } from '../../../../shared/os/buffers.ts'
+import { bufferOf, latin1 } from '../../../../lib/os/buffers.ts'
+import { ByteReader, ByteWriter } from '../../../../lib/pure/bytes.ts'
+import type { StoredRow } from '../../../api/kv/row.ts'
+import { readFlags, writeFlags } from '../../../api/kv/transaction.ts'
 
 export interface PrefixState {
   readonly prefix: Uint8Array

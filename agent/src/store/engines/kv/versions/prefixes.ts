@@ -1,4 +1,4 @@
-import type { KeyScope } from '../../../../framework/store-api/kv/query.ts'
+import type { KeyScope } from '../../../api/kv/query.ts'
 
 /** The prefixes whose keys have versions, in memory: every write asks for them. None begins with another. */
 export class VersionedPrefixes {

@@ -1,16 +1,16 @@
 /** Reads the versions that writer.ts stores. Versioned keys are never in the write buffer, so the table has all of them. */
 import type { Database, Statement } from 'better-sqlite3'
-import type { Moment } from '../../../../framework/store-api/kv/command.ts'
-import type { KeyScope } from '../../../../framework/store-api/kv/query.ts'
+import { latin1 } from '../../../../lib/os/buffers.ts'
+import { assert } from '../../../../lib/pure/assert.ts'
+import { finish, mapInSteps, rowCost, type Work } from '../../../../lib/pure/work.ts'
+import type { Moment } from '../../../api/kv/command.ts'
+import type { KeyScope } from '../../../api/kv/query.ts'
 import {
   ANSWER_ROWS_BYTES_MAX,
   DELETE_TREE_KEYS_MAX,
   type KeyedRow,
   rowBytes,
-} from '../../../../framework/store-api/kv/row.ts'
-import { assert } from '../../../../shared/lib/assert.ts'
-import { finish, mapInSteps, rowCost, type Work } from '../../../../shared/lib/work.ts'
-import { latin1 } from '../../../../shared/os/buffers.ts'
+} from '../../../api/kv/row.ts'
 import { PrefixScan } from '../key-ranges.ts'
 import type { KvTable } from '../kv-table.ts'
 import type {

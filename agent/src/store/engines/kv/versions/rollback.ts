@@ -1,4 +1,4 @@
-import { bufferOf } from '../../../../shared/os/buffers.ts'
+import { bufferOf } from '../../../../lib/os/buffers.ts'
 import type { RollbackPlan, RollbackStep } from './answers.ts'
 
 type Action = RollbackStep['action']

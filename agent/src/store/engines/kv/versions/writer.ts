@@ -13,10 +13,10 @@
  * oldest versions are removed first, and `sinceIndex` rises with the first row that an entry loses.
  */
 
-import type { VersionBounds } from '../../../../framework/store-api/kv/command.ts'
-import { rowBytes, type StoredRow } from '../../../../framework/store-api/kv/row.ts'
-import type { Work } from '../../../../shared/lib/work.ts'
-import { latin1 } from '../../../../shared/os/buffers.ts'
+import { latin1 } from '../../../../lib/os/buffers.ts'
+import type { Work } from '../../../../lib/pure/work.ts'
+import type { VersionBounds } from '../../../api/kv/command.ts'
+import { rowBytes, type StoredRow } from '../../../api/kv/row.ts'
 import type { EntryContext } from '../../sqlite/engine.ts'
 import type { KvTable } from '../kv-table.ts'
 import {

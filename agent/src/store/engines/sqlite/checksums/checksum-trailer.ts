@@ -7,8 +7,8 @@
 import fs from 'node:fs'
 import { type FileHandle, open } from 'node:fs/promises'
 import { crc32 } from 'node:zlib'
-import { readFully, writeFully } from '../../../../shared/os/files.ts'
-import { MachineDamaged } from '../../state-machine.ts'
+import { readFully, writeFully } from '../../../../lib/os/files.ts'
+import { MachineDamaged } from '../../../../sdk/engine/state-machine.ts'
 import { decodeChecksumFile, encodeChecksums } from './checksum-codec.ts'
 import { type PageChecksums, pageChecksums, pageChecksumsOfFile } from './page-checksums.ts'
 

@@ -1,6 +1,6 @@
 import { type FileHandle, open } from 'node:fs/promises'
-import { readFully } from '../../../../shared/os/files.ts'
-import { MachineDamaged } from '../../state-machine.ts'
+import { readFully } from '../../../../lib/os/files.ts'
+import { MachineDamaged } from '../../../../sdk/engine/state-machine.ts'
 import { isUnused, type PageChecksums, pageChecksum, readPageChecksums } from './page-checksums.ts'
 
 /** What the pages of a database file must be. */

@@ -1,6 +1,6 @@
 import { type FileHandle, open } from 'node:fs/promises'
 import { crc32 } from 'node:zlib'
-import { readFully } from '../../../../shared/os/files.ts'
+import { readFully } from '../../../../lib/os/files.ts'
 
 /**
  * CRC-32 of each page of a database, by page number. Page numbers start with 1. Place 0 has

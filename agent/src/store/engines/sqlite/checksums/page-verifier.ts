@@ -5,8 +5,8 @@ import {
   readIfExists,
   replaceDurably,
   replaceDurablySync,
-} from '../../../../shared/os/files.ts'
-import { MachineDamaged } from '../../state-machine.ts'
+} from '../../../../lib/os/files.ts'
+import { MachineDamaged } from '../../../../sdk/engine/state-machine.ts'
 import {
   type ChecksumFile,
   type ChecksumRecord,

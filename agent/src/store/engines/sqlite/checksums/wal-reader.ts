@@ -1,6 +1,6 @@
 import { type FileHandle, open, truncate } from 'node:fs/promises'
 import { endianness } from 'node:os'
-import { codeOf, readError, readFully, UnreadableFile } from '../../../../shared/os/files.ts'
+import { codeOf, readError, readFully, UnreadableFile } from '../../../../lib/os/files.ts'
 import { pageChecksum, stableHeaderChecksum } from './page-checksums.ts'
 
 /** Path of the WAL of a database. */

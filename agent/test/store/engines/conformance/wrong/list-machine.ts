@@ -3,7 +3,7 @@
  * way.
  */
 
-import type { CommandContext, MemoryMachine } from '../../../../../src/machine/contract/api.ts'
+import type { CommandContext, MemoryMachine } from '../../../../../src/sdk/machine/contract/api.ts'
 
 export interface Words {
   list: string[]

@@ -1,6 +1,6 @@
 /** Wrong: `createMachine` returns the same object each time. */
 
-import type { MemoryMachine } from '../../../../../src/machine/contract/api.ts'
+import type { MemoryMachine } from '../../../../../src/sdk/machine/contract/api.ts'
 import { append, listMachine } from './list-machine.ts'
 
 export { samples } from './list-machine.ts'

@@ -1,7 +1,7 @@
 /** Wrong: the order of the words is random. */
 
 import { randomInt } from 'node:crypto'
-import type { MemoryMachine } from '../../../../../src/machine/contract/api.ts'
+import type { MemoryMachine } from '../../../../../src/sdk/machine/contract/api.ts'
 import { append, listMachine } from './list-machine.ts'
 
 export { samples } from './list-machine.ts'

@@ -1,6 +1,6 @@
 /** Wrong: the state contains the day by this node's clock. */
 
-import type { MemoryMachine } from '../../../../../src/machine/contract/api.ts'
+import type { MemoryMachine } from '../../../../../src/sdk/machine/contract/api.ts'
 import { listMachine } from './list-machine.ts'
 
 export { samples } from './list-machine.ts'

@@ -1,0 +1,71 @@
+/**
+ * Checks that a backup file is intact, after `raft-nginx backup FILE` has downloaded it and before
+ * the leader uploads a scheduled one. The check is a module of its own, so that only its callers
+ * load SQLite.
+ */
+import { open, readFile } from 'node:fs/promises'
+import { loadDriver, openSqlite } from '../lib/os/sqlite-driver.ts'
+import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
+import { decodeImage } from '../store/engines/attached/image.ts'
+
+/** What a backup file contains. */
+export interface BackupContents {
+  /**
+   * The format. `image` comes from a state machine that keeps its data in memory. `other` comes
+   * from a state machine with a format of its own, and cannot be checked here.
+   */
+  readonly kind: 'sqlite' | 'image' | 'other'
+  readonly clusterId: string | null
+  /** The log index of the last entry that the backup contains. */
+  readonly index: number | null
+}
+
+const SQLITE_HEADER = 'SQLite format 3\0'
+const IMAGE_HEADER = 'RNMI'
+
+/**
+ * Reads a whole backup file and checks it.
+ * @throws Error that says what is damaged
+ */
+export async function verifyBackup(file: string): Promise<BackupContents> {
+  const header = await readHeader(file)
+  if (header.startsWith(SQLITE_HEADER)) return verifyDatabase(file)
+  if (!header.startsWith(IMAGE_HEADER)) return { kind: 'other', clusterId: null, index: null }
+  const { identity, position } = decodeImage(await readFile(file))
+  return { kind: 'image', clusterId: identity.clusterId, index: position.index }
+}
+
+/** Whether SQLite's driver works. It does not if it was installed without its compiled code. */
+export function hasDriver(): boolean {
+  return parsedOrNull(loadDriver) !== null
+}
+
+function verifyDatabase(file: string): BackupContents {
+  const db = openSqlite(file, { readonly: true, fileMustExist: true })
+  try {
+    db.pragma('trusted_schema = OFF')
+    const result = String(db.pragma('integrity_check(1)', { simple: true }))
+    if (result !== 'ok') throw new Error(result)
+
+    // The table `_raft` holds the cluster's name and the applied index.
+    const row = db
+      .prepare<[], { clusterId: string; index: number }>(
+        'SELECT cluster_id AS clusterId, applied_index AS "index" FROM _raft',
+      )
+      .get()
+    if (row === undefined) throw new Error('table _raft, which names the cluster, is empty')
+    return { kind: 'sqlite', ...row }
+  } finally {
+    db.close()
+  }
+}
+
+async function readHeader(path: string): Promise<string> {
+  const file = await open(path, 'r')
+  try {
+    const { buffer, bytesRead } = await file.read(Buffer.alloc(16), 0, 16, 0)
+    return buffer.toString('latin1', 0, bytesRead)
+  } finally {
+    await file.close()
+  }
+}

@@ -1,0 +1,158 @@
+/**
+ * Defines the messages with which a host joins as a member, and with which members renew their
+ * certificates. `raft-nginx join` sends an `application` to any voter. The voter asks the leader
+ * (`admissionRequest`), and answers with a `welcome`. `registrar.ts` has the overview.
+ */
+
+import { type KeyObject, sign, verify } from 'node:crypto'
+import { z } from 'zod'
+import { parseHostPort } from '../../lib/os/sockets.ts'
+import { NODE_ID } from '../../lib/pure/node-id.ts'
+import { JOIN_ROLES } from '../../platform/join-records.ts'
+import { LABELS } from '../../platform/settings/labels.ts'
+import { EDGES_MAX } from '../../server/edges/roster/roster.ts'
+
+export const ENROLMENT_PATH = '/v1/cluster/enrolment'
+export const RENEWAL_PATH = '/v1/cluster/certificate'
+export const CA_KEY_PATH = '/v1/cluster/ca-key'
+export const JOIN_TOKENS_PATH = '/v1/cluster/join-tokens'
+export const ADMISSION_PATH = '/v1/cluster/admission'
+
+/** The maximum number of members that one join token may admit. */
+export const MEMBER_USES_MAX = 1000
+/** The maximum number of edges that one join token may admit. */
+export const EDGE_USES_MAX = EDGES_MAX
+/** Commands show a join token by this many digits of its hash. */
+export const TOKEN_ID_CHARS = 12
+
+/**
+ * A message with a signature or an HMAC (the "proof") that authenticates its author. So it can
+ * travel over plain HTTP.
+ */
+export const provenMessage = z.object({
+  message: z.string().describe('The text that the proof covers.'),
+  proof: z.string().describe('An HMAC or a signature, in base64url.'),
+})
+export type ProvenMessage = z.infer<typeof provenMessage>
+
+/** The response with a renewed certificate, or with the key of the CA. */
+export const pemReply = z.object({ pem: z.string() })
+
+/** The request of `raft-nginx join`. `raftBind` is the address of the new node's Raft port. */
+export const application = z.object({
+  /** The id of the join token, in base64url. */
+  token: z.string().regex(/^[\w-]{39,74}$/),
+  /** `check` changes nothing. `withdraw` undoes a `join` whose agent has never connected. */
+  step: z.enum(['check', 'join', 'withdraw']),
+  /** The names to try. The node gets the first one that is free. */
+  names: z.array(z.string().regex(NODE_ID)).min(1).max(4),
+  raftBind: z
+    .string()
+    .max(255)
+    .refine(text => {
+      const { host = '', port = 0 } = parseHostPort(text) ?? {}
+      return host !== '' && port > 0
+    }),
+  voter: z.boolean(),
+  /** The node's labels. If an earlier node had the same name, its labels are replaced. */
+  labels: LABELS.optional(),
+  /** The host's public key in PEM. */
+  publicKey: z.string(),
+})
+export type Application = z.infer<typeof application>
+
+/** The fields that are encoded in a join token's id. The id is the public part of a token. */
+const tokenFacts = z.strictObject({
+  hash: z
+    .string()
+    .regex(/^[0-9a-f]{32}$/)
+    .describe("The hash of the token's id."),
+  role: z.enum(JOIN_ROLES),
+  expires: z.int().min(0).max(8e15).describe('Unix time in ms.'),
+})
+export type TokenFacts = z.infer<typeof tokenFacts>
+
+/**
+ * The request that records a join token. For a token that is known, only `revoked` has an effect.
+ */
+export const tokenEntry = tokenFacts.extend({
+  uses: z
+    .int()
+    .min(1)
+    .max(EDGE_USES_MAX)
+    .nullable()
+    .describe('How many hosts may join; null for any number.'),
+  labels: LABELS.optional().describe('The labels of the edges that join with the token.'),
+  revoked: z.boolean(),
+})
+export type TokenEntry = z.infer<typeof tokenEntry>
+
+/** The leader's response for `join-token list`. */
+export const tokenList = z.strictObject({
+  tokens: z.array(
+    tokenFacts.extend({
+      usesLeft: z.int().nullable().describe('How many more hosts may join; null for any number.'),
+      revoked: z.boolean(),
+      madeBy: z.string(),
+      joined: z.array(z.string()),
+      labels: z.record(z.string(), z.string()).optional(),
+    }),
+  ),
+  unlistedUntil: z.int().nullable().describe('Always null. Release 1.8.0 requires the field.'),
+})
+export type TokenList = z.infer<typeof tokenList>
+
+/** A voter's request to the leader: an application whose proof the voter has checked. */
+export const admissionRequest = application.omit({ publicKey: true }).extend({
+  token: tokenFacts,
+  key: z.string().max(64).describe("Fingerprint of the host's key."),
+})
+export type AdmissionRequest = z.infer<typeof admissionRequest>
+export const admissionReply = z.strictObject({ node: z.string().regex(NODE_ID) })
+
+/** The voter's response to an application, with all that the new node's configuration needs. */
+export const welcome = z.object({
+  cluster: z.string(),
+  node: z.string().regex(NODE_ID),
+  /** The certificates of the CAs in PEM, one per string. */
+  authorities: z.array(z.string()),
+  /** The node's certificate in PEM. It is empty unless the step was `join`. */
+  certificate: z.string(),
+  members: z.array(z.object({ id: z.string(), address: z.string(), raftBind: z.string() })),
+  /**
+   * The content of the file `certificates.key_file`, encrypted with the new host's public key. That file holds the keys
+   * with which the sites' TLS private keys are encrypted. It is sent only in the step `join`.
+   */
+  keyFile: z.object({ publicKey: z.string(), encrypted: z.string() }).nullish(),
+  /** `join --label` of release 1.8.0 requires this field. */
+  takesLabels: z.boolean().optional(),
+  /**
+   * Whether the responding member runs the companion, the process that writes nginx's files for
+   * config sync. If it does, config sync is in use.
+   */
+  hasCompanion: z.boolean().optional(),
+  /** The settings for the new node's `agent.json`. */
+  settings: z.record(z.string(), z.unknown()),
+})
+export type Welcome = z.infer<typeof welcome>
+
+/**
+ * What a signature covers. The purpose keeps a signature from being reused in another request. An
+ * "incarnation" is the id of a member's data directory.
+ */
+export type SignedStatement =
+  | readonly [purpose: 'welcome', application: string, welcome: string]
+  | readonly [purpose: 'renewal' | 'ca-key', certificate: string, incarnation: string]
+
+export function signStatement(statement: SignedStatement, key: KeyObject): string {
+  return sign('sha256', Buffer.from(JSON.stringify(statement)), key).toString('base64url')
+}
+
+export function isValidSignature(
+  statement: SignedStatement,
+  key: KeyObject,
+  signature: string,
+): boolean {
+  const signed = Buffer.from(JSON.stringify(statement))
+  return verify('sha256', signed, key, Buffer.from(signature, 'base64url'))
+}

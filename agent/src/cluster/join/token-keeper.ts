@@ -1,0 +1,243 @@
+/**
+ * Carries out the leader's part of joining: it records, lists and revokes join tokens in the ledger
+ * (a small table in Raft's configuration), and adds the hosts that present a token. Voters send
+ * these requests (`token-routes.ts`), after they have verified that the joining host has the token.
+ * `admission.ts` and `edge-admission.ts` plan the changes. Nothing here needs the CA's key, which a
+ * new leader may lack.
+ *
+ * A `join` has up to three steps: `check` changes nothing, `join` adds the host, and `withdraw`
+ * removes it again. An `Origin` is the author of a change in the history. `machine.kind` is `keys`
+ * for the key-value state machine; only that machine has a history.
+ */
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { FLOOR_LEVEL } from '../../lib/pure/releases.ts'
+import { noteMemberChange } from '../../platform/history/members.ts'
+import { recordAfterwards } from '../../platform/history/record.ts'
+import { catchUp, type RecordReader, WriteFailed } from '../../platform/records.ts'
+import { LEDGER_CONFLICT, type LedgerEdit } from '../../raft/ledger.ts'
+import type { NodeId } from '../../raft/types.ts'
+import { EdgesRefused, type RosterDraft } from '../../server/edges/roster/draft.ts'
+import type { EdgeRegistry } from '../../server/edges/roster/registry.ts'
+import type { Agent } from '../../server/feature.ts'
+import type { MembershipChange } from '../../store/api/node-api.ts'
+import type { ChangedObject, Origin } from '../../types/changes.ts'
+import type { Labels } from '../../types/rules/groups.ts'
+import {
+  type ClusterState,
+  listTokens,
+  planAdmission,
+  planTokenCleanup,
+  planTokenEntry,
+} from './admission.ts'
+import { planEdgeAdmissions, usesCountedInStore } from './edge-admission.ts'
+import type { EdgeAdmissions, EdgeVerdict } from './edge-messages.ts'
+import {
+  type AdmissionRequest,
+  TOKEN_ID_CHARS,
+  type TokenEntry,
+  type TokenFacts,
+  type TokenList,
+} from './messages.ts'
+import { EnrolmentRefused } from './registrar.ts'
+
+/**
+ * Raft allows one membership change at a time. While another change is pending, a request is
+ * retried for this long.
+ */
+const PENDING_MS = 4_000
+const RETRY_MS = 20
+
+type Options = Pick<Agent, 'node' | 'ledger' | 'clock' | 'logger' | 'machine' | 'fleet'> & {
+  readonly edges: EdgeRegistry
+}
+
+/**
+ * Records join tokens and admits hosts. The methods reject with `EnrolmentRefused` or
+ * `WriteFailed`.
+ */
+export class TokenKeeper {
+  readonly #options: Options
+  #isTidying = false
+
+  constructor(options: Options) {
+    this.#options = options
+  }
+
+  /** Carries out a step of a new member's `join`, and returns the member's name. */
+  async admit(request: AdmissionRequest): Promise<NodeId> {
+    const { machine, fleet } = this.#options
+    const labels = request.step === 'withdraw' ? undefined : request.labels
+    if (labels && machine.kind !== 'keys') throw labelsUnsupportedError()
+    // Fails while the fleet is away, so that the host is not added without its labels.
+    if (labels) await fleet.call('labelsOf', [])
+
+    const origin = originOf(request.token)
+    const { node } = await this.#change(state => planAdmission(state, request), origin)
+    if (labels && request.step !== 'check') await this.#storeLabels(node, labels)
+    return node
+  }
+
+  /** Carries out the steps of a batch of new edges, and returns the decision for each of them. */
+  admitEdges(request: EdgeAdmissions): Promise<EdgeVerdict[]> {
+    const plan = (draft: RosterDraft) => {
+      const { featureLevel } = this.#options.node.status()
+      return planEdgeAdmissions({ ...this.#state(), featureLevel }, draft, request)
+    }
+    return this.#options.edges.change(originOf(request.token), plan).catch(error => {
+      throw error instanceof EdgesRefused
+        ? new EnrolmentRefused('BAD_CHANGE', error.message)
+        : error
+    })
+  }
+
+  /**
+   * Writes a new node's labels before its agent starts, so that the node's gateway applies the
+   * rules of its groups from the first request on.
+   */
+  async #storeLabels(node: NodeId, labels: Labels): Promise<void> {
+    const change = { labels: new Map([[node, labels]]), operations: [] }
+    const written = await this.#options.fleet.call('writeLabels', change)
+    if (written === true) return
+    const why = written === false ? 'try again' : written.refused
+    throw new EnrolmentRefused('CHANGE_PENDING', `the labels are not stored: ${why}`)
+  }
+
+  /**
+   * Records a new token, or revokes one.
+   * @param madeBy the voter that has sent the request
+   */
+  async record(entry: TokenEntry, madeBy: NodeId, origin: Origin): Promise<void> {
+    const { node, logger: log, machine } = this.#options
+    const { hash, ...rest } = entry
+    if (entry.labels && machine.kind !== 'keys') throw labelsUnsupportedError()
+    const { change, wasValid } = await this.#change(
+      state => ({
+        change: ledgerChange(planTokenEntry(state, entry, madeBy)),
+        wasValid: listTokens(state).tokens.some(token => token.hash === hash && !token.revoked),
+      }),
+      origin,
+    )
+
+    // The history gets an entry only if the token has become valid, or has stopped being valid.
+    const hasValidityChanged = wasValid === entry.revoked
+    if (change !== null && hasValidityChanged && machine.kind === 'keys')
+      await recordAfterwards({ node, log }, { origin, objects: [historyObjectOf(entry)] })
+    const what = entry.revoked ? 'revoked a join token' : 'recorded a join token'
+    log.info({ token: hash, by: madeBy, ...rest }, what)
+  }
+
+  async list(): Promise<TokenList> {
+    await catchUp(this.#options.node)
+    const state = this.#state()
+    const { tokens, unlistedUntil } = listTokens(state)
+
+    // For a token for edges, the ledger does not list the hosts that have joined, and may not count the uses. So both
+    // are added here, from the list of edges and from the store.
+    const withEdgeUses = tokens.map(token => {
+      if (token.role !== 'edge') return token
+      const edges = [...this.#options.edges.roster.all().values()]
+      const joined = edges.filter(edge => edge.token === token.hash.slice(0, TOKEN_ID_CHARS))
+      const usesLeft = (token.usesLeft ?? 0) - usesCountedInStore(state.keys, token.hash)
+      return { ...token, usesLeft, joined: joined.map(({ name }) => name).sort() }
+    })
+    return { tokens: withEdgeUses, unlistedUntil }
+  }
+
+  /**
+   * On the leader, deletes expired tokens, and marks a token as revoked if the node that created it
+   * is no longer a voter. Call it regularly.
+   */
+  tidy(): void {
+    const { node, ledger } = this.#options
+    if (node.status().role !== 'leader' || this.#isTidying) return
+    const edits = planTokenCleanup(this.#state())
+    if (edits.length === 0) return
+    this.#isTidying = true
+    void ledger
+      .change(edits)
+      .catch(() => false) // The next call tries again.
+      .then(() => {
+        this.#isTidying = false
+      })
+  }
+
+  /**
+   * Makes a membership change, and plans it again if a concurrent change has made the plan outdated. The ledger is part
+   * of Raft's configuration, so an edit of the ledger is a membership change too.
+   */
+  async #change<Plan extends { readonly change: MembershipChange | null }>(
+    plan: (state: ClusterState) => Plan,
+    origin: Origin,
+  ): Promise<Plan> {
+    const { node, clock, machine } = this.#options
+    for (const deadline = clock.now() + PENDING_MS; clock.now() < deadline; await sleep(RETRY_MS)) {
+      await this.#catchUp()
+      const planned = plan(this.#state())
+      if (planned.change === null) return planned
+
+      // `noteMemberChange` stores the author of the change for the history.
+      if (machine.kind === 'keys') noteMemberChange(node, planned.change, origin)
+      const outcome = await node.changeMembership(planned.change)
+      if (outcome.kind === 'applied' || outcome.kind === 'unchanged') return planned
+      if (outcome.kind === 'change-pending') continue
+      if (outcome.kind !== 'refused') throw new WriteFailed(outcome)
+      // `LEDGER_CONFLICT` means that the ledger has changed since it was read, so the loop plans
+      // again.
+      if (outcome.why !== LEDGER_CONFLICT) throw new EnrolmentRefused('BAD_CHANGE', outcome.why)
+    }
+    throw new EnrolmentRefused(
+      'CHANGE_PENDING',
+      'the cluster was busy with other changes. Try again',
+    )
+  }
+
+  async #catchUp(): Promise<void> {
+    const { node } = this.#options
+    await catchUp(node)
+    // Raft would refuse an edit for good, and a token that waits in a file would be dropped.
+    if (node.status().featureLevel < FLOOR_LEVEL)
+      throw new EnrolmentRefused('CHANGE_PENDING', 'the cluster takes no writes yet. Try again')
+  }
+
+  #state(): ClusterState & { readonly keys: RecordReader | null } {
+    const { node, ledger, clock, machine, edges } = this.#options
+    return {
+      members: node.status().members,
+      ledger,
+      nowMs: clock.clusterMs(),
+      isEdge: name => edges.roster.get(name) !== null,
+      // `keys` is the key-value store, in which the uses of tokens for edges are counted.
+      keys: machine.kind === 'keys' ? machine.machine : null,
+    }
+  }
+}
+
+function labelsUnsupportedError(): EnrolmentRefused {
+  return new EnrolmentRefused(
+    'BAD_CHANGE',
+    'labels need the key-value state machine: leave out --label',
+  )
+}
+
+function originOf({ hash }: TokenFacts): Origin {
+  return { author: { kind: 'token', name: `${hash.slice(0, TOKEN_ID_CHARS)} (join token)` } }
+}
+
+/** Describes a token for the history. */
+function historyObjectOf({
+  hash,
+  role,
+  uses,
+  expires,
+  revoked,
+  labels,
+}: TokenEntry): ChangedObject {
+  const state = { role, uses, expires: new Date(expires).toISOString(), ...(labels && { labels }) }
+  const [before, after] = revoked ? [state, null] : [null, state]
+  return { kind: 'join-token', id: hash.slice(0, TOKEN_ID_CHARS), before, after }
+}
+
+function ledgerChange(ledger: readonly LedgerEdit[]): MembershipChange | null {
+  return ledger.length === 0 ? null : { kind: 'ledger', ledger }
+}

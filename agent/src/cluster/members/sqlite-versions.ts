@@ -1,0 +1,51 @@
+/**
+ * In a cluster of the SQL engine, each member tells the leader its version of SQLite. Two versions may compute differently, so the
+ * leader has the nodes compare what each write changes, unless it knows that all have its own version.
+ */
+import { z } from 'zod'
+import { untilStopping } from '../../platform/feature.ts'
+import type { NodeId } from '../../raft/types.ts'
+import type { Agent, Feature } from '../../server/feature.ts'
+import { NOTICE } from '../../store/api/notices.ts'
+
+const ANNOUNCE_MS = 1_000
+/** A member that is silent for longer may come back with another version, and then applies the writes that it has missed. */
+const VALID_MS = 3_000
+
+export const SQLITE_VERSIONS = {
+  routes: [],
+  start(agent: Agent): { readonly version: string } | null {
+    const { machine, clock, node, peers, roster } = agent
+    if (machine.kind !== 'plug-in' || machine.sql === undefined) return null
+    const { sql } = machine
+    const own = Buffer.concat([Buffer.of(NOTICE.sqliteVersion), Buffer.from(sql.sqliteVersion)])
+    /** When each member has last announced this node's version. */
+    const sameAt = new Map<NodeId, number>()
+    peers.onNotice((from, notice) => {
+      if (notice[0] !== NOTICE.sqliteVersion) return
+      if (own.equals(notice)) sameAt.set(from, clock.now())
+      else sameAt.delete(from)
+    })
+    sql.mayBeMixed = () => {
+      const { id: self, members } = node.status()
+      const since = clock.now() - VALID_MS
+      const isInDoubt = (id: NodeId): boolean => (sameAt.get(id) ?? since) <= since
+      // Edges do not announce their versions.
+      return roster.size > 0 || members.some(({ id }) => id !== self && isInDoubt(id))
+    }
+    const announce = (): void => {
+      const { id, leader } = node.status()
+      if (leader !== null && leader !== id) peers.notify(leader, own)
+    }
+    if (agent.edge === null) untilStopping(agent, clock.every(ANNOUNCE_MS, announce))
+    return { version: sql.sqliteVersion }
+  },
+  status: {
+    field: 'sqlite',
+    schema: z
+      .object({ version: z.string() })
+      .nullable()
+      .describe('The version of SQLite on this node. Null unless the cluster has the SQL engine.'),
+    of: sqlite => sqlite,
+  },
+} satisfies Feature<{ readonly version: string }>

@@ -1,0 +1,147 @@
+/**
+ * Does one member's part of a rotation of secrets: it updates the member's certificate files, or
+ * fetches the new key of the key file (`certificates.key`), which encrypts the private keys in the
+ * store. The leader calls `doStepAndReport` on every member until all have done the current step
+ * (`rotator.ts` lists the steps). The member reads the current step from its own copy of the
+ * ledger, a small table that Raft replicates, and never from the leader's request.
+ *
+ * The steps that replace the cluster's CA are, in order: `ca-keys` (make a new key), `ca-trust`
+ * (trust both CAs), `ca-switch` (use the new certificate), `ca-retire` (trust only the new CA) and
+ * `ca-share` (voters fetch the new CA's key). In `key-share`, a member fetches the key file's new
+ * key. In `issue`, it checks that its nginx has the sites' new certificates.
+ */
+
+import { existsSync } from 'node:fs'
+import { obtainKey } from '../../access/key-file/feature.ts'
+import { oneAtATime } from '../../lib/os/one-at-a-time.ts'
+import { messageOf } from '../../lib/pure/error-message.ts'
+import type { Config } from '../../platform/settings/config.ts'
+import type { Agent } from '../../server/feature.ts'
+import type { MemberReport } from '../../types/rotation.ts'
+import { newCaIn, nextCertificateIn, rotationIn } from './ledger-lines.ts'
+import {
+  hasCaKey,
+  type NodeFiles,
+  prepareKey,
+  retireOldCas,
+  switchToCertificate,
+  trustCa,
+} from './node-files.ts'
+import { isBefore, isRunning, partOf, type Rotation, type Step, stepIdOf } from './plan.ts'
+import type { Sites } from './sites.ts'
+
+const BARRIER_MS = 2_000
+/**
+ * The report of a member that has done its step. `hasSecret` says whether the member holds the new
+ * secret: the new CA's private key, or the new key of the key file. If no member holds that secret,
+ * the leader creates another one.
+ */
+const DONE = { problem: null, hasSecret: false }
+/**
+ * Part of the report after a failed step. The member may hold the new secret nevertheless, so the
+ * leader must not conclude that the secret is lost.
+ */
+const UNSURE = { hasSecret: true }
+
+export type MemberAgent = Pick<Agent, 'config' | 'ledger' | 'logger'> & {
+  readonly node: Pick<Agent['node'], 'status' | 'readBarrier'>
+  readonly peers: Pick<Agent['peers'], 'reloadCredentials' | 'send'>
+}
+
+/**
+ * Returns the paths of the `peer_tls` files. Returns null if the agent cannot replace them: it uses
+ * no certificates, or `peer_tls.ca_key` is not set.
+ */
+export function nodeFilesOf({ peers, caKey }: Config): NodeFiles | null {
+  return peers?.kind === 'certificates' && caKey !== undefined ? { ...peers, caKey } : null
+}
+
+export class RotationMember {
+  readonly #agent: MemberAgent
+  /** Handles the secrets of the sites' certificates. Null if the certificates feature is off. */
+  readonly #sites: Sites | null
+  readonly #oneAtATime = oneAtATime()
+  /** The rotation step for which the credentials were last reloaded from the `peer_tls` files. */
+  #reloadedFor = ''
+
+  constructor(agent: MemberAgent, sites: Sites | null) {
+    this.#agent = agent
+    this.#sites = sites
+  }
+
+  /**
+   * Does this member's part of the current step, unless that is already done, and returns a report.
+   * The report's field `at` identifies the step.
+   */
+  async doStepAndReport(): Promise<MemberReport> {
+    const { node, ledger } = this.#agent
+    // While an agent catches up, its ledger passes through the steps of earlier rotations. It must
+    // not perform those steps, so it first waits until it is up to date.
+    const isCurrent = (await node.readBarrier(BARRIER_MS)).kind === 'ready'
+    return this.#oneAtATime(async () => {
+      const rotation = rotationIn(ledger)
+      if (!isCurrent || !isRunning(rotation)) return { at: '', ...DONE }
+      const result = await this.#doStep(rotation).catch(error => ({
+        problem: messageOf(error),
+        ...UNSURE,
+      }))
+      return { at: stepIdOf(rotation), ...result }
+    })
+  }
+
+  async #doStep(rotation: Rotation): Promise<Omit<MemberReport, 'at'>> {
+    const { step, keyId } = rotation
+    // `partOf` names the group of secrets that a step replaces.
+    if (partOf(step) === 'ca') return this.#replaceCa(step, stepIdOf(rotation))
+    if (this.#sites === null) return DONE
+    if (step === 'key-share' && keyId !== null) {
+      const problem = await this.#receiveKey(keyId)
+      return { problem, hasSecret: problem === null }
+    }
+
+    const hasGateway = this.#agent.config.server.socket !== null
+    if (step !== 'issue' || !hasGateway) return DONE
+    return { ...DONE, problem: await this.#sites.call('gatewayProblem') }
+  }
+
+  /** @returns why the key file still lacks the key, or null if it has it */
+  async #receiveKey(id: string): Promise<string | null> {
+    const { config, peers } = this.#agent
+    if (await obtainKey(this.#agent, id)) return null
+    return peers.send === null
+      ? `keys are not sent between agents without authentication: copy the leader's key file to ${config.certificates.keyFile}`
+      : 'no member that answers has the new key of the key file'
+  }
+
+  async #replaceCa(step: Step, position: string): Promise<Omit<MemberReport, 'at'>> {
+    const { config, ledger, node, peers } = this.#agent
+    const files = nodeFilesOf(config)
+    if (files === null) {
+      throw new Error(
+        `this member cannot replace the CA without peer_tls.ca_key: set it in ${config.file}, and restart the agent`,
+      )
+    }
+
+    if (step === 'ca-keys') {
+      const keys = await prepareKey(files)
+      peers.reloadCredentials()
+      return { ...DONE, keys }
+    }
+
+    // Each step also repeats the earlier ones, which change nothing if they are done.
+    const ca = newCaIn(ledger)
+    const certificate = nextCertificateIn(ledger, config.nodeId)
+    await trustCa(files, ca)
+    if (isBefore('ca-trust', step)) await switchToCertificate(files, certificate)
+    if (isBefore('ca-switch', step)) await retireOldCas(files, ca)
+
+    if (this.#reloadedFor !== position) peers.reloadCredentials()
+    this.#reloadedFor = position
+
+    const { members } = node.status()
+    const isVoter = members.some(({ id, role }) => id === config.nodeId && role === 'voter')
+    const lacksKey = step === 'ca-share' && isVoter && !existsSync(files.caKey)
+    const problem = lacksKey ? "it has not fetched the new CA's key yet: see its log" : null
+    return { problem, hasSecret: hasCaKey(files, ca) }
+  }
+}

@@ -1,0 +1,226 @@
+/**
+ * Implements `GET /v1/kv/<key>` of Consul's API: one key, all keys with a prefix (`?recurse`), or
+ * only their names (`?keys`). With `?index=` it is a blocking query, which waits for a change. Keys
+ * that the caller's token may not read are left out. A row is a key with its value and indexes.
+ *
+ * The state machine has two queries for this: `rows` returns keys with their values, and `keys`
+ * returns only names. Either list is null if it would be too large.
+ */
+
+import { bufferOf } from '../../lib/os/buffers.ts'
+import { blockingRead } from '../../platform/http/blocking-query.ts'
+import {
+  arrayJson,
+  jsonReply,
+  keyJson,
+  rowJson,
+  TOO_MANY_WAITING,
+  textReply,
+  withIndexHeaders,
+} from '../../platform/http/consul-reply.ts'
+import type { Api, Exchange, Handler } from '../../platform/http/exchange.ts'
+import { checkRead, checkReadAny, readableKeyFilter } from '../../platform/http/permissions.ts'
+import { consistencyProblem, noteRead, readStateMachine } from '../../platform/http/read-write.ts'
+import { isRefusal, type Refusal, type Reply, refuse } from '../../platform/http/reply.ts'
+import { conditionalStatus } from '../../server/http/preconditions.ts'
+import type { AnswerTo, KvQuery } from '../../store/api/kv/query.ts'
+import { ANSWER_ROWS_BYTES_MAX, KEY_LIST_BYTES_MAX, type KeyedRow } from '../../store/api/kv/row.ts'
+import { parsePage, readFilteredPage, splitPage } from './key-pages.ts'
+import { parseReadOptions } from './read-options.ts'
+
+type KeysQuery = Extract<KvQuery, { kind: 'keys' }>
+
+/** Checks the request, waits for consistency and perhaps for a change, and builds the response. */
+export const getKv: Handler = async (api, exchange) => {
+  const { incoming } = exchange
+  const options = parseReadOptions(exchange)
+  if (isRefusal(options)) return options
+  const query = parseQuery(exchange)
+  if (isRefusal(query)) return query
+
+  const denied = checkReadable(exchange, query)
+  if (denied !== null) return denied
+  const problem = await consistencyProblem(api, options)
+  if (problem !== null) return textReply(problem, api.node.status())
+
+  const target =
+    query.kind === 'rows' ? query.scope : { kind: 'prefix' as const, bytes: query.prefix }
+  const answer = await blockingRead(api, { target, block: options.block, incoming }, () =>
+    readVisible(api, exchange, query),
+  )
+  // `blockingRead` returns null if too many requests are already waiting.
+  if (answer === null) return textReply(TOO_MANY_WAITING, api.node.status())
+
+  // The wait may have taken minutes, and the token may have been revoked since.
+  const deniedSince = checkReadable(exchange, query)
+  if (deniedSince !== null) return deniedSince
+
+  const reply =
+    answer.kind === 'keys'
+      ? await keysReply(api, query as KeysQuery, answer)
+      : await rowsReply(api, exchange, answer.rows)
+  // `index` is the log index of the last change of these keys, and `applied` that of this node's
+  // last applied entry.
+  const indexes = { index: answer.index, applied: answer.applied.index }
+  return withIndexHeaders(reply, api.node.status(), indexes)
+}
+
+type ReadQuery = Extract<KvQuery, { kind: 'rows' | 'keys' }>
+
+/**
+ * Checks the right to read. For a prefix, the right to some of its keys is enough, because
+ * `readVisible` leaves out the others.
+ */
+function checkReadable(exchange: Exchange, query: ReadQuery): Refusal | null {
+  if (query.kind === 'keys') return checkReadAny(exchange, query.prefix)
+  const { kind, bytes } = query.scope
+  return kind === 'key' ? checkRead(exchange, bytes) : checkReadAny(exchange, bytes)
+}
+
+/** Reads this node's state machine, without the keys that the caller must not see. */
+async function readVisible(
+  api: Api,
+  exchange: Exchange,
+  query: ReadQuery,
+): Promise<AnswerTo<ReadQuery>> {
+  // The filter is null if the caller may read all keys.
+  const readable = readableKeyFilter(exchange)
+  if (query.kind === 'rows' && query.scope.kind === 'key') {
+    const answer = await readStateMachine(api, query)
+    // After a `?stale` read, `noteRead` lets the key be copied into nginx's shared memory, so that nginx can answer
+    // later reads of it without the agent.
+    noteRead(api, exchange, answer.rows?.[0] ?? null)
+    return readable?.(query.scope.bytes) === false ? { ...answer, rows: [] } : answer
+  }
+
+  if (readable === null) return readStateMachine(api, query)
+  if (query.kind === 'keys') {
+    if (query.page !== undefined) return readFilteredPage(api, exchange, query, query.page)
+    // The keys are filtered first, and cut at the separator afterwards. Otherwise the list could
+    // show a folder such as `secret/`, although the caller may read none of its keys.
+    const whole = await readStateMachine(api, { ...query, separator: new Uint8Array(0) })
+    const keys = whole.keys === null ? null : readableNames(whole.keys, readable, query)
+    return { ...whole, keys }
+  }
+
+  const answer = await readStateMachine(api, query)
+  const rows = answer.rows === null ? null : answer.rows.filter(({ key }) => readable(key))
+  return { ...answer, rows }
+}
+
+/**
+ * Returns the readable keys, cut after the first `separator` that follows `prefix`, with each name
+ * once. The state machine does the same for callers that may read everything.
+ * @param keys whole keys in byte order
+ */
+function readableNames(
+  keys: readonly Uint8Array[],
+  readable: (key: Uint8Array) => boolean,
+  { prefix, separator }: { readonly prefix: Uint8Array; readonly separator: Uint8Array },
+): readonly Uint8Array[] {
+  const names: Uint8Array[] = []
+  for (const key of keys) {
+    if (!readable(key)) continue
+    const name = cutAfter(key, prefix.length, separator)
+    const last = names.at(-1)
+    if (last === undefined || Buffer.compare(last, name) !== 0) names.push(name)
+  }
+  return names
+}
+
+function cutAfter(key: Uint8Array, from: number, separator: Uint8Array): Uint8Array {
+  if (separator.length === 0) return key
+  const offset = bufferOf(key).indexOf(separator, from)
+  return offset === -1 ? key : key.subarray(0, offset + separator.length)
+}
+
+function parseQuery({ target }: Exchange): ReadQuery | Refusal {
+  const { query, key } = target
+  if (query.has('keys')) {
+    // Old Consul clients send the misspelt name `seperator`.
+    const separator = query.get('separator') || query.get('seperator') || ''
+    const paging = parsePage(query)
+    if (isRefusal(paging)) return paging
+    return { kind: 'keys', prefix: key, separator: Buffer.from(separator), ...paging }
+  }
+  if (query.has('recurse')) return { kind: 'rows', scope: { kind: 'prefix', bytes: key } }
+  if (key.length === 0) return refuse(400, 'MISSING_KEY', 'Missing key name')
+  return { kind: 'rows', scope: { kind: 'key', bytes: key } }
+}
+
+/**
+ * Responds with a list of names. As in Consul, an empty store is `[]`, but a prefix without keys is
+ * 404.
+ */
+async function keysReply(
+  api: Api,
+  { prefix, page }: KeysQuery,
+  { keys }: AnswerTo<KeysQuery>,
+): Promise<Reply> {
+  if (keys === null) return textReply(KEYS_TOO_LARGE, api.node.status())
+  if (keys.length === 0 && prefix.length > 0) return notFoundReply(api)
+  const { names, next } = splitPage(keys, page)
+  const text = await arrayJson(names, keyJson)
+  const reply = jsonReply(api.node.status(), { text })
+  if (next !== null) reply.headers['X-Raft-Next'] = next
+  return reply
+}
+
+const ROWS_TOO_LARGE = {
+  status: 413,
+  detail: `the keys with this prefix have more than ${ANSWER_ROWS_BYTES_MAX} bytes; request ?keys only, or longer prefixes`,
+}
+
+const KEYS_TOO_LARGE = {
+  status: 413,
+  detail: `the names of the keys with this prefix have more than ${KEY_LIST_BYTES_MAX} bytes; add a ?separator, or request longer prefixes, or pages with ?limit`,
+}
+
+/** Responds with keys and their values. A single key has an ETag, and may get 304 or 412. */
+async function rowsReply(
+  api: Api,
+  { target, head }: Exchange,
+  rows: readonly KeyedRow[] | null,
+): Promise<Reply> {
+  if (rows === null) return textReply(ROWS_TOO_LARGE, api.node.status())
+  const [first] = rows
+  if (first === undefined) return notFoundReply(api)
+  if (target.query.has('recurse')) {
+    const text = await arrayJson(rows, rowJson)
+    return jsonReply(api.node.status(), { text })
+  }
+
+  const node = api.node.status()
+  // The status is 304 or 412 if a conditional header demands it, and null otherwise.
+  const status = conditionalStatus(head, first.modifyIndex)
+  if (status === 412) return textReply(NOT_MATCHED, node)
+  const reply = target.query.has('raw')
+    ? rawReply(api, first)
+    : jsonReply(node, { text: `[${rowJson(first)}]` })
+  Object.assign(reply.headers, { ETag: `"${first.modifyIndex}"` })
+
+  if (status === null) return reply
+  // This is a 304. Content-Length is left out, because it would have to be that of the whole value
+  // (RFC 9110, 8.6).
+  const { 'Content-Length': _, ...headers } = reply.headers
+  return { status, headers, body: '' }
+}
+
+const NOT_MATCHED = { status: 412, detail: "the key's ETag is not among those in If-Match" }
+
+/**
+ * Responds with the value's exact bytes, for `?raw`. `nosniff` and `sandbox` keep a browser from
+ * running a stored script or page.
+ */
+function rawReply(api: Api, row: KeyedRow): Reply {
+  const { headers } = jsonReply(api.node.status(), { text: '' })
+  headers['Content-Type'] = row.contentType === '' ? 'application/octet-stream' : row.contentType
+  headers['Content-Length'] = String(row.value.length)
+  headers['X-Content-Type-Options'] = 'nosniff'
+  headers['Content-Security-Policy'] = 'sandbox'
+  return { status: 200, headers, body: row.value }
+}
+
+function notFoundReply(api: Api): Reply {
+  return jsonReply(api.node.status(), { status: 404, text: '' })
+}

@@ -1,0 +1,62 @@
+/// <reference path="./proxy-from-env.d.ts" />
+/** Chooses the HTTP proxy for an endpoint from `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`, and connects through it. */
+import { Agent as HttpAgent } from 'node:http'
+import { Agent as HttpsAgent } from 'node:https'
+import { HttpProxyAgent } from 'http-proxy-agent'
+import { HttpsProxyAgent } from 'https-proxy-agent'
+import { getProxyForUrl } from 'proxy-from-env'
+import { parsedOrNull } from '../pure/parsed-or-null.ts'
+import { NETWORK_VARIABLES } from './network-variables.ts'
+import { trustedRoots } from './trusted-roots.ts'
+
+/** An unused connection is closed before a firewall forgets it. */
+const IDLE_MS = 15_000
+
+/** A value that cannot be used is no error, because other programs read these variables too. @returns null: connect directly */
+export function proxyFor(endpoint: string, warn: (warning: string) => void): URL | null {
+  const text = getProxyForUrl(endpoint)
+  if (text === '') return null
+  // The library gives `HOST:PORT` the scheme of the endpoint. For curl and other programs it means `http://HOST:PORT`.
+  const hasOwnScheme = NETWORK_VARIABLES.some(name => process.env[name] === text)
+  const proxy = parsedOrNull(() => new URL(hasOwnScheme ? text : text.replace(/^https/, 'http')))
+  if (proxy !== null && isUsable(proxy)) return proxy
+  const variable = endpoint.startsWith('https:') ? 'HTTPS_PROXY' : 'HTTP_PROXY'
+  // The value is not shown, because it may contain a password.
+  warn(
+    `connecting to ${endpoint} without a proxy, because ${variable} or ALL_PROXY is not of the form http://[USER:PASSWORD@]HOST:PORT. Percent-encode special characters of the password`,
+  )
+  return null
+}
+
+interface AgentSettings {
+  /** The endpoint's roots, as PEM. By default, and for the proxy, the agent trusts the CAs of `trusted-roots.ts`. */
+  readonly ca?: string | null
+  readonly idleMs?: number
+}
+
+/** For requests to `endpoint`. @param proxy null: it connects directly */
+export function agentFor(
+  endpoint: string,
+  proxy: URL | null,
+  { ca = null, idleMs = IDLE_MS }: AgentSettings = {},
+): HttpAgent {
+  const ofProxy = proxy?.protocol === 'https:' ? { secureContext: trustedRoots() } : {}
+  const options = { keepAlive: true, timeout: idleMs, ...ofProxy }
+  if (endpoint.startsWith('http:')) {
+    return proxy === null ? new HttpAgent(options) : new HttpProxyAgent(proxy, options)
+  }
+  const tls = ca === null ? { secureContext: trustedRoots() } : { ca }
+  if (proxy === null) return new HttpsAgent({ ...options, ...tls })
+  const agent = new HttpsProxyAgent(proxy, options)
+  // The constructor's options are for the connection to the proxy, and these for the connection through it.
+  // Without `secureEndpoint` the agent guesses from the call stack, and never reuses a tunnel.
+  Object.assign(agent.options, tls, { secureEndpoint: true })
+  return agent
+}
+
+function isUsable({ protocol, username, password, pathname, search, hash }: URL): boolean {
+  // An unencoded `/`, `?` or `#` in the password begins a path, query or fragment.
+  const hasOnlyAuthority = `${pathname}${search}${hash}` === '/'
+  const isDecodable = parsedOrNull(() => decodeURIComponent(`${username}:${password}`)) !== null
+  return /^https?:$/.test(protocol) && hasOnlyAuthority && isDecodable
+}

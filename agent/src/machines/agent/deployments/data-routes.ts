@@ -1,0 +1,190 @@
+/** The routes for the data of deployed state machines. */
+import { z } from 'zod'
+import { messageOf } from '../../../lib/pure/error-message.ts'
+import { featureLevelOf } from '../../../lib/pure/releases.ts'
+import { hasLevelSoon, needsUpgrade } from '../../../platform/feature-level.ts'
+import { leaderReply } from '../../../platform/http/leader-forwarding.ts'
+import { THROUGH_GATEWAY } from '../../../platform/http/operation.ts'
+import { originOf } from '../../../platform/http/origin.ts'
+import { quote, type Refusal, refuse } from '../../../platform/http/reply.ts'
+import { type Request, type RouteOf, route } from '../../../platform/http/route.ts'
+import { catchUp } from '../../../platform/records.ts'
+import { NotServing } from '../../../store/api/node-api.ts'
+import {
+  chunk,
+  downloadRequest,
+  exported,
+  exportRequest,
+  MACHINE_DOWNLOAD_PATH,
+  MACHINE_EXPORT_PATH,
+  MACHINE_QUERY_PATH,
+  MACHINE_UPLOAD_PATH,
+  missingParts,
+  partsRequest,
+  SELECT_LIMITS,
+  type SqlRows,
+  sqlRequest,
+  sqlRows,
+  transferId,
+  uploadRequest,
+} from '../../../types/machine-data.ts'
+import { MACHINE_PARTS_PATH } from '../../../types/machine-parts.ts'
+import {
+  changedRows,
+  MACHINE_REPAIR_PATH,
+  repairRequest,
+  SQL_REFUSED,
+} from '../../../types/machine-repair.ts'
+import type { Module } from '../machine.ts'
+import { ProcessGone } from '../processes/machine-process.ts'
+import { checkManager, FOR_MANAGERS } from '../rights.ts'
+import type { Service } from '../routes.ts'
+import { storedParts } from './new-code.ts'
+import { repair } from './repair.ts'
+import { missingText, requireRunning } from './transfers.ts'
+
+/** A repair may wait for a deployment, and then store a large batch. */
+const REPAIR_ANSWER_MS = 60_000
+
+const COMMON = {
+  ...FOR_MANAGERS,
+  needsKeys: true,
+  forPage: true,
+  tag: 'cluster',
+  responses: { ...THROUGH_GATEWAY, 409: { description: 'It has failed; the message says why.' } },
+  examples: [{ name: 'an empty body', body: {}, status: 400 }],
+} as const
+
+export const DATA_ROUTES: readonly RouteOf<Service>[] = [
+  route(`POST ${MACHINE_QUERY_PATH}`, {
+    ...COMMON,
+    name: 'machine-query',
+    barrier: true,
+    summary: "Run a SELECT on a state machine's database. For those who may deploy.",
+    body: { schema: sqlRequest, large: true },
+    reply: { description: 'As of all acknowledged commands.', schema: sqlRows },
+    handle: (service: Service, request) =>
+      forManager(request, request.body.name, () =>
+        select(named(service, request.body.name), request.body.sql),
+      ),
+  }),
+  route(`POST ${MACHINE_REPAIR_PATH}`, {
+    ...COMMON,
+    name: 'machine-repair',
+    summary: "Change rows of a state machine's database by uploaded SQL. For those who may deploy.",
+    body: { schema: repairRequest },
+    reply: { description: 'It is stored, unless this was a dry run.', schema: changedRows },
+    responses: {
+      ...COMMON.responses,
+      400: { description: 'The body or the SQL is refused, and nothing was changed.' },
+    },
+    handle: (service: Service, request) =>
+      forManager(request, request.body.name, async () => {
+        const { api, body } = request
+        if (!(await hasLevelSoon(api.node, featureLevelOf('2.0'))))
+          return refuse(400, SQL_REFUSED, needsUpgrade({ what: 'SQL that writes', since: '2.0' }))
+        const patient = { ...api, limits: { ...api.limits, leaderAnswerMs: REPAIR_ANSWER_MS } }
+        const forwarded = await leaderReply(patient, request, JSON.stringify(body))
+        if (forwarded !== null) return forwarded
+        await catchUp(api.node).catch(error => {
+          throw new NotServing(messageOf(error))
+        })
+        const module = named(service, body.name)
+        return repair(module, service.modules.transfers, body, originOf(request))
+      }),
+  }),
+  route(`POST ${MACHINE_EXPORT_PATH}`, {
+    ...COMMON,
+    name: 'machine-export',
+    barrier: true,
+    summary: "Make a consistent copy of a state machine's data. For those who may deploy.",
+    body: { schema: exportRequest },
+    reply: { description: 'It can be downloaded from this node.', schema: exported },
+    handle: (service: Service, request) =>
+      forManager(request, request.body.name, () =>
+        service.modules.transfers.export(named(service, request.body.name)),
+      ),
+  }),
+  route(`POST ${MACHINE_DOWNLOAD_PATH}`, {
+    ...COMMON,
+    name: 'machine-download',
+    summary: 'Read a chunk of an export. For those who may deploy.',
+    body: { schema: downloadRequest },
+    reply: { description: 'The chunk.', schema: chunk },
+    handle: ({ modules }: Service, request) => {
+      const { id, offset } = request.body
+      const name = modules.transfers.moduleOf(id)
+      if (name === undefined) return refuse(409, 'MACHINE_REFUSED', missingText('export'))
+      return forManager(request, name, () => modules.transfers.download(id, offset))
+    },
+  }),
+  route(`POST ${MACHINE_PARTS_PATH}`, {
+    ...COMMON,
+    name: 'machine-parts',
+    barrier: true,
+    summary: 'Ask which parts of a deployment must be uploaded. For those who may deploy.',
+    body: { schema: partsRequest, large: true },
+    reply: { description: 'The cluster lacks these.', schema: missingParts },
+    handle: (_: Service, request) =>
+      forManager(request, request.body.name, async () => {
+        const { api, body } = request
+        if (!(await hasLevelSoon(api.node, featureLevelOf('2.0'))))
+          throw new Error(needsUpgrade({ what: 'a deployment in parts', since: '2.0' }))
+        const stored = await storedParts(api.node, body.name)
+        return { missing: body.hashes.filter(hash => !stored.has(hash)) }
+      }),
+  }),
+  route(`POST ${MACHINE_UPLOAD_PATH}`, {
+    ...COMMON,
+    name: 'machine-upload',
+    summary:
+      'Send a chunk of the SQLite file or the parts of a deployment. For those who may deploy.',
+    body: { schema: uploadRequest, large: true },
+    reply: { description: 'The leader has it.', schema: z.object({ id: transferId }) },
+    handle: ({ modules }: Service, request) =>
+      forManager(request, request.body.name, async () => {
+        const { api, body } = request
+        if (api.node.status().role === 'leader') return { id: await modules.transfers.upload(body) }
+        const forwarded = await leaderReply(api, request, JSON.stringify(body))
+        if (forwarded === null) throw new NotServing('no leader is known')
+        return forwarded
+      }),
+  }),
+]
+
+/** Whoever may manage the module of this name may see any error. */
+async function forManager<Result>(
+  request: Request<unknown>,
+  name: string | undefined,
+  act: () => Promise<Result>,
+): Promise<Result | Refusal> {
+  const denied = await checkManager(request, name, "access to a state machine's data")
+  if (denied !== null) return denied
+  try {
+    return await act()
+  } catch (error) {
+    if (error instanceof NotServing) return refuse(503, 'NOT_SERVING', error.message)
+    return refuse(409, 'MACHINE_REFUSED', messageOf(error))
+  }
+}
+
+function named({ modules }: Service, name: string): Module {
+  const module = modules.get(name)
+  if (module === null) throw new Error(`no state machine ${quote(name)} is deployed`)
+  return module
+}
+
+async function select(module: Module, sql: string): Promise<SqlRows> {
+  if (module.current()?.head.database === undefined)
+    throw new Error(
+      `${module.records.name} keeps its state in memory, so it has no SQL; use "machine export"`,
+    )
+  try {
+    return await requireRunning(module).call('select', sql)
+  } catch (error) {
+    if (!(error instanceof ProcessGone)) throw error
+    throw new Error(
+      `${error.message}. A query may take ${SELECT_LIMITS.ms / 1000} s; run a longer one on the file of "machine export"`,
+    )
+  }
+}

@@ -1,0 +1,166 @@
+/**
+ * `/fsm/<name>/…` in a cluster made with `init --machine`. Its state machine, the *plugin*, is no module: its routes run in the
+ * agent.
+ */
+
+import { type IncomingMessage, type ServerResponse, validateHeaderValue } from 'node:http'
+import { createErrorLog } from '../../../../lib/os/error-log.ts'
+import { runAsUser } from '../../../../lib/os/user-code.ts'
+import { isEventStream } from '../../../../lib/pure/event-stream.ts'
+import { readBody } from '../../../../platform/http/body.ts'
+import {
+  type Api,
+  bodyLimits,
+  type Exchange,
+  failureReply,
+  refuseRequest,
+} from '../../../../platform/http/exchange.ts'
+import { isRefusal, raftHeaders, toResponse } from '../../../../platform/http/reply.ts'
+import type { WebApp } from '../../../../sdk/machine/contract/api.ts'
+import { HOP_BY_HOP } from '../../../../server/http/hop-by-hop.ts'
+import { missingReply, type PluginHandler } from '../../../../server/http/listener.ts'
+import { reserveReply } from '../../../../server/http/reply-memory.ts'
+import { VERDICT_HEADER, verdictHeaderOf } from '../../../../types/machine-requests.ts'
+import { correctFetchedResponses } from '../../../shared/fetched-responses.ts'
+import {
+  locationForClient,
+  machineHost,
+  ROUTES_ORIGIN,
+  runRoute,
+} from '../../../shared/machine-host.ts'
+import { UNFINISHED_OUTCOME } from '../../../shared/request-errors.ts'
+import { type PluginContext, PluginRequest } from './engine-request.ts'
+
+/** Returns the handler of all `/fsm/` routes. The limits for requests and bodies hold for plugins too. */
+export function createPluginHandler(api: Api): PluginHandler {
+  const pluginApp = appOf(api)
+  // Loads the fetch API, which adds megabytes to a process. Only plugins need it.
+  const writer = import('./fetch-responses.ts')
+  return async (exchange, outgoing) => {
+    const { writeResponse } = await writer
+    const response =
+      pluginApp !== null && exchange.target.path.startsWith(pluginApp.prefix)
+        ? await respond(pluginApp, exchange, outgoing)
+        : toResponse(missingReply(api, exchange))
+    await writeResponse(response, exchange, outgoing)
+  }
+}
+
+/** Returns null if the state machine has no routes. */
+function appOf(api: Api): PluginApp | null {
+  const { plugin } = api
+  if (plugin === null || plugin.routes === null) return null
+  const { routes } = plugin
+  correctFetchedResponses()
+  return {
+    api,
+    plugin,
+    logError: createErrorLog(api.log),
+    app: runAsUser(() => routes(machineHost(() => api.node.status()))),
+    prefix: `/fsm/${plugin.name}/`,
+  }
+}
+
+interface PluginApp extends PluginContext {
+  readonly app: WebApp
+  /** The path of the plugin's routes, `/fsm/<name>/`. */
+  readonly prefix: string
+}
+
+async function respond(
+  pluginApp: PluginApp,
+  exchange: Exchange<IncomingMessage>,
+  outgoing: ServerResponse,
+): Promise<Response> {
+  const { api, prefix } = pluginApp
+  try {
+    const handle = () => serve(pluginApp, exchange, outgoing)
+    return await (api.tracer?.serve(exchange.incoming, prefix, handle) ?? handle())
+  } catch (error) {
+    return toResponse(failureReply(api, error))
+  }
+}
+
+async function serve(
+  pluginApp: PluginApp,
+  exchange: Exchange<IncomingMessage>,
+  outgoing: ServerResponse,
+): Promise<Response> {
+  const { api, app, prefix } = pluginApp
+  const { incoming, target } = exchange
+  const method = incoming.method ?? 'GET'
+  const body = await readBody(incoming, bodyLimits(api))
+  if (isRefusal(body)) return toResponse(refuseRequest(api, incoming, body))
+  const url = `${ROUTES_ORIGIN}/${target.path.slice(prefix.length)}${target.search}`
+  const hasNoBody = method === 'GET' || method === 'HEAD'
+  const headers = headersOf(exchange)
+  // Without it, Hono's `bodyLimit` replaces the request with a copy, which the host does not know.
+  if (!hasNoBody) headers.set('content-length', String(body.length))
+  const request = new Request(url, { method, headers, ...(hasNoBody ? {} : { body }) })
+  const hosted = new PluginRequest(pluginApp, exchange)
+  abortWhenClientLeaves(request, outgoing)
+  const given = await runRoute(app, request, hosted)
+  try {
+    const response = withRaftHeaders(pluginApp, hosted, given)
+    if (outgoing.destroyed || isEventStream(response.headers.get('content-type'))) return response
+    const bytes = Math.min(hosted.resultBytes, api.limits.repliesBytesMax)
+    const refusal = reserveReply(api, incoming, bytes, !hosted.isUntouched)
+    if (refusal === null) return response
+    if (hosted.isUntouched) hosted.state.refuse(UNFINISHED_OUTCOME)
+    runAsUser(() => void response.body?.cancel().catch(() => {}))
+    return toResponse(refuseRequest(api, incoming, refusal))
+  } catch (error) {
+    return hosted.responseTo(error)
+  }
+}
+
+/** The signal is created at its first use: few routes need one, and it is expensive. */
+function abortWhenClientLeaves(request: Request, outgoing: ServerResponse): void {
+  let controller: AbortController | null = null
+  const abortIfUnfinished = (): void => {
+    if (!outgoing.writableEnded) runAsUser(() => controller?.abort())
+  }
+  const get = (): AbortSignal => {
+    if (controller === null) {
+      controller = new AbortController()
+      if (outgoing.destroyed) abortIfUnfinished()
+      else outgoing.once('close', abortIfUnfinished)
+    }
+    return controller.signal
+  }
+  Object.defineProperty(request, 'signal', { get })
+}
+
+function withRaftHeaders(
+  { api, plugin }: PluginApp,
+  { shown, verdict, mayHaveEffect }: PluginRequest,
+  response: Response,
+): Response {
+  const headers = new Headers(response.headers)
+  // The fetch API allows values that Node refuses.
+  for (const [name, value] of headers) validateHeaderValue(name, value)
+  const own = raftHeaders(api.node.status(), shown)
+  for (const [name, value] of Object.entries(own)) headers.set(name, value)
+  headers.delete(VERDICT_HEADER)
+  const shownVerdict = verdictHeaderOf({
+    status: response.status,
+    verdict,
+    hasWritten: mayHaveEffect,
+  })
+  if (shownVerdict !== null) headers.set(VERDICT_HEADER, shownVerdict)
+  if (!headers.has('Cache-Control')) headers.set('Cache-Control', 'no-store')
+  if (isEventStream(headers.get('content-type'))) headers.set('X-Accel-Buffering', 'no')
+  const location = headers.get('location')
+  if (location !== null) headers.set('location', locationForClient(location, `/fsm/${plugin.name}`))
+  const { status, statusText } = response
+  return new Response(response.body, { status, statusText, headers })
+}
+
+function headersOf({ incoming }: Exchange<IncomingMessage>): Headers {
+  const headers = new Headers()
+  for (const [name, values] of Object.entries(incoming.headersDistinct)) {
+    if (HOP_BY_HOP.includes(name)) continue
+    for (const value of values ?? []) headers.append(name, value)
+  }
+  return headers
+}

@@ -1,0 +1,258 @@
+/**
+ * Serves the visitors of sites that name a module.
+ *
+ *     a site's nginx ─► server.ts ─► visit.ts ─► this file ─► requests/requests.ts ─► the module's process
+ *                       own socket   the caller      │ a write, or a read that has to move
+ *                                                    └─► leader/batches.ts ─► │ leader-route.ts ─► requests/requests.ts
+ *
+ * Visitors never pass the store's HTTP server, so they meet neither its tokens nor its limits.
+ *
+ * What must never happen:
+ * - A visitor chooses their address or user, reaches a module that does not check `public`, or learns of a node (replies.ts).
+ * - A request without an `Idempotency-Key` is sent again although it may have been applied (../../leader/attempts.ts).
+ */
+
+import { SystemClock } from '../../../../lib/os/clock.ts'
+import type { Api } from '../../../../platform/http/exchange.ts'
+import { READ_ONLY } from '../../../../platform/http/leader-forwarding.ts'
+import { consistencyProblem } from '../../../../platform/http/read-write.ts'
+import { OUTCOME_PROBLEMS, type Refusal } from '../../../../platform/http/reply.ts'
+import { asLogIndex } from '../../../../raft/types.ts'
+import type { MemberStatus, NodeStatus } from '../../../../store/api/node-api.ts'
+import type { ModuleState } from '../../../../types/visitors.ts'
+import { continuesRoute, isUpgraded, type NewRequest } from '../../../shared/protocol.ts'
+import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
+import { UNAVAILABLE } from '../../../shared/visitor-problems.ts'
+import { Shares } from '../../admission/shares.ts'
+import { Slots } from '../../admission/slots.ts'
+import { afterBody, type Upload, Uploads } from '../../admission/uploads.ts'
+import { untilDecided } from '../../leader/attempts.ts'
+import { LeaderBatches } from '../../leader/batches.ts'
+import type { DrainNotice, EndedRoute } from '../../leader/leader-protocol.ts'
+import type { Module } from '../../machine.ts'
+import type { Modules } from '../../machines.ts'
+import { type Answer, type Client, weightOf } from '../../requests/requests.ts'
+import { BUSY } from './replies.ts'
+import { Unfinished } from './unfinished.ts'
+import type { Visit } from './visit.ts'
+
+/** How long the response to a write waits for this node to apply it. */
+const APPLY_MS = 1_000
+
+/** A request, and the client that waits for its response. */
+export interface PendingRequest {
+  readonly request: NewRequest
+  readonly client: Client
+  /** Emits `close` if the client leaves. */
+  readonly outgoing: NodeJS.EventEmitter | null
+  /** The secret of the token that a client of the store has sent. */
+  readonly token: string | null
+}
+
+/** What the visitors of one module use. */
+interface Usage {
+  readonly budget: Shares
+  readonly uploads: Uploads
+  /** The requests that are at the leader. */
+  readonly forwarded: Slots
+}
+
+export class Visitors {
+  readonly unfinished = new Unfinished()
+  readonly #modules: Modules
+  readonly #usage = new WeakMap<Module, Usage>()
+  readonly #clock = new SystemClock()
+  readonly #batches = new LeaderBatches()
+
+  constructor(modules: Modules) {
+    this.#modules = modules
+  }
+
+  /** Whether requests would have to wait for a module. */
+  get isStarting(): boolean {
+    const starts = ({ module }: { module: Module }) => module.state === 'starting'
+    return !this.#modules.isReadable || this.#modules.deployed().some(starts)
+  }
+
+  /** Returns each module's state for the health of sites, or null while this node's data cannot be read. */
+  states(node: NodeStatus): Map<string, ModuleState> | null {
+    if (!this.#modules.isReadable) return null
+    const stateOf = (module: Module): ModuleState => {
+      if (module.running() === null) return module.state
+      if (!module.isPublic) return 'private'
+      return node.leader !== null ? 'running' : 'no-leader'
+    }
+    const states = new Map<string, ModuleState>()
+    for (const { module } of this.#modules.deployed()) {
+      const { name } = module.records
+      states.set(name, stateOf(module))
+      if (isUpgraded({ node })) continue
+      for (const command of module.publicCommands) states.set(`${name}/${command}`, 'too-early')
+    }
+    return states
+  }
+
+  serve(
+    api: Api,
+    { name, consistency, isAccess }: Visit,
+    pending: PendingRequest,
+  ): Promise<Answer> {
+    return this.withinShare(name, pending, async module => {
+      const early = consistency && (await consistencyProblem(api, consistency))
+      // nginx asks an access service by GET. If that names a command, it takes the way of a POST.
+      const isCommand =
+        isAccess &&
+        module.publicCommands.includes(pending.request.path.slice(1)) &&
+        isUpgraded({ node: api.node.status() })
+      const client: Client = isCommand ? { ...pending.client, kind: 'write' } : pending.client
+      return early ?? this.ask(api, module, { ...pending, client }, !isAccess)
+    })
+  }
+
+  /**
+   * Runs a read here, unless it moves, and a write on the leader.
+   * @param awaitsCopy the answer waits until this node has its writes, since a page that reads next expects to see them
+   */
+  async ask(api: Api, module: Module, pending: PendingRequest, awaitsCopy = true): Promise<Answer> {
+    if (api.refusesWrites) Object.assign(pending.request, { isOnReadOnlyNode: true })
+    const own = pending.client.kind === 'read' ? await askHere(module, pending) : null
+    const isServed = own !== null && own !== OUTCOME_PROBLEMS['not-leader']
+    const answer = isServed ? own : await this.askLeader(api, module, pending)
+    if ('index' in answer && awaitsCopy && (!isServed || answer.hasWritten))
+      await api.node.waitApplied(asLogIndex(answer.index), APPLY_MS)
+    return answer
+  }
+
+  admitUpload<Result>(upload: Upload<Result>): Promise<Result | Refusal> {
+    const module = this.#modules.get(upload.holder.module)
+    if (module === null) return afterBody(upload.incoming, { kind: 'refusal', ...UNAVAILABLE })
+    return this.#usageOf(module).uploads.admit(upload)
+  }
+
+  async withinShare(
+    name: string,
+    pending: PendingRequest,
+    ask: (module: Module) => Promise<Answer>,
+  ): Promise<Answer> {
+    const module = this.#modules.get(name)
+    if (module === null) return UNAVAILABLE
+    const { budget } = this.#usageOf(module)
+    const share = budget.take(pending.client.holder, weightOf(pending.request, pending.client))
+    if (share === null) return BUSY
+    this.unfinished.requests++
+    try {
+      return this.unfinished.addBodyOf(await ask(module))
+    } finally {
+      this.unfinished.requests--
+      share.release()
+    }
+  }
+
+  /**
+   * Runs the request on the node that leads, which may be this one. Waits through an election.
+   * @param admit runs each attempt, or refuses it
+   */
+  async askLeader(
+    api: Api,
+    module: Module,
+    pending: PendingRequest,
+    admit = (attempt: () => Promise<Answer>): Promise<Answer> => attempt(),
+  ): Promise<Answer> {
+    if (api.refusesWrites)
+      return { ...READ_ONLY, detail: 'this server accepts no changes', retryable: false }
+    const { request, client } = pending
+    return untilDecided({
+      request,
+      clock: this.#clock,
+      isWanted: () => !client.waitLimit.connection.destroyed,
+      isStopping: () => api.closing.aborted,
+      attempt: isWanted =>
+        admit(() =>
+          api.node.status().role === 'leader'
+            ? askHere(module, pending)
+            : this.#withinSlot(module, pending, async () =>
+                isWanted() ? this.#forward(api, module, pending) : BUSY,
+              ),
+        ),
+    })
+  }
+
+  /** Tells the leader that a deployment need not wait for this route any more. */
+  routeEnded(api: Api, route: EndedRoute): void {
+    const to = otherLeader(api.node.status())
+    if (to === undefined) this.forgetRoute(route)
+    else this.#batches.routeEnded(api, to, route)
+  }
+
+  forgetRoute(route: EndedRoute): void {
+    this.#modules.get(route.name)?.requests.remoteRoutes.noteEnd(route)
+  }
+
+  /** The leader is about to deploy. @returns how many routes of this node it must wait for */
+  async drain({ name, deployment, ms }: DrainNotice): Promise<number> {
+    const module = this.#modules.get(name)
+    module?.requests.drain(deployment, ms)
+    return (
+      (await module
+        ?.running()
+        ?.call('countOpenRoutes')
+        .catch(() => 0)) ?? 0
+    )
+  }
+
+  async #forward(
+    api: Api,
+    { records }: Module,
+    { request, client, token }: PendingRequest,
+  ): Promise<Answer> {
+    const to = otherLeader(api.node.status())
+    if (to === undefined) return OUTCOME_PROBLEMS['not-leader']
+    return this.#batches.send(api, to, { name: records.name, request, client, token })
+  }
+
+  #withinSlot(
+    module: Module,
+    { client: { holder }, request }: PendingRequest,
+    forward: () => Promise<Answer>,
+  ): Promise<Answer> {
+    // A route that has written needs no slot, or there would be a deadlock: a deployment waits for that route, and the requests
+    // that hold the slots wait for the deployment.
+    if (continuesRoute(request)) return forward()
+    const { forwarded } = this.#usageOf(module)
+    forwarded.limit = Math.ceil(VISITOR_LIMITS.leaderRequests / (this.#modules.count || 1))
+    return forwarded.run(holder, forward)
+  }
+
+  #usageOf(module: Module): Usage {
+    const known = this.#usage.get(module)
+    if (known !== undefined) return known
+    const { requestsBytes, leaderRequests } = VISITOR_LIMITS
+    const usage = {
+      // The limit and its reserve add up to 32 MiB, the limit in requests/requests.ts. So visitors never take the reserve that is on
+      // top of that.
+      budget: new Shares(requestsBytes, requestsBytes / 3),
+      uploads: new Uploads(),
+      forwarded: new Slots(leaderRequests, leaderRequests / 2),
+    }
+    this.#usage.set(module, usage)
+    return usage
+  }
+}
+
+function otherLeader({ id, leader, members }: NodeStatus): MemberStatus | undefined {
+  return members.find(member => member.id === leader && member.id !== id)
+}
+
+export function askHere(
+  { requests }: Module,
+  { request, client, outgoing }: PendingRequest,
+): Promise<Answer> {
+  return new Promise(resolve => {
+    const onClose = (): void => onLeft()
+    outgoing?.on('close', onClose)
+    const onLeft = requests.add(request, client, answer => {
+      outgoing?.off('close', onClose)
+      resolve(answer)
+    })
+  })
+}

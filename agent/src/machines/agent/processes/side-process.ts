@@ -1,0 +1,89 @@
+/** A process that serves no requests: the trial of a deployment, or the one that makes an export. */
+
+import type { StateSource } from '../../shared/protocol.ts'
+import { UNAVAILABLE } from '../../shared/visitor-problems.ts'
+import type { Module, ModuleAgent } from '../machine.ts'
+import type { Current } from '../records.ts'
+import type { LineSink } from '../reports/machine-log.ts'
+import { viewOf } from '../view.ts'
+import { usualNodeEnv } from './environment.ts'
+import { ModuleProcess, type Owner } from './machine-process.ts'
+
+/** What the process works on. */
+export interface Subject {
+  readonly source: StateSource | null
+  /** For a database, `directory` is the id of its file's directory, and `current` is what that file has to reach. */
+  readonly directory?: string
+  readonly current?: Current | null
+}
+
+export interface SideOptions {
+  /** The module whose home the process gets. With null, it gets an empty directory until it ends. */
+  readonly module: Module | null
+  readonly subject: () => Subject | null
+  /** The limit of a state in memory. Default: 0. */
+  readonly stateBytesMax?: number
+  /** As for `ModuleProcess`. Default: `usualNodeEnv`. */
+  readonly nodeEnv?: string | null
+  /** False if the process gets no code of the module, and so can do without a sandbox. */
+  readonly runsModule?: boolean
+  /** See `Deployment.isConfined`. */
+  readonly isConfined?: boolean
+  readonly log?: LineSink
+}
+
+export async function sideProcess(
+  agent: ModuleAgent,
+  options: SideOptions,
+): Promise<ModuleProcess> {
+  const { module, stateBytesMax = 0, nodeEnv = usualNodeEnv(), runsModule, isConfined } = options
+  const { clock, directories, sandbox } = agent
+  const common = { clock, stateBytesMax, nodeEnv, ...sideOwner(agent, options) }
+  if (module !== null)
+    return new ModuleProcess({ ...common, ...(await module.prepareHome(runsModule, isConfined)) })
+  const id = directories.reserve('work')
+  const release = (): void => directories.release(id)
+  try {
+    const home = await directories.makeNamelessHome(id)
+    const confinement = await sandbox.prepare(home)
+    return new ModuleProcess({ ...common, home, confinement, onEnd: release })
+  } catch (error) {
+    release()
+    throw error
+  }
+}
+
+export function sideOwner(
+  agent: ModuleAgent,
+  { module, subject, log = () => {} }: SideOptions,
+): Owner {
+  return {
+    log,
+    offers: {
+      readSnapshot: async () => (await subject()?.source?.readSnapshot()) ?? null,
+      readPart: async (snapshot, part) =>
+        (await subject()?.source?.readPart(snapshot, part)) ?? null,
+      readBatches: async after => (await subject()?.source?.readBatches(after)) ?? null,
+      prepare: async () => null,
+      append: async () => 'refused',
+      sendCommands: async () => UNAVAILABLE,
+      routeEnded: () => {},
+      readBarrier: async () => null,
+      respond: () => {},
+      write: async () => {},
+      push: async () => 0,
+      report: () => {},
+    },
+    view: () => {
+      const { current = null, directory } = subject() ?? {}
+      const place = module && directory ? module.placeOf(directory) : null
+      return viewOf(
+        current,
+        agent,
+        { isRetired: false, isDraining: false, mayRun: false, openRoutes: 0 },
+        place,
+      )
+    },
+    onEnd: () => {},
+  }
+}

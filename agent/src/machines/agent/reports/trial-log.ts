@@ -1,0 +1,36 @@
+/** Logs what new code writes while a deployment tries it. */
+
+import type { Module } from '../machine.ts'
+import { type LineSink, ModuleLog } from './machine-log.ts'
+
+export interface TrialContext {
+  readonly log: ModuleLog
+  /** The module that was last deployed from a file of this name. */
+  moduleFrom(file: string): Module | undefined
+}
+
+interface TrialLog {
+  readonly log: LineSink
+  /** Call it if the code does not load. @throws its argument */
+  onFailure(error: unknown): never
+}
+
+/**
+ * A deployment usually loads the code twice, and both loads print the same lines. So the lines of the first load are logged
+ * only if it fails.
+ * @param module null for the first load, which finds out the module's name
+ */
+export function trialLogOf(context: TrialContext, module: Module | null, file: string): TrialLog {
+  // The file is the best guess at the name.
+  const likely = module ?? context.moduleFrom(file)
+  const version = (likely?.current()?.deployment.version ?? 0) + 1
+  const log = context.log.sinkFor(likely?.records.name ?? '', version, !module && !!likely)
+  const held = new ModuleLog()
+  return {
+    log: module === null ? held.sinkFor('', version) : log,
+    onFailure(error) {
+      for (const line of held.after(0)) log(line, line.dropped)
+      throw error
+    },
+  }
+}

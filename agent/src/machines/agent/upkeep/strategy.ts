@@ -1,0 +1,24 @@
+/** The part of upkeep.ts that depends on where the module keeps its state. */
+import type { Problem } from '../../../platform/http/reply.ts'
+import type { Agent } from '../../../server/feature.ts'
+import type { ModuleProcess } from '../processes/machine-process.ts'
+import type { Current, ModuleRecords } from '../records.ts'
+
+export interface UpkeepOptions extends Pick<Agent, 'node' | 'clientNode' | 'clock'> {
+  readonly records: ModuleRecords
+  current(): Current | null
+  /** The process of the current deployment, if it has its state. */
+  running(): ModuleProcess | null
+}
+
+/** One object serves one version. */
+export interface UpkeepStrategy {
+  /** Says why no command may run. `backlog` means that too many batches have followed the snapshot. */
+  refusal(current: Current): Problem | 'backlog' | null
+  isDue(current: Current): boolean
+  run(current: Current, process: ModuleProcess): Promise<void>
+  /** From now on, what should be stored before the agent stops is due. @returns whether anything is left of that */
+  prepareStop?(current: Current): boolean
+  /** The stored snapshot with this id has not helped a node that differs. */
+  askForSnapshot?(insteadOf: string): void
+}

@@ -1,0 +1,53 @@
+/**
+ * All that the two halves of an agent know of each other.
+ *
+ *     fleet ── Store: propose, query, changes, requests to other agents, `StoreOffers` ──► store
+ *     store ── Fleet: requests for the fleet's routes, `FleetOffers`, `FleetFacts`     ──► fleet
+ *
+ * On a member the fleet is a child process (`site-manager-child.ts`, `remote-store.ts`). Messages and the manual call it the site
+ * manager, because to a user "the fleet" means all gateways. Calls then travel on one ordered channel,
+ * with structured clones of their arguments and results. What a synchronous method returns is a copy, which the store sends
+ * before every reply and request that depends on it. An edge has no election to lose, and runs both halves in one process.
+ *
+ * What must never happen: the store waits for the fleet before it serves keys, members, tokens, backups or `/status`.
+ */
+
+import type { Calls } from '../../lib/children/calls.ts'
+import type { Tokens } from '../../platform/http/permissions.ts'
+import type { StoreOffers } from '../../platform/offers.ts'
+import type { ChangeFeed } from '../../store/engines/kv/change-feed.ts'
+import type { Agent } from '../feature.ts'
+
+export type StoreNode = Pick<
+  Agent['node'],
+  'propose' | 'query' | 'readBarrier' | 'waitApplied' | 'status'
+>
+
+/** `onBatch` may skip the batches that change no record. */
+export type StoreFeed = Pick<ChangeFeed, 'onBatch' | 'listen' | 'reservedKeysVersion'>
+
+/** The store, as the fleet sees it. `Agent` explains the fields that both have. */
+export interface Store
+  extends Pick<
+    Agent,
+    'config' | 'version' | 'clock' | 'logger' | 'gather' | 'tree' | 'edge' | 'stopping'
+  > {
+  readonly node: StoreNode
+  readonly clientNode: StoreNode
+  readonly machine:
+    | { readonly kind: 'keys'; readonly changes: StoreFeed }
+    | { readonly kind: 'plug-in'; readonly name: string }
+  readonly roster: Pick<Agent['roster'], 'size' | 'get' | 'all'>
+  readonly peers: Omit<Agent['peers'], 'reloadCredentials'>
+  readonly tokens: Tokens & {
+    /** Null if no token has this accessor. */
+    nameOf(accessor: string): string | null
+    /** The fleet sets it, so that the scope of a site covers the site's pools. */
+    siteOfPool: ((pool: string) => string | undefined) | undefined
+  }
+  readonly store: Calls<StoreOffers>
+  /** The state of memory reads, which shows whether nginx responds to the agent. Null if they are off. */
+  readonly memoryReadsState: () => string | null
+}
+
+export type { Fleet, FleetFacts, FleetPart, FleetState } from './site-manager.ts'

@@ -1,0 +1,42 @@
+/** What the store knows of the fleet. `interface.ts` has the overview. */
+
+import type { Calls } from '../../lib/children/calls.ts'
+import type { FleetOffers } from '../../platform/offers.ts'
+import type { Condition } from '../../types/recording.ts'
+
+/** Whether the fleet works. */
+export interface FleetState {
+  /** `stalled`: its process has not responded for some seconds. `down`: it has failed, and is started again. */
+  readonly state: 'starting' | 'running' | 'stalled' | 'down'
+  /** Since when it is in this state, Unix ms. */
+  readonly since: number
+  /** How often the agent has started it again. */
+  readonly restarts: number
+  /** Why it has ended the last time; null if it never has. */
+  readonly lastFailure: string | null
+  /** False if it has failed a moment ago, or fails whenever this node leads. */
+  readonly mayLead: boolean
+}
+
+/** The fleet's part of this node's report (`GET /v1/fleet/self`). */
+export interface FleetPart {
+  /** Fields of the report's `status`. The store passes them on unread. */
+  readonly state: Readonly<Record<'structure' | 'rules' | 'nginx', unknown>>
+  readonly conditions: readonly Condition[]
+}
+
+/** What the store needs to know of the fleet without asking. The fleet sends it twice a second, if it has changed. */
+export interface FleetFacts {
+  /** The companion of config sync has reported to this agent. */
+  readonly hasCompanion: boolean
+  /** The unix sockets of the sites' FastCGI and uwsgi backends. Null until the rules have been read. */
+  readonly cgiSockets: readonly string[] | null
+  readonly part: FleetPart
+}
+
+/** The fleet, as the store sees it. `call` rejects with `FleetAway` while the fleet does not run. */
+export interface Fleet extends Calls<FleetOffers> {
+  state(): FleetState
+  /** The last ones that the fleet has sent; null before the first. */
+  facts(): FleetFacts | null
+}

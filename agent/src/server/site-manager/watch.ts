@@ -1,0 +1,69 @@
+/**
+ * Judges the fleet of a member by the ends of its processes: when to start the next one, and when to give up the leadership.
+ * Only the leader's fleet bans, checks backends, renews certificates and posts alerts, so a leader whose fleet stays dead
+ * stops all that for the whole cluster.
+ */
+import type { Clock } from '../../lib/os/clock.ts'
+import type { FleetState } from './interface.ts'
+
+/** A process that has run for this long has recovered from the earlier failures. */
+export const STEADY_MS = 20_000
+/** Failures in a row after which starting the fleet again does not help. A hang counts twice, because it lasts long. */
+const STRIKES_MAX = 3
+const RESTART_MS = [100, 1_000, 2_000, 5_000] as const
+/** A process that was started this long after a handover has never led. */
+const HANDOVER_SETTLES_MS = 10_000
+/** For so long a node does not take the leadership back if leading is what makes its fleet fail. */
+const BLAMED_MS = 3_600_000
+
+export class FleetWatch {
+  readonly #clock: Pick<Clock, 'now' | 'wallMs'>
+  #shown: Omit<FleetState, 'mayLead'>
+  #enteredAt: number
+  #strikes = 0
+  #handedOverAt: number | null = null
+
+  constructor(clock: Pick<Clock, 'now' | 'wallMs'>) {
+    this.#clock = clock
+    this.#enteredAt = clock.now()
+    this.#shown = { state: 'starting', since: clock.wallMs(), restarts: 0, lastFailure: null }
+  }
+
+  state(): FleetState {
+    const at = this.#handedOverAt
+    const isBlamed = at !== null && this.#clock.now() - at < BLAMED_MS
+    const isSound = this.#shown.state === 'running' && (this.#strikes === 0 || this.#isSteady())
+    return { ...this.#shown, mayLead: isSound && !isBlamed }
+  }
+
+  /** Whether the fleet stays dead, although it is started again and again. */
+  get isHopeless(): boolean {
+    return this.#strikes >= STRIKES_MAX && this.#shown.state !== 'running'
+  }
+
+  enter(state: FleetState['state']): void {
+    if (state === this.#shown.state) return
+    if (this.#isSteady()) this.#strikes = 0
+    this.#enteredAt = this.#clock.now()
+    this.#shown = { ...this.#shown, state, since: this.#clock.wallMs() }
+  }
+
+  /** @returns the time until the next start, ms */
+  noteFailure(why: string, { hasHung }: { readonly hasHung: boolean }): number {
+    this.enter('down')
+    this.#strikes += hasHung ? 2 : 1
+    this.#shown = { ...this.#shown, restarts: this.#shown.restarts + 1, lastFailure: why }
+    // It fails on a follower too, so leading is not the cause.
+    if (this.#clock.now() - (this.#handedOverAt ?? 0) > HANDOVER_SETTLES_MS)
+      this.#handedOverAt = null
+    return RESTART_MS[Math.min(this.#strikes, RESTART_MS.length) - 1] ?? 0
+  }
+
+  noteHandover(): void {
+    this.#handedOverAt = this.#clock.now()
+  }
+
+  #isSteady(): boolean {
+    return this.#shown.state === 'running' && this.#clock.now() - this.#enteredAt >= STEADY_MS
+  }
+}

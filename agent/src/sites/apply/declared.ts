@@ -1,0 +1,128 @@
+/**
+ * Converts a stored rule to its declared form: the rule as a user would write it in a file for
+ * `raft-nginx apply`. That form has no defaults, and no state that the cluster and its operators
+ * keep changing, such as which backend is drained. `export` prints this form. `apply` uses it to
+ * compare a stored rule with the file, and to compute a rule's digest. This file also defines
+ * `RulesByKind`, the view of the rules that planning reads.
+ */
+import { hash } from 'node:crypto'
+import type { ListedRule, RuleChange, RuleFields } from '../model/rules/api-types.ts'
+import { storedSiteToSpec } from '../site/feature.ts'
+import type { Section } from './file/sections.ts'
+import { asShape, type Shape } from './file/typed.ts'
+
+export type StoredEntry = Pick<ListedRule, 'id' | 'rule' | 'index'>
+/** Returns the stored rules of a kind, by id. */
+export type RulesByKind = (kind: string) => ReadonlyMap<string, StoredEntry>
+
+/** Turns a list of rules into a `RulesByKind` view. */
+export function indexRulesByKind(
+  rules: readonly (StoredEntry & { readonly kind: string })[],
+): RulesByKind {
+  const byKind = new Map<string, Map<string, StoredEntry>>()
+  for (const entry of rules)
+    byKind.set(entry.kind, (byKind.get(entry.kind) ?? new Map()).set(entry.id, entry))
+  return kind => byKind.get(kind) ?? new Map()
+}
+
+/** Returns the declared form of a stored rule. A site gets the backends of its own pools inline. */
+export function declaredForm(
+  section: Section,
+  { id, rule }: StoredEntry,
+  stored: RulesByKind,
+): RuleFields {
+  return declaredFields(
+    section,
+    section.kind.name === 'site' ? storedSiteToSpec(id, rule, stored) : rule,
+  )
+}
+
+/** The fields of a site that are printed first, because they matter most to a reader. */
+const FIRST_FIELDS = ['aliases', 'to', 'backup', 'check', 'pool', 'redirect', 'directory', 'php']
+
+/**
+ * Returns only the fields that a file may have, without defaults. The section describes the rule's
+ * kind, and its `shape` is the JSON Schema of these fields.
+ */
+export function declaredFields({ kind, shape }: Section, rule: RuleFields): RuleFields {
+  const { servers, maintenance, ...rest } = withoutDefaults(rule, shape) as RuleFields
+  if (kind.name === 'pool') return { servers: (servers as Server[]).map(backendForm), ...rest }
+
+  // `maintenance.on` is shown only if it is true, and `maintenance` only if it is not empty.
+  const { on, ...maintenanceOptions } = (maintenance ?? {}) as { readonly on?: boolean }
+  const shownMaintenance = { ...(on && { on }), ...maintenanceOptions }
+  const leadingFields = Object.entries(rest).filter(([name]) => FIRST_FIELDS.includes(name))
+  return {
+    ...Object.fromEntries(leadingFields),
+    ...rest,
+    ...(Object.keys(shownMaintenance).length > 0 && { maintenance: shownMaintenance }),
+  }
+}
+
+/** A backend of a pool. */
+export interface Server {
+  readonly address: string
+  readonly weight?: number
+  readonly state?: string
+}
+
+/** Returns a backend as `ADDRESS` or `ADDRESS*WEIGHT`, or as an object if it has further fields. */
+function backendForm({ address, weight, state, ...rest }: Server): unknown {
+  const word = weight === undefined ? address : `${address}*${weight}`
+  return Object.keys(rest).length === 0 ? word : { address: word, ...rest }
+}
+
+/**
+ * Copies the fields that the JSON Schema `shape` knows, except those that have their default value.
+ */
+function withoutDefaults(value: unknown, shape: Shape): unknown {
+  if (Array.isArray(value))
+    return value.map(item => withoutDefaults(item, asShape(shape.items) ?? {}))
+  if (typeof value !== 'object' || value === null || shape.properties === undefined) return value
+  const given = new Map(Object.entries(value))
+  const fields = Object.entries(shape.properties).flatMap(([name, fieldSchema]) => {
+    const fieldValue = given.get(name)
+    const fieldShape = asShape(fieldSchema) ?? {}
+    const isDefault =
+      fieldValue === undefined || JSON.stringify(fieldValue) === JSON.stringify(fieldShape.default)
+    return isDefault ? [] : [[name, withoutDefaults(fieldValue, fieldShape)]]
+  })
+  return Object.fromEntries(fields)
+}
+
+/**
+ * Returns the digest of a rule's declared form. `apply` stores it, and later compares it to detect
+ * that somebody has edited the rule. Switching a rule off or to count-only (`dryRun`), or a site
+ * into maintenance, does not count as an edit. A site's `defaults` are left out too, because the
+ * stored digests of earlier releases lack them.
+ */
+export function declaredDigest({
+  off,
+  dryRun,
+  maintenance,
+  defaults,
+  ...rest
+}: RuleFields): string {
+  return hash('sha256', canonicalJson(rest), 'base64url').slice(0, 12)
+}
+
+/** Returns JSON with sorted keys, so that the order of fields does not matter. */
+export function canonicalJson(value: unknown): string {
+  return JSON.stringify(value, (_key, field: unknown) =>
+    typeof field === 'object' && field !== null && !Array.isArray(field)
+      ? Object.fromEntries(Object.entries(field).sort(([a], [b]) => (a < b ? -1 : 1)))
+      : field,
+  )
+}
+
+/** Returns a view of the rules as they will be after these changes. */
+export function withChangesApplied(before: RulesByKind, rules: readonly RuleChange[]): RulesByKind {
+  const byKind = new Map<string, Map<string, StoredEntry>>()
+  for (const { kind, id, rule } of rules) {
+    const all = byKind.get(kind) ?? new Map(before(kind))
+    byKind.set(kind, all)
+    if (rule === null) all.delete(id)
+    else all.set(id, { id, rule, index: 0 })
+  }
+  return kind => byKind.get(kind) ?? before(kind)
+}

@@ -1,0 +1,227 @@
+/**
+ * The safety checks of `raft-nginx apply`, which run between planning a file and writing it: does
+ * the file remove suspiciously much, would the leader accept the rules, do new backends respond,
+ * and can the sites get certificates? apply.ts calls them, and plan-thread.ts shares some. If a
+ * check fails, nothing is changed.
+ *
+ * An entry is one site, pool or rule of the file, and the plan has one step for each. The file owns
+ * the entries that it has written, and removes them when they are deleted from it.
+ */
+
+import { askTerminal, confirmLosses } from '../../cli/ask.ts'
+import { countOf } from '../../cli/changes.ts'
+import { answerError, jsonRequest, parseBody } from '../../cli/client.ts'
+import { failure } from '../../cli/command-error.ts'
+import type { Context } from '../../cli/context.ts'
+import { SystemClock } from '../../lib/os/clock.ts'
+import type { Finding } from '../../types/rules/guards.ts'
+import type { GuardSettings } from '../changes/cli/submit.ts'
+import { GuardRun } from '../changes/guards/guard-run.ts'
+import { explainedError, newPartsIn } from '../changes/upgrade-advice.ts'
+import { SOME_BACKENDS_DOWN } from '../model/pools/reasons.ts'
+import { CHANGES_MAX, type RulesChanged } from '../model/rules/api-types.ts'
+import { locationsOf } from '../model/sites/parts.ts'
+import type { Site } from '../model/sites/site.ts'
+import { TRAFFIC_DROPPED } from '../model/traffic/reasons.ts'
+import { type GuardOptions, guardSettingsForReplace } from '../pools/commands.ts'
+import type { Pool } from '../pools/feature.ts'
+import { offlineSiteGuard } from '../site/commands.ts'
+import { TLS_PATH, TLS_SITES_MAX, type TlsCheckRequest, type TlsFaults } from './api-types.ts'
+import type { Entry } from './file/entries.ts'
+import type { Mistake } from './file/mistakes.ts'
+import type { Plan } from './plan.ts'
+
+export interface RemovalOptions extends GuardOptions {
+  readonly allowRemoval?: boolean
+}
+
+/**
+ * A file may remove this many entries without raising suspicion, because an ordinary edit can
+ * remove most entries of a small file. The allowance does not apply if the file removes all entries
+ * that it owns.
+ */
+const UNSUSPICIOUS_REMOVALS_MAX = 2
+const CUT_OFF = 'ends in the middle of a line, as if it were cut off'
+const PREVIEW_BYTES_MAX = 1_000_000
+
+/** Says why the file looks truncated or like the wrong one, or returns null. */
+export function doubtAbout(plan: Plan, text: string): string | null {
+  return suspiciousRemoval(plan, text) ?? lossOfLastEntry(plan, text)
+}
+
+function suspiciousRemoval({ steps, owned }: Plan, text: string): string | null {
+  const removals = steps.filter(({ action }) => action === 'remove').length
+  if (removals === 0) return null
+  if (removals === owned || (removals > UNSUSPICIOUS_REMOVALS_MAX && 2 * removals > owned))
+    return `the file would remove ${removals} of the ${owned} entries that it owns`
+  return isCutOff(text) ? `the file would remove entries, and ${CUT_OFF}` : null
+}
+
+/** A complete file ends with a line break, or with the closing brace of JSON. */
+function isCutOff(text: string): boolean {
+  return !/(?:\n[ \t]*|\}\s*)$/.test(text)
+}
+
+/** A file that breaks off within its last entry removes no entry, but fields. If it ends with a whole line, only a site's loss of access rules counts. */
+function lossOfLastEntry({ steps, before, after }: Plan, text: string): string | null {
+  const last = steps.findLast(({ action }) => action !== 'remove')
+  if (last?.action !== 'change') return null
+  const { name: kind } = last.section.kind
+  const old = before(kind).get(last.id)?.rule ?? {}
+  const rule = after(kind).get(last.id)?.rule ?? {}
+  const protectedParts = (site: Site): number =>
+    locationsOf(site).filter(([, { access }]) => access !== undefined).length
+  if (kind === 'site' && protectedParts(rule) < protectedParts(old))
+    return `the file's last entry, the site ${last.id}, would lose rules of access, as if the file were cut off`
+  const lost = Object.keys(old).filter(field => field !== 'applied' && !(field in rule))
+  if (!isCutOff(text) || lost.length === 0) return null
+  return `the file would remove ${lost.join(', ')} from the ${kind} ${last.id}, and ${CUT_OFF}`
+}
+
+/** Refuses suspicious removals, and asks the user at a terminal before sites are removed. */
+export async function confirmRemovals(
+  context: Context,
+  plan: Plan,
+  text: string,
+  options: RemovalOptions,
+): Promise<void> {
+  if (options.allowRemoval) return
+  const suspicion = suspiciousRemoval(plan, text)
+  // Pipelines pass `--yes` or `--force` with every file, so those do not accept a wrong one.
+  if (suspicion !== null)
+    throw failure(
+      `nothing was changed: ${suspicion}. If this is the right file and it is complete, add --allow-removal${suspicion.endsWith(CUT_OFF) ? ', or end its last line' : ''}`,
+    )
+  const loss = lossOfLastEntry(plan, text)
+  if (loss !== null) await confirmLosses(context, [loss], '--allow-removal')
+
+  const gone = plan.steps.filter(({ action }) => action === 'remove')
+  const sites = gone.filter(({ section }) => section.kind.name === 'site')
+  if (sites.length > 0)
+    await askTerminal(context, `Remove ${countOf(sites.length, 'site')}?`, {
+      yes: context.checks.isForced,
+    })
+}
+
+/**
+ * Asks the leader to check the plan before the difference is shown. Only the leader knows the
+ * token's rights, the members' versions and the free memory. A plan too large for a preview is
+ * checked when it is written.
+ */
+export async function previewOnLeader(context: Context, plan: Plan): Promise<void> {
+  const { client, checks, ruleKinds } = context
+
+  // For each unchanged rule, the plan has a change that sets no field and only detects concurrent
+  // edits. A preview does not need those changes, so leave them out.
+  const changes = plan.changes.filter(
+    ({ merge, rule }) => !merge || Object.keys(rule ?? {}).length > 0,
+  )
+  // `pathOf` adds the command's `--strict` or `--no-strict` to the path.
+  const request = jsonRequest('POST', checks.pathOf('/v1/rules/preview'), {
+    changes: changes.map(({ index: _, ...change }) => change),
+  })
+
+  if (
+    changes.length === 0 ||
+    changes.length > CHANGES_MAX ||
+    request.body.length > PREVIEW_BYTES_MAX
+  )
+    return
+
+  // `mayWrite` allows this POST even in a preview, since it writes nothing.
+  const response = await client.with({ mayWrite: true }).send({ ...request, repeatable: true })
+  // If the agent is too old for a field of the changes, `explainedError` says so.
+  if (response.status !== 200)
+    throw await explainedError(context, answerError(response), () => newPartsIn(ruleKinds, changes))
+  checks.warn(parseBody<RulesChanged>(response).warnings)
+}
+
+/** Returns the existing pools that the plan changes, before and after. */
+export function changedPools(plan: Plan): { id: string; before: Pool; after: Pool }[] {
+  return plan.changes.flatMap(({ kind, id, merge }) => {
+    const [before, after] = [plan.before, plan.after].map(
+      stored => stored(kind).get(id)?.rule as Pool | undefined,
+    )
+    return kind === 'pool' && !merge && before && after ? { id, before, after } : []
+  })
+}
+
+/**
+ * Returns the settings for the leader's safety checks (guards). `guardSettingsForReplace` supplies the
+ * settings that `pool set` uses when it replaces working backends. `apply` is stricter: every
+ * new backend must respond.
+ */
+export function applyGuardSettings(context: Context, options: RemovalOptions): GuardSettings {
+  const choice = guardSettingsForReplace(context, options, {
+    [SOME_BACKENDS_DOWN]: 'refuse',
+    ...(options.allowRemoval && { [TRAFFIC_DROPPED]: 'warn' }),
+  })
+  return {
+    ...choice,
+    forLocalPreview: [...(choice.forLocalPreview ?? []), offlineSiteGuard()],
+  }
+}
+
+/**
+ * Runs the checks of sites that need no cluster, for `apply --check`, and prints their findings.
+ * The findings refuse the file only with `--strict`.
+ */
+export async function checkOffline(
+  { checks }: Context,
+  { reviewed }: Plan,
+  describe: (finding: Finding) => string,
+): Promise<Finding[]> {
+  // Do not ask the cluster whether strict mode is on.
+  checks.ignoreCluster()
+  const run = new GuardRun({
+    guards: [offlineSiteGuard()],
+    request: { confirm: false },
+    clock: new SystemClock(),
+    isStrict: () => checks.isStrict(),
+    gateways: () => [],
+  })
+  const findings = (await run.check(reviewed)) ?? []
+  await checks.warnOrRefuse(findings.filter(({ severity }) => severity !== 'inform').map(describe))
+  checks.warn(findings.map(describe))
+  return findings
+}
+
+/** Returns the TLS settings of the sites that the plan adds or changes, unless their TLS is off. */
+export function tlsSites({ steps, after }: Plan): TlsCheckRequest['sites'] {
+  return steps.flatMap(({ section, id: name, action }) => {
+    const site = section.kind.name === 'site' && action !== 'none' && after('site').get(name)?.rule
+    const { aliases, tls, acme, off } = (site || {}) as Site
+    return site && tls !== 'off' ? { name, aliases, tls, acme, off } : []
+  })
+}
+
+/**
+ * Asks the leader whether the changed sites can get their certificates.
+ * @param preview if false, the leader also creates the ACME accounts that the sites need
+ */
+export async function checkTlsOnLeader(
+  { client }: Context,
+  plan: Plan,
+  entries: readonly Entry[],
+  preview: boolean,
+): Promise<Mistake[]> {
+  const sites = tlsSites(plan)
+  const mistakes: Mistake[] = []
+  for (let start = 0; start < sites.length; start += TLS_SITES_MAX) {
+    const request = jsonRequest('POST', TLS_PATH, {
+      sites: sites.slice(start, start + TLS_SITES_MAX),
+      preview,
+    })
+    const { faults } = parseBody<TlsFaults>(
+      await client.with({ mayWrite: true }).expect({ ...request, repeatable: true }),
+    )
+    for (const { name, fault, field = 'tls' } of faults) {
+      const entry = entries.find(({ section, id }) => section.kind.name === 'site' && id === name)
+      mistakes.push({
+        line: entry?.lineOf(field) ?? 1,
+        text: `site ${name}: ${fault}`,
+      })
+    }
+  }
+  return mistakes
+}

@@ -1,0 +1,117 @@
+/** When nginx is reloaded. A pure function: docs/internals/compiled-rules.md has the same as a table. All times are in ms. */
+import { LINGERING_MAX } from '../../../nginx/nginx-control.ts'
+
+/** What the running generation lacks, by how much that costs until the next reload. */
+export type ReloadCause =
+  /** dynamic rules are cheap for these */
+  | 'addresses'
+  | 'rules'
+  /** a server has no keepalive connections, a certificate is missing, or every request runs a script */
+  | 'urgent'
+  /** a server of a pool with gRPC: only an upstream block can repeat a call that a server has refused */
+  | 'grpc'
+  /** a plain site has other backends, and a command may wait */
+  | 'backends'
+  /** they cannot be dynamic, and a command waits */
+  | 'sites'
+
+export interface Situation {
+  readonly now: number
+  readonly lack: ReloadCause
+  /** since when it lacks that */
+  readonly since: number
+  /** when the last change of that sort has arrived */
+  readonly changedAt: number
+  /** when this process has last tried to reload nginx */
+  readonly reloadedAt: number
+  /** reloads that nginx has refused in a row */
+  readonly refusals: number
+  readonly reload: 'auto' | 'manual'
+  /** `raft-nginx rules compile` waits */
+  readonly isOrdered: boolean
+  /** false: a change is active only after a reload */
+  readonly hasLiveWay: boolean
+  /** this gateway's place among all, from 0 to below 1 */
+  readonly turn: number
+  /** generations of old workers that still have clients */
+  readonly lingering: number
+  /** null: old workers are within their bound of memory; else from when the oldest may be retired */
+  readonly retirableAt: number | null
+  /** the setting `rules.old_workers` */
+  readonly oldWorkers: 'retire' | 'wait'
+  /** visitors get a certificate or a setting only by this reload */
+  readonly isAwaited: boolean
+  /** a file of nginx's configuration that has changed since the workers started */
+  readonly editedFile: string | null
+}
+
+export type Decision =
+  | { readonly kind: 'reload' }
+  | { readonly kind: 'later'; readonly at: number }
+  /** time alone does not end this */
+  | { readonly kind: 'held'; readonly by: 'manual' | 'edit' | 'workers' }
+
+interface Pace {
+  /** without a further change */
+  readonly quiet: number
+  /** a stream of changes delays the reload no longer than this */
+  readonly longest: number
+  /** between two reloads */
+  readonly gap: number
+  /** the gateways' reloads are spread over this time */
+  readonly spread: number
+  /** no reload while this many generations of old workers linger, unless it may retire them */
+  readonly lingeringMax: number
+}
+
+const PACES: Readonly<Record<ReloadCause | 'ordered' | 'onlyWay', Pace>> = {
+  addresses: { quiet: 30_000, longest: 300_000, gap: 300_000, spread: 30_000, lingeringMax: 2 },
+  rules: { quiet: 5_000, longest: 60_000, gap: 30_000, spread: 6_000, lingeringMax: 3 },
+  urgent: { quiet: 1_000, longest: 5_000, gap: 10_000, spread: 3_000, lingeringMax: LINGERING_MAX },
+  grpc: { quiet: 50, longest: 200, gap: 1_000, spread: 300, lingeringMax: LINGERING_MAX },
+  // backend-reloads.ts bounds these reloads and their old workers.
+  backends: { quiet: 0, longest: 0, gap: 250, spread: 100, lingeringMax: Number.POSITIVE_INFINITY },
+  sites: { quiet: 0, longest: 0, gap: 250, spread: 100, lingeringMax: 16 },
+  onlyWay: { quiet: 50, longest: 200, gap: 1_000, spread: 300, lingeringMax: 16 },
+  ordered: { quiet: 0, longest: 0, gap: 1_000, spread: 300, lingeringMax: 16 },
+}
+
+/** After a refused reload. Doubles with each further one. */
+const RETRY_MS = 5_000
+const RETRY_MS_MAX = 300_000
+
+function paceOf({ lack, isOrdered, hasLiveWay }: Situation): Pace {
+  if (lack === 'sites' || (lack === 'backends' && hasLiveWay)) return PACES[lack]
+  return PACES[isOrdered ? 'ordered' : hasLiveWay ? lack : 'onlyWay']
+}
+
+/** Whether the reload may cost the connections of old workers. */
+export function isNeeded({ lack, isOrdered, hasLiveWay, isAwaited }: Situation): boolean {
+  return lack === 'sites' || isOrdered || !hasLiveWay || isAwaited
+}
+
+function waitsForWorkers(situation: Situation): boolean {
+  const { oldWorkers, retirableAt, lingering } = situation
+  if (isNeeded(situation) && oldWorkers === 'retire') return false
+  if (situation.lack === 'backends') return false
+  return retirableAt !== null || lingering >= paceOf(situation).lingeringMax
+}
+
+export function decide(situation: Situation): Decision {
+  const { now, since, changedAt, reloadedAt, refusals, isOrdered } = situation
+  const pace = paceOf(situation)
+  const isAsked = isOrdered || situation.lack === 'sites' || situation.lack === 'backends'
+  if (!isAsked && situation.reload === 'manual') return { kind: 'held', by: 'manual' }
+  if (!isOrdered && situation.editedFile !== null) return { kind: 'held', by: 'edit' }
+  if (waitsForWorkers(situation)) return { kind: 'held', by: 'workers' }
+  const settledAt = Math.min(changedAt + pace.quiet, since + pace.longest)
+  const retryMs =
+    refusals === 0 || isOrdered ? 0 : Math.min(RETRY_MS * 2 ** (refusals - 1), RETRY_MS_MAX)
+  // The last reload was staggered already, so the gap after it is, too.
+  const at = Math.max(
+    settledAt + situation.turn * pace.spread,
+    reloadedAt + Math.max(pace.gap, retryMs),
+    (isNeeded(situation) ? situation.retirableAt : null) ?? Number.NEGATIVE_INFINITY,
+  )
+  return now >= at ? { kind: 'reload' } : { kind: 'later', at }
+}

@@ -1,0 +1,117 @@
+/**
+ * The part of `raft-nginx explain` that predicts a site's access checks: its address lists, its
+ * users and passwords, and its access service, an external URL that nginx asks whether a request
+ * may pass. The predictions must match the nginx configuration that sites/site/render/access.ts
+ * writes. site-steps.ts uses all these checks, and stream-steps.ts uses only the address lists.
+ *
+ * A `Visit` is the request to explain. The `Trail` collects the steps that the command prints:
+ * `note` adds a step, and `end` adds the step that ends the request. The effect `may-answer` marks
+ * a step that might end the real request.
+ */
+
+import { hash } from 'node:crypto'
+import type { Outcome } from '../model/explain.ts'
+import { contains, parseNetwork } from '../model/network.ts'
+import type { Access } from '../model/sites/access.ts'
+import { hashPassword } from '../model/sites/passwords.ts'
+import { maskUrl } from '../model/sites/secrets.ts'
+import { basicCredentialsOf } from './script.ts'
+import type { Visit } from './visit.ts'
+import { refused, Trail } from './world.ts'
+
+/**
+ * Returns the refusal, or null if the request is allowed.
+ * @param address the visitor's address. Null means that the user has given no address. The visitor
+ * then matches only the network `0.0.0.0/0`.
+ */
+export function checkAccess(
+  { service, ...access }: Access,
+  visit: Visit,
+  address: string | null,
+  trail: Trail,
+): Outcome | null {
+  const addressRefusal = checkAddress(access, address, trail)
+  // No password admits a denied address.
+  const isDenied = checkAddress({ deny: access.deny }, address, new Trail()) !== null
+  const isOneCheckEnough = access.satisfy === 'any' && !isDenied
+  if (isOneCheckEnough) {
+    const text = addressRefusal
+      ? 'the address is not allowed, so a password is needed'
+      : 'this address needs no password'
+    trail.note('access', text)
+  }
+
+  // With `satisfy any`, an allowed address or a password is enough. Otherwise both checks must
+  // pass.
+  const refusal = isOneCheckEnough
+    ? addressRefusal && checkUser(access, visit, trail)
+    : (addressRefusal ?? checkUser(access, visit, trail))
+  if (refusal !== null) return trail.end('access', refusal)
+
+  if (service !== undefined) {
+    const onRefusal = service.signIn
+      ? `401 leads to ${maskUrl(service.signIn)}`
+      : '401 and 403 refuse it'
+    const text = `${maskUrl(service.url)} is asked: 2xx lets the request in, ${onRefusal}`
+    trail.note('access', text, { effect: 'may-answer' })
+  }
+  return null
+}
+
+/** Applies the site's address lists, `deny` first. Returns the refusal, or null. */
+export function checkAddress(
+  { allow, deny = [] }: Access,
+  address: string | null,
+  trail: Trail,
+): Outcome | null {
+  const covers = (network: string) =>
+    address === null
+      ? network === '0.0.0.0/0'
+      : contains(parseNetwork(network), parseNetwork(address))
+  const addressText = address ?? 'an address that is on no list'
+  const denied = deny.find(covers)
+  const allowed = allow?.find(covers)
+
+  if (denied !== undefined) return refused('access-list', 403, `the site denies ${denied}`)
+  if (allowed !== undefined) trail.note('access', `the site allows ${allowed}`)
+  else if (allow !== undefined)
+    return refused(
+      'access-list',
+      403,
+      `the site allows only ${networksText(allow)}, and not ${addressText}`,
+    )
+  else if (deny.length > 0) trail.note('access', `the site does not deny ${addressText}`)
+  return null
+}
+
+function networksText(networks: readonly string[]): string {
+  return networks.length > 4 ? `${networks.length} networks` : networks.join(', ') || 'nobody'
+}
+
+/** Checks HTTP basic authentication. Returns the refusal, or null. */
+function checkUser({ users }: Access, visit: Visit, trail: Trail): Outcome | null {
+  // `isSignedIn` is set when a recent real request is replayed against a planned change, and that request is taken to
+  // have had the right password.
+  if (users === undefined || visit.isSignedIn) return null
+  const credentials = basicCredentialsOf(visit)
+  const refuse = (text: string) => refused('authentication', 401, text)
+  if (credentials === null)
+    return refuse('the site asks for a user and a password, and the request has none')
+  const { user, password } = credentials
+  if (!Object.hasOwn(users, user)) return refuse(`the site has no user ${JSON.stringify(user)}`)
+
+  const isRight = matchesHash(password, users[user] ?? '')
+  if (isRight === false) return refuse(`the password of ${user} is wrong`)
+  if (isRight) trail.note('access', `the password of ${user} is right`)
+  else trail.note('access', `nginx checks the password of ${user}`, { effect: 'may-answer' })
+  return null
+}
+
+/**
+ * Whether the password matches the stored hash. Returns null for a kind of hash that only nginx can
+ * verify.
+ */
+function matchesHash(password: string, stored: string): boolean | null {
+  if (stored.startsWith('$apr1$')) return hashPassword(password, stored) === stored
+  return stored.startsWith('{SHA}') ? stored === `{SHA}${hash('sha1', password, 'base64')}` : null
+}

@@ -1,0 +1,280 @@
+/**
+ * Works out what a change of rules would do to one recent request, for the replay (replay.ts). The
+ * request is explained twice (explain.ts), with the rules before and after the change. The
+ * difference is its `Effect`, such as "would get 405" or "would be redirected with 301".
+ *
+ * A "signal" is a kind of difference in the traffic, such as `errors`, or `missing` for 4xx
+ * statuses. An effect with a `signal` stops a staged change, unless the author names that signal in
+ * `--stage-expect`.
+ *
+ * A `RulesVersion` is the set of all rules before or after the change. A `Visit` is a parsed
+ * request, and an `Outcome` is the way in which `explain` predicts that it ends.
+ */
+
+import { isIP } from 'node:net'
+import { isDeepStrictEqual } from 'node:util'
+import type { RuleDiff } from '../changes/guards/guard.ts'
+import type { ExplainRequest, Outcome } from '../model/explain.ts'
+import type { ResolvedLocation } from '../model/sites/locations.ts'
+import { locationOfRequest } from '../model/sites/other-urls.ts'
+import { pathKey } from '../model/sites/parts.ts'
+import { losesTarget, replacesNames } from '../model/sites/path-changes.ts'
+import type { Site } from '../model/sites/site.ts'
+import type { Signal } from '../model/stages/api-types.ts'
+import { SITE } from '../site/feature.ts'
+import type { SampledRequest } from '../traffic/feature.ts'
+import { explain } from './explain.ts'
+import { buildRulesVersion, type RulesVersion, type StoredRules } from './replay-world.ts'
+import { parseVisit, type Visit } from './visit.ts'
+
+export interface Effect {
+  /**
+   * What would happen, such as `would get 405`. Requests with the same text are reported together.
+   */
+  readonly text: string
+  /**
+   * The value of `--stage-expect` that a staged change needs. The signal is missing if the request
+   * would still be served, or if the change obviously intends the refusal.
+   */
+  readonly signal?: Signal
+  /**
+   * Set if the gateway would refuse the request regardless of the request's headers. A rollout
+   * counts such a response under the signal `refusals`.
+   */
+  readonly isCertainRefusal?: boolean
+  /** Set if the change takes a host name or a path away. */
+  readonly drops?: 'name' | 'path'
+  /** The URL to which the request would be redirected, and the site that serves that URL. */
+  readonly target?: { readonly url: string; readonly site: string | undefined }
+}
+
+/** How one version of the rules handles a request. */
+interface ExplainedRequest {
+  readonly outcome: Outcome
+  readonly site: Site
+  readonly location: ResolvedLocation
+}
+
+interface Change {
+  readonly before: RulesVersion
+  readonly after: RulesVersion
+  /** Whether the request's site gets a new name. */
+  readonly isRenamed: boolean
+  /** The backends of these pools do not speak TLS. */
+  readonly withoutTls: readonly string[]
+}
+
+/**
+ * The traffic log has no headers. An OPTIONS request is assumed to be a CORS preflight, and is
+ * replayed with these headers. The headers matter, because a site with CORS answers a preflight
+ * even if the site does not allow the method OPTIONS.
+ */
+const PREFLIGHT = ['Origin: https://origin.invalid', 'Access-Control-Request-Method: GET']
+
+/**
+ * Returns a function that gives the effect of the changes on a request of a site, or null if the
+ * changes do not affect the request.
+ * @param group the group of gateways to which the changes are limited, or null
+ * @param withoutTls the pools whose backends do not speak TLS
+ */
+export function createEffectComparer(
+  stored: StoredRules,
+  changes: readonly RuleDiff[],
+  group: string | null,
+  withoutTls: readonly string[],
+): (site: string, request: SampledRequest) => Effect | null {
+  const before = buildRulesVersion(stored, changes, { side: 'before', group })
+  const after = buildRulesVersion(stored, changes, { side: 'after', group })
+  const renamedSites = new Set(changes.filter(isRenaming).map(({ id }) => id))
+  const effectCache = new Map<string, Effect | null>()
+  return (id, request) => {
+    const [siteId, site] = before.siteFor(request.name) ?? []
+    if (siteId !== id || site === undefined) return null
+
+    // The visitor's address is left out unless it can matter, so that more requests share a cached
+    // result.
+    const hasAnyLists = [site, after.siteFor(request.name)?.[1]].some(hasAddressLists)
+    // `request.client` is the visitor's address.
+    const hasClient = isIP(request.client) !== 0
+    const needsClient = hasClient && (hasAnyLists || after.hasAllowRules)
+    const explainRequest = explainRequestOf(request, site, needsClient)
+
+    const key = JSON.stringify(explainRequest)
+    const change = { before, after, isRenamed: renamedSites.has(id), withoutTls }
+    if (!effectCache.has(key)) effectCache.set(key, effectOn(parseVisit(explainRequest), change))
+    const effect = effectCache.get(key) ?? null
+
+    // A request that has come through a unix socket has no address. For such a request,
+    // the only reliable effect is the loss of its host name or path.
+    return hasClient || effect?.drops ? effect : null
+  }
+}
+
+function isRenaming({ kind, id, before, after }: RuleDiff): boolean {
+  return (
+    kind === SITE.name && before !== null && replacesNames(id, before as Site, after as Site | null)
+  )
+}
+
+/**
+ * Turns a request from the traffic log into an input for `explain`. The log has no scheme, so HTTPS
+ * is assumed if the site has TLS.
+ */
+export function explainRequestOf(
+  request: SampledRequest,
+  { tls }: Site,
+  withClient: boolean,
+): ExplainRequest {
+  const { name, path, method, bodyBytes, client } = request
+  return {
+    url: `${tls === 'off' ? 'http' : 'https'}://${name}${path}`,
+    method,
+    headers: [`Content-Length: ${bodyBytes}`, ...(method === 'OPTIONS' ? PREFLIGHT : [])],
+    ...(withClient && { from: client }),
+  }
+}
+
+function hasAddressLists(site: Site | undefined): boolean {
+  return [site, ...(site?.paths ?? [])].some(part => part?.access?.allow ?? part?.access?.deny)
+}
+
+/**
+ * Explains a request with one version of the rules. Returns null if no site gets the request, or if
+ * the request's path is invalid.
+ */
+function explainWithVersion(version: RulesVersion, visit: Visit): ExplainedRequest | null {
+  const [, site] = version.siteFor(visit.host) ?? []
+  if (site === undefined || visit.path === null) return null
+  const { outcome } = explain(version.worldFor(visit.host), visit)
+  return { outcome, site, location: locationOfRequest(site, visit.path) }
+}
+
+/** Returns the effect of the change on one request, or null if the request is not affected. */
+function effectOn(
+  anonymous: Visit,
+  { before, after, isRenamed, withoutTls }: Change,
+): Effect | null {
+  const anonymousResult = explainWithVersion(before, anonymous)
+  // Only successful requests are replayed. So if the old rules ask for a password, the visitor must
+  // have sent the right password.
+  const visit = { ...anonymous, isSignedIn: anonymousResult?.outcome.status === 401 }
+  const oldResult = visit.isSignedIn ? explainWithVersion(before, visit) : anonymousResult
+  if (oldResult === null || isRefusal(oldResult.outcome)) return null
+
+  const newResult = explainWithVersion(after, visit)
+  // No site has the request's host name any more. If the change renames the site, losing the old
+  // name is probably a mistake, so the effect gets the signal `rate`, which stands for a drop in
+  // traffic.
+  if (newResult === null)
+    return { text: 'would reach no site', drops: 'name', ...(isRenamed && { signal: 'rate' }) }
+  if (visit.scheme === 'https' && newResult.site.tls === 'off')
+    return { text: 'would no longer get HTTPS', drops: 'name' }
+  if (isRefusal(newResult.outcome)) return refusalEffect(oldResult, newResult)
+
+  // `outcome.location` is the URL of a redirect, whereas `newResult.location` is the site's path.
+  const { location: redirectUrl, status, reason } = newResult.outcome
+  const { pool = '', protocol } = newResult.location
+  // The reason `no-server` means that the request would go to a pool. A protocol that ends with
+  // `s`, such as `https`, uses TLS.
+  if (reason === 'no-server' && protocol?.endsWith('s') && withoutTls.includes(pool))
+    return { text: 'would get 502, because the backends do not speak TLS', signal: 'errors' }
+  if (redirectUrl === null)
+    return credentialsEffect(oldResult, newResult) ?? routeEffect(oldResult, newResult)
+  if (redirectUrl === oldResult.outcome.location) return null
+
+  const url = new URL(redirectUrl, visit.url)
+  const target = { url: url.href, site: after.siteFor(url.hostname)?.[0] }
+  return { text: `would be redirected with ${status}`, target }
+}
+
+/**
+ * Whether the gateway refuses the request. A replay runs without any backends, so the reason
+ * `no-server` is not a refusal: it only means that the request would go to a pool.
+ */
+function isRefusal({ kind, reason }: Outcome): boolean {
+  return kind === 'refused' && reason !== 'no-server'
+}
+
+/**
+ * Whether the change obviously intends the refusal: by maintenance, by removing the path's target,
+ * or by new access settings. stages/intent.ts accepts the same refusals during the stages.
+ */
+function isIntended(oldResult: ExplainedRequest, newResult: ExplainedRequest): boolean {
+  const { status, reason } = newResult.outcome
+  if (reason === 'maintenance') return true
+  if (dropsTarget(oldResult, newResult)) return (status ?? 0) < 500
+  return (
+    (status === 401 || status === 403) &&
+    !isDeepStrictEqual(oldResult.location.access, newResult.location.access)
+  )
+}
+
+function dropsTarget(oldResult: ExplainedRequest, newResult: ExplainedRequest): boolean {
+  return losesTarget({ before: oldResult.location, after: newResult.location }, newResult.site)
+}
+
+function refusalEffect(oldResult: ExplainedRequest, newResult: ExplainedRequest): Effect {
+  const { status, reason } = newResult.outcome
+  const isDenied = status === 401 || status === 403
+  const otherSignal = (status ?? 0) >= 500 ? 'errors' : 'missing'
+  return {
+    text: `would get ${status}${reason === 'maintenance' ? ' for maintenance' : ''}`,
+    ...(!isIntended(oldResult, newResult) && { signal: isDenied ? 'refusals' : otherSignal }),
+    // A newly required password is not a certain refusal, because clients may already send the
+    // password.
+    ...((reason === 'maintenance' || reason === 'access-list') && { isCertainRefusal: true }),
+    ...(reason === 'no-path' && { drops: 'path' }),
+  }
+}
+
+/**
+ * Returns an effect if the change begins to require a client certificate or an access service.
+ * `explain` lets such requests pass, because only the real request shows whether the visitor has
+ * the credentials.
+ */
+function credentialsEffect(
+  oldResult: ExplainedRequest,
+  newResult: ExplainedRequest,
+): Effect | null {
+  const needsCertificate = ({ site: { clientCertificates } }: ExplainedRequest): boolean =>
+    clientCertificates !== undefined && !clientCertificates.optional
+  if (needsCertificate(newResult) && !needsCertificate(oldResult))
+    return { text: 'would need a client certificate', signal: 'missing' }
+  if (newResult.location.access?.service && !oldResult.location.access?.service)
+    return { text: 'would need the approval of the access service' }
+  return null
+}
+
+/**
+ * Returns an effect if the request would go to another target. A target is a pool, a directory, a
+ * rewrite or a fixed response. The replay cannot know whether the new target has the page. So the
+ * effect has no signal, and the rollout judges the change by the real traffic during its stages.
+ */
+function routeEffect(oldResult: ExplainedRequest, newResult: ExplainedRequest): Effect | null {
+  const from = targetText(oldResult.location)
+  const to = targetText(newResult.location)
+  if (oldResult.outcome.location !== null) return { text: 'would no longer be redirected' }
+  if (dropsTarget(oldResult, newResult) && from !== to)
+    return { text: `would go to ${to} instead of ${from}`, drops: 'path' }
+
+  // Giving the same path another pool or directory is an ordinary change, and is not reported.
+  const isSamePath = pathKey(oldResult.location) === pathKey(newResult.location)
+  const isSameKind =
+    oldResult.outcome.kind === newResult.outcome.kind &&
+    oldResult.outcome.status === newResult.outcome.status
+  // With `strip`, the location's prefix is cut off before the request goes to the backend.
+  const keepsPrefix =
+    oldResult.location.strip === newResult.location.strip &&
+    oldResult.location.rewrite === newResult.location.rewrite
+  if (from === to || (isSamePath && isSameKind && keepsPrefix)) return null
+  return { text: `would go to ${to} instead of ${from}` }
+}
+
+function targetText(location: ResolvedLocation): string {
+  const { pool, machine, directory, respond, rewrite, strip, base } = location
+  if (machine !== undefined) return `the state machine ${machine}${base && ` at ${base}`}`
+  if (rewrite !== undefined) return `the path ${rewrite}`
+  if (respond !== undefined) return `a fixed response with ${respond.status}`
+  if (directory !== undefined) return `the directory ${directory}${base && ` at ${base}`}`
+  return `the pool ${pool}${strip && base ? ` without the prefix ${base}` : ''}`
+}

@@ -1,0 +1,132 @@
+/**
+ * Counts the hits of each rule: the requests on which it has acted, or would have acted if it were
+ * not count-only. counts.ts adds this gateway's hits, and exchanges the totals with the other
+ * members. Lists of rules show the sum of all members, and `/metrics` shows this gateway's own
+ * hits.
+ */
+
+import type { NodeId } from '../../raft/types.ts'
+import type { Count } from '../../types/njs-types.ts'
+
+export interface RuleHits {
+  readonly kind: string
+  /**
+   * The rule's id. Only `SERIES_PER_KIND` rules of a kind get a metric of their own. An empty id
+   * stands for the sum of all further rules.
+   */
+  readonly id: string
+  /** Whether the rule was count-only when it got these hits. */
+  readonly dryRun: boolean
+  readonly hits: number
+}
+
+/** Finds a rule, or returns undefined if there is none. */
+export type FindRule = (
+  kind: string,
+  id: string,
+) => { readonly dryRun?: boolean | undefined } | undefined
+
+/**
+ * The maximum number of rules of one kind that get a metric of their own. A ban list may have
+ * 100,000 entries, which would be too many for Prometheus.
+ */
+const SERIES_PER_KIND = 200
+
+/** Counts each rule's hits on each gateway since its agent started. Keys are `KIND ID`. */
+export class HitCounts {
+  readonly #find: FindRule
+  readonly #own = new Map<string, number>()
+  readonly #peers = new Map<NodeId, Map<string, number>>()
+  /** The keys whose totals have changed since they were last sent to the other members. */
+  readonly #unsent = new Set<string>()
+  /**
+   * This gateway's hits for the metrics, by kind and id. `dry` has the hits from the time when the
+   * rule was count-only, and `applied` all others.
+   */
+  readonly #series = new Map<string, Map<string, { applied: number; dry: number }>>()
+
+  constructor(find: FindRule) {
+    this.#find = find
+  }
+
+  /** Adds new hits of this gateway. Hits of rules that no longer exist are ignored. */
+  addOwn(counts: readonly Count[]): void {
+    for (const [key, hits] of counts) {
+      const [kind, id] = splitRuleKey(key)
+      const rule = this.#find(kind, id)
+      if (rule === undefined) continue
+      this.#own.set(key, (this.#own.get(key) ?? 0) + hits)
+      this.#unsent.add(key)
+
+      const seriesOfKind =
+        this.#series.get(kind) ?? new Map<string, { applied: number; dry: number }>()
+      const label = seriesOfKind.has(id) || seriesOfKind.size < SERIES_PER_KIND ? id : ''
+      const series = seriesOfKind.get(label) ?? { applied: 0, dry: 0 }
+      series[rule.dryRun ? 'dry' : 'applied'] += hits
+      this.#series.set(kind, seriesOfKind.set(label, series))
+    }
+  }
+
+  /** Stores the totals that another member has sent. */
+  setPeerTotals(peer: NodeId, counts: readonly Count[]): void {
+    const totals = this.#peers.get(peer) ?? new Map<string, number>()
+    for (const [key, hits] of counts) totals.set(key, hits)
+    this.#peers.set(peer, totals)
+  }
+
+  get own(): ReadonlyMap<string, number> {
+    return this.#own
+  }
+
+  /** Returns a rule's hits on this gateway and all other members. */
+  totalOnMembers(kind: string, id: string): number {
+    const key = `${kind} ${id}`
+    let sum = this.#own.get(key) ?? 0
+    for (const totals of this.#peers.values()) sum += totals.get(key) ?? 0
+    return sum
+  }
+
+  /** Returns this gateway's totals that have changed since the last call. */
+  takeUnsent(countMax: number): Count[] {
+    const counts: Count[] = []
+    for (const key of this.#unsent) {
+      if (counts.length === countMax) break
+      this.#unsent.delete(key)
+      counts.push([key, this.#own.get(key) ?? 0])
+    }
+    return counts
+  }
+
+  /** Makes `takeUnsent` return all totals again, for a member that may have missed some. */
+  markAllUnsent(): void {
+    for (const key of this.#own.keys()) this.#unsent.add(key)
+  }
+
+  /** Returns this gateway's hits for the metrics. */
+  series(): RuleHits[] {
+    return [...this.#series]
+      .flatMap(([kind, seriesOfKind]) =>
+        [...seriesOfKind].flatMap(([id, { applied, dry }]) => [
+          { kind, id, dryRun: false, hits: applied },
+          { kind, id, dryRun: true, hits: dry },
+        ]),
+      )
+      .filter(({ hits }) => hits > 0)
+  }
+
+  forgetRemovedRules(): void {
+    for (const totals of [this.#own, ...this.#peers.values()]) {
+      for (const key of totals.keys()) {
+        const [kind, id] = splitRuleKey(key)
+        if (this.#find(kind, id) !== undefined) continue
+        totals.delete(key)
+        this.#series.get(kind)?.delete(id)
+      }
+    }
+  }
+}
+
+function splitRuleKey(key: string): readonly [kind: string, id: string] {
+  const space = key.indexOf(' ')
+  return [key.slice(0, space), key.slice(space + 1)]
+}

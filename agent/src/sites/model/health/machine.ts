@@ -1,0 +1,23 @@
+/** Why a deployed state machine cannot serve a site. */
+import type { ModuleState } from '../../../types/visitors.ts'
+
+const SEE_SHOW = 'see "raft-nginx machine show"'
+
+export const MODULE_FAULTS: Record<
+  Exclude<ModuleState, 'running'> | 'missing',
+  [what: string, remedy: string]
+> = {
+  missing: ['is not deployed', 'run "raft-nginx machine deploy FILE"'],
+  private: ['lists nothing as public', 'add "public" to its defineMachine, and deploy it again'],
+  'not-allowed': ['is not allowed on this host', SEE_SHOW],
+  'no-secrets': ['has not got its secrets', SEE_SHOW],
+  exposed: ["could get an admin's rights on this host", SEE_SHOW],
+  'no-leader': ['takes no commands without a leader', 'see "raft-nginx status"'],
+  'too-early': [
+    'is a command, which can be an access service only after the upgrade',
+    'upgrade every member and edge first',
+  ],
+  down: ['cannot start', SEE_SHOW],
+  differs: ['has a state that differs', SEE_SHOW],
+  starting: ['is still starting', SEE_SHOW],
+}

@@ -1,0 +1,130 @@
+/**
+ * Decides which backends of a pool get requests, for nginx's configuration (rows.ts) and for the
+ * status that operators see. The functions narrow the list down in this order:
+ *
+ *     withRegistered     adds the backends that have registered themselves
+ *     resolvedServers    replaces host names with their addresses
+ *     usableServers      keeps the backends that are up and healthy
+ *     servingServers     keeps those with the best rank; the others are backups
+ *
+ * `health` is the pool's rule with the results of health checks and DNS lookups. It has the health
+ * of each backend (`servers`), the addresses of each host name (`names`), and the weights and
+ * priorities from SRV records (`services`). A backend is `up` unless an operator has drained it or
+ * taken it down.
+ */
+import { isDeepStrictEqual } from 'node:util'
+import { isResponseDetail } from '../model/pools/check-details.ts'
+import { hasHostName, socketPathOf } from './addresses.ts'
+import type { Health, Pool, PoolServer, RegisteredServers } from './schema.ts'
+
+export interface ResolvedServer extends PoolServer {
+  /** The priority from the backend's SRV record. The default is 0, which is the best priority. */
+  readonly priority?: number
+}
+
+/** Backups rank behind every SRV priority. */
+const BACKUP_RANK = 65_536
+
+/**
+ * Returns the pool including its registered backends. If an address is both listed by the operator
+ * and registered, only the operator's entry is used.
+ */
+export function withRegistered(pool: Pool, registered: RegisteredServers | undefined): Pool {
+  if (registered === undefined) return pool
+  const joined = (listed: readonly PoolServer[]): PoolServer[] => {
+    const addresses = new Set(listed.map(({ address }) => address))
+    return [...listed, ...registered.servers.filter(({ address }) => !addresses.has(address))]
+  }
+  return {
+    ...pool,
+    servers: joined(pool.servers),
+    previous: pool.previous && joined(pool.previous),
+  }
+}
+
+/**
+ * Returns the backends with each host name replaced by its IP addresses. As in nginx, each address
+ * becomes a backend of its own.
+ */
+export function resolvedServers(
+  { servers }: Pick<Pool, 'servers'>,
+  lookups: Pick<Health, 'names' | 'services'> | undefined,
+): ResolvedServer[] {
+  return servers.flatMap(server => {
+    if (!hasHostName(server.address)) return [server]
+    const records = lookups?.services?.[server.address]
+    const addresses = lookups?.names[server.address] ?? []
+    return addresses.map(address => ({ ...server, address, ...records?.[address] }))
+  })
+}
+
+/** Returns a backend's rank. Only the backends with the lowest rank get requests. */
+export function rankOf({ backup, priority = 0 }: ResolvedServer): number {
+  return (backup ? BACKUP_RANK : 0) + priority
+}
+
+/**
+ * Returns the healthy backends. If none is healthy, returns the backends that have not been checked
+ * yet. If all have failed their checks, returns all backends in the state `up`. In that case the
+ * fault may lie with the check itself or with the network of the checking node, so real requests
+ * may still succeed.
+ */
+export function usableServers(pool: Pool, health: Health | undefined): ResolvedServer[] {
+  // Until one of the pool's new host names has been looked up, its previous backends serve.
+  const awaitsLookup = pool.servers.every(
+    ({ address, state }) => state !== 'up' || !health?.names[address],
+  )
+  const servers = (awaitsLookup && pool.previous) || pool.servers
+  const up = resolvedServers({ servers }, health).filter(server => server.state === 'up')
+  if (pool.check === undefined) return up
+
+  // A unix socket is a different backend on each gateway, so the cluster stores no health result
+  // for it. A socket always counts as healthy here.
+  const healthOf = (address: string): boolean | undefined =>
+    socketPathOf(address) !== null || health?.servers[address]?.healthy
+  const withHealth = (healthy: boolean | undefined): ResolvedServer[] =>
+    up.filter(({ address }) => healthOf(address) === healthy)
+  return [withHealth(true), withHealth(undefined)].find(group => group.length > 0) ?? up
+}
+
+/**
+ * Whether no backend is healthy, and at least one responds to its HTTP check with an error. The
+ * check then works, and says that the backend must not be used, as a database's replica does. A TCP
+ * or UDP site refuses its clients in that case. An HTTP backend can send its own error to visitors.
+ */
+export function isDeclining(pool: Pool, health: Health | undefined): boolean {
+  if (pool.check === undefined) return false
+  const verdictOf = ({ address }: PoolServer) => health?.servers[address]
+  const works = (server: PoolServer) =>
+    socketPathOf(server.address) !== null || verdictOf(server)?.healthy
+  const up = resolvedServers(pool, health).filter(({ state }) => state === 'up')
+  return !up.some(works) && up.some(server => isResponseDetail(verdictOf(server)?.detail ?? ''))
+}
+
+/**
+ * Groups the usable backends by rank. The first group gets the requests, and the others are its
+ * backups.
+ */
+export function serverGroups(pool: Pool, health: Health | undefined): ResolvedServer[][] {
+  const usable = usableServers(pool, health)
+  const ranks = [...new Set(usable.map(rankOf))].sort((a, b) => a - b)
+  return ranks.map(rank => usable.filter(server => rankOf(server) === rank))
+}
+
+export function servingServers(pool: Pool, health: Health | undefined): ResolvedServer[] {
+  return serverGroups(pool, health)[0] ?? []
+}
+
+/**
+ * Sets the field `previous` of a pool that is being stored. If all new backends are host names, the
+ * pool has no address until the health checker has looked the names up. In that case `previous`
+ * gets the old backends, which serve in the meantime.
+ */
+export function withPreviousServers(pool: Pool, old: Pool | undefined): Pool {
+  if (old === undefined || isDeepStrictEqual(pool.servers, old.servers)) {
+    return { ...pool, previous: old?.previous }
+  }
+  const up = pool.servers.filter(server => server.state === 'up')
+  const hasOnlyNames = up.length > 0 && up.every(server => hasHostName(server.address))
+  return { ...pool, previous: hasOnlyNames ? old.servers : undefined }
+}

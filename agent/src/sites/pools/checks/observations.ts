@@ -1,0 +1,57 @@
+/**
+ * The one table of what this gateway has observed about backends. It has the latest observation of
+ * each source about each backend, and judges nothing: `backendHealth` does that. The cluster's
+ * stored verdicts are not copied into the table.
+ */
+import type { Clock } from '../../../lib/os/clock.ts'
+import { type Observation, type Source, subjectOf } from '../../model/health/backend.ts'
+
+export interface Backend {
+  readonly pool: string
+  readonly address: string
+}
+
+export type BackendObservation = Observation & Backend
+type Result = Omit<Observation, 'subject' | 'gateway' | 'source' | 'at'> & { readonly at?: number }
+
+/** The maximum number of observations from one source. Further backends are not recorded. */
+const BACKENDS_MAX = 10_000
+
+export class Observations {
+  readonly #gateway: string
+  readonly #clock: Pick<Clock, 'wallMs'>
+  readonly #bySource = new Map<Source, Map<string, BackendObservation>>()
+
+  constructor(gateway: string, clock: Pick<Clock, 'wallMs'>) {
+    this.#gateway = gateway
+    this.#clock = clock
+  }
+
+  note(source: Source, { pool, address }: Backend, result: Result): void {
+    const subject = subjectOf(pool, address)
+    const rows = this.#bySource.get(source) ?? new Map<string, BackendObservation>()
+    this.#bySource.set(source, rows)
+    if (rows.size >= BACKENDS_MAX && !rows.has(subject)) return
+    const at = result.at ?? this.#clock.wallMs()
+    rows.set(subject, { ...result, subject, gateway: this.#gateway, source, at, pool, address })
+  }
+
+  get(source: Source, { pool, address }: Backend): BackendObservation | undefined {
+    return this.#bySource.get(source)?.get(subjectOf(pool, address))
+  }
+
+  drop(source: Source, { pool, address }: Backend): void {
+    this.#bySource.get(source)?.delete(subjectOf(pool, address))
+  }
+
+  /** Returns all observations about one backend. */
+  of(pool: string, address: string | null): Observation[] {
+    const subject = subjectOf(pool, address)
+    return [...this.#bySource.values()].flatMap(rows => rows.get(subject) ?? [])
+  }
+
+  /** Returns all observations from one source. */
+  from(source: Source): BackendObservation[] {
+    return [...(this.#bySource.get(source)?.values() ?? [])]
+  }
+}

@@ -1,0 +1,208 @@
+/**
+ * Checks a local backend (a unix socket or a loopback port) or a site's directory on this host, for
+ * every-gateway.ts and local-checks.ts. A result of null means that the state is unknown.
+ *
+ * What matters is whether nginx's workers can use a path. The agent runs as another user, and its
+ * systemd unit hides some directories from it. So the agent asks nginx about paths
+ * (njs/src/pools/access.ts), through the fill socket, the unix socket on which nginx takes the
+ * agent's requests. The agent is in the workers' group, so it can connect to most backend sockets
+ * itself. For the remaining sockets, it lets nginx try the connection.
+ */
+import { constants } from 'node:fs'
+import { access, opendir, realpath } from 'node:fs/promises'
+import { join } from 'node:path'
+import { setTimeout as pause } from 'node:timers/promises'
+import { z } from 'zod'
+import { codeOf } from '../../../lib/os/files.ts'
+import { sendRequest } from '../../../lib/os/http-request.ts'
+import { socketPathOf } from '../addresses.ts'
+import { rootToResolve } from '../cgi-check.ts'
+import { type ProbeResult, probe, type RunProbe, statusOf, USER_AGENT } from '../probe.ts'
+import type { SiteCheck } from '../schema.ts'
+import { Listeners } from './listeners.ts'
+
+/**
+ * The state of a site's directory. `filled` means that it has files, or that the agent may not list
+ * it. `outside` means that it is not below `sites.roots`, the setting that lists the directories
+ * from which sites may serve files.
+ */
+export const directoryState = z.enum(['filled', 'empty', 'missing', 'unreadable', 'outside'])
+export type DirectoryState = z.infer<typeof directoryState>
+
+const NGINX_TIMEOUT_MS = 1_000
+const accessAnswer = z.object({ code: z.string(), realPath: z.string().optional() })
+const LISTENING: ProbeResult = { passed: true, detail: 'listening' }
+/**
+ * Matches the directories that `ProtectHome` and `PrivateTmp` in host/units.ts hide from the agent.
+ */
+const HIDDEN_FROM_AGENT = /^\/(?:home|root|run\/user|tmp|var\/tmp)\//
+
+export class ThisHost {
+  readonly #fillSocket: string | null
+  readonly #roots: readonly string[]
+  readonly #listeners = new Listeners()
+  /** The lookups of `#realPath` that are running. */
+  readonly #resolving = new Map<string, Promise<string>>()
+
+  /** @param roots the setting `sites.roots` */
+  constructor(fillSocket: string | null, roots: readonly string[]) {
+    this.#fillSocket = fillSocket
+    this.#roots = roots
+  }
+
+  /** Like `probe`, with what this host knows about its listeners and its links. */
+  readonly probe: RunProbe = (address, check, name) => {
+    if (!check.isPassive && !check.request?.cgi) return probe(address, check, name)
+    return this.#probeCgi(address, check, name)
+  }
+
+  async #probeCgi(address: string, check: SiteCheck, name: string): Promise<ProbeResult> {
+    const realPath = (path: string): Promise<string> => this.#realPath(path)
+    if (check.isPassive && (await this.#listeners.isAccepting(address, realPath))) return LISTENING
+    return probe(address, await this.#withRealRoot(check), name)
+  }
+
+  /**
+   * Runs one health check. Never rejects.
+   * @param address an IP address with a port, or a socket
+   */
+  async checkBackend(address: string, check: SiteCheck): Promise<ProbeResult | null> {
+    const path = socketPathOf(address)
+    // `probe` runs the check. Its last argument is the backend's name, for the `Host` header.
+    if (path === null) return this.probe(address, check, address)
+
+    const code = await this.#accessError(path, constants.W_OK)
+    if (code === 'EACCES') return { passed: false, detail: "nginx's user may not open the socket" }
+    if (code) return { passed: false, detail: 'the socket does not exist' }
+
+    if (await mayConnect(address)) return this.probe(address, check, address)
+
+    // The agent may not open the socket. nginx could try it, but would have to send the backend a
+    // request. So the kernel's list of listening sockets is searched first, and nginx is asked only
+    // if the socket is not in that list.
+    const listens =
+      (await this.#listeners.mayBeListening(path)) ||
+      (await this.#connectByNginx(path).catch(() => null))
+    if (listens === false) return { passed: false, detail: 'connection refused' }
+
+    // A listening socket passes a TCP check. The result of an HTTP check stays unknown.
+    return listens && check.path === 'tcp' ? LISTENING : null
+  }
+
+  /** Like `statusOf`. Returns null if the agent may not connect to the backend. */
+  async statusOf(address: string, check: SiteCheck): Promise<number | null> {
+    return (await mayConnect(address)) ? statusOf(address, await this.#withRealRoot(check)) : null
+  }
+
+  /** Resolves the links in the document root of a PHP check, as nginx does for each request. */
+  async #withRealRoot(check: SiteCheck): Promise<SiteCheck> {
+    const { request } = check
+    const given = rootToResolve(request?.cgi)
+    if (!given || !request?.cgi?.php) return check
+    const php = { ...request.cgi.php, root: await this.#realPath(given) }
+    return { ...check, request: { ...request, cgi: { ...request.cgi, php } } }
+  }
+
+  /**
+   * Returns the path itself if it cannot be resolved in time. A network share that hangs gets only
+   * one lookup for each path.
+   */
+  #realPath(path: string): Promise<string> {
+    const lookUp = (): Promise<string> => {
+      const real = realpath(path)
+        .catch(async () => (await this.#askNginx(path, constants.F_OK))?.realPath ?? path)
+        .catch(() => path)
+        .finally(() => this.#resolving.delete(path))
+      return Promise.race([real, pause(NGINX_TIMEOUT_MS, path, { ref: false })])
+    }
+    const result = this.#resolving.get(path) ?? lookUp()
+    this.#resolving.set(path, result)
+    return result
+  }
+
+  /**
+   * Returns the state of a directory. For a path outside `sites.roots`, the result does not reveal
+   * whether the path exists. Never rejects.
+   */
+  async directory(path: string): Promise<DirectoryState | null> {
+    if (!(await this.#isBelowRoots(path))) return 'outside'
+    const code = await this.#accessError(`${path}/.`, constants.X_OK)
+    if (code === null) return null
+    if (code) return code === 'EACCES' ? 'unreadable' : 'missing'
+    return (await isEmpty(path).catch(() => false)) ? 'empty' : 'filled'
+  }
+
+  /**
+   * Returns the error code that an nginx worker gets for a path: empty if there is no error, and
+   * null if that is unknown.
+   */
+  async #accessError(path: string, mode: number): Promise<string | null> {
+    const fromNginx = await this.#askNginx(path, mode).catch(() => null)
+    if (fromNginx !== null) return fromNginx.code
+
+    // nginx has not responded, so the agent tries the path itself. If the agent can access the
+    // path, nginx is assumed to have access too. If the path is missing for the agent, it is also
+    // missing for nginx, unless systemd hides that directory from the agent.
+    const agentCode = await access(path, mode).then(() => '', codeOf)
+    const isSure = agentCode === '' || (agentCode === 'ENOENT' && !HIDDEN_FROM_AGENT.test(path))
+    return isSure ? agentCode : null
+  }
+
+  /** Lets an nginx worker call access(2) and realpath(3) on the path. */
+  async #askNginx(path: string, mode: number): Promise<z.infer<typeof accessAnswer> | null> {
+    if (this.#fillSocket === null) return null
+    const response = await sendRequest({
+      socketPath: this.#fillSocket,
+      method: 'POST',
+      path: '/access',
+      body: JSON.stringify({ path, mode }),
+      timeoutMs: NGINX_TIMEOUT_MS,
+      bytesMax: 10_000,
+    })
+    return accessAnswer.parse(JSON.parse(response.body.toString()))
+  }
+
+  /** Whether an nginx worker can connect to the socket. Null if that is unknown. */
+  async #connectByNginx(path: string): Promise<boolean | null> {
+    if (this.#fillSocket === null) return null
+    const { headers } = await sendRequest({
+      socketPath: this.#fillSocket,
+      method: 'HEAD',
+      path: '/connect',
+      headers: { 'X-Raft-Socket': path, 'User-Agent': USER_AGENT },
+      timeoutMs: NGINX_TIMEOUT_MS,
+      bytesMax: 1_000,
+    })
+
+    // The header has nginx's `$upstream_connect_time`, which is `-` if the connection has failed.
+    const time = headers['x-raft-connect-time']
+    return time === undefined ? null : time !== '-'
+  }
+
+  /**
+   * Whether the path is inside one of `sites.roots`. Symbolic links are followed as far as the
+   * agent can see them. This is only an early check: the compiler, which generates nginx's
+   * configuration, decides whether a site may serve the directory.
+   */
+  async #isBelowRoots(path: string): Promise<boolean> {
+    const resolve = (target: string): Promise<string> => realpath(target).catch(() => target)
+    const roots = [...this.#roots, ...(await Promise.all(this.#roots.map(resolve)))]
+    const real = join(await resolve(path), '/')
+    return roots.some(root => real.startsWith(join(root, '/')))
+  }
+}
+
+/** Whether the agent has the permission to connect to the address. */
+async function mayConnect(address: string): Promise<boolean> {
+  const path = socketPathOf(address)
+  if (path === null) return true
+  return access(path, constants.W_OK).then(
+    () => true,
+    () => false,
+  )
+}
+
+async function isEmpty(path: string): Promise<boolean> {
+  for await (const _ of await opendir(path)) return false
+  return true
+}

@@ -1,0 +1,155 @@
+/**
+ * Site checks for the option `params` of PHP sites: the parameters that nginx sends to php-fpm.
+ * They report parameters that PHP ignores, and PHP settings that leak from one site into another
+ * through a shared php-fpm. The user sees the remarks as warnings when the site is written.
+ *
+ * A "location" is the site itself or one of its paths. A check gets the site in two formats: in
+ * `spec`, the option `php` lists the php-fpm addresses; in `stored`, a pool replaces that list.
+ */
+import type { GuardContext } from '../../changes/guards/guard.ts'
+import { locationsOf, type SiteLocation } from '../../model/sites/parts.ts'
+import { runsPhp } from '../../model/sites/php.ts'
+import { POOL } from '../../pools/feature.ts'
+import { SITE } from '../kind.ts'
+import { inEachLocation, isServing, type Remark, type SiteCheck } from './site-check.ts'
+
+/**
+ * These parameters change PHP's settings. A worker of php-fpm keeps the changed settings, and
+ * applies them to later requests of other sites too.
+ */
+const INI_PARAMS = ['PHP_VALUE', 'PHP_ADMIN_VALUE']
+/** Matches common php.ini settings, which users may mistake for the name of a parameter. */
+const INI_SETTING =
+  /^(?:memory_limit|upload_max_filesize|post_max_size|max_execution_time|max_input_(?:vars|time)|display_errors|error_reporting|open_basedir|(?:date|session|opcache)\.\w+)$/
+/** Without these parameters, php-fpm runs no script. */
+const REQUIRED_PARAMS = ['SCRIPT_FILENAME', 'REQUEST_METHOD']
+
+/** One site's use of a php-fpm address, with the parameters that it sends there. */
+interface FpmUse {
+  readonly site: string
+  readonly group: string | undefined
+  readonly params: SiteLocation['params']
+}
+
+type UsesByAddress = ReadonlyMap<string, readonly FpmUse[]>
+
+/** Caches the result of `fpmUsesByAddress`, which every changed site of one request needs. */
+const usesByContext = new WeakMap<GuardContext, UsesByAddress>()
+
+/** Reports sites that share a php-fpm, but send it different PHP settings. */
+const SHARED_SETTINGS: SiteCheck = {
+  reason: 'PHP_SETTINGS_SHARED',
+  severity: 'inform',
+  isReportedOnce: true,
+  *check({ name, spec, stored }, context) {
+    // `prefix` begins the names of the location's fields, as in `paths.0.`.
+    for (const [index, [prefix, location]] of locationsOf(stored).entries()) {
+      const { php } = locationsOf(spec)[index]?.[1] ?? {}
+      // A backend in the spec may end in a weight, such as `*2`.
+      const addresses =
+        php?.map(word => word.replace(/\*\d+$/, '')) ?? addressesOf(location, context)
+      const use = { site: name, group: stored.group, params: location.params }
+      const remark = addresses.map(address => findSettingLeak(address, use, context)).find(Boolean)
+      if (remark) yield { ...remark, field: prefix + (remark.field ?? (php ? 'php' : 'pool')) }
+    }
+  },
+}
+
+/**
+ * Returns a remark about the first setting that leaks between this site and another site through
+ * the php-fpm at `address`.
+ */
+function findSettingLeak(address: string, use: FpmUse, context: GuardContext): Remark | undefined {
+  const remedy =
+    'give each site a php-fpm pool with its own address, or put the settings into a .user.ini file'
+  for (const other of fpmUsesByAddress(context).get(address) ?? []) {
+    const areOnOtherGateways = use.group && other.group && use.group !== other.group
+    const param = INI_PARAMS.find(
+      name => (use.params?.[name] ?? '') !== (other.params?.[name] ?? ''),
+    )
+    if (other.site === use.site || areOnOtherGateways || param === undefined) continue
+    const [from, to] = use.params?.[param] ? [use, other] : [other, use]
+    const message = `${param} of ${from.site} also changes ${to.site}, because php-fpm at ${address} keeps such settings for later requests`
+    return from === use ? { field: `params.${param}`, message, remedy } : { message, remedy }
+  }
+  return undefined
+}
+
+/**
+ * Returns the sites that use each php-fpm address. To keep the lists short, at most two sites with
+ * the same settings are listed. One would not be enough: it could be the site that is being
+ * checked, which is not compared with itself.
+ */
+function fpmUsesByAddress(context: GuardContext): UsesByAddress {
+  const known = usesByContext.get(context)
+  if (known) return known
+  const uses = new Map<string, FpmUse[]>()
+  const listed = new Map<string, Set<string>>()
+  for (const [site, rule] of context.rules.all(SITE)) {
+    const { group } = rule
+    for (const [, location] of locationsOf(rule)) {
+      for (const address of addressesOf(location, context)) {
+        const key = JSON.stringify([
+          address,
+          group,
+          INI_PARAMS.map(name => location.params?.[name]),
+        ])
+        const sites = listed.get(key) ?? new Set()
+        if (sites.size === 2 || sites.has(site)) continue
+        listed.set(key, sites.add(site))
+        const atAddress = uses.get(address) ?? []
+        atAddress.push({ site, group, params: location.params })
+        uses.set(address, atAddress)
+      }
+    }
+  }
+  usesByContext.set(context, uses)
+  return uses
+}
+
+function addressesOf(location: SiteLocation, context: GuardContext): string[] {
+  if (!runsPhp(location)) return []
+  return context.after(POOL, location.pool ?? '')?.servers.map(({ address }) => address) ?? []
+}
+
+/** Reports parameters that PHP ignores, or that keep php-fpm from running a script. */
+const PARAM_VALUE: SiteCheck = {
+  reason: 'PARAM_INVALID',
+  severity: 'warn',
+  isLoss: (change, { field = '' }) =>
+    isServing(change) && REQUIRED_PARAMS.some(name => field.endsWith(`.${name}`)),
+  check: inEachLocation(function* (location) {
+    if (location.php === undefined && !runsPhp(location)) return
+    for (const [name, value] of Object.entries(location.params ?? {})) {
+      const problem = paramProblem(name, value)
+      if (problem) yield { field: `params.${name}`, ...problem }
+    }
+  }),
+}
+
+function paramProblem(name: string, value: string): Omit<Remark, 'field'> | null {
+  if (REQUIRED_PARAMS.includes(name) && value === '')
+    return { message: `php-fpm runs no script without ${name}`, remedy: 'remove this entry' }
+  if (INI_SETTING.test(name))
+    return {
+      message: `PHP does not read its setting ${name} from a parameter of that name`,
+      remedy: `write PHP_VALUE=${name}=${value}`,
+    }
+  if (!INI_PARAMS.includes(name) || value.split('\n').every(isIniLine)) return null
+  return {
+    message: `PHP does not apply all settings of ${name}`,
+    remedy: "write each as NAME=VALUE on a line of its own; in a shell, $'a=1\\nb=2' has two lines",
+  }
+}
+
+/**
+ * Whether a line is valid in `PHP_VALUE`: it is empty, a comment, or one `NAME=VALUE`. PHP does not
+ * apply a second setting on the same line.
+ */
+function isIniLine(line: string): boolean {
+  const bare = line.replace(/"[^"]*"/g, '""').trim()
+  if (bare === '' || bare.startsWith(';')) return true
+  return /^[\w.[\]-]+\s*=[^=]*$/.test(bare)
+}
+
+export const PHP_CHECKS: readonly SiteCheck[] = [SHARED_SETTINGS, PARAM_VALUE]

@@ -1,0 +1,195 @@
+/**
+ * Renders the `access_log` lines of a site's server block. A site writes to up to three kinds of
+ * log: the logs that the operator has configured in `http {}`, the traffic logs from which the
+ * agent counts requests, and a log of its own (option `accessLog`).
+ *
+ * The option `logQuery: false` keeps query strings out of the logs. The site then writes to the
+ * same files, but with copies of the log formats, in which variables such as `$request` are
+ * replaced by `map` variables that cut off the query. The query is kept only if every location that
+ * handled the request allows logging it. A request that ends before it reaches a location is logged
+ * without its query. A site that names a module uses such copies too, in which the value of
+ * `?token=` is `***`.
+ *
+ * The renderer's `scope` describes the site and its gateway. `scope.hasTraffic` is true if the
+ * gateway writes traffic logs. `scope.cacheZone` is, despite its name, only a prefix for the names
+ * of log formats. A `Value` is a directive's argument, with the `definitions` that it needs at http
+ * level.
+ */
+
+import { TOKEN_PARAMETER } from '../../../types/visitors.ts'
+import {
+  directive,
+  entry,
+  ifBlock,
+  type Statements,
+  set,
+  when,
+} from '../../compiler/output/directives.ts'
+import { template, type Value, variable, verbatim } from '../../compiler/output/values.ts'
+import { accessModuleOf } from '../../model/sites/machines.ts'
+import type { SiteLocation } from '../../model/sites/parts.ts'
+import { includeSnippet, type SiteScope } from './context.ts'
+import { COMBINED, jsonFormat, type Lookup } from './log-formats.ts'
+import { digestNamedMap, settableVariable } from './variables.ts'
+
+/**
+ * Each location that handles the request appends one digit to this variable: 1 if the location
+ * allows logging the query, and 0 if not.
+ */
+const QUERY_FLAGS = settableVariable('rn_log_query')
+/** This variable is always empty, so a block `if ($rn_never)` never runs. */
+const NEVER = settableVariable('rn_never')
+/** Matches a variable in a log format, with or without braces. */
+const VARIABLE = /\$(?:\{(\w+)\}|(\w+))/g
+/** Matches the names of nginx's variables that hold a URL, which may end in a query. */
+const URL_VARIABLE = /^(?:request|request_uri|http_referer|(?:sent|upstream)_http_location)$/
+/** Matches the names of nginx's variables that hold only the query or a part of it. */
+const QUERY_VARIABLE = /^(?:args|query_string|is_args|arg_\w+)$/
+/** Matches the names of the variables of headers and arguments. */
+const MAY_BE_MISSING = /(?:^|_)(?:http|arg)_/
+
+/** Returns the log lines for the server block, including the logs that count the traffic. */
+export function accessLogs(scope: SiteScope): Statements {
+  const own = ownLog(scope)
+  return [...inheritedLogs(scope, own.length > 0), ...own]
+}
+
+/**
+ * Returns the line for the site's own log, if the site has the option `accessLog`.
+ * `scope.accessLog` builds that line, and is null if the gateway has too many such logs.
+ */
+function ownLog(scope: SiteScope): Statements {
+  const { site, cacheZone, accessLog } = scope
+  if (!site.accessLog || accessLog === null) return []
+  const name = `${cacheZone}_${site.accessLog}${hiddenPartsOf(scope)}`
+  const lookup: Lookup = variableName =>
+    hidingMap(scope, variableName, '') ?? variable(variableName)
+  const combined = withoutHidden(scope, COMBINED, '-')
+  return [accessLog(logFormat(name, site.accessLog === 'json' ? jsonFormat(lookup) : [combined]))]
+}
+
+/**
+ * Returns the lines for the operator's logs and the traffic logs. Any `access_log` line in a server
+ * block hides the lines of `http {}`, so the operator's lines must be repeated. Usually the snippet
+ * traffic.conf repeats them. This function writes the lines itself if the site hides queries or tokens, or if
+ * the site has a log of its own on a gateway without traffic logs.
+ */
+function inheritedLogs(scope: SiteScope, hasOwnLog: boolean): Statements {
+  const { hasTraffic, cacheZone, operatorLogs } = scope
+  const hidden = hiddenPartsOf(scope)
+  if (hidden === '' && (hasTraffic || !hasOwnLog))
+    return when(hasTraffic, includeSnippet('traffic'))
+
+  const lines = operatorLogs.logs.map(({ target, format, condition }, index) =>
+    directive(
+      'access_log',
+      verbatim(target),
+      logFormat(
+        `${cacheZone}_copy${index}${hidden}`,
+        (format ?? [COMBINED]).map((word, _, [first = '']) =>
+          withoutHidden(scope, word, /^escape=(?:json|none)$/.test(first) ? '' : '-'),
+        ),
+      ),
+      ...when(condition, verbatim(`if=${condition}`)),
+    ),
+  )
+
+  // The copied formats may use variables that the operator defines. If the operator later deleted
+  // such a variable, nginx would not start. So the site declares each variable too, by a `set`
+  // inside an `if` that is never true.
+  const declarations = operatorLogs.variables.map(name => set(name, ''))
+  return [
+    ...lines,
+    ...when(declarations.length > 0, ifBlock([NEVER], declarations)),
+    // Unlike traffic.conf, this snippet has only the traffic logs, and not the operator's.
+    ...when(hasTraffic, includeSnippet('traffic-only')),
+    ...when(!hasTraffic && !hasOwnLog && lines.length === 0, directive('access_log', 'off')),
+  ]
+}
+
+/** Returns the line by which a location records whether its query may be logged. */
+export function queryLogging({ logQuery = true }: SiteLocation, scope: SiteScope): Statements {
+  return when(
+    hidesQueries(scope),
+    directive('set', QUERY_FLAGS, template`${QUERY_FLAGS}${Number(logQuery)}`),
+  )
+}
+
+function hidesQueries({ locations }: SiteScope): boolean {
+  return locations.some(({ logQuery }) => logQuery === false)
+}
+
+function hidesTokens({ locations }: SiteScope): boolean {
+  return locations.some(location => location.machine !== undefined || accessModuleOf(location))
+}
+
+/** Returns the end of the names of the site's log formats. It is empty if the site hides nothing. */
+function hiddenPartsOf(scope: SiteScope): string {
+  return (
+    (hidesQueries(scope) ? '_without_query' : '') + (hidesTokens(scope) ? '_without_token' : '')
+  )
+}
+
+/** Returns the name of a log format, together with its definition for the http level. */
+function logFormat(name: string, words: readonly Value[]): Value {
+  const statements = [directive('log_format', verbatim(name), ...words)]
+  return { source: name, definitions: [{ name, statements }] }
+}
+
+/** Rewrites one argument of `log_format`, replacing each variable that may contain a query. */
+function withoutHidden(scope: SiteScope, word: string, missing: '-' | ''): Value {
+  const used: Value[] = []
+  const source = word.replace(VARIABLE, (original, braced?: string, bare?: string) => {
+    const replacement = hidingMap(scope, (braced ?? bare ?? '').toLowerCase(), missing)
+    if (replacement === null) return original
+    used.push(replacement)
+    return `\${${replacement.source.slice(1)}}`
+  })
+  if (used.length === 0) return verbatim(word)
+  return { source, definitions: used.flatMap(({ definitions = [] }) => definitions) }
+}
+
+/**
+ * Returns the map that is logged in place of the nginx variable `name`, or null if that variable
+ * has nothing to hide.
+ * @param missing the text that the format logs for a missing value
+ */
+function hidingMap(scope: SiteScope, name: string, missing: '-' | ''): Value | null {
+  if (!URL_VARIABLE.test(name) && !QUERY_VARIABLE.test(name)) return null
+  const withoutToken = hidesTokens(scope) ? tokenHidingMap(name, missing) : null
+  if (!hidesQueries(scope)) return withoutToken
+  return queryHidingMap(name, withoutToken ?? variable(name), missing)
+}
+
+function tokenHidingMap(name: string, missing: '-' | ''): Value | null {
+  const original = variable(name)
+  if (name === 'arg_token')
+    return digestNamedMap('logged', original, [entry('', missing), entry('default', '***')])
+  if (/^(?:is_args|arg_\w+)$/.test(name)) return null
+  const start = `~(?s)^((?:.*?[?&])??${TOKEN_PARAMETER})`
+  return digestNamedMap('logged', original, [
+    ...when(MAY_BE_MISSING.test(name), entry('', missing)),
+    // A map replaces only one match. So a query with several tokens is cut off at the first.
+    entry(String.raw`${start}.*[?&]${TOKEN_PARAMETER}.*?( HTTP/[\d.]+|)\z`, '$1***$2'),
+    entry(`${start}[^& ]*(.*)`, '$1***$2'),
+    entry('default', original),
+  ])
+}
+
+function queryHidingMap(name: string, original: Value, missing: '-' | ''): Value {
+  const isUrl = URL_VARIABLE.test(name)
+  const mayBeMissing = MAY_BE_MISSING.test(name)
+  return digestNamedMap('logged', template`${QUERY_FLAGS}:${original}`, [
+    // The map's subject is `FLAGS:VALUE`. A header or argument that is absent is logged as
+    // `missing`.
+    ...when(mayBeMissing, entry(String.raw`~^\d*:\z`, missing)),
+    // All locations allow the query, so the value is logged unchanged.
+    entry('~^1+:', original),
+    // Otherwise a URL loses its query, and a variable that holds only the query is empty.
+    ...when(
+      isUrl,
+      entry(String.raw`~(?s)^\d*:([^?]*)\?.*?( HTTP/[\d.]+|)\z`, '$1$2'),
+      entry('default', original),
+    ),
+  ])
+}

@@ -1,0 +1,329 @@
+/**
+ * Renders the directives by which a location uses its site's response cache (option `cache`).
+ *
+ * "Credentials" are whatever identifies a visitor: request headers such as `Cookie`, and a client
+ * certificate. nginx looks for a cache entry before it knows whether the response is personal. So
+ * each URL has two cache entries:
+ * - The entry for requests without credentials stores any response that the backend's cache
+ *   headers, or the default time, allow.
+ * - The entry for requests with credentials stores only responses with `public` or `s-maxage` (RFC
+ *   9111, 3.5).
+ *
+ * A request header that we do not know may be a credential too. Only a script can list a request's
+ * headers, and that would slow down every hit. So such a request reads the first entry, but stores
+ * only a public response there.
+ *
+ * The "default time" is the value of the option `cache`, such as `10m`. It applies to responses
+ * without cache headers. With the option `cacheShared`, the cache ignores credentials, and all
+ * visitors share one entry. `inherited` has the directives of the operator's `http {}`.
+ *
+ * A visitor must never get a response that was made for another visitor's credentials, or the
+ * anonymous response in place of their own.
+ */
+import { hash } from 'node:crypto'
+import {
+  comment,
+  directive,
+  entry,
+  map,
+  type Statements,
+  set,
+  VOLATILE,
+  when,
+} from '../../compiler/output/directives.ts'
+import { concat, template, type Value, variable, verbatim } from '../../compiler/output/values.ts'
+import {
+  credentialHeadersOf,
+  defaultCacheTime,
+  hasUnnamedVisitors,
+  UNCACHED_HEADERS,
+} from '../../model/sites/credentials.ts'
+import type { ResolvedLocation } from '../../model/sites/locations.ts'
+import type { SiteLocation } from '../../model/sites/parts.ts'
+import { usesCgi } from '../../model/sites/php.ts'
+import { cacheBytesOf } from './cache-zones.ts'
+import { errorPageVariables } from './changed-path.ts'
+import { certificateCredentials } from './client-certificates.ts'
+import type { SiteContext, SiteScope } from './context.ts'
+import { PROXY_HOST } from './host-header.ts'
+import { type Module, moduleOf } from './protocols.ts'
+import { breaksStreaming } from './proxy.ts'
+import { identityVariable } from './request-headers.ts'
+import { diskShareBytes } from './temporary-files.ts'
+import { namedMap, settableVariable } from './variables.ts'
+
+/** The largest cacheable response is the site's share of the disk divided by this number. */
+const RESPONSES_PER_DISK_SHARE = 8
+
+/** The name of the variable in which a location concatenates the request's credentials. */
+const CREDENTIALS = 'rn_credentials'
+/** This variable is 1 if the request has credentials, and empty otherwise. */
+const HAS_CREDENTIALS = variable('rn_has_creds')
+
+/**
+ * This variable is not empty once a backend has responded with X-Accel-Redirect. Each location
+ * appends that header to the variable. The header cannot be read directly, because it is gone once
+ * nginx retries the request.
+ */
+const ACCEL_REDIRECTED = settableVariable('rn_redirected')
+
+const RESPONSE_HEADERS = template`$upstream_http_cache_control|$upstream_http_expires|$upstream_http_content_type`
+/**
+ * `NOT_PUBLIC` and `BARE_EVENT_STREAM` are matched against a text of the form
+ * `HAS_CREDENTIALS|Cache-Control|Expires|Content-Type`. `NOT_PUBLIC` matches if the request has
+ * credentials, and the response has neither `public` nor `s-maxage`.
+ */
+const NOT_PUBLIC = '~*^1[|](?!(?:[^|]*,)? *(?:public *[,|]|s-maxage=))'
+/**
+ * Matches an event stream without cache headers. nginx would try to store such a stream for the
+ * default time, although the stream never ends.
+ */
+const BARE_EVENT_STREAM = '~^[|][|][|]text/event-stream'
+/** The response headers that say whether a response may be stored, and for whom. */
+const DECIDING_HEADERS = /^(?:Set-Cookie|Cache-Control|Expires|Vary)$/i
+
+/**
+ * This variable is 1 for a response that must not be stored.
+ *
+ * If you change the meaning of one of these maps, rename it. Operators may have saved the output of
+ * `site show --nginx` in their own configuration, and that copy still defines the old map under the
+ * same name.
+ */
+const NOT_STORED = variable('rn_no_store', [
+  // This empty map declares the variable, because `nginx -t` may run without the sites that set it.
+  map('', CREDENTIALS, []),
+  map(variable(CREDENTIALS), 'rn_has_creds', [VOLATILE, entry('', ''), entry('default', 1)]),
+  map(template`${HAS_CREDENTIALS}|${RESPONSE_HEADERS}`, 'rn_no_store', [
+    comment(
+      'Not stored: a response to credentials that is not public, and an endless event stream.',
+    ),
+    VOLATILE,
+    entry(NOT_PUBLIC, 1),
+    entry(BARE_EVENT_STREAM, 1),
+  ]),
+])
+
+/** This variable is 1 if the response is not public, and its request had a header that we do not know. */
+const MAY_BE_PERSONAL = variable('rn_personal', [
+  directive('js_set', '$rn_common', 'raft_site.more.variables.headersAreCommon'),
+  map('$rn_common', 'rn_uncommon', [entry('1', ''), entry('default', 1)]),
+  map('$upstream_http_cache_control', 'rn_personal', [
+    comment(
+      'An unknown request header may be a key, so its response is stored only if it is public.',
+    ),
+    VOLATILE,
+    entry('~*(?:^|,) *(?:public *(?:,|$)|s-maxage=)', ''),
+    entry('default', '$rn_uncommon'),
+  ]),
+])
+
+/**
+ * nginx's cache status, or BYPASS for a request with one of the `UNCACHED_HEADERS`, which keep a
+ * request out of the cache.
+ */
+const STATUS = namedMap('rn_cache_state', verbatim(variablesOf(UNCACHED_HEADERS)), [
+  entry('', '$upstream_cache_status'),
+  entry('default', 'BYPASS'),
+])
+
+/** Returns true if the location has the option `cache`, and has backends that are not gRPC. */
+export function usesCache(location: SiteLocation): boolean {
+  // With `cache` set, `breaksStreaming` is true exactly if the location has backends and they are
+  // not gRPC.
+  return breaksStreaming(location) && Boolean(location.cache)
+}
+
+/** Returns the nginx modules whose cache these locations use. */
+export function cachingModules(locations: readonly SiteLocation[]): Module[] {
+  return [...new Set(locations.filter(usesCache).map(moduleOf))]
+}
+
+/** Returns the cache directives of a location, or none if it uses no cache. */
+export function cacheDirectives(location: SiteLocation, scope: SiteScope): Statements {
+  if (!usesCache(location)) return []
+  const { inherited } = scope
+  const { access, cacheShared } = location
+  const module = moduleOf(location)
+  const zone = scope.cacheZoneOf(module)
+  const time = defaultCacheTime(location)
+
+  // `credentials` concatenates the nginx variables that identify a visitor, so it is empty for an
+  // anonymous request. A login service that returns no identity headers may have recognised the
+  // visitor by any part of the request. With such a service (`hasUnnamedVisitors`), every request
+  // counts as having credentials.
+  const credentials = hasUnnamedVisitors(location)
+    ? '1'
+    : variablesOf(credentialHeadersOf(location)) +
+      (cacheShared ? '' : certificateCredentials(scope))
+
+  // The headers in which a login service returns the visitor's identity become part of the key.
+  const identityHeaders = cacheShared ? [] : (access?.service?.headers ?? [])
+  const identity = concat(identityHeaders.map((_, index) => template` ${identityVariable(index)}`))
+
+  // The key includes a hash of the list of headers that count as credentials. If that list changes,
+  // for example in a new release, a response that was stored as anonymous may really be personal.
+  // The new hash makes such old entries unreachable.
+  const ofUnknownHeaders = when(!cacheShared, MAY_BE_PERSONAL)
+  const tests = [credentials, ...identityHeaders, ...ofUnknownHeaders.map(({ source }) => source)]
+  const credentialsHash = hash('sha256', tests.join()).slice(0, 8)
+
+  // Besides `$host`, the key has `$http_host`, which includes the port, and the host name that a
+  // trusted proxy has forwarded. Backends may build the links in a response from either of them.
+  const url = template`$raft_scheme://$host$request_uri $http_host ${PROXY_HOST}`
+
+  // These variables are set after an internal redirect: to an error page, or by X-Accel-Redirect.
+  // The response is then not the usual one for the URL. So it is not stored, and it gets another
+  // key, so that the URL's stored response is not served in its place.
+  const internalRedirects = [...errorPageVariables(scope), ACCEL_REDIRECTED]
+
+  // Only proxy_pass turns HEAD into GET. The other modules would store the empty body of a HEAD
+  // response for both methods.
+  const method = module === 'proxy' ? '' : template` $request_method`
+  const key = template`${concat(internalRedirects)}${credentialsHash}:${HAS_CREDENTIALS}:$raft_cache_generation:$raft_pool_name:${url}${identity}${method}`
+
+  const authorization = when(!cacheShared, variable('http_authorization'))
+  const reasonsNotToStore = [
+    ...authorization,
+    ...internalRedirects,
+    NOT_STORED,
+    tooLargeVariable(scope),
+    ...ofUnknownHeaders,
+  ]
+  return [
+    comment('Requests with credentials have entries of their own, and only for public responses.'),
+    set(CREDENTIALS, verbatim(credentials)),
+    comment('What a backend has chosen by X-Accel-Redirect is not stored.'),
+    directive(
+      'set',
+      ACCEL_REDIRECTED,
+      template`${ACCEL_REDIRECTED}$upstream_http_x_accel_redirect`,
+    ),
+    directive(`${module}_buffering`, 'on'),
+    directive(`${module}_cache`, verbatim(zone)),
+    comment('A purge changes $raft_cache_generation. $rn_fa is the host from a trusted proxy.'),
+    directive(`${module}_cache_key`, key),
+    ...(time === null ? [] : [directive(`${module}_cache_valid`, verbatim(time))]),
+    ...inheritedCacheOverrides(module, inherited, time !== null),
+    ...ageDirectives(module, inherited),
+    // `$raft_cache_tags` is read here only so that its njs script runs, and records the response's
+    // tags for purges.
+    directive(`${module}_no_cache`, ...reasonsNotToStore, '$raft_cache_tags'),
+  ]
+}
+
+/**
+ * Returns a variable that is 1 for a response that is too large to cache. Without this test, nginx
+ * would write a cacheable response of any size to disk. The size limit is rounded up to one
+ * significant digit.
+ */
+function tooLargeVariable(scope: SiteScope): Value {
+  const bytes = Math.min(
+    cacheBytesOf(scope.site, scope.cacheMb),
+    diskShareBytes(scope) / RESPONSES_PER_DISK_SHARE,
+  )
+  const [first, ...zeros] = String(Math.ceil(bytes))
+
+  // A map cannot compare numbers. So the regular expression matches a `Content-Length` that has
+  // more digits than the limit, or equally many digits and a higher first digit.
+  const sameLength = first === '9' ? '' : String.raw`[${Number(first) + 1}-9]\d{${zeros.length}}|`
+  const regex = String.raw`~^0*(?:${sameLength}[1-9]\d{${zeros.length + 1},})$`
+  return namedMap(`rn_over_${first}e${zeros.length}`, variable('upstream_http_content_length'), [
+    comment('A response of this length is too large for the cache.'),
+    VOLATILE,
+    entry(regex, 1),
+  ])
+}
+
+/** Returns the value of the header X-Cache. */
+export function cacheStatus({ cacheShared }: SiteLocation): Value {
+  return cacheShared ? variable('upstream_cache_status') : STATUS
+}
+
+/**
+ * Returns a variable that is not empty for a request that must bypass the cache, such as a POST.
+ * Such a request goes to a location without a cache, because a location with a cache changes
+ * requests: nginx turns HEAD into GET there, and removes conditional headers.
+ */
+export function cacheBypassVariable({ cacheShared }: SiteLocation, scope: SiteScope): Value {
+  const name = cacheShared ? 'rn_is_write' : 'rn_skip_cache'
+  const headers = verbatim(cacheShared ? '' : variablesOf(UNCACHED_HEADERS))
+  const bypass = namedMap(name, template`$request_method:${headers}`, [
+    VOLATILE,
+    entry('GET:', ''),
+    entry('HEAD:', ''),
+    entry('default', 1),
+  ])
+
+  const [isErrorPage] = errorPageVariables(scope)
+  if (isErrorPage === undefined) return bypass
+  return namedMap(`${name}_e`, isErrorPage, [
+    comment('An error page cannot be handed to another location. It is never stored.'),
+    VOLATILE,
+    entry('', bypass),
+  ])
+}
+
+/**
+ * Returns the location's settings for the requests that bypass the cache. Responses of PHP and
+ * uwsgi stay buffered, as they are with the cache.
+ */
+export function withoutCache(location: ResolvedLocation): ResolvedLocation {
+  const bufferResponses = location.bufferResponses || (usesCache(location) && usesCgi(location))
+  return location.cache ? { ...location, cache: false, bufferResponses } : location
+}
+
+/**
+ * Returns the lines that let clients tell the age of a cached response. nginx sends no `Age`, so
+ * clients need the backend's `Date` (RFC 9111, 4.2.3). Revalidation is turned off, because after a
+ * 304 nginx would keep the old headers, with the old `Date`.
+ */
+function ageDirectives(module: Module, inherited: SiteContext['inherited']): Statements {
+  const passed = new Set(['Date', ...(inherited.get(`${module}_pass_header`) ?? [])])
+  return [
+    ...[...passed].map(name => directive(`${module}_pass_header`, verbatim(name))),
+    ...when(
+      inherited.has(`${module}_cache_revalidate`),
+      directive(`${module}_cache_revalidate`, 'off'),
+    ),
+  ]
+}
+
+/**
+ * Overrides those cache directives of the operator's `http {}` that would make nginx store a
+ * personal response, or store a response under the wrong key.
+ * @param hasTime true if the location has a `*_cache_valid` line of its own
+ */
+function inheritedCacheOverrides(
+  module: Module,
+  inherited: SiteContext['inherited'],
+  hasTime: boolean,
+): Statements {
+  const ignored = inherited.get(`${module}_ignore_headers`) ?? []
+  const stillIgnored = ignored.filter(name => !DECIDING_HEADERS.test(name))
+  // `*_ignore_headers` needs at least one argument. X-Accel-Charset serves as a harmless one.
+  const names = stillIgnored.length > 0 ? stillIgnored : ['X-Accel-Charset']
+  return [
+    ...when(
+      !hasTime && inherited.has(`${module}_cache_valid`),
+      directive(`${module}_cache_valid`, 'any', 0),
+    ),
+    ...when(
+      stillIgnored.length < ignored.length,
+      directive(`${module}_ignore_headers`, ...names.map(verbatim)),
+    ),
+    ...when(
+      inherited.has(`${module}_cache_methods`),
+      directive(`${module}_cache_methods`, 'GET', 'HEAD'),
+    ),
+    ...when(
+      inherited.has(`${module}_cache_convert_head`),
+      directive(`${module}_cache_convert_head`, 'on'),
+    ),
+  ]
+}
+
+/** Concatenates the nginx variables of request headers: `['Cookie']` gives `$http_cookie`. */
+function variablesOf(headers: readonly string[]): string {
+  const variables = headers.map(name => `$http_${name.toLowerCase().replaceAll('-', '_')}`)
+  return [...new Set(variables)].sort().join('')
+}

@@ -1,0 +1,180 @@
+/**
+ * Renders the request headers that a location sends to its backends: `Host`, the `X-Forwarded-*`
+ * headers, the visitor's identity, and the site's options `requestHeaders` and
+ * `requestHeadersFrom`. They become `proxy_set_header` or `grpc_set_header` lines, or parameters
+ * for FastCGI and uwsgi.
+ */
+
+import {
+  comment,
+  directive,
+  entry,
+  type Statements,
+  when,
+} from '../../compiler/output/directives.ts'
+import { trustedHeaders } from '../../compiler/output/trusted-headers.ts'
+import { text, type Value, variable, verbatim } from '../../compiler/output/values.ts'
+import type { ResolvedLocation } from '../../model/sites/locations.ts'
+import { knowsUser, type SiteLocation } from '../../model/sites/parts.ts'
+import { usesCgi } from '../../model/sites/php.ts'
+import { cgiParams } from './cgi-params.ts'
+import { certificateHeaders } from './client-certificates.ts'
+import type { SiteScope } from './context.ts'
+import { otherSpellings } from './header-names.ts'
+import { sourcedHeaders } from './header-sources.ts'
+import { FORWARDED_HOST, HOST } from './host-header.ts'
+import { http3Headers } from './http3.ts'
+import { type Module, moduleOf } from './protocols.ts'
+import { upgradeHeaders } from './upgrades.ts'
+import { namedMap } from './variables.ts'
+
+export type Header = readonly [name: string, value: Value]
+
+/** The value that removes a header, because nginx sends no header with an empty value. */
+export const REMOVED = verbatim('')
+
+/**
+ * A location with a cache removes these headers. Frameworks build links from them, but they are not
+ * part of the cache key. So one visitor could put false links into a page that all visitors get.
+ */
+const NOT_IN_CACHE_KEY = [
+  'Forwarded',
+  'X-Forwarded-Port',
+  'X-Forwarded-Prefix',
+  'X-Original-URL',
+  'X-Rewrite-URL',
+]
+
+/** The list of a trusted proxy, which ends with the visitor's address, or else only that address. */
+const TRUSTED_LIST = variable('rn_fwd_for')
+const TRUSTED_HEADERS = trustedHeaders('rn_trusted')
+const APPENDED_LIST = namedMap('rn_appended', variable('rn_via'), [
+  entry('', '$proxy_add_x_forwarded_for'),
+  entry('default', TRUSTED_LIST),
+])
+
+const SPELLINGS_NOTE = comment(
+  'Many frameworks read _ in a name as -. These lines remove the spellings by which a visitor could forge the headers above.',
+)
+
+/**
+ * Returns the `*_set_header` lines. Of several headers with one name, the last one wins. Spellings
+ * with `_` in place of `-` are removed, so that a visitor cannot forge a header (header-names.ts).
+ */
+export function setHeaders(module: Module, headers: readonly Header[]): Statements {
+  const own = lastHeaderByName(headers)
+  const spellings = [...own.keys()].flatMap(name => otherSpellings(name))
+  const removed = spellings.filter(name => !own.has(name)).map((name): Header => [name, REMOVED])
+  const removedSpellings = [...lastHeaderByName(removed).values()]
+
+  const lineOf = ([name, value]: Header) => directive(`${module}_set_header`, verbatim(name), value)
+  return [
+    // With nginx's default bucket size, the hash table for these header names would be too small.
+    ...when(
+      module === 'proxy',
+      directive('proxy_headers_hash_bucket_size', bucketBytes(own.size + removedSpellings.length)),
+    ),
+    ...[...own.values()].map(lineOf),
+    ...when(removedSpellings.length > 0, SPELLINGS_NOTE),
+    ...removedSpellings.map(lineOf),
+  ]
+}
+
+/** Returns the last header of each name, by its name in lower case. */
+export function lastHeaderByName(headers: readonly Header[]): Map<string, Header> {
+  return new Map(headers.map(header => [header[0].toLowerCase(), header]))
+}
+
+/** Returns a `proxy_headers_hash_bucket_size` that is large enough for this many header names. A larger bucket is slower to search. */
+function bucketBytes(names: number): number {
+  return names > 200 ? 1_024 : 256
+}
+
+export function requestHeaders(location: ResolvedLocation, scope: SiteScope): Statements {
+  // machines.ts writes those for a module.
+  if (location.machine !== undefined) return []
+  const headers = headersOf(location, scope)
+  return usesCgi(location)
+    ? cgiParams(location, headers, scope)
+    : setHeaders(moduleOf(location), headers)
+}
+
+/**
+ * Returns all request headers of a location. The headers from the site's options come last, so they
+ * replace default headers of the same name.
+ */
+export function headersOf(location: SiteLocation, scope: SiteScope): Header[] {
+  const { strip, path = '', cache } = location
+  const module = moduleOf(location)
+  const texts = Object.entries(location.requestHeaders ?? {})
+  const own = [
+    ...sourcedHeaders(scope.site, location.requestHeadersFrom),
+    ...texts.map(([name, value]): Header => [name, text(value)]),
+  ]
+  return [
+    ['Host', HOST],
+    ['X-Forwarded-Host', scope.isDirect ? HOST : FORWARDED_HOST],
+    ...when(module === 'proxy', ...upgradeHeaders(location)),
+    ['X-Real-IP', variable('remote_addr')],
+    // Our variables have the values that a trusted proxy reports.
+    ['X-Forwarded-Proto', variable(scope.isDirect ? 'scheme' : 'raft_scheme')],
+    ...forwardingHeaders(location.forwardedFor, scope),
+    ...when(cache, ...NOT_IN_CACHE_KEY).map((name): Header => [name, REMOVED]),
+    // The option `strip` removes the location's path from the URL, so a header tells the backend
+    // that path.
+    ...when<Header>(strip && path && !usesCgi(location), [
+      'X-Forwarded-Prefix',
+      text(encodeURI(path)),
+    ]),
+    ...http3Headers(scope),
+    ...certificateHeaders(scope),
+    ...identityHeaders(location, scope),
+    ...own,
+  ]
+}
+
+/** Returns `X-Forwarded-For` and similar headers. Without a `mode`, only those of a trusted proxy pass. */
+export function forwardingHeaders(
+  mode: SiteLocation['forwardedFor'],
+  { isDirect }: SiteScope,
+): Header[] {
+  if (mode === 'append')
+    return [['X-Forwarded-For', isDirect ? variable('proxy_add_x_forwarded_for') : APPENDED_LIST]]
+  const mayTrust = mode === undefined && !isDirect
+  return [
+    ['X-Forwarded-For', mayTrust ? TRUSTED_LIST : variable('remote_addr')],
+    ...TRUSTED_HEADERS.map(([name, value]): Header => [name, mayTrust ? value : REMOVED]),
+  ]
+}
+
+/**
+ * Returns the variable that holds one header of the login service's response. `index` is the
+ * header's position in the option `access.service.headers`.
+ */
+export function identityVariable(index: number): Value {
+  return variable(`rn_identity${index}`)
+}
+
+/**
+ * Returns the headers that tell the backend who the visitor is. An identity header that any path of
+ * the site uses is removed in all paths. Otherwise a visitor could forge that header on a path
+ * without a login.
+ */
+function identityHeaders({ access }: SiteLocation, { locations }: SiteScope): Header[] {
+  const namesInSite = locations.flatMap(location => [
+    ...(location.access?.service?.headers ?? []),
+    ...when(location.access?.users, 'X-Forwarded-User'),
+  ])
+  return [
+    ...namesInSite
+      .filter(name => !/^authorization$/i.test(name))
+      .map((name): Header => [name, REMOVED]),
+    ...when<Header>(access?.users, ['Authorization', REMOVED]),
+    // `knowsUser` is true if nginx always checks the password, so that `$remote_user` can be
+    // trusted.
+    ...when<Header>(knowsUser(access), ['X-Forwarded-User', variable('remote_user')]),
+    ...(access?.service?.headers ?? []).map(
+      (name, index): Header => [name, identityVariable(index)],
+    ),
+  ]
+}

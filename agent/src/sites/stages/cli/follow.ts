@@ -1,0 +1,164 @@
+/**
+ * Lets a command wait for a rollout, print its progress, and fail with the right exit status.
+ * `--staged` (staging.ts) and `raft-nginx rollout` use this file. The exit status is 1 if the
+ * change was withdrawn. The exit status is 3 if the rollout is still under way, or if
+ * a gateway may still apply the withdrawn change.
+ */
+
+import { CommandError, EXIT } from '../../../cli/command-error.ts'
+import type { Context } from '../../../cli/context.ts'
+import { messageOf } from '../../../lib/pure/error-message.ts'
+import { waitFor } from '../../../platform/wait.ts'
+import { reasonLines } from '../../../types/gateways/progress-text.ts'
+import {
+  behindGatewayLines,
+  notActiveError,
+  printWarnings,
+  unreachableWarnings,
+} from '../../changes/cli/verdict-text.ts'
+import { awaitVerdict, type VerdictWithFleet } from '../../changes/cli/wait.ts'
+import { POLICIES, type Policy } from '../../model/gateways/policies.ts'
+import {
+  isUnderWay,
+  ROLLOUTS_PATH,
+  type Rollout,
+  type RolloutList,
+} from '../../model/stages/api-types.ts'
+import { type ListedRollout, stageText, stateText } from './text.ts'
+
+/** The parts of a command's context that are needed to follow the progress of a rollout. */
+export type FollowContext = Pick<Context, 'client' | 'stderr' | 'json'>
+
+const POLL_MS = 400
+/** A command stops waiting if no agent responds for this long. The rollout itself continues. */
+const SILENCE_MS = 30_000
+/** The progress line is printed again after this time, even if the stage is the same. */
+const REPEAT_MS = 15_000
+export const NO_AGENT_TEXT = 'no agent answers'
+
+export function readRollouts({ client }: FollowContext): Promise<RolloutList> {
+  return client.get<RolloutList>(ROLLOUTS_PATH)
+}
+
+/**
+ * Prints the progress of a rollout, and returns when the rollout has ended or needs a person's
+ * decision.
+ * @throws CommandError
+ */
+export async function followRollout(context: FollowContext, id: number): Promise<ListedRollout> {
+  let lastPrinted = { stage: '', at: 0 }
+  const read = async (): Promise<ListedRollout> => {
+    const rollout = await readWithRetries(context, id)
+    const current = { stage: stageText(rollout), at: performance.now() }
+    const shouldPrint =
+      current.stage !== lastPrinted.stage || current.at > lastPrinted.at + REPEAT_MS
+    if (
+      rollout.state === 'running' &&
+      shouldPrint &&
+      !context.json &&
+      rollout.gateways.length > 0
+    ) {
+      lastPrinted = current
+      context.stderr.write(`rollout ${id}: ${stateText(rollout)}\n`)
+    }
+    return rollout
+  }
+  // `waitFor` calls `read` repeatedly. `waitMs` returns the total time limit, given the latest
+  // result: there is none while the rollout is running, and any other state ends the wait.
+  return waitFor({
+    first: await read(),
+    read,
+    waitMs: ({ state }) => (state === 'running' ? Infinity : 0),
+    pollMs: POLL_MS,
+  })
+}
+
+/**
+ * Reads a rollout, and retries for a while because the leader may be changing.
+ * @throws CommandError
+ */
+async function readWithRetries(context: FollowContext, id: number): Promise<ListedRollout> {
+  const startedAt = performance.now()
+  // A string result is the error message of a failed attempt.
+  const read = (): Promise<ListedRollout | string> =>
+    readRollouts(context).then(
+      ({ rollouts }) =>
+        rollouts.find(rollout => rollout.id === id) ?? 'the agent does not know this rollout',
+      messageOf,
+    )
+
+  const found = await waitFor({
+    first: await read(),
+    read,
+    waitMs: result => (typeof result === 'string' ? SILENCE_MS : 0),
+    pollMs: POLL_MS,
+    startedAt,
+  })
+  if (typeof found !== 'string') return found
+  throw notActiveError(
+    `cannot follow rollout ${id}: ${found}\nSee "raft-nginx rollout status ${id}"`,
+  )
+}
+
+/**
+ * Returns only if the rollout is completed.
+ * @throws CommandError with the exit status 1 if the change is withdrawn from all gateways, and
+ * otherwise 3
+ */
+export async function requireCompleted(
+  context: FollowContext,
+  rollout: ListedRollout,
+): Promise<void> {
+  const { id, state } = rollout
+  const text = `rollout ${id} is ${stateText(rollout)}`
+  if (isUnderWay(rollout)) {
+    const choice = `"raft-nginx rollout promote ${id}" continues it, "raft-nginx rollout abort ${id}" withdraws it`
+    throw notActiveError(
+      `${text}\nIt continues by itself once there is enough traffic to judge it. ${choice}`,
+    )
+  }
+
+  if (state === 'completed') return
+  await requireWithdrawn(context, rollout, text)
+  throw new CommandError(EXIT.failed, `${text}\nNothing was changed.`, null)
+}
+
+/**
+ * Waits until the gateways of a withdrawn rollout have dropped its change.
+ * @param text the first line of the error
+ * @throws CommandError if a gateway may still apply the change
+ */
+export async function requireWithdrawn(
+  context: FollowContext,
+  rollout: Rollout,
+  text: string,
+): Promise<void> {
+  // A rollout carries either rules, or nginx files that config sync distributes (`of: 'files'`).
+  // The gateways report only which rules they run, so the withdrawal of files cannot be checked.
+  if (rollout.of === 'files') return
+  const change = { nodes: new Set(rollout.gateways), needsReload: rollout.needsReload }
+  // `awaitVerdict` waits for the gateways, and the policy says which obstacles it tolerates. The
+  // resulting lines name the gateways that have not confirmed the withdrawal.
+  const lines = await awaitVerdict(context, change, POLICIES.withdrawal).then(
+    ({ fleet, failures }) =>
+      fleet.hasEdges ? reasonLines(failures) : behindGatewayLines(failures),
+    () => [NO_AGENT_TEXT],
+  )
+  if (lines.length > 0) throw notActiveError(text, 'These gateways may still apply it:', ...lines)
+}
+
+/** Waits until the gateways run a completed rollout. Returns null if no agent responds. */
+export async function awaitCompleted(
+  context: FollowContext,
+  rollout: Rollout,
+  policy: Policy,
+): Promise<VerdictWithFleet | null> {
+  // `awaitVerdict` waits for the gateways of the rollout's group, which it reads from `versions`.
+  const change = { versions: [rollout], needsReload: rollout.needsReload }
+  const outcome = await awaitVerdict(context, change, policy).catch(() => null)
+  // In a fleet with edges, the command later prints a count of the gateways, which includes the
+  // unreachable gateways. A separate warning is needed only in a fleet without edges.
+  if (outcome !== null && !outcome.fleet.hasEdges)
+    printWarnings(context, unreachableWarnings(outcome))
+  return outcome
+}

@@ -1,0 +1,124 @@
+/**
+ * Checks during a rollout that the changed sites can still be reached under all their old host
+ * names, schemes and ports. A visitor whose connection or TLS handshake fails does not appear in
+ * the access log, so the traffic would not show such a fault.
+ *
+ * During a rollout, the leader asks the gateways for their state once a second. Each gateway then
+ * sends test connections ("probes") to its own nginx, one for each URL of the changed sites. In
+ * this file a "target" is such a URL, and not a backend. The failures go into the gateway's
+ * response, and name-verdict.ts judges them on the leader.
+ */
+
+import type { Clock } from '../../lib/os/clock.ts'
+import type { RuleBook } from '../changes/rule-book.ts'
+import type { Site } from '../model/sites/site.ts'
+import { ProbeSchedule, type SiteProbes, type Target } from '../traffic/feature.ts'
+import { CAUSE_CHARS_MAX, FAILING_NAMES_MAX, type FailingName } from './name-verdict.ts'
+
+interface Options {
+  // The rule book. Its `staged.current` is the change of the running rollout.
+  readonly book: Pick<RuleBook, 'staged' | 'groups'>
+  readonly node: string
+  // sites/traffic probes the sites all the time. Its `listeners` lists and probes the targets,
+  // and its `failures` are the targets that fail now.
+  readonly siteProbes: Pick<SiteProbes, 'listeners' | 'failures'>
+  readonly clock: Pick<Clock, 'now'>
+}
+
+/** The probes for one rollout. */
+interface Run {
+  /** The id of the rollout. */
+  readonly id: number
+  readonly targets: readonly Target[]
+  readonly schedule: ProbeSchedule
+  /** The URLs that were already failing when the run began. */
+  readonly failedBefore: ReadonlySet<string>
+  /** The sites that nginx served in the last round. */
+  sites: ReadonlyMap<string, Site> | null
+}
+
+/**
+ * There is about one round of probes a second. A round probes at most 20 new targets (`urgent`), 10
+ * failing targets, and 2 other targets (`routine`). A working target is probed at most once in
+ * `restMs`.
+ */
+const BUDGET = { urgent: 20, failing: 10, routine: 2, restMs: 5_000 }
+const ROUND_MS_MIN = 500
+const SITE_KIND = 'site'
+
+export class NameProbes {
+  readonly #options: Options
+  #run: Run | null = null
+  /**
+   * The sites that this gateway is known not to serve, each with the cause. Their targets are not
+   * probed, and fail with that cause.
+   */
+  #siteProblems: ReadonlyMap<string, string> = new Map()
+  #lastRoundAt = Number.NEGATIVE_INFINITY
+
+  constructor(options: Options) {
+    this.#options = options
+  }
+
+  /**
+   * Starts a round of probes, and returns the failures that earlier rounds have found. Returns null
+   * if this gateway's staged change does not belong to the rollout.
+   */
+  probe(rolloutId: number): FailingName[] | null {
+    const { book } = this.#options
+    if (book.staged.current?.id !== rolloutId) return null
+    const run = this.#run?.id === rolloutId ? this.#run : this.#startRun(rolloutId)
+    this.#run = run
+    this.#startRound(run)
+
+    return run.schedule.failures.slice(0, FAILING_NAMES_MAX).map(({ target, cause, count }) => {
+      const { site, url } = target
+      const isNew = !run.failedBefore.has(url)
+      // A leader of 1.8.0 requires the field `isDropped`.
+      return { site, url, cause: cause.slice(0, CAUSE_CHARS_MAX), count, isDropped: false, isNew }
+    })
+  }
+
+  #startRound(run: Run): void {
+    const { listeners } = this.#options.siteProbes
+    const { facts: nginxState } = listeners
+    const now = this.#options.clock.now()
+    if (now - this.#lastRoundAt < ROUND_MS_MIN || !nginxState.hasLoadedSites()) return
+    this.#lastRoundAt = now
+
+    this.#siteProblems = nginxState.siteProblems()
+    // If nginx has loaded a new configuration since the last round, all targets are probed again
+    // with priority, as if they were new.
+    if (run.sites !== nginxState.sites()) run.schedule.prioritize(run.targets)
+    run.sites = nginxState.sites()
+    void run.schedule.round(now)
+  }
+
+  #startRun(rolloutId: number): Run {
+    const { book, node, siteProbes } = this.#options
+    const { listeners, failures } = siteProbes
+    const targets = book.staged.idsOf(SITE_KIND).flatMap(name => {
+      const site = this.#siteBefore(name)
+      // The site must have existed, been switched on, and had this gateway in its group.
+      const wasServed = site !== null && !site.off && book.groups.isIn(node, site.group)
+      return wasServed ? listeners.targetsOf(name, site) : []
+    })
+
+    // The callback returns the cause of a failure, null for a success, or undefined to skip a URL
+    // that no longer belongs to any site.
+    const schedule = new ProbeSchedule(BUDGET, async target =>
+      listeners.isServed(target)
+        ? (this.#siteProblems.get(target.site) ?? listeners.probe(target))
+        : undefined,
+    )
+    schedule.setTargets(targets)
+
+    const failedBefore = new Set(failures.map(({ target }) => target.url))
+    return { id: rolloutId, targets, schedule, failedBefore, sites: null }
+  }
+
+  /** Returns a site as it was before the staged change. */
+  #siteBefore(id: string): Site | null {
+    return this.#options.book.staged.before(`${SITE_KIND}/${id}`) as Site | null
+  }
+}

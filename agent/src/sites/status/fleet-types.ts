@@ -1,0 +1,184 @@
+/**
+ * The schemas of `GET /v1/fleet` (the members and their problems) and `GET /v1/fleet/history` (the
+ * requests of the last hour), which the web page and the webhook read. All times are Unix ms by the
+ * clock of the agent that responds. This file imports nothing from Node.js, so that the page can
+ * use its types.
+ */
+import { z } from 'zod'
+import type { Json } from '../../lib/pure/json-type.ts'
+import { gatewayReport } from '../../types/gateways/rules-status.ts'
+import { condition, mark } from '../../types/recording.ts'
+
+/** The state of an optional part of the agent, such as config sync, or null if that part is off. */
+const partState = z
+  .object({ state: z.string(), index: z.number().nullable() })
+  .nullable()
+  .default(null)
+
+/** The fields of a member's state that `/status` has too. */
+const sharedState = z.object({
+  role: z.enum(['leader', 'follower', 'candidate']),
+  term: z.number(),
+  commitIndex: z.number(),
+  appliedIndex: z.number(),
+  stalenessMs: z.number().nullable(),
+  ready: z.boolean(),
+  version: z.string(),
+  edge: partState.describe('The state of memory reads, as in /status; null if they are off.'),
+  structure: partState.describe('The state of config sync, as in /status; null if it is off.'),
+  rules: gatewayReport
+    .nullable()
+    .default(null)
+    .describe('The state of the rules, as in /status; null without the key-value store.'),
+})
+
+const disk = z.object({ freeBytes: z.number(), sizeBytes: z.number() })
+
+export const memberState = sharedState
+  .extend({
+    leader: z.string().nullable(),
+    startedAt: z.number(),
+    disk: disk
+      .nullable()
+      .describe('The fullest disk of the node; null if the node has its data in memory.'),
+    nginx: z
+      .enum(['up', 'down', 'stuck', 'unknown'])
+      .describe('Whether nginx accepts requests; unknown if the agent knows no address of nginx.'),
+    hosts: z
+      .array(z.string())
+      .describe('The host names under which clients have recently reached the agent.'),
+  })
+  .meta({ id: 'MemberState' })
+
+const member = z.object({
+  id: z.string(),
+  // The value `edge` means a read replica here. The API keeps that name for compatibility.
+  membership: z.enum(['voter', 'learner', 'edge', 'leaving']),
+  address: z.string().describe("The address of the member's agent."),
+  gateway: z
+    .string()
+    .nullable()
+    .describe("The URL of the member's nginx; null if no URL is configured."),
+  withoutNginx: z.literal(true).optional().describe('The member only votes, and has no nginx.'),
+  lag: z
+    .number()
+    .nullable()
+    .describe(
+      'The number of log entries that the member has not confirmed; null if no leader reports the number.',
+    ),
+  linkError: z
+    .string()
+    .nullable()
+    .describe(
+      'Why the responding agent has no Raft connection to this member; null if they are connected.',
+    ),
+  labels: z
+    .record(z.string(), z.string())
+    .optional()
+    .describe('Missing if the member has no labels.'),
+  groups: z
+    .array(z.string())
+    .optional()
+    .describe('The groups of the member; missing if it has no labels.'),
+  status: memberState.nullable().describe("Null if the member's agent does not respond."),
+})
+/**
+ * An entry of the fleet's list of problems. In that list, equal conditions of several nodes are
+ * merged, and each problem is linked to the problem that causes it.
+ */
+const problem = condition.extend({
+  id: z.string().describe('Stays the same while the problem lasts.'),
+  sites: z
+    .array(z.string())
+    .optional()
+    .describe('The sites that have problems because of this problem.'),
+  hasFurtherSites: z
+    .literal(true)
+    .optional()
+    .describe('The problem affects more sites than are listed.'),
+  node: z.string().nullable().describe('Null for a problem of the whole cluster.'),
+  gateways: z
+    .array(z.string())
+    .optional()
+    .describe(
+      'The gateways that report this problem of a site or pool. At most one edge is named.',
+    ),
+})
+
+/** `GET /v1/fleet`, and the event `fleet` of `GET /v1/fleet/events`. */
+export const fleetSchema = z
+  .object({
+    now: z.number().describe('Unix ms by the clock of this agent, like all times here.'),
+    cluster: z.string(),
+    machine: z.string().describe('kv, or the name of another state machine.'),
+    node: z.string().describe('The member that responds.'),
+    leader: z
+      .object({ id: z.string(), term: z.number(), since: z.number() })
+      .nullable()
+      .describe('Null if no responding member knows a leader.'),
+    members: z.array(member),
+    edges: z
+      .int()
+      .optional()
+      .describe('The number of edges, if there are any. See /v1/fleet/edges.'),
+    isEdge: z.literal(true).optional().describe('The agent that responds is an edge.'),
+    problems: z.array(problem).describe('The alerts whose condition holds now.'),
+  })
+  .meta({ id: 'Fleet' })
+
+const rateCurve = z
+  .array(z.number().nullable())
+  .describe('Requests per second in each step; null for steps before any agent was running.')
+const latencyCurve = rateCurve.describe('Seconds; null in a step without requests.')
+/** The lines of one chart. Each line has one value for each step of 10 seconds. */
+const curves = z
+  .object({
+    reads: rateCurve,
+    writes: rateCurve,
+    errors: rateCurve,
+    readP50: latencyCurve,
+    readP99: latencyCurve,
+    writeP50: latencyCurve,
+    writeP99: latencyCurve,
+  })
+  .meta({ id: 'Curves' })
+const namedCurves = curves.extend({ name: z.string() }).meta({ id: 'NamedCurves' })
+
+/**
+ * `GET /v1/fleet/history`, and the event `history` of `GET /v1/fleet/events`, which is sent at the
+ * start and after each step.
+ */
+export const fleetHistory = z
+  .object({
+    stepMs: z.number(),
+    times: z
+      .array(z.number())
+      .describe(
+        'The start time of each step, in ascending order. A curve has one value for each step.',
+      ),
+    total: curves,
+    gateways: z
+      .array(namedCurves)
+      .describe(
+        "The curves for each member whose nginx received requests. (direct) stands for an agent's own port, and (other) for an unknown gateway.",
+      ),
+    hosts: z
+      .array(namedCurves)
+      .describe('The curves for each Host header, the busiest first. (other) sums up the rest.'),
+    marks: z.array(mark).describe('Elections and restarts, the oldest first.'),
+    incomplete: z
+      .array(z.string())
+      .describe('Members whose requests may be missing, because they do not respond.'),
+  })
+  .meta({ id: 'FleetHistory' })
+
+export type Fleet = Json<typeof fleetSchema>
+export type FleetMember = Json<typeof member>
+export type MemberState = Json<typeof memberState>
+export type FleetProblem = Json<typeof problem>
+/** A problem as one gateway reports it. */
+export type NodeProblem = Omit<FleetProblem, 'id' | 'sites' | 'hasFurtherSites'>
+export type FleetHistory = Json<typeof fleetHistory>
+export type Curves = Json<typeof curves>
+export type NamedCurves = Json<typeof namedCurves>
+export type CurveName = keyof Curves

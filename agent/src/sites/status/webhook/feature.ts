@@ -1,0 +1,38 @@
+/**
+ * Connects the webhook, which posts the fleet's problems to a chat or to ntfy, to the agent: its
+ * routes, its jobs, the field `webhook` of `/status`, and its metric. `webhook.ts` has the
+ * overview.
+ */
+
+import { untilStopping } from '../../../platform/feature.ts'
+import { refuse } from '../../../platform/http/reply.ts'
+import type { Feature } from '../../feature.ts'
+import { ownWebhook } from './api-types.ts'
+import { WEBHOOK_ROUTES } from './routes.ts'
+import { type Needs, Webhook } from './webhook.ts'
+
+export const WEBHOOK: Feature<Webhook, Needs> = {
+  routes: WEBHOOK_ROUTES,
+  start(agent, needs) {
+    const { machine } = agent
+    // The webhook is off unless the state machine is the key-value store (`keys`).
+    if (machine.kind !== 'keys') return null
+    const store = { reader: agent.node, feed: machine.changes }
+    const webhook = new Webhook(agent, store, needs)
+    // `start` returns a function that stops the jobs. It is called when the agent stops.
+    untilStopping(agent, webhook.start())
+    return webhook
+  },
+  off: refuse(501, 'NO_KEYS', 'a webhook needs the key-value state machine'),
+  status: {
+    field: 'webhook',
+    schema: ownWebhook,
+    of: webhook => ({ problems: webhook.problems() }),
+  },
+  metrics: (webhook, metrics) =>
+    metrics.gauge(
+      'webhook_problem',
+      '1 while this member cannot post to the webhook.',
+      webhook.problems().length,
+    ),
+}

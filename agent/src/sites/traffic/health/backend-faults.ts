@@ -1,0 +1,92 @@
+/**
+ * Finds the sites whose backends fail on this particular gateway, for monitor.ts. Normally only one host checks the
+ * health of a backend, and the cluster stores that host's result for all gateways. The stored result is not enough in
+ * two cases: a backend such as 127.0.0.1:3000 is a different process on each gateway, and a remote backend may be
+ * unreachable from this gateway alone. This file does no I/O.
+ *
+ * The *catalog* is a summary of the stored sites and pools. In the names of fields and types,
+ * `server` means a backend. A backend has the state `up` unless an operator has drained it or set
+ * it down.
+ */
+import type { SiteFault } from '../../../types/gateways/serving-status.ts'
+import type { Observations } from '../../pools/feature.ts'
+import { type Catalog, isOpenOn, type KnownBackend, type KnownPool } from '../catalog.ts'
+import type { BackendWatch } from './backend-watch.ts'
+
+const SERVERS_NAMED_MAX = 3
+
+/** Returns the catalog with this gateway's own health results for the backends on its host. */
+export function withLocalHealthChecks(catalog: Catalog, observations: Observations): Catalog {
+  const changed = new Map<string, KnownPool>()
+  for (const { pool: name, address, ok, cause } of observations.from('check')) {
+    const pool = changed.get(name) ?? catalog.pools.get(name)
+    if (pool === undefined) continue
+    const own = { healthy: ok, detail: cause, isCheckedHere: true }
+    const servers = pool.servers.map(each =>
+      each.address === address ? { ...each, ...own } : each,
+    )
+    changed.set(name, { ...pool, servers })
+  }
+  if (changed.size === 0) return catalog
+  return { ...catalog, pools: new Map([...catalog.pools, ...changed]) }
+}
+
+/**
+ * Returns a fault for each site whose pool has backends that fail on this gateway. A fault becomes
+ * part of the site's status, and has a text such as `pool shop has no healthy backend:
+ * 127.0.0.1:3000 (connection refused)`.
+ * @param poolsDown the pools that this gateway reports as having no healthy backend
+ */
+export function backendFaults(
+  node: string,
+  catalog: Catalog,
+  failures: Pick<BackendWatch, 'of'>,
+  poolsDown: ReadonlySet<string | undefined>,
+): SiteFault[] {
+  return [...catalog.pools].flatMap(([pool, { isOff, servers, sites }]) => {
+    const up = isOff ? [] : servers.filter(({ state }) => state === 'up')
+
+    // Returns why this gateway itself considers the backend failing, or '' if it does not.
+    const localCause = ({ address, healthy, detail, isCheckedHere }: KnownBackend): string => {
+      if (healthy === false) return isCheckedHere ? detail : ''
+      const failure = failures.of(pool, address)
+      // Failed requests of visitors count only if the agent's own test of the backend has failed
+      // too.
+      return failure?.isConfirmed ? failure.cause : ''
+    }
+    const failing = up.filter(localCause)
+    const isDown = up.every(server => failing.includes(server) || server.healthy === false)
+
+    // Until the agent's own test confirms failed requests, they do not take the site down.
+    const causeOf = (server: KnownBackend): string =>
+      localCause(server) || (failures.of(pool, server.address)?.cause ?? '')
+    const named =
+      failing.length === 0 && poolsDown.has(pool)
+        ? up.filter(server => server.healthy !== false && causeOf(server))
+        : failing
+    if (named.length === 0) return []
+
+    const causes = backendCausesText(named, causeOf)
+    const problem = `pool ${pool}${isDown ? ' has no healthy backend' : ''}: ${causes}`
+    return sites.flatMap(site => {
+      const known = catalog.sites.get(site)
+      if (!isOpenOn(node, known)) return []
+      const backends = { pool, areAllDown: isDown }
+      // The site is down only if the failing pool is its main pool: the pool of `/`, or its only
+      // pool.
+      return [{ site, problem, isDown: isDown && known?.mainPool === pool, backends }]
+    })
+  })
+}
+
+/** Formats the first few backends as `ADDRESS (CAUSE), ADDRESS (CAUSE) and 2 more`. */
+export function backendCausesText(
+  servers: readonly KnownBackend[],
+  causeOf: (server: KnownBackend) => string,
+): string {
+  const named = servers.slice(0, SERVERS_NAMED_MAX)
+  const more = servers.length > named.length ? ` and ${servers.length - named.length} more` : ''
+  return (
+    named.map(server => `${server.address ?? server.name} (${causeOf(server)})`).join(', ') + more
+  )
+}

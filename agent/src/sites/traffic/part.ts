@@ -1,0 +1,76 @@
+/**
+ * Defines a *part*: one gateway's contribution to a traffic query, with its own counts and
+ * problems. The member that answers `top` fetches each other member's part from `GET
+ * /v1/traffic/self`, and replies.ts adds the parts up. In a part, `curve` has the counters for each
+ * time step, `rows` has the totals of each site, pool or backend, and `notes` has rankings such as
+ * the busiest paths.
+ *
+ * `sums` is an array of request counters (sums.ts). A row's field `of` says whether the row is
+ * about a site, a pool, a backend or a gateway. In field names, `server` means a backend.
+ */
+import { z } from 'zod'
+import type { Json } from '../../lib/pure/json-type.ts'
+import { serving } from '../../types/gateways/serving-status.ts'
+import { DIMENSIONS } from '../model/traffic/api-types.ts'
+import type { Row } from './last-week/types.ts'
+import { countOf, totalOf } from './sums.ts'
+
+export const PART_PATH = '/v1/traffic/self'
+
+/**
+ * The schema of an array of counters. It checks the array in one loop, because a part has up to a million numbers, and
+ * a zod schema for each number would be too slow.
+ */
+const numbers = z
+  .unknown()
+  .refine(value => Array.isArray(value) && value.length <= 400 && value.every(Number.isFinite))
+  .meta({ type: 'array', items: { type: 'number' } }) as z.ZodType<number[]>
+const ranking = z.array(z.tuple([z.string(), z.number()]))
+
+export const gatewayPartSchema = z.object({
+  // These are the fields of `serving` in `/status`: the state of nginx, and the gateway's problems.
+  ...serving.shape,
+  node: z.string(),
+  hasNginx: z.boolean(),
+  uncounted: z
+    .string()
+    .nullable()
+    .describe('Why the gateway counts no requests now; null if it counts them.'),
+  failingServers: z.array(z.object({ pool: z.string(), address: z.string(), cause: z.string() })),
+  age: z
+    .number()
+    .nullable()
+    .describe('How many seconds back the counts reach; null if there are none.'),
+  lostSeconds: z.number(),
+  curve: z.array(numbers),
+  rows: z.array(
+    z.object({
+      of: z.enum(DIMENSIONS),
+      name: z.string(),
+      server: z.string(),
+      sums: numbers,
+      requests: numbers,
+      errors: numbers,
+    }),
+  ),
+  notes: z.object({ refusals: ranking, paths: ranking, addresses: ranking }),
+})
+
+export type GatewayPart = Json<typeof gatewayPartSchema>
+
+/**
+ * Returns the row with the totals of the part's gateway. Returns null if the gateway cannot count
+ * its requests and has no earlier counts. A row of zeros would wrongly say that it had no requests.
+ */
+export function gatewayRowOf({ node, curve, uncounted, age }: GatewayPart): Row | null {
+  if (uncounted !== null && age === null) return null
+  const requests = curve.map(sums => countOf(sums, 'requests'))
+  const errors = curve.map(sums => countOf(sums, 'errors'))
+  return { of: 'gateway', name: node, server: '', sums: totalOf(curve), requests, errors }
+}
+
+/** Returns why some of the gateway's requests may be missing, or null if none are. */
+export function missingDataReason({ uncounted, lostSeconds }: GatewayPart): string | null {
+  if (uncounted !== null) return `it counts no requests: ${uncounted}`
+  return lostSeconds > 0 ? `${lostSeconds} s of its requests may be missing` : null
+}

@@ -1,0 +1,170 @@
+/**
+ * Sends one probe to this gateway's own nginx, to see whether a visitor would reach a site.
+ *
+ * - Over HTTPS, `sendProbe` makes a TLS handshake and checks the certificate.
+ * - Over HTTP, it requests a special path that the site's `server` block answers itself.
+ * - `probeFrontPage` requests `/`. Only this probe reaches the rules and a backend.
+ */
+import { once } from 'node:events'
+import { connect, isIPv4, isIPv6, type Socket } from 'node:net'
+import { networkInterfaces } from 'node:os'
+import * as tls from 'node:tls'
+import { codeOf } from '../../../lib/os/files.ts'
+import { type HttpRequest, openRequest, readResponse } from '../../../lib/os/http-request.ts'
+import { bracketed } from '../../../lib/os/sockets.ts'
+import { messageOf } from '../../../lib/pure/error-message.ts'
+import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
+import { PROBE_PATH, type ProbeSocket, probeResponse } from '../../compiler/site-probe.ts'
+import { atDeadline, deadlineIn } from '../../pools/feature.ts'
+import { BROKEN_OFF, PROBE_TIMEOUT_MS, requestPage } from './page.ts'
+import { PROBE_ADDRESS } from './targets.ts'
+
+const USER_AGENT = 'raft-nginx probe'
+const RESPONSE_BYTES_MAX = 200
+const CAUSE_CHARS_MAX = 200
+
+const CAUSES: Readonly<Record<string, string>> = {
+  ECONNREFUSED: 'nginx refuses the connection',
+  ECONNRESET: 'nginx closes the connection',
+  ERR_SSL_TLSV1_UNRECOGNIZED_NAME: 'nginx refuses the TLS handshake for this name',
+  ERR_SSL_TLSV1_ALERT_INTERNAL_ERROR: 'nginx has no certificate for this name',
+}
+
+/**
+ * The TLS context of all probes. It has no root certificates, because a probe does not verify the
+ * issuer: the agent does not know which CAs the visitors trust.
+ */
+let secureContext: tls.SecureContext | undefined
+
+/**
+ * Whether this host has the socket's address now. nginx may listen on a floating address that
+ * another host holds at the moment. A probe of that address would reach the other host's nginx.
+ */
+export function isOnThisHost({ address }: ProbeSocket): boolean {
+  if (address.startsWith('127.') || address === '::1') return true
+  // `parsedOrNull` returns null if the call throws.
+  const interfaces = Object.values(parsedOrNull(networkInterfaces) ?? {})
+  return interfaces.flat().some(networkInterface => networkInterface?.address === address)
+}
+
+/**
+ * Resolves to the reason why a visitor would not reach the site, or to null on success.
+ * @param site the site that is expected to respond. It is checked only over plain HTTP.
+ */
+export function sendProbe(socket: ProbeSocket, host: string, site: string): Promise<string | null> {
+  return checkOverNewConnection(socket, {}, (connection, signal) =>
+    socket.isTls
+      ? checkHandshake(connection, host, signal)
+      : checkProbeResponse(connection, host, site, signal),
+  )
+}
+
+/**
+ * Requests `/`, to detect the one failure that the traffic log cannot show: a response that has no
+ * Content-Length and breaks off after its first bytes. Returns the cause in that case, and
+ * otherwise null. All other results are ignored, since a site may well refuse requests from this
+ * host.
+ */
+export async function probeFrontPage(socket: ProbeSocket, host: string): Promise<string | null> {
+  if (!isIPv4(socket.address) || isIPv6(host)) return null
+  const failure = `${BROKEN_OFF} for /`
+  // The request comes from `PROBE_ADDRESS`, a loopback address whose requests are not counted as
+  // traffic.
+  const found = await checkOverNewConnection(
+    socket,
+    { localAddress: PROBE_ADDRESS },
+    async connection => {
+      const url = new URL(`${socket.isTls ? 'https' : 'http'}://${host}/`)
+      const open = socket.isTls ? startTls(connection, host) : connection
+      const page = await requestPage(url, { userAgent: USER_AGENT, connect: connectVia(open) })
+      const isMissedByLog = page.status < 300 && !page.hasLength && page.bytes > 0
+      return page.isBrokenOff && isMissedByLog ? failure : null
+    },
+  )
+  return found === failure ? failure : null
+}
+
+/**
+ * Connects to nginx, runs the check `findFailure` on the connection, and turns errors into a cause.
+ */
+async function checkOverNewConnection(
+  socket: ProbeSocket,
+  source: { readonly localAddress?: string },
+  findFailure: (connection: Socket, signal: AbortSignal) => Promise<string | null>,
+): Promise<string | null> {
+  const connection = connect({ host: socket.address, port: socket.port, ...source }).unref()
+  const timeout = new AbortController()
+  const { signal } = timeout
+  const cancelTimeout = atDeadline(deadlineIn(PROBE_TIMEOUT_MS), () => timeout.abort())
+  connection.on('error', () => {})
+  try {
+    await once(connection, 'connect', { signal })
+    if (socket.hasProxyProtocol)
+      await new Promise(written => connection.write('PROXY UNKNOWN\r\n', written))
+    return await findFailure(connection, signal)
+  } catch (error) {
+    if (signal.aborted) return `nginx does not respond in ${PROBE_TIMEOUT_MS / 1000} s`
+    return CAUSES[codeOf(error) ?? ''] ?? messageOf(error).trim().slice(0, CAUSE_CHARS_MAX)
+  } finally {
+    cancelTimeout()
+    connection.destroy()
+  }
+}
+
+function startTls(socket: Socket, servername: string): tls.TLSSocket {
+  secureContext ??= tls.createSecureContext({ ca: [] })
+  const secure = tls.connect({ socket, servername, secureContext, rejectUnauthorized: false })
+  return secure.on('error', () => {})
+}
+
+/** Makes an HTTP request use a socket that is already open. */
+function connectVia(socket: Socket): NonNullable<HttpRequest['connect']> {
+  return onOpen => {
+    queueMicrotask(() => onOpen(socket))
+    return socket
+  }
+}
+
+/**
+ * Checks the TLS handshake. This works even for a site that requires client certificates: nginx
+ * completes the handshake without one, and refuses only the HTTP request.
+ */
+async function checkHandshake(
+  socket: Socket,
+  servername: string,
+  signal: AbortSignal,
+): Promise<string | null> {
+  const secure = startTls(socket, servername)
+  try {
+    await once(secure, 'secureConnect', { signal })
+    return certificateFailure(secure.getPeerCertificate(), servername)
+  } finally {
+    secure.destroy()
+  }
+}
+
+function certificateFailure(certificate: tls.PeerCertificate, host: string): string | null {
+  if (tls.checkServerIdentity(host, certificate)) return 'its certificate is for other names'
+  const { valid_from: from, valid_to: to } = certificate
+  if (Date.parse(to) < Date.now()) return `its certificate has expired on ${to}`
+  return Date.parse(from) > Date.now() ? `its certificate is not valid before ${from}` : null
+}
+
+/** Requests the probe path, and checks that the response names the expected site. */
+async function checkProbeResponse(
+  socket: Socket,
+  host: string,
+  site: string,
+  signal: AbortSignal,
+): Promise<string | null> {
+  const incoming = await openRequest({
+    path: PROBE_PATH,
+    headers: { Host: bracketed(host), 'User-Agent': USER_AGENT },
+    timeoutMs: null,
+    signal,
+    connect: connectVia(socket),
+  })
+  const response = await readResponse(incoming, RESPONSE_BYTES_MAX).catch(() => null)
+  if (response?.body.toString() === probeResponse(site)) return null
+  return `another server block of nginx responds instead of the site, with the status ${incoming.statusCode}`
+}

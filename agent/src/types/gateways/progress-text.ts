@@ -1,0 +1,62 @@
+/**
+ * How commands and the page say how far a change has come in a cluster with edges. Imports nothing of Node, so that the page can use it.
+ *
+ *     active on 997 of 1,000
+ *       edge-17, edge-204: not connected; …
+ *       edge-9: nginx's memory is full
+ */
+import { thousands } from '../../lib/pure/thousands.ts'
+
+/** Gateways that are behind for the same reason. */
+export interface NodesBehind {
+  readonly nodes: readonly string[]
+  /** Further ones, whose names are not known here. */
+  readonly others?: number | undefined
+  readonly why: string
+}
+
+/** What an edge without the core says about the other edges. */
+export const CUT_OFF = 'not known here, because this edge is cut off from the core'
+
+const NAMES_MAX = 5
+const REASONS_MAX = 8
+
+/** Such as `a, b, c, d, e and 995 more`. @param others how many more there are than `names` has */
+export function namesText(names: readonly string[], others = 0, max = NAMES_MAX): string {
+  const more = Math.max(0, names.length - max) + others
+  return names.slice(0, max).join(', ') + (more > 0 ? ` and ${thousands(more)} more` : '')
+}
+
+export function countNodes(groups: readonly NodesBehind[]): number {
+  return groups.reduce((sum, { nodes, others = 0 }) => sum + nodes.length + others, 0)
+}
+
+/** One for each reason, in the order of their first appearance. */
+export function groupByReason(groups: readonly NodesBehind[]): NodesBehind[] {
+  const byReason = new Map<string, { nodes: string[]; others: number; why: string }>()
+  for (const { nodes, others = 0, why } of groups) {
+    const same = byReason.get(why) ?? { nodes: [], others: 0, why }
+    byReason.set(why, same)
+    same.nodes.push(...nodes)
+    same.others += others
+  }
+  return [...byReason.values()]
+}
+
+/** A line for each reason, up to a limit. A reason may come from an edge, so it loses its control characters. */
+export function reasonLines(groups: readonly NodesBehind[]): string[] {
+  const joined = groupByReason(groups)
+  const rest = countNodes(joined.slice(REASONS_MAX))
+  const lines = joined
+    .slice(0, REASONS_MAX)
+    .map(({ nodes, others, why }) =>
+      `${namesText(nodes, others)}: ${why}`.replace(/\p{Cc}+/gu, ' '),
+    )
+  return rest === 0 ? lines : [...lines, `and ${thousands(rest)} more; see "raft-nginx status"`]
+}
+
+/** @param total the gateways that the change concerns, members and edges */
+export function activeLines(total: number, groups: readonly NodesBehind[]): string[] {
+  const title = `active on ${thousands(total - countNodes(groups))} of ${thousands(total)}`
+  return [title, ...reasonLines(groups).map(line => `  ${line}`)]
+}

@@ -1,0 +1,78 @@
+/** The field `serving` of `/status`: what keeps visitors from the sites on one gateway. */
+import { z } from 'zod'
+import type { Json } from '../../lib/pure/json-type.ts'
+
+export const NGINX_STATES = ['up', 'down', 'stuck', 'unknown'] as const
+
+export type ServingAlert =
+  | 'RaftNginxNginxDown'
+  | 'RaftNginxPoolDown'
+  | 'RaftNginxNameUnresolved'
+  | 'RaftNginxSiteErrors'
+  | 'RaftNginxSiteNotServed'
+  | 'RaftNginxCapacity'
+  | 'RaftNginxChecksBehind'
+
+export const servingProblem = z.object({
+  /** Any name is accepted: a newer member may know more alerts. */
+  alert: z.string() as z.ZodType<string> as z.ZodType<ServingAlert>,
+  since: z.number().describe('Unix ms.'),
+  detail: z.string().describe('What is wrong, and the cause.'),
+  remedy: z.string(),
+  site: z.string().optional(),
+  pool: z.string().optional(),
+  subject: z.string().max(100).optional().describe('Tells apart problems of one alert.'),
+  causedBy: z.string().max(1_000).optional().describe('The id of the problem that explains it.'),
+})
+
+export const SITE_FAULTS_MAX = 1_000
+export const FAULT_CHARS_MAX = 600
+
+/** Without the gateway's name and without counts, so that the responses of edges fold. */
+export const siteFaults = z
+  .array(
+    z.object({
+      site: z.string().max(253),
+      problem: z.string().max(FAULT_CHARS_MAX),
+      isDown: z.boolean().describe('No visitor of the site is served here.'),
+      backends: z
+        .object({ pool: z.string().max(300), areAllDown: z.boolean() })
+        .optional()
+        .describe("This gateway's own checks of the pool's backends fail."),
+    }),
+  )
+  .max(SITE_FAULTS_MAX)
+
+export const serving = z
+  .object({
+    nginx: z.enum(NGINX_STATES),
+    hasSites: z.boolean().optional().describe('Whether any site is stored.'),
+    stricterPaths: z
+      .array(z.string())
+      .optional()
+      .describe('The first paths of sites that inherit access rules only since 2.0.0, for people.'),
+    problems: z.array(servingProblem),
+    sitesWithErrors: z
+      .array(z.string())
+      .optional()
+      .describe('All that answer errors; `problems` names only the first.'),
+    siteFaults: siteFaults
+      .optional()
+      .describe('What fails for visitors besides that: names, responses, paths.'),
+  })
+  .meta({ id: 'Serving' })
+
+export type NginxState = (typeof NGINX_STATES)[number]
+export type ServingProblem = Json<typeof servingProblem>
+export type Serving = Json<typeof serving>
+export type SiteFault = Json<typeof siteFaults>[number]
+export type ReportedFaults = Pick<Serving, 'sitesWithErrors' | 'siteFaults'>
+
+/** What the field `serving` has for callers with scopes. No response shows it. */
+export interface EveryProblem {
+  /** Also those that `problems` only counts. `owner` is the site to which the problem's pool belongs. */
+  readonly everyProblem: readonly {
+    readonly problem: ServingProblem
+    readonly owner: string | null
+  }[]
+}

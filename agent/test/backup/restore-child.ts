@@ -1,0 +1,17 @@
+/**
+ * `restore-child.ts <backup> <config> <step>`: restores a backup and kills its own process after the given step. Started
+ * by restore.test.ts.
+ */
+import { restore } from '../../src/backup/restore.ts'
+import { configOf } from './backup-fixtures.ts'
+
+const [file, config, step] = process.argv.slice(2)
+if (file === undefined || config === undefined) throw new Error('usage: <file> <config> <step>')
+await restore({
+  file,
+  config: configOf(config),
+  skipIndexes: 10,
+  onStep: done => {
+    if (done === step) process.kill(process.pid, 'SIGKILL')
+  },
+})

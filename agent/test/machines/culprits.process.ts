@@ -1,0 +1,126 @@
+// runs: calm
+
+/** A handler that ends its module's process is named, fails alone, and does not run again for its request. */
+import { spawnSync } from 'node:child_process'
+import t from 'tap'
+import { agentUrl, gatewayUrl, type NodePlace } from '../../../scripts/lib/layout.ts'
+import { until } from '../../../scripts/lib/until.ts'
+import { CALM, startCluster } from '../whole-cluster/harness.ts'
+import { machinePid, Operator, post, send } from './deployed.ts'
+
+t.setTimeout(10 * 60_000)
+
+const SOURCE = `import { Hono } from 'hono'
+import { defineMachine } from 'raft-nginx/machine'
+const pause = ms => new Promise(resolve => setTimeout(resolve, ms))
+const exit = () => process.exit(3)
+export default defineMachine({
+  name: 'shop',
+  migrations: ['CREATE TABLE t (n)'],
+  authenticate: ({ headers }) => (headers['x-exit'] ? exit() : null),
+  commands: {
+    add: (db, { n }) => db.prepare('INSERT INTO t VALUES (?)').run(n).changes,
+    exit,
+    plan: (_db, { name }, { after }) => after(0, name),
+    drop: (_db, { id }, { cancel }) => cancel(id),
+  },
+  queries: {
+    has: (db, { n }) => db.prepare('SELECT count(*) FROM t WHERE n = ?').pluck().get(n),
+    endless: db => db.prepare('WITH RECURSIVE d(n) AS (SELECT 1 UNION ALL SELECT n FROM d) SELECT count(*) FROM d').get(),
+    oneCallOfInstrOnVeryLongTexts: db => db.prepare('SELECT instr(?, ?)').get('a'.repeat(2e7), 'a'.repeat(1e7) + 'b'),
+    spin() { for (;;); },
+    listeners: () => process.listenerCount('SIGINT'),
+    fragile: db => (db.prepare("SELECT 1 FROM t WHERE n = 'poison'").get() ? exit() : 0),
+  },
+  actions: { async mail() { await pause(20); exit() } },
+  routes: ({ queries }) => new Hono()
+    .get('/busy', async c => { for (let n = 0; n < 200; n++) await queries.listeners(c); return c.json(await queries.listeners(c)) })
+    .get('/slow', async c => { await pause(300); return c.text('done') })
+    .get('/late/:secret', async () => { await pause(20); exit() }),
+})`
+
+const cluster = await startCluster(t, { nodes: 1 }, CALM)
+const operator = new Operator(t, cluster)
+const [node] = cluster.nodes as [NodePlace]
+await operator.deploy('shop.mjs', SOURCE)
+
+async function endsIn(name: string): Promise<number> {
+  const { errors } = await operator.shown('shop')
+  return errors.find(({ message }) => message.includes(`has ended in the ${name}:`))?.count ?? 0
+}
+
+t.test('a slow statement fails, and the process lives', async t => {
+  const pid = machinePid(node, 'shop')
+  t.match(await send(node, 'shop/endless'), { status: 500, text: /reached the time limit/ })
+  t.equal(machinePid(node, 'shop'), pid)
+})
+
+t.test('a busy module keeps its time limit, and outlives a SIGINT', async t => {
+  const pid = machinePid(node, 'shop') as number
+  // The process gives up its listener when the thread of its time limit has started.
+  await until('the thread runs', async () => (await send(node, 'shop/busy')).text === '0')
+  for (const name of ['spin', 'endless']) {
+    process.kill(pid, 'SIGINT')
+    // Node.js acts on the signal in another thread. That must happen before the SQL statement begins: see `UNWIND_MS`.
+    t.equal((await send(node, 'shop/busy')).text, '0')
+    t.match(await send(node, `shop/${name}`), { status: 500, text: /reached the time limit/ }, name)
+  }
+  t.equal((await send(node, 'shop/busy')).text, '0')
+  t.equal(machinePid(node, 'shop'), pid)
+})
+
+t.test('requests', async t => {
+  const culprits = {
+    'query oneCallOfInstrOnVeryLongTexts': () => send(node, 'shop/oneCallOfInstrOnVeryLongTexts'),
+    'command exit': () => post(node, 'shop/exit'),
+    'function authenticate': () => send(node, 'shop/fragile', { headers: { 'X-Exit': '1' } }),
+    'route /late': () => send(node, 'shop/late/secret'),
+  }
+  for (const [name, cause] of Object.entries(culprits)) {
+    const [beside, failed] = await Promise.all([send(node, 'shop/slow'), cause()])
+    t.match(failed, { status: 500, text: /this request has ended the process/ }, name)
+    t.strictSame([beside.status, await endsIn(name)], [200, 1], name)
+  }
+})
+
+t.test('a timer or an action counts as failed, and no request is blamed', async t => {
+  for (const [kind, name] of [
+    ['timer', 'exit'],
+    ['action', 'mail'],
+  ]) {
+    const [beside, planned] = await Promise.all([
+      send(node, 'shop/slow'),
+      post(node, 'shop/plan', { name }),
+    ])
+    t.equal(beside.status, 200)
+    await until('the failure is stored', async () => {
+      const sql = 'SELECT failed FROM _raft_timers'
+      const found = await operator.run('--json', 'machine', 'query', 'shop', sql).catch(() => '{}')
+      return JSON.parse(found).rows?.[0][0] === 1
+    })
+    await until('the timer is cancelled', async () => {
+      return (await post(node, 'shop/drop', { id: JSON.parse(planned.text) })).status === 200
+    })
+    t.not(await endsIn(`${kind} ${name}`), 0)
+  }
+})
+
+t.test('a watched query loses its stream', async t => {
+  const headers = { Accept: 'text/event-stream' }
+  const stream = await fetch(`${gatewayUrl(node)}/fsm/shop/fragile`, { headers })
+  t.equal((await post(node, 'shop/add', { n: 'poison' })).status, 200)
+  await stream.text()
+  t.equal(await endsIn('watched query fragile'), 1)
+  t.equal((await send(node, 'shop/has?n=poison')).text, '1\n')
+})
+
+const NEEDS_ROOT = { skip: process.getuid?.() !== 0 && 'needs root' }
+
+t.test('agents without credentials take no other login for one of them', NEEDS_ROOT, async t => {
+  for (const path of ['machine-requests', 'machine-visits']) {
+    const args = ['-qs', '-d', '{', `${agentUrl(node)}/v1/cluster/${path}`]
+    const replyTo = (uid: number) => spawnSync('curl', args, { uid, encoding: 'utf8' }).stdout
+    t.match(replyTo(65534), /NOT_A_MEMBER/, path)
+    t.match(replyTo(0), /400/, 'root gets as far as the broken body')
+  }
+})

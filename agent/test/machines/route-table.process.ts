@@ -1,0 +1,275 @@
+// runs: calm
+
+/** One table of routes (route-table/) wherever a visitor can arrive, and what happens only between nodes. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import t from 'tap'
+import type { NodePlace } from '../../../scripts/lib/layout.ts'
+import { pause, resume } from '../../../scripts/lib/operations.ts'
+import { poll, until } from '../../../scripts/lib/until.ts'
+import { requireConfig, sendAsNode } from '../../src/cli/local-agent.ts'
+import { LEADER_PATH } from '../../src/machines/agent/leader/leader-protocol.ts'
+import { longTest } from '../tier.ts'
+import { CALM, startCluster } from '../whole-cluster/harness.ts'
+import { throughRelay } from '../whole-cluster/through-relay.ts'
+import { Operator } from './deployed.ts'
+import { checkCases, checkWithKeys, type Place, rowsOf, VISITOR } from './route-table/cases.ts'
+import { lateCommandIn, siteAt, siteCommand, sourceOf, storeAt } from './route-table/gateways.ts'
+import { moduleOf } from './route-table/module.ts'
+import { sentCommand } from './route-table/sent-command.ts'
+import { type Run, startService } from './route-table/service.ts'
+
+t.setTimeout(600_000)
+
+/** Longer than a deployment waits for a response that is being streamed. */
+const HELD_MS = 3_000
+
+const { url, newRun } = await startService(t)
+const cluster = await startCluster(t, { peers: 'tls', compiler: 'auto' }, CALM)
+const replica = await cluster.add('node3', { edge: true, settings: CALM })
+const edge = await cluster.addEdge('node4')
+const operator = new Operator(t, cluster)
+await operator.deploy('routes.js', sourceOf(1))
+await operator.run(...siteCommand(url))
+const leader = await cluster.leader()
+const [follower, other] = cluster.others(leader) as [NodePlace, NodePlace]
+const atLeader = siteAt(leader)
+const atFollower = siteAt(follower)
+const atEdge = siteAt(edge, true)
+
+/** @param line such as `GET /r/note/a` @returns the status, and the text of a success or the code of a problem */
+async function ask(place: Place, line: string, run: Run, headers = {}): Promise<string> {
+  const [method, path] = line.split(' ')
+  const response = await place.fetch(path, { method, headers: { ...run.headers, ...headers } })
+  return `${response.status} ${response.ok ? await response.text() : (await response.json()).code}`
+}
+
+/** Resolves when the route waits at the gate. `finish` lets it go on. */
+async function hold(place: Place, line: string, headers = {}) {
+  const run = newRun()
+  const answer = ask(place, line, run, headers)
+  await run.reaches('gate')
+  const finish = async () => {
+    run.openGate()
+    return { answer: await answer, rows: await rowsOf(atLeader, run) }
+  }
+  return { run, finish }
+}
+
+const paidBy = (version: number) => ({
+  answer: `200 paid by version ${version}`,
+  rows: [`ordered by version ${version}`, `paid by version ${version}`],
+})
+
+t.test('in test()', t => {
+  const visitor = moduleOf(1).test().as(VISITOR)
+  // It has no nginx, which asks the access service.
+  const fetch = (path, init) => visitor.fetch(path.replace('/guarded', '/r/check'), init)
+  return checkCases(t, { fetch }, newRun)
+})
+
+t.test('at the leader', t => checkCases(t, atLeader, newRun))
+t.test('at a follower', t => checkCases(t, atFollower, newRun))
+
+t.test('a retry at another gateway', async t => {
+  for (const at of [siteAt, storeAt]) {
+    const checkRetries = await checkWithKeys(t, at(follower), newRun)
+    await checkRetries(t, at(leader))
+  }
+})
+
+t.test('through the relay, also as a retry', async t => {
+  const ofVisitor = await checkWithKeys(t, siteAt(other), newRun)
+  const ofClient = await checkWithKeys(t, storeAt(other), newRun)
+  await throughRelay(cluster, other, async () => {
+    await checkCases(t, siteAt(other), newRun)
+    await ofVisitor(t, siteAt(other))
+    await ofClient(t, storeAt(other))
+  })
+})
+
+t.test('at an edge, where a late command is a problem', async t => {
+  t.equal(await lateCommandIn(cluster), null, 'voters have none')
+  await checkCases(t, atEdge, newRun)
+  t.match(
+    await until('status has the problem', () => lateCommandIn(cluster)),
+    /node4.*pass that work to waitUntil before it responds.*serve the route only from voters/s,
+  )
+})
+
+longTest('at a read replica', t => checkCases(t, siteAt(replica, true), newRun))
+
+t.test("a read replica cannot send a route's commands to the leader", async t => {
+  const run = newRun()
+  const { head, list } = sentCommand(run.headers)
+  const sendAs = (node: NodePlace, line: object) => {
+    const address = `${leader.host}:${leader.raftPort}`
+    const request = { method: 'POST', path: LEADER_PATH, signal: AbortSignal.timeout(60_000) }
+    const send = sendAsNode(requireConfig(node.configFile))
+    return send({ address, raftBind: address }, request, `${JSON.stringify(line)}\n${list}`)
+  }
+  for (const [node, code] of [
+    [follower, 'OTHER_VERSION'],
+    [replica, 'NOT_A_VOTER'],
+  ] as const) {
+    const { body } = await sendAs(node, { requests: [head], ended: [] })
+    t.equal(JSON.parse(body)[0].problem.code, code, `${node.id}, in a batch`)
+    t.equal((await sendAs(node, head)).status, 400, 'outside a batch, it is no request')
+  }
+  t.strictSame(await rowsOf(atLeader, run), [])
+  t.equal(await ask(siteAt(replica), 'GET /r/note/a', run), '200 a', 'a request moves instead')
+})
+
+t.test('a request moves only if a result that it has read is stale', async t => {
+  for (const place of [atFollower, storeAt(follower)]) {
+    const stale = await hold(place, 'GET /r/decide')
+    const current = await hold(place, 'GET /r/decide')
+    await ask(atLeader, 'POST /r/note/new', stale.run)
+    t.strictSame(await stale.finish(), { answer: '200 saw 1', rows: ['new', 'saw 1'] })
+    await until('finally has run in both places', () => stale.run.steps.length === 4)
+    t.strictSame(stale.run.steps.toSorted(), ['finally', 'finally', 'gate', 'gate'])
+    t.strictSame(await current.finish(), { answer: '200 saw 0', rows: ['saw 0'] })
+    t.strictSame(current.run.steps, ['gate', 'finally'])
+  }
+})
+
+t.test('the leader runs authenticate only if its result is an object, and once', async t => {
+  for (const [user, steps] of [
+    ['traced-text', ['authenticate', 'gate']],
+    ['traced', ['authenticate', 'authenticate', 'gate']],
+    ['traced-instance', ['authenticate', 'authenticate', 'gate']],
+  ]) {
+    const { run, finish } = await hold(atFollower, 'GET /r/checkout', { 'X-User': user })
+    t.strictSame(await finish(), paidBy(1))
+    t.strictSame(run.steps, steps, user)
+  }
+})
+
+t.test('with an Idempotency-Key, both commands count once wherever it is repeated', async t => {
+  const key = { 'Idempotency-Key': 'order' }
+  // A site ignores the key of a GET.
+  const { run, finish } = await hold(storeAt(follower), 'GET /r/checkout', key)
+  await finish()
+  for (const place of [follower, other, leader, edge].map(node => storeAt(node))) {
+    const answer = await ask(place, 'GET /r/checkout', run, key)
+    t.strictSame({ answer, rows: await rowsOf(atLeader, run) }, paidBy(1))
+    t.equal(await ask(place, 'GET /r/note/other', run, key), '422 KEY_REUSED')
+  }
+})
+
+t.test('a deployment waits for routes that have written, and says how many it has cut', async t => {
+  const holdTwo = () => Promise.all([atLeader, atFollower].map(at => hold(at, 'GET /r/checkout')))
+  const slow = await holdTwo()
+  const endless = await holdTwo()
+  const unwritten = await hold(atFollower, 'GET /r/decide')
+  const deployed = operator.tryDeploy('routes.js', sourceOf(2))
+  const waiting = await until('a new route waits for the deployment', async () => {
+    const run = newRun()
+    run.openGate()
+    const answer = ask(atFollower, 'GET /r/checkout', run)
+    return !(await Promise.race([answer, sleep(HELD_MS)])) && { run, answer }
+  })
+  for (const { finish } of slow) t.strictSame(await finish(), paidBy(1))
+  const { code, stdout, stderr } = await deployed
+  t.equal(code, 0)
+  t.match(stdout + stderr, /\b2 routes were cut.* within 10 s.*into an action/s)
+  for (const { finish } of endless)
+    t.match(await finish(), { answer: /^504 /, rows: { length: 1, 0: 'ordered by version 1' } })
+  const { run, answer } = waiting
+  t.strictSame({ answer: await answer, rows: await rowsOf(atLeader, run) }, paidBy(2))
+  t.strictSame(await unwritten.finish(), { answer: '200 saw 0', rows: ['saw 0'] })
+})
+
+t.test('a route goes on while the leader changes', async t => {
+  const held = await Promise.all([
+    hold(atLeader, 'POST /r/checkout'),
+    ...[leader, follower, other].map(node => hold(siteAt(node), 'GET /r/checkout')),
+  ])
+  await operator.run('leader', 'set', follower.id)
+  for (const { run, finish } of held) {
+    t.strictSame(await finish(), paidBy(2))
+    t.strictSame(run.steps, ['gate'])
+  }
+  await operator.run('leader', 'set', leader.id)
+  const { stdout, stderr } = await operator.tryDeploy('routes.js', sourceOf(3))
+  t.match(stdout, /version 3/)
+  t.notMatch(stdout + stderr, /cut/, 'no node still waits for one of them')
+})
+
+/** A module in memory whose route `/r/late` is like that of the table. */
+const inMemory = (version: number) => `export function createMachine() {
+  let notes = []
+  const bytes = value => Buffer.from(JSON.stringify(value))
+  const parse = given => JSON.parse(Buffer.from(given))
+  return {
+    name: 'memory',
+    apply: command => bytes(notes.push(parse(command)) + ${version}),
+    query: run => bytes(notes.filter(note => note === parse(run)).map(() => 'click')),
+    snapshot: () => bytes(notes),
+    restore: state => void (notes = parse(state)),
+    routes: host => ({
+      async fetch(request, _env, context) {
+        const run = request.headers.get('X-Run')
+        if (request.url.includes('/notes')) return new Response(await host.query(request, bytes(run)))
+        context.waitUntil(fetch(run + '/gate').then(() => host.propose(request, bytes(run))))
+        return new Response(null, { status: 302 })
+      },
+    }),
+  }
+}`
+
+t.test('a command in waitUntil survives a handover and a deployment', async t => {
+  await operator.deploy('memory.js', inMemory(1))
+  const respondEverywhere = async (module: string) => {
+    const ways = [leader, follower, other, edge].flatMap(node =>
+      ['GET', 'POST'].flatMap(method => [false, true].map(hasKey => ({ node, method, hasKey }))),
+    )
+    const runs = ways.map(async ({ node, method, hasKey }) => {
+      const run = newRun()
+      const headers = { ...run.headers, ...(hasKey && { 'Idempotency-Key': run.headers['X-Run'] }) }
+      t.equal((await storeAt(node, module).fetch('/r/late', { method, headers })).status, 302)
+      return run
+    })
+    const all = await Promise.all(runs)
+    return async (when: string) => {
+      for (const run of all) run.openGate()
+      const stored = () => Promise.all(all.map(run => rowsOf(storeAt(leader, module), run)))
+      await poll(async () => (await stored()).flat().length >= all.length, 20_000)
+      t.strictSame(
+        await stored(),
+        all.map(() => ['click']),
+        `${module}, ${when}`,
+      )
+    }
+  }
+  for (const [module, source, to] of [
+    ['routes', sourceOf(4), follower],
+    ['memory', inMemory(2), leader],
+  ] as const) {
+    const afterHandover = await respondEverywhere(module)
+    await operator.run('leader', 'set', to.id)
+    await afterHandover('after a handover')
+    const duringDeployment = await respondEverywhere(module)
+    const deployed = operator.tryDeploy(`${module}.js`, source)
+    await until('a new route waits for the deployment', async () => {
+      const run = newRun()
+      run.openGate()
+      const answer = storeAt(other, module).fetch('/r/late', { headers: run.headers })
+      return !(await Promise.race([answer, sleep(1_000)]))
+    })
+    await duringDeployment('during a deployment')
+    const { code, stdout, stderr } = await deployed
+    t.equal(code, 0)
+    t.notMatch(stdout + stderr, /cut/)
+  }
+})
+
+longTest('a command whose reply is lost gets 504, and does not go to the next leader', async t => {
+  const run = newRun()
+  const answer = ask(atFollower, 'GET /r/checkout', run)
+  await run.reaches('gate')
+  pause(leader)
+  t.teardown(() => resume(leader))
+  run.openGate()
+  t.equal(await answer, '504 COMMIT_UNKNOWN')
+  t.strictSame(await rowsOf(atFollower, run), ['ordered by version 4'])
+})

@@ -1,0 +1,28 @@
+import { Recorder, type RecorderOptions } from '../../../src/cluster/recorder/recorder.ts'
+import { localCalls } from '../../../src/lib/children/calls.ts'
+import type { FleetState, Store } from '../../../src/server/site-manager/interface.ts'
+import { type OwnPartSources, ownPartOf } from '../../../src/sites/status/own-part.ts'
+
+export const RUNNING: FleetState = {
+  state: 'running',
+  since: 0,
+  restarts: 0,
+  lastFailure: null,
+  mayLead: true,
+}
+
+/** A recorder whose fleet is in the same process, and what that fleet may call of it. */
+export function recorderOf(
+  options: Omit<RecorderOptions, 'fleet'>,
+  sources: OwnPartSources = { configSync: null },
+  state = (): FleetState => RUNNING,
+): { recorder: Recorder; store: Store['store'] } {
+  const part = ownPartOf(sources)
+  const facts = () => ({ hasCompanion: false, cgiSockets: [], part: part() })
+  const recorder = new Recorder({ ...options, fleet: { state, facts } })
+  const offers = {
+    ownReport: (after: number) => recorder.report(after),
+    absences: () => recorder.absences,
+  }
+  return { recorder, store: localCalls(() => offers) as Store['store'] }
+}

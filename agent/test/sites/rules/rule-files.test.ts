@@ -1,0 +1,88 @@
+// tier: rest
+
+/** The text of a generation, for rules and sites at the edge of what nginx does. */
+
+import t from 'tap'
+import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
+import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
+import {
+  PLAIN_SURROUNDINGS,
+  surroundingsOf,
+} from '../../../src/sites/compiler/operator/surroundings.ts'
+import { RuleFiles } from '../../../src/sites/compiler/rules/rule-files.ts'
+
+function textOf(rules: Record<string, object>, surroundings = PLAIN_SURROUNDINGS): string {
+  const files = new RuleFiles(RULE_KINDS)
+  for (const [name, rule] of Object.entries(rules)) files.put(name, rule)
+  if (files.faults[0]) throw new Error(files.faults[0].fault)
+  return [...files.render({ index: 1, agentSocket: null, surroundings }).files.values()].join('\n')
+}
+
+const poolOf = (address: string) => ({ servers: [{ address }] })
+
+t.test('a limit for an empty value has a line that is no expression', async t => {
+  const limit = (match: string[]) => textOf({ 'limit/a': { rate: '1/s', match } })
+  t.match(limit(['header:User-Agent=']), '\n    "" limit;')
+  t.notMatch(limit(['header:User-Agent=a']), '"" limit;')
+})
+
+t.test('a site that may skip the choice leaves all pools to the script', async t => {
+  const rules = { 'pool/shop': poolOf('10.0.0.8:80') }
+  t.match(textOf(rules), '$raft_found')
+  t.notMatch(textOf(rules, { ...PLAIN_SURROUNDINGS, skipsPoolChoice: true }), '$raft_found')
+})
+
+t.test('the last group of an IPv6 address is written out', async t => {
+  const text = textOf({ 'pool/a': poolOf('[1:2:3:4:5:6:7::]:80') })
+  t.strictSame(text.match(/server \[.*?\]/g), Array(2).fill('server [1:2:3:4:5:6:7:0]'))
+})
+
+t.test('no word is too long for nginx', async t => {
+  const names = (count: number, fill: string) =>
+    Array.from({ length: count }, (_, at) => String(10 + at).padEnd(64, fill))
+  const text = textOf({
+    ...Object.fromEntries(names(24, '.').map(name => [`pool/${name}`, poolOf('10.0.0.8:80')])),
+    'limit/a': { rate: '1/s', match: names(64, 'a').map(name => `header:${name}=1`) },
+  })
+  t.ok(Math.max(...text.split(/\s/).map(word => word.length)) < 4_096)
+})
+
+t.test('a generation leaves the variables of the steps alone', async t => {
+  const text = textOf({ 'limit/a': { rate: '1/s', match: ['query:q=a', 'cookie:c=a'] } })
+  t.match(text, '$rn_q0')
+  t.notMatch(text, /\$rn_s\d/)
+})
+
+t.test("a generation leaves an operator's request_pool_size alone", async t => {
+  const around = (line: string) =>
+    surroundingsOf(
+      new HostNginx(`# configuration file /n/nginx.conf:\nhttp { server { ${line} } }\n`),
+    )
+  t.match(textOf({}, around('')), 'request_pool_size')
+  t.notMatch(textOf({}, around('request_pool_size 8k;')), 'request_pool_size')
+})
+
+t.test('no two kinds define the same variable', async t => {
+  const files = new RuleFiles(RULE_KINDS)
+  files.put('header//*', { headers: { A: '1', B: '2', C: '3' } })
+  files.put('limit/a', { rate: '1/s', match: ['query:q=a', 'cookie:c=a'] })
+  files.put('deny/192.0.2.1', {})
+  for (let at = 0; at < 30; at++) {
+    files.put(`pool/p${at}`, poolOf('10.0.0.8:80'))
+    files.put(`redirect//old${at}`, { to: '/new' })
+  }
+  t.strictSame(files.faults, [])
+  const surroundings = {
+    ...PLAIN_SURROUNDINGS,
+    serversWithHeaders: ['a'],
+    realIp: { hasNetworks: true },
+    poolHeaders: { values: { 'X-User': { 'a:80': 'a', 'b:80': 'b' } }, variables: [] },
+  } as const
+  const texts = files.render({ index: 1, agentSocket: null, surroundings }).files
+  const names = [...texts.values()]
+    .map(text => new Set(text.match(/(?<=\$)rn_\w+(?= \{)|(?<=js_var \$)rn_\w+/g)))
+    .flatMap(own => [...own])
+  t.ok(names.includes('rn_v0'))
+  const repeated = names.filter((name, at) => names.indexOf(name) !== at)
+  t.strictSame(repeated, [])
+})

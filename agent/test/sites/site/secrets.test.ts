@@ -1,0 +1,132 @@
+/** What counts as a secret of a site or rule, and that no way of reading shows one to a monitor. */
+import t from 'tap'
+import { maskSecrets } from '../../../src/sites/model/sites/secrets.ts'
+import { run } from '../../cli/harness.ts'
+import { realAgent } from '../../server/http/real-agent.ts'
+
+t.test('the definition', async t => {
+  for (const [given, masked = given] of [
+    [
+      { requestHeaders: { 'X-Tenant': 'a', Cookie: '' } },
+      { requestHeaders: { 'X-Tenant': '(hidden)', Cookie: '' } },
+    ],
+    [{ paths: [{ params: { DSN: 'a' } }] }, { paths: [{ params: { DSN: '(hidden)' } }] }],
+    [{ users: { reason: '$6$a' } }, { users: { reason: '(hidden)' } }],
+    [{ url: 'https://u:p@a.example/b?c=d' }, { url: 'https://(hidden)@a.example/b?(hidden)' }],
+    [{ check: { path: '/up?a b' } }, { check: { path: '/up?(hidden)' } }],
+    [{ frontController: '/index.php?k=$1' }, { frontController: '/index.php?(hidden)' }],
+    [
+      { header: 'X-Beta=a=b', cookie: 'beta' },
+      { header: 'X-Beta=(hidden)', cookie: 'beta' },
+    ],
+    [
+      { match: ['query:a=b', 'path:/a=b', 'method:GET'] },
+      { match: ['query:a=(hidden)', 'path:/a=b', 'method:GET'] },
+    ],
+    [{ headers: { 'Origin-Agent-Cluster': '?1' }, pattern: '^/a/(?:b)?c', reason: 'why? because' }],
+    [{ redirect: 'https://a.example/@ann', off: true, ports: [8080], expires: null }],
+  ])
+    t.strictSame(maskSecrets(given), masked)
+})
+
+t.test('a monitor finds no secret', async t => {
+  const { base } = await realAgent(t)
+  const cli = (token, line) =>
+    run(['-e', base, ...line.split(' ')], { env: { RAFT_NGINX_TOKEN: token } })
+  const must = async (token, line) => {
+    const { code, stdout, stderr } = await cli(token, line)
+    t.equal(code, 0, `${line} ${code === 0 ? '' : stderr}`)
+    return stdout + stderr
+  }
+  const secretOf = async (token, line) =>
+    JSON.parse((await cli(token, `${line} --json`)).stdout).secret
+  const admin = await secretOf('', 'acl bootstrap')
+  const monitor = await secretOf(admin, 'acl add --role monitor')
+  const send = async (token, path, body) => {
+    const headers = { 'X-Consul-Token': token, 'Content-Type': 'application/json' }
+    const request = body && { method: 'POST', body: JSON.stringify(body) }
+    const response = await fetch(base + path, { headers, ...request })
+    return { status: response.status, text: await response.text() }
+  }
+  const write = changes => send(admin, '/v1/rules', { changes })
+  const servers = [{ address: '127.0.0.1:1' }]
+  const site = {
+    tls: 'off',
+    pool: 'web',
+    requestHeaders: { 'X-Tenant': 'SECRET1' },
+    paths: [
+      { path: '/old', redirect: 'https://b.example/?k=SECRET2' },
+      {
+        path: '/in',
+        access: {
+          service: {
+            url: 'http://127.0.0.1:2/ok?k=SECRET3',
+            signIn: 'https://b.example/in?k=SECRET4',
+          },
+        },
+      },
+      { path: '/staff', access: { users: { ann: `$6$SECRET5$${'a'.repeat(86)}` } } },
+    ],
+  }
+  const stored = await write([
+    { kind: 'pool', id: 'web', rule: { servers, check: { path: '/up?k=SECRET6' } } },
+    { kind: 'pool', id: 'next', rule: { servers } },
+    { kind: 'canary', id: 'web', rule: { to: 'next', header: 'X-Beta=SECRET7' } },
+    { kind: 'limit', id: 'slow', rule: { rate: '1/s', match: ['header:X-Plan=SECRET8'] } },
+    { kind: 'redirect', id: 'a.example/gone', rule: { to: '/new?k=SECRET9' } },
+    { kind: 'site', id: 'a.example', rule: site },
+  ])
+  t.match(stored, { status: 200 })
+  // No gateway serves it here, so the exit status says nothing.
+  await cli(
+    admin,
+    'site set own.example --no-tls --to 127.0.0.1:1 --check /up?k=SECRET0 --force --wait 0.1',
+  )
+  await write([
+    { kind: 'site', id: 'a.example', rule: { ...site, requestHeaders: { 'X-Tenant': 'SECRETX' } } },
+  ])
+
+  const explained = ['/', '/old', '/in', '/gone'].map(path => `explain http://a.example${path}`)
+  for (const line of [
+    'site list',
+    'site show a.example',
+    'site show own.example',
+    'site show a.example --nginx',
+    'rules list',
+    'pool list',
+    'pool show web',
+    'export',
+    'log',
+    'diff --since 0',
+    ...explained,
+  ]) {
+    for (const format of ['', ' --json'])
+      t.notMatch(await must(monitor, line + format), 'SECRET', line + format)
+  }
+  for (const path of [
+    '/v1/sites',
+    '/v1/rules',
+    '/v1/pools',
+    '/v1/fleet',
+    '/v1/rollouts',
+    '/status',
+    '/metrics',
+    '/v1/export',
+    '/ui/api/v1/sites/a.example',
+  ])
+    t.notMatch((await send(monitor, path)).text, 'SECRET', path)
+  for (const path of ['/v1/sites', '/v1/rules'])
+    t.match((await send(monitor, `${path}?search=secret`)).text, '"total":0', `a search in ${path}`)
+  const preview = await cli(monitor, 'site set a.example --body-size 2m --preview')
+  t.notMatch(preview.stdout + preview.stderr, 'SECRET')
+
+  t.equal(new Set((await must(admin, 'export')).match(/SECRET./g)).size, 10, 'an admin sees all')
+  t.match(await must(admin, 'explain http://a.example/old'), 'SECRET2')
+  const [{ number }] = JSON.parse((await send(admin, '/v1/changes')).text).changes
+  t.match(await must(monitor, `diff ${number}`), 'secrets (hidden) → (changed)')
+  t.match(await must(admin, `diff ${number}`), /SECRET1.*SECRETX/s, 'an admin sees the values')
+  await must(admin, `undo ${number}`)
+  t.match(await must(admin, 'site show a.example'), 'SECRET1')
+  const copied = await write([{ kind: 'redirect', id: '/copy', rule: { to: '/new?(hidden)' } }])
+  t.match(copied, { status: 400, text: 'only a placeholder' })
+})

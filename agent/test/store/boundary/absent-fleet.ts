@@ -1,9 +1,0 @@
-import { FleetAway } from '../../../src/store/boundary/fleet-away.ts'
-import type { Fleet } from '../../../src/store/boundary/interface.ts'
-
-/** A fleet whose process has failed before it sent anything. */
-export const ABSENT_FLEET: Fleet = {
-  call: () => Promise.reject(new FleetAway('it has failed')),
-  facts: () => null,
-  state: () => ({ state: 'down', since: 0, restarts: 1, lastFailure: 'a test', mayLead: true }),
-}
