@@ -15,7 +15,7 @@
  * If nginx repeated the first write now, it would overwrite 6 with 5.
  */
 
-import { type Attempts, lostAttempts, mayRepeatModuleRead } from './module-read.ts'
+import { type Attempts, lostAttempts, mayRepeatMachineRead } from './module-read.ts'
 import {
   AGENT_DOWN,
   type BriefStatus,
@@ -185,7 +185,7 @@ function repeatModuleRead(r: NginxHTTPRequest, upstream: string): void {
 
 /** Not a health check, which is about the agent on this host, nor a read that has used up its timeout. */
 function mayRepeatRead(r: NginxHTTPRequest): boolean {
-  if (r.variables.raft_for_module && !mayRepeatModuleRead(attemptsOf(r))) return false
+  if (r.variables.raft_for_module && !mayRepeatMachineRead(attemptsOf(r))) return false
   const isWatch = /^\/v1\/watch(?:\?|$)/.test(r.variables.request_uri || '')
   const hasTimedOut = (r.variables.upstream_status || '').includes('504')
   return (isWatch || !!r.variables.raft_uri) && !hasTimedOut && countReroute(r)

@@ -37,7 +37,7 @@ export function lostAttempts(attempts: Attempts): LostAttempt[] {
   return lost
 }
 
-export function mayRepeatModuleRead(attempts: Attempts): boolean {
+export function mayRepeatMachineRead(attempts: Attempts): boolean {
   const lost = lostAttempts(attempts)
   return lost.length <= 1 && lost.every(each => !each.wasRelayed && each.seconds < AT_ONCE_SECONDS)
 }

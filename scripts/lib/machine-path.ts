@@ -2,7 +2,7 @@
 
 import { existsSync, statSync } from 'node:fs'
 import { basename, join, relative, resolve } from 'node:path'
-import { BUILT_IN_MACHINES } from '../../agent/src/store/api/built-in-names.ts'
+import { BUILT_IN_ENGINES } from '../../agent/src/store/api/built-in-names.ts'
 import { UsageError } from './command-line.ts'
 import { ROOT } from './layout.ts'
 
@@ -15,10 +15,10 @@ const COMPILED = join(ROOT, 'agent/dist/examples')
  * @throws Error if the file does not exist
  */
 export function machineOf(given: string): string {
-  if (BUILT_IN_MACHINES.some(name => name === given)) return given
+  if (BUILT_IN_ENGINES.some(name => name === given)) return given
   if (!/\/|\.[cm]?[jt]s$/.test(given))
     throw new UsageError(
-      `--machine must be ${BUILT_IN_MACHINES.join(', ')} or a path, not "${given}"`,
+      `--machine must be ${BUILT_IN_ENGINES.join(', ')} or a path, not "${given}"`,
     )
   const source = moduleOf(resolve(given))
   if (!source.startsWith(`${EXAMPLES}/`)) return existing(source)

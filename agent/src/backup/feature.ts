@@ -81,9 +81,9 @@ export const BACKUP: Feature<BackupWriter> = {
       stream: serveBackup,
     }),
   ],
-  start({ config, machine, identity: { clusterId } }) {
+  start({ config, engine, identity: { clusterId } }) {
     const directory = config.inMemory ? null : config.raftDir
-    return openBackups({ snapshot: () => machine.machine.snapshot(), directory, clusterId })
+    return openBackups({ snapshot: () => engine.machine.snapshot(), directory, clusterId })
   },
   // `off` is the response of the route while this feature is off.
   off: refuse(501, 'NO_BACKUP', 'backups are not available from this agent'),

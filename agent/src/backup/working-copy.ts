@@ -9,7 +9,7 @@ import { createGunzip } from 'node:zlib'
 import { NoRoom, requireRoom } from '../lib/os/disk-space.ts'
 import { codeOf, freeSpace } from '../lib/os/files.ts'
 import { messageOf } from '../lib/pure/error-message.ts'
-import { BUILT_IN_MACHINES } from '../store/api/built-in-names.ts'
+import { BUILT_IN_ENGINES } from '../store/api/built-in-names.ts'
 import { snapshotBytesMax } from '../store/engines/sqlite/checksums/checksum-trailer.ts'
 import { RestoreError } from './restore-target.ts'
 
@@ -43,7 +43,7 @@ export async function copyBackup(file: string, copy: string, machine: string): P
 
   const head = await headOf(content())
   const begins = (header: string): boolean => head.toString('latin1').startsWith(header)
-  const isBuiltIn = BUILT_IN_MACHINES.some(name => name === machine)
+  const isBuiltIn = BUILT_IN_ENGINES.some(name => name === machine)
   if (isBuiltIn && !begins(SQLITE_HEADER) && !begins(LEVEL_HEADER))
     throw notABackup(file, 'it does not begin like one')
 

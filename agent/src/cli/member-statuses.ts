@@ -7,7 +7,7 @@
 
 import type { AgentResponse } from '../platform/agent-client.ts'
 import type { Config } from '../platform/settings/config.ts'
-import type { WithFleetState } from '../types/site-manager-absence.ts'
+import type { WithSiteManagerState } from '../types/site-manager-absence.ts'
 import { isStatusWithheld } from '../types/token-advice.ts'
 import { type Client, parseBody } from './client.ts'
 import { fetchAnswer, mayCarryToken, parseEndpoint } from './endpoint.ts'
@@ -49,7 +49,7 @@ export function configSyncText(status: ConfigSyncState | null | undefined): stri
 }
 
 /** The fields of `GET /status` that commands use. */
-export interface Status extends WithFleetState {
+export interface Status extends WithSiteManagerState {
   readonly me: { readonly id: string }
   readonly leader: { readonly id: string }
   /** A node of 1.8.0 does not report it. */

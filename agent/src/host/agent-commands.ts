@@ -16,7 +16,7 @@ export interface Services {
 }
 
 /** Runs `dev` with a file. */
-export type DevelopModule = (
+export type DevelopMachine = (
   context: Context,
   file: string,
   options: Pick<DevOptions, 'basePort' | 'data'> & { readonly envFile: string | undefined },
@@ -33,7 +33,7 @@ interface DevFlags {
 export function addAgentCommands(
   program: Command,
   { startAgent, startRelay }: Services,
-  developModule: DevelopModule,
+  developMachine: DevelopMachine,
 ): void {
   addConfigCommands(program)
   program
@@ -53,10 +53,10 @@ export function addAgentCommands(
     .examples('raft-nginx relay --config /etc/raft-nginx/agent.json')
     .offline()
     .runs((_context, { config }: { config: string }) => startRelay(['--config', config]))
-  addDevCommand(program, developModule)
+  addDevCommand(program, developMachine)
 }
 
-function addDevCommand(program: Command, developModule: DevelopModule): void {
+function addDevCommand(program: Command, developMachine: DevelopMachine): void {
   const command = program.command('dev')
   command
     .description(
@@ -86,7 +86,7 @@ function addDevCommand(program: Command, developModule: DevelopModule): void {
       }
       if (nodes !== 1 && command.getOptionValueSource('nodes') !== 'default')
         throw usageError('with a file, dev runs one agent; leave --nodes out')
-      return developModule(context, file, { ...common, envFile })
+      return developMachine(context, file, { ...common, envFile })
     })
 }
 

@@ -13,11 +13,11 @@ import { bytesAsText } from './file-steps.ts'
 export function optionsOfFirstRelease({ nginx, units }: InstallationPaths): object | null {
   if (!existsSync(join(units, UNIT)) || !existsSync(join(nginx, CONF))) return null
   const find = (name: string, pattern: RegExp) => pattern.exec(bytesAsText(join(nginx, name)))?.[1]
-  const hasEdgeReads = find(CONF, /^(include) \S+edge-http\.conf/m) !== undefined
+  const hasMemoryReads = find(CONF, /^(include) \S+edge-http\.conf/m) !== undefined
   return {
     writeMode: find(`${SNIPPETS}/server.conf`, /^set \$raft_write_mode (\w+);/m),
     writeRate: find(CONF, /zone=raft_writes:\w+ rate=(\d+)/) ?? '0',
-    edgeReads: hasEdgeReads
+    edgeReads: hasMemoryReads
       ? find(`${SNIPPETS}/edge-http.conf`, /^js_shared_dict_zone zone=\w+:(\d+m)/m)
       : 'off',
     structure: existsSync(join(units, COMPANION_UNIT)),

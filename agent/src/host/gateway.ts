@@ -37,7 +37,7 @@ export interface GatewaySteps {
   /** write and test nginx's files */
   readonly write: readonly Step[]
   readonly reload: readonly Step[]
-  readonly hasEdgeReads: boolean
+  readonly hasMemoryReads: boolean
   /** nginx runs these files already */
   readonly isCurrent: boolean
 }
@@ -77,7 +77,7 @@ export async function gatewaySteps(host: Host, input: GatewayInput): Promise<Gat
     isCurrent,
     write: [quietly(fileStep(pending, '')), ...changes, orWithoutGeneration(host.places, test)],
     reload: [reload, ...(isHeldBack ? [] : [quietly(takeFileStep(pending))])],
-    hasEdgeReads: files.has(`${SNIPPETS}/edge-http.conf`),
+    hasMemoryReads: files.has(`${SNIPPETS}/edge-http.conf`),
   }
 }
 

@@ -257,7 +257,7 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
     program,
     nginx,
     group,
-    hasEdgeReads: gateway.hasEdgeReads,
+    hasMemoryReads: gateway.hasMemoryReads,
     isEdge: isEdge(config),
     writable: files.writable,
     fingerprint: fingerprint(['agent/dist'], ['package.json']),
@@ -269,7 +269,7 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
     ...gatewayNotes(host, settings),
     ...(edits.raisedLimits === null ? lowLimitNotes(host) : []),
     ...movedGatewayNotes(host, settings, own?.gateway ?? null),
-    ...(gateway.hasEdgeReads || settings.edgeReads === 'off' ? [] : [LEFT_OUT]),
+    ...(gateway.hasMemoryReads || settings.edgeReads === 'off' ? [] : [LEFT_OUT]),
     ...reloadNotes(host, config),
   ]
   return { settings, files, gateway, services, notes }

@@ -36,7 +36,7 @@ export interface HostUnitInput extends UnitInput {
   /** group of nginx's workers */
   readonly group: string
   /** whether nginx answers reads from its memory; otherwise the agent would look for its socket in vain */
-  readonly hasEdgeReads: boolean
+  readonly hasMemoryReads: boolean
   readonly isEdge?: boolean
   /** directories that the agent writes to, besides those for data and sockets */
   readonly writable: readonly string[]
@@ -194,10 +194,10 @@ function environmentOf(unit: Unit, places: InstallationPaths): string[] {
   return Object.entries({ NODE_ENV: 'production', ...variables }).map(pair => pair.join('='))
 }
 
-function hostEnvironment(unit: Unit, { places, hasEdgeReads, isEdge }: HostUnitInput): string[] {
+function hostEnvironment(unit: Unit, { places, hasMemoryReads, isEdge }: HostUnitInput): string[] {
   if (unit !== UNIT) return []
   return [
-    ...(hasEdgeReads ? [`RAFT_NGINX_EDGE__SOCKET=${places.edgeSocket}`] : []),
+    ...(hasMemoryReads ? [`RAFT_NGINX_EDGE__SOCKET=${places.edgeSocket}`] : []),
     ...(isEdge || isSmallHost()
       ? Object.entries(SAVING_ENVIRONMENT).map(pair => pair.join('='))
       : []),

@@ -116,7 +116,7 @@ function prepare(host: Host, config: Config, request: Request) {
     program,
     nginx,
     group,
-    hasEdgeReads: false,
+    hasMemoryReads: false,
     writable: files.writable,
     fingerprint: fingerprint(['agent/dist'], ['package.json']),
     units: [UNIT] as const,

@@ -12,7 +12,7 @@ import { did, reportChange, stateBefore } from '../cli/changes.ts'
 import { answerError } from '../cli/client.ts'
 import type { Command } from '../cli/command.ts'
 import type { Context } from '../cli/context.ts'
-import type { DevelopModule } from '../host/agent-commands.ts'
+import type { DevelopMachine } from '../host/agent-commands.ts'
 import { sizeText } from '../lib/pure/size-text.ts'
 import { namesText } from '../types/gateways/progress-text.ts'
 import { KEPT, LOG_LINES } from '../types/machine-logs.ts'
@@ -27,7 +27,7 @@ const LOGS_EPILOGUE = `
 Each agent keeps up to ${KEPT.console.lines} console lines and ${KEPT.error.lines} errors of a module in memory.
 With --follow, --json prints one entry on each line.`
 
-export const developModule: DevelopModule = async (...args) =>
+export const developMachine: DevelopMachine = async (...args) =>
   (await import('./cli/dev/dev.ts')).develop(...args)
 
 /** @param addBackupOptions adds the options with which a restore reads a backup */

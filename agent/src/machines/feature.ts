@@ -7,13 +7,13 @@ import type { Agent, Feature } from '../server/feature.ts'
 import { machinesStatus } from '../types/machines.ts'
 import { DATA_ROUTES } from './agent/deployments/data-routes.ts'
 import { DeploymentRefused } from './agent/deployments/transition.ts'
-import { FSM_ROUTE } from './agent/entries/client-route.ts'
+import { MACHINE_ROUTE } from './agent/entries/client-route.ts'
 import { RELAYED_ROUTE } from './agent/entries/visitors/relayed-route.ts'
 import { VisitorServer } from './agent/entries/visitors/server.ts'
 import { Visitors } from './agent/entries/visitors/visitors.ts'
 import { LEADER_ROUTE } from './agent/leader/leader-route.ts'
 import { RouteCommands } from './agent/leader/route-commands.ts'
-import { Modules } from './agent/machines.ts'
+import { Machines } from './agent/machines.ts'
 import { exposureOf } from './agent/processes/sandbox/exposure.ts'
 import { Sandbox } from './agent/processes/sandbox/sandbox.ts'
 import { Overtaken } from './agent/records.ts'
@@ -24,31 +24,31 @@ import { Reports } from './agent/reports/reports.ts'
 import { ROUTES, type Service } from './agent/routes.ts'
 import { Healing } from './agent/upkeep/healing.ts'
 
-export { createPluginHandler } from './agent/entries/engine/engine-routes.ts'
+export { createEngineHandler } from './agent/entries/engine/engine-routes.ts'
 
-export const MODULES = {
-  routes: [...ROUTES, ...DATA_ROUTES, ...LOG_ROUTES, FSM_ROUTE, LEADER_ROUTE, RELAYED_ROUTE],
+export const MACHINES = {
+  routes: [...ROUTES, ...DATA_ROUTES, ...LOG_ROUTES, MACHINE_ROUTE, LEADER_ROUTE, RELAYED_ROUTE],
   /** @param hasTokens whether operators need a token too */
   start(agent, hasTokens) {
-    if (agent.machine.kind !== 'keys') return null
+    if (agent.engine.kind !== 'keys') return null
     const sandbox = new Sandbox(
       { ...agent, exposure: exposureOf(agent, hasTokens) },
       {
         backupDirectory: () => backupDirectoryOf(agent.ledger),
-        cgiSockets: () => agent.fleet.facts()?.cgiSockets ?? null,
+        cgiSockets: () => agent.siteManager.facts()?.cgiSockets ?? null,
       },
     )
     const toLeader = new RouteCommands()
-    const modules = new Modules({ ...agent, sandbox, toLeader }, agent.machine)
-    const visitors = new Visitors(modules)
+    const machines = new Machines({ ...agent, sandbox, toLeader }, agent.engine)
+    const visitors = new Visitors(machines)
     const visitorServer = new VisitorServer(visitors, agent.config.server)
     return {
-      modules,
+      machines,
       visitors,
       toLeader,
       visitorServer,
-      reports: new Reports(agent, modules),
-      logs: new Logs(agent.gather, modules),
+      reports: new Reports(agent, machines),
+      logs: new Logs(agent.gather, machines),
       clock: agent.clock,
     }
   },
@@ -58,17 +58,17 @@ export const MODULES = {
     if (!(error instanceof DeploymentRefused)) return null
     return refuse(error.status, error.code, `${error.message}. Nothing was changed`)
   },
-  serving({ modules, reports, clock, visitors, visitorServer, toLeader }, api) {
+  serving({ machines, reports, clock, visitors, visitorServer, toLeader }, api) {
     toLeader.serving = { api, visitors }
     visitorServer
       .open(api)
       .catch(err => api.log.error({ err }, 'sites cannot reach state machines'))
-    new Healing(api, clock, modules, reports)
-    api.closing.addEventListener('abort', () => modules.endEventStreams())
+    new Healing(api, clock, machines, reports)
+    api.closing.addEventListener('abort', () => machines.endEventStreams())
   },
-  async close({ modules, visitorServer }) {
+  async close({ machines, visitorServer }) {
     await visitorServer.close()
-    modules.close()
+    machines.close()
   },
   status: {
     field: 'machines',

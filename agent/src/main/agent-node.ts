@@ -42,7 +42,7 @@ export interface AgentNode {
     | 'tap'
   >
   /** The same node, as features and the HTTP server use it, and what depends on its state machine. */
-  readonly http: Pick<HttpOptions, 'node' | 'plugin' | 'changeFeed'>
+  readonly http: Pick<HttpOptions, 'node' | 'engine' | 'changeFeed'>
   /** How the node joins an existing cluster; null: it formed one, or is a member already. */
   readonly join: Config['join']
   readonly storage: Storage
@@ -65,27 +65,27 @@ export async function startNode(config: Config, context: AgentContext): Promise<
       // Releases files and ports. An error while doing so matters less than why the start failed.
       await Promise.allSettled([created.node.stop()])
       if (repair === null) throw error
-      const { identity, configuredMachine } = created.storage
-      await repair.afterFailedStart(error, { identity, stateMachine: configuredMachine.machine })
+      const { identity, configuredEngine } = created.storage
+      await repair.afterFailedStart(error, { identity, stateMachine: configuredEngine.machine })
     }
   }
 }
 
 async function createNode(config: Config, context: AgentContext): Promise<AgentNode> {
   const storage = await prepareStorage(config)
-  const { identity, rejoin, configuredMachine } = storage
+  const { identity, rejoin, configuredEngine } = storage
   const join = rejoin ?? (await effectiveJoinSetting(config, identity))
   const logReader: LogReader = { needsAfter: null }
   const options = nodeOptions(config, context, { storage, join, logReader })
   const rest = { join, storage, logReader, transport: options.transport }
-  if (configuredMachine.kind === 'keys') {
-    const node = new RaftNode({ ...options, machine: configuredMachine.machine })
-    return { ...rest, node, http: { node, changeFeed: configuredMachine.changes } }
+  if (configuredEngine.kind === 'keys') {
+    const node = new RaftNode({ ...options, machine: configuredEngine.machine })
+    return { ...rest, node, http: { node, changeFeed: configuredEngine.changes } }
   }
-  const { name, machine, routes, module } = configuredMachine
+  const { name, machine, routes, module } = configuredEngine
   const node = new RaftNode({ ...options, machine, module })
   const plugin = { name, routes, query: (query: Uint8Array) => node.query(query) }
-  return { ...rest, node, http: { node: withoutKeyQueries(node), plugin } }
+  return { ...rest, node, http: { node: withoutKeyQueries(node), engine: plugin } }
 }
 
 type OptionsWithoutMachine = Omit<NodeOptions<never, unknown>, 'machine'>

@@ -6,26 +6,26 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { operatorCertificateSource } from '../cluster/join/feature.ts'
 import { optimizeEarly, whenStoreIsUsed } from '../lib/os/early-optimization.ts'
 import { notedFilePath } from '../lib/os/sockets.ts'
-import { prepareStop, type ServedModules } from '../machines/agent/stop.ts'
+import { prepareStop, type ServedMachines } from '../machines/agent/stop.ts'
 import { AcknowledgedWrites } from '../platform/acknowledged-writes.ts'
 import { sendToOperatorPort } from '../platform/agent-client.ts'
 import { Gather } from '../platform/gather/gather.ts'
 import type { Config } from '../platform/settings/config.ts'
 import { isEdge } from '../platform/settings/tree.ts'
 import type { Agent } from '../server/feature.ts'
-import { type Leadership, Signs } from '../server/heartbeat-files.ts'
+import { HeartbeatFiles, type Leadership } from '../server/heartbeat-files.ts'
 import { startHttp } from '../server/http/server.ts'
-import { BUILT_IN_MACHINES } from '../store/api/built-in-names.ts'
+import { BUILT_IN_ENGINES } from '../store/api/built-in-names.ts'
 import { catchUp, hasRelay } from './catch-up.ts'
 import { accessOptionsOf } from './channel/access-options.ts'
-import { FleetChild } from './channel/site-manager-child.ts'
+import { SiteManagerChild } from './channel/site-manager-child.ts'
 import { STOP_TIMEOUT_MS } from './channel/stop-timeout.ts'
 import { startAsEdge } from './edge.ts'
 import { startMember } from './member.ts'
 import { surviveUsersErrors, version } from './process.ts'
 import { collectProcessMetrics } from './process-metrics.ts'
 import type { Process } from './running-node.ts'
-import { FLEET_OUTLINE } from './site-manager-outline.built.ts'
+import { SITE_MANAGER_OUTLINE } from './site-manager-outline.built.ts'
 import { type Mounted, mountStore, startStore } from './store-features.ts'
 import { memoryReadsStateOf, storeOffersOf } from './store-offers.ts'
 
@@ -33,10 +33,10 @@ import { memoryReadsStateOf, storeOffersOf } from './store-offers.ts'
 const FINISH_TIMEOUT_MS = 1_400
 
 /** So that `/status` is complete from the first response on. A fleet that takes longer does not keep the store from serving. */
-const FLEET_START_MS = 3_000
+const SITE_MANAGER_START_MS = 3_000
 
 export async function runAgent(config: Config, { clock, logger, reach }: Process): Promise<void> {
-  if (!BUILT_IN_MACHINES.some(name => name === config.machine)) surviveUsersErrors(logger)
+  if (!BUILT_IN_ENGINES.some(name => name === config.machine)) surviveUsersErrors(logger)
   const running = await (isEdge(config) ? startAsEdge : startMember)(config, {
     clock,
     logger,
@@ -54,7 +54,7 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
     send: core.peers.send ?? sendToOperatorPort,
     tree: core.tree,
   })
-  const agent: Omit<Agent, 'fleet'> = {
+  const agent: Omit<Agent, 'siteManager'> = {
     ...core,
     gather,
     acknowledged,
@@ -64,7 +64,7 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
     logger,
     stopping: stopping.signal,
   }
-  const { mounted, modules } = await startHalves(agent)
+  const { mounted, machines } = await startHalves(agent)
   const lateSocket = (await hasRelay(config)) ? config.server.socket : null
   // The first port responds before `startHttp` returns, and may already report the agent as ready.
   const signalled = stopSignal()
@@ -84,15 +84,15 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
     sendToAgent: core.peers.send,
     operatorCertificate: operatorCertificateSource(config),
   })
-  const showSigns = () => signsOf(agent, forwarder !== null)
-  let signs = lateSocket === null ? showSigns() : null
+  const showHeartbeatFiles = () => signsOf(agent, forwarder !== null)
+  let heartbeatFiles = lateSocket === null ? showHeartbeatFiles() : null
   running.serve(http)
   logServing(agent)
   if (!isEdge(config)) whenStoreIsUsed(clock, () => core.node.status().appliedIndex, optimizeEarly)
-  const prepare = async () => modules && prepareStop(modules, running.resign, logger)
+  const prepare = async () => machines && prepareStop(machines, running.resign, logger)
   void stopAfter(signalled, { clock, logger }, prepare, async () => {
     stopping.abort()
-    signs?.remove()
+    heartbeatFiles?.remove()
     const deadline = pause(FINISH_TIMEOUT_MS)
     await running.leave()
     const finished = [forwarder?.close(), http.close(), running.finish(FINISH_TIMEOUT_MS)]
@@ -103,30 +103,30 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
   if (lateSocket === null) return
   await catchUp(() => core.node.status())
   await http.openSocket(lateSocket)
-  if (!stopping.signal.aborted) signs = showSigns()
+  if (!stopping.signal.aborted) heartbeatFiles = showHeartbeatFiles()
 }
 
 interface Halves {
   readonly mounted: Mounted
-  readonly modules: ServedModules | null
+  readonly machines: ServedMachines | null
 }
 
-async function startHalves(agent: Omit<Agent, 'fleet'>): Promise<Halves> {
+async function startHalves(agent: Omit<Agent, 'siteManager'>): Promise<Halves> {
   if (agent.edge) {
     const { mountFeatures, startFeatures } = await import('./features.ts')
     const services = await startFeatures(agent)
-    return { mounted: mountFeatures(services, true), modules: services.modules }
+    return { mounted: mountFeatures(services, true), machines: services.modules }
   }
-  const fleet = new FleetChild(agent)
-  const services = await startStore({ ...agent, fleet })
-  fleet.start({
+  const siteManager = new SiteManagerChild(agent)
+  const services = await startStore({ ...agent, siteManager })
+  siteManager.start({
     offers: storeOffersOf(agent, services),
     memoryReadsState: () => memoryReadsStateOf(services),
   })
-  await fleet.firstStart(FLEET_START_MS)
+  await siteManager.firstStart(SITE_MANAGER_START_MS)
   return {
-    mounted: mountStore(services, { features: fleet.mount(FLEET_OUTLINE) }, false),
-    modules: services.modules,
+    mounted: mountStore(services, { features: siteManager.mount(SITE_MANAGER_OUTLINE) }, false),
+    machines: services.modules,
   }
 }
 
@@ -143,28 +143,28 @@ function acknowledgedWritesOf(
 }
 
 function signsOf(
-  { config, node, edge, clock, logger }: Omit<Agent, 'fleet'>,
+  { config, node, edge, clock, logger }: Omit<Agent, 'siteManager'>,
   forwards: boolean,
-): Signs | null {
+): HeartbeatFiles | null {
   const { socket } = config.server
   const refusesWrites = edge !== null && !config.tree.writes
   const leadership = (): Leadership => {
     const { id, leader } = node.status()
     return { id, leader: refusesWrites ? null : leader, forwards }
   }
-  return socket === null ? null : new Signs({ socket, leadership, clock, logger })
+  return socket === null ? null : new HeartbeatFiles({ socket, leadership, clock, logger })
 }
 
 function logServing({
   config: { server, transport, peers },
-  machine,
+  engine,
   edge,
   logger,
-}: Omit<Agent, 'fleet'>): void {
+}: Omit<Agent, 'siteManager'>): void {
   const connections = edge
     ? { as: 'edge' }
     : { raft: transport.listen, peers: peers?.kind ?? 'unproven' }
-  logger.info({ version, machine: machine.name, ...server, ...connections }, 'serving')
+  logger.info({ version, machine: engine.name, ...server, ...connections }, 'serving')
 }
 
 /** Resolves with the first SIGTERM or SIGINT. From this call on, neither ends the process by itself. */

@@ -29,7 +29,7 @@ export async function startAsEdge(config: Config, running: Process): Promise<Run
   const files = inMemory ? null : await openEdgeFiles(raftDir, publicKeyText(key), logger)
   const upkeep = () => void keepUp().catch(error => logger.warn({}, errorMessage(error)))
   const options = { ...(await optionsOf(config, running, key, files)), onData: upkeep }
-  const { edge, node, machine, http } = await startRepairing(config, options)
+  const { edge, node, machine: engine, http } = await startRepairing(config, options)
   const { store, links, ledger, roster } = edge
   let saved = files?.dataAt ?? 0
   const keepUp = async (): Promise<void> => {
@@ -46,7 +46,7 @@ export async function startAsEdge(config: Config, running: Process): Promise<Run
     core: {
       node,
       clientNode: node,
-      machine,
+      engine,
       ledger,
       roster,
       identity: options.identity,
@@ -79,21 +79,21 @@ async function startRepairing(config: Config, options: EdgeOptions) {
   const repair = inMemory ? null : createRepair(config, { clock, log, ask: sendToOperatorPort })
   for (;;) {
     await repair?.beforeStart()
-    const machine = await createStateMachine(config.machine, {
+    const engine = await createStateMachine(config.machine, {
       directory: inMemory ? null : directory,
     })
     try {
-      if (machine.kind === 'keys') {
-        const edge = await startEdge(machine, options)
-        return { edge, machine, node: edge.node, http: { changeFeed: machine.changes } }
+      if (engine.kind === 'keys') {
+        const edge = await startEdge(engine, options)
+        return { edge, machine: engine, node: edge.node, http: { changeFeed: engine.changes } }
       }
-      const edge = await startEdge(machine, options)
-      const { name, routes } = machine
+      const edge = await startEdge(engine, options)
+      const { name, routes } = engine
       const plugin = { name, routes, query: (query: Uint8Array) => edge.node.query(query) }
-      return { edge, machine, node: withoutKeyQueries(edge.node), http: { plugin } }
+      return { edge, machine: engine, node: withoutKeyQueries(edge.node), http: { plugin } }
     } catch (error) {
       if (repair === null) throw error
-      await repair.afterFailedStart(error, { identity, stateMachine: machine.machine })
+      await repair.afterFailedStart(error, { identity, stateMachine: engine.machine })
     }
   }
 }

@@ -33,7 +33,7 @@ export function startMemberTree(
 ): MemberTree {
   const { node } = agent.http
   const { feed: addresses, childrenMax } = config.tree
-  const directory = directoryOf(roster, agent.storage.configuredMachine)
+  const directory = directoryOf(roster, agent.storage.configuredEngine)
   const host = { cluster: config.clusterName, name: config.nodeId, directory, clock, logger }
   const links = new Links({
     ...host,

@@ -24,9 +24,9 @@ export async function startMember(config: Config, process: Process): Promise<Run
   const agent = await startNode(config, context)
   const { node: raftNode, http: ofMachine, storage, transport, logReader } = agent
   const { node, ...http } = ofMachine
-  const { identity, lastRepair, log, configuredMachine: machine } = storage
+  const { identity, lastRepair, log, configuredEngine: engine } = storage
   const ledger = new Ledger(node, listener => raftNode.onConfiguration(listener))
-  const roster = new Roster({ machine, ledger })
+  const roster = new Roster({ engine, ledger })
   const tree = startMemberTree(config, context, { agent, ledger, roster })
   const pool = peers.createStreamPool(node)
   const toMembers =
@@ -42,7 +42,7 @@ export async function startMember(config: Config, process: Process): Promise<Run
       log,
       logReader,
       edgeLevel,
-      machine,
+      engine,
       ledger,
       roster,
       takeover: raftNode.takeover,

@@ -17,10 +17,17 @@ export interface Process {
 export interface RunningNode {
   readonly core: Omit<
     Agent,
-    'config' | 'version' | 'clock' | 'logger' | 'stopping' | 'acknowledged' | 'gather' | 'fleet'
+    | 'config'
+    | 'version'
+    | 'clock'
+    | 'logger'
+    | 'stopping'
+    | 'acknowledged'
+    | 'gather'
+    | 'siteManager'
   >
   /** What depends on the state machine. */
-  readonly http: Pick<HttpOptions, 'plugin' | 'changeFeed'>
+  readonly http: Pick<HttpOptions, 'engine' | 'changeFeed'>
   /** Null if nginx sends writes to the leader itself. */
   readonly forwarder: Forwarder | null
   /** Called once the HTTP server listens. */

@@ -12,7 +12,7 @@ import { POOLS } from '../sites/pools/feature.ts'
 import { rulesFeature } from '../sites/rules/feature.ts'
 import { SITES } from '../sites/site/feature.ts'
 import { ROLLOUTS } from '../sites/stages/feature.ts'
-import { FLEET } from '../sites/status/feature.ts'
+import { STATUS } from '../sites/status/feature.ts'
 import { WEBHOOK } from '../sites/status/webhook/feature.ts'
 import { TRAFFIC } from '../sites/traffic/feature.ts'
 import { HISTORY } from '../sites/undo/feature.ts'
@@ -21,7 +21,7 @@ import { RULE_KINDS } from './rule-kinds.ts'
 
 /** In the order of the OpenAPI document. */
 const FEATURES = {
-  fleet: FLEET,
+  fleet: STATUS,
   traffic: TRAFFIC,
   webhook: WEBHOOK,
   configSync: CONFIG_SYNC,
@@ -40,10 +40,10 @@ const FEATURES = {
 /** An edge does not start these. */
 const FOR_MEMBERS = [WEBHOOK]
 
-export type FleetServices = ServicesOf<typeof FEATURES>
+export type SiteManagerServices = ServicesOf<typeof FEATURES>
 
 /** Starts each feature after those that it needs. */
-export async function startFleet(store: Store): Promise<Required<FleetServices>> {
+export async function startSiteManager(store: Store): Promise<Required<SiteManagerServices>> {
   const start = starterOf(store, store.edge ? FOR_MEMBERS : [])
   const configSync = await start(CONFIG_SYNC, undefined)
   const rules = await start(FEATURES.rules, undefined)
@@ -94,10 +94,10 @@ export async function startFleet(store: Store): Promise<Required<FleetServices>>
 }
 
 /** The features that show and post the problems of all members. */
-async function startMonitoring(store: Store, services: FleetServices) {
+async function startMonitoring(store: Store, services: SiteManagerServices) {
   const { configSync, certificates } = services
-  let webhook: Required<FleetServices>['webhook'] = null
-  const fleet = FLEET.start(store, {
+  let webhook: Required<SiteManagerServices>['webhook'] = null
+  const fleet = STATUS.start(store, {
     groups: services.rules?.groups ?? null,
     configSync: configSync?.withoutNginx ? null : (configSync?.tracker ?? null),
     rules: services.compiler?.gateways.local ?? null,
@@ -113,6 +113,6 @@ async function startMonitoring(store: Store, services: FleetServices) {
 }
 
 /** Their fields of `/status` hide nothing: see `platform/http/visible-report.ts`. */
-export function mountFleet(services: FleetServices, isEdge: boolean): MountedFeature[] {
+export function mountSiteManager(services: SiteManagerServices, isEdge: boolean): MountedFeature[] {
   return mountAll(FEATURES, services, isEdge ? FOR_MEMBERS : [])
 }

@@ -6,13 +6,13 @@ import { limitHeapGrowth } from '../lib/os/heap-growth.ts'
 import { VERSION } from '../lib/os/package-files.ts'
 import { messageOf } from '../lib/pure/error-message.ts'
 import { agentLogger } from './agent-logger.ts'
-import { FleetProcess } from './channel/site-manager-end.ts'
-import { factsOf, fleetOffersOf } from './site-manager-offers.ts'
+import { SiteManagerProcess } from './channel/site-manager-end.ts'
+import { factsOf, siteManagerOffersOf } from './site-manager-offers.ts'
 
 process.title = 'raft-nginx fleet'
 setDefaultResultOrder('ipv4first')
 
-const fleet = new FleetProcess({
+const siteManager = new SiteManagerProcess({
   prepare({ config }) {
     const logger = agentLogger(config).child({ process: 'fleet' })
     process.on('uncaughtException', error => {
@@ -22,16 +22,16 @@ const fleet = new FleetProcess({
     return { version: VERSION, clock: new SystemClock(), logger }
   },
   async start(store) {
-    const { mountFleet, startFleet } = await import('./site-manager-features.ts')
+    const { mountSiteManager, startSiteManager } = await import('./site-manager-features.ts')
     limitHeapGrowth()
-    const services = await startFleet(store)
+    const services = await startSiteManager(store)
     return {
-      features: mountFleet(services, false),
-      offers: fleetOffersOf(services),
+      features: mountSiteManager(services, false),
+      offers: siteManagerOffersOf(services),
       facts: () => factsOf(services),
     }
   },
 })
 
 // A terminal or an old unit sends these to the agent too, which then stops the fleet in its turn. Otherwise it starts a new one.
-for (const signal of ['SIGTERM', 'SIGINT']) process.on(signal, () => fleet.endSoon())
+for (const signal of ['SIGTERM', 'SIGINT']) process.on(signal, () => siteManager.endSoon())

@@ -1,11 +1,11 @@
 /** What the fleet does for the store, and tells it. */
 
-import type { FleetOffers } from '../platform/offers.ts'
-import type { FleetFacts } from '../server/site-manager/interface.ts'
+import type { SiteManagerOffers } from '../platform/offers.ts'
+import type { SiteManagerFacts } from '../server/site-manager/interface.ts'
 import {
   type CertificateService,
   SiteSecrets,
-  sharedModuleKey,
+  sharedMachineKey,
   storeKeyId,
 } from '../sites/certificates/feature.ts'
 import { labelsOf, writeLabelChange } from '../sites/changes/labels.ts'
@@ -25,16 +25,16 @@ interface Services {
   readonly pools: Pools | null
 }
 
-export function fleetOffersOf({
+export function siteManagerOffersOf({
   rules,
   certificates,
-}: Omit<Services, 'fleet' | 'pools'>): FleetOffers {
+}: Omit<Services, 'fleet' | 'pools'>): SiteManagerOffers {
   return {
     parseScopes: texts => parseScopes(RULE_KINDS, texts),
     labelsOf: names => labelsOf(required(rules), names),
     writeLabels: change => writeLabelChange(required(rules), change),
     storeKeyId: () => storeKeyId(required(certificates).certificates),
-    sharedModuleKey: (name, id) => sharedModuleKey(required(certificates).certificates, name, id),
+    sharedMachineKey: (name, id) => sharedMachineKey(required(certificates).certificates, name, id),
     siteSecrets(method, args) {
       const secrets = new SiteSecrets(required(certificates).certificates)
       return Reflect.apply(secrets[method], secrets, args)
@@ -42,7 +42,7 @@ export function fleetOffersOf({
   }
 }
 
-export function factsOf({ fleet, configSync, pools }: Services): FleetFacts {
+export function factsOf({ fleet, configSync, pools }: Services): SiteManagerFacts {
   return {
     hasCompanion: (configSync?.tracker.status().state ?? 'none') !== 'none',
     cgiSockets: pools === null ? [] : pools.cgiSockets(),

@@ -11,7 +11,7 @@ import type { Logger } from '../lib/pure/logger.ts'
 import type { Config } from '../platform/settings/config.ts'
 import type { Identity, NodeId } from '../raft/types.ts'
 import type { NodeApi } from '../store/api/node-api.ts'
-import { type ConfiguredMachine, createStateMachine } from '../store/engines/registry.ts'
+import { type ConfiguredEngine, createStateMachine } from '../store/engines/registry.ts'
 import { systemDisk } from '../store/log/disk.ts'
 import { loadOrCreateIdentity } from '../store/log/identity-file.ts'
 import type { LogStore } from '../store/log/log-store.ts'
@@ -36,7 +36,7 @@ export interface Storage {
   readonly hasMet?: (peer: NodeId) => boolean
   readonly log: LogStore
   readonly snapshotDirectory: string
-  readonly configuredMachine: ConfiguredMachine
+  readonly configuredEngine: ConfiguredEngine
   /** how the node joins its cluster again after a repair that gave up its log; else null */
   readonly rejoin: Rejoin | null
   /** name of the last repair, which replaced data of this node; empty if there was none */
@@ -54,7 +54,7 @@ export async function prepareStorage(config: Config): Promise<Storage> {
       neverMetPeers: false,
       log: new MemoryLogStore(),
       snapshotDirectory: temporaryDirectory(),
-      configuredMachine: await createStateMachine(config.machine, { directory: null }),
+      configuredEngine: await createStateMachine(config.machine, { directory: null }),
       rejoin: null,
       lastRepair: '',
     }
@@ -74,7 +74,7 @@ export async function prepareStorage(config: Config): Promise<Storage> {
     hasMet: peer => peerIdentities.hasMet(peer),
     log: new SegmentLogStore({ directory: config.log.dir, mustExist: hasKnownPeers }),
     snapshotDirectory: join(raftDir, 'snapshots'),
-    configuredMachine: await createStateMachine(config.machine, { directory: raftDir }),
+    configuredEngine: await createStateMachine(config.machine, { directory: raftDir }),
     rejoin,
     lastRepair: await newestSetAside(systemDisk, raftDir),
   }

@@ -10,16 +10,16 @@ import { EDGES } from '../cluster/edges/feature.ts'
 import { INSECURE_PEERS } from '../cluster/insecure-peers/feature.ts'
 import { ENROLMENT, JOIN_TOKENS } from '../cluster/join/feature.ts'
 import { CLUSTER, CLUSTER_NAME, SQLITE_VERSIONS } from '../cluster/members/feature.ts'
-import { FLEET_STATE, HEALTH, recorderFeature } from '../cluster/recorder/feature.ts'
+import { HEALTH, recorderFeature, SITE_MANAGER_STATE } from '../cluster/recorder/feature.ts'
 import { ROTATION } from '../cluster/rotation/feature.ts'
 import { TRACING } from '../cluster/tracing/feature.ts'
 import { TWO_HOSTS } from '../cluster/two-hosts/feature.ts'
 import { KEYS } from '../keys/api/feature.ts'
 import { CONSUL } from '../keys/consul/feature.ts'
-import { EDGE_READS } from '../keys/memory-reads/feature.ts'
+import { MEMORY_READS } from '../keys/memory-reads/feature.ts'
 import { KEY_VERSIONS } from '../keys/versions/feature.ts'
 import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
-import { createPluginHandler, MODULES } from '../machines/feature.ts'
+import { createEngineHandler, MACHINES } from '../machines/feature.ts'
 import { mount } from '../platform/feature.ts'
 import type { MountedFeature } from '../platform/http/exchange.ts'
 import { reservedPrefixOf } from '../platform/settings/config.ts'
@@ -33,7 +33,7 @@ const FIRST = {
   keys: KEYS,
   keyVersions: KEY_VERSIONS,
   consul: CONSUL,
-  modules: MODULES,
+  modules: MACHINES,
   cluster: CLUSTER,
   clusterName: CLUSTER_NAME,
   sqliteVersions: SQLITE_VERSIONS,
@@ -41,10 +41,10 @@ const FIRST = {
   twoHosts: TWO_HOSTS,
   recorder: recorderFeature(z.unknown()),
   health: HEALTH,
-  fleetState: FLEET_STATE,
+  siteManagerState: SITE_MANAGER_STATE,
   backup: BACKUP,
   backups: BACKUP_SCHEDULE,
-  edgeReads: EDGE_READS,
+  edgeReads: MEMORY_READS,
   enrolment: ENROLMENT,
   joinTokens: JOIN_TOKENS,
   keyFile: KEY_FILE,
@@ -75,7 +75,7 @@ export async function startStore(agent: Agent): Promise<Required<StoreServices>>
   const excludedPrefix = reservedPrefixOf(agent.config)
   const edges = EDGES.start(agent)
   const backup = await start(BACKUP, undefined)
-  const modules = MODULES.start(agent, hasTokens)
+  const modules = MACHINES.start(agent, hasTokens)
   const services = {
     tokens,
     edges,
@@ -85,7 +85,7 @@ export async function startStore(agent: Agent): Promise<Required<StoreServices>>
     consul: null,
     modules,
     strict: null,
-    edgeReads: await start(EDGE_READS, { tokens: tokens.source, excludedPrefix }),
+    edgeReads: await start(MEMORY_READS, { tokens: tokens.source, excludedPrefix }),
     cluster: await start(CLUSTER, edges.registry.roster),
     sqliteVersions: SQLITE_VERSIONS.start(agent),
     enrolment: await start(ENROLMENT, edges.registry),
@@ -110,37 +110,41 @@ export async function startStore(agent: Agent): Promise<Required<StoreServices>>
       takeover: services.twoHosts?.lookout?.problems(),
     }),
   })
-  return { ...services, recorder, health: recorder, fleetState: recorder }
+  return { ...services, recorder, health: recorder, siteManagerState: recorder }
 }
 
 export type Mounted = Required<
   Pick<
     HttpOptions,
-    'features' | 'acl' | 'tracer' | 'clientRequests' | 'mayLead' | 'createPluginHandler'
+    'features' | 'acl' | 'tracer' | 'clientRequests' | 'mayLead' | 'createEngineHandler'
   >
 >
 
-export interface MountedFleet {
+export interface MountedSiteManager {
   readonly features: readonly MountedFeature[]
   /** Documents a member's report, a part of which comes from the fleet. */
   readonly reportSchema?: z.ZodType
 }
 
 /** What the HTTP server gets of both halves. */
-export function mountStore(services: StoreServices, fleet: MountedFleet, isEdge: boolean): Mounted {
+export function mountStore(
+  services: StoreServices,
+  siteManager: MountedSiteManager,
+  isEdge: boolean,
+): Mounted {
   const leftOut = isEdge ? FOR_MEMBERS : []
-  const recorder = recorderFeature(fleet.reportSchema ?? z.unknown())
+  const recorder = recorderFeature(siteManager.reportSchema ?? z.unknown())
   return {
     features: [
       ...mountAll({ ...FIRST, recorder }, services, leftOut),
-      ...fleet.features,
+      ...siteManager.features,
       ...mountAll(LAST, services, leftOut),
       mount({ routes: OWN_ROUTES }, null),
     ],
-    createPluginHandler,
+    createEngineHandler,
     acl: services.tokens,
     tracer: services.tracing ?? null,
     clientRequests: services.recorder?.requests ?? null,
-    mayLead: () => services.recorder?.fleetState.mayLead ?? true,
+    mayLead: () => services.recorder?.siteManagerState.mayLead ?? true,
   }
 }

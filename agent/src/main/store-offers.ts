@@ -13,7 +13,7 @@ export function storeOffersOf(
     ...keyFileOffersOf(agent),
     ownReport: after => recorder.report(after),
     absences: () => recorder.absences,
-    moduleStates: () => modules?.visitors.states(agent.node.status()) ?? null,
+    machineStates: () => modules?.visitors.states(agent.node.status()) ?? null,
   }
 }
 
@@ -28,6 +28,6 @@ export function keyFileOffersOf(
   }
 }
 
-export function memoryReadsStateOf({ edgeReads }: StoreServices): string | null {
-  return edgeReads?.status().state ?? null
+export function memoryReadsStateOf({ edgeReads: memoryReads }: StoreServices): string | null {
+  return memoryReads?.status().state ?? null
 }

@@ -17,9 +17,9 @@ import {
 import type { Reason } from '../types/gateways/reasons.ts'
 import type { Condition } from '../types/recording.ts'
 import {
-  fleetAbsence,
   ITS_SITE_MANAGER,
-  type WithFleetState,
+  siteManagerAbsence,
+  type WithSiteManagerState,
 } from '../types/site-manager-absence.ts'
 import { clockProblems } from './clock-problems.ts'
 
@@ -30,7 +30,7 @@ export const ALERT_LIMITS = {
   persistSeconds: 0.1,
   persistMinutes: 5,
   certificateDays: 14,
-  fleetRestartMinutes: 5,
+  siteManagerRestartMinutes: 5,
 } as const
 
 /**
@@ -63,9 +63,9 @@ export interface DataDirectories {
 type FeatureProblems = Partial<Record<ProblemSource, readonly FeatureProblem[] | undefined>>
 
 /** The state of a node. An optional fact may be unknown. */
-export interface NodeAlertFacts extends WithFleetState {
+export interface NodeAlertFacts extends WithSiteManagerState {
   /** The minutes since the fleet has last failed. Missing if it never has. */
-  readonly fleetFailedMinutes?: number
+  readonly siteManagerFailedMinutes?: number
   /** Why the node is not ready, or an empty string. */
   readonly notReady: string
   /**
@@ -194,11 +194,12 @@ function testSlowDiskAlert({ slowWriteMs, persistP99 = 0 }: NodeAlertFacts): Ale
 
 /** The first start of the fleet is no problem. */
 function testFleetAlert(facts: NodeAlertFacts): AlertTest {
-  const { fleet, fleetFailedMinutes = Number.POSITIVE_INFINITY } = facts
-  const absence = fleet?.state === 'starting' && !fleet.lastFailure ? null : fleetAbsence(facts)
+  const { fleet, siteManagerFailedMinutes = Number.POSITIVE_INFINITY } = facts
+  const absence =
+    fleet?.state === 'starting' && !fleet.lastFailure ? null : siteManagerAbsence(facts)
   return [
     'RaftNginxFleetDown',
-    absence !== null || fleetFailedMinutes < ALERT_LIMITS.fleetRestartMinutes,
+    absence !== null || siteManagerFailedMinutes < ALERT_LIMITS.siteManagerRestartMinutes,
     absence ?? `${ITS_SITE_MANAGER} runs again after a failure: ${fleet?.lastFailure}`,
   ]
 }

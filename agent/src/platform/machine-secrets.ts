@@ -8,7 +8,7 @@
  */
 import { Records } from './records.ts'
 
-export interface ModuleSecrets {
+export interface MachineSecrets {
   /** The id of their own key. */
   readonly id: string
   /** JSON. */
@@ -18,7 +18,7 @@ export interface ModuleSecrets {
   readonly encryptedKey: string
 }
 
-export const MODULE_SECRETS: Records<ModuleSecrets> = new Records('machine-secrets/')
+export const MACHINE_SECRETS: Records<MachineSecrets> = new Records('machine-secrets/')
 
 /** The secrets' own key, or why an edge lacks it: the leader has not shared it yet, or no site of the edge needs the module. */
 export type SharedKey = { readonly line: string } | 'coming' | 'withheld'

@@ -4,7 +4,7 @@ import type { Operation } from '../store/api/kv/transaction.ts'
 import type { ChangedObject, Origin } from '../types/changes.ts'
 import type { Item } from '../types/rotation.ts'
 import type { Labels } from '../types/rules/groups.ts'
-import type { ModuleState } from '../types/visitors.ts'
+import type { ServingState } from '../types/visitors.ts'
 import type { SharedKey } from './machine-secrets.ts'
 
 /** Only the store writes the key file (platform/key-file.ts), or two writers would lose a key. A key travels as its line. */
@@ -18,7 +18,7 @@ export type StoreOffers = {
   ownReport(after: number): Promise<object>
   absences(): Absences
   /** The deployed state machines, by name. Null while this node cannot tell. */
-  moduleStates(): ReadonlyMap<string, ModuleState> | null
+  machineStates(): ReadonlyMap<string, ServingState> | null
 }
 
 export interface Absences {
@@ -29,7 +29,7 @@ export interface Absences {
 }
 
 /** The store calls these only with the key-value state machine, except for `parseScopes`. */
-export type FleetOffers = {
+export type SiteManagerOffers = {
   /** Normalizes scopes that name kinds of rules. @throws Error that names the invalid scope */
   parseScopes(texts: readonly string[]): string[]
   /** Those of the names that have labels. */
@@ -43,7 +43,7 @@ export type FleetOffers = {
   /** The key of the key file that encrypts stored secrets. The first call chooses it. Works on the leader only. */
   storeKeyId(): Promise<string>
   /** On an edge: the key with this id, which decrypts the secrets of a module. */
-  sharedModuleKey(name: string, id: string): Promise<SharedKey>
+  sharedMachineKey(name: string, id: string): Promise<SharedKey>
   /** Calls a method of `SiteSecrets`. */
   siteSecrets(method: keyof SiteSecrets, args: readonly unknown[]): Promise<unknown>
 }

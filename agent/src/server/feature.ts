@@ -11,13 +11,13 @@ import type { Api } from '../platform/http/exchange.ts'
 import type { Ledger } from '../platform/ledger.ts'
 import type { Config } from '../platform/settings/config.ts'
 import type { Identity } from '../raft/types.ts'
-import type { ConfiguredMachine } from '../store/engines/registry.ts'
+import type { ConfiguredEngine } from '../store/engines/registry.ts'
 import type { LogStore } from '../store/log/log-store.ts'
 import type { EdgeLevel, LogReader } from '../store/node/node-options.ts'
 import type { Takeover } from '../store/node/takeover.ts'
 import type { TcpTransport } from '../store/peers/tcp-transport.ts'
 import type { Roster } from './edges/roster/roster.ts'
-import type { Fleet } from './site-manager/site-manager.ts'
+import type { SiteManager } from './site-manager/site-manager.ts'
 
 /** The parts of the agent that every feature may use. */
 export interface Agent {
@@ -56,7 +56,7 @@ export interface Agent {
    */
   readonly edgeLevel?: EdgeLevel
   /** The state machine to which the log is applied, such as the key-value store. */
-  readonly machine: ConfiguredMachine
+  readonly engine: ConfiguredEngine
   /** The connections to the other members. A notice is a message that gets no response. */
   readonly peers: Pick<TcpTransport, 'notify' | 'onNotice'> & {
     /** Sends a request to another agent's encrypted port. Null if agents do not authenticate each other. */
@@ -82,7 +82,7 @@ export interface Agent {
    */
   readonly tree: Tree
   /** The other half of this agent. It may be away. */
-  readonly fleet: Fleet
+  readonly siteManager: SiteManager
   /** Set only on an edge. `key` is the edge's private key; the roster has its public key. */
   readonly edge: { readonly key: KeyObject } | null
   /** Aborted when this node is quarantined, because its data differs from that of the majority. */

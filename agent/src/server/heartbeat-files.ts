@@ -23,7 +23,7 @@ import { rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import { BEAT_MS } from '../lib/os/beat.ts'
 import type { Clock } from '../lib/os/clock.ts'
-import { signsPath } from '../lib/os/sockets.ts'
+import { heartbeatFilesPath } from '../lib/os/sockets.ts'
 import type { Logger } from '../lib/pure/logger.ts'
 
 /** `$raft_slot` in nginx's configuration has the same length. */
@@ -43,15 +43,15 @@ export interface Leadership {
   readonly forwards: boolean
 }
 
-interface SignsOptions {
+interface HeartbeatFilesOptions {
   readonly socket: string
   readonly leadership: () => Leadership
   readonly clock: Pick<Clock, 'every' | 'now' | 'wallMs'>
   readonly logger: Logger
 }
 
-export class Signs {
-  readonly #options: SignsOptions
+export class HeartbeatFiles {
+  readonly #options: HeartbeatFilesOptions
   readonly #directory: string
   readonly #cancel: () => void
   #slots: number[] = []
@@ -61,9 +61,9 @@ export class Signs {
   #retryAt: number | null = null
 
   /** Create it once the agent listens on its socket. */
-  constructor(options: SignsOptions) {
+  constructor(options: HeartbeatFilesOptions) {
     this.#options = options
-    this.#directory = signsPath(options.socket)
+    this.#directory = heartbeatFilesPath(options.socket)
     this.#create()
     this.#cancel = options.clock.every(BEAT_MS, () => void this.#onBeat())
   }

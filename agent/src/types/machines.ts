@@ -70,7 +70,7 @@ const unixMs = z.number().describe('Unix ms.')
 export const ENV_BYTES_MAX = 32 * 1024
 export const ENV_NAME = /^(?!__proto__$)[A-Za-z_]\w*$/
 
-export const moduleEnv = z
+export const machineEnv = z
   .record(z.string().regex(ENV_NAME), z.string())
   .refine(
     env => new TextEncoder().encode(JSON.stringify(env)).length <= ENV_BYTES_MAX,
@@ -151,7 +151,7 @@ export const deployRequest = z
         'The timers in the upload may run. Default: an upload with rows in `_raft_timers` is refused.',
       ),
     replace: z.boolean().optional().describe('The upload may replace existing data.'),
-    env: moduleEnv.optional().describe('Replaces all its secrets. Default: they stay.'),
+    env: machineEnv.optional().describe('Replaces all its secrets. Default: they stay.'),
     standby: z
       .boolean()
       .optional()

@@ -190,7 +190,7 @@ export type LimitIndex = readonly [
   name: string,
 ]
 
-export interface ServerGroup {
+export interface BackendGroup {
   readonly servers: readonly string[]
   readonly weights: readonly number[]
   /** If the balance is a hash or sticky: a text of 16 hexadecimal digits for each server. */
@@ -198,7 +198,7 @@ export interface ServerGroup {
 }
 
 /** Its own servers are those that get requests. */
-export interface PoolRow extends ServerGroup {
+export interface PoolRow extends BackendGroup {
   /** sum of the weights */
   readonly total: number
   /** has no common divisor with `total` */
@@ -211,7 +211,7 @@ export interface PoolRow extends ServerGroup {
   readonly idle?: readonly string[] | undefined
   readonly canary?: CanaryRow | undefined
   /** Those of `idle` that get requests when the others do not respond; the best group first. */
-  readonly backups?: readonly ServerGroup[] | undefined
+  readonly backups?: readonly BackendGroup[] | undefined
   /** Missing: the servers take turns. */
   readonly balance?: Balance | undefined
   /** The pool names round-robin. That is the default anyway, except for UDP sessions. */

@@ -3,7 +3,7 @@
  * `rollouts`, `certificates` and `webhook` there are the last copy, or null. They say nothing about the present.
  */
 
-export interface WithFleetState {
+export interface WithSiteManagerState {
   readonly fleet?: {
     readonly state: string
     readonly lastFailure?: string | null | undefined
@@ -13,7 +13,7 @@ export interface WithFleetState {
 export const ITS_SITE_MANAGER = 'its site manager'
 
 /** Returns why the member's site manager does not work, or null if it does. */
-export function fleetAbsence({ fleet }: WithFleetState): string | null {
+export function siteManagerAbsence({ fleet }: WithSiteManagerState): string | null {
   if (!fleet || fleet.state === 'running') return null
   if (fleet.state === 'stalled') return `${ITS_SITE_MANAGER} does not respond`
   if (fleet.lastFailure) return `${ITS_SITE_MANAGER} is down: ${fleet.lastFailure}`

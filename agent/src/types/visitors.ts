@@ -19,7 +19,7 @@ export const CONNECTIONS_RESERVE = 0.1
  * The largest body of a request: without the site's option `bodySize`, and with it. nginx enforces the site's own limit, so the
  * agent needs only `max`, and no header can raise either.
  */
-export const MODULE_BODY_BYTES = { usual: 512 * 1024, max: 8 * 2 ** 20 } as const
+export const MACHINE_BODY_BYTES = { usual: 512 * 1024, max: 8 * 2 ** 20 } as const
 
 /** `target`: the module responds to the visitor. `access`: it decides whether the visitor may pass. */
 export type Purpose = 'target' | 'access'
@@ -40,7 +40,7 @@ export const REJECTED_HEADER = 'x-raft-rejected'
  * `private`: it runs, but offers nothing to visitors. `no-leader`: it runs, but this node knows no leader for its commands.
  * `too-early` is the state of a public command, under the name `MODULE/COMMAND`, until the cluster has feature level 11.
  */
-export type ModuleState = MachineState | 'private' | 'no-leader' | 'too-early'
+export type ServingState = MachineState | 'private' | 'no-leader' | 'too-early'
 
 /** Where a relay sends a visitor's request to the agent of another member, and the media type of that request and its response. */
 export const RELAYED_PATH = '/v1/cluster/machine-visits'

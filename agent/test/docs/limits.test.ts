@@ -19,7 +19,7 @@ import {
 import { DEPTH_MAX } from '../../src/sdk/machine/cbor/encode.ts'
 import { ARGUMENTS_DEPTH_MAX } from '../../src/sdk/machine/operations.ts'
 import {
-  SERVERS_MAX,
+  BACKENDS_MAX,
   SLOW_START_MS,
   TTL_MS,
   WEIGHT,
@@ -44,7 +44,7 @@ import {
   PACKED_CODE_BYTES_MAX,
   STATE_MIB,
 } from '../../src/types/machines.ts'
-import { MODULE_BODY_BYTES } from '../../src/types/visitors.ts'
+import { MACHINE_BODY_BYTES } from '../../src/types/visitors.ts'
 import { EDGES } from './limits-of-edges.ts'
 import { HANDLERS } from './limits-of-handlers.ts'
 import {
@@ -291,15 +291,15 @@ const RULES: Readonly<Record<string, string>> = {
   'visitors whose counts an agent receives when it reconnects': count(
     constantIn('sites/limits', 'CATCH_UP_MAX'),
   ),
-  'backends of one pool': count(SERVERS_MAX),
-  'registered backends of one pool, in addition': count(SERVERS_MAX),
+  'backends of one pool': count(BACKENDS_MAX),
+  'registered backends of one pool, in addition': count(BACKENDS_MAX),
   "sum of the weights in a pool with [nginx's hash](../topics/pools.md#balancing)": count(
     constantIn('sites/pools', 'RING_WEIGHT_MAX'),
   ),
   'backends of a sticky pool whose cookie a site reads without a script': count(
     constantIn('sites/model/pools', 'STICKY_BACKENDS_MAX'),
   ),
-  'backends of one SRV name': count(SERVERS_MAX),
+  'backends of one SRV name': count(BACKENDS_MAX),
   'lifetime of a registered backend': `${time(TTL_MS.minValue ?? 0)} to ${time(TTL_MS.maxValue ?? 0)}`,
   'slow start': `${time(SLOW_START_MS.minValue ?? 0)} to ${time(SLOW_START_MS.maxValue ?? 0)}`,
   "path of a backend's unix socket": `${constantIn('lib/os', 'SOCKET_PATH_BYTES_MAX')} bytes`,
@@ -442,7 +442,7 @@ const CHANGES: Readonly<Record<string, string>> = {
   'history of automatic changes, such as the bans of a program': bound(RETENTION_LIMITS.programs),
   'replaced secrets that the history keeps': `${constantIn('sites/changes/recording', 'FORMER_SECRETS_DAYS')} days`,
   'characters of a message, or of a claimed author': count(
-    constantIn('types/history', 'NOTE_LENGTH_MAX'),
+    constantIn('types/changes.ts', 'NOTE_LENGTH_MAX'),
   ),
   'changes, and objects of a diff, in one response': ['CHANGES_MAX', 'OBJECTS_MAX']
     .map(name => count(constantIn('sites/undo', name)))
@@ -613,8 +613,8 @@ const MACHINES: Readonly<Record<string, string>> = {
 }
 
 const VISITORS: Readonly<Record<string, string>> = {
-  "body of a visitor's request": bytes(MODULE_BODY_BYTES.usual),
-  'an [upload](../topics/module-visitors.md#uploads)': bytes(MODULE_BODY_BYTES.max),
+  "body of a visitor's request": bytes(MACHINE_BODY_BYTES.usual),
+  'an [upload](../topics/module-visitors.md#uploads)': bytes(MACHINE_BODY_BYTES.max),
   'uploads for one module on one node, until their responses begin': bytes(
     VISITOR_LIMITS.uploadsBytes,
   ),

@@ -22,7 +22,7 @@ t.test('in a first run, in a repetition, in a transaction, and outside a command
 import { createServer, get } from 'node:http'
 import { connect } from 'node:net'
 import { setTimeout as pause } from 'node:timers/promises'
-import { effects, guardedRun, watchEffects } from '../../../machine/effects.ts'
+import { effects, guardedRun, watchEffects } from '../../../sdk/machine/effects.ts'
 watchEffects()
 const { fetch, setTimeout } = globalThis
 let calls = 0
@@ -61,7 +61,7 @@ t.test('a timer of a module in memory is a problem only if it changes the state'
     'pause(1).then(() => state++)': ['timer'],
   }
   const seen = evaluate(`import { setTimeout as pause } from 'node:timers/promises'
-import { guardedRun, setEffectListener, watchEffects } from '../../../machine/effects.ts'
+import { guardedRun, setEffectListener, watchEffects } from '../../../sdk/machine/effects.ts'
 import { EffectWatch } from './effect-watch.ts'
 watchEffects()
 let state = 0

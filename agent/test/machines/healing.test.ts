@@ -58,7 +58,12 @@ async function handoversIf(kind) {
     nodes: [id],
     value: { machines: [{ name: 'seats', state: 'running' }] },
   }))
-  new Healing(api, clock, { deployed: () => [{ module }] }, { ask: async () => ({ responses }) })
+  new Healing(
+    api,
+    clock,
+    { deployed: () => [{ machine: module }] },
+    { ask: async () => ({ responses }) },
+  )
   for (; now < 20_000; now += 1_000) {
     module.state = now === 4_000 ? 'running' : 'starting'
     tick()

@@ -1,12 +1,12 @@
 /** The bounds of a module's log, what an edge may send of it, and the count of overdue timers. */
 import t from 'tap'
 import { parseEdgePart } from '../../src/machines/agent/reports/logs.ts'
-import { ModuleLog } from '../../src/machines/agent/reports/machine-log.ts'
+import { MachineLog } from '../../src/machines/agent/reports/machine-log.ts'
 import { KEPT, LOG_CHARS_MAX } from '../../src/types/machine-logs.ts'
 import { opened } from '../sdk/machine/database/opened.ts'
 
 t.test('long lines are cut, and fewer of them are kept', async t => {
-  const log = new ModuleLog()
+  const log = new MachineLog()
   const add = log.sinkFor('shop', 1)
   const text = 'x'.repeat(2 * LOG_CHARS_MAX)
   for (let n = 0; n < 200; n++) add({ time: n, handler: null, kind: 'console', text })

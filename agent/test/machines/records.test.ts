@@ -5,7 +5,7 @@ import {
   type Current,
   commitAt,
   DEPLOYMENTS,
-  ModuleRecords,
+  MachineRecords,
   namesWithData,
   Overtaken,
 } from '../../src/machines/agent/records.ts'
@@ -39,7 +39,7 @@ async function deployed(t: Test) {
       return { kind: 'applied', position, result }
     },
   } as RecordNode
-  const records = new ModuleRecords('seats')
+  const records = new MachineRecords('seats')
   const totals = { sequence: 0, commands: 0, weight: 0, ms: 0 }
   await commitAt(node, [
     DEPLOYMENTS.set('seats', { id: 'first' } as never),

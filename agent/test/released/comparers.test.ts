@@ -164,7 +164,7 @@ t.test('snippets keep their names and variables, also through includes', async t
 
 t.test('exports keep their names and types', async t => {
   const checkout = (source: string) => ({
-    'package.json': JSON.stringify({ exports: { './c': { default: './dist/c.js' } } }),
+    'package.json': JSON.stringify({ exports: { './c': { types: './dist/c.d.ts' } } }),
     src: { 'c.ts': source },
   })
   const root = t.testdir({

@@ -77,7 +77,7 @@ interface Fleet {
 
 t.setTimeout(2 * TIMEOUT_MS)
 
-async function startFleet(t: Test, build: string): Promise<Fleet> {
+async function startSiteManager(t: Test, build: string): Promise<Fleet> {
   const cluster = await startCluster(t, { peers: 'tls', relay: true, compiler: 'auto' }, node => {
     useBuild(node, build)
     return { ...CALM, tree: { address: feedAddress(node) } }
@@ -197,7 +197,7 @@ async function refusedOption(t: Test, site: object, upgraded: NodePlace, old: No
 async function upgradeUnderTraffic(t: Test): Promise<void> {
   const released = buildOfCommit(RELEASES[LAST_RELEASE])
   const newerSite = siteNewerThan(LAST_RELEASE)
-  const fleet = await startFleet(t, released)
+  const fleet = await startSiteManager(t, released)
   const { cluster, edge, gateways } = fleet
   await serveSites(t, fleet)
   const checkPasted = async (when: string) => {

@@ -2,7 +2,7 @@ import { existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { until } from '../../../scripts/lib/until.ts'
-import { type Leadership, Signs } from '../../src/server/heartbeat-files.ts'
+import { HeartbeatFiles, type Leadership } from '../../src/server/heartbeat-files.ts'
 
 const START_MS = 1_767_225_600_250
 
@@ -10,7 +10,7 @@ function started(t: Test, socket = join(t.testdir(), 'agent.sock')) {
   const state = { ms: START_MS, leadership: { id: 'a', leader: 'a', forwards: true } as Leadership }
   const warnings: string[] = []
   let beat = () => {}
-  const signs = new Signs({
+  const heartbeatFiles = new HeartbeatFiles({
     socket,
     leadership: () => state.leadership,
     clock: {
@@ -30,7 +30,7 @@ function started(t: Test, socket = join(t.testdir(), 'agent.sock')) {
       beat()
       return shows(path)
     })
-  return { signs, state, directory, shows, untilShown, warnings }
+  return { signs: heartbeatFiles, state, directory, shows, untilShown, warnings }
 }
 
 t.test(
@@ -67,11 +67,11 @@ t.test('one sign says where writes go', async t => {
 })
 
 t.test('deleted signs come back, and an agent that stops leaves none', async t => {
-  const { signs, state, directory, untilShown, shows } = started(t)
+  const { signs: heartbeatFiles, state, directory, untilShown, shows } = started(t)
   rmSync(directory, { recursive: true })
   state.ms += 500
   await untilShown('1767225600.5/leads')
-  signs.remove()
+  heartbeatFiles.remove()
   t.notOk(shows(''))
 })
 

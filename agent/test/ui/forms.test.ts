@@ -1,12 +1,12 @@
 import t from 'tap'
 import { z } from 'zod'
 import { RULE_KINDS } from '../../src/main/rule-kinds.ts'
-import type { ServerStatus } from '../../src/sites/model/pools/api-types.ts'
+import type { BackendStatus } from '../../src/sites/model/pools/api-types.ts'
 import { siteSpec } from '../../src/sites/model/sites/site.ts'
 import { faultsOf } from '../../ui/forms/faults.ts'
 import { fieldsOf, placedFields, type Section } from '../../ui/forms/fields.ts'
 import { CANARY_FORM, POOL_FORM } from '../../ui/pools/forms.ts'
-import { serversCondition } from '../../ui/pools/health.ts'
+import { backendsCondition } from '../../ui/pools/health.ts'
 import { RULE_FORMS } from '../../ui/rules/kind-forms.ts'
 import { siteSections, specOf, valuesOf } from '../../ui/sites/site-fields.ts'
 import { WHOLE_SITE } from './samples.ts'
@@ -70,8 +70,8 @@ t.test("the API's errors stand at their fields", async t => {
 })
 
 t.test('a pool is green only if a server is up and healthy, and none fails', async t => {
-  const toneOf = (...servers: [ServerStatus['state'], boolean | null][]) =>
-    serversCondition(servers.map(([state, healthy]) => ({ state, healthy }))).tone
+  const toneOf = (...servers: [BackendStatus['state'], boolean | null][]) =>
+    backendsCondition(servers.map(([state, healthy]) => ({ state, healthy }))).tone
   t.equal(toneOf(['up', true], ['drain', false]), 'good')
   t.equal(toneOf(['up', true], ['up', false]), 'warn')
   t.equal(toneOf(['up', false], ['drain', true]), 'bad')

@@ -1,5 +1,5 @@
 /** The forms of a pool and of a canary. */
-import { parseServerWord } from '../../src/sites/model/pools/spelling.ts'
+import { parseBackendWord } from '../../src/sites/model/pools/spelling.ts'
 import { type Values, valueAt } from '../forms/fields.ts'
 import type { KindForm } from '../rules/rule-draft.ts'
 
@@ -24,7 +24,7 @@ function wordsOf(rule: Values, isBackup: boolean): string[] {
 
 /** As with `pool set`, a server that stays keeps its state. A malformed word is sent as it is, so that the API names the mistake. */
 function parseServer(word: string, stored: Values): Server {
-  const { address, weight } = parseServerWord(word) ?? { address: word, weight: 1 }
+  const { address, weight } = parseBackendWord(word) ?? { address: word, weight: 1 }
   const { state = 'up' } = serversOf(stored).find(each => each.address === address) ?? {}
   return { address, weight, state }
 }

@@ -1,12 +1,12 @@
 /** Turns the status of a server or pool into a `Condition`: a colour and a short text. Green needs a health check that passes, and requests that succeed. */
 
 import { isUnobserved } from '../../src/sites/model/health/site.ts'
-import type { PoolStatus, ServerStatus } from '../../src/sites/model/pools/api-types.ts'
+import type { BackendStatus, PoolStatus } from '../../src/sites/model/pools/api-types.ts'
 import { OWN_SOCKETS } from '../../src/sites/model/pools/details.ts'
 import type { TrafficRow } from '../../src/sites/model/traffic/api-types.ts'
 import { type Condition, worstOf } from '../lib/condition.ts'
 
-type Server = Pick<ServerStatus, 'healthy'> & { readonly state: string; readonly detail?: string }
+type Server = Pick<BackendStatus, 'healthy'> & { readonly state: string; readonly detail?: string }
 
 /** For a server without a stored verdict, or one that stays silent in its check. */
 function uncheckedText({ healthy, detail }: Server): string {
@@ -20,7 +20,7 @@ export function byTraffic(row: TrafficRow | undefined): Condition[] {
   return row?.health === 'degraded' ? [{ tone: 'warn', text: 'degraded', cause: row.cause }] : []
 }
 
-export function serverCondition(server: ServerStatus, row: TrafficRow | undefined): Condition {
+export function backendCondition(server: BackendStatus, row: TrafficRow | undefined): Condition {
   const { state, healthy, detail, address, isStarting } = server
   if (state === 'down') return { tone: 'idle', text: 'down' }
   if (state === 'drain')
@@ -34,7 +34,7 @@ export function serverCondition(server: ServerStatus, row: TrafficRow | undefine
   return worstOf(own, ...byTraffic(row))
 }
 
-export function serversCondition(servers: readonly Server[]): Condition {
+export function backendsCondition(servers: readonly Server[]): Condition {
   const up = servers.filter(({ state }) => state === 'up')
   const observed = up.filter(server => !isUnobserved(server))
   const count = (verdict: boolean): number =>
@@ -55,5 +55,5 @@ export function poolCondition(
 ): Condition {
   if (mode !== 'on') return { tone: 'idle', text: mode }
   const judged = servers.map(each => (each.address === null ? { ...each, healthy: false } : each))
-  return worstOf(serversCondition(judged), ...byTraffic(row))
+  return worstOf(backendsCondition(judged), ...byTraffic(row))
 }

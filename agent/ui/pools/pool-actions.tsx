@@ -1,6 +1,6 @@
 /** The buttons of a server, a pool and a canary. */
 import type { JSX } from 'preact'
-import type { PoolStatus, ServerStatus } from '../../src/sites/model/pools/api-types.ts'
+import type { BackendStatus, PoolStatus } from '../../src/sites/model/pools/api-types.ts'
 import { postJson } from '../lib/api.ts'
 import { commandLine } from '../lib/format.ts'
 import { ask, attempt, Confirm, type Done } from '../parts/actions.tsx'
@@ -25,7 +25,7 @@ export function ServerAction({
   server,
 }: {
   readonly pool: PoolStatus
-  readonly server: ServerStatus
+  readonly server: BackendStatus
 }): JSX.Element {
   const state = server.state === 'up' ? 'drain' : 'up'
   const [verb] = STATES[state]
@@ -40,7 +40,7 @@ export function ServerAction({
   )
 }
 
-function askForState(pool: PoolStatus, { name }: ServerStatus, state: keyof typeof STATES): void {
+function askForState(pool: PoolStatus, { name }: BackendStatus, state: keyof typeof STATES): void {
   const [verb, done, effect] = STATES[state]
   const run = async (): Promise<Done> => {
     await postJson('/v1/pools/state', { pool: pool.name, servers: [name], state })

@@ -1,9 +1,9 @@
 /** A pool with a row for each server. With a canary, both sides stand next to each other above it. */
 import type { JSX } from 'preact'
 import type {
+  BackendStatus,
   OpenRequests,
   PoolStatus,
-  ServerStatus,
 } from '../../src/sites/model/pools/api-types.ts'
 import type { TrafficDetail, TrafficRow } from '../../src/sites/model/traffic/api-types.ts'
 import { askJson } from '../lib/api.ts'
@@ -13,7 +13,7 @@ import { useRights } from '../lib/rights.ts'
 import { Card, Health } from '../parts/basics.tsx'
 import { type Column, columnsFor, Table } from '../parts/table.tsx'
 import { errorShare, figureColumns } from '../traffic/figures.tsx'
-import { poolCondition, serverCondition } from './health.ts'
+import { backendCondition, poolCondition } from './health.ts'
 import { PoolActions, ServerAction } from './pool-actions.tsx'
 
 export type PoolTraffic = Pick<TrafficDetail, 'pools' | 'servers' | 'canaries'> | null
@@ -37,16 +37,16 @@ export function PoolCard({ pool, traffic, note, site, isStream }: PoolCardProps)
   const { name, servers, check, balance } = pool
   const isOwn = useRights().mayChange('pool', name)
   const mayChange = isOwn || site?.mayChange === true
-  const rowOf = ({ address }: ServerStatus): TrafficRow | undefined =>
+  const rowOf = ({ address }: BackendStatus): TrafficRow | undefined =>
     traffic?.servers.find(row => row.pool === name && row.name === address)
-  const columns: Column<ServerStatus>[] = [
+  const columns: Column<BackendStatus>[] = [
     { title: 'Backend', kind: 'text', cell: nameOf },
     {
       title: 'Health',
       kind: 'text',
       cell: server => (
         <>
-          <Health of={serverCondition(server, rowOf(server))} />
+          <Health of={backendCondition(server, rowOf(server))} />
           {server.state === 'drain' && mayChange && <Draining pool={name} server={server} />}
         </>
       ),
@@ -86,7 +86,7 @@ export function PoolCard({ pool, traffic, note, site, isStream }: PoolCardProps)
   )
 }
 
-function nameOf({ name, address, weight, backup, ttlMs }: ServerStatus): JSX.Element {
+function nameOf({ name, address, weight, backup, ttlMs }: BackendStatus): JSX.Element {
   const notes = [
     address !== name && address,
     weight !== 1 && `weight ${weight}`,
@@ -106,7 +106,7 @@ function Draining({
   server,
 }: {
   readonly pool: string
-  readonly server: ServerStatus
+  readonly server: BackendStatus
 }): JSX.Element | null {
   const { data, error } = usePolled(
     `${pool} ${server.name}`,

@@ -7,7 +7,7 @@ import { siteVerdict } from '../../src/sites/model/sites/gateways.ts'
 import type { TrafficRow } from '../../src/sites/model/traffic/api-types.ts'
 import { type Condition, type Tone, worstOf } from '../lib/condition.ts'
 import { plural } from '../lib/format.ts'
-import { byTraffic, serversCondition } from '../pools/health.ts'
+import { backendsCondition, byTraffic } from '../pools/health.ts'
 
 /** Nothing renews an imported certificate, so the page warns this many days before it expires. */
 const FEW_DAYS = 14
@@ -60,7 +60,7 @@ export function gatewaysCondition(gateways: SiteStatus['gateways']): Condition {
 
 /** Counts the servers of all the site's pools together. It is red if any one pool has no healthy server, however good the sum looks. */
 export function poolsCondition({ pools }: SiteStatus): Condition {
-  const all = serversCondition(pools.flatMap(({ servers }) => servers))
-  const hasDead = pools.some(({ servers }) => serversCondition(servers).tone === 'bad')
+  const all = backendsCondition(pools.flatMap(({ servers }) => servers))
+  const hasDead = pools.some(({ servers }) => backendsCondition(servers).tone === 'bad')
   return hasDead ? { ...all, tone: 'bad' } : all
 }

@@ -7,7 +7,12 @@ import type { Test } from 'tap'
 import { until } from '../../../scripts/lib/until.ts'
 import { startMockEdgeCluster } from '../memory-reads/mock-edge-cluster.ts'
 import { answerNotLeader, closeUnanswered } from './mock-agent.ts'
-import { type MockCluster, showSigns, startMockCluster, startRelayOf } from './mock-cluster.ts'
+import {
+  type MockCluster,
+  showHeartbeatFiles,
+  startMockCluster,
+  startRelayOf,
+} from './mock-cluster.ts'
 import { request, send } from './raw-client.ts'
 
 function directives(folder: string): string {
@@ -105,7 +110,7 @@ export function inherited(t: Test): void {
         const cluster = await startMockCluster(t, '--write-mode', 'redirect')
         const { localAgent, port } = cluster
         cluster.setLeader(localAgent)
-        if (hasSigns) showSigns(t, cluster)
+        if (hasSigns) showHeartbeatFiles(t, cluster)
         const zone = 'limit_conn_zone $http_x_user zone=users:1m;'
         await inherit(cluster, `${zone} limit_conn users 1; limit_conn_status 429;`)
         const held: ServerResponse[] = []
@@ -130,7 +135,7 @@ export function inherited(t: Test): void {
   })
 }
 
-export function inheritedByEdgeReads(t: Test): void {
+export function inheritedByMemoryReads(t: Test): void {
   t.test('directives in http {} neither stop the copy nor change its answers', async t => {
     const cluster = await startMockEdgeCluster(t)
     const rules = 'satisfy any; allow 127.0.0.1; deny all; auth_request /v1/cluster;'

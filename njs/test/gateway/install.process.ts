@@ -126,8 +126,8 @@ t.test('the gateway is installed into a running nginx and uninstalled again', as
   )
   t.equal(statSync(secret).mode & 0o777, 0o600)
   const unit = readFileSync(path.join(root, 'etc/systemd/system/raft-nginx.service'), 'utf8')
-  const hasEdgeReads = hasSharedDict(NGINX, findJsModule(NGINX))
-  t.equal(unit.includes('RAFT_NGINX_EDGE__SOCKET'), hasEdgeReads, 'only if nginx has that socket')
+  const hasMemoryReads = hasSharedDict(NGINX, findJsModule(NGINX))
+  t.equal(unit.includes('RAFT_NGINX_EDGE__SOCKET'), hasMemoryReads, 'only if nginx has that socket')
   const agent = startUnit(root)
   t.teardown(() => agent.end())
   await until(
@@ -136,7 +136,7 @@ t.test('the gateway is installed into a running nginx and uninstalled again', as
   )
   t.equal((await send(port, request('GET', '/key/a'))).body, '{"a":"one"}')
   t.equal(await page(), 'page', 'the operator’s page is still served')
-  if (hasEdgeReads) {
+  if (hasMemoryReads) {
     await until('nginx answers from its cache', async () => {
       const { headers } = await send(port, request('GET', '/key/a?stale'))
       return headers.get('x-raft-served-by') === 'nginx'

@@ -10,7 +10,7 @@ import { SystemClock } from '../../../agent/src/lib/os/clock.ts'
 import { relaySocketPath } from '../../../agent/src/lib/os/sockets.ts'
 import { main } from '../../../agent/src/nginx/render-main.ts'
 import { asNodeId } from '../../../agent/src/raft/types.ts'
-import { Signs } from '../../../agent/src/server/heartbeat-files.ts'
+import { HeartbeatFiles } from '../../../agent/src/server/heartbeat-files.ts'
 import { plainLink } from '../../../agent/src/server/relay/agent-link.ts'
 import { startRelay } from '../../../agent/src/server/relay/relay-server.ts'
 import { NGINX } from '../../../agent/test/nginx-program.ts'
@@ -113,8 +113,8 @@ export async function startRelayOf(
 }
 
 /** Keeps real signs for the agent beside nginx, which does not forward writes. */
-export function showSigns(t: TestScope, { folder, localAgent }: MockCluster): void {
-  const signs = new Signs({
+export function showHeartbeatFiles(t: TestScope, { folder, localAgent }: MockCluster): void {
+  const heartbeatFiles = new HeartbeatFiles({
     socket: path.join(folder, 'node0.sock'),
     leadership: () => ({
       id: 'node0',
@@ -124,7 +124,7 @@ export function showSigns(t: TestScope, { folder, localAgent }: MockCluster): vo
     clock: new SystemClock(),
     logger: pino({ level: 'silent' }),
   })
-  t.teardown(() => signs.remove())
+  t.teardown(() => heartbeatFiles.remove())
 }
 
 export function leaderStatus(agent: MockAgent): {

@@ -12,7 +12,7 @@ import {
   GATEWAYS,
   leaderStatus,
   type MockCluster,
-  showSigns,
+  showHeartbeatFiles,
   startMockCluster,
 } from './mock-cluster.ts'
 import { type RawAnswer, request, send } from './raw-client.ts'
@@ -42,7 +42,7 @@ export function writes(t: Test): void {
     t.test(`with signs, nginx does not ask who leads: ${mode}, ${leader}, ${target}`, async t => {
       const cluster = await startMockCluster(t, '--write-mode', mode, '--agent-wait', '0')
       cluster.setLeader(cluster[leader])
-      showSigns(t, cluster)
+      showHeartbeatFiles(t, cluster)
       const write = () => send(cluster.port, request('POST', target, 'Content-Length: 0'))
       for (let i = 0; i < 50; i++) t.equal((await write()).status, 200)
       t.equal(cluster[leader].requests.length, 50)
@@ -56,7 +56,7 @@ export function writes(t: Test): void {
 
   t.test("in redirect mode a follower's signs forward no write", async t => {
     const cluster = await startMockCluster(t, '--write-mode', 'redirect')
-    showSigns(t, cluster)
+    showHeartbeatFiles(t, cluster)
     t.equal((await post(cluster)).status, 307)
     t.equal(cluster.localAgent.statusRequests, 1)
   })
@@ -140,7 +140,7 @@ function redirects(t: Test): void {
     t.test(`in redirect mode a write is routed four times at most, signs: ${hasSigns}`, async t => {
       const cluster = await startMockCluster(t, '--write-mode', 'redirect', '--agent-wait', '0')
       cluster.setLeader(cluster.localAgent)
-      if (hasSigns) showSigns(t, cluster)
+      if (hasSigns) showHeartbeatFiles(t, cluster)
       cluster.localAgent.behaviour = answerNotLeader
       isProblem(t, await post(cluster), 503, 'NO_LEADER')
       t.equal(cluster.localAgent.requests.length, 4)

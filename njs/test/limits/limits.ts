@@ -5,7 +5,7 @@ import type { RuleFields, RuleList } from '../../../agent/src/sites/model/rules/
 import { until } from '../../../scripts/lib/until.ts'
 import type { AgentNode } from '../gateway/agent-cluster.ts'
 import { freePort, Nginx } from '../gateway/mock-cluster.ts'
-import { type Fleet, pasted, startFleet, type Visit } from '../rules/fleet.ts'
+import { type Fleet, pasted, startSiteManager, type Visit } from '../rules/fleet.ts'
 
 const PAGE = 'own-nginx.md'
 
@@ -17,7 +17,7 @@ export async function rateLimits(t: Test): Promise<void> {
     ${pasted(PAGE, 'Rules')}${pasted(PAGE, 'Several keys of one account')}`
       .replace(/listen (?:80|8080);/g, `listen 127.0.0.1:${port};`)
       .replace(/:(?:3000|9001);/g, `:${backends[at]};`)
-  const limits = new Limits(await startFleet(t, { site }))
+  const limits = new Limits(await startSiteManager(t, { site }))
   await t.test('the command', t => command(t, limits))
   await t.test('visitors', t => visitors(t, limits))
   await t.test('conditions', t => conditions(t, limits))

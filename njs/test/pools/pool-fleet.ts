@@ -4,7 +4,7 @@ import { listen } from '../../../agent/src/lib/os/sockets.ts'
 import { launchCompiler } from '../../../scripts/lib/compiler-server.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { freePort, type TestScope } from '../gateway/mock-cluster.ts'
-import { pasted, startFleet, type Visit } from '../rules/fleet.ts'
+import { pasted, startSiteManager, type Visit } from '../rules/fleet.ts'
 
 /** Answers with its name. */
 export class Backend {
@@ -93,7 +93,7 @@ export async function startPoolFleet(t: TestScope, isCompiled: boolean) {
   const b = await Backend.start(t, 'b')
   const c = await Backend.start(t, 'c')
   const rules = { exact_hits_below: 0 }
-  const fleet = await startFleet(t, { site: port => sites(port, c), rules })
+  const fleet = await startSiteManager(t, { site: port => sites(port, c), rules })
   for (const { place } of isCompiled ? fleet.nodes : []) {
     const compiler = await launchCompiler(place)
     t.teardown(() => compiler.end())

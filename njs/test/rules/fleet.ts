@@ -34,7 +34,7 @@ export interface FleetOptions extends Pick<ClusterOptions, 'onDisk' | 'args' | '
 const WORKERS = [1, 4, 2]
 
 /** Resolves when every nginx knows that there are no rules. */
-export async function startFleet(t: TestScope, { site, ...options }: FleetOptions) {
+export async function startSiteManager(t: TestScope, { site, ...options }: FleetOptions) {
   const ports = [await freePort(), await freePort(), await freePort()]
   const engine = ENGINE.includes('qjs') ? 'js_engine qjs;\n' : ''
   const sites = (at: number) => new Map([['site.conf', engine + site(ports[at] ?? 0, at)]])
@@ -81,7 +81,7 @@ export async function startFleet(t: TestScope, { site, ...options }: FleetOption
   }
 }
 
-export type Fleet = Awaited<ReturnType<typeof startFleet>>
+export type Fleet = Awaited<ReturnType<typeof startSiteManager>>
 
 export async function runCommand(words: readonly string[], input: string | Buffer) {
   const output = { stdout: '', stderr: '' }

@@ -58,7 +58,7 @@ async function applies(t: Test, { get }: Fleet, at: number): Promise<void> {
 }
 
 await withEdgeNginx('parts of the last release', async t => {
-  const { startFleet } = await import('./fleet.ts')
+  const { startSiteManager } = await import('./fleet.ts')
   const { Backend } = await import('../pools/pool-fleet.ts')
   const { freePort } = await import('../gateway/mock-cluster.ts')
   const old = buildOfCommit(RELEASES[LAST_RELEASE])
@@ -71,7 +71,7 @@ await withEdgeNginx('parts of the last release', async t => {
     "today's configuration and scripts, agent of the last release": { agent: old },
   }
   const backend = await Backend.start(t, 'a')
-  const fleet = await startFleet(t, { site, builds: Object.values(mixes) })
+  const fleet = await startSiteManager(t, { site, builds: Object.values(mixes) })
   await write(fleet, `${backend.address} 127.0.0.1:${await freePort()}`)
   for (const [at, name] of Object.keys(mixes).entries()) {
     await t.test(name, t => applies(t, fleet, at))

@@ -10,7 +10,7 @@ import type { Test } from 'tap'
 import { SourceCopy } from '../../../agent/test/source-copy.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { withEdgeNginx } from '../gateway/edge-nginx.ts'
-import type { Fleet, startFleet } from './fleet.ts'
+import type { Fleet, startSiteManager } from './fleet.ts'
 
 const KIND_FILE = 'src/sites/rules/kinds/login.ts'
 const HANDLER_FILE = '../njs/src/rules/handlers/login.ts'
@@ -122,8 +122,10 @@ await withEdgeNginx('a new kind of rule', async t => {
   addKind(copy)
   await Promise.all([build(copy, 'agent'), build(copy, 'njs')])
   const file = join(copy.root, 'njs/test/rules/fleet.ts')
-  const copied: { startFleet: typeof startFleet } = await import(pathToFileURL(file).href)
-  const fleet = await copied.startFleet(t, { site })
+  const copied: { startSiteManager: typeof startSiteManager } = await import(
+    pathToFileURL(file).href
+  )
+  const fleet = await copied.startSiteManager(t, { site })
   await t.test('three files activate it', t => inForce(t, fleet))
   await t.test('no status lets a request pass', t => failsClosed(t, copy, fleet))
 })

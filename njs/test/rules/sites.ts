@@ -4,7 +4,7 @@ import http from 'node:http'
 import type { AddressInfo } from 'node:net'
 import type { Test } from 'tap'
 import type { ListedRule } from '../../../agent/src/sites/model/rules/api-types.ts'
-import { type Page, pasted, startFleet, type Visit } from './fleet.ts'
+import { type Page, pasted, startSiteManager, type Visit } from './fleet.ts'
 
 export const IS_LONG = process.argv.includes('--long')
 
@@ -86,7 +86,7 @@ async function startUpstream(t: Test): Promise<number> {
 export async function startSites(t: Test) {
   const upstream = await startUpstream(t)
   const whole = (Object.keys(EXAMPLES) as Site[]).map(site => section(site, 'nginx')).join('') + OWN
-  const fleet = await startFleet(t, {
+  const fleet = await startSiteManager(t, {
     onDisk: true,
     args: ['--edge-reads', IS_LONG ? '64m' : '1m'],
     site: port =>

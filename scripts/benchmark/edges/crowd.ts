@@ -72,11 +72,11 @@ async function start(
   arrival: Arrival,
   isSignedBy: IsSignedBy,
 ): Promise<void> {
-  const machine = await createStateMachine('sqlite-kv', { directory: null })
-  if (machine.kind !== 'keys') throw new Error('the default state machine has no keys')
+  const engine = await createStateMachine('sqlite-kv', { directory: null })
+  if (engine.kind !== 'keys') throw new Error('the default state machine has no keys')
   const directory = join(arrival.directory, name)
   mkdirSync(directory, { recursive: true })
-  const edge = await startEdge(machine, {
+  const edge = await startEdge(engine, {
     identity: { clusterId: arrival.cluster, nodeId: asNodeId(name), incarnation: name },
     key: createPrivateKey(key),
     firstVoters: arrival.voters,

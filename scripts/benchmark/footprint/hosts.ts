@@ -8,7 +8,14 @@ import { siteCertificate } from '../../lib/site-certificate.ts'
 import { send, timeOf } from '../client.ts'
 import { familyPssOf, familyUs } from '../host.ts'
 import type { ClusterOptions, Session } from '../session.ts'
-import { command, compile, type Fleet, gatewayOf, helperPids, startFleet } from '../sites/fleet.ts'
+import {
+  command,
+  compile,
+  type Fleet,
+  gatewayOf,
+  helperPids,
+  startSiteManager,
+} from '../sites/fleet.ts'
 import { startOrigin } from '../sites/origin.ts'
 import { AMPLE_RATE } from '../sites/rule-sets.ts'
 
@@ -39,7 +46,7 @@ export class Hosts {
     around = (start: () => Promise<Fleet>): Promise<Fleet> => start(),
   ): Promise<Hosts> {
     const { servers } = await startOrigin(session)
-    return new Hosts(session, await around(() => startFleet(session, options)), servers)
+    return new Hosts(session, await around(() => startSiteManager(session, options)), servers)
   }
 
   /** The measured host. */

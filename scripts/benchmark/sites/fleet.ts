@@ -31,7 +31,10 @@ export function pagePort({ gatewayPort }: NodePlace): number {
   return gatewayPort + 1
 }
 
-export async function startFleet(session: Session, options: ClusterOptions = {}): Promise<Fleet> {
+export async function startSiteManager(
+  session: Session,
+  options: ClusterOptions = {},
+): Promise<Fleet> {
   const { nodes } = await startCluster(session, { shortSockets: true, ...options })
   const leader = await newestLeader(nodes)
   return { nodes, node: nodes.find(each => each !== leader) ?? nodes[0] }

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { siteCertificate } from '../../lib/site-certificate.ts'
 import type { Session } from '../session.ts'
 import { CANARY_PERCENT, CASES, type CaseName, hostOf, type Protocol } from './cases.ts'
-import { command, compile, type Fleet, startFleet } from './fleet.ts'
+import { command, compile, type Fleet, startSiteManager } from './fleet.ts'
 import { type Origin, phpProgram, startOrigin } from './origin.ts'
 import { PORTS, startPlain, type WebServer } from './plain.ts'
 import { type Rival, startRivals } from './rivals.ts'
@@ -48,7 +48,7 @@ export async function startStage(
   const plain = await startPlain(session, PORTS.plain, content)
   const control = noRivals ? null : await startPlain(session, PORTS.control, content)
   const rivals = noRivals ? [] : await startRivals(session, content)
-  const fleet = await startFleet(session)
+  const fleet = await startSiteManager(session)
   for (const site of sites) await createSite(fleet, origin, site)
   await compile(fleet, [])
   return { session, seconds, loadSeconds, entries, origin, fleet, plain, control, rivals }

@@ -22,7 +22,7 @@ import {
   type Standing,
   sessionTagOf,
 } from '../../platform/http/permissions.ts'
-import type { FleetOffers } from '../../platform/offers.ts'
+import type { SiteManagerOffers } from '../../platform/offers.ts'
 import {
   cachedUntilChange,
   type RecordFeed,
@@ -136,15 +136,15 @@ export const NO_ACL: AclSource = {
 export class Acl {
   readonly hashOf = hashSecret
   readonly source: AclSource
-  readonly #fleet: Calls<FleetOffers> | undefined
+  readonly #siteManager: Calls<SiteManagerOffers> | undefined
   /**
    * Finds the site that owns a pool. The constructor cannot take this function, because the feature
    * that stores sites and pools starts after this one.
    */
   siteOfPool: SiteOfPool | undefined
 
-  constructor(source: AclSource, fleet?: Calls<FleetOffers>) {
-    this.#fleet = fleet
+  constructor(source: AclSource, siteManager?: Calls<SiteManagerOffers>) {
+    this.#siteManager = siteManager
     this.source = source
   }
 
@@ -214,13 +214,13 @@ export class Acl {
 
   /**
    * Normalizes scopes. Only the fleet knows the kinds of rules, such as `pool`.
-   * @throws Error that names the invalid scope | FleetAway
+   * @throws Error that names the invalid scope | SiteManagerAway
    */
   async parseScopes(texts: readonly string[]): Promise<string[]> {
     const arePlain = texts.every(text => PLAIN_SCOPES.includes(splitScope(text)[0]))
-    return arePlain || !this.#fleet
+    return arePlain || !this.#siteManager
       ? parseScopes([], texts)
-      : this.#fleet.call('parseScopes', texts)
+      : this.#siteManager.call('parseScopes', texts)
   }
 
   /** Whether `bootstrap` may create a first token once more. */

@@ -13,17 +13,17 @@ export { Acl, type AclSource } from './acl.ts'
 
 export const TOKENS = {
   routes: [CALLER_ROUTE, ...TOKEN_ROUTES],
-  start({ machine, node, config, clock, fleet }): Acl {
+  start({ engine, node, config, clock, siteManager }): Acl {
     const isOpen = config.anonymousAccess === true
     // Only the key-value state machine (`keys`) can store tokens.
-    if (machine.kind !== 'keys') return new Acl({ ...NO_ACL, isOpen })
+    if (engine.kind !== 'keys') return new Acl({ ...NO_ACL, isOpen })
     // The feed tells `Acl` when the stored tokens may have changed.
-    const feed = machine.changes
-    const stateMachine = createDirectReader(machine.machine, node)
+    const feed = engine.changes
+    const stateMachine = createDirectReader(engine.machine, node)
     const directory = config.inMemory ? null : config.raftDir
     return new Acl(
       aclSource({ stateMachine, feed, wallMs: () => clock.clusterMs(), directory, isOpen }),
-      fleet,
+      siteManager,
     )
   },
 } satisfies Feature<Acl>

@@ -9,7 +9,7 @@ import { decodeConfiguration } from '../../raft/codec.ts'
 import type { Configuration } from '../../raft/configuration.ts'
 import { asNodeId, type Entry } from '../../raft/types.ts'
 import type { BackupInfo } from '../../sdk/engine/state-machine.ts'
-import { type ConfiguredMachine, createStateMachine } from '../../store/engines/registry.ts'
+import { type ConfiguredEngine, createStateMachine } from '../../store/engines/registry.ts'
 import { batchEnd, committed } from '../../store/node/applier.ts'
 import { adoptBackup, type CopyToAdopt } from '../restore.ts'
 
@@ -20,9 +20,9 @@ export class Replay {
   /** The name of the cluster that has made the backup. */
   readonly cluster: string
   /** The state machine (`configured.machine`), together with its kind. */
-  readonly configured: ConfiguredMachine
+  readonly configured: ConfiguredEngine
 
-  private constructor(configured: ConfiguredMachine, cluster: string) {
+  private constructor(configured: ConfiguredEngine, cluster: string) {
     this.configured = configured
     this.cluster = cluster
   }

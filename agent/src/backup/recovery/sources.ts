@@ -14,8 +14,8 @@ import { failure, usageError } from '../../cli/command-error.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import { isObject, type RawSettings } from '../../platform/settings/overrides.ts'
-import { BUILT_IN_MACHINES } from '../../store/api/built-in-names.ts'
-import { DEFAULT_MACHINE } from '../../store/engines/registry.ts'
+import { BUILT_IN_ENGINES } from '../../store/api/built-in-names.ts'
+import { DEFAULT_ENGINE } from '../../store/engines/registry.ts'
 import { committed } from '../../store/node/applier.ts'
 import { type Label, WrongKey } from '../archive/archive.ts'
 import type { FullBackup } from '../archive/names.ts'
@@ -57,7 +57,7 @@ export function timeText(unixMs: number): string {
 
 /** Loads a file of `raft-nginx backup FILE`, which has no log, keys or settings. */
 export async function replayFile(file: string, options: ReplayOptions): Promise<ReplayResult> {
-  const { atMs, machine = DEFAULT_MACHINE, directory } = options
+  const { atMs, machine = DEFAULT_ENGINE, directory } = options
   if (atMs !== null) {
     throw usageError(`${file} is a single snapshot without a log, so --at does not work with it`)
   }
@@ -164,8 +164,8 @@ function settingsIn({ agentJson }: Label): RawSettings {
  * Returns the name of the state machine. A custom module would run as root here, so only the
  * operator may name one, never the backup.
  */
-function machineOf({ machine = DEFAULT_MACHINE }: RawSettings, options: ReplayOptions): string {
-  const name = options.machine ?? BUILT_IN_MACHINES.find(builtIn => builtIn === machine)
+function machineOf({ machine = DEFAULT_ENGINE }: RawSettings, options: ReplayOptions): string {
+  const name = options.machine ?? BUILT_IN_ENGINES.find(builtIn => builtIn === machine)
   if (name !== undefined) return name
   throw failure(
     `the backup is from the state machine ${JSON.stringify(machine)}: put that module on this host, and name it with --machine`,

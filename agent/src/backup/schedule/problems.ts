@@ -26,7 +26,7 @@ interface BackupState {
 }
 
 /** The snapshots of a user's module are faulty. That spoils each backup, with or without a schedule. */
-export function moduleProblem(risk: string): BackupProblem {
+export function engineProblem(risk: string): BackupProblem {
   const remedy =
     'Fix snapshot or restore in the module, and restart the agents one by one. Backups, new members and the compaction of the log depend on both.'
   return { name: 'full', risk, remedy }

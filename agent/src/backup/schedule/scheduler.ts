@@ -42,7 +42,7 @@ import type { BackupWriter } from '../backup-writer.ts'
 import type { BackupProblem, BackupsStatus, StoredSchedule } from './api-types.ts'
 import { BackupJob } from './backup-job.ts'
 import type { MountCheck } from './own-disk.ts'
-import { listBackupProblems, moduleProblem } from './problems.ts'
+import { engineProblem, listBackupProblems } from './problems.ts'
 import {
   decryptStorageAccess,
   newSeries,
@@ -137,7 +137,7 @@ export class Scheduler {
     const snapshotProblem = this.agent.node.status().module?.snapshotProblem
     const problems = this.#scheduleProblems()
     if (!snapshotProblem) return problems
-    return [...problems, moduleProblem(`${this.agent.identity.nodeId}: ${snapshotProblem}`)]
+    return [...problems, engineProblem(`${this.agent.identity.nodeId}: ${snapshotProblem}`)]
   }
 
   #scheduleProblems(): BackupProblem[] {
@@ -191,7 +191,7 @@ export class Scheduler {
   async #prefetchKey({ credentials }: StoredSchedule): Promise<void> {
     const id = credentials?.keyId ?? null
     // Members pass keys only with the key-value state machine.
-    if (id === null || id === this.#heldKeyId || this.agent.machine.kind !== 'keys') return
+    if (id === null || id === this.#heldKeyId || this.agent.engine.kind !== 'keys') return
     if (await obtainKey(this.agent, id).catch(() => false)) this.#heldKeyId = id
   }
 
@@ -226,7 +226,7 @@ export class Scheduler {
   }
 
   #newJob(schedule: StoredSchedule, { folder }: StoredSeries): BackupJob {
-    const { config, log, clock, logger, node, machine } = this.agent
+    const { config, log, clock, logger, node, engine } = this.agent
     const { keyFile } = config.certificates
     return new BackupJob({
       schedule,
@@ -239,7 +239,7 @@ export class Scheduler {
       appliedIndex: () => node.status().appliedIndex,
       // A session's renewal in the key-value state machine (`keys`) is not worth an upload of its
       // own.
-      isIdle: command => machine.kind === 'keys' && isRenewal(command),
+      isIdle: command => engine.kind === 'keys' && isRenewal(command),
       target: () => ({
         // `access` is the destination with its decrypted credentials. `recipient` is the public key
         // for which the backups are encrypted.

@@ -98,19 +98,19 @@ export const ENROLMENT: Feature<Enrolment, EdgeRegistry> = {
     }),
   ],
   start(agent, edges) {
-    const { config, node, machine, identity, clock, logger: log } = agent
+    const { config, node, engine, identity, clock, logger: log } = agent
     const { send, reloadCredentials: reload } = agent.peers
     const { caKey, peers } = config
     if (caKey === undefined || peers?.kind !== 'certificates' || send === null) return null
 
-    const members = () => decodeConfiguration(machine.machine.applied().configuration).members
+    const members = () => decodeConfiguration(engine.machine.applied().configuration).members
     const commonOptions = { config, node, members, send, clock, log }
     const registrar = new Registrar(commonOptions)
     const files = { cert: peers.cert, caKey }
     // The upkeep renews this node's certificate, and fetches the CA's key once the node is a voter.
     untilStopping(agent, startUpkeep({ ...commonOptions, identity, registrar, files, reload }))
 
-    const hasCompanion = () => agent.fleet.facts()?.hasCompanion ?? false
+    const hasCompanion = () => agent.siteManager.facts()?.hasCompanion ?? false
     const options = { ...commonOptions, ledger: agent.ledger, caKey, hasCompanion }
     const reception = new Reception(options, registrar)
     const edgeReception = new EdgeReception(options, registrar, edges)

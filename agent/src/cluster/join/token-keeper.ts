@@ -48,7 +48,7 @@ import { EnrolmentRefused } from './registrar.ts'
 const PENDING_MS = 4_000
 const RETRY_MS = 20
 
-type Options = Pick<Agent, 'node' | 'ledger' | 'clock' | 'logger' | 'machine' | 'fleet'> & {
+type Options = Pick<Agent, 'node' | 'ledger' | 'clock' | 'logger' | 'engine' | 'siteManager'> & {
   readonly edges: EdgeRegistry
 }
 
@@ -66,9 +66,9 @@ export class TokenKeeper {
 
   /** Carries out a step of a new member's `join`, and returns the member's name. */
   async admit(request: AdmissionRequest): Promise<NodeId> {
-    const { machine, fleet } = this.#options
+    const { engine, siteManager: fleet } = this.#options
     const labels = request.step === 'withdraw' ? undefined : request.labels
-    if (labels && machine.kind !== 'keys') throw labelsUnsupportedError()
+    if (labels && engine.kind !== 'keys') throw labelsUnsupportedError()
     // Fails while the fleet is away, so that the host is not added without its labels.
     if (labels) await fleet.call('labelsOf', [])
 
@@ -97,7 +97,7 @@ export class TokenKeeper {
    */
   async #storeLabels(node: NodeId, labels: Labels): Promise<void> {
     const change = { labels: new Map([[node, labels]]), operations: [] }
-    const written = await this.#options.fleet.call('writeLabels', change)
+    const written = await this.#options.siteManager.call('writeLabels', change)
     if (written === true) return
     const why = written === false ? 'try again' : written.refused
     throw new EnrolmentRefused('CHANGE_PENDING', `the labels are not stored: ${why}`)
@@ -108,9 +108,9 @@ export class TokenKeeper {
    * @param madeBy the voter that has sent the request
    */
   async record(entry: TokenEntry, madeBy: NodeId, origin: Origin): Promise<void> {
-    const { node, logger: log, machine } = this.#options
+    const { node, logger: log, engine } = this.#options
     const { hash, ...rest } = entry
-    if (entry.labels && machine.kind !== 'keys') throw labelsUnsupportedError()
+    if (entry.labels && engine.kind !== 'keys') throw labelsUnsupportedError()
     const { change, wasValid } = await this.#change(
       state => ({
         change: ledgerChange(planTokenEntry(state, entry, madeBy)),
@@ -121,7 +121,7 @@ export class TokenKeeper {
 
     // The history gets an entry only if the token has become valid, or has stopped being valid.
     const hasValidityChanged = wasValid === entry.revoked
-    if (change !== null && hasValidityChanged && machine.kind === 'keys')
+    if (change !== null && hasValidityChanged && engine.kind === 'keys')
       await recordAfterwards({ node, log }, { origin, objects: [historyObjectOf(entry)] })
     const what = entry.revoked ? 'revoked a join token' : 'recorded a join token'
     log.info({ token: hash, by: madeBy, ...rest }, what)
@@ -170,14 +170,14 @@ export class TokenKeeper {
     plan: (state: ClusterState) => Plan,
     origin: Origin,
   ): Promise<Plan> {
-    const { node, clock, machine } = this.#options
+    const { node, clock, engine } = this.#options
     for (const deadline = clock.now() + PENDING_MS; clock.now() < deadline; await sleep(RETRY_MS)) {
       await this.#catchUp()
       const planned = plan(this.#state())
       if (planned.change === null) return planned
 
       // `noteMemberChange` stores the author of the change for the history.
-      if (machine.kind === 'keys') noteMemberChange(node, planned.change, origin)
+      if (engine.kind === 'keys') noteMemberChange(node, planned.change, origin)
       const outcome = await node.changeMembership(planned.change)
       if (outcome.kind === 'applied' || outcome.kind === 'unchanged') return planned
       if (outcome.kind === 'change-pending') continue
@@ -201,14 +201,14 @@ export class TokenKeeper {
   }
 
   #state(): ClusterState & { readonly keys: RecordReader | null } {
-    const { node, ledger, clock, machine, edges } = this.#options
+    const { node, ledger, clock, engine, edges } = this.#options
     return {
       members: node.status().members,
       ledger,
       nowMs: clock.clusterMs(),
       isEdge: name => edges.roster.get(name) !== null,
       // `keys` is the key-value store, in which the uses of tokens for edges are counted.
-      keys: machine.kind === 'keys' ? machine.machine : null,
+      keys: engine.kind === 'keys' ? engine.machine : null,
     }
   }
 }

@@ -19,7 +19,7 @@ export const CLUSTER: Feature<EdgeLookup, EdgeLookup> = {
   routes: [...STATUS_ROUTES, MEMBER_STATUS_ROUTE, ...MEMBER_ROUTES],
   start(agent, roster) {
     // Only the built-in key-value state machine (`keys`) has a history, and a plugin has none.
-    if (agent.machine.kind === 'keys') startRecordingMemberChanges(agent)
+    if (agent.engine.kind === 'keys') startRecordingMemberChanges(agent)
     return roster
   },
 }

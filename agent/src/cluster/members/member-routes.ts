@@ -372,11 +372,11 @@ async function changeMembers(
   request: Request<unknown>,
   membershipChange: MembershipChange,
 ): Promise<MemberList | Reply> {
-  const { node, plugin } = request.api
+  const { node, engine } = request.api
 
   // Store the change's author for the history. With a plugin as the state machine, there is no
   // history.
-  if (plugin === null) noteMemberChange(node, membershipChange, originOf(request))
+  if (engine === null) noteMemberChange(node, membershipChange, originOf(request))
   const outcome = await node.changeMembership(membershipChange)
   const status = node.status()
   switch (outcome.kind) {

@@ -15,9 +15,9 @@ const VALID_MS = 3_000
 export const SQLITE_VERSIONS = {
   routes: [],
   start(agent: Agent): { readonly version: string } | null {
-    const { machine, clock, node, peers, roster } = agent
-    if (machine.kind !== 'plug-in' || machine.sql === undefined) return null
-    const { sql } = machine
+    const { engine, clock, node, peers, roster } = agent
+    if (engine.kind !== 'plug-in' || engine.sql === undefined) return null
+    const { sql } = engine
     const own = Buffer.concat([Buffer.of(NOTICE.sqliteVersion), Buffer.from(sql.sqliteVersion)])
     /** When each member has last announced this node's version. */
     const sameAt = new Map<NodeId, number>()

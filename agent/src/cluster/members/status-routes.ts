@@ -131,9 +131,9 @@ const getStatus: Handler = async (api, exchange) => {
 }
 
 /** Members ask each other without a token, and a cluster with a plugin has none. */
-function isOpenToSender({ plugin, peers }: Api, { incoming: { socket } }: Exchange): boolean {
+function isOpenToSender({ engine, peers }: Api, { incoming: { socket } }: Exchange): boolean {
   return (
-    plugin !== null || peers.peerOf(socket) !== null || peers.hostOf(socket)?.role === 'replica'
+    engine !== null || peers.peerOf(socket) !== null || peers.hostOf(socket)?.role === 'replica'
   )
 }
 

@@ -34,7 +34,7 @@ export const treeStatus = z.object({
 })
 
 /** The field `fleet` of `/status`. */
-export const fleetState = z
+export const siteManagerState = z
   .object({
     state: z.string().describe('starting, running, stalled (it does not respond) or down.'),
     since: z.number().describe('Since when it is in this state, Unix ms.'),

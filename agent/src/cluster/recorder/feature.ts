@@ -11,7 +11,7 @@ import { fileBesideSocket } from '../../platform/settings/file-beside-socket.ts'
 import type { Feature } from '../../server/feature.ts'
 import { parseWholeNumber } from '../../server/http/values.ts'
 import { SELF_PATH } from '../../types/recording.ts'
-import { fleetState, ownHealth, treeStatus } from './api-types.ts'
+import { ownHealth, siteManagerState, treeStatus } from './api-types.ts'
 import { registerEdgeStatus, registerRequests } from './metrics.ts'
 import { Recorder, type RecorderOptions } from './recorder.ts'
 
@@ -22,12 +22,12 @@ export type { Recorder }
 export function recorderFeature(reportSchema: z.ZodType) {
   return {
     routes: [reportRoute(reportSchema)],
-    start({ config, node, version, fleet, roster }, needs): Recorder {
+    start({ config, node, version, siteManager, roster }, needs): Recorder {
       const recorder = new Recorder({
         ...needs,
         node,
         version,
-        fleet,
+        fleet: siteManager,
         roster,
         listed: config.nodes,
       })
@@ -41,7 +41,7 @@ export function recorderFeature(reportSchema: z.ZodType) {
     status: { field: 'tree', schema: treeStatus, of: recorder => recorder.tree() },
     metrics(recorder, metrics) {
       const { requests, edgeStatus } = recorder
-      const { state, restarts } = recorder.fleetState
+      const { state, restarts } = recorder.siteManagerState
       metrics.gauge(
         'copy_problems',
         'Above 0 if this node has gone back in time, sees two agents under the name of one member, or a restore has left several clusters.',
@@ -78,13 +78,13 @@ export const HEALTH = {
 } satisfies Feature<Recorder, Recorder>
 
 /** Adds the field `fleet` to `/status`. */
-export const FLEET_STATE = {
+export const SITE_MANAGER_STATE = {
   ...HEALTH,
   status: {
     field: 'fleet',
-    schema: fleetState,
+    schema: siteManagerState,
     // The cause of a failure may name files and sites.
-    of: ({ fleetState: { lastFailure, mayLead: _, ...rest } }, { incoming }) =>
+    of: ({ siteManagerState: { lastFailure, mayLead: _, ...rest } }, { incoming }) =>
       cameThroughGateway(incoming) ? rest : { ...rest, lastFailure },
   },
 } satisfies Feature<Recorder, Recorder>

@@ -17,7 +17,11 @@ import {
   notReadyReason,
 } from '../../platform/conditions.ts'
 import type { Absences } from '../../platform/offers.ts'
-import type { Fleet, FleetPart, FleetState } from '../../server/site-manager/interface.ts'
+import type {
+  SiteManager,
+  SiteManagerPart,
+  SiteManagerState,
+} from '../../server/site-manager/interface.ts'
 import type { EdgeStatus, NodeApi, NodeStatus } from '../../store/api/node-api.ts'
 import type { CopyProblem } from '../../store/node/copy-problems.ts'
 import type { FeatureProblem, ProblemSource } from '../../types/alerts.ts'
@@ -37,7 +41,7 @@ export interface RecorderOptions {
    */
   readonly edgeCache: { status(): { readonly state: string; readonly index: number | null } } | null
   readonly roster: { readonly size: number }
-  readonly fleet: Pick<Fleet, 'state' | 'facts'>
+  readonly fleet: Pick<SiteManager, 'state' | 'facts'>
   /** The problems that the store's features report. An entry is missing if its feature is off. */
   problems?(): Partial<Record<ProblemSource, readonly FeatureProblem[] | undefined>>
 }
@@ -49,7 +53,7 @@ export interface RecorderPaths {
   readonly directories: DataDirectories | null
 }
 
-const NO_FLEET_PART: FleetPart = {
+const NO_SITE_MANAGER_PART: SiteManagerPart = {
   state: { structure: null, rules: null, nginx: 'unknown' },
   conditions: [],
 }
@@ -78,9 +82,9 @@ export class Recorder {
   /** The last term in which a leader was seen. Null before the first observation. */
   #term: number | null = null
   #conditions: Condition[] = []
-  #fleetFailure: { readonly restarts: number; readonly at: number } | null = null
+  #siteManagerFailure: { readonly restarts: number; readonly at: number } | null = null
   #splits: readonly CopyProblem[] = []
-  #fleetPart = NO_FLEET_PART
+  #fleetPart = NO_SITE_MANAGER_PART
   #samples: readonly CounterSample[] = []
 
   constructor(options: RecorderOptions) {
@@ -153,7 +157,7 @@ export class Recorder {
     return this.#options.node.status().edge
   }
 
-  get fleetState(): FleetState {
+  get siteManagerState(): SiteManagerState {
     return this.#options.fleet.state()
   }
 
@@ -207,7 +211,7 @@ export class Recorder {
     const facts = {
       ...status,
       ...this.#recentFigures(),
-      ...this.#observeFleet(now),
+      ...this.#observeSiteManager(now),
       features: this.#options.problems?.() ?? {},
       notReadyReason: notReadyReason(status),
       // On an edge, `notReady` is a getter, so `...status` above does not copy it.
@@ -226,16 +230,17 @@ export class Recorder {
   }
 
   /** Takes the fleet's part of the report, and returns the facts about the fleet itself. */
-  #observeFleet(now: number): Pick<NodeAlertFacts, 'fleet' | 'fleetFailedMinutes'> {
-    const fleet = this.fleetState
+  #observeSiteManager(now: number): Pick<NodeAlertFacts, 'fleet' | 'siteManagerFailedMinutes'> {
+    const fleet = this.siteManagerState
     // The last part of a fleet that is away may no longer be true.
     const facts = fleet.state === 'running' ? this.#options.fleet.facts() : null
-    this.#fleetPart = facts?.part ?? NO_FLEET_PART
+    this.#fleetPart = facts?.part ?? NO_SITE_MANAGER_PART
 
     const { restarts } = fleet
-    if (restarts > (this.#fleetFailure?.restarts ?? 0)) this.#fleetFailure = { restarts, at: now }
-    if (this.#fleetFailure === null) return { fleet }
-    return { fleet, fleetFailedMinutes: (now - this.#fleetFailure.at) / 60_000 }
+    if (restarts > (this.#siteManagerFailure?.restarts ?? 0))
+      this.#siteManagerFailure = { restarts, at: now }
+    if (this.#siteManagerFailure === null) return { fleet }
+    return { fleet, siteManagerFailedMinutes: (now - this.#siteManagerFailure.at) / 60_000 }
   }
 
   /** Records a restart or an election, and since when the leader or a peer has been missing. */

@@ -17,7 +17,7 @@
  */
 import { basename, dirname, join, relative, sep } from 'node:path'
 import type { Clock } from '../../lib/os/clock.ts'
-import { signsPath } from '../../lib/os/sockets.ts'
+import { heartbeatFilesPath } from '../../lib/os/sockets.ts'
 import type { Logger } from '../../lib/pure/logger.ts'
 import { leaveCluster, type SendToAgent, sendToOperatorPort } from '../../platform/agent-client.ts'
 import type { Config } from '../../platform/settings/config.ts'
@@ -311,7 +311,7 @@ export function foreignFileNames({
   caKey = file,
 }: Config): readonly string[] {
   const credentials = peers === null ? [] : Object.values(peers)
-  const signs = server.socket && signsPath(server.socket)
+  const signs = server.socket && heartbeatFilesPath(server.socket)
   const paths = [file, caKey, server.socket, signs, edge.socket, ...credentials].filter(
     path => path !== null,
   )

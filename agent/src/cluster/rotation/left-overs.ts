@@ -15,7 +15,7 @@ import { bufferOf } from '../../lib/os/buffers.ts'
 import { query } from '../../platform/records.ts'
 import type { Config } from '../../platform/settings/config.ts'
 import type { Agent } from '../../server/feature.ts'
-import { ifFleetAway } from '../../server/site-manager/away.ts'
+import { ifSiteManagerAway } from '../../server/site-manager/away.ts'
 import { type Item, type Kind, PARTS, type Part } from '../../types/rotation.ts'
 import { nodeFilesOf } from './member.ts'
 import { isBefore, type Rotation } from './plan.ts'
@@ -76,14 +76,14 @@ export async function secretsLeftToOperator(
   const rootReplacedBy = isPastSites ? rotation.id : null
   const roots =
     hasSites && !confirmed.includes('roots')
-      ? await sites.call('formerRootWarning', rootReplacedBy).catch(ifFleetAway(() => []))
+      ? await sites.call('formerRootWarning', rootReplacedBy).catch(ifSiteManagerAway(() => []))
       : []
   // `unrenewedCertificates` lists the certificates that the cluster does not renew, so their keys
   // stay the same. Without the fleet, one item stands for these and the root.
   const imports = hasSites
     ? await sites.call('unrenewedCertificates', isPastSites).then(
         items => unconfirmed('imports', items),
-        ifFleetAway(why => [{ what: "what remains of the sites' secrets", why }]),
+        ifSiteManagerAway(why => [{ what: "what remains of the sites' secrets", why }]),
       )
     : []
   const credentials = asked.includes('ca') ? operatorCredentialsAdvice(agent.config) : null

@@ -37,7 +37,7 @@ import { askAgent } from '../../platform/gather/members.ts'
 import { LedgerRefused } from '../../platform/ledger.ts'
 import { LEDGER_CONFLICT, type LedgerEdit } from '../../raft/ledger.ts'
 import type { Agent } from '../../server/feature.ts'
-import { ifFleetAway } from '../../server/site-manager/away.ts'
+import { ifSiteManagerAway } from '../../server/site-manager/away.ts'
 import {
   type Item,
   type Kind,
@@ -314,7 +314,7 @@ export class Rotator {
     if (rotation === null) return { state: 'none', members: [], ...blank }
     const { step, since, parts, isCancelled } = rotation
     const isOver = isCancelled || step === 'ended'
-    const progress = await this.#needs.sites?.call('progress').catch(ifFleetAway(() => null))
+    const progress = await this.#needs.sites?.call('progress').catch(ifSiteManagerAway(() => null))
     const finalState = isCancelled ? 'cancelled' : 'ended'
     return {
       state: isOver ? finalState : 'running',

@@ -120,7 +120,7 @@ const ROUTES: readonly RouteOf<TwoHosts>[] = [
 export const TWO_HOSTS: Feature<TwoHosts> = {
   routes: ROUTES,
   async start(agent) {
-    const { takeover, config, node, machine, identity, ledger, clock } = agent
+    const { takeover, config, node, engine, identity, ledger, clock } = agent
     // An edge, which is a gateway outside the Raft cluster, cannot take over. So the feature is off there.
     if (takeover === undefined) return null
     const ask = createStandingAsker(config)
@@ -142,7 +142,7 @@ export const TWO_HOSTS: Feature<TwoHosts> = {
       lookout: detector,
       survivor: new Survivor({ agent, takeover, lookout: detector, ask }),
       standing() {
-        const { index, term } = machine.machine.applied()
+        const { index, term } = engine.machine.applied()
         return {
           node: config.nodeId,
           // This digest identifies the node's data directory.

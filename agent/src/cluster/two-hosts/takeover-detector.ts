@@ -50,7 +50,7 @@ const ASK_MS = 3_000
 export interface TakeoverDetectorOptions {
   readonly agent: Pick<
     Agent,
-    'config' | 'identity' | 'node' | 'machine' | 'ledger' | 'clock' | 'logger'
+    'config' | 'identity' | 'node' | 'engine' | 'ledger' | 'clock' | 'logger'
   >
   readonly takeover: Pick<Takeover, 'isFenced'>
   readonly ask: AskStanding
@@ -98,13 +98,13 @@ export class TakeoverDetector {
   /** Returns the problem to report if this node is superseded, and otherwise null. */
   ownRemovalProblem(): TakeoverProblem | null {
     if (this.#declaration === null) return null
-    const { config, node, machine } = this.#options.agent
+    const { config, node, engine } = this.#options.agent
     const { by } = this.#declaration
     const address = node.status().members.find(({ id }) => id === by)?.address ?? by
     // A cluster that manages its own CA admits hosts by join token.
     const survivor = { node: by, address, takesTokens: config.caKey !== undefined }
     // The node is ahead if it has applied log entries that the survivor lacks.
-    const isAhead = isAheadOf(this.#declaration, machine.machine.applied())
+    const isAhead = isAheadOf(this.#declaration, engine.machine.applied())
     return supersededProblem(config.nodeId, this.#declaration, survivor, isAhead)
   }
 

@@ -50,9 +50,9 @@ export class WithoutNginxRecorder {
    * If that fails, the member's next `tick` sends another notice.
    */
   #mark(id: NodeId, isWithout: boolean): void {
-    const { node, ledger, machine } = this.#agent
+    const { node, ledger, engine } = this.#agent
     if (node.status().role !== 'leader') return
-    const { members } = decodeConfiguration(machine.machine.applied().configuration)
+    const { members } = decodeConfiguration(engine.machine.applied().configuration)
     // The record holds the id of the member's data directory (its incarnation), so that it does not
     // apply to a later member with the same name.
     const incarnation = members.find(member => member.id === id)?.incarnation

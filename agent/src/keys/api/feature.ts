@@ -15,15 +15,15 @@ import { Watches } from './watches.ts'
 export const KEYS: Feature<Watches> = {
   routes: [...KEY_ROUTES, WATCH_ROUTE, HISTORY_ROUTE],
   start(agent) {
-    const { machine, node, clock, logger, quarantine } = agent
+    const { engine, node, clock, logger, quarantine } = agent
     // `machine.changes` is the change feed, which holds the latest changes of keys in memory.
-    if (machine.kind !== 'keys') return null
+    if (engine.kind !== 'keys') return null
 
-    const expirer = new Expirer({ node, feed: machine.changes, clock, logger })
+    const expirer = new Expirer({ node, feed: engine.changes, clock, logger })
     expirer.start()
     untilStopping(agent, () => expirer.stop())
 
-    const watches = new Watches(machine.changes)
+    const watches = new Watches(engine.changes)
     // A node is put in quarantine if its data differs from the majority's. It then serves no data,
     // so its watches end. The node also refuses the clients when they reconnect.
     quarantine.addEventListener('abort', () => watches.close())

@@ -38,7 +38,7 @@ import { EDGE_CACHE_STATES, type EdgeCacheStatus, edgeCacheStatus } from './stat
 const NGINX_STUCK =
   'nginx is stuck: stop its master with SIGTERM and its workers with SIGKILL, then start nginx again'
 
-export type EdgeReads = Pick<
+export type MemoryReads = Pick<
   CacheFiller,
   'status' | 'start' | 'stop' | 'stopAndClear' | 'onStaleRead'
 >
@@ -51,21 +51,21 @@ export interface Needs {
 }
 
 /** This feature is off without the setting `edge.socket`. */
-export const EDGE_READS: Feature<EdgeReads, Needs> = {
+export const MEMORY_READS: Feature<MemoryReads, Needs> = {
   routes: [],
   start(agent, { tokens: acl, excludedPrefix }) {
     const {
       config: {
         edge: { socket, prefixes },
       },
-      machine,
+      engine,
       quarantine,
     } = agent
     // Only the built-in key-value state machine (`keys`) can be copied.
-    if (machine.kind !== 'keys' || socket === null) return null
+    if (engine.kind !== 'keys' || socket === null) return null
     const filler = createCacheFiller({
       ...agent,
-      feed: machine.changes,
+      feed: engine.changes,
       acl,
       socket,
       prefixes,

@@ -15,9 +15,9 @@ const TRIM_EVERY_MS = 5_000
 export const KEY_VERSIONS: Feature<object> = {
   routes: VERSION_ROUTES,
   start(agent) {
-    const { machine, clock, logger } = agent
+    const { engine, clock, logger } = agent
     // The feature runs only with the key-value state machine.
-    if (machine.kind !== 'keys') return null
+    if (engine.kind !== 'keys') return null
 
     let isBusy = false
     const tick = async (): Promise<void> => {

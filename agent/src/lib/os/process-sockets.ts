@@ -8,7 +8,7 @@ import { codeOf } from './files.ts'
  * A variable in the environment of each module's process. With it, an agent also knows the modules of other agents of its user,
  * and the child processes that have outlived their parent.
  */
-export const MODULE_MARK = 'INSIDE_RAFT_NGINX_MODULE'
+export const MACHINE_MARK = 'INSIDE_RAFT_NGINX_MODULE'
 
 const PROCESSES_PER_TURN = 100
 /** The process has ended, or belongs to another user. */
@@ -17,14 +17,15 @@ const NOT_READABLE: readonly unknown[] = ['ENOENT', 'ESRCH', 'EACCES', 'EPERM']
 export type ProcessKind = 'module' | 'nginx'
 
 /**
- * The sockets of the processes that may run as the agent's user without being operators, by inode: all that have `MODULE_MARK`,
+ * The sockets of the processes that may run as the agent's user without being operators, by inode: all that have `MACHINE_MARK`,
  * their descendants, and nginx's workers.
  */
 export async function socketsOfClients(): Promise<Map<number, ProcessKind>> {
   const pids = new Map<number, ProcessKind>()
   for (const [at, pid] of readdirSync('/proc').map(Number).filter(Boolean).entries()) {
     if (at % PROCESSES_PER_TURN === PROCESSES_PER_TURN - 1) await nextTurn()
-    if (`\0${textOf(`/proc/${pid}/environ`)}`.includes(`\0${MODULE_MARK}=`)) pids.set(pid, 'module')
+    if (`\0${textOf(`/proc/${pid}/environ`)}`.includes(`\0${MACHINE_MARK}=`))
+      pids.set(pid, 'module')
     else if (isWorkerOfNginx(pid)) pids.set(pid, 'nginx')
   }
   const inodes = new Map<number, ProcessKind>()

@@ -61,7 +61,7 @@ export function notedFilePath(socket: string): string {
 }
 
 /** The directory in which the agent shows nginx that it is well, and where writes go. */
-export function signsPath(socket: string): string {
+export function heartbeatFilesPath(socket: string): string {
   return `${socket}.signs`
 }
 

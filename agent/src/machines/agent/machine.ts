@@ -30,7 +30,7 @@ import type { Drain } from './leader/drain.ts'
 import type { Directories } from './processes/directories.ts'
 import { usualNodeEnv } from './processes/environment.ts'
 import {
-  ModuleProcess,
+  MachineProcess,
   type Owner,
   type ProcessEnding,
   ProcessGone,
@@ -39,7 +39,7 @@ import {
 import { upToIndex } from './processes/message-checks.ts'
 import { Exposed } from './processes/sandbox/exposure.ts'
 import { DIRECTORY_GONE, NEEDS_NEW_SANDBOX, type Sandbox } from './processes/sandbox/sandbox.ts'
-import type { Current, ModuleRecords } from './records.ts'
+import type { Current, MachineRecords } from './records.ts'
 import { HALTED, refusalFor } from './reports/memory-problems.ts'
 import { RecentOutput } from './reports/recent-output.ts'
 import { Requests } from './requests/requests.ts'
@@ -78,13 +78,13 @@ const REMOVED: Problem = {
 
 /** Takes commands to the leader for the routes of a voter that does not lead. */
 export interface ToLeader {
-  send(module: Module, request: RouteHead, route: SentRoute): Promise<CommandsAnswer>
-  routeEnded(module: Module, route: SentRoute['id'], isOver: boolean): void
+  send(machine: DeployedMachine, request: RouteHead, route: SentRoute): Promise<CommandsAnswer>
+  routeEnded(machine: DeployedMachine, route: SentRoute['id'], isOver: boolean): void
   /** On the leader: lets the routes of all voters finish, before this version is replaced. */
-  drainOf(module: Module): Drain
+  drainOf(machine: DeployedMachine): Drain
 }
 
-export type ModuleAgent = SecretsAgent &
+export type MachineAgent = SecretsAgent &
   Pick<Agent, 'clientNode' | 'clock'> & {
     readonly changes: Pick<ChangeFeed, 'appliedIndex'>
     readonly directories: Directories
@@ -92,8 +92,8 @@ export type ModuleAgent = SecretsAgent &
     readonly toLeader: ToLeader
   }
 
-export class Module {
-  readonly records: ModuleRecords
+export class DeployedMachine {
+  readonly records: MachineRecords
   /** What this node has applied; null if the state machine does not exist. */
   readonly current: () => Current | null
   readonly requests: Requests
@@ -113,21 +113,21 @@ export class Module {
   /** On the leader, the process that has tried a new version goes on to run it, since it has the state already. */
   successor: {
     readonly deployment: string
-    readonly process: ModuleProcess
+    readonly process: MachineProcess
     hasFile?: true
   } | null = null
-  readonly #agent: ModuleAgent
+  readonly #agent: MachineAgent
   /** The deployment to which `state` and `#process` belong. */
   #deployment: string | null = null
-  #process: ModuleProcess | null = null
+  #process: MachineProcess | null = null
   /** The processes of replaced versions, each with the time at which it is killed. */
-  readonly #retired = new Map<ModuleProcess, number>()
+  readonly #retired = new Map<MachineProcess, number>()
   /** How the last process of this deployment has ended. */
   #lastEnding: ProcessEnding | null = null
   #restartMs = RESTART.MS_MIN
   #cancelRestart: Cancel = () => {}
 
-  constructor(agent: ModuleAgent, records: ModuleRecords, current: () => Current | null) {
+  constructor(agent: MachineAgent, records: MachineRecords, current: () => Current | null) {
     this.#agent = agent
     this.records = records
     this.current = current
@@ -148,7 +148,7 @@ export class Module {
   }
 
   /** The process of the current deployment, if it has its state. */
-  running(): ModuleProcess | null {
+  running(): MachineProcess | null {
     this.#followDeployment()
     return this.state === 'running' ? this.#process : null
   }
@@ -188,11 +188,11 @@ export class Module {
   }
 
   /** Prepares the home directory and the sandbox for one new process of this module. */
-  async prepareHome(runsModule = true, isConfined = false): Promise<Surroundings> {
+  async prepareHome(runsMachineCode = true, isConfined = false): Promise<Surroundings> {
     const { directories, sandbox } = this.#agent
     const database = this.current()?.head.database?.id
     const home = await directories.makeHome(this.records.name, database)
-    return { home, confinement: await sandbox.prepare(home, runsModule, isConfined) }
+    return { home, confinement: await sandbox.prepare(home, runsMachineCode, isConfined) }
   }
 
   close(): void {
@@ -200,7 +200,7 @@ export class Module {
     for (const process of this.#retired.keys()) process.kill('the agent stops')
   }
 
-  #destination(): ModuleProcess | Problem | null {
+  #destination(): MachineProcess | Problem | null {
     const process = this.running()
     if (this.#deployment === null) return REMOVED
     if (this.state === 'not-allowed') return NOT_ALLOWED
@@ -287,7 +287,7 @@ export class Module {
       const { clock } = this.#agent
       const stateBytesMax = first.head.database ? 0 : first.deployment.stateBytesMax
       const owner = this.#ownerOf(() => process, first)
-      const process: ModuleProcess = new ModuleProcess({
+      const process: MachineProcess = new MachineProcess({
         clock,
         stateBytesMax,
         nodeEnv: first.head.database ? usualNodeEnv() : (first.deployment.nodeEnv ?? null),
@@ -303,7 +303,7 @@ export class Module {
     }
   }
 
-  async #load(process: ModuleProcess, { deployment, snapshot }: Current, env: Env): Promise<void> {
+  async #load(process: MachineProcess, { deployment, snapshot }: Current, env: Env): Promise<void> {
     await process.call('load', await this.records.bundle(this.#agent.node, deployment), env)
     process.follow(snapshot, this.#lastEnding?.handler)
   }
@@ -313,7 +313,7 @@ export class Module {
    * store nothing.
    * @param first the records of the version that the process runs
    */
-  #ownerOf(process: () => ModuleProcess, first: Current): Owner {
+  #ownerOf(process: () => MachineProcess, first: Current): Owner {
     const { node, clientNode, toLeader } = this.#agent
     const { requests } = this
     const routes = routesOf(node.status().id, randomBytes(8).toString('hex'))
@@ -380,7 +380,7 @@ export class Module {
     }
   }
 
-  #onReport(process: ModuleProcess, report: Report): void {
+  #onReport(process: MachineProcess, report: Report): void {
     if (process !== this.#process) return
     this.output.add(report, this.#agent.clock.now())
     this.isPublic = report.isPublic ?? this.isPublic
@@ -394,7 +394,7 @@ export class Module {
     this.requests.dispatchSoon()
   }
 
-  #onEnd(process: ModuleProcess, ending: ProcessEnding): void {
+  #onEnd(process: MachineProcess, ending: ProcessEnding): void {
     const wasRetired = this.#retired.delete(process)
     if (!wasRetired) {
       this.#process = null

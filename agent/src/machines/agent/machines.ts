@@ -32,28 +32,28 @@
 import type { Cancel } from '../../lib/os/clock.ts'
 import { oneAtATime } from '../../lib/os/one-at-a-time.ts'
 import { recordChange } from '../../platform/history/record.ts'
-import { MODULE_SECRETS } from '../../platform/machine-secrets.ts'
+import { MACHINE_SECRETS } from '../../platform/machine-secrets.ts'
 import { cachedUntilChange } from '../../platform/records.ts'
 import { waitFor } from '../../platform/wait.ts'
-import type { ConfiguredMachine } from '../../store/engines/registry.ts'
+import type { ConfiguredEngine } from '../../store/engines/registry.ts'
 import type { Origin } from '../../types/changes.ts'
 import type { Deployed, DeployRequest } from '../../types/machines.ts'
 import { changedObject, DeploymentRun } from './deployments/deployment.ts'
 import { Standby } from './deployments/standby.ts'
 import { Transfers } from './deployments/transfers.ts'
-import { Module, type ModuleAgent } from './machine.ts'
+import { DeployedMachine, type MachineAgent } from './machine.ts'
 import { Directories } from './processes/directories.ts'
 import {
   Claim,
   type Current,
   DEPLOYMENTS,
-  ModuleRecords,
+  MachineRecords,
   namesWithData,
   Overtaken,
 } from './records.ts'
-import { ModuleLog } from './reports/machine-log.ts'
+import { MachineLog } from './reports/machine-log.ts'
 
-type KeyStore = Extract<ConfiguredMachine, { kind: 'keys' }>
+type KeyStore = Extract<ConfiguredEngine, { kind: 'keys' }>
 
 const TICK_MS = 500
 /**
@@ -66,16 +66,16 @@ const FOLLOW_WATCHED_MS = 25
 /** How long a voter that is to stop waits for spare snapshots. A follower does, because all voters may be stopping at once. */
 const STOP_WAIT_MS = { LEADER: 3_000, FOLLOWER: 1_500, POLL: 20 }
 
-export class Modules {
+export class Machines {
   readonly transfers: Transfers
   /** What new code has logged while this node tried it. */
-  readonly trialLog: ModuleLog = new ModuleLog()
-  readonly #agent: ModuleAgent
+  readonly trialLog: MachineLog = new MachineLog()
+  readonly #agent: MachineAgent
   readonly #standby: Standby
   readonly #store: KeyStore
   readonly #names: () => readonly string[]
   /** The map also has the modules that are being deployed for the first time, or removed. */
-  readonly #modules = new Map<string, Module>()
+  readonly #machines = new Map<string, DeployedMachine>()
   /** Lets one deployment, removal or sweep run at a time. */
   readonly #mutex = oneAtATime()
   readonly #stops: Cancel[]
@@ -84,7 +84,7 @@ export class Modules {
   /** The term in which this leader has last *swept*: deleted the records of old versions and of unfinished uploads. */
   #sweptTerm = 0
 
-  constructor(agent: Omit<ModuleAgent, 'changes' | 'directories'>, store: KeyStore) {
+  constructor(agent: Omit<MachineAgent, 'changes' | 'directories'>, store: KeyStore) {
     const { machine, changes } = store
     this.#agent = { ...agent, changes, directories: new Directories(agent, changes) }
     this.transfers = new Transfers(this.#agent)
@@ -108,26 +108,26 @@ export class Modules {
   }
 
   /** Why this host has no sandbox. */
-  get sandbox(): Pick<ModuleAgent['sandbox'], 'lack' | 'refusal' | 'exposure' | 'probe'> {
+  get sandbox(): Pick<MachineAgent['sandbox'], 'lack' | 'refusal' | 'exposure' | 'probe'> {
     return this.#agent.sandbox
   }
 
   /** Returns null unless the module is deployed, as far as this node has applied the log. */
-  get(name: string): Module | null {
+  get(name: string): DeployedMachine | null {
     return this.isReadable && this.#names().includes(name) ? this.#moduleOf(name) : null
   }
 
   /** This is cheaper than `deployed`, but also counts the modules that are being deployed or removed. */
   get count(): number {
-    return this.#modules.size
+    return this.#machines.size
   }
 
   /** Returns the deployed modules in the order of their names. */
-  deployed(): { readonly module: Module; readonly current: Current }[] {
+  deployed(): { readonly machine: DeployedMachine; readonly current: Current }[] {
     return (this.isReadable ? this.#names() : []).flatMap(name => {
-      const module = this.#moduleOf(name)
-      const current = module.current()
-      return current === null ? [] : [{ module, current }]
+      const machine = this.#moduleOf(name)
+      const current = machine.current()
+      return current === null ? [] : [{ machine, current }]
     })
   }
 
@@ -137,7 +137,7 @@ export class Modules {
       agent: this.#agent,
       log: this.trialLog,
       moduleFrom: (file: string) =>
-        this.deployed().find(({ current }) => current.deployment.file === file)?.module,
+        this.deployed().find(({ current }) => current.deployment.file === file)?.machine,
       isConfined,
       standby: request.standby && !isConfined ? this.#standby : null,
       all: () => this.deployed().map(({ current }) => current),
@@ -149,14 +149,14 @@ export class Modules {
   /** Works on the leader only, also while its disk is nearly full. @returns false if there is none. @throws WriteFailed | Overtaken */
   remove(name: string, origin: Origin): Promise<boolean> {
     const { node } = this.#agent
-    const remove = async ({ records, current }: Module): Promise<boolean> => {
+    const remove = async ({ records, current }: DeployedMachine): Promise<boolean> => {
       const claim = await Claim.take(node, records)
       const deployment = current()?.deployment
       if (deployment === undefined) return false
       const change = { origin, objects: [changedObject(name, deployment, null)] }
       const deletions = [
         DEPLOYMENTS.delete(name),
-        MODULE_SECRETS.delete(name),
+        MACHINE_SECRETS.delete(name),
         records.head.delete(''),
         records.snapshot.delete(''),
       ]
@@ -165,8 +165,8 @@ export class Modules {
       return true
     }
     return this.#change(() => {
-      const module = this.#moduleOf(name)
-      return module.upkeep.exclusively(() => remove(module))
+      const machine = this.#moduleOf(name)
+      return machine.upkeep.exclusively(() => remove(machine))
     })
   }
 
@@ -175,13 +175,13 @@ export class Modules {
    * @param handover resolves when this node has tried to give up the leadership. No command runs here any more
    */
   async prepareStop(handover: Promise<unknown>): Promise<void> {
-    const modules = this.deployed()
-      .map(({ module }) => module)
-      .filter(module => module.upkeep.prepareStop())
-    for (const module of modules) module.handover = handover
+    const machines = this.deployed()
+      .map(({ machine }) => machine)
+      .filter(machine => machine.upkeep.prepareStop())
+    for (const machine of machines) machine.handover = handover
     const stopWaitMs = async (): Promise<number> => {
       const { role, leader } = this.#agent.node.status()
-      if (leader === null || !modules.some(({ upkeep }) => upkeep.prepareStop())) return 0
+      if (leader === null || !machines.some(({ upkeep }) => upkeep.prepareStop())) return 0
       this.#update()
       return role === 'leader' ? STOP_WAIT_MS.LEADER : STOP_WAIT_MS.FOLLOWER
     }
@@ -191,12 +191,12 @@ export class Modules {
 
   /** Ends the event streams of all modules, so that their clients connect to another node. */
   endEventStreams(): void {
-    for (const { requests } of this.#modules.values()) requests.streams.endEvents()
+    for (const { requests } of this.#machines.values()) requests.streams.endEvents()
   }
 
   close(): void {
     for (const stop of this.#stops.splice(0)) stop()
-    for (const module of this.#modules.values()) module.close()
+    for (const machine of this.#machines.values()) machine.close()
     this.#standby.close()
   }
 
@@ -209,11 +209,11 @@ export class Modules {
     })
   }
 
-  #moduleOf(name: string): Module {
-    const known = this.#modules.get(name)
+  #moduleOf(name: string): DeployedMachine {
+    const known = this.#machines.get(name)
     if (known !== undefined) return known
     const { machine: reader, changes } = this.#store
-    const records = new ModuleRecords(name)
+    const records = new MachineRecords(name)
     let version = -1
     let last: Current | null = null
     // Every change of the deployment changes the head too.
@@ -224,15 +224,15 @@ export class Modules {
       }
       return last
     }
-    const module = new Module(this.#agent, records, current)
-    this.#modules.set(name, module)
-    return module
+    const machine = new DeployedMachine(this.#agent, records, current)
+    this.#machines.set(name, machine)
+    return machine
   }
 
   #updateSoon(): void {
     if (this.#isUpdateDue) return
     this.#isUpdateDue = true
-    const isWatched = [...this.#modules.values()].some(
+    const isWatched = [...this.#machines.values()].some(
       ({ requests }) => requests.streams.hasWatchers,
     )
     this.#agent.clock.after(isWatched ? FOLLOW_WATCHED_MS : FOLLOW_MS, () => {
@@ -248,12 +248,12 @@ export class Modules {
       return
     }
     for (const name of this.#names()) this.#moduleOf(name)
-    for (const [name, module] of this.#modules) {
-      module.update()
-      if (module.isGone && this.#changes === 0) this.#modules.delete(name)
+    for (const [name, machine] of this.#machines) {
+      machine.update()
+      if (machine.isGone && this.#changes === 0) this.#machines.delete(name)
     }
     this.#agent.directories.keep(
-      [...this.#modules.keys()],
+      [...this.#machines.keys()],
       this.deployed().flatMap(({ current }) => current.head.database?.id ?? []),
     )
     const { role, term, ready } = this.#agent.node.status()

@@ -46,7 +46,7 @@ export interface Deployment {
   readonly nodeEnv?: string
   /** A token with `deploy:NAME` has made it, so it runs only on hosts where its code cannot get an admin's rights. */
   readonly isConfined?: true
-  /** `id` names the `ModuleSecrets` that has the values. */
+  /** `id` names the `MachineSecrets` that has the values. */
   readonly secrets?: { readonly id: string; readonly names: readonly string[] }
 }
 
@@ -121,7 +121,7 @@ function digits(number: number, length: number): string {
   return String(number).padStart(length, '0')
 }
 
-export class ModuleRecords {
+export class MachineRecords {
   readonly name: string
   readonly head: Records<Head>
   readonly snapshot: Records<StoredSnapshot>
@@ -309,18 +309,18 @@ export class Overtaken extends Error {
  */
 export class Claim {
   readonly #node: RecordNode
-  readonly #records: ModuleRecords
+  readonly #records: MachineRecords
   /** Fails a transaction unless this claim is the newest. */
   readonly check: Operation
 
-  private constructor(node: RecordNode, records: ModuleRecords, index: number) {
+  private constructor(node: RecordNode, records: MachineRecords, index: number) {
     this.#node = node
     this.#records = records
     this.check = records.claim.check({ id: '', index })
   }
 
   /** Works on the leader only. @throws WriteFailed */
-  static async take(node: RecordNode, records: ModuleRecords): Promise<Claim> {
+  static async take(node: RecordNode, records: MachineRecords): Promise<Claim> {
     const index = await commitAt(node, [records.claim.set('', newId())])
     return new Claim(node, records, index ?? 0)
   }

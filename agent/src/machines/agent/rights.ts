@@ -57,7 +57,7 @@ export function hasLimitedToken({ caller }: AnyRequest): boolean {
 }
 
 /** Whether the list of modules has this one; without a name, whether it has all. */
-export function maySeeModule({ caller }: AnyRequest, name: string | undefined): boolean {
+export function maySeeMachine({ caller }: AnyRequest, name: string | undefined): boolean {
   const rights = caller.rights()
   if (isRefusal(rights)) return false
   return rights.accessor === null || rights.role === 'monitor' || isManager(rights, name)

@@ -30,7 +30,7 @@ import {
 } from '../../types/machines.ts'
 import { allowAdvice } from '../shared/host-advice.ts'
 import { exceededLimit } from './deployments/bundle-text.ts'
-import type { Modules } from './machines.ts'
+import type { Machines } from './machines.ts'
 import type { Logs } from './reports/logs.ts'
 import { REPORT_PATH, type Reports } from './reports/reports.ts'
 import {
@@ -39,13 +39,13 @@ import {
   FOR_OBSERVERS,
   hasLimitedToken,
   isAgent,
-  maySeeModule,
+  maySeeMachine,
   maySeeOutput,
 } from './rights.ts'
 import { SNAPSHOT_PATH, snapshotReply, snapshotRequest } from './upkeep/healing.ts'
 
 export interface Service {
-  readonly modules: Modules
+  readonly machines: Machines
   readonly reports: Reports
   readonly logs: Logs
 }
@@ -66,7 +66,7 @@ export const ROUTES: readonly RouteOf<Service>[] = [
     examples: [{ name: 'the list', status: 200 }],
     async handle({ reports }: Service, request) {
       const list = visiblePart(await reports.list(request.head.token), request)
-      return { ...list, ...(!maySeeModule(request, undefined) && { isPartial: true as const }) }
+      return { ...list, ...(!maySeeMachine(request, undefined) && { isPartial: true as const }) }
     },
   }),
   route(`POST ${MACHINES_PATH}`, {
@@ -126,15 +126,15 @@ export const ROUTES: readonly RouteOf<Service>[] = [
     examples: [
       { name: 'a stranger', body: { name: 'seats', deployment: '', snapshot: '' }, status: 403 },
     ],
-    handle({ modules }: Service, request) {
+    handle({ machines }: Service, request) {
       const { api, incoming, body } = request
-      const module = modules.get(body.name)
+      const machine = machines.get(body.name)
       const isNode = isAgent(request) || api.peers.edgeOf(incoming.socket) !== null
-      const isProven = module?.current()?.deployment.id === body.deployment
+      const isProven = machine?.current()?.deployment.id === body.deployment
       if (!isProven || cameThroughGateway(incoming) || (api.peers.authenticates && !isNode))
         return refuse(403, 'FORBIDDEN', 'only a node of this cluster may ask for a snapshot')
-      module.upkeep.askForSnapshot(body.snapshot)
-      return module.findings.halt === null ? {} : { isHalted: true }
+      machine.upkeep.askForSnapshot(body.snapshot)
+      return machine.findings.halt === null ? {} : { isHalted: true }
     },
   }),
 ]
@@ -145,7 +145,7 @@ function visiblePart<Report extends { readonly machines: readonly { readonly nam
   request: Request,
 ): Report {
   const machines = report.machines
-    .filter(({ name }) => maySeeModule(request, name))
+    .filter(({ name }) => maySeeMachine(request, name))
     .map(each => (maySeeOutput(request, each.name) ? each : { ...each, errors: [], lines: [] }))
   return { ...report, machines }
 }
@@ -153,7 +153,7 @@ function visiblePart<Report extends { readonly machines: readonly { readonly nam
 const CHANGE = 'deploying or removing a state machine'
 
 async function remove(
-  { modules }: Service,
+  { machines }: Service,
   request: Request,
 ): Promise<{ name: string } | Reply | Refusal> {
   const denied = await checkManager(request, undefined, CHANGE)
@@ -162,11 +162,11 @@ async function remove(
   if (forwarded !== null) return forwarded
   const name = request.target.path.slice(MACHINES_PATH.length + 1)
   await catchUp(request.api.node)
-  if (modules.get(name)?.current() && !acceptsLosses(request)) {
+  if (machines.get(name)?.current() && !acceptsLosses(request)) {
     const message = `the state of ${name} is deleted on all nodes, and no undo brings it back`
     return guardRefusal([lossFinding('STATE_DELETED', `machine/${name}`, message)])
   }
-  const isRemoved = modules.get(name) && (await modules.remove(name, originOf(request)))
+  const isRemoved = machines.get(name) && (await machines.remove(name, originOf(request)))
   return isRemoved
     ? { name }
     : refuse(404, 'NOT_FOUND', `no state machine ${quote(name)} is deployed`)
@@ -195,7 +195,7 @@ async function deploy(
   const isConfined = hasLimitedToken(request)
   const objection = await objectionOfHosts(service, request, isConfined)
   if (objection !== null) return objection
-  const result = await service.modules.deploy(body, originOf(request), isConfined)
+  const result = await service.machines.deploy(body, originOf(request), isConfined)
   return { ...result, warnings: [...result.warnings, ...(api.peers.insecure ? [INSECURE] : [])] }
 }
 

@@ -5,8 +5,8 @@ import { waitUntilEmpty } from '../../lib/os/sockets.ts'
 import type { Logger } from '../../lib/pure/logger.ts'
 import type { VisitorServer } from './entries/visitors/server.ts'
 import type { Visitors } from './entries/visitors/visitors.ts'
-import type { Modules } from './machines.ts'
-import type { ModuleProcess } from './processes/machine-process.ts'
+import type { Machines } from './machines.ts'
+import type { MachineProcess } from './processes/machine-process.ts'
 
 /** How long to wait for a request on a connection that nginx has just opened. */
 const ARRIVAL_MS = 100
@@ -16,24 +16,24 @@ const DRAIN_MS = 6_000
 const TOTAL_MS = 8_000
 const POLL_MS = 50
 
-export interface ServedModules {
-  readonly modules: Modules
+export interface ServedMachines {
+  readonly machines: Machines
   readonly visitors: Visitors
   readonly visitorServer: VisitorServer
 }
 
 /** @param resign lets another node lead, so that other gateways send no more visitors here. It is null on an edge */
 export async function prepareStop(
-  { modules, visitors: { unfinished }, visitorServer }: ServedModules,
+  { machines, visitors: { unfinished }, visitorServer }: ServedMachines,
   resign: (() => Promise<void>) | null,
   log: Logger,
 ): Promise<void> {
   const end = performance.now() + TOTAL_MS
   await visitorServer.leave().catch(err => log.error({ err }, 'cannot lead visitors to the relay'))
-  if (modules.deployed().length === 0) return
+  if (machines.deployed().length === 0) return
   if (resign !== null) {
     const resigned = new AbortController()
-    await modules.prepareStop(once(resigned.signal, 'abort'))
+    await machines.prepareStop(once(resigned.signal, 'abort'))
     await resign()
     resigned.abort()
   }
@@ -42,15 +42,15 @@ export async function prepareStop(
   await waitUntilEmpty(unfinished, drainEnd - performance.now())
   if (unfinished.responses > 0)
     log.warn({ requests: unfinished.responses }, "stops before some visitors' requests have ended")
-  const waits = modules.deployed().map(async ({ module }) => {
-    if (await endsLateWork(module.running(), drainEnd)) return
-    log.warn({ machine: module.records.name }, 'stops before the work of `waitUntil` has ended')
+  const waits = machines.deployed().map(async ({ machine }) => {
+    if (await endsLateWork(machine.running(), drainEnd)) return
+    log.warn({ machine: machine.records.name }, 'stops before the work of `waitUntil` has ended')
   })
   await Promise.all(waits)
 }
 
 /** Waits for the work that routes have passed to `waitUntil`. @returns false if some is left at the time `end` */
-async function endsLateWork(process: ModuleProcess | null, end: number): Promise<boolean> {
+async function endsLateWork(process: MachineProcess | null, end: number): Promise<boolean> {
   if (process === null) return true
   let left = 0
   const poll = async (): Promise<void> => {

@@ -7,7 +7,7 @@ import type { Agent } from '../../server/feature.ts'
 import type { WaitLimit } from '../../store/api/node-api.ts'
 import type { ChangedRows } from '../../types/machine-repair.ts'
 import type { Appended, NewBatch } from '../shared/protocol.ts'
-import { type Current, commitAt, type ModuleRecords } from './records.ts'
+import { type Current, commitAt, type MachineRecords } from './records.ts'
 import type { Requests } from './requests/requests.ts'
 import { type BatchUpload, storeBatchParts } from './upkeep/stored-parts.ts'
 
@@ -18,7 +18,7 @@ export class Writer {
   /** While `machine query --write` is under way, this describes it for the history. The entry is stored together with its batch. */
   describeRepair: ((changed: ChangedRows) => ChangeDraft) | null = null
   readonly #node: Agent['clientNode']
-  readonly #records: ModuleRecords
+  readonly #records: MachineRecords
   readonly #requests: Pick<Requests, 'begin'>
   /** The term in which the log has last taken a write of this node; null after it has refused one. */
   #provenTerm: number | null = null
@@ -26,7 +26,7 @@ export class Writer {
 
   constructor(
     node: Agent['clientNode'],
-    records: ModuleRecords,
+    records: MachineRecords,
     requests: Pick<Requests, 'begin'>,
   ) {
     this.#node = node

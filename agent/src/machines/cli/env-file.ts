@@ -9,7 +9,7 @@ import { usageError } from '../../cli/command-error.ts'
 import { decodeText } from '../../lib/os/files.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
 import { sizeText } from '../../lib/pure/size-text.ts'
-import { ENV_NAME, moduleEnv } from '../../types/machines.ts'
+import { ENV_NAME, machineEnv } from '../../types/machines.ts'
 
 const ENV_FILE_BYTES_MAX = 256 * 1024
 const BLANKS_AND_COMMENTS = /^(?:\s|#[^\n]*)*/
@@ -27,7 +27,7 @@ export async function readEnvFile(
     if (bytes.length > ENV_FILE_BYTES_MAX)
       throw new Error(`it is larger than ${sizeText(ENV_FILE_BYTES_MAX)}`)
     const text = decodeText(bytes).replace(/\r\n?/g, '\n')
-    const { data, error } = moduleEnv.safeParse(parse(text))
+    const { data, error } = machineEnv.safeParse(parse(text))
     if (error) throw new Error(error.issues[0]?.message)
     // It may be the output of a command that has failed.
     if (Object.keys(data).length === 0 && !mayBeEmpty)

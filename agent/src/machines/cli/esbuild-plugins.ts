@@ -32,7 +32,7 @@ export const providedLibraries: Plugin = {
     )
     build.onResolve({ filter: /./, namespace: PROVIDED }, args =>
       // What `test()` loads: the agent has its own code to run a database.
-      args.kind === 'dynamic-import' && args.path.includes('/test-module')
+      args.kind === 'dynamic-import' && args.path.includes('/test-machine')
         ? { path: 'raft-nginx/machine', external: true }
         : resolveProvided(build, args.path, args.resolveDir),
     )

@@ -16,7 +16,7 @@ import { type Findings, NO_FINDINGS } from '../shared/protocol.ts'
 import { repairBuiltIns } from './built-ins.ts'
 import { takeCallCounts } from './call-counts.ts'
 import { OwnBatches } from './freshness.ts'
-import type { ModuleRoutes } from './machine-state.ts'
+import type { MachineRoutes } from './machine-state.ts'
 import { output } from './output.ts'
 import { agentClock } from './real-clocks.ts'
 
@@ -75,7 +75,7 @@ export class AgentLink {
     return this.call('push', results)
   }
 
-  enter(state: Report['state'], routes?: ModuleRoutes): void {
+  enter(state: Report['state'], routes?: MachineRoutes): void {
     if (routes) {
       const { public: names = [], assets, operations } = routes
       this.#isPublic = Boolean(names.length || assets)

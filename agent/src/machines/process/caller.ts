@@ -7,7 +7,7 @@ import type { UrlToken } from '../../sdk/machine/contract/url-token.ts'
 import { bugProblem } from '../shared/client-problems.ts'
 import type { PassedRequest } from '../shared/protocol.ts'
 import { VISITOR_LIMITS } from '../shared/visitor-limits.ts'
-import type { ModuleRoutes } from './machine-state.ts'
+import type { MachineRoutes } from './machine-state.ts'
 import { output } from './output.ts'
 
 export const NOTHING_PUBLIC: Problem = {
@@ -33,7 +33,7 @@ export function callerOf({ caller, headers: list }: PassedRequest): Caller {
 
 /** Returns the caller with its `auth`, or why the request is refused. */
 export async function authenticated(
-  authenticate: NonNullable<ModuleRoutes['authenticate']>,
+  authenticate: NonNullable<MachineRoutes['authenticate']>,
   { caller, urlToken }: { readonly caller: Caller; readonly urlToken: UrlToken },
 ): Promise<Caller | Problem> {
   const { authenticateMs } = VISITOR_LIMITS

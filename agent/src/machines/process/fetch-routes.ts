@@ -16,7 +16,7 @@ import { isEventStream } from '../../lib/pure/event-stream.ts'
 import type { Problem } from '../../platform/http/reply.ts'
 import type { WebApp } from '../../sdk/machine/contract/api.ts'
 import { HOP_BY_HOP } from '../../server/http/hop-by-hop.ts'
-import { MODULE_BODY_BYTES } from '../../types/visitors.ts'
+import { MACHINE_BODY_BYTES } from '../../types/visitors.ts'
 import { ROUTES_ORIGIN, runRoute } from '../shared/machine-host.ts'
 import type { PassedRequest, ResponseHeaders } from '../shared/protocol.ts'
 import type { AgentLink } from './agent-link.ts'
@@ -148,7 +148,7 @@ function withLength({ method, headers, body }: PassedRequest): readonly string[]
 
 /** It counts a header that each part must have, so the result does not depend on how a parser reads the boundary. */
 function hasTooManyFields({ headers, body, caller }: PassedRequest): boolean {
-  if (!caller?.site || body.length <= MODULE_BODY_BYTES.usual) return false
+  if (!caller?.site || body.length <= MACHINE_BODY_BYTES.usual) return false
   const isForm = (text: string, at: number): boolean =>
     at % 2 === 1 && headers[at - 1] === 'content-type' && /multipart\/form-data/i.test(text)
   if (!headers.some(isForm)) return false

@@ -10,10 +10,10 @@ import type { MachineHost, MemoryMachine } from '../../sdk/machine/contract/api.
 import { withCallersIn } from '../../sdk/machine/contract/plain-routes.ts'
 import { createPlugIn } from '../../store/engines/attached/load.ts'
 import { plainRoutesIn } from '../../store/engines/attached/short-form.ts'
-import type { ModuleRoutes } from './machine-state.ts'
+import type { MachineRoutes } from './machine-state.ts'
 import { BUNDLE_NAME } from './stacks.ts'
 
-export interface Instance extends ModuleRoutes {
+export interface Instance extends MachineRoutes {
   readonly machine: MemoryMachine
   readonly samples: readonly Uint8Array[]
   /** Stops the intervals that the instance has started while it loaded: they would keep its state in memory. */

@@ -3,7 +3,7 @@ import type { Loaded, Snapshot } from '../shared/protocol.ts'
 import type { Server } from './server.ts'
 
 /** A module in its process, wherever it keeps its state. */
-export interface LoadedModule {
+export interface LoadedMachine {
   readonly description: Loaded
   /** Makes the module follow the head, for `ProcessEnd.follow`. @returns the server of its requests */
   follow(snapshot: Snapshot, culprit?: TimerAttempt): Server

@@ -19,14 +19,14 @@ import { MOVED } from '../shared/request-errors.ts'
 import { AgentLink } from './agent-link.ts'
 import { adoptBuiltIns } from './built-ins.ts'
 import { bundledMachine } from './database/bundled-machine.ts'
-import { DatabaseModule } from './database/database-machine.ts'
+import { LoadedDatabaseMachine } from './database/database-machine.ts'
 import { exportDatabase } from './database/export.ts'
 import { copyDatabase } from './database/new-file.ts'
 import { evaluatorOf, type Instance, type Instantiate, partsOf } from './instance.ts'
 import { limitThread } from './limit-thread/limit-thread.ts'
-import type { LoadedModule } from './loaded-machine.ts'
+import type { LoadedMachine } from './loaded-machine.ts'
 import { replaceClocksAndRandomness } from './memory/determinism.ts'
-import { MemoryModule } from './memory/memory-machine.ts'
+import { LoadedMemoryMachine } from './memory/memory-machine.ts'
 import { watchPrototypes } from './memory/prototype-watch.ts'
 import { PartFailed } from './memory/replica.ts'
 import { output } from './output.ts'
@@ -45,7 +45,7 @@ process.on('unhandledRejection', error => {
   if (codeOf(error) !== MOVED.problem.code) output.addError('an unhandled promise', error)
 })
 
-let loaded: LoadedModule
+let loaded: LoadedMachine
 let server: Server
 
 const host = machineHost(() => agent.view.node)
@@ -68,13 +68,13 @@ async function load(packed: Uint8Array, env: Env): Promise<Loaded> {
   adoptBuiltIns()
   loaded =
     'database' in first
-      ? new DatabaseModule(agent, first.database)
-      : memoryModuleOf(first, () => evaluate(exports => partsOf(exports, host)))
+      ? new LoadedDatabaseMachine(agent, first.database)
+      : loadMemoryMachine(first, () => evaluate(exports => partsOf(exports, host)))
   process.title = `raft-nginx machine ${loaded.description.name}`
   return loaded.description
 }
 
-function memoryModuleOf(instance: Instance, instantiate: Instantiate): MemoryModule {
+function loadMemoryMachine(instance: Instance, instantiate: Instantiate): LoadedMemoryMachine {
   instance.dispose()
   const { machine, plainRoutes, samples } = instance
   const description = {
@@ -85,16 +85,16 @@ function memoryModuleOf(instance: Instance, instantiate: Instantiate): MemoryMod
     refusal: refusedOverrides(machine),
     warning: ignoredOverrides(machine),
   }
-  return new MemoryModule(agent, instantiate, description)
+  return new LoadedMemoryMachine(agent, instantiate, description)
 }
 
-function inMemory(): MemoryModule {
-  assert(loaded instanceof MemoryModule, 'this call is for a module in memory')
+function inMemory(): LoadedMemoryMachine {
+  assert(loaded instanceof LoadedMemoryMachine, 'this call is for a module in memory')
   return loaded
 }
 
-function withDatabase(): DatabaseModule {
-  assert(loaded instanceof DatabaseModule, 'this call is for a module with a database')
+function withDatabase(): LoadedDatabaseMachine {
+  assert(loaded instanceof LoadedDatabaseMachine, 'this call is for a module with a database')
   return loaded
 }
 

@@ -34,7 +34,7 @@ export interface Query extends Pick<Command, 'isOfTimer' | 'onStart'> {
   readonly caller?: () => Caller
 }
 
-export interface ModuleRoutes {
+export interface MachineRoutes {
   readonly plainRoutes: PlainRoutes | null
   readonly app: WebApp | null
   /** Only a module with a database can have both `plainRoutes` and `app`. This then says which requests `app` gets. */
@@ -53,7 +53,7 @@ export interface Present {
   readonly sequence: number
   /** The log index of that batch; 0 if it is unknown. */
   readonly index: number
-  readonly routes: ModuleRoutes
+  readonly routes: MachineRoutes
 }
 
 export type UnstoredBatch = Omit<NewBatch, 'after' | 'requests'>
@@ -66,7 +66,7 @@ export interface Ran {
 }
 
 /** The runner makes one call at a time. After `run` has returned a batch, the next call is `confirm` or `discard`. */
-export interface ModuleState {
+export interface MachineData {
   /** This is null until `advance` has built the state. A command or query that fails may take it away again. */
   readonly present: Present | null
   /** `advance` would not help, until something else is stored. */

@@ -23,8 +23,8 @@ import { countCall, type Verdict } from './call-counts.ts'
 import type {
   Command,
   KeyedCommand,
-  ModuleRoutes,
-  ModuleState,
+  MachineData,
+  MachineRoutes,
   Present,
   Query,
 } from './machine-state.ts'
@@ -57,7 +57,7 @@ export type Proposed = Served<Result> | Exclude<Appended, number>
 export interface RunnerAgent {
   readonly view: Pick<View, 'sequence' | 'mayRun' | 'isRetired'>
   append(batch: NewBatch): Promise<Appended>
-  enter(state: 'running' | 'differs', routes?: ModuleRoutes): void
+  enter(state: 'running' | 'differs', routes?: MachineRoutes): void
   end(error: unknown): void
 }
 
@@ -78,7 +78,7 @@ export interface Ticket {
 interface Start extends Pick<Ticket, 'waitsUntil'> {
   /** The batch that the state must include. */
   readonly sequence: number
-  settle(routes: ModuleRoutes | NotRun): void
+  settle(routes: MachineRoutes | NotRun): void
 }
 
 interface Work extends Ticket {
@@ -114,7 +114,7 @@ export class Runner {
   /** Which commands run. A deployment first admits only those that let routes finish, and then none: see `Server.freeze`. */
   admits: 'all' | 'continuations' | 'none' = 'all'
   readonly #agent: RunnerAgent
-  readonly #state: ModuleState
+  readonly #state: MachineData
   #starts: Start[] = []
   #reads: Read[] = []
   #proposals: Proposal[] = []
@@ -131,7 +131,7 @@ export class Runner {
   /** `due` means that another round follows. */
   #loop: 'asleep' | 'due' | 'in-last-round' = 'asleep'
 
-  constructor(agent: RunnerAgent, state: ModuleState) {
+  constructor(agent: RunnerAgent, state: MachineData) {
     this.#agent = agent
     this.#state = state
   }

@@ -1,12 +1,12 @@
 /** Gives a module's secrets to its libraries, and keeps them out of its output. */
 
-import { MODULE_MARK } from '../../lib/os/process-sockets.ts'
+import { MACHINE_MARK } from '../../lib/os/process-sockets.ts'
 import type { Env } from '../../sdk/machine/contract/caller.ts'
 import { maskOf, maskWrites } from './mask.ts'
 import { output } from './output.ts'
 
 /** The agent sets these, and no secret replaces them. */
-const FIXED = ['NODE_ENV', 'TMPDIR', 'TZ', 'LC_ALL', MODULE_MARK]
+const FIXED = ['NODE_ENV', 'TMPDIR', 'TZ', 'LC_ALL', MACHINE_MARK]
 
 /**
  * Call it before any code of the module. The process has started by then, so `/proc/PID/environ` has no secret, and a secret such

@@ -17,7 +17,7 @@ import { countCall, verdictOfStatus } from './call-counts.ts'
 import { authenticated, NOTHING_PUBLIC } from './caller.ts'
 import { Call, inLowerCase } from './calls.ts'
 import { serveFetch } from './fetch-routes.ts'
-import type { ModuleRoutes, ModuleState } from './machine-state.ts'
+import type { MachineData, MachineRoutes } from './machine-state.ts'
 import { output } from './output.ts'
 import { realNow } from './real-clocks.ts'
 import { type NotRun, Runner } from './runner.ts'
@@ -57,7 +57,7 @@ export class Server implements CallContext {
   /** Resolves when the agent has read the last full message. */
   #delivery: Promise<void> = Promise.resolve()
 
-  constructor(agent: AgentLink, state: ModuleState) {
+  constructor(agent: AgentLink, state: MachineData) {
     this.agent = agent
     this.runner = new Runner(agent, state)
     this.barriers = new Barriers(agent, this.clock)
@@ -197,7 +197,7 @@ export class Server implements CallContext {
 
   async #begin(call: Call): Promise<void> {
     const { waitsUntil } = call
-    const start = (): Promise<ModuleRoutes | NotRun> =>
+    const start = (): Promise<MachineRoutes | NotRun> =>
       new Promise(settle => this.runner.start({ sequence: call.sequence, waitsUntil, settle }))
     // The queries of a write would otherwise miss the last leader's writes, and its route would have to begin again.
     if (this.barriers.isNewLeader && isWrite(call))
@@ -214,7 +214,7 @@ export class Server implements CallContext {
     else if (!isAbandonedRead(call)) await this.#admit(routes, call)
   }
 
-  async #admit(routes: ModuleRoutes, call: Call): Promise<void> {
+  async #admit(routes: MachineRoutes, call: Call): Promise<void> {
     const file = routes.assets?.responseTo(call.request, call.caller)
     if (file) return call.respond(file.status, file.headers, file.body, file)
     if (call.request.caller?.site && !routes.public?.length) return call.refuse(NOTHING_PUBLIC)
@@ -234,7 +234,7 @@ export class Server implements CallContext {
     return this.#route(routes, call)
   }
 
-  async #route({ plainRoutes, app, ownRoutes }: ModuleRoutes, call: Call): Promise<void> {
+  async #route({ plainRoutes, app, ownRoutes }: MachineRoutes, call: Call): Promise<void> {
     const { path, caller, route } = call.request
     const isForRoutes = ownRoutes?.takes(path, Boolean(caller?.site)) && ownRoutes
     if (route) {

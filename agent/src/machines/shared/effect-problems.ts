@@ -21,13 +21,13 @@ const TEXTS = {
   },
 }
 
-type ModuleKind = keyof typeof TEXTS
+type MachineKind = keyof typeof TEXTS
 
 /** Only a module in memory has such problems. One with a database gets warnings. */
 export function effectProblem(effect: Effect): Found {
   return [effect, TEXTS.memory[effect], TEXTS.memory.remedy]
 }
 
-export function effectWarning(kind: ModuleKind, effect: Effect): string {
+export function effectWarning(kind: MachineKind, effect: Effect): string {
   return `the module ${TEXTS[kind][effect]}. ${TEXTS[kind].remedy}`
 }

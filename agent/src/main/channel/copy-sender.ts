@@ -15,7 +15,7 @@ const TOKEN_RECORDS: KvQuery = {
   scope: { kind: 'prefix', bytes: Buffer.from('\0acl/') },
 }
 
-type CopiedAgent = Pick<Agent, 'node' | 'machine' | 'roster' | 'tree'> &
+type CopiedAgent = Pick<Agent, 'node' | 'engine' | 'roster' | 'tree'> &
   Pick<Store, 'memoryReadsState'>
 
 export class CopySender {
@@ -29,12 +29,12 @@ export class CopySender {
   #changedEdges: Set<string> | null = null
 
   constructor(agent: CopiedAgent) {
-    const { machine, roster } = agent
+    const { engine, roster } = agent
     this.#agent = agent
     this.#tokens =
-      machine.kind === 'keys'
-        ? cachedUntilChange(machine.changes, () => {
-            const records = machine.machine.query(TOKEN_RECORDS) as KvAnswer
+      engine.kind === 'keys'
+        ? cachedUntilChange(engine.changes, () => {
+            const records = engine.machine.query(TOKEN_RECORDS) as KvAnswer
             return { records, version: versionOf(records) }
           })
         : () => ({ records: null, version: '' })
@@ -52,7 +52,7 @@ export class CopySender {
   }
 
   next(): StoreCopy {
-    const { node, machine, tree } = this.#agent
+    const { node, engine, tree } = this.#agent
     const current = node.status()
     // These are getters, which a clone leaves out.
     const { ledger, links, snapshots } = current
@@ -62,7 +62,7 @@ export class CopySender {
     const before = this.#sent
     this.#sent = { ledger, term: status.term, tokens: version }
     if (status.term !== before?.term || version !== before.tokens) this.#epoch++
-    const feed = machine.kind === 'keys' ? machine.changes : null
+    const feed = engine.kind === 'keys' ? engine.changes : null
     const roster = parsedOrNull(() => this.#rosterChanges())
     return {
       epoch: this.#epoch,

@@ -17,11 +17,11 @@ import { MemoryBudget } from '../../platform/http/memory-budget.ts'
 import type { OperationDoc } from '../../platform/http/operation.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../platform/http/reply.ts'
 import { isRead } from '../../server/http/page-requests.ts'
-import { FleetAway } from '../../server/site-manager/away.ts'
-import type { FleetEnd, PassedRequest, StoreEnd } from './protocol.ts'
+import { SiteManagerAway } from '../../server/site-manager/away.ts'
+import type { PassedRequest, SiteManagerEnd, StoreEnd } from './protocol.ts'
 
 /** What the store knows of a route of the fleet. It is plain data. */
-export interface FleetRoute extends RouteHead {
+export interface SiteManagerRoute extends RouteHead {
   readonly isStream: boolean
 }
 
@@ -60,7 +60,7 @@ const ADMITTED_BY: Readonly<Record<Exclude<keyof RouteHead, 'doc'>, true>> = {
 }
 
 /** Keeps what admission needs. Of the documentation that is only the names of the query parameters. */
-export function fleetRouteOf(route: RouteHead & Handlers): FleetRoute {
+export function siteManagerRouteOf(route: RouteHead & Handlers): SiteManagerRoute {
   const fields = Object.entries(route).filter(([name]) => Object.hasOwn(ADMITTED_BY, name))
   const parameters = route.doc?.parameters?.map(each => ({ name: each.name, in: each.in })) ?? []
   return {
@@ -70,8 +70,8 @@ export function fleetRouteOf(route: RouteHead & Handlers): FleetRoute {
   }
 }
 
-/** @throws FleetAway if the request cannot be passed now */
-type Connect = (isFromGateway: boolean) => Promise<Channel<FleetEnd, StoreEnd>>
+/** @throws SiteManagerAway if the request cannot be passed now */
+type Connect = (isFromGateway: boolean) => Promise<Channel<SiteManagerEnd, StoreEnd>>
 
 export class RequestPasser {
   readonly #connect: Connect
@@ -100,7 +100,7 @@ export class RequestPasser {
     this.#connect = connect
   }
 
-  handlersOf({ isStream }: FleetRoute): Handlers {
+  handlersOf({ isStream }: SiteManagerRoute): Handlers {
     return isStream
       ? { stream: (api, exchange, outgoing) => this.#pass(api, exchange, outgoing) }
       : { handler: (api, exchange) => this.#pass(api, exchange, null) as Promise<Reply | Refusal> }
@@ -133,7 +133,7 @@ export class RequestPasser {
   }
 
   async #serve(
-    channel: Channel<FleetEnd, StoreEnd>,
+    channel: Channel<SiteManagerEnd, StoreEnd>,
     request: PassedRequest,
     client: { readonly exchange: Exchange; readonly outgoing: ServerResponse | null },
   ): Promise<Reply | Refusal | null> {
@@ -152,7 +152,7 @@ export class RequestPasser {
       return await reply
     } catch (error) {
       // 503 promises that nothing was changed.
-      if (error instanceof FleetAway && !isRead(request)) return OUTCOME_UNKNOWN
+      if (error instanceof SiteManagerAway && !isRead(request)) return OUTCOME_UNKNOWN
       throw error
     } finally {
       if (client.outgoing === null || socket.destroyed) forget()

@@ -5,7 +5,7 @@ import type { Tree, TreeResult } from '../../platform/gather/tree.ts'
 import type { Exchange, Target } from '../../platform/http/exchange.ts'
 import type { HostUser } from '../../platform/http/host-users.ts'
 import type { Refusal, Reply, ReplyHeaders } from '../../platform/http/reply.ts'
-import type { FleetOffers, StoreOffers } from '../../platform/offers.ts'
+import type { SiteManagerOffers, StoreOffers } from '../../platform/offers.ts'
 import type { Config } from '../../platform/settings/config.ts'
 import type { NodeId } from '../../raft/types.ts'
 import type { Edge } from '../../server/edges/roster/roster.ts'
@@ -35,16 +35,16 @@ export interface StoreCopy {
 }
 
 /** What the fleet needs once. */
-export interface FleetSettings {
+export interface SiteManagerSettings {
   readonly config: Config
-  readonly machine: { readonly kind: Store['machine']['kind']; readonly name: string }
+  readonly engine: { readonly kind: Store['engine']['kind']; readonly name: string }
   /** Agents authenticate each other, so only the store can send requests to them. */
   readonly hasCredentials: boolean
 }
 
 /** The parts of the fleet's report, each as JSON. Only those that have changed are sent. */
-export interface FleetReport extends Readonly<Record<string, string | undefined>> {
-  /** `FleetFacts`. The other names are fields of `/status`. */
+export interface SiteManagerReport extends Readonly<Record<string, string | undefined>> {
+  /** `SiteManagerFacts`. The other names are fields of `/status`. */
   readonly facts?: string
 }
 
@@ -76,7 +76,7 @@ export interface StoreEnd
     Pick<StoreNode, 'query' | 'readBarrier' | 'waitApplied'>,
     Pick<Tree, 'positions'> {
   /** The fleet's sign of life. The first one says that it has started. */
-  report(changed: FleetReport): void
+  report(changed: SiteManagerReport): void
   propose(command: Uint8Array, isForClient: boolean): Promise<WriteOutcome>
   listen(id: number, target: WatchTarget): void
   send(
@@ -100,8 +100,8 @@ export interface StoreEnd
 }
 
 /** What the fleet's process does for the store. */
-export interface FleetEnd extends FleetOffers {
-  start(settings: FleetSettings): Promise<void>
+export interface SiteManagerEnd extends SiteManagerOffers {
+  start(settings: SiteManagerSettings): Promise<void>
   /** Does nothing, but has a preface. */
   beat(): void
   /** Somebody has read the fleet's report, and may be waiting for a change. */

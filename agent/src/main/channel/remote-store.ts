@@ -9,10 +9,10 @@ import { Gather } from '../../platform/gather/gather.ts'
 import type { AskTree, NoticeListener, Tree, TreeTopic } from '../../platform/gather/tree.ts'
 import type { Store, StoreFeed, StoreNode } from '../../server/site-manager/interface.ts'
 import type { Listener } from '../../store/engines/kv/listeners.ts'
-import type { FleetEnd, FleetSettings, StoreEnd } from './protocol.ts'
+import type { SiteManagerEnd, SiteManagerSettings, StoreEnd } from './protocol.ts'
 import type { CopyOfStore } from './store-copy.ts'
 
-type ToStore = Pick<Channel<StoreEnd, FleetEnd>, 'call' | 'tell'>
+type ToStore = Pick<Channel<StoreEnd, SiteManagerEnd>, 'call' | 'tell'>
 type Process = Pick<Store, 'version' | 'clock' | 'logger' | 'stopping'>
 
 export class RemoteStore {
@@ -20,7 +20,7 @@ export class RemoteStore {
   readonly #channel: ToStore
   readonly #copy: CopyOfStore
   readonly #keyListeners = new Map<number, Listener>()
-  readonly #noticeListeners: FleetEnd['notice'][] = []
+  readonly #noticeListeners: SiteManagerEnd['notice'][] = []
   readonly #childListeners = new Map<string, NoticeListener>()
   readonly #topics = new Map<string, TreeTopic<unknown, unknown>>()
   #nextId = 0
@@ -36,7 +36,7 @@ export class RemoteStore {
     parseAnswer: (name, json, names) => this.#topic(name).parse(json, names),
     mergeAnswers: (name, answers, question) =>
       this.#topic(name).merge(answers, this.#topic(name).question(question)),
-  } satisfies Partial<FleetEnd>
+  } satisfies Partial<SiteManagerEnd>
 
   constructor(channel: ToStore, copy: CopyOfStore) {
     this.#channel = channel
@@ -62,7 +62,7 @@ export class RemoteStore {
     }
   }
 
-  store({ config, machine, hasCredentials }: FleetSettings, process: Process): Store {
+  store({ config, engine, hasCredentials }: SiteManagerSettings, process: Process): Store {
     const channel = this.#channel
     const copy = this.#copy
     const { edges } = copy
@@ -82,10 +82,10 @@ export class RemoteStore {
       config,
       node,
       clientNode: this.#node(true),
-      machine:
-        machine.kind === 'keys'
+      engine:
+        engine.kind === 'keys'
           ? { kind: 'keys', changes: this.feed }
-          : { kind: 'plug-in', name: machine.name },
+          : { kind: 'plug-in', name: engine.name },
       roster: {
         get size() {
           return edges.size
@@ -98,7 +98,7 @@ export class RemoteStore {
         notify: (to, notice) => channel.tell('notify', to, notice),
         onNotice: listener => void this.#noticeListeners.push(listener),
       },
-      tokens: new Acl(machine.kind === 'keys' ? tokens : { ...NO_ACL, isOpen }),
+      tokens: new Acl(engine.kind === 'keys' ? tokens : { ...NO_ACL, isOpen }),
       gather: new Gather({ self: config.nodeId, node, tree, send: send ?? sendToOperatorPort }),
       tree,
       edge: null,

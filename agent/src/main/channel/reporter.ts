@@ -6,7 +6,7 @@ import { createErrorLog, type ErrorLog } from '../../lib/os/error-log.ts'
 import type { Logger } from '../../lib/pure/logger.ts'
 import type { Store } from '../../server/site-manager/interface.ts'
 import { NotServing } from '../../store/api/node-api.ts'
-import type { FleetEnd, StoreEnd } from './protocol.ts'
+import type { SiteManagerEnd, StoreEnd } from './protocol.ts'
 
 const REPORT_MS = 500
 /** Between two reports on request lies at least this time, and this multiple of the time that the last one took. */
@@ -15,7 +15,7 @@ const PAUSE_FACTOR = 10
 /** A change takes about so long to reach nginx. Commands wait for that, so reports are frequent meanwhile. */
 const CHANGE_MS = 2_000
 
-type ToStore = Pick<Channel<StoreEnd, FleetEnd>, 'tell'>
+type ToStore = Pick<Channel<StoreEnd, SiteManagerEnd>, 'tell'>
 /** By the name of a part of the report, what reads it. */
 type Parts = ReadonlyMap<string, () => object | null>
 

@@ -11,9 +11,9 @@ import { identifyCaller, type PeerJudge, treatAsOperator } from '../../platform/
 import { BufferedRequest } from '../../platform/http/body.ts'
 import type { Api, Exchange } from '../../platform/http/exchange.ts'
 import type { Refusal, Reply, ReplyHeaders } from '../../platform/http/reply.ts'
-import type { FleetEnd, PassedRequest, StoreEnd } from './protocol.ts'
+import type { PassedRequest, SiteManagerEnd, StoreEnd } from './protocol.ts'
 
-type ToStore = Pick<Channel<StoreEnd, FleetEnd>, 'call' | 'tell'>
+type ToStore = Pick<Channel<StoreEnd, SiteManagerEnd>, 'call' | 'tell'>
 
 export class RequestServer {
   readonly #channel: ToStore

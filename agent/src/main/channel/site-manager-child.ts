@@ -18,18 +18,23 @@ import type { Api, MountedFeature } from '../../platform/http/exchange.ts'
 import { visibleStatus } from '../../platform/http/visible-report.ts'
 import type { StoreOffers } from '../../platform/offers.ts'
 import type { Agent } from '../../server/feature.ts'
-import { FleetAway } from '../../server/site-manager/away.ts'
+import { SiteManagerAway } from '../../server/site-manager/away.ts'
 import { startHandovers } from '../../server/site-manager/handover.ts'
-import type { Fleet, FleetFacts, FleetState, Store } from '../../server/site-manager/interface.ts'
-import { FleetWatch } from '../../server/site-manager/watch.ts'
+import type {
+  SiteManager,
+  SiteManagerFacts,
+  SiteManagerState,
+  Store,
+} from '../../server/site-manager/interface.ts'
+import { SiteManagerWatch } from '../../server/site-manager/watch.ts'
 import { CopySender } from './copy-sender.ts'
-import { type FleetRoute, RequestPasser } from './pass-requests.ts'
-import type { FleetEnd, FleetReport, StoreEnd } from './protocol.ts'
+import { RequestPasser, type SiteManagerRoute } from './pass-requests.ts'
+import type { SiteManagerEnd, SiteManagerReport, StoreEnd } from './protocol.ts'
 import { storeCalls } from './store-end.ts'
 
 /** What the build knows of the fleet, so that the store can admit requests for it while it is away. */
-export interface FleetOutline {
-  readonly routes: readonly FleetRoute[]
+export interface SiteManagerOutline {
+  readonly routes: readonly SiteManagerRoute[]
   /** The fleet's fields of `/status`. */
   readonly fields: readonly string[]
 }
@@ -50,45 +55,45 @@ const FIRST_START_MS = 10_000
 const METRICS_MS = 3_000
 const ENTRY = 'main/fleet'
 
-export class FleetChild implements Fleet {
-  readonly #agent: Omit<Agent, 'fleet'>
-  readonly #watch: FleetWatch
+export class SiteManagerChild implements SiteManager {
+  readonly #agent: Omit<Agent, 'siteManager'>
+  readonly #watch: SiteManagerWatch
   readonly #requests = new RequestPasser(isFromGateway => this.#connect(isFromGateway))
-  /** The parts of the last report: see `FleetReport`. */
+  /** The parts of the last report: see `SiteManagerReport`. */
   readonly #report = new Map<string, unknown>()
   /** Aborted when the first process has started or failed. */
   readonly #tried = new AbortController()
   /** The entry point names its code by a hash. */
   readonly #program = readFileSync(entryFile(ENTRY))
-  #child: Child<FleetEnd, StoreEnd> | null = null
+  #child: Child<SiteManagerEnd, StoreEnd> | null = null
   #cancelRestart: Cancel = () => {}
   #isReportWanted = false
 
-  constructor(agent: Omit<Agent, 'fleet'>) {
+  constructor(agent: Omit<Agent, 'siteManager'>) {
     this.#agent = agent
-    this.#watch = new FleetWatch(agent.clock)
+    this.#watch = new SiteManagerWatch(agent.clock)
   }
 
-  readonly call: Fleet['call'] = async (name, ...args) =>
+  readonly call: SiteManager['call'] = async (name, ...args) =>
     (await this.#connect(false)).call(name, ...(args as never)) as never
 
-  state(): FleetState {
+  state(): SiteManagerState {
     return this.#watch.state()
   }
 
-  facts(): FleetFacts | null {
-    const facts = (this.#report.get('facts') as FleetFacts | undefined) ?? null
+  facts(): SiteManagerFacts | null {
+    const facts = (this.#report.get('facts') as SiteManagerFacts | undefined) ?? null
     // Modules do not start until the sockets are known.
     if (facts?.cgiSockets === null) this.#askForReport()
     return facts
   }
 
   start(services: LentServices): void {
-    const { machine, peers, clock, stopping } = this.#agent
+    const { engine, peers, clock, stopping } = this.#agent
     const stops = [
       clock.every(BEAT_MS, () => this.#beat()),
       startHandovers(this.#agent, this.#watch),
-      machine.kind === 'keys' ? this.#followRecords(machine.changes) : () => {},
+      engine.kind === 'keys' ? this.#followRecords(engine.changes) : () => {},
       () => this.#cancelRestart(),
       () => this.#child?.channel.tell('stopping', 'stopping'),
     ]
@@ -104,7 +109,7 @@ export class FleetChild implements Fleet {
   }
 
   /** The fleet's routes, fields of `/status` and metrics, for the store's HTTP server. */
-  mount({ routes, fields }: FleetOutline): MountedFeature[] {
+  mount({ routes, fields }: SiteManagerOutline): MountedFeature[] {
     const blank = mount({ routes: [] }, null)
     const statuses = fields.map(
       (field): MountedFeature => ({
@@ -146,7 +151,7 @@ export class FleetChild implements Fleet {
   }
 
   #fork(services: LentServices): void {
-    const { config, machine, peers, clock } = this.#agent
+    const { config, engine, peers, clock } = this.#agent
     const ended = new AbortController()
     let seenEpoch = 0
     let hasReported = false
@@ -156,7 +161,7 @@ export class FleetChild implements Fleet {
       isCurrent: () => copies.isCurrent(seenEpoch),
       ended: ended.signal,
     })
-    const child: Child<FleetEnd, StoreEnd> = new Child<FleetEnd, StoreEnd>({
+    const child: Child<SiteManagerEnd, StoreEnd> = new Child<SiteManagerEnd, StoreEnd>({
       entry: ENTRY,
       clock,
       silenceMsMax: SILENCE_MS_MAX,
@@ -173,7 +178,7 @@ export class FleetChild implements Fleet {
       onPreface: (epoch: number) => {
         seenEpoch = epoch
       },
-      awayError: why => new FleetAway(why),
+      awayError: why => new SiteManagerAway(why),
       onEnd: why => {
         copies.stop()
         ended.abort()
@@ -186,11 +191,12 @@ export class FleetChild implements Fleet {
       if (!hasReported) child.kill(`it did not start in ${START_MS_MAX / 1000} s`)
     })
     ended.signal.addEventListener('abort', stopWaiting)
-    const { kind, name } = machine
+    const { kind, name } = engine
     child.channel
-      .call('start', { config, machine: { kind, name }, hasCredentials: peers.send !== null })
+      .call('start', { config, engine: { kind, name }, hasCredentials: peers.send !== null })
       .catch(
-        error => error instanceof FleetAway || child.kill(`it cannot start: ${messageOf(error)}`),
+        error =>
+          error instanceof SiteManagerAway || child.kill(`it cannot start: ${messageOf(error)}`),
       )
   }
 
@@ -208,7 +214,7 @@ export class FleetChild implements Fleet {
     this.#cancelRestart = clock.after(waitMs, () => this.#startProcess(services))
   }
 
-  #receive(parts: FleetReport): void {
+  #receive(parts: SiteManagerReport): void {
     for (const [name, json = 'null'] of Object.entries(parts))
       this.#report.set(name, JSON.parse(json))
     this.#isReportWanted = false
@@ -253,18 +259,18 @@ export class FleetChild implements Fleet {
   }
 
   /** For messages that may be left out, so that a fleet which reads nothing cannot fill the agent's memory. */
-  #ifIdle(): Channel<FleetEnd, StoreEnd> | null {
+  #ifIdle(): Channel<SiteManagerEnd, StoreEnd> | null {
     const channel = this.#child?.channel
     return channel === undefined || channel.isCongested ? null : channel
   }
 
-  /** An operator waits for a fleet that is only slow. A gateway's client does not. @throws FleetAway */
-  async #connect(isFromGateway: boolean): Promise<Channel<FleetEnd, StoreEnd>> {
+  /** An operator waits for a fleet that is only slow. A gateway's client does not. @throws SiteManagerAway */
+  async #connect(isFromGateway: boolean): Promise<Channel<SiteManagerEnd, StoreEnd>> {
     if (!isFromGateway) await this.firstStart(FIRST_START_MS)
     const { state, lastFailure } = this.state()
     const isUsable = state === 'running' || (state === 'stalled' && !isFromGateway)
     if (isUsable && this.#child !== null) return this.#child.channel
     const why = { starting: 'it is starting', stalled: 'it does not respond' }[state as string]
-    throw new FleetAway(why ?? `${lastFailure}. The agent starts it again`)
+    throw new SiteManagerAway(why ?? `${lastFailure}. The agent starts it again`)
   }
 }

@@ -5,14 +5,14 @@ import type { Channel } from '../../lib/children/channel.ts'
 import { connectToAgent } from '../../lib/children/parent.ts'
 import type { Api, MountedFeature } from '../../platform/http/exchange.ts'
 import { Metrics } from '../../platform/metrics.ts'
-import type { FleetOffers } from '../../platform/offers.ts'
+import type { SiteManagerOffers } from '../../platform/offers.ts'
 import { namesBelow } from '../../server/edges/roster/roster.ts'
 import { apiOf } from '../../server/http/api.ts'
 import { routesOf } from '../../server/http/target.ts'
-import { FleetAway } from '../../server/site-manager/away.ts'
-import type { FleetFacts, Store } from '../../server/site-manager/interface.ts'
+import { SiteManagerAway } from '../../server/site-manager/away.ts'
+import type { SiteManagerFacts, Store } from '../../server/site-manager/interface.ts'
 import { accessOptionsOf } from './access-options.ts'
-import type { FleetEnd, FleetSettings, StoreEnd } from './protocol.ts'
+import type { SiteManagerEnd, SiteManagerSettings, StoreEnd } from './protocol.ts'
 import { RemoteStore } from './remote-store.ts'
 import { Reporter } from './reporter.ts'
 import { RequestServer } from './serve-requests.ts'
@@ -20,20 +20,20 @@ import { STOP_TIMEOUT_MS } from './stop-timeout.ts'
 import { CopyOfStore } from './store-copy.ts'
 
 /** The fleet's features, once they have started. */
-export interface StartedFleet {
+export interface StartedSiteManager {
   readonly features: readonly MountedFeature[]
-  readonly offers: FleetOffers
-  facts(): FleetFacts
+  readonly offers: SiteManagerOffers
+  facts(): SiteManagerFacts
 }
 
-export interface FleetProgram {
+export interface SiteManagerProgram {
   /** Is called first. */
-  prepare(settings: FleetSettings): Pick<Store, 'version' | 'clock' | 'logger'>
-  start(store: Store): Promise<StartedFleet>
+  prepare(settings: SiteManagerSettings): Pick<Store, 'version' | 'clock' | 'logger'>
+  start(store: Store): Promise<StartedSiteManager>
 }
 
 interface Running {
-  readonly fleet: StartedFleet
+  readonly siteManager: StartedSiteManager
   readonly api: Api
   readonly reporter: Reporter
 }
@@ -41,23 +41,23 @@ interface Running {
 /** With a margin, because the agent may handle its signal later than this process. */
 const AGENT_STOPS_MS = STOP_TIMEOUT_MS + 200
 
-export class FleetProcess {
-  readonly #program: FleetProgram
-  readonly #channel: Channel<StoreEnd, FleetEnd>
+export class SiteManagerProcess {
+  readonly #program: SiteManagerProgram
+  readonly #channel: Channel<StoreEnd, SiteManagerEnd>
   readonly #remote: RemoteStore
   readonly #steps = {
     stopping: new AbortController(),
     closing: new AbortController(),
     closed: new AbortController(),
   }
-  readonly #offers: Partial<FleetEnd> = {}
+  readonly #offers: Partial<SiteManagerEnd> = {}
   #running: Running | null = null
 
-  constructor(program: FleetProgram) {
+  constructor(program: SiteManagerProgram) {
     const copy = new CopyOfStore()
     this.#program = program
-    this.#channel = connectToAgent<StoreEnd, FleetEnd>({
-      offers: this.#offers as FleetEnd,
+    this.#channel = connectToAgent<StoreEnd, SiteManagerEnd>({
+      offers: this.#offers as SiteManagerEnd,
       preface: () => copy.last.epoch,
       onPreface: copy.receive.bind(copy),
       onError: error => {
@@ -77,7 +77,7 @@ export class FleetProcess {
   /** Ends the background work, and lets the features save what they must. */
   async #close(): Promise<void> {
     for (const step of Object.values(this.#steps)) step.abort()
-    const features = this.#running?.fleet.features ?? []
+    const features = this.#running?.siteManager.features ?? []
     this.#running = null
     await Promise.all(features.map(feature => feature.close()))
   }
@@ -98,7 +98,7 @@ export class FleetProcess {
       clientLeft: request => requests.clientLeft(request),
       metrics: () => {
         const metrics = new Metrics(new Registry())
-        for (const feature of this.#started().fleet.features) void feature.metrics(metrics)
+        for (const feature of this.#started().siteManager.features) void feature.metrics(metrics)
         return metrics.text()
       },
       reservedWrite: (index, origin) => {
@@ -106,24 +106,24 @@ export class FleetProcess {
       },
       stopping: step => this.#steps[step].abort(),
       close: () => this.#close(),
-    } satisfies Partial<FleetEnd>
+    } satisfies Partial<SiteManagerEnd>
   }
 
-  async #start(settings: FleetSettings): Promise<void> {
+  async #start(settings: SiteManagerSettings): Promise<void> {
     const stopping = this.#steps.stopping.signal
     const store = this.#remote.store(settings, { ...this.#program.prepare(settings), stopping })
-    const fleet = await this.#program.start(store)
-    const api = this.#apiOf(store, fleet.features)
-    for (const feature of fleet.features) feature.serving(api)
-    Object.assign(this.#offers, fleet.offers)
-    const reporter = new Reporter(this.#channel, reportPartsOf(fleet), store.logger)
-    this.#running = { fleet, api, reporter }
+    const siteManager = await this.#program.start(store)
+    const api = this.#apiOf(store, siteManager.features)
+    for (const feature of siteManager.features) feature.serving(api)
+    Object.assign(this.#offers, siteManager.offers)
+    const reporter = new Reporter(this.#channel, reportPartsOf(siteManager), store.logger)
+    this.#running = { siteManager, api, reporter }
     stopping.addEventListener('abort', reporter.start(store))
     this.#remote.feed.onBatch(() => reporter.noteChange())
   }
 
   #started(): Running {
-    if (this.#running === null) throw new FleetAway('it is stopping')
+    if (this.#running === null) throw new SiteManagerAway('it is stopping')
     return this.#running
   }
 
@@ -158,7 +158,7 @@ export class FleetProcess {
 }
 
 /** The fleet's fields of `/status` are the same for every request. */
-function reportPartsOf({ features, facts }: StartedFleet): Map<string, () => object | null> {
+function reportPartsOf({ features, facts }: StartedSiteManager): Map<string, () => object | null> {
   const fields = features.flatMap(({ status }) => status ?? [])
   return new Map([
     ['facts', facts],

@@ -5,10 +5,10 @@ import type { Cancel } from '../../lib/os/clock.ts'
 import { assert } from '../../lib/pure/assert.ts'
 import type { AskTree, Notices } from '../../platform/gather/tree.ts'
 import type { Agent } from '../../server/feature.ts'
-import type { FleetEnd, StoreEnd } from './protocol.ts'
+import type { SiteManagerEnd, StoreEnd } from './protocol.ts'
 
 export interface Connection {
-  channel(): Channel<FleetEnd, StoreEnd>
+  channel(): Channel<SiteManagerEnd, StoreEnd>
   /** Whether the process responds. */
   isRunning(): boolean
   /** Whether the process had seen the present term and tokens when it sent the message that is being handled. */
@@ -17,10 +17,10 @@ export interface Connection {
   readonly ended: AbortSignal
 }
 
-type LentAgent = Pick<Agent, 'node' | 'clientNode' | 'machine' | 'peers' | 'tree'>
+type LentAgent = Pick<Agent, 'node' | 'clientNode' | 'engine' | 'peers' | 'tree'>
 
 export function storeCalls(agent: LentAgent, connection: Connection) {
-  const { node, clientNode, machine, peers, tree } = agent
+  const { node, clientNode, engine, peers, tree } = agent
   const running = new Map<number, Cancel>()
   connection.ended.addEventListener('abort', () => {
     for (const cancel of running.values()) cancel()
@@ -35,12 +35,12 @@ export function storeCalls(agent: LentAgent, connection: Connection) {
     readBarrier: timeoutMs => node.readBarrier(timeoutMs),
     waitApplied: (index, timeoutMs) => node.waitApplied(index, timeoutMs),
     listen(id, target) {
-      if (machine.kind !== 'keys') return
+      if (engine.kind !== 'keys') return
       const tell = (first: number) => connection.channel().tell('keysChanged', id, first)
       // The caller is the applier, which must not run a listener's work.
       running.set(
         id,
-        machine.changes.listen(target, first => queueMicrotask(() => tell(first))),
+        engine.changes.listen(target, first => queueMicrotask(() => tell(first))),
       )
     },
     send(id, way, { to, body, ...request }) {

@@ -18,7 +18,7 @@ import { addHostCommands } from '../../host/commands.ts'
 import { addNginxCommands } from '../../host/nginx-commands.ts'
 import { addOperatorCommands } from '../../host/operators.ts'
 import { addKvCommands } from '../../keys/api/commands.ts'
-import { addMachineCommands, developModule } from '../../machines/commands.ts'
+import { addMachineCommands, developMachine } from '../../machines/commands.ts'
 import { addCertCommands } from '../../sites/certificates/commands.ts'
 import { addConfigSyncCommands } from '../../sites/config-sync/commands.ts'
 import { addWebhookCommands } from '../../sites/status/webhook/commands.ts'
@@ -63,6 +63,6 @@ export function addCommands(program: Command, services: Services): void {
   addCompiler(program)
   program.commandsGroup('Agents:')
   addHostCommands(program)
-  addAgentCommands(program, services, developModule)
+  addAgentCommands(program, services, developMachine)
   for (const command of program.subcommands) if (FOR_HOST.test(command.name())) command.onThisHost()
 }

@@ -16,7 +16,7 @@ import type { Context } from '../../cli/context.ts'
 import { syncFileSync } from '../../lib/os/files.ts'
 import { replaceSqliteFile } from '../../lib/os/sqlite-files.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
-import { DEPLOYMENTS, ModuleRecords } from '../../machines/agent/records.ts'
+import { DEPLOYMENTS, MachineRecords } from '../../machines/agent/records.ts'
 import { databaseViewOf } from '../../machines/agent/view.ts'
 import { type BackupExport, cannotWrite } from '../../machines/cli/data.ts'
 import { exportDatabase } from '../../machines/process/database/export.ts'
@@ -68,7 +68,7 @@ async function buildFile(
 ): Promise<string> {
   if (replay.configured.kind !== 'keys') throw failure('this backup has no deployed state machines')
   const { machine } = replay.configured
-  const records = new ModuleRecords(name)
+  const records = new MachineRecords(name)
   const current = records.now(machine)
   if (current === null) {
     const names = (await DEPLOYMENTS.all(machine)).map(({ id }) => id).join(', ') || 'none'

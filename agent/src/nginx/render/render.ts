@@ -16,9 +16,9 @@ import { dirname, join } from 'node:path'
 import {
   bracketed,
   forwarderSocketPath,
+  heartbeatFilesPath,
   notedFilePath,
   relaySocketPath,
-  signsPath,
   visitorSocketPath,
 } from '../../lib/os/sockets.ts'
 import { RAISED_LIMITS } from '../config/raised-limits.ts'
@@ -125,7 +125,7 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ['keepalive', String(options.keepalive)],
     ['upstreams', [...peers].map(([id, server]) => upstream(id, server, options)).join('\n')],
     ['noted_file', notedFilePath(options.socket)],
-    ['signs', signsPath(options.socket)],
+    ['signs', heartbeatFilesPath(options.socket)],
     ['leaders', [...peers.keys()].slice(0, SIGNED_PEERS_MAX).map(signRule).join('\n    ')],
     [
       'members',

@@ -3,7 +3,7 @@
 import { codeOf } from '../../lib/os/files.ts'
 import { RequestFailed } from '../../lib/os/http-request.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
-import { fleetAbsence, type WithFleetState } from '../../types/site-manager-absence.ts'
+import { siteManagerAbsence, type WithSiteManagerState } from '../../types/site-manager-absence.ts'
 import { isStatusWithheld, TOKEN_NEEDED_TEXT } from '../../types/token-advice.ts'
 import {
   type AgentAddress,
@@ -44,7 +44,7 @@ export class MemberFailed extends Error {
  * @throws MemberFailed
  */
 export function requireFleet(status: unknown): unknown {
-  const absence = fleetAbsence(status as WithFleetState)
+  const absence = siteManagerAbsence(status as WithSiteManagerState)
   if (absence !== null) throw new MemberFailed(absence, 503)
   return status
 }

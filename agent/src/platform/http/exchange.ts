@@ -54,7 +54,7 @@ export interface Api {
   readonly node: NodeApi<KvQuery, KvAnswer>
   readonly ledger: Omit<Ledger, 'onChange'>
   /** The state machine that a user wrote, which has no keys; null if this cluster stores keys. */
-  readonly plugin: Plugin | null
+  readonly engine: EngineRoutes | null
   readonly features: readonly MountedFeature[]
   readonly routes: RouteTable
   /** Loads the OpenAPI document that the build has made, as JSON. Null: `routes` has all that it is made from. */
@@ -82,7 +82,7 @@ export interface Api {
   readonly isEdge: boolean
   /** The edges that hold the cluster below this feature level. */
   readonly edgesBelow: (level: number) => readonly string[]
-  /** See `FleetState`. */
+  /** See `SiteManagerState`. */
   readonly mayLead: () => boolean
   /** On an edge with `tree.writes: false`. */
   readonly refusesWrites: boolean
@@ -145,7 +145,7 @@ export interface Entrance {
 }
 
 /** A state machine that a user wrote. */
-export interface Plugin {
+export interface EngineRoutes {
   readonly name: string
   /** Serves `/fsm/<name>/`. Null if it has no HTTP routes. */
   readonly routes: Routes | null

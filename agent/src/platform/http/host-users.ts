@@ -10,7 +10,7 @@ import { RefusedUsers } from './refused-users.ts'
 export type HostUser = User | 'untold'
 
 /** Stands for the processes of all deployed modules. They run as the agent's user, but have only the rights of a service. */
-export const MODULE_USER: User = { uid: -1, name: 'a deployed module' }
+export const MACHINE_USER: User = { uid: -1, name: 'a deployed module' }
 
 /** Stands for nginx's workers. In the demo and in a container they run as the agent's user, but they send what visitors choose. */
 const NGINX_USER: User = { uid: -2, name: 'nginx' }
@@ -60,7 +60,7 @@ export class HostUsers {
   async identify(socket: Socket): Promise<void> {
     const owner = await this.#owners.ofOtherEnd(socket)
     if (owner === null) return
-    const others = { module: MODULE_USER, nginx: NGINX_USER, untold: 'untold' } as const
+    const others = { module: MACHINE_USER, nginx: NGINX_USER, untold: 'untold' } as const
     this.#bySocket.set(socket, typeof owner === 'number' ? await this.#user(owner) : others[owner])
   }
 

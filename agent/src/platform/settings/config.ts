@@ -17,7 +17,7 @@ import { decodeText } from '../../lib/os/files.ts'
 import { assert } from '../../lib/pure/assert.ts'
 import { jsonFault } from '../../lib/pure/json-syntax.ts'
 import { asNodeId, type NodeId } from '../../raft/types.ts'
-import { MODULE_PATH } from '../../store/api/built-in-names.ts'
+import { ENGINE_PATH } from '../../store/api/built-in-names.ts'
 import type { CredentialFiles } from '../../store/peers/credentials.ts'
 import { crossFaults } from './cross-checks.ts'
 import { type Fault, faultsOf, invisibleCharacters, pathText, unknownKey } from './faults.ts'
@@ -290,7 +290,7 @@ function toConfig(valid: Settings, file: string): Config {
     clusterName: valid.cluster_name,
     nodeId: own.id,
     nodes,
-    machine: MODULE_PATH.test(valid.machine) ? resolve(directory, valid.machine) : valid.machine,
+    machine: ENGINE_PATH.test(valid.machine) ? resolve(directory, valid.machine) : valid.machine,
     ...(valid.allow_machines && { allowMachines: true }),
     ...(valid.allow_no_sandbox && { allowNoSandbox: true }),
     ...(valid.anonymous_access && { anonymousAccess: true }),

@@ -3,7 +3,7 @@
 import { z } from 'zod'
 import { parseHostPort } from '../../lib/os/sockets.ts'
 import { NODE_ID } from '../../lib/pure/node-id.ts'
-import { BUILT_IN_MACHINES, MODULE_PATH } from '../../store/api/built-in-names.ts'
+import { BUILT_IN_ENGINES, ENGINE_PATH } from '../../store/api/built-in-names.ts'
 
 export const flag = z.boolean()
 export const whole = (min: number, max: number) => z.int().min(min).max(max)
@@ -14,8 +14,8 @@ export const nodeName = z
   .regex(NODE_ID, 'must be a name of 1 to 64 characters A-Z a-z 0-9 . _ -')
 
 export const machineName = path.refine(
-  text => MODULE_PATH.test(text) || BUILT_IN_MACHINES.some(name => name === text),
-  `must be ${BUILT_IN_MACHINES.join(', ')} or the path of a module`,
+  text => ENGINE_PATH.test(text) || BUILT_IN_ENGINES.some(name => name === text),
+  `must be ${BUILT_IN_ENGINES.join(', ')} or the path of a module`,
 )
 
 /** Says which ports are allowed if the address has another one. */

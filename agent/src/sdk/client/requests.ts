@@ -1,6 +1,6 @@
 import { argumentsJson } from './arguments.ts'
 import { exactText, type Query, toBytes, type Value, withQuery } from './encoding.ts'
-import { type CallOptions, isModuleRead, type Sender, type SentRequest } from './sender.ts'
+import { type CallOptions, isMachineRead, type Sender, type SentRequest } from './sender.ts'
 import type { Answer, HeaderMap, Method } from './transport.ts'
 
 export interface WriteOptions extends CallOptions {
@@ -58,7 +58,7 @@ export class Requests {
       },
       body: body === undefined ? body : toBytes(body),
       repeatable,
-      mayStopAgent: isModuleRead({ method, path }) && options.repeatable === undefined,
+      mayStopAgent: isMachineRead({ method, path }) && options.repeatable === undefined,
     })
     const shown = indexOf(answer)
     // Only a cluster that was restored from a backup goes back. Stale reads would wait in vain for the old index.

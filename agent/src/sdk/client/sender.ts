@@ -72,7 +72,7 @@ const REDIRECTS_MAX = 3
 /** nginx refuses this itself, without its agent. */
 const PROBE: HttpRequest = { method: 'GET', path: '/key' }
 /** The routes of a user's module. */
-const MODULE_PATH = /^\/fsm\/(?!sql\/|level-kv\/)/
+const ENGINE_PATH = /^\/fsm\/(?!sql\/|level-kv\/)/
 /** Gateways treat a POST to such a path as a read. */
 const QUERY_PATH = /^[^?]+\/query(?:\?|$)/
 
@@ -244,13 +244,13 @@ interface Target {
   readonly path: string
 }
 
-export function isModuleRead({ method, path }: Pick<HttpRequest, 'method' | 'path'>): boolean {
-  return MODULE_PATH.test(path) && (method === 'GET' || method === 'HEAD' || QUERY_PATH.test(path))
+export function isMachineRead({ method, path }: Pick<HttpRequest, 'method' | 'path'>): boolean {
+  return ENGINE_PATH.test(path) && (method === 'GET' || method === 'HEAD' || QUERY_PATH.test(path))
 }
 
 /** A module's route may have run a command in an earlier attempt. With this header, it runs none unless the request has a key. */
 function asRepetition(request: SentRequest): SentRequest {
-  if (!isModuleRead(request)) return request
+  if (!isMachineRead(request)) return request
   return { ...request, headers: { ...request.headers, 'x-raft-repeated': '1' } }
 }
 

@@ -25,7 +25,7 @@ import type { Logger } from '../../lib/pure/logger.ts'
 import { Ledger } from '../../platform/ledger.ts'
 import type { Identity, NodeId } from '../../raft/types.ts'
 import type { StateMachine } from '../../sdk/engine/state-machine.ts'
-import type { ConfiguredMachine } from '../../store/engines/registry.ts'
+import type { ConfiguredEngine } from '../../store/engines/registry.ts'
 import { entriesOf } from './feed/batch.ts'
 import { EdgeFeed } from './feed/edge-feed.ts'
 import type { IsSignedBy } from './feed/signatures.ts'
@@ -85,7 +85,7 @@ export interface Edge<Query, Answer> {
  * @throws MachineDamaged | Error; the files are closed then
  */
 export async function startEdge<Query, Answer>(
-  configured: ConfiguredMachine & { readonly machine: StateMachine<Query, Answer> },
+  configured: ConfiguredEngine & { readonly machine: StateMachine<Query, Answer> },
   options: EdgeOptions,
 ): Promise<Edge<Query, Answer>> {
   const { identity, feeds, clock, logger, address = '', leaderWaitMs = 0 } = options
@@ -106,7 +106,7 @@ export async function startEdge<Query, Answer>(
   const parts = { machine, store, upstream, hasData }
   const node = new EdgeNode({ ...options, ...parts, id: name, address, leaderWaitMs })
   const ledger = new Ledger(node, listener => store.onConfiguration(listener))
-  const roster = new Roster({ machine: configured, ledger })
+  const roster = new Roster({ engine: configured, ledger })
   const directory = directoryOf(roster, configured, () => feed.voters())
   const links: Links = new Links({ ...options, cluster, name, directory, isEdge: true })
   const feed: EdgeFeed = new EdgeFeed(

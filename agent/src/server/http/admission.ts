@@ -20,12 +20,12 @@ import { checkPlace, forConsulClient } from '../../platform/http/consul-errors.t
 import {
   type Api,
   type Endpoint,
+  type EngineRoutes,
   type Exchange,
   failureReply,
   type Handler,
   isRepeated,
   mayMeetOwnEffect,
-  type Plugin,
   type RequestTracer,
   type Route,
   refuseRequest,
@@ -62,7 +62,7 @@ import { checkTlsRequest, isOverTls } from './operator-tls.ts'
 import {
   checkPageRequest,
   isForClients,
-  isFsmRead,
+  isMachineReadRoute,
   UI_API,
   withForwarding,
 } from './page-requests.ts'
@@ -209,7 +209,7 @@ export function admitRequest<From extends IncomingRequest>(
   const { method = '' } = incoming
   const { route, query } = target
   if (route.operatorsOnly && cameThroughGateway(incoming)) return OPERATORS_ONLY
-  if (route.needsKeys && api.plugin !== null) return noKeys(api.plugin)
+  if (route.needsKeys && api.engine !== null) return noKeys(api.engine)
   if (isPreflight(api, method, head.browser?.origin)) {
     return { incoming, target, endpoint: PREFLIGHT, head, caller: callerOf(api.acl, head, target) }
   }
@@ -236,8 +236,8 @@ function checkRights(api: Api, exchange: Exchange): Refusal | null {
   if (byRole !== null) return byRole === 'granted' ? null : byRole
   if (endpoint.forPeers && api.peers.peerOf(incoming.socket) !== null) return null
   if (endpoint.permission === 'agent' && isFromAgent(api, incoming)) return null
-  const byPlugin = api.plugin && checkWithoutTokens(api, exchange)
-  if (byPlugin !== null) return byPlugin === 'granted' ? null : byPlugin
+  const byEngine = api.engine && checkWithoutTokens(api, exchange)
+  if (byEngine !== null) return byEngine === 'granted' ? null : byEngine
   return (
     (isSensitive(target.route, endpoint, incoming.method ?? '')
       ? checkOnOwnPort(api, incoming, caller)
@@ -248,9 +248,9 @@ function checkRights(api: Api, exchange: Exchange): Refusal | null {
 }
 
 /** Whether the response shows no data to a request without a token. Monitoring services that ask for health often pose as browsers. */
-function isForAnyName({ acl, plugin }: Api, { name }: Route): boolean {
+function isForAnyName({ acl, engine }: Api, { name }: Route): boolean {
   if (name !== 'status') return /^(?:livez|readyz|readyz-site|raft|ui)$/.test(name)
-  return plugin === null && parsedOrNull(() => acl.rightsWithoutToken('client').role) !== 'monitor'
+  return engine === null && parsedOrNull(() => acl.rightsWithoutToken('client').role) !== 'monitor'
 }
 
 function checkBrowser(
@@ -303,7 +303,7 @@ function keysOf({ route, key, query }: Target): readonly KeyScope[] {
   return [{ kind: isPrefix ? 'prefix' : 'key', bytes: key }]
 }
 
-function noKeys({ name, routes }: Plugin): Refusal {
+function noKeys({ name, routes }: EngineRoutes): Refusal {
   const where = routes === null ? '' : `; its own routes are under /fsm/${name}/`
   const detail = `this cluster runs the state machine ${name}, which has no keys${where}`
   return refuse(501, 'NO_KEYS', detail)
@@ -334,7 +334,7 @@ const STOPPING: Problem = {
 function sendElsewhere(api: Api, { incoming, target }: Exchange): Reply {
   const { method, socket } = incoming
   const reply = problemReply(STOPPING, statusOrNull(api))
-  if (target.route.name === 'fsm' && api.plugin === null && isFsmRead(incoming, target))
+  if (target.route.name === 'fsm' && api.engine === null && isMachineReadRoute(incoming, target))
     reply.headers['X-Accel-Redirect'] = '@raft_wait'
   else if (method === 'GET' || method === 'HEAD') socket.destroy()
   return reply

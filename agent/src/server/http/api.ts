@@ -14,7 +14,7 @@ import { ChangeFeed } from '../../store/engines/kv/change-feed.ts'
 /** `Api` in `exchange.ts` explains the fields that both have. */
 export interface ApiOptions extends Pick<Api, 'node' | 'features' | 'acl'> {
   /** Default null: a cluster that stores keys. */
-  readonly plugin?: Api['plugin']
+  readonly engine?: Api['engine']
   /** Default: one that reports no changes. */
   readonly changeFeed?: Api['changeFeed']
   /** Default false. */
@@ -57,7 +57,7 @@ export function apiOf(options: ApiOptions, own: Pick<Api, 'routes' | 'closing' |
     ledger: new Ledger(node),
     edgesBelow: options.edgesBelow ?? (() => []),
     mayLead: options.mayLead ?? (() => true),
-    plugin: options.plugin ?? null,
+    engine: options.engine ?? null,
     features,
     openApi: options.openApi ?? null,
     changeFeed: options.changeFeed ?? new ChangeFeed(),

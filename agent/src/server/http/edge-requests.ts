@@ -11,7 +11,7 @@ import type { IncomingRequest } from '../../platform/http/body.ts'
 import type { Api, Exchange } from '../../platform/http/exchange.ts'
 import { READ_ONLY } from '../../platform/http/leader-forwarding.ts'
 import { type Refusal, refuse } from '../../platform/http/reply.ts'
-import { forwardWrite, isForClients, isFsmRead } from './page-requests.ts'
+import { forwardWrite, isForClients, isMachineReadRoute } from './page-requests.ts'
 
 /** The last step of admission on an edge. */
 export function admitOnEdge<From extends IncomingRequest>(
@@ -22,7 +22,7 @@ export function admitOnEdge<From extends IncomingRequest>(
   if (!isForClients(target.route, endpoint)) return exchange
   const status = api.node.status()
   if (status.needsSnapshot) return refuse(503, 'NOT_SERVING', status.notReady)
-  if (isFsmRead(incoming, target)) return exchange
+  if (isMachineReadRoute(incoming, target)) return exchange
   if (api.refusesWrites) return READ_ONLY
   if (cameThroughGateway(incoming)) return exchange
   return { ...exchange, endpoint: { ...endpoint, handler: forwardWrite, stream: null } }

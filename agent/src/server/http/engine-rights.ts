@@ -35,8 +35,8 @@ export function checkWithoutTokens(
 }
 
 /** The usual refusals say how to make a token, which this cluster cannot. */
-export function withoutTokenAdvice({ plugin }: Api, refusal: Refusal | null): Refusal | null {
+export function withoutTokenAdvice({ engine }: Api, refusal: Refusal | null): Refusal | null {
   const detail =
     "this cluster has no tokens, so only an operator may send this request: use sudo on one of its hosts, and the agent's own port"
-  return plugin !== null && refusal?.status === 401 ? { ...refusal, detail } : refusal
+  return engine !== null && refusal?.status === 401 ? { ...refusal, detail } : refusal
 }

@@ -14,13 +14,13 @@ import type { Connections } from './connections.ts'
 import { corsHeaders } from './cors.ts'
 
 /** Serves `/fsm/` in a cluster made with `--machine`. */
-export type PluginHandler = (
+export type EngineHandler = (
   exchange: Exchange<IncomingMessage>,
   outgoing: ServerResponse,
 ) => Promise<void>
 
 export interface ListenerOptions {
-  readonly servePlugin: PluginHandler | null
+  readonly serveEngine: EngineHandler | null
   readonly api: Api
   readonly connections: Connections
   /** Whether the server is closing, so that responses must end their connections. */
@@ -34,7 +34,7 @@ export function createListener({
   api,
   connections,
   closing,
-  servePlugin,
+  serveEngine,
 }: ListenerOptions): Listener {
   const send = (incoming: IncomingMessage, outgoing: ServerResponse, reply: Reply): void => {
     const { Connection: connection } = reply.headers
@@ -72,10 +72,10 @@ export function createListener({
       const reply = await runHandler(api, handler, exchange)
       return send(incoming, outgoing, endpoint.fast === null ? inLowerCase(reply) : reply)
     }
-    if (servePlugin === null)
+    if (serveEngine === null)
       return send(incoming, outgoing, inLowerCase(missingReply(api, exchange)))
     if (closing()) outgoing.shouldKeepAlive = false
-    await servePlugin(exchange, outgoing)
+    await serveEngine(exchange, outgoing)
     connections.responseEnded(incoming, outgoing)
   }
 
@@ -183,10 +183,10 @@ export function limitSendTime(outgoing: ServerResponse, ms: number): void {
 }
 
 export function missingReply(api: Api, { incoming }: Exchange<IncomingMessage>): Reply {
-  const { plugin } = api
+  const { engine } = api
   const detail =
-    plugin === null
+    engine === null
       ? 'this cluster stores keys; /fsm/ is only for state machines of your own'
-      : `this cluster runs the state machine ${plugin.name}, ${plugin.routes === null ? 'which has no HTTP routes' : `whose routes are under /fsm/${plugin.name}/`}`
+      : `this cluster runs the state machine ${engine.name}, ${engine.routes === null ? 'which has no HTTP routes' : `whose routes are under /fsm/${engine.name}/`}`
   return refuseRequest(api, incoming, refuse(404, 'NOT_FOUND', detail))
 }

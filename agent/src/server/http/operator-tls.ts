@@ -89,7 +89,7 @@ export function checkTlsRequest(
   api: Api,
   { head, target }: Pick<Exchange, 'head' | 'target'>,
 ): Refusal | null {
-  if (api.plugin !== null) return NO_TOKENS
+  if (api.engine !== null) return NO_TOKENS
   return head.token === null
     ? TOKEN_NEEDED
     : checkPermission(callerOf(api.acl, head, target), 'token')

@@ -75,7 +75,7 @@ export function withForwarding(
   isLeader: boolean,
 ): Exchange<IncomingMessage> {
   const { target, incoming, endpoint } = exchange
-  if (!isForClients(target.route, endpoint) || isFsmRead(incoming, target)) return exchange
+  if (!isForClients(target.route, endpoint) || isMachineReadRoute(incoming, target)) return exchange
   const own = endpoint.handler
   // The routes of a plugin have no handler.
   if (own === null)
@@ -98,12 +98,12 @@ export function isRead({ method }: { readonly method?: string | undefined }): bo
 }
 
 /** As `$raft_is_write` in nginx's configuration. */
-const PLUGIN_QUERY = /^\/fsm\/.+\/query$/
+const ENGINE_QUERY = /^\/fsm\/.+\/query$/
 
 /** Whether a request to `/fsm/` is served by the node that gets it. */
-export function isFsmRead(
+export function isMachineReadRoute(
   incoming: { readonly method?: string | undefined },
   { path }: Pick<Target, 'path'>,
 ): boolean {
-  return isRead(incoming) || (incoming.method === 'POST' && PLUGIN_QUERY.test(path))
+  return isRead(incoming) || (incoming.method === 'POST' && ENGINE_QUERY.test(path))
 }

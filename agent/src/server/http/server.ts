@@ -38,7 +38,7 @@ import type { NodeId } from '../../raft/types.ts'
 import { type ApiOptions, apiOf } from './api.ts'
 import { Connections } from './connections.ts'
 import { startFastPath } from './fast/fast-path.ts'
-import { createListener, type Listener, type PluginHandler } from './listener.ts'
+import { createListener, type EngineHandler, type Listener } from './listener.ts'
 import { answerMalformedRequests } from './malformed-requests.ts'
 import { type OperatorCertificate, tlsAcceptor } from './operator-tls.ts'
 import { type Listening, shutDown } from './shutdown.ts'
@@ -46,7 +46,7 @@ import { routeTable } from './target.ts'
 
 export interface HttpOptions extends ApiOptions {
   /** Called once if there is a `plugin`. */
-  readonly createPluginHandler: (api: Api) => PluginHandler
+  readonly createEngineHandler: (api: Api) => EngineHandler
   /** For the writes that come through `server.socket`. Default null. */
   readonly acknowledged?: AcknowledgedWrites | null
   readonly server: {
@@ -98,8 +98,8 @@ export async function startHttp(options: HttpOptions): Promise<HttpServer> {
   const { limits } = api
   const connections = new Connections()
   const closing = (): boolean => closes.signal.aborted
-  const servePlugin = api.plugin && options.createPluginHandler(api)
-  const listener = createListener({ api, connections, closing, servePlugin })
+  const serveEngine = api.engine && options.createEngineHandler(api)
+  const listener = createListener({ api, connections, closing, serveEngine })
   const acceptTls = operatorCertificate && tlsAcceptor(api, operatorCertificate)
   const listeners: Listening[] = []
   const streams = new Set<Duplex>()

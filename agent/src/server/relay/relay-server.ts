@@ -58,7 +58,7 @@ export interface Relay {
 /** The same as `$raft_is_write` in nginx's configuration. */
 const READ = /^(?:GET|HEAD|OPTIONS) |^POST \/fsm\/[^?]+\/query(?:\?|$)/
 /** The same as `$raft_for_module`. */
-const FOR_MODULE = /^\/fsm\/(?!sql\/|level-kv\/)/
+const FOR_MACHINE = /^\/fsm\/(?!sql\/|level-kv\/)/
 /** How long a request waits here for an agent: enough for a leader to hand over. */
 const REROUTE_MS = 500
 const PAUSE_MS = 25
@@ -148,7 +148,7 @@ async function serve(
   const delivery = await sendToAnyAgent(finder, kind, request, left.signal)
   if (typeof delivery !== 'string') passResponse(delivery, outgoing)
   else if (kind === 'write' && delivery === 'unsent') outgoing.writeHead(421).end()
-  else if (FOR_MODULE.test(target) && delivery === 'unsent') incoming.socket.end(MISDIRECTED)
+  else if (FOR_MACHINE.test(target) && delivery === 'unsent') incoming.socket.end(MISDIRECTED)
   else outgoing.destroy()
 }
 
@@ -167,7 +167,7 @@ async function sendToAnyAgent(
   request: RelayedRequest,
   signal: AbortSignal,
 ): Promise<Delivery> {
-  const mayRepeatLost = kind === 'read' && !FOR_MODULE.test(request.target)
+  const mayRepeatLost = kind === 'read' && !FOR_MACHINE.test(request.target)
   let agent = await finder.find(kind, REROUTE_MS)
   for (let attempt = 0; attempt < ATTEMPTS_MAX && agent !== null && !signal.aborted; attempt++) {
     const delivery = await agent.send(request, signal)

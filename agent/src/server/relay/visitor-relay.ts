@@ -25,7 +25,7 @@ import type { VisitorSocket } from '../../lib/os/visitor-socket.ts'
 import { isEventStream } from '../../lib/pure/event-stream.ts'
 import { endWithWorker, WORKER_HEADER } from '../../nginx/old-workers.ts'
 import {
-  MODULE_BODY_BYTES,
+  MACHINE_BODY_BYTES,
   RELAYED_PATH,
   RELAYED_TYPE,
   SHORT_REQUEST_MS,
@@ -96,8 +96,8 @@ export class VisitorRelay {
     outgoing.shouldKeepAlive = false
     // nginx has read the whole body, so it always sends the length.
     const length = Number(headers['content-length'] ?? 0)
-    if (length > MODULE_BODY_BYTES.max) return refuse(outgoing, 413)
-    const uploader = length > MODULE_BODY_BYTES.usual ? visitorOf(incoming) : null
+    if (length > MACHINE_BODY_BYTES.max) return refuse(outgoing, 413)
+    const uploader = length > MACHINE_BODY_BYTES.usual ? visitorOf(incoming) : null
     const deadline = performance.now() + (uploader === null ? 0 : UPLOAD_WAIT_MS)
     while (!this.#hasRoom(length, uploader)) {
       if (performance.now() >= deadline) return refuse(outgoing, 503)

@@ -1,16 +1,18 @@
 import { NotServing } from '../../store/api/node-api.ts'
 
 /** The fleet's process does not run, or has ended before it responded. A route that throws it responds with 503. */
-export class FleetAway extends NotServing {
+export class SiteManagerAway extends NotServing {
   constructor(why: string) {
     super(`the site manager is not available on this node: ${why}`)
   }
 }
 
 /** For the `catch` of a call that has a result without the fleet. */
-export function ifFleetAway<Value>(instead: (why: string) => Value): (error: unknown) => Value {
+export function ifSiteManagerAway<Value>(
+  instead: (why: string) => Value,
+): (error: unknown) => Value {
   return error => {
-    if (error instanceof FleetAway) return instead(error.message)
+    if (error instanceof SiteManagerAway) return instead(error.message)
     throw error
   }
 }

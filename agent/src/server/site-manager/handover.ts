@@ -4,7 +4,7 @@ import type { Cancel } from '../../lib/os/clock.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import type { NodeId } from '../../raft/types.ts'
 import type { Agent } from '../feature.ts'
-import type { FleetWatch } from './watch.ts'
+import type { SiteManagerWatch } from './watch.ts'
 
 const CHECK_MS = 1_000
 /** After a transfer that has failed. Writes wait during each, for seconds if the target's disk hangs. */
@@ -15,7 +15,7 @@ export const UNFIT_HEADER = 'x-raft-unfit-to-lead'
 
 type Leader = Pick<Agent, 'node' | 'peers' | 'clock' | 'logger'>
 
-export function startHandovers(agent: Leader, watch: FleetWatch): Cancel {
+export function startHandovers(agent: Leader, watch: SiteManagerWatch): Cancel {
   const { clock, node } = agent
   let nextTryAt = Number.NEGATIVE_INFINITY
   return clock.every(CHECK_MS, () => {
@@ -28,7 +28,7 @@ export function startHandovers(agent: Leader, watch: FleetWatch): Cancel {
 }
 
 /** @returns how long to wait before the next attempt, in ms */
-async function handOver(agent: Leader, watch: FleetWatch): Promise<number> {
+async function handOver(agent: Leader, watch: SiteManagerWatch): Promise<number> {
   const voters = await fitVoters(agent)
   for (const to of voters) {
     if ((await agent.node.transferLeadership(to)).kind !== 'done') continue

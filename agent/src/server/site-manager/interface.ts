@@ -2,7 +2,7 @@
  * All that the two halves of an agent know of each other.
  *
  *     fleet ── Store: propose, query, changes, requests to other agents, `StoreOffers` ──► store
- *     store ── Fleet: requests for the fleet's routes, `FleetOffers`, `FleetFacts`     ──► fleet
+ *     store ── Fleet: requests for the fleet's routes, `SiteManagerOffers`, `SiteManagerFacts`     ──► fleet
  *
  * On a member the fleet is a child process (`site-manager-child.ts`, `remote-store.ts`). Messages and the manual call it the site
  * manager, because to a user "the fleet" means all gateways. Calls then travel on one ordered channel,
@@ -34,7 +34,7 @@ export interface Store
   > {
   readonly node: StoreNode
   readonly clientNode: StoreNode
-  readonly machine:
+  readonly engine:
     | { readonly kind: 'keys'; readonly changes: StoreFeed }
     | { readonly kind: 'plug-in'; readonly name: string }
   readonly roster: Pick<Agent['roster'], 'size' | 'get' | 'all'>
@@ -50,4 +50,9 @@ export interface Store
   readonly memoryReadsState: () => string | null
 }
 
-export type { Fleet, FleetFacts, FleetPart, FleetState } from './site-manager.ts'
+export type {
+  SiteManager,
+  SiteManagerFacts,
+  SiteManagerPart,
+  SiteManagerState,
+} from './site-manager.ts'

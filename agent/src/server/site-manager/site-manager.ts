@@ -1,11 +1,11 @@
 /** What the store knows of the fleet. `interface.ts` has the overview. */
 
 import type { Calls } from '../../lib/children/calls.ts'
-import type { FleetOffers } from '../../platform/offers.ts'
+import type { SiteManagerOffers } from '../../platform/offers.ts'
 import type { Condition } from '../../types/recording.ts'
 
 /** Whether the fleet works. */
-export interface FleetState {
+export interface SiteManagerState {
   /** `stalled`: its process has not responded for some seconds. `down`: it has failed, and is started again. */
   readonly state: 'starting' | 'running' | 'stalled' | 'down'
   /** Since when it is in this state, Unix ms. */
@@ -19,24 +19,24 @@ export interface FleetState {
 }
 
 /** The fleet's part of this node's report (`GET /v1/fleet/self`). */
-export interface FleetPart {
+export interface SiteManagerPart {
   /** Fields of the report's `status`. The store passes them on unread. */
   readonly state: Readonly<Record<'structure' | 'rules' | 'nginx', unknown>>
   readonly conditions: readonly Condition[]
 }
 
 /** What the store needs to know of the fleet without asking. The fleet sends it twice a second, if it has changed. */
-export interface FleetFacts {
+export interface SiteManagerFacts {
   /** The companion of config sync has reported to this agent. */
   readonly hasCompanion: boolean
   /** The unix sockets of the sites' FastCGI and uwsgi backends. Null until the rules have been read. */
   readonly cgiSockets: readonly string[] | null
-  readonly part: FleetPart
+  readonly part: SiteManagerPart
 }
 
-/** The fleet, as the store sees it. `call` rejects with `FleetAway` while the fleet does not run. */
-export interface Fleet extends Calls<FleetOffers> {
-  state(): FleetState
+/** The fleet, as the store sees it. `call` rejects with `SiteManagerAway` while the fleet does not run. */
+export interface SiteManager extends Calls<SiteManagerOffers> {
+  state(): SiteManagerState
   /** The last ones that the fleet has sent; null before the first. */
-  facts(): FleetFacts | null
+  facts(): SiteManagerFacts | null
 }

@@ -4,7 +4,7 @@
  * stops all that for the whole cluster.
  */
 import type { Clock } from '../../lib/os/clock.ts'
-import type { FleetState } from './interface.ts'
+import type { SiteManagerState } from './interface.ts'
 
 /** A process that has run for this long has recovered from the earlier failures. */
 export const STEADY_MS = 20_000
@@ -16,9 +16,9 @@ const HANDOVER_SETTLES_MS = 10_000
 /** For so long a node does not take the leadership back if leading is what makes its fleet fail. */
 const BLAMED_MS = 3_600_000
 
-export class FleetWatch {
+export class SiteManagerWatch {
   readonly #clock: Pick<Clock, 'now' | 'wallMs'>
-  #shown: Omit<FleetState, 'mayLead'>
+  #shown: Omit<SiteManagerState, 'mayLead'>
   #enteredAt: number
   #strikes = 0
   #handedOverAt: number | null = null
@@ -29,7 +29,7 @@ export class FleetWatch {
     this.#shown = { state: 'starting', since: clock.wallMs(), restarts: 0, lastFailure: null }
   }
 
-  state(): FleetState {
+  state(): SiteManagerState {
     const at = this.#handedOverAt
     const isBlamed = at !== null && this.#clock.now() - at < BLAMED_MS
     const isSound = this.#shown.state === 'running' && (this.#strikes === 0 || this.#isSteady())
@@ -41,7 +41,7 @@ export class FleetWatch {
     return this.#strikes >= STRIKES_MAX && this.#shown.state !== 'running'
   }
 
-  enter(state: FleetState['state']): void {
+  enter(state: SiteManagerState['state']): void {
     if (state === this.#shown.state) return
     if (this.#isSteady()) this.#strikes = 0
     this.#enteredAt = this.#clock.now()

@@ -18,7 +18,7 @@ import { SiteCertificateReconciler } from './sites/site-certificates.ts'
 import { storedSites } from './sites/stored-sites.ts'
 import type { Certificate } from './store.ts'
 
-export { sharedModuleKey, storeKeyId } from './machine-secrets.ts'
+export { sharedMachineKey, storeKeyId } from './machine-secrets.ts'
 export { SiteSecrets } from './site-secrets.ts'
 export type { CertificateService, SiteCertificateReconciler }
 
@@ -29,9 +29,9 @@ export interface Needs {
 export const CERTIFICATES: Feature<CertificateService, Needs> = {
   routes: CERTIFICATE_ROUTES,
   start(agent, { rules }) {
-    const { config, machine, node, peers, gather, roster, tokens, clock, logger } = agent
+    const { config, engine, node, peers, gather, roster, tokens, clock, logger } = agent
     // The kind `keys` is the key-value state machine. With any other, the feature is off.
-    if (machine.kind !== 'keys' || rules === null) return null
+    if (engine.kind !== 'keys' || rules === null) return null
 
     const { certificates: settings, edge, structure } = config
     // The setting `edge.socket` is the fill socket, on which the agent writes into nginx's shared
@@ -56,7 +56,7 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
         clock,
         logger,
       },
-      machine.changes,
+      engine.changes,
       {
         // `cert add --from-key` reads host names from a key of the store. That key is "open" if a
         // request without a token may write it.
@@ -83,7 +83,7 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
     // Only members can decrypt the stored private keys, so only they can encrypt them again for the
     // edges.
     if (edgeKey === undefined) {
-      const sharer = new KeySharer({ certificates, roster, placement, feed: machine.changes })
+      const sharer = new KeySharer({ certificates, roster, placement, feed: engine.changes })
       untilStopping(agent, sharer.start())
     }
     // `structure` is the name of config sync in the settings.

@@ -19,7 +19,7 @@ import type { SiteSecrets as Offered, SiteSecretsProgress } from '../../platform
 import type { Operation } from '../../store/api/kv/transaction.ts'
 import type { Item } from '../../types/rotation.ts'
 import type { Certificates } from './certificates.ts'
-import { reencryptModuleKeys } from './machine-secrets.ts'
+import { reencryptMachineKeys } from './machine-secrets.ts'
 import { CLUSTER_AS_AUTHOR, createWriteWithHistory } from './recording.ts'
 import { newAccountKeyWrites, revocationWrites } from './replacing.ts'
 import { emptyCertificate, nextOrderAt, withOrderRestarted } from './schedule.ts'
@@ -65,7 +65,7 @@ export class SiteSecrets implements Offered {
         [put('secrets', '', { ...secrets, keyId: id, encryptedKey: key.encrypt(accountKey) })],
       ]
     })
-    await reencryptModuleKeys(this.#certificates.options.node, key)
+    await reencryptMachineKeys(this.#certificates.options.node, key)
   }
 
   /** Returns the thumbprint of the account key, or null if the cluster has none. */

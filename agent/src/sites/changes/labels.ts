@@ -3,7 +3,7 @@
  * stored as a rule of the kind `gateway`, so they take the same path as any other change.
  */
 
-import type { FleetOffers, LabelChange } from '../../platform/offers.ts'
+import type { LabelChange, SiteManagerOffers } from '../../platform/offers.ts'
 import { WriteFailed } from '../../platform/records.ts'
 import type { Operation } from '../../store/api/kv/transaction.ts'
 import { GATEWAY_KIND, type Labels } from '../../types/rules/groups.ts'
@@ -25,7 +25,7 @@ export function writeLabels(
 export async function writeLabelChange(
   book: RuleBook,
   { labels, operations, history }: LabelChange,
-): ReturnType<FleetOffers['writeLabels']> {
+): ReturnType<SiteManagerOffers['writeLabels']> {
   const changes = [...labels].map(([id, own]) => ({
     kind: GATEWAY_KIND,
     id,

@@ -30,7 +30,7 @@ const HTTP_STATUS_BY_CODE = { CONFLICT: 409, NO_REVISION: 404, FORBIDDEN: 403 } 
 /** The feature is off unless `structure.enabled` is set. */
 export const CONFIG_SYNC: Feature<ConfigSyncService> = {
   routes: CONFIG_SYNC_ROUTES,
-  start({ config, machine, clientNode: node, gather, tree, logger: log, stopping, tokens }) {
+  start({ config, engine, clientNode: node, gather, tree, logger: log, stopping, tokens }) {
     const { enabled, prefix } = config.structure
     if (!enabled) return null
 
@@ -41,8 +41,8 @@ export const CONFIG_SYNC: Feature<ConfigSyncService> = {
     const service = { tracker, revisions, tokens, fileCheck: new FileCheck(gather) }
     // With the key-value state machine, a background job makes revisions of keys that were written
     // without a push.
-    if (machine.kind === 'keys')
-      new RevisionUpkeep({ revisions, node, feed: machine.changes, log }).run(stopping)
+    if (engine.kind === 'keys')
+      new RevisionUpkeep({ revisions, node, feed: engine.changes, log }).run(stopping)
     if (!tree.isEdge) return { ...service, withoutNginx: config.withoutNginx }
 
     // An edge (a gateway that is not a Raft member) serves the configuration keys to its companion from its local copy

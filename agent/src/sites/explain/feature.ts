@@ -23,7 +23,7 @@ import { obstacleOf } from '../model/gateways/state.ts'
 import { maskSecrets, maskUrl } from '../model/sites/secrets.ts'
 import type { Site } from '../model/sites/site.ts'
 import { isStream } from '../model/sites/streams.ts'
-import { serversOfPool } from '../pools/feature.ts'
+import { backendsOfPool } from '../pools/feature.ts'
 import type { FleetTraffic } from '../traffic/feature.ts'
 import { Replay } from './replay.ts'
 import { replayGuard } from './replay-guard.ts'
@@ -238,7 +238,7 @@ async function collectWorld({
             .find(text => text !== undefined),
     debtOf: key => buckets.debtOf(key, agent.clock.now()),
     // The "servers" of a pool are its backends.
-    serversOf: pool => serversOfPool(rules.here, pool),
+    serversOf: pool => backendsOfPool(rules.here, pool),
     certificateFor: host => certificates.servedFor(host),
     certificateOf: (id, site) => certificates.stateOf(id, site).summary,
   }

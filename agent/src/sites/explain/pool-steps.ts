@@ -10,7 +10,7 @@
 
 import type { PoolRow } from '../../types/njs-types.ts'
 import type { Outcome } from '../model/explain.ts'
-import type { ServerStatus } from '../model/pools/api-types.ts'
+import type { BackendStatus } from '../model/pools/api-types.ts'
 import { noteHit } from './rule-steps.ts'
 import { runScript, type ScriptInput } from './script.ts'
 import { refused, served, type Trail, type World } from './world.ts'
@@ -97,7 +97,7 @@ function canaryText(home: string, pools: readonly string[]): string {
 }
 
 /** Describes a backend. `healthy` is null if there is no result of a health check. */
-function backendStateText({ state, healthy, detail, backup, isStarting }: ServerStatus): string {
+function backendStateText({ state, healthy, detail, backup, isStarting }: BackendStatus): string {
   const checkResult = healthy ? 'healthy' : `unhealthy: ${detail}`
   const health = healthy === null ? detail : checkResult
   return [state, backup && 'backup', isStarting && 'starting slowly', health]

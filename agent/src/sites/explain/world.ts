@@ -7,7 +7,7 @@
 import type { SiteProblem } from '../../types/gateways/rules-status.ts'
 import type { OwnServer } from '../compiler/operator/own-servers.ts'
 import type { ExplainStep, Explanation, Outcome } from '../model/explain.ts'
-import type { ServerStatus } from '../model/pools/api-types.ts'
+import type { BackendStatus } from '../model/pools/api-types.ts'
 import type { CommonFields } from '../model/rules/api-types.ts'
 import type { Site } from '../model/sites/site.ts'
 
@@ -64,7 +64,7 @@ export interface World {
   /** Returns the milliseconds until the bucket of a rate limit has drained. */
   debtOf(key: string): number
   /** Returns the backends of a pool. */
-  serversOf(pool: string): readonly ServerStatus[]
+  serversOf(pool: string): readonly BackendStatus[]
   /** Returns the valid certificate that visitors of this host name get, if there is one. */
   certificateFor(host: string): { name: string; issuer: string; notAfter: number } | undefined
   /** Describes the state of a site's certificate in one line. */

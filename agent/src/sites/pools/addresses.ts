@@ -13,7 +13,7 @@ import { parseHostPort, SOCKET_PATH_BYTES_MAX } from '../../lib/os/sockets.ts'
 import { isLoopback } from '../../platform/settings/cross-checks.ts'
 import { normalizeAddress, socketPathOf } from '../model/pools/spelling.ts'
 
-export { normalizeAddress, parseServerWord, socketPathOf } from '../model/pools/spelling.ts'
+export { normalizeAddress, parseBackendWord, socketPathOf } from '../model/pools/spelling.ts'
 
 /** The last label must not be a number, so that a mistyped IP address does not pass as a name. */
 const HOST_NAME = /^(?:\w[\w-]{0,62}\.){0,15}(?![0-9]+\.?$)\w[\w-]{0,62}\.?$/
@@ -86,20 +86,20 @@ function problemWith(text: string): string | null {
 }
 
 /** The schema of a backend's address. In this file's names, "server" means a backend. */
-export const SERVER_ADDRESS = z
+export const BACKEND_ADDRESS = z
   .string()
   .overwrite(normalizeAddress)
   .refine(text => problemWith(text) === null, {
     error: ({ input }) => `${JSON.stringify(input)} ${problemWith(String(input))}`,
   })
 
-export const IP_AND_PORT = SERVER_ADDRESS.refine(
+export const IP_AND_PORT = BACKEND_ADDRESS.refine(
   text => isIP(parseHostPort(text)?.host ?? '') !== 0,
   'must be IP:PORT',
 )
 
 /** The address of a backend that registers itself, as with `raft-nginx pool register`. */
-export const REGISTERED_ADDRESS = SERVER_ADDRESS.refine(
+export const REGISTERED_ADDRESS = BACKEND_ADDRESS.refine(
   text => srvNameOf(text) === null,
   'must not be srv:NAME',
 )

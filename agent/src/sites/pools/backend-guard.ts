@@ -26,7 +26,7 @@ import {
 import { socketPathOf } from './addresses.ts'
 import { withRegistered } from './backends.ts'
 import { POOL, REGISTERED } from './kinds.ts'
-import { CONNECT_CHECK, type ServerProbe } from './probe.ts'
+import { type BackendProbe, CONNECT_CHECK } from './probe.ts'
 import type { Check, Pool, SiteCheck } from './schema.ts'
 import { SiteRequests } from './site-requests.ts'
 
@@ -40,7 +40,7 @@ export interface Prober {
     servers: readonly string[],
     check?: SiteCheck,
     group?: string,
-  ): Promise<readonly ServerProbe[]>
+  ): Promise<readonly BackendProbe[]>
 }
 
 /** A pool before and after a change, including its registered backends. */
@@ -156,7 +156,7 @@ export async function findFailingBackends(
  * Whether a backend counts as working when a command decides to refuse a change. A socket always
  * does, because scripts often name it before they start its server.
  */
-function mayYetServe(probe: ServerProbe): boolean {
+function mayYetServe(probe: BackendProbe): boolean {
   return passesAnywhere(probe) || socketPathOf(probe.address) !== null
 }
 
@@ -184,7 +184,7 @@ async function isAnyWorking(
  * Whether the probe has passed on at least one gateway. `isPartial` marks a backend that fails on
  * some gateways and passes on others.
  */
-function passesAnywhere({ passed, isPartial = false }: ServerProbe): boolean {
+function passesAnywhere({ passed, isPartial = false }: BackendProbe): boolean {
   return passed || isPartial
 }
 

@@ -30,7 +30,7 @@ import {
 import { type RuleChange, rulesChanged } from '../model/rules/api-types.ts'
 import { normalizeAddress, REGISTERED_ADDRESS } from './addresses.ts'
 import { withRegistered } from './backends.ts'
-import { registeredChange, ruleChangesForServers } from './edits.ts'
+import { registeredChange, ruleChangesForBackends } from './edits.ts'
 import { POOL } from './kinds.ts'
 import { type Registry, registrationChanges } from './registry.ts'
 
@@ -65,7 +65,7 @@ const ON_LEADER = {
 const NO_GUARDS: GuardSelection = { isExclusive: true, confirm: false }
 const EXAMPLE = { pool: 'workers', address: '192.0.2.8:80' }
 
-export const SERVER_ROUTES: readonly RouteOf<Service>[] = [
+export const BACKEND_ROUTES: readonly RouteOf<Service>[] = [
   route(`POST ${REGISTER_PATH}`, {
     ...ON_LEADER,
     name: 'pools-register',
@@ -200,6 +200,6 @@ async function setState({ book, registry }: Service, request: Request<StateChang
     addresses.includes(server.address) ? { ...server, state } : server,
   )
   // The listed backends go into the rule `pool`, and the others into the rule `registered`.
-  const changes = ruleChangesForServers({ ...stored, pool: { rule, index } }, after)
+  const changes = ruleChangesForBackends({ ...stored, pool: { rule, index } }, after)
   return writeRules(book, { ...request, body: { changes } })
 }

@@ -3,9 +3,9 @@
  * status that operators see. The functions narrow the list down in this order:
  *
  *     withRegistered     adds the backends that have registered themselves
- *     resolvedServers    replaces host names with their addresses
- *     usableServers      keeps the backends that are up and healthy
- *     servingServers     keeps those with the best rank; the others are backups
+ *     resolvedBackends    replaces host names with their addresses
+ *     usableBackends      keeps the backends that are up and healthy
+ *     servingBackends     keeps those with the best rank; the others are backups
  *
  * `health` is the pool's rule with the results of health checks and DNS lookups. It has the health
  * of each backend (`servers`), the addresses of each host name (`names`), and the weights and
@@ -15,9 +15,9 @@
 import { isDeepStrictEqual } from 'node:util'
 import { isResponseDetail } from '../model/pools/check-details.ts'
 import { hasHostName, socketPathOf } from './addresses.ts'
-import type { Health, Pool, PoolServer, RegisteredServers } from './schema.ts'
+import type { Health, Pool, PoolBackend, RegisteredBackends } from './schema.ts'
 
-export interface ResolvedServer extends PoolServer {
+export interface ResolvedBackend extends PoolBackend {
   /** The priority from the backend's SRV record. The default is 0, which is the best priority. */
   readonly priority?: number
 }
@@ -29,9 +29,9 @@ const BACKUP_RANK = 65_536
  * Returns the pool including its registered backends. If an address is both listed by the operator
  * and registered, only the operator's entry is used.
  */
-export function withRegistered(pool: Pool, registered: RegisteredServers | undefined): Pool {
+export function withRegistered(pool: Pool, registered: RegisteredBackends | undefined): Pool {
   if (registered === undefined) return pool
-  const joined = (listed: readonly PoolServer[]): PoolServer[] => {
+  const joined = (listed: readonly PoolBackend[]): PoolBackend[] => {
     const addresses = new Set(listed.map(({ address }) => address))
     return [...listed, ...registered.servers.filter(({ address }) => !addresses.has(address))]
   }
@@ -46,10 +46,10 @@ export function withRegistered(pool: Pool, registered: RegisteredServers | undef
  * Returns the backends with each host name replaced by its IP addresses. As in nginx, each address
  * becomes a backend of its own.
  */
-export function resolvedServers(
+export function resolvedBackends(
   { servers }: Pick<Pool, 'servers'>,
   lookups: Pick<Health, 'names' | 'services'> | undefined,
-): ResolvedServer[] {
+): ResolvedBackend[] {
   return servers.flatMap(server => {
     if (!hasHostName(server.address)) return [server]
     const records = lookups?.services?.[server.address]
@@ -59,7 +59,7 @@ export function resolvedServers(
 }
 
 /** Returns a backend's rank. Only the backends with the lowest rank get requests. */
-export function rankOf({ backup, priority = 0 }: ResolvedServer): number {
+export function rankOf({ backup, priority = 0 }: ResolvedBackend): number {
   return (backup ? BACKUP_RANK : 0) + priority
 }
 
@@ -69,20 +69,20 @@ export function rankOf({ backup, priority = 0 }: ResolvedServer): number {
  * fault may lie with the check itself or with the network of the checking node, so real requests
  * may still succeed.
  */
-export function usableServers(pool: Pool, health: Health | undefined): ResolvedServer[] {
+export function usableBackends(pool: Pool, health: Health | undefined): ResolvedBackend[] {
   // Until one of the pool's new host names has been looked up, its previous backends serve.
   const awaitsLookup = pool.servers.every(
     ({ address, state }) => state !== 'up' || !health?.names[address],
   )
   const servers = (awaitsLookup && pool.previous) || pool.servers
-  const up = resolvedServers({ servers }, health).filter(server => server.state === 'up')
+  const up = resolvedBackends({ servers }, health).filter(server => server.state === 'up')
   if (pool.check === undefined) return up
 
   // A unix socket is a different backend on each gateway, so the cluster stores no health result
   // for it. A socket always counts as healthy here.
   const healthOf = (address: string): boolean | undefined =>
     socketPathOf(address) !== null || health?.servers[address]?.healthy
-  const withHealth = (healthy: boolean | undefined): ResolvedServer[] =>
+  const withHealth = (healthy: boolean | undefined): ResolvedBackend[] =>
     up.filter(({ address }) => healthOf(address) === healthy)
   return [withHealth(true), withHealth(undefined)].find(group => group.length > 0) ?? up
 }
@@ -94,10 +94,10 @@ export function usableServers(pool: Pool, health: Health | undefined): ResolvedS
  */
 export function isDeclining(pool: Pool, health: Health | undefined): boolean {
   if (pool.check === undefined) return false
-  const verdictOf = ({ address }: PoolServer) => health?.servers[address]
-  const works = (server: PoolServer) =>
+  const verdictOf = ({ address }: PoolBackend) => health?.servers[address]
+  const works = (server: PoolBackend) =>
     socketPathOf(server.address) !== null || verdictOf(server)?.healthy
-  const up = resolvedServers(pool, health).filter(({ state }) => state === 'up')
+  const up = resolvedBackends(pool, health).filter(({ state }) => state === 'up')
   return !up.some(works) && up.some(server => isResponseDetail(verdictOf(server)?.detail ?? ''))
 }
 
@@ -105,14 +105,14 @@ export function isDeclining(pool: Pool, health: Health | undefined): boolean {
  * Groups the usable backends by rank. The first group gets the requests, and the others are its
  * backups.
  */
-export function serverGroups(pool: Pool, health: Health | undefined): ResolvedServer[][] {
-  const usable = usableServers(pool, health)
+export function backendGroups(pool: Pool, health: Health | undefined): ResolvedBackend[][] {
+  const usable = usableBackends(pool, health)
   const ranks = [...new Set(usable.map(rankOf))].sort((a, b) => a - b)
   return ranks.map(rank => usable.filter(server => rankOf(server) === rank))
 }
 
-export function servingServers(pool: Pool, health: Health | undefined): ResolvedServer[] {
-  return serverGroups(pool, health)[0] ?? []
+export function servingBackends(pool: Pool, health: Health | undefined): ResolvedBackend[] {
+  return backendGroups(pool, health)[0] ?? []
 }
 
 /**
@@ -120,7 +120,7 @@ export function servingServers(pool: Pool, health: Health | undefined): Resolved
  * pool has no address until the health checker has looked the names up. In that case `previous`
  * gets the old backends, which serve in the meantime.
  */
-export function withPreviousServers(pool: Pool, old: Pool | undefined): Pool {
+export function withPreviousBackends(pool: Pool, old: Pool | undefined): Pool {
   if (old === undefined || isDeepStrictEqual(pool.servers, old.servers)) {
     return { ...pool, previous: old?.previous }
   }

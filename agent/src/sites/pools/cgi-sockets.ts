@@ -7,7 +7,7 @@ import type { RuleView } from '../model/rules/kind.ts'
 import { socketPathOf } from './addresses.ts'
 import { POOL } from './kinds.ts'
 import { changesChecks, SiteRequests } from './site-requests.ts'
-import { serversOfPool } from './status.ts'
+import { backendsOfPool } from './status.ts'
 
 /** Returns a function that gives the current paths, or null until the rules have been read. */
 export function followCgiSockets(book: RuleBook): () => readonly string[] | null {
@@ -30,7 +30,7 @@ export function followCgiSockets(book: RuleBook): () => readonly string[] | null
 function cgiSocketsOf(rules: RuleView): string[] {
   const sites = new SiteRequests(rules)
   const paths = [...rules.all(POOL).keys()].flatMap(name => {
-    const sockets = serversOfPool(rules, name).flatMap(
+    const sockets = backendsOfPool(rules, name).flatMap(
       ({ address }) => socketPathOf(address ?? '') ?? [],
     )
     return sockets.length > 0 && sites.hasCgiSite(name) ? sockets : []

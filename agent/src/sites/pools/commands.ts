@@ -13,16 +13,16 @@ import type { Command } from '../../cli/command.ts'
 import type { Context } from '../../cli/context.ts'
 import { withCommonOptions } from '../changes/cli/kind-commands.ts'
 import { BACKEND_SYNTAX } from './addresses.ts'
-import { addServers, removeServersOrPool, replaceServers } from './cli/backend-commands.ts'
+import { addBackends, removeBackendsOrPool, replaceBackends } from './cli/backend-commands.ts'
 import { addCanaryCommands } from './cli/canary-commands.ts'
 import { type WaitOption, waitForDrainIfAsked, withWaitOption } from './cli/drain-wait.ts'
 import { withGuardOptions } from './cli/guards.ts'
 import { printPools, printUpstreams, showPool } from './cli/pool-reports.ts'
 import { addRegisterCommand } from './cli/register-command.ts'
 import { setPool, withPoolOptions } from './cli/set-command.ts'
-import { BACKUP_OPTION, parseServer } from './cli/stored-pool.ts'
+import { BACKUP_OPTION, parseBackend } from './cli/stored-pool.ts'
 
-export { parseServerWord } from './addresses.ts'
+export { parseBackendWord } from './addresses.ts'
 export { type GuardOptions, guardSettingsForReplace } from './cli/guards.ts'
 export { probe } from './cli/probe.ts'
 export { SiteRequests } from './site-requests.ts'
@@ -56,7 +56,7 @@ export function addPoolCommands(program: Command): void {
     .argument('<pool>', 'its name')
     .argument('[backend...]', BACKEND_SYNTAX)
     .option(...BACKUP_OPTION)
-    .writes(addServers)
+    .writes(addBackends)
 
   for (const [state, verb, description] of STATES) {
     // `words` are the backends as typed, such as `10.0.0.8:80`.
@@ -66,12 +66,12 @@ export function addPoolCommands(program: Command): void {
       words: string[],
       options: WaitOption,
     ): Promise<void> => {
-      await replaceServers(context, name, words, {
+      await replaceBackends(context, name, words, {
         replace: server => [{ ...server, state }],
         // `did` puts the verb into the past tense, or after "would" in a preview.
         describe: addresses => `${did(context, verb)} ${addresses} in pool ${name}`,
       })
-      const servers = words.map(word => parseServer(word).address)
+      const servers = words.map(word => parseBackend(word).address)
       // With `--wait`, this waits until the requests to these backends have ended.
       await waitForDrainIfAsked(context, { pool: name, servers }, options)
     }
@@ -86,7 +86,7 @@ export function addPoolCommands(program: Command): void {
     .argument('<pool>', 'its name')
     .argument('[backend...]', 'HOST:PORT')
     .option(...YES_OPTION)
-    .writes(removeServersOrPool)
+    .writes(removeBackendsOrPool)
 
   addRegisterCommand(pool)
 

@@ -19,7 +19,7 @@ import {
   requestsQuestion,
 } from '../model/pools/api-types.ts'
 import { LINE } from '../model/rules/kind.ts'
-import { SERVER_ADDRESS } from './addresses.ts'
+import { BACKEND_ADDRESS } from './addresses.ts'
 
 const NAMED_MAX = 10
 const OBSTACLE_LENGTH_MAX = 1_000
@@ -29,7 +29,7 @@ const busyEdges = z.object({
     .array(
       z.object({
         node: z.string(),
-        open: z.record(SERVER_ADDRESS, z.int().min(0)),
+        open: z.record(BACKEND_ADDRESS, z.int().min(0)),
         obstacle: z.string().max(OBSTACLE_LENGTH_MAX).pipe(LINE),
       }),
     )
@@ -55,7 +55,7 @@ export function openRequestsEdgeQuery(
   ownRequests: (query: RequestsQuestion) => Promise<GatewayRequests | null>,
 ): MergedEdges<RequestsQuestion, readonly GatewayRequests[], BusyEdges> {
   const querySchema = requestsQuestion.extend({
-    servers: requestsQuestion.shape.servers.pipe(z.array(SERVER_ADDRESS)),
+    servers: requestsQuestion.shape.servers.pipe(z.array(BACKEND_ADDRESS)),
   })
   return {
     name: 'pool-requests',

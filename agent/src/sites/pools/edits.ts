@@ -6,7 +6,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { RuleChange } from '../model/rules/api-types.ts'
-import type { Pool, PoolServer, RegisteredServer, RegisteredServers } from './schema.ts'
+import type { Pool, PoolBackend, RegisteredBackend, RegisteredBackends } from './schema.ts'
 
 export interface Indexed<Rule> {
   readonly rule: Rule
@@ -20,11 +20,11 @@ export interface Indexed<Rule> {
 export interface StoredPool {
   readonly id: string
   readonly pool: Indexed<Pool>
-  readonly registered: Indexed<RegisteredServers | undefined>
+  readonly registered: Indexed<RegisteredBackends | undefined>
 }
 
 /** Whether a backend has registered itself. Only such a backend has a lifetime, `ttlMs`. */
-export function isRegistered(server: PoolServer): server is RegisteredServer {
+export function isRegistered(server: PoolBackend): server is RegisteredBackend {
   return 'ttlMs' in server
 }
 
@@ -32,7 +32,7 @@ export function isRegistered(server: PoolServer): server is RegisteredServer {
 export function registeredChange(
   id: string,
   { rule, index }: StoredPool['registered'],
-  servers: readonly RegisteredServer[],
+  servers: readonly RegisteredBackend[],
 ): RuleChange {
   return { kind: 'registered', id, index, rule: servers.length > 0 ? { ...rule, servers } : null }
 }
@@ -41,9 +41,9 @@ export function registeredChange(
  * Splits the edited backends between the two rules, and returns the changes that store them.
  * @param servers the edited backends of both rules, in one list
  */
-export function ruleChangesForServers(
+export function ruleChangesForBackends(
   stored: StoredPool,
-  servers: readonly PoolServer[],
+  servers: readonly PoolBackend[],
 ): RuleChange[] {
   const { id, pool, registered } = stored
   const listed = servers.filter(server => !isRegistered(server))

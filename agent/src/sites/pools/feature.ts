@@ -24,7 +24,7 @@ import type { GatewayReport } from '../../types/gateways/rules-status.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
 import type { Feature } from '../feature.ts'
 import { runsNginx } from '../model/gateways/state.ts'
-import { SERVER_ROUTES } from './backend-routes.ts'
+import { BACKEND_ROUTES } from './backend-routes.ts'
 import { followCgiSockets } from './cgi-sockets.ts'
 import { Observations } from './checks/observations.ts'
 import { ProbeScheduler } from './checks/scheduler.ts'
@@ -40,7 +40,7 @@ import { Registry } from './registry.ts'
 import { Rounds } from './rounds.ts'
 import { POOL_ROUTES } from './routes.ts'
 
-export { hasHostName, isLocal, normalizeAddress, parseServerWord } from './addresses.ts'
+export { hasHostName, isLocal, normalizeAddress, parseBackendWord } from './addresses.ts'
 export {
   checkWithShortTimeout,
   findFailingBackends,
@@ -54,11 +54,11 @@ export type { Probe, SetProbes } from './checks/scheduler.ts'
 export { CANARY, HEALTH, hasOtherHashThanNew, POOL, REGISTERED, SITE } from './kinds.ts'
 export { DIRECTORIES_MAX, type DirectoryStates } from './local/every-gateway.ts'
 export type { DirectoryState } from './local/this-host.ts'
-export { OWN_FAULTS, resolveOrEmpty, type ServerProbe } from './probe.ts'
+export { type BackendProbe, OWN_FAULTS, resolveOrEmpty } from './probe.ts'
 export { RING_WEIGHT_MAX } from './ring.ts'
-export type { Pool, PoolServer } from './schema.ts'
+export type { Pool, PoolBackend } from './schema.ts'
 export { SiteRequests, startPageCheckOf } from './site-requests.ts'
-export { serverStatuses, serversOfPool } from './status.ts'
+export { backendStatuses, backendsOfPool } from './status.ts'
 export type { EveryGateway, LocalChecks }
 
 /** The running parts, which the routes and other features use. */
@@ -88,7 +88,7 @@ export interface Needs {
 }
 
 export const POOLS: Feature<Pools, Needs> = {
-  routes: [...POOL_ROUTES, ...SERVER_ROUTES],
+  routes: [...POOL_ROUTES, ...BACKEND_ROUTES],
   start(agent, { book, gateway }) {
     if (book === null || gateway === null) return null
     const { config, node, peers, gather, tree, roster, clock, logger } = agent

@@ -26,7 +26,7 @@ import type { RuleBook } from '../changes/rule-book.ts'
 import type { Probe, ProbeScheduler } from './checks/scheduler.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'
 import { needsRounds, type Round, type Rounds, stagedPool } from './rounds.ts'
-import type { Health, Pool, RegisteredServers } from './schema.ts'
+import type { Health, Pool, RegisteredBackends } from './schema.ts'
 
 /** Time between two lookups of host names in a pool without a check. */
 const LOOKUP_MS = 5_000
@@ -42,7 +42,7 @@ export interface HealthCheckerOptions extends Pick<ClusterJobOptions, 'node' | '
 interface PoolVersions {
   readonly stored: Pool | undefined
   readonly staged: Pool | undefined
-  readonly registered: RegisteredServers | undefined
+  readonly registered: RegisteredBackends | undefined
 }
 
 /**

@@ -17,7 +17,7 @@ import { isPoolNameOf } from '../model/sites/pool-names.ts'
 import type { Site } from '../model/sites/site.ts'
 import { isStream } from '../model/sites/streams.ts'
 import { socketPathOf, withPort } from './addresses.ts'
-import { withPreviousServers } from './backends.ts'
+import { withPreviousBackends } from './backends.ts'
 import { poolFindings } from './findings.ts'
 import { nativePools } from './native.ts'
 import { poolCompiler } from './pool-compiler.ts'
@@ -28,9 +28,9 @@ import {
   type Health,
   healthSchema,
   type Pool,
-  type PoolServer,
+  type PoolBackend,
   poolSchema,
-  type RegisteredServers,
+  type RegisteredBackends,
   registeredSchema,
   sendsRequest,
 } from './schema.ts'
@@ -68,10 +68,10 @@ export const POOL: RuleKind<Pool> = {
     ]
       .filter(Boolean)
       .join(', '),
-  // The leader fills in these fields before it stores the pool. `withPreviousServers` keeps the old
+  // The leader fills in these fields before it stores the pool. `withPreviousBackends` keeps the old
   // backends in use until the host names of the new ones are resolved.
   complete: (pool, { old }) => ({
-    ...withPreviousServers(pool, old),
+    ...withPreviousBackends(pool, old),
     site: pool.site ?? old?.site,
     salt: chooseSalt(pool, old),
   }),
@@ -113,7 +113,7 @@ export const POOL: RuleKind<Pool> = {
     })),
 }
 
-export const REGISTERED: RuleKind<RegisteredServers> = {
+export const REGISTERED: RuleKind<RegisteredBackends> = {
   name: 'registered',
   id: RULE_NAME,
   schema: registeredSchema.meta({
@@ -221,12 +221,12 @@ export function hasOtherHashThanNew(pool: Pool): boolean {
   return isLight && pool.balance !== 'sticky' && pool.salt !== chooseSalt(pool, undefined)
 }
 
-function describeServer({ address, weight, state, backup }: PoolServer): string {
+function describeServer({ address, weight, state, backup }: PoolBackend): string {
   const notes = [backup && 'backup', state !== 'up' && state].filter(Boolean).join(', ')
   return `${address}${weight === 1 ? '' : `*${weight}`}${notes && ` (${notes})`}`
 }
 
-function duplicateError(servers: readonly PoolServer[]): string | null {
+function duplicateError(servers: readonly PoolBackend[]): string | null {
   const addresses = servers.map(server => server.address)
   const duplicate = addresses.find((address, index) => addresses.indexOf(address) !== index)
   return duplicate === undefined ? null : `${duplicate} is listed twice; give it a weight instead`

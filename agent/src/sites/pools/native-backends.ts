@@ -18,7 +18,7 @@
  * locations with the same protocol and the same TLS verification may use the same block.
  */
 import { hash } from 'node:crypto'
-import type { PoolRow, ServerGroup } from '../../types/njs-types.ts'
+import type { BackendGroup, PoolRow } from '../../types/njs-types.ts'
 import { type Directive, directive, type Statements, when } from '../compiler/output/directives.ts'
 import {
   AVOID_AFTER_FAILURE,
@@ -84,7 +84,7 @@ export function allBackendAddresses({ servers, idle = [] }: PoolRow): string[] {
  * it for reuse. The next request would sometimes get that closed connection, and fail.
  * @param names the pools that use FastCGI. Their canaries use it too
  */
-export function serversWithoutKeepalive(
+export function backendsWithoutKeepalive(
   pools: NamedPoolRows,
   names: readonly string[] = [],
 ): Set<string> {
@@ -101,7 +101,7 @@ export function serversWithoutKeepalive(
 /**
  * Returns the contents of an `upstream` block.
  * @param withoutKeepalive the backends whose connections must not be kept alive: see
- * `serversWithoutKeepalive`
+ * `backendsWithoutKeepalive`
  */
 export function upstreamDirectives(
   { servers, countsConnections, key }: Upstream,
@@ -137,7 +137,7 @@ export function ringUpstream({ servers, weights, balance }: PoolRow): Upstream {
  * @param stablePool if `pool` is a canary, the pool from which it takes a part of the requests
  */
 export function wholePoolUpstream(pool: PoolRow, stablePool: PoolRow = pool): Upstream {
-  const linesOf = ({ servers, weights }: ServerGroup, ...flags: string[]): Directive[] =>
+  const linesOf = ({ servers, weights }: BackendGroup, ...flags: string[]): Directive[] =>
     servers.map((server, index) =>
       serverLine(server, `weight=${weights[index]}`, ...flags, ...AVOID_AFTER_FAILURE),
     )

@@ -35,12 +35,12 @@ import type { NativePart, Surroundings } from '../model/rules/compiled.ts'
 import type { NativeInput } from '../model/rules/kind.ts'
 import {
   allBackendAddresses,
+  backendsWithoutKeepalive,
   canShareConnections,
   type NamedPoolRows,
   type NamedUpstream,
   ringUpstream,
   serverBlocks,
-  serversWithoutKeepalive,
   upstreamDirectives,
   wholePoolUpstream,
 } from './native-backends.ts'
@@ -100,7 +100,7 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
 
   const upstream = `${isFew ? '' : '$rn_u.'}$raft_chosen.raft`
   // Connections to FastCGI backends must not be kept alive.
-  const withoutKeepalive = serversWithoutKeepalive(pools, surroundings.fastCgiPools)
+  const withoutKeepalive = backendsWithoutKeepalive(pools, surroundings.fastCgiPools)
 
   const lines = [
     ...upstreams(

@@ -24,7 +24,7 @@ import {
   type RequestsQuestion,
 } from '../model/pools/api-types.ts'
 import { hasHostName } from './addresses.ts'
-import { usableServers, withRegistered } from './backends.ts'
+import { usableBackends, withRegistered } from './backends.ts'
 import { countNginxConnections } from './connections.ts'
 import { openRequestsEdgeQuery } from './edge-requests.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'
@@ -173,7 +173,7 @@ export class OpenRequestCounter {
     const pool = here.all(POOL).get(name)
     if (pool === undefined || pool.dryRun) return []
     const whole = withRegistered(pool, here.all(REGISTERED).get(name))
-    return usableServers(whole, here.all(HEALTH).get(name)).map(({ address }) => address)
+    return usableBackends(whole, here.all(HEALTH).get(name)).map(({ address }) => address)
   }
 }
 

@@ -11,7 +11,7 @@
 
 import { isDeepStrictEqual } from 'node:util'
 import { isRedirectDetail, isResponseDetail } from '../model/pools/check-details.ts'
-import { servingServers } from './backends.ts'
+import { servingBackends } from './backends.ts'
 import { OWN_FAULTS, type ProbeResult, type RunProbe } from './probe.ts'
 import type { Check, Findings, Health, Pool, Verdict } from './schema.ts'
 import { PoolObserver, type Sighting } from './sighting.ts'
@@ -100,7 +100,7 @@ export class PoolMonitor {
     if (slowStartMs === undefined) return undefined
     const previous = this.#started
     const now = Date.now()
-    const starts = servingServers(pool, health).flatMap(({ address }) => {
+    const starts = servingBackends(pool, health).flatMap(({ address }) => {
       // If all backends fail their checks, nginx sends requests to all of them. These requests do
       // not begin a slow start. So the first backend that recovers still starts slowly.
       if (health.servers[address]?.healthy === false) return []

@@ -51,7 +51,7 @@ export interface ProbeResult {
 }
 
 /** The result for one backend. */
-export interface ServerProbe extends ProbeResult {
+export interface BackendProbe extends ProbeResult {
   readonly address: string
   /** True if the backend fails on some gateways and passes on others. */
   readonly isPartial?: boolean | undefined
@@ -137,13 +137,13 @@ export function hostHeaderFor(name: string, { host, tls }: Check): string {
  * its addresses passes. Never rejects.
  * @param check the check to run. Without it, a backend passes if it accepts a connection
  */
-export function probeServers(
+export function probeBackends(
   names: readonly string[],
   check: SiteCheck = CONNECT_CHECK,
   run: RunProbe = probe,
-): Promise<ServerProbe[]> {
+): Promise<BackendProbe[]> {
   const timeoutMs = Math.min(check.timeoutMs, ONE_OFF_CHECK_MS_MAX)
-  const probeServer = async (name: string): Promise<ServerProbe> => {
+  const probeServer = async (name: string): Promise<BackendProbe> => {
     // A unix socket is a different backend on each gateway, so it is not checked here.
     // `OWN_SOCKETS` is the text that says so.
     if (socketPathOf(name) !== null) return { address: name, passed: true, detail: OWN_SOCKETS }

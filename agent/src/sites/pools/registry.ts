@@ -18,7 +18,7 @@ import type { RuleBook } from '../changes/rule-book.ts'
 import type { RuleChange } from '../model/rules/api-types.ts'
 import { type Indexed, registeredChange, type StoredPool } from './edits.ts'
 import { POOL, REGISTERED } from './kinds.ts'
-import type { Pool, RegisteredServer, RegisteredServers } from './schema.ts'
+import type { Pool, RegisteredBackend, RegisteredBackends } from './schema.ts'
 
 const TICK_MS = 250
 /** After an election, every lifetime is this much longer, so backends can find the new leader. */
@@ -76,7 +76,7 @@ export class Registry {
       id,
       pool: { rule: pool?.rule as Pool | undefined, index: pool?.index ?? 0 },
       registered: {
-        rule: registered?.rule as RegisteredServers | undefined,
+        rule: registered?.rule as RegisteredBackends | undefined,
         index: registered?.index ?? 0,
       },
     }
@@ -137,7 +137,7 @@ export class Registry {
 function hasExpired(
   ages: ReadonlyMap<string, number>,
   pool: string,
-  server: RegisteredServer,
+  server: RegisteredBackend,
 ): boolean {
   return (ages.get(`${pool} ${server.address}`) ?? 0) > server.ttlMs
 }
@@ -148,7 +148,7 @@ function hasExpired(
  */
 export function registrationChanges(
   stored: StoredPoolRules,
-  requested: Omit<RegisteredServer, 'state'>,
+  requested: Omit<RegisteredBackend, 'state'>,
 ): RuleChange[] {
   const { id, pool, registered } = stored
   const servers = registered.rule?.servers ?? []

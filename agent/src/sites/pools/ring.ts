@@ -6,7 +6,7 @@
  * stores the ring in nginx's shared memory.
  */
 import { crc32 } from 'node:zlib'
-import type { ServerGroup } from '../../types/njs-types.ts'
+import type { BackendGroup } from '../../types/njs-types.ts'
 import { upstreamAddress } from '../compiler/output/upstreams.ts'
 
 /**
@@ -31,7 +31,7 @@ export function hasRoomOnRing(servers: readonly { readonly weight: number }[]): 
  * Returns the sorted points of the ring as one string. Each point has eight hexadecimal digits,
  * followed by two digits for the position of its backend in `servers`.
  */
-export function encodeRing({ servers, weights }: ServerGroup): string {
+export function encodeRing({ servers, weights }: BackendGroup): string {
   // The backend's position is appended to each point as the lowest byte. So point and position stay
   // together in a numeric sort.
   const points = servers.flatMap((server, position) =>

@@ -34,7 +34,7 @@ import type { EdgeCheckers } from './edge-checkers.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'
 import type { EveryGateway } from './local/every-gateway.ts'
 import { PoolMonitor } from './pool-monitor.ts'
-import { probeServers, type RunProbe, type ServerProbe } from './probe.ts'
+import { type BackendProbe, probeBackends, type RunProbe } from './probe.ts'
 import {
   type Findings,
   findingsSchema,
@@ -42,7 +42,7 @@ import {
   type Pool,
   PROBE_PATH,
   probeAnswer,
-  type RegisteredServers,
+  type RegisteredBackends,
   type SiteCheck,
 } from './schema.ts'
 import {
@@ -116,7 +116,7 @@ export interface Round {
 /**
  * Whether a pool needs rounds: it has a health check, a slow start, or a backend with a host name.
  */
-export function needsRounds(pool: Pool, registered: RegisteredServers | undefined): boolean {
+export function needsRounds(pool: Pool, registered: RegisteredBackends | undefined): boolean {
   if ((pool.check ?? pool.slowStartMs) !== undefined) return true
   return withRegistered(pool, registered).servers.some(server => hasHostName(server.address))
 }
@@ -237,13 +237,13 @@ export class Rounds {
     servers: readonly string[],
     check?: SiteCheck,
     group?: string,
-  ): Promise<ServerProbe[]> {
+  ): Promise<BackendProbe[]> {
     const now = performance.now()
     const startAt = Math.max(now, this.#nextProbeAt)
     this.#nextProbeAt = startAt + PROBES_APART_MS
     if (startAt > now) await pause(startAt - now)
 
-    const probeFromOneGateway = async (addresses: readonly string[]): Promise<ServerProbe[]> =>
+    const probeFromOneGateway = async (addresses: readonly string[]): Promise<BackendProbe[]> =>
       addresses.length === 0 ? [] : this.probeFromGroup(addresses, check, group)
     // A local backend is a unix socket or a loopback port.
     const local = servers.filter(address => isLocal(address) && !hasHostName(address))
@@ -268,7 +268,7 @@ export class Rounds {
     servers: readonly string[],
     check?: SiteCheck,
     group?: string,
-  ): Promise<ServerProbe[]> {
+  ): Promise<BackendProbe[]> {
     const request = {
       method: 'POST',
       path: PROBE_PATH,
@@ -279,12 +279,12 @@ export class Rounds {
 
     const found = await this.#askMemberOfGroup(group, async (_, member) =>
       member === null
-        ? probeServers(servers, check, this.#options.probe)
+        ? probeBackends(servers, check, this.#options.probe)
         : askAgent(this.#options.send, member, request),
     )
     const { edges } = this.#options
     if (found !== null || group === undefined || !edges?.hasEdges(group))
-      return found ?? probeServers(servers, check, this.#options.probe)
+      return found ?? probeBackends(servers, check, this.#options.probe)
 
     const results = z.array(probeResult).length(servers.length)
     const responses = await edges.ask(group, {

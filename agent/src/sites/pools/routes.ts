@@ -18,16 +18,16 @@ import { dependentsByRequiredRule } from '../changes/plan/change-plan.ts'
 import { authorOf } from '../changes/requests.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
 import {
+  BACKENDS_MAX,
   openRequests,
   POOLS_PATH,
   poolList,
   REQUESTS_PATH,
   requestsQuestion,
-  SERVERS_MAX,
 } from '../model/pools/api-types.ts'
 import type { CommonFields } from '../model/rules/api-types.ts'
 import { GROUP_NAME } from '../model/rules/kind.ts'
-import { SERVER_ADDRESS } from './addresses.ts'
+import { BACKEND_ADDRESS } from './addresses.ts'
 import { POOL } from './kinds.ts'
 import { type EveryGateway, LOCAL_PATH, localAnswer, localQuestion } from './local/every-gateway.ts'
 import type { OpenRequestCounter } from './open-requests.ts'
@@ -39,7 +39,7 @@ import { poolStatus } from './status.ts'
 const LEADER_WAIT_MS = 1_000
 
 const probeQuestion = z.strictObject({
-  servers: z.array(SERVER_ADDRESS).max(SERVERS_MAX),
+  servers: z.array(BACKEND_ADDRESS).max(BACKENDS_MAX),
   check: siteCheckSchema
     .optional()
     .describe('Without a check, a backend passes if it accepts a connection.'),
@@ -119,7 +119,9 @@ export const POOL_ROUTES: readonly RouteOf<{
     forPeers: true,
     summary: 'Ask every gateway whether its requests to some backends have ended.',
     body: {
-      schema: requestsQuestion.extend({ servers: z.array(SERVER_ADDRESS).min(1).max(SERVERS_MAX) }),
+      schema: requestsQuestion.extend({
+        servers: z.array(BACKEND_ADDRESS).min(1).max(BACKENDS_MAX),
+      }),
     },
     reply: {
       description: 'The open requests of each gateway at this moment.',

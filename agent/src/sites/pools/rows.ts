@@ -10,11 +10,11 @@
  * static configuration. The rows depend only on the rules, so all gateways get the same rows.
  */
 import { hash } from 'node:crypto'
-import type { Balance, CanaryRow, PoolRow, Ramp, ServerGroup } from '../../types/njs-types.ts'
+import type { BackendGroup, Balance, CanaryRow, PoolRow, Ramp } from '../../types/njs-types.ts'
 import { variableOf } from '../model/rules/kind.ts'
-import { isDeclining, resolvedServers, serverGroups, withRegistered } from './backends.ts'
+import { backendGroups, isDeclining, resolvedBackends, withRegistered } from './backends.ts'
 import { encodeRing, RING_WEIGHT_MAX } from './ring.ts'
-import type { Canary, Health, Pool, PoolServer, RegisteredServers } from './schema.ts'
+import type { Canary, Health, Pool, PoolBackend, RegisteredBackends } from './schema.ts'
 
 /** A stride (see `strideFor`) of this fraction of the total weight spreads requests most evenly. */
 const GOLDEN_SECTION = 0.618
@@ -28,7 +28,7 @@ const ID_DIGITS = 16
 export interface RelatedRules {
   readonly health: ReadonlyMap<string, Health>
   readonly canaries: ReadonlyMap<string, Canary>
-  readonly registered: ReadonlyMap<string, RegisteredServers>
+  readonly registered: ReadonlyMap<string, RegisteredBackends>
 }
 
 /**
@@ -88,11 +88,11 @@ function balancingOf(name: string, { balance = 'round-robin', salt = '' }: Pool)
  * Returns the pool's row without its canary. `idle` lists the backends that get no requests now.
  */
 function backendFields(pool: Pool, health: Health | undefined, balancing: Balancing): PoolRow {
-  // `serverGroups` sorts the usable backends into the group that gets requests, followed by the
+  // `backendGroups` sorts the usable backends into the group that gets requests, followed by the
   // groups of backups. A pool with `dryRun` only counts requests, so it has no such groups.
-  const [servers = [], ...backups] = pool.dryRun ? [] : serverGroups(pool, health)
+  const [servers = [], ...backups] = pool.dryRun ? [] : backendGroups(pool, health)
   // This list has all backends, with host names replaced by their addresses.
-  const resolved = resolvedServers(pool, health)
+  const resolved = resolvedBackends(pool, health)
   const idle = resolved
     .map(({ address }) => address)
     .filter(address => !servers.some(server => server.address === address))
@@ -105,7 +105,7 @@ function backendFields(pool: Pool, health: Health | undefined, balancing: Balanc
   // A row with a ring also says whether the pool has a health check.
   const ring = pool.check ? 'checked' : 'unchecked'
 
-  const isFailing = ({ address }: PoolServer): boolean =>
+  const isFailing = ({ address }: PoolBackend): boolean =>
     health?.servers[address]?.healthy === false
   return {
     ...serverListOf(servers, balancing),
@@ -122,12 +122,12 @@ function backendFields(pool: Pool, health: Health | undefined, balancing: Balanc
   }
 }
 
-function totalWeight(servers: readonly PoolServer[]): number {
+function totalWeight(servers: readonly PoolBackend[]): number {
   return servers.reduce((sum, server) => sum + server.weight, 0)
 }
 
-function serverListOf(servers: readonly PoolServer[], { balance, salt }: Balancing): ServerGroup {
-  const idOf = ({ address }: PoolServer): string =>
+function serverListOf(servers: readonly PoolBackend[], { balance, salt }: Balancing): BackendGroup {
+  const idOf = ({ address }: PoolBackend): string =>
     hash('sha256', `${salt} ${address}`).slice(0, ID_DIGITS)
   return {
     servers: servers.map(server => server.address),
@@ -143,7 +143,7 @@ function serverListOf(servers: readonly PoolServer[], { balance, salt }: Balanci
  */
 function slowStartField(
   { slowStartMs: ms }: Pool,
-  servers: readonly PoolServer[],
+  servers: readonly PoolBackend[],
   health: Health | undefined,
 ): Ramp | undefined {
   const started = health?.started

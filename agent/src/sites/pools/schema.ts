@@ -9,22 +9,22 @@
 
 import { z } from 'zod'
 import {
+  BACKEND_STATE,
+  BACKENDS_MAX,
   BALANCE,
-  SERVER_STATE,
-  SERVERS_MAX,
   SLOW_START_MS,
   TTL_MS,
   WEIGHT,
 } from '../model/pools/api-types.ts'
 import { COMMON_FIELDS, LINE, RULE_NAME } from '../model/rules/kind.ts'
-import { IP_AND_PORT, SERVER_ADDRESS } from './addresses.ts'
+import { BACKEND_ADDRESS, IP_AND_PORT } from './addresses.ts'
 
 export const PROBE_PATH = '/v1/pools/probe'
 
 const server = z.strictObject({
-  address: SERVER_ADDRESS,
+  address: BACKEND_ADDRESS,
   weight: WEIGHT.default(1),
-  state: SERVER_STATE.default('up'),
+  state: BACKEND_STATE.default('up'),
   backup: z
     .boolean()
     .optional()
@@ -96,7 +96,7 @@ export const poolSchema = z.strictObject({
   ...COMMON_FIELDS,
   servers: z
     .array(server)
-    .max(SERVERS_MAX)
+    .max(BACKENDS_MAX)
     .describe('the listed backends; registered backends are stored separately'),
   check: checkSchema.optional(),
   balance: BALANCE.optional(),
@@ -129,7 +129,7 @@ export const registeredSchema = z.strictObject({
   servers: z
     .array(server.extend({ ttlMs: TTL_MS }))
     .min(1)
-    .max(SERVERS_MAX),
+    .max(BACKENDS_MAX),
 })
 
 /** A header or cookie that sends a request to the canary. */
@@ -156,9 +156,9 @@ export const canarySchema = z.strictObject({
 })
 
 export type Pool = z.infer<typeof poolSchema>
-export type PoolServer = z.infer<typeof server>
-export type RegisteredServers = z.infer<typeof registeredSchema>
-export type RegisteredServer = RegisteredServers['servers'][number]
+export type PoolBackend = z.infer<typeof server>
+export type RegisteredBackends = z.infer<typeof registeredSchema>
+export type RegisteredBackend = RegisteredBackends['servers'][number]
 export type Check = z.infer<typeof checkSchema>
 export type SiteCheck = z.infer<typeof siteCheckSchema> & {
   /**
@@ -195,7 +195,7 @@ export const findingsSchema = z.strictObject({
     .optional()
     .describe('the names whose name server fails; they keep their last addresses'),
   started: z
-    .record(SERVER_ADDRESS, z.int().min(0))
+    .record(BACKEND_ADDRESS, z.int().min(0))
     .optional()
     .describe('when the slow start of each backend began, in Unix ms; 0 if the slow start is over'),
 })

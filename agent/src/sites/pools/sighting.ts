@@ -8,7 +8,7 @@ import { z } from 'zod'
 import { parseHostPort } from '../../lib/os/sockets.ts'
 import { LINE } from '../model/rules/kind.ts'
 import { hasHostName, IP_AND_PORT, socketPathOf, srvNameOf } from './addresses.ts'
-import { resolvedServers } from './backends.ts'
+import { resolvedBackends } from './backends.ts'
 import { HostNameCache, type ResolvedNames } from './host-names.ts'
 import { type ProbeResult, probe, type RunProbe } from './probe.ts'
 import { findingsSchema, type Pool, type SiteCheck } from './schema.ts'
@@ -188,7 +188,7 @@ function checkedServers({ servers }: Pool, found: ResolvedNames): Map<string, st
   const checked = servers
     .filter(server => server.state !== 'down' && socketPathOf(server.address) === null)
     .flatMap(server =>
-      resolvedServers({ servers: [server] }, found).map(
+      resolvedBackends({ servers: [server] }, found).map(
         ({ address }) => [address, server.address] as const,
       ),
     )

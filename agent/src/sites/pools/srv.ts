@@ -5,7 +5,7 @@
  */
 import type { SrvRecord } from 'node:dns'
 import { isNoSuchName } from '../../lib/os/host-lookup.ts'
-import { SERVERS_MAX } from '../model/pools/api-types.ts'
+import { BACKENDS_MAX } from '../model/pools/api-types.ts'
 import { IP_AND_PORT } from './addresses.ts'
 import type { Health } from './schema.ts'
 
@@ -27,7 +27,7 @@ export async function resolveSrvTargets(
     // The target `.` says that there is no such service.
     .filter(({ name, port }) => /^\w[\w.-]*$/.test(name) && port > 0)
     .sort((a, b) => a.priority - b.priority || a.name.localeCompare(b.name) || a.port - b.port)
-    .slice(0, SERVERS_MAX)
+    .slice(0, BACKENDS_MAX)
 
   const resolved = await Promise.all(
     records.map(async record => {
@@ -50,7 +50,7 @@ export async function resolveSrvTargets(
   const bestPriority = servers[0]?.priority ?? 0
   const entries = servers
     .filter(({ address }, index) => servers.findIndex(other => other.address === address) === index)
-    .slice(0, SERVERS_MAX)
+    .slice(0, BACKENDS_MAX)
     .map(server => {
       const peers = servers.filter(({ priority }) => priority === server.priority)
       const record = {

@@ -5,21 +5,21 @@
  * entry with the address null if it has none.
  */
 import { type RuleRights, visibleRule } from '../changes/plan/rights.ts'
-import type { PoolStatus, ServerStatus } from '../model/pools/api-types.ts'
+import type { BackendStatus, PoolStatus } from '../model/pools/api-types.ts'
 import { NAME_SERVER_FAILS, OWN_SOCKETS } from '../model/pools/details.ts'
 import type { CommonFields } from '../model/rules/api-types.ts'
 import type { RuleView } from '../model/rules/kind.ts'
 import { socketPathOf } from './addresses.ts'
 import {
-  type ResolvedServer,
+  type ResolvedBackend,
   rankOf,
-  resolvedServers,
-  servingServers,
+  resolvedBackends,
+  servingBackends,
   withRegistered,
 } from './backends.ts'
 import { type Indexed, isRegistered } from './edits.ts'
 import { CANARY, HEALTH, POOL, REGISTERED } from './kinds.ts'
-import type { Health, Pool, RegisteredServers } from './schema.ts'
+import type { Health, Pool, RegisteredBackends } from './schema.ts'
 
 /**
  * The rules of one pool. `pool` has the settings and the backends that an operator has listed,
@@ -29,17 +29,17 @@ import type { Health, Pool, RegisteredServers } from './schema.ts'
 export interface PoolRules {
   readonly pool: Pool
   readonly health: Health | undefined
-  readonly registered: RegisteredServers | undefined
+  readonly registered: RegisteredBackends | undefined
 }
 
 /**
  * Returns the status of a pool's backends, or an empty list if the pool is missing or switched off.
  */
-export function serversOfPool(rules: RuleView, name: string): ServerStatus[] {
+export function backendsOfPool(rules: RuleView, name: string): BackendStatus[] {
   const pool = rules.all(POOL).get(name)
   const health = rules.all(HEALTH).get(name)
   const registered = rules.all(REGISTERED).get(name)
-  return pool === undefined ? [] : serverStatuses({ pool, health, registered })
+  return pool === undefined ? [] : backendStatuses({ pool, health, registered })
 }
 
 export function poolStatus(
@@ -67,16 +67,20 @@ export function poolStatus(
           summary: CANARY.summary(visibleRule(rights, CANARY, name, canary), name),
         }
       : null,
-    servers: serverStatuses({ pool, health, registered: rules.all(REGISTERED).get(name) }),
+    servers: backendStatuses({ pool, health, registered: rules.all(REGISTERED).get(name) }),
   }
 }
 
-export function serverStatuses({ pool: listed, health, registered }: PoolRules): ServerStatus[] {
+export function backendStatuses({ pool: listed, health, registered }: PoolRules): BackendStatus[] {
   const pool = withRegistered(listed, registered)
-  const serving = pool.off || pool.dryRun ? [] : servingServers(pool, health)
+  const serving = pool.off || pool.dryRun ? [] : servingBackends(pool, health)
   const totalWeight = serving.reduce((sum, { weight }) => sum + weight, 0)
 
-  const statusOf = (name: string, server: ResolvedServer, address: string | null): ServerStatus => {
+  const statusOf = (
+    name: string,
+    server: ResolvedBackend,
+    address: string | null,
+  ): BackendStatus => {
     const { weight, state } = server
     const checkResult = health?.servers[server.address]
     const detail = checkResult?.detail ?? whyUnchecked(pool, address)
@@ -99,7 +103,7 @@ export function serverStatuses({ pool: listed, health, registered }: PoolRules):
   }
 
   return pool.servers.flatMap(server => {
-    const resolved = resolvedServers({ servers: [server] }, health)
+    const resolved = resolvedBackends({ servers: [server] }, health)
     if (resolved.length === 0) return [statusOf(server.address, server, null)]
     return resolved.map(candidate => statusOf(server.address, candidate, candidate.address))
   })

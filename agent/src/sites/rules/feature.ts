@@ -32,9 +32,9 @@ export function rulesFeature(kinds: readonly RuleKind[]): Feature<RuleBook> {
   return {
     routes: ruleRoutes(kinds),
     start(agent) {
-      const { config, machine, node, peers, clock, logger } = agent
+      const { config, engine, node, peers, clock, logger } = agent
       // Rules are stored as keys, so the feature is off if the cluster runs another state machine.
-      if (machine.kind !== 'keys') return null
+      if (engine.kind !== 'keys') return null
 
       // Members tell each other the size of their nginx's shared memory zone, so that the leader
       // can refuse rules that would not fit.
@@ -57,7 +57,7 @@ export function rulesFeature(kinds: readonly RuleKind[]): Feature<RuleBook> {
       // with edge nodes.
       const ownSockets = [config.server.socket, config.edge.socket].filter(path => path !== null)
       // The book learns of changed keys from this feed.
-      const feed = machine.changes
+      const feed = engine.changes
       const rules = new RuleBook({
         kinds,
         node,

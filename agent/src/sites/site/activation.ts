@@ -11,7 +11,7 @@ import type { SiteChanged, SiteInfo } from '../model/sites/api-types.ts'
 import { siteGateways, siteVerdict } from '../model/sites/gateways.ts'
 import type { Site, SiteSpec } from '../model/sites/site.ts'
 import { isStream } from '../model/sites/streams.ts'
-import { serversOfPool } from '../pools/feature.ts'
+import { backendsOfPool } from '../pools/feature.ts'
 import type { Sites, Survey } from './sites.ts'
 
 /** A committed change of a site. */
@@ -125,7 +125,7 @@ function hasPendingDnsLookup(
     const isUnprobedUdp = spec?.udp !== undefined && results.length === 0
     const hasPassed = (name: string): boolean =>
       results.some(probe => probe.address === name && probe.passed)
-    return serversOfPool(book, pool).some(
+    return backendsOfPool(book, pool).some(
       ({ name, address }) => address === null && (isUnprobedUdp || hasPassed(name)),
     )
   })
@@ -145,7 +145,7 @@ function hasPendingVerdict(
   return [...probes].some(([pool, results]) => {
     const failed = results.filter(({ passed }) => !passed).map(({ address }) => address)
     if (failed.length === results.length) return false
-    return serversOfPool(book, pool).some(
+    return backendsOfPool(book, pool).some(
       ({ name, healthy, share }) => failed.includes(name) && healthy === null && share > 0,
     )
   })

@@ -16,7 +16,7 @@ import type { FleetTraffic } from '../traffic/feature.ts'
 import { BadSite } from './changes.ts'
 import { directoryGuard } from './checks/directories.ts'
 import { siteGuards } from './checks/list.ts'
-import { moduleCheck } from './checks/machines.ts'
+import { machineCheck } from './checks/machines.ts'
 import { slowSiteGuard } from './checks/site-check.ts'
 import { streamLoopGuard } from './checks/stream-loops.ts'
 import { streamPortGuard } from './checks/stream-ports.ts'
@@ -70,7 +70,7 @@ export const SITES: Feature<Sites, Needs> = {
       directoryGuard(pools.everyGateway),
       streamPortGuard(pools.everyGateway),
       streamLoopGuard(pools.everyGateway),
-      slowSiteGuard(moduleCheck(() => agent.store.call('moduleStates'))),
+      slowSiteGuard(machineCheck(() => agent.store.call('machineStates'))),
       ...siteGuards(sites),
     ])
 

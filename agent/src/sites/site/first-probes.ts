@@ -5,10 +5,10 @@
  */
 import { OWN_SOCKETS } from '../model/pools/details.ts'
 import {
+  type BackendProbe,
   checkWithShortTimeout,
   type Pool,
   type Prober,
-  type ServerProbe,
   SiteRequests,
   upAddresses,
 } from '../pools/feature.ts'
@@ -26,7 +26,7 @@ export function probeChangedPools(
   prober: Prober,
   { pools, changes }: SitePlan,
   stored: StoredRulesByKind,
-): Promise<Map<string, readonly ServerProbe[]>> {
+): Promise<Map<string, readonly BackendProbe[]>> {
   // A probe imitates the requests that sites send to the pool, and `SiteRequests` describes these
   // requests. It is built from the site as it will be after the change.
   const sites = changes.flatMap(({ kind, id, rule }) =>
@@ -57,7 +57,7 @@ export async function probeIfChanged(
   prober: Prober,
   { name, before, after }: PoolChange,
   requests: SiteRequests,
-): Promise<readonly ServerProbe[]> {
+): Promise<readonly BackendProbe[]> {
   // Without a health check, the probe would open a TCP connection, which a UDP backend refuses.
   if (after.check === undefined && requests.isForUdp(name)) return []
 

@@ -16,8 +16,8 @@ import {
   normalizeAddress,
   POOL,
   type Pool,
-  type PoolServer,
-  parseServerWord,
+  type PoolBackend,
+  parseBackendWord,
 } from '../pools/feature.ts'
 
 type Check = NonNullable<Pool['check']>
@@ -76,7 +76,7 @@ export function buildOwnPool(
   )
   const protocol = protocolOf(location)
   const errors: FieldError[] = []
-  const servers: PoolServer[] = []
+  const servers: PoolBackend[] = []
   for (const { word, field, list } of words) {
     const server = parseSpecBackend(word, protocol ?? 'http', servers, context.stream?.port)
     if (typeof server === 'string') errors.push({ field, message: server })
@@ -157,9 +157,9 @@ export function poolToSpecFields(
 function parseSpecBackend(
   word: string,
   protocol: Protocol,
-  earlier: readonly PoolServer[],
+  earlier: readonly PoolBackend[],
   streamPort: number | undefined,
-): PoolServer | string {
+): PoolBackend | string {
   const full = protocol === 'fastcgi' ? word.trim().replace(/^\//, 'unix:/') : word.trim()
   const [, , given = '', weight = ''] = BACKEND_SYNTAX.exec(full) ?? []
   const shown = JSON.stringify(word)
@@ -173,7 +173,7 @@ function parseSpecBackend(
   const usualPort = streamPort === undefined ? (DEFAULT_PORTS[protocol] ?? '') : `:${streamPort}`
   const port = /:[^\]]*$/.test(host) ? '' : usualPort
 
-  const server = parseServerWord(host + port + weight)
+  const server = parseBackendWord(host + port + weight)
   if (server === null) return `${shown} is not HOST:PORT, such as 10.0.0.8:80`
   if (earlier.some(({ address }) => address === server.address))
     return `${server.address} is listed twice; give it a weight instead`
@@ -181,7 +181,7 @@ function parseSpecBackend(
 }
 
 /** Returns the host name that all backends share, or undefined if they share none. */
-function sharedHostName(servers: readonly PoolServer[]): string | undefined {
+function sharedHostName(servers: readonly PoolBackend[]): string | undefined {
   const names = new Set(servers.map(({ address }) => /^([a-z\d.-]+?)\.?:\d+$/.exec(address)?.[1]))
   const [name] = names
   return names.size === 1 && name !== undefined && isIP(name) === 0 ? name : undefined

@@ -11,7 +11,7 @@
 import { hash } from 'node:crypto'
 import type { Need } from '../model/rules/kind.ts'
 import { resolveLocations } from '../model/sites/locations.ts'
-import { accessModuleOf, webServiceOf } from '../model/sites/machines.ts'
+import { accessMachineOf, webServiceOf } from '../model/sites/machines.ts'
 import type { Fields } from '../model/sites/options/option.ts'
 import { fieldsSetIn } from '../model/sites/options/table.ts'
 import { locationsOf, poolsOf, type SiteLocation } from '../model/sites/parts.ts'
@@ -58,7 +58,7 @@ function moduleNeeds(location: SiteLocation): Need[] {
     name === undefined ? [] : [{ what, scope: ['machine', name] }]
   return [
     ...need(location.machine, `publishing the state machine ${location.machine}`),
-    ...need(accessModuleOf(location), `asking ${location.access?.service?.url}`),
+    ...need(accessMachineOf(location), `asking ${location.access?.service?.url}`),
   ]
 }
 

@@ -27,19 +27,19 @@ import { type Backends, streamBackendsOf } from '../model/pools/route.ts'
 import type { SiteInfo, SiteStatus } from '../model/sites/api-types.ts'
 import type { SiteCertificates } from '../model/sites/certificate.ts'
 import { siteGateways } from '../model/sites/gateways.ts'
-import { modulesOf } from '../model/sites/machines.ts'
+import { machinesOf } from '../model/sites/machines.ts'
 import { locationsOf, namesOf, pathKey, poolsOf } from '../model/sites/parts.ts'
 import { maskSecrets } from '../model/sites/secrets.ts'
 import type { Site } from '../model/sites/site.ts'
 import { isStream } from '../model/sites/streams.ts'
 import {
+  type BackendProbe,
+  backendStatuses,
   HEALTH,
   POOL,
   type Pool,
   type Prober,
   REGISTERED,
-  type ServerProbe,
-  serverStatuses,
 } from '../pools/feature.ts'
 import {
   BadSite,
@@ -61,7 +61,7 @@ export interface Survey {
   readonly stored: StoredRulesByKind
   readonly reports: Reports
   /** Fresh probe results by pool. They are used until the health checker has stored results. */
-  readonly probes?: ReadonlyMap<string, readonly ServerProbe[]>
+  readonly probes?: ReadonlyMap<string, readonly BackendProbe[]>
 }
 
 /** What a verdict is about. By default, it is about the stored site on all its gateways. */
@@ -211,7 +211,7 @@ export class Sites {
     const { gateways, faults } = facts
     const { state, problems } = siteHealth({ ...facts, certificate })
     const uses = usesOfStore(site, pool => storedPool(pool, survey.stored), this.storeUrls)
-    const machines = new Set(locationsOf(site).flatMap(([, location]) => modulesOf(location)))
+    const machines = new Set(locationsOf(site).flatMap(([, location]) => machinesOf(location)))
     return {
       name,
       names: namesOf(name, site),
@@ -328,14 +328,14 @@ export class Sites {
   serversOf(
     name: string,
     pool: Pool | undefined,
-    probes: readonly ServerProbe[] = [],
+    probes: readonly BackendProbe[] = [],
   ): SiteStatus['pools'][number]['servers'] {
     if (pool === undefined) return []
     // `HEALTH` rules hold the results of health checks. `REGISTERED` rules list the backends that
     // have added themselves to a pool.
     const health = this.book.all(HEALTH).get(name)
     const registered = this.book.all(REGISTERED).get(name)
-    return serverStatuses({ pool, health, registered }).map(server => {
+    return backendStatuses({ pool, health, registered }).map(server => {
       const { state, healthy, detail } = server
       const address = server.address ?? server.name
       const probe = probes.find(result => result.address === server.name)

@@ -36,10 +36,10 @@ const HTTP_STATUS_BY_CODE = { NOT_FOUND: 404, CONFLICT: 409, FORBIDDEN: 403 } as
 export const ROLLOUTS: Feature<Rollouts, Needs> = {
   routes: ROLLOUT_ROUTES,
   start(agent, { rules: book, traffic, ...rest }) {
-    const { machine } = agent
+    const { engine } = agent
     // Rollouts are off unless the state machine is the key-value store (`keys`).
-    if (machine.kind !== 'keys' || book === null || traffic === null) return null
-    return new Rollouts(agent, { ...rest, book, traffic, feed: machine.changes })
+    if (engine.kind !== 'keys' || book === null || traffic === null) return null
+    return new Rollouts(agent, { ...rest, book, traffic, feed: engine.changes })
   },
   // `rollouts.start()` starts the leader's job, and returns a function that stops the job. That
   // function is called when the agent closes.

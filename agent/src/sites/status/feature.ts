@@ -13,14 +13,14 @@ export type { Fleet, FleetProblem } from './fleet-types.ts'
 export { sentReport } from './report.ts'
 export type { FleetView }
 
-export const FLEET = {
+export const STATUS = {
   routes: FLEET_ROUTES,
-  start({ config, machine, node, version, gather, store, tree, roster }, needs): FleetView {
+  start({ config, engine, node, version, gather, store, tree, roster }, needs): FleetView {
     // The view reports the names of the cluster and of its state machine. The key-value store has
     // the kind `keys`, and is reported as `kv`.
     const names = {
       cluster: config.clusterName,
-      machine: machine.kind === 'keys' ? 'kv' : machine.name,
+      machine: engine.kind === 'keys' ? 'kv' : engine.name,
     }
     return new FleetView({
       ...names,

@@ -21,7 +21,7 @@ import { refusalReason } from '../../platform/conditions.ts'
 import type { Gather } from '../../platform/gather/gather.ts'
 import { NO_TREE } from '../../platform/gather/tree.ts'
 import type { Absences } from '../../platform/offers.ts'
-import type { FleetPart, Store } from '../../server/site-manager/interface.ts'
+import type { SiteManagerPart, Store } from '../../server/site-manager/interface.ts'
 import type { EdgeStatus, MemberStatus } from '../../store/api/node-api.ts'
 import { type Condition, HOUR_MS, STEP_MS, stepsOfLastHour } from '../../types/recording.ts'
 import { listProblems } from '../model/problems.ts'
@@ -80,7 +80,7 @@ const WITHOUT_EDGES = { tree: NO_TREE, roster: { size: 0, get: () => null } }
 
 export class FleetView {
   /** Returns what the fleet contributes to this node's report. */
-  readonly ownPart: () => FleetPart
+  readonly ownPart: () => SiteManagerPart
   readonly edges: EdgesView
   /** The number of open event streams. */
   viewers = 0

@@ -4,7 +4,7 @@
  */
 
 import { type AlertTest, conditionsOf, testFeatureAlerts } from '../../platform/conditions.ts'
-import type { FleetPart } from '../../server/site-manager/interface.ts'
+import type { SiteManagerPart } from '../../server/site-manager/interface.ts'
 import type { FeatureProblem, ProblemSource } from '../../types/alerts.ts'
 import type { GatewayReport } from '../../types/gateways/rules-status.ts'
 import type { Serving } from '../../types/gateways/serving-status.ts'
@@ -30,7 +30,7 @@ export function ownPartOf({
   rules,
   visitors,
   problems,
-}: OwnPartSources): () => FleetPart {
+}: OwnPartSources): () => SiteManagerPart {
   let conditions: Condition[] = []
   return () => {
     const sync = configSync?.status()

@@ -11,14 +11,14 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { RuleBook } from '../changes/rule-book.ts'
 import { isEnforced, isInMaintenance } from '../model/health/closed.ts'
-import type { ServerStatus } from '../model/pools/api-types.ts'
+import type { BackendStatus } from '../model/pools/api-types.ts'
 import { inheritedKinds, stricterPaths } from '../model/sites/access.ts'
-import { modulesOf } from '../model/sites/machines.ts'
+import { machinesOf } from '../model/sites/machines.ts'
 import { speaksTls } from '../model/sites/options/backends.ts'
 import { locationsOf, namesOf, pathKey, poolsOf } from '../model/sites/parts.ts'
 import type { Site } from '../model/sites/site.ts'
 import { isStream } from '../model/sites/streams.ts'
-import { CANARY, POOL, type Pool, SITE, serversOfPool } from '../pools/feature.ts'
+import { backendsOfPool, CANARY, POOL, type Pool, SITE } from '../pools/feature.ts'
 
 export interface KnownSite {
   /** The log index of the site's last change. */
@@ -59,7 +59,7 @@ export interface KnownSite {
  * `detail` explains that result.
  */
 export type KnownBackend = Pick<
-  ServerStatus,
+  BackendStatus,
   'name' | 'address' | 'state' | 'backup' | 'share' | 'healthy' | 'detail'
 > & {
   /**
@@ -148,9 +148,9 @@ function hasPathCheck({ check }: Pool): boolean {
   return check?.path.startsWith('/') === true
 }
 
-function modulesOfSite(site: Site): NonNullable<KnownSite['modules']> {
-  const names = new Set(locationsOf(site).flatMap(([, location]) => modulesOf(location)))
-  return [...names].map(name => ({ name, isMain: modulesOf(site).includes(name) }))
+function machinesOfSite(site: Site): NonNullable<KnownSite['modules']> {
+  const names = new Set(locationsOf(site).flatMap(([, location]) => machinesOf(location)))
+  return [...names].map(name => ({ name, isMain: machinesOf(site).includes(name) }))
 }
 
 function mainPoolOf(site: Site): string | undefined {
@@ -188,7 +188,7 @@ function buildCatalog(
     const split = book.all(CANARY).get(name)
     const canary =
       split && isEnforced(split) ? { to: split.to, percent: split.percent ?? null } : null
-    const servers = serversOfPool(rulesForPool(name), name)
+    const servers = backendsOfPool(rulesForPool(name), name)
     const owner = (rule as Pool).site ?? null
     const checksPath = hasPathCheck(rule as Pool)
     pools.set(name, { isOff: !isEnforced(rule), servers, checksPath, canary, sites: [], owner })
@@ -197,7 +197,7 @@ function buildCatalog(
   // A rollout may have given this gateway a pool that is not stored yet.
   for (const [name, { site = null }] of book.here.all(POOL)) {
     if (pools.has(name)) continue
-    const servers = serversOfPool(book.here, name)
+    const servers = backendsOfPool(book.here, name)
     pools.set(name, { isOff: false, servers, canary: null, sites: [], owner: site })
   }
 
@@ -213,7 +213,7 @@ function buildCatalog(
       isStream: isStream(site),
       pools: sitePools,
       mainPool: mainPoolOf(site),
-      modules: modulesOfSite(site),
+      modules: machinesOfSite(site),
       hasTlsBackends: locationsOf(site).some(([, location]) => speaksTls(location)),
       connectionShare: site.connectionShare,
       hasCache: [site, ...(site.paths ?? [])].some(({ cache }) => Boolean(cache)),

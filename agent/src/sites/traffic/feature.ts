@@ -183,7 +183,7 @@ function createMonitor(
     // `status()` throws if the node has not started yet, and `parsedOrNull` turns that into null.
     isCurrent: () => parsedOrNull(() => node.status().ready) ?? false,
     usage: () => needs.gateway?.usage?.(),
-    moduleStates: () => store.call('moduleStates').catch(() => null),
+    machineStates: () => store.call('machineStates').catch(() => null),
     checkNginx: () => nginx.checkState(),
     // Without the feature for pools, there are no backends to probe.
     checks: needs.localChecks ?? {

@@ -40,15 +40,15 @@ const TRIM_MS = 5_000
 export const HISTORY: Feature<Service, Needs> = {
   routes: HISTORY_ROUTES,
   start(agent, { rules, others }) {
-    const { machine, node, clock, logger } = agent
+    const { engine, node, clock, logger } = agent
     // The history is off unless the state machine is the key-value store (`keys`).
-    if (machine.kind !== 'keys' || rules === null) return null
+    if (engine.kind !== 'keys' || rules === null) return null
 
     const changeLogger = new ChangeLogger(node, logger, clock.clusterMs())
     // Both jobs start here, and are stopped when the agent stops.
     untilStopping(
       agent,
-      followChanges({ feed: machine.changes, clock }, () => changeLogger.writeNew()),
+      followChanges({ feed: engine.changes, clock }, () => changeLogger.writeNew()),
       keepTrimmed(agent),
     )
 

@@ -103,7 +103,7 @@ export interface CheckStatus {
 }
 
 /** How a user's module (`--machine`) fares on a member. */
-export interface ModuleStatus {
+export interface EngineStatus {
   /** Why no client may see its state, to follow "this node is"; null if clients may. */
   readonly withheld: string | null
   /** What is wrong with its snapshots; null: nothing. */
@@ -188,7 +188,7 @@ export interface NodeStatus {
   /** Newest comparison with the other members; null: none since the start. */
   readonly check: CheckStatus | null
   /** Only on a member that runs a user's module. */
-  readonly module?: ModuleStatus | undefined
+  readonly module?: EngineStatus | undefined
   /** Missing in the fleet's process. */
   readonly clock?: ClockStatus
   /** Only on an edge. It is none of the `members`, its role is `follower`, and it has no `links`. */

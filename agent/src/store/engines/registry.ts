@@ -4,12 +4,12 @@ import { readIfExists, replaceDurably } from '../../lib/os/files.ts'
 import { loadAsUser } from '../../lib/os/user-code.ts'
 import type { StateMachine } from '../../sdk/engine/state-machine.ts'
 import type { PlugInAnswer, PlugInPlace, Routes } from '../../sdk/machine/contract/api.ts'
-import { BUILT_IN_MACHINES } from '../api/built-in-names.ts'
+import { BUILT_IN_ENGINES } from '../api/built-in-names.ts'
 import type { KvAnswer, KvQuery } from '../api/kv/query.ts'
-import type { UserModule } from './attached/attached-engine.ts'
+import type { AttachedEngine } from './attached/attached-engine.ts'
 import { withDigest } from './attached/code-digest.ts'
-import { userModuleOf } from './attached/code-record.ts'
-import { asStateMachine, createPlugIn, importModule } from './attached/load.ts'
+import { attachedEngineOf } from './attached/code-record.ts'
+import { asStateMachine, createPlugIn, importEngine } from './attached/load.ts'
 import { MemoryMachineAdapter } from './attached/memory-machine-adapter.ts'
 import { ignoredOverrides } from './attached/short-form.ts'
 import type { ChangeFeed } from './kv/change-feed.ts'
@@ -17,7 +17,7 @@ import { KvStateMachine } from './kv/kv-state-machine.ts'
 import type { SqlStateMachine } from './sql/sql-state-machine.ts'
 
 /** The state machine of this node. */
-export type ConfiguredMachine =
+export type ConfiguredEngine =
   /** Keys and values, served by the API under `/v1/kv` and its like. */
   | {
       readonly kind: 'keys'
@@ -33,19 +33,19 @@ export type ConfiguredMachine =
       readonly machine: StateMachine<Uint8Array, PlugInAnswer>
       readonly routes: Routes | null
       /** Missing for a built-in state machine. */
-      readonly module?: UserModule
+      readonly module?: AttachedEngine
       /** Only the SQL engine has it. */
       readonly sql?: Pick<SqlStateMachine, 'sqliteVersion' | 'mayBeMixed'>
     }
 
-export const DEFAULT_MACHINE = 'sqlite-kv'
+export const DEFAULT_ENGINE = 'sqlite-kv'
 
 /** Names the state machine to which a data directory belongs. */
 const NAME_FILE = 'machine'
 
-type Create = (place: PlugInPlace) => ConfiguredMachine | Promise<ConfiguredMachine>
+type Create = (place: PlugInPlace) => ConfiguredEngine | Promise<ConfiguredEngine>
 
-const BUILT_IN: Readonly<Record<(typeof BUILT_IN_MACHINES)[number], Create>> = {
+const BUILT_IN: Readonly<Record<(typeof BUILT_IN_ENGINES)[number], Create>> = {
   'sqlite-kv': ({ directory }) => {
     const file = directory === null ? null : join(directory, 'kv.sqlite')
     const machine = new KvStateMachine({ file })
@@ -75,22 +75,22 @@ const BUILT_IN: Readonly<Record<(typeof BUILT_IN_MACHINES)[number], Create>> = {
 export async function createStateMachine(
   setting: string,
   place: PlugInPlace,
-): Promise<ConfiguredMachine> {
-  const name = BUILT_IN_MACHINES.find(each => each === setting)
-  const machine =
+): Promise<ConfiguredEngine> {
+  const name = BUILT_IN_ENGINES.find(each => each === setting)
+  const engine =
     name === undefined ? await createFromModule(setting, place) : await BUILT_IN[name](place)
-  if (place.directory !== null) await bindDirectory(place.directory, machine.name)
-  return machine
+  if (place.directory !== null) await bindDirectory(place.directory, engine.name)
+  return engine
 }
 
-async function createFromModule(path: string, place: PlugInPlace): Promise<ConfiguredMachine> {
-  const choices = `use ${BUILT_IN_MACHINES.join(', ')}, or the path of a module`
+async function createFromModule(path: string, place: PlugInPlace): Promise<ConfiguredEngine> {
+  const choices = `use ${BUILT_IN_ENGINES.join(', ')}, or the path of a module`
   if (!isAbsolute(path)) {
     throw new Error(`machine: there is no built-in state machine "${path}"; ${choices}`)
   }
   if (!existsSync(path)) throw new Error(`machine: there is no module ${path}; ${choices}`)
   const { loaded: plugIn, digest } = await withDigest(path, () =>
-    loadAsUser(async () => createPlugIn(path, await importModule(path), place)),
+    loadAsUser(async () => createPlugIn(path, await importEngine(path), place)),
   )
   // Only a warning, because the cluster may have run like this before.
   const ignored = ignoredOverrides(plugIn)
@@ -103,7 +103,7 @@ async function createFromModule(path: string, place: PlugInPlace): Promise<Confi
     kind: 'plug-in',
     name,
     machine,
-    module: userModuleOf({ digest, memory }, recordFile),
+    module: attachedEngineOf({ digest, memory }, recordFile),
     routes: routes === undefined ? null : host => routes.call(plugIn, host),
   }
 }
@@ -114,7 +114,7 @@ async function createFromModule(path: string, place: PlugInPlace): Promise<Confi
  * too.
  */
 export async function dataFilePrefixIn(directory: string): Promise<string> {
-  const name = (await readName(directory)) ?? DEFAULT_MACHINE
+  const name = (await readName(directory)) ?? DEFAULT_ENGINE
   return { 'sqlite-kv': 'kv.sqlite', sql: 'sql.sqlite' }[name] ?? name
 }
 
@@ -125,7 +125,7 @@ export async function dataFilePrefixIn(directory: string): Promise<string> {
  */
 async function bindDirectory(directory: string, name: string): Promise<void> {
   const stored = await readName(directory)
-  const owner = stored ?? (existsSync(join(directory, 'kv.sqlite')) ? DEFAULT_MACHINE : null)
+  const owner = stored ?? (existsSync(join(directory, 'kv.sqlite')) ? DEFAULT_ENGINE : null)
   if (owner === null) await replaceDurably(join(directory, NAME_FILE), Buffer.from(`${name}\n`))
   else if (owner !== name) {
     throw new Error(

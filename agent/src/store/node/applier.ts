@@ -7,7 +7,7 @@ import { asLogIndex, type Entry, type LogPosition } from '../../raft/types.ts'
 import type { CommittedEntry, Result, StateMachine } from '../../sdk/engine/state-machine.ts'
 import type { LogStore } from '../log/log-store.ts'
 import type { StateHashReport } from './divergence.ts'
-import type { ModuleGuard } from './engine-guard.ts'
+import type { EngineGuard } from './engine-guard.ts'
 import { decodeEnvelope } from './envelope.ts'
 import type { FaultPointHook } from './fault-points.ts'
 import type { Stopwatch } from './metrics.ts'
@@ -55,7 +55,7 @@ export interface ApplierEvents {
   readonly reach: FaultPointHook
   /** Resolves when the log has stored that the queued entries are committed. Membership changes wait for it. */
   readonly commitStored?: () => Promise<void>
-  readonly moduleGuard?: Pick<ModuleGuard, 'beforeApply' | 'stateAt'> | undefined
+  readonly engineGuard?: Pick<EngineGuard, 'beforeApply' | 'stateAt'> | undefined
 }
 
 /** Passes committed entries to the state machine: in order, one batch at a time. */
@@ -175,7 +175,7 @@ export class Applier {
       isSkipped[at] ? withoutCommand(entry) : committed(entry),
     )
     const began = this.#stopwatch.start()
-    this.#events.moduleGuard?.beforeApply(entries)
+    this.#events.engineGuard?.beforeApply(entries)
     this.#events.reach('apply:before')
     const applied = this.#machine.apply(entries, this.#configuration)
     // No `await` for a synchronous result: it would delay the response by a microtask.
@@ -201,7 +201,7 @@ export class Applier {
   async #report(check: Entry): Promise<StateHashReport> {
     const { index, term, chainHash } = this.#machine.applied()
     if (check.payload.length > 0) {
-      const state = await this.#events.moduleGuard?.stateAt(index)
+      const state = await this.#events.engineGuard?.stateAt(index)
       return { index, term, stateHash: chainHash, state }
     }
     const { featureLevel } = decodeConfiguration(this.#configuration)

@@ -8,7 +8,7 @@ import {
   type NodeId,
 } from '../../raft/types.ts'
 import { NOTICE } from '../api/notices.ts'
-import { type Computed, differenceOf, type ModuleState } from '../engines/attached/states.ts'
+import { type Computed, differenceOf, type EngineState } from '../engines/attached/states.ts'
 
 /**
  * Why a node is quarantined: after a `check` entry its state hash differed from that of a majority
@@ -297,7 +297,7 @@ export function decodeNotice(notice: Uint8Array): StateHashNotice | null {
   return kind === ANSWER ? { kind: 'answer', id, report } : { kind: 'report', report }
 }
 
-function decodeModuleState(reader: ByteReader): ModuleState {
+function decodeEngineState(reader: ByteReader): EngineState {
   const hash = reader.ascii()
   const digest = reader.ascii()
   return { hash, digest, hasNewFormat: reader.u8() === 1, isTrusted: reader.u8() === 1 }
@@ -307,7 +307,7 @@ function decodeReport(reader: ByteReader): StateHashReport {
   const index = reader.f64()
   const term = reader.f64()
   const stateHash = reader.bytes().slice()
-  const state = reader.remaining > 0 ? decodeModuleState(reader) : null
+  const state = reader.remaining > 0 ? decodeEngineState(reader) : null
   try {
     const report = { index: asLogIndex(index), term: asTerm(term), stateHash }
     return state === null ? report : { ...report, state }

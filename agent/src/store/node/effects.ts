@@ -8,7 +8,7 @@ import { LogCompacted } from '../log/log-store.ts'
 import { type AppliedBatch, Applier } from './applier.ts'
 import { CommitNotices } from './commit-notices.ts'
 import type { DiskWatch } from './disk-watch.ts'
-import type { ModuleGuard } from './engine-guard.ts'
+import type { EngineGuard } from './engine-guard.ts'
 import { LogWriter } from './log-writer.ts'
 import type { Membership } from './membership.ts'
 import { type NodeCounters, Stopwatch } from './metrics.ts'
@@ -27,7 +27,7 @@ export interface NodeParts {
   readonly disk: DiskWatch
   readonly stateHashes: StateHashChecker
   readonly oldCopy: OldCopyGuard
-  readonly moduleGuard?: ModuleGuard | undefined
+  readonly engineGuard?: EngineGuard | undefined
 }
 
 /**
@@ -58,7 +58,7 @@ export class EffectRunner {
       onDurable: (persists: readonly Persist[]) => this.#onDurable(persists),
       onApplied: (batch: AppliedBatch) => this.#onApplied(batch),
       commitStored: () => this.#logWriter.written(),
-      moduleGuard: parts.moduleGuard,
+      engineGuard: parts.engineGuard,
       disk: parts.disk,
       reach,
     }

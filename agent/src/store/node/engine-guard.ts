@@ -14,10 +14,10 @@ import { createHash } from 'node:crypto'
 import { votersOf } from '../../raft/configuration.ts'
 import type { LogIndex, NodeId } from '../../raft/types.ts'
 import type { CommittedEntry } from '../../sdk/engine/state-machine.ts'
-import type { ModuleStatus } from '../api/node-api.ts'
+import type { EngineStatus } from '../api/node-api.ts'
 import { NOTICE } from '../api/notices.ts'
-import type { ModuleRecordStore, UserModule } from '../engines/attached/attached-engine.ts'
-import { type Computed, judgeChangedModule, type ModuleState } from '../engines/attached/states.ts'
+import type { AttachedEngine, CodeRecordStore } from '../engines/attached/attached-engine.ts'
+import { type Computed, type EngineState, judgeChangedEngine } from '../engines/attached/states.ts'
 import { everyVoter } from './divergence.ts'
 import type { CoreHandle, NodeOptions } from './node-options.ts'
 
@@ -46,20 +46,20 @@ const RESTORE_DIFFERS =
 const UNSTABLE =
   "the state machine's snapshots have differed after the same commands, so this node's state is not compared with the others. If it is not deterministic, this node may have other data"
 
-export class ModuleGuard {
-  readonly #module: UserModule
+export class EngineGuard {
+  readonly #module: AttachedEngine
   readonly #options: NodeOptions<never, unknown>
   readonly #core: CoreHandle
   /** whether the node has applied all that was committed when it found the leader */
   readonly #isCurrent: () => boolean
-  readonly #record: ModuleRecordStore
+  readonly #record: CodeRecordStore
   readonly #waiting = new Set<() => void>()
   #isTrusted = false
   /** the record names other code */
   #hasChanged = false
   #hasNewFormat = false
   #restoreDiffers = false
-  /** see `ModuleRecord` for these two */
+  /** see `CodeRecord` for these two */
   #isInherited = false
   #isUnstable = false
   #hasOnlyCaughtUp = false
@@ -73,7 +73,7 @@ export class ModuleGuard {
   #firstReportAt = Number.POSITIVE_INFINITY
 
   constructor(
-    module: UserModule,
+    module: AttachedEngine,
     options: NodeOptions<never, unknown>,
     core: CoreHandle,
     isCurrent: () => boolean,
@@ -92,7 +92,7 @@ export class ModuleGuard {
     })
   }
 
-  get status(): ModuleStatus {
+  get status(): EngineStatus {
     const snapshotProblem = this.#module.memory?.snapshotError ?? this.#whyIncomparable
     return { withheld: this.withheld, snapshotProblem }
   }
@@ -156,7 +156,7 @@ export class ModuleGuard {
   }
 
   /** The state at the check that was just applied. Nothing for the old checks that a node meets while it catches up. */
-  async stateAt(index: LogIndex): Promise<ModuleState | undefined> {
+  async stateAt(index: LogIndex): Promise<EngineState | undefined> {
     if (!this.#isCurrent()) return undefined
     const { clock, heartbeatIntervalMs, machine } = this.#options
     const { memory, digest } = this.#module
@@ -198,7 +198,7 @@ export class ModuleGuard {
     const isComplete = hasAll || this.#now() - this.#firstReportAt >= REPORTS_WAIT_MS
     const hasOnlyCaughtUp = this.#hasOnlyCaughtUp
     const comparison = { own, reports, configuration, isComplete, hasOnlyCaughtUp }
-    const judgement = judgeChangedModule(comparison)
+    const judgement = judgeChangedEngine(comparison)
     if (judgement.kind === 'trust') this.#trust()
     return judgement.kind === 'differs' ? judgement.hash : null
   }

@@ -6,7 +6,7 @@ import type { State } from '../../raft/state.ts'
 import type { Identity, LogIndex, NodeId } from '../../raft/types.ts'
 import type { StateMachine } from '../../sdk/engine/state-machine.ts'
 import type { MemberAddress } from '../api/node-api.ts'
-import type { UserModule } from '../engines/attached/attached-engine.ts'
+import type { AttachedEngine } from '../engines/attached/attached-engine.ts'
 import type { LogStore } from '../log/log-store.ts'
 import type { SnapshotStore } from '../log/snapshot-store.ts'
 import type { NodeAddresses, Transport } from '../peers/transport.ts'
@@ -76,7 +76,7 @@ export interface NodeOptions<Query, Answer> {
     readonly storedTimeMs?: number
   }
   /** Set if `machine` comes from a user's module. */
-  readonly module?: UserModule | undefined
+  readonly module?: AttachedEngine | undefined
   readonly snapshots: SnapshotOptions
   readonly transport: Transport
   /** Default: agents have no certificates, so no keys are recorded or revoked. */

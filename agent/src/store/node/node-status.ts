@@ -6,7 +6,7 @@ import type { ClockStatus, NodeStatus } from '../api/node-api.ts'
 import type { NodeAddresses, Transport } from '../peers/transport.ts'
 import { type CopyProblem, conflictingPeersProblem, duplicateProblem } from './copy-problems.ts'
 import { describeQuarantine } from './divergence.ts'
-import type { ModuleGuard } from './engine-guard.ts'
+import type { EngineGuard } from './engine-guard.ts'
 import type { HistoryCheck } from './history-check.ts'
 import type { Membership } from './membership.ts'
 import { GONE_BACK, IN_CONFLICT, type OldCopyGuard } from './old-copy.ts'
@@ -111,7 +111,7 @@ export interface StatusSources {
   readonly stateHashes: StateHashChecker
   readonly oldCopy: Pick<OldCopyGuard, 'problem' | 'isInConflict'>
   readonly history: Pick<HistoryCheck, 'conflictingPeers'>
-  readonly moduleGuard?: ModuleGuard | undefined
+  readonly engineGuard?: EngineGuard | undefined
   readonly snapshots: Snapshots
   readonly freshness: Freshness
   readonly clocks: VoterClocks
@@ -179,7 +179,7 @@ class Status implements NodeStatus {
     this.isInConflict = sources.oldCopy.isInConflict
     this.isWiped = state.wiped !== null
     this.check = stateHashes.status
-    this.module = sources.moduleGuard?.status
+    this.module = sources.engineGuard?.status
     this.stalenessMs = freshness.stalenessMs(now)
     this.uptimeMs = Math.round(now - sources.startedAt)
     this.#sources = sources
@@ -225,8 +225,8 @@ class Status implements NodeStatus {
   }
 }
 
-function quarantineOf({ stateHashes: { quarantined }, moduleGuard }: StatusSources): string | null {
-  return quarantined === null ? null : describeQuarantine(quarantined, moduleGuard !== undefined)
+function quarantineOf({ stateHashes: { quarantined }, engineGuard }: StatusSources): string | null {
+  return quarantined === null ? null : describeQuarantine(quarantined, engineGuard !== undefined)
 }
 
 function whyNotReady(sources: StatusSources): string {
@@ -237,7 +237,7 @@ function whyNotReady(sources: StatusSources): string {
   const quarantine = quarantineOf(sources)
   if (quarantine !== null) return quarantine
   if (needsSnapshot && install === null) return MISSING_SNAPSHOT
-  const withheld = sources.moduleGuard?.withheld ?? null
+  const withheld = sources.engineGuard?.withheld ?? null
   if (withheld !== null && raft.state.quarantined) return withheld
   if (leader === null) return whyNoLeader(sources)
   if (sources.hang) return sources.hang

@@ -21,7 +21,7 @@ import { type Batches, batchesOf, uncommittedIn } from './batching.ts'
 import { DiskHandover } from './disk-handover.ts'
 import { DiskWatch } from './disk-watch.ts'
 import { EffectRunner } from './effects.ts'
-import { ModuleGuard } from './engine-guard.ts'
+import { EngineGuard } from './engine-guard.ts'
 import { encodeEnvelope, stamp } from './envelope.ts'
 import { FeatureLevels } from './feature-levels.ts'
 import { FlightRecorder } from './flight-recorder.ts'
@@ -87,7 +87,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
   readonly #history: HistoryCheck
   readonly #oldCopy: OldCopyGuard
   readonly #stateHashes: StateHashChecker
-  readonly #moduleGuard: ModuleGuard | undefined
+  readonly #engineGuard: EngineGuard | undefined
   readonly #transfers: LeadershipTransfers
   readonly #succession: Succession
   readonly #features: FeatureLevels
@@ -144,13 +144,13 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     this.#features = new FeatureLevels(options, core)
     this.#clocks = new VoterClocks(options, () => votersOf(core.state().configuration))
     const isCaughtUp = (): boolean => isCurrent(this.#requireRaft(), this.#freshness)
-    const moduleGuard = options.module && new ModuleGuard(options.module, options, core, isCaughtUp)
-    this.#moduleGuard = moduleGuard
+    const engineGuard = options.module && new EngineGuard(options.module, options, core, isCaughtUp)
+    this.#engineGuard = engineGuard
     const abandon = (): void => this.#requests.abandon()
-    this.#stateHashes = new StateHashChecker(options, core, abandon, moduleGuard)
+    this.#stateHashes = new StateHashChecker(options, core, abandon, engineGuard)
     const transfer = (to: NodeId) => this.transferLeadership(to)
     this.#diskHandover = new DiskHandover(options, this.#stateHashes, transfer)
-    const parts = { requests: this.#requests, membership: this.#membership, moduleGuard }
+    const parts = { requests: this.#requests, membership: this.#membership, engineGuard }
     const observers = {
       counters: this.#counters,
       disk: this.#disk,
@@ -171,7 +171,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     await this.#history.start()
     this.#wipedNodeGuard.start()
     await this.#stateHashes.start()
-    await this.#moduleGuard?.start()
+    await this.#engineGuard?.start()
     await transport.start({
       onMessages: (messages, isFromReplica) => {
         if (this.takeover.isFenced) return
@@ -204,7 +204,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     await this.#oldCopy.drained()
     await this.#history.drained()
     await machine.close()
-    await this.#moduleGuard?.stop()
+    await this.#engineGuard?.stop()
     await log.close()
   }
 
@@ -214,7 +214,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     waitLimit?: WaitLimit,
   ): Promise<WriteOutcome> {
     if (this.#stopped || this.#raft === null) return Promise.resolve({ kind: 'no-leader' })
-    const guard = this.#moduleGuard
+    const guard = this.#engineGuard
     if (guard?.withheld && this.#raft.state.role.kind === 'leader') {
       // The result would come from a state that may be wrong.
       const retry = (): WriteOutcome | Promise<WriteOutcome> =>
@@ -239,7 +239,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
    * @throws QueryFailed if only this query has failed
    */
   async query(query: Query): Promise<Answer> {
-    if (this.#moduleGuard?.withheld) await this.#moduleGuard.awaitComparison()
+    if (this.#engineGuard?.withheld) await this.#engineGuard.awaitComparison()
     this.#stateHashes.requireTrusted()
     if (this.#oldCopy.isInConflict) throw new NotServing(IN_CONFLICT)
     if (this.#stateOrNull()?.needsSnapshot === true) throw new NotServing(MISSING_SNAPSHOT)
@@ -326,7 +326,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
       membership: this.#membership,
       stateHashes: this.#stateHashes,
       oldCopy: this.#oldCopy,
-      moduleGuard: this.#moduleGuard,
+      engineGuard: this.#engineGuard,
       snapshots: this.#effects.snapshots,
       history: this.#history,
       freshness: this.#freshness,
@@ -456,7 +456,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     if (role.kind === 'leader' ? role.transfer !== null : leader === null)
       this.#transfers.prolong(now)
     this.#transfers.tick(now, leader, this.#requests.uncommitted)
-    this.#moduleGuard?.tick()
+    this.#engineGuard?.tick()
     this.#stateHashes.tick()
     this.#diskHandover.tick(now, this.#requireRaft(), this.#disk.hang !== null)
     this.#clocks.tick()
@@ -475,7 +475,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     this.#clocks.onNotice(from, notice)
     this.#features.onNotice(from, notice)
     this.#stateHashes.onNotice(from, notice)
-    this.#moduleGuard?.onNotice(notice)
+    this.#engineGuard?.onNotice(notice)
     if (!isFromReplica) this.#membership.onNotice(from, notice)
   }
 

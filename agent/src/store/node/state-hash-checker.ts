@@ -14,7 +14,7 @@ import {
   type StateHashReport,
   type Verdict,
 } from './divergence.ts'
-import type { ModuleGuard } from './engine-guard.ts'
+import type { EngineGuard } from './engine-guard.ts'
 import type { CoreHandle, NodeOptions } from './node-options.ts'
 
 /** Default time between two checks. */
@@ -37,7 +37,7 @@ export class StateHashChecker {
   /** ends the pending requests of clients, so that none gets a result from a wrong state machine */
   readonly #abandon: () => void
   readonly #detector: DivergenceDetector
-  readonly #moduleGuard: ModuleGuard | undefined
+  readonly #engineGuard: EngineGuard | undefined
   #verdict: Verdict['kind'] = 'open'
   #quarantined: Quarantine | null = null
   #stored: Promise<void> = Promise.resolve()
@@ -50,9 +50,9 @@ export class StateHashChecker {
     options: NodeOptions<never, unknown>,
     core: CoreHandle,
     abandon: () => void,
-    moduleGuard?: ModuleGuard,
+    engineGuard?: EngineGuard,
   ) {
-    this.#moduleGuard = moduleGuard
+    this.#engineGuard = engineGuard
     this.#options = options
     this.#core = core
     this.#abandon = abandon
@@ -84,7 +84,7 @@ export class StateHashChecker {
   requireTrusted(): void {
     if (this.#quarantined !== null)
       throw new NotServing(`this node is ${this.#describe(this.#quarantined)}`)
-    const withheld = this.#moduleGuard?.withheld
+    const withheld = this.#engineGuard?.withheld
     if (withheld) throw new NotServing(`this node is ${withheld}`)
   }
 
@@ -129,12 +129,12 @@ export class StateHashChecker {
 
   /** Call it regularly. */
   tick(): void {
-    if (this.#verdict === 'open' || this.#moduleGuard?.withheld) this.#compare()
+    if (this.#verdict === 'open' || this.#engineGuard?.withheld) this.#compare()
     const intervalMs = this.#options.checkIntervalMs ?? INTERVAL_MS
     const now = this.#now()
     const { role, applied, configuration } = this.#core.state()
     if (role.kind !== 'leader' || intervalMs === 0 || configuration.members.length < 2) return
-    const withState = this.#moduleGuard?.takeDueCheck(intervalMs) ?? false
+    const withState = this.#engineGuard?.takeDueCheck(intervalMs) ?? false
     // If the last applied entry is the last check, no result can have changed.
     const hasNewEntries = applied > (this.#detector.ownReport?.index ?? 0)
     if (!withState && (now - this.#proposedAt < intervalMs || !hasNewEntries)) return
@@ -157,7 +157,7 @@ export class StateHashChecker {
   #compare(): void {
     const { configuration } = this.#core.state()
     if (this.#quarantined !== null || votersOf(configuration).length === 0) return
-    const verdict = this.#moduleVerdict() ?? this.#detector.verdict(configuration, this.#now())
+    const verdict = this.#engineVerdict() ?? this.#detector.verdict(configuration, this.#now())
     const before = this.#verdict
     this.#verdict = verdict.kind
     if (verdict.kind === 'differs') this.#onOutvoted(verdict.majority)
@@ -167,11 +167,11 @@ export class StateHashChecker {
   }
 
   /** Null unless a changed module has computed another state than a trusted voter. */
-  #moduleVerdict(): Verdict | null {
+  #engineVerdict(): Verdict | null {
     const own = this.#detector.ownReport
     if (own?.state === undefined) return null
     const reports = this.#detector.reportedStates(this.#core.state().configuration)
-    const majority = this.#moduleGuard?.compare(own, reports) ?? null
+    const majority = this.#engineGuard?.compare(own, reports) ?? null
     return majority === null ? null : { kind: 'differs', majority }
   }
 
@@ -186,7 +186,7 @@ export class StateHashChecker {
     const own = this.#detector.ownReport
     const reports = this.#detector.reportedStates(this.#core.state().configuration)
     const isStateOnly = [...reports.values()].some(({ state }) => state?.hash === majority)
-    if (own?.state !== undefined && isStateOnly && this.#moduleGuard?.excuseDifference()) {
+    if (own?.state !== undefined && isStateOnly && this.#engineGuard?.excuseDifference()) {
       this.onCheckApplied({ ...own, state: { ...own.state, hash: '' } })
     } else this.#quarantine(majority)
   }
@@ -214,7 +214,7 @@ export class StateHashChecker {
   }
 
   #describe(quarantine: Quarantine): string {
-    return describeQuarantine(quarantine, this.#moduleGuard !== undefined)
+    return describeQuarantine(quarantine, this.#engineGuard !== undefined)
   }
 
   #reportTie(): void {

@@ -13,7 +13,7 @@ import { EdgeRegistry } from '../../../src/server/edges/roster/registry.ts'
 import { Roster } from '../../../src/server/edges/roster/roster.ts'
 import { FeatureLevels } from '../../../src/store/node/feature-levels.ts'
 import type { CoreHandle, EdgeLevel, NodeOptions } from '../../../src/store/node/node-options.ts'
-import { ABSENT_FLEET } from '../../main/channel/absent-site-manager.ts'
+import { ABSENT_SITE_MANAGER } from '../../main/channel/absent-site-manager.ts'
 import { SimulatedNode } from '../../server/http/simulated-node.ts'
 
 type State = 'new' | 'old' | 'off'
@@ -23,7 +23,7 @@ class Fleet {
   readonly #node = new SimulatedNode()
   readonly #ledger = new Ledger(this.#node)
   readonly roster = new Roster({
-    machine: { kind: 'keys', machine: this.#node.machine, changes: this.#node.machine.changes },
+    engine: { kind: 'keys', machine: this.#node.machine, changes: this.#node.machine.changes },
     ledger: this.#ledger,
   })
 
@@ -45,7 +45,7 @@ class Fleet {
   newLeader(): EdgeLevels {
     const { states, roster } = this
     const node = this.#node
-    const parts = { machine: { kind: 'keys' }, fleet: ABSENT_FLEET } as const
+    const parts = { engine: { kind: 'keys' }, siteManager: ABSENT_SITE_MANAGER } as const
     const clock = { now: () => 0 }
     const registry = new EdgeRegistry({ node, ledger: this.#ledger, roster, clock, ...parts })
     const offline = silent('edge-offline', 'off')

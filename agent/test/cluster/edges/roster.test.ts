@@ -36,7 +36,7 @@ class Cluster {
     const { machine } = this.node
     this.#keys = kind === 'keys' ? machine : null
     const configured = { kind, machine, changes: machine.changes }
-    this.roster = new Roster({ machine: configured, ledger: this.#ledger })
+    this.roster = new Roster({ engine: configured, ledger: this.#ledger })
     const record = { ...TOKEN, usesLeft, revoked: false, madeBy: GW1.id, joined: [] }
     this.edit([{ name: JOIN_TOKEN_PREFIX + TOKEN.hash, value: JSON.stringify(record) }])
   }

@@ -1,7 +1,7 @@
 /** What a member says, and what others conclude, while its fleet is away. */
 import { mock } from 'node:test'
 import t from 'tap'
-import type { FleetState } from '../../../src/server/site-manager/interface.ts'
+import type { SiteManagerState } from '../../../src/server/site-manager/interface.ts'
 import { RULES_REQUEST } from '../../../src/sites/compiler/agent/rules-topic.ts'
 import {
   REPORT_REQUEST,
@@ -29,7 +29,7 @@ t.test('a failure is one problem, and hides what the fleet has last said', async
     () => fleet,
   )
   const lost = 'the state of config sync is "lost"'
-  const steps: readonly (readonly [Partial<FleetState>, number, readonly string[]])[] = [
+  const steps: readonly (readonly [Partial<SiteManagerState>, number, readonly string[]])[] = [
     [{ state: 'starting' }, 0, []],
     [{}, 0, [lost]],
     [{ state: 'stalled' }, 0, [`${ITS} does not respond`]],

@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { MODULE_MARK } from '../../../src/lib/os/process-sockets.ts'
+import { MACHINE_MARK } from '../../../src/lib/os/process-sockets.ts'
 import { TcpOwners } from '../../../src/lib/os/tcp-owner.ts'
 import { findUser, parseUser } from '../../../src/lib/os/users.ts'
 
@@ -74,7 +74,7 @@ t.test('another user', { skip: LINUX.skip || (OWN !== 0 && 'needs root') }, asyn
 })
 
 t.test('the processes of a module are told apart from their user', LINUX, async t => {
-  const env = { ...process.env, [MODULE_MARK]: '1' }
+  const env = { ...process.env, [MACHINE_MARK]: '1' }
   const hosts = ['127.0.0.1', ...(HAS_IPV6 ? ['::1', '::ffff:127.0.0.1'] : [])]
   // The process itself, a child with another environment, and one that outlives its parent.
   const scripts = ['eval "$0"', 'env -i bash -c "$0"; true', 'bash -c "$0" &']

@@ -50,7 +50,7 @@ t.test('folded input has that checksum too, around every border of blocks and wi
 })
 
 t.test('a process without WebAssembly computes the same', async t => {
-  const code = `const { crc32c } = await import('./agent/src/shared/lib/crc32c.ts')
+  const code = `const { crc32c } = await import('./agent/src/lib/pure/crc32c.ts')
     delete globalThis.WebAssembly
     console.log(String(crc32c(new Uint8Array(70000).fill(7))))`
   const args = ['--import', 'tsx', '--input-type=module', '-e', code]

@@ -1,9 +1,9 @@
 import t from 'tap'
-import { ModuleClock } from '../../../src/machines/process/database/machine-clock.ts'
+import { MachineClock } from '../../../src/machines/process/database/machine-clock.ts'
 
 t.test("a module's time never falls, goes on for timers, and returns to the cluster's", async t => {
   const now = { stored: 0, cluster: 0, monotonic: 0 }
-  const clock = new ModuleClock({
+  const clock = new MachineClock({
     storedMs: () => now.stored,
     clusterMs: () => now.cluster,
     monotonicMs: () => now.monotonic,

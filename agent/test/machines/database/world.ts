@@ -7,7 +7,7 @@ import {
   type Current,
   commitAt,
   DEPLOYMENTS,
-  ModuleRecords,
+  MachineRecords,
   newId,
 } from '../../../src/machines/agent/records.ts'
 import { snapshotRecord, storeFile } from '../../../src/machines/agent/upkeep/stored-parts.ts'
@@ -40,7 +40,7 @@ const newMachine = () =>
   } as never)
 
 export class Store {
-  readonly records = new ModuleRecords('any')
+  readonly records = new MachineRecords('any')
   /** The commands that it has applied. */
   log: Uint8Array[] = []
   #machine!: KvStateMachine

@@ -31,7 +31,7 @@ export const ROLES = ['leader', 'follower', 'other', 'replica', 'edge'] as const
 /** `other` is the second follower. */
 export type Roles = Readonly<Record<(typeof ROLES)[number], NodePlace>>
 
-export const MODULE_PATH = '/fsm/promises'
+export const ENGINE_PATH = '/fsm/promises'
 
 export class PlanCluster {
   readonly observer = new Observer(channel => this.#placeOf(channel))

@@ -8,7 +8,7 @@ import { check, type Violation } from './checker.ts'
 import type { Attempt, Fault, FaultKind, History, Write } from './history.ts'
 import { now, Observed } from './observer.ts'
 import type { Plan } from './plan.ts'
-import { MODULE_PATH, type PlanCluster, type Roles, SITE } from './plan-cluster.ts'
+import { ENGINE_PATH, type PlanCluster, type Roles, SITE } from './plan-cluster.ts'
 
 const END_MS = 120_000
 
@@ -68,7 +68,7 @@ export class Sent extends Observed {
     const outgoing =
       entry === 'site'
         ? new Served(node).open(`${SITE}/plan/${name}`, { method, headers })
-        : httpRequest(`${gatewayUrl(node)}${MODULE_PATH}/plan/${name}`, {
+        : httpRequest(`${gatewayUrl(node)}${ENGINE_PATH}/plan/${name}`, {
             method,
             headers,
             agent: false,
@@ -146,7 +146,7 @@ export class Trial {
     const row = await until(`a write for ${request} is acknowledged`, async () => {
       const node = at ?? (await this.cluster.leader()).node
       const body = JSON.stringify({ request, id: 'other' })
-      const response = await fetch(`${agentUrl(node)}${MODULE_PATH}/write`, {
+      const response = await fetch(`${agentUrl(node)}${ENGINE_PATH}/write`, {
         method: 'POST',
         body,
       })
@@ -184,7 +184,7 @@ export class Trial {
     // A busy host can cause an election.
     if (term !== this.#term && !faults.some(explainsElection))
       faults.push({ kind: 'new-leader', from: this.#beganAt, to: now() })
-    const stored = await fetch(`${agentUrl(node)}${MODULE_PATH}/all?consistent&trial=${this.#name}`)
+    const stored = await fetch(`${agentUrl(node)}${ENGINE_PATH}/all?consistent&trial=${this.#name}`)
     const history: History = {
       attempts: this.#sent.map(attemptOf),
       runs: this.#sent.flatMap(sent => sent.runs).map(({ socket, hasJoined, ...run }) => run),

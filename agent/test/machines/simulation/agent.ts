@@ -5,9 +5,9 @@
 
 import { SystemClock } from '../../../src/lib/os/clock.ts'
 import { RouteCommands } from '../../../src/machines/agent/leader/route-commands.ts'
-import type { Module } from '../../../src/machines/agent/machine.ts'
-import type { ModuleProcess } from '../../../src/machines/agent/processes/machine-process.ts'
-import { ModuleRecords } from '../../../src/machines/agent/records.ts'
+import type { DeployedMachine } from '../../../src/machines/agent/machine.ts'
+import type { MachineProcess } from '../../../src/machines/agent/processes/machine-process.ts'
+import { MachineRecords } from '../../../src/machines/agent/records.ts'
 import { Requests } from '../../../src/machines/agent/requests/requests.ts'
 import { sendsCommands } from '../../../src/machines/agent/view.ts'
 import { Writer } from '../../../src/machines/agent/writer.ts'
@@ -32,7 +32,7 @@ export class Agent extends Life {
   readonly requests: Requests
   readonly entries: Entries
   readonly #world: World
-  readonly #module: Module
+  readonly #machine: DeployedMachine
   readonly #toLeader = new RouteCommands()
   /** Also those of replaced versions, with what notes the end of each. */
   readonly #processes = new Map<SimulatedProcess, () => void>()
@@ -53,15 +53,15 @@ export class Agent extends Life {
       waitApplied: (index: number, ms: number) =>
         world.log.until(() => member.applied.index >= index, ms),
     } as unknown as Entries['api']['node']
-    const running = () => this.#running() as unknown as ModuleProcess | null
-    this.#module = {
+    const running = () => this.#running() as unknown as MachineProcess | null
+    this.#machine = {
       records: { name: NAME },
       requests: new Requests({ clock: new SystemClock(), node }, running, () => this.#deployment),
       running,
       current: () => currentOf(member.applied),
-    } as unknown as Module
-    this.requests = this.#module.requests
-    this.#writer = new Writer(node, new ModuleRecords(NAME), this.requests)
+    } as unknown as DeployedMachine
+    this.requests = this.#machine.requests
+    this.#writer = new Writer(node, new MachineRecords(NAME), this.requests)
     if (member.believesToLead) time.after(0, () => void this.#writer.prove(undefined), this)
     // The product's agent updates its modules twice a second, and so notices when a notice lapses.
     const drain = this.requests.drain.bind(this.requests)
@@ -70,7 +70,7 @@ export class Agent extends Life {
       time.cancel(this.#lapse)
       this.#lapse = time.after(ms, () => this.#update(), this)
     }
-    this.entries = new Entries(world, node, this.#module)
+    this.entries = new Entries(world, node, this.#machine)
     this.#toLeader.serving = this.entries
     member.onChange = () => this.updateSoon()
     this.#launch()
@@ -116,7 +116,7 @@ export class Agent extends Life {
     const process = this.#running()
     if (process === null) return
     const updates = setInterval(() => this.#update(), DRAIN_UPDATE_MS)
-    const drain = this.#toLeader.drainOf(this.#module)
+    const drain = this.#toLeader.drainOf(this.#machine)
     const cut = await drain.freeze(process as never, DRAIN_MS).catch(() => null)
     clearInterval(updates)
     this.#world.recorder.cutRoutes += cut ?? 0
@@ -189,11 +189,11 @@ export class Agent extends Life {
       sendCommands: async (request, stage) => {
         hasSent = true
         const route = { id: routes + request.id, deployment, stage }
-        const answer = await this.#toLeader.send(this.#module, request, route)
-        if (process.isOver) this.#toLeader.routeEnded(this.#module, route.id, true)
+        const answer = await this.#toLeader.send(this.#machine, request, route)
+        if (process.isOver) this.#toLeader.routeEnded(this.#machine, route.id, true)
         return { ...answer }
       },
-      routeEnded: (id, isOver) => this.#toLeader.routeEnded(this.#module, routes + id, isOver),
+      routeEnded: (id, isOver) => this.#toLeader.routeEnded(this.#machine, routes + id, isOver),
       readBarrier: async () => {
         recorder.barriers++
         return (await log.readBarrier(member, BARRIER_MS)) && isCurrent() ? last.sequence : null
@@ -217,7 +217,7 @@ export class Agent extends Life {
     }
     const process = new SimulatedProcess({ member, network, recorder }, this, { offers, view })
     this.#processes.set(process, () => {
-      if (hasSent) this.#toLeader.routeEnded(this.#module, routes, true)
+      if (hasSent) this.#toLeader.routeEnded(this.#machine, routes, true)
     })
     this.#process = process
   }

@@ -2,13 +2,13 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { Readable } from 'node:stream'
 import { RequestFailed } from '../../../src/lib/os/http-request.ts'
-import { FSM_ROUTE } from '../../../src/machines/agent/entries/client-route.ts'
+import { MACHINE_ROUTE } from '../../../src/machines/agent/entries/client-route.ts'
 import { visitorReply } from '../../../src/machines/agent/entries/visitors/replies.ts'
 import { readVisit } from '../../../src/machines/agent/entries/visitors/visit.ts'
 import { Visitors } from '../../../src/machines/agent/entries/visitors/visitors.ts'
 import { LEADER_ROUTE } from '../../../src/machines/agent/leader/leader-route.ts'
-import type { Module } from '../../../src/machines/agent/machine.ts'
-import type { Modules } from '../../../src/machines/agent/machines.ts'
+import type { DeployedMachine } from '../../../src/machines/agent/machine.ts'
+import type { Machines } from '../../../src/machines/agent/machines.ts'
 import { sendBody } from '../../../src/machines/agent/requests/streams/send-body.ts'
 import { callerIdOf } from '../../../src/machines/shared/caller-id.ts'
 import type { Api, Exchange, Handlers } from '../../../src/platform/http/exchange.ts'
@@ -42,10 +42,10 @@ export class Entries {
   readonly #fsm: Handlers
   readonly #leader: Handlers
 
-  constructor(world: World, node: Api['node'], module: Module) {
+  constructor(world: World, node: Api['node'], machine: DeployedMachine) {
     this.#world = world
-    const modules = { get: () => module, count: 1 } as unknown as Modules
-    this.visitors = new Visitors(modules)
+    const machines = { get: () => machine, count: 1 } as unknown as Machines
+    this.visitors = new Visitors(machines)
     const peers = {
       insecure: true,
       edgeOf: () => null,
@@ -66,8 +66,8 @@ export class Entries {
       closing: NEVER_ABORTED,
       log: { error: ({ err }: { err: unknown }) => world.recorder.noteError(err) },
     } as unknown as Api
-    const binding = { service: { modules, visitors: this.visitors }, off: null } as never
-    this.#fsm = FSM_ROUTE.bind(binding)
+    const binding = { service: { modules: machines, visitors: this.visitors }, off: null } as never
+    this.#fsm = MACHINE_ROUTE.bind(binding)
     this.#leader = LEADER_ROUTE.bind(binding)
   }
 
@@ -96,7 +96,7 @@ export class Entries {
     const idempotencyKey = request.headers['idempotency-key'] ?? null
     const exchange = {
       incoming: incomingOf(request, outgoing),
-      target: { path: request.path, search: '', query: new Map(), route: FSM_ROUTE },
+      target: { path: request.path, search: '', query: new Map(), route: MACHINE_ROUTE },
       head: { token: null, idempotencyKey, minIndex: null, waitMs: null },
       caller: { rights: () => (this.#world.hasStoreTokenEnded ? TOKEN_ENDED : RIGHTS) },
     } as unknown as Exchange<IncomingMessage>

@@ -3,7 +3,7 @@ import { AgentLink } from '../../../src/machines/process/agent-link.ts'
 import { OwnBatches } from '../../../src/machines/process/freshness.ts'
 import type {
   Command,
-  ModuleState,
+  MachineData,
   Present,
   Query,
   Ran,
@@ -40,7 +40,7 @@ interface Place {
 
 type Methods = Record<string, (...args: unknown[]) => unknown>
 
-class Copy implements ModuleState {
+class Copy implements MachineData {
   readonly isStuck = false
   readonly #read: () => Promise<Stored>
   #stored: Stored
@@ -60,7 +60,7 @@ class Copy implements ModuleState {
     this.#stored = await this.#read()
   }
 
-  query(queries: readonly Query[]): ReturnType<ModuleState['query']> {
+  query(queries: readonly Query[]): ReturnType<MachineData['query']> {
     return queries.map(query => runQuery(this.#stored.data, query))
   }
 
@@ -85,7 +85,7 @@ class Copy implements ModuleState {
   }
 }
 
-/** The agent holds it in place of a `ModuleProcess`. */
+/** The agent holds it in place of a `MachineProcess`. */
 export class SimulatedProcess extends Life {
   readonly member: Member
   readonly shared: ReturnType<typeof sharedPromises> = sharedPromises()

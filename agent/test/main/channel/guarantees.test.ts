@@ -31,12 +31,12 @@ async function halves() {
   const raft = { term: 3 }
   const status = node.status.bind(node)
   node.status = () => ({ ...status(), ...raft })
-  const machine = { kind: 'keys', machine: node.machine, changes: node.machine.changes } as const
-  const roster = new Roster({ machine, ledger: new Ledger(node) })
+  const engine = { kind: 'keys', machine: node.machine, changes: node.machine.changes } as const
+  const roster = new Roster({ engine, ledger: new Ledger(node) })
   const agent = {
     node,
     clientNode: node,
-    machine,
+    engine,
     roster,
     tree: NO_TREE,
     peers: { send: null },
@@ -70,7 +70,7 @@ async function halves() {
   await toFleet.call('run')
   const remote = new RemoteStore(toStore, copy)
   const store = remote.store(
-    { config: {}, machine, hasCredentials: false },
+    { config: {}, engine: engine, hasCredentials: false },
     { clock: new SystemClock() },
   )
   /** What the fleet finds when a request of the store arrives. */

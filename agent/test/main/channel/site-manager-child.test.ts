@@ -10,7 +10,7 @@ import { until } from '../../../../scripts/lib/until.ts'
 import { switchWrite } from '../../../src/access/tokens/acl.ts'
 import { TOKENS } from '../../../src/access/tokens/feature.ts'
 import { RequestPasser } from '../../../src/main/channel/pass-requests.ts'
-import { FleetChild } from '../../../src/main/channel/site-manager-child.ts'
+import { SiteManagerChild } from '../../../src/main/channel/site-manager-child.ts'
 import { mountFeatures } from '../../../src/main/features.ts'
 import { BufferedRequest } from '../../../src/platform/http/body.ts'
 import { commit } from '../../../src/platform/records.ts'
@@ -45,11 +45,11 @@ for (const [cause, arrange] of Object.entries(OBSTACLES)) {
     const stopping = new AbortController()
     t.teardown(() => stopping.abort())
     const logger = { error: () => {}, warn: () => {} }
-    const fleet = new FleetChild({ ...core, logger, stopping: stopping.signal })
+    const siteManager = new SiteManagerChild({ ...core, logger, stopping: stopping.signal })
     arrange(t)
-    fleet.start({ offers: {}, memoryReadsState: () => null })
-    await until('it has tried again', () => fleet.state().restarts >= 2)
-    await t.rejects(fleet.call('parseScopes', []), new RegExp(cause))
+    siteManager.start({ offers: {}, memoryReadsState: () => null })
+    await until('it has tried again', () => siteManager.state().restarts >= 2)
+    await t.rejects(siteManager.call('parseScopes', []), new RegExp(cause))
   })
 }
 

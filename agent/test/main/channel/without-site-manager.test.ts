@@ -26,7 +26,7 @@ import { put } from '../../../src/sites/certificates/store.ts'
 import { recordsOfKind } from '../../../src/sites/changes/store/storage.ts'
 import { IMPORT } from '../../../src/sites/changes/store/stored-import.ts'
 import { realAgent } from '../../server/http/real-agent.ts'
-import { ABSENT_FLEET } from './absent-site-manager.ts'
+import { ABSENT_SITE_MANAGER } from './absent-site-manager.ts'
 
 const AWAY = /the site manager is not available on this node/
 
@@ -47,13 +47,13 @@ async function setUp(t: Test) {
   const { core, base } = await realAgent(t)
   const stopping = new AbortController()
   setMaxListeners(0, stopping.signal)
-  const agent = { ...core, fleet: ABSENT_FLEET, stopping: stopping.signal }
+  const agent = { ...core, siteManager: ABSENT_SITE_MANAGER, stopping: stopping.signal }
   const tokens = TOKENS.start(agent)
   const edges = EDGES.start(agent)
   const http = await startHttp({
     ...mountFeatures({ tokens, edges, keyFile: KEY_FILE.start(agent) }),
     node: agent.node,
-    changeFeed: agent.machine.kind === 'keys' ? agent.machine.changes : null,
+    changeFeed: agent.engine.kind === 'keys' ? agent.engine.changes : null,
     server: { listen: '127.0.0.1:0', socket: null, socketMode: 0o660 },
     limits: { closeGraceMs: 100, closeDrainMs: 0 },
     version: agent.version,

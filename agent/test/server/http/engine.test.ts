@@ -89,7 +89,7 @@ async function serve(
   const http = await startHttp({
     ...BARE,
     node,
-    plugin: { name: 'sum', routes: own, query: query => node.ask(query) },
+    engine: { name: 'sum', routes: own, query: query => node.ask(query) },
     server: { listen: '127.0.0.1:0', socket: null, socketMode: 0o660 },
     limits: { closeGraceMs: 100, closeDrainMs: 0, ...limits },
     version: '1.2.3',

@@ -9,7 +9,7 @@ import { Watches } from '../../../src/keys/api/watches.ts'
 import type { EdgeCacheStatus } from '../../../src/keys/memory-reads/status.ts'
 import { localCalls } from '../../../src/lib/children/calls.ts'
 import { mountFeatures, type Services } from '../../../src/main/features.ts'
-import { fleetOffersOf } from '../../../src/main/site-manager-offers.ts'
+import { siteManagerOffersOf } from '../../../src/main/site-manager-offers.ts'
 import { type SendToAgent, sendToOperatorPort } from '../../../src/platform/agent-client.ts'
 import type { Gather } from '../../../src/platform/gather/gather.ts'
 import type { Tree } from '../../../src/platform/gather/tree.ts'
@@ -115,7 +115,7 @@ export async function serve(
       directory,
       isOpen: settings.isOpen ?? true,
     }),
-    localCalls(() => fleetOffersOf({ rules: null, certificates: null, configSync: null })),
+    localCalls(() => siteManagerOffersOf({ rules: null, certificates: null, configSync: null })),
   )
   const send = sendToAgent ?? sendToOperatorPort
   const gather = gatherOf({ node, send, ...settings.gather, ...settings.edges?.tree })
@@ -144,7 +144,7 @@ export async function serve(
     tokens,
     fleet,
     recorder,
-    fleetState: recorder,
+    siteManagerState: recorder,
     keys: watches,
     keyFile: certificates.options.settings.keyFile,
     limits: settings.counts ?? null,

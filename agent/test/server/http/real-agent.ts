@@ -36,7 +36,7 @@ export async function realAgent(
   readonly base: string
   readonly node: Pick<RaftNode<never, unknown>, 'status'>
   /** What its features were started with. */
-  readonly core: Omit<Agent, 'fleet'>
+  readonly core: Omit<Agent, 'siteManager'>
 }> {
   const id = asNodeId('node0')
   const addresses = { id, address: '127.0.0.1:8185', raftBind: '127.0.0.1:8186', gateway: null }
@@ -69,7 +69,7 @@ export async function realAgent(
   const ledger = new Ledger(node, listener => node.onConfiguration(listener))
   const { changes } = stateMachine
   const machine = { kind: 'keys', name: 'sqlite-kv', machine: stateMachine, changes } as const
-  const core: Omit<Agent, 'fleet'> = {
+  const core: Omit<Agent, 'siteManager'> = {
     config: configIn(directory),
     version: VERSION,
     clock,
@@ -83,8 +83,8 @@ export async function realAgent(
     logReader: { needsAfter: null },
     takeover: node.takeover,
     ledger,
-    machine,
-    roster: new Roster({ machine, ledger }),
+    engine: machine,
+    roster: new Roster({ engine: machine, ledger }),
     peers: { send: null, reloadCredentials() {}, notify: () => false, onNotice() {} },
     acknowledged: null,
     gather: gatherOf({ node }),

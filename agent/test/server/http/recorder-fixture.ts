@@ -1,9 +1,9 @@
 import { Recorder, type RecorderOptions } from '../../../src/cluster/recorder/recorder.ts'
 import { localCalls } from '../../../src/lib/children/calls.ts'
-import type { FleetState, Store } from '../../../src/server/site-manager/interface.ts'
+import type { SiteManagerState, Store } from '../../../src/server/site-manager/interface.ts'
 import { type OwnPartSources, ownPartOf } from '../../../src/sites/status/own-part.ts'
 
-export const RUNNING: FleetState = {
+export const RUNNING: SiteManagerState = {
   state: 'running',
   since: 0,
   restarts: 0,
@@ -15,7 +15,7 @@ export const RUNNING: FleetState = {
 export function recorderOf(
   options: Omit<RecorderOptions, 'fleet'>,
   sources: OwnPartSources = { configSync: null },
-  state = (): FleetState => RUNNING,
+  state = (): SiteManagerState => RUNNING,
 ): { recorder: Recorder; store: Store['store'] } {
   const part = ownPartOf(sources)
   const facts = () => ({ hasCompanion: false, cgiSockets: [], part: part() })

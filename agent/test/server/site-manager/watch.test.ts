@@ -1,5 +1,5 @@
 import t from 'tap'
-import { FleetWatch, STEADY_MS } from '../../../src/server/site-manager/watch.ts'
+import { SiteManagerWatch, STEADY_MS } from '../../../src/server/site-manager/watch.ts'
 
 /** The steps: a number lets time pass, the others happen to the fleet. Then whether it is hopeless, and whether it may lead. */
 const HISTORIES = [
@@ -32,7 +32,7 @@ const HISTORIES = [
 for (const [name, steps, isHopeless, mayLead] of HISTORIES) {
   t.test(name, async t => {
     let now = 0
-    const watch = new FleetWatch({ now: () => now, wallMs: () => now })
+    const watch = new SiteManagerWatch({ now: () => now, wallMs: () => now })
     for (const step of steps) {
       if (typeof step === 'number') now += step
       else if (step === 'hands over') watch.noteHandover()
@@ -44,7 +44,7 @@ for (const [name, steps, isHopeless, mayLead] of HISTORIES) {
 }
 
 t.test('each further start comes later, up to 5 s', async t => {
-  const watch = new FleetWatch({ now: () => 0, wallMs: () => 0 })
+  const watch = new SiteManagerWatch({ now: () => 0, wallMs: () => 0 })
   const waits = Array.from({ length: 5 }, () => watch.noteFailure('', { hasHung: false }))
   t.strictSame(waits, [100, 1_000, 2_000, 5_000, 5_000])
 })

@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net'
 import t from 'tap'
 import { listen } from '../../../src/lib/os/sockets.ts'
 import type { GuardContext } from '../../../src/sites/changes/guards/guard.ts'
-import { servingServers, withPreviousServers } from '../../../src/sites/pools/backends.ts'
+import { servingBackends, withPreviousBackends } from '../../../src/sites/pools/backends.ts'
 import { nameGuard } from '../../../src/sites/pools/guards.ts'
 import { PoolMonitor } from '../../../src/sites/pools/pool-monitor.ts'
 import { hostHeaderFor } from '../../../src/sites/pools/probe.ts'
@@ -17,7 +17,7 @@ function poolOf(addresses: readonly string[], check?: object): Pool {
 
 function serving(pool: Pool, found: Partial<Health>): string[] {
   const health = { checker: 'node0', servers: {}, names: {}, ...found }
-  return servingServers(pool, health).map(server => server.address)
+  return servingBackends(pool, health).map(server => server.address)
 }
 
 t.test('checks', async t => {
@@ -96,7 +96,7 @@ t.test('healthy servers serve, else unchecked ones, else all', async t => {
 })
 
 t.test('old servers serve until a new host name is looked up', async t => {
-  const pool = withPreviousServers(poolOf(['green:2']), poolOf(['blue:1']))
+  const pool = withPreviousBackends(poolOf(['green:2']), poolOf(['blue:1']))
   t.same(serving(pool, { names: { 'blue:1': ['127.0.0.1:1'] } }), ['127.0.0.1:1'])
   t.same(serving(pool, { names: { 'green:2': ['127.0.0.1:2'] } }), ['127.0.0.1:2'])
 })

@@ -5,8 +5,8 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import t from 'tap'
 import { asLogIndex } from '../../../src/raft/types.ts'
 import { refuseOwnSockets } from '../../../src/sites/changes/plan/own-sockets.ts'
-import { SERVER_ADDRESS } from '../../../src/sites/pools/addresses.ts'
-import { isDeclining, serverGroups } from '../../../src/sites/pools/backends.ts'
+import { BACKEND_ADDRESS } from '../../../src/sites/pools/addresses.ts'
+import { backendGroups, isDeclining } from '../../../src/sites/pools/backends.ts'
 import { POOL, REGISTERED } from '../../../src/sites/pools/kinds.ts'
 import { Registry, type RegistryOptions } from '../../../src/sites/pools/registry.ts'
 import { poolSchema } from '../../../src/sites/pools/schema.ts'
@@ -17,7 +17,7 @@ import { NameServer, type Srv } from './name-server.ts'
 
 t.test('addresses', async t => {
   for (const good of ['unix:/run/App-1.sock', 'srv:_http._tcp.shop.internal', 'srv:80', 'unix:80'])
-    t.equal(SERVER_ADDRESS.parse(good), good)
+    t.equal(BACKEND_ADDRESS.parse(good), good)
   for (const [bad, why] of [
     ['unix:app.sock', 'absolute path'],
     ['unix:/a/../b', 'no ..'],
@@ -27,7 +27,7 @@ t.test('addresses', async t => {
     ['unix:/srv/node0/agent.sock.relay', 'raft-nginx itself'],
     ['srv:shop:80', 'srv:NAME'],
   ] as const)
-    t.match(SERVER_ADDRESS.safeParse(bad).error?.message, why, bad)
+    t.match(BACKEND_ADDRESS.safeParse(bad).error?.message, why, bad)
   const named = [{ kind: POOL, id: 'shop', backend: 'unix:/srv/a.comp' }]
   await t.rejects(refuseOwnSockets(named, ['/srv/a']), /raft-nginx itself/, 'whatever its name')
 })
@@ -68,7 +68,7 @@ t.test('SRV records give port, weight and priority', async t => {
       one,
       { healthy: !failing.includes(one), since: '', detail: '' },
     ])
-    return serverGroups(pool, {
+    return backendGroups(pool, {
       checker: '',
       servers: Object.fromEntries(verdicts),
       names: { 'srv:shop.test': Object.keys(records) },

@@ -11,7 +11,7 @@ import type { GuardContext } from '../../../src/sites/changes/guards/guard.ts'
 import type { RuleView } from '../../../src/sites/model/rules/kind.ts'
 import { backendGuard } from '../../../src/sites/pools/backend-guard.ts'
 import { PoolMonitor } from '../../../src/sites/pools/pool-monitor.ts'
-import { probe, probeServers } from '../../../src/sites/pools/probe.ts'
+import { probe, probeBackends } from '../../../src/sites/pools/probe.ts'
 import { checkSchema, poolSchema, type SiteCheck } from '../../../src/sites/pools/schema.ts'
 import { SiteRequests } from '../../../src/sites/pools/site-requests.ts'
 
@@ -167,7 +167,7 @@ t.test('the guard asks new servers with the request of the site', async t => {
     signal: new AbortController().signal,
   } as GuardContext
   const change = { kind: 'pool', id: 'shop', before: before ?? null, after: after ?? null }
-  const found = await backendGuard({ probe: probeServers }).check([change], context)
+  const found = await backendGuard({ probe: probeBackends }).check([change], context)
   t.strictSame(
     found.map(({ message }) => message),
     [`new backends of the pool shop do not answer: ${broken} (status 500)`],

@@ -10,7 +10,7 @@ import { SystemClock } from '../../../src/lib/os/clock.ts'
 import { FLOOR_LEVEL } from '../../../src/lib/pure/releases.ts'
 import { asNodeId } from '../../../src/raft/types.ts'
 import type { MemoryMachine, PlugInAnswer } from '../../../src/sdk/machine/contract/api.ts'
-import { userModuleOf } from '../../../src/store/engines/attached/code-record.ts'
+import { attachedEngineOf } from '../../../src/store/engines/attached/code-record.ts'
 import { MemoryMachineAdapter } from '../../../src/store/engines/attached/memory-machine-adapter.ts'
 import { SegmentLogStore } from '../../../src/store/log/segment-log-store.ts'
 import { SnapshotStore } from '../../../src/store/log/snapshot-store.ts'
@@ -114,7 +114,10 @@ class Cluster {
         at < this.#size ? Array.from({ length: this.#size }, (_, each) => contactOf(each)) : null,
       log: new SegmentLogStore({ directory: join(directory, 'log') }),
       machine,
-      module: userModuleOf({ digest: version, memory: machine }, join(directory, 'names.module')),
+      module: attachedEngineOf(
+        { digest: version, memory: machine },
+        join(directory, 'names.module'),
+      ),
       snapshots: {
         ...UNCOMPACTED,
         store: new SnapshotStore({ directory: join(directory, 'snapshots'), retain: 2 }),

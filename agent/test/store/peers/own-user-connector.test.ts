@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import t from 'tap'
-import { MODULE_MARK } from '../../../src/lib/os/process-sockets.ts'
+import { MACHINE_MARK } from '../../../src/lib/os/process-sockets.ts'
 import { OWN_USER_TCP } from '../../../src/store/peers/own-user-connector.ts'
 
 const skip = (process.platform !== 'linux' || process.geteuid?.() !== 0) && 'needs root on Linux'
@@ -9,7 +9,7 @@ const skip = (process.platform !== 'linux' || process.geteuid?.() !== 0) && 'nee
 for (const [who, options, outcome] of [
   ['the same user', {}, /^hello$/],
   ['another login', { uid: 65534, gid: 65534 }, /another user of this host/],
-  ['a module', { env: { ...process.env, [MODULE_MARK]: '1' } }, /a deployed module/],
+  ['a module', { env: { ...process.env, [MACHINE_MARK]: '1' } }, /a deployed module/],
 ] as const) {
   t.test(`without credentials, ${who} connects to the Raft port`, { skip }, async t => {
     const seen = await new Promise(resolve => {

@@ -1,9 +1,9 @@
-import type { PoolRow, ServerGroup } from '../../../../agent/src/types/njs-types.ts'
+import type { BackendGroup, PoolRow } from '../../../../agent/src/types/njs-types.ts'
 
 /** Gives the visitor of a sticky pool the id of this server, in place of that of an earlier attempt. */
 export default function (r: NginxHTTPRequest, pool: PoolRow, server: string): void {
   const name = pool.balance?.cookie as string
-  const groups = [pool as ServerGroup].concat(pool.backups || [])
+  const groups = [pool as BackendGroup].concat(pool.backups || [])
   const group = groups.find(each => each.servers.indexOf(server) >= 0)
   const id = group?.ids?.[group.servers.indexOf(server)]
   const all = r.headersOut['Set-Cookie'] || []

@@ -1,4 +1,4 @@
-import type { ServerGroup } from '../../../../agent/src/types/njs-types.ts'
+import type { BackendGroup } from '../../../../agent/src/types/njs-types.ts'
 
 /** njs's module `crypto`. The build imports it under this name. */
 declare const njsCrypto: {
@@ -9,7 +9,7 @@ declare const njsCrypto: {
  * Weighted rendezvous hashing: each server draws a score for the key, and the highest wins. A score does not depend on
  * the other servers, so only the keys of a server that comes or goes move.
  */
-export default function (key: Buffer, group: ServerGroup): string {
+export default function (key: Buffer, group: BackendGroup): string {
   const hash = numberOf(njsCrypto.createHash('sha256').update(key).digest('hex'))
   const ids = group.ids as string[]
   let best = ''

@@ -1,4 +1,4 @@
-import type { ServerGroup } from '../../../../agent/src/types/njs-types.ts'
+import type { BackendGroup } from '../../../../agent/src/types/njs-types.ts'
 
 const POINT_DIGITS = 8
 const ENTRY_DIGITS = 10
@@ -16,7 +16,12 @@ const CRC_TABLE = [
  * @param group those that may take the request. One that starts slowly has a part of its weight, and so of its points
  * @returns empty if it finds none
  */
-export default function (key: Buffer, ring: string, pool: ServerGroup, group: ServerGroup): string {
+export default function (
+  key: Buffer,
+  ring: string,
+  pool: BackendGroup,
+  group: BackendGroup,
+): string {
   const points = ring.length / ENTRY_DIGITS
   const first = firstPointFrom(ring, crc32(key))
   for (let skipped = 0; skipped < Math.min(points, SKIPPED_MAX); skipped++) {

@@ -1,4 +1,4 @@
-import type { PoolRow, ServerGroup } from '../../../../agent/src/types/njs-types.ts'
+import type { BackendGroup, PoolRow } from '../../../../agent/src/types/njs-types.ts'
 import { rowsOf } from '../../rules/rows.ts'
 import { AVOID_MS, hasMark, type Mark, nextTurn, serverAt } from '../balancer.ts'
 import { ATTEMPTS_MAX } from '../pool.ts'
@@ -43,9 +43,9 @@ export default function (
 }
 
 /** The best group's servers that were not tried, if possible those that have not failed lately. */
-function candidates(pool: PoolRow, tried: readonly string[], mark: Mark): ServerGroup {
+function candidates(pool: PoolRow, tried: readonly string[], mark: Mark): BackendGroup {
   const own = pool.ramp ? ramped(pool) : pool
-  const backups = (pool.backups || []) as ServerGroup[]
+  const backups = (pool.backups || []) as BackendGroup[]
   // Otherwise three dead servers would use up the attempts.
   const isLastChance =
     tried.length === ATTEMPTS_MAX - 1 && tried.every(server => pool.servers.indexOf(server) >= 0)
@@ -54,13 +54,13 @@ function candidates(pool: PoolRow, tried: readonly string[], mark: Mark): Server
     .map(group => (tried.length > 0 ? partOf(group, server => tried.indexOf(server) < 0) : group))
     .filter(group => group.servers.length > 0)
   for (let at = 0; at < untried.length; at++) {
-    const working = partOf(untried[at] as ServerGroup, server => !hasMark(mark, server, AVOID_MS))
+    const working = partOf(untried[at] as BackendGroup, server => !hasMark(mark, server, AVOID_MS))
     if (working.servers.length > 0) return working
   }
   return untried[0] || { servers: [], weights: [], ids: [] }
 }
 
-function partOf(group: ServerGroup, isIn: (server: string) => boolean): ServerGroup {
+function partOf(group: BackendGroup, isIn: (server: string) => boolean): BackendGroup {
   const kept = group.servers.map(isIn)
   if (kept.indexOf(false) < 0) return group
   const part = <Item>(items: readonly Item[]): Item[] => items.filter((_, at) => kept[at])
@@ -68,7 +68,7 @@ function partOf(group: ServerGroup, isIn: (server: string) => boolean): ServerGr
 }
 
 /** The weights of this moment. They follow the clock, so a slow start needs neither reloads nor writes. */
-function ramped(pool: PoolRow): ServerGroup {
+function ramped(pool: PoolRow): BackendGroup {
   const ramp = pool.ramp as NonNullable<PoolRow['ramp']>
   const weights = pool.weights.map((weight, at) => {
     const since = ramp.since[at] as number

@@ -1,4 +1,4 @@
-import type { ServerGroup } from '../../../../agent/src/types/njs-types.ts'
+import type { BackendGroup } from '../../../../agent/src/types/njs-types.ts'
 import { row } from '../../rules/memory.ts'
 import { poolRow } from '../pool.ts'
 import followsPool from './follows-pool.inner.ts'
@@ -30,7 +30,7 @@ function successorOf(r: NginxHTTPRequest, tried: readonly string[]): string {
   const choose = (): string => {
     const pool = followsPool(r, home) ? poolRow(row, home) : null
     if (pool === null) return ''
-    const groups = [pool as ServerGroup].concat(pool.backups || [])
+    const groups = [pool as BackendGroup].concat(pool.backups || [])
     const hasLeft = groups.every(group => group.servers.indexOf(failed) < 0)
     return hasLeft ? otherServer(r, home, pool, tried) : ''
   }

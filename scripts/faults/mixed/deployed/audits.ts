@@ -3,7 +3,7 @@
 import { poll } from '../../../lib/until.ts'
 import type { Agents } from '../agents.ts'
 import { Client, type ClientContext } from '../clients.ts'
-import { MODULE_PATH } from './counters.ts'
+import { ENGINE_PATH } from './counters.ts'
 import { ARCHIVED, type Audit, TOTAL } from './modules/books.ts'
 
 const PAUSE_MS = 200
@@ -41,7 +41,7 @@ export class Audits {
   start(): Promise<void>[] {
     const client = new Client(this.#context, 'auditor', PAUSE_MS)
     const audit = async (): Promise<void> => {
-      const { status, body, url } = await client.read(`${MODULE_PATH}/audit?stale`)
+      const { status, body, url } = await client.read(`${ENGINE_PATH}/audit?stale`)
       if (status === 200) this.#judge(url, body)
     }
     return [client.repeat(audit)]
@@ -54,7 +54,7 @@ export class Audits {
     const dueByMs = Date.now() + SETTLED_MS / 2
     const settling = hosts.map(async node => {
       const agent = cluster.agent(node)
-      const ask = (query: string) => agent.get(`${MODULE_PATH}/${query}?consistent`)
+      const ask = (query: string) => agent.get(`${ENGINE_PATH}/${query}?consistent`)
       let lack = ''
       const isSettled = async (): Promise<boolean> => {
         const audit = await ask('audit')

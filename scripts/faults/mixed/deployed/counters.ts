@@ -11,7 +11,7 @@ import { checkLinearizable } from '../final.ts'
 import { type Fate, miscounted, type Sent } from './increments.ts'
 import type { Counters, Ending, Increment } from './modules/counters.ts'
 
-export const MODULE_PATH = '/fsm/counters'
+export const ENGINE_PATH = '/fsm/counters'
 
 const CLIENTS = 4
 const PAUSE_MS = 100
@@ -133,7 +133,7 @@ export class DeployedCounters {
 
   async #read(client: Client): Promise<void> {
     const { name, operations } = this.#current()
-    const path = `${MODULE_PATH}/count?counter=${name}&consistent`
+    const path = `${ENGINE_PATH}/count?counter=${name}&consistent`
     const reply = await client.read(path)
     if (this.#isSuccess({ path }, reply))
       operations.push(readOf(name, Number(reply.body), reply.called, reply.returned))
@@ -154,7 +154,7 @@ export class DeployedCounters {
     const id = client.unique()
     const padding = client.chance.happens(PADDING.SHARE) ? PADDING.TEXT : ''
     const body = JSON.stringify({ counter: counter.name, id, ending, padding } satisfies Increment)
-    return { counter, id, request: { method: 'POST', path: `${MODULE_PATH}/increment`, body } }
+    return { counter, id, request: { method: 'POST', path: `${ENGINE_PATH}/increment`, body } }
   }
 
   /** @returns null if it has failed, which is reported */

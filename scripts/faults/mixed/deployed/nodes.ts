@@ -8,7 +8,7 @@ import type { NodePlace } from '../../../lib/layout.ts'
 import { poll } from '../../../lib/until.ts'
 import type { Agents } from '../agents.ts'
 import type { ClientContext } from '../clients.ts'
-import { MODULE_PATH } from './counters.ts'
+import { ENGINE_PATH } from './counters.ts'
 import type { Counters } from './modules/counters.ts'
 
 /** A node forgets its errors at each deployment and restart, and its log leaves out errors that are frequent. */
@@ -52,7 +52,7 @@ export class ModuleNodes {
     const shown = new Map<NodePlace, Counters>()
     const bodies = new Set<string>()
     for (const node of hosts) {
-      const { status, body } = await cluster.agent(node).get(`${MODULE_PATH}/all`)
+      const { status, body } = await cluster.agent(node).get(`${ENGINE_PATH}/all`)
       if (status === 200) shown.set(node, new Map(JSON.parse(body) as [string, string[]][]))
       else ledger.violation(`${node.id} shows no counters: ${status} ${body.slice(0, 200)}`)
       bodies.add(body)

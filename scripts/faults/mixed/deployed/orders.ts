@@ -7,7 +7,7 @@ import { agentUrl } from '../../../lib/layout.ts'
 import type { Agents } from '../agents.ts'
 import type { Reply } from '../caller.ts'
 import { Client, type ClientContext } from '../clients.ts'
-import { MODULE_PATH } from './counters.ts'
+import { ENGINE_PATH } from './counters.ts'
 import { type Fate, miscounted, type Sent } from './increments.ts'
 import { type Receipt, stepsOf } from './modules/books.ts'
 
@@ -46,7 +46,7 @@ export class Orders {
   async check(): Promise<void> {
     const { hosts, cluster } = this.#agents
     for (const node of hosts) {
-      const { status, body } = await cluster.agent(node).get(`${MODULE_PATH}/steps`)
+      const { status, body } = await cluster.agent(node).get(`${ENGINE_PATH}/steps`)
       const faults =
         status === 200
           ? miscounted(this.#sent, JSON.parse(body) as string[], 'steps of orders')
@@ -59,7 +59,7 @@ export class Orders {
     const { chance, ledger } = client
     const id = client.unique()
     const earlier = this.#last === null ? '' : `&earlier=${this.#last}`
-    const path = `${MODULE_PATH}/order?id=${id}&waitMs=${chance.within(0, WAIT_MS_MAX)}${earlier}`
+    const path = `${ENGINE_PATH}/order?id=${id}&waitMs=${chance.within(0, WAIT_MS_MAX)}${earlier}`
     const hasKey = chance.happens(0.3)
     const called = performance.now()
     const reply = await (hasKey ? client.once({ path }, PATIENCE_MS) : client.write({ path }))

@@ -79,8 +79,8 @@ export class Shares {
     while (this.#all.amount + amount > this.limit) {
       const ownModule = this.#all.find(module)
       const wanted = (ownModule?.find(caller)?.amount ?? 0) + amount
-      const largerModule = largestAbove(this.#all, (ownModule?.amount ?? 0) + amount)
-      const loser = largerModule?.largest ?? largestAbove(ownModule, wanted)
+      const largerMachine = largestAbove(this.#all, (ownModule?.amount ?? 0) + amount)
+      const loser = largerMachine?.largest ?? largestAbove(ownModule, wanted)
       // Ending a stream is pointless if its caller could at once get a new share from the reserve.
       const mayLose = loser !== undefined && loser.amount + amount > this.free
       const end = mayLose ? loser.endings?.values().next().value : undefined

@@ -1,5 +1,5 @@
 /**
- * Admits the uploads for one module on one node. An *upload* is a visitor's request whose body exceeds `MODULE_BODY_BYTES.usual`.
+ * Admits the uploads for one module on one node. An *upload* is a visitor's request whose body exceeds `MACHINE_BODY_BYTES.usual`.
  * It waits for its caller's share, and keeps that until its response begins. So its body counts against no other limit, and
  * uploads take no room from other requests.
  */
@@ -8,7 +8,7 @@ import { finished } from 'node:stream/promises'
 import { readBody } from '../../../platform/http/body.ts'
 import { MemoryBudget } from '../../../platform/http/memory-budget.ts'
 import { type Refusal, refuse } from '../../../platform/http/reply.ts'
-import { MODULE_BODY_BYTES } from '../../../types/visitors.ts'
+import { MACHINE_BODY_BYTES } from '../../../types/visitors.ts'
 import { VISITOR_LIMITS } from '../../shared/visitor-limits.ts'
 import type { Holder } from './shares.ts'
 import { Slots } from './slots.ts'
@@ -42,7 +42,7 @@ export class Uploads {
 
 /** From another agent, an upload comes with its head, and must not count as more than there. */
 export function weightOfUpload({ headers }: IncomingMessage): number {
-  return Math.min(Number(headers['content-length']), MODULE_BODY_BYTES.max)
+  return Math.min(Number(headers['content-length']), MACHINE_BODY_BYTES.max)
 }
 
 export function readUpload(incoming: IncomingMessage): Promise<Buffer | Refusal> {

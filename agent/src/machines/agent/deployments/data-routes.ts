@@ -35,7 +35,7 @@ import {
   repairRequest,
   SQL_REFUSED,
 } from '../../../types/machine-repair.ts'
-import type { Module } from '../machine.ts'
+import type { DeployedMachine } from '../machine.ts'
 import { ProcessGone } from '../processes/machine-process.ts'
 import { checkManager, FOR_MANAGERS } from '../rights.ts'
 import type { Service } from '../routes.ts'
@@ -89,8 +89,8 @@ export const DATA_ROUTES: readonly RouteOf<Service>[] = [
         await catchUp(api.node).catch(error => {
           throw new NotServing(messageOf(error))
         })
-        const module = named(service, body.name)
-        return repair(module, service.modules.transfers, body, originOf(request))
+        const machine = named(service, body.name)
+        return repair(machine, service.machines.transfers, body, originOf(request))
       }),
   }),
   route(`POST ${MACHINE_EXPORT_PATH}`, {
@@ -102,7 +102,7 @@ export const DATA_ROUTES: readonly RouteOf<Service>[] = [
     reply: { description: 'It can be downloaded from this node.', schema: exported },
     handle: (service: Service, request) =>
       forManager(request, request.body.name, () =>
-        service.modules.transfers.export(named(service, request.body.name)),
+        service.machines.transfers.export(named(service, request.body.name)),
       ),
   }),
   route(`POST ${MACHINE_DOWNLOAD_PATH}`, {
@@ -111,11 +111,11 @@ export const DATA_ROUTES: readonly RouteOf<Service>[] = [
     summary: 'Read a chunk of an export. For those who may deploy.',
     body: { schema: downloadRequest },
     reply: { description: 'The chunk.', schema: chunk },
-    handle: ({ modules }: Service, request) => {
+    handle: ({ machines }: Service, request) => {
       const { id, offset } = request.body
-      const name = modules.transfers.moduleOf(id)
+      const name = machines.transfers.moduleOf(id)
       if (name === undefined) return refuse(409, 'MACHINE_REFUSED', missingText('export'))
-      return forManager(request, name, () => modules.transfers.download(id, offset))
+      return forManager(request, name, () => machines.transfers.download(id, offset))
     },
   }),
   route(`POST ${MACHINE_PARTS_PATH}`, {
@@ -141,10 +141,11 @@ export const DATA_ROUTES: readonly RouteOf<Service>[] = [
       'Send a chunk of the SQLite file or the parts of a deployment. For those who may deploy.',
     body: { schema: uploadRequest, large: true },
     reply: { description: 'The leader has it.', schema: z.object({ id: transferId }) },
-    handle: ({ modules }: Service, request) =>
+    handle: ({ machines }: Service, request) =>
       forManager(request, request.body.name, async () => {
         const { api, body } = request
-        if (api.node.status().role === 'leader') return { id: await modules.transfers.upload(body) }
+        if (api.node.status().role === 'leader')
+          return { id: await machines.transfers.upload(body) }
         const forwarded = await leaderReply(api, request, JSON.stringify(body))
         if (forwarded === null) throw new NotServing('no leader is known')
         return forwarded
@@ -168,19 +169,19 @@ async function forManager<Result>(
   }
 }
 
-function named({ modules }: Service, name: string): Module {
-  const module = modules.get(name)
-  if (module === null) throw new Error(`no state machine ${quote(name)} is deployed`)
-  return module
+function named({ machines }: Service, name: string): DeployedMachine {
+  const machine = machines.get(name)
+  if (machine === null) throw new Error(`no state machine ${quote(name)} is deployed`)
+  return machine
 }
 
-async function select(module: Module, sql: string): Promise<SqlRows> {
-  if (module.current()?.head.database === undefined)
+async function select(machine: DeployedMachine, sql: string): Promise<SqlRows> {
+  if (machine.current()?.head.database === undefined)
     throw new Error(
-      `${module.records.name} keeps its state in memory, so it has no SQL; use "machine export"`,
+      `${machine.records.name} keeps its state in memory, so it has no SQL; use "machine export"`,
     )
   try {
-    return await requireRunning(module).call('select', sql)
+    return await requireRunning(machine).call('select', sql)
   } catch (error) {
     if (!(error instanceof ProcessGone)) throw error
     throw new Error(

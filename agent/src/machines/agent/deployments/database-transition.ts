@@ -34,32 +34,32 @@ export class MigrationTransition implements Transition {
   readonly #database: string
 
   constructor(context: TransitionContext, database: string) {
-    const { agent, module } = context
+    const { agent, machine } = context
     this.#context = context
-    this.source = module.records.source(agent.node, () => this.current)
+    this.source = machine.records.source(agent.node, () => this.current)
     this.#database = database
     this.directory = database
   }
 
   get current(): Current | null {
-    const current = this.#context.module.current()
+    const current = this.#context.machine.current()
     return current?.head.database?.id === this.#database ? current : null
   }
 
   /** A dry run works on a copy, so that no command waits for it. */
   async prepare(claim: Claim | null): Promise<void> {
     if (claim !== null) return
-    const { agent, module, trial } = this.#context
-    const original = module.placeOf(this.directory)
+    const { agent, machine, trial } = this.#context
+    const original = machine.placeOf(this.directory)
     this.directory = agent.directories.reserve('work')
     await refusing(trial.call('copyDatabase', original.directory))
     await this.#migrate()
   }
 
   async finish(): Promise<Operation[]> {
-    const { agent, module, deployment, trial } = this.#context
-    const { records } = module
-    module.lendFile()
+    const { agent, machine, deployment, trial } = this.#context
+    const { records } = machine
+    machine.lendFile()
     const batch = await this.#migrate()
     const { current } = this
     if (current === null) throw new Overtaken()
@@ -74,9 +74,9 @@ export class MigrationTransition implements Transition {
   }
 
   async #migrate(): Promise<NewBatch> {
-    const { module, request, trial } = this.#context
+    const { machine, request, trial } = this.#context
     const migrated = await refusing(trial.call('migrate', { force: request.force === true }))
-    const bytesBefore = module.current()?.head.mark.stateBytes ?? 0
+    const bytesBefore = machine.current()?.head.mark.stateBytes ?? 0
     this.stateBytes = migrated.batch.stateBytes ?? bytesBefore
     this.migrations = migrated.applied
     addWarnings(this.#context, migrated)
@@ -112,10 +112,10 @@ export class CreationTransition implements Transition {
   }
 
   async prepare(claim: Claim | null): Promise<void> {
-    const { agent, module, request, trial } = this.#context
-    const place = module.placeOf(this.directory)
+    const { agent, machine, request, trial } = this.#context
+    const place = machine.placeOf(this.directory)
     const { from, migratedTo, requireRead, withTimers } = request
-    if (from !== undefined) await refusing(agent.directories.moveIn(module.records.name, from))
+    if (from !== undefined) await refusing(agent.directories.moveIn(machine.records.name, from))
     const imported = from === undefined ? undefined : { migratedTo, requireRead, withTimers }
     const created = await refusing(
       trial.call('create', place, { force: request.force === true, imported }),
@@ -129,7 +129,7 @@ export class CreationTransition implements Transition {
     if (claim === null) return
     this.#file = await storeFile({
       claim,
-      records: module.records,
+      records: machine.records,
       database: this.directory,
       parts: created.parts,
       known: [],
@@ -138,8 +138,8 @@ export class CreationTransition implements Transition {
   }
 
   async finish(): Promise<Operation[]> {
-    const { module, deployment } = this.#context
-    const before = module.current()
+    const { machine, deployment } = this.#context
+    const before = machine.current()
     const start = { sequence: (before?.head.sequence ?? 0) + 1, weight: 0, ms: 0 }
     const head: Head = {
       ...start,
@@ -149,8 +149,8 @@ export class CreationTransition implements Transition {
       database: { id: this.directory, digest: this.#digest, timeMs: 0 },
     }
     return [
-      module.records.head.set('', head, { ifIndex: before?.headIndex ?? 0 }),
-      module.records.snapshot.set('', snapshotRecord(this.#file, head, head.sequence)),
+      machine.records.head.set('', head, { ifIndex: before?.headIndex ?? 0 }),
+      machine.records.snapshot.set('', snapshotRecord(this.#file, head, head.sequence)),
     ]
   }
 }

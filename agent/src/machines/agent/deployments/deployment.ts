@@ -9,7 +9,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { featureLevelOf } from '../../../lib/pure/releases.ts'
 import { recordChange } from '../../../platform/history/record.ts'
 import type { Env } from '../../../sdk/machine/contract/caller.ts'
-import { BUILT_IN_MACHINES } from '../../../store/api/built-in-names.ts'
+import { BUILT_IN_ENGINES } from '../../../store/api/built-in-names.ts'
 import type { Operation } from '../../../store/api/kv/transaction.ts'
 import type { Origin } from '../../../types/changes.ts'
 import {
@@ -19,9 +19,9 @@ import {
   STATE_MIB,
 } from '../../../types/machines.ts'
 import type { Loaded } from '../../shared/protocol.ts'
-import type { Module, ModuleAgent } from '../machine.ts'
+import type { DeployedMachine, MachineAgent } from '../machine.ts'
 import { usualNodeEnv } from '../processes/environment.ts'
-import type { ModuleProcess } from '../processes/machine-process.ts'
+import type { MachineProcess } from '../processes/machine-process.ts'
 import { type SideOptions, sideProcess } from '../processes/side-process.ts'
 import {
   Claim,
@@ -52,7 +52,7 @@ const MIB = 2 ** 20
 const DRAIN_MS = 10_000
 
 export interface DeploymentContext extends TrialContext {
-  readonly agent: ModuleAgent
+  readonly agent: MachineAgent
   /** See `Deployment.isConfined`. */
   readonly isConfined: boolean
   /** This is null unless the request asks for the standby process. */
@@ -60,14 +60,14 @@ export interface DeploymentContext extends TrialContext {
   /** Returns the records of all deployed modules. */
   all(): readonly Current[]
   /** Returns a `Module` even for a name that is not deployed. */
-  moduleOf(name: string): Module
+  moduleOf(name: string): DeployedMachine
 }
 
 export class DeploymentRun {
   readonly #context: DeploymentContext
   readonly #request: DeployRequest
   #code!: NewCode
-  #trial!: ModuleProcess
+  #trial!: MachineProcess
   readonly #secrets: NextSecrets
   #transition: Transition | null = null
   readonly #warnings = new Set<string>()
@@ -89,10 +89,10 @@ export class DeploymentRun {
   /** Loads the code once, with the directory and the secrets of this name only. */
   async #loadAs(name: string, own: Pick<SideOptions, 'nodeEnv'> = {}): Promise<Loaded> {
     this.#name = name
-    const module = this.#context.moduleOf(name)
+    const machine = this.#context.moduleOf(name)
     const env = await refusing(this.#secrets.read(name))
-    const { log } = trialLogOf(this.#context, module, this.#request.file)
-    const loaded = await refusing(this.#load({ module, log, ...own }, env))
+    const { log } = trialLogOf(this.#context, machine, this.#request.file)
+    const loaded = await refusing(this.#load({ machine, log, ...own }, env))
     if (loaded.name === name) return loaded
     throw new DeploymentRefused(
       this.#request.name === undefined
@@ -107,26 +107,26 @@ export class DeploymentRun {
    */
   async #loadToLearnName(): Promise<Loaded> {
     const context = this.#context
-    const likely = context.standby?.module ?? null
+    const likely = context.standby?.machine ?? null
     const { env: given = {}, file } = this.#request
     const firstLog = trialLogOf(context, likely, file)
     const first = await refusing(
-      this.#load({ module: likely, log: firstLog.log }, given).catch(
+      this.#load({ machine: likely, log: firstLog.log }, given).catch(
         async error => (await this.#nameInSource()) ?? firstLog.onFailure(error),
       ),
     )
     const name = typeof first === 'string' ? first : first.name
     this.#name = name
-    const module = context.moduleOf(name)
+    const machine = context.moduleOf(name)
     const env = await refusing(this.#secrets.read(name))
     const isAsUsual = typeof first === 'string' || first.hasDatabase || this.#nodeEnv !== null
-    const fits = module === likely && isAsUsual && isDeepStrictEqual(env, given)
+    const fits = machine === likely && isAsUsual && isDeepStrictEqual(env, given)
     if (fits && typeof first !== 'string') return first
     return this.#loadAs(name, isAsUsual ? {} : { nodeEnv: null })
   }
 
   /** Starts a trial, in the place of an earlier one. */
-  async #load(own: Pick<SideOptions, 'module' | 'log' | 'nodeEnv'>, env: Env): Promise<Loaded> {
+  async #load(own: Pick<SideOptions, 'machine' | 'log' | 'nodeEnv'>, env: Env): Promise<Loaded> {
     const { agent, standby, isConfined } = this.#context
     this.#trial?.kill('it has told its name')
     const subject = () => this.#transition
@@ -158,10 +158,10 @@ export class DeploymentRun {
       this.#code = await newCodeOf(this.#context.agent, this.#request)
       const { name } = this.#request
       const loaded = await (name === undefined ? this.#loadToLearnName() : this.#loadAs(name))
-      const module = this.#context.moduleOf(loaded.name)
+      const machine = this.#context.moduleOf(loaded.name)
       if (loaded.refusal) throw new DeploymentRefused(loaded.refusal)
       if (loaded.warning) this.#warnings.add(loaded.warning)
-      const result = await module.upkeep.exclusively(() => this.#replace(module, loaded, origin))
+      const result = await machine.upkeep.exclusively(() => this.#replace(machine, loaded, origin))
       return { ...result, warnings: [...this.#warnings] }
     } finally {
       if (!this.#hasTakenOver) this.#trial?.kill('the deployment is over')
@@ -171,12 +171,12 @@ export class DeploymentRun {
     }
   }
 
-  async #replace(module: Module, loaded: Loaded, origin: Origin) {
+  async #replace(machine: DeployedMachine, loaded: Loaded, origin: Origin) {
     const { agent } = this.#context
     const { dryRun, replay } = this.#request
     // A dry run changes nothing, and so has no claim.
-    const claim = dryRun ? null : await Claim.take(agent.clientNode, module.records)
-    const before = module.current()
+    const claim = dryRun ? null : await Claim.take(agent.clientNode, machine.records)
+    const before = machine.current()
     requireNoLoss(this.#request, loaded, before)
     const deployment = this.#describe(loaded, before)
     const summary = {
@@ -196,7 +196,7 @@ export class DeploymentRun {
 
     const transition = transitionOf(loaded, {
       agent,
-      module,
+      machine,
       request: this.#request,
       deployment,
       trial: this.#trial,
@@ -204,27 +204,27 @@ export class DeploymentRun {
     })
     this.#transition = transition
     // This comes first, so that a state in memory is still recent when the running version is frozen.
-    if (claim !== null) await this.#code.storeParts(claim, module.records)
+    if (claim !== null) await this.#code.storeParts(claim, machine.records)
     await transition.prepare(claim)
     if (claim !== null) {
       // This may have to create the cluster's key, for which no command should wait.
       await refusing(this.#secrets.operations(loaded.name))
-      const running = module.running()
-      module.successor = { deployment: deployment.id, process: this.#trial }
-      const drain = agent.toLeader.drainOf(module)
+      const running = machine.running()
+      machine.successor = { deployment: deployment.id, process: this.#trial }
+      const drain = agent.toLeader.drainOf(machine)
       try {
         const cut = running && (await drain.freeze(running, DRAIN_MS).catch(() => 0))
         if (cut) this.#warnings.add(cutWarning(cut))
         const state = await transition.finish(claim)
         // The key may have been replaced during a long migration.
         const secrets = await refusing(this.#secrets.operations(loaded.name))
-        await this.#store({ module, claim, deployment, origin }, [...state, ...secrets])
+        await this.#store({ machine, claim, deployment, origin }, [...state, ...secrets])
       } finally {
-        drain.end(module.current()?.deployment.id === deployment.id)
+        drain.end(machine.current()?.deployment.id === deployment.id)
         running?.tell('thaw')
-        module.update()
-        this.#hasTakenOver = module.successor === null
-        module.successor = null
+        machine.update()
+        this.#hasTakenOver = machine.successor === null
+        machine.successor = null
       }
     }
     const { version } = deployment
@@ -241,7 +241,7 @@ export class DeploymentRun {
 
   #describe(loaded: Loaded, before: Current | null): Planned {
     const { name, isPlain } = loaded
-    if ((BUILT_IN_MACHINES as readonly string[]).includes(name))
+    if ((BUILT_IN_ENGINES as readonly string[]).includes(name))
       throw new DeploymentRefused(`${name} is the name of a built-in state machine`)
     if (before === null && this.#context.all().length >= MACHINES_MAX)
       throw new DeploymentRefused(
@@ -264,12 +264,12 @@ export class DeploymentRun {
   }
 
   async #store(
-    { module, claim, deployment, origin }: Takeover,
+    { machine, claim, deployment, origin }: Takeover,
     state: readonly Operation[],
   ): Promise<void> {
-    const { records } = module
+    const { records } = machine
     const { clientNode, clock } = this.#context.agent
-    const before = module.current()
+    const before = machine.current()
     const data = isImport(this.#request, before) ? ', with the data of an uploaded file' : ''
     const change = {
       origin,
@@ -293,7 +293,7 @@ function cutWarning(routes: number): string {
 
 function transitionOf({ hasDatabase }: Loaded, context: TransitionContext): Transition {
   if (!hasDatabase) return new MemoryTransition(context)
-  const before = context.module.current()
+  const before = context.machine.current()
   const database = before?.head.database
   if (database === undefined || isImport(context.request, before))
     return new CreationTransition(context)
@@ -301,7 +301,7 @@ function transitionOf({ hasDatabase }: Loaded, context: TransitionContext): Tran
 }
 
 interface Takeover {
-  readonly module: Module
+  readonly machine: DeployedMachine
   readonly claim: Claim
   readonly deployment: Planned
   readonly origin: Origin

@@ -46,12 +46,12 @@ export class MemoryTransition implements Transition {
   }
 
   async finish(claim: Claim): Promise<Operation[]> {
-    const { agent, module, deployment, trial } = this.#context
-    if ((module.current()?.head.commands ?? 0) !== this.#taken.commands)
+    const { agent, machine, deployment, trial } = this.#context
+    if ((machine.current()?.head.commands ?? 0) !== this.#taken.commands)
       this.#taken = await this.#tryState({ isThorough: false })
     const taken = this.#taken
     const id = await claim.upload(taken.parts, part => refusing(trial.call('part', part)))
-    const before = module.current()
+    const before = machine.current()
     if ((before?.head.commands ?? 0) !== taken.commands) throw new Overtaken()
 
     const start = { sequence: before?.head.sequence ?? 0, weight: 0, ms: 0 }
@@ -65,8 +65,8 @@ export class MemoryTransition implements Transition {
       keptAfter: start.sequence,
     }
     return [
-      module.records.head.set('', head, { ifIndex: before?.headIndex ?? 0 }),
-      module.records.snapshot.set('', snapshot),
+      machine.records.head.set('', head, { ifIndex: before?.headIndex ?? 0 }),
+      machine.records.snapshot.set('', snapshot),
     ]
   }
 
@@ -86,14 +86,14 @@ export class MemoryTransition implements Transition {
 
   /** Gives the present state to the new code, and returns that code's snapshot of it. */
   async #tryState({ isThorough }: { readonly isThorough: boolean }): Promise<Taken> {
-    const { module } = this.#context
+    const { machine } = this.#context
     const { stateBytesMax } = this.#context.deployment
     const { replay = false, force = false } = this.#context.request
-    const current = module.current()
+    const current = machine.current()
     const isComplete = current?.head.commands === current?.snapshot.commands
-    const isStored = replay || (isComplete && module.running() === null)
+    const isStored = replay || (isComplete && machine.running() === null)
     this.source = isStored
-      ? module.records.source(this.#context.agent.node, module.current)
+      ? machine.records.source(this.#context.agent.node, machine.current)
       : await this.#snapshotOfRunning(isThorough)
     const upTo = replay ? (current?.head.sequence ?? 0) : 0
     const marked = current?.head.mark.sequence ?? 0
@@ -108,16 +108,16 @@ export class MemoryTransition implements Transition {
   }
 
   async #snapshotOfRunning(isThorough: boolean): Promise<StateSource> {
-    const { module } = this.#context
-    for (let ms = 0; ms < RUNNING_WAIT_MS && module.state === 'starting'; ms += POLL_MS)
+    const { machine } = this.#context
+    for (let ms = 0; ms < RUNNING_WAIT_MS && machine.state === 'starting'; ms += POLL_MS)
       await pause(POLL_MS)
-    if (module.findings.halt !== null)
+    if (machine.findings.halt !== null)
       throw new DeploymentRefused(
-        `no node can repeat ${module.findings.halt}. To go on with what a replay gives, deploy with --replay --force`,
+        `no node can repeat ${machine.findings.halt}. To go on with what a replay gives, deploy with --replay --force`,
       )
     try {
-      const running = module.running()
-      if (running === null) throw new Error(`on the leader it is in the state "${module.state}"`)
+      const running = machine.running()
+      if (running === null) throw new Error(`on the leader it is in the state "${machine.state}"`)
       const timeMs = this.#context.agent.clock.clusterMs()
       const { taken, loss, warnings } = await running.call('keep', isThorough)
       for (const warning of warnings) this.#context.warnings.add(warning)

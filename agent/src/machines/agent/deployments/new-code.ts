@@ -7,12 +7,12 @@ import type { RecordReader } from '../../../platform/records.ts'
 import { PARTS, PARTS_MISSING } from '../../../types/machine-parts.ts'
 import type { DeployRequest } from '../../../types/machines.ts'
 import { hashOfPart } from '../../shared/database-formats.ts'
-import type { ModuleAgent } from '../machine.ts'
+import type { MachineAgent } from '../machine.ts'
 import {
   type Claim,
   DEPLOYMENTS,
   inGroups,
-  ModuleRecords,
+  MachineRecords,
   Overtaken,
   PARTS_AT_ONCE,
 } from '../records.ts'
@@ -27,7 +27,7 @@ export interface NewCode {
   readonly record: Buffer
   nameInSource(): Promise<string | null>
   /** Stores the parts that the module lacks. They count once a deployment lists them. @throws WriteFailed | Overtaken */
-  storeParts(claim: Claim, records: ModuleRecords): Promise<void>
+  storeParts(claim: Claim, records: MachineRecords): Promise<void>
 }
 
 /**
@@ -38,18 +38,18 @@ export interface NewCode {
 export async function storedParts(
   node: RecordReader,
   name: string | undefined,
-): Promise<Map<string, ModuleRecords>> {
-  const found = new Map<string, ModuleRecords>()
+): Promise<Map<string, MachineRecords>> {
+  const found = new Map<string, MachineRecords>()
   for (const deployment of await DEPLOYMENTS.all(node)) {
     if (name !== undefined && name !== deployment.id) continue
-    const records = new ModuleRecords(deployment.id)
+    const records = new MachineRecords(deployment.id)
     for (const hash of await records.partsOf(node, deployment.json())) found.set(hash, records)
   }
   return found
 }
 
 /** @throws DeploymentRefused | Overtaken */
-export async function newCodeOf(agent: ModuleAgent, request: DeployRequest): Promise<NewCode> {
+export async function newCodeOf(agent: MachineAgent, request: DeployRequest): Promise<NewCode> {
   if (request.parts === undefined) {
     const bundle = Buffer.from(request.bundle ?? '', 'base64')
     const nameInSource = () => nameInBundle(bundle)

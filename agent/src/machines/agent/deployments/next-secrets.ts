@@ -2,7 +2,7 @@
 
 import { isDeepStrictEqual } from 'node:util'
 import { StoreKey } from '../../../platform/key-file.ts'
-import { MODULE_SECRETS } from '../../../platform/machine-secrets.ts'
+import { MACHINE_SECRETS } from '../../../platform/machine-secrets.ts'
 import type { Env } from '../../../sdk/machine/contract/caller.ts'
 import type { Operation } from '../../../store/api/kv/transaction.ts'
 import { type Deployment, Overtaken } from '../records.ts'
@@ -23,7 +23,7 @@ export class NextSecrets {
 
   /** Call it first, as soon as the name of the new code is known. */
   async read(name: string): Promise<Env> {
-    const stored = (await MODULE_SECRETS.get(this.#agent.node, name))?.json()
+    const stored = (await MACHINE_SECRETS.get(this.#agent.node, name))?.json()
     this.#storedId = stored?.id
     const old = stored ? decryptOnMember(this.#agent, stored) : Promise.resolve({})
     if (this.#given === undefined) return old
@@ -43,7 +43,7 @@ export class NextSecrets {
   /** Returns the operations that store or delete the secrets together with the code. */
   async operations(name: string): Promise<Operation[]> {
     if (this.#changed === null) return []
-    if (Object.keys(this.#changed).length === 0) return [MODULE_SECRETS.delete(name)]
-    return [MODULE_SECRETS.set(name, await encryptEnv(this.#agent, this.#changed, this.#key))]
+    if (Object.keys(this.#changed).length === 0) return [MACHINE_SECRETS.delete(name)]
+    return [MACHINE_SECRETS.set(name, await encryptEnv(this.#agent, this.#changed, this.#key))]
   }
 }

@@ -12,24 +12,24 @@ import {
   type RepairRequest,
   SQL_REFUSED,
 } from '../../../types/machine-repair.ts'
-import type { Module } from '../machine.ts'
+import type { DeployedMachine } from '../machine.ts'
 import { ProcessGone } from '../processes/machine-process.ts'
 import { changedObject } from './deployment.ts'
 import { requireRunning, type Transfers } from './transfers.ts'
 
 /** A module takes one repair at a time, which also bounds the memory for their SQL. @throws NotServing */
 export async function repair(
-  module: Module,
+  machine: DeployedMachine,
   transfers: Transfers,
   { name, upload, key, dryRun }: RepairRequest,
   origin: Origin,
 ): Promise<ChangedRows | Refusal> {
-  const { writer } = module
-  if (module.current()?.head.database === undefined)
+  const { writer } = machine
+  if (machine.current()?.head.database === undefined)
     return refuse(400, SQL_REFUSED, `${name} keeps its state in memory, so it has no SQL`)
-  const process = requireRunning(module)
+  const process = requireRunning(machine)
   if (writer.describeRepair !== null) throw new NotServing(`other SQL is changing ${name} now`)
-  const deployment = module.current()?.deployment ?? null
+  const deployment = machine.current()?.deployment ?? null
   const object = changedObject(name, deployment, deployment)
   // Monitors read the history, so it has nothing of the SQL. Even a hash would let them test a guess.
   writer.describeRepair = changed => ({

@@ -4,41 +4,41 @@
  * that directory too, so only a request that sets `standby`, as that of `dev` does, gets this process.
  */
 import type { Cancel } from '../../../lib/os/clock.ts'
-import type { Module, ModuleAgent } from '../machine.ts'
-import type { ModuleProcess } from '../processes/machine-process.ts'
+import type { DeployedMachine, MachineAgent } from '../machine.ts'
+import type { MachineProcess } from '../processes/machine-process.ts'
 import { type SideOptions, sideOwner, sideProcess } from '../processes/side-process.ts'
 
 /** The delay after a deployment, so that starting the process does not slow down the first requests to the new version. */
 const START_AFTER_MS = 100
 
 export class Standby {
-  readonly #agent: ModuleAgent
-  readonly #find: (name: string) => Module | null
+  readonly #agent: MachineAgent
+  readonly #find: (name: string) => DeployedMachine | null
   #waiting: {
-    readonly module: Module
+    readonly machine: DeployedMachine
     readonly stateBytesMax: number | undefined
-    readonly process: Promise<ModuleProcess | null>
+    readonly process: Promise<MachineProcess | null>
   } | null = null
   #cancelStart: Cancel = () => {}
   #isClosed = false
   #name = ''
 
   /** @param find returns a module if it is deployed */
-  constructor(agent: ModuleAgent, find: (name: string) => Module | null) {
+  constructor(agent: MachineAgent, find: (name: string) => DeployedMachine | null) {
     this.#agent = agent
     this.#find = find
   }
 
   /** The module that was deployed last, unless it has been removed. */
-  get module(): Module | null {
+  get machine(): DeployedMachine | null {
     return this.#find(this.#name)
   }
 
   /** Returns the waiting process if it fits these options, and else starts one with `sideProcess`. */
-  async take(options: SideOptions): Promise<ModuleProcess> {
+  async take(options: SideOptions): Promise<MachineProcess> {
     const waiting = this.#waiting
     const fits =
-      waiting?.module === options.module && waiting.stateBytesMax === options.stateBytesMax
+      waiting?.machine === options.machine && waiting.stateBytesMax === options.stateBytesMax
     if (fits) this.#waiting = null
     this.#drop()
     const process = fits ? await waiting.process : null
@@ -50,13 +50,13 @@ export class Standby {
   /** Call it after a deployment, also after one that was refused. @param name null if the code has told none */
   renew(name: string | null, stateBytesMax: number): void {
     if (name !== null && this.#find(name) !== null) this.#name = name
-    const { module } = this
+    const { machine } = this
     this.#drop()
-    if (module === null || this.#isClosed) return
+    if (machine === null || this.#isClosed) return
     this.#cancelStart = this.#agent.clock.after(START_AFTER_MS, () => {
-      const started = sideProcess(this.#agent, { module, subject: () => null, stateBytesMax })
+      const started = sideProcess(this.#agent, { machine, subject: () => null, stateBytesMax })
       // The deployment then starts a process itself, and reports the error.
-      this.#waiting = { module, stateBytesMax, process: started.catch(() => null) }
+      this.#waiting = { machine, stateBytesMax, process: started.catch(() => null) }
     })
   }
 

@@ -2,18 +2,21 @@
 
 import { obtainKey } from '../../../access/key-file/feature.ts'
 import { keyFromFile, StoreKey } from '../../../platform/key-file.ts'
-import { MODULE_SECRETS, type ModuleSecrets } from '../../../platform/machine-secrets.ts'
+import { MACHINE_SECRETS, type MachineSecrets } from '../../../platform/machine-secrets.ts'
 import type { Env } from '../../../sdk/machine/contract/caller.ts'
 import type { Agent } from '../../../server/feature.ts'
 
-export type SecretsAgent = Pick<Agent, 'config' | 'node' | 'logger' | 'peers' | 'fleet' | 'edge'>
+export type SecretsAgent = Pick<
+  Agent,
+  'config' | 'node' | 'logger' | 'peers' | 'siteManager' | 'edge'
+>
 
 /** Works on the leader only. @throws Error for the operator */
 export async function encryptEnv(
-  { config, fleet }: SecretsAgent,
+  { config, siteManager: fleet }: SecretsAgent,
   env: Env,
   key: StoreKey,
-): Promise<ModuleSecrets> {
+): Promise<MachineSecrets> {
   const keyFileId = await fleet.call('storeKeyId')
   const encryptedKey = keyFromFile(config.certificates.keyFile, keyFileId).encrypt(key.line())
   return { id: key.id, encryptedEnv: key.encrypt(JSON.stringify(env)), keyFileId, encryptedKey }
@@ -28,16 +31,18 @@ export async function readEnv(
   name: string,
   id: string,
 ): Promise<Env | 'starting' | 'no-secrets'> {
-  const stored = (await MODULE_SECRETS.get(agent.node, name))?.json()
+  const stored = (await MACHINE_SECRETS.get(agent.node, name))?.json()
   if (stored?.id !== id) return 'starting'
   if (agent.edge === null) return decryptOnMember(agent, stored)
-  const key = await agent.fleet.call('sharedModuleKey', name, id).catch(() => 'coming' as const)
+  const key = await agent.siteManager
+    .call('sharedMachineKey', name, id)
+    .catch(() => 'coming' as const)
   if (key === 'coming') return 'starting'
   return key === 'withheld' ? 'no-secrets' : decrypt(stored, key.line)
 }
 
 /** @throws Error for the operator */
-export async function decryptOnMember(agent: SecretsAgent, stored: ModuleSecrets): Promise<Env> {
+export async function decryptOnMember(agent: SecretsAgent, stored: MachineSecrets): Promise<Env> {
   const { keyFile } = agent.config.certificates
   if (!(await obtainKey(agent, stored.keyFileId)))
     throw new Error(
@@ -46,6 +51,6 @@ export async function decryptOnMember(agent: SecretsAgent, stored: ModuleSecrets
   return decrypt(stored, keyFromFile(keyFile, stored.keyFileId).decrypt(stored.encryptedKey))
 }
 
-function decrypt({ encryptedEnv }: ModuleSecrets, keyLine: string): Env {
+function decrypt({ encryptedEnv }: MachineSecrets, keyLine: string): Env {
   return JSON.parse(new StoreKey(keyLine).decrypt(encryptedEnv))
 }

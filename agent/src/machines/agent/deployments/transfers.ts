@@ -14,8 +14,8 @@ import {
 import { PARTS } from '../../../types/machine-parts.ts'
 import { DATABASE_MIB } from '../../../types/machines.ts'
 import { DATA_FILE } from '../../shared/database-formats.ts'
-import type { Module, ModuleAgent } from '../machine.ts'
-import type { ModuleProcess } from '../processes/machine-process.ts'
+import type { DeployedMachine, MachineAgent } from '../machine.ts'
+import type { MachineProcess } from '../processes/machine-process.ts'
 import { sideProcess } from '../processes/side-process.ts'
 
 /** An upload is flushed after so many bytes: much unwritten data would hold up the fsync of the Raft log. */
@@ -31,10 +31,10 @@ function requireExport(found: Stats): Stats {
 }
 
 /** @throws NotServing */
-export function requireRunning(module: Module): ModuleProcess {
-  const process = module.running()
+export function requireRunning(machine: DeployedMachine): MachineProcess {
+  const process = machine.running()
   if (process !== null) return process
-  throw new NotServing(`on this node, ${module.records.name} is in the state "${module.state}"`)
+  throw new NotServing(`on this node, ${machine.records.name} is in the state "${machine.state}"`)
 }
 
 export function missingText(use: 'export' | 'upload'): string {
@@ -43,7 +43,7 @@ export function missingText(use: 'export' | 'upload'): string {
 
 /** Returns the upload of a deployment's parts, and deletes it. It is empty if this node does not have it. */
 export async function takeUpload(
-  { directories }: ModuleAgent,
+  { directories }: MachineAgent,
   id: string | undefined,
   name: string | undefined,
 ): Promise<Buffer> {
@@ -60,24 +60,24 @@ async function readUpTo(upload: string, bytesMax: number): Promise<Buffer> {
 
 /** The messages of its errors are for the operator. */
 export class Transfers {
-  readonly #agent: ModuleAgent
+  readonly #agent: MachineAgent
 
-  constructor(agent: ModuleAgent) {
+  constructor(agent: MachineAgent) {
     this.#agent = agent
   }
 
-  async export(module: Module): Promise<Exported> {
+  async export(machine: DeployedMachine): Promise<Exported> {
     const { directories } = this.#agent
-    const { name } = module.records
-    const database = module.current()?.head.database?.id
+    const { name } = machine.records
+    const database = machine.current()?.head.database?.id
     const id = directories.reserve('work')
     try {
-      await this.#makeRoom(id, module.current()?.head.mark.stateBytes ?? 0)
+      await this.#makeRoom(id, machine.current()?.head.mark.stateBytes ?? 0)
       await directories.makeHome(name)
       await directories.moveIn(name, id)
-      const file = join(module.placeOf(id).directory, DATA_FILE)
-      if (database === undefined) await requireRunning(module).call('exportJson', file)
-      else await this.#copy(module, database, id)
+      const file = join(machine.placeOf(id).directory, DATA_FILE)
+      if (database === undefined) await requireRunning(machine).call('exportJson', file)
+      else await this.#copy(machine, database, id)
       await directories.moveOut(name, id)
       const { size } = requireExport(await lstat(this.#fileOf(id)))
       directories.reserve('export', id, name)
@@ -144,15 +144,15 @@ export class Transfers {
   }
 
   /** Copies the database in a process without the module's code, so that an export works even if that code does not start. */
-  async #copy(module: Module, database: string, directory: string): Promise<void> {
+  async #copy(machine: DeployedMachine, database: string, directory: string): Promise<void> {
     const { node } = this.#agent
     const current = () =>
-      module.current()?.head.database?.id === database ? module.current() : null
-    const source = module.records.source(node, current)
+      machine.current()?.head.database?.id === database ? machine.current() : null
+    const source = machine.records.source(node, current)
     const subject = () => ({ source, directory, current: current() })
-    const process = await sideProcess(this.#agent, { module, subject, runsModule: false })
+    const process = await sideProcess(this.#agent, { machine, subject, runsMachineCode: false })
     await process
-      .call('exportDatabase', module.placeOf(database).directory)
+      .call('exportDatabase', machine.placeOf(database).directory)
       .finally(() => process.kill('the export is made'))
   }
 

@@ -3,20 +3,20 @@
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import type { Operation } from '../../../store/api/kv/transaction.ts'
 import type { DeployRequest } from '../../../types/machines.ts'
-import type { Module, ModuleAgent } from '../machine.ts'
-import type { ModuleProcess } from '../processes/machine-process.ts'
+import type { DeployedMachine, MachineAgent } from '../machine.ts'
+import type { MachineProcess } from '../processes/machine-process.ts'
 import type { Subject } from '../processes/side-process.ts'
 import type { Claim, Deployment } from '../records.ts'
 
 export type Planned = Omit<Deployment, 'deployedAt'>
 
 export interface TransitionContext {
-  readonly agent: ModuleAgent
-  readonly module: Module
+  readonly agent: MachineAgent
+  readonly machine: DeployedMachine
   readonly request: DeployRequest
   readonly deployment: Planned
   /** This process has loaded the new code. */
-  readonly trial: ModuleProcess
+  readonly trial: MachineProcess
   readonly warnings: Set<string>
 }
 

@@ -30,13 +30,13 @@ import type { RouteOf } from '../../../platform/http/route.ts'
 import { runHandler } from '../../../server/http/admission.ts'
 import { HOP_BY_HOP } from '../../../server/http/hop-by-hop.ts'
 import { limitSendTime } from '../../../server/http/listener.ts'
-import { isFsmRead } from '../../../server/http/page-requests.ts'
+import { isMachineReadRoute } from '../../../server/http/page-requests.ts'
 import { callerIdOf } from '../../shared/caller-id.ts'
 import { locationForClient } from '../../shared/machine-host.ts'
 import type { NewRequest, PassedCaller } from '../../shared/protocol.ts'
 import { afterDoubt } from '../leader/attempts.ts'
-import type { Module } from '../machine.ts'
-import type { Modules } from '../machines.ts'
+import type { DeployedMachine } from '../machine.ts'
+import type { Machines } from '../machines.ts'
 import type { Client } from '../requests/requests.ts'
 import { collected, replyOf, sendOrStream } from './client-replies.ts'
 import { askHere, type Visitors } from './visitors/visitors.ts'
@@ -44,12 +44,12 @@ import { askHere, type Visitors } from './visitors/visitors.ts'
 const PREFIX = '/fsm/'
 
 interface Service {
-  readonly modules: Modules
+  readonly machines: Machines
   readonly visitors: Visitors
 }
 
 /** In a cluster made with `init --machine` it has no handler, so `listener.ts` passes its requests to that state machine. */
-export const FSM_ROUTE: RouteOf<Service> = {
+export const MACHINE_ROUTE: RouteOf<Service> = {
   name: 'fsm',
   permission: 'keys',
   method: null,
@@ -58,7 +58,7 @@ export const FSM_ROUTE: RouteOf<Service> = {
   bind: ({ service, off }) => {
     if (off !== null) return {}
     return {
-      fast: fastRule(service.modules),
+      fast: fastRule(service.machines),
       handler: async (api, exchange) => collected(await serve(service, api, exchange, null)),
       stream: (api, exchange, outgoing) => serveAndStream(service, api, exchange, outgoing),
     }
@@ -66,10 +66,10 @@ export const FSM_ROUTE: RouteOf<Service> = {
 }
 
 /** The fast path of the HTTP server cannot stream a response. So it takes only the requests of modules without routes of their own. */
-function fastRule(modules: Modules): FastRule {
+function fastRule(machines: Machines): FastRule {
   return {
     takes({ path }) {
-      const deployment = modules.get(nameIn(path))?.current()?.deployment
+      const deployment = machines.get(nameIn(path))?.current()?.deployment
       // A path with a dot may name a large asset, which this path would copy for each request.
       return deployment?.isPlain === true && !(deployment.hasParts && path.includes('.'))
     },
@@ -95,7 +95,7 @@ async function serveAndStream(
 }
 
 async function serve(
-  { modules, visitors }: Service,
+  { machines, visitors }: Service,
   api: Api,
   exchange: Exchange,
   outgoing: ServerResponse | null,
@@ -104,19 +104,19 @@ async function serve(
   const name = nameIn(target.path)
   // Tokens have rules for keys, and a state machine counts as all keys below its path. Its routes decide what a path means,
   // so a rule for one of them cannot be enforced: it gives no right, and takes a right away for the whole state machine.
-  const key = keyOfModule(name)
-  const isRead = isFsmRead(incoming, target)
+  const key = keyOfMachine(name)
+  const isRead = isMachineReadRoute(incoming, target)
   const writeDenied = checkWriteAll(exchange, key)
   const denied = writeDenied && (isRead ? checkReadAll(exchange, key) : writeDenied)
-  if (denied !== null) return modules.get(name) ? denied : missing(modules, api, name)
+  if (denied !== null) return machines.get(name) ? denied : missing(machines, api, name)
 
   const body = await readBody(incoming, bodyLimits(api))
   if (isRefusal(body)) return body
   const early = await awaitWantedState(api, exchange, key)
   if (early !== null) return early
-  const module = modules.get(name)
-  if (module === null) return missing(modules, api, name)
-  const elsewhere = isRead ? null : sendToLeader(api, module)
+  const machine = machines.get(name)
+  if (machine === null) return missing(machines, api, name)
+  const elsewhere = isRead ? null : sendToLeader(api, machine)
   if (elsewhere !== null) return elsewhere
 
   // A state machine that hangs must not use up the memory for the bodies of other requests.
@@ -134,10 +134,10 @@ async function serve(
   const closing = outgoing ?? socketOfRead(exchange, client)
   const pending = { request, client, outgoing: closing, token: head.token }
   // The version that responds may have been replaced or removed by then.
-  const asked = module.current()
-  const answer = await (isRead ? visitors.ask(api, module, pending) : askHere(module, pending))
+  const asked = machine.current()
+  const answer = await (isRead ? visitors.ask(api, machine, pending) : askHere(machine, pending))
   const reply = replyOf(api, incoming, isRepeated(incoming) ? afterDoubt(answer) : answer)
-  keepFromPage(reply, exchange, [asked, module.current()])
+  keepFromPage(reply, exchange, [asked, machine.current()])
   const { location } = reply.headers
   if (location)
     Object.assign(reply.headers, { location: locationForClient(location, PREFIX + name) })
@@ -148,7 +148,7 @@ async function serve(
 function keepFromPage(
   { headers }: Reply,
   { incoming }: Exchange,
-  versions: readonly ReturnType<Module['current']>[],
+  versions: readonly ReturnType<DeployedMachine['current']>[],
 ): void {
   if (versions.some(version => version?.deployment.isConfined) && !cameThroughGateway(incoming))
     Object.assign(headers, { 'content-security-policy': 'sandbox' })
@@ -173,7 +173,7 @@ function requestOf(
     author: authorOf(api, exchange, idempotencyKey),
     mayWrite,
     // nginx repeats a write on the leader after a 421, but not a read. So the agent forwards a read whose route calls a command.
-    followsLeader: isFsmRead(incoming, target) && !mayHaveRun,
+    followsLeader: isMachineReadRoute(incoming, target) && !mayHaveRun,
     mayHaveRun,
     caller: callerOfClient(exchange),
   }
@@ -187,7 +187,7 @@ function socketOfRead({ incoming }: Exchange, { kind }: Client): NodeJS.EventEmi
   return kind === 'read' ? incoming.socket : null
 }
 
-export function keyOfModule(name: string): Buffer {
+export function keyOfMachine(name: string): Buffer {
   return Buffer.from(`${PREFIX}${name}/`)
 }
 
@@ -223,17 +223,17 @@ function awaitWantedState(api: Api, exchange: Exchange, key: Uint8Array) {
  * Responds with 421 at once if the module does not run here and another node leads. Otherwise the write would wait for a
  * process that only refers it to the leader.
  */
-function sendToLeader(api: Api, module: Module): Reply | null {
-  if (module.running() !== null) return null
+function sendToLeader(api: Api, machine: DeployedMachine): Reply | null {
+  if (machine.running() !== null) return null
   const node = api.node.status()
   const { role, leader } = node
   if (role === 'leader' || leader === null) return null
   return outcomeReply({ kind: 'not-leader', leader }, node)
 }
 
-function missing(modules: Modules, api: Api, name: string): Refusal {
+function missing(machines: Machines, api: Api, name: string): Refusal {
   const { ready, notReady } = api.node.status()
-  if (!ready || !modules.isReadable) return refuse(503, 'NOT_SERVING', notReady)
+  if (!ready || !machines.isReadable) return refuse(503, 'NOT_SERVING', notReady)
   const detail = `no state machine ${quote(name)} is deployed; the routes of one are below /fsm/NAME/`
   return refuse(404, 'NOT_FOUND', detail)
 }

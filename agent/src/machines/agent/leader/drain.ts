@@ -11,7 +11,7 @@ import { readResponse } from '../../../lib/os/http-request.ts'
 import { featureLevelOf } from '../../../lib/pure/releases.ts'
 import type { Api } from '../../../platform/http/exchange.ts'
 import type { MemberStatus } from '../../../store/api/node-api.ts'
-import type { ModuleProcess } from '../processes/machine-process.ts'
+import type { MachineProcess } from '../processes/machine-process.ts'
 import { type DrainNotice, LEADER_PATH } from './leader-protocol.ts'
 
 const POLL_MS = 20
@@ -35,7 +35,7 @@ export class Drain {
   }
 
   /** Resolves when no command runs any more, with the number of routes that are cut. `end` must follow. */
-  async freeze(process: Pick<ModuleProcess, 'call'>, limitMs: number): Promise<number> {
+  async freeze(process: Pick<MachineProcess, 'call'>, limitMs: number): Promise<number> {
     const end = performance.now() + limitMs
     for (const { id } of this.#otherVoters()) this.#heardAt.set(id, performance.now())
     this.#renewals = setInterval(() => void this.#askAll(NOTICE.MS), NOTICE.RENEWAL_MS)

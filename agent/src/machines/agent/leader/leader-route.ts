@@ -22,7 +22,7 @@ import { VISITOR_LIMITS } from '../../shared/visitor-limits.ts'
 import { type Holder, Shares } from '../admission/shares.ts'
 import { afterBody, readUpload, TOO_MANY_UPLOADS, weightOfUpload } from '../admission/uploads.ts'
 import { replyOf, sendOrStream } from '../entries/client-replies.ts'
-import { callerOfClient, keyOfModule } from '../entries/client-route.ts'
+import { callerOfClient, keyOfMachine } from '../entries/client-route.ts'
 import { Bodies } from '../entries/visitors/bodies.ts'
 import { askHere, type Visitors } from '../entries/visitors/visitors.ts'
 import type { Answer } from '../requests/requests.ts'
@@ -208,7 +208,7 @@ function ask(
     caller: isVisitor ? { ...caller, token: null } : callerOfClient(sender),
   })
   const holder = { module: name, caller: callerIdOf(request) }
-  const denial = () => (isVisitor ? null : checkWriteAll(sender, keyOfModule(name)))
+  const denial = () => (isVisitor ? null : checkWriteAll(sender, keyOfMachine(name)))
   const denied = head.route && !isFromVoter(api, exchange.incoming) ? VOTERS_ONLY : denial()
   if (denied !== null) return { holder, answer: Promise.resolve({ ...denied, retryable: false }) }
   if (api.node.status().role !== 'leader')
@@ -217,5 +217,8 @@ function ask(
   const mayRead = (): boolean => denial() === null
   const client = { kind: 'write', holder, waitLimit, isUpload, mayRead } as const
   const pending = { request, client, outgoing, token: null }
-  return { holder, answer: visitors.withinShare(name, pending, module => askHere(module, pending)) }
+  return {
+    holder,
+    answer: visitors.withinShare(name, pending, machine => askHere(machine, pending)),
+  }
 }

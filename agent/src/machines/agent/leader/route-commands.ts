@@ -13,7 +13,7 @@ import type { CommandsAnswer, RouteHead, SentRoute } from '../../shared/protocol
 import { verdictOfProblem } from '../../shared/request-state.ts'
 import { UNAVAILABLE } from '../../shared/visitor-problems.ts'
 import type { Visitors } from '../entries/visitors/visitors.ts'
-import type { Module, ToLeader } from '../machine.ts'
+import type { DeployedMachine, ToLeader } from '../machine.ts'
 import { unsealedToken } from '../processes/sandbox/exposure.ts'
 import type { Answer } from '../requests/requests.ts'
 import { Drain } from './drain.ts'
@@ -26,37 +26,37 @@ export class RouteCommands implements ToLeader {
   serving: { readonly api: Api; readonly visitors: Visitors } | null = null
 
   async send(
-    module: Module,
+    machine: DeployedMachine,
     { id, ...head }: RouteHead,
     route: SentRoute,
   ): Promise<CommandsAnswer> {
     if (this.serving === null) return UNAVAILABLE
     const { api, visitors } = this.serving
-    const { name } = module.records
+    const { name } = machine.records
     const request = { ...head, mayWrite: true, followsLeader: true, route }
     const holder = { module: name, caller: callerIdOf(request) }
     const client = { kind: 'write', holder, waitLimit: NO_WAIT_LIMIT, mayRead: () => true } as const
     const pending = { request, client, outgoing: null, token: unsealedToken(request) }
     // From now on the route's request must not run again if this process ends (rule F3).
-    const end = module.requests.begin([id])
-    const answer = await visitors.askLeader(api, module, pending, attempt =>
+    const end = machine.requests.begin([id])
+    const answer = await visitors.askLeader(api, machine, pending, attempt =>
       visitors.withinShare(name, pending, attempt),
     )
     const mayHaveRun = 'code' in answer ? verdictOfProblem(answer) !== 'refused' : answer.hasWritten
     end(mayHaveRun ? 'written' : 'none')
     if ('code' in answer) return answer
-    module.requests.noteLeadersIndex(id, answer.index)
+    machine.requests.noteLeadersIndex(id, answer.index)
     return contentOf(answer).catch(() => OUTCOME_PROBLEMS.unknown)
   }
 
-  routeEnded({ records }: Module, id: string, isOver: boolean): void {
+  routeEnded({ records }: DeployedMachine, id: string, isOver: boolean): void {
     const route = { name: records.name, id, ...(isOver && { isOver }) }
     this.serving?.visitors.routeEnded(this.serving.api, route)
   }
 
-  drainOf(module: Module): Drain {
-    const deployment = module.current()?.deployment.id ?? ''
-    return new Drain(this.serving?.api ?? null, { name: module.records.name, deployment })
+  drainOf(machine: DeployedMachine): Drain {
+    const deployment = machine.current()?.deployment.id ?? ''
+    return new Drain(this.serving?.api ?? null, { name: machine.records.name, deployment })
   }
 }
 

@@ -2,7 +2,7 @@
 import { isDevAgent } from '../../../lib/os/dev-agent.ts'
 import { SAVING_ENVIRONMENT } from '../../../lib/os/heap-growth.ts'
 import { NETWORK_VARIABLES } from '../../../lib/os/network-variables.ts'
-import { MODULE_MARK } from '../../../lib/os/process-sockets.ts'
+import { MACHINE_MARK } from '../../../lib/os/process-sockets.ts'
 import { tmpOf } from './directories.ts'
 
 /** A process gets only these of the agent's variables. */
@@ -28,7 +28,7 @@ export function environmentOf(home: string, nodeEnv: string | null): NodeJS.Proc
   )
   return {
     ...Object.fromEntries(passed),
-    [MODULE_MARK]: '1',
+    [MACHINE_MARK]: '1',
     NODE_ENV: nodeEnv ?? NODE_ENV,
     TMPDIR: tmpOf(home),
     TZ: 'UTC',

@@ -109,7 +109,7 @@ interface ProcessOptions extends Owner, Surroundings {
   readonly nodeEnv: string | null
 }
 
-export class ModuleProcess {
+export class MachineProcess {
   hasEnded = false
   /** See `Deployment.isConfined`. */
   readonly isConfined: boolean

@@ -2,12 +2,12 @@
 
 import type { StateSource } from '../../shared/protocol.ts'
 import { UNAVAILABLE } from '../../shared/visitor-problems.ts'
-import type { Module, ModuleAgent } from '../machine.ts'
+import type { DeployedMachine, MachineAgent } from '../machine.ts'
 import type { Current } from '../records.ts'
 import type { LineSink } from '../reports/machine-log.ts'
 import { viewOf } from '../view.ts'
 import { usualNodeEnv } from './environment.ts'
-import { ModuleProcess, type Owner } from './machine-process.ts'
+import { MachineProcess, type Owner } from './machine-process.ts'
 
 /** What the process works on. */
 export interface Subject {
@@ -19,34 +19,43 @@ export interface Subject {
 
 export interface SideOptions {
   /** The module whose home the process gets. With null, it gets an empty directory until it ends. */
-  readonly module: Module | null
+  readonly machine: DeployedMachine | null
   readonly subject: () => Subject | null
   /** The limit of a state in memory. Default: 0. */
   readonly stateBytesMax?: number
-  /** As for `ModuleProcess`. Default: `usualNodeEnv`. */
+  /** As for `MachineProcess`. Default: `usualNodeEnv`. */
   readonly nodeEnv?: string | null
   /** False if the process gets no code of the module, and so can do without a sandbox. */
-  readonly runsModule?: boolean
+  readonly runsMachineCode?: boolean
   /** See `Deployment.isConfined`. */
   readonly isConfined?: boolean
   readonly log?: LineSink
 }
 
 export async function sideProcess(
-  agent: ModuleAgent,
+  agent: MachineAgent,
   options: SideOptions,
-): Promise<ModuleProcess> {
-  const { module, stateBytesMax = 0, nodeEnv = usualNodeEnv(), runsModule, isConfined } = options
+): Promise<MachineProcess> {
+  const {
+    machine,
+    stateBytesMax = 0,
+    nodeEnv = usualNodeEnv(),
+    runsMachineCode,
+    isConfined,
+  } = options
   const { clock, directories, sandbox } = agent
   const common = { clock, stateBytesMax, nodeEnv, ...sideOwner(agent, options) }
-  if (module !== null)
-    return new ModuleProcess({ ...common, ...(await module.prepareHome(runsModule, isConfined)) })
+  if (machine !== null)
+    return new MachineProcess({
+      ...common,
+      ...(await machine.prepareHome(runsMachineCode, isConfined)),
+    })
   const id = directories.reserve('work')
   const release = (): void => directories.release(id)
   try {
     const home = await directories.makeNamelessHome(id)
     const confinement = await sandbox.prepare(home)
-    return new ModuleProcess({ ...common, home, confinement, onEnd: release })
+    return new MachineProcess({ ...common, home, confinement, onEnd: release })
   } catch (error) {
     release()
     throw error
@@ -54,8 +63,8 @@ export async function sideProcess(
 }
 
 export function sideOwner(
-  agent: ModuleAgent,
-  { module, subject, log = () => {} }: SideOptions,
+  agent: MachineAgent,
+  { machine, subject, log = () => {} }: SideOptions,
 ): Owner {
   return {
     log,
@@ -76,7 +85,7 @@ export function sideOwner(
     },
     view: () => {
       const { current = null, directory } = subject() ?? {}
-      const place = module && directory ? module.placeOf(directory) : null
+      const place = machine && directory ? machine.placeOf(directory) : null
       return viewOf(
         current,
         agent,

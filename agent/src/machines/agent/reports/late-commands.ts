@@ -1,7 +1,7 @@
 /** The problem of a route that calls a command after its response has begun, on a node from which the request must move. */
 import type { NodeStatus } from '../../../store/api/node-api.ts'
 import type { Found } from '../../shared/effect-problems.ts'
-import type { Module } from '../machine.ts'
+import type { DeployedMachine } from '../machine.ts'
 import type { Current } from '../records.ts'
 import { sendsCommands } from '../view.ts'
 
@@ -10,7 +10,7 @@ const RISK =
 const REMEDY = 'Let the route pass that work to waitUntil before it responds, and deploy that'
 
 export function lateCommandProblems(
-  { findings }: Module,
+  { findings }: DeployedMachine,
   { head }: Current,
   status: NodeStatus,
 ): Found[] {

@@ -20,7 +20,7 @@ import {
   type MachineLogs,
 } from '../../../types/machine-logs.ts'
 import { MACHINE_NAME, MACHINES_MAX } from '../../../types/machines.ts'
-import type { Modules } from '../machines.ts'
+import type { Machines } from '../machines.ts'
 
 export const OWN_LOGS_PATH = `${LOGS_PATH}/self`
 
@@ -47,12 +47,12 @@ type LogsQuery = z.output<typeof logsQuery>
 
 export class Logs {
   readonly #gather: Agent['gather']
-  readonly #modules: Modules
+  readonly #machines: Machines
   readonly #ask: Query<LogsQuery, LogsPart>
 
-  constructor(gather: Agent['gather'], modules: Modules) {
+  constructor(gather: Agent['gather'], machines: Machines) {
     this.#gather = gather
-    this.#modules = modules
+    this.#machines = machines
     const ofEdges = (parts: readonly LogsPart[], { limit }: LogsQuery): LogsPart =>
       mergeParts(parts, limit, BYTES_MAX.EDGE)
     this.#ask = gather.topic<LogsQuery, LogsPart>({
@@ -82,10 +82,10 @@ export class Logs {
     const node = this.#gather.self
     const read = new Map(after.split(',').map(end => end.split(':') as [string, string]))
     const isWanted = (machine: string): boolean => machine === (name ?? machine)
-    const ofModules = this.#modules
+    const ofModules = this.#machines
       .deployed()
-      .flatMap(({ module }) => (isWanted(module.records.name) ? module.output.log : []))
-    const parts = [this.#modules.trialLog, ...ofModules]
+      .flatMap(({ machine }) => (isWanted(machine.records.name) ? machine.output.log : []))
+    const parts = [this.#machines.trialLog, ...ofModules]
       .filter(kept => kept.end > 0)
       .map(kept => {
         const log = `${node}.${kept.id}`

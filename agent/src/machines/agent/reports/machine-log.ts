@@ -8,7 +8,7 @@ export type KeptLine = Omit<LogLine, 'node' | 'log' | 'dropped'>
 /** @param lost the number of lines right before it that have not reached the agent */
 export type LineSink = (line: Omit<OutputLine, 'number'>, lost?: number) => void
 
-export class ModuleLog {
+export class MachineLog {
   /** The id tells this log's line numbers from those of an earlier log. */
   readonly id: string = randomBytes(4).toString('hex')
   /** The number of the last line. Lines that were dropped count too. */

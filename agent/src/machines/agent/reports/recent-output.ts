@@ -5,7 +5,7 @@ import type { Logger } from '../../../lib/pure/logger.ts'
 import type { ConsoleLine, MachineError } from '../../../types/machines.ts'
 import { COMPARISON, type Failure, LOSSY_SNAPSHOT, type Report } from '../../shared/protocol.ts'
 import { HandlerTotals } from './handler-totals.ts'
-import { ModuleLog } from './machine-log.ts'
+import { MachineLog } from './machine-log.ts'
 
 export const ERRORS_MAX = 10
 export const LINES_MAX = 20
@@ -13,7 +13,7 @@ export const LINES_MAX = 20
 export class RecentOutput {
   /** Equal errors are listed once. */
   errors: MachineError[] = []
-  readonly log: ModuleLog = new ModuleLog()
+  readonly log: MachineLog = new MachineLog()
   handlers: HandlerTotals = new HandlerTotals()
   errorCount = 0
   timers: Report['timers']

@@ -20,8 +20,8 @@ import {
 import { effectProblem, type Found } from '../../shared/effect-problems.ts'
 import { allowAdvice } from '../../shared/host-advice.ts'
 import { mibText } from '../../shared/mib-text.ts'
-import type { Module } from '../machine.ts'
-import type { Modules } from '../machines.ts'
+import type { DeployedMachine } from '../machine.ts'
+import type { Machines } from '../machines.ts'
 import type { Current, Head } from '../records.ts'
 import type { HandlerTotals } from './handler-totals.ts'
 import { lateCommandProblems } from './late-commands.ts'
@@ -46,16 +46,16 @@ export class Reports {
   /** Asks all members and edges. */
   readonly ask: Query<null, NodeMachines>
   readonly #agent: Pick<Agent, 'config' | 'node' | 'clock' | 'gather'>
-  readonly #modules: Modules
+  readonly #machines: Machines
   /** Maps a module's name to the number of commands at the last sample, and the rate up to it. */
   #rates = new Map<string, { readonly commands: number; readonly perSecond: number }>()
 
   constructor(
     agent: Pick<Agent, 'config' | 'node' | 'clock' | 'gather' | 'stopping'>,
-    modules: Modules,
+    machines: Machines,
   ) {
     this.#agent = agent
-    this.#modules = modules
+    this.#machines = machines
     const parse = (json: unknown): NodeMachines => nodeMachines.parse(json)
     this.ask = agent.gather.topic<null, NodeMachines>({
       own: () => this.probed(),
@@ -73,32 +73,32 @@ export class Reports {
 
   /** Like `own`, but it also knows of a missing sandbox before any module has started. */
   async probed(): Promise<NodeMachines> {
-    if (this.#agent.config.allowMachines) await this.#modules.sandbox.probe()
+    if (this.#agent.config.allowMachines) await this.#machines.sandbox.probe()
     return this.own()
   }
 
   own(): NodeMachines {
-    const machines = this.#modules.deployed().map(({ module, current }): MachineOnNode => {
+    const machines = this.#machines.deployed().map(({ machine, current }): MachineOnNode => {
       // Notices a deployment that this node has just applied.
-      module.running()
-      const { errorCount, timers } = module.output
-      const errors = errorsOf(module, this.#agent.clock.clusterMs())
+      machine.running()
+      const { errorCount, timers } = machine.output
+      const errors = errorsOf(machine, this.#agent.clock.clusterMs())
       return {
-        name: module.records.name,
+        name: machine.records.name,
         version: current.deployment.version,
-        state: module.state,
-        problems: this.#problemsOf(module, current),
+        state: machine.state,
+        problems: this.#problemsOf(machine, current),
         errorCount,
         ...lastErrorOf(errors.map(({ time }) => time)),
         errors,
-        lines: module.output.linesOf(current.deployment.version),
+        lines: machine.output.linesOf(current.deployment.version),
         ...(timers && { timers }),
-        ...(module.findings.lacksInterrupt && { lacksInterrupt: true }),
+        ...(machine.findings.lacksInterrupt && { lacksInterrupt: true }),
       }
     })
     const isAllowed = this.#agent.config.allowMachines === true
-    const noSandbox = isAllowed && this.#modules.sandbox.lack
-    const exposure = isAllowed && this.#modules.sandbox.exposure
+    const noSandbox = isAllowed && this.#machines.sandbox.lack
+    const exposure = isAllowed && this.#machines.sandbox.exposure
     return { isAllowed, machines, ...(noSandbox && { noSandbox }), ...(exposure && { exposure }) }
   }
 
@@ -107,8 +107,8 @@ export class Reports {
   }
 
   facts(): MachineFacts[] {
-    return this.#modules.deployed().map(({ module, current: { deployment, head } }) => {
-      const { name } = module.records
+    return this.#machines.deployed().map(({ machine, current: { deployment, head } }) => {
+      const { name } = machine.records
       const { version, file, hash, deployedAt, stateBytesMax, secrets } = deployment
       const commandsPerSecond = this.#rates.get(name)?.perSecond ?? 0
       const usage = { commands: head.commands, commandsPerSecond, stateBytes: head.mark.stateBytes }
@@ -131,10 +131,10 @@ export class Reports {
     readonly watchers: number
     readonly handlers: HandlerTotals['byName']
   } {
-    const module = this.#modules.get(name)
+    const machine = this.#machines.get(name)
     return {
-      watchers: module?.requests.streams.watchers ?? 0,
-      handlers: module?.output.handlers.byName ?? new Map(),
+      watchers: machine?.requests.streams.watchers ?? 0,
+      handlers: machine?.output.handlers.byName ?? new Map(),
     }
   }
 
@@ -162,8 +162,8 @@ export class Reports {
   }
 
   #sampleRates(): void {
-    const rates = this.#modules.deployed().map(({ module, current }) => {
-      const { name } = module.records
+    const rates = this.#machines.deployed().map(({ machine, current }) => {
+      const { name } = machine.records
       const { commands } = current.head
       const added = Math.max(0, commands - (this.#rates.get(name)?.commands ?? commands))
       return [name, { commands, perSecond: (added * 1000) / RATE_MS }] as const
@@ -171,15 +171,15 @@ export class Reports {
     this.#rates = new Map(rates)
   }
 
-  #problemsOf(module: Module, current: Current): FeatureProblem[] {
-    const { name } = module.records
+  #problemsOf(machine: DeployedMachine, current: Current): FeatureProblem[] {
+    const { name } = machine.records
     const status = this.#agent.node.status()
     const found: Found[] = [
-      ...(problemsOfHost(module, this.#modules.sandbox) ??
-        problemsOfNode(module, current, this.#agent.clock.clusterMs())),
-      ...lateCommandProblems(module, current, status),
-      ...(status.role === 'leader' ? problemsOfState(module, current) : []),
-      ...problemsOfHandlers(module, this.#agent.clock.now()),
+      ...(problemsOfHost(machine, this.#machines.sandbox) ??
+        problemsOfNode(machine, current, this.#agent.clock.clusterMs())),
+      ...lateCommandProblems(machine, current, status),
+      ...(status.role === 'leader' ? problemsOfState(machine, current) : []),
+      ...problemsOfHandlers(machine, this.#agent.clock.now()),
     ]
     return found.map(([kind, risk, remedy]) => ({
       name: `${kind}/${name}`,
@@ -191,7 +191,7 @@ export class Reports {
 
 /** Storing a snapshot may also fail outside the user's code. */
 function errorsOf(
-  { output: { errors }, upkeep: { failure } }: Module,
+  { output: { errors }, upkeep: { failure } }: DeployedMachine,
   time: number,
 ): MachineError[] {
   if (failure === null || errors.some(({ part }) => part === 'snapshot')) return errors
@@ -208,8 +208,8 @@ const FIX_HOST =
 
 /** Returns null unless the host keeps the module from starting. */
 function problemsOfHost(
-  { state }: Module,
-  { refusal, exposure }: Modules['sandbox'],
+  { state }: DeployedMachine,
+  { refusal, exposure }: Machines['sandbox'],
 ): Found[] | null {
   if (state === 'down' && refusal) return [['down', 'cannot start', `On this host, ${refusal}`]]
   if (state !== 'exposed' || exposure === null) return null
@@ -219,7 +219,7 @@ function problemsOfHost(
 
 /** Monitors and the webhook get the problems, so none quotes an error: its message may quote the state. */
 function problemsOfNode(
-  { state, output, findings }: Module,
+  { state, output, findings }: DeployedMachine,
   current: Current,
   nowMs: number,
 ): Found[] {
@@ -247,7 +247,7 @@ function problemsOfNode(
   return found
 }
 
-function problemsOfHandlers({ output, records }: Module, nowMs: number): Found[] {
+function problemsOfHandlers({ output, records }: DeployedMachine, nowMs: number): Found[] {
   const failing = output.handlers.failing(nowMs)
   if (failing.length === 0) return []
   const remedy = `Read the errors with "raft-nginx machine logs ${records.name}", and deploy a corrected version`
@@ -255,7 +255,7 @@ function problemsOfHandlers({ output, records }: Module, nowMs: number): Found[]
 }
 
 function problemsOfState(
-  { upkeep, output, findings, records }: Module,
+  { upkeep, output, findings, records }: DeployedMachine,
   { deployment, head }: Current,
 ): Found[] {
   const found = [...findings.effects].map(effectProblem)

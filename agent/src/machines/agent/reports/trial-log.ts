@@ -1,12 +1,12 @@
 /** Logs what new code writes while a deployment tries it. */
 
-import type { Module } from '../machine.ts'
-import { type LineSink, ModuleLog } from './machine-log.ts'
+import type { DeployedMachine } from '../machine.ts'
+import { type LineSink, MachineLog } from './machine-log.ts'
 
 export interface TrialContext {
-  readonly log: ModuleLog
+  readonly log: MachineLog
   /** The module that was last deployed from a file of this name. */
-  moduleFrom(file: string): Module | undefined
+  moduleFrom(file: string): DeployedMachine | undefined
 }
 
 interface TrialLog {
@@ -18,16 +18,20 @@ interface TrialLog {
 /**
  * A deployment usually loads the code twice, and both loads print the same lines. So the lines of the first load are logged
  * only if it fails.
- * @param module null for the first load, which finds out the module's name
+ * @param machine null for the first load, which finds out the module's name
  */
-export function trialLogOf(context: TrialContext, module: Module | null, file: string): TrialLog {
+export function trialLogOf(
+  context: TrialContext,
+  machine: DeployedMachine | null,
+  file: string,
+): TrialLog {
   // The file is the best guess at the name.
-  const likely = module ?? context.moduleFrom(file)
+  const likely = machine ?? context.moduleFrom(file)
   const version = (likely?.current()?.deployment.version ?? 0) + 1
-  const log = context.log.sinkFor(likely?.records.name ?? '', version, !module && !!likely)
-  const held = new ModuleLog()
+  const log = context.log.sinkFor(likely?.records.name ?? '', version, !machine && !!likely)
+  const held = new MachineLog()
   return {
-    log: module === null ? held.sinkFor('', version) : log,
+    log: machine === null ? held.sinkFor('', version) : log,
     onFailure(error) {
       for (const line of held.after(0)) log(line, line.dropped)
       throw error

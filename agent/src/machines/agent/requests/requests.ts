@@ -33,7 +33,7 @@ import {
 import { type Effect, RequestState } from '../../shared/request-state.ts'
 import { type Holder, type Share, Shares } from '../admission/shares.ts'
 import { RemoteRoutes } from '../leader/remote-routes.ts'
-import type { ModuleProcess, ProcessEnding } from '../processes/machine-process.ts'
+import type { MachineProcess, ProcessEnding } from '../processes/machine-process.ts'
 import { redirectsToken, withSealedToken } from '../processes/sandbox/exposure.ts'
 import { Culprits } from './culprits.ts'
 import type { StoredFiles } from './stored-files.ts'
@@ -76,7 +76,7 @@ interface Pending {
   readonly client: Client
   answer: (answer: Answer) => void
   /** The process that has the request, or null while the request waits. */
-  process: ModuleProcess | null
+  process: MachineProcess | null
   /** The request's share of the memory for unanswered requests. */
   readonly memory: Share | null
   /** The request's share of the writes that the process may have at a time. */
@@ -96,7 +96,7 @@ interface Pending {
 }
 
 /** Returns the process that takes requests now. A `Problem` refuses them all, as when the module is down. Null lets them wait. */
-export type Destination = () => ModuleProcess | Problem | null
+export type Destination = () => MachineProcess | Problem | null
 
 export class Requests {
   /** While the module is halted, writes and consistent reads get this response. */
@@ -196,7 +196,7 @@ export class Requests {
     if (pending !== undefined) pending.leadersIndex = Math.max(pending.leadersIndex, index)
   }
 
-  hasAnyIn(process: ModuleProcess): boolean {
+  hasAnyIn(process: MachineProcess): boolean {
     return this.#in(process).length > 0 || this.streams.hasAnyOf(process)
   }
 
@@ -210,7 +210,7 @@ export class Requests {
     })
   }
 
-  respond(process: ModuleProcess, responses: readonly PassedResponse[]): void {
+  respond(process: MachineProcess, responses: readonly PassedResponse[]): void {
     for (const response of responses) {
       const pending = this.#all.get(response.id)
       if (pending?.process !== process) continue
@@ -226,7 +226,7 @@ export class Requests {
 
   #passOn(
     pending: Pending,
-    process: ModuleProcess,
+    process: MachineProcess,
     response: Extract<PassedResponse, { kind: 'response' }>,
   ): void {
     if (response.index < pending.leadersIndex)
@@ -245,7 +245,7 @@ export class Requests {
 
   async #sendFile(
     pending: Pending,
-    process: ModuleProcess,
+    process: MachineProcess,
     response: Response,
     range: StoredRange,
   ): Promise<void> {
@@ -268,7 +268,7 @@ export class Requests {
   }
 
   /** @param ending null if the agent has ended the process because it was no longer needed */
-  onEnd(process: ModuleProcess, ending: ProcessEnding | null): void {
+  onEnd(process: MachineProcess, ending: ProcessEnding | null): void {
     this.streams.onEnd(process)
     const requests = this.#all.values().map(({ request }) => request)
     for (const pending of this.#in(process)) {
@@ -285,7 +285,7 @@ export class Requests {
     }
   }
 
-  #in(process: ModuleProcess): Pending[] {
+  #in(process: MachineProcess): Pending[] {
     return this.#all.values().filter(pending => pending.process === process)
   }
 
@@ -344,14 +344,14 @@ export class Requests {
     return due
   }
 
-  #moveTo(process: ModuleProcess | null, pending: Pending): void {
+  #moveTo(process: MachineProcess | null, pending: Pending): void {
     if (process === null) pending.slot?.release()
     pending.process = process
     if (process !== null)
       pending.request.waitMs = Math.round(pending.waitsUntil - this.#clock.now())
   }
 
-  #beginStream(pending: Pending, process: ModuleProcess, response: Response): void {
+  #beginStream(pending: Pending, process: MachineProcess, response: Response): void {
     // A clean watcher starts again if its client has already seen a newer result, or if this version was replaced meanwhile.
     const isReplaced = this.#destination() !== process
     const { id, isWatched, hasWritten } = response
@@ -372,7 +372,7 @@ export class Requests {
   /** Refuses a stream. Its route is still running, so only the process knows whether nothing was changed, and can keep it so. */
   async #withdraw(
     pending: Pending,
-    process: ModuleProcess,
+    process: MachineProcess,
     { id, isWatched, hasWritten }: Response,
     refusal: Problem,
   ): Promise<void> {

@@ -1,7 +1,7 @@
 /** What the leader does for a module with a database: it stores snapshots while commands run (rule G4). */
 import { setTimeout as pause } from 'node:timers/promises'
 import type { FilePart } from '../../shared/database-protocol.ts'
-import type { ModuleProcess } from '../processes/machine-process.ts'
+import type { MachineProcess } from '../processes/machine-process.ts'
 import { Claim, type Current, Overtaken } from '../records.ts'
 import { snapshotRecord, storeFile } from './stored-parts.ts'
 import type { UpkeepOptions, UpkeepStrategy } from './strategy.ts'
@@ -44,7 +44,7 @@ export class DatabaseUpkeep implements UpkeepStrategy {
     return current.head.weight > snapshotDueAt(current.snapshot) || this.refusal(current) !== null
   }
 
-  async run({ deployment }: Current, process: ModuleProcess): Promise<void> {
+  async run({ deployment }: Current, process: MachineProcess): Promise<void> {
     const { node, clientNode, records, current } = this.#options
     const claim = await Claim.take(clientNode, records)
     const start = current()
@@ -63,7 +63,7 @@ export class DatabaseUpkeep implements UpkeepStrategy {
     await (await Claim.take(node, records)).sweep(current())
   }
 
-  async #partOf(process: ModuleProcess, part: number, known: string): Promise<FilePart> {
+  async #partOf(process: MachineProcess, part: number, known: string): Promise<FilePart> {
     const { clock, current } = this.#options
     if (this.#isInTheWay()) throw new Overtaken()
     const start = clock.now()

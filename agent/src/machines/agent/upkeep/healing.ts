@@ -14,8 +14,8 @@ import type { Api } from '../../../platform/http/exchange.ts'
 import { asNodeId } from '../../../raft/types.ts'
 import type { Agent } from '../../../server/feature.ts'
 import type { NodeMachines } from '../../../types/machines.ts'
-import type { Module } from '../machine.ts'
-import type { Modules } from '../machines.ts'
+import type { DeployedMachine } from '../machine.ts'
+import type { Machines } from '../machines.ts'
 import type { Reports } from '../reports/reports.ts'
 import { promoteSpare } from './spare.ts'
 
@@ -43,18 +43,18 @@ const BUILDING_MS = 5_000
 export class Healing {
   readonly #api: Api
   readonly #clock: Agent['clock']
-  readonly #modules: Modules
+  readonly #machines: Machines
   readonly #reports: Reports
-  readonly #buildingSince = new WeakMap<Module, number>()
+  readonly #buildingSince = new WeakMap<DeployedMachine, number>()
   #isBusy = false
   /** The last transfer went to this voter and failed, perhaps because its disk hangs. One other voter is tried at once. */
   #failedTarget: string | null = null
   #notBefore = { poll: 0, handover: 0 }
 
-  constructor(api: Api, clock: Agent['clock'], modules: Modules, reports: Reports) {
+  constructor(api: Api, clock: Agent['clock'], machines: Machines, reports: Reports) {
     this.#api = api
     this.#clock = clock
-    this.#modules = modules
+    this.#machines = machines
     this.#reports = reports
     api.closing.addEventListener(
       'abort',
@@ -63,10 +63,10 @@ export class Healing {
   }
 
   async #run(): Promise<void> {
-    const ill = this.#modules
+    const ill = this.#machines
       .deployed()
-      .map(({ module }) => module)
-      .filter(module => this.#isIll(module))
+      .map(({ machine }) => machine)
+      .filter(machine => this.#isIll(machine))
     if (this.#isBusy || ill.length === 0) return
     this.#isBusy = true
     const differing = ill.filter(({ state }) => state === 'differs')
@@ -78,20 +78,20 @@ export class Healing {
     this.#isBusy = false
   }
 
-  #isIll(module: Module): boolean {
-    if (module.state !== 'starting') {
-      this.#buildingSince.delete(module)
-      return module.state !== 'running'
+  #isIll(machine: DeployedMachine): boolean {
+    if (machine.state !== 'starting') {
+      this.#buildingSince.delete(machine)
+      return machine.state !== 'running'
     }
-    if (!module.current()?.head.database) return false
+    if (!machine.current()?.head.database) return false
     const now = this.#clock.now()
-    const since = this.#buildingSince.get(module) ?? now
-    this.#buildingSince.set(module, since)
+    const since = this.#buildingSince.get(machine) ?? now
+    this.#buildingSince.set(machine, since)
     return now - since >= BUILDING_MS
   }
 
-  async #askLeader(module: Module): Promise<void> {
-    const { records, current } = module
+  async #askLeader(machine: DeployedMachine): Promise<void> {
+    const { records, current } = machine
     const { node, peers } = this.#api
     const { leader, members } = node.status()
     const to = members.find(({ id }) => id === leader)
@@ -104,10 +104,10 @@ export class Healing {
       { method: 'POST', path: SNAPSHOT_PATH, headers: {}, signal },
       JSON.stringify(body),
     )
-    if (snapshotReply.parse(JSON.parse(String(response.body))).isHalted) module.forceReplay()
+    if (snapshotReply.parse(JSON.parse(String(response.body))).isHalted) machine.forceReplay()
   }
 
-  async #onLeader(ill: readonly Module[]): Promise<void> {
+  async #onLeader(ill: readonly DeployedMachine[]): Promise<void> {
     const now = this.#clock.now()
     if (now < this.#notBefore.poll) return
     this.#notBefore.poll = now + ASK_MS
@@ -123,10 +123,10 @@ export class Healing {
       await this.#handOver(to, now)
       return
     }
-    for (const module of ill) {
-      if (module.state !== 'differs' || !isNobodyRight(voters, module.records.name)) continue
-      if (module.current()?.snapshot.spare === undefined) module.forceReplay()
-      else await module.upkeep.exclusively(() => promoteSpare(this.#api.node, module))
+    for (const machine of ill) {
+      if (machine.state !== 'differs' || !isNobodyRight(voters, machine.records.name)) continue
+      if (machine.current()?.snapshot.spare === undefined) machine.forceReplay()
+      else await machine.upkeep.exclusively(() => promoteSpare(this.#api.node, machine))
     }
   }
 

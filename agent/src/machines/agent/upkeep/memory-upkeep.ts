@@ -4,7 +4,7 @@ import type { Problem } from '../../../platform/http/reply.ts'
 import { STATE_MIB } from '../../../types/machines.ts'
 import { fullProblem } from '../../shared/client-problems.ts'
 import { mibText } from '../../shared/mib-text.ts'
-import type { ModuleProcess } from '../processes/machine-process.ts'
+import type { MachineProcess } from '../processes/machine-process.ts'
 import { Claim, type Current, Overtaken } from '../records.ts'
 import { lacksSpare } from './spare.ts'
 import type { UpkeepOptions, UpkeepStrategy } from './strategy.ts'
@@ -71,7 +71,7 @@ export class MemoryUpkeep implements UpkeepStrategy {
     return this.#due(current) !== null
   }
 
-  async run(current: Current, process: ModuleProcess): Promise<void> {
+  async run(current: Current, process: MachineProcess): Promise<void> {
     const { clock } = this.#options
     const due = this.#due(current)
     const start = clock.now()
@@ -117,7 +117,7 @@ export class MemoryUpkeep implements UpkeepStrategy {
   }
 
   /** @returns its size in bytes */
-  async #storeSnapshot(process: ModuleProcess, reason: Reason): Promise<number> {
+  async #storeSnapshot(process: MachineProcess, reason: Reason): Promise<number> {
     const { node, clientNode, clock, records, current } = this.#options
     const claim = await Claim.take(clientNode, records)
     const before = current()

@@ -3,7 +3,7 @@
  * if no node can repeat the batches: a `snapshot` may forget a part of the state, which a replay brings back.
  */
 import type { Agent } from '../../../server/feature.ts'
-import { Claim, type Current, type ModuleRecords } from '../records.ts'
+import { Claim, type Current, type MachineRecords } from '../records.ts'
 
 /** Whether the last commands are only in batches. */
 export function lacksSpare({ head, snapshot }: Current): boolean {
@@ -13,7 +13,7 @@ export function lacksSpare({ head, snapshot }: Current): boolean {
 /** Works on the leader only. @throws WriteFailed | Overtaken */
 export async function promoteSpare(
   node: Agent['node'],
-  { records, current }: { readonly records: ModuleRecords; current(): Current | null },
+  { records, current }: { readonly records: MachineRecords; current(): Current | null },
 ): Promise<void> {
   const claim = await Claim.take(node, records)
   const spare = current()?.snapshot.spare

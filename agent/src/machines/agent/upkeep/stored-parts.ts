@@ -11,7 +11,7 @@ import type { NewBatch } from '../../shared/protocol.ts'
 import {
   type Claim,
   type Current,
-  type ModuleRecords,
+  type MachineRecords,
   Overtaken,
   type StoredSnapshot,
   type Totals,
@@ -20,7 +20,7 @@ import {
 
 interface FileUpload {
   readonly claim: Claim
-  readonly records: ModuleRecords
+  readonly records: MachineRecords
   readonly database: string
   readonly parts: number
   /**
@@ -61,7 +61,7 @@ export function snapshotRecord(file: StoredFile, start: Totals, keptAfter: numbe
 
 export interface BatchUpload {
   readonly node: Pick<RecordNode, 'propose'>
-  readonly records: ModuleRecords
+  readonly records: MachineRecords
   partOf(part: number): Promise<Uint8Array>
 }
 

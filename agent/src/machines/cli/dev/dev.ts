@@ -11,7 +11,7 @@ import { basename } from 'node:path'
 import { failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { parseEndpoint } from '../../../cli/endpoint.ts'
-import type { DevelopModule } from '../../../host/agent-commands.ts'
+import type { DevelopMachine } from '../../../host/agent-commands.ts'
 import { type DevCluster, withAgents } from '../../../host/dev.ts'
 import { visitorSocketPath } from '../../../lib/os/sockets.ts'
 import { harmlessLine } from '../../../lib/pure/harmless.ts'
@@ -26,7 +26,7 @@ import { openSite } from './site.ts'
 
 const LOGS_POLL_MS = 100
 
-export const develop: DevelopModule = async (given, file, { basePort, data, envFile }) => {
+export const develop: DevelopMachine = async (given, file, { basePort, data, envFile }) => {
   // A wrong argument ends the command. Later errors do not.
   sourceFile(file)
   if (envFile !== undefined) await requireEnvFile(envFile)

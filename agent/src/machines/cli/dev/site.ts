@@ -19,7 +19,7 @@ import { FORWARDING_HEADERS } from '../../../types/forwarding-headers.ts'
 import {
   CORS_HEADER,
   LIMITS_HEADER,
-  MODULE_BODY_BYTES,
+  MACHINE_BODY_BYTES,
   SITE_HEADER,
   TOKEN_PARAMETER,
   USER_HEADER,
@@ -75,7 +75,7 @@ export async function openSite(options: SiteOptions): Promise<Site> {
     const host = incoming.headers.host?.toLowerCase() ?? ''
     if (!LOOPBACK_HOST.test(host)) return refuseHost(outgoing)
     const body = await bodyOf(incoming)
-    if (body !== null && body.length > MODULE_BODY_BYTES.max) return sendErrorPage(outgoing, 413)
+    if (body !== null && body.length > MACHINE_BODY_BYTES.max) return sendErrorPage(outgoing, 413)
     const path = await orNullAfter(AGENT_WAIT_MS, socketPath)
     if (path === null) return sendErrorPage(outgoing, 502)
     const headers = siteHeaders(incoming, options.moduleName() ?? NO_MODULE, host)
@@ -110,7 +110,7 @@ export async function openSite(options: SiteOptions): Promise<Site> {
 }
 
 function withBodySize(outcome: Outcome, body: Buffer | null): Outcome {
-  if (body === null || body.length <= MODULE_BODY_BYTES.usual) return outcome
+  if (body === null || body.length <= MACHINE_BODY_BYTES.usual) return outcome
   const size = `${Math.ceil(body.length / 2 ** 20)}m`
   return { remark: `for this body, a site needs --body-size ${size}`, ...outcome }
 }
@@ -172,7 +172,7 @@ async function bodyOf(incoming: IncomingMessage): Promise<Buffer | null> {
   const chunks: Buffer[] = []
   let bytes = 0
   for await (const chunk of incoming) {
-    if (bytes <= MODULE_BODY_BYTES.max) chunks.push(chunk)
+    if (bytes <= MACHINE_BODY_BYTES.max) chunks.push(chunk)
     bytes += chunk.length
   }
   return Buffer.concat(chunks)

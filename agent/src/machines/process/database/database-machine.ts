@@ -30,7 +30,7 @@ import { effectWarning } from '../../shared/effect-problems.ts'
 import type { TimerAttempt } from '../../shared/handler-note.ts'
 import type { Loaded, NewBatch, Snapshot } from '../../shared/protocol.ts'
 import type { AgentLink } from '../agent-link.ts'
-import type { LoadedModule } from '../loaded-machine.ts'
+import type { LoadedMachine } from '../loaded-machine.ts'
 import type { Command } from '../machine-state.ts'
 import { muted, output } from '../output.ts'
 import { realTime } from '../real-clocks.ts'
@@ -54,7 +54,7 @@ import { sqlClock } from './sql-clock.ts'
 const SCRUB = { MS: 1_000, PARTS: 4 }
 const REPAIR_TOO_LONG = `the SQL has reached the time limit of ${REPAIR_LIMITS.ms / 1000} s; split it into several runs`
 
-export class DatabaseModule implements LoadedModule, DatabaseCalls<NewBatch> {
+export class LoadedDatabaseMachine implements LoadedMachine, DatabaseCalls<NewBatch> {
   readonly description: Loaded
   readonly #agent: AgentLink
   readonly #machine: DatabaseMachine

@@ -11,13 +11,13 @@ import { PAGE_BYTES } from '../../shared/database-formats.ts'
 import { isUpgraded, type View } from '../../shared/protocol.ts'
 import { keepingBuiltIns, repairBuiltIns } from '../built-ins.ts'
 import { limitThread } from '../limit-thread/limit-thread.ts'
-import type { Command, KeyedCommand, ModuleState, Present, Query, Ran } from '../machine-state.ts'
+import type { Command, KeyedCommand, MachineData, Present, Query, Ran } from '../machine-state.ts'
 import { output } from '../output.ts'
 import { realNow, realTime } from '../real-clocks.ts'
 import { CUT_SHORT, requireTimeLeft, runSlice, type Thrown, TOO_LONG } from '../time-limit.ts'
 import { interruptOf } from './interrupt.ts'
 import type { LocalCopy } from './local-copy.ts'
-import { ModuleClock } from './machine-clock.ts'
+import { MachineClock } from './machine-clock.ts'
 import { FileDamaged } from './page-file.ts'
 import { DISK_FULL, growthCheck, TOO_LARGE, TRANSACTION_BYTES_MAX } from './size-limits.ts'
 import { sqlClock } from './sql-clock.ts'
@@ -29,11 +29,11 @@ const NOTHING_RAN: Ran = { outcomes: [], batch: null }
 
 type Moment = Parameters<DatabaseMachine['command']>[1]
 
-export class DatabaseState implements ModuleState {
+export class DatabaseState implements MachineData {
   readonly isStuck = false
   /** The batch that is being stored. */
   pending: WalBatch | null = null
-  readonly clock: ModuleClock = new ModuleClock({
+  readonly clock: MachineClock = new MachineClock({
     storedMs: () => this.#agent.view.database?.timeMs ?? 0,
     clusterMs: realTime,
     monotonicMs: realNow,

@@ -16,7 +16,7 @@ interface TimeSources {
   monotonicMs(): number
 }
 
-export class ModuleClock {
+export class MachineClock {
   readonly #sources: TimeSources
   #hasTimers = false
   /** A stored time, plus what has passed since at `SLOW_RATE`. */

@@ -17,7 +17,7 @@ import {
 } from '../../shared/protocol.ts'
 import type { AgentLink } from '../agent-link.ts'
 import type { Instantiate } from '../instance.ts'
-import type { LoadedModule } from '../loaded-machine.ts'
+import type { LoadedMachine } from '../loaded-machine.ts'
 import { output } from '../output.ts'
 import { realNow } from '../real-clocks.ts'
 import { Server } from '../server.ts'
@@ -39,7 +39,7 @@ const RECHECK = { MS_MIN: 5_000, MS_MAX: 30_000, SHARE: 50 }
 /** A state whose hash takes less time than this is compared even if no request has come: a timer may have changed it. */
 const CHEAP_MS = 20
 
-export class MemoryModule implements LoadedModule, MemoryCalls {
+export class LoadedMemoryMachine implements LoadedMachine, MemoryCalls {
   readonly description: Loaded
   readonly #agent: AgentLink
   readonly #instantiate: Instantiate

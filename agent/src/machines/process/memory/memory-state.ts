@@ -8,7 +8,7 @@ import { guardedRun } from '../../../sdk/machine/effects.ts'
 import { queryMemoryMachine } from '../../../store/engines/attached/queries.ts'
 import { isUpgraded } from '../../shared/protocol.ts'
 import type { AgentLink } from '../agent-link.ts'
-import type { Command, KeyedCommand, ModuleState, Present, Query, Ran } from '../machine-state.ts'
+import type { Command, KeyedCommand, MachineData, Present, Query, Ran } from '../machine-state.ts'
 import { output } from '../output.ts'
 import { realNow, realTime } from '../real-clocks.ts'
 import { runSlice, type Thrown, TOO_LONG } from '../time-limit.ts'
@@ -22,7 +22,7 @@ const SEED_BYTES = 16
 /** Restores after failed queries take at most one part in so many of the time. */
 const RESTORE_SHARE = 10
 
-export class MemoryState implements ModuleState {
+export class MemoryState implements MachineData {
   readonly #agent: AgentLink
   readonly #follower: Follower
   readonly #checkpoints = new CheckpointBudget()

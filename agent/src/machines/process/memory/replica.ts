@@ -12,7 +12,7 @@ import { guardedRun } from '../../../sdk/machine/effects.ts'
 import type { Snapshot } from '../../shared/protocol.ts'
 import { keepingBuiltIns, type Pollution, repairBuiltIns, takePollution } from '../built-ins.ts'
 import type { Instance } from '../instance.ts'
-import type { Command, ModuleRoutes, Present } from '../machine-state.ts'
+import type { Command, MachineRoutes, Present } from '../machine-state.ts'
 import { muted, output } from '../output.ts'
 import { runSlice } from '../time-limit.ts'
 import { CHECKPOINT_BYTES_MAX, Checkpoint, CheckpointBudget } from './checkpoint.ts'
@@ -85,7 +85,7 @@ export class Replica implements Present {
     this.instance = instance
   }
 
-  get routes(): ModuleRoutes {
+  get routes(): MachineRoutes {
     return this.instance
   }
 

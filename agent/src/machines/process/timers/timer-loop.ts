@@ -7,7 +7,7 @@ import { Scheduler } from '../../../sdk/machine/database/scheduler.ts'
 import { CULPRIT_REST_MS, type Handler, type TimerAttempt } from '../../shared/handler-note.ts'
 import type { AgentLink } from '../agent-link.ts'
 import { countCall, type Verdict } from '../call-counts.ts'
-import type { ModuleClock } from '../database/machine-clock.ts'
+import type { MachineClock } from '../database/machine-clock.ts'
 import { output } from '../output.ts'
 import { realNow } from '../real-clocks.ts'
 import type { Runner } from '../runner.ts'
@@ -21,7 +21,7 @@ const SUMMARY_MS = 2_000
 
 export class TimerLoop {
   readonly #agent: AgentLink
-  readonly #clock: ModuleClock
+  readonly #clock: MachineClock
   readonly #scheduler: Scheduler
   /** No timer can start before this time. */
   #dueMs = 0
@@ -33,7 +33,7 @@ export class TimerLoop {
   #summarizedAt = Number.NEGATIVE_INFINITY
   #wake: () => void = () => {}
 
-  constructor(agent: AgentLink, runner: Runner, machine: DatabaseMachine, clock: ModuleClock) {
+  constructor(agent: AgentLink, runner: Runner, machine: DatabaseMachine, clock: MachineClock) {
     this.#agent = agent
     this.#clock = clock
     const onError = (part: string, error: unknown): void => {

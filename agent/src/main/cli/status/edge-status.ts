@@ -10,7 +10,7 @@ import { fetchAsNode } from '../../../cli/member-statuses.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import type { Config } from '../../../platform/settings/config.ts'
 import { EDGES_PATH, type EdgeDetail, type EdgeFleet } from '../../../sites/status/commands.ts'
-import { fleetAbsence } from '../../../types/site-manager-absence.ts'
+import { siteManagerAbsence } from '../../../types/site-manager-absence.ts'
 import type { Status } from './statuses.ts'
 
 /**
@@ -32,7 +32,7 @@ export async function fetchEdges(
   // `tree.edges` is the number of edges in the cluster.
   if (!tree?.edges) return null
   // The client would try again until its timeout.
-  const absence = fleetAbsence(status)
+  const absence = siteManagerAbsence(status)
   const edges =
     absence === null
       ? read<EdgeFleet>(client, local, EDGES_PATH)

@@ -24,7 +24,7 @@ import { adviceFor, type EdgeFleet, problemsByTrouble } from '../../../sites/sta
 import { foreignMemberProblem } from '../../../store/node/copy-problems.ts'
 import { type FeatureProblem, featureAlert, PROBLEM_SOURCES } from '../../../types/alerts.ts'
 import type { Condition } from '../../../types/recording.ts'
-import { fleetAbsence } from '../../../types/site-manager-absence.ts'
+import { siteManagerAbsence } from '../../../types/site-manager-absence.ts'
 import { isCutOffEdge, isReadyOrExplained, type MemberStatus, type Status } from './statuses.ts'
 
 type ProblemWithRemedy = ReportedProblem & Pick<FeatureProblem, 'name' | 'remedy'>
@@ -152,7 +152,7 @@ function withAdvice(problem: MemberProblem): ProblemWithRemedy {
 function healthProblems({ id, status }: MemberStatus): ProblemWithRemedy[] {
   const reported: Omit<MemberProblem, 'node'>[] = [...(status?.health?.problems ?? [])]
   // `health` is empty through a gateway, and lacks a fleet that is starting or has only just failed.
-  const absence = status && fleetAbsence(status)
+  const absence = status && siteManagerAbsence(status)
   if (absence && !reported.some(({ alert }) => alert === 'RaftNginxFleetDown'))
     reported.push({ alert: 'RaftNginxFleetDown', detail: absence })
   return reported.map(problem => {

@@ -11,7 +11,7 @@ import type { GatewayReport } from '../../../types/gateways/rules-status.ts'
 import type { Serving } from '../../../types/gateways/serving-status.ts'
 import type { Condition } from '../../../types/recording.ts'
 import type { SecretsProblem } from '../../../types/rotation.ts'
-import { fleetAbsence } from '../../../types/site-manager-absence.ts'
+import { siteManagerAbsence } from '../../../types/site-manager-absence.ts'
 
 /** A field is missing or null if its feature is off, or if the caller may not see it. */
 export interface Status extends cluster.Status {
@@ -61,7 +61,7 @@ export function isReadyOrExplained({ me, ready, notReady, health, tree }: Status
 
 /** Removes the fields that are only the last copy from a fleet that is away. */
 export function withoutStaleFields(status: Status): Status {
-  if (fleetAbsence(status) === null) return status
+  if (siteManagerAbsence(status) === null) return status
   const ofGateway = { rules: null, serving: null, structure: null }
   return { ...status, ...ofGateway, rollouts: null, certificates: null, webhook: null }
 }

@@ -37,7 +37,7 @@ export function definitionIn(exports: object): AnyDatabaseDefinition | null {
 function testInstance(definition: AnyDatabaseDefinition, env: Env): object {
   // A deployment leaves this import out.
   const started = import('./test-machine.ts').then(
-    ({ TestModule }) => new TestModule(definition, env),
+    ({ TestMachine }) => new TestMachine(definition, env),
   )
   // Each call reports the error.
   started.catch(() => {})

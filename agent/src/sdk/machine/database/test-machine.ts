@@ -35,7 +35,7 @@ export interface TestInput extends StreamOptions {
   readonly idempotencyKey?: string
 }
 
-export class TestModule {
+export class TestMachine {
   readonly watchers = new TestWatchers()
   readonly #machine: DatabaseMachine
   /** What routes have passed to `waitUntil` since the last `advance`. */

@@ -1,7 +1,7 @@
 /** What links and feed read from the applied state: the roster, and the labels of gateways. */
 
 import { Records } from '../../../platform/records.ts'
-import type { ConfiguredMachine } from '../../../store/engines/registry.ts'
+import type { ConfiguredEngine } from '../../../store/engines/registry.ts'
 import { GATEWAY_KIND, type Labels } from '../../../types/rules/groups.ts'
 import type { FeedDirectory } from '../feed/feed-api.ts'
 import type { Directory } from '../links/link-api.ts'
@@ -13,7 +13,7 @@ const LABELS = new Records<{ readonly labels?: Labels }>(`rules/${GATEWAY_KIND}/
 /** @param voters those that this host believes */
 export function directoryOf(
   roster: Roster,
-  machine: ConfiguredMachine,
+  engine: ConfiguredEngine,
   voters: Directory['voters'] = () => roster.voters(),
 ): Directory & FeedDirectory {
   return {
@@ -22,7 +22,7 @@ export function directoryOf(
     edgeNames: () => [...roster.all().keys()],
     feeders: () => [...roster.all().values()].filter(({ address }) => address !== null),
     labels: name =>
-      (machine.kind === 'keys' && LABELS.getNow(machine.machine, name)?.json().labels) || {},
+      (engine.kind === 'keys' && LABELS.getNow(engine.machine, name)?.json().labels) || {},
     onChange: listener => roster.onChange(() => listener()),
   }
 }

@@ -13,7 +13,7 @@ import { decodeConfiguration } from '../../../raft/codec.ts'
 import type { NodeId } from '../../../raft/types.ts'
 import type { NodeApi } from '../../../store/api/node-api.ts'
 import { NOTICE } from '../../../store/api/notices.ts'
-import type { ConfiguredMachine } from '../../../store/engines/registry.ts'
+import type { ConfiguredEngine } from '../../../store/engines/registry.ts'
 import type { TcpTransport } from '../../../store/peers/tcp-transport.ts'
 import { edgeKey, feedAddress } from './api-types.ts'
 import { feedKeyOf } from './keys.ts'
@@ -30,7 +30,7 @@ export interface FeedKeyOptions {
     readonly tree: { readonly feed: { readonly address: string } | null }
   }
   readonly node: Pick<NodeApi<never, unknown>, 'status'>
-  readonly machine: ConfiguredMachine
+  readonly engine: ConfiguredEngine
   readonly ledger: Ledger
   readonly roster: Roster
   readonly peers: Pick<TcpTransport, 'notify' | 'onNotice'>
@@ -93,11 +93,11 @@ async function announce(options: FeedKeyOptions): Promise<boolean> {
 
 /** Also deletes the lines of former members. */
 async function record(
-  { machine, ledger }: FeedKeyOptions,
+  { engine, ledger }: FeedKeyOptions,
   name: NodeId,
   own: z.infer<typeof announcement>,
 ): Promise<void> {
-  const { members } = decodeConfiguration(machine.machine.applied().configuration)
+  const { members } = decodeConfiguration(engine.machine.applied().configuration)
   const voter = members.find(({ id, role }) => id === name && role === 'voter')
   if (voter === undefined || voter.incarnation === '') return
   const former = [...ledger.list(VOTER_FEED_PREFIX).keys()].filter(each =>

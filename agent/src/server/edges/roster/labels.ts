@@ -4,7 +4,7 @@
  */
 
 import type { Calls } from '../../../lib/children/calls.ts'
-import type { FleetOffers } from '../../../platform/offers.ts'
+import type { SiteManagerOffers } from '../../../platform/offers.ts'
 import { type RecordReader, Records } from '../../../platform/records.ts'
 import { GATEWAY_KIND, type Labels } from '../../../types/rules/groups.ts'
 
@@ -16,13 +16,16 @@ const NAMES_PER_QUERY = 100
 
 /**
  * Returns the labels of those names that have some, from what this node has applied.
- * @throws FleetAway only in the seconds after a large import
+ * @throws SiteManagerAway only in the seconds after a large import
  */
 export async function readLabels(
-  { node, fleet }: { readonly node: RecordReader; readonly fleet: Calls<FleetOffers> },
+  {
+    node,
+    siteManager,
+  }: { readonly node: RecordReader; readonly siteManager: Calls<SiteManagerOffers> },
   names: readonly string[],
 ): Promise<Map<string, Labels>> {
-  if ((await IMPORT.get(node))?.json().parts) return fleet.call('labelsOf', names)
+  if ((await IMPORT.get(node))?.json().parts) return siteManager.call('labelsOf', names)
   const found = new Map<string, Labels>()
   for (let at = 0; at < names.length; at += NAMES_PER_QUERY) {
     for (const [name, record] of await LABELS.getMany(node, names.slice(at, at + NAMES_PER_QUERY)))

@@ -14,7 +14,7 @@ import type { Clock } from '../../../lib/os/clock.ts'
 import { oneAtATime } from '../../../lib/os/one-at-a-time.ts'
 import { recordChange } from '../../../platform/history/record.ts'
 import { type Ledger, LedgerRefused } from '../../../platform/ledger.ts'
-import type { FleetOffers } from '../../../platform/offers.ts'
+import type { SiteManagerOffers } from '../../../platform/offers.ts'
 import { catchUp, commit, type RecordNode, WriteFailed } from '../../../platform/records.ts'
 import type { NodeApi } from '../../../store/api/node-api.ts'
 import type { ChangedObject, Origin } from '../../../types/changes.ts'
@@ -40,8 +40,8 @@ interface Options {
   readonly ledger: Ledger
   readonly roster: Roster
   readonly clock: Pick<Clock, 'now'>
-  readonly machine: { readonly kind: 'keys' | 'plug-in' }
-  readonly fleet: Calls<FleetOffers>
+  readonly engine: { readonly kind: 'keys' | 'plug-in' }
+  readonly siteManager: Calls<SiteManagerOffers>
 }
 
 export class EdgeRegistry {
@@ -54,7 +54,7 @@ export class EdgeRegistry {
   constructor(options: Options) {
     this.#options = options
     this.roster = options.roster
-    this.#hasKeys = options.machine.kind === 'keys'
+    this.#hasKeys = options.engine.kind === 'keys'
   }
 
   async labelsOf(names: readonly string[]): Promise<Map<string, Labels>> {
@@ -64,7 +64,7 @@ export class EdgeRegistry {
   /**
    * Makes the changes that `plan` puts into the draft, all or none. Works on the leader only.
    * @param plan sees every acknowledged write. It is called again if another change has come first
-   * @throws EdgesRefused | WriteFailed | FleetAway
+   * @throws EdgesRefused | WriteFailed | SiteManagerAway
    */
   change<Result>(origin: Origin, plan: (draft: RosterDraft) => Result): Promise<Result> {
     const { node } = this.#options
@@ -101,10 +101,10 @@ export class EdgeRegistry {
     })
   }
 
-  /** Call it before a change of several log entries, so that it does not end halfway. @throws FleetAway */
+  /** Call it before a change of several log entries, so that it does not end halfway. @throws SiteManagerAway */
   async checkFleetFor(draft: RosterDraft): Promise<void> {
     const stored = await this.labelsOf([...draft.edges.keys()])
-    if (hasLabels(draft, stored)) await this.#options.fleet.call('labelsOf', [])
+    if (hasLabels(draft, stored)) await this.#options.siteManager.call('labelsOf', [])
   }
 
   /** The voters that a new edge believes. Waits a moment for those that run and have not recorded their key yet. */
@@ -124,7 +124,7 @@ export class EdgeRegistry {
 
   /** @returns false if another change has come first */
   async #write(draft: RosterDraft, origin: Origin): Promise<boolean> {
-    const { node, ledger, fleet } = this.#options
+    const { node, ledger, siteManager } = this.#options
     if (!this.#hasKeys) {
       return ledger.change([...this.roster.editsFor(draft.edges), ...draft.edits]).catch(error => {
         throw error instanceof LedgerRefused ? new EdgesRefused(error.message) : error
@@ -141,7 +141,7 @@ export class EdgeRegistry {
     const labels = new Map(names.map(name => [name, draft.labels.get(name)]))
     if (!hasLabels(draft, stored)) return (await recordChange(node, history, operations)) !== null
 
-    const written = await fleet.call('writeLabels', { labels, operations, history })
+    const written = await siteManager.call('writeLabels', { labels, operations, history })
     if (typeof written === 'boolean') return written
     throw new EdgesRefused(`the labels cannot be stored: ${written.refused}`)
   }

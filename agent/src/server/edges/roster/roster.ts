@@ -3,7 +3,7 @@
  * It changes when an edge joins or is removed (`registry.ts`), once for each edge during an upgrade, and never when one
  * connects. Every member and every edge reads it from its own state machine.
  *
- *     const roster = new Roster({ machine, ledger })
+ *     const roster = new Roster({ engine, ledger })
  *     roster.get('shop-17')?.key === keyInHandshake             // reads one record
  *     roster.onChange(names => dropThoseWhoseKeyIsGone(names))
  *
@@ -87,7 +87,7 @@ interface Applying {
 
 export interface RosterOptions {
   /** as in `Agent` */
-  readonly machine:
+  readonly engine:
     | {
         readonly kind: 'keys'
         readonly machine: Applying & RecordReader
@@ -99,18 +99,18 @@ export interface RosterOptions {
 
 /** Shows what this node has applied. It keeps no edge in memory until `all` is called. */
 export class Roster {
-  readonly #machine: RosterOptions['machine']
+  readonly #engine: RosterOptions['engine']
   readonly #ledger: RosterOptions['ledger']
   readonly #head: () => Head & { readonly index: number }
   #all: { readonly edges: Map<string, Edge>; readonly version: number } | null = null
 
-  constructor({ machine, ledger }: RosterOptions) {
-    this.#machine = machine
+  constructor({ engine, ledger }: RosterOptions) {
+    this.#engine = engine
     this.#ledger = ledger
     this.#head =
-      machine.kind === 'keys'
-        ? cachedUntilChange(machine.changes, () => {
-            const stored = HEAD.getNow(machine.machine)
+      engine.kind === 'keys'
+        ? cachedUntilChange(engine.changes, () => {
+            const stored = HEAD.getNow(engine.machine)
             return { ...(this.#ownHead(stored) ?? NO_HEAD), index: stored?.index ?? 0 }
           })
         : () => ({ ...NO_HEAD, size: ledger.list(EDGE_LINE_PREFIX).size, index: 0 })
@@ -127,15 +127,15 @@ export class Roster {
   }
 
   get(name: string): Edge | null {
-    const machine = this.#machine
-    if (machine.kind === 'keys') return this.#own(EDGES.getNow(machine.machine, name))
+    const engine = this.#engine
+    if (engine.kind === 'keys') return this.#own(EDGES.getNow(engine.machine, name))
     return JSON.parse(this.#ledger.get(EDGE_LINE_PREFIX + name) ?? 'null')
   }
 
   /** By name, in no order. Later calls read only what has changed, and may change the map that this call returns. */
   all(): ReadonlyMap<string, Edge> {
-    const machine = this.#machine
-    if (machine.kind !== 'keys') {
+    const engine = this.#engine
+    if (engine.kind !== 'keys') {
       const lines = [...this.#ledger.list(EDGE_LINE_PREFIX)]
       return new Map(lines.map(([name, text]) => [name, JSON.parse(text)]))
     }
@@ -145,7 +145,7 @@ export class Roster {
       names && this.#all
         ? this.#all.edges
         : new Map(
-            EDGES.allNow(machine.machine)
+            EDGES.allNow(engine.machine)
               .flatMap(stored => this.#own(stored) ?? [])
               .map(edge => [edge.name, edge]),
           )
@@ -165,7 +165,7 @@ export class Roster {
 
   /** The voters that edges believe, and where they feed. It decodes the configuration: keep the result until `onChange`. */
   voters(): VoterFeed[] {
-    return voterFeedsIn(decodeConfiguration(this.#machine.machine.applied().configuration))
+    return voterFeedsIn(decodeConfiguration(this.#engine.machine.applied().configuration))
   }
 
   /**
@@ -173,10 +173,10 @@ export class Roster {
    * @param listener gets the names of the edges that have changed, perhaps none; null: any edge may have
    */
   onChange(listener: (names: readonly string[] | null) => void): Cancel {
-    const machine = this.#machine
-    if (machine.kind !== 'keys') return this.#ledger.onChange(() => listener(null))
+    const engine = this.#engine
+    if (engine.kind !== 'keys') return this.#ledger.onChange(() => listener(null))
     let { version } = this.#head()
-    let checkedAt = machine.changes.reservedKeysVersion
+    let checkedAt = engine.changes.reservedKeysVersion
     let isStopped = false
     const check = () => {
       if (isStopped) return
@@ -190,9 +190,9 @@ export class Roster {
     }
     const stops = [
       this.#ledger.onChange(() => listener([])),
-      machine.changes.onBatch(() => {
-        if (checkedAt === machine.changes.reservedKeysVersion) return
-        checkedAt = machine.changes.reservedKeysVersion
+      engine.changes.onBatch(() => {
+        if (checkedAt === engine.changes.reservedKeysVersion) return
+        checkedAt = engine.changes.reservedKeysVersion
         // The caller is the applier, which must not run a listener's work.
         queueMicrotask(check)
       }),

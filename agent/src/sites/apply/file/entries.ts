@@ -17,7 +17,7 @@ import type { RuleFields } from '../../model/rules/api-types.ts'
 import { readValues } from '../../model/sites/options/values.ts'
 import { locationsOf } from '../../model/sites/parts.ts'
 import { type SiteSpec, siteSpec } from '../../model/sites/site.ts'
-import { parseServerWord } from '../../pools/commands.ts'
+import { parseBackendWord } from '../../pools/commands.ts'
 import { BadSite, planSite } from '../../site/commands.ts'
 import { FILE_NAME } from '../api-types.ts'
 import { type MisplacedField, misplacedField } from './indentation.ts'
@@ -290,7 +290,7 @@ function toSchemaForm(kind: string, given: RuleFields): RuleFields {
     )
   if (kind !== 'pool' || !Array.isArray(servers)) return given
   const withWeight = (server?: { readonly address?: string; readonly weight?: number }) => {
-    const word = server?.address === undefined ? null : parseServerWord(server.address)
+    const word = server?.address === undefined ? null : parseBackendWord(server.address)
     return word ? { ...word, ...server, address: word.address } : server
   }
   return { ...given, servers: servers.map(withWeight) }

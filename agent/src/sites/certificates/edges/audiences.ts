@@ -9,7 +9,7 @@
  */
 
 import { ALL_GATEWAYS, type Labels, selects } from '../../../types/rules/groups.ts'
-import { modulesOf } from '../../model/sites/machines.ts'
+import { machinesOf } from '../../model/sites/machines.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { bestCertificateByHost, certificateForHost } from '../choice.ts'
 import { allSiteNames } from '../sites/needs.ts'
@@ -77,9 +77,9 @@ export function audiencesOfCertificates(
 }
 
 /** Returns the sorted audiences of a module's secrets: the gateway groups of the sites that name the module. */
-export function audiencesOfModule({ sites }: Placement, name: string): string[] {
+export function audiencesOfMachine({ sites }: Placement, name: string): string[] {
   const groups = sites
-    .filter(([, site]) => [site, ...(site.paths ?? [])].flatMap(modulesOf).includes(name))
+    .filter(([, site]) => [site, ...(site.paths ?? [])].flatMap(machinesOf).includes(name))
     .map(([, { group }]) => group ?? ALL_GATEWAYS)
   return groups.includes(ALL_GATEWAYS) ? [ALL_GATEWAYS] : [...new Set(groups)].sort()
 }

@@ -26,7 +26,7 @@ import { type CertificateStore, type IssuedCertificate, type State, secretsOf } 
 import { keyAndFormerKeys } from './plan.ts'
 import {
   type Copy,
-  copyNameOfModule,
+  copyNameOfMachine,
   NOTHING_SHARED,
   readShared,
   type SharedRecords,
@@ -78,9 +78,9 @@ export class EdgeCertificateStore {
   }
 
   /** Returns the key of a module's secrets, or null unless the key with this id was shared with this edge. */
-  async moduleKey(module: string, id: string): Promise<string | null> {
+  async machineKey(module: string, id: string): Promise<string | null> {
     await this.read()
-    const copy = this.#shared.copies.get(copyNameOfModule(module))
+    const copy = this.#shared.copies.get(copyNameOfMachine(module))
     if (copy?.issued.fingerprint !== id) return null
     const [key, ciphertext = ''] = decryptableKeyOf(copy, this.#granted) ?? []
     return key?.decrypt(ciphertext) ?? null

@@ -65,7 +65,7 @@ export interface Copy {
 export type KeyVersion = Pick<IssuedCertificate, 'fingerprint' | 'storedAt'>
 
 /** The key of a module's secrets has a copy too, under a name that no certificate can have. */
-export function copyNameOfModule(name: string): string {
+export function copyNameOfMachine(name: string): string {
   return `machine:${name}`
 }
 

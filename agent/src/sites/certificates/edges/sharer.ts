@@ -32,7 +32,7 @@
 
 import type { Cancel } from '../../../lib/os/clock.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
-import { MODULE_SECRETS } from '../../../platform/machine-secrets.ts'
+import { MACHINE_SECRETS } from '../../../platform/machine-secrets.ts'
 import { commit, type RecordFeed } from '../../../platform/records.ts'
 import type { Store } from '../../../server/site-manager/interface.ts'
 import type { Certificates } from '../certificates.ts'
@@ -40,11 +40,11 @@ import { secretsOf } from '../store.ts'
 import {
   audiencesOfCertificates,
   audiencesOfEdge,
-  audiencesOfModule,
+  audiencesOfMachine,
   type Placement,
 } from './audiences.ts'
 import { type KeyToShare, nextWrite, type SharingState } from './plan.ts'
-import { copyNameOfModule, NOTHING_SHARED, readShared } from './records.ts'
+import { copyNameOfMachine, NOTHING_SHARED, readShared } from './records.ts'
 
 const TICK_MS = 250
 const RETRY_MS = 2_000
@@ -147,7 +147,7 @@ export class KeySharer {
     if (roster.size + shared.grants.size + shared.audiences.size + shared.copies.size === 0) return
 
     const state = await store.read()
-    const modules = await MODULE_SECRETS.all(options.node)
+    const modules = await MACHINE_SECRETS.all(options.node)
     const enrolled = [...roster.all().values()]
     const placement = await this.#options.placement()
 
@@ -176,9 +176,9 @@ export class KeySharer {
       if (issued) keys.set(name, { issued, audiences: audiencesByCertificate.get(name) ?? [] })
     for (const stored of modules) {
       const { id, encryptedKey } = stored.json()
-      keys.set(copyNameOfModule(stored.id), {
+      keys.set(copyNameOfMachine(stored.id), {
         issued: { fingerprint: id, storedAt: 0, encryptedKey },
-        audiences: audiencesOfModule(placement, stored.id),
+        audiences: audiencesOfMachine(placement, stored.id),
       })
     }
     const sharing: SharingState = {

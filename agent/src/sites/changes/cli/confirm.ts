@@ -40,7 +40,7 @@ import {
   awaitVerdict,
   FIRST_REPORT_TIMEOUT_MS,
   readMemberReports,
-  type VerdictWithFleet,
+  type VerdictWithSiteManager,
 } from './wait.ts'
 
 /**
@@ -152,7 +152,7 @@ async function confirmOnMembers(
  * Checks that the change is active on the members, in a cluster without edges.
  * @throws CommandError with exit status 3 unless the verdict is `active`
  */
-export function requireActiveOnMembers({ failures, fleet }: VerdictWithFleet): void {
+export function requireActiveOnMembers({ failures, fleet }: VerdictWithSiteManager): void {
   if (failures.length === 0) return
   const failing = new Set(failures.flatMap(({ nodes }) => nodes))
   const hasMemory = fleet.gateways.some(({ node, rules }) => failing.has(node) && rules?.hasMemory)

@@ -25,7 +25,7 @@ export interface AwaitedChange
   readonly needsReload?: boolean | undefined
 }
 
-export interface VerdictWithFleet extends Verdict {
+export interface VerdictWithSiteManager extends Verdict {
   /** The state of the rules on each gateway, as it was last read. */
   readonly fleet: FleetRules
 }
@@ -60,7 +60,7 @@ export async function awaitVerdict(
   change: AwaitedChange,
   policy: Policy,
   reports?: ReportSource,
-): Promise<VerdictWithFleet> {
+): Promise<VerdictWithSiteManager> {
   const startedAt = performance.now()
   const readAll = () => client.get<FleetRules>(WITH_EDGES_PATH)
   const { first, read } = reports ?? { first: await readAll(), read: readAll }
@@ -74,7 +74,7 @@ export async function awaitVerdict(
   const extendedPolicy = withTimeout(policy, client.timeoutMs, reloadMs)
   const wasSlow = hasEdges && performance.now() - startedAt > SLOW_REPORT_MS
 
-  const outcomeOf = (fleet: FleetRules): VerdictWithFleet => {
+  const outcomeOf = (fleet: FleetRules): VerdictWithSiteManager => {
     const current = verdict(receipt, fleet, extendedPolicy)
     const behind = new Set(current.behind.flatMap(({ nodes }) => nodes))
     for (const node of allGateways(fleet).flatMap(({ nodes }) => nodes))

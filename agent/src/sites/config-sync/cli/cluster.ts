@@ -13,7 +13,7 @@ import { CommandError, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { fetchMemberStatuses } from '../../../cli/member-statuses.ts'
 import type { ConfigSyncStatus } from '../../../types/gateways/config-sync-status.ts'
-import { fleetAbsence } from '../../../types/site-manager-absence.ts'
+import { siteManagerAbsence } from '../../../types/site-manager-absence.ts'
 import type { ChangeResult, FleetStatus } from '../api-types.ts'
 import { type KvRow, readPrefix } from '../companion/agent.ts'
 import { isOfNginxFolder } from '../companion/release-files.ts'
@@ -49,7 +49,7 @@ export async function fetchMembers({
   // `installed` is the configuration of the agent on this host, if there is one.
   const { nodes } = await fetchMemberStatuses(client, installed, { onlyGateways: true })
   return nodes.map(node => {
-    const absence = node.status && fleetAbsence(node.status)
+    const absence = node.status && siteManagerAbsence(node.status)
     return absence ? { id: node.id, status: null, absence } : (node as MemberStatus)
   })
 }

@@ -1,10 +1,10 @@
 /** Why a deployed state machine cannot serve a site. */
-import type { ModuleState } from '../../../types/visitors.ts'
+import type { ServingState } from '../../../types/visitors.ts'
 
 const SEE_SHOW = 'see "raft-nginx machine show"'
 
-export const MODULE_FAULTS: Record<
-  Exclude<ModuleState, 'running'> | 'missing',
+export const MACHINE_FAULTS: Record<
+  Exclude<ServingState, 'running'> | 'missing',
   [what: string, remedy: string]
 > = {
   missing: ['is not deployed', 'run "raft-nginx machine deploy FILE"'],

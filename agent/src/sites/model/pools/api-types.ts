@@ -10,7 +10,7 @@ export const DEREGISTER_PATH = '/v1/pools/deregister'
 export const STATE_PATH = '/v1/pools/state'
 export const REQUESTS_PATH = '/v1/pools/requests'
 
-export const SERVERS_MAX = 256
+export const BACKENDS_MAX = 256
 export const TTL_MS_DEFAULT = 10_000
 export const BALANCE = z
   .string()
@@ -27,7 +27,7 @@ export const SLOW_START_MS = z
   .describe('A backend that is new or back reaches its weight within this time.')
 
 export const WEIGHT = z.int().min(1).max(1000)
-export const SERVER_STATE = z.enum(['up', 'drain', 'down'])
+export const BACKEND_STATE = z.enum(['up', 'drain', 'down'])
 export const TTL_MS = z.int().min(2_000).max(3_600_000)
 
 const ADDRESS = z.string().max(300).describe('HOST:PORT or unix:/PATH')
@@ -40,7 +40,7 @@ const serverStatus = z.strictObject({
     .nullable()
     .describe('IP:PORT or unix:/PATH. A name has a row for each address; null: it has none.'),
   weight: z.int(),
-  state: SERVER_STATE,
+  state: BACKEND_STATE,
   backup: z.boolean().describe('Also an SRV record without the best priority.'),
   share: z.number().describe('Of the requests by weight, from 0 to 1. 0: it gets none now.'),
   healthy: z.boolean().nullable().describe('null: not checked.'),
@@ -82,7 +82,7 @@ export const registration = z.strictObject({
 
 export const registered = z.strictObject({
   isNew: z.boolean().describe('false: a renewal.'),
-  state: SERVER_STATE.describe('An operator may have drained it.'),
+  state: BACKEND_STATE.describe('An operator may have drained it.'),
   ttlMs: z.int(),
 })
 
@@ -91,13 +91,13 @@ export const deregistered = z.strictObject({ wasRegistered: z.boolean() })
 
 export const stateChange = z.strictObject({
   pool: RULE_NAME,
-  servers: z.array(ADDRESS).min(1).max(SERVERS_MAX).describe('Their names.'),
-  state: SERVER_STATE,
+  servers: z.array(ADDRESS).min(1).max(BACKENDS_MAX).describe('Their names.'),
+  state: BACKEND_STATE,
 })
 
 export const requestsQuestion = z.strictObject({
   pool: RULE_NAME,
-  servers: z.array(ADDRESS).min(1).max(SERVERS_MAX).describe('They may have left the pool.'),
+  servers: z.array(ADDRESS).min(1).max(BACKENDS_MAX).describe('They may have left the pool.'),
   index: count.optional().describe('Only between agents: reply for the own gateway.'),
 })
 
@@ -118,7 +118,7 @@ export const openRequests = z.strictObject({
     .describe('The edges that have not answered. `isDone` does not speak for them.'),
 })
 
-export type ServerStatus = Json<typeof serverStatus>
+export type BackendStatus = Json<typeof serverStatus>
 export type PoolStatus = Json<typeof poolStatus>
 export type PoolList = Json<typeof poolList>
 export type Registration = Json<typeof registration>

@@ -1,10 +1,10 @@
 /** What nginx needs to serve a pool without a script. The agent and the compiler both derive it from the rows of pools. Pure. */
-import type { CanaryRow, PoolRow, ServerGroup } from '../../../types/njs-types.ts'
+import type { BackendGroup, CanaryRow, PoolRow } from '../../../types/njs-types.ts'
 
 /** One `upstream` block. */
-export interface Backends extends ServerGroup {
+export interface Backends extends BackendGroup {
   readonly pool: string
-  readonly backups?: ServerGroup | undefined
+  readonly backups?: BackendGroup | undefined
   readonly balance?: PoolRow['balance']
   readonly isInTurn?: PoolRow['isInTurn']
 }

@@ -16,9 +16,9 @@ export function normalizeAddress(address: string): string {
 
 /**
  * Parses a backend from the command line: `App1*3` gives the address `app1:80` and the weight 3.
- * Returns null if the word is malformed. `SERVER_ADDRESS` validates the address later.
+ * Returns null if the word is malformed. `BACKEND_ADDRESS` validates the address later.
  */
-export function parseServerWord(word: string): { address: string; weight: number } | null {
+export function parseBackendWord(word: string): { address: string; weight: number } | null {
   const [, host, weight = '1'] = /^(unix:[^*]+|[^*/]+)(?:\*([0-9]{1,9}))?$/.exec(word) ?? []
   if (host === undefined) return null
   const address = normalizeAddress(host)

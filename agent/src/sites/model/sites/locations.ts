@@ -1,5 +1,5 @@
 /** The settings that each part of a site has in the end, and which part gets a request. */
-import { MODULE_BODY_BYTES } from '../../../types/visitors.ts'
+import { MACHINE_BODY_BYTES } from '../../../types/visitors.ts'
 import { type Access, type AccessLevel, accessLevelsOf, accessOf } from './access.ts'
 import { defaultsOf } from './options/defaults.ts'
 import type { Fields } from './options/option.ts'
@@ -47,7 +47,7 @@ const CHEAP_SUFFIX_LISTS = 16
 const CHEAP_COMPARISONS = 120
 /** php-fpm and uWSGI have few workers, and expect nginx to take a response off them. */
 const BUFFERED: readonly unknown[] = ['fastcgi', 'uwsgi']
-const MODULE_BODY_SIZE = `${MODULE_BODY_BYTES.usual / 1024}k`
+const MACHINE_BODY_SIZE = `${MACHINE_BODY_BYTES.usual / 1024}k`
 const INHERITED = [...OPTIONS].filter(([, { scope }]) => scope === 'inherited')
 const OF_TARGET = [...OPTIONS].filter(([, { scope, isStored }]) => scope === 'target' && isStored)
 
@@ -129,7 +129,7 @@ function resolveAll(site: Site): Resolved {
   const others = [...paths, ...entries.filter(hasMatcher).flatMap(variantsOf)]
   const complete = (location: ResolvedLocation): ResolvedLocation => ({
     ...location,
-    ...(location.machine !== undefined && moduleSettings(location)),
+    ...(location.machine !== undefined && machineSettings(location)),
     ...(defaultsOf(site) === '1.4' &&
       BUFFERED.includes(location.protocol) &&
       location.bufferResponses === undefined && {
@@ -141,12 +141,14 @@ function resolveAll(site: Site): Resolved {
 }
 
 /** A module gets whole requests without the path's prefix. It knows that prefix, and its responses may be streams. */
-function moduleSettings({ bodySize = MODULE_BODY_SIZE }: SiteLocation): Partial<ResolvedLocation> {
-  const isTooLarge = (bytesOfSize(bodySize) || Infinity) > MODULE_BODY_BYTES.max
+function machineSettings({
+  bodySize = MACHINE_BODY_SIZE,
+}: SiteLocation): Partial<ResolvedLocation> {
+  const isTooLarge = (bytesOfSize(bodySize) || Infinity) > MACHINE_BODY_BYTES.max
   return {
     strip: true,
     keepRedirects: true,
-    bodySize: isTooLarge ? `${MODULE_BODY_BYTES.max / MIB}m` : bodySize,
+    bodySize: isTooLarge ? `${MACHINE_BODY_BYTES.max / MIB}m` : bodySize,
     ignoredBodySize: isTooLarge ? bodySize : undefined,
     bufferRequests: true,
     bufferResponses: undefined,

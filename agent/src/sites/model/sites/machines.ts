@@ -1,16 +1,16 @@
 /** The deployed state machines ("modules") that a site names. */
 
-export const MODULE_NAME = /^[a-z0-9-]{1,32}$/
+export const MACHINE_NAME = /^[a-z0-9-]{1,32}$/
 const MODULE_URL = /^machine:([a-z0-9-]{1,32})(\/[\w.~%/?&=+,:@-]*)$/
 
-export interface ModuleRoute {
+export interface MachineRoute {
   readonly name: string
   /** The path and the query. */
   readonly target: string
 }
 
 /** Parses the URL of an access service, such as `machine:keys/check`. Null if it names no module. */
-export function moduleRouteOf(url = ''): ModuleRoute | null {
+export function machineRouteOf(url = ''): MachineRoute | null {
   const [, name, target] = MODULE_URL.exec(url) ?? []
   return name && target ? { name, target } : null
 }
@@ -26,17 +26,17 @@ export function isProxied({ pool, machine }: Location): boolean {
   return (pool ?? machine) !== undefined
 }
 
-export function accessModuleOf({ access }: Location): string | undefined {
-  return moduleRouteOf(access?.service?.url)?.name
+export function accessMachineOf({ access }: Location): string | undefined {
+  return machineRouteOf(access?.service?.url)?.name
 }
 
 /** The URL of the location's access service, unless that is a module. */
 export function webServiceOf({ access }: Location): URL | undefined {
   const url = access?.service?.url
-  return url === undefined || moduleRouteOf(url) ? undefined : new URL(url)
+  return url === undefined || machineRouteOf(url) ? undefined : new URL(url)
 }
 
 /** The modules without which the location serves nobody. */
-export function modulesOf(location: Location): string[] {
-  return [location.machine, accessModuleOf(location)].filter(name => name !== undefined)
+export function machinesOf(location: Location): string[] {
+  return [location.machine, accessMachineOf(location)].filter(name => name !== undefined)
 }

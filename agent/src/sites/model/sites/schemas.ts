@@ -4,10 +4,10 @@ import { z } from 'zod'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import { hostName, normalName } from '../host-names.ts'
 import { formatNetwork, parseNetwork } from '../network.ts'
-import { BALANCE, SERVERS_MAX } from '../pools/api-types.ts'
+import { BACKENDS_MAX, BALANCE } from '../pools/api-types.ts'
 import { COMMON_FIELDS, LINE, parsedBy, RULE_NAME } from '../rules/kind.ts'
 import { LIMIT_FIELDS } from '../rules/limit-fields.ts'
-import { moduleRouteOf } from './machines.ts'
+import { machineRouteOf } from './machines.ts'
 import { PASSWORD_HASH } from './passwords.ts'
 import { HIDDEN } from './secrets.ts'
 
@@ -63,7 +63,7 @@ const USER = z
     'must be a name of 1 to 64 characters, without a colon',
   )
 const SERVICE_URL = LINE.max(500).refine(
-  text => (/^https?:\/\/\S+$/.test(text) && URL.canParse(text)) || moduleRouteOf(text) !== null,
+  text => (/^https?:\/\/\S+$/.test(text) && URL.canParse(text)) || machineRouteOf(text) !== null,
   'must be a URL with http:// or https://, or machine:NAME/PATH',
 )
 
@@ -85,7 +85,7 @@ export const SCHEMAS = {
   PATH,
   PEM,
   RULE_NAME,
-  SERVERS_MAX,
+  BACKENDS_MAX,
   SIZE,
   USER,
   SERVICE_URL,

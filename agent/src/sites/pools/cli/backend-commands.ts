@@ -18,19 +18,19 @@ import { changeRules, noSuchRule, readRule, updateRules } from '../../changes/cl
 import { submitChanges } from '../../changes/cli/submit.ts'
 import type { RuleChange } from '../../model/rules/api-types.ts'
 import { BACKEND_SYNTAX } from '../addresses.ts'
-import { resolvedServers, servingServers, withRegistered } from '../backends.ts'
-import { isRegistered, ruleChangesForServers } from '../edits.ts'
-import type { Health, Pool, PoolServer } from '../schema.ts'
+import { resolvedBackends, servingBackends, withRegistered } from '../backends.ts'
+import { isRegistered, ruleChangesForBackends } from '../edits.ts'
+import type { Health, Pool, PoolBackend } from '../schema.ts'
 import { guardSettingsForEdit } from './guards.ts'
-import { existingPool, parseServer, parseServers, readRegistered } from './stored-pool.ts'
+import { existingPool, parseBackend, parseBackends, readRegistered } from './stored-pool.ts'
 import { undoLines, wordingWithUndo } from './undo.ts'
 
-type Servers = readonly PoolServer[]
+type Servers = readonly PoolBackend[]
 
 const RENEWAL_HINT = 'a registered backend comes back with its next renewal: stop it, or drain it'
 
 /** Runs `pool add`, which adds backends or changes the weights of existing ones. */
-export function addServers(
+export function addBackends(
   context: Context,
   name: string,
   words: string[],
@@ -40,7 +40,7 @@ export function addServers(
   return editServers(context, name, {
     edit(servers) {
       // A backup stays a backup, even if it is given without `--backup`.
-      const given = parseServers(words, backup, servers).map(server =>
+      const given = parseBackends(words, backup, servers).map(server =>
         servers.some(old => old.backup && old.address === server.address)
           ? { ...server, backup: true }
           : server,
@@ -73,13 +73,13 @@ export function addServers(
 }
 
 /** Runs `pool remove`, which removes the given backends, or the whole pool if none is given. */
-export async function removeServersOrPool(
+export async function removeBackendsOrPool(
   context: Context,
   name: string,
   words: string[],
 ): Promise<void> {
   if (words.length > 0) {
-    return replaceServers(context, name, words, {
+    return replaceBackends(context, name, words, {
       replace: () => [],
       describe: addresses => `${did(context, 'remove')} ${addresses} from pool ${name}`,
     })
@@ -110,7 +110,7 @@ export async function removeServersOrPool(
 
 interface Replacement {
   /** Returns what takes the backend's place: the backend in a new state, or nothing. */
-  replace(server: PoolServer): PoolServer[]
+  replace(server: PoolBackend): PoolBackend[]
   /**
    * Returns the text to print for the change.
    * @param addresses the addresses of the backends that change
@@ -119,13 +119,13 @@ interface Replacement {
 }
 
 /** Applies `replace` to each backend in `words`, the backends as typed, and stores the pool. */
-export function replaceServers(
+export function replaceBackends(
   context: Context,
   name: string,
   words: readonly string[],
   { replace, describe }: Replacement,
 ): Promise<void> {
-  const named = words.map(word => parseServer(word).address)
+  const named = words.map(word => parseBackend(word).address)
   return editServers(context, name, {
     edit(servers) {
       const known = servers.map(server => server.address)
@@ -149,7 +149,7 @@ export function replaceServers(
 }
 
 interface Edit {
-  edit(servers: Servers): PoolServer[]
+  edit(servers: Servers): PoolBackend[]
   /** Describes what has changed. */
   describe(before: Servers, after: Servers): string
 }
@@ -177,7 +177,7 @@ async function editServers(context: Context, id: string, { edit, describe }: Edi
     after = pool.servers
     serving = servingCount(pool, health ?? undefined)
     // The listed backends go into the rule `pool`, and the others into the rule `registered`.
-    return ruleChangesForServers(stored, pool.servers)
+    return ruleChangesForBackends(stored, pool.servers)
   }
 
   // `wording` is called for each rule of the edit, and returns its output, or null for the default
@@ -188,7 +188,7 @@ async function editServers(context: Context, id: string, { edit, describe }: Edi
     const presentVerb = serving === 1 ? 'takes' : 'take'
     const verb = context.preview ? 'would take' : presentVerb
     const servingText = `${serving} of ${countOf(after.length, 'backend')} ${verb} requests`
-    const hasLeft = ({ address }: PoolServer) => !after.some(other => other.address === address)
+    const hasLeft = ({ address }: PoolBackend) => !after.some(other => other.address === address)
     const lines = [
       ...(hasPrintedSummary ? [] : [`${describe(before, after)}; ${servingText}`]),
       ...undoLines(context, change),
@@ -209,9 +209,9 @@ async function editServers(context: Context, id: string, { edit, describe }: Edi
  */
 function servingCount(pool: Pool, health: Health | undefined): number {
   if (pool.off || pool.dryRun) return 0
-  const serving = servingServers(pool, health).map(({ address }) => address)
-  const serves = (server: PoolServer): boolean =>
-    resolvedServers({ servers: [server] }, health).some(({ address }) => serving.includes(address))
+  const serving = servingBackends(pool, health).map(({ address }) => address)
+  const serves = (server: PoolBackend): boolean =>
+    resolvedBackends({ servers: [server] }, health).some(({ address }) => serving.includes(address))
   return pool.servers.filter(server => server.state === 'up' && serves(server)).length
 }
 

@@ -12,13 +12,13 @@ import { failure } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
 import { ruleMode } from '../../changes/cli/change-text.ts'
 import { listRules } from '../../changes/cli/list-rules.ts'
-import type { ServerStatus } from '../../model/pools/api-types.ts'
+import type { BackendStatus } from '../../model/pools/api-types.ts'
 import { isRefusalDetail } from '../../model/pools/check-details.ts'
 import { socketPathOf } from '../addresses.ts'
-import { resolvedServers, withRegistered } from '../backends.ts'
+import { resolvedBackends, withRegistered } from '../backends.ts'
 import { hostHeaderFor } from '../probe.ts'
 import type { Health, Pool } from '../schema.ts'
-import { type PoolRules, serverStatuses } from '../status.ts'
+import { backendStatuses, type PoolRules } from '../status.ts'
 import { declaredUpstreams } from './declared-upstreams.ts'
 import { listRegistered } from './stored-pool.ts'
 
@@ -69,7 +69,7 @@ function describePool(summary: PoolSummary): string {
     pool.expires && `ends ${pool.expires}`,
     pool.reason,
   ]
-  const rows = serverStatuses(summary).map(serverRow)
+  const rows = backendStatuses(summary).map(serverRow)
   const table =
     rows.length === 0
       ? 'no backend is registered'
@@ -96,7 +96,7 @@ function hintsOf({ pool, health, registered }: PoolSummary): string[] {
   ]
 }
 
-function serverRow(server: ServerStatus): string[] {
+function serverRow(server: BackendStatus): string[] {
   const { name, address, weight, state, share, healthy, since, detail } = server
   const notes = [
     server.backup && 'backup',
@@ -118,7 +118,7 @@ function serverRow(server: ServerStatus): string[] {
 export async function printUpstreams(context: Context): Promise<void> {
   const summaries = await readPools(context)
   const servers = summaries.flatMap(({ pool, health, registered }) =>
-    resolvedServers(withRegistered(pool, registered), health),
+    resolvedBackends(withRegistered(pool, registered), health),
   )
   const addresses = [...new Set(servers.map(server => server.address))].sort()
   const text = declaredUpstreams(addresses)

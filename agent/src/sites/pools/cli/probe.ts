@@ -5,7 +5,7 @@
  */
 import { answerError, jsonRequest, parseBody } from '../../../cli/client.ts'
 import type { Context } from '../../../cli/context.ts'
-import { probeServers, type ServerProbe } from '../probe.ts'
+import { type BackendProbe, probeBackends } from '../probe.ts'
 import { PROBE_PATH, type SiteCheck } from '../schema.ts'
 
 /**
@@ -18,8 +18,8 @@ export async function probe(
   context: Context,
   servers: readonly string[],
   { check, group }: { readonly check?: SiteCheck | undefined; readonly group?: string | undefined },
-): Promise<readonly ServerProbe[]> {
-  if (context.preview && group === undefined) return probeServers(servers, check)
+): Promise<readonly BackendProbe[]> {
+  if (context.preview && group === undefined) return probeBackends(servers, check)
 
   const request = jsonRequest('POST', PROBE_PATH, { servers, check, group })
   // The request is a POST, but changes nothing. `mayWrite` lets even a preview send it, and
@@ -27,7 +27,7 @@ export async function probe(
   const response = await context.client
     .with({ mayWrite: true })
     .send({ ...request, repeatable: true })
-  if (response.status === 403) return probeServers(servers, check)
+  if (response.status === 403) return probeBackends(servers, check)
   if (response.status !== 200) throw answerError(response)
-  return parseBody<{ servers: ServerProbe[] }>(response).servers
+  return parseBody<{ servers: BackendProbe[] }>(response).servers
 }

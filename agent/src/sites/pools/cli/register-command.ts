@@ -32,7 +32,7 @@ import {
 import { REGISTERED_ADDRESS } from '../addresses.ts'
 import { parseWait } from './drain-wait.ts'
 import { PoolMembership, type RegistrationBody } from './membership.ts'
-import { parseServer } from './stored-pool.ts'
+import { parseBackend } from './stored-pool.ts'
 
 /** The default of `--wait`. */
 const LEAVE_MS = 30_000
@@ -90,7 +90,7 @@ function registrationOf(
   backend: string,
   { ttl: ttlMs, backup }: Options,
 ): RegistrationBody {
-  const { address, weight } = parseServer(backend)
+  const { address, weight } = parseBackend(backend)
   const body = { pool, address, weight, ttlMs, ...(backup && { backup }) }
   const { error } = registration.extend({ address: REGISTERED_ADDRESS }).safeParse(body)
   if (error) throw usageError(`${error.issues[0]?.path.join('.')}: ${error.issues[0]?.message}`)

@@ -19,9 +19,9 @@ import { BALANCE_WORDS } from '../../model/pools/balance.ts'
 import { BACKENDS_UNRESOLVED, POOL_EXPIRES } from '../../model/pools/reasons.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { BACKEND_SYNTAX } from '../addresses.ts'
-import type { Pool, PoolServer } from '../schema.ts'
+import type { Pool, PoolBackend } from '../schema.ts'
 import { type GuardOptions, guardSettingsForReplace } from './guards.ts'
-import { BACKUP_OPTION, parseServers } from './stored-pool.ts'
+import { BACKUP_OPTION, parseBackends } from './stored-pool.ts'
 import { wordingWithUndo } from './undo.ts'
 
 interface SetOptions extends CommonOptions, GuardOptions {
@@ -148,13 +148,13 @@ function serversFromArguments(
   words: readonly string[],
   { backup, empty }: SetOptions,
   old: Pool | null,
-): PoolServer[] {
+): PoolBackend[] {
   const oldServers = old?.servers ?? []
-  const given = parseServers(words, backup, oldServers)
+  const given = parseBackends(words, backup, oldServers)
   if (empty && given.length > 0) throw usageError('--empty cannot be combined with backends')
   if (empty || words.length > 0) return given
   if (backup) {
-    const isNamed = ({ address }: PoolServer) => given.some(other => other.address === address)
+    const isNamed = ({ address }: PoolBackend) => given.some(other => other.address === address)
     return [...oldServers.filter(server => !server.backup && !isNamed(server)), ...given]
   }
   if (old !== null) return oldServers

@@ -9,9 +9,9 @@ import { CommandError, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { existingRule } from '../../changes/cli/changes.ts'
 import { listRules } from '../../changes/cli/list-rules.ts'
-import { BACKEND_SYNTAX, parseServerWord } from '../addresses.ts'
+import { BACKEND_SYNTAX, parseBackendWord } from '../addresses.ts'
 import type { StoredPool } from '../edits.ts'
-import type { Pool, PoolServer, RegisteredServers } from '../schema.ts'
+import type { Pool, PoolBackend, RegisteredBackends } from '../schema.ts'
 
 export const BACKUP_OPTION = [
   '--backup <backend...>',
@@ -22,8 +22,8 @@ export const BACKUP_OPTION = [
  * Parses one backend, such as `10.0.0.8:80*3`. If a backend in `known` has the same address, the
  * result has that backend's state (up, drain or down). The agent validates the address later.
  */
-export function parseServer(word: string, known: readonly PoolServer[] = []): PoolServer {
-  const parsed = parseServerWord(word)
+export function parseBackend(word: string, known: readonly PoolBackend[] = []): PoolBackend {
+  const parsed = parseBackendWord(word)
   if (parsed === null) throw usageError(`${JSON.stringify(word)} is not ${BACKEND_SYNTAX}`)
   return {
     ...parsed,
@@ -31,14 +31,14 @@ export function parseServer(word: string, known: readonly PoolServer[] = []): Po
   }
 }
 
-export function parseServers(
+export function parseBackends(
   words: readonly string[],
   backups: readonly string[] | undefined,
-  known: readonly PoolServer[],
-): PoolServer[] {
+  known: readonly PoolBackend[],
+): PoolBackend[] {
   return [
-    ...words.map(word => parseServer(word, known)),
-    ...(backups ?? []).map(word => ({ ...parseServer(word, known), backup: true })),
+    ...words.map(word => parseBackend(word, known)),
+    ...(backups ?? []).map(word => ({ ...parseBackend(word, known), backup: true })),
   ]
 }
 
@@ -55,7 +55,7 @@ export async function listRegistered(
     throw error
   })
   return new Map(
-    rules.map(({ id, rule, index }) => [id, { rule: rule as RegisteredServers, index }]),
+    rules.map(({ id, rule, index }) => [id, { rule: rule as RegisteredBackends, index }]),
   )
 }
 

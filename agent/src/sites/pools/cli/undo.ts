@@ -8,7 +8,7 @@
 import type { Context } from '../../../cli/context.ts'
 import { ALL_GATEWAYS } from '../../../types/rules/groups.ts'
 import { type ChangeFormatter, defaultChangeLine } from '../../changes/cli/change-text.ts'
-import { type Check, checkSchema, type Pool, type PoolServer } from '../schema.ts'
+import { type Check, checkSchema, type Pool, type PoolBackend } from '../schema.ts'
 
 /** One changed rule: its `kind` and `id`, and its fields `before` and `after` the change. */
 type Change = Parameters<ChangeFormatter>[0]
@@ -68,7 +68,7 @@ function undoCommands(id: string, before: Pool, after: Pool | null): string[][] 
   return [setCommand, ...stateCommands, ...(off ? [['rules', 'off', 'pool', id]] : [])]
 }
 
-function backendArgument({ address, weight }: PoolServer): string {
+function backendArgument({ address, weight }: PoolBackend): string {
   return weight === 1 ? address : `${address}*${weight}`
 }
 

@@ -15,9 +15,9 @@ import type { Gather } from '../../../platform/gather/gather.ts'
 import type { Query } from '../../../platform/gather/topic.ts'
 import { namesText } from '../../../types/gateways/progress-text.ts'
 import { type StreamChances, streamChances } from '../../compiler/operator/stream-ports.ts'
-import { SERVERS_MAX } from '../../model/pools/api-types.ts'
-import { isLocal, SERVER_ADDRESS } from '../addresses.ts'
-import { CONNECT_CHECK, ONE_OFF_CHECK_MS_MAX, type ServerProbe } from '../probe.ts'
+import { BACKENDS_MAX } from '../../model/pools/api-types.ts'
+import { BACKEND_ADDRESS, isLocal } from '../addresses.ts'
+import { type BackendProbe, CONNECT_CHECK, ONE_OFF_CHECK_MS_MAX } from '../probe.ts'
 import { type SiteCheck, siteCheckSchema } from '../schema.ts'
 import { probeResult } from '../sighting.ts'
 import { type DirectoryState, directoryState, type ThisHost } from './this-host.ts'
@@ -41,8 +41,8 @@ const EDGES_MS = 3_500
 /** The schema of a query: backends (`servers`) with their health check, directories, or ports. */
 export const localQuestion = z.strictObject({
   servers: z
-    .array(SERVER_ADDRESS.refine(isLocal, 'must be a socket or on loopback'))
-    .max(SERVERS_MAX),
+    .array(BACKEND_ADDRESS.refine(isLocal, 'must be a socket or on loopback'))
+    .max(BACKENDS_MAX),
   check: siteCheckSchema,
   directories: z.array(z.string().startsWith('/').max(1_000)).max(DIRECTORIES_MAX),
   streams: z
@@ -53,7 +53,7 @@ export const localQuestion = z.strictObject({
 /** The schema of one gateway's response. */
 export const localAnswer = z
   .object({
-    servers: z.array(probeResult.nullable()).max(SERVERS_MAX),
+    servers: z.array(probeResult.nullable()).max(BACKENDS_MAX),
     directories: z.array(directoryState.nullable()).max(DIRECTORIES_MAX),
     streams: streamChances.nullish(),
   })
@@ -158,7 +158,7 @@ export class EveryGateway {
     servers: readonly string[],
     givenCheck: SiteCheck = CONNECT_CHECK,
     group?: string,
-  ): Promise<ServerProbe[]> {
+  ): Promise<BackendProbe[]> {
     if (servers.length === 0) return []
     const check = { ...givenCheck, timeoutMs: Math.min(givenCheck.timeoutMs, ONE_OFF_CHECK_MS_MAX) }
     const replies = await this.#ask({ servers: [...servers], check, directories: [] }, group)

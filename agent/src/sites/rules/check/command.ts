@@ -17,7 +17,7 @@ import { behindGatewayLines } from '../../changes/cli/verdict-text.ts'
 import {
   awaitVerdict,
   readMembersWithoutMemory,
-  type VerdictWithFleet,
+  type VerdictWithSiteManager,
 } from '../../changes/cli/wait.ts'
 import { findingsOf } from '../../compiler/audit/findings.ts'
 import { POLICIES } from '../../model/gateways/policies.ts'
@@ -83,7 +83,7 @@ export async function checkStoredRules(context: Context): Promise<void> {
 /**
  * Waits until the gateway of the agent that this command talks to has applied the rules.
  */
-async function awaitOwnGateway(context: Context): Promise<VerdictWithFleet> {
+async function awaitOwnGateway(context: Context): Promise<VerdictWithSiteManager> {
   // `readMembersWithoutMemory` reads the agent's own report, and those of members without shared memory.
   const read = () => readMembersWithoutMemory(context)
   const first = await read()

@@ -201,7 +201,7 @@ function ownAddresses(
   const connection =
     SSH_CONNECTION ?? SSH_CLIENT ?? (SUDO_USER === undefined ? '' : sshConnectionBeforeSudo())
 
-  // `SSH_CONNECTION` is `CLIENT_ADDRESS CLIENT_PORT SERVER_ADDRESS SERVER_PORT`.
+  // `SSH_CONNECTION` is `CLIENT_ADDRESS CLIENT_PORT BACKEND_ADDRESS SERVER_PORT`.
   const [client, , server] = connection.split(' ')
   const interfaces = Object.values(parsedOrNull(networkInterfaces) ?? {}).flat()
   const own = networksOf(

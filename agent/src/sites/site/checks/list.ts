@@ -16,7 +16,7 @@ import { GRPC_CHECK } from './grpc.ts'
 import { HEADER_CHECKS } from './headers.ts'
 import { ENDED_CANARY_CHECK, KEPT_POOL_CHECK, keptCertificateCheck } from './leftovers.ts'
 import { LINK_CHECK } from './links.ts'
-import { MODULE_BODY_CHECK } from './machines.ts'
+import { MACHINE_BODY_CHECK } from './machines.ts'
 import { STILL_CLOSED_GUARD } from './maintenance.ts'
 import { PHP_CHECKS } from './php.ts'
 import { phpRootCheck } from './php-root.ts'
@@ -47,7 +47,7 @@ export function offlineSiteGuard(listeners: Listeners = { http: 80, https: 443 }
     ROOT_CHECK,
     ...ROUTING_CHECKS,
     EFFECT_CHECK,
-    MODULE_BODY_CHECK,
+    MACHINE_BODY_CHECK,
     STREAM_SWITCH_CHECK,
     UDP_SESSIONS_CHECK,
     VARIABLE_CHECK,

@@ -1,7 +1,7 @@
 /** Checks of a site that names a deployed state machine. */
-import type { ModuleState } from '../../../types/visitors.ts'
-import { MODULE_FAULTS } from '../../model/health/machine.ts'
-import { modulesOf } from '../../model/sites/machines.ts'
+import type { ServingState } from '../../../types/visitors.ts'
+import { MACHINE_FAULTS } from '../../model/health/machine.ts'
+import { machinesOf } from '../../model/sites/machines.ts'
 import { locationsOf } from '../../model/sites/parts.ts'
 import {
   fullFieldName,
@@ -11,9 +11,9 @@ import {
   type SlowSiteCheck,
 } from './site-check.ts'
 
-type States = ReadonlyMap<string, ModuleState> | null
+type States = ReadonlyMap<string, ServingState> | null
 
-export const MODULE_BODY_CHECK: SiteCheck = {
+export const MACHINE_BODY_CHECK: SiteCheck = {
   reason: 'MACHINE_BODY_LIMIT',
   severity: 'inform',
   *check(site) {
@@ -29,14 +29,14 @@ export const MODULE_BODY_CHECK: SiteCheck = {
 }
 
 /** Warns if the state machine cannot respond on the leader. It may be deployed next, so a new site or path gets only a warning. */
-export function moduleCheck(readStates: () => Promise<States>): SlowSiteCheck {
+export function machineCheck(readStates: () => Promise<States>): SlowSiteCheck {
   return {
     reason: 'MACHINE_UNAVAILABLE',
     severity: 'inform',
     isLoss: isRetargeted,
     check({ after }) {
       const uses = locationsOf(after?.spec ?? {}).flatMap(([prefix, location]) =>
-        modulesOf(location).map(name => ({
+        machinesOf(location).map(name => ({
           name,
           handler: location.access?.service?.url.replace(/^machine:|\?.*/g, '') ?? '',
           field: prefix + (name === location.machine ? 'machine' : 'access.service.url'),
@@ -47,7 +47,7 @@ export function moduleCheck(readStates: () => Promise<States>): SlowSiteCheck {
           const name = handler.startsWith(`${module}/`) && states?.has(handler) ? handler : module
           const state = states?.get(name) ?? 'missing'
           if (states === null || state === 'running' || state === 'starting') return []
-          const [what, remedy] = MODULE_FAULTS[state]
+          const [what, remedy] = MACHINE_FAULTS[state]
           return { field, message: `the state machine ${name} ${what}`, remedy }
         })
       return uses.length === 0 ? [] : readStates().then(remarksFor, () => [])

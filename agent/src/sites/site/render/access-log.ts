@@ -26,7 +26,7 @@ import {
   when,
 } from '../../compiler/output/directives.ts'
 import { template, type Value, variable, verbatim } from '../../compiler/output/values.ts'
-import { accessModuleOf } from '../../model/sites/machines.ts'
+import { accessMachineOf } from '../../model/sites/machines.ts'
 import type { SiteLocation } from '../../model/sites/parts.ts'
 import { includeSnippet, type SiteScope } from './context.ts'
 import { COMBINED, jsonFormat, type Lookup } from './log-formats.ts'
@@ -120,7 +120,7 @@ function hidesQueries({ locations }: SiteScope): boolean {
 }
 
 function hidesTokens({ locations }: SiteScope): boolean {
-  return locations.some(location => location.machine !== undefined || accessModuleOf(location))
+  return locations.some(location => location.machine !== undefined || accessMachineOf(location))
 }
 
 /** Returns the end of the names of the site's log formats. It is empty if the site hides nothing. */

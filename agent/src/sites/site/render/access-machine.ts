@@ -21,7 +21,7 @@ import {
   when,
 } from '../../compiler/output/directives.ts'
 import { template, text, type Value, variable, verbatim } from '../../compiler/output/values.ts'
-import { accessModuleOf, type ModuleRoute } from '../../model/sites/machines.ts'
+import { accessMachineOf, type MachineRoute } from '../../model/sites/machines.ts'
 import type { SiteScope } from './context.ts'
 import { agentHeaders, passToAgent } from './machines.ts'
 import { type Header, setHeaders } from './request-headers.ts'
@@ -57,7 +57,7 @@ export function headerOrSaved(name: string, saved: Value): Value {
 /** @param asked the name of the location that sends the subrequest */
 export function saveVerdict(asked: string, scope: SiteScope): Statements {
   return when(
-    asksModule(scope),
+    asksMachine(scope),
     directive('auth_request_set', VERDICT, template`${asked} $status`),
     directive('auth_request_set', REAL_STATUS, responseHeader(STATUS_HEADER)),
     directive('auth_request_set', RETRY_AFTER, responseHeader('Retry-After')),
@@ -67,8 +67,8 @@ export function saveVerdict(asked: string, scope: SiteScope): Statements {
 }
 
 /** `fields` has the names of `--auth-header`. */
-export function askModule(
-  { name, target, fields }: ModuleRoute & { readonly fields: readonly string[] },
+export function askMachine(
+  { name, target, fields }: MachineRoute & { readonly fields: readonly string[] },
   asked: string,
   headers: readonly Header[],
   scope: SiteScope,
@@ -97,20 +97,20 @@ export function preferErrorPages({ locations }: SiteScope): Statements {
 }
 
 /** Returns a variable that is 1 once the access service has not admitted the request. Null if the site asks no module. */
-export function moduleRefusal(scope: SiteScope): Value | null {
-  return asksModule(scope)
+export function machineRefusal(scope: SiteScope): Value | null {
+  return asksMachine(scope)
     ? namedMap('rn_auth_failed', VERDICT, [VOLATILE, entry('~ [^2]', 1)])
     : null
 }
 
 export function rateHeaders(scope: SiteScope): Statements {
   return when(
-    asksModule(scope),
+    asksMachine(scope),
     directive('add_header', 'Retry-After', RETRY_AFTER, 'always'),
     directive('add_header', 'RateLimit', SHOW_RATES, 'always'),
   )
 }
 
-export function asksModule({ locations }: SiteScope): boolean {
-  return locations.some(accessModuleOf)
+export function asksMachine({ locations }: SiteScope): boolean {
+  return locations.some(accessMachineOf)
 }

@@ -20,12 +20,12 @@ import {
 } from '../../compiler/output/directives.ts'
 import { template, text, type Value, variable, verbatim } from '../../compiler/output/values.ts'
 import type { ResolvedLocation } from '../../model/sites/locations.ts'
-import { moduleRouteOf } from '../../model/sites/machines.ts'
+import { machineRouteOf } from '../../model/sites/machines.ts'
 import type { SiteLocation } from '../../model/sites/parts.ts'
 import { accelRedirectGuard } from './accel-redirect.ts'
 import {
-  askModule,
-  asksModule,
+  askMachine,
+  asksMachine,
   headerOrSaved,
   preferErrorPages,
   responseHeader,
@@ -115,7 +115,7 @@ function serviceHeaders(scope: SiteScope): Header[] {
 export function authRequestDirectives(service: Service, scope: SiteScope): Statements {
   const { headers = [], signIn } = service
   const asked = serviceLocationName(service, servicesOf(scope))
-  const read = moduleRouteOf(service.url) ? headerOrSaved : responseHeader
+  const read = machineRouteOf(service.url) ? headerOrSaved : responseHeader
   const save = (name: string, into: Value) => directive('auth_request_set', into, read(name, into))
   // The leading `+` tells the njs script in `@sign-in` to append the URL that the visitor wanted.
   const target = signIn ? template`+${escapeForUrl(signIn)}` : responseHeader('Location')
@@ -140,7 +140,7 @@ export function signInErrorPage(location: SiteLocation, scope: SiteScope): State
 function signInName({ headers, headersFrom }: SiteLocation, scope: SiteScope): string {
   const hasSameHeaders = (other: SiteLocation): boolean =>
     isDeepStrictEqual([other.headers, other.headersFrom], [headers, headersFrom])
-  const first = asksModule(scope) ? scope.locations.findIndex(hasSameHeaders) : 0
+  const first = asksMachine(scope) ? scope.locations.findIndex(hasSameHeaders) : 0
   return first > 0 ? `${SIGN_IN}-${first}` : SIGN_IN
 }
 
@@ -153,11 +153,11 @@ export function serviceLocations(
   if (services.length === 0) return []
   const byName = new Map(services.map(service => [serviceLocationName(service, services), service]))
   const blocks = [...byName].map(([exact, { url, headers: fields = [] }]) => {
-    const route = moduleRouteOf(url)
+    const route = machineRouteOf(url)
     const lines = route
       ? [
           ...withoutBody(scope),
-          ...askModule({ ...route, fields }, exact, serviceHeaders(scope), scope),
+          ...askMachine({ ...route, fields }, exact, serviceHeaders(scope), scope),
         ]
       : subrequest(new URL(url), scope)
     return location({ exact }, [
@@ -175,7 +175,7 @@ export function serviceLocations(
       ...(named === SIGN_IN
         ? []
         : headersOf({ ...scope.locations[0], headers, headersFrom }, scope)),
-      ...(asksModule(scope)
+      ...(asksMachine(scope)
         ? [...preferErrorPages(scope), ...REFUSAL_DIRECTIVES]
         : SIGN_IN_DIRECTIVES),
     ]),
@@ -191,7 +191,7 @@ function servicesOf({ locations }: SiteScope): Service[] {
 function serviceLocationName(service: Service, services: readonly Service[]): string {
   // A module's verdict is saved together with the headers, so it holds only for the same list of them.
   const keyOf = ({ url, headers }: Service): string =>
-    moduleRouteOf(url) ? `${url} ${headers}` : url
+    machineRouteOf(url) ? `${url} ${headers}` : url
   return `raft-access-${services.findIndex(other => keyOf(other) === keyOf(service)) + 1}`
 }
 

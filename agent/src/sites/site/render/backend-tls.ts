@@ -8,12 +8,12 @@ import { type Directive, directive } from '../../compiler/output/directives.ts'
 import { text, verbatim } from '../../compiler/output/values.ts'
 import type { SiteLocation } from '../../model/sites/parts.ts'
 import type { SiteContext } from './context.ts'
-import { type Module, moduleOf } from './protocols.ts'
+import { type NginxModule, nginxModuleOf } from './protocols.ts'
 
 /** Returns the TLS directives of a location, or none unless its protocol is `https` or `grpcs`. */
 export function backendTls(location: SiteLocation, context: SiteContext): Directive[] {
   if (!location.protocol?.endsWith('s')) return []
-  return tlsDirectives(moduleOf(location), location.serverTls ?? {}, context)
+  return tlsDirectives(nginxModuleOf(location), location.serverTls ?? {}, context)
 }
 
 /**
@@ -22,7 +22,7 @@ export function backendTls(location: SiteLocation, context: SiteContext): Direct
  * @throws Error if `ca` is damaged
  */
 export function tlsDirectives(
-  module: Module,
+  module: NginxModule,
   { name, ca, verify = true }: NonNullable<SiteLocation['serverTls']>,
   context: SiteContext,
 ): Directive[] {

@@ -18,7 +18,7 @@ import { template } from '../../compiler/output/values.ts'
 import type { ResolvedLocation } from '../../model/sites/locations.ts'
 import type { SiteLocation } from '../../model/sites/parts.ts'
 import type { SiteScope } from './context.ts'
-import { moduleOf } from './protocols.ts'
+import { nginxModuleOf } from './protocols.ts'
 import { namedMap } from './variables.ts'
 
 /**
@@ -37,7 +37,7 @@ export const HAS_UNKNOWN_LENGTH = namedMap(
  * and so keeps the setting of the operator's `http {}`.
  */
 export function requestBuffering(location: SiteLocation, { locations }: SiteScope): Statements {
-  const module = moduleOf(location)
+  const module = nginxModuleOf(location)
   const isUsed = locations.some(other => other.bufferRequests !== undefined)
   return when(
     isUsed && module !== 'grpc',
@@ -51,7 +51,7 @@ export function requestBuffering(location: SiteLocation, { locations }: SiteScop
  * buffering, PHP would treat such a body as empty, and store an empty file.
  */
 export function requiresContentLength(location: SiteLocation): boolean {
-  return location.bufferRequests === false && moduleOf(location) === 'fastcgi'
+  return location.bufferRequests === false && nginxModuleOf(location) === 'fastcgi'
 }
 
 export function lengthGuard(location: SiteLocation): Statements {
@@ -67,7 +67,7 @@ export function lengthGuard(location: SiteLocation): Statements {
  */
 export function responseBuffering(location: ResolvedLocation, scope: SiteScope): Statements {
   if (!location.bufferResponses) return []
-  return [directive(`${moduleOf(location)}_buffering`, 'on'), ...phpFlushes(location, scope)]
+  return [directive(`${nginxModuleOf(location)}_buffering`, 'on'), ...phpFlushes(location, scope)]
 }
 
 /**
@@ -77,7 +77,7 @@ export function responseBuffering(location: ResolvedLocation, scope: SiteScope):
 function phpFlushes(location: ResolvedLocation, { form, inherited }: SiteScope): Statements {
   // With `fastcgi_keep_conn`, an idle connection occupies a worker of php-fpm. Only ordinary
   // `upstream` blocks (`form.isPlain`) close such connections.
-  if (moduleOf(location) !== 'fastcgi' || !form.isPlain) return []
+  if (nginxModuleOf(location) !== 'fastcgi' || !form.isPlain) return []
   // The snippets declare this variable if their script has the filter.
   const hasFilter = inherited.get('js_var')?.includes('$rn_flushed')
   return [

@@ -10,10 +10,10 @@ import { type Directive, directive } from '../../compiler/output/directives.ts'
 import { verbatim } from '../../compiler/output/values.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { bytesOfSize, MIB } from '../../model/sites/sizes.ts'
-import type { Module } from './protocols.ts'
+import type { NginxModule } from './protocols.ts'
 
 export interface CacheZone {
-  readonly module: Module
+  readonly module: NginxModule
   readonly name: string
   readonly directory: string
   readonly bytes: number
@@ -23,7 +23,7 @@ export interface CachingSite {
   readonly id: string
   readonly site: Site
   /** The nginx modules whose cache the site's locations use. */
-  readonly modules: readonly Module[]
+  readonly modules: readonly NginxModule[]
 }
 
 /** A longer site id is replaced by its hash, because it might not fit into a directory name. */
@@ -34,7 +34,7 @@ const NAME_CHARS_MAX = 200
  */
 const KEYS_ZONE = { partOfSize: 1 / 100, pagesMin: 32, kbMax: 256 * 1_024 } as const
 
-export function zoneNameOf(id: string, module: Module): string {
+export function zoneNameOf(id: string, module: NginxModule): string {
   return `raft-${cacheBaseName(id, module)}`
 }
 
@@ -92,6 +92,6 @@ export function cachePathDirective(
 }
 
 /** Returns a name such as `proxy-shop.example`. */
-function cacheBaseName(id: string, module: Module): string {
+function cacheBaseName(id: string, module: NginxModule): string {
   return `${module}-${id.length > NAME_CHARS_MAX ? hash('sha256', id) : siteFileName(id)}`
 }

@@ -46,7 +46,7 @@ import { errorPageVariables } from './changed-path.ts'
 import { certificateCredentials } from './client-certificates.ts'
 import type { SiteContext, SiteScope } from './context.ts'
 import { PROXY_HOST } from './host-header.ts'
-import { type Module, moduleOf } from './protocols.ts'
+import { type NginxModule, nginxModuleOf } from './protocols.ts'
 import { breaksStreaming } from './proxy.ts'
 import { identityVariable } from './request-headers.ts'
 import { diskShareBytes } from './temporary-files.ts'
@@ -134,8 +134,8 @@ export function usesCache(location: SiteLocation): boolean {
 }
 
 /** Returns the nginx modules whose cache these locations use. */
-export function cachingModules(locations: readonly SiteLocation[]): Module[] {
-  return [...new Set(locations.filter(usesCache).map(moduleOf))]
+export function cachingModules(locations: readonly SiteLocation[]): NginxModule[] {
+  return [...new Set(locations.filter(usesCache).map(nginxModuleOf))]
 }
 
 /** Returns the cache directives of a location, or none if it uses no cache. */
@@ -143,7 +143,7 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
   if (!usesCache(location)) return []
   const { inherited } = scope
   const { access, cacheShared } = location
-  const module = moduleOf(location)
+  const module = nginxModuleOf(location)
   const zone = scope.cacheZoneOf(module)
   const time = defaultCacheTime(location)
 
@@ -277,7 +277,7 @@ export function withoutCache(location: ResolvedLocation): ResolvedLocation {
  * clients need the backend's `Date` (RFC 9111, 4.2.3). Revalidation is turned off, because after a
  * 304 nginx would keep the old headers, with the old `Date`.
  */
-function ageDirectives(module: Module, inherited: SiteContext['inherited']): Statements {
+function ageDirectives(module: NginxModule, inherited: SiteContext['inherited']): Statements {
   const passed = new Set(['Date', ...(inherited.get(`${module}_pass_header`) ?? [])])
   return [
     ...[...passed].map(name => directive(`${module}_pass_header`, verbatim(name))),
@@ -294,7 +294,7 @@ function ageDirectives(module: Module, inherited: SiteContext['inherited']): Sta
  * @param hasTime true if the location has a `*_cache_valid` line of its own
  */
 function inheritedCacheOverrides(
-  module: Module,
+  module: NginxModule,
   inherited: SiteContext['inherited'],
   hasTime: boolean,
 ): Statements {

@@ -22,7 +22,7 @@ import { knowsUser } from '../../model/sites/parts.ts'
 import { headerParam, runsPhp } from '../../model/sites/php.ts'
 import { requestTarget } from './changed-path.ts'
 import type { SiteScope } from './context.ts'
-import { moduleOf } from './protocols.ts'
+import { nginxModuleOf } from './protocols.ts'
 
 type Param = readonly [name: string, value: Value]
 
@@ -90,7 +90,7 @@ export function cgiParams(
   headers: readonly Param[],
   scope: SiteScope,
 ): Statements {
-  const module = moduleOf(location)
+  const module = nginxModuleOf(location)
   const standard = new Map([...REQUEST_PARAMS, ...when(runsPhp(location), ...PHP_SERVER_PARAMS)])
   const params = new Map<string, Value>([
     ...headers.map(([name, value]): Param => [headerParam(name), value]),

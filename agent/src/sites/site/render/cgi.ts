@@ -8,14 +8,14 @@
 import { directive, type Statements, when } from '../../compiler/output/directives.ts'
 import { responseBuffers } from './buffers.ts'
 import type { SiteScope } from './context.ts'
-import { moduleOf } from './protocols.ts'
+import { nginxModuleOf } from './protocols.ts'
 
 const MODULES = ['fastcgi', 'uwsgi'] as const
 
 /** Returns the server block's lines for each of the two modules that the site uses. */
 export function cgiDefaults(scope: SiteScope): Statements {
   const usedModules = MODULES.filter(module =>
-    scope.locations.some(location => moduleOf(location) === module),
+    scope.locations.some(location => nginxModuleOf(location) === module),
   )
   return usedModules.flatMap(module => [
     directive(`${module}_buffering`, 'off'),

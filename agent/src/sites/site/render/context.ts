@@ -16,7 +16,7 @@ import type { Ports } from '../../model/sites/ports.ts'
 import type { Site } from '../../model/sites/site.ts'
 import type { SharedDefaults } from './defaults.ts'
 import type { SiteForm } from './form.ts'
-import type { Module } from './protocols.ts'
+import type { NginxModule } from './protocols.ts'
 
 export interface SiteContext {
   /** The host names that the site may use on this gateway. The first name is the site's id. */
@@ -98,7 +98,7 @@ export interface SiteContext {
   /** The addresses for nginx's `resolver`. */
   readonly resolvers: readonly string[]
   /** Returns the name of the site's cache. */
-  cacheZoneOf(module: Module): string
+  cacheZoneOf(module: NginxModule): string
   /** Returns the address that /etc/hosts gives a name. nginx's resolver does not read that file. */
   addressOf(name: string): string | undefined
   /** Whether the gateway's settings let it serve this directory. */

@@ -28,7 +28,7 @@ import type { ResolvedLocation } from '../../model/sites/locations.ts'
 import { isProxied } from '../../model/sites/machines.ts'
 import { defaultsOf } from '../../model/sites/options/defaults.ts'
 import { locationOfRequest } from '../../model/sites/other-urls.ts'
-import { moduleRefusal } from './access-machine.ts'
+import { machineRefusal } from './access-machine.ts'
 import { recordPathChange } from './changed-path.ts'
 import type { SiteScope } from './context.ts'
 import {
@@ -37,7 +37,7 @@ import {
   REFUSAL_STATUSES,
 } from './error-page-files.ts'
 import { maintenanceErrorPage } from './maintenance.ts'
-import { moduleOf } from './protocols.ts'
+import { nginxModuleOf } from './protocols.ts'
 import { digestNamedMap } from './variables.ts'
 
 /** A page set: the path of the page for each status. */
@@ -76,7 +76,7 @@ export function locationErrorPages(location: ResolvedLocation, scope: SiteScope)
   return [
     ...when(sets.length > 1, directive('set', PAGE_SET, position)),
     ...(pool !== undefined || access?.service ? notRetried.map(errorPage) : []),
-    ...when(intercepts(location), directive(`${moduleOf(location)}_intercept_errors`, 'on')),
+    ...when(intercepts(location), directive(`${nginxModuleOf(location)}_intercept_errors`, 'on')),
   ]
 }
 
@@ -152,7 +152,7 @@ export function errorLocations(scope: SiteScope, settings: LocationSettingsSourc
 
     // For a protected page, a module would be asked again, and its refusal would become a 401.
     const unlessRefused = (page: string | undefined, pageSet?: number): Statements => {
-      const refused = moduleRefusal(scope)
+      const refused = machineRefusal(scope)
       const mayRefuse = status.startsWith('4') || REFUSAL_STATUSES.includes(status)
       if (!refused || !page || !mayRefuse) return []
       const condition =

@@ -11,7 +11,7 @@
  */
 import type { Route, Routes } from '../../model/pools/route.ts'
 import type { ResolvedLocation } from '../../model/sites/locations.ts'
-import { moduleOf } from './protocols.ts'
+import { nginxModuleOf } from './protocols.ts'
 
 export type SiteForm =
   | { readonly isPlain: true; readonly routes: readonly Route[] }
@@ -62,7 +62,7 @@ function plainFormObstacle(
   { inherited }: FormInputs,
 ): string | null {
   const { protocol, serverTls, bufferRequests } = location
-  const module = moduleOf(location)
+  const module = nginxModuleOf(location)
 
   // The TLS name for the backends is `serverTls.name`, or else the site's id. If that is a
   // wildcard, the name differs from request to request, and an `upstream` block would reuse a TLS

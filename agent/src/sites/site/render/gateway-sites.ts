@@ -46,7 +46,7 @@ import { lengthFault } from './hash-sizes.ts'
 import { guardedExpires } from './inherited/expires.ts'
 import { Inheritance } from './inherited/treatments.ts'
 import { type Endpoint, Listeners } from './listeners.ts'
-import { type Module, moduleOf } from './protocols.ts'
+import { type NginxModule, nginxModuleOf } from './protocols.ts'
 import { poolUseOf } from './proxy.ts'
 import { buildSharedDefaults, serverDirectives } from './server.ts'
 import { type SiteListeners, siteListeners, type TakenResources } from './site-listeners.ts'
@@ -67,7 +67,7 @@ export interface ServedSite {
   readonly logs: readonly SiteLog[]
   /** How a site in the snippet form connects to each of its pools. Empty for a plain site. */
   readonly poolUses: readonly PoolUse[]
-  readonly cachingModules: readonly Module[]
+  readonly cachingModules: readonly NginxModule[]
   /** The reasons why parts of the site are missing. */
   readonly problems: readonly Condition[]
   /** Notes for the operator about how the site and the operator's own lines affect each other. */
@@ -106,7 +106,7 @@ const NAME_PREFIX = 'raft_sites'
  * Includes the `add_header` lines for the cluster's header rules.
  * sites/rules/compiled/native-headers.ts writes the included files.
  */
-const FLEET_HEADERS = [include(`${COMPILED_LINK}/plain-headers*.conf`)]
+const SITE_MANAGER_HEADERS = [include(`${COMPILED_LINK}/plain-headers*.conf`)]
 
 const TOO_MANY_LOGS = condition(
   'log-unavailable',
@@ -178,7 +178,7 @@ export class GatewaySites {
       // `add_header` must repeat. `plainHeaders` has those of the operator's lines that use no
       // variables, by header name. The `include` for the cluster's header rules is filed under the
       // empty name, so that a site's own header never replaces it.
-      hiddenHeaders: neighbours.plainHeaders.set('', FLEET_HEADERS),
+      hiddenHeaders: neighbours.plainHeaders.set('', SITE_MANAGER_HEADERS),
       keepsSlashes: neighbours.keepsSlashes,
       cacheZone: NAME_PREFIX,
       addressOf: name => (Object.hasOwn(host.addresses, name) ? host.addresses[name] : undefined),
@@ -337,7 +337,8 @@ export class GatewaySites {
   #problemsOf(locations: readonly ResolvedLocation[], hasTls: boolean): Condition[] {
     const { listeners } = this
     const grpc =
-      locations.some(location => moduleOf(location) === 'grpc') && listeners.grpcProblem(hasTls)
+      locations.some(location => nginxModuleOf(location) === 'grpc') &&
+      listeners.grpcProblem(hasTls)
     const problems = [
       ...locations.map(({ directory }) => directory && this.#directoryProblem(directory)),
       grpc && condition('grpc-unavailable', grpc),

@@ -56,7 +56,7 @@ import { type CacheZone, cachePathDirective, cacheZonesOf } from './cache-zones.
 import { canFollowPools } from './changed-pool.ts'
 import { GatewaySites, type ServedSite } from './gateway-sites.ts'
 import { nameSizes, variableSizes } from './hash-sizes.ts'
-import { markModuleSites } from './machines.ts'
+import { markMachineSites } from './machines.ts'
 import { probeSocketsOf } from './probe.ts'
 import { ResourceClaims } from './site-listeners.ts'
 import { GatewayStreams } from './streams/gateway-streams.ts'
@@ -228,7 +228,7 @@ class Rendering {
         comment('The sites of raft-nginx. Do not edit: change them with "raft-nginx site set".'),
         ...variableSizes(served.length > 0, neighbours),
         ...withZoneSize(defined),
-        ...markModuleSites(served),
+        ...markMachineSites(served),
         // The cache zones are declared last so that nginx loads the configuration faster. For each
         // `limit_conn` line, nginx searches the list of all shared memory zones from the start, and
         // would otherwise have to pass every cache zone.

@@ -54,10 +54,10 @@ import { directoryDirectives } from './files.ts'
 import { fixedResponse } from './fixed-response.ts'
 import { hasAlternativeBackend, routeFor } from './form.ts'
 import { handOverStreams, handOverUncached, handOverWholeRange } from './handover.ts'
-import { passToModule, RETRY_LATER } from './machines.ts'
+import { passToMachine, RETRY_LATER } from './machines.ts'
 import { locationRegex } from './matchers.ts'
 import { phpDirectives, scriptGuard } from './php.ts'
-import { moduleOf } from './protocols.ts'
+import { nginxModuleOf } from './protocols.ts'
 import {
   breaksStreaming,
   passToPool,
@@ -173,7 +173,7 @@ class Locations {
   #moduleLines(location: ResolvedLocation): Statements {
     const name = this.#addNamed(location, 'later', RETRY_LATER)
     const later = directive('error_page', 429, 502, 503, '=', name)
-    return passToModule(location, this.#scope, [later, ...signInErrorPage(location, this.#scope)])
+    return passToMachine(location, this.#scope, [later, ...signInErrorPage(location, this.#scope)])
   }
 
   /** Serves files. If a missing file needs further lookups, a named location does them. */
@@ -284,7 +284,7 @@ class Locations {
     // `route` describes the pool's `upstream` block. It is undefined if an njs script chooses the
     // site's backends.
     const route = routeFor(location, this.#scope.form)
-    const module = moduleOf(location)
+    const module = nginxModuleOf(location)
     if (route === undefined || module === 'grpc') return passToPool(location, this.#scope, settings)
     // nginx's own retries cannot leave a canary, or the backend of a sticky session.
     if (route.canary || route.balance?.cookie || !interceptsOnlyOthers(location, this.#scope))

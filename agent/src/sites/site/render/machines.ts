@@ -23,7 +23,7 @@ import { serverLine } from '../../compiler/output/upstreams.ts'
 import { template, text, type Value, variable, verbatim } from '../../compiler/output/values.ts'
 import { corsOf } from '../../model/sites/cors.ts'
 import type { ResolvedLocation } from '../../model/sites/locations.ts'
-import { modulesOf } from '../../model/sites/machines.ts'
+import { machinesOf } from '../../model/sites/machines.ts'
 import { knowsUser } from '../../model/sites/parts.ts'
 import { limitsForAgent } from './connection-limit.ts'
 import type { SiteScope } from './context.ts'
@@ -56,7 +56,7 @@ export function markWatchers({ locations }: SiteScope): Statements {
 export const RETRY_LATER: Statements = [directive('return', 444)]
 
 /** @param forEventSource the `error_page` lines for such a client */
-export function passToModule(
+export function passToMachine(
   location: ResolvedLocation,
   scope: SiteScope,
   forEventSource: Statements,
@@ -117,9 +117,9 @@ export function passToAgent(target: Value, scope: SiteScope): Statements {
 }
 
 /** For the http block. `/readyz/SITE` in server.conf reads this variable. */
-export function markModuleSites(sites: readonly Pick<SiteScope, 'site' | 'names'>[]): Statements {
+export function markMachineSites(sites: readonly Pick<SiteScope, 'site' | 'names'>[]): Statements {
   const entries = sites
-    .filter(({ site }) => [site, ...(site.paths ?? [])].some(part => modulesOf(part).length > 0))
+    .filter(({ site }) => [site, ...(site.paths ?? [])].some(part => machinesOf(part).length > 0))
     .flatMap(({ names }) => names.map(name => entry(`~*^/readyz/${escapeRegex(name)}$`, 1)))
   const note = comment(
     'These sites are ready only while an agent or the relay takes their visitors.',

@@ -2,9 +2,9 @@
 import type { SiteLocation } from '../../model/sites/parts.ts'
 
 /** A module, named by the prefix of its directives. */
-export type Module = 'proxy' | 'grpc' | 'fastcgi' | 'uwsgi'
+export type NginxModule = 'proxy' | 'grpc' | 'fastcgi' | 'uwsgi'
 
-export function moduleOf({ protocol }: SiteLocation): Module {
+export function nginxModuleOf({ protocol }: SiteLocation): NginxModule {
   if (protocol === 'fastcgi' || protocol === 'uwsgi') return protocol
   return protocol?.startsWith('grpc') ? 'grpc' : 'proxy'
 }

@@ -49,7 +49,7 @@ import { includeSnippet, type SiteContext, type SiteScope } from './context.ts'
 import { backendFailurePages } from './error-pages.ts'
 import { routeFor } from './form.ts'
 import { frontControllerQuery } from './php.ts'
-import { moduleOf } from './protocols.ts'
+import { nginxModuleOf } from './protocols.ts'
 import { responseRewriting } from './response-rewriting.ts'
 import { handOverHashed, nextUpstream, retryDirectives, singleAttemptDirectives } from './retry.ts'
 import { passedUrl, stripDirectives } from './strip.ts'
@@ -76,7 +76,7 @@ export function proxyDefaults(scope: SiteScope): Statements {
     directive('proxy_buffering', 'off'),
     ...responseBuffers('proxy', scope),
     ...when(
-      scope.locations.some(location => moduleOf(location) === 'grpc'),
+      scope.locations.some(location => nginxModuleOf(location) === 'grpc'),
       ...grpcBuffer(scope),
     ),
     ...cgiDefaults(scope),
@@ -85,7 +85,7 @@ export function proxyDefaults(scope: SiteScope): Statements {
 
 export function timeouts(location: SiteLocation): Statements {
   const { timeout = IDLE_TIMEOUT, connectTimeout = CONNECT_TIMEOUT } = location
-  const module = moduleOf(location)
+  const module = nginxModuleOf(location)
   return [
     directive(`${module}_connect_timeout`, verbatim(connectTimeout)),
     directive(`${module}_read_timeout`, verbatim(timeout)),
@@ -105,7 +105,7 @@ export function passToPool(
   retry?: Value,
 ): Statements {
   const { pool = '', timeout = IDLE_TIMEOUT } = location
-  const module = moduleOf(location)
+  const module = nginxModuleOf(location)
   const route = routeFor(location, scope.form)
   const upstream = route ? firstUpstream(route, location, scope) : SCRIPTED_TARGET
   // A 502 or 504 leads to the location for retries, or else to the site's error pages.
@@ -147,7 +147,7 @@ export function retryPassDirectives(
 ): Statements {
   return [
     ...backendFailurePages(scope),
-    ...retryDirectives(route, moduleOf(location), canFollowPools(scope)),
+    ...retryDirectives(route, nginxModuleOf(location), canFollowPools(scope)),
     ...passAgain(route, location, scope, upstreamOf(route, transportOf(location, scope))),
   ]
 }
@@ -168,7 +168,7 @@ export function resendPassDirectives(
   const backends = cookie ? { ...route, balance: undefined } : route
   return [
     ...(hash && rehash ? handOverHashed(route.pool, hash, rehash) : []),
-    ...singleAttemptDirectives(moduleOf(location), next),
+    ...singleAttemptDirectives(nginxModuleOf(location), next),
     ...passAgain(route, location, scope, upstreamOf(backends, transportOf(location, scope))),
   ]
 }
@@ -186,7 +186,7 @@ export function rehashPassDirectives(
   const upstream = upstreamOf(route, withoutKeepalive(transportOf(location, scope)))
   return [
     ...backendFailurePages(scope),
-    ...nextUpstream(moduleOf(location), 2),
+    ...nextUpstream(nginxModuleOf(location), 2),
     ...passAgain(route, location, scope, upstream),
   ]
 }
@@ -265,7 +265,7 @@ function firstUpstream(route: Route, location: SiteLocation, scope: SiteScope): 
 function passTo(upstream: Value, location: ResolvedLocation, scope: SiteScope): Directive {
   const { protocol = 'http' } = location
   const target = template`${protocol}://${upstream}${passedUrl(location, scope)}`
-  return directive(`${moduleOf(location)}_pass`, usesCgi(location) ? upstream : target)
+  return directive(`${nginxModuleOf(location)}_pass`, usesCgi(location) ? upstream : target)
 }
 
 /**
@@ -273,7 +273,7 @@ function passTo(upstream: Value, location: ResolvedLocation, scope: SiteScope): 
  * stream. WebSockets and event streams then need a location of their own.
  */
 export function breaksStreaming(location: SiteLocation): boolean {
-  const isPassed = location.pool !== undefined && moduleOf(location) !== 'grpc'
+  const isPassed = location.pool !== undefined && nginxModuleOf(location) !== 'grpc'
   return (
     isPassed &&
     (Boolean(location.cache || location.bufferResponses) || location.timeout !== undefined)
@@ -289,7 +289,7 @@ export function poolUseOf(location: SiteLocation, context: SiteContext): PoolUse
 
   // `?` stands for TLS settings that depend on the request.
   const tls = words.some(word => word.includes('$')) ? '?' : words.join(' ')
-  const module = moduleOf(location)
+  const module = nginxModuleOf(location)
   return {
     pool: location.pool ?? '',
     isProxy: module === 'proxy',

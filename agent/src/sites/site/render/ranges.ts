@@ -23,7 +23,7 @@ import { template, type Value, variable } from '../../compiler/output/values.ts'
 import type { SiteLocation } from '../../model/sites/parts.ts'
 import { errorPageVariables } from './changed-path.ts'
 import type { SiteScope } from './context.ts'
-import { moduleOf } from './protocols.ts'
+import { nginxModuleOf } from './protocols.ts'
 import { namedMap } from './variables.ts'
 
 const CONDITIONS = template`$http_if_range$http_if_match$http_if_none_match$http_if_modified_since$http_if_unmodified_since`
@@ -47,12 +47,12 @@ export function wholeRangeVariable(scope: SiteScope): Value {
 
 /** Returns the lines that pass a range to the backends, unless the cache has the response. */
 export function passedRangeDirectives(location: SiteLocation): Statements {
-  return [directive(`${moduleOf(location)}_cache_max_range_offset`, 0)]
+  return [directive(`${nginxModuleOf(location)}_cache_max_range_offset`, 0)]
 }
 
 /** Returns the lines of the named location for the whole range. */
 export function wholeRangeDirectives(location: SiteLocation): Statements {
-  const module = moduleOf(location)
+  const module = nginxModuleOf(location)
   return [
     directive(`${module}_cache_max_range_offset`, 1),
     directive(`${module}_force_ranges`, 'on'),

@@ -24,7 +24,7 @@ import { otherSpellings } from './header-names.ts'
 import { sourcedHeaders } from './header-sources.ts'
 import { FORWARDED_HOST, HOST } from './host-header.ts'
 import { http3Headers } from './http3.ts'
-import { type Module, moduleOf } from './protocols.ts'
+import { type NginxModule, nginxModuleOf } from './protocols.ts'
 import { upgradeHeaders } from './upgrades.ts'
 import { namedMap } from './variables.ts'
 
@@ -61,7 +61,7 @@ const SPELLINGS_NOTE = comment(
  * Returns the `*_set_header` lines. Of several headers with one name, the last one wins. Spellings
  * with `_` in place of `-` are removed, so that a visitor cannot forge a header (header-names.ts).
  */
-export function setHeaders(module: Module, headers: readonly Header[]): Statements {
+export function setHeaders(module: NginxModule, headers: readonly Header[]): Statements {
   const own = lastHeaderByName(headers)
   const spellings = [...own.keys()].flatMap(name => otherSpellings(name))
   const removed = spellings.filter(name => !own.has(name)).map((name): Header => [name, REMOVED])
@@ -96,7 +96,7 @@ export function requestHeaders(location: ResolvedLocation, scope: SiteScope): St
   const headers = headersOf(location, scope)
   return usesCgi(location)
     ? cgiParams(location, headers, scope)
-    : setHeaders(moduleOf(location), headers)
+    : setHeaders(nginxModuleOf(location), headers)
 }
 
 /**
@@ -105,7 +105,7 @@ export function requestHeaders(location: ResolvedLocation, scope: SiteScope): St
  */
 export function headersOf(location: SiteLocation, scope: SiteScope): Header[] {
   const { strip, path = '', cache } = location
-  const module = moduleOf(location)
+  const module = nginxModuleOf(location)
   const texts = Object.entries(location.requestHeaders ?? {})
   const own = [
     ...sourcedHeaders(scope.site, location.requestHeadersFrom),

@@ -16,7 +16,7 @@ import type { SiteScope } from './context.ts'
 import { corsHeaders, corsHeadersOf } from './cors.ts'
 import { sourcedHeaders } from './header-sources.ts'
 import { http3Offer } from './http3.ts'
-import { moduleOf } from './protocols.ts'
+import { nginxModuleOf } from './protocols.ts'
 import { poolCookies } from './proxy.ts'
 import { type Header, lastHeaderByName } from './request-headers.ts'
 import { digestNamedMap, settableVariable } from './variables.ts'
@@ -39,7 +39,7 @@ export function hiddenResponseHeaders(location: InheritedSettings, scope: SiteSc
   // line for X-Accel-Redirect, which nginx hides anyway.
   const isInheriting = names.length === 0 && corsOf(scope.locations[0]) !== undefined
   return [...names, ...when(isInheriting, 'X-Accel-Redirect')].map(name =>
-    directive(`${moduleOf(location)}_hide_header`, verbatim(name)),
+    directive(`${nginxModuleOf(location)}_hide_header`, verbatim(name)),
   )
 }
 

@@ -7,10 +7,10 @@ import { directive, type Statements } from '../../compiler/output/directives.ts'
 import { text, verbatim } from '../../compiler/output/values.ts'
 import { attributeOf, type CookieFlag } from '../../model/sites/options/forwarding.ts'
 import type { SiteLocation } from '../../model/sites/parts.ts'
-import { moduleOf } from './protocols.ts'
+import { nginxModuleOf } from './protocols.ts'
 
 export function responseRewriting(location: SiteLocation): Statements {
-  return moduleOf(location) === 'proxy' ? [...redirects(location), ...cookies(location)] : []
+  return nginxModuleOf(location) === 'proxy' ? [...redirects(location), ...cookies(location)] : []
 }
 
 function redirects({ rewriteLocation = {} }: SiteLocation): Statements {

@@ -39,7 +39,7 @@ import { unlessSuccessor } from './changed-pool.ts'
 import { escapeRegex } from './escapes.ts'
 import { hasAlternativeBackend } from './form.ts'
 import { jump } from './handover.ts'
-import type { Module } from './protocols.ts'
+import type { NginxModule } from './protocols.ts'
 import { namedMap } from './variables.ts'
 
 const ATTEMPTS = 3
@@ -99,7 +99,7 @@ const FINAL_WITHOUT_SUCCESSOR = unlessSuccessor('rn_sole_final', SINGLE_BACKEND_
  * Returns the directives for a location that makes one attempt.
  * @param next the named location that gets a failed request
  */
-export function singleAttemptDirectives(module: Module, next: Value): Statements {
+export function singleAttemptDirectives(module: NginxModule, next: Value): Statements {
   return [
     directive(`${module}_next_upstream`, 'off'),
     directive('recursive_error_pages', 'on'),
@@ -111,7 +111,7 @@ export function singleAttemptDirectives(module: Module, next: Value): Statements
  * Returns the directives for a location that leaves retries to nginx.
  * @param write the named location for the requests that nginx must not repeat
  */
-export function nginxRetryDirectives(module: Module, write: Value): Statements {
+export function nginxRetryDirectives(module: NginxModule, write: Value): Statements {
   const isRepeatedWrite = namedMap('rn_like_put', template`$request_method `, [
     VOLATILE,
     entry(`~${READ_METHOD_REGEX}|${UNREPEATED_METHOD_REGEX}`, ''),
@@ -128,7 +128,11 @@ export function nginxRetryDirectives(module: Module, write: Value): Statements {
  * Returns the directives for the retry location.
  * @param followsPools true if a backend that has left the pool may have a successor (changed-pool.ts)
  */
-export function retryDirectives(route: Route, module: Module, followsPools: boolean): Statements {
+export function retryDirectives(
+  route: Route,
+  module: NginxModule,
+  followsPools: boolean,
+): Statements {
   const ofSoleBackend = followsPools ? FINAL_WITHOUT_SUCCESSOR : SINGLE_BACKEND_FINAL_STATUS
   // `hasAlternativeBackend` is true if the pool has a second backend, a backup or a canary.
   const failure = hasAlternativeBackend(route) ? FINAL_FAILURE_STATUS : ofSoleBackend
@@ -164,7 +168,7 @@ export function handOverHashed(pool: string, key: string, rehash: Value): Statem
 }
 
 /** Returns the directives with which nginx makes this many attempts, however long they take. */
-export function nextUpstream(module: Module, tries: number): Statements {
+export function nextUpstream(module: NginxModule, tries: number): Statements {
   return [
     directive(`${module}_next_upstream`, 'error', 'timeout'),
     directive(`${module}_next_upstream_tries`, tries),

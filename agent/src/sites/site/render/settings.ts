@@ -61,16 +61,16 @@ const GROUPS: readonly SettingsGroup[] = [
 export class BlockSettings {
   readonly #scope: SiteScope
   /** The server block's directives, in the order of `GROUPS`. */
-  readonly #serverGroups: readonly Statements[]
+  readonly #backendGroups: readonly Statements[]
 
   constructor(scope: SiteScope) {
     this.#scope = scope
-    this.#serverGroups = GROUPS.map(group => this.#forServer(group))
+    this.#backendGroups = GROUPS.map(group => this.#forServer(group))
   }
 
   /** The settings for the server block. */
   get ofServer(): Statements {
-    return this.#serverGroups.flat()
+    return this.#backendGroups.flat()
   }
 
   /**
@@ -83,7 +83,7 @@ export class BlockSettings {
     const access = skipsAccess ? undefined : location.access
     const differing = GROUPS.flatMap((group, index) => {
       const own = this.#render(group, location)
-      return isDeepStrictEqual(own, this.#serverGroups[index]) ? [] : own
+      return isDeepStrictEqual(own, this.#backendGroups[index]) ? [] : own
     })
     return [
       ...(access === siteAccess ? [] : accessDirectives(access, siteAccess, this.#scope)),

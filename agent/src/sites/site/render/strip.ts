@@ -21,7 +21,7 @@ import { targetsOf } from '../../model/sites/options/table.ts'
 import { pathChangeVariable } from './changed-path.ts'
 import type { SiteScope } from './context.ts'
 import { escapeForUrl, escapeRegex, NO_DOT_SEGMENT } from './escapes.ts'
-import { moduleOf } from './protocols.ts'
+import { nginxModuleOf } from './protocols.ts'
 import { keepsSentCaptures, SENT_URL } from './sent-captures.ts'
 import { digestNamedMap, namedMap, settableVariable } from './variables.ts'
 
@@ -138,7 +138,7 @@ function keepsSpelling(location: ResolvedLocation): boolean {
 }
 
 function isHttp(location: ResolvedLocation): boolean {
-  return moduleOf(location) === 'proxy'
+  return nginxModuleOf(location) === 'proxy'
 }
 
 /**

@@ -26,7 +26,7 @@ import { DEFAULT_SHARES } from '../../model/sites/options/shares.ts'
 import { bytesOfSize, MIB } from '../../model/sites/sizes.ts'
 import { HAS_UNKNOWN_LENGTH } from './buffering.ts'
 import type { SiteScope } from './context.ts'
-import { moduleOf } from './protocols.ts'
+import { nginxModuleOf } from './protocols.ts'
 import { limitZone, namedMap } from './variables.ts'
 
 interface BodyClass {
@@ -92,7 +92,7 @@ const TODAY = variable('rn_today', [
 
 /** Returns the body size that the site asks for. `0` means any size. */
 export function bodySizeOf(location: ResolvedLocation): string {
-  return location.bodySize ?? (moduleOf(location) === 'grpc' ? '0' : '100m')
+  return location.bodySize ?? (nginxModuleOf(location) === 'grpc' ? '0' : '100m')
 }
 
 /**
@@ -136,7 +136,7 @@ export function uploadLimits(location: ResolvedLocation, scope: SiteScope): Stat
 export function tempFileSizeDirectives(location: ResolvedLocation, scope: SiteScope): Statements {
   const { site, budget, inherited } = scope
   if (budget === null || site.diskShare === false || !buffersResponses(location)) return []
-  const module = moduleOf(location)
+  const module = nginxModuleOf(location)
   const limit = (reason: string, size: string): Statements => [
     comment(reason),
     directive(`${module}_max_temp_file_size`, verbatim(size)),
@@ -188,7 +188,9 @@ function classesOf(scope: SiteScope): BodyClass[] {
 
 function buffersResponses(location: ResolvedLocation): boolean {
   const { pool, cache, bufferResponses } = location
-  return pool !== undefined && moduleOf(location) !== 'grpc' && Boolean(cache || bufferResponses)
+  return (
+    pool !== undefined && nginxModuleOf(location) !== 'grpc' && Boolean(cache || bufferResponses)
+  )
 }
 
 function largestBodyOf(scope: SiteScope): number {
@@ -205,7 +207,7 @@ function bodyBytesOf(location: ResolvedLocation): number {
  * `bufferRequests` nowhere inherits the setting of the operator's `http {}`.
  */
 function buffersBodies(location: ResolvedLocation, { locations, inherited }: SiteScope): boolean {
-  const module = moduleOf(location)
+  const module = nginxModuleOf(location)
   if (!isProxied(location) || module === 'grpc') return false
   if (locations.some(other => other.bufferRequests !== undefined))
     return location.bufferRequests !== false

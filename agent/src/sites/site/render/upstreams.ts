@@ -11,7 +11,7 @@
  * sticky sessions.
  */
 import { hash } from 'node:crypto'
-import type { ServerGroup } from '../../../types/njs-types.ts'
+import type { BackendGroup } from '../../../types/njs-types.ts'
 import {
   block,
   comment,
@@ -35,7 +35,7 @@ import { backendTls } from './backend-tls.ts'
 import { HTTP_ZONE } from './backend-zone.ts'
 import type { SiteContext } from './context.ts'
 import { escapeRegex } from './escapes.ts'
-import { moduleOf } from './protocols.ts'
+import { nginxModuleOf } from './protocols.ts'
 import { digestNamedMap, namedMap } from './variables.ts'
 
 /** How a location connects to its backends. */
@@ -73,7 +73,9 @@ export function transportOf(location: SiteLocation, context: SiteContext): Trans
   const settings = when(tls.length > 0, hash('sha256', JSON.stringify(tls)).slice(0, 16))
   return {
     suffix: `.${[...when(protocol !== 'http', protocol), ...settings, 'pool'].join('-')}`,
-    keepalive: ['proxy', 'grpc'].includes(moduleOf(location)) ? KEEPALIVE : CLOSE_IDLE_CONNECTIONS,
+    keepalive: ['proxy', 'grpc'].includes(nginxModuleOf(location))
+      ? KEEPALIVE
+      : CLOSE_IDLE_CONNECTIONS,
   }
 }
 
@@ -169,7 +171,7 @@ function upstreamBlockLines(backends: Backends): Statements {
 }
 
 export function serverLines(
-  { servers, weights }: ServerGroup,
+  { servers, weights }: BackendGroup,
   ...flags: readonly string[]
 ): Statements {
   return servers.map((server, index) =>

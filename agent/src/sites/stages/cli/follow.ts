@@ -16,7 +16,7 @@ import {
   printWarnings,
   unreachableWarnings,
 } from '../../changes/cli/verdict-text.ts'
-import { awaitVerdict, type VerdictWithFleet } from '../../changes/cli/wait.ts'
+import { awaitVerdict, type VerdictWithSiteManager } from '../../changes/cli/wait.ts'
 import { POLICIES, type Policy } from '../../model/gateways/policies.ts'
 import {
   isUnderWay,
@@ -152,7 +152,7 @@ export async function awaitCompleted(
   context: FollowContext,
   rollout: Rollout,
   policy: Policy,
-): Promise<VerdictWithFleet | null> {
+): Promise<VerdictWithSiteManager | null> {
   // `awaitVerdict` waits for the gateways of the rollout's group, which it reads from `versions`.
   const change = { versions: [rollout], needsReload: rollout.needsReload }
   const outcome = await awaitVerdict(context, change, policy).catch(() => null)

@@ -14,10 +14,10 @@ import { type Needs, Webhook } from './webhook.ts'
 export const WEBHOOK: Feature<Webhook, Needs> = {
   routes: WEBHOOK_ROUTES,
   start(agent, needs) {
-    const { machine } = agent
+    const { engine } = agent
     // The webhook is off unless the state machine is the key-value store (`keys`).
-    if (machine.kind !== 'keys') return null
-    const store = { reader: agent.node, feed: machine.changes }
+    if (engine.kind !== 'keys') return null
+    const store = { reader: agent.node, feed: engine.changes }
     const webhook = new Webhook(agent, store, needs)
     // `start` returns a function that stops the jobs. It is called when the agent stops.
     untilStopping(agent, webhook.start())

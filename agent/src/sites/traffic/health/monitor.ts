@@ -45,7 +45,7 @@ import { BackendWatch, type Checks } from './backend-watch.ts'
 import { type CapacityFacts, silentBackends } from './capacity.ts'
 import { FullDisk } from './full-disk.ts'
 import { LostPages } from './lost-pages.ts'
-import { moduleFaults } from './machine-faults.ts'
+import { machineFaults } from './machine-faults.ts'
 import { type NginxVerdict, UNKNOWN_NGINX_STATE } from './nginx-watch.ts'
 import { PathFailures } from './path-failures.ts'
 import { findSuspicions, type HealthFacts } from './problems.ts'
@@ -72,7 +72,7 @@ export interface MonitorOptions {
    */
   usage?(): WorkerUsage | undefined
   /** Asks the store about its deployed state machines. */
-  moduleStates?(): Promise<ReturnType<StoreOffers['moduleStates']>>
+  machineStates?(): Promise<ReturnType<StoreOffers['machineStates']>>
   /** Checks whether nginx is alive. */
   checkNginx(): Promise<NginxVerdict>
   /** The agent's probes of backends, and the table of their results. */
@@ -264,7 +264,7 @@ export class Monitor {
     const { clock, checks } = this.#options
     const stored = await this.#options.catalog()
     const needsModules = [...stored.sites.values()].some(({ modules }) => modules?.length)
-    const states = needsModules ? await this.#options.moduleStates?.() : null
+    const states = needsModules ? await this.#options.machineStates?.() : null
     const catalog = withLocalHealthChecks(stored, checks.observations)
     const now = clock.now()
     const second = this.#second()
@@ -311,7 +311,7 @@ export class Monitor {
       failures: this.backends,
       hasRecentRequests: pool => this.#lastRequestAt.has(pool),
     }
-    const ofModules = states ? moduleFaults(this.#options.id, catalog, states) : []
+    const ofModules = states ? machineFaults(this.#options.id, catalog, states) : []
     const lasting = this.#lastingOf([...ofModules, ...findSuspicions(facts)], now)
     this.problems = lasting.flatMap(({ fault: _, isWeak, ...problem }) => (isWeak ? [] : problem))
     this.faults = this.#faultsOf(lasting)

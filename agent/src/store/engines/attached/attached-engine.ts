@@ -1,11 +1,11 @@
 /** What the node knows about the module that the setting `machine` names. See `node/engine-guard.ts`. */
 import type { Logger } from '../../../lib/pure/logger.ts'
 
-export interface UserModule {
+export interface AttachedEngine {
   /** Changes with the module's file, and with each file that it imports while it loads. */
   readonly digest: string
   /** Where the node notes which code has computed its state. */
-  openRecord(logger: Logger): ModuleRecordStore
+  openRecord(logger: Logger): CodeRecordStore
   /** For errors that any client can cause, as often as it likes. */
   openErrorLog(logger: Logger): (error: unknown, message: string) => void
   /** Null for a state machine with files of its own. */
@@ -36,8 +36,8 @@ export interface Supervisor {
   onError(method: 'apply' | 'snapshot' | 'restore', error: unknown): void
 }
 
-export interface ModuleRecord {
-  /** `UserModule.digest`. Empty while a changed module awaits its comparison. */
+export interface CodeRecord {
+  /** `AttachedEngine.digest`. Empty while a changed module awaits its comparison. */
   readonly digest: string
   /** See `ModuleState`. */
   readonly hasNewFormat: boolean
@@ -49,9 +49,9 @@ export interface ModuleRecord {
   readonly isClosed: boolean
 }
 
-export interface ModuleRecordStore {
-  read(): Promise<ModuleRecord | null>
+export interface CodeRecordStore {
+  read(): Promise<CodeRecord | null>
   /** Writes in the order of the calls. Never rejects. */
-  write(record: ModuleRecord): Promise<void>
+  write(record: CodeRecord): Promise<void>
   drained(): Promise<void>
 }

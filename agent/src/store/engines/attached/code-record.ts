@@ -3,19 +3,19 @@
 import { createErrorLog } from '../../../lib/os/error-log.ts'
 import { readIfExists, replaceDurably } from '../../../lib/os/files.ts'
 import type { Logger } from '../../../lib/pure/logger.ts'
-import type { ModuleRecord, ModuleRecordStore, UserModule } from './attached-engine.ts'
+import type { AttachedEngine, CodeRecord, CodeRecordStore } from './attached-engine.ts'
 
 /** @param recordFile null in memory */
-export function userModuleOf(
-  known: Pick<UserModule, 'digest' | 'memory'>,
+export function attachedEngineOf(
+  known: Pick<AttachedEngine, 'digest' | 'memory'>,
   recordFile: string | null,
-): UserModule {
-  const openRecord = (logger: Logger) => new ModuleRecordFile(recordFile, logger)
+): AttachedEngine {
+  const openRecord = (logger: Logger) => new CodeRecordFile(recordFile, logger)
   return { ...known, openRecord, openErrorLog: createErrorLog }
 }
 
 /** A lost or outdated record costs a comparison, so no error of this file stops the node. */
-class ModuleRecordFile implements ModuleRecordStore {
+class CodeRecordFile implements CodeRecordStore {
   readonly #file: string | null
   readonly #logger: Logger
   #written: Promise<void> = Promise.resolve()
@@ -25,7 +25,7 @@ class ModuleRecordFile implements ModuleRecordStore {
     this.#logger = logger
   }
 
-  async read(): Promise<ModuleRecord | null> {
+  async read(): Promise<CodeRecord | null> {
     try {
       const bytes = this.#file === null ? null : await readIfExists(this.#file)
       if (bytes === null) return null
@@ -43,7 +43,7 @@ class ModuleRecordFile implements ModuleRecordStore {
     }
   }
 
-  write(record: ModuleRecord): Promise<void> {
+  write(record: CodeRecord): Promise<void> {
     const file = this.#file
     if (file === null) return this.#written
     this.#written = this.#written

@@ -13,7 +13,7 @@ import { MemoryIdempotencyStore } from '../../../sdk/engine/idempotency.ts'
  * Content of the file in which a MemoryMachine is stored, `<name>.image`. Snapshots have the same
  * format.
  */
-export interface MachineImage {
+export interface EngineImage {
   /** name of the state machine */
   readonly machine: string
   readonly identity: Identity
@@ -39,7 +39,7 @@ const HEADER_CAPACITY = 4096
  * Encodes the fields in the order below, followed by a SHA-256 of everything before it. The format
  * is frozen.
  */
-export function encodeImage(image: MachineImage): Uint8Array {
+export function encodeImage(image: EngineImage): Uint8Array {
   const { identity, position, idempotency, state } = image
   const writer = new ByteWriter(HEADER_CAPACITY + state.length)
   for (const byte of MAGIC) writer.u8(byte)
@@ -58,7 +58,7 @@ export function encodeImage(image: MachineImage): Uint8Array {
  * Decodes what `encodeImage` wrote. `state` is a view of `bytes`.
  * @throws DecodeError if a single byte has changed
  */
-export function decodeImage(bytes: Uint8Array): MachineImage {
+export function decodeImage(bytes: Uint8Array): EngineImage {
   const end = bytes.length - DIGEST_BYTES
   if (end < MAGIC.length) throw new DecodeError(`${bytes.length} bytes are too few for a snapshot`)
   const body = bytes.subarray(0, end)

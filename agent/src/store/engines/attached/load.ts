@@ -22,7 +22,7 @@ const DURABLE_MACHINE_METHODS = [
  * Imports the module of an author.
  * @throws Error that tells the operator what to do
  */
-export async function importModule(path: string): Promise<unknown> {
+export async function importEngine(path: string): Promise<unknown> {
   try {
     return await import(pathToFileURL(path).href)
   } catch (cause) {

@@ -32,7 +32,7 @@ import { applyOrReject } from '../../../sdk/machine/contract/commands.ts'
 import { comparedState } from '../../../sdk/machine/contract/plain-routes.ts'
 import { StateHash } from '../state-hash.ts'
 import type { MemoryState, Supervisor } from './attached-engine.ts'
-import { decodeImage, encodeImage, type MachineImage } from './image.ts'
+import { decodeImage, type EngineImage, encodeImage } from './image.ts'
 import { bytesOf, queryMemoryMachine } from './queries.ts'
 
 const DONE: Result = { kind: 'done', value: null }
@@ -345,13 +345,13 @@ export class MemoryMachineAdapter implements StateMachine<Uint8Array, PlugInAnsw
     })
   }
 
-  async #read(file: string): Promise<MachineImage> {
+  async #read(file: string): Promise<EngineImage> {
     const image = await this.#readIfExists(file)
     if (image === null) throw new Error(`${file} does not exist`)
     return image
   }
 
-  async #readIfExists(file: string): Promise<MachineImage | null> {
+  async #readIfExists(file: string): Promise<EngineImage | null> {
     const bytes = await readIfExists(file)
     if (bytes === null) return null
     const image = decode(bytes, file)
@@ -367,7 +367,7 @@ export class MemoryMachineAdapter implements StateMachine<Uint8Array, PlugInAnsw
   }
 }
 
-function stateOf(image: MachineImage | null): State {
+function stateOf(image: EngineImage | null): State {
   if (image === null) {
     return {
       position: ZERO_POSITION,
@@ -387,7 +387,7 @@ function appliedOf({ position, configuration, stateHash }: State): Applied {
 }
 
 /** @throws MachineDamaged */
-function decode(bytes: Uint8Array, file: string): MachineImage {
+function decode(bytes: Uint8Array, file: string): EngineImage {
   try {
     return decodeImage(bytes)
   } catch (cause) {

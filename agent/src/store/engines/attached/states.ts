@@ -3,10 +3,10 @@ import { type Configuration, isQuorum } from '../../../raft/configuration.ts'
 import type { NodeId } from '../../../raft/types.ts'
 
 /** What a node reports about the state of its module at a `check` entry that asks for it. */
-export interface ModuleState {
+export interface EngineState {
   /** Hexadecimal. Empty if the module cannot give one. */
   readonly hash: string
-  /** `UserModule.digest` */
+  /** `AttachedEngine.digest` */
   readonly digest: string
   /** This code writes a state as other bytes than the code before it. */
   readonly hasNewFormat: boolean
@@ -18,7 +18,7 @@ export interface ModuleState {
 export interface Computed {
   /** over entries and results */
   readonly stateHash: Uint8Array
-  readonly state?: ModuleState | undefined
+  readonly state?: EngineState | undefined
 }
 
 function areComparable({ state: a }: Computed, { state: b }: Computed): boolean {
@@ -54,7 +54,7 @@ export type Judgement =
  * One trusted voter outweighs any number of changed ones. Otherwise two nodes that have replayed the log with new code
  * would outvote the one that still has what the clients were told.
  */
-export function judgeChangedModule(comparison: Comparison): Judgement {
+export function judgeChangedEngine(comparison: Comparison): Judgement {
   const { own, reports, isComplete, hasOnlyCaughtUp } = comparison
   const trusted = [...reports.values()].filter(({ state }) => state?.isTrusted)
   const isEqual = (other: Computed): boolean =>

@@ -31,7 +31,7 @@ export const QUERY_MUTANTS: readonly Change[] = [
     find: ' && mayFollow?.(after) !== false',
     replace: '',
     // It needs two elections while one command waits in the runner, which no seed has.
-    scenario: '../machines/runner.test.ts',
+    scenario: 'machines/runner.test.ts',
   },
   {
     id: 'R36',
@@ -68,7 +68,7 @@ export const QUERY_MUTANTS: readonly Change[] = [
     find: '    if (this.#excess !== null && !isCurrent(this.#excess.first)) return null\n',
     replace: '',
     // All queries of a plan read the same rows, so the kept ones always notice the change too.
-    scenario: '../machines/freshness.test.ts',
+    scenario: 'machines/freshness.test.ts',
   },
   {
     id: 'R41',
@@ -132,7 +132,7 @@ export const QUERY_MUTANTS: readonly Change[] = [
     file: 'src/machines/process/calls.ts',
     find: 'this.#hasRespondedFirst = !this.state.hasWritten',
     replace: 'this.#hasRespondedFirst = true',
-    scenario: '../machines/calls.test.ts',
+    scenario: 'machines/calls.test.ts',
   },
   {
     id: 'R64',
@@ -140,7 +140,7 @@ export const QUERY_MUTANTS: readonly Change[] = [
     file: 'src/machines/process/sent-commands/sender.ts',
     find: ' || this.#route.queries.hasConfirmedAny(due)',
     replace: '',
-    scenario: '../machines/calls.test.ts',
+    scenario: 'machines/calls.test.ts',
   },
   {
     id: 'R72',

@@ -93,7 +93,7 @@ export const RETRY_MUTANTS: readonly Change[] = [
     file: 'src/sdk/machine/contract/command-keys.ts',
     find: '    positions.followResult(command.number, hashText(command.requestHash), hashAt)\n',
     replace: '',
-    scenario: '../sdk/machine/database/retries.test.ts',
+    scenario: 'sdk/machine/database/retries.test.ts',
   },
   {
     id: 'R65',
@@ -101,7 +101,7 @@ export const RETRY_MUTANTS: readonly Change[] = [
     file: 'src/machines/process/sent-commands/sender.ts',
     find: 'reply.outcomes?.some(isKeyConflict)',
     replace: 'false',
-    scenario: '../machines/calls.test.ts',
+    scenario: 'machines/calls.test.ts',
   },
   {
     id: 'R74',

@@ -1,5 +1,5 @@
 /** The folder of the tests that have to notice a mutant, below agent/. */
-export const SCENARIOS = 'test/store'
+export const SCENARIOS = 'test'
 
 /** A changed line of the source that a test or the simulator has to notice. */
 export interface Mutant {

@@ -90,7 +90,7 @@ export const READ_MUTANTS: readonly Mutant[] = [
     file: 'src/raft/reads.ts',
     find: 'if (reads.round.ticks < options.electionTicks) return',
     replace: 'if (reads.round.ticks < options.heartbeatTicks) return',
-    scenario: 'simulation/scenarios.test.ts',
+    scenario: 'raft/simulation/scenarios.test.ts',
     seeds: 600,
   },
   {

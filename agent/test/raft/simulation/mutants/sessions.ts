@@ -17,7 +17,7 @@ export const SESSION_MUTANTS: readonly Mutant[] = [
     file: 'src/store/engines/sqlite/idempotency-store.ts',
     find: '    if (stored !== undefined && stored.timeMs > expiredUpToMs) {',
     replace: '    if (stored !== undefined && stored.timeMs > nowMs) {',
-    scenario: 'engines/sqlite/idempotency.test.ts',
+    scenario: 'store/engines/sqlite/idempotency.test.ts',
     seeds: 0,
   },
 ]

@@ -55,7 +55,7 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     file: 'src/raft/leader.ts',
     find: '    else peer.becomeProbe(asLogIndex(peer.match + 1))\n  }\n  replicate',
     replace: '  }\n  replicate',
-    scenario: 'simulation/scenarios.test.ts',
+    scenario: 'raft/simulation/scenarios.test.ts',
     seeds: 2000,
   },
   {
@@ -156,7 +156,7 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     find: 'isQuorum(configuration, id => voters.has(id))',
     replace:
       'voterSetsOf(configuration).every(set => set.filter(id => voters.has(id)).length * 2 >= set.length)',
-    scenario: 'node/divergence.test.ts',
+    scenario: 'store/node/divergence.test.ts',
     seeds: 0,
   },
   {
@@ -165,7 +165,7 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     file: 'src/store/node/divergence.ts',
     find: 'voters?.has(id) === true && confirmed?.has(id) === true',
     replace: 'voters?.has(id) === true',
-    scenario: 'node/divergence.test.ts',
+    scenario: 'store/node/divergence.test.ts',
     seeds: 0,
   },
   {

@@ -9,7 +9,7 @@ import type { PlugInAnswer } from '../../../../src/sdk/machine/contract/api.ts'
 import {
   asStateMachine,
   createPlugIn,
-  importModule,
+  importEngine,
 } from '../../../../src/store/engines/attached/load.ts'
 
 /** What a module exports for these checks, besides `createMachine`. */
@@ -49,7 +49,7 @@ export class Subject {
 
   /** @throws Error for the author if the module has no samples */
   static async load(path: string): Promise<Subject> {
-    const exports = await importModule(path)
+    const exports = await importEngine(path)
     const { samples = definedSamples(path, exports), queries = [] } = exports as Partial<Samples>
     if (!areBytes(samples) || samples.length === 0) {
       throw new Error(

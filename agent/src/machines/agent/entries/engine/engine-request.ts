@@ -3,9 +3,9 @@
 import type { ErrorLog } from '../../../../lib/os/error-log.ts'
 import {
   type Api,
+  type EngineRoutes,
   type Exchange,
   isRepeated,
-  type Plugin,
 } from '../../../../platform/http/exchange.ts'
 import {
   consistencyProblem,
@@ -33,9 +33,9 @@ import {
 } from '../../../shared/request-errors.ts'
 import type { Effect } from '../../../shared/request-state.ts'
 
-export interface PluginContext {
+export interface EngineContext {
   readonly api: Api
-  readonly plugin: Plugin
+  readonly engine: EngineRoutes
   readonly logError: ErrorLog
 }
 
@@ -46,17 +46,17 @@ function effectOf(outcome: WriteOutcome): Effect {
   return result.kind === 'done' || result.code === COMMAND_FAILED ? 'written' : 'none'
 }
 
-export class PluginRequest extends HostedRequest {
+export class EngineRequest extends HostedRequest {
   /** The index of the newest log entry that the response shows. */
   shown: number
   /** The size of the last result, which stands for that of the response. */
   resultBytes = 0
-  readonly #context: PluginContext
+  readonly #context: EngineContext
   readonly #exchange: Exchange
   /** The node to which a command was referred. */
   #leader: ReplyStatus['leader'] = null
 
-  constructor(context: PluginContext, exchange: Exchange) {
+  constructor(context: EngineContext, exchange: Exchange) {
     const key = exchange.head.idempotencyKey
     super(key === null ? null : new CommandKeys(key))
     this.#context = context
@@ -95,7 +95,7 @@ export class PluginRequest extends HostedRequest {
   }
 
   protected async runQuery(query: Uint8Array): Promise<Outcome> {
-    const { api, plugin } = this.#context
+    const { api, engine } = this.#context
     const { target, head } = this.#exchange
     const maxStaleMs = maxStaleOf(target.query)
     const problem = await consistencyProblem(api, {
@@ -106,7 +106,7 @@ export class PluginRequest extends HostedRequest {
     })
     if (problem !== null) return { problem }
     try {
-      const { applied, value } = await plugin.query(query)
+      const { applied, value } = await engine.query(query)
       this.shown = Math.max(this.shown, applied.index)
       return this.#copyOf(value)
     } catch (error) {
@@ -127,7 +127,7 @@ export class PluginRequest extends HostedRequest {
 
   /** Logs the error. The client learns which part has failed, but not the message: it could reveal paths or data. */
   #failed(part: string, error: unknown): Problem {
-    const what = `${part} of the state machine ${this.#context.plugin.name}`
+    const what = `${part} of the state machine ${this.#context.engine.name}`
     this.#context.logError(error, `a request failed in ${what}`)
     const detail = `an error in ${what}; see this agent's log`
     return { status: 500, code: 'INTERNAL', detail, retryable: false }

@@ -18,7 +18,7 @@ import {
 import { isRefusal, raftHeaders, toResponse } from '../../../../platform/http/reply.ts'
 import type { WebApp } from '../../../../sdk/machine/contract/api.ts'
 import { HOP_BY_HOP } from '../../../../server/http/hop-by-hop.ts'
-import { missingReply, type PluginHandler } from '../../../../server/http/listener.ts'
+import { type EngineHandler, missingReply } from '../../../../server/http/listener.ts'
 import { reserveReply } from '../../../../server/http/reply-memory.ts'
 import { VERDICT_HEADER, verdictHeaderOf } from '../../../../types/machine-requests.ts'
 import { correctFetchedResponses } from '../../../shared/fetched-responses.ts'
@@ -29,52 +29,52 @@ import {
   runRoute,
 } from '../../../shared/machine-host.ts'
 import { UNFINISHED_OUTCOME } from '../../../shared/request-errors.ts'
-import { type PluginContext, PluginRequest } from './engine-request.ts'
+import { type EngineContext, EngineRequest } from './engine-request.ts'
 
 /** Returns the handler of all `/fsm/` routes. The limits for requests and bodies hold for plugins too. */
-export function createPluginHandler(api: Api): PluginHandler {
-  const pluginApp = appOf(api)
+export function createEngineHandler(api: Api): EngineHandler {
+  const engineApp = appOf(api)
   // Loads the fetch API, which adds megabytes to a process. Only plugins need it.
   const writer = import('./fetch-responses.ts')
   return async (exchange, outgoing) => {
     const { writeResponse } = await writer
     const response =
-      pluginApp !== null && exchange.target.path.startsWith(pluginApp.prefix)
-        ? await respond(pluginApp, exchange, outgoing)
+      engineApp !== null && exchange.target.path.startsWith(engineApp.prefix)
+        ? await respond(engineApp, exchange, outgoing)
         : toResponse(missingReply(api, exchange))
     await writeResponse(response, exchange, outgoing)
   }
 }
 
 /** Returns null if the state machine has no routes. */
-function appOf(api: Api): PluginApp | null {
-  const { plugin } = api
-  if (plugin === null || plugin.routes === null) return null
-  const { routes } = plugin
+function appOf(api: Api): EngineApp | null {
+  const { engine } = api
+  if (engine === null || engine.routes === null) return null
+  const { routes } = engine
   correctFetchedResponses()
   return {
     api,
-    plugin,
+    engine,
     logError: createErrorLog(api.log),
     app: runAsUser(() => routes(machineHost(() => api.node.status()))),
-    prefix: `/fsm/${plugin.name}/`,
+    prefix: `/fsm/${engine.name}/`,
   }
 }
 
-interface PluginApp extends PluginContext {
+interface EngineApp extends EngineContext {
   readonly app: WebApp
   /** The path of the plugin's routes, `/fsm/<name>/`. */
   readonly prefix: string
 }
 
 async function respond(
-  pluginApp: PluginApp,
+  engineApp: EngineApp,
   exchange: Exchange<IncomingMessage>,
   outgoing: ServerResponse,
 ): Promise<Response> {
-  const { api, prefix } = pluginApp
+  const { api, prefix } = engineApp
   try {
-    const handle = () => serve(pluginApp, exchange, outgoing)
+    const handle = () => serve(engineApp, exchange, outgoing)
     return await (api.tracer?.serve(exchange.incoming, prefix, handle) ?? handle())
   } catch (error) {
     return toResponse(failureReply(api, error))
@@ -82,11 +82,11 @@ async function respond(
 }
 
 async function serve(
-  pluginApp: PluginApp,
+  engineApp: EngineApp,
   exchange: Exchange<IncomingMessage>,
   outgoing: ServerResponse,
 ): Promise<Response> {
-  const { api, app, prefix } = pluginApp
+  const { api, app, prefix } = engineApp
   const { incoming, target } = exchange
   const method = incoming.method ?? 'GET'
   const body = await readBody(incoming, bodyLimits(api))
@@ -97,11 +97,11 @@ async function serve(
   // Without it, Hono's `bodyLimit` replaces the request with a copy, which the host does not know.
   if (!hasNoBody) headers.set('content-length', String(body.length))
   const request = new Request(url, { method, headers, ...(hasNoBody ? {} : { body }) })
-  const hosted = new PluginRequest(pluginApp, exchange)
+  const hosted = new EngineRequest(engineApp, exchange)
   abortWhenClientLeaves(request, outgoing)
   const given = await runRoute(app, request, hosted)
   try {
-    const response = withRaftHeaders(pluginApp, hosted, given)
+    const response = withRaftHeaders(engineApp, hosted, given)
     if (outgoing.destroyed || isEventStream(response.headers.get('content-type'))) return response
     const bytes = Math.min(hosted.resultBytes, api.limits.repliesBytesMax)
     const refusal = reserveReply(api, incoming, bytes, !hosted.isUntouched)
@@ -132,8 +132,8 @@ function abortWhenClientLeaves(request: Request, outgoing: ServerResponse): void
 }
 
 function withRaftHeaders(
-  { api, plugin }: PluginApp,
-  { shown, verdict, mayHaveEffect }: PluginRequest,
+  { api, engine }: EngineApp,
+  { shown, verdict, mayHaveEffect }: EngineRequest,
   response: Response,
 ): Response {
   const headers = new Headers(response.headers)
@@ -151,7 +151,7 @@ function withRaftHeaders(
   if (!headers.has('Cache-Control')) headers.set('Cache-Control', 'no-store')
   if (isEventStream(headers.get('content-type'))) headers.set('X-Accel-Buffering', 'no')
   const location = headers.get('location')
-  if (location !== null) headers.set('location', locationForClient(location, `/fsm/${plugin.name}`))
+  if (location !== null) headers.set('location', locationForClient(location, `/fsm/${engine.name}`))
   const { status, statusText } = response
   return new Response(response.body, { status, statusText, headers })
 }

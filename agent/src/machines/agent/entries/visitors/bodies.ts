@@ -3,7 +3,7 @@ import type { IncomingMessage } from 'node:http'
 import { readBody } from '../../../../platform/http/body.ts'
 import { MemoryBudget } from '../../../../platform/http/memory-budget.ts'
 import type { Refusal } from '../../../../platform/http/reply.ts'
-import { MODULE_BODY_BYTES } from '../../../../types/visitors.ts'
+import { MACHINE_BODY_BYTES } from '../../../../types/visitors.ts'
 import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
 import type { Holder } from '../../admission/shares.ts'
 import { Slots } from '../../admission/slots.ts'
@@ -23,7 +23,7 @@ export class Bodies {
     }
     const length = Number(incoming.headers['content-length'])
     if (length < LONG_BODY_BYTES) return read()
-    const slots = Math.ceil(Math.min(length, bytesMax) / MODULE_BODY_BYTES.usual)
+    const slots = Math.ceil(Math.min(length, bytesMax) / MACHINE_BODY_BYTES.usual)
     return this.#long.run(holder, read, slots || 1)
   }
 }

@@ -5,13 +5,13 @@ import { Duplex } from 'node:stream'
 import { isFromAgent } from '../../../../platform/http/access.ts'
 import { isRefusal, refuse } from '../../../../platform/http/reply.ts'
 import type { RouteOf } from '../../../../platform/http/route.ts'
-import { MODULE_BODY_BYTES, RELAYED_PATH, RELAYED_TYPE } from '../../../../types/visitors.ts'
+import { MACHINE_BODY_BYTES, RELAYED_PATH, RELAYED_TYPE } from '../../../../types/visitors.ts'
 import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
 import { AGENTS_ONLY } from '../../leader/leader-route.ts'
 import { Bodies } from './bodies.ts'
 import type { VisitorServer } from './server.ts'
 
-const MESSAGE_BYTES_MAX = MODULE_BODY_BYTES.max + 2 * VISITOR_LIMITS.headBytes
+const MESSAGE_BYTES_MAX = MACHINE_BODY_BYTES.max + 2 * VISITOR_LIMITS.headBytes
 const NOT_TAKEN = refuse(503, 'NOT_SERVING', 'this agent takes no visitors; nothing was changed')
 
 export const RELAYED_ROUTE: RouteOf<{ readonly visitorServer: VisitorServer }> = {

@@ -16,7 +16,7 @@ import { type Api, statusOrNull } from '../../../../platform/http/exchange.ts'
 import { isRefusal, type Problem, type Refusal, refuse } from '../../../../platform/http/reply.ts'
 import type { Config } from '../../../../platform/settings/config.ts'
 import { LONG_REPLY_BYTES, noMemoryForReply } from '../../../../server/http/reply-memory.ts'
-import { MODULE_BODY_BYTES } from '../../../../types/visitors.ts'
+import { MACHINE_BODY_BYTES } from '../../../../types/visitors.ts'
 import { callerIdOf } from '../../../shared/caller-id.ts'
 import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
 import { type Holder, holdWhileOpen, Shares } from '../../admission/shares.ts'
@@ -37,10 +37,10 @@ const CLOSE_GRACE_MS = 1_000
 const START_WAIT_MS = 30_000
 const POLL_MS = 100
 
-const TOO_LARGE = tooLarge(`it may have ${MODULE_BODY_BYTES.max} bytes`)
+const TOO_LARGE = tooLarge(`it may have ${MACHINE_BODY_BYTES.max} bytes`)
 /** An agent of the previous release would let uploads take the room of other requests. */
 const NO_UPLOADS_YET = tooLarge(
-  `it may have ${MODULE_BODY_BYTES.usual} bytes while ${UPGRADE_UNFINISHED}`,
+  `it may have ${MACHINE_BODY_BYTES.usual} bytes while ${UPGRADE_UNFINISHED}`,
 )
 
 export class VisitorServer {
@@ -144,7 +144,7 @@ export class VisitorServer {
     const answer = await this.#withBody(api, incoming, holder, body => {
       const request = body === null ? visit.request : { ...visit.request, body: latin1(body) }
       const waitLimit = { waitMs: null, connection: incoming.socket }
-      const isUpload = request.body.length > MODULE_BODY_BYTES.usual
+      const isUpload = request.body.length > MACHINE_BODY_BYTES.usual
       const client = { kind: visit.kind, holder, waitLimit, isUpload, mayRead: () => true }
       return this.#visitors.serve(api, visit, { request, client, outgoing, token: null })
     })
@@ -166,7 +166,7 @@ export class VisitorServer {
     holder: Holder,
     serve: (body: Buffer | null) => Promise<Answer>,
   ): Promise<Answer | Refusal> {
-    const { usual, max } = MODULE_BODY_BYTES
+    const { usual, max } = MACHINE_BODY_BYTES
     const length = incoming.headers['content-length']
     if (length === undefined) return serve(null)
     const serveIfRead = async (body: Buffer | Refusal) => (isRefusal(body) ? body : serve(body))

@@ -6,7 +6,7 @@ import { checkIdempotencyKey, parseMinIndex } from '../../../../platform/http/he
 import { maxStaleOf, type ReadConsistency } from '../../../../platform/http/read-write.ts'
 import { isRefusal, type Refusal, refuse } from '../../../../platform/http/reply.ts'
 import { HOP_BY_HOP } from '../../../../server/http/hop-by-hop.ts'
-import { isFsmRead, isRead } from '../../../../server/http/page-requests.ts'
+import { isMachineReadRoute, isRead } from '../../../../server/http/page-requests.ts'
 import {
   CORS_HEADER,
   FIELDS_HEADER,
@@ -97,7 +97,7 @@ export function readVisit(received: Received): Visit | Refusal {
     followsLeader: true,
     caller,
   }
-  const kind = isFsmRead(received, { path: `/fsm/${name}${path}` }) ? 'read' : 'write'
+  const kind = isMachineReadRoute(received, { path: `/fsm/${name}${path}` }) ? 'read' : 'write'
   return { name, isAccess, kind, consistency, request }
 }
 

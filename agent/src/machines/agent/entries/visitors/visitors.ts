@@ -19,7 +19,7 @@ import { consistencyProblem } from '../../../../platform/http/read-write.ts'
 import { OUTCOME_PROBLEMS, type Refusal } from '../../../../platform/http/reply.ts'
 import { asLogIndex } from '../../../../raft/types.ts'
 import type { MemberStatus, NodeStatus } from '../../../../store/api/node-api.ts'
-import type { ModuleState } from '../../../../types/visitors.ts'
+import type { ServingState } from '../../../../types/visitors.ts'
 import { continuesRoute, isUpgraded, type NewRequest } from '../../../shared/protocol.ts'
 import { VISITOR_LIMITS } from '../../../shared/visitor-limits.ts'
 import { UNAVAILABLE } from '../../../shared/visitor-problems.ts'
@@ -29,8 +29,8 @@ import { afterBody, type Upload, Uploads } from '../../admission/uploads.ts'
 import { untilDecided } from '../../leader/attempts.ts'
 import { LeaderBatches } from '../../leader/batches.ts'
 import type { DrainNotice, EndedRoute } from '../../leader/leader-protocol.ts'
-import type { Module } from '../../machine.ts'
-import type { Modules } from '../../machines.ts'
+import type { DeployedMachine } from '../../machine.ts'
+import type { Machines } from '../../machines.ts'
 import { type Answer, type Client, weightOf } from '../../requests/requests.ts'
 import { BUSY } from './replies.ts'
 import { Unfinished } from './unfinished.ts'
@@ -59,35 +59,35 @@ interface Usage {
 
 export class Visitors {
   readonly unfinished = new Unfinished()
-  readonly #modules: Modules
-  readonly #usage = new WeakMap<Module, Usage>()
+  readonly #machines: Machines
+  readonly #usage = new WeakMap<DeployedMachine, Usage>()
   readonly #clock = new SystemClock()
   readonly #batches = new LeaderBatches()
 
-  constructor(modules: Modules) {
-    this.#modules = modules
+  constructor(machines: Machines) {
+    this.#machines = machines
   }
 
   /** Whether requests would have to wait for a module. */
   get isStarting(): boolean {
-    const starts = ({ module }: { module: Module }) => module.state === 'starting'
-    return !this.#modules.isReadable || this.#modules.deployed().some(starts)
+    const starts = ({ machine }: { machine: DeployedMachine }) => machine.state === 'starting'
+    return !this.#machines.isReadable || this.#machines.deployed().some(starts)
   }
 
   /** Returns each module's state for the health of sites, or null while this node's data cannot be read. */
-  states(node: NodeStatus): Map<string, ModuleState> | null {
-    if (!this.#modules.isReadable) return null
-    const stateOf = (module: Module): ModuleState => {
-      if (module.running() === null) return module.state
-      if (!module.isPublic) return 'private'
+  states(node: NodeStatus): Map<string, ServingState> | null {
+    if (!this.#machines.isReadable) return null
+    const stateOf = (machine: DeployedMachine): ServingState => {
+      if (machine.running() === null) return machine.state
+      if (!machine.isPublic) return 'private'
       return node.leader !== null ? 'running' : 'no-leader'
     }
-    const states = new Map<string, ModuleState>()
-    for (const { module } of this.#modules.deployed()) {
-      const { name } = module.records
-      states.set(name, stateOf(module))
+    const states = new Map<string, ServingState>()
+    for (const { machine } of this.#machines.deployed()) {
+      const { name } = machine.records
+      states.set(name, stateOf(machine))
       if (isUpgraded({ node })) continue
-      for (const command of module.publicCommands) states.set(`${name}/${command}`, 'too-early')
+      for (const command of machine.publicCommands) states.set(`${name}/${command}`, 'too-early')
     }
     return states
   }
@@ -97,15 +97,15 @@ export class Visitors {
     { name, consistency, isAccess }: Visit,
     pending: PendingRequest,
   ): Promise<Answer> {
-    return this.withinShare(name, pending, async module => {
+    return this.withinShare(name, pending, async machine => {
       const early = consistency && (await consistencyProblem(api, consistency))
       // nginx asks an access service by GET. If that names a command, it takes the way of a POST.
       const isCommand =
         isAccess &&
-        module.publicCommands.includes(pending.request.path.slice(1)) &&
+        machine.publicCommands.includes(pending.request.path.slice(1)) &&
         isUpgraded({ node: api.node.status() })
       const client: Client = isCommand ? { ...pending.client, kind: 'write' } : pending.client
-      return early ?? this.ask(api, module, { ...pending, client }, !isAccess)
+      return early ?? this.ask(api, machine, { ...pending, client }, !isAccess)
     })
   }
 
@@ -113,35 +113,40 @@ export class Visitors {
    * Runs a read here, unless it moves, and a write on the leader.
    * @param awaitsCopy the answer waits until this node has its writes, since a page that reads next expects to see them
    */
-  async ask(api: Api, module: Module, pending: PendingRequest, awaitsCopy = true): Promise<Answer> {
+  async ask(
+    api: Api,
+    machine: DeployedMachine,
+    pending: PendingRequest,
+    awaitsCopy = true,
+  ): Promise<Answer> {
     if (api.refusesWrites) Object.assign(pending.request, { isOnReadOnlyNode: true })
-    const own = pending.client.kind === 'read' ? await askHere(module, pending) : null
+    const own = pending.client.kind === 'read' ? await askHere(machine, pending) : null
     const isServed = own !== null && own !== OUTCOME_PROBLEMS['not-leader']
-    const answer = isServed ? own : await this.askLeader(api, module, pending)
+    const answer = isServed ? own : await this.askLeader(api, machine, pending)
     if ('index' in answer && awaitsCopy && (!isServed || answer.hasWritten))
       await api.node.waitApplied(asLogIndex(answer.index), APPLY_MS)
     return answer
   }
 
   admitUpload<Result>(upload: Upload<Result>): Promise<Result | Refusal> {
-    const module = this.#modules.get(upload.holder.module)
-    if (module === null) return afterBody(upload.incoming, { kind: 'refusal', ...UNAVAILABLE })
-    return this.#usageOf(module).uploads.admit(upload)
+    const machine = this.#machines.get(upload.holder.module)
+    if (machine === null) return afterBody(upload.incoming, { kind: 'refusal', ...UNAVAILABLE })
+    return this.#usageOf(machine).uploads.admit(upload)
   }
 
   async withinShare(
     name: string,
     pending: PendingRequest,
-    ask: (module: Module) => Promise<Answer>,
+    ask: (machine: DeployedMachine) => Promise<Answer>,
   ): Promise<Answer> {
-    const module = this.#modules.get(name)
-    if (module === null) return UNAVAILABLE
-    const { budget } = this.#usageOf(module)
+    const machine = this.#machines.get(name)
+    if (machine === null) return UNAVAILABLE
+    const { budget } = this.#usageOf(machine)
     const share = budget.take(pending.client.holder, weightOf(pending.request, pending.client))
     if (share === null) return BUSY
     this.unfinished.requests++
     try {
-      return this.unfinished.addBodyOf(await ask(module))
+      return this.unfinished.addBodyOf(await ask(machine))
     } finally {
       this.unfinished.requests--
       share.release()
@@ -154,7 +159,7 @@ export class Visitors {
    */
   async askLeader(
     api: Api,
-    module: Module,
+    machine: DeployedMachine,
     pending: PendingRequest,
     admit = (attempt: () => Promise<Answer>): Promise<Answer> => attempt(),
   ): Promise<Answer> {
@@ -169,9 +174,9 @@ export class Visitors {
       attempt: isWanted =>
         admit(() =>
           api.node.status().role === 'leader'
-            ? askHere(module, pending)
-            : this.#withinSlot(module, pending, async () =>
-                isWanted() ? this.#forward(api, module, pending) : BUSY,
+            ? askHere(machine, pending)
+            : this.#withinSlot(machine, pending, async () =>
+                isWanted() ? this.#forward(api, machine, pending) : BUSY,
               ),
         ),
     })
@@ -185,15 +190,15 @@ export class Visitors {
   }
 
   forgetRoute(route: EndedRoute): void {
-    this.#modules.get(route.name)?.requests.remoteRoutes.noteEnd(route)
+    this.#machines.get(route.name)?.requests.remoteRoutes.noteEnd(route)
   }
 
   /** The leader is about to deploy. @returns how many routes of this node it must wait for */
   async drain({ name, deployment, ms }: DrainNotice): Promise<number> {
-    const module = this.#modules.get(name)
-    module?.requests.drain(deployment, ms)
+    const machine = this.#machines.get(name)
+    machine?.requests.drain(deployment, ms)
     return (
-      (await module
+      (await machine
         ?.running()
         ?.call('countOpenRoutes')
         .catch(() => 0)) ?? 0
@@ -202,7 +207,7 @@ export class Visitors {
 
   async #forward(
     api: Api,
-    { records }: Module,
+    { records }: DeployedMachine,
     { request, client, token }: PendingRequest,
   ): Promise<Answer> {
     const to = otherLeader(api.node.status())
@@ -211,20 +216,20 @@ export class Visitors {
   }
 
   #withinSlot(
-    module: Module,
+    machine: DeployedMachine,
     { client: { holder }, request }: PendingRequest,
     forward: () => Promise<Answer>,
   ): Promise<Answer> {
     // A route that has written needs no slot, or there would be a deadlock: a deployment waits for that route, and the requests
     // that hold the slots wait for the deployment.
     if (continuesRoute(request)) return forward()
-    const { forwarded } = this.#usageOf(module)
-    forwarded.limit = Math.ceil(VISITOR_LIMITS.leaderRequests / (this.#modules.count || 1))
+    const { forwarded } = this.#usageOf(machine)
+    forwarded.limit = Math.ceil(VISITOR_LIMITS.leaderRequests / (this.#machines.count || 1))
     return forwarded.run(holder, forward)
   }
 
-  #usageOf(module: Module): Usage {
-    const known = this.#usage.get(module)
+  #usageOf(machine: DeployedMachine): Usage {
+    const known = this.#usage.get(machine)
     if (known !== undefined) return known
     const { requestsBytes, leaderRequests } = VISITOR_LIMITS
     const usage = {
@@ -234,7 +239,7 @@ export class Visitors {
       uploads: new Uploads(),
       forwarded: new Slots(leaderRequests, leaderRequests / 2),
     }
-    this.#usage.set(module, usage)
+    this.#usage.set(machine, usage)
     return usage
   }
 }
@@ -244,7 +249,7 @@ function otherLeader({ id, leader, members }: NodeStatus): MemberStatus | undefi
 }
 
 export function askHere(
-  { requests }: Module,
+  { requests }: DeployedMachine,
   { request, client, outgoing }: PendingRequest,
 ): Promise<Answer> {
   return new Promise(resolve => {

@@ -115,12 +115,16 @@ export class Sandbox {
 
   /**
    * @param home the directory that this process may write
-   * @param runsModule false for a process that gets no code of a module
+   * @param runsMachineCode false for a process that gets no code of a module
    * @param isConfined see `Deployment`
    * @returns null if the host allows no sandbox
    * @throws Exposed | Error if the process must not start
    */
-  async prepare(home: string, runsModule = true, isConfined = false): Promise<Confinement | null> {
+  async prepare(
+    home: string,
+    runsMachineCode = true,
+    isConfined = false,
+  ): Promise<Confinement | null> {
     this.#support ??= this.#findSupport().catch(error => {
       this.#support = null
       throw error
@@ -129,7 +133,7 @@ export class Sandbox {
     this.#lastSupport = support
     this.#requireNoExposure(isConfined)
     if ('lack' in support) {
-      if (runsModule) this.#requireConsent(support.lack)
+      if (runsMachineCode) this.#requireConsent(support.lack)
       return null
     }
     while (this.#stored.cgiSockets() === null && this.#clock.now() < this.#sitesDueAt)

@@ -13,7 +13,7 @@ import type {
   ResponseHeaders,
 } from '../../../shared/protocol.ts'
 import { type Holder, holdWhileOpen, Shares } from '../../admission/shares.ts'
-import type { ModuleProcess } from '../../processes/machine-process.ts'
+import type { MachineProcess } from '../../processes/machine-process.ts'
 import { headerOf, retryField } from './event-source.ts'
 import { KeepAlive, keepOpen } from './keep-alive.ts'
 import { dismiss, ResultEvent, ResultStream } from './result-stream.ts'
@@ -67,7 +67,7 @@ const closed = new Map<Origin['process'], number[]>()
 interface Origin {
   readonly request: PassedRequest
   readonly holder: Holder
-  readonly process: Pick<ModuleProcess, 'tell'>
+  readonly process: Pick<MachineProcess, 'tell'>
   /** Returns false once the client's token is revoked. */
   mayRead(): boolean
 }
@@ -163,18 +163,18 @@ export class Streams {
     return ms
   }
 
-  hasAnyOf(process: ModuleProcess): boolean {
+  hasAnyOf(process: MachineProcess): boolean {
     return [...this.#written.values()].some(stream => stream.process === process)
   }
 
   /** Ends the event streams, so that their clients connect anew. @param process limits this to the streams of one process */
-  endEvents(process?: ModuleProcess): void {
+  endEvents(process?: MachineProcess): void {
     for (const stream of [...this.#written.values(), ...this.#watchers.values()])
       if (stream.hasEvents && (process ?? stream.process) === stream.process) stream.body.end()
   }
 
   /** A body that its process has not completed must not look complete. */
-  onEnd(ended: ModuleProcess): void {
+  onEnd(ended: MachineProcess): void {
     this.endEvents(ended)
     for (const { process, body } of this.#written.values())
       if (process === ended && body.writable) body.destroy()

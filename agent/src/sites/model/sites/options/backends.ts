@@ -27,7 +27,7 @@ export const BACKENDS = {
       scope: 'target',
       target: 'Backends',
       isStored: false,
-      type: list(SERVER, { max: ({ SERVERS_MAX }) => SERVERS_MAX, emptyWord: 'none' }),
+      type: list(SERVER, { max: ({ BACKENDS_MAX }) => BACKENDS_MAX, emptyWord: 'none' }),
       flag: '--to <backend...>',
       help: 'the backends: HOST:PORT, :PORT, a URL or unix:/PATH, each optionally with *WEIGHT; "none" if backends register themselves',
       description:
@@ -73,7 +73,7 @@ export const BACKENDS = {
       scope: 'target',
       targets: ['to', 'php'],
       isStored: false,
-      type: list(SERVER, { max: ({ SERVERS_MAX }) => SERVERS_MAX }),
+      type: list(SERVER, { max: ({ BACKENDS_MAX }) => BACKENDS_MAX }),
       flag: '--backup <backend...>',
       help: 'backends that get requests only while the others are unavailable',
       form: { label: 'Backup backends', isHalf: true },

@@ -1,8 +1,8 @@
-import { MODULE_NAME } from '../machines.ts'
+import { MACHINE_NAME } from '../machines.ts'
 import { type OptionGroup, option } from './option.ts'
 import { scalar } from './value-types.ts'
 
-export const MODULES = {
+export const MACHINES = {
   title: 'State machines',
   options: {
     machine: option({
@@ -11,7 +11,7 @@ export const MODULES = {
       type: scalar(({ z }) =>
         z
           .string()
-          .regex(MODULE_NAME, 'must be the name of a deployed state machine, such as seats'),
+          .regex(MACHINE_NAME, 'must be the name of a deployed state machine, such as seats'),
       ),
       flag: '--machine <name>',
       help: 'serve what this deployed state machine lists as public',

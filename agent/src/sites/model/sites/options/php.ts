@@ -35,7 +35,7 @@ export const PHP = {
       scope: 'target',
       targets: ['directory'],
       isStored: false,
-      type: list(SERVER, { max: ({ SERVERS_MAX }) => SERVERS_MAX, emptyWord: 'none' }),
+      type: list(SERVER, { max: ({ BACKENDS_MAX }) => BACKENDS_MAX, emptyWord: 'none' }),
       flag: '--php <backend...>',
       help: "php-fpm for the directory's scripts: unix:/PATH or HOST:PORT, each optionally with *WEIGHT",
       clears: () => ['pool', 'protocol'],

@@ -11,7 +11,7 @@ import { HEADER_OPTIONS } from './headers.ts'
 import { GATEWAYS, LIFECYCLE } from './lifecycle.ts'
 import { LIMITS } from './limits.ts'
 import { LISTENERS } from './listeners.ts'
-import { MODULES } from './machines.ts'
+import { MACHINES } from './machines.ts'
 import {
   type Fields,
   type ObjectOption,
@@ -35,7 +35,7 @@ const GROUP_LIST = [
   LISTENERS,
   STREAMS,
   BACKENDS,
-  MODULES,
+  MACHINES,
   REDIRECTS,
   FILES,
   ROUTING,

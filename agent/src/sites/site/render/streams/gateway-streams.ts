@@ -13,7 +13,7 @@
 import { ANY_IPV4, ANY_IPV6, normalAddress } from '../../../../nginx/config/listen.ts'
 import { childrenOf } from '../../../../nginx/config/syntax.ts'
 import type { Config } from '../../../../platform/settings/config.ts'
-import type { ServerGroup } from '../../../../types/njs-types.ts'
+import type { BackendGroup } from '../../../../types/njs-types.ts'
 import { siteFileName, streamFolderOf } from '../../../compiler/generation-part.ts'
 import { lineFault, moduleFault, portFault } from '../../../compiler/operator/stream-ports.ts'
 import { comment, type Statements, when } from '../../../compiler/output/directives.ts'
@@ -40,7 +40,7 @@ interface ServedStream {
   readonly findings: readonly Finding[]
 }
 
-const NO_SERVERS: ServerGroup = { servers: [], weights: [] }
+const NO_SERVERS: BackendGroup = { servers: [], weights: [] }
 
 export class GatewayStreams {
   readonly #served = new Map<string, ServedStream>()
@@ -217,7 +217,7 @@ export function streamTakeOverText(
 
 /** Returns the backends without these. If only backups are left, they become the backends. */
 function without(backends: Backends, unwanted: readonly string[]): Backends {
-  const keep = ({ servers, weights }: ServerGroup): ServerGroup => ({
+  const keep = ({ servers, weights }: BackendGroup): BackendGroup => ({
     servers: servers.filter(server => !unwanted.includes(server)),
     weights: weights.filter((_, at) => !unwanted.includes(servers[at] ?? '')),
   })
