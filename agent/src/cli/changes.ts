@@ -38,20 +38,10 @@ const PAST = {
 export type Verb = keyof typeof PAST
 
 export const PREVIEW_NOTICE = 'preview: nothing was changed'
-/** Longer lists of changes are cut. */
-export const LINES_MAX = 10
 
 /** Such as `added`, or `would add` in a preview. */
 export function did({ preview }: Pick<Context, 'preview'>, verb: Verb): string {
   return preview ? `would ${verb}` : PAST[verb]
-}
-
-export { countOf } from '../lib/pure/count-of.ts'
-
-/** The first lines, and how many more there are. */
-export function firstLines(lines: readonly string[], max = LINES_MAX): string[] {
-  const more = lines.length - max
-  return [...lines.slice(0, max), ...(more > 0 ? [`and ${more} more`] : [])]
 }
 
 /** Such as `rate 10/m → 20/m` for each field that differs. */

@@ -1,11 +1,12 @@
 /** `nginx render` and `nginx check`, which pass their options on to `nginx/render-main.ts`. */
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { countOf, did, firstLines, reportChange } from '../cli/changes.ts'
+import { did, reportChange } from '../cli/changes.ts'
 import type { Command } from '../cli/command.ts'
 import { CommandError, EXIT, failure, usageError } from '../cli/command-error.ts'
 import type { Context } from '../cli/context.ts'
 import { messageWithCauses } from '../lib/pure/error-message.ts'
+import { countOf, firstLines } from '../lib/pure/format.ts'
 import { type Installation, main as render } from '../nginx/render-main.ts'
 
 interface FileChange {

@@ -4,7 +4,7 @@
  */
 
 import { realpathSync } from 'node:fs'
-import { thousands } from '../lib/pure/thousands.ts'
+import { thousands } from '../lib/pure/format.ts'
 import { RAISED_COMMENT, RAISED_LIMITS, type WorkerLimits } from '../nginx/config/raised-limits.ts'
 import {
   argumentSpans,

@@ -1,6 +1,6 @@
 import { setTimeout as pause } from 'node:timers/promises'
+import { namesText } from '../lib/pure/format.ts'
 import type { NewPart } from '../lib/pure/releases.ts'
-import { namesText } from '../types/gateways/progress-text.ts'
 
 const WAIT_MS = 2_500
 const POLL_MS = 50

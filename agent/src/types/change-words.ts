@@ -1,5 +1,5 @@
 /** How the journal, the command line and the page put changes into words. */
-import { thousands } from '../lib/pure/thousands.ts'
+import { thousands } from '../lib/pure/format.ts'
 import type { Author, Change, ChangedObject, KindCounts } from './changes.ts'
 
 const VERBS = ['added', 'changed', 'removed'] as const

@@ -1,6 +1,6 @@
 /** The API of `machine query --write`. Its SQL reaches the leader as an upload: see machine-data.ts. */
 import { z } from 'zod'
-import { countOf } from '../lib/pure/count-of.ts'
+import { countOf } from '../lib/pure/format.ts'
 import { transferId } from './machine-data.ts'
 
 export const MACHINE_REPAIR_PATH = '/v1/cluster/machine-repair'

@@ -1,4 +1,5 @@
 import type { JSX } from 'preact'
+import { namesText } from '../../src/lib/pure/format.ts'
 import type {
   ChangeResult,
   FleetStatus,
@@ -8,7 +9,6 @@ import type {
   RevisionList,
   TrialPush,
 } from '../../src/sites/config-sync/api-types.ts'
-import { namesText } from '../../src/types/gateways/progress-text.ts'
 import { codeOf, postJson } from '../lib/api.ts'
 import { formatTime, NONE, plural } from '../lib/format.ts'
 import { linkTo, place } from '../lib/location.ts'

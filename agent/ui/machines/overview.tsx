@@ -1,7 +1,7 @@
 /** How one state machine is doing: its figures, nodes, sites, timers and last errors. */
 import type { JSX } from 'preact'
+import { namesText } from '../../src/lib/pure/format.ts'
 import type { SiteStatus } from '../../src/sites/model/sites/api-types.ts'
-import { namesText } from '../../src/types/gateways/progress-text.ts'
 import type { MachineState } from '../../src/types/machines.ts'
 import { type Condition, worstFirst } from '../lib/condition.ts'
 import { capitalize, formatBytes, formatNumber, formatTime, NONE, plural } from '../lib/format.ts'

@@ -1,6 +1,6 @@
 /** Turns the status of a site, its certificate, gateways and pools into a `Condition`: a colour and a short text. */
 
-import { thousands } from '../../src/lib/pure/thousands.ts'
+import { thousands } from '../../src/lib/pure/format.ts'
 import type { SiteStatus } from '../../src/sites/model/sites/api-types.ts'
 import type { SiteCertificate } from '../../src/sites/model/sites/certificate.ts'
 import { siteVerdict } from '../../src/sites/model/sites/gateways.ts'

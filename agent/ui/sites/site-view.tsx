@@ -1,13 +1,13 @@
 /** One site: its parts, its traffic, its servers and its gateways. */
 
 import type { JSX } from 'preact'
+import { namesText } from '../../src/lib/pure/format.ts'
 import { withQuery } from '../../src/sdk/client/encoding.ts'
 import type { PoolList, PoolStatus } from '../../src/sites/model/pools/api-types.ts'
 import type { SiteInfo } from '../../src/sites/model/sites/api-types.ts'
 import { errorsHint, isCertificateProblem } from '../../src/sites/model/sites/problems.ts'
 import { streamPortsOf } from '../../src/sites/model/sites/streams.ts'
 import type { TrafficDetail, TrafficRow } from '../../src/sites/model/traffic/api-types.ts'
-import { namesText } from '../../src/types/gateways/progress-text.ts'
 import { getJson, statusOf } from '../lib/api.ts'
 import { type Condition, worstOf } from '../lib/condition.ts'
 import { capitalize, formatShare } from '../lib/format.ts'

@@ -16,9 +16,9 @@ import { Decrypter, Encrypter, generateX25519Identity, identityToRecipient } fro
 import { z } from 'zod'
 import { hideWarning } from '../../lib/os/warnings.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
+import { sizeText } from '../../lib/pure/format.ts'
 import { requireShallowJson } from '../../lib/pure/nesting.ts'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
-import { sizeText } from '../../lib/pure/size-text.ts'
 import { ARCHIVE_FORMAT } from './names.ts'
 import { readTar, type TarFile, writeTar } from './tar.ts'
 

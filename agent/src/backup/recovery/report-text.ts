@@ -1,5 +1,5 @@
 /** Phrases of the report that a restore or `backups verify` prints. */
-import { countOf, firstLines } from '../../cli/changes.ts'
+import { countOf, firstLines } from '../../lib/pure/format.ts'
 import type { Contents } from '../../types/backup-contents.ts'
 
 export function contentsText({

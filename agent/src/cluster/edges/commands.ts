@@ -7,7 +7,7 @@ import { parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { CommandError } from '../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../cli/context.ts'
-import { thousands } from '../../lib/pure/thousands.ts'
+import { thousands } from '../../lib/pure/format.ts'
 import {
   EDGES_PATH,
   type EdgeList,

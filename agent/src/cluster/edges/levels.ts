@@ -13,13 +13,13 @@
 import { z } from 'zod'
 import type { Cancel } from '../../lib/os/clock.ts'
 import { oneAtATime } from '../../lib/os/one-at-a-time.ts'
+import { namesText } from '../../lib/pure/format.ts'
 import { byRole, type Query } from '../../platform/gather/topic.ts'
 import { catchUp } from '../../platform/records.ts'
 import { FEATURE_LEVEL } from '../../raft/configuration.ts'
 import type { EdgeRegistry } from '../../server/edges/roster/registry.ts'
 import { levelOf } from '../../server/edges/roster/roster.ts'
 import type { Agent } from '../../server/feature.ts'
-import { namesText } from '../../types/gateways/progress-text.ts'
 
 const SURVEY_EVERY_MS = 5_000
 const TIMEOUT_MS = 3_000

@@ -11,11 +11,12 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Argument, Option } from 'commander'
-import { countOf, did, firstLines, reportChange } from '../../cli/changes.ts'
+import { did, reportChange } from '../../cli/changes.ts'
 import { type ClientRequest, jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { CommandError, EXIT, failure } from '../../cli/command-error.ts'
 import { type Context, joinLines, printResult, secondsOption } from '../../cli/context.ts'
+import { countOf, firstLines } from '../../lib/pure/format.ts'
 import {
   type Item,
   KINDS,

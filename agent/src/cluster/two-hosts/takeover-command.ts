@@ -4,10 +4,11 @@
  * and then lets the agent carry the plan out.
  */
 import { askTerminal, type YesOption } from '../../cli/ask.ts'
-import { countOf, did, reportChange } from '../../cli/changes.ts'
+import { did, reportChange } from '../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../cli/client.ts'
 import { usageError } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
+import { countOf } from '../../lib/pure/format.ts'
 import { TAKEOVER_PATH, type TakeoverPlan } from './api-types.ts'
 import { rejoinAdvice } from './words.ts'
 

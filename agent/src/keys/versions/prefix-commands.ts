@@ -4,12 +4,12 @@
  */
 
 import { InvalidArgumentError } from 'commander'
-import { countOf, did, reportChange } from '../../cli/changes.ts'
+import { did, reportChange } from '../../cli/changes.ts'
 import { jsonRequest } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { failure } from '../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../cli/context.ts'
-import { sizeText } from '../../lib/pure/size-text.ts'
+import { countOf, sizeText } from '../../lib/pure/format.ts'
 import { momentText } from '../../types/moment.ts'
 import {
   DEFAULT_BOUNDS,

@@ -1,7 +1,7 @@
 /** Parses YAML within limits. The library needs up to a kilobyte for each value, so the limits are checked before it builds any. */
 import { Composer, CST, type Document, Lexer, type LineCounter, Parser } from 'yaml'
+import { thousands } from '../pure/format.ts'
 import { tooDeepText } from '../pure/nesting.ts'
-import { thousands } from '../pure/thousands.ts'
 
 interface YamlLimits {
   readonly levels: number

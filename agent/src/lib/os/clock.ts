@@ -47,3 +47,8 @@ export class SystemClock implements Clock {
     setImmediate(callback)
   }
 }
+
+/** Such as `2026-03-01T06:00:00Z`. @param time Unix ms, or a time in the form of RFC 3339 */
+export function timeText(time: number | string): string {
+  return new Date(time).toISOString().replace(/\.\d+/, '')
+}

@@ -1,5 +1,5 @@
 import { reservedBytes } from '../pure/disk-reserve.ts'
-import { sizeText } from '../pure/size-text.ts'
+import { sizeText } from '../pure/format.ts'
 import { freeSpace } from './files.ts'
 
 /** A disk has too little free space. The message is for the operator. */

@@ -2,7 +2,7 @@
 import { promisify } from 'node:util'
 import { gunzip, gunzipSync, inflateRawSync } from 'node:zlib'
 import { messageOf } from '../pure/error-message.ts'
-import { sizeText } from '../pure/size-text.ts'
+import { sizeText } from '../pure/format.ts'
 
 const CHUNK_BYTES_MAX = 2 ** 20
 

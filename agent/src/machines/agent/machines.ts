@@ -31,10 +31,10 @@
 
 import type { Cancel } from '../../lib/os/clock.ts'
 import { oneAtATime } from '../../lib/os/one-at-a-time.ts'
+import { waitFor } from '../../lib/os/wait.ts'
 import { recordChange } from '../../platform/history/record.ts'
 import { MACHINE_SECRETS } from '../../platform/machine-secrets.ts'
 import { cachedUntilChange } from '../../platform/records.ts'
-import { waitFor } from '../../platform/wait.ts'
 import type { ConfiguredEngine } from '../../store/engines/registry.ts'
 import type { Origin } from '../../types/changes.ts'
 import type { Deployed, DeployRequest } from '../../types/machines.ts'

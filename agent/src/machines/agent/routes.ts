@@ -1,6 +1,7 @@
 /** The operators' routes of deployed state machines, and those that agents ask each other. */
 
 import { z } from 'zod'
+import { namesText } from '../../lib/pure/format.ts'
 import { groupBy } from '../../lib/pure/group-by.ts'
 import { featureLevelOf, UPGRADE_UNFINISHED } from '../../lib/pure/releases.ts'
 import { cameThroughGateway } from '../../platform/http/access.ts'
@@ -16,7 +17,6 @@ import {
   WITH_STRICT_MODE,
 } from '../../platform/http/strict-mode.ts'
 import { catchUp } from '../../platform/records.ts'
-import { namesText } from '../../types/gateways/progress-text.ts'
 import { WHOLE_DATABASE_MS } from '../../types/machine-data.ts'
 import {
   type Deployed,

@@ -1,9 +1,9 @@
 /** Reads the folder of a module's `assets` for its bundle. */
 import { existsSync, readFileSync, realpathSync, statSync } from 'node:fs'
 import { dirname, join, relative, sep } from 'node:path'
-import { firstLines } from '../../cli/changes.ts'
 import { failure } from '../../cli/command-error.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
+import { firstLines } from '../../lib/pure/format.ts'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import { type AssetFile, listAssets } from '../../sdk/machine/database/asset-files.ts'
 import { type CutAsset, cutAsset } from './parts.ts'

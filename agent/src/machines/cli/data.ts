@@ -9,7 +9,7 @@ import { type Context, formatTable, printResult } from '../../cli/context.ts'
 import { codeOf } from '../../lib/os/files.ts'
 import { existingSqliteFile, replaceSqliteFile } from '../../lib/os/sqlite-files.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
-import { sizeText } from '../../lib/pure/size-text.ts'
+import { sizeText } from '../../lib/pure/format.ts'
 import {
   type Chunk,
   type Exported,

@@ -2,13 +2,12 @@
 
 import { basename } from 'node:path'
 import { askTerminal, mayAsk, type YesOption } from '../../cli/ask.ts'
-import { countOf, did, reportChange } from '../../cli/changes.ts'
+import { did, reportChange } from '../../cli/changes.ts'
 import { CommandError, EXIT, usageError } from '../../cli/command-error.ts'
 import { type Context, joinLines } from '../../cli/context.ts'
 import { ownScopes } from '../../cli/own-scopes.ts'
-import { sizeText } from '../../lib/pure/size-text.ts'
-import { waitFor } from '../../platform/wait.ts'
-import { namesText } from '../../types/gateways/progress-text.ts'
+import { waitFor } from '../../lib/os/wait.ts'
+import { countOf, namesText, sizeText } from '../../lib/pure/format.ts'
 import {
   DATA_EXISTS,
   type Deployed,

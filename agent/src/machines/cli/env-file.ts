@@ -8,7 +8,7 @@ import { buffer } from 'node:stream/consumers'
 import { usageError } from '../../cli/command-error.ts'
 import { decodeText } from '../../lib/os/files.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
-import { sizeText } from '../../lib/pure/size-text.ts'
+import { sizeText } from '../../lib/pure/format.ts'
 import { ENV_NAME, machineEnv } from '../../types/machines.ts'
 
 const ENV_FILE_BYTES_MAX = 256 * 1024

@@ -1,8 +1,6 @@
 /** `raft-nginx machine show`. */
 import { type Context, printResult } from '../../cli/context.ts'
-import { sizeText } from '../../lib/pure/size-text.ts'
-import { thousands } from '../../lib/pure/thousands.ts'
-import { namesText } from '../../types/gateways/progress-text.ts'
+import { namesText, sizeText, thousands } from '../../lib/pure/format.ts'
 import type { MachineError, MachineState } from '../../types/machines.ts'
 import { allowAdvice } from '../shared/host-advice.ts'
 import { fetchMachines, type ListedMachine, requireMachine } from './requests.ts'

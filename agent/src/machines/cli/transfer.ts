@@ -2,7 +2,7 @@
 import { Agent } from 'node:http'
 import { answerError, jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Context } from '../../cli/context.ts'
-import { sizeText } from '../../lib/pure/size-text.ts'
+import { sizeText } from '../../lib/pure/format.ts'
 
 /** How long a node may take to copy or receive a large file. */
 export const TRANSFER_MS = 180_000

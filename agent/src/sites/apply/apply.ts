@@ -6,9 +6,9 @@
  * it.
  */
 
-import { countOf, firstLines } from '../../cli/changes.ts'
 import { CommandError, failure } from '../../cli/command-error.ts'
 import { type Context, joinLines, printResult } from '../../cli/context.ts'
+import { countOf, firstLines } from '../../lib/pure/format.ts'
 import { type Finding, findingText } from '../../types/rules/guards.ts'
 import { readInput } from '../changes/cli/input.ts'
 import { listRules } from '../changes/cli/list-rules.ts'

@@ -8,7 +8,7 @@
  * An entry is one site, pool or rule. The plan has one step for each entry, which says what happens
  * to it. `before` and `after` return the rules of a kind before and after the plan.
  */
-import { countOf } from '../../cli/changes.ts'
+import { countOf } from '../../lib/pure/format.ts'
 import type { RuleFields } from '../model/rules/api-types.ts'
 import { matcherKeys } from '../model/sites/command-words.ts'
 import { pathKey, poolsOf } from '../model/sites/parts.ts'

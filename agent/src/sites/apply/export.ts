@@ -8,7 +8,7 @@
  */
 
 import { basename } from 'node:path'
-import { countOf } from '../../lib/pure/count-of.ts'
+import { countOf } from '../../lib/pure/format.ts'
 import { harmlessLines } from '../../lib/pure/harmless.ts'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import type { RuleFields } from '../model/rules/api-types.ts'

@@ -9,11 +9,11 @@
  */
 
 import { askTerminal, confirmLosses } from '../../cli/ask.ts'
-import { countOf } from '../../cli/changes.ts'
 import { answerError, jsonRequest, parseBody } from '../../cli/client.ts'
 import { failure } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
 import { SystemClock } from '../../lib/os/clock.ts'
+import { countOf } from '../../lib/pure/format.ts'
 import type { Finding } from '../../types/rules/guards.ts'
 import type { GuardSettings } from '../changes/cli/submit.ts'
 import { GuardRun } from '../changes/guards/guard-run.ts'

@@ -8,8 +8,9 @@
  * a kind before and after the write.
  */
 
-import { countOf, did, firstLines, LINES_MAX, reportChange } from '../../cli/changes.ts'
+import { did, reportChange } from '../../cli/changes.ts'
 import type { Context } from '../../cli/context.ts'
+import { countOf, firstLines, LINES_MAX } from '../../lib/pure/format.ts'
 import type { Finding } from '../../types/rules/guards.ts'
 import { confirmChanges } from '../changes/cli/confirm.ts'
 import { reportAndConfirm } from '../changes/cli/verdict-text.ts'

@@ -1,8 +1,8 @@
 /** Finds the host names whose HTTPS would fail after an import or a removal. Such a change is a loss: see platform/strict.ts. */
 import { X509Certificate } from 'node:crypto'
 import { clusterClock } from '../../lib/os/cluster-clock.ts'
+import { namesText } from '../../lib/pure/format.ts'
 import { lossFinding } from '../../platform/http/strict-mode.ts'
-import { namesText } from '../../types/gateways/progress-text.ts'
 import type { Finding } from '../../types/rules/guards.ts'
 import type { SiteTls } from '../model/sites/certificate.ts'
 import { bestCertificateByHost, certificateForHost } from './choice.ts'

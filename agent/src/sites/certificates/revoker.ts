@@ -8,7 +8,7 @@
  */
 import { X509Certificate } from 'node:crypto'
 import { clusterClock } from '../../lib/os/cluster-clock.ts'
-import { waitFor } from '../../platform/wait.ts'
+import { waitFor } from '../../lib/os/wait.ts'
 import { POLICIES } from '../model/gateways/policies.ts'
 import { openAccount } from './accounts.ts'
 import { AcmeClient } from './acme.ts'

@@ -2,7 +2,7 @@
  * Formats which gateways serve a certificate, for `cert list`, `cert show` and the web page. This
  * file imports nothing from Node, so that the page can use it.
  */
-import { thousands } from '../../lib/pure/thousands.ts'
+import { thousands } from '../../lib/pure/format.ts'
 import type { CertificateInfo } from './api-types.ts'
 
 /**

@@ -3,8 +3,9 @@
  * (replay.ts), and puts it into words. The texts appear in the findings of a write
  * (replay-guard.ts), and as the reason for withdrawing a staged change (stages/forecast.ts).
  */
+
+import { thousands } from '../../lib/pure/format.ts'
 import { groupBy } from '../../lib/pure/group-by.ts'
-import { thousands } from '../../lib/pure/thousands.ts'
 import type { SampledRequest } from '../traffic/feature.ts'
 import type { Effect } from './replay-effect.ts'
 

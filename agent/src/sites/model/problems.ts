@@ -9,7 +9,7 @@
  * has `causedBy`. Programs get both; people are shown the cause, with the `sites` that it affects.
  */
 
-import { namesText } from '../../types/gateways/progress-text.ts'
+import { namesText } from '../../lib/pure/format.ts'
 import { isReason } from '../../types/gateways/reasons.ts'
 import { notReadyReasonOf } from './gateways/report-fields.ts'
 

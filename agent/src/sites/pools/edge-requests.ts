@@ -11,7 +11,7 @@
  * backend (`open`), and its `obstacle`.
  */
 import { z } from 'zod'
-import { thousands } from '../../lib/pure/thousands.ts'
+import { thousands } from '../../lib/pure/format.ts'
 import type { MergedEdges } from '../../platform/gather/topic.ts'
 import {
   type GatewayRequests,

@@ -9,9 +9,9 @@
  */
 
 import { messageOf } from '../../lib/pure/error-message.ts'
+import { namesText } from '../../lib/pure/format.ts'
 import type { Gather } from '../../platform/gather/gather.ts'
 import type { GatewayResponse, Query } from '../../platform/gather/topic.ts'
-import { namesText } from '../../types/gateways/progress-text.ts'
 import type { GatewayReport } from '../../types/gateways/rules-status.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
 import { hasReached } from '../model/gateways/progress.ts'

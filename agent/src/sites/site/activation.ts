@@ -4,8 +4,8 @@
  * response can then say that the site is active, or list the gateways that are behind (`lacking`).
  */
 
+import { waitFor } from '../../lib/os/wait.ts'
 import type { Request } from '../../platform/http/route.ts'
-import { waitFor } from '../../platform/wait.ts'
 import { POLICIES } from '../model/gateways/policies.ts'
 import type { SiteChanged, SiteInfo } from '../model/sites/api-types.ts'
 import { siteGateways, siteVerdict } from '../model/sites/gateways.ts'

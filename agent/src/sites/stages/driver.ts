@@ -11,9 +11,9 @@
  */
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Clock } from '../../lib/os/clock.ts'
+import { namesText } from '../../lib/pure/format.ts'
 import { restoredIndex } from '../../platform/restored.ts'
 import type { NodeApi } from '../../store/api/node-api.ts'
-import { namesText } from '../../types/gateways/progress-text.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
 import type { Impact, Replay } from '../explain/feature.ts'
 import { isUnderWay, type Progress } from '../model/stages/api-types.ts'

@@ -6,11 +6,11 @@
  */
 
 import type { Clock } from '../../lib/os/clock.ts'
+import { namesText } from '../../lib/pure/format.ts'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import { firstFault } from '../../platform/http/route.ts'
 import type { RecordReader } from '../../platform/records.ts'
 import { authorText } from '../../types/change-words.ts'
-import { namesText } from '../../types/gateways/progress-text.ts'
 import { STAGING_HEADER } from '../../types/staging-header.ts'
 import { BadRule } from '../changes/plan/validation.ts'
 import type { RuleBook } from '../changes/rule-book.ts'

@@ -3,7 +3,7 @@
  * trouble, and the one-line summary. This file imports no zod schema, so that the page does not
  * have to load zod.
  */
-import { thousands } from '../../lib/pure/thousands.ts'
+import { thousands } from '../../lib/pure/format.ts'
 import type { Fleet } from './fleet-types.ts'
 
 export const EDGES_PATH = '/v1/fleet/edges'

@@ -8,10 +8,9 @@
  * runs `summarizeEdges` on the responses.
  */
 
-import { thousands } from '../../lib/pure/thousands.ts'
+import { namesText, thousands } from '../../lib/pure/format.ts'
 import type { Folded } from '../../platform/gather/fold.ts'
 import type { AlertName } from '../../types/alerts.ts'
-import { namesText } from '../../types/gateways/progress-text.ts'
 import { EDGE_OFFLINE } from '../../types/gateways/reasons.ts'
 import type { Condition } from '../../types/recording.ts'
 import type { EdgeFleet, EdgeGroup, Finding } from './edge-types.ts'

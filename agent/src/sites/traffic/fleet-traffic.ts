@@ -28,9 +28,9 @@
  */
 
 import type { Clock } from '../../lib/os/clock.ts'
+import { namesText } from '../../lib/pure/format.ts'
 import type { Gather } from '../../platform/gather/gather.ts'
 import { type Query as AskGateways, byRole } from '../../platform/gather/topic.ts'
-import { namesText } from '../../types/gateways/progress-text.ts'
 import type { ServingProblem } from '../../types/gateways/serving-status.ts'
 import type { SiteJudge } from '../model/health/site.ts'
 import type { Range } from '../model/traffic/api-types.ts'

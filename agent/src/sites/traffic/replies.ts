@@ -11,7 +11,7 @@
  * *window* is the queried period, divided into time steps. The *catalog* is a summary of the stored
  * sites and pools.
  */
-import { namesText } from '../../types/gateways/progress-text.ts'
+import { namesText } from '../../lib/pure/format.ts'
 import type { SiteJudge } from '../model/health/site.ts'
 import type {
   Breakdown,

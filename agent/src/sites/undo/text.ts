@@ -6,8 +6,9 @@
  * A `Point` is the number of a change, or a time. An "object" is one thing that a change has
  * touched, such as a site or a ban.
  */
-import { countOf } from '../../cli/changes.ts'
+
 import { type Context, formatTable, joinLines } from '../../cli/context.ts'
+import { countOf } from '../../lib/pure/format.ts'
 import { authorText, countsText, titleOf } from '../../types/change-words.ts'
 import type { Change, Difference, Reverted } from '../../types/changes.ts'
 import { momentText } from '../../types/moment.ts'

@@ -5,7 +5,7 @@
  *       edge-17, edge-204: not connected; …
  *       edge-9: nginx's memory is full
  */
-import { thousands } from '../../lib/pure/thousands.ts'
+import { namesText, thousands } from '../../lib/pure/format.ts'
 
 /** Gateways that are behind for the same reason. */
 export interface NodesBehind {
@@ -18,14 +18,7 @@ export interface NodesBehind {
 /** What an edge without the core says about the other edges. */
 export const CUT_OFF = 'not known here, because this edge is cut off from the core'
 
-const NAMES_MAX = 5
 const REASONS_MAX = 8
-
-/** Such as `a, b, c, d, e and 995 more`. @param others how many more there are than `names` has */
-export function namesText(names: readonly string[], others = 0, max = NAMES_MAX): string {
-  const more = Math.max(0, names.length - max) + others
-  return names.slice(0, max).join(', ') + (more > 0 ? ` and ${thousands(more)} more` : '')
-}
 
 export function countNodes(groups: readonly NodesBehind[]): number {
   return groups.reduce((sum, { nodes, others = 0 }) => sum + nodes.length + others, 0)

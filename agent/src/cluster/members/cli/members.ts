@@ -5,13 +5,15 @@
  * `raftBind` is the address of a member's Raft port. `did` gives a verb such as "added", or "would
  * add" in a preview. A `repeatable` request is sent again if its response is lost.
  */
-import { countOf, did, reportChange, stateBefore } from '../../../cli/changes.ts'
+
+import { did, reportChange, stateBefore } from '../../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../../cli/client.ts'
 import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
 import type { Answer } from '../../../cli/endpoint.ts'
 import type { Member } from '../../../cli/member-statuses.ts'
 import { parseHostPort } from '../../../lib/os/sockets.ts'
+import { countOf } from '../../../lib/pure/format.ts'
 import { NODE_ID } from '../../../lib/pure/node-id.ts'
 import { removeEdge } from '../../edges/commands.ts'
 

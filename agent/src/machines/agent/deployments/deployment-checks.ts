@@ -1,6 +1,6 @@
 /** What a deployment can refuse or decide before its trial has seen any data. */
 
-import { sizeText } from '../../../lib/pure/size-text.ts'
+import { sizeText } from '../../../lib/pure/format.ts'
 import {
   DATA_EXISTS,
   DATABASE_MIB,

@@ -2,7 +2,7 @@
 import { setImmediate as yieldToEventLoop } from 'node:timers/promises'
 import { bufferOf } from '../../../lib/os/buffers.ts'
 import { ByteReader } from '../../../lib/pure/bytes.ts'
-import { sizeText } from '../../../lib/pure/size-text.ts'
+import { sizeText } from '../../../lib/pure/format.ts'
 import type { RecordReader } from '../../../platform/records.ts'
 import { PARTS, PARTS_MISSING } from '../../../types/machine-parts.ts'
 import type { DeployRequest } from '../../../types/machines.ts'

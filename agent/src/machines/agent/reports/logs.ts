@@ -7,11 +7,11 @@
  */
 
 import { z } from 'zod'
+import { namesText } from '../../../lib/pure/format.ts'
 import type { Query } from '../../../platform/gather/topic.ts'
 import { withQuery } from '../../../sdk/client/encoding.ts'
 import type { Agent } from '../../../server/feature.ts'
 import type { MemberStatus } from '../../../store/api/node-api.ts'
-import { namesText } from '../../../types/gateways/progress-text.ts'
 import {
   LOG_LINES,
   LOGS_PATH,

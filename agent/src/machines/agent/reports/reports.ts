@@ -1,11 +1,11 @@
 /** What this node says about its deployed state machines, and the list that is made of the reports of all nodes. */
 
+import { namesText } from '../../../lib/pure/format.ts'
 import { groupBy } from '../../../lib/pure/group-by.ts'
 import { type Query, silentNames } from '../../../platform/gather/topic.ts'
 import type { Agent } from '../../../server/feature.ts'
 import type { MemberStatus } from '../../../store/api/node-api.ts'
 import { FAILING_MACHINE, type FeatureProblem } from '../../../types/alerts.ts'
-import { namesText } from '../../../types/gateways/progress-text.ts'
 import {
   DATABASE_MIB,
   MACHINES_MAX,

@@ -4,8 +4,8 @@
  * their nginx and its traffic.
  */
 
+import { namesText } from '../../../lib/pure/format.ts'
 import type { EdgeFleet } from '../../../sites/status/commands.ts'
-import { namesText } from '../../../types/gateways/progress-text.ts'
 import type { ServingProblem } from '../../../types/gateways/serving-status.ts'
 import type { MemberStatus } from './statuses.ts'
 

@@ -1,7 +1,7 @@
 /** Finds up to which migration the file of `--from` already is, by `--migrated-to` or by the table of another migration tool. */
 import type Driver from 'better-sqlite3'
 import { messageOf } from '../../../lib/pure/error-message.ts'
-import { namesText } from '../../../types/gateways/progress-text.ts'
+import { namesText } from '../../../lib/pure/format.ts'
 import { quote } from '../bad-value.ts'
 import { isJsonImport } from './json-import.ts'
 import {

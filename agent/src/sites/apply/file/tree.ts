@@ -5,8 +5,8 @@
  */
 
 import type * as Yaml from 'yaml'
+import { thousands } from '../../../lib/pure/format.ts'
 import { tooDeepText } from '../../../lib/pure/nesting.ts'
-import { thousands } from '../../../lib/pure/thousands.ts'
 import { type Mistake, quoted } from './mistakes.ts'
 
 type Library = Pick<typeof Yaml, 'isNode' | 'isAlias' | 'isSeq' | 'isMap'>

@@ -7,7 +7,8 @@
 import { did } from '../../../cli/changes.ts'
 import type { Context } from '../../../cli/context.ts'
 import { formatTable, joinLines } from '../../../cli/context.ts'
-import { namesText, reasonLines } from '../../../types/gateways/progress-text.ts'
+import { namesText } from '../../../lib/pure/format.ts'
+import { reasonLines } from '../../../types/gateways/progress-text.ts'
 import type { CertificateInfo, CertificateList } from '../api-types.ts'
 import { servedText } from '../served-text.ts'
 

@@ -5,7 +5,7 @@
  * the members do. The command fails if a gateway is still behind after the wait.
  */
 
-import { waitFor } from '../../../platform/wait.ts'
+import { waitFor } from '../../../lib/os/wait.ts'
 import { countNodes, reasonLines } from '../../../types/gateways/progress-text.ts'
 import { behindGatewayLines, notActiveError } from '../../changes/cli/verdict-text.ts'
 import { POLICIES } from '../../model/gateways/policies.ts'

@@ -4,8 +4,9 @@
  * rule or by the fields that have changed (`old → new`).
  */
 
-import { countOf, did, differences, firstLines, LINES_MAX } from '../../../cli/changes.ts'
+import { did, differences } from '../../../cli/changes.ts'
 import type { Context } from '../../../cli/context.ts'
+import { countOf, firstLines, LINES_MAX } from '../../../lib/pure/format.ts'
 import { harmlessLine } from '../../../lib/pure/harmless.ts'
 import type { CommonFields, PlannedChange, RulesChanged } from '../../model/rules/api-types.ts'
 import { kindNamed } from '../plan/validation.ts'

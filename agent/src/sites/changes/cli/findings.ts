@@ -7,8 +7,8 @@
  */
 
 import type { Context } from '../../../cli/context.ts'
+import { waitFor } from '../../../lib/os/wait.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
-import { waitFor } from '../../../platform/wait.ts'
 import { membersFor, type RuleVersion } from '../../../types/rules/groups.ts'
 import { RELOAD_MS } from '../../model/gateways/policies.ts'
 import { type FleetRules, GATEWAYS_PATH } from '../../model/gateways/report.ts'

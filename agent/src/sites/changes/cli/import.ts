@@ -10,11 +10,11 @@
  */
 
 import { confirmLosses } from '../../../cli/ask.ts'
-import { firstLines } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'
 import { failure } from '../../../cli/command-error.ts'
 import { type Context, printResult } from '../../../cli/context.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
+import { firstLines } from '../../../lib/pure/format.ts'
 import { finish } from '../../../lib/pure/work.ts'
 import { firstWarnings } from '../../../platform/strict.ts'
 import type {

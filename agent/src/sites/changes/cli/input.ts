@@ -7,7 +7,7 @@ import type { ProcessIo } from '../../../cli/context.ts'
 import { readNamedFile } from '../../../cli/read-file.ts'
 import { decodeText } from '../../../lib/os/files.ts'
 import { UnpacksTooLarge, unpack } from '../../../lib/os/unpack.ts'
-import { thousands } from '../../../lib/pure/thousands.ts'
+import { thousands } from '../../../lib/pure/format.ts'
 import type { RuleFields } from '../../model/rules/api-types.ts'
 
 /** A rule as read from a file, before validation. */

@@ -4,12 +4,12 @@
  */
 
 import { InvalidArgumentError } from 'commander'
-import { firstLines } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'
 import { failure } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
 import { clusterClock } from '../../../lib/os/cluster-clock.ts'
 import { parseDays } from '../../../lib/pure/duration.ts'
+import { firstLines } from '../../../lib/pure/format.ts'
 import { ALL_GATEWAYS } from '../../../types/rules/groups.ts'
 import type { ListedRule, RuleFields } from '../../model/rules/api-types.ts'
 import { kindNamed } from '../plan/validation.ts'

@@ -5,7 +5,7 @@
  */
 
 import type { Context } from '../../../cli/context.ts'
-import { waitFor } from '../../../platform/wait.ts'
+import { waitFor } from '../../../lib/os/wait.ts'
 import { isReason } from '../../../types/gateways/reasons.ts'
 import { type Policy, RELOAD_MS, withTimeout } from '../../model/gateways/policies.ts'
 import { type FleetRules, GATEWAYS_PATH, WITH_EDGES_PATH } from '../../model/gateways/report.ts'

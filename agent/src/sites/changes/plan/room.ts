@@ -10,7 +10,7 @@
  * that can pause at each `yield`. The yielded number estimates the cost of the last step.
  */
 
-import { thousands } from '../../../lib/pure/thousands.ts'
+import { thousands } from '../../../lib/pure/format.ts'
 import type { Work } from '../../../lib/pure/work.ts'
 import type { CommonFields, RuleRoom } from '../../model/rules/api-types.ts'
 import { ROW_BYTES_MAX } from '../../model/rules/compiled.ts'

@@ -5,7 +5,7 @@
  */
 
 import type { Cancel, Clock } from '../../../lib/os/clock.ts'
-import { thousands } from '../../../lib/pure/thousands.ts'
+import { thousands } from '../../../lib/pure/format.ts'
 import {
   IMPORT_CHANGES_MAX,
   type ImportPart,

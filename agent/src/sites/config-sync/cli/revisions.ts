@@ -8,10 +8,11 @@
  */
 
 import type { Command } from 'commander'
-import { did, firstLines, reportChange } from '../../../cli/changes.ts'
+import { did, reportChange } from '../../../cli/changes.ts'
 import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, joinLines, printResult } from '../../../cli/context.ts'
 import { claimedAuthor } from '../../../cli/notes.ts'
+import { firstLines } from '../../../lib/pure/format.ts'
 import type {
   FileDiff,
   FleetStatus,

@@ -3,9 +3,9 @@
  * the gateway for a trial push: a push that one gateway runs before all others.
  */
 
+import { namesText } from '../../../lib/pure/format.ts'
 import type { Gather } from '../../../platform/gather/gather.ts'
 import type { Query, Role } from '../../../platform/gather/topic.ts'
-import { namesText } from '../../../types/gateways/progress-text.ts'
 import { configSyncTopic, type GatewayReport, REPORT_REQUEST, reportOf } from './gateway-report.ts'
 import { ConfigSyncRefusal } from './requests.ts'
 

@@ -10,7 +10,7 @@
  * What must never happen: on a host with raised limits, two sites leave the others or the store without connections.
  */
 
-import { thousands } from '../../../lib/pure/thousands.ts'
+import { thousands } from '../../../lib/pure/format.ts'
 import { RAISED_LIMITS } from '../../../nginx/config/raised-limits.ts'
 import { isProxied } from '../sites/machines.ts'
 import { DEFAULT_SHARES } from '../sites/options/shares.ts'

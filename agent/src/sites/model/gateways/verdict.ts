@@ -3,7 +3,7 @@
  *
  *     a gateway's report ─► progress.ts: its obstacle ─► policies.ts: awaited, tolerated or a failure ─► Verdict
  *
- * platform/wait.ts asks again while `Verdict.waitMs` says so. Certificates, config sync and the status of a site have reports of
+ * lib/os/wait.ts asks again while `Verdict.waitMs` says so. Certificates, config sync and the status of a site have reports of
  * their own: they name the obstacles, and enter at `verdictOn`.
  *
  * What must never happen: the result is `active` while a gateway that serves visitors, and answers, is behind.

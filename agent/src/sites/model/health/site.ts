@@ -12,8 +12,10 @@
  * Each part of the site yields *findings*. The site has the state of its worst finding. A backend's
  * `state` is what the operator has set: `up`, `drain` or `down`.
  */
+
+import { namesText } from '../../../lib/pure/format.ts'
 import { groupBy } from '../../../lib/pure/group-by.ts'
-import { countNodes, namesText } from '../../../types/gateways/progress-text.ts'
+import { countNodes } from '../../../types/gateways/progress-text.ts'
 import { isReason } from '../../../types/gateways/reasons.ts'
 import type { SiteFault } from '../../../types/gateways/serving-status.ts'
 import { leavesPartUnserved, type Obstacle } from '../gateways/progress.ts'

@@ -1,5 +1,5 @@
 /** Each list in a rule has its limit, but a site has lists for each path, and a schema cannot pause. So new fields are counted first. */
-import { thousands } from '../../../lib/pure/thousands.ts'
+import { thousands } from '../../../lib/pure/format.ts'
 
 const VALUES_MAX = 25_000
 /** The schema of an object may have dozens of fields. */

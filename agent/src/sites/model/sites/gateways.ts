@@ -1,10 +1,10 @@
 /** The field `gateways` of a site's status: a verdict in the form of the API, and back. For the leader, commands and the page. */
 
+import { namesText } from '../../../lib/pure/format.ts'
 import {
   countNodes,
   groupByReason,
   type NodesBehind,
-  namesText,
 } from '../../../types/gateways/progress-text.ts'
 import { CHANGE_PENDING, isReason } from '../../../types/gateways/reasons.ts'
 import { POLICIES, type Policy } from '../gateways/policies.ts'

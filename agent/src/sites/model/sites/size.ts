@@ -2,7 +2,7 @@
  * Each part of a site has its limit, but the parts multiply: every path repeats the headers around it, and every suffix is repeated
  * in each path. These limits bound the products. They apply to new versions only, and need neither to resolve nor to render a site.
  */
-import { thousands } from '../../../lib/pure/thousands.ts'
+import { thousands } from '../../../lib/pure/format.ts'
 import { prefixesFor } from './locations.ts'
 import type { Fields } from './options/option.ts'
 import { OPTIONS } from './options/table.ts'

@@ -1,8 +1,8 @@
 /** What keeps visitors from a site. Each gateway tells its own; `status` and `/v1/fleet` join them. */
 
 import { z } from 'zod'
+import { namesText } from '../../../lib/pure/format.ts'
 import type { Json } from '../../../lib/pure/json-type.ts'
-import { namesText } from '../../../types/gateways/progress-text.ts'
 import {
   type ServingAlert,
   type ServingProblem,

@@ -10,9 +10,10 @@
  */
 
 import { confirmLosses } from '../../../cli/ask.ts'
-import { countOf, did } from '../../../cli/changes.ts'
+import { did } from '../../../cli/changes.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
+import { countOf } from '../../../lib/pure/format.ts'
 import type { ChangeFormatter } from '../../changes/cli/change-text.ts'
 import { changeRules, noSuchRule, readRule, updateRules } from '../../changes/cli/changes.ts'
 import { submitChanges } from '../../changes/cli/submit.ts'

@@ -5,12 +5,12 @@
  */
 import { setTimeout as pause } from 'node:timers/promises'
 import { InvalidArgumentError } from 'commander'
-import { countOf, firstLines } from '../../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../../cli/client.ts'
 import type { Command } from '../../../cli/command.ts'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { parseDuration } from '../../../lib/pure/duration.ts'
+import { countOf, firstLines } from '../../../lib/pure/format.ts'
 import {
   type OpenRequests,
   REQUESTS_PATH,

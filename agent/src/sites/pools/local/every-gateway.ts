@@ -11,9 +11,9 @@
  */
 import { setTimeout as pause } from 'node:timers/promises'
 import { z } from 'zod'
+import { namesText } from '../../../lib/pure/format.ts'
 import type { Gather } from '../../../platform/gather/gather.ts'
 import type { Query } from '../../../platform/gather/topic.ts'
-import { namesText } from '../../../types/gateways/progress-text.ts'
 import { type StreamChances, streamChances } from '../../compiler/operator/stream-ports.ts'
 import { BACKENDS_MAX } from '../../model/pools/api-types.ts'
 import { BACKEND_ADDRESS, isLocal } from '../addresses.ts'

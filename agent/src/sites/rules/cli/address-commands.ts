@@ -5,11 +5,11 @@
  * as fail2ban. address-import.ts implements `import`.
  */
 
-import { firstLines } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { ownScopes } from '../../../cli/own-scopes.ts'
+import { firstLines } from '../../../lib/pure/format.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import type { TargetList } from '../../changes/cli/address-files/meaning.ts'
 import { withListOptions } from '../../changes/cli/address-files/read.ts'

@@ -9,9 +9,9 @@
  * fail2ban. The bans of other sources are "foreign" to it. `dryRun` marks a count-only rule.
  */
 
-import { firstLines } from '../../../cli/changes.ts'
 import type { Context } from '../../../cli/context.ts'
 import { ownScopes } from '../../../cli/own-scopes.ts'
+import { firstLines } from '../../../lib/pure/format.ts'
 import { readAddressFile } from '../../changes/cli/address-files/input.ts'
 import type { TargetList } from '../../changes/cli/address-files/meaning.ts'
 import type { ListOptions } from '../../changes/cli/address-files/read.ts'

@@ -5,14 +5,14 @@
  * rules (types/rules/groups.ts), and a group's selector is its field `select`.
  */
 
-import { did, firstLines } from '../../../cli/changes.ts'
+import { did } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'
 import { CommandError, failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, formatTable, parseList, printResult } from '../../../cli/context.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
+import { firstLines, namesText } from '../../../lib/pure/format.ts'
 import { meantBy } from '../../../lib/pure/nearest.ts'
 import { parseLabels } from '../../../platform/settings/labels.ts'
-import { namesText } from '../../../types/gateways/progress-text.ts'
 import {
   GATEWAY_KIND,
   GROUP_KIND,

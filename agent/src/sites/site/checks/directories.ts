@@ -9,7 +9,7 @@
  * paths. A gateway reports the state `filled` for a readable directory that has files.
  */
 
-import { namesText } from '../../../types/gateways/progress-text.ts'
+import { namesText } from '../../../lib/pure/format.ts'
 import type { Guard, Observation } from '../../changes/guards/guard.ts'
 import { DIRECTORY_LOST } from '../../model/pools/reasons.ts'
 import type { ResolvedLocation } from '../../model/sites/locations.ts'

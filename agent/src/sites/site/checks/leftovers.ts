@@ -6,7 +6,7 @@
  * A check gets the site `before` and `after` the change; `after` is null for a removal. A pool's
  * field `site` names the site that has created the pool.
  */
-import { namesText } from '../../../types/gateways/progress-text.ts'
+import { namesText } from '../../../lib/pure/format.ts'
 import type { SiteCertificates } from '../../model/sites/certificate.ts'
 import { poolsOf } from '../../model/sites/parts.ts'
 import { CANARY, POOL } from '../../pools/feature.ts'

@@ -5,7 +5,7 @@
  * gateway that does not respond is ignored.
  */
 
-import { namesText } from '../../../types/gateways/progress-text.ts'
+import { namesText } from '../../../lib/pure/format.ts'
 import type { Guard, Observation } from '../../changes/guards/guard.ts'
 import { overlap, type StreamChances } from '../../compiler/operator/stream-ports.ts'
 import type { Site } from '../../model/sites/site.ts'

@@ -6,9 +6,8 @@
  * result of its health check. `firstLines` shortens a long list of lines.
  */
 
-import { firstLines } from '../../../cli/changes.ts'
 import { formatTable, joinLines } from '../../../cli/context.ts'
-import { thousands } from '../../../lib/pure/thousands.ts'
+import { firstLines, thousands } from '../../../lib/pure/format.ts'
 import { isReason } from '../../../types/gateways/reasons.ts'
 import type { Behind } from '../../model/gateways/verdict.ts'
 import { isUnobserved, unobservedBackends } from '../../model/health/site.ts'

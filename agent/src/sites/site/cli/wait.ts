@@ -10,10 +10,10 @@
  * and polls `read` for as long as `waitMs` allows.
  */
 
-import { firstLines } from '../../../cli/changes.ts'
 import type { CommandError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
-import { waitFor } from '../../../platform/wait.ts'
+import { waitFor } from '../../../lib/os/wait.ts'
+import { firstLines } from '../../../lib/pure/format.ts'
 import { activeLines } from '../../../types/gateways/progress-text.ts'
 import { CHANGE_PENDING } from '../../../types/gateways/reasons.ts'
 import { awaitAllServed } from '../../certificates/commands.ts'

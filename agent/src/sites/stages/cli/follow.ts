@@ -7,8 +7,8 @@
 
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
+import { waitFor } from '../../../lib/os/wait.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
-import { waitFor } from '../../../platform/wait.ts'
 import { reasonLines } from '../../../types/gateways/progress-text.ts'
 import {
   behindGatewayLines,

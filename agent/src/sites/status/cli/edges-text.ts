@@ -2,10 +2,9 @@
  * Formats the edges for the terminal. `edgeSummaryLines` is the section about all edges in
  * `raft-nginx status`, and `edgeDetailLines` is the output of `raft-nginx status EDGE`.
  */
-import { firstLines } from '../../../cli/changes.ts'
+
 import { formatTable } from '../../../cli/context.ts'
-import { thousands } from '../../../lib/pure/thousands.ts'
-import { namesText } from '../../../types/gateways/progress-text.ts'
+import { firstLines, namesText, thousands } from '../../../lib/pure/format.ts'
 import { labelText } from '../../../types/rules/groups.ts'
 import type { EdgeDetail, EdgeFleet } from '../edge-types.ts'
 import { edgesSummary, TROUBLES } from '../edge-words.ts'

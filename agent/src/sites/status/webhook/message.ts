@@ -8,7 +8,7 @@
  * templates in the headers from the fields `title` and `message`.
  */
 import { durationText } from '../../../lib/pure/duration.ts'
-import { namesText } from '../../../types/gateways/progress-text.ts'
+import { namesText } from '../../../lib/pure/format.ts'
 import { affectedText, FURTHER } from '../../model/problems.ts'
 import { adviceFor, type FleetProblem, isUrgent, problemSortKey } from '../feature.ts'
 import type { EndedProblem, News } from './tracker.ts'

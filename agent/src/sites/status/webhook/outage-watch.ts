@@ -10,8 +10,8 @@
  */
 import { randomUUID } from 'node:crypto'
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { namesText } from '../../../lib/pure/format.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
-import { namesText } from '../../../types/gateways/progress-text.ts'
 import type { Fleet, FleetProblem } from '../feature.ts'
 import { leaderlessPeriodSchema, type Outage } from './api-types.ts'
 import { newsMessage } from './message.ts'

@@ -9,9 +9,8 @@
  * `alert` names the kind of problem, and its `fault` is what the status of the site shows. In the
  * names of fields and types, `server` means a backend.
  */
-import { thousands } from '../../../lib/pure/thousands.ts'
+import { namesText, thousands } from '../../../lib/pure/format.ts'
 import type { WorkerUsage } from '../../../types/gateways/capacity-schema.ts'
-import { namesText } from '../../../types/gateways/progress-text.ts'
 import {
   connectionRemedy,
   requestLimitOf,

@@ -13,7 +13,7 @@
  * check. An *attempt* is one try of a request on a backend.
  */
 
-import { firstLines } from '../../../cli/changes.ts'
+import { firstLines } from '../../../lib/pure/format.ts'
 import { isReason } from '../../../types/gateways/reasons.ts'
 import type { GatewayReport } from '../../../types/gateways/rules-status.ts'
 import {

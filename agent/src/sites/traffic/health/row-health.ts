@@ -7,8 +7,7 @@
  * `server` means a backend. A problem's `alert` names its kind, such as `RaftNginxPoolDown`.
  */
 
-import { thousands } from '../../../lib/pure/thousands.ts'
-import { namesText } from '../../../types/gateways/progress-text.ts'
+import { namesText, thousands } from '../../../lib/pure/format.ts'
 import type { ServingProblem } from '../../../types/gateways/serving-status.ts'
 import { backendHealth, subjectOf } from '../../model/health/backend.ts'
 import type { SiteHealth, SiteJudge } from '../../model/health/site.ts'

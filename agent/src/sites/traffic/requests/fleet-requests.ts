@@ -15,9 +15,9 @@
  * gateways whose requests it lacks, each with a reason.
  */
 
+import { namesText } from '../../../lib/pure/format.ts'
 import type { Gather } from '../../../platform/gather/gather.ts'
 import type { Query as AskGateways } from '../../../platform/gather/topic.ts'
-import { namesText } from '../../../types/gateways/progress-text.ts'
 import {
   FAILING_PATHS_MAX,
   type LoggedRequest,

@@ -4,7 +4,7 @@
  */
 
 import { hash } from 'node:crypto'
-import { thousands } from '../../../lib/pure/thousands.ts'
+import { thousands } from '../../../lib/pure/format.ts'
 import type { SqliteValue } from './command.ts'
 import type { SideEffect } from './foreign-keys.ts'
 

@@ -1,6 +1,6 @@
 import type { Mutant } from './mutant.ts'
 
-const SCENARIO = 'simulation/wiped-voter.test.ts'
+const SCENARIO = 'raft/simulation/wiped-voter.test.ts'
 
 /** Mutants of B17 that let a wiped voter count. */
 export const WIPED_VOTER_MUTANTS: readonly Mutant[] = [

@@ -1,4 +1,4 @@
-/** The loop with which commands and the leader wait for gateways. What is worth waiting for is decided in model/gateways/verdict.ts. */
+/** The one loop that polls until something is done. */
 import { setTimeout as pause } from 'node:timers/promises'
 
 export interface Wait<State> {
@@ -24,4 +24,22 @@ export async function waitFor<State>(wait: Wait<State>): Promise<State> {
     await pause(wait.pollMs, undefined, { signal })
     state = (await wait.read()) ?? state
   }
+}
+
+export interface Poll extends Pick<Wait<unknown>, 'pollMs' | 'signal'> {
+  readonly timeoutMs: number
+}
+
+/** Calls `find` at once, and then again and again. Returns its first result that is not null or false, or null after the timeout. */
+export async function pollUntil<Found>(
+  find: () => Found | null | false | Promise<Found | null | false>,
+  { timeoutMs, ...poll }: Poll,
+): Promise<Found | null> {
+  const startedAt = performance.now()
+  const read = async (): Promise<Found | null> => {
+    const found = await find()
+    return found === false ? null : found
+  }
+  const waitMs = (found: Found | null): number => (found === null ? timeoutMs : 0)
+  return waitFor({ ...poll, startedAt, first: await read(), read, waitMs })
 }
