@@ -100,11 +100,11 @@ export const shop = defineMachine({
   ${inDefinition('readonly routes')}
 })
 
-// These two are only for their types. module-recipes.process.ts and client.process.ts have a cluster.
+// These two are only for their types. machine-recipes.process.ts and client.process.ts have a cluster.
 type Seats = typeof seats
 async function watchSeats(show: (result: unknown[]) => void) {
   const seats = client.machine<Seats>('seats')
-  ${codeBelow('module-watching.md', 'Watch a query', 'ts')}
+  ${codeBelow('watch-a-query.md', 'Watch a query', 'ts')}
 }
 
 async function useClient(show: (result: object | null) => void) {
@@ -123,7 +123,7 @@ export async function tryTest() {
 `
 
 const [HANDLERS = '', WEB = ''] = Array.from(
-  readPage('agent/docs/topics/modules.md').matchAll(
+  readPage('agent/docs/topics/state-machines.md').matchAll(
     /^\/\/ (?:handlers|web)\.ts\n[\s\S]*?(?=^```)/gm,
   ),
   ([code]) => code.replace('raft-nginx/machine', `${SOURCE}/author.ts`),
@@ -166,13 +166,13 @@ t.test('their types are right, as are those in sdk/machine/types.test.ts', async
   t.strictSame({ status, stdout }, { status: 0, stdout: '' })
 })
 
-t.test("the manual's module of several files", async t => {
+t.test("the manual's machine of several files", async t => {
   const call = (await import(join(folder, 'notes.ts'))).default.test()
   await call('POST /add', { json: { text: 'first' } })
   t.equal(await call('GET /notes.txt'), 'first')
 })
 
-t.test('those of a module with a database', async t => {
+t.test('those of a machine with a database', async t => {
   const reserved = examples.seats.test()
   await reserved('POST /reserve', { json: 'a1' })
   t.strictSame(await reserved('GET /taken'), [{ seat: 'a1' }])

@@ -176,7 +176,7 @@ const SQL: Readonly<Record<string, string>> = {
   ),
   'warnings in a response': count(constantIn('store/engines/sql', 'WARNINGS_MAX')),
   '`randomblob()`': bytes(constantIn('store/engines/sql', 'BLOB_BYTES_MAX')),
-  'rows that a write visits, [estimated](../topics/store.md#cost-of-a-write)': count(
+  'rows that a write visits, [estimated](../topics/sql-engine.md#cost-of-a-write)': count(
     constantIn('store/engines/sql', 'ROWS_VISITED_MAX'),
   ),
   'words of a statement, with views and WITH expanded': count(
@@ -614,7 +614,7 @@ const MACHINES: Readonly<Record<string, string>> = {
 
 const VISITORS: Readonly<Record<string, string>> = {
   "body of a visitor's request": bytes(MACHINE_BODY_BYTES.usual),
-  'an [upload](../topics/module-visitors.md#uploads)': bytes(MACHINE_BODY_BYTES.max),
+  'an [upload](../topics/visitors-of-a-machine.md#uploads)': bytes(MACHINE_BODY_BYTES.max),
   'uploads for one module on one node, until their responses begin': bytes(
     VISITOR_LIMITS.uploadsBytes,
   ),

@@ -103,7 +103,7 @@ t.test('a broken link is detected', async t => {
     '# A `b`, c: d\n[x](#a-b-c-d) `[no](link)`\n```sh\n# no heading\n[no](link)\n```\n# 部署\n'
   t.strictSame(targetsIn(text), ['#a-b-c-d'])
   t.strictSame([...anchorsIn(text)], ['a-b-c-d', '部署'])
-  t.match(problemOf('agent/docs/reference/api.md', 'nowhere.md'), /there is no/)
+  t.match(problemOf('agent/docs/reference/http-api.md', 'nowhere.md'), /there is no/)
   t.match(problemOf('README.md', '#nowhere'), /no such heading/)
 })
 

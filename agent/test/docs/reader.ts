@@ -17,7 +17,7 @@ export type Shell = (command: PageCommand) => Promise<readonly Ran[]>
 export const GUIDE = {
   'try-it.md': 'demo',
   'keys.md': 'demo',
-  'machine.md': 'demo',
+  'first-state-machine.md': 'demo',
   'install.md': 'hosts',
   'your-own-files.md': 'hosts with files',
   'first-site.md': 'hosts',

@@ -8,8 +8,8 @@ import { codeBelow } from '../docs/page-commands.ts'
 import { Served } from '../sites/site/served.ts'
 
 export const MIB = 2 ** 20
-export const PHOTOS = codeBelow('module-visitors.md', 'Uploads', 'js')
-const [, siteLine = ''] = codeBelow('module-visitors.md', 'Uploads', 'sh').split('\n')
+export const PHOTOS = codeBelow('visitors-of-a-machine.md', 'Uploads', 'js')
+const [, siteLine = ''] = codeBelow('visitors-of-a-machine.md', 'Uploads', 'sh').split('\n')
 /** The manual's command, without a certificate. */
 export const SITE_COMMAND = `${siteLine} --tls off --wait 120`.split(' ').slice(1)
 

@@ -114,7 +114,7 @@ t.test("Tuesday's rows come back, and Wednesday's stay", async t => {
   await shipped()
 
   const times = [tuesday, later]
-  const script = codeBelow('module-operations.md', 'Bring rows back', 'sh')
+  const script = codeBelow('operating-a-machine.md', 'Bring rows back', 'sh')
     .replace(/--at '.*?'/g, () => `--at ${times.shift()}`)
     .replace(/^raft-nginx/gm, [process.execPath, ...program].join(' '))
   const { stdout } = await promisify(execFile)('sh', ['-ec', script], { cwd, env })

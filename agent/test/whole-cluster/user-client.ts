@@ -1,5 +1,5 @@
 /**
- * A client that behaves as reference/api.md recommends: it follows redirects and repeats requests that
+ * A client that behaves as reference/http-api.md recommends: it follows redirects and repeats requests that
  * had no effect.
  */
 

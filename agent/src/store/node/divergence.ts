@@ -40,7 +40,7 @@ export const NO_QUARANTINE_STORE: QuarantineStore = {
 }
 
 const MODULE_ADVICE =
-  '. If you have changed the module, update no further node: see "Change the module" in the manual\'s topics/store.md'
+  '. If you have changed the module, update no further node: see "Change an engine" in the manual\'s topics/engines.md'
 
 /** A text for operators and clients. @param hasModule the node runs a user's module */
 export function describeQuarantine(

@@ -251,7 +251,7 @@ t.test('code that stores other data from a given time on is rolled out under wri
   await cluster.kill(2)
   await cluster.start(2, 'capitals')
   await cluster.quarantined(2)
-  t.match(await cluster.read(2), /update no further node: see "Change the module"/)
+  t.match(await cluster.read(2), /update no further node: see "Change an engine"/)
 
   const hourMs = 3_600_000
   const version = `capitals@${Date.now() + hourMs}` as const

@@ -1,7 +1,7 @@
 // tier: rest
 // runs: from-source
 
-/** Runs the code of the manual's pages about modules. */
+/** Runs the code of the manual's pages about machines. */
 
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -13,11 +13,11 @@ import { codeBelow, commandsIn, readPage } from './page-commands.ts'
 
 const LIBRARY = new URL('../../src/sdk/machine/author.ts', import.meta.url).href
 
-const folder = mkdtempSync(join(tmpdir(), 'modules-page-'))
+const folder = mkdtempSync(join(tmpdir(), 'machines-page-'))
 writeFileSync(join(folder, 'package.json'), '{"type": "module"}')
 t.teardown(() => rmSync(folder, { recursive: true }))
 
-const recipe = (heading: string): string => codeBelow('modules.md', heading, 'ts')
+const recipe = (heading: string): string => codeBelow('state-machines.md', heading, 'ts')
 
 function load(name: string, code: string) {
   const file = join(folder, `${name}.ts`)
@@ -33,8 +33,8 @@ async function instanceOf(name: string, fields: string, env = {}, before = '') {
   return (await load(name, code)).default.test({ env })
 }
 
-t.test("the first module passes the page's own test", async t => {
-  await load('seats', recipe('Modules with a database'))
+t.test("the first machine passes the page's own test", async t => {
+  await load('seats', recipe('State machines'))
   await t.resolves(load('seats-test', recipe('Tests')))
 })
 
@@ -48,7 +48,7 @@ t.test('the migrations add a column', async t => {
 })
 
 t.test('the sweep repeats itself, and does not multiply', async t => {
-  const listing = /"SELECT .*"/.exec(codeBelow('modules.md', 'List and cancel timers', 'sh'))
+  const listing = /"SELECT .*"/.exec(codeBelow('state-machines.md', 'List and cancel timers', 'sh'))
   const call = await instanceOf(
     'sessions',
     `migrations: ['CREATE TABLE sessions (expires)'],
@@ -138,7 +138,7 @@ t.test('the errors have the promised status, code and data', async t => {
 })
 
 t.test('visitors reach only what is public, with their address', async t => {
-  const code = codeBelow('module-visitors.md', 'Modules and their visitors', 'js')
+  const code = codeBelow('visitors-of-a-machine.md', 'Visitors of a machine', 'js')
   const call = (await load('visited', code)).default.test()
   const visitor = call.as({ isVisitor: true, address: '192.0.2.7' })
   await visitor('POST /hold', { json: { seat: 'a1' } })
@@ -149,7 +149,7 @@ t.test('visitors reach only what is public, with their address', async t => {
 })
 
 t.test('a photo goes in by one POST, and comes out by one GET', async t => {
-  const code = codeBelow('module-visitors.md', 'Uploads', 'js')
+  const code = codeBelow('visitors-of-a-machine.md', 'Uploads', 'js')
   const photos = await load('photos', code.replace("'hono'", `'${import.meta.resolve('hono')}'`))
   const visitor = photos.default.test().as({ isVisitor: true })
   const bytes = Buffer.alloc(5_000_000, 'a photo\xff', 'latin1')
@@ -169,7 +169,7 @@ t.test('a photo goes in by one POST, and comes out by one GET', async t => {
 t.test('authenticate admits only a visitor with a valid JWT', async t => {
   const { publicKey, privateKey } = await generateKeyPair('ES256')
   t.capture(globalThis, 'fetch', async () => Response.json({ keys: [await exportJWK(publicKey)] }))
-  const [imports, field] = codeBelow('module-visitors.md', 'The caller', 'js')
+  const [imports, field] = codeBelow('visitors-of-a-machine.md', 'The caller', 'js')
     .replace("'jose'", `'${import.meta.resolve('jose')}'`)
     .split(/^\/\/ In defineMachine.*/m)
   const fields = `migrations: [], public: ['me'], ${field}
@@ -189,7 +189,7 @@ t.test('authenticate admits only a visitor with a valid JWT', async t => {
 t.test('a watcher is identified by a cookie, a header or its URL', async t => {
   const { publicKey, privateKey } = await generateKeyPair('ES256')
   t.capture(globalThis, 'fetch', async () => Response.json({ keys: [await exportJWK(publicKey)] }))
-  const [imports, field] = codeBelow('module-watching.md', 'Identify a watcher', 'js')
+  const [imports, field] = codeBelow('watch-a-query.md', 'Identify a watcher', 'js')
     .replace(/from '(.*)'/g, (_, name) => `from '${import.meta.resolve(name)}'`)
     .split(/^\/\/ In defineMachine.*/m)
   const fields = `migrations: [], public: ['me'], ${field} commands: {},
@@ -208,14 +208,14 @@ t.test('a watcher is identified by a cookie, a header or its URL', async t => {
   await t.rejects(first({}), { status: 401 })
 })
 
-t.test('the module in memory counts', async t => {
-  const tally = await load('tally', codeBelow('machines.md', 'Modules in memory', 'js'))
+t.test('the machine in memory counts', async t => {
+  const tally = await load('tally', codeBelow('machines-in-memory.md', 'Machines in memory', 'js'))
   const call = tally.default.test()
   t.strictSame([await call('POST /add'), await call('GET /count')], [1, 1])
 })
 
 t.test('the migration takes over an exported state, and also works without one', async t => {
-  const migration = codeBelow('module-operations.md', 'From memory to a database', 'sql')
+  const migration = codeBelow('machines-in-memory.md', 'Move to a database', 'sql')
   const upload = `CREATE TABLE imported (json TEXT); INSERT INTO imported VALUES ('{"taken":[["a1","ann"]]}')`
   for (const [name, migrations, rows] of [
     ['imported', [upload, migration], [{ seat: 'a1', who: 'ann' }]],
@@ -231,7 +231,7 @@ t.test('the migration takes over an exported state, and also works without one',
 })
 
 t.test('the file of secrets is read as the page says', async t => {
-  const page = readPage('agent/docs/topics/module-secrets.md')
+  const page = readPage('agent/docs/topics/secrets-of-a-machine.md')
   const file = join(folder, 'secrets.env')
   const read = (text: string) => {
     writeFileSync(file, text)

@@ -1,4 +1,4 @@
-/** Runs the manual's commands for the module `seats` as they stand there: deploy, call, watch, export and restore, and a call from another module. */
+/** Runs the manual's commands for the machine `seats` as they stand there: deploy, call, watch, export and restore, and a call from another machine. */
 
 import { execFile, spawn } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
@@ -37,16 +37,16 @@ const taken = async () => JSON.parse((await send(node, 'seats/taken?consistent')
 
 t.test('deploy and call', async t => {
   // On a slow host, the page's minute would end during these tests.
-  const source = codeBelow('modules.md', 'Modules with a database', 'ts')
+  const source = codeBelow('state-machines.md', 'State machines', 'ts')
   writeFileSync(join(cwd, 'seats.ts'), source.replace('60_000', '3_600_000'))
-  const [deploy, command, query] = commandsBelow('modules.md', 'Deploy it')
+  const [deploy, command, query] = commandsBelow('state-machines.md', 'Deploy it')
   await type(deploy)
   t.hasProp(JSON.parse(await type(command)), 'timer')
   t.strictSame(JSON.parse(await type(query)), ['a1'])
 })
 
 t.test('watch with curl', async t => {
-  const [command] = commandsBelow('module-watching.md', 'Watch a query')
+  const [command] = commandsBelow('watch-a-query.md', 'Watch a query')
   const curl = spawn('sh', ['-c', `exec ${command}`], { stdio: ['ignore', 'pipe', 'ignore'] })
   t.teardown(() => void curl.kill())
   let printed = ''
@@ -59,7 +59,7 @@ t.test('watch with curl', async t => {
 })
 
 t.test('watch with the client', async t => {
-  const code = codeBelow('module-watching.md', 'Watch a query', 'ts')
+  const code = codeBelow('watch-a-query.md', 'Watch a query', 'ts')
   const watch = new Function('seats', 'show', `return (async () => { ${code} })()`)
   const shown: string[][] = []
   const show = (seats: string[]) => {
@@ -73,7 +73,7 @@ t.test('watch with the client', async t => {
 })
 
 t.test('export and restore', async t => {
-  const commands = commandsBelow('module-operations.md', 'Operating a module')
+  const commands = commandsBelow('operating-a-machine.md', 'Operating a machine')
   const [dryRun, deploy, query, save, restore] = commands
   await type(dryRun)
   await type(deploy)
@@ -85,10 +85,13 @@ t.test('export and restore', async t => {
   t.strictSame(await taken(), ['a1', 'a2', 'a3'])
 })
 
-t.test('a module reads and writes keys, and calls another module', async t => {
-  const heading = 'Keys and other modules'
-  writeFileSync(join(cwd, 'orders.ts'), codeBelow('modules.md', heading, 'ts'))
-  const [addToken = '', deploy, setPrice, order = '', list] = commandsBelow('modules.md', heading)
+t.test('a machine reads and writes keys, and calls another machine', async t => {
+  const heading = 'Keys and other machines'
+  writeFileSync(join(cwd, 'orders.ts'), codeBelow('state-machines.md', heading, 'ts'))
+  const [addToken = '', deploy, setPrice, order = '', list] = commandsBelow(
+    'state-machines.md',
+    heading,
+  )
   const { secret } = JSON.parse(await type(`${addToken} --json`))
   writeFileSync(join(cwd, '.env'), `STORE_TOKEN=${secret}\nSTORE_URL=${gatewayUrl(node)}\n`)
   await type(deploy)

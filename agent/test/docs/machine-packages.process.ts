@@ -1,7 +1,7 @@
 // tier: long
 // runs: network
 
-/** Runs the manual's recipes for modules that need packages from npm, with those packages. */
+/** Runs the manual's recipes for machines that need packages from npm, with those packages. */
 
 import { execFile } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
@@ -40,7 +40,7 @@ async function generateMigration(moreColumns: string): Promise<void> {
 
 t.test('Drizzle runs with the migrations that drizzle-kit generates', async t => {
   const file = join(project, 'users.ts')
-  writeFileSync(file, codeBelow('modules.md', 'Drizzle, and SQL files', 'ts'))
+  writeFileSync(file, codeBelow('state-machines.md', 'Drizzle, and SQL files', 'ts'))
   await generateMigration('')
   await operator.run('machine', 'deploy', file)
   t.equal((await post(node, 'users/add', { name: 'ann' })).text.trim(), '{"id":1,"name":"ann"}')
@@ -64,7 +64,7 @@ t.test("the page's EventSource gets each result, also after a deployment", async
     })`
   await operator.deploy('seats.mjs', seats('nobody'))
   const { EventSource } = createRequire(`${project}/`)('eventsource')
-  const code = codeBelow('module-watching.md', 'Watch a query', 'js')
+  const code = codeBelow('watch-a-query.md', 'Watch a query', 'js')
   const page = `${code.replace('/taken', `${gatewayUrl(node)}/fsm/seats/taken`)}\nreturn taken`
   const shown: string[] = []
   const source = new Function('EventSource', 'show', page)(EventSource, shown.push.bind(shown))
