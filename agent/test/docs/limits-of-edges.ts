@@ -35,7 +35,6 @@ export const EDGES = {
   'edges in a cluster that was made with `init --machine`': count(
     constantIn('server/edges/roster/roster.ts', 'EDGES_IN_LEDGER_MAX'),
   ),
-  'edges that one request adds': count(constantIn('server/edges/roster', 'EDGES_PER_REQUEST_MAX')),
   'edges that wait to join at one voter': count(constantIn('cluster/join', 'WAITING_MAX')),
   'visitors whose counts for rate limits one edge reports each second': count(
     constantIn('sites/limits', 'EDGE_COSTS_PER_SECOND'),

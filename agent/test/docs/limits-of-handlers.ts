@@ -1,10 +1,10 @@
-/** The limits for the handlers, timers and actions of a module with a database. */
+/** The limits for the handlers, timers and actions of a machine with a database. */
 
 import { HANDLERS_MAX } from '../../src/machines/shared/call-counts.ts'
 import { NOTED_LINES_BYTES } from '../../src/machines/shared/handler-note.ts'
 import { VISITOR_LIMITS } from '../../src/machines/shared/visitor-limits.ts'
 import { SHORT_RESULT_BYTES } from '../../src/sdk/engine/idempotency.ts'
-import { KEPT, LOG_CHARS_MAX, LOG_LINES } from '../../src/types/machine-logs.ts'
+import { KEPT, LOG_CHARS_MAX } from '../../src/types/machine-logs.ts'
 import { bytes, constantIn, count, numberIn, time } from './source-figures.ts'
 
 const FOLDER = 'sdk/machine/database'
@@ -12,11 +12,11 @@ const FRESHNESS = 'machines/process/freshness.ts'
 const SENT = 'machines/process/sent-commands'
 
 export const HANDLERS: Readonly<Record<string, string>> = {
-  'result of a command or query with a database': bytes(constantIn(FOLDER, 'RESULT_BYTES_MAX')),
+  'result of a command or query': bytes(constantIn(FOLDER, 'RESULT_BYTES_MAX')),
   'message and data of a `reject`': bytes(constantIn(FOLDER, 'REJECTION_BYTES_MAX')),
   'short result of a command, in bytes': count(SHORT_RESULT_BYTES),
   'medium result of a command': bytes(constantIn(FOLDER, 'MEDIUM_RESULT_BYTES')),
-  'room for medium results, and the same room for large ones': bytes(
+  'room for the stored results of up to 16 KiB, and again for longer ones': bytes(
     constantIn(FOLDER, 'QUEUE_BYTES'),
   ),
   'failed commands in a row that a repeated route can skip': count(
@@ -53,8 +53,8 @@ export const HANDLERS: Readonly<Record<string, string>> = {
   ),
   'time of an action': time(constantIn(FOLDER, 'ACTION_MS_DEFAULT')),
   'largest `actionTimeoutMs`': time(constantIn(FOLDER, 'ACTION_MS_MAX')),
-  'concurrent actions of a module in their first attempt': count(numberIn(FOLDER, ', action: ')),
-  'concurrent actions of a module that are tried again': count(
+  'concurrent actions of a machine in their first attempt': count(numberIn(FOLDER, ', action: ')),
+  'concurrent actions of a machine that are tried again': count(
     numberIn(FOLDER, "'action-retry': "),
   ),
   '`console` lines that are kept': count(KEPT.console.lines),
@@ -63,6 +63,5 @@ export const HANDLERS: Readonly<Record<string, string>> = {
   'characters of those errors together': count(KEPT.error.chars),
   'characters of one line or error, with its stack': count(LOG_CHARS_MAX),
   'last lines of a handler that ends its process': bytes(NOTED_LINES_BYTES),
-  '`--lines` of `machine logs`': count(LOG_LINES.max),
   'handlers with metrics of their own': count(HANDLERS_MAX),
 }

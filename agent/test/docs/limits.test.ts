@@ -18,12 +18,7 @@ import {
 } from '../../src/sdk/engine/idempotency.ts'
 import { DEPTH_MAX } from '../../src/sdk/machine/cbor/encode.ts'
 import { ARGUMENTS_DEPTH_MAX } from '../../src/sdk/machine/operations.ts'
-import {
-  BACKENDS_MAX,
-  SLOW_START_MS,
-  TTL_MS,
-  WEIGHT,
-} from '../../src/sites/model/pools/api-types.ts'
+import { BACKENDS_MAX, SLOW_START_MS, TTL_MS } from '../../src/sites/model/pools/api-types.ts'
 import { DEFAULT_SHARES } from '../../src/sites/model/sites/options/shares.ts'
 import { RETENTION_LIMITS, type RetentionLimits } from '../../src/sites/undo/upkeep.ts'
 import {
@@ -117,7 +112,7 @@ const STORE: Readonly<Record<string, string>> = {
   'time for which an `Idempotency-Key` is known': time(IDEMPOTENCY_KEY_LIFETIME_MS),
   'number of `Idempotency-Key`s that are known': count(IDEMPOTENCY_KEYS_MAX),
   'writes with an `Idempotency-Key` in one minute': count(RESULTS_MAX.STORE),
-  'commands with a key that a module, LevelDB or your own state machine remembers; routes that have begun may add a tenth':
+  'commands with a key that a machine remembers, or an engine other than SQLite; routes that have begun may add a tenth':
     count(RESULTS_MAX.OTHERS),
   'changes kept for watches': bytes(
     constantIn('store/engines/kv/change-feed.ts', 'KEPT_BYTES_MAX'),
@@ -142,12 +137,7 @@ const STORE: Readonly<Record<string, string>> = {
   ),
   'uses of a join token for members': count(constantIn('cluster/join', 'MEMBER_USES_MAX')),
   'lifetime of a join token': time(constantIn('cluster/join', 'TOKEN_TTL_MS_MAX')),
-  'hosts that `join-token list` names for one token': count(
-    constantIn('cluster/join', 'JOINED_MAX'),
-  ),
   'key rules of a token': count(constantIn('access/tokens', 'RULES_MAX')),
-  'scopes of a token': count(constantIn('access/tokens', 'SCOPES_MAX')),
-  'characters of a scope': count(constantIn('access/tokens', 'SCOPE_CHARS_MAX')),
   'free disk space that a node needs': bytes(
     constantIn('lib/pure/disk-reserve.ts', 'RESERVE_BYTES'),
   ),
@@ -174,7 +164,6 @@ const SQL: Readonly<Record<string, string>> = {
   'size of all results of a write': bytes(
     constantIn('store/engines/sql/sql-engine.ts', 'RESULT_BYTES_MAX'),
   ),
-  'warnings in a response': count(constantIn('store/engines/sql', 'WARNINGS_MAX')),
   '`randomblob()`': bytes(constantIn('store/engines/sql', 'BLOB_BYTES_MAX')),
   'rows that a write visits, [estimated](../topics/sql-engine.md#cost-of-a-write)': count(
     constantIn('store/engines/sql', 'ROWS_VISITED_MAX'),
@@ -196,12 +185,6 @@ const RULES: Readonly<Record<string, string>> = {
   'pause between two parts of an import': time(constantIn(UPLOADS, 'IDLE_MS')),
   'all rules': count(constantIn('sites/changes/plan/room.ts', 'RULES_MAX')),
   'a file of rules': `${constantIn('sites/changes/cli', 'INPUT_MIB_MAX')} MiB`,
-  'columns in a file of redirects or headers': count(
-    constantIn('sites/rules/pattern-formats', 'COLUMNS_MAX'),
-  ),
-  'characters of one value in a [file of redirects](../topics/rules.md#redirects)': count(
-    constantIn('sites/rules/pattern-formats', 'CHARS_MAX'),
-  ),
   '[matching steps of regular expressions](../topics/rules.md#regular-expressions), for each request and kind of rule': `${count(constantIn('../../njs/src/rules', 'STEPS_MAX'))}, and ${count(constantIn('../../njs/src/rules', 'STEPS_EACH'))} for each expression`,
   'URLs that one write checks for [redirect loops](../topics/rules.md#redirects)': `${count(constantIn('sites/rules/redirect-loops', 'REQUESTS_MAX'))}, and ${constantIn('sites/rules/redirect-loops', 'REQUESTS_PER_CHANGE')} for each change`,
   'steps of the bounded matcher, for each kind and request': count(
@@ -213,9 +196,6 @@ const RULES: Readonly<Record<string, string>> = {
   'rules that an import removes from its `--source`': `half of them; ${constantIn('sites/changes/cli', 'FREE_REMOVALS')} are allowed if any remain`,
   'networks in one [file of addresses](../topics/rules.md#address-lists), after ranges are split':
     count(constantIn('sites/changes/cli/address-files', 'NETWORKS_MAX')),
-  'characters of a line in a file of addresses, unless it is JSON or has a header row': count(
-    constantIn('sites/changes/cli/address-files', 'LINE_CHARS_MAX'),
-  ),
   'headers of one rule': count(constantIn('sites/rules', 'HEADERS_MAX')),
   'exceptions of one maintenance rule': count(
     numberIn('sites/rules', 'except: z\\n.*\\n +\\.max\\('),
@@ -226,12 +206,8 @@ const RULES: Readonly<Record<string, string>> = {
   "shortest prefix length of a trusted proxy's network": count(
     constantIn('sites/rules/proxies', 'PREFIX_BITS_MIN'),
   ),
-  'findings that `rules check` names': count(constantIn('sites/model/rules', 'FINDINGS_MAX')),
   'rules of one kind that have their own series in `/metrics`': count(
     constantIn('sites', 'SERIES_PER_KIND'),
-  ),
-  '`rules compile` waits for one gateway': time(
-    constantIn('sites/model/gateways', 'COMPILE_MS_MAX'),
   ),
   'time for which the [compiled files](compiled-rules.md#files) lag under a stream of changes':
     time(constantIn('sites/compiler/process', 'PAUSE_MS_MAX')),
@@ -303,7 +279,6 @@ const RULES: Readonly<Record<string, string>> = {
   'lifetime of a registered backend': `${time(TTL_MS.minValue ?? 0)} to ${time(TTL_MS.maxValue ?? 0)}`,
   'slow start': `${time(SLOW_START_MS.minValue ?? 0)} to ${time(SLOW_START_MS.maxValue ?? 0)}`,
   "path of a backend's unix socket": `${constantIn('lib/os', 'SOCKET_PATH_BYTES_MAX')} bytes`,
-  'weight of a backend': count(WEIGHT.maxValue ?? 0),
   'names of [headers that the compiler repeats](../topics/own-nginx.md#pools)': count(
     constantIn('sites/compiler/operator', 'POOL_HEADERS_MAX'),
   ),
@@ -320,16 +295,8 @@ const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
   'certificates given to one import': count(
     constantIn('sites/certificates', 'IMPORT_CERTIFICATES_MAX'),
   ),
-  'size of one file of `cert import`': bytes(
-    constantIn('sites/certificates/cli', 'FILE_BYTES_MAX'),
-  ),
-  'size of `pem` in an import': bytes(constantIn('sites/certificates', 'PEM_BYTES_MAX')),
   'former roots of the internal CA that clients may still use': count(
     constantIn('sites/certificates', 'BRIDGES_MAX'),
-  ),
-  'headers given to `explain`': count(numberIn('sites/model/explain.ts', '\\)\\)\\n +\\.max\\(')),
-  'characters of a URL or header given to `explain`': count(
-    maximumOf('sites/model/explain.ts', 'url'),
   ),
   'description of your own `server` blocks for `explain`': bytes(
     constantIn('sites/compiler/operator/own-servers.ts', 'BYTES_MAX'),
@@ -345,7 +312,6 @@ const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
   ),
   'time of the tool that the supplied DNS hook runs': `${constantIn('sites/certificates', 'TOOL_SECONDS')} s`,
   '`DNS_HOOK_WAIT`': `${constantIn('sites/certificates', 'WAIT_SECONDS_MAX')} s`,
-  'size of `dns-hook.env`': bytes(constantIn('sites/certificates', 'SETTINGS_BYTES_MAX')),
   'CNAME records that the supplied DNS hook follows': count(
     constantIn('sites/certificates', 'ALIASES_MAX'),
   ),
@@ -369,9 +335,6 @@ const SITES: Readonly<Record<string, string>> = {
   'labels of one gateway, or of one group': count(
     constantIn('platform/settings/labels.ts', 'LABELS_MAX'),
   ),
-  "characters of a label's name, and of its value": count(
-    constantIn('platform/settings/labels.ts', 'WORD_CHARS_MAX'),
-  ),
   'staged rules that later bans and purges may replace while their rollout runs': count(
     constantIn('sites/changes/staging/staged-writer.ts', 'SKIPPED_MAX'),
   ),
@@ -391,9 +354,6 @@ const SITES: Readonly<Record<string, string>> = {
   'characters of all patterns of a site': count(
     constantIn('sites/model/sites/size.ts', 'PATTERN_STEPS_MAX'),
   ),
-  'characters of the name of a TCP or UDP site': count(
-    constantIn('sites/model/sites/streams.ts', 'NAME_CHARS_MAX'),
-  ),
   'backends that one TCP connection tries': count(
     constantIn('sites/site/render/streams/stream-block.ts', 'ATTEMPTS_MAX'),
   ),
@@ -406,7 +366,6 @@ const SITES: Readonly<Record<string, string>> = {
   'time to check a large site or an imported certificate': time(
     constantIn('lib/os/job-thread.ts', 'JOB_MS'),
   ),
-  'characters of a path': count(numberIn(SCHEMAS, 'such as /api, of at most ')),
   'limits of one site': count(numberIn('sites/model/sites/options/limits.ts', '\\.max\\(')),
   "paths that stay open during a site's maintenance": count(
     inOption('lifecycle.ts', 'except', 'max: '),
@@ -414,12 +373,10 @@ const SITES: Readonly<Record<string, string>> = {
   'headers of a site or path, in each direction': count(
     numberIn('sites/model/sites/options/value-types.ts', 'const HEADERS\\b[^]*?entriesMax: '),
   ),
-  "characters of a header's name": count(numberIn(SCHEMAS, 'header, of at most ')),
   "characters of a header's value": count(numberIn(SCHEMAS, 'HEADER_VALUE = LINE\\.max\\(')),
   'users of a site or path, and networks in each of its address lists': count(
     constantIn('sites/model/sites', 'USERS_MAX'),
   ),
-  'characters of a password': count(inOption('access.ts', 'passwords', '\\.max\\(')),
   'cost of a bcrypt hash': count(constantIn('sites/model/sites', 'BCRYPT_COST_MAX')),
   'characters of a maintenance page, or of a file of root certificates': count(
     numberIn('sites/model/sites/options/value-types.ts', 'const HTML\\b[^]*?\\.max\\('),
@@ -436,9 +393,6 @@ const bound = ({ bytes: size, days }: RetentionLimits['people']): string =>
 
 const CHANGES: Readonly<Record<string, string>> = {
   'history of the changes that people have made': bound(RETENTION_LIMITS.people),
-  'file of `--recovery-key` or `--certificates-key`': bytes(
-    constantIn('backup', 'KEY_FILE_BYTES_MAX'),
-  ),
   'history of automatic changes, such as the bans of a program': bound(RETENTION_LIMITS.programs),
   'replaced secrets that the history keeps': `${constantIn('sites/changes/recording', 'FORMER_SECRETS_DAYS')} days`,
   'characters of a message, or of a claimed author': count(
@@ -452,8 +406,6 @@ const CHANGES: Readonly<Record<string, string>> = {
 const APPLIED: Readonly<Record<string, string>> = {
   'size of a file': `${constantIn('sites/apply', 'FILE_MIB_MAX')} MiB`,
   'values in a file, with YAML anchors expanded': count(constantIn('sites/apply', 'VALUES_MAX')),
-  "characters of a file's declared name": count(numberIn('sites/apply', 'FILE_NAME = .*\\.max\\(')),
-  'errors that one run shows': count(constantIn('sites/apply', 'MISTAKES_SHOWN')),
   'entries in `GET /v1/export`': count(constantIn('sites/apply', 'EXPORTED_MAX')),
   'rules that one `POST /v1/apply` writes': count(constantIn('sites/model/rules', 'CHANGES_MAX')),
   'stored rules that `POST /v1/apply` compares, except bans that expire or were imported': count(
@@ -505,9 +457,6 @@ const HISTORY: Readonly<Record<string, string>> = {
   'sites, pools or backends in `/metrics`, each': count(
     constantIn(`${TRAFFIC_CODE}/totals.ts`, 'NAMES_MAX'),
   ),
-  'sites or pools with the same problem, for each member': count(
-    constantIn(TRAFFIC_CODE, 'LISTED_MAX'),
-  ),
 }
 
 const STAGES: Readonly<Record<string, string>> = {
@@ -531,9 +480,6 @@ const STAGES: Readonly<Record<string, string>> = {
 }
 
 const WEBHOOK: Readonly<Record<string, string>> = {
-  'URL of the [webhook](../topics/monitoring.md#webhook), in characters': count(
-    constantIn('sites/status/webhook', 'URL_CHARS_MAX'),
-  ),
   'a post to the webhook': time(constantIn('sites/status/webhook', 'POST_MS')),
   'attempts to post one message': count(constantIn('sites/status/webhook', 'ATTEMPTS_MAX')),
   'text of a message, in bytes': count(constantIn('sites/status/webhook', 'LINES_BYTES_MAX')),
@@ -546,22 +492,21 @@ const WEBHOOK: Readonly<Record<string, string>> = {
 const inMachines = (name: string): number => constantIn('machines', name)
 
 const MACHINES: Readonly<Record<string, string>> = {
-  'modules in a cluster': count(MACHINES_MAX),
-  'secrets of a module, with their names, as JSON': bytes(ENV_BYTES_MAX),
+  'state machines in a cluster': count(MACHINES_MAX),
+  'secrets of a machine, with their names, as JSON': bytes(ENV_BYTES_MAX),
   'the file of `--env-file`': bytes(inMachines('ENV_FILE_BYTES_MAX')),
-  'code and assets of a module': bytes(CODE_BYTES_MAX),
-  'the same as JSON, with the source map': bytes(PARTS.totalBytes),
+  'code and assets of a machine': bytes(CODE_BYTES_MAX),
+  'code and assets as JSON, with the source map': bytes(PARTS.totalBytes),
   'parts of a deployment: one for each file, and for each further 16 KiB': count(PARTS.max),
   'a deployment in one request, as beside a node of 1.8.0, in bytes after gzip':
     count(PACKED_CODE_BYTES_MAX),
   'state in memory, measured as the size of its snapshot': `${STATE_MIB.default} MiB`,
-  'largest `--max-state` for a module in memory': `${STATE_MIB.max} MiB`,
-  'database of a module, without free pages': `${DATABASE_MIB.default} MiB`,
+  'largest `--max-state` for a machine in memory': `${STATE_MIB.max} MiB`,
+  'database of a machine, without free pages': `${DATABASE_MIB.default} MiB`,
   'largest `--max-state` for a database': `${DATABASE_MIB.max} MiB`,
   'file of `machine deploy --from`, with its idempotency keys': `${DATABASE_MIB.file} MiB`,
   'size of the database pages that one command changes': bytes(inMachines('TRANSACTION_BYTES_MAX')),
   'time of the migrations of one deployment': time(MIGRATIONS_MS),
-  'characters of the statement of `machine query`': count(SELECT_LIMITS.chars),
   'time of `machine query`': time(SELECT_LIMITS.ms),
   'SQL of `machine query --write`, in which a blob takes twice its size': bytes(
     REPAIR_LIMITS.bytes,
@@ -572,39 +517,39 @@ const MACHINES: Readonly<Record<string, string>> = {
   'pause of the client during `machine export` or `machine deploy`': time(
     inMachines('TRANSFER_IDLE_MS'),
   ),
-  'time of the top-level `await` of a module': time(inMachines('AWAIT_MS')),
+  'time of the top-level `await` of a machine': time(inMachines('AWAIT_MS')),
   'time of a command or query': time(inMachines('TIME_LIMIT_MS')),
-  "time for which other code, such as a loop in a route, blocks the module's process": time(
+  "time for which other code, such as a loop in a route, blocks the machine's process": time(
     inMachines('SILENCE_MS'),
   ),
-  "one message from the module's process to the agent": bytes(
+  "one message from the machine's process to the agent": bytes(
     constantIn('lib/children', 'MESSAGE_BYTES_MAX'),
   ),
-  "messages between the agent and the module's process that wait, in each direction": bytes(
+  "messages between the agent and the machine's process that wait, in each direction": bytes(
     constantIn('lib/children', 'HELD_BYTES_MAX'),
   ),
-  'JavaScript heap of a module, by default': `${inMachines('HEAP_PER_STATE') * STATE_MIB.default} MiB`,
-  "share of the module's JavaScript heap that its state may fill": `${Math.round(100 * HEAP_SHARE.FULL)} %`,
-  "time for which the module's process runs, but gets none of its work done": time(
+  'JavaScript heap of a machine, by default': `${inMachines('HEAP_PER_STATE') * STATE_MIB.default} MiB`,
+  "share of the machine's JavaScript heap that its state may fill": `${Math.round(100 * HEAP_SHARE.FULL)} %`,
+  "time for which the machine's process runs, but gets none of its work done": time(
     inMachines('STALL_MS'),
   ),
-  'size of a command with a database': bytes(VISITOR_LIMITS.commandsBytes),
+  'size of a command': bytes(VISITOR_LIMITS.commandsBytes),
   'size of a command in memory': bytes(inMachines('COMMAND_BYTES_MAX')),
   'result of a command or query of `defineMachine` in memory': bytes(inMachines('PLAIN_BYTES_MAX')),
-  'results that a module in memory keeps for `Idempotency-Key`': bytes(
+  'results that a machine in memory keeps for `Idempotency-Key`': bytes(
     inMachines('RESULTS_BYTES_MAX'),
   ),
-  'wait of a command for its module, as during a deployment': time(
+  'wait of a command for its machine, as during a deployment': time(
     numberIn('machines/agent/requests/requests.ts', 'const WAIT_MS = .* write: '),
   ),
-  'wait of a query for its module': time(
+  'wait of a query for its machine': time(
     numberIn('machines/agent/requests/requests.ts', 'const WAIT_MS = \\{ read: '),
   ),
-  'unanswered requests for one module on one node': bytes(WAITING_LIMITS.bytes),
-  'writes in the process of a module': count(inMachines('WRITES_IN_PROCESS')),
-  "streamed responses of one module's routes on one node": count(inMachines('STREAMS_MAX')),
-  'watchers of all modules on one node': count(inMachines('WATCHERS_MAX')),
-  'duration of a watch, if the module has `authenticate` or the caller has a `user`': time(
+  'unanswered requests for one machine on one node': bytes(WAITING_LIMITS.bytes),
+  'writes in the process of a machine': count(inMachines('WRITES_IN_PROCESS')),
+  "streamed responses of one machine's routes on one node": count(inMachines('STREAMS_MAX')),
+  'watchers of all machines on one node': count(inMachines('WATCHERS_MAX')),
+  'duration of a watch, if the machine has `authenticate` or the caller has a `user`': time(
     inMachines('WATCH_LIFETIME_MS_MAX'),
   ),
   'arguments and headers of a watched query': bytes(inMachines('WATCHED_ARGUMENTS_BYTES_MAX')),
@@ -615,7 +560,7 @@ const MACHINES: Readonly<Record<string, string>> = {
 const VISITORS: Readonly<Record<string, string>> = {
   "body of a visitor's request": bytes(MACHINE_BODY_BYTES.usual),
   'an [upload](../topics/visitors-of-a-machine.md#uploads)': bytes(MACHINE_BODY_BYTES.max),
-  'uploads for one module on one node, until their responses begin': bytes(
+  'uploads for one machine on one node, until their responses begin': bytes(
     VISITOR_LIMITS.uploadsBytes,
   ),
   'fields of an upload that is a multipart form': count(inMachines('FORM_FIELDS_MAX')),
@@ -632,7 +577,7 @@ const VISITORS: Readonly<Record<string, string>> = {
   ),
   "headers of a visitor's request": bytes(VISITOR_LIMITS.headBytes),
   "visitors' connections to one agent, with watchers": count(VISITOR_LIMITS.connections),
-  "visitors' part of the unanswered requests for one module": bytes(VISITOR_LIMITS.requestsBytes),
+  "visitors' part of the unanswered requests for one machine": bytes(VISITOR_LIMITS.requestsBytes),
   "visitors' bodies of 32 KiB or more that one agent reads at a time": count(
     VISITOR_LIMITS.longBodies,
   ),
@@ -690,8 +635,9 @@ const UNPACKED: Readonly<Record<string, string>> = {
     count(NESTING_MAX),
   'levels of nesting in a file of rules, a JSON file of settings or of upstreams':
     count(NESTING_MAX),
-  'levels of nesting in a JSON file that a module imports, or of `--from`': count(DATA_NESTING_MAX),
-  'the same unpacked, as the JSON of a bundle': bytes(BUNDLE_BYTES_MAX),
+  'levels of nesting in a JSON file that a machine imports, or of `--from`':
+    count(DATA_NESTING_MAX),
+  'such a request unpacked, as the JSON of a bundle': bytes(BUNDLE_BYTES_MAX),
   'values in a YAML file of redirects': count(
     numberIn('sites/rules/pattern-formats/ghost-yaml.ts', 'values: '),
   ),
