@@ -66,7 +66,7 @@ export class Entries {
       closing: NEVER_ABORTED,
       log: { error: ({ err }: { err: unknown }) => world.recorder.noteError(err) },
     } as unknown as Api
-    const binding = { service: { modules: machines, visitors: this.visitors }, off: null } as never
+    const binding = { service: { machines, visitors: this.visitors }, off: null } as never
     this.#fsm = MACHINE_ROUTE.bind(binding)
     this.#leader = LEADER_ROUTE.bind(binding)
   }
