@@ -2,7 +2,7 @@
  * Handlers for writes that nginx's configuration cannot route by itself.
  *
  *   PUT /v1/kv/a
- *     @raft_write looks at the signs of the agent on this host
+ *     @raft_write looks at the heartbeat files of the agent on this host
  *       they show the way, body length is known -> @raft_forward, without njs
  *       otherwise -> write() asks the agent who leads -> @raft_forward, or 307 to the leader's gateway
  *       the agent is down or silent -> write() asks the relay instead -> @raft_forward
@@ -15,7 +15,7 @@
  * If nginx repeated the first write now, it would overwrite 6 with 5.
  */
 
-import { type Attempts, lostAttempts, mayRepeatMachineRead } from './module-read.ts'
+import { type Attempts, lostAttempts, mayRepeatMachineRead } from './machine-read.ts'
 import {
   AGENT_DOWN,
   type BriefStatus,
@@ -164,11 +164,11 @@ async function awaitAgent(r: NginxHTTPRequest): Promise<void> {
     upstream = await answeringUpstream(r)
   }
   if (r.variables.raft_min_index) r.variables.raft_reread_index = r.variables.raft_min_index
-  if (r.variables.raft_for_module) repeatModuleRead(r, upstream)
+  if (r.variables.raft_for_module) repeatMachineRead(r, upstream)
   else r.internalRedirect('@raft_reread')
 }
 
-/** Empty if neither the agent on this host nor the relay answers. A module's read avoids the agent that has just lost it. */
+/** Empty if neither the agent on this host nor the relay answers. A state machine's read avoids the agent that has just lost it. */
 async function answeringUpstream(r: NginxHTTPRequest): Promise<string> {
   const avoidsAgent = !!r.variables.raft_for_module && lostAttempts(attemptsOf(r)).length > 0
   if (avoidsAgent && (await askRelay(r))) return 'raft_via_relay'
@@ -177,7 +177,7 @@ async function answeringUpstream(r: NginxHTTPRequest): Promise<string> {
 }
 
 /** Tells the next agent if the read may have run, so that its route runs no command twice. */
-function repeatModuleRead(r: NginxHTTPRequest, upstream: string): void {
+function repeatMachineRead(r: NginxHTTPRequest, upstream: string): void {
   if (lostAttempts(attemptsOf(r)).length > 0) r.variables.raft_repeated = '1'
   r.variables.raft_upstream = upstream
   r.internalRedirect('@raft_module_reread')
@@ -221,7 +221,7 @@ function fallBackToMemory(r: NginxHTTPRequest): boolean {
   return true
 }
 
-const MODULE_READ_LOST =
+const MACHINE_READ_LOST =
   'an agent ended or hung while it had this read. The read may be the cause, so it is not sent to further agents; see the logs of the agents'
 
 /** A read got no response from the agent on this host. */
@@ -233,12 +233,12 @@ function agentDown(r: NginxHTTPRequest): void {
   }
   // After a 503, clients and load balancers would take the read to the next gateway.
   if (r.variables.raft_for_module && lostAttempts(attemptsOf(r)).length > 0) {
-    sendProblem(r, { status: 500, code: 'INTERNAL', detail: MODULE_READ_LOST })
+    sendProblem(r, { status: 500, code: 'INTERNAL', detail: MACHINE_READ_LOST })
     return
   }
   if (fallBackToMemory(r)) return
   if (isEventSource(r)) {
-    // An `auth_request` may ask a module, and must get no 200. A closed connection makes a browser try again too.
+    // An `auth_request` may ask a machine, and must get no 200. A closed connection makes a browser try again too.
     if (r.uri.startsWith('/fsm/')) {
       closeConnection(r)
       return

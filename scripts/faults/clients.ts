@@ -20,7 +20,7 @@ const LAST_ANSWERS_MS = 60_000
 /** Number of answered requests that are sent again at the end. */
 const REPEATED_MAX = 60
 
-/** In the gateway's response to a module's read that it does not repeat: see njs/src/module-read.ts. */
+/** In the gateway's response to a module's read that it does not repeat: see njs/src/machine-read.ts. */
 const READ_LOST = 'an agent ended or hung while it had this read'
 
 export interface ClientsOptions {

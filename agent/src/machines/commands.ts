@@ -3,7 +3,7 @@
  *
  *     FILE ─► cli/bundle.ts ─► POST: the leader tries the code, and stores it ─► cli/deploy.ts waits for the nodes
  *
- * The command never runs the user's code. It learns the module's name from the leader.
+ * The command never runs the user's code. It learns the state machine's name from the leader.
  */
 
 import { InvalidArgumentError } from 'commander'
@@ -23,7 +23,7 @@ import { fetchMachines, requireMachine } from './cli/requests.ts'
 import { show } from './cli/show.ts'
 
 const LOGS_EPILOGUE = `
-Each agent keeps up to ${KEPT.console.lines} console lines and ${KEPT.error.lines} errors of a module in memory.
+Each agent keeps up to ${KEPT.console.lines} console lines and ${KEPT.error.lines} errors of each state machine in memory.
 With --follow, --json prints one entry on each line.`
 
 export const developMachine: DevelopMachine = async (...args) =>
@@ -41,7 +41,7 @@ export function addMachineCommands(
   group
     .command('deploy')
     .description(
-      'bundle a module with its imports, and run it on all nodes under /fsm/NAME/. A new version takes over the state',
+      'bundle a state machine with its imports, and run it on all nodes under /fsm/NAME/. A new version takes over the state',
     )
     .argument('<file>', 'TypeScript or JavaScript')
     .option(
@@ -146,7 +146,7 @@ function parseMib(text: string): number {
   )
 }
 
-/** Modules work without the sites, so this never fails, not even in a preview. */
+/** Machines work without the sites, so this never fails, not even in a preview. */
 async function lossesOfSites(context: Context, name: string): Promise<string[]> {
   type SiteList = { sites?: { name: string; machines?: string[] }[] }
   const list = await stateBefore({ ...context, preview: false }, ({ client }) =>

@@ -1,4 +1,4 @@
-/** Modules, as a feature of the store. agent/machines.ts has the overview. */
+/** State machines, as a feature of the store. agent/machines.ts has the overview. */
 
 import { backupDirectoryOf } from '../backup/feature.ts'
 import { refuse } from '../platform/http/reply.ts'

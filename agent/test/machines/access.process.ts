@@ -1,6 +1,6 @@
 // runs: calm, oldest-nginx-in-long
 
-/** A module's commands and queries as the access service of sites, at the leader, a follower and an edge. */
+/** A state machine's commands and queries as the access service of sites, at the leader, a follower and an edge. */
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { dirname } from 'node:path'

@@ -286,7 +286,7 @@ longTest(
     await start(cluster.place, alone)
     const statements = [{ sql: 'SELECT 1', params: [] }]
     const read = () => post(alone, 'auth/read/query?consistent', statements)
-    await until('the module runs again', async () => (await read()).status === 200)
+    await until('the state machine runs again', async () => (await read()).status === 200)
     await Promise.all(others.map(kill))
     t.equal(await nameAt(alone, cookie), 'ann')
     const { status, headers } = await visit(alone, '/api/auth/get-session', unknown)

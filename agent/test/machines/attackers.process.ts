@@ -181,8 +181,8 @@ async function settled(): Promise<void> {
     await until(`${node.id} has applied ${index}`, async () => (await applied(node)) >= index)
 }
 
-/** The module `other` on the leader sends the request. */
-function fromModule(base: string, headers: Headers = {}): Way {
+/** The state machine `other` on the leader sends the request. */
+function fromMachine(base: string, headers: Headers = {}): Way {
   return (line, body) => {
     const [method, path] = line.split(' ')
     const args = JSON.stringify([base + path, { method, headers, body: JSON.stringify(body) }])
@@ -192,7 +192,7 @@ function fromModule(base: string, headers: Headers = {}): Way {
   }
 }
 
-/** A call as the process of a module sends it, in hex. */
+/** A call as the process of a machine sends it, in hex. */
 function frameOf(name: string, ...args: unknown[]): string {
   const bytes = encodePlain({ id: null, name, args })
   return Buffer.concat([Buffer.from(Uint32Array.of(bytes.length).buffer), bytes]).toString('hex')
@@ -221,14 +221,14 @@ t.test('who may deploy and remove, without tokens', async t => {
   t.match(await foreign('POST /fsm/seats/add'), { status: 403, body: /FOREIGN_PAGE/ })
 })
 
-t.test('a module is no operator, at any agent of its user', async t => {
+t.test('a state machine is no operator, at any agent of its user', async t => {
   const bootstrap = 'POST /v1/cluster/acl/bootstrap'
   for (const node of [leader, follower]) {
-    const way = fromModule(agentUrl(node), { 'X-Raft-Passed-On': '1' })
+    const way = fromMachine(agentUrl(node), { 'X-Raft-Passed-On': '1' })
     t.equal((await way('GET /key/a')).status, 200)
     for (const line of [bootstrap, 'GET /v1/cluster/backup', `DELETE ${MACHINES_PATH}/seats`])
       t.match(await way(line), { status: 403, body: /module is not an operator/ }, line)
-    t.equal((await fromModule(gatewayUrl(node))(bootstrap)).status, 403)
+    t.equal((await fromMachine(gatewayUrl(node))(bootstrap)).status, 403)
   }
   const inTrial = `throw new Error('got ' + (await fetch('${agentUrl(leader)}/v1/cluster/backup')).status)`
   t.match(await operator(`POST ${MACHINES_PATH}`, await deploymentOf('trial', inTrial)), {
@@ -236,7 +236,7 @@ t.test('a module is no operator, at any agent of its user', async t => {
     body: /got 403/,
   })
   const { problems } = JSON.parse((await operator('GET /status')).body).operators
-  t.notMatch(JSON.stringify(problems), 'a deployed module')
+  t.notMatch(JSON.stringify(problems), 'a deployed state machine')
 })
 
 t.test('a bad message ends only the process that has sent it', async t => {
@@ -251,13 +251,16 @@ t.test('a bad message ends only the process that has sent it', async t => {
   }
 })
 
-t.test('code that gets the directory and secrets of one module cannot be another', async t => {
-  const name = "' + (process.env.TMPDIR.includes('of-seats') ? 'trial' : 'seats') + '"
-  t.match(await operator(`POST ${MACHINES_PATH}`, await deploymentOf('trial', '', name)), {
-    status: 409,
-    body: /called itself both/,
-  })
-})
+t.test(
+  'code that gets the directory and secrets of one state machine cannot be another',
+  async t => {
+    const name = "' + (process.env.TMPDIR.includes('of-seats') ? 'trial' : 'seats') + '"
+    t.match(await operator(`POST ${MACHINES_PATH}`, await deploymentOf('trial', '', name)), {
+      status: 409,
+      body: /called itself both/,
+    })
+  },
+)
 
 t.test('errors and console lines are hidden from strangers', async t => {
   t.match(await operator('GET /fsm/seats/fail'), { status: 500, body: /^(?!.*of-the-state)/s })
@@ -343,9 +346,9 @@ t.test('who may deploy and remove, with tokens', async t => {
   t.equal(removed.status, 200)
 })
 
-t.test('a module has the rights of the token that it sends', async t => {
+t.test('a state machine has the rights of the token that it sends', async t => {
   const statusWith = async (token: string) =>
-    (await fromModule(agentUrl(leader), { 'X-Consul-Token': token })('GET /v1/cluster/acl/tokens'))
+    (await fromMachine(agentUrl(leader), { 'X-Consul-Token': token })('GET /v1/cluster/acl/tokens'))
       .status
   t.strictSame([await statusWith(tokens.admin), await statusWith(tokens.all)], [200, 403])
 })

@@ -9,12 +9,12 @@ import { kill, start } from '../../../scripts/lib/operations.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { pace } from '../tier.ts'
 import { CALM, signalProcess, startCluster } from '../whole-cluster/harness.ts'
-import { machinePid, moduleOf, Operator, OWN_NUMBER, post, send } from './deployed.ts'
+import { machineOf, machinePid, Operator, OWN_NUMBER, post, send } from './deployed.ts'
 
 t.setTimeout(15 * 60_000)
 
 /** Its state is a variable of the module, and `restore` does not clear it. */
-const BANK = moduleOf(
+const BANK = machineOf(
   'bank',
   `import { bodyLimit } from 'hono/body-limit'
 const accounts = { bruce: 100, count: 0, queue: ['robin', 'batman', 'alfred'] }

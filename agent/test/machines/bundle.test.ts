@@ -29,7 +29,7 @@ async function bundleOf(files: Files, folder?: string): Promise<Bundle> {
   return JSON.parse(gunzipSync(packed).toString())
 }
 
-/** As in the module's process, the code has a global `require`. */
+/** As in the state machine's process, the code has a global `require`. */
 async function exportsOf(files: Files): Promise<Record<string, unknown>> {
   const { code } = await bundleOf(files)
   const file = project({ 'bundle.mjs': `const require = process.getBuiltinModule\n${code}` })
@@ -323,7 +323,10 @@ t.test('says what is wrong, where, and what to do', async t => {
     [{ 'a.js': `import b from './b.html'; b()`, 'b.html': '' }, /with \{ type: 'text' \}$/],
     [{ 'a.ts': WITH_ASSETS, dist: '' }, /dist, is a file/],
     [{ 'a.ts': WITH_ASSETS, 'dist/.keep': '' }, /dist, has no file to serve/],
-    [{ 'a.ts': WITH_ASSETS.replace('./dist', '.') }, /contains the module, and would publish it/],
+    [
+      { 'a.ts': WITH_ASSETS.replace('./dist', '.') },
+      /contains the state machine, and would publish it/,
+    ],
     [
       { 'a.ts': `import './b/b.ts'\n${WITH_ASSETS}`, 'b/b.ts': WITH_ASSETS },
       /one folder of assets, but its sources name .*b\/dist and .*project\/dist$/,

@@ -13,7 +13,7 @@ t.test("a route's own status that invites a retry says whether the route has wri
     [503, 'refused', false, undefined],
     [200, 'answered', true, undefined],
   ]) {
-    // The route has fetched this header with the response of another module.
+    // The route has fetched this header with the response of another state machine.
     const headers = { 'x-raft-verdict': 'answered' }
     const answer = { status, verdict, hasWritten, headers, body: '', stream: null, index: 1 }
     const reply = replyOf(API, { method: 'GET' }, answer)

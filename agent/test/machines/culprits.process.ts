@@ -1,6 +1,6 @@
 // runs: calm
 
-/** A handler that ends its module's process is named, fails alone, and does not run again for its request. */
+/** A handler that ends its state machine's process is named, fails alone, and does not run again for its request. */
 import { spawnSync } from 'node:child_process'
 import t from 'tap'
 import { agentUrl, gatewayUrl, type NodePlace } from '../../../scripts/lib/layout.ts'
@@ -55,7 +55,7 @@ t.test('a slow statement fails, and the process lives', async t => {
   t.equal(machinePid(node, 'shop'), pid)
 })
 
-t.test('a busy module keeps its time limit, and outlives a SIGINT', async t => {
+t.test('a busy state machine keeps its time limit, and outlives a SIGINT', async t => {
   const pid = machinePid(node, 'shop') as number
   // The process gives up its listener when the thread of its time limit has started.
   await until('the thread runs', async () => (await send(node, 'shop/busy')).text === '0')

@@ -27,7 +27,7 @@ t.test('a note is checked and bounded', async t => {
   }
 })
 
-t.test('a note never has a name that another module can see', async t => {
+t.test('a note never has a name that another state machine can see', async t => {
   const note = new NoteFile()
   t.teardown(() => note.close())
   // Linux shows the number of the inode for a file that has never had a name.

@@ -1,6 +1,6 @@
 // runs: calm
 
-/** A module with a database on real nodes: deployments, limits, damage, the operators' commands, and nodes that come later. */
+/** A state machine with a database on real nodes: deployments, limits, damage, the operators' commands, and nodes that come later. */
 import { copyFileSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { gzipSync } from 'node:zlib'
@@ -119,7 +119,7 @@ t.test('a file that is damaged or deleted is replaced', async t => {
     const file = join(moduleDirectories(node)[0] as string, 'data.sqlite')
     writeFileSync(file, readFileSync(file).fill(7, 20_000, 900_000))
   }
-  // In one step, because the module's process creates its file again as soon as that is missing.
+  // In one step, because the machine's process creates its file again as soon as that is missing.
   renameSync(join(other.dataDirectory, 'modules'), join(files, 'deleted'))
   await add(leader)
   await start(cluster.place, stopped)
@@ -194,7 +194,7 @@ t.test('a damaged file replaces nothing', async t => {
     ['', /the file is empty/],
     [`BEGIN; ${TABLE}; COMMIT;`, /sqlite3 new.db < dump.sql/],
     [gzipSync(whole), /unpack it/],
-    ['{"error":"not found"}', /no migration of the module reads the table "imported"/],
+    ['{"error":"not found"}', /no migration of the state machine reads the table "imported"/],
     [otherRow, /damaged: .*missing from index/],
   ] as const) {
     writeFileSync(file, content)
@@ -286,5 +286,5 @@ t.test('an edge, a new member and a backup have the database', async t => {
   const copy = new Database(exported, { readonly: true })
   t.teardown(() => void copy.close())
   const count = copy.prepare('SELECT count(*) FROM notes').pluck().get()
-  t.equal(count, added, 'a host that runs no modules exports the database')
+  t.equal(count, added, 'a host that runs no state machines exports the database')
 })

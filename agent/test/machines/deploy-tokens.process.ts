@@ -10,7 +10,7 @@ import type { MachineList } from '../../src/types/machines.ts'
 import { run } from '../cli/harness.ts'
 import { longTest } from '../tier.ts'
 import { CALM, startCluster, temporaryDirectory } from '../whole-cluster/harness.ts'
-import { machinePid, moduleOf } from './deployed.ts'
+import { machineOf, machinePid } from './deployed.ts'
 
 t.setTimeout(600_000)
 
@@ -103,7 +103,7 @@ tokens.shop = await addToken('add', '--name', 'ci', '--allow', 'deploy:shop')
 tokens.many = await addToken('add', '--allow', 'deploy:shop-*')
 await cluster.settled()
 
-t.test('a scope has the name of a module', async t => {
+t.test('a scope has the name of a state machine', async t => {
   for (const name of ['Shop', 'a/b', 'a*b', '**', 'a,deploy:b', 'a'.repeat(33)]) {
     const { stderr } = await cli('admin', leader, 'acl', 'add', '--allow', `deploy:${name}`)
     t.match(stderr, /is not a valid scope: the name of a state machine/, name)
@@ -125,7 +125,7 @@ t.test("no deployment while the agent's user is an operator", async t => {
     )
 })
 
-t.test('it deploys, shows, queries and exports its module', { skip }, async t => {
+t.test('it deploys, shows, queries and exports its state machine', { skip }, async t => {
   const counted = save('shop.js', sourceOf("'shop'", "console.log('loaded')"))
   await succeed('shop', follower, 'machine', 'deploy', counted, '--dry-run')
   const loads = await succeed('shop', follower, 'machine', 'logs', 'shop')
@@ -159,7 +159,7 @@ t.test('it deploys, shows, queries and exports its module', { skip }, async t =>
   )
 })
 
-t.test('it gets nothing of another module, and nothing else', { skip }, async t => {
+t.test('it gets nothing of another state machine, and nothing else', { skip }, async t => {
   const json = async (line: string, body: object) =>
     JSON.parse((await ask('admin', agentUrl(leader), line, body)).text)
   const chunk = { offset: 0, data: '', crc32: 0 }
@@ -225,7 +225,7 @@ t.test('code that claims another name gets neither data nor secrets', { skip }, 
   t.match(await succeed('shop', leader, 'machine', 'logs', 'shop'), "sees undefined [ 'of-shop' ]")
   t.match(await deploy('admin', computed, '--name', 'shop'), { code: 1, stderr })
 
-  const inMemory = moduleOf(
+  const inMemory = machineOf(
     'shop-counter',
     '',
     'apply: () => encode(1), query: () => encode(1), snapshot: () => encode(1), restore() {}',
@@ -246,7 +246,7 @@ t.test(
   },
 )
 
-t.test('it may use the page through a gateway, for its module', { skip }, async t => {
+t.test('it may use the page through a gateway, for its state machine', { skip }, async t => {
   const page = (line: string, body?: object) =>
     ask('shop', agentUrl(follower), line.replace(' ', ' /ui/api'), body)
   t.match(await page('GET /v1/caller'), { status: 200, text: /deploy:shop/ })
@@ -270,7 +270,7 @@ t.test("its code gets no caller's token, and no origin of the page", { skip }, a
   }
 })
 
-t.test('its code redirects a token only within its module', { skip }, async t => {
+t.test('its code redirects a token only within its state machine', { skip }, async t => {
   const refusal = { status: 500, text: /may redirect a request with a token only to its own/ }
   for (const url of [gatewayUrl(follower), gatewayUrl(edge), agentUrl(leader)]) {
     for (const line of ['GET /fsm/shop/go', 'POST /fsm/shop/go', 'GET /fsm/shop/accel'])

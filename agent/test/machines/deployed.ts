@@ -45,7 +45,7 @@ export class Operator {
     this.#directory = temporaryDirectory(owner)
   }
 
-  /** Writes a file beside the modules' sources. @returns its path */
+  /** Writes a file beside the state machines' sources. @returns its path */
   save(file: string, content: string | Uint8Array): string {
     const path = join(this.#directory, file)
     mkdirSync(dirname(path), { recursive: true })
@@ -91,7 +91,7 @@ export class Operator {
 }
 
 /** A `MemoryMachine` with Hono routes. `members` is the text of its methods; commands and queries are JSON. */
-export function moduleOf(name: string, top: string, members: string, routes = ''): string {
+export function machineOf(name: string, top: string, members: string, routes = ''): string {
   return `import { Hono } from 'hono'
 const encode = value => new TextEncoder().encode(JSON.stringify(value))
 const decode = bytes => JSON.parse(new TextDecoder().decode(bytes))

@@ -93,7 +93,7 @@ t.test('nothing outlives a killed dev', { timeout }, async t => {
   await first.prints(/version 1 of votes runs/)
   await vote(port, 'ann')
   const pids = withDescendants(first.pid)
-  t.ok(pids.length >= 4, 'dev, the agent, the site manager and the module')
+  t.ok(pids.length >= 4, 'dev, the agent, the site manager and the state machine')
   await first.stop('SIGKILL')
   await until('all have ended', () => pids.every(pid => commandLine(pid) === ''))
   const { server } = JSON.parse(readFileSync(join(project.folder, 'data/node0/agent.json'), 'utf8'))

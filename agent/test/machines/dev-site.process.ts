@@ -31,7 +31,7 @@ await operator.run(
 )
 let name: string | null = 'app'
 const port = await freePort()
-const standIn = await openSite({ port, moduleName: () => name, print: () => {} })
+const standIn = await openSite({ port, machineName: () => name, print: () => {} })
 t.teardown(standIn.close)
 standIn.passTo(visitorSocketPath(requireConfig(node.configFile).server.socket ?? ''))
 

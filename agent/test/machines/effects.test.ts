@@ -1,4 +1,4 @@
-/** A repeated command does not reach the network. Each timer and call is noticed, also by a function that a module has kept. */
+/** A repeated command does not reach the network. Each timer and call is noticed, also by a function that a state machine has kept. */
 import t from 'tap'
 import { effectsInSource } from '../../src/machines/process/memory/source-effects.ts'
 import { evaluate } from './evaluate.ts'
@@ -51,16 +51,18 @@ process.exit()`)
   }
 })
 
-t.test('a timer of a module in memory is a problem only if it changes the state', async t => {
-  const PROBLEMS = {
-    'new Promise(done => setImmediate(done))': [],
-    'new Promise(done => setTimeout(() => done(state)))': [],
-    'pause(1).then(() => state)': [],
-    'pause(1).then(() => [state++, replica.commands++])': [],
-    'new Promise(done => setImmediate(() => done(state++)))': ['timer'],
-    'pause(1).then(() => state++)': ['timer'],
-  }
-  const seen = evaluate(`import { setTimeout as pause } from 'node:timers/promises'
+t.test(
+  'a timer of a state machine in memory is a problem only if it changes the state',
+  async t => {
+    const PROBLEMS = {
+      'new Promise(done => setImmediate(done))': [],
+      'new Promise(done => setTimeout(() => done(state)))': [],
+      'pause(1).then(() => state)': [],
+      'pause(1).then(() => [state++, replica.commands++])': [],
+      'new Promise(done => setImmediate(() => done(state++)))': ['timer'],
+      'pause(1).then(() => state++)': ['timer'],
+    }
+    const seen = evaluate(`import { setTimeout as pause } from 'node:timers/promises'
 import { guardedRun, setEffectListener, watchEffects } from '../../../sdk/machine/effects.ts'
 import { EffectWatch } from './effect-watch.ts'
 watchEffects()
@@ -74,8 +76,9 @@ for (const act of [${Object.keys(PROBLEMS).map(code => `() => ${code}`)}]) {
   seen.push([...watch.problems])
 }
 console.log(JSON.stringify(seen))`)
-  t.strictSame(seen, Object.values(PROBLEMS))
-})
+    t.strictSame(seen, Object.values(PROBLEMS))
+  },
+)
 
 t.test('the effects in the source of a command', async t => {
   for (const [source, ...effects] of [

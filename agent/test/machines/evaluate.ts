@@ -1,4 +1,4 @@
-/** Runs a test's code beside the parts of a module's process that replace globals, and so in a process of its own. */
+/** Runs a test's code beside the parts of a state machine's process that replace globals, and so in a process of its own. */
 import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { buildSync } from 'esbuild'

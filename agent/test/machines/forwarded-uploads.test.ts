@@ -12,7 +12,7 @@ const UPLOAD = {
   request: { headers: [], body: 'a photo' },
   client: {
     isUpload: true,
-    holder: { module: 'photos', caller: 'ann' },
+    holder: { machine: 'photos', caller: 'ann' },
     waitLimit: { connection: { destroyed: false } },
   },
 } as unknown as Forwarded

@@ -25,7 +25,7 @@ const COOKIES = [
   `__Host-d=${'4'.repeat(1000)}`,
 ]
 
-const moduleFor = (origin: string) => `import { gzipSync } from 'node:zlib'
+const sourceFor = (origin: string) => `import { gzipSync } from 'node:zlib'
 import { Hono } from 'hono'
 import { compress } from 'hono/compress'
 import { cors } from 'hono/cors'
@@ -100,7 +100,7 @@ async function visit(node: NodePlace, line: string, given = {}) {
 export async function testHabits(t: Test, operator: Operator, gateways: readonly NodePlace[]) {
   const [leader, follower] = gateways
   const origin = await startOrigin(t)
-  await operator.deploy('habits.js', moduleFor(origin))
+  await operator.deploy('habits.js', sourceFor(origin))
   const options = `--tls off --machine habits --access-log json
     --path /guarded --machine habits --auth-url machine:habits/check
     --path /outside --machine habits --auth-url ${origin}check`
@@ -164,7 +164,7 @@ export async function testHabits(t: Test, operator: Operator, gateways: readonly
         t.strictSame(headers['set-cookie'] ?? [], COOKIES.slice(0, Count))
       }
     const { headers } = await visit(follower, 'GET /outside/clicks')
-    // The older nginx of the tests keeps only the first line of a service that is no module.
+    // The older nginx of the tests keeps only the first line of a service that is no state machine.
     t.strictSame(headers['set-cookie'], withoutMemory() ? COOKIES.slice(0, 1) : COOKIES)
   })
 

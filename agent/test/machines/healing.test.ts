@@ -49,7 +49,7 @@ async function handoversIf(kind) {
     },
   }
   const api = { node, log: { warn() {} }, closing: new AbortController().signal }
-  const module = {
+  const machine = {
     state: '',
     records: { name: 'seats' },
     current: () => ({ head: { database: {} } }),
@@ -58,14 +58,9 @@ async function handoversIf(kind) {
     nodes: [id],
     value: { machines: [{ name: 'seats', state: 'running' }] },
   }))
-  new Healing(
-    api,
-    clock,
-    { deployed: () => [{ machine: module }] },
-    { ask: async () => ({ responses }) },
-  )
+  new Healing(api, clock, { deployed: () => [{ machine }] }, { ask: async () => ({ responses }) })
   for (; now < 20_000; now += 1_000) {
-    module.state = now === 4_000 ? 'running' : 'starting'
+    machine.state = now === 4_000 ? 'running' : 'starting'
     tick()
     await nextTurn()
   }

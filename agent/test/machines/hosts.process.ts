@@ -1,4 +1,4 @@
-/** What a module gets of its host, and whom `machine show` blames if it cannot start there. */
+/** What a state machine gets of its host, and whom `machine show` blames if it cannot start there. */
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
@@ -47,7 +47,7 @@ const untilRunning = () =>
 const sees = async (name: string, path: string) =>
   (await send(node, `${name}/sees?path=${path}`)).text
 
-t.test("no module sees another's temporary files", { skip }, async t => {
+t.test("no state machine sees another's temporary files", { skip }, async t => {
   await operator.deploy('blog.js', sourceOf('blog'))
   const { text: folder } = await send(node, 'shop/folder')
   t.strictSame([await sees('shop', folder), await sees('blog', folder)], ['true', 'false'])
@@ -67,14 +67,17 @@ t.test('the FastCGI and uwsgi sockets of sites are hidden', { skip }, async t =>
   const paths = `--path /php --directory ${www} --php ${php} --path /py --to ${uwsgi} --protocol uwsgi`
   await operator.run(...`site set a.example --tls off --force --to ${http} ${paths}`.split(' '))
   const seen = async () => `${await Promise.all(sockets.map(path => sees('shop', path)))}`
-  await until('the module has a new sandbox', async () => (await seen()) === 'false,false,true')
+  await until(
+    'the state machine has a new sandbox',
+    async () => (await seen()) === 'false,false,true',
+  )
   await stop(node)
   await start(cluster.place, node)
   await untilRunning()
   t.equal(await seen(), 'false,false,true', 'from its first request after a restart')
 })
 
-t.test("a module has its secrets, and few of the agent's variables", async t => {
+t.test("a state machine has its secrets, and few of the agent's variables", async t => {
   const file = (name: string, text: string) => {
     writeFileSync(join(top, name), text)
     return join(top, name)
@@ -153,7 +156,7 @@ t.test("no access log has a visitor's token", async t => {
   }
 })
 
-/** @returns what `machine show` prints while the module is down */
+/** @returns what `machine show` prints while the machine is down */
 async function shownWith(fault: string): Promise<string> {
   writeFileSync(fault, '')
   signalProcess(machinePid(node, 'shop'), 'SIGKILL')
@@ -167,11 +170,14 @@ t.test('a fault of the host', async t => {
   await untilRunning()
   const shown = await shownWith(hostFault)
   t.match(shown, /cannot start\n.*Its code has not run/)
-  t.match(shown, /before any of the module's code ran: it exited with status 127\. It printed:/)
+  t.match(
+    shown,
+    /before any of the state machine's code ran: it exited with status 127\. It printed:/,
+  )
   t.match(shown, /\| .*error while loading shared libraries/)
   t.notMatch(shown, /corrected version/)
   const { stderr } = await operator.tryDeploy('shop.js', `${sourceOf('shop')};0`)
-  t.match(stderr, /before any of the module's code ran[\s\S]*shared libraries/)
+  t.match(stderr, /before any of the state machine's code ran[\s\S]*shared libraries/)
   rmSync(hostFault)
   await untilRunning()
   t.strictSame((await operator.shown('shop')).problems, [], 'it counts as no crash of the code')

@@ -4,13 +4,13 @@ import { execFileSync } from 'node:child_process'
 import t from 'tap'
 import { EVALUATION_FLAGS } from '../../src/machines/agent/processes/machine-process.ts'
 
-const MODULE = new URL('../../src/machines/process/instance.ts', import.meta.url)
+const SOURCE = new URL('../../src/machines/process/instance.ts', import.meta.url)
 const EVALUATIONS = 20
 
 t.test('the variables of earlier evaluations of a bundle are freed', async t => {
   const script = `
     import { setImmediate } from 'node:timers/promises'
-    import { evaluatorOf } from '${MODULE}'
+    import { evaluatorOf } from '${SOURCE}'
     const evaluate = evaluatorOf('export const state = {}; export const read = () => state')
     const states = []
     for (let count = 0; count < ${EVALUATIONS}; count++)

@@ -1,6 +1,6 @@
 // tier: rest
 
-/** The time limit of a busy module, with real threads and signals. */
+/** The time limit of a busy state machine, with real threads and signals. */
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import t from 'tap'
@@ -15,8 +15,8 @@ for (const [scenario, title] of Object.entries({
   outside: 'a signal from outside is no time limit, and ends neither the thread nor the process',
   lateThread: 'it ends a slice that has begun before its own call, as after such a signal',
   idle: 'the thread does not wake while no slice runs',
-  quiet: 'the thread ends when the module is quiet, and starts again',
-  seldom: 'a module with few requests gets no thread',
+  quiet: 'the thread ends when the state machine is quiet, and starts again',
+  seldom: 'a state machine with few requests gets no thread',
   smallHost: 'nor does one on a small host',
   earlyListener: 'nor one that listens to SIGINT',
   preloadedListener: 'also if a preloaded file has added the listener',

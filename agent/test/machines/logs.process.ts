@@ -1,6 +1,6 @@
 // runs: calm
 
-/** `machine logs`, and a module whose handlers fail, on two voters and an edge. */
+/** `machine logs`, and a state machine whose handlers fail, on two voters and an edge. */
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { request } from 'node:http'

@@ -1,4 +1,4 @@
-/** The bounds of a module's log, what an edge may send of it, and the count of overdue timers. */
+/** The bounds of a state machine's log, what an edge may send of it, and the count of overdue timers. */
 import t from 'tap'
 import { parseEdgePart } from '../../src/machines/agent/reports/logs.ts'
 import { MachineLog } from '../../src/machines/agent/reports/machine-log.ts'

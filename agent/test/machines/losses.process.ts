@@ -1,4 +1,4 @@
-/** A module whose commands cannot be repeated, on real agents: what was acknowledged stays, or an operator decides. */
+/** A state machine whose commands cannot be repeated, on real agents: what was acknowledged stays, or an operator decides. */
 import t from 'tap'
 import { agentUrl } from '../../../scripts/lib/layout.ts'
 import { kill, start, stop } from '../../../scripts/lib/operations.ts'
@@ -62,7 +62,7 @@ t.test('F8: an order outlives an orderly stop right after it', async t => {
   t.strictSame(await orders(), told)
 })
 
-t.test('F8: an order outlives a crash once the module was idle', async t => {
+t.test('F8: an order outlives a crash once the state machine was idle', async t => {
   const { text, headers } = await post(node, 'shop/order')
   told.push(JSON.parse(text))
   // At most a mark comes first. A snapshot is a claim, a mark, a part and its record, and another claim follows.

@@ -1,6 +1,6 @@
 // runs: own-process
 
-/** A module in memory on stored records, without an agent: what it keeps after a throw, a restart and a deployment. */
+/** A state machine in memory on stored records, without an agent: what it keeps after a throw, a restart and a deployment. */
 import t from 'tap'
 import { Follower } from '../../src/machines/process/memory/follower.ts'
 import { decodeBatch, encodeBatch } from '../../src/machines/process/memory/formats.ts'
@@ -150,7 +150,7 @@ t.test('G7: a failure is stored with the next command, and a replay stores it to
   )
 })
 
-t.test('a throw in a busy module reads no batch, and keeps keys and indexes', async t => {
+t.test('a throw in a busy state machine reads no batch, and keeps keys and indexes', async t => {
   const host = new Host(COUNTER)
   await host.run(...Array(2000).fill(call('add')))
   const once = call('add', {}, 'a')
@@ -320,11 +320,11 @@ t.test('the warnings of a deployment', async t => {
     ],
     [
       { commands: { hold: () => void setTimeout(() => {}) } },
-      'the module starts a timer in a command',
+      'the state machine starts a timer in a command',
     ],
     [
       { commands: { mail: (_, { url }) => void fetch(url) } },
-      'the module uses the network in a command, as with fetch',
+      'the state machine uses the network in a command, as with fetch',
     ],
   ]
   for (const [changes, ...expected] of WARNINGS) t.strictSame(await host.deploy(changes), expected)

@@ -1,4 +1,4 @@
-/** What the agent does with the bytes that a module's process sends: row 51 of `docs/internals/attacks.md`. */
+/** What the agent does with the bytes that a state machine's process sends: row 51 of `docs/internals/attacks.md`. */
 import { once } from 'node:events'
 import { Duplex } from 'node:stream'
 import { setImmediate as nextTurn } from 'node:timers/promises'
@@ -226,7 +226,7 @@ t.test('a response cannot instruct the gateway', async t => {
 
 t.test('a stream keeps to its length, and to the pace of its client', async t => {
   const streams = new Streams(() => 0)
-  const holder = { module: 'a', caller: 'a' }
+  const holder = { machine: 'a', caller: 'a' }
   const origin = { holder, process: { tell() {} }, mayRead: () => true }
   const open = (id, headers) =>
     streams.open({ ...origin, request: { id, headers: [] } }, { headers }).stream

@@ -1,7 +1,7 @@
 // tier: long
 // runs: network, calm
 
-/** A module bundles the Hono that its author has installed. These routes run with the first Hono 4, and with the newest Hono. */
+/** A state machine bundles the Hono that its author has installed. These routes run with the first Hono 4, and with the newest Hono. */
 import { execFile } from 'node:child_process'
 import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -19,14 +19,14 @@ import { startService } from './route-table/service.ts'
 
 /** For `*`, npm takes the newest that allows this Node.js. package/other-node.process.ts runs this file with another one. */
 const VERSIONS = ['4.0.0', '*']
-const COPIED = ['route-table/module.ts', 'other-hono/database.ts', 'other-hono/memory.ts']
+const COPIED = ['route-table/machine.ts', 'other-hono/database.ts', 'other-hono/memory.ts']
 const MEMORY = `import { machineOf } from './other-hono/memory.ts'
 export const createMachine = () => machineOf`
 const FILES = {
   'package.json': '{"type": "module"}',
   'other-hono/page/index.html': 'page',
   '.env': 'KEY=the-secret-key',
-  'routes.ts': "import { moduleOf } from './route-table/module.ts'\nexport default moduleOf(1)",
+  'routes.ts': "import { machineOf } from './route-table/machine.ts'\nexport default machineOf(1)",
   'web.ts': "export { web as default } from './other-hono/database.ts'",
   'plain.ts': `${MEMORY}('plain', false)`,
   'catching.ts': `${MEMORY}('catching', true)`,
@@ -102,7 +102,7 @@ async function checkMemoryRoutes(t: Test, node: NodePlace, name: string): Promis
   t.equal((await send(node, `${name}/streamed?consistent`)).text, node.id, 'a query in a stream')
 }
 
-/** The site publishes the module below a path. */
+/** The site publishes the machine below a path. */
 function visitorAt(node: NodePlace): Fetch {
   const site = siteAt(node, false, 'web.example')
   return (path, init) => site.fetch(`/below${path}`, init)

@@ -1,4 +1,4 @@
-/** The manual's module for photos, and its visitors. */
+/** The manual's state machine for photos, and its visitors. */
 import { createCipheriv, hash } from 'node:crypto'
 import { once } from 'node:events'
 import { buffer } from 'node:stream/consumers'

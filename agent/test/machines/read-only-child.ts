@@ -1,4 +1,4 @@
-/** Removes a module that has left read-only directories below the given data directory. Prints the mode of a directory behind a link. */
+/** Removes a state machine that has left read-only directories below the given data directory. Prints the mode of a directory behind a link. */
 import fs from 'node:fs'
 import { until } from '../../../scripts/lib/until.ts'
 import { SystemClock } from '../../src/lib/os/clock.ts'

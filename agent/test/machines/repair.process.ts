@@ -153,7 +153,7 @@ t.test('watchers see a repair, and commands go on beside it', async t => {
   t.strictSame([...new Set(await operator.everywhere('shop/n'))], ['1\n'])
 })
 
-t.test('what a repair refuses changes nothing, and is no error of the module', async t => {
+t.test('what a repair refuses changes nothing, and is no error of the state machine', async t => {
   const grow = (mib: number) =>
     `${INCREMENT}; INSERT INTO orders (photo) VALUES (zeroblob(${mib} << 20))`
   const before = await repairs()
@@ -278,29 +278,32 @@ t.test('an export of the past needs no cluster, and says what it cannot do', asy
   t.strictSame(listing(copy), files)
 })
 
-t.test('deploy:NAME allows a repair of that module only, and a monitor sees no value', async t => {
-  await operator.deploy('shop.mjs', SHOP)
-  const knownEverywhere = async ({ secret }: { secret: string }) => {
-    const init = { headers: { 'X-Consul-Token': secret } }
-    for (const node of cluster.nodes)
-      await until(
-        'it has the token',
-        async () => (await fetch(`${agentUrl(node)}/v1/caller`, init)).ok,
-      )
-    return secret
-  }
-  const admin = await knownEverywhere(await json('acl', 'bootstrap'))
-  const secretOf = async (...flags: string[]) =>
-    knownEverywhere(await json('--token', admin, 'acl', 'add', ...flags))
-  const ci = await secretOf('--name', 'ci', '--allow', 'deploy:shop')
-  const other = await secretOf('--name', 'other', '--allow', 'deploy:tally')
-  const monitor = await secretOf('--name', 'monitor', '--role', 'monitor')
-  const sql = "INSERT INTO orders (note) VALUES ('confidential')"
-  for (const token of [other, monitor]) t.equal((await write(sql, '--token', token)).code, 1)
-  t.match(await write(sql, '--token', ci), { code: 0 })
-  const [{ number, author }] = (await json('--token', monitor, 'log', 'machine', 'shop')).changes
-  t.hasStrict(author, { kind: 'token', name: 'ci' })
-  const shown = await operator.run('--json', '--token', monitor, 'diff', String(number))
-  t.match(shown, /"changedRows":1/)
-  t.notMatch(shown, /confidential/)
-})
+t.test(
+  'deploy:NAME allows a repair of that state machine only, and a monitor sees no value',
+  async t => {
+    await operator.deploy('shop.mjs', SHOP)
+    const knownEverywhere = async ({ secret }: { secret: string }) => {
+      const init = { headers: { 'X-Consul-Token': secret } }
+      for (const node of cluster.nodes)
+        await until(
+          'it has the token',
+          async () => (await fetch(`${agentUrl(node)}/v1/caller`, init)).ok,
+        )
+      return secret
+    }
+    const admin = await knownEverywhere(await json('acl', 'bootstrap'))
+    const secretOf = async (...flags: string[]) =>
+      knownEverywhere(await json('--token', admin, 'acl', 'add', ...flags))
+    const ci = await secretOf('--name', 'ci', '--allow', 'deploy:shop')
+    const other = await secretOf('--name', 'other', '--allow', 'deploy:tally')
+    const monitor = await secretOf('--name', 'monitor', '--role', 'monitor')
+    const sql = "INSERT INTO orders (note) VALUES ('confidential')"
+    for (const token of [other, monitor]) t.equal((await write(sql, '--token', token)).code, 1)
+    t.match(await write(sql, '--token', ci), { code: 0 })
+    const [{ number, author }] = (await json('--token', monitor, 'log', 'machine', 'shop')).changes
+    t.hasStrict(author, { kind: 'token', name: 'ci' })
+    const shown = await operator.run('--json', '--token', monitor, 'diff', String(number))
+    t.match(shown, /"changedRows":1/)
+    t.notMatch(shown, /confidential/)
+  },
+)

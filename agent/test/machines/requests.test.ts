@@ -1,4 +1,4 @@
-/** The agent's requests for one module, with processes that only record what they are told. */
+/** The agent's requests for one state machine, with processes that only record what they are told. */
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import t from 'tap'
 import { Requests } from '../../src/machines/agent/requests/requests.ts'
@@ -50,7 +50,7 @@ class Scene {
     const method = kind === 'read' ? 'GET' : 'POST'
     const request = { method, path, search: '', headers: [], body: '', caller, ...fields }
     const connection = { destroyed: false }
-    const holder = { module: 'm', caller: from }
+    const holder = { machine: 'm', caller: from }
     const client = { kind, holder, waitLimit: { connection }, isUpload, mayRead: () => true }
     const answers = []
     const leave = this.requests.add(request, client, answer => answers.push(answer))
@@ -121,7 +121,7 @@ t.test(
   },
 )
 
-t.test('a module that cannot serve says why', async t => {
+t.test('a state machine that cannot serve says why', async t => {
   const problem = notServingProblem('it has halted')
   const scene = new Scene()
   scene.requests.onlyLocalReads = problem

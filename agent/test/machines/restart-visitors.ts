@@ -8,7 +8,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import type { Test } from 'tap'
 import { until } from '../../../scripts/lib/until.ts'
 
-export const MARKS_MODULE = `import { Hono } from 'hono'
+export const MARKS_SOURCE = `import { Hono } from 'hono'
 import { streamSSE } from 'hono/streaming'
 import { defineMachine } from 'raft-nginx/machine'
 const pause = c => new Promise(resolve => setTimeout(resolve, Number(c.req.query('ms') ?? 0)))
@@ -69,7 +69,7 @@ export default defineMachine({
 `
 
 /** In memory, so a stopping leader also stores a snapshot. */
-export const TALLY_MODULE = `import { defineMachine } from 'raft-nginx/machine'
+export const TALLY_SOURCE = `import { defineMachine } from 'raft-nginx/machine'
 export default defineMachine({
   name: 'tally',
   state: () => ({ count: 0 }),

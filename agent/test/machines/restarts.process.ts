@@ -1,6 +1,6 @@
 // runs: calm
 
-/** The visitors of modules while agents restart, crash or stay down. `package/restarts.process.ts` does it on installed hosts. */
+/** The visitors of state machines while agents restart, crash or stay down. `package/restarts.process.ts` does it on installed hosts. */
 import { randomUUID } from 'node:crypto'
 import { dirname } from 'node:path'
 import { text as textOf } from 'node:stream/consumers'
@@ -17,11 +17,11 @@ import { CALM, startCluster } from '../whole-cluster/harness.ts'
 import { throughRelay, untilAgentHasVisitors } from '../whole-cluster/through-relay.ts'
 import { Operator } from './deployed.ts'
 import {
-  MARKS_MODULE,
+  MARKS_SOURCE,
   marksSites,
   open,
   RestartVisitors,
-  TALLY_MODULE,
+  TALLY_SOURCE,
   visit,
 } from './restart-visitors.ts'
 
@@ -32,8 +32,8 @@ const WATCHER = { headers: { Accept: 'text/event-stream' } }
 const cluster = await startCluster(t, { peers: 'tls', compiler: 'auto', relay: true }, CALM)
 const operator = new Operator(t, cluster)
 const first = cluster.nodes[0] as NodePlace
-await operator.deploy('marks.js', MARKS_MODULE)
-await operator.deploy('tally.js', TALLY_MODULE)
+await operator.deploy('marks.js', MARKS_SOURCE)
+await operator.deploy('tally.js', TALLY_SOURCE)
 for (const site of marksSites(dirname(new Served(first).save('www/index.html', 'home'))))
   await operator.run('site', 'set', ...site.split(' '))
 for (const node of cluster.nodes) await untilAgentHasVisitors(node)

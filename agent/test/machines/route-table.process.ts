@@ -14,7 +14,7 @@ import { throughRelay } from '../whole-cluster/through-relay.ts'
 import { Operator } from './deployed.ts'
 import { checkCases, checkWithKeys, type Place, rowsOf, VISITOR } from './route-table/cases.ts'
 import { lateCommandIn, siteAt, siteCommand, sourceOf, storeAt } from './route-table/gateways.ts'
-import { moduleOf } from './route-table/module.ts'
+import { machineOf } from './route-table/machine.ts'
 import { sentCommand } from './route-table/sent-command.ts'
 import { type Run, startService } from './route-table/service.ts'
 
@@ -61,7 +61,7 @@ const paidBy = (version: number) => ({
 })
 
 t.test('in test()', t => {
-  const visitor = moduleOf(1).test().as(VISITOR)
+  const visitor = machineOf(1).test().as(VISITOR)
   // It has no nginx, which asks the access service.
   const fetch = (path, init) => visitor.fetch(path.replace('/guarded', '/r/check'), init)
   return checkCases(t, { fetch }, newRun)
@@ -195,7 +195,7 @@ t.test('a route goes on while the leader changes', async t => {
   t.notMatch(stdout + stderr, /cut/, 'no node still waits for one of them')
 })
 
-/** A module in memory whose route `/r/late` is like that of the table. */
+/** A state machine in memory whose route `/r/late` is like that of the table. */
 const inMemory = (version: number) => `export function createMachine() {
   let notes = []
   const bytes = value => Buffer.from(JSON.stringify(value))
@@ -219,41 +219,41 @@ const inMemory = (version: number) => `export function createMachine() {
 
 t.test('a command in waitUntil survives a handover and a deployment', async t => {
   await operator.deploy('memory.js', inMemory(1))
-  const respondEverywhere = async (module: string) => {
+  const respondEverywhere = async (machine: string) => {
     const ways = [leader, follower, other, edge].flatMap(node =>
       ['GET', 'POST'].flatMap(method => [false, true].map(hasKey => ({ node, method, hasKey }))),
     )
     const runs = ways.map(async ({ node, method, hasKey }) => {
       const run = newRun()
       const headers = { ...run.headers, ...(hasKey && { 'Idempotency-Key': run.headers['X-Run'] }) }
-      t.equal((await storeAt(node, module).fetch('/r/late', { method, headers })).status, 302)
+      t.equal((await storeAt(node, machine).fetch('/r/late', { method, headers })).status, 302)
       return run
     })
     const all = await Promise.all(runs)
     return async (when: string) => {
       for (const run of all) run.openGate()
-      const stored = () => Promise.all(all.map(run => rowsOf(storeAt(leader, module), run)))
+      const stored = () => Promise.all(all.map(run => rowsOf(storeAt(leader, machine), run)))
       await poll(async () => (await stored()).flat().length >= all.length, 20_000)
       t.strictSame(
         await stored(),
         all.map(() => ['click']),
-        `${module}, ${when}`,
+        `${machine}, ${when}`,
       )
     }
   }
-  for (const [module, source, to] of [
+  for (const [machine, source, to] of [
     ['routes', sourceOf(4), follower],
     ['memory', inMemory(2), leader],
   ] as const) {
-    const afterHandover = await respondEverywhere(module)
+    const afterHandover = await respondEverywhere(machine)
     await operator.run('leader', 'set', to.id)
     await afterHandover('after a handover')
-    const duringDeployment = await respondEverywhere(module)
-    const deployed = operator.tryDeploy(`${module}.js`, source)
+    const duringDeployment = await respondEverywhere(machine)
+    const deployed = operator.tryDeploy(`${machine}.js`, source)
     await until('a new route waits for the deployment', async () => {
       const run = newRun()
       run.openGate()
-      const answer = storeAt(other, module).fetch('/r/late', { headers: run.headers })
+      const answer = storeAt(other, machine).fetch('/r/late', { headers: run.headers })
       return !(await Promise.race([answer, sleep(1_000)]))
     })
     await duringDeployment('during a deployment')

@@ -1,4 +1,4 @@
-/** Real sandboxes around a shell, and the agent's care with a module's directory. */
+/** Real sandboxes around a shell, and the agent's care with a state machine's directory. */
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import fs from 'node:fs'
@@ -76,7 +76,7 @@ async function confine(by = sandbox) {
   return { ...confinement, run }
 }
 
-t.test('what a module can and cannot do', { skip }, async t => {
+t.test('what a state machine can and cannot do', { skip }, async t => {
   const { run } = await confine()
   save('keys/secret')
   save('cluster/node2/data/kv')
@@ -219,7 +219,7 @@ t.test('in /run, a place stays hidden when it is created anew', { skip }, async 
   }
 })
 
-t.test('without a sandbox, a module needs the consent of its host', { skip }, async t => {
+t.test('without a sandbox, a state machine needs the consent of its host', { skip }, async t => {
   const home = await directories.makeHome('shop')
   const stored = { backupDirectory: () => null, cgiSockets: () => [] }
   const afterRestart = (settings = {}) =>
@@ -231,7 +231,11 @@ t.test('without a sandbox, a module needs the consent of its host', { skip }, as
   await afterRestart().prepare(home)
   setPlatform('darwin')
   await t.rejects(afterRestart().prepare(home), /only Linux.* --allow-machines=without-sandbox$/)
-  t.equal(await afterRestart().prepare(home, false), null, 'an export runs no code of the module')
+  t.equal(
+    await afterRestart().prepare(home, false),
+    null,
+    'an export runs no code of the state machine',
+  )
   t.equal(await afterRestart(agreed).prepare(home), null)
 
   setPlatform('linux')
@@ -259,7 +263,7 @@ t.test(
     t.equal(host.exposure, null)
     setPlatform('darwin')
     await host.probe()
-    t.match(host.exposure, /no sandbox, because only Linux/, 'before any module has started')
+    t.match(host.exposure, /no sandbox, because only Linux/, 'before any state machine has started')
     t.equal(await host.prepare(home), null)
     await t.rejects(host.prepare(home, true, true), { name: 'Exposed', message: /no sandbox/ })
   },
@@ -279,7 +283,7 @@ t.test('a probe that fails reports its cause, until the next one works', { skip 
   t.equal(await probed(), null)
 })
 
-t.test('which responses would take a token out of its module', async t => {
+t.test('which responses would take a token out of its state machine', async t => {
   const caller = { address: null, user: null, token: '', site: null }
   const request = { headers: ['X-Consul-Token', 'secret'], caller }
   const redirects = (headers: ResponseHeaders, status = 302, asked = request) =>
@@ -300,7 +304,7 @@ t.test('which responses would take a token out of its module', async t => {
   t.notOk(redirects(away, 302, { headers: [], caller }), 'the request has no token')
 })
 
-t.test("the settings with which a module could get an admin's rights", async t => {
+t.test("the settings with which a state machine could get an admin's rights", async t => {
   const installed = { file: `${top}/installed/agent.json` }
   save('installed/host.json')
   const ofInstalled = process.geteuid?.() === 0 ? /is an operator/ : null
@@ -318,7 +322,7 @@ t.test("the settings with which a module could get an admin's rights", async t =
   }
 })
 
-t.test("a module's temporary files last until the agent restarts", async t => {
+t.test("a state machine's temporary files last until the agent restarts", async t => {
   const file = `${await directories.makeHome('shop')}/tmp/upload`
   save(file)
   await directories.makeHome('shop')
@@ -327,32 +331,39 @@ t.test("a module's temporary files last until the agent restarts", async t => {
   t.strictSame(fs.readdirSync(dirname(file)), [])
 })
 
-t.test("a module cannot interfere with the pipe for a process's stderr", { skip }, async t => {
-  const { run } = await confine()
-  const { PATH } = process.env
-  t.teardown(() => void Object.assign(process.env, { PATH }))
-  save('bin/mkfifo', `#!/bin/sh\n: >${top}/has-run`)
-  Object.assign(process.env, { PATH: `${top}/bin:${PATH}` })
-  const pipe = openErrorPipe()
-  t.notOk(fs.existsSync('has-run'), 'no program of the PATH runs outside the sandbox')
-  if (pipe === null) throw new Error('no pipe')
-  const directory = dirname(fs.readlinkSync(`/proc/self/fd/${pipe.writer}`))
-  fs.closeSync(pipe.writer)
-  pipe.reader.destroy()
-  t.match(
-    run(`mkdir ${directory} && rmdir ${directory}`).stderr,
-    /Read-only/,
-    'its place is hidden',
-  )
-})
+t.test(
+  "a state machine cannot interfere with the pipe for a process's stderr",
+  { skip },
+  async t => {
+    const { run } = await confine()
+    const { PATH } = process.env
+    t.teardown(() => void Object.assign(process.env, { PATH }))
+    save('bin/mkfifo', `#!/bin/sh\n: >${top}/has-run`)
+    Object.assign(process.env, { PATH: `${top}/bin:${PATH}` })
+    const pipe = openErrorPipe()
+    t.notOk(fs.existsSync('has-run'), 'no program of the PATH runs outside the sandbox')
+    if (pipe === null) throw new Error('no pipe')
+    const directory = dirname(fs.readlinkSync(`/proc/self/fd/${pipe.writer}`))
+    fs.closeSync(pipe.writer)
+    pipe.reader.destroy()
+    t.match(
+      run(`mkdir ${directory} && rmdir ${directory}`).stderr,
+      /Read-only/,
+      'its place is hidden',
+    )
+  },
+)
 
-t.test('read-only directories of a module are deleted too, and no link is followed', async t => {
-  // With its capabilities, root may change any directory.
-  const limits = process.getuid?.() === 0 ? ['setpriv', '--bounding-set=-all'] : []
-  const program = join(import.meta.dirname, 'read-only-child.ts')
-  const ended = await runChild([program, `${top}/read-only`], limits)
-  t.strictSame(ended, { code: 0, output: '500' })
-})
+t.test(
+  'read-only directories of a state machine are deleted too, and no link is followed',
+  async t => {
+    // With its capabilities, root may change any directory.
+    const limits = process.getuid?.() === 0 ? ['setpriv', '--bounding-set=-all'] : []
+    const program = join(import.meta.dirname, 'read-only-child.ts')
+    const ended = await runChild([program, `${top}/read-only`], limits)
+    t.strictSame(ended, { code: 0, output: '500' })
+  },
+)
 
 t.test("a container's advice needs neither sudo nor apt", async t => {
   process.env.container = 'docker'
@@ -367,7 +378,7 @@ t.test("a container's advice needs neither sudo nor apt", async t => {
   )
 })
 
-t.test('only a lasting refusal lets modules run without a sandbox', async t => {
+t.test('only a lasting refusal lets state machines run without a sandbox', async t => {
   const supportWith = (script: string) => {
     save('bwrap', `#!/bin/sh\n${script}`)
     return findSupport([`${top}/bwrap`])

@@ -63,7 +63,7 @@ t.test('members get the secrets, and later deployments keep them', async t => {
   t.strictSame(await holders(`${SECRET}1`), ['node0', 'node1'])
 })
 
-t.test('an edge gets them only while it serves a site of the module', async t => {
+t.test('an edge gets them only while it serves a site of the state machine', async t => {
   await run('group set europe region=eu')
   await run(
     'site set vault.example --tls off --group europe --respond 404 --path /api --machine vault',
@@ -135,7 +135,7 @@ t.test('a backup after a rotation needs only the new key', async t => {
     /secrets is not in/.test(await succeed([restored], 'machine', 'show')),
   )
   writeFileSync(keyFileOf(restored), newKey, { mode: 0o600 })
-  await until('the module starts', () => has(restored, `${SECRET}3`))
+  await until('the state machine starts', () => has(restored, `${SECRET}3`))
   await until(
     'so does the one that was deployed during the rotation',
     async () => (await send(restored, 'slow/one')).status === 200,

@@ -47,7 +47,7 @@ t.test('watchers that leave together cost one message', async t => {
   const told = []
   const streams = new Streams(() => 1)
   const origin = {
-    holder: { module: 'm', caller: 'a' },
+    holder: { machine: 'm', caller: 'a' },
     process: { tell: (...message) => told.push(message) },
     mayRead: () => true,
   }

@@ -65,8 +65,8 @@ t.test('the largest holder is known after any changes, and an empty one is forgo
   t.equal(fc.check(fc.property(changes, isRight), { seed: seedOf(t) }).counterexample, null)
 })
 
-t.test('the largest caller of the largest module loses', async t => {
-  // A letter is a module, and a digit a caller. The limit is 4.
+t.test('the largest caller of the largest state machine loses', async t => {
+  // A letter is a state machine, and a digit a caller. The limit is 4.
   for (const [reserve, takers, expected] of [
     [0, 'a1 a1 a1 a1 a1', 'a1 refused'],
     [0, 'a1 a1 a1 a1 a2 a2 a2 a1', 'a1 loses,a1 loses,a2 refused,a1 refused'],
@@ -79,7 +79,7 @@ t.test('the largest caller of the largest module loses', async t => {
     const shares = new Shares(4, reserve)
     const events = []
     for (const name of takers.split(' ')) {
-      const share = shares.take({ module: name[0], caller: name[1] })
+      const share = shares.take({ machine: name[0], caller: name[1] })
       if (share === null) events.push(`${name} refused`)
       else share.onLoss(() => events.push(`${name} loses`))
     }
@@ -90,7 +90,7 @@ t.test('the largest caller of the largest module loses', async t => {
 t.test('waiting callers take turns, and each keeps its order', async t => {
   const slots = new Slots(1)
   const begun = []
-  const run = name => slots.run({ module: '', caller: name[0] }, async () => begun.push(name))
+  const run = name => slots.run({ machine: '', caller: name[0] }, async () => begun.push(name))
   await Promise.all(['a1', 'a2', 'a3', 'a4', 'b1', 'b2'].map(run))
   t.equal(begun.join(), 'a1,a2,b1,a3,b2,a4')
   t.ok(slots.isUnused)
@@ -102,7 +102,7 @@ t.test('a task may take several slots, and may give up its wait', async t => {
   const ends = []
   const run = (name, amount, signal?) => {
     const task = () => new Promise(end => begun.push(name) && ends.push(end))
-    return slots.run({ module: '', caller: name[0] }, task, amount, signal)
+    return slots.run({ machine: '', caller: name[0] }, task, amount, signal)
   }
   const late = new AbortController()
   const tasks = [run('a1', 3), run('a2', 3, late.signal).catch(String), run('a3', 1), run('b1', 2)]
@@ -136,20 +136,20 @@ const inProcess = kind => got => {
   return holder => requests.add(newRequest(holder.caller), newClient(holder, kind), () => {})
 }
 const ofVisitors = got => {
-  const module = {}
-  const visitors = new Visitors({ get: () => module })
+  const machine = {}
+  const visitors = new Visitors({ get: () => machine })
   return holder => {
     const asking = { request: newRequest(), client: newClient(holder, 'read') }
     void visitors.withinShare('', asking, () => never(got(holder.caller)))
   }
 }
 const forwarded = got => {
-  const module = { records: {} }
+  const machine = { records: {} }
   const visitors = new Visitors({ count: 2 })
   const send = (_to, _sent, body) => never(JSON.parse(body).requests.map(({ path }) => got(path)))
   return holder => {
     const asking = { request: newRequest(holder.caller), client: newClient(holder, 'write') }
-    void visitors.askLeader({ node: follower, peers: { send } }, module, asking)
+    void visitors.askLeader({ node: follower, peers: { send } }, machine, asking)
   }
 }
 const forwardedStreams = got => {
@@ -209,7 +209,7 @@ for (const [name, make, alone, lost] of [
   ['unanswered requests', inProcess('read'), 1024, 0],
   ["visitors' unanswered requests", ofVisitors, 768, 0],
   ['writes in the process', inProcess('write'), 1024, 0],
-  ['forwarded requests, with two modules', forwarded, 64, 0],
+  ['forwarded requests, with two state machines', forwarded, 64, 0],
   ['streamed responses to forwarded requests', forwardedStreams, 64, 5],
   ['long bodies', longBodies, 32, 0],
   ["routes' streams", streamed(false, null), 1024, 5],
@@ -230,7 +230,7 @@ for (const [name, make, alone, lost] of [
     const ask = make((caller, stream) => held[caller].push(stream))
     let id = 0
     const after = async (caller, count) => {
-      for (let left = count; left > 0; left--) void ask({ module: 'shop', caller }, id++)
+      for (let left = count; left > 0; left--) void ask({ machine: 'shop', caller }, id++)
       await nextTurn()
       // A forwarded request waits up to 5 ms for others to share its batch.
       await pause(10)
@@ -247,8 +247,8 @@ for (const [name, make, alone, lost] of [
   })
 
 t.test('a result counts for the watcher who has not read it', async t => {
-  const quick = new ResultStream({ module: '', caller: 'quick' }).resume()
-  const slow = Array.from({ length: 130 }, () => new ResultStream({ module: '', caller: 'slow' }))
+  const quick = new ResultStream({ machine: '', caller: 'quick' }).resume()
+  const slow = Array.from({ length: 130 }, () => new ResultStream({ machine: '', caller: 'slow' }))
   for (const stream of slow) {
     const event = new ResultEvent(MIB, 0)
     quick.send(event)
@@ -260,7 +260,7 @@ t.test('a result counts for the watcher who has not read it', async t => {
 })
 
 t.test('a watcher that loses its place is told to wait long', async t => {
-  const stream = new ResultStream({ module: '', caller: '' })
+  const stream = new ResultStream({ machine: '', caller: '' })
   stream.send(new ResultEvent('1\n', 7))
   dismiss(stream)
   t.match(await text(stream), /^id: 7\ndata: 1\n\nretry: [12]\d{4}\n\n$/)

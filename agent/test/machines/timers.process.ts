@@ -1,6 +1,6 @@
 // runs: calm
 
-/** Timers, actions and routes of a module with a database, on three nodes. */
+/** Timers, actions and routes of a state machine with a database, on three nodes. */
 import { once } from 'node:events'
 import { createServer, request } from 'node:http'
 import { text } from 'node:stream/consumers'

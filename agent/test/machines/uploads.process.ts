@@ -1,6 +1,6 @@
 // runs: calm
 
-/** The manual's module for photos, wherever a visitor can arrive. */
+/** The manual's state machine for photos, wherever a visitor can arrive. */
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
@@ -112,7 +112,7 @@ t.test("the limit is the site's, up to 8 MiB, whatever the headers say", async t
 })
 
 t.test(
-  'an upload is refused if it has so many parts that parsing would block the module',
+  'an upload is refused if it has so many parts that parsing would block the state machine',
   async t => {
     const field = '--b\r\nContent-Disposition: form-data; name="a"\r\n\r\nabcdefghij\r\n'
     const formOf = (fields: number) => `${field.repeat(fields)}--b--\r\n`

@@ -1,6 +1,6 @@
 // runs: calm
 
-/** Deployments on real nodes: under traffic, refused, as the way out for a stuck module, and on nodes that come later. */
+/** Deployments on real nodes: under traffic, refused, as the way out for a stuck state machine, and on nodes that come later. */
 import { join } from 'node:path'
 import t from 'tap'
 import { type NodePlace, placeOf } from '../../../scripts/lib/layout.ts'
@@ -9,7 +9,7 @@ import { restoreCluster } from '../../../scripts/lib/restoration.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { longTest, pace, sized } from '../tier.ts'
 import { CALM, startCluster, temporaryDirectory } from '../whole-cluster/harness.ts'
-import { machinePid, moduleOf, Operator, post, send } from './deployed.ts'
+import { machineOf, machinePid, Operator, post, send } from './deployed.ts'
 
 t.setTimeout(15 * 60_000)
 
@@ -23,7 +23,7 @@ export default defineMachine({
 
 /** A route of one version cannot talk to `apply` or `query` of another. One request has two commands. */
 const counter = (version: number) =>
-  moduleOf(
+  machineOf(
     'counter',
     'let count = 0',
     `apply: bytes => encode(count += decode(bytes).by${version}.amount),
@@ -91,7 +91,7 @@ t.test('code that fails a check changes nothing', async t => {
     restore: 'restore: bytes => void (count = decode(bytes))',
   }
   const changed = (methods: object, top = '') =>
-    moduleOf('counter', `let count = 0; ${top}`, Object.values({ ...METHODS, ...methods }).join())
+    machineOf('counter', `let count = 0; ${top}`, Object.values({ ...METHODS, ...methods }).join())
   const SAMPLES = 'export const samples = [encode(1), encode(2)]'
   const REFUSED: readonly [string, RegExp][] = [
     [changed({}, 'throw new Error("no key")'), /loading fails: no key \(bad\.mjs:4\)/],
@@ -130,7 +130,7 @@ t.test('code that fails a check changes nothing', async t => {
 
 t.test('a version whose snapshot loses something does not hand that over', async t => {
   const tickets = (snapshot: string, restore: string) =>
-    moduleOf(
+    machineOf(
       'tickets',
       'let state = { names: new Set(), next: 1 }',
       `apply(bytes) { state.names.add(decode(bytes)); return encode(state.next++) },
@@ -162,9 +162,9 @@ t.test('a version whose snapshot loses something does not hand that over', async
   }
 })
 
-t.test('a stuck module has a way out that keeps its state', async t => {
+t.test('a stuck state machine has a way out that keeps its state', async t => {
   const notes = (snapshot: string, note = 'text') =>
-    moduleOf(
+    machineOf(
       'notes',
       'let notes = []',
       `apply(bytes) { const { text, cents } = decode(bytes); notes.push(cents ? BigInt(cents) : ${note}); return encode(String(notes.at(-1)).length) },
@@ -229,7 +229,7 @@ t.test('a stuck module has a way out that keeps its state', async t => {
   await operator.run('machine', 'remove', 'notes', '--yes')
 })
 
-longTest('an edge, a new member and a backup have the modules', async t => {
+longTest('an edge, a new member and a backup have the state machines', async t => {
   const before = allEqual(await operator.everywhere('seats/all'))
   const edge = await cluster.addEdge('node3')
   t.equal((await post(edge, 'seats/reserve', { seat: 'edge', who: 'alfred' })).status, 200)

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { viewOf } from '../../src/machines/agent/view.ts'
 
-t.test("a module's response shows no older index than a read of keys", async t => {
+t.test("a state machine's response shows no older index than a read of keys", async t => {
   for (const [ofStatus, ofKeys, shown] of [
     [7, 7, 7],
     [7, 9, 9],

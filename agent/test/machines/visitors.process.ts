@@ -1,6 +1,6 @@
 // runs: calm
 
-/** Sites that name modules, at the leader, a follower and an edge. The write mode is redirect, and tokens are turned on. */
+/** Sites that name state machines, at the leader, a follower and an edge. The write mode is redirect, and tokens are turned on. */
 import { randomBytes } from 'node:crypto'
 import { once, setMaxListeners } from 'node:events'
 import { type IncomingMessage, request } from 'node:http'
@@ -136,7 +136,7 @@ async function listed(pattern: RegExp): Promise<string> {
   return printed('site list')
 }
 
-t.test('a site is live only while its modules can respond', async t => {
+t.test('a site is live only while its state machines can respond', async t => {
   await operator.deploy('shop.js', SHOP)
   const quota = '--auth-url machine:shop/open/check --auth-header X-Owner'
   const said =
@@ -468,7 +468,7 @@ t.test('events pass at once, and a visitor reads their own write', async t => {
 })
 
 t.test(
-  "one address cannot take a site's connections, and its module learns when it leaves",
+  "one address cannot take a site's connections, and its state machine learns when it leaves",
   async t => {
     await printed('site set small.example --tls off --machine shop --connection-share 1')
     const plain = { headers: { Host: 'small.example' } }
@@ -568,7 +568,7 @@ longTest('Chromium tries again until the limit is gone', async t => {
   t.match(await page.evaluate('seen.join()'), /^(error,){2,}message/)
 })
 
-t.test('machine remove warns of the sites that name the module', async t => {
+t.test('machine remove warns of the sites that name the state machine', async t => {
   t.match(
     await printed('machine remove shop --preview'),
     /warning: .* of .*own.example, shop.example/,

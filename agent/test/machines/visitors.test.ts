@@ -98,8 +98,8 @@ t.test('a refusal keeps its status for a client that asks for events', async t =
 })
 
 function leaderWith(answer) {
-  const module = { requests: { add: (_request, _client, resolve) => answer(resolve) } }
-  const visitors = new Visitors({ get: () => module })
+  const machine = { requests: { add: (_request, _client, resolve) => answer(resolve) } }
+  const visitors = new Visitors({ get: () => machine })
   const api = { node: { status: () => ({ role: 'leader' }) }, closing: {} }
   return headers => {
     const visit = read('POST /hold', headers)
@@ -107,7 +107,7 @@ function leaderWith(answer) {
       request: visit.request,
       client: {
         kind: visit.kind,
-        holder: { module: 'seats', caller: 'a' },
+        holder: { machine: 'seats', caller: 'a' },
         waitLimit: { connection: {} },
       },
     })
@@ -152,7 +152,7 @@ t.test("only a voter at the floor or above sends a route's commands to the leade
   }
 })
 
-t.test("visitors get only their share of a module's requests", async t => {
+t.test("visitors get only their share of a state machine's requests", async t => {
   const held = []
   const write = leaderWith(resolve => held.push(resolve))
   const smallWrites = VISITOR_LIMITS.requestsBytes / 4_096
@@ -164,7 +164,7 @@ t.test("visitors get only their share of a module's requests", async t => {
   t.equal(held.length, smallWrites + 1)
 })
 
-t.test('a module in memory never skips authenticate', async t => {
+t.test('a state machine in memory never skips authenticate', async t => {
   const base = { name: 'a', state: () => ({}), commands: { add() {} }, authenticate() {} }
   t.throws(() => defineMachine(base), /authenticate needs public/)
   t.throws(() => defineMachine({ ...base, public: ['ad'] }), /"ad", which is no command/)

@@ -81,7 +81,7 @@ t.test('a watch ends with its lifetime, unless its client has left', async t => 
 function watch(streams: Streams, id: number, { site = null, mayRead = () => true } = {}) {
   const origin = { request: { id, headers: [], caller: { site } }, process: { tell() {} }, mayRead }
   return streams.open(
-    { ...origin, holder: { module: 'a', caller: 'a' } },
+    { ...origin, holder: { machine: 'a', caller: 'a' } },
     { isWatched: true, headers: {}, body: '0\n' },
   )
 }

@@ -15,7 +15,7 @@ import { type NodePlace, ROOT } from '../../../scripts/lib/layout.ts'
 import { kill, start } from '../../../scripts/lib/operations.ts'
 import { buildOfCommit, LAST_RELEASE, RELEASES } from '../../../scripts/lib/other-builds.ts'
 import { poll, until } from '../../../scripts/lib/until.ts'
-import { moduleOf, Operator, post, send } from '../machines/deployed.ts'
+import { machineOf, Operator, post, send } from '../machines/deployed.ts'
 import { cli } from '../sites/certificates/sites.ts'
 import { Served } from '../sites/site/served.ts'
 import { sized } from '../tier.ts'
@@ -43,7 +43,7 @@ export default defineMachine({
   commands: { add: ({ rows }, { id }) => ${APPEND} },
   queries: { all: ({ rows }) => rows },
 })`
-const WITH_ROUTES = moduleOf(
+const WITH_ROUTES = machineOf(
   'routed',
   `let rows = []\nconst add = ({ id }) => ${APPEND}`,
   `apply: bytes => encode(add(decode(bytes))),

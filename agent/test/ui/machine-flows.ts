@@ -6,7 +6,7 @@ import { agentUrl } from '../../../scripts/lib/layout.ts'
 import { kill, start } from '../../../scripts/lib/operations.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import type { CreatedToken } from '../access/tokens/acl-requests.ts'
-import { moduleOf, Operator, post } from '../machines/deployed.ts'
+import { machineOf, Operator, post } from '../machines/deployed.ts'
 import type { Tab } from './browser.ts'
 import type { Scene } from './scene.ts'
 
@@ -104,7 +104,7 @@ export async function overview(t: Test, { tab, cluster, store, open }: Scene): P
   await tab.sees('No state machines yet')
   await operator.deploy('shop.ts', shop(ORDERS, LARGE))
   const members = `apply: () => encode(1), query: () => encode(1), snapshot: () => encode(1), restore() {}`
-  await operator.deploy('tally.ts', moduleOf('tally', '', members))
+  await operator.deploy('tally.ts', machineOf('tally', '', members))
   await operator.everywhere('shop/none')
   const spec = { machine: 'shop', tls: 'off' }
   await store.request('PUT', '/v1/sites/shop.example', { json: { spec, force: true } })

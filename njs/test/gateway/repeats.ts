@@ -8,7 +8,7 @@ import { type MockCluster, startMockCluster, startRelayOf } from './mock-cluster
 import { type RawAnswer, request, send } from './raw-client.ts'
 
 const KEY = 'Idempotency-Key: one'
-/** `AT_ONCE_SECONDS` of module-read.ts. */
+/** `AT_ONCE_SECONDS` of machine-read.ts. */
 const NEXT_UPSTREAM_MS = 250
 
 /** The last behaviour stays. */

@@ -53,7 +53,7 @@ const RESTART = { MS_MIN: 500, MS_MAX: 30_000 }
 const RETIRED_MS = 30_000
 /** How often an edge looks for secrets that it lacks. */
 const SECRETS_MS = 250
-/** How often a host looks whether it can confine a module by now. */
+/** How often a host looks whether it can confine a state machine by now. */
 const EXPOSED_MS = 1_000
 
 /** How long a query of a route waits for a read barrier. It then reads this node's copy. */
@@ -142,7 +142,7 @@ export class DeployedMachine {
     this.writer = new Writer(agent.clientNode, records, this.requests)
   }
 
-  /** Nothing of the module is left on this node. */
+  /** Nothing of the machine is left on this node. */
   get isGone(): boolean {
     return this.current() === null && this.#process === null && this.#retired.size === 0
   }
@@ -182,12 +182,12 @@ export class DeployedMachine {
     this.#process?.tell('wake')
   }
 
-  /** Returns the place of the directory with this id in the module's home. */
+  /** Returns the place of the directory with this id in the machine's home. */
   placeOf(id: string): Place {
     return this.#agent.directories.placeOf(this.records.name, id)
   }
 
-  /** Prepares the home directory and the sandbox for one new process of this module. */
+  /** Prepares the home directory and the sandbox for one new process of this machine. */
   async prepareHome(runsMachineCode = true, isConfined = false): Promise<Surroundings> {
     const { directories, sandbox } = this.#agent
     const database = this.current()?.head.database?.id
@@ -309,7 +309,7 @@ export class DeployedMachine {
   }
 
   /**
-   * Connects a process with this module. Once its version is replaced, the process keeps the view that it last had, and can
+   * Connects a process with this machine. Once its version is replaced, the process keeps the view that it last had, and can
    * store nothing.
    * @param first the records of the version that the process runs
    */
@@ -411,13 +411,15 @@ export class DeployedMachine {
   /** Tries again after a process could not even be started. */
   #restartAfterFailure(error: unknown): void {
     this.output.hasHostFailed = true
-    this.#restart(`the module's process could not be started on this host: ${messageOf(error)}`)
+    this.#restart(
+      `the state machine's process could not be started on this host: ${messageOf(error)}`,
+    )
   }
 
   #restartAfter(ending: ProcessEnding): void {
     const { why, part, handler, isFromOutside } = ending
     if (isFromOutside && why.startsWith(NEEDS_NEW_SANDBOX)) {
-      this.#agent.logger.info({ machine: this.records.name, why }, 'a module restarts')
+      this.#agent.logger.info({ machine: this.records.name, why }, 'a state machine restarts')
       this.state = 'starting'
       this.#start()
       return
@@ -435,7 +437,7 @@ export class DeployedMachine {
     log({ time, handler: part, kind: 'error', text: message })
     const hadState = this.state === 'running' || this.state === 'differs'
     const waitMs = hadState ? 0 : this.#restartMs
-    // One failed start may be an accident, so requests keep waiting. After the second, the module is `down`, and they get 503.
+    // One failed start may be an accident, so requests keep waiting. After the second, the machine is `down`, and they get 503.
     this.state = waitMs > RESTART.MS_MIN ? 'down' : 'starting'
     this.#restartMs = Math.min(RESTART.MS_MAX, Math.max(RESTART.MS_MIN, 2 * waitMs))
     this.#cancelRestart = clock.after(waitMs, () => this.#start())

@@ -1,18 +1,18 @@
 /**
- * Modules: state machines that users deploy. They run beside the keys, each in a process of its own on every node. A module's code
- * and data are hidden keys of the store (records.ts), so Raft knows nothing of modules. Decisions 0012 and 0013 have the design.
+ * The state machines that users deploy. They run beside the keys, each in a process of its own on every node. A machine's code
+ * and data are hidden keys of the store (records.ts), so Raft knows nothing of machines. Decisions 0012 and 0013 have the design.
  *
  *     client-route.ts ─► requests.ts ─► │ process/server.ts ─► the user's route ─► process/runner.ts ─► the user's apply
  *                                    │                                               │ a batch
  *     the Raft log ◄─ records.ts ◄─ writer.ts ◄──────────────────────────────────────┘
  *          └─► on the other nodes: machine.ts ─► │ process/memory/follower.ts, or process/database/recovery.ts
  *
- * Unlike a command for a key, a module's command runs first, on the leader, and is stored afterwards. These words recur:
+ * Unlike a command for a key, a machine's command runs first, on the leader, and is stored afterwards. These words recur:
  *
  *     batch      the commands that ran together, or with a database the bytes that they changed. Its number is its `sequence`
  *     head       the record that names the deployed version and the last batch. A batch is stored with a compare-and-set on it
- *     snapshot   the state as of one batch, stored in parts. It is the module's own, and unrelated to Raft's snapshots
- *     mark       for a module in memory, a batch without commands. It has a hash of the state, with which each node compares its own
+ *     snapshot   the state as of one batch, stored in parts. It is the machine's own, and unrelated to Raft's snapshots
+ *     mark       for a machine in memory, a batch without commands. It has a hash of the state, with which each node compares its own
  *     view       what the agent has applied. It precedes each message to the process (../shared/protocol.ts)
  *     trial      a second process, in which a deployment tries new code
  *     retired    said of the process of a replaced version, which only finishes its requests
@@ -20,7 +20,7 @@
  *     visitor    a caller who comes through a site. All other callers are clients of the store
  *     route      the author's HTTP handler, which may call several commands and queries; also one run of that handler
  *
- * machine.ts keeps one module's process running. deployments/ replaces the code, upkeep/ stores snapshots and helps a node whose
+ * machine.ts keeps one machine's process running. deployments/ replaces the code, upkeep/ stores snapshots and helps a node whose
  * state differs, and reports/ serves `status`, `machine show` and `machine logs`.
  *
  * What must never happen is that anybody sees the effect of a command that is not stored. Example: leader `a` runs "reserve seat 1",
@@ -74,7 +74,7 @@ export class Machines {
   readonly #standby: Standby
   readonly #store: KeyStore
   readonly #names: () => readonly string[]
-  /** The map also has the modules that are being deployed for the first time, or removed. */
+  /** The map also has the machines that are being deployed for the first time, or removed. */
   readonly #machines = new Map<string, DeployedMachine>()
   /** Lets one deployment, removal or sweep run at a time. */
   readonly #mutex = oneAtATime()
@@ -112,20 +112,20 @@ export class Machines {
     return this.#agent.sandbox
   }
 
-  /** Returns null unless the module is deployed, as far as this node has applied the log. */
+  /** Returns null unless the machine is deployed, as far as this node has applied the log. */
   get(name: string): DeployedMachine | null {
-    return this.isReadable && this.#names().includes(name) ? this.#moduleOf(name) : null
+    return this.isReadable && this.#names().includes(name) ? this.#machineOf(name) : null
   }
 
-  /** This is cheaper than `deployed`, but also counts the modules that are being deployed or removed. */
+  /** This is cheaper than `deployed`, but also counts the machines that are being deployed or removed. */
   get count(): number {
     return this.#machines.size
   }
 
-  /** Returns the deployed modules in the order of their names. */
+  /** Returns the deployed machines in the order of their names. */
   deployed(): { readonly machine: DeployedMachine; readonly current: Current }[] {
     return (this.isReadable ? this.#names() : []).flatMap(name => {
-      const machine = this.#moduleOf(name)
+      const machine = this.#machineOf(name)
       const current = machine.current()
       return current === null ? [] : [{ machine, current }]
     })
@@ -136,12 +136,12 @@ export class Machines {
     const context = {
       agent: this.#agent,
       log: this.trialLog,
-      moduleFrom: (file: string) =>
+      machineFrom: (file: string) =>
         this.deployed().find(({ current }) => current.deployment.file === file)?.machine,
       isConfined,
       standby: request.standby && !isConfined ? this.#standby : null,
       all: () => this.deployed().map(({ current }) => current),
-      moduleOf: (name: string) => this.#moduleOf(name),
+      machineOf: (name: string) => this.#machineOf(name),
     }
     return this.#change(() => new DeploymentRun(context, request).run(origin))
   }
@@ -165,7 +165,7 @@ export class Machines {
       return true
     }
     return this.#change(() => {
-      const machine = this.#moduleOf(name)
+      const machine = this.#machineOf(name)
       return machine.upkeep.exclusively(() => remove(machine))
     })
   }
@@ -189,7 +189,7 @@ export class Machines {
     await waitFor({ first, read: stopWaitMs, waitMs: ms => ms, pollMs: STOP_WAIT_MS.POLL })
   }
 
-  /** Ends the event streams of all modules, so that their clients connect to another node. */
+  /** Ends the event streams of all machines, so that their clients connect to another node. */
   endEventStreams(): void {
     for (const { requests } of this.#machines.values()) requests.streams.endEvents()
   }
@@ -209,7 +209,7 @@ export class Machines {
     })
   }
 
-  #moduleOf(name: string): DeployedMachine {
+  #machineOf(name: string): DeployedMachine {
     const known = this.#machines.get(name)
     if (known !== undefined) return known
     const { machine: reader, changes } = this.#store
@@ -247,7 +247,7 @@ export class Machines {
       this.endEventStreams()
       return
     }
-    for (const name of this.#names()) this.#moduleOf(name)
+    for (const name of this.#names()) this.#machineOf(name)
     for (const [name, machine] of this.#machines) {
       machine.update()
       if (machine.isGone && this.#changes === 0) this.#machines.delete(name)
@@ -266,7 +266,7 @@ export class Machines {
   async #sweep(): Promise<void> {
     const { node } = this.#agent
     for (const name of await namesWithData(node)) {
-      const { upkeep, records, current } = this.#moduleOf(name)
+      const { upkeep, records, current } = this.#machineOf(name)
       await upkeep.exclusively(async () => (await Claim.take(node, records)).sweep(current()))
     }
   }

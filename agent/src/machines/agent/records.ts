@@ -40,7 +40,7 @@ export interface Deployment {
   /** Its code is stored in parts. */
   readonly hasParts?: true
   /**
-   * The `NODE_ENV` of a module in memory, from feature level 11 on. Without it, the module has that of its agent, as it had in
+   * The `NODE_ENV` of a state machine in memory, from feature level 11 on. Without it, the machine has that of its agent, as it had in
    * 1.8.0: with another value, a replay of its commands might give other results.
    */
   readonly nodeEnv?: string
@@ -71,13 +71,13 @@ export interface Head extends Totals {
 export interface StoredSnapshot extends Snapshot, Totals {
   /** The batches after this one stay, so that a process that is a little behind needs no snapshot. */
   readonly keptAfter: number
-  /** A later snapshot of a module in memory: see upkeep/spare.ts. */
+  /** A later snapshot of a machine in memory: see upkeep/spare.ts. */
   readonly spare?: StoredSnapshot
   /** The version of Node.js that has computed a state in memory. Records from before feature level 8 lack it. */
   readonly nodeVersion?: string
 }
 
-/** A module's records, all as of the same log entry. `headIndex` is the log index of the head, for compare-and-set. */
+/** A machine's records, all as of the same log entry. `headIndex` is the log index of the head, for compare-and-set. */
 export interface Current {
   readonly deployment: Deployment
   readonly head: Head
@@ -111,7 +111,7 @@ export function newId(): string {
   return randomBytes(16).toString('hex')
 }
 
-/** Lists the modules that have records, including those that were removed, or whose first deployment was broken off. */
+/** Lists the machines that have records, including those that were removed, or whose first deployment was broken off. */
 export function namesWithData(node: RecordReader): Promise<string[]> {
   return ALL_DATA.folders(node)
 }
@@ -303,7 +303,7 @@ export class Overtaken extends Error {
 }
 
 /**
- * A fencing token for the changes of a module's records that take several log entries: deployments, snapshots and sweeps (rule
+ * A fencing token for the changes of a machine's records that take several log entries: deployments, snapshots and sweeps (rule
  * F6). Taking a claim rewrites the record `claim`, and each later transaction checks that this record is unchanged. So a new claim
  * ends every earlier one, also that of a former leader. After `take`, this node has applied all that was written under earlier claims.
  */

@@ -1,5 +1,5 @@
 /**
- * Who may manage a module: admins and operators may manage all, and a token with the scope `deploy:NAME` only that one. A follower
+ * Who may manage a state machine: admins and operators may manage all, and a token with the scope `deploy:NAME` only that one. A follower
  * passes the token on, so the leader checks it again.
  */
 
@@ -18,9 +18,9 @@ export const FOR_OBSERVERS = { permission: 'modules', operatorsOnly: true } as c
 type AnyRequest = Request<unknown>
 
 /**
- * Returns null if the caller may deploy the module, and read and change its data. This is stricter than the check of other changes:
+ * Returns null if the caller may deploy the machine, and read and change its data. This is stricter than the check of other changes:
  * `peer_insecure` lets nobody through.
- * @param name without one, the caller must be allowed to manage all modules
+ * @param name without one, the caller must be allowed to manage all machines
  * @param what the caller has tried, as the subject of a sentence
  */
 export async function checkManager(
@@ -56,7 +56,7 @@ export function hasLimitedToken({ caller }: AnyRequest): boolean {
   return isRefusal(rights) || (rights.accessor !== null && rights.role !== 'admin')
 }
 
-/** Whether the list of modules has this one; without a name, whether it has all. */
+/** Whether the list of machines has this one; without a name, whether it has all. */
 export function maySeeMachine({ caller }: AnyRequest, name: string | undefined): boolean {
   const rights = caller.rights()
   if (isRefusal(rights)) return false
@@ -64,8 +64,8 @@ export function maySeeMachine({ caller }: AnyRequest, name: string | undefined):
 }
 
 /**
- * Errors and `console` lines may quote the state, so they are for those who may have the module's data.
- * @param name without one, the output of all modules is meant
+ * Errors and `console` lines may quote the state, so they are for those who may have the machine's data.
+ * @param name without one, the output of all machines is meant
  */
 export function maySeeOutput(request: AnyRequest, name: string | undefined): boolean {
   const rights = request.caller.rights()

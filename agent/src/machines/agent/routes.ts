@@ -139,7 +139,7 @@ export const ROUTES: readonly RouteOf<Service>[] = [
   }),
 ]
 
-/** Leaves out the modules, and the output, that the caller may not see. */
+/** Leaves out the state machines, and the output, that the caller may not see. */
 function visiblePart<Report extends { readonly machines: readonly { readonly name: string }[] }>(
   report: Report,
   request: Request,
@@ -203,7 +203,7 @@ const INSECURE =
   'with peer_insecure, whoever reaches the ports of an agent can make an admin token, and so run code on this host. Replace that setting by peer_tls'
 
 /**
- * A host that is down does not hold a deployment up, nor does an edge that has not agreed to run modules. Each host decides for itself
+ * A host that is down does not hold a deployment up, nor does an edge that has not agreed to run machines. Each host decides for itself
  * whether it runs the code.
  */
 async function objectionOfHosts(

@@ -1,4 +1,4 @@
-/** What a stopping agent does for its modules while it is still a full part of the cluster. */
+/** What a stopping agent does for its state machines while it is still a full part of the cluster. */
 import { once } from 'node:events'
 import { setTimeout as pause } from 'node:timers/promises'
 import { waitUntilEmpty } from '../../lib/os/sockets.ts'

@@ -1,4 +1,4 @@
-/** What the agent tells a module's process with each message. */
+/** What the agent tells a state machine's process with each message. */
 
 import { clusterClock } from '../../lib/os/cluster-clock.ts'
 import { FLOOR_LEVEL } from '../../lib/pure/releases.ts'

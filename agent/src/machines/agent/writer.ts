@@ -1,4 +1,4 @@
-/** Stores the batches that a module's process has run (rule F1), and decides whether the process may run commands now. */
+/** Stores the batches that a state machine's process has run (rule F1), and decides whether the process may run commands now. */
 
 import { type ChangeDraft, recordChange } from '../../platform/history/record.ts'
 import { OUTCOME_PROBLEMS, outcomeProblem, type Problem } from '../../platform/http/reply.ts'

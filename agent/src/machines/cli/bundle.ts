@@ -192,7 +192,7 @@ function messageText({ location, text }: Message, directory: string): string {
 function advice({ text, pluginName }: Message): string {
   const [, path] = /^Could not resolve "(.*)"$/.exec(text) ?? []
   if (/^No loader is configured|^No matching export in ".*\.wasm"/.test(text))
-    return "; a module can import code, JSON, the bytes of a .wasm file as its default export, and the text of any file: import text from './FILE' with { type: 'text' }"
+    return "; a state machine can import code, JSON, the bytes of a .wasm file as its default export, and the text of any file: import text from './FILE' with { type: 'text' }"
   if (/type attribute of "text"|^Expected ";" but found "with"/.test(text))
     return "; with { type: 'text' } needs esbuild 0.28, which comes with the npm package of raft-nginx"
   if (path === undefined) return pluginName === '' ? '; correct the source' : ''

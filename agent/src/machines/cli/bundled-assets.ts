@@ -1,4 +1,4 @@
-/** Reads the folder of a module's `assets` for its bundle. */
+/** Reads the folder of a state machine's `assets` for its bundle. */
 import { existsSync, readFileSync, realpathSync, statSync } from 'node:fs'
 import { dirname, join, relative, sep } from 'node:path'
 import { failure } from '../../cli/command-error.ts'
@@ -11,7 +11,7 @@ import { type CutAsset, cutAsset } from './parts.ts'
 const SKIPPED_SHOWN_MAX = 5
 
 export interface FoundAssets {
-  /** The folder, seen from the module's file. */
+  /** The folder, seen from the machine's file. */
   readonly folder: string
   readonly files: readonly AssetFile[]
   readonly warnings: readonly string[]
@@ -19,18 +19,22 @@ export interface FoundAssets {
 
 /**
  * Reads no file yet, since the folder may be far too large.
- * @param folders those that the sources name. @param entry the real path of the module's file
+ * @param folders those that the sources name. @param entry the real path of the machine's file
  */
 export function findAssets(folders: readonly string[], entry: string): FoundAssets {
   const [folder, other] = folders
   if (folder === undefined) return { folder: '', files: [], warnings: [] }
   if (other !== undefined)
-    throw failure(`a module has one folder of assets, but its sources name ${folder} and ${other}`)
+    throw failure(
+      `a state machine has one folder of assets, but its sources name ${folder} and ${other}`,
+    )
   const subject = `the folder of the assets, ${folder},`
   if (!existsSync(folder)) throw failure(`${subject} does not exist; build the page first`)
   if (!statSync(folder).isDirectory()) throw failure(`${subject} is a file; name its folder`)
   if (entry.startsWith(join(realpathSync(folder), sep)))
-    throw failure(`${subject} contains the module, and would publish it; give the page a folder`)
+    throw failure(
+      `${subject} contains the state machine, and would publish it; give the page a folder`,
+    )
   const { files, skipped } = reading(() => listAssets(folder))
   if (files.length === 0) throw failure(`${subject} has no file to serve; build the page first`)
   const warnings = skipped.map(reason => `assets: ${reason}, and is not deployed`)

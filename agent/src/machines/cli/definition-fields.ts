@@ -1,5 +1,5 @@
 /**
- * Finds fields in the source of a module's definition. The folder of `assets` is published, so a field or variable with that name
+ * Finds fields in the source of a state machine's definition. The folder of `assets` is published, so a field or variable with that name
  * elsewhere must not count.
  */
 import type { AnyNode, ObjectExpression, Program } from 'acorn'
@@ -12,7 +12,7 @@ export function assetUrls(program: Program): string[] {
 }
 
 /** Returns each `name` that is a literal. */
-export function moduleNames(program: Program): string[] {
+export function machineNames(program: Program): string[] {
   return valuesOf(program, 'name').flatMap(value => stringOf(value) ?? [])
 }
 

@@ -75,7 +75,7 @@ export async function deploy(
   }
   const isLarge = (maxState ?? 0) > STATE_MIB.max
   const deployed = await sendDeployment(context, bundle, request).catch(async (error: unknown) => {
-    // Only the leader can tell whether the module has a database, and so which maximum applies.
+    // Only the leader can tell whether the state machine has a database, and so which maximum applies.
     if (error instanceof CommandError && error.code === 'BAD_BODY' && isLarge)
       throw usageError(`--max-state ${maxState}: ${error.message}`)
     await agreeToReplace(context, error)
@@ -91,7 +91,7 @@ export async function deploy(
 }
 
 /**
- * A token with `deploy:NAME` must name the module before its code runs. For any other caller the leader asks the code.
+ * A token with `deploy:NAME` must name the machine before its code runs. For any other caller the leader asks the code.
  * @param stated the name in the source
  */
 async function nameToSend(
@@ -113,7 +113,7 @@ function checkMigratedTo(migratedTo: string | undefined, from: string | undefine
   if (migratedTo === '') throw usageError('--migrated-to needs the name or position of a migration')
 }
 
-/** Uploads the file of `--from`. @param code the module's bundled code */
+/** Uploads the file of `--from`. @param code the machine's bundled code */
 async function importFields(
   context: Context,
   file: string,

@@ -10,7 +10,7 @@ import { entryFile, PACKAGE_ROOT } from '../../lib/os/package-files.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
 import { DATA_NESTING_MAX, requireShallowJson } from '../../lib/pure/nesting.ts'
 import { type MigrationFolder, readMigrations } from '../../sdk/machine/database/migration-files.ts'
-import { assetUrls, moduleNames } from './definition-fields.ts'
+import { assetUrls, machineNames } from './definition-fields.ts'
 import { folderUrls } from './folder-urls.ts'
 import { programOf } from './source-syntax.ts'
 import { timerNames } from './timer-names.ts'
@@ -82,7 +82,7 @@ const NATIVE =
 /** Drizzle imports the driver, but calls it only to open a file. */
 const NO_DRIVER = 'no-driver'
 const NO_DRIVER_CODE = `module.exports = function () {
-  throw new Error('a module cannot open a database; call drizzle(db) with the db that a handler gets')
+  throw new Error('a state machine cannot open a database; call drizzle(db) with the db that a handler gets')
 }`
 
 export const noNativeAddons: Plugin = {
@@ -120,7 +120,7 @@ export interface Found {
   readonly migrations: Map<string, MigrationFolder>
   readonly assetFolders: Set<string>
   readonly names: Set<string>
-  /** The key is the source's path, seen from the module's file. */
+  /** The key is the source's path, seen from the state machine's file. */
   readonly timerNames: Map<string, readonly string[]>
 }
 
@@ -155,10 +155,10 @@ export function editorsText(found: Found): Plugin {
   }
 }
 
-/** @param file the source's path, seen from the module's file */
+/** @param file the source's path, seen from the machine's file */
 function noteFields(program: Program, path: string, file: string, found: Found): void {
   for (const url of assetUrls(program)) found.assetFolders.add(folderAt(url, path, found))
-  for (const name of moduleNames(program)) found.names.add(name)
+  for (const name of machineNames(program)) found.names.add(name)
   found.timerNames.set(file, timerNames(program))
 }
 

@@ -24,7 +24,7 @@ export const SOURCE_ERRORS: Readonly<Record<string, string>> = {
 }
 
 /**
- * Writes a copy in the format of a module's database. JSON becomes a database with the table `imported`.
+ * Writes a copy in the format of a state machine's database. JSON becomes a database with the table `imported`.
  * @throws Error that names the cause
  */
 export function copySource(path: string, copy: string): { readonly isJson: boolean } {

@@ -14,7 +14,7 @@ import { fetchMachines, requireMachine } from './requests.ts'
 const POLL_MS = 500
 
 export interface FollowOptions {
-  /** Without a name, the lines of all modules come, and those of deployments that have failed before the code told its name. */
+  /** Without a name, the lines of all state machines come, and those of deployments that have failed before the code told its name. */
   readonly name?: string
   /** How many of the existing lines come first. */
   readonly lines?: number
@@ -36,7 +36,7 @@ export async function logs(
   const onNote = (text: string): unknown => context.stderr.write(`${joinLines([text])}\n`)
   const onLine = (line: LogLine): unknown =>
     context.stdout.write(`${context.json ? JSON.stringify(line) : formatLogLine(line)}\n`)
-  // A first deployment that has failed leaves lines, but no module.
+  // A first deployment that has failed leaves lines, but no machine.
   const found = MACHINE_NAME.test(name) ? await fetchLogs(context, { name, limit: lines }) : null
   if (!found?.lines.length) requireMachine(await fetchMachines(context), name)
   if (found === null) return

@@ -20,7 +20,7 @@ export interface CutAsset {
 const LENGTH_BYTES = 4
 
 export class PackedBundle {
-  /** The module's code with all that it imports, as text. */
+  /** The state machine's code with all that it imports, as text. */
   readonly code: string
   /** See `Bundle.name`. */
   readonly name: string | undefined

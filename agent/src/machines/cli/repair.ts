@@ -45,7 +45,7 @@ async function send(context: Context, name: string, sql: Buffer): Promise<Change
   }
 }
 
-/** An agent of 1.8.0 refuses an upload that names its module. */
+/** An agent of 1.8.0 refuses an upload that names its state machine. */
 function explainOldAgent(error: Error): never {
   if (!error.message.includes('unknown field "name"')) throw error
   throw failure(needsUpgrade({ what: 'SQL that writes', since: '2.0' }))

@@ -91,6 +91,6 @@ function wholeAfter(error: unknown, bundle: PackedBundle): Buffer {
   if (error.status !== 404 && error.status !== 409) throw error
   const what = `a deployment above ${thousands(PACKED_CODE_BYTES_MAX)} bytes with gzip`
   throw failure(
-    `this module has ${thousands(packed.length)} bytes with gzip, and ${needsUpgrade({ what, since: '2.0' })}`,
+    `this state machine has ${thousands(packed.length)} bytes with gzip, and ${needsUpgrade({ what, since: '2.0' })}`,
   )
 }

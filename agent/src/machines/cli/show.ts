@@ -63,7 +63,8 @@ function machineLines(machine: ListedMachine, silent: readonly string[]): string
 
 export function sandboxLines({ withoutSandbox = [] }: ListedMachine): string[] {
   return withoutSandbox.map(
-    ({ nodes, reason }) => `${namesText(nodes)}: modules run without a sandbox, because ${reason}`,
+    ({ nodes, reason }) =>
+      `${namesText(nodes)}: state machines run without a sandbox, because ${reason}`,
   )
 }
 
@@ -80,7 +81,7 @@ function timerLines({ timers }: ListedMachine): string[] {
 function interruptLines({ withoutInterrupt }: ListedMachine): string[] {
   if (withoutInterrupt === undefined) return []
   return [
-    `${namesText(withoutInterrupt)}: the time limit cannot end a statement, so a slow one restarts the module's process`,
+    `${namesText(withoutInterrupt)}: the time limit cannot end a statement, so a slow one restarts the state machine's process`,
     "  raft-nginx's SQLite extension does not load there. Install a package for that system, or build there with a C compiler",
   ]
 }

@@ -1,4 +1,4 @@
-/** Finds the literal names in calls such as `after(1000, 'expire')`. The module's process knows whether they exist. */
+/** Finds the literal names in calls such as `after(1000, 'expire')`. The state machine's process knows whether they exist. */
 import type { AnyNode, Program } from 'acorn'
 import { simple } from 'acorn-walk'
 import { nameOf, stringOf } from './source-syntax.ts'

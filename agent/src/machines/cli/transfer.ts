@@ -1,4 +1,4 @@
-/** What the commands that move a module's data share. */
+/** What the commands that move a state machine's data share. */
 import { Agent } from 'node:http'
 import { answerError, jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Context } from '../../cli/context.ts'

@@ -35,7 +35,7 @@ let logged = { since: Number.NEGATIVE_INFINITY, lines: new Set<string>() }
 
 /**
  * Serves an access check. nginx sends it as a GET, also if its path names a command.
- * @param serve passes the request to the module's commands and queries, with these changes
+ * @param serve passes the request to the state machine's commands and queries, with these changes
  * @throws RangeError if a field of the result cannot be a header
  */
 export async function decideAccess(

@@ -1,4 +1,4 @@
-/** The agent, as a module's process sees it. */
+/** The agent, as a state machine's process sees it. */
 
 import type { Channel } from '../../lib/children/channel.ts'
 import { connectByPipe } from '../../lib/children/parent.ts'

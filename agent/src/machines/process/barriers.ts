@@ -1,4 +1,4 @@
-/** The read barriers of a module's process. The requests that ask at about the same time share one. */
+/** The read barriers of a state machine's process. The requests that ask at about the same time share one. */
 import type { Clock } from '../../lib/os/clock.ts'
 import type { View } from '../shared/protocol.ts'
 import type { Barrier } from './freshness.ts'

@@ -20,7 +20,7 @@ interface Watched {
   /** The names of the object's methods. `methods` has their last values. */
   readonly keys: readonly string[]
   readonly methods: unknown[]
-  /** What the module has added while it loaded. */
+  /** What the state machine has added while it loaded. */
   added: readonly string[]
 }
 
@@ -50,7 +50,7 @@ const WATCHED: readonly Watched[] = [
 ].map(watch)
 
 /**
- * Accepts the fields that the module has added to built-in objects while it loaded. Call it before the first request, so that
+ * Accepts the fields that the machine has added to built-in objects while it loaded. Call it before the first request, so that
  * none is a client's data.
  */
 export function adoptBuiltIns(): void {

@@ -1,4 +1,4 @@
-/** Makes the `caller` of a request in the module's process, before any route runs. */
+/** Makes the `caller` of a request in the state machine's process, before any route runs. */
 
 import type { Problem } from '../../platform/http/reply.ts'
 import { type Caller, NO_CALLER } from '../../sdk/machine/contract/caller.ts'
@@ -23,7 +23,7 @@ export function callerOf({ caller, headers: list }: PassedRequest): Caller {
   const headers: Record<string, string> = Object.create(null)
   for (let at = 0; at + 1 < list.length; at += 2) {
     const name = (list[at] as string).toLowerCase()
-    // A module that stores its callers must not store the secret of a token.
+    // A machine that stores its callers must not store the secret of a token.
     if (token !== null && (name === 'authorization' || name === 'x-consul-token')) continue
     const earlier = name in headers ? `${headers[name]}${name === 'cookie' ? ';' : ','} ` : ''
     headers[name] = earlier + list[at + 1]

@@ -1,12 +1,12 @@
 /**
- * One request in a module's process: the commands and queries that it calls, and its response. A request is a single command or
+ * One request in a state machine's process: the commands and queries that it calls, and its response. A request is a single command or
  * query, or it runs one of the author's routes, which may call any number of them.
  *
  * Only the leader runs commands. The agent forwards a visitor's write there before any process sees it. If a request
  * does call a command on another node, that command takes one of three ways:
  *
  * 1. It is *sent*: the route stays here, and sent-commands/sender.ts takes the command to the leader. That needs a voter.
- *    A module in memory takes this way only if the request cannot move.
+ *    A machine in memory takes this way only if the request cannot move.
  * 2. The request *moves*: the process hands it back, and the agent runs it from its start on the leader. That is possible only
  *    while the request is clean and has not responded. The route here gets the error `MOVED`, and its response is dropped.
  *    If a later command could not be sent, a route that has called `waitUntil` moves just before its response.
@@ -113,7 +113,7 @@ export class Call extends HostedRequest implements SendingRoute {
   /** The response is complete, or its client has left. That may happen before the route returns. */
   #hasResponseEnded = false
   #hasProposedHere = false
-  /** The commands have names, as those of a module with a database do. */
+  /** The commands have names, as those of a machine with a database do. */
   #hasNames = false
   /** The response has begun before any command was known to be stored, or had an unknown outcome. */
   #hasRespondedFirst = false
@@ -167,7 +167,7 @@ export class Call extends HostedRequest implements SendingRoute {
     return this.#routeStage === 'running' ? 'written' : 'returned'
   }
 
-  /** Call it before the author's route runs. @param hasNames false for a module in memory */
+  /** Call it before the author's route runs. @param hasNames false for a machine in memory */
   beginRoute(hasNames = true): void {
     const { view } = this.#context.agent
     this.#hasNames = hasNames
@@ -253,7 +253,7 @@ export class Call extends HostedRequest implements SendingRoute {
     return this.#handBack('again')
   }
 
-  /** A module may keep the rejected promise for good. So the request leaves this process if it can, and begins again here only once. */
+  /** A machine may keep the rejected promise for good. So the request leaves this process if it can, and begins again here only once. */
   protected override restart(): boolean {
     const { id, leader } = this.#context.agent.view.node
     if (this.state.phase === 'handed-back' || (leader !== id && this.moveToLeader())) return true
@@ -502,7 +502,7 @@ export class Call extends HostedRequest implements SendingRoute {
     return isFresh === true ? null : this.#notRun(isFresh)
   }
 
-  /** A module that is full runs no command. But it must not tell a retry that nothing was changed. */
+  /** A machine that is full runs no command. But it must not tell a retry that nothing was changed. */
   async #recall(full: Problem, command: OwnCommand): Promise<Outcome> {
     const { idempotency } = command
     const found =

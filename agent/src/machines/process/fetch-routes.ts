@@ -168,7 +168,7 @@ export function serveFetch(agent: AgentLink, app: WebApp, call: Call, env?: obje
     rawHeaders: withLength(call.request),
     rawBody: Buffer.from(body, 'latin1'),
   }
-  // Only the routes of a module with a database have an `env`.
+  // Only the routes of a state machine with a database have an `env`.
   call.beginRoute(env !== undefined)
   const outgoing = new Outgoing(agent, app, call, env)
   void listener(incoming as unknown as IncomingMessage, outgoing as unknown as ServerResponse)

@@ -107,9 +107,9 @@ async function builtInModule(name: string): Promise<vm.Module> {
   return module
 }
 
-/** Takes the parts of a module in memory from its exports, and checks them. */
+/** Takes the parts of a state machine in memory from its exports, and checks them. */
 export function partsOf(exports: object, host: MachineHost): Omit<Instance, 'dispose'> {
-  const machine = createPlugIn('the module', exports, { directory: null })
+  const machine = createPlugIn('this file', exports, { directory: null })
   if ('storage' in machine)
     throw new Error('a state machine with files of its own needs a cluster made with --machine')
   const samples: unknown = Reflect.get(exports, 'samples') ?? Reflect.get(machine, 'samples') ?? []

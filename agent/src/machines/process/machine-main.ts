@@ -89,12 +89,15 @@ function loadMemoryMachine(instance: Instance, instantiate: Instantiate): Loaded
 }
 
 function inMemory(): LoadedMemoryMachine {
-  assert(loaded instanceof LoadedMemoryMachine, 'this call is for a module in memory')
+  assert(loaded instanceof LoadedMemoryMachine, 'this call is for a state machine in memory')
   return loaded
 }
 
 function withDatabase(): LoadedDatabaseMachine {
-  assert(loaded instanceof LoadedDatabaseMachine, 'this call is for a module with a database')
+  assert(
+    loaded instanceof LoadedDatabaseMachine,
+    'this call is for a state machine with a database',
+  )
   return loaded
 }
 

@@ -1,4 +1,4 @@
-/** What runner.ts needs of a module's state, wherever that is kept. */
+/** What runner.ts needs of a state machine's state, wherever that is kept. */
 
 import type { Result } from '../../sdk/engine/state-machine.ts'
 import type { Authenticator } from '../../sdk/machine/authenticator.ts'
@@ -37,13 +37,13 @@ export interface Query extends Pick<Command, 'isOfTimer' | 'onStart'> {
 export interface MachineRoutes {
   readonly plainRoutes: PlainRoutes | null
   readonly app: WebApp | null
-  /** Only a module with a database can have both `plainRoutes` and `app`. This then says which requests `app` gets. */
+  /** Only a machine with a database can have both `plainRoutes` and `app`. This then says which requests `app` gets. */
   readonly ownRoutes?: OwnRoutes | null
   readonly assets?: Assets | null
-  /** This is missing if the module's routes do not know visitors. They then get none. */
+  /** This is missing if the machine's routes do not know visitors. They then get none. */
   readonly public?: readonly string[]
   readonly authenticate?: Authenticator | null
-  /** Only a module with a database shows its commands and queries. */
+  /** Only a machine with a database shows its commands and queries. */
   readonly operations?: Operations
 }
 

@@ -1,4 +1,4 @@
-/** Keeps the values of `--env-file` out of a module's errors, `console` lines and other output. */
+/** Keeps the values of `--env-file` out of a state machine's errors, `console` lines and other output. */
 
 import type { Writable } from 'node:stream'
 import { inspect } from 'node:util'

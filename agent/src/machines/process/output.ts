@@ -29,7 +29,7 @@ export class Output {
   /** What runs outside handlers, such as `migrations`. */
   work: string | null = null
   readonly stacks: Stacks = new Stacks()
-  /** Hides the module's secrets. */
+  /** Hides the state machine's secrets. */
   mask = (text: string): string => text
   #errors: Failure[] = []
   readonly #lines: Record<OutputLine['kind'], OutputLine[]> = { console: [], error: [] }

@@ -1,4 +1,4 @@
-/** The clocks that go on while a command runs, for which a module's global ones stand still. */
+/** The clocks that go on while a command runs, for which a state machine's global ones stand still. */
 
 import { PROCESS_START_MS } from '../../lib/os/cluster-clock.ts'
 import { ClusterClock } from '../../lib/pure/cluster-time.ts'

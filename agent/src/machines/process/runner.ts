@@ -1,5 +1,5 @@
 /**
- * Does one thing at a time with a module's state, so that nothing sees a command that is not stored (rule F2). It works in
+ * Does one thing at a time with a state machine's state, so that nothing sees a command that is not stored (rule F2). It works in
  * rounds, and brings the state up to date before each part of a round:
  *
  *     reads ─► one task of the agent ─► new commands, as one batch

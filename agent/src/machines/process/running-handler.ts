@@ -92,7 +92,7 @@ export function traceEverything(): void {
   hook.enable()
 }
 
-/** Reads the name that `encodeCall` puts first. A module with a format of its own has no names. */
+/** Reads the name that `encodeCall` puts first. A state machine with a format of its own has no names. */
 export function nameOfCall(kind: 'command' | 'query', call: Uint8Array): string {
   const length = (call[1] ?? 0) - cbor.TEXT
   if (call[0] !== cbor.MAP + 1 || length < 1 || length > cbor.SHORT_MAX + 1) return kind

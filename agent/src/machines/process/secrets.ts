@@ -1,4 +1,4 @@
-/** Gives a module's secrets to its libraries, and keeps them out of its output. */
+/** Gives a state machine's secrets to its libraries, and keeps them out of its output. */
 
 import { MACHINE_MARK } from '../../lib/os/process-sockets.ts'
 import type { Env } from '../../sdk/machine/contract/caller.ts'
@@ -9,7 +9,7 @@ import { output } from './output.ts'
 const FIXED = ['NODE_ENV', 'TMPDIR', 'TZ', 'LC_ALL', MACHINE_MARK]
 
 /**
- * Call it before any code of the module. The process has started by then, so `/proc/PID/environ` has no secret, and a secret such
+ * Call it before any code of the machine. The process has started by then, so `/proc/PID/environ` has no secret, and a secret such
  * as `LD_PRELOAD` or `NODE_OPTIONS` cannot affect the start of the sandbox.
  */
 export function adoptSecrets(secrets: Env): void {

@@ -1,8 +1,8 @@
-/** The calls of a module's handlers, as its process reports them and the agent adds them up. */
+/** The calls of a state machine's handlers, as its process reports them and the agent adds them up. */
 
 /** The upper bounds of the buckets for durations. */
 export const CALL_SECONDS: readonly number[] = [0.0002, 0.001, 0.005, 0.025, 0.1, 0.5, 2.5, 10, 60]
-/** Further handlers of a module share the name `other`. */
+/** Further handlers of a machine share the name `other`. */
 export const HANDLERS_MAX = 100
 /**
  * A handler is failing once `CALLS` calls in a row have failed within `MS`, and stays so for `MS`. Bad arguments can make a

@@ -1,4 +1,4 @@
-/** Who counts as one caller when a module's time or room is short. */
+/** Who counts as one caller when a state machine's time or room is short. */
 import { visitorIdOf } from '../../types/visitors.ts'
 import type { NewRequest } from './protocol.ts'
 

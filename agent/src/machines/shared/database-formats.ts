@@ -1,5 +1,5 @@
 /**
- * The batches and snapshots of a module with a database. All of this is stored data. Pages are counted from 0.
+ * The batches and snapshots of a state machine with a database. All of this is stored data. Pages are counted from 0.
  *
  *     batch       u8 format, ascii attempt, u32 number of further parts, patches
  *     its parts   patches

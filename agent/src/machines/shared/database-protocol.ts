@@ -1,4 +1,4 @@
-/** What ./protocol.ts has only for modules with a database. */
+/** What ./protocol.ts has only for state machines with a database. */
 
 import type { Migrated, MigrateOptions } from '../../sdk/machine/database/migrations.ts'
 import type { SqlRows } from '../../types/machine-data.ts'

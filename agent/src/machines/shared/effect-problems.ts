@@ -10,7 +10,7 @@ const TEXTS = {
     network:
       'uses the network in a command, as with fetch. The call is made even if the command is not stored, and is never retried',
     remedy:
-      'Store a deadline in the state, and call out from a route; or use a module with a database, which has timers and actions',
+      'Store a deadline in the state, and call out from a route; or use a state machine with a database, which has timers and actions',
   },
   database: {
     timer:
@@ -23,11 +23,11 @@ const TEXTS = {
 
 type MachineKind = keyof typeof TEXTS
 
-/** Only a module in memory has such problems. One with a database gets warnings. */
+/** Only a state machine in memory has such problems. One with a database gets warnings. */
 export function effectProblem(effect: Effect): Found {
   return [effect, TEXTS.memory[effect], TEXTS.memory.remedy]
 }
 
 export function effectWarning(kind: MachineKind, effect: Effect): string {
-  return `the module ${TEXTS[kind][effect]}. ${TEXTS[kind].remedy}`
+  return `the state machine ${TEXTS[kind][effect]}. ${TEXTS[kind].remedy}`
 }

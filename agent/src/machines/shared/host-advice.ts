@@ -1,14 +1,14 @@
 /** Advice that depends on how raft-nginx is installed. */
 import { isInContainer } from '../../lib/os/container.ts'
 
-/** How a host agrees to run modules, in lower case. @param where such as `there` or `on node1` */
+/** How a host agrees to run state machines, in lower case. @param where such as `there` or `on node1` */
 export function allowAdvice(where: string): string {
   return isInContainer()
     ? `set RAFT_NGINX_ALLOW_MACHINES=true ${where}, and create the container again`
     : `run ${where}: sudo raft-nginx host refresh --allow-machines`
 }
 
-/** How a host agrees to run modules without a sandbox, in lower case. */
+/** How a host agrees to run machines without a sandbox, in lower case. */
 export function noSandboxAdvice(): string {
   return isInContainer()
     ? 'set RAFT_NGINX_ALLOW_NO_SANDBOX=true there, and create the container again'

@@ -1,6 +1,6 @@
 /**
- * One request to a module's routes: its commands and queries, the errors that they throw, and the verdict on its response.
- * `Call` carries them out in the process of a deployed module, and `EngineRequest` in a cluster made with `init --machine`.
+ * One request to a state machine's routes: its commands and queries, the errors that they throw, and the verdict on its response.
+ * `Call` carries them out in the process of a deployed machine, and `EngineRequest` in a cluster made with `init --machine`.
  *
  * What must never happen: a command is dropped or takes effect twice, or an error says "nothing was changed" after a change.
  * Gateways and clients would send that request again. request-state.ts decides that.

@@ -1,4 +1,4 @@
-/** The host of a module's routes, also with `init --machine`: runs its app for a request, and takes the app's calls. */
+/** The host of a state machine's routes, also with `init --machine`: runs its app for a request, and takes the app's calls. */
 
 import { runAsAgent, runAsUser } from '../../lib/os/user-code.ts'
 import { attachment } from '../../lib/pure/attachment.ts'

@@ -1,5 +1,5 @@
 /**
- * The channel between the agent and a module's process. The process calls the methods of `AgentEnd`, and the agent those of
+ * The channel between the agent and a state machine's process. The process calls the methods of `AgentEnd`, and the agent those of
  * `ProcessEnd`. ../agent/machines.ts defines batch, head, mark and the other words.
  */
 
@@ -136,7 +136,7 @@ export interface PassedCaller extends Pick<Caller, 'address' | 'user' | 'token'>
   readonly site: {
     readonly origin: string
     readonly prefix: string
-    /** This is set if the module is asked as the site's access service. It has the names of `--auth-header`, in lower case. */
+    /** This is set if the machine is asked as the site's access service. It has the names of `--auth-header`, in lower case. */
     readonly accessFields?: readonly string[] | undefined
   } | null
 }
@@ -240,7 +240,7 @@ export type OutputLine = Pick<LogLine, 'number' | 'time' | 'handler' | 'kind' | 
 /** A report has only the newest lines of each kind. */
 export const REPORTED_LINES_MAX = { console: 1_000, error: 200 } as const
 
-/** What the process of a module has found out about it. */
+/** What the process of a machine has found out about it. */
 export interface Findings {
   /** Where a forced replay has differed. The process then runs, but only for local reads (rule F7). */
   halt: string | null
@@ -248,7 +248,7 @@ export interface Findings {
   effects: ReadonlySet<Effect>
   /** How much of the heap is in use, without garbage. It is measured only on the leader, and only if it may be much. */
   heapShare: number
-  /** The module has a database, and cannot load the extension that ends a statement at the time limit. */
+  /** The machine has a database, and cannot load the extension that ends a statement at the time limit. */
   lacksInterrupt?: boolean
   /** A route has called a command after its response had begun, when the request could no longer move to the leader. */
   hasLateCommand?: boolean
@@ -262,16 +262,16 @@ export const NO_FINDINGS: Readonly<Findings> = { halt: null, effects: new Set(),
 /** The process sends a report at least twice a second. Its lists have only what is new since the last report. */
 export interface Report {
   readonly state: 'starting' | 'running' | 'differs'
-  /** The module lists something as `public`. */
+  /** The machine lists something as `public`. */
   readonly isPublic?: boolean
-  /** Only a module with a database names them. */
+  /** Only a machine with a database names them. */
   readonly publicCommands?: readonly string[]
   readonly findings: Findings
   readonly errors: readonly Failure[]
   readonly lines: readonly OutputLine[]
   /** Only the regular reports, which come twice a second, have entries here. */
   readonly calls?: readonly CallCounts[]
-  /** Only the leader of a module with a database sends this. */
+  /** Only the leader of a machine with a database sends this. */
   readonly timers?: TimerSummary | undefined
 }
 
@@ -314,22 +314,22 @@ export interface TrialOptions {
   readonly marked: number
   /** The trial goes on after a command that fails or gives another result. */
   readonly isLenient: boolean
-  /** The trial also tests `snapshot` and `restore`, with the module's samples. */
+  /** The trial also tests `snapshot` and `restore`, with the machine's samples. */
   readonly isThorough: boolean
 }
 
 export interface Loaded {
   readonly name: string
-  /** The module has `PlainRoutes`. */
+  /** The machine has `PlainRoutes`. */
   readonly isPlain: boolean
   readonly hasDatabase: boolean
   readonly samples: number
-  /** Why the module must not be deployed. A version that is deployed already goes on. */
+  /** Why the machine must not be deployed. A version that is deployed already goes on. */
   readonly refusal?: string | null
   readonly warning?: string | null
 }
 
-/** Only the process of a module in memory offers these calls. */
+/** Only the process of a machine in memory offers these calls. */
 export interface MemoryCalls {
   /** Checks new code, and keeps its snapshot for `part`. */
   tryState(options: TrialOptions): Promise<Checked>
@@ -356,7 +356,7 @@ export interface ProcessEnd extends MemoryCalls, DatabaseCalls<NewBatch> {
   copyDatabase(from: string): Promise<void>
   /** Does the same, and removes the traces of deleted rows from the copy. */
   exportDatabase(from: string): Promise<void>
-  /** Loads the module's code, which all calls but these two need. @param bundle a `Bundle` as JSON, with or without gzip */
+  /** Loads the machine's code, which all calls but these two need. @param bundle a `Bundle` as JSON, with or without gzip */
   load(bundle: Uint8Array, secrets: Env): Promise<Loaded>
   /**
    * Builds the state, unless its last trial has left that of this snapshot, and follows the head from then on.

@@ -1,7 +1,7 @@
 /**
  * Decides whether a request has run. No I/O. Three places follow a request with this state machine:
  *
- *     the module's process    each command            hosted-request.ts
+ *     the state machine's process    each command            hosted-request.ts
  *     the agent beside it     each proposed batch     ../agent/requests/requests.ts, for the case that the process ends
  *     the agent of the client each attempt            ../agent/leader/attempts.ts
  *

@@ -1,4 +1,4 @@
-/** The errors that visitors get, from the agent or from a module's process. */
+/** The errors that visitors get, from the agent or from a state machine's process. */
 import type { Problem } from '../../platform/http/reply.ts'
 
 export const UNAVAILABLE: Problem = {
@@ -18,7 +18,7 @@ const DETAILS = new Map([
   ['INTERNAL', 'this service has failed'],
 ])
 
-/** A module's own rejection keeps its message, even if it has one of these codes. */
+/** A machine's own rejection keeps its message, even if it has one of these codes. */
 export function forVisitor(problem: Problem): Problem {
   const detail = problem.status >= 500 ? DETAILS.get(problem.code) : undefined
   return detail === undefined ? problem : { ...problem, detail }

@@ -1,4 +1,4 @@
-/** The rule for what a program passes as JSON: it arrives as it is, or the call throws. Modules use it for their own calls too. */
+/** The rule for what a program passes as JSON: it arrives as it is, or the call throws. State machines use it for their own calls too. */
 
 /** This is far below what the stack allows. */
 const DEPTH_MAX = 500

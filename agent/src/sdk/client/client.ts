@@ -112,7 +112,7 @@ class Client extends BasicClient {
   }
 
   /**
-   * The routes under `/fsm/<name>/`. For a module made with `defineMachine`, `Routes` is `typeof` its default export.
+   * The routes under `/fsm/<name>/`. For a state machine made with `defineMachine`, `Routes` is `typeof` its default export.
    * @example
    * import type definition from './seats.ts'
    *

@@ -42,7 +42,7 @@ export class ClientError extends Error {
   readonly errors?: readonly FieldError[]
   /** What the guards have found, if they have refused the change. */
   readonly findings?: Findings
-  /** What a module has passed to `reject` as `data`. */
+  /** What a state machine has passed to `reject` as `data`. */
   declare readonly data?: unknown
 
   constructor(message: string, { code, status, inDoubt = false, errors, findings, data }: Details) {
@@ -78,7 +78,7 @@ export function refusalOf({ status, headers, body, inDoubt }: Answer): ClientErr
   })
 }
 
-/** A module has rejected the request, and a repetition with the same key would get the same response. */
+/** A machine has rejected the request, and a repetition with the same key would get the same response. */
 export function isRejection({ headers, body }: Answer): boolean {
   return (
     headers['content-type'] === 'application/problem+json' &&

@@ -50,7 +50,7 @@ interface Failure {
   readonly kind: 'unreachable' | 'refused' | 'lost' | 'late'
   readonly endpoint: string
   readonly reason: string
-  /** The response was a module's own, and its route has called no command. */
+  /** The response was a state machine's own, and its route has called no command. */
   readonly isUnwritten?: boolean
 }
 
@@ -61,7 +61,7 @@ interface Attempts {
   limitMs: number
   /** number of attempts that may have taken effect */
   unanswered: number
-  /** whether a module's route may have run a command in one of them */
+  /** whether a machine's route may have run a command in one of them */
   mayHaveWritten: boolean
 }
 
@@ -71,7 +71,7 @@ const ROUND_MS_MIN = 300
 const REDIRECTS_MAX = 3
 /** nginx refuses this itself, without its agent. */
 const PROBE: HttpRequest = { method: 'GET', path: '/key' }
-/** The routes of a user's module. */
+/** The routes of a user's machine. */
 const ENGINE_PATH = /^\/fsm\/(?!sql\/|level-kv\/)/
 /** Gateways treat a POST to such a path as a read. */
 const QUERY_PATH = /^[^?]+\/query(?:\?|$)/
@@ -248,7 +248,7 @@ export function isMachineRead({ method, path }: Pick<HttpRequest, 'method' | 'pa
   return ENGINE_PATH.test(path) && (method === 'GET' || method === 'HEAD' || QUERY_PATH.test(path))
 }
 
-/** A module's route may have run a command in an earlier attempt. With this header, it runs none unless the request has a key. */
+/** A machine's route may have run a command in an earlier attempt. With this header, it runs none unless the request has a key. */
 function asRepetition(request: SentRequest): SentRequest {
   if (!isMachineRead(request)) return request
   return { ...request, headers: { ...request.headers, 'x-raft-repeated': '1' } }

@@ -1,4 +1,4 @@
-/** Watches a module's query. The stream is read while the caller is busy, so a slow loop gets the newest result. */
+/** Watches a state machine's query. The stream is read while the caller is busy, so a slow loop gets the newest result. */
 import { argumentsJson } from './arguments.ts'
 import { toBytes, withQuery } from './encoding.ts'
 import { ClientError } from './errors.ts'
@@ -12,7 +12,7 @@ import { leaveIfCutOff } from './watch.ts'
 /** A node with thousands of watchers sends a comment only every 50 s. */
 const SILENCE_MS = 60_000
 const NOT_WATCHABLE =
-  'this route sends no events; only the queries of a deployed module can be watched'
+  'this route sends no events; only the queries of a deployed state machine can be watched'
 
 export async function* watchQuery(
   requests: Requests,

@@ -54,7 +54,7 @@ export interface Retention {
 /** The key was used for another command before. */
 export const KEY_REUSED: Result = { kind: 'rejected', code: 'KEY_REUSED' }
 
-/** A module keeps a result of up to this size as long as its key. It changes results, so it is equal on all nodes. */
+/** A state machine keeps a result of up to this size as long as its key. It changes results, so it is equal on all nodes. */
 export const SHORT_RESULT_BYTES = 512
 /** Stored in place of a long result. No author can reject with this code, which is in lower case. */
 export const DROPPED = { kind: 'rejected', code: 'dropped' } as const satisfies Result

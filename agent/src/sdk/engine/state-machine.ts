@@ -137,12 +137,12 @@ export type Result =
   | { readonly kind: 'rejected'; readonly code: string }
 
 /**
- * Code of the result of a command at which the `apply` of a user's module has failed. Unlike a rejected command, it may
- * have changed the state. It is stored and hashed, so it has no message. No module can reject with it.
+ * Code of the result of a command at which the `apply` of a user's engine has failed. Unlike a rejected command, it may
+ * have changed the state. It is stored and hashed, so it has no message. No user's code can reject with it.
  */
 export const COMMAND_FAILED = 'failed'
 
-/** Code of the result of a command that has not run, because there is no room for its `Idempotency-Key`. No module can reject with it. */
+/** Code of the result of a command that has not run, because there is no room for its `Idempotency-Key`. No user's code can reject with it. */
 export const NO_ROOM_FOR_KEY = 'keys-full'
 
 /**
@@ -255,7 +255,7 @@ export interface StateMachine<Query, Answer> {
   /**
    * Reads without changing anything. Sees every `apply` that has resolved.
    * @throws MachineDamaged, which stops the node, as SQLite's errors for a corrupt file do. Any other
-   *   error of a module fails this request only
+   *   error of a user's code fails this request only
    */
   query(query: Query): Awaitable<Answer>
   /**

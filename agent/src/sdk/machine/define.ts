@@ -55,7 +55,7 @@ type None = Record<never, never>
 type WithCaller<Auth> = [context: { readonly caller: Caller<Auth> }]
 
 /**
- * Makes a state machine with a SQLite database. A module exports it as its default.
+ * Makes a state machine with a SQLite database. A state machine exports it as its default.
  * @example
  * export default defineMachine({
  *   name: 'seats',
@@ -90,7 +90,7 @@ export function defineMachine<
     ForVisitors<string, Auth> & { readonly public: readonly string[] },
 ): DefinedMachine<Schemas, Commands, Queries>
 /**
- * Makes a state machine of a state in memory, commands and queries. A module exports it as its default.
+ * Makes a state machine of a state in memory, commands and queries. A machine exports it as its default.
  * @throws TypeError for a mistake in the definition
  * @example
  * export default defineMachine({
@@ -142,7 +142,7 @@ function refuseWithoutCallers(): never {
 function checkFields(definition: AnyDefinition): void {
   const unknown = Object.keys(definition ?? {}).find(field => !FIELDS.includes(field))
   if (unknown === 'assets' || unknown === 'fallback')
-    throw badDefinition(`${unknown} needs a module with a database, which has migrations`)
+    throw badDefinition(`${unknown} needs a state machine with a database, which has migrations`)
   if (unknown !== undefined) {
     throw badDefinition(`${quote(unknown)} is unknown; the fields are ${FIELDS.join(', ')}`)
   }
@@ -155,7 +155,7 @@ function checkFields(definition: AnyDefinition): void {
 
 /**
  * @param earlier for an instance that is restored after each snapshot. An object can then be in two snapshots only if the
- *   module keeps it, and a restore would cut that link on some nodes only.
+ *   machine keeps it, and a restore would cut that link on some nodes only.
  */
 function instanceOf(
   definition: AnyDefinition,

@@ -1,13 +1,13 @@
 /**
- * The guard against timers and network calls in the author's handlers, for both kinds of module. It also sees what a promise or a
- * timer of a handler does later, and functions that the module has kept since it loaded.
+ * The guard against timers and network calls in the author's handlers, for both kinds of state machine. It also sees what a promise or a
+ * timer of a handler does later, and functions that the machine has kept since it loaded.
  *
  *     run           what runs                                            a network call
  *     first         a command in memory, on the leader                   is noted
  *     repeated      that command in a replay or a deployment's checks    is noted, and fails
  *     transaction   a command, query or migration with a database        is noted; the global `fetch` throws instead
  *
- * Only a module's own process calls `watchEffects`. In `test()` nothing is noted, and only the global `fetch` throws.
+ * Only a machine's own process calls `watchEffects`. In `test()` nothing is noted, and only the global `fetch` throws.
  */
 
 import { type AsyncHook, createHook, executionAsyncResource } from 'node:async_hooks'
@@ -27,7 +27,7 @@ export interface EffectListener {
   afterCallback?(): void
 }
 
-/** The error of a network call in a repetition. It is intended, so it is not listed among a module's errors. */
+/** The error of a network call in a repetition. It is intended, so it is not listed among a machine's errors. */
 export class NotRepeated extends Error {
   constructor() {
     super('a command that runs again does not use the network')
@@ -40,7 +40,7 @@ export const effects: Set<Effect> = new Set()
 let hook: AsyncHook | null = null
 let listener: EffectListener | null = null
 let running: Run | null = null
-/** The running handler has made a network call. The timers inside such a call are not the module's. */
+/** The running handler has made a network call. The timers inside such a call are not the machine's. */
 let hasCalledOut = false
 /** The run from which a promise, timer or socket descends. Null until a handler has made one: the hook slows all promises. */
 let origins: WeakMap<object, Run> | null = null

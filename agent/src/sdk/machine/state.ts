@@ -21,14 +21,14 @@ export function snapshotOf({ fields, state }: Stored, options: EncodeOptions = {
 }
 
 /**
- * The snapshot that the state would have if it shared no object. Entries that hold a constant of the module share it on a node
+ * The snapshot that the state would have if it shared no object. Entries that hold a constant of the state machine share it on a node
  * that has run their commands, but not with those that it has restored. That is no difference between the nodes.
  */
 export function treeOf({ fields, state }: Stored): Uint8Array | null {
   return encodeAsTree({ fields, state }, TREE_BYTES_MAX)
 }
 
-/** Takes a snapshot of the initial state, so that each instance gets its own copy, even of objects that the module keeps in constants. */
+/** Takes a snapshot of the initial state, so that each instance gets its own copy, even of objects that the machine keeps in constants. */
 export function firstSnapshot(state: unknown): Uint8Array {
   if (typeof state !== 'object' || state === null) {
     throw badDefinition(

@@ -1,4 +1,4 @@
-/** Routes of a module with a database that touch what we rely on in Hono, beyond those of the table of routes. */
+/** Routes of a state machine with a database that touch what we rely on in Hono, beyond those of the table of routes. */
 import { Hono } from 'hono'
 import { getCookie, setCookie } from 'hono/cookie'
 import { cors } from 'hono/cors'

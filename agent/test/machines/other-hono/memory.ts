@@ -1,4 +1,4 @@
-/** A module in memory with routes of its own. */
+/** A state machine in memory with routes of its own. */
 import { Hono } from 'hono'
 import { stream } from 'hono/streaming'
 

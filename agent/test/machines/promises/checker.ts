@@ -1,4 +1,4 @@
-/** Judges a history by the five promises that raft-nginx makes for a module's request. No I/O. */
+/** Judges a history by the five promises that raft-nginx makes for a state machine's request. No I/O. */
 import {
   type Attempt,
   AUTHORS_MARK,

@@ -35,7 +35,7 @@ export function crashProcess(trial: Trial, node: NodePlace, meanwhile?: Meanwhil
 }
 
 /**
- * Pauses only the agent, so its module's routes go on with a copy that lags. If it leads, the others elect a new leader, while its
+ * Pauses only the agent, so its state machine's routes go on with a copy that lags. If it leads, the others elect a new leader, while its
  * routes still believe in it.
  */
 export function lag(trial: Trial, node: NodePlace, meanwhile: Meanwhile): Promise<void> {

@@ -83,7 +83,7 @@ export interface Write {
 }
 
 export type FaultKind =
-  /** An agent has crashed or was stopped, and its module's process with it. */
+  /** An agent has crashed or was stopped, and its state machine's process with it. */
   | 'agent-down'
   | 'process-crash'
   /** Messages between nodes are late or lost, so that a copy may lag. */

@@ -1,4 +1,4 @@
-/** The server to which module.ts reports. It records each run of a route, and keeps routes at their holds. */
+/** The server to which machine.ts reports. It records each run of a route, and keeps routes at their holds. */
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
 import { createInterface } from 'node:readline'

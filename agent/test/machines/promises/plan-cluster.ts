@@ -1,4 +1,4 @@
-/** A real cluster that runs module.ts: three voters, a read replica and an edge, each with nginx and a site. */
+/** A real cluster that runs machine.ts: three voters, a read replica and an edge, each with nginx and a site. */
 import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { agentPid, agentStatus } from '../../../../scripts/lib/agent-server.ts'
@@ -24,7 +24,7 @@ import { Operator } from '../deployed.ts'
 import { Observer } from './observer.ts'
 
 export const SITE = 'http://promises.example'
-const MODULE = join(ROOT, 'agent/test/machines/promises/module.ts')
+const SOURCE = join(ROOT, 'agent/test/machines/promises/machine.ts')
 const RECOVERY_MS = 90_000
 
 export const ROLES = ['leader', 'follower', 'other', 'replica', 'edge'] as const
@@ -101,8 +101,8 @@ export class PlanCluster {
   }
 
   async deploy(): Promise<void> {
-    const made = `moduleOf(${this.#port}, ${++this.#version})`
-    const source = `import { moduleOf } from ${JSON.stringify(MODULE)}\nexport default ${made}`
+    const made = `machineOf(${this.#port}, ${++this.#version})`
+    const source = `import { machineOf } from ${JSON.stringify(SOURCE)}\nexport default ${made}`
     await this.#operator.deploy('promises.js', source)
   }
 

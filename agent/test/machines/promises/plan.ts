@@ -1,4 +1,4 @@
-/** A module's route as JSON, and how one is drawn. run-plan.ts runs it. No I/O. */
+/** A state machine's route as JSON, and how one is drawn. run-plan.ts runs it. No I/O. */
 import type { Prng } from '../../../src/lib/pure/prng.ts'
 
 export interface Failure {

@@ -1,7 +1,7 @@
 // runs: calm, an-hour
 
 /**
- * The five promises for a module's request, on a real cluster. `PROMISES_BUILD` names another built checkout for its nodes.
+ * The five promises for a state machine's request, on a real cluster. `PROMISES_BUILD` names another built checkout for its nodes.
  * `PROMISES_SEEDS`, such as `7` or `1-500`, runs only these drawn trials.
  */
 import t, { type Test } from 'tap'

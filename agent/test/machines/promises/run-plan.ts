@@ -1,4 +1,4 @@
-/** Runs a plan as a module's route, and notes what the route sees. No I/O. */
+/** Runs a plan as a state machine's route, and notes what the route sees. No I/O. */
 import { AUTHORS_MARK, type RouteEvent, type SeenError } from './history.ts'
 import type { Failure, Plan, PlannedResponse, Step, Steps } from './plan.ts'
 

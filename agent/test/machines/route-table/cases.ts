@@ -1,4 +1,4 @@
-/** What each route of module.ts responds, stores and tells the outside service, wherever its visitor arrives. */
+/** What each route of machine.ts responds, stores and tells the outside service, wherever its visitor arrives. */
 import type { Test } from 'tap'
 import { poll } from '../../../../scripts/lib/until.ts'
 import type { Run } from './service.ts'

@@ -1,4 +1,4 @@
-/** The module of the table in a cluster. */
+/** The state machine of the table in a cluster. */
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
@@ -8,11 +8,11 @@ import { Served } from '../../sites/site/served.ts'
 import type { TestCluster } from '../../whole-cluster/harness.ts'
 import { type Place, VISITOR } from './cases.ts'
 
-const MODULE = join(ROOT, 'agent/test/machines/route-table/module.ts')
+const SOURCE = join(ROOT, 'agent/test/machines/route-table/machine.ts')
 const SITE = 'routes.example'
 
 export function sourceOf(version: number): string {
-  return `import { moduleOf } from ${JSON.stringify(MODULE)}\nexport default moduleOf(${version})`
+  return `import { machineOf } from ${JSON.stringify(SOURCE)}\nexport default machineOf(${version})`
 }
 
 /** The command that publishes it. Its route `/r/check` guards one path. */
@@ -35,8 +35,8 @@ export function siteAt(node: NodePlace, moves = false, site = SITE): Place {
 }
 
 /** For a client of the store. */
-export function storeAt(node: NodePlace, module = 'routes'): Place {
-  const base = `${gatewayUrl(node)}/fsm/${module}`
+export function storeAt(node: NodePlace, machine = 'routes'): Place {
+  const base = `${gatewayUrl(node)}/fsm/${machine}`
   return {
     isStore: true,
     fetch: (path, init) => fetch(base + path, { ...init, redirect: 'manual' }),

@@ -1,7 +1,7 @@
 /** What a voter sends to the leader when a route calls the private command `note`. */
 import { encodeList } from '../../../src/machines/process/sent-commands/messages.ts'
 
-/** `head` is a request of a batch, and `list` is its body. No cluster has its version of the module. */
+/** `head` is a request of a batch, and `list` is its body. No cluster has its version of the state machine. */
 export function sentCommand(headers: Record<string, string> = {}) {
   const list = encodeList({
     commands: [{ name: 'note', json: '"a"' }],

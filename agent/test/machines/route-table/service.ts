@@ -1,4 +1,4 @@
-/** The outside service that the routes of module.ts call. It records their steps, and holds them at a gate. */
+/** The outside service that the routes of machine.ts call. It records their steps, and holds them at a gate. */
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { until } from '../../../../scripts/lib/until.ts'

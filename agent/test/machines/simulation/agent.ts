@@ -1,6 +1,6 @@
 /**
  * One life of an agent. Its entries, its `Requests`, its `Writer` and its way to the leader are the product's. This file models what
- * module.ts does with processes.
+ * state machine.ts does with processes.
  */
 
 import { SystemClock } from '../../../src/lib/os/clock.ts'
@@ -16,7 +16,7 @@ import { routesOf } from '../../../src/machines/shared/route-ids.ts'
 import { NAME } from './database.ts'
 import { Entries } from './entries.ts'
 import type { Member, Stored } from './log.ts'
-import { type Owner, SimulatedProcess } from './module-process.ts'
+import { type Owner, SimulatedProcess } from './machine-process.ts'
 import { currentOf, propose } from './store.ts'
 import { Life, time } from './time.ts'
 import type { World } from './world.ts'
@@ -63,7 +63,7 @@ export class Agent extends Life {
     this.requests = this.#machine.requests
     this.#writer = new Writer(node, new MachineRecords(NAME), this.requests)
     if (member.believesToLead) time.after(0, () => void this.#writer.prove(undefined), this)
-    // The product's agent updates its modules twice a second, and so notices when a notice lapses.
+    // The product's agent updates its machines twice a second, and so notices when a notice lapses.
     const drain = this.requests.drain.bind(this.requests)
     this.requests.drain = (deployment, ms) => {
       drain(deployment, ms)

@@ -1,6 +1,6 @@
 /**
- * The module that runs plans, on the product's engine. All simulated processes share it. Their data are immutable values: the
- * stored results of keys are loaded into SQLite for each batch, and the module's rows never enter it.
+ * The state machine that runs plans, on the product's engine. All simulated processes share it. Their data are immutable values: the
+ * stored results of keys are loaded into SQLite for each batch, and the machine's rows never enter it.
  */
 import Driver from 'better-sqlite3'
 import { type Context, Hono } from 'hono'
@@ -30,7 +30,7 @@ export interface Data {
 
 export const NO_DATA: Data = { rows: [], results: [[], []] }
 
-/** What the module's code needs of the simulated world. */
+/** What the machine's code needs of the simulated world. */
 export interface Author {
   authenticate(token: string | undefined): unknown
   beginRun(attempt: string, isRepeated: boolean): Pick<RouteHost, 'hold' | 'shared' | 'note'>

@@ -77,7 +77,7 @@ export class Entries {
     const visit = readVisit(incoming)
     if (isRefusal(visit)) throw new Error(visit.detail)
     const { request, kind, name } = visit
-    const holder = { module: name, caller: callerIdOf(request) }
+    const holder = { machine: name, caller: callerIdOf(request) }
     const waitLimit = { waitMs: null, connection: outgoing.socket }
     const client = { kind, holder, waitLimit, mayRead: () => true }
     const asking = { request, client, outgoing, token: null }

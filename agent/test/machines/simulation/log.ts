@@ -1,4 +1,4 @@
-/** Models the replicated log and its elections. An entry is the whole state of the module after it. */
+/** Models the replicated log and its elections. An entry is the whole state of the state machine after it. */
 import { FLOOR_LEVEL } from '../../../src/lib/pure/releases.ts'
 import type { Chance } from '../../raft/simulation/chance.ts'
 import { type Data, NO_DATA } from './database.ts'
@@ -8,7 +8,7 @@ export interface Stored {
   readonly index: number
   /** The number of the last batch. */
   readonly sequence: number
-  /** The index of the entry that has last changed the module's head. */
+  /** The index of the entry that has last changed the machine's head. */
   readonly headIndex: number
   readonly featureLevel: number
   /** Of the entry. */

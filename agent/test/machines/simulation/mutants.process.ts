@@ -1,6 +1,6 @@
 // tier: long
 
-/** Breaks one rule of a module's request at a time, and checks that the seeds of CI notice. */
+/** Breaks one rule of a state machine's request at a time, and checks that the seeds of CI notice. */
 
 import t from 'tap'
 import { killMutants } from '../../raft/simulation/mutation.ts'

@@ -51,7 +51,7 @@ function* ownResponsesArrive(world: World): Iterable<string> {
   }
 }
 
-/** A request begins again only once for that error, because a module may keep the rejected promise for good. */
+/** A request begins again only once for that error, because a state machine may keep the rejected promise for good. */
 function* movedRequestsBeginAgain(world: World): Iterable<string> {
   for (const attempt of world.recorder.attempts)
     if (hasOurCode(attempt, 'REQUEST_MOVED') && runsOf(world, attempt).length === 1)

@@ -4,7 +4,7 @@ import { killMutants } from '../../raft/simulation/mutation.ts'
 import { whole } from '../../raft/simulation/seeds.ts'
 import { REQUESTS } from './mutants.ts'
 
-const HELP = `Runs drawn routes of a module through the real code of agents and processes, on a model of the log,
+const HELP = `Runs drawn routes of a state machine through the real code of agents and processes, on a model of the log,
 the network and nginx, with random faults. Checks the five promises of a request. Each seed is one
 run, which can be repeated exactly.
 

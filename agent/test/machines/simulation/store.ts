@@ -1,4 +1,4 @@
-/** Models what the product's `Writer` needs of a node: it takes the transactions on a module's records to the model of the log. */
+/** Models what the product's `Writer` needs of a node: it takes the transactions on a state machine's records to the model of the log. */
 
 import { finish } from '../../../src/lib/pure/work.ts'
 import type { Current, Head } from '../../../src/machines/agent/records.ts'

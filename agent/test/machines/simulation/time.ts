@@ -9,7 +9,7 @@ import timers from 'node:timers/promises'
 const EVENTS_PER_TURN = 64
 const realImmediate = setImmediate
 
-/** Of an agent, a module's process, or the world around them. */
+/** Of an agent, a state machine's process, or the world around them. */
 export class Life {
   isOver = false
   readonly onEnd: Set<() => void> = new Set()

@@ -2,7 +2,7 @@
  * Runs one scenario: three voters, a replica and an edge, with clients and faults.
  *
  *     the product's code   the three entries, the loop and its way to the leader, `Requests`, `Writer`, `Drain`, the `Server` of a
- *                          module's process with its runner, Hono, and the engine of a database with its keys
+ *                          state machine's process with its runner, Hono, and the engine of a database with its keys
  *     models               time.ts, network.ts, log.ts, store.ts, gateway.ts (nginx and the relay), and how agent.ts starts processes
  */
 import { FLOOR_LEVEL } from '../../../src/lib/pure/releases.ts'
@@ -14,7 +14,7 @@ import { type Author, setAuthor } from './database.ts'
 import { cause } from './faults.ts'
 import { Passage } from './gateway.ts'
 import { Log, Member } from './log.ts'
-import type { SimulatedProcess } from './module-process.ts'
+import type { SimulatedProcess } from './machine-process.ts'
 import { Network } from './network.ts'
 import { type LiveRun, Recorder } from './recorder.ts'
 import {

@@ -60,7 +60,7 @@ t.test(
   },
 )
 
-t.test('a read of a module is not taken to all the agents that it could stop', async t => {
+t.test('a read of a state machine is not taken to all the agents that it could stop', async t => {
   const lost: Reply = () => Promise.reject(new TypeError('failed', { cause: { code: 'EPIPE' } }))
   const slow: Reply = signal => sleep(500).then(() => answer(500)(signal))
   const ok = json(1)
@@ -88,7 +88,7 @@ t.test('a read of a module is not taken to all the agents that it could stop', a
   }
 })
 
-t.test('a read of a module that may have written is marked when it is repeated', async t => {
+t.test('a read of a state machine that may have written is marked when it is repeated', async t => {
   const own = (status: number, verdict: string) => answer(status, '', { 'x-raft-verdict': verdict })
   for (const [first, mark] of [
     [answer(503), null],
@@ -108,19 +108,22 @@ t.test('a read of a module that may have written is marked when it is repeated',
   await t.rejects(store.request('POST', '/fsm/own/x', { timeoutMs: 100 }), { inDoubt: true })
 })
 
-t.test('with "repeatable", too, the reads of a module are marked, and nothing else', async t => {
-  for (const [method, path, mark] of [
-    ['GET', '/fsm/own/x', '1'],
-    ['POST', '/fsm/own/x/query', '1'],
-    ['POST', '/fsm/own/x', null],
-    ['GET', '/fsm/sql/x', null],
-    ['GET', '/key/x', null],
-  ] as const) {
-    const { store, sent } = scripted([answer(504), json(1)])
-    await store.request(method, path, { repeatable: true })
-    t.strictSame(sent('x-raft-repeated'), [null, mark], `${method} ${path}`)
-  }
-})
+t.test(
+  'with "repeatable", too, the reads of a state machine are marked, and nothing else',
+  async t => {
+    for (const [method, path, mark] of [
+      ['GET', '/fsm/own/x', '1'],
+      ['POST', '/fsm/own/x/query', '1'],
+      ['POST', '/fsm/own/x', null],
+      ['GET', '/fsm/sql/x', null],
+      ['GET', '/key/x', null],
+    ] as const) {
+      const { store, sent } = scripted([answer(504), json(1)])
+      await store.request(method, path, { repeatable: true })
+      t.strictSame(sent('x-raft-repeated'), [null, mark], `${method} ${path}`)
+    }
+  },
+)
 
 t.test('an error is in doubt exactly if an attempt may have taken effect', async t => {
   const put = (replies: Reply[], timeoutMs?: number) =>

@@ -101,33 +101,36 @@ t.test('versions with other fields lose nothing', async t => {
   t.throws(() => first.restore(Uint8Array.of(0xa0)), /not written by defineMachine/)
 })
 
-t.test('a constant of the module in the state makes no difference between nodes', async t => {
-  const ROLES = ['guest']
-  const definition = defineMachine({
-    name: 'users',
-    state: () => ({ users: [] as object[] }),
-    commands: { add: ({ users }) => users.push({ roles: ROLES }) },
-    samples: [['add', {}]],
-  })
-  const create = () =>
-    createPlugIn('users', { default: definition }, { directory: null }) as MemoryMachine
-  const [command] = Reflect.get(definition, 'samples')
-  const add = (machine: MemoryMachine) =>
-    applyOrReject({ index: 1, timeMs: 0 }, context => machine.apply(command, context))
-  const compared = (machine: MemoryMachine) => comparedState(machine, machine.snapshot())
-  const running = create()
-  const restored = create()
-  add(running)
-  restored.restore(running.snapshot())
-  for (let more = 0; more < 2; more++) {
+t.test(
+  'a constant of the state machine in the state makes no difference between nodes',
+  async t => {
+    const ROLES = ['guest']
+    const definition = defineMachine({
+      name: 'users',
+      state: () => ({ users: [] as object[] }),
+      commands: { add: ({ users }) => users.push({ roles: ROLES }) },
+      samples: [['add', {}]],
+    })
+    const create = () =>
+      createPlugIn('users', { default: definition }, { directory: null }) as MemoryMachine
+    const [command] = Reflect.get(definition, 'samples')
+    const add = (machine: MemoryMachine) =>
+      applyOrReject({ index: 1, timeMs: 0 }, context => machine.apply(command, context))
+    const compared = (machine: MemoryMachine) => comparedState(machine, machine.snapshot())
+    const running = create()
+    const restored = create()
     add(running)
-    add(restored)
-    t.strictNotSame(restored.snapshot(), running.snapshot())
-    t.strictSame(compared(restored), compared(running))
-  }
-  ROLES.push('admin')
-  t.strictNotSame(compared(restored), compared(running), 'unless the constant is changed')
-})
+    restored.restore(running.snapshot())
+    for (let more = 0; more < 2; more++) {
+      add(running)
+      add(restored)
+      t.strictNotSame(restored.snapshot(), running.snapshot())
+      t.strictSame(compared(restored), compared(running))
+    }
+    ROLES.push('admin')
+    t.strictNotSame(compared(restored), compared(running), 'unless the constant is changed')
+  },
+)
 
 t.test('a replaced Date constructor changes nothing', async t => {
   const machine = defineMachine({ name: 'a', state: () => ({ at: new Date(7) }), commands: {} })

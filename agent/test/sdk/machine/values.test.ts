@@ -1,4 +1,4 @@
-/** An argument of a module arrives as it was given, by each way, or is refused. */
+/** An argument of a state machine arrives as it was given, by each way, or is refused. */
 import { deepStrictEqual, ok } from 'node:assert'
 import { runInNewContext } from 'node:vm'
 import fc from 'fast-check'

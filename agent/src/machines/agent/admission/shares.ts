@@ -1,9 +1,9 @@
 /**
- * Divides a limited resource of the agent, such as connections or bytes of memory, among modules and their callers. When the
+ * Divides a limited resource of the agent, such as connections or bytes of memory, among state machines and their callers. When the
  * resource is short, whoever holds most of it waits or loses first.
  *
  * - Below the limit, any caller gets any amount.
- * - At the limit, the agent makes room by ending the oldest stream of the largest caller of the largest module, if that module or
+ * - At the limit, the agent makes room by ending the oldest stream of the largest caller of the largest machine, if that machine or
  *   caller holds more than the one that asks. Only a share with `onLoss` can be ended.
  * - A request is never ended, since its command may run. So a limit on requests has a *reserve* on top. A caller may take from the
  *   reserve only if what it holds, plus the new amount, fits into what is still free. So no caller gets more than about half of it.
@@ -14,7 +14,7 @@ import type { CallerId } from '../../shared/caller-id.ts'
 import { UsageTree } from './usage-tree.ts'
 
 export interface Holder {
-  readonly module: string
+  readonly machine: string
   readonly caller: CallerId
 }
 
@@ -72,15 +72,15 @@ export class Shares {
   /** @param amount a positive integer. @returns null if this holder must wait or be refused */
   take(holder: Holder, amount = 1): Share | null {
     if (!this.#makeRoom(holder, amount)) return null
-    return new Share(this.#all.findOrAdd(holder.module).findOrAdd(holder.caller), amount)
+    return new Share(this.#all.findOrAdd(holder.machine).findOrAdd(holder.caller), amount)
   }
 
-  #makeRoom({ module, caller }: Holder, amount: number): boolean {
+  #makeRoom({ machine, caller }: Holder, amount: number): boolean {
     while (this.#all.amount + amount > this.limit) {
-      const ownModule = this.#all.find(module)
-      const wanted = (ownModule?.find(caller)?.amount ?? 0) + amount
-      const largerMachine = largestAbove(this.#all, (ownModule?.amount ?? 0) + amount)
-      const loser = largerMachine?.largest ?? largestAbove(ownModule, wanted)
+      const ownMachine = this.#all.find(machine)
+      const wanted = (ownMachine?.find(caller)?.amount ?? 0) + amount
+      const largerMachine = largestAbove(this.#all, (ownMachine?.amount ?? 0) + amount)
+      const loser = largerMachine?.largest ?? largestAbove(ownMachine, wanted)
       // Ending a stream is pointless if its caller could at once get a new share from the reserve.
       const mayLose = loser !== undefined && loser.amount + amount > this.free
       const end = mayLose ? loser.endings?.values().next().value : undefined

@@ -1,5 +1,5 @@
 /**
- * Admits the uploads for one module on one node. An *upload* is a visitor's request whose body exceeds `MACHINE_BODY_BYTES.usual`.
+ * Admits the uploads for one state machine on one node. An *upload* is a visitor's request whose body exceeds `MACHINE_BODY_BYTES.usual`.
  * It waits for its caller's share, and keeps that until its response begins. So its body counts against no other limit, and
  * uploads take no room from other requests.
  */

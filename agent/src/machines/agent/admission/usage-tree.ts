@@ -1,4 +1,4 @@
-/** An amount and who holds it, as a tree: the whole, its modules, and their callers. A change takes logarithmic time. */
+/** An amount and who holds it, as a tree: the whole, its state machines, and their callers. A change takes logarithmic time. */
 export class UsageTree {
   amount = 0
   /** Holds, oldest first, a function that ends the stream for each share that this caller can lose. */

@@ -11,7 +11,7 @@ async function textOf(packed: Buffer): Promise<string> {
   return text
 }
 
-/** Says which limit a bundle exceeds; null if none. The module's process reports other faults. */
+/** Says which limit a bundle exceeds; null if none. The state machine's process reports other faults. */
 export async function exceededLimit(packed: Buffer): Promise<string | null> {
   if (packed.length > PACKED_CODE_BYTES_MAX)
     return `the bundle exceeds ${PACKED_CODE_BYTES_MAX} bytes`

@@ -113,7 +113,7 @@ export const DATA_ROUTES: readonly RouteOf<Service>[] = [
     reply: { description: 'The chunk.', schema: chunk },
     handle: ({ machines }: Service, request) => {
       const { id, offset } = request.body
-      const name = machines.transfers.moduleOf(id)
+      const name = machines.transfers.machineOf(id)
       if (name === undefined) return refuse(409, 'MACHINE_REFUSED', missingText('export'))
       return forManager(request, name, () => machines.transfers.download(id, offset))
     },
@@ -153,7 +153,7 @@ export const DATA_ROUTES: readonly RouteOf<Service>[] = [
   }),
 ]
 
-/** Whoever may manage the module of this name may see any error. */
+/** Whoever may manage the state machine of this name may see any error. */
 async function forManager<Result>(
   request: Request<unknown>,
   name: string | undefined,

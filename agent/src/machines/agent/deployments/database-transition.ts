@@ -1,5 +1,5 @@
 /**
- * The deployment of a module with a database (rule G5).
+ * The deployment of a state machine with a database (rule G5).
  *
  *     the data stay     freeze ─► the trial takes the file ─► migrations ─► their batch is stored with the code
  *     new data          migrations on an empty or uploaded file ─► store its parts ─► freeze ─► a new head with the code
@@ -103,7 +103,7 @@ export class CreationTransition implements Transition {
   constructor(context: TransitionContext) {
     const { directories } = context.agent
     const { from, name } = context.request
-    if (from && (directories.useOf(from) !== 'upload' || directories.moduleOf(from) !== name))
+    if (from && (directories.useOf(from) !== 'upload' || directories.machineOf(from) !== name))
       throw new DeploymentRefused(
         'the leader does not have the uploaded file, perhaps because another node leads now; run the command again',
       )

@@ -22,12 +22,16 @@ function requireFittingOptions(request: DeployRequest, hasDatabase: boolean): vo
   if (request.migratedTo !== undefined && request.from === undefined)
     throw new DeploymentRefused('--migrated-to needs --from')
   if (!hasDatabase && request.from !== undefined)
-    throw new DeploymentRefused('--from needs a module with a database, which has "migrations"')
+    throw new DeploymentRefused(
+      '--from needs a state machine with a database, which has "migrations"',
+    )
   if (!hasDatabase && Object.keys(request.env ?? {}).length > 0)
-    throw new DeploymentRefused('--env-file needs a module with a database, which has "migrations"')
+    throw new DeploymentRefused(
+      '--env-file needs a state machine with a database, which has "migrations"',
+    )
   if (hasDatabase && request.replay)
     throw new DeploymentRefused(
-      '--replay is for modules in memory; with a database, no command runs again',
+      '--replay is for state machines in memory; with a database, no command runs again',
     )
 }
 

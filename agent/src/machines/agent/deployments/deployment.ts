@@ -57,10 +57,10 @@ export interface DeploymentContext extends TrialContext {
   readonly isConfined: boolean
   /** This is null unless the request asks for the standby process. */
   readonly standby: Standby | null
-  /** Returns the records of all deployed modules. */
+  /** Returns the records of all deployed state machines. */
   all(): readonly Current[]
-  /** Returns a `Module` even for a name that is not deployed. */
-  moduleOf(name: string): DeployedMachine
+  /** Returns a `DeployedMachine` even for a name that is not deployed. */
+  machineOf(name: string): DeployedMachine
 }
 
 export class DeploymentRun {
@@ -75,7 +75,7 @@ export class DeploymentRun {
   #hasTakenOver = false
   /** The name in the request, or else the first that the new code has told. */
   #name: string | null = null
-  /** See `Deployment.nodeEnv`. It is null while a node of 1.8.0 may run the module too. */
+  /** See `Deployment.nodeEnv`. It is null while a node of 1.8.0 may run the machine too. */
   readonly #nodeEnv: string | null
 
   constructor(context: DeploymentContext, request: DeployRequest) {
@@ -89,15 +89,15 @@ export class DeploymentRun {
   /** Loads the code once, with the directory and the secrets of this name only. */
   async #loadAs(name: string, own: Pick<SideOptions, 'nodeEnv'> = {}): Promise<Loaded> {
     this.#name = name
-    const machine = this.#context.moduleOf(name)
+    const machine = this.#context.machineOf(name)
     const env = await refusing(this.#secrets.read(name))
     const { log } = trialLogOf(this.#context, machine, this.#request.file)
     const loaded = await refusing(this.#load({ machine, log, ...own }, env))
     if (loaded.name === name) return loaded
     throw new DeploymentRefused(
       this.#request.name === undefined
-        ? `the module must have the same name each time it is loaded, but has called itself both "${name}" and "${loaded.name}"`
-        : `the module calls itself "${loaded.name}", but is being deployed as "${name}"`,
+        ? `the state machine must have the same name each time it is loaded, but has called itself both "${name}" and "${loaded.name}"`
+        : `the state machine calls itself "${loaded.name}", but is being deployed as "${name}"`,
     )
   }
 
@@ -117,7 +117,7 @@ export class DeploymentRun {
     )
     const name = typeof first === 'string' ? first : first.name
     this.#name = name
-    const machine = context.moduleOf(name)
+    const machine = context.machineOf(name)
     const env = await refusing(this.#secrets.read(name))
     const isAsUsual = typeof first === 'string' || first.hasDatabase || this.#nodeEnv !== null
     const fits = machine === likely && isAsUsual && isDeepStrictEqual(env, given)
@@ -135,11 +135,13 @@ export class DeploymentRun {
     return this.#trial.call('load', this.#code.bundle, env)
   }
 
-  /** Code may fail to load without its stored secrets. Returns the name that its source states, if that module has some. */
+  /** Code may fail to load without its stored secrets. Returns the name that its source states, if that machine has some. */
   async #nameInSource(): Promise<string | null> {
     if (this.#request.env !== undefined) return null
     const name = await this.#code.nameInSource()
-    return name !== null && this.#context.moduleOf(name).current()?.deployment.secrets ? name : null
+    return name !== null && this.#context.machineOf(name).current()?.deployment.secrets
+      ? name
+      : null
   }
 
   /** The largest limit of a state in memory, because the trial's name may not be known yet. */
@@ -158,7 +160,7 @@ export class DeploymentRun {
       this.#code = await newCodeOf(this.#context.agent, this.#request)
       const { name } = this.#request
       const loaded = await (name === undefined ? this.#loadToLearnName() : this.#loadAs(name))
-      const machine = this.#context.moduleOf(loaded.name)
+      const machine = this.#context.machineOf(loaded.name)
       if (loaded.refusal) throw new DeploymentRefused(loaded.refusal)
       if (loaded.warning) this.#warnings.add(loaded.warning)
       const result = await machine.upkeep.exclusively(() => this.#replace(machine, loaded, origin))

@@ -1,5 +1,5 @@
 /**
- * The deployment of a module in memory:
+ * The deployment of a state machine in memory:
  *
  *     restore a copy of the state ─► samples ─► freeze the running version ─► restore its last state ─► store
  */

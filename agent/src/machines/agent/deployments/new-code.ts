@@ -26,14 +26,14 @@ export interface NewCode {
   /** What is stored in the same entry as the deployment. */
   readonly record: Buffer
   nameInSource(): Promise<string | null>
-  /** Stores the parts that the module lacks. They count once a deployment lists them. @throws WriteFailed | Overtaken */
+  /** Stores the parts that the state machine lacks. They count once a deployment lists them. @throws WriteFailed | Overtaken */
   storeParts(claim: Claim, records: MachineRecords): Promise<void>
 }
 
 /**
- * Maps the hash of each part of the deployed versions to a module that has it. No other part is reused, because a sweep may have
+ * Maps the hash of each part of the deployed versions to a machine that has it. No other part is reused, because a sweep may have
  * begun to delete it.
- * @param name limits this to one module. Only those who may manage all modules may leave it out
+ * @param name limits this to one machine. Only those who may manage all machines may leave it out
  */
 export async function storedParts(
   node: RecordReader,

@@ -1,5 +1,5 @@
 /**
- * `machine query --write`, on the leader. The module's process runs the SQL as a command with a key, and writer.ts stores its batch
+ * `machine query --write`, on the leader. The state machine's process runs the SQL as a command with a key, and writer.ts stores its batch
  * together with the entry in the history.
  */
 import { OUTCOME_PROBLEMS, type Refusal, refuse } from '../../../platform/http/reply.ts'
@@ -17,7 +17,7 @@ import { ProcessGone } from '../processes/machine-process.ts'
 import { changedObject } from './deployment.ts'
 import { requireRunning, type Transfers } from './transfers.ts'
 
-/** A module takes one repair at a time, which also bounds the memory for their SQL. @throws NotServing */
+/** A machine takes one repair at a time, which also bounds the memory for their SQL. @throws NotServing */
 export async function repair(
   machine: DeployedMachine,
   transfers: Transfers,

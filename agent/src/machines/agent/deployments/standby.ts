@@ -1,6 +1,6 @@
 /**
  * Starts the trial process of the next deployment in advance, because a deployment spends most of its time starting processes. The
- * sandbox of this process already shows the directory of the module that was deployed last. Code of any other module would see
+ * sandbox of this process already shows the directory of the state machine that was deployed last. Code of any other machine would see
  * that directory too, so only a request that sets `standby`, as that of `dev` does, gets this process.
  */
 import type { Cancel } from '../../../lib/os/clock.ts'
@@ -23,13 +23,13 @@ export class Standby {
   #isClosed = false
   #name = ''
 
-  /** @param find returns a module if it is deployed */
+  /** @param find returns a machine if it is deployed */
   constructor(agent: MachineAgent, find: (name: string) => DeployedMachine | null) {
     this.#agent = agent
     this.#find = find
   }
 
-  /** The module that was deployed last, unless it has been removed. */
+  /** The machine that was deployed last, unless it has been removed. */
   get machine(): DeployedMachine | null {
     return this.#find(this.#name)
   }

@@ -1,4 +1,4 @@
-/** Encrypts and decrypts the records of `platform/machine-secrets.ts`. A member decrypts them without the fleet. */
+/** Encrypts and decrypts the records of `platform/machine-secrets.ts`. A member decrypts them without the site manager. */
 
 import { obtainKey } from '../../../access/key-file/feature.ts'
 import { keyFromFile, StoreKey } from '../../../platform/key-file.ts'
@@ -13,17 +13,17 @@ export type SecretsAgent = Pick<
 
 /** Works on the leader only. @throws Error for the operator */
 export async function encryptEnv(
-  { config, siteManager: fleet }: SecretsAgent,
+  { config, siteManager }: SecretsAgent,
   env: Env,
   key: StoreKey,
 ): Promise<MachineSecrets> {
-  const keyFileId = await fleet.call('storeKeyId')
+  const keyFileId = await siteManager.call('storeKeyId')
   const encryptedKey = keyFromFile(config.certificates.keyFile, keyFileId).encrypt(key.line())
   return { id: key.id, encryptedEnv: key.encrypt(JSON.stringify(env)), keyFileId, encryptedKey }
 }
 
 /**
- * @returns the variables, or the state in which the module has to wait for them
+ * @returns the variables, or the state in which the state machine has to wait for them
  * @throws Error for the operator
  */
 export async function readEnv(
@@ -46,7 +46,7 @@ export async function decryptOnMember(agent: SecretsAgent, stored: MachineSecret
   const { keyFile } = agent.config.certificates
   if (!(await obtainKey(agent, stored.keyFileId)))
     throw new Error(
-      `the key that decrypts the module's secrets is not in ${keyFile}: copy that file from another member, or from the cluster that made the backup, or deploy again with --env-file`,
+      `the key that decrypts the state machine's secrets is not in ${keyFile}: copy that file from another member, or from the cluster that made the backup, or deploy again with --env-file`,
     )
   return decrypt(stored, keyFromFile(keyFile, stored.keyFileId).decrypt(stored.encryptedKey))
 }

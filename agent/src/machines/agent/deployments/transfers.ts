@@ -27,7 +27,7 @@ const EXPORT_BYTES_MAX = 4 * DATABASE_MIB.max * 2 ** 20
 
 function requireExport(found: Stats): Stats {
   if (found.isFile() && found.size <= EXPORT_BYTES_MAX) return found
-  throw new Error('the module has replaced the file of the export')
+  throw new Error('the state machine has replaced the file of the export')
 }
 
 /** @throws NotServing */
@@ -47,7 +47,7 @@ export async function takeUpload(
   id: string | undefined,
   name: string | undefined,
 ): Promise<Buffer> {
-  if (id === undefined || directories.useOf(id) !== 'upload' || directories.moduleOf(id) !== name)
+  if (id === undefined || directories.useOf(id) !== 'upload' || directories.machineOf(id) !== name)
     return Buffer.alloc(0)
   const file = join(directories.pathOf(directories.reserve('work', id)), DATA_FILE)
   return readUpTo(file, PARTS.totalBytes).finally(() => directories.release(id))
@@ -88,13 +88,13 @@ export class Transfers {
     }
   }
 
-  /** Returns the name of the module to which a transfer belongs. */
-  moduleOf(id: string): string | undefined {
-    return this.#agent.directories.moduleOf(id)
+  /** Returns the name of the state machine to which a transfer belongs. */
+  machineOf(id: string): string | undefined {
+    return this.#agent.directories.machineOf(id)
   }
 
   async download(id: string, offset: number): Promise<Chunk> {
-    this.#renew('export', id, this.moduleOf(id))
+    this.#renew('export', id, this.machineOf(id))
     const file = await open(this.#fileOf(id), READ_UNTRUSTED)
     const { buffer, bytesRead } = await file
       .stat()
@@ -143,7 +143,7 @@ export class Transfers {
     return result
   }
 
-  /** Copies the database in a process without the module's code, so that an export works even if that code does not start. */
+  /** Copies the database in a process without the machine's code, so that an export works even if that code does not start. */
   async #copy(machine: DeployedMachine, database: string, directory: string): Promise<void> {
     const { node } = this.#agent
     const current = () =>
@@ -168,7 +168,7 @@ export class Transfers {
 
   #renew(use: 'export' | 'upload', id: string, name: string | undefined): void {
     const { directories } = this.#agent
-    if (directories.useOf(id) !== use || directories.moduleOf(id) !== name)
+    if (directories.useOf(id) !== use || directories.machineOf(id) !== name)
       throw new Error(missingText(use))
     directories.reserve(use, id, name)
   }

@@ -1,4 +1,4 @@
-/** The part of a deployment that depends on where the module keeps its state. */
+/** The part of a deployment that depends on where the state machine keeps its state. */
 
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import type { Operation } from '../../../store/api/kv/transaction.ts'
@@ -22,7 +22,7 @@ export interface TransitionContext {
 
 /** Brings the state from the running version to the new one. Its methods throw `DeploymentRefused` or `Overtaken`. */
 export interface Transition extends Subject {
-  /** The number of migrations that have run. Only a module with a database has it. */
+  /** The number of migrations that have run. Only a machine with a database has it. */
   readonly migrations?: number
   /** Names the migrations that an imported file has had already. */
   readonly takenAsDone?: string | undefined

@@ -1,4 +1,4 @@
-/** Makes a reply of the store's HTTP server from a module's answer. */
+/** Makes a reply of the store's HTTP server from a state machine's answer. */
 import type { ServerResponse } from 'node:http'
 import type { Readable } from 'node:stream'
 import type { IncomingRequest } from '../../../platform/http/body.ts'
@@ -77,7 +77,7 @@ function bytesOrText(body: string): string | Buffer {
     : body
 }
 
-/** A module cannot set the headers of `raftHeaders`, nor the verdict, which a route may have fetched with another module's response. */
+/** A machine cannot set the headers of `raftHeaders`, nor the verdict, which a route may have fetched with another machine's response. */
 const OWN_HEADERS: ReadonlySet<string> = new Set([
   ...['index', 'term', 'node', 'served-by', 'leader', 'staleness-ms'].map(name => `x-raft-${name}`),
   VERDICT_HEADER,

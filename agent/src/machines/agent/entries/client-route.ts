@@ -48,7 +48,7 @@ interface Service {
   readonly visitors: Visitors
 }
 
-/** In a cluster made with `init --machine` it has no handler, so `listener.ts` passes its requests to that state machine. */
+/** In a cluster made with `init --machine` it has no handler, so `listener.ts` passes its requests to the engine. */
 export const MACHINE_ROUTE: RouteOf<Service> = {
   name: 'fsm',
   permission: 'keys',
@@ -65,7 +65,7 @@ export const MACHINE_ROUTE: RouteOf<Service> = {
   },
 }
 
-/** The fast path of the HTTP server cannot stream a response. So it takes only the requests of modules without routes of their own. */
+/** The fast path of the HTTP server cannot stream a response. So it takes only the requests of state machines without routes of their own. */
 function fastRule(machines: Machines): FastRule {
   return {
     takes({ path }) {
@@ -78,7 +78,7 @@ function fastRule(machines: Machines): FastRule {
   }
 }
 
-/** The module's name in `/fsm/NAME/…`; empty if no slash follows the name. */
+/** The machine's name in `/fsm/NAME/…`; empty if no slash follows the name. */
 function nameIn(path: string): string {
   return path.slice(PREFIX.length, Math.max(0, path.indexOf('/', PREFIX.length)))
 }
@@ -127,7 +127,7 @@ async function serve(
   })
   const client: Client = {
     kind: isRead ? 'read' : 'write',
-    holder: { module: name, caller: callerIdOf(request) },
+    holder: { machine: name, caller: callerIdOf(request) },
     waitLimit: waitLimitOf(exchange),
     mayRead: () => checkReadAll(exchange, key) === null,
   }
@@ -220,7 +220,7 @@ function awaitWantedState(api: Api, exchange: Exchange, key: Uint8Array) {
 }
 
 /**
- * Responds with 421 at once if the module does not run here and another node leads. Otherwise the write would wait for a
+ * Responds with 421 at once if the machine does not run here and another node leads. Otherwise the write would wait for a
  * process that only refers it to the leader.
  */
 function sendToLeader(api: Api, machine: DeployedMachine): Reply | null {

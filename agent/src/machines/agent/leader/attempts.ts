@@ -1,5 +1,5 @@
 /**
- * The one loop that repeats a request for a module, or a list of a route's commands. It has no I/O of its own, and reads only the
+ * The one loop that repeats a request for a state machine, or a list of a route's commands. It has no I/O of its own, and reads only the
  * verdict of each attempt:
  *
  *     answered     the loop ends
@@ -22,7 +22,7 @@ const PAUSE_MS = 50
 /** How long the commands of a route that has written or responded are repeated. */
 const CONTINUATION_MS = 20_000
 
-/** What the loop needs of a module's response. */
+/** What the loop needs of a machine's response. */
 export interface Judged {
   readonly status: number
   readonly verdict: Verdict

@@ -1,5 +1,5 @@
 /**
- * What agents send to the leader's agent for modules. The body of each POST is one line of JSON, followed by the bodies of the
+ * What agents send to the leader's agent for state machines. The body of each POST is one line of JSON, followed by the bodies of the
  * requests that it describes. The line is one of these:
  *
  *     a batch      Many requests. The response has a line of `BatchAnswer`s whenever some are answered.
@@ -17,7 +17,7 @@ export const LEADER_PATH = '/v1/cluster/machine-requests'
 /** Marks a response of the route's handler. Any other refuses the sending agent, and is not for its client. */
 export const ANSWER_HEADER = 'x-raft-answer'
 /**
- * Marks a batch that is one upload, as `MODULE CALLER` with the caller in base64. So the leader knows whose share the body
+ * Marks a batch that is one upload, as `MACHINE CALLER` with the caller in base64. So the leader knows whose share the body
  * takes before it reads it. Only feature level 11 has this.
  */
 export const UPLOAD_HEADER = 'x-raft-upload'

@@ -82,8 +82,8 @@ export const LEADER_ROUTE: RouteOf<{ readonly visitors: Visitors }> = {
         const holder = uploaderOf(incoming)
         const context = { api, exchange, outgoing, visitors, parked, isUpload: holder !== null }
         if (holder !== null) return serveUpload(context, holder, uploads)
-        // The module and the caller are named in the body, so the sending hosts take turns.
-        const sender = { module: '', caller: incoming.socket.remoteAddress ?? '' }
+        // The state machine and the caller are named in the body, so the sending hosts take turns.
+        const sender = { machine: '', caller: incoming.socket.remoteAddress ?? '' }
         const body = await bodies.read(incoming, sender, BODY_BYTES_MAX)
         if (isRefusal(body)) return body
         return serve(context, body)
@@ -93,9 +93,9 @@ export const LEADER_ROUTE: RouteOf<{ readonly visitors: Visitors }> = {
 }
 
 function uploaderOf({ headers }: IncomingMessage): Holder | null {
-  const [module, caller] = headers[UPLOAD_HEADER]?.toString().split(' ') ?? []
-  if (!module || !caller || !Number(headers['content-length'])) return null
-  return { module, caller: Buffer.from(caller, 'base64').toString() }
+  const [machine, caller] = headers[UPLOAD_HEADER]?.toString().split(' ') ?? []
+  if (!machine || !caller || !Number(headers['content-length'])) return null
+  return { machine, caller: Buffer.from(caller, 'base64').toString() }
 }
 
 /** The body is read before it waits, because this server cuts a request that is not complete after `requestTimeoutMs`. */
@@ -207,7 +207,7 @@ function ask(
     followsLeader: true,
     caller: isVisitor ? { ...caller, token: null } : callerOfClient(sender),
   })
-  const holder = { module: name, caller: callerIdOf(request) }
+  const holder = { machine: name, caller: callerIdOf(request) }
   const denial = () => (isVisitor ? null : checkWriteAll(sender, keyOfMachine(name)))
   const denied = head.route && !isFromVoter(api, exchange.incoming) ? VOTERS_ONLY : denial()
   if (denied !== null) return { holder, answer: Promise.resolve({ ...denied, retryable: false }) }

@@ -1,6 +1,6 @@
 /**
- * Takes the commands of routes from a module's process to the leader: see process/sent-commands/sender.ts. A list of commands
- * travels like a forwarded request, with the list as its body. The process is not trusted, so the agent adds the module's name
+ * Takes the commands of routes from a state machine's process to the leader: see process/sent-commands/sender.ts. A list of commands
+ * travels like a forwarded request, with the list as its body. The process is not trusted, so the agent adds the machine's name
  * and version.
  */
 import { buffer } from 'node:stream/consumers'
@@ -34,7 +34,7 @@ export class RouteCommands implements ToLeader {
     const { api, visitors } = this.serving
     const { name } = machine.records
     const request = { ...head, mayWrite: true, followsLeader: true, route }
-    const holder = { module: name, caller: callerIdOf(request) }
+    const holder = { machine: name, caller: callerIdOf(request) }
     const client = { kind: 'write', holder, waitLimit: NO_WAIT_LIMIT, mayRead: () => true } as const
     const pending = { request, client, outgoing: null, token: unsealedToken(request) }
     // From now on the route's request must not run again if this process ends (rule F3).

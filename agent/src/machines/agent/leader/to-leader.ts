@@ -153,7 +153,7 @@ export async function postToLeader(
   const headers: Record<string, string> = token === null ? {} : { 'X-Consul-Token': token }
   const holder = uploader?.holder
   if (holder)
-    headers[UPLOAD_HEADER] = `${holder.module} ${Buffer.from(holder.caller).toString('base64')}`
+    headers[UPLOAD_HEADER] = `${holder.machine} ${Buffer.from(holder.caller).toString('base64')}`
   const late = new AbortController()
   const { timer, onHeard } = whenLate(api, leader, post, () => late.abort())
   const sent = {

@@ -1,13 +1,14 @@
 /**
- * The directories below `machines/` in the data directory:
+ * The directories below `modules/` in the data directory. That folder has its name from earlier releases, where a state machine was
+ * called a module:
  *
- *     of-NAME/        the "home" of a module, which is all that its processes see
+ *     of-NAME/        the "home" of a state machine, which is all that its processes see
  *     of-NAME/ID/     a database, a dry run, or an export that is being made
- *     of-NAME/tmp/    the module's `TMPDIR`
+ *     of-NAME/tmp/    the machine's `TMPDIR`
  *     ID/             an upload, a finished export, a database that has not yet moved into its home, or the home of code whose name is not known yet
  *
- * A module can put a link in the place of anything in its home, at any moment. So the agent uses no path that leads through
- * an entry of a home. It first moves that entry to the top, where the module cannot replace it.
+ * A machine can put a link in the place of anything in its home, at any moment. So the agent uses no path that leads through
+ * an entry of a home. It first moves that entry to the top, where the machine cannot replace it.
  */
 import { constants } from 'node:fs'
 import { chmod, lstat, mkdir, open, opendir, rename, rmdir, unlink } from 'node:fs/promises'
@@ -32,8 +33,8 @@ type Use = 'upload' | 'export' | 'work'
 interface Reservation {
   readonly use: Use
   readonly until: number
-  /** The name of the module to which an export or an upload belongs. */
-  readonly module: string | undefined
+  /** The name of the machine to which an export or an upload belongs. */
+  readonly machine: string | undefined
 }
 
 export class Directories {
@@ -57,7 +58,7 @@ export class Directories {
     this.#root = agent.config.inMemory ? null : join(agent.config.raftDir, 'modules')
   }
 
-  /** The path of an entry of `machines/`. */
+  /** The path of an entry of `modules/`. */
   pathOf(entry: string): string {
     this.#root ??= temporaryDirectory()
     return `${this.#root}/${entry}`
@@ -79,12 +80,12 @@ export class Directories {
       await this.moveIn(name, database).catch(() => this.#delete(this.pathOf(database)))
     if (!this.#emptied.has(home)) this.#emptied.set(home, this.#discard(tmpOf(home)))
     await this.#emptied.get(home)
-    // A module can run without it, and may have put anything in its place.
+    // A machine can run without it, and may have put anything in its place.
     await mkdir(tmpOf(home), { mode: 0o700 }).catch(() => {})
     return home
   }
 
-  /** @param id reserved for `work`. @returns the path of a home that belongs to no module */
+  /** @param id reserved for `work`. @returns the path of a home that belongs to no machine */
   async makeNamelessHome(id: string): Promise<string> {
     await mkdir(tmpOf(this.pathOf(id)), { recursive: true, mode: 0o700 })
     return this.pathOf(id)
@@ -94,18 +95,18 @@ export class Directories {
     return rename(this.pathOf(id), this.placeOf(name, id).directory)
   }
 
-  /** The module may still have the directory open, and so change its entries. */
+  /** The machine may still have the directory open, and so change its entries. */
   async moveOut(name: string, id: string): Promise<void> {
     await rename(this.placeOf(name, id).directory, this.pathOf(id))
     if (!(await lstat(this.pathOf(id))).isDirectory())
-      throw new Error('the module has replaced the directory of the export')
+      throw new Error('the state machine has replaced the directory of the export')
   }
 
   /** Keeps a directory from being deleted, or renews its reservation. @returns its id */
-  reserve(use: Use, id: string = newId(), module?: string): string {
+  reserve(use: Use, id: string = newId(), machine?: string): string {
     const until =
       use === 'work' ? Number.POSITIVE_INFINITY : this.#agent.clock.now() + TRANSFER_IDLE_MS
-    this.#reserved.set(id, { use, until, module })
+    this.#reserved.set(id, { use, until, machine })
     return id
   }
 
@@ -113,8 +114,8 @@ export class Directories {
     return this.#reserved.get(id)?.use ?? null
   }
 
-  moduleOf(id: string): string | undefined {
-    return this.#reserved.get(id)?.module
+  machineOf(id: string): string | undefined {
+    return this.#reserved.get(id)?.machine
   }
 
   release(id: string): void {
@@ -123,7 +124,7 @@ export class Directories {
     this.#kept.add(id)
   }
 
-  /** Deletes all directories that are not reserved, except for those of these modules and databases. Call it regularly. */
+  /** Deletes all directories that are not reserved, except for those of these machines and databases. Call it regularly. */
   keep(names: readonly string[], databases: readonly string[]): void {
     for (const [id, { until }] of this.#reserved)
       if (this.#agent.clock.now() > until) this.release(id)
@@ -156,7 +157,7 @@ export class Directories {
         else if (!isUsed && (isHome || ID.test(name))) await this.#delete(path)
       }
     } catch {
-      // The directory is missing, or its module has closed it.
+      // The directory is missing, or its machine has closed it.
     }
   }
 
@@ -189,7 +190,7 @@ export function tmpOf(home: string): string {
   return `${home}/${TMP}`
 }
 
-/** The name is escaped, because it comes from the module's code. */
+/** The name is escaped, because it comes from the machine's code. */
 function homeOf(name: string): string {
   return HOME_PREFIX + encodeURIComponent(name)
 }

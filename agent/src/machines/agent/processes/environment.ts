@@ -1,4 +1,4 @@
-/** The variables with which a module's process starts. The process adds the module's secrets: see process/secrets.ts. */
+/** The variables with which a state machine's process starts. The process adds the machine's secrets: see process/secrets.ts. */
 import { isDevAgent } from '../../../lib/os/dev-agent.ts'
 import { SAVING_ENVIRONMENT } from '../../../lib/os/heap-growth.ts'
 import { NETWORK_VARIABLES } from '../../../lib/os/network-variables.ts'
@@ -12,7 +12,7 @@ const PASSED_ON = [
   ...Object.keys(SAVING_ENVIRONMENT),
 ]
 
-/** The `NODE_ENV` of new deployments, and of all modules with a database. */
+/** The `NODE_ENV` of new deployments, and of all machines with a database. */
 export function usualNodeEnv(): string {
   return isDevAgent() ? 'development' : 'production'
 }

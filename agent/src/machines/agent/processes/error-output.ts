@@ -1,10 +1,10 @@
-/** Passes the stderr of a module's process on to the agent's, and keeps its end, which says why a start has failed. */
+/** Passes the stderr of a state machine's process on to the agent's, and keeps its end, which says why a start has failed. */
 import type { Readable } from 'node:stream'
 
 const KEPT_BYTES = 16 * 1024
 const LINES_MAX = 8
 const LINE_CHARS_MAX = 200
-/** After each part of this size, the agent reads nothing for `PAUSE_MS`. So a flood slows down the module, and not the agent. */
+/** After each part of this size, the agent reads nothing for `PAUSE_MS`. So a flood slows down the machine, and not the agent. */
 const BURST_BYTES = 64 * 1024
 const PAUSE_MS = 10
 /** Matches blank lines, and the frames of JavaScript and of native code, which would push the error itself out. */

@@ -39,7 +39,7 @@ const DRAIN_MS = 2_000
 /** A killed process ends within this time. */
 const EXIT_MS = 2_000
 /**
- * The heap limit of a process, as a multiple of the module's state limit. Objects take several times the space of their
+ * The heap limit of a process, as a multiple of the state machine's state limit. Objects take several times the space of their
  * snapshot, and the check of a snapshot holds a second copy of the state. Commands are refused once `HEAP_SHARE.FULL` of the heap
  * is in use. A stored state may have grown under the factor 16 of 1.5.0, without such a refusal, and must still take commands.
  */
@@ -48,7 +48,7 @@ const HEAP_PER_STATE = 24
 export const EVALUATION_FLAGS: readonly string[] = [
   '--experimental-vm-modules',
   '--disable-warning=ExperimentalWarning',
-  // That cache keeps each evaluation of the module, with its variables, until the heap is full.
+  // That cache keeps each evaluation of the machine, with its variables, until the heap is full.
   '--no-compilation-cache',
 ]
 
@@ -70,9 +70,9 @@ export class ProcessGone extends Error {
   constructor(why: string, part: string | null, { hasRunCode, printed }: Start = STARTED) {
     const what = hasRunCode
       ? `has ended${part === null ? '' : ` in ${part}`}`
-      : "has failed on this host, before any of the module's code ran"
+      : "has failed on this host, before any of the state machine's code ran"
     const output = printed.length === 0 ? '' : `. It printed:\n${printed.join('\n')}`
-    super(`the module's process ${what}: ${why}${output}`)
+    super(`the state machine's process ${what}: ${why}${output}`)
     this.part = part
   }
 }
@@ -261,7 +261,7 @@ export class MachineProcess {
     const limitMs = Math.max(STALL_MS, this.#child.silenceMsMax)
     if (this.#stalls.tick(PROBE_MS) > limitMs)
       this.kill(
-        `it got nothing done for ${limitMs / 1000} s, perhaps because the module has changed a global object`,
+        `it got nothing done for ${limitMs / 1000} s, perhaps because the state machine has changed a global object`,
       )
     if (!this.#isProbeDue) return
     this.#isProbeDue = false

@@ -1,6 +1,6 @@
 /**
- * The checks of all that a module's process sends. Any package that the module imports can write to the channel, so the agent uses
- * only what these schemas return. A message that does not fit ends the process. What an honest module can cause, such as a long
+ * The checks of all that a state machine's process sends. Any package that the machine imports can write to the channel, so the agent uses
+ * only what these schemas return. A message that does not fit ends the process. What an honest machine can cause, such as a long
  * error text, is cut or left out instead.
  *
  * A new call, reply or field in shared/protocol.ts is a type error until it has a schema here.

@@ -48,7 +48,7 @@ export class NoteFile {
   }
 }
 
-/** All modules see /dev/shm. If the file had a name there for a moment, another module could open it and read the log lines. */
+/** All state machines see /dev/shm. If the file had a name there for a moment, another machine could open it and read the log lines. */
 function openInMemory(): number | null {
   return parsedOrNull(() => openSync('/dev/shm', O_TMPFILE | constants.O_RDWR, 0o600))
 }

@@ -1,4 +1,4 @@
-/** Which headers of a module's response the agent passes on. */
+/** Which headers of a state machine's response the agent passes on. */
 import { unescape as unescapeUrl } from 'node:querystring'
 import { HOP_BY_HOP } from '../../../server/http/hop-by-hop.ts'
 import type { ResponseHeaders } from '../../shared/protocol.ts'
@@ -9,7 +9,7 @@ const NOT_IN_VALUE = /[^\t -~\x80-\xff]/
 /** Gateways and agents act on these headers. In nginx's variables, `_` and `-` are the same. */
 const OURS =
   /^x[-_]raft[-_](?:index|term|node|served[-_]by|leader|staleness[-_]ms|noted|close|site|status|answer|verdict|claim)$/
-/** The gateway's internal locations. A module may name any other, like every backend. */
+/** The gateway's internal locations. A machine may name any other, like every backend. */
 const OUR_LOCATION = /^\s*(?:@raft_|\/_raft\/)/
 /** The agent reads these headers, and expects one value for each. */
 const SINGLE = ['content-length', 'content-type', 'location']

@@ -18,14 +18,14 @@ export interface Subject {
 }
 
 export interface SideOptions {
-  /** The module whose home the process gets. With null, it gets an empty directory until it ends. */
+  /** The state machine whose home the process gets. With null, it gets an empty directory until it ends. */
   readonly machine: DeployedMachine | null
   readonly subject: () => Subject | null
   /** The limit of a state in memory. Default: 0. */
   readonly stateBytesMax?: number
   /** As for `MachineProcess`. Default: `usualNodeEnv`. */
   readonly nodeEnv?: string | null
-  /** False if the process gets no code of the module, and so can do without a sandbox. */
+  /** False if the process gets no code of the machine, and so can do without a sandbox. */
   readonly runsMachineCode?: boolean
   /** See `Deployment.isConfined`. */
   readonly isConfined?: boolean

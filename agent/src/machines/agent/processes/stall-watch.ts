@@ -1,5 +1,5 @@
 /**
- * Notices a process that still sends its reports, but gets nothing done. A module can break the channel, promises or timers of its
+ * Notices a process that still sends its reports, but gets nothing done. A state machine can break the channel, promises or timers of its
  * process in many ways, and so the agent judges from outside: a process stalls while it owes a reply, and asks for nothing.
  */
 

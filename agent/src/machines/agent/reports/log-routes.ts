@@ -22,7 +22,7 @@ import { FOR_OBSERVERS, hasLimitedToken, maySeeOutput } from '../rights.ts'
 import type { Service } from '../routes.ts'
 import { logsQuery, OWN_LOGS_PATH } from './logs.ts'
 
-/** These routes have the same permission as the list of modules. `maySeeOutput` then decides who gets the lines. */
+/** These routes have the same permission as the list of state machines. `maySeeOutput` then decides who gets the lines. */
 const COMMON = {
   ...FOR_OBSERVERS,
   needsKeys: true,
@@ -76,6 +76,6 @@ async function withQueryOf<Result extends LogsPart>(
   if (!maySeeOutput(request, parsed.data.name)) return NOT_IDENTIFIED
   const found = await read(parsed.data)
   if (!hasLimitedToken(request)) return found
-  // Those lines may be another module's.
+  // Those lines may be another machine's.
   return { ...found, lines: found.lines.filter(line => !line.isGuessed) }
 }

@@ -82,10 +82,10 @@ export class Logs {
     const node = this.#gather.self
     const read = new Map(after.split(',').map(end => end.split(':') as [string, string]))
     const isWanted = (machine: string): boolean => machine === (name ?? machine)
-    const ofModules = this.#machines
+    const ofMachines = this.#machines
       .deployed()
       .flatMap(({ machine }) => (isWanted(machine.records.name) ? machine.output.log : []))
-    const parts = [this.#machines.trialLog, ...ofModules]
+    const parts = [this.#machines.trialLog, ...ofMachines]
       .filter(kept => kept.end > 0)
       .map(kept => {
         const log = `${node}.${kept.id}`

@@ -1,4 +1,4 @@
-/** The latest `console` lines and errors of a module on this node, in the agent's memory. */
+/** The latest `console` lines and errors of a state machine on this node, in the agent's memory. */
 
 import { randomBytes } from 'node:crypto'
 import { KEPT, LOG_CHARS_MAX, type LogLine } from '../../../types/machine-logs.ts'

@@ -1,4 +1,4 @@
-/** What clients and operators are told about the findings of a module in memory. No text quotes the state. */
+/** What clients and operators are told about the findings of a state machine in memory. No text quotes the state. */
 
 import { notServingProblem, type Problem } from '../../../platform/http/reply.ts'
 import { STATE_MIB } from '../../../types/machines.ts'

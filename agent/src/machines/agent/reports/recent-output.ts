@@ -1,4 +1,4 @@
-/** What a deployed state machine has reported on this node. It outlives the module's processes. */
+/** What a deployed state machine has reported on this node. It outlives the state machine's processes. */
 
 import { createErrorLog, type ErrorLog } from '../../../lib/os/error-log.ts'
 import type { Logger } from '../../../lib/pure/logger.ts'
@@ -20,9 +20,9 @@ export class RecentOutput {
   /** The Unix time in ms at which this node last differed, or 0. Other errors may have pushed that error out of the list. */
   differedAt = 0
   hasLossySnapshot = false
-  /** The last start has failed before any of the module's code ran. */
+  /** The last start has failed before any of the machine's code ran. */
   hasHostFailed = false
-  /** The last two times at which the module's process has ended through its own fault, in Unix ms, or 0. */
+  /** The last two times at which the machine's process has ended through its own fault, in Unix ms, or 0. */
   crashedAt = { last: 0, before: 0 }
   readonly #name: string
   readonly #log: ErrorLog

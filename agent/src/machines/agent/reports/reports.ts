@@ -47,7 +47,7 @@ export class Reports {
   readonly ask: Query<null, NodeMachines>
   readonly #agent: Pick<Agent, 'config' | 'node' | 'clock' | 'gather'>
   readonly #machines: Machines
-  /** Maps a module's name to the number of commands at the last sample, and the rate up to it. */
+  /** Maps a state machine's name to the number of commands at the last sample, and the rate up to it. */
   #rates = new Map<string, { readonly commands: number; readonly perSecond: number }>()
 
   constructor(
@@ -71,7 +71,7 @@ export class Reports {
     agent.stopping.addEventListener('abort', stop)
   }
 
-  /** Like `own`, but it also knows of a missing sandbox before any module has started. */
+  /** Like `own`, but it also knows of a missing sandbox before any machine has started. */
   async probed(): Promise<NodeMachines> {
     if (this.#agent.config.allowMachines) await this.#machines.sandbox.probe()
     return this.own()
@@ -126,7 +126,7 @@ export class Reports {
     })
   }
 
-  /** Returns what the metrics need of a module besides its report. */
+  /** Returns what the metrics need of a machine besides its report. */
   activity(name: string): {
     readonly watchers: number
     readonly handlers: HandlerTotals['byName']
@@ -206,7 +206,7 @@ const FIX = 'See the errors in "raft-nginx machine show", and deploy a corrected
 const FIX_HOST =
   'Its code has not run. See the cause in "raft-nginx machine show", and correct it on that host'
 
-/** Returns null unless the host keeps the module from starting. */
+/** Returns null unless the host keeps the machine from starting. */
 function problemsOfHost(
   { state }: DeployedMachine,
   { refusal, exposure }: Machines['sandbox'],

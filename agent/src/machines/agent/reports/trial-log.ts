@@ -5,8 +5,8 @@ import { type LineSink, MachineLog } from './machine-log.ts'
 
 export interface TrialContext {
   readonly log: MachineLog
-  /** The module that was last deployed from a file of this name. */
-  moduleFrom(file: string): DeployedMachine | undefined
+  /** The state machine that was last deployed from a file of this name. */
+  machineFrom(file: string): DeployedMachine | undefined
 }
 
 interface TrialLog {
@@ -18,7 +18,7 @@ interface TrialLog {
 /**
  * A deployment usually loads the code twice, and both loads print the same lines. So the lines of the first load are logged
  * only if it fails.
- * @param machine null for the first load, which finds out the module's name
+ * @param machine null for the first load, which finds out the machine's name
  */
 export function trialLogOf(
   context: TrialContext,
@@ -26,7 +26,7 @@ export function trialLogOf(
   file: string,
 ): TrialLog {
   // The file is the best guess at the name.
-  const likely = machine ?? context.moduleFrom(file)
+  const likely = machine ?? context.machineFrom(file)
   const version = (likely?.current()?.deployment.version ?? 0) + 1
   const log = context.log.sinkFor(likely?.records.name ?? '', version, !machine && !!likely)
   const held = new MachineLog()

@@ -16,7 +16,7 @@ export class Culprits {
    */
   readonly #rests = new Map<string, { readonly path: string | null; endsAt?: number }>()
 
-  /** @param unanswered all requests that the module has now */
+  /** @param unanswered all requests that the state machine has now */
   add(culprit: NewRequest, unanswered: readonly NewRequest[]): void {
     const caller = callerIdOf(culprit)
     const hasHeldUpOthers = unanswered.some(request => callerIdOf(request) !== caller)

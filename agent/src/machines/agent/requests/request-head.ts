@@ -1,4 +1,4 @@
-/** Checks a request for a module, without its body, when another agent or a module's process describes it. */
+/** Checks a request for a state machine, without its body, when another agent or a machine's process describes it. */
 import { z } from 'zod'
 import { IDEMPOTENCY_KEY_PATTERN } from '../../../platform/http/head.ts'
 

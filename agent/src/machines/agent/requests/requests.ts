@@ -57,7 +57,7 @@ const WAIT_MS = { read: 13_000, write: 18_000 }
 const WHOLE_FILE_BYTES = 512 * 1024
 
 type Response = Extract<PassedResponse, { kind: 'response' }>
-/** A problem of the agent, or the module's response. If `body` is null, the body comes from `stream`. */
+/** A problem of the agent, or the state machine's response. If `body` is null, the body comes from `stream`. */
 export type Answer =
   Problem | (Response & { readonly stream: Readable | null; readonly isInDoubt?: true })
 
@@ -95,11 +95,11 @@ interface Pending {
   cancelNotice?: () => void
 }
 
-/** Returns the process that takes requests now. A `Problem` refuses them all, as when the module is down. Null lets them wait. */
+/** Returns the process that takes requests now. A `Problem` refuses them all, as when the machine is down. Null lets them wait. */
 export type Destination = () => MachineProcess | Problem | null
 
 export class Requests {
-  /** While the module is halted, writes and consistent reads get this response. */
+  /** While the machine is halted, writes and consistent reads get this response. */
   onlyLocalReads: Problem | null = null
   readonly streams: Streams
   readonly remoteRoutes: RemoteRoutes
@@ -233,7 +233,7 @@ export class Requests {
       Object.assign(response, { index: pending.leadersIndex })
     if (!pending.state.isClean) Object.assign(response, { hasWritten: true })
     const { request, client } = pending
-    if (process.isConfined && redirectsToken(client.holder.module, request, response)) {
+    if (process.isConfined && redirectsToken(client.holder.machine, request, response)) {
       if (response.body === null || response.isWatched) process.tell('clientLeft', response.id)
       this.#finish(pending, REDIRECTS_TOKEN)
     } else if (response.stored && pending.state.isClean)

@@ -1,5 +1,5 @@
 /**
- * Reads a module's assets from the store, so that they take no memory in its process. A response gets all its parts before it
+ * Reads a state machine's assets from the store, so that they take no memory in its process. A response gets all its parts before it
  * begins, so a deployment that deletes them cannot cut it. Responses share the parts, so many slow clients cost no more than one.
  */
 import { setImmediate as yieldToEventLoop } from 'node:timers/promises'

@@ -1,4 +1,4 @@
-/** What the leader does for a module with a database: it stores snapshots while commands run (rule G4). */
+/** What the leader does for a state machine with a database: it stores snapshots while commands run (rule G4). */
 import { setTimeout as pause } from 'node:timers/promises'
 import type { FilePart } from '../../shared/database-protocol.ts'
 import type { MachineProcess } from '../processes/machine-process.ts'
@@ -16,7 +16,7 @@ const SNAPSHOT_AFTER = { WEIGHT: 16 * MIB, SHARE: 0.5 }
 const BACKLOG = { WEIGHT: 256 * MIB, TIMES: 2 }
 /**
  * A snapshot reads the file part by part. If a batch was stored while a part was read, the snapshot pauses for this multiple of the
- * time that the part took. So a busy module keeps about two thirds of the time for its commands.
+ * time that the part took. So a busy machine keeps about two thirds of the time for its commands.
  */
 const REST = 2
 

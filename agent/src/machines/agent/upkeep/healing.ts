@@ -1,10 +1,10 @@
 /**
- * Helps a module that cannot go on by itself on this node. A module *differs* if its replay does not give the stored hashes. On a
+ * Helps a state machine that cannot go on by itself on this node. A machine *differs* if its replay does not give the stored hashes. On a
  * follower, it then asks the leader for a new snapshot. A leader's snapshot would spread its own difference, so a leader whose
- * module differs or does not run hands the leadership to a voter on which the module runs. If no voter has the right state, the
+ * machine differs or does not run hands the leadership to a voter on which the machine runs. If no voter has the right state, the
  * leader tries these in order (rule F7):
  *
- *     the spare snapshot ─► a forced replay ─► a mark confirms its state, or the module is halted until an operator decides
+ *     the spare snapshot ─► a forced replay ─► a mark confirms its state, or the machine is halted until an operator decides
  *
  * A leader also hands over while it takes long to build a database file.
  */
@@ -33,7 +33,7 @@ export const snapshotReply = z.object({
 
 const EVERY_MS = 500
 const TIMEOUT_MS = 3_000
-/** How often a leader with such a module asks the voters for their states. */
+/** How often a leader with such a machine asks the voters for their states. */
 const ASK_MS = 2_000
 /** The least time between two handovers by this node. A fault that strikes every leader would otherwise cause endless elections. */
 const HANDOVER_MS = 60_000

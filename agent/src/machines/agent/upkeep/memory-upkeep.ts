@@ -1,4 +1,4 @@
-/** What the leader does for a module in memory: marks, snapshots, and limits. */
+/** What the leader does for a state machine in memory: marks, snapshots, and limits. */
 import { version as nodeVersion } from 'node:process'
 import type { Problem } from '../../../platform/http/reply.ts'
 import { STATE_MIB } from '../../../types/machines.ts'
@@ -23,7 +23,7 @@ const MARK = { MS_MIN: 5_000, MS_MAX: 30_000, SHARE: 50 }
 const REST = 4
 /** The pause between snapshots that other nodes ask for: `TIMES` the time to take and store the last one, and at least `MS_MIN`. */
 const REST_IF_ASKED = { MS_MIN: 1_000, TIMES: 10 }
-/** A module is idle after so long without a command. */
+/** A machine is idle after so long without a command. */
 const IDLE_MS = 1_000
 /** The pause after a spare snapshot bounds its share of the time, and its bytes in the log and in backups. */
 const SPARE_REST = { MS_MIN: 5_000, TIMES: 20, BYTES_PER_MS: 16 }
@@ -38,7 +38,7 @@ export class MemoryUpkeep implements UpkeepStrategy {
   #snapshotMs = 0
   /** Monotonic times before which nothing is done, no mark is due, no node gets a snapshot, and no spare is stored. */
   #notBefore = { any: 0, mark: 0, asked: 0, spare: 0 }
-  /** The number of commands, and the monotonic time at which it last changed. It tells whether the module is idle. */
+  /** The number of commands, and the monotonic time at which it last changed. It tells whether the machine is idle. */
   #seen = { commands: 0, at: 0 }
   #isStopping = false
 

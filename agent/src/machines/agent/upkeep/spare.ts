@@ -1,5 +1,5 @@
 /**
- * The spare snapshot (rule F8). The leader stores one when a module falls idle, and before it stops. It becomes the snapshot only
+ * The spare snapshot (rule F8). The leader stores one when a state machine falls idle, and before it stops. It becomes the snapshot only
  * if no node can repeat the batches: a `snapshot` may forget a part of the state, which a replay brings back.
  */
 import type { Agent } from '../../../server/feature.ts'

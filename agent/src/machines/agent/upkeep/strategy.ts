@@ -1,4 +1,4 @@
-/** The part of upkeep.ts that depends on where the module keeps its state. */
+/** The part of upkeep.ts that depends on where the state machine keeps its state. */
 import type { Problem } from '../../../platform/http/reply.ts'
 import type { Agent } from '../../../server/feature.ts'
 import type { MachineProcess } from '../processes/machine-process.ts'

@@ -81,7 +81,7 @@ export class Upkeep {
     })
   }
 
-  /** Returns the module's records if some work is due, and else null. */
+  /** Returns the state machine's records if some work is due, and else null. */
   #due(): Current | null {
     const current = this.#options.current()
     if (current === null || this.#options.clock.now() < this.#notBefore) return null

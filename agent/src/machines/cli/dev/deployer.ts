@@ -1,4 +1,4 @@
-/** Deploys a module whenever one of its files has changed. After an error, the last good version goes on. */
+/** Deploys a state machine whenever one of its files has changed. After an error, the last good version goes on. */
 import { basename } from 'node:path'
 import { createInterface, type Interface } from 'node:readline'
 import { isDeepStrictEqual } from 'node:util'

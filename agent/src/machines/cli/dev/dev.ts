@@ -1,10 +1,10 @@
 /**
- * `raft-nginx dev FILE`: one real agent runs the module, and this process stands in for the operator and for nginx.
+ * `raft-nginx dev FILE`: one real agent runs the state machine, and this process stands in for the operator and for nginx.
  *
  *     a save ─► file-states.ts ─► deployer.ts ─► the agent's port ──────────┐
- *     a browser ─► site.ts ─► the agent's socket for visitors ─► the module ┴─► ../logs.ts ─► the terminal
+ *     a browser ─► site.ts ─► the agent's socket for visitors ─► the machine ┴─► ../logs.ts ─► the terminal
  *
- * What must never happen: data are deleted unasked; another host or a foreign page reaches the module.
+ * What must never happen: data are deleted unasked; another host or a foreign page reaches the machine.
  */
 import { statSync } from 'node:fs'
 import { basename } from 'node:path'
@@ -32,7 +32,7 @@ export const develop: DevelopMachine = async (given, file, { basePort, data, env
   if (envFile !== undefined) await requireEnvFile(envFile)
   const print = (line: string): void => void given.stdout.write(`${harmlessLine(line)}\n`)
   let name: string | null = null
-  const site = await openSite({ port: basePort, moduleName: () => name, print })
+  const site = await openSite({ port: basePort, machineName: () => name, print })
 
   async function serve({ nodes, directory, socket, token, ending }: DevCluster): Promise<void> {
     const endpoint = nodes[0]?.http ?? ''

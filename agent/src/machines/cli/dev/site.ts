@@ -37,7 +37,7 @@ import { type Outcome, outcomeOf } from './outcome.ts'
 export interface SiteOptions {
   readonly port: number
   /** Returns null while no version runs. */
-  moduleName(): string | null
+  machineName(): string | null
   /** Gets one line for each request. */
   print(line: string): void
 }
@@ -48,14 +48,14 @@ export interface Site {
   close(): void
 }
 
-/** The owner of any other name could point it at this host, and so give their page the module's origin (DNS rebinding). */
+/** The owner of any other name could point it at this host, and so give their page the state machine's origin (DNS rebinding). */
 const LOOPBACK_HOST = /^(?:(?:[a-z0-9-]+\.)*localhost|127\.0\.0\.1|\[::1\])(?::\d{1,5})?$/
 /** The agent believes the headers of a site, so no visitor may send one. */
 const NOT_PASSED = [...HOP_BY_HOP, 'expect', USER_HEADER, CORS_HEADER, LIMITS_HEADER, WORKER_HEADER]
 const FORGEABLE = FORWARDING_HEADERS.map(name => name.toLowerCase())
 const URL_TOKEN = new RegExp(`([?&]${TOKEN_PARAMETER})[^&]*`, 'g')
-/** No module can have this name, so the agent responds as it does for one that is not deployed. */
-const NO_MODULE = '_'
+/** No machine can have this name, so the agent responds as it does for one that is not deployed. */
+const NO_MACHINE = '_'
 /** A request waits for the agent as long as the relay of a site does. */
 const AGENT_WAIT_MS = 10_000
 /** A site's default `timeout`. */
@@ -78,7 +78,7 @@ export async function openSite(options: SiteOptions): Promise<Site> {
     if (body !== null && body.length > MACHINE_BODY_BYTES.max) return sendErrorPage(outgoing, 413)
     const path = await orNullAfter(AGENT_WAIT_MS, socketPath)
     if (path === null) return sendErrorPage(outgoing, 502)
-    const headers = siteHeaders(incoming, options.moduleName() ?? NO_MODULE, host)
+    const headers = siteHeaders(incoming, options.machineName() ?? NO_MACHINE, host)
     if (body !== null) headers['content-length'] = String(body.length)
     const outcome = await pass({ socketPath: path, agent: connections, headers }, body, outgoing)
     return withBodySize(outcome, body)

@@ -1,4 +1,4 @@
-/** Joins the definition of a module with a database and what the command has put into the bundle beside its code. */
+/** Joins the definition of a state machine with a database and what the command has put into the bundle beside its code. */
 import { quote } from '../../../sdk/machine/bad-value.ts'
 import type { Env } from '../../../sdk/machine/contract/caller.ts'
 import type { AnyDatabaseDefinition } from '../../../sdk/machine/database/checks.ts'
@@ -29,6 +29,6 @@ export function bundledMachine(
     .filter(({ name }) => machine.kindOf(name) === null)
     .slice(0, NAMES_SHOWN_MAX)
     .map(({ name, file }) => `${quote(name)} in ${file}`)
-  const warning = `after names no command or action of this module, and will throw: ${unknown.join(', ')}`
+  const warning = `after names no command or action of this state machine, and will throw: ${unknown.join(', ')}`
   return { machine, warning: unknown.length > 0 ? warning : null }
 }

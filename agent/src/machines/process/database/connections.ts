@@ -1,4 +1,4 @@
-/** SQLite's connections to a module's file. A process has at most one of them. */
+/** SQLite's connections to a state machine's file. A process has at most one of them. */
 
 import fs from 'node:fs'
 import type Database from 'better-sqlite3'

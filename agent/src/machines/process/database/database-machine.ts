@@ -1,5 +1,5 @@
 /**
- * A module with a database, in its process. Decision 0013 has the design, and rules G1 to G5 say what must never happen.
+ * A state machine with a database, in its process. Decision 0013 has the design, and rules G1 to G5 say what must never happen.
  *
  *     commands ─► database-state.ts ─► SQLite's WAL ─► wal-batch.ts ─► the agent stores it ─► checkpoint ─┐
  *     stored batches and snapshots ─► recovery.ts ─────────────────────────────────────────► page-file.ts ◄┘

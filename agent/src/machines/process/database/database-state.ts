@@ -1,4 +1,4 @@
-/** The state of a module with a database. A command runs once, on the leader, and its batch has the bytes that it has changed. */
+/** The state of a state machine with a database. A command runs once, on the leader, and its batch has the bytes that it has changed. */
 
 import type Database from 'better-sqlite3'
 import { codeOf } from '../../../lib/os/files.ts'
@@ -217,7 +217,7 @@ export class DatabaseState implements MachineData {
   }
 }
 
-/** The errors of a repair go to the operator, and are not the module's. */
+/** The errors of a repair go to the operator, and are not the machine's. */
 function isRepair(call: Command | Query): boolean {
   return 'isRepair' in call
 }

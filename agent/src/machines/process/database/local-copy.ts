@@ -1,4 +1,4 @@
-/** This node's copy of a module's database: the file, how far it has got, and the connection to it. It is a cache of the records. */
+/** This node's copy of a state machine's database: the file, how far it has got, and the connection to it. It is a cache of the records. */
 import { setTimeout as pause } from 'node:timers/promises'
 import type Database from 'better-sqlite3'
 import { assert } from '../../../lib/pure/assert.ts'

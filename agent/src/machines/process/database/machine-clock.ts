@@ -1,8 +1,8 @@
 /**
- * The time of a database module's commands and timers. It is the cluster's time, unless a clock that was ahead has left a later
- * time in the data. The module's time never falls, so it then stands still until the cluster's time has caught up.
+ * The time of a database state machine's commands and timers. It is the cluster's time, unless a clock that was ahead has left a later
+ * time in the data. The machine's time never falls, so it then stands still until the cluster's time has caught up.
  *
- * Timers would not become due meanwhile. So while one waits, the module's time goes on, a little slower than real time.
+ * Timers would not become due meanwhile. So while one waits, the machine's time goes on, a little slower than real time.
  */
 
 /** The speed of a time that is ahead, while timers wait. */
@@ -28,7 +28,7 @@ export class MachineClock {
     this.#sources = sources
   }
 
-  /** Returns the module's unix time in whole milliseconds. */
+  /** Returns the machine's unix time in whole milliseconds. */
   ms(): number {
     this.#advance()
     return Math.max(Math.floor(this.#slowMs), this.#sources.clusterMs())

@@ -39,7 +39,7 @@ export interface RecordsLink {
     readonly node: Pick<View['node'], 'stalenessMs'>
   }
   readonly source: StateSource
-  /** This is called before work on the whole file, which can take minutes. The runner reports when the module runs again. */
+  /** This is called before work on the whole file, which can take minutes. The runner reports when the state machine runs again. */
   enter(state: 'starting'): void
 }
 

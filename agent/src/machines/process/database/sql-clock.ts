@@ -1,5 +1,5 @@
 /**
- * Makes `'now'` and `CURRENT_TIMESTAMP` in a module's SQL follow the cluster's time once the host's clock is wrong.
+ * Makes `'now'` and `CURRENT_TIMESTAMP` in a state machine's SQL follow the cluster's time once the host's clock is wrong.
  *
  * SQLite reads the host's clock, and the driver cannot give it another one. Date functions in JavaScript would be many times
  * slower, and could not refuse `'now'` in an index. So the functions stay, and sql-now.ts rewrites their arguments: in
@@ -130,5 +130,5 @@ function shadowViews(db: Database.Database): void {
   for (const sql of rewritten) db.prepare(sql.replace(/^CREATE/i, 'CREATE TEMP')).run()
 }
 
-/** All connections of a module's process share this clock. */
+/** All connections of a machine's process share this clock. */
 export const sqlClock: SqlClock = new SqlClock(agentClock)

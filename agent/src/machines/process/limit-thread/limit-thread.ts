@@ -1,5 +1,5 @@
 /**
- * A cheaper time limit for a busy module. The option `timeout` of `vm` starts and joins a thread at each call. The option
+ * A cheaper time limit for a busy state machine. The option `timeout` of `vm` starts and joins a thread at each call. The option
  * `breakOnSigint` does that only if no other thread is inside such a call. So one thread stays inside one, watches the slices
  * of the main thread, and sends SIGINT to its own process when a slice has run too long.
  *

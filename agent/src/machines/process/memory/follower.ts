@@ -21,7 +21,7 @@ import { fetchSnapshot } from './snapshot-parts.ts'
  */
 const QUICK_MS = 100
 /**
- * Until a module has run this many commands, it rebuilds its state by a replay, and uses its checkpoint only if the replay differs.
+ * Until a state machine has run this many commands, it rebuilds its state by a replay, and uses its checkpoint only if the replay differs.
  * Such a replay is quick. Unlike a checkpoint, it also restores data that a faulty `snapshot` omits, so the author can still
  * correct `snapshot`.
  */

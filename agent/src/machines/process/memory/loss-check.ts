@@ -1,5 +1,5 @@
 /**
- * The fields of a `Map` are no loss if they come back: they may be constants, or the module's `snapshot` may store them itself.
+ * The fields of a `Map` are no loss if they come back: they may be constants, or the state machine's `snapshot` may store them itself.
  * So a snapshot that has met such fields is restored into a new instance, whose Maps must then have the same fields.
  */
 import { isShortForm } from '../../../store/engines/attached/short-form.ts'

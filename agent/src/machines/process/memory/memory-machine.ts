@@ -1,4 +1,4 @@
-/** A module in memory, in its process: trials of its code, marks and snapshots. */
+/** A state machine in memory, in its process: trials of its code, marks and snapshots. */
 import { writeFileSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import { assert } from '../../../lib/pure/assert.ts'
@@ -117,7 +117,7 @@ export class LoadedMemoryMachine implements LoadedMachine, MemoryCalls {
     const write = (replica: Replica): void => {
       if (!isShortForm(replica.instance.machine))
         throw new Error(
-          'only a module of defineMachine can be exported; read this one by its own routes',
+          'only a state machine of defineMachine can be exported; read this one by its own routes',
         )
       writeFileSync(file, encodeResult(readSnapshot(replica.snapshot().bytes).state))
     }

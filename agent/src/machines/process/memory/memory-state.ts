@@ -1,4 +1,4 @@
-/** The state of a module in memory. Nothing can be undone there, so after a failure the replica is built again. */
+/** The state of a state machine in memory. Nothing can be undone there, so after a failure the replica is built again. */
 
 import { randomBytes } from 'node:crypto'
 import { assert } from '../../../lib/pure/assert.ts'
@@ -78,7 +78,7 @@ export class MemoryState implements MachineData {
     const thrown = isLate ? TOO_LONG : (failure.thrown as QueryFailed).cause
     output.addError('query', thrown)
     if (isLate) this.#follower.setAside()
-    // The state of a halted module is in doubt anyway, and is never stored.
+    // The state of a halted machine is in doubt anyway, and is never stored.
     else this.#isDoubted = this.#agent.findings.halt === null
     return [...results, { thrown }]
   }

@@ -1,6 +1,6 @@
 /**
  * What the process of a voter and that of the leader tell each other about a route's commands. The agents between them pass it
- * on as the bodies of a request and its response. Both processes run the same version of the module.
+ * on as the bodies of a request and its response. Both processes run the same version of the state machine.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { latin1 } from '../../../lib/os/buffers.ts'
@@ -30,7 +30,7 @@ interface EarlierQuery {
   readonly digest: string
 }
 
-/** The arguments of `host.propose` in a module in memory, in base64. Only feature level 11 has it. */
+/** The arguments of `host.propose` in a machine in memory, in base64. Only feature level 11 has it. */
 interface ProposedCommand {
   readonly bytes: string
   readonly requested?: string

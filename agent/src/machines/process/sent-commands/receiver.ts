@@ -69,7 +69,7 @@ export class CommandReceiver {
   }
 
   /**
-   * @param calls null for a module in memory
+   * @param calls null for a state machine in memory
    * @returns null if it has responded to `call`; otherwise why no command has run, which the caller sends as the response
    */
   async serve(call: Call, id: string, calls: InnerCalls | null): Promise<Problem | null> {
@@ -78,7 +78,7 @@ export class CommandReceiver {
     call.caller = { ...call.caller, auth: this.#authOf(call, id) }
     // A new leader may lack the last batches until it has committed an entry. The queries must not be compared before that.
     const problem = agent.view.mayRun ? null : await agent.call('prepare', call.request.id)
-    // A module that is full still has the results of earlier attempts.
+    // A machine that is full still has the results of earlier attempts.
     if (problem !== null && (problem.status !== 507 || !call.hasKey)) return problem
     call.beginRoute()
     const hasSameAuth = auth === null || auth === digestOfAuth(call.caller.auth)

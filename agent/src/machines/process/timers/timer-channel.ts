@@ -12,10 +12,10 @@ const FAILURES = {
   refused: 'the cluster has not stored a command',
   unknown: 'it is unknown whether the cluster has stored a command',
   dropped: 'a call has waited too long for its turn',
-  elsewhere: 'this process no longer serves the module',
+  elsewhere: 'this process no longer serves the state machine',
 }
 
-/** The cause is outside the module, and `status` shows it. */
+/** The cause is outside the state machine, and `status` shows it. */
 export class NotServed extends Error {}
 
 /** @param handler names the timer or action. It is missing for the scheduler's own calls */

@@ -1,4 +1,4 @@
-/** Starts a module's timers while this node leads. It remembers when the next one is due, so waiting reads no rows. */
+/** Starts a state machine's timers while this node leads. It remembers when the next one is due, so waiting reads no rows. */
 
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Channel } from '../../../sdk/machine/database/inner-calls.ts'

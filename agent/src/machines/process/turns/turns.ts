@@ -1,5 +1,5 @@
 /**
- * Divides the time of a module's single thread among its callers (decision 0014). The cost of a command or query is not known
+ * Divides the time of a state machine's single thread among its callers (decision 0014). The cost of a command or query is not known
  * beforehand, so its time is charged to the caller afterwards. Charged time decays exponentially. Work is done in *rounds*, and the
  * time that one caller uses in a round is its *turn*. A caller's *share* is an equal part of the time, among the active clients.
  *

@@ -2,7 +2,7 @@
  * Watched queries. A request with `Accept: text/event-stream` takes its ordinary route once, so all its checks hold. If the
  * response is the result of a query, that query is evaluated again after changes:
  *
- *     the module's process                  │ the agent
+ *     the state machine's process                  │ the agent
  *     watched-queries.ts ─► new results ─►  │ ../../agent/requests/streams/streams.ts ─► result-stream.ts, one for each client
  *
  * After a change, a *pass* evaluates the watched queries again, and sends the results that differ. Watchers of the same query form

@@ -5,7 +5,7 @@
  *     MemoryMachine    the state is in memory; the agent stores it, see memory-machine-adapter.ts
  *     DurableMachine   the state is in files of its own, together with the applied position
  *
- * A module exports `createMachine`, or as its default the MemoryMachine that `defineMachine` makes.
+ * A state machine exports `createMachine`, or as its default the MemoryMachine that `defineMachine` makes.
  * Its routes are served under `/fsm/<name>/`: a route puts
  * commands into the Raft log with `host.propose`, every node passes them to `apply`, and
  * `host.propose` resolves with the result.
@@ -26,7 +26,7 @@ export interface PlugInPlace {
 }
 
 /**
- * What a module exports as `createMachine`. Must return a new state machine at each call.
+ * What a machine exports as `createMachine`. Must return a new state machine at each call.
  * @example
  * export const createMachine: CreateMachine = () => ({ ...createNote(), routes: noteRoutes })
  */
@@ -39,7 +39,7 @@ export type CreateMachine = (place: PlugInPlace) => MemoryMachine | DurableMachi
  *
  * It has one duty: the same commands in the same order must give the same state and the same
  * results on every node. So `apply` must not use files, the network or the environment, and must not
- * await anything. A deployed module gets the same `Date` and random values on every node. With
+ * await anything. A deployed machine gets the same `Date` and random values on every node. With
  * `--machine` it must use neither, but only its state, the command and the context.
  * @example
  * function createNote(): MemoryMachine {
@@ -59,7 +59,7 @@ export interface MemoryMachine {
   /**
    * Changes the state. The return value is sent to the client that sent the command. To refuse a
    * command, call `context.reject` before changing anything. After any other error the client gets
-   * 500. A deployed module then has its state from before the command. With `--machine`, what the
+   * 500. A deployed machine then has its state from before the command. With `--machine`, what the
    * command has changed until then stays, equally on all nodes.
    */
   apply(command: Uint8Array, context: CommandContext): Uint8Array | undefined
@@ -83,7 +83,7 @@ export interface MemoryMachine {
 export interface CommandContext {
   /**
    * A number that grows with each command. With `--machine` it is the index in the Raft log; a
-   * deployed module counts its own commands.
+   * deployed machine counts its own commands.
    */
   readonly index: number
   /** When the leader received the command, Unix ms. Never falls from one command to the next. */

@@ -1,4 +1,4 @@
-/** Who calls a module, how it refuses them, and what a definition says about visitors. */
+/** Who calls a state machine, how it refuses them, and what a definition says about visitors. */
 
 /**
  * Who has sent a request. A timer, an action and a sample have no headers, and null in the other fields.

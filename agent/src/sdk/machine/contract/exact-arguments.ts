@@ -10,7 +10,7 @@ import { problemResponse } from './problem-response.ts'
 const NOTHING: Uint8Array = new Uint8Array(0)
 const ESCAPES = /(?:%[\da-f]{2})+/gi
 
-/** As many as 512 KiB of JSON can have. The millions that fit into an upload would block the module for seconds. */
+/** As many as 512 KiB of JSON can have. The millions that fit into an upload would block the state machine for seconds. */
 const VISITOR_VALUES_MAX = 262_144
 const BYTE = { QUOTE: 0x22, BACKSLASH: 0x5c, COMMA: 0x2c, BRACKET: 0x5b, BRACE: 0x7b }
 

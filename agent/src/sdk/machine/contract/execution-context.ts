@@ -8,7 +8,7 @@ export interface ExecutionContext {
 export function executionContext(keep: (work: Promise<unknown>) => void): ExecutionContext {
   return {
     waitUntil: work => keep(Promise.resolve(work)),
-    // No origin server is behind a module, so an error still gives 500.
+    // No origin server is behind a state machine, so an error still gives 500.
     passThroughOnException() {},
   }
 }

@@ -8,7 +8,7 @@ import type { Caller, ForVisitors } from './caller.ts'
 /** The property of a state machine that has its `PlainRoutes`. */
 export const PLAIN_ROUTES: unique symbol = Symbol.for('raft-nginx.plain-routes.1')
 
-/** The property of such a state machine that creates another instance: a module exports only one, as its default. */
+/** The property of such a state machine that creates another instance: a state machine exports only one, as its default. */
 export const NEW_INSTANCE: unique symbol = Symbol.for('raft-nginx.new-instance.1')
 
 /** An instance has this property if its definition has `public`. Bundles before 1.6.0 lack it. */
@@ -23,7 +23,7 @@ export function withCallersIn(machine: object): WithCallers | undefined {
   return Reflect.get(machine, WITH_CALLERS)
 }
 
-/** A module with a database has only this property, with what its author has passed to `defineMachine`. */
+/** A machine with a database has only this property, with what its author has passed to `defineMachine`. */
 export const DATABASE_DEFINITION: unique symbol = Symbol.for('raft-nginx.database-definition.1')
 
 export interface PlainRequest {

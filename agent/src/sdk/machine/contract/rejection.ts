@@ -1,4 +1,4 @@
-/** A refusal by a module, with the status, message and data that its client gets. */
+/** A refusal by a state machine, with the status, message and data that its client gets. */
 import { STATUS_CODES } from 'node:http'
 import type { RejectionDetails } from './caller.ts'
 
@@ -42,7 +42,7 @@ export const RESULT_DROPPED: Rejection = new Rejection('RESULT_DROPPED', {
     'this command took effect earlier, and did not run again. Its result was long, and is no longer stored',
 })
 
-/** Returns the rejection for an error of `authenticate`, or null if the error is the module's fault. */
+/** Returns the rejection for an error of `authenticate`, or null if the error is the machine's fault. */
 export function rejectionOfCredentials(thrown: unknown): Rejection | null {
   if (thrown instanceof Rejection) return thrown
   // Libraries throw errors of their own for a bad token. These mean a bug, or a failed `fetch`.

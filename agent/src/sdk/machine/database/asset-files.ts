@@ -1,4 +1,4 @@
-/** Finds the files of a module's `assets`, for a deployment and for `test()`. All that it finds becomes public. */
+/** Finds the files of a state machine's `assets`, for a deployment and for `test()`. All that it finds becomes public. */
 import { type BigIntStats, existsSync, readdirSync, realpathSync, statSync } from 'node:fs'
 import { join, relative, sep } from 'node:path'
 

@@ -1,4 +1,4 @@
-/** Serves the files of a module's `assets`. They are public, so this comes before `public` and `authenticate`. */
+/** Serves the files of a state machine's `assets`. They are public, so this comes before `public` and `authenticate`. */
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import type { StoredAsset } from '../../../types/machine-parts.ts'
 import type { Caller } from '../contract/caller.ts'
@@ -12,7 +12,7 @@ const INDEX = 'index.html'
 /** The contents of the files, by their paths below the folder. */
 export type AssetContents = ReadonlyMap<string, Uint8Array | StoredAsset>
 
-/** What else responds to the paths of the module. */
+/** What else responds to the paths of the machine. */
 interface Handlers {
   readonly operations: Operations
   readonly public: readonly string[]
@@ -70,7 +70,7 @@ export class Assets {
     const asset = this.#files.get(decoded.endsWith('/') ? decoded + INDEX : decoded)
     if (asset !== undefined) return fileResponse(asset, method, headers)
     if (!this.#files.has(`${decoded}/${INDEX}`)) return null
-    // The page's relative links need the slash. A relative location fits wherever the module is published.
+    // The page's relative links need the slash. A relative location fits wherever the machine is published.
     const location = `.${path.slice(path.lastIndexOf('/'))}/${search}`
     return { status: 301, headers: { location }, body: NO_BODY }
   }

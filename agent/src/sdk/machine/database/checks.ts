@@ -1,4 +1,4 @@
-/** Finds the mistakes in the definition of a module with a database. Authors write JavaScript too. */
+/** Finds the mistakes in the definition of a state machine with a database. Authors write JavaScript too. */
 import { kindOf, quote } from '../bad-value.ts'
 import { checkForVisitors } from '../contract/caller.ts'
 import type { Schema } from '../definition.ts'
@@ -71,7 +71,7 @@ export function actionTimeoutOf({
   )
 }
 
-/** @param found the files of the folder that the source names. @returns null if the module has no assets */
+/** @param found the files of the folder that the source names. @returns null if the machine has no assets */
 export function checkedAssets(
   { assets }: AnyDatabaseDefinition,
   found: AssetContents | undefined,
@@ -104,7 +104,8 @@ export function checkedFallback(
 function checkFields(definition: AnyDatabaseDefinition): void {
   const { name, routes } = definition
   const unknown = Object.keys(definition).find(field => !FIELDS.includes(field))
-  if (unknown === 'state') throw badDefinition('a module has either migrations or state, not both')
+  if (unknown === 'state')
+    throw badDefinition('a state machine has either migrations or state, not both')
   if (unknown !== undefined)
     throw badDefinition(`${quote(unknown)} is unknown; the fields are ${FIELDS.join(', ')}`)
   if (typeof name !== 'string' || !/^[a-z0-9-]{1,32}$/.test(name))

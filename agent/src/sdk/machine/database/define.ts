@@ -1,5 +1,5 @@
 /**
- * `defineMachine` for a module with a database. A stored bundle keeps its copy of this file for ever, so the bundle offers
+ * `defineMachine` for a state machine with a database. A stored bundle keeps its copy of this file for ever, so the bundle offers
  * only what the author wrote. The agent checks and runs that with its own code: see machine.ts.
  */
 import type { Caller, Env } from '../contract/caller.ts'
@@ -15,7 +15,7 @@ export function defineWithDatabase(definition: AnyDatabaseDefinition): object {
   }
 }
 
-/** The definition that a module exports; null if the module has no database. */
+/** The definition that a machine exports; null if the machine has no database. */
 export function definitionIn(exports: object): AnyDatabaseDefinition | null {
   const outer = Reflect.get(exports, 'default')
   // If a module was compiled to CommonJS, its default export is the object with all exports.
@@ -30,7 +30,7 @@ export function definitionIn(exports: object): AnyDatabaseDefinition | null {
     : [...Object.keys(added), ...hidden].filter(field => exported[field] !== definition[field])
   if (ignored === undefined) return { ...definition, name }
   throw new TypeError(
-    `${ignored} would be ignored: a module with a database has everything inside defineMachine({…})`,
+    `${ignored} would be ignored: a state machine with a database has everything inside defineMachine({…})`,
   )
 }
 

@@ -1,4 +1,4 @@
-/** The types of a module with a database: what an author writes, and what the author's functions get. */
+/** The types of a state machine with a database: what an author writes, and what the author's functions get. */
 import type { Machine, WatchedMachine } from '../../client/machine.ts'
 import type { WebApp } from '../contract/api.ts'
 import type { Caller, Env, ForVisitors, Reject } from '../contract/caller.ts'
@@ -41,7 +41,7 @@ export interface DatabaseDefinition<Schemas, Commands, Queries, Auth, Names = ne
    */
   readonly migrations: readonly Migration[] | URL
   /**
-   * A folder that is deployed with the module. Its files are public, and are served before `authenticate` and the routes.
+   * A folder that is deployed with the machine. Its files are public, and are served before `authenticate` and the routes.
    * @example
    * assets: new URL('./dist', import.meta.url)
    */
@@ -92,7 +92,7 @@ export interface DatabaseDefinition<Schemas, Commands, Queries, Auth, Names = ne
 }
 
 /**
- * The third argument of a query of a module with a database.
+ * The third argument of a query of a machine with a database.
  * @example
  * const userOf = ({ caller, reject }: ReadContext) => caller.user ?? reject('LOG_IN', { status: 401 })
  */
@@ -103,7 +103,7 @@ export interface ReadContext<Auth = unknown> {
 }
 
 /**
- * The third argument of a command of a module with a database.
+ * The third argument of a command of a machine with a database.
  * @example
  * const expireLater = (seat: string, { after }: WriteContext) => after(60_000, 'expire', { seat })
  */
@@ -146,7 +146,7 @@ export interface ActionContext<Commands = unknown, Queries = unknown, Schemas = 
   readonly id: string
   /** Counts from 1. */
   readonly attempt: number
-  /** Aborts at the time limit, and when this node stops running the module's timers. */
+  /** Aborts at the time limit, and when this node stops running the machine's timers. */
   readonly signal: AbortSignal
   readonly env: Env
   readonly commands: Calls<Commands, Schemas, []>
@@ -192,7 +192,7 @@ export type TestInstance<Routes, Auth> = Machine<Routes> &
   }
 
 /**
- * What `defineMachine` returns for a module with a database. The fields named like routes exist only in the type.
+ * What `defineMachine` returns for a machine with a database. The fields named like routes exist only in the type.
  * @example
  * const call = client.machine<typeof seats>('seats')
  */

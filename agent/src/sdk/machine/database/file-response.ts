@@ -1,4 +1,4 @@
-/** The response with one file of a module's `assets`: its type, its validator, and one range of its bytes. */
+/** The response with one file of a state machine's `assets`: its type, its validator, and one range of its bytes. */
 import { isUtf8 } from 'node:buffer'
 import { hash } from 'node:crypto'
 import { extname } from 'node:path'
@@ -78,7 +78,7 @@ function typeOf(name: string, body: Uint8Array): string {
   return isUtf8(body) ? type : type.replace(UTF_8, '')
 }
 
-/** This searches the library's tables. Its `getType` would keep an index of them in the process of every module. */
+/** This searches the library's tables. Its `getType` would keep an index of them in the process of every machine. */
 function listedTypeOf(name: string): string | undefined {
   const extension = extname(name).slice(1).toLowerCase()
   const all = [standardTypes, otherTypes].flatMap(table => Object.entries(table))

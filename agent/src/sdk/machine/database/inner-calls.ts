@@ -1,4 +1,4 @@
-/** How timers, actions and routes call their module's commands and queries: like a client, so schemas and JSON apply. */
+/** How timers, actions and routes call their state machine's commands and queries: like a client, so schemas and JSON apply. */
 import { checkArguments } from '../../client/arguments.ts'
 import type { PlainRequest, PlainRoutes } from '../contract/plain-routes.ts'
 import { Rejection } from '../contract/rejection.ts'

@@ -3,7 +3,7 @@ import type Driver from 'better-sqlite3'
 
 export const JSON_TABLE = 'imported'
 export const JSON_SCHEMA: string = `CREATE TABLE ${JSON_TABLE} (json TEXT)`
-export const JSON_UNREAD: string = `the file of --from is JSON, but no migration of the module reads the table "${JSON_TABLE}"`
+export const JSON_UNREAD: string = `the file of --from is JSON, but no migration of the state machine reads the table "${JSON_TABLE}"`
 
 export function isJsonImport(connection: Driver.Database): boolean {
   const schema = connection.prepare('SELECT sql FROM sqlite_schema LIMIT 2').pluck().all()

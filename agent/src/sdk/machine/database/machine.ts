@@ -1,5 +1,5 @@
 /**
- * Runs the definition of a module with a database on an open connection, for the agent and for `test()`.
+ * Runs the definition of a state machine with a database on an open connection, for the agent and for `test()`.
  *
  *     request ─► ../routes.ts, own-routes.ts ─┐                  ┌─► the author's handler ─► handle.ts ─► SQLite
  *                                             ├─► a transaction ─┤

@@ -22,7 +22,7 @@ const COLUMNS = `SELECT t.name || '.' || c.name, t.name
   FROM (${OWN_TABLES} AND rootpage > 0) AS t, pragma_table_xinfo(t.name, 'main') AS c`
 const CHECK = 'check --migrated-to'
 const SQUASHED =
-  "the export's own list of migrations is replaced. To go back to an earlier version of the module, give it the present migrations"
+  "the export's own list of migrations is replaced. To go back to an earlier version of the state machine, give it the present migrations"
 
 const UNKNOWN =
   ' in the imported file. If the file has had such a migration already, values would be lost or wrong: name the last one that it has had with --migrated-to'
@@ -92,7 +92,7 @@ export function stepNamed(steps: readonly MigrationStep[], name: string): Migrat
   const [first, second] = found
   if (first === undefined)
     throw new Error(
-      `${option}: there is no such migration. Give the name of a file or subfolder, or a position; the module has ${labelOfAll(steps)}`,
+      `${option}: there is no such migration. Give the name of a file or subfolder, or a position; the state machine has ${labelOfAll(steps)}`,
     )
   if (second !== undefined)
     throw new Error(

@@ -93,7 +93,7 @@ function runNew(
   }
 }
 
-/** @throws if the module would never see the imported JSON */
+/** @throws if the state machine would never see the imported JSON */
 function jsonWarnings(tables: TableWatch, requireRead: boolean): string[] {
   if (tables.hasOpenedAny) return []
   if (requireRead || tables.changes.has(JSON_TABLE)) throw new Error(JSON_UNREAD)

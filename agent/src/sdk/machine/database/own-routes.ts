@@ -1,4 +1,4 @@
-/** The `routes` of a module with a database: a Hono app for the paths that no command or query has. */
+/** The `routes` of a state machine with a database: a Hono app for the paths that no command or query has. */
 
 import { attachment } from '../../../lib/pure/attachment.ts'
 import { RoundedId } from '../../client/arguments.ts'
@@ -46,11 +46,11 @@ export class OwnRoutes {
       | HonoApp
       | undefined
     if (typeof app?.getPath !== 'function') throw badDefinition('routes must return a Hono app')
-    // The URL is the visitor's, but the app matches only what follows the place where the module is published.
+    // The URL is the visitor's, but the app matches only what follows the place where the machine is published.
     const { getPath } = app
     app.getPath = (request, options) => {
       const bound = requests.get(options?.env)
-      return getPath(bound ? { url: `http://module${bound.path}` } : request, options)
+      return getPath(bound ? { url: `http://machine${bound.path}` } : request, options)
     }
     completeDefaultErrorHandler(app)
     this.app = app
@@ -75,7 +75,7 @@ export class OwnRoutes {
   hasHandler(path: string): boolean {
     const { app } = this
     try {
-      return hasHandler(app.router, app.getPath({ url: `http://module${normalized(path)}` }))
+      return hasHandler(app.router, app.getPath({ url: `http://machine${normalized(path)}` }))
     } catch {
       // The request meets the same error in the app, which reports it.
       return true
@@ -107,7 +107,7 @@ export class OwnRoutes {
 
 /** Resolves the `.` and `..` segments of a path. */
 function normalized(path: string): string {
-  return new URL(`http://module${path}`).pathname
+  return new URL(`http://machine${path}`).pathname
 }
 
 function requestOf(c: HonoContext) {

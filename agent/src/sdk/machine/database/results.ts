@@ -1,5 +1,5 @@
 /**
- * The results of commands by `Idempotency-Key`, as rows of the module's database. Each key takes the next slot, and the newest
+ * The results of commands by `Idempotency-Key`, as rows of the state machine's database. Each key takes the next slot, and the newest
  * slots are kept. A long result also enters a queue of limited size. When it leaves that, its row keeps only the outcome.
  *
  * A request may take many slots. So `_raft_request_counts` says, for each slot with a sweep, how many requests had begun up to it.

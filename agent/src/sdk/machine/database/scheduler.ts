@@ -21,7 +21,7 @@ import type { Running, Timer } from './timers.ts'
 const SCHEMA_WAIT_MS = 5_000
 
 export class Scheduler {
-  /** Begins an attempt. A module's process may delay it, and notes whose code runs. */
+  /** Begins an attempt. A state machine's process may delay it, and notes whose code runs. */
   begin = (_timer: Timer, attempt: () => Promise<void>): Promise<void> => attempt()
   readonly #machine: DatabaseMachine
   readonly #channelOf: (timer: Timer | null) => Channel

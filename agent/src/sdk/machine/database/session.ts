@@ -1,4 +1,4 @@
-/** A module's use of a connection: its transactions, its cached statements, and when the author's code may run them. */
+/** A state machine's use of a connection: its transactions, its cached statements, and when the author's code may run them. */
 import type Driver from 'better-sqlite3'
 import { firstWord } from '../../../lib/pure/sql-tokenizer.ts'
 import { endRun, guardedRun } from '../effects.ts'

@@ -12,7 +12,7 @@ import {
 
 const IS_TRANSACTION =
   'each command or migration is one transaction already. Throw to undo it, or use db.transaction() for a part'
-const ONE_FILE = 'a module has one database file, which the cluster manages'
+const ONE_FILE = 'a state machine has one database file, which the cluster manages'
 const REASONS = new Map([
   ['begin', IS_TRANSACTION],
   ['commit', IS_TRANSACTION],

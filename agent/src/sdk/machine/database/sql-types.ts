@@ -4,7 +4,7 @@
  */
 
 /**
- * The module's SQLite database, with the interface of better-sqlite3. It works only until the handler returns.
+ * The state machine's SQLite database, with the interface of better-sqlite3. It works only until the handler returns.
  * @example
  * const ownerOf = (db: Database, seat: string) =>
  *   db.prepare<[string], { who: string }>('SELECT who FROM seats WHERE seat = ?').get(seat)?.who

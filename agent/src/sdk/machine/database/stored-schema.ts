@@ -1,4 +1,4 @@
-/** Reads the schema of a module's database. */
+/** Reads the schema of a state machine's database. */
 import type Driver from 'better-sqlite3'
 
 export interface SchemaEntry {

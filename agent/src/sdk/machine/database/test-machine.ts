@@ -1,4 +1,4 @@
-/** `test()` of a module with a database: the agent's code on a database in memory, with a clock that only `advance` moves. */
+/** `test()` of a state machine with a database: the agent's code on a database in memory, with a clock that only `advance` moves. */
 import { existsSync, readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { inspect } from 'node:util'

@@ -1,4 +1,4 @@
-/** The timers of a module, as rows of its database. scheduler.ts runs them. */
+/** The timers of a state machine, as rows of its database. scheduler.ts runs them. */
 import type Driver from 'better-sqlite3'
 import type { TimerSummary } from '../../../types/machines.ts'
 import { checkArguments } from '../../client/arguments.ts'
@@ -47,7 +47,7 @@ interface Scheduling {
 }
 
 export const TIMERS_CHOICE =
-  'Add --with-timers if this module takes the place of the original, or --without-timers for a copy'
+  'Add --with-timers if this state machine takes the place of the original, or --without-timers for a copy'
 
 export type Running = readonly Pick<Timer, 'id' | 'lane'>[]
 

@@ -167,5 +167,5 @@ t.test('test() needs no built page, but a URL and a database', async t => {
   t.equal(await instanceWith(pathToFileURL(join(folder, 'missing')))('POST /login'), 'command')
   await t.rejects(instanceWith('./dist')('POST /login'), /write exactly assets: new URL/)
   const inMemory = { name: 'a', state: () => ({}), commands: {}, assets: pathToFileURL(folder) }
-  t.throws(() => defineMachine(inMemory), /assets needs a module with a database/)
+  t.throws(() => defineMachine(inMemory), /assets needs a state machine with a database/)
 })

@@ -143,5 +143,5 @@ t.test('it must name a file of assets', async t => {
     await t.rejects(add(fields), error)
   t.equal(await add({ assets: pathToFileURL(join(folder, 'unbuilt')) }), 'added')
   const inMemory = { name: 'a', state: () => ({}), commands: {}, fallback: '/index.html' }
-  t.throws(() => defineMachine(inMemory), /fallback needs a module with a database/)
+  t.throws(() => defineMachine(inMemory), /fallback needs a state machine with a database/)
 })

@@ -216,7 +216,7 @@ t.test('a file with timers needs a choice', async t => {
   t.equal(failureOf([TABLE], connection, { imported: { withTimers: true } }), null)
 })
 
-t.test('JSON that the module would never see is refused', async t => {
+t.test('JSON that the state machine would never see is refused', async t => {
   const json = () => fileOf(`${JSON_SCHEMA}; INSERT INTO imported VALUES ('[1]')`)
   const required = { imported: { requireRead: true } }
   const readers = [

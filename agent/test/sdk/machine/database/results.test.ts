@@ -41,18 +41,18 @@ t.test('long results push out only results of their own queue, and no key', asyn
     [16_000, false, [500, '410 RESULT_DROPPED', 20_000, 9, '404 NO', 60_000]],
     [4e6, true, [500, 2000, 20_000, 9, 2000, 60_000]],
   ]) {
-    const module = opened(TABLE)
-    const before = otherPages(module)
-    for (const [at, act] of firsts.entries()) module.command(act, { key: `k${at}` })
-    flood(module, length, { isVisitor })
-    const retries = firsts.map((_, at) => module.command(again, { key: `k${at}` }))
+    const subject = opened(TABLE)
+    const before = otherPages(subject)
+    for (const [at, act] of firsts.entries()) subject.command(act, { key: `k${at}` })
+    flood(subject, length, { isVisitor })
+    const retries = firsts.map((_, at) => subject.command(again, { key: `k${at}` }))
     t.strictSame(
       retries.map(got => (got.data ?? got).length ?? `${got.status} ${got.code}`),
       expected,
     )
-    t.equal(module.command(again, { key: 'k2', request: 1 }).code, 'KEY_REUSED')
-    t.equal(module.command(again, { key: 'k2', timeMs: 86_400_000 }), again())
-    t.equal(otherPages(module), before)
+    t.equal(subject.command(again, { key: 'k2', request: 1 }).code, 'KEY_REUSED')
+    t.equal(subject.command(again, { key: 'k2', timeMs: 86_400_000 }), again())
+    t.equal(otherPages(subject), before)
   }
 })
 
@@ -69,21 +69,24 @@ t.test('a result can be recalled without a write', async t => {
 })
 
 longTest('the newest 100,000 keys stay, and dropped results free their pages', async t => {
-  const module = opened(TABLE)
-  for (let n = 0; n < 100_100; n++) module.command(text(n < 40_000 ? 3500 : 1), { key: `k${n}` })
-  t.equal(module.command(again, { key: 'k100' }).code, 'RESULT_DROPPED')
-  t.equal(module.command(again, { key: 'k0' }), again())
-  t.ok(module.machine.resultSpace.pages * 4096 < 80e6, `${module.machine.resultSpace.pages} pages`)
+  const subject = opened(TABLE)
+  for (let n = 0; n < 100_100; n++) subject.command(text(n < 40_000 ? 3500 : 1), { key: `k${n}` })
+  t.equal(subject.command(again, { key: 'k100' }).code, 'RESULT_DROPPED')
+  t.equal(subject.command(again, { key: 'k0' }), again())
+  t.ok(
+    subject.machine.resultSpace.pages * 4096 < 80e6,
+    `${subject.machine.resultSpace.pages} pages`,
+  )
 })
 
 t.test('results from before the queues stay and are counted, also in an export', async t => {
   const empty = otherPages(opened(TABLE))
-  const module = opened(TABLE, new Driver(DATABASE_WITHOUT_QUEUES), null)
-  t.strictSame(module.rows("SELECT 1 FROM sqlite_schema WHERE name = '_raft_result_pages'"), [])
-  t.equal(module.command(again, { key: 'old' }).length, 1e5)
-  t.ok(otherPages(module) <= empty)
-  flood(module, 4e6)
-  const imported = opened(TABLE, new Driver(module.connection.exec('VACUUM').serialize()))
+  const subject = opened(TABLE, new Driver(DATABASE_WITHOUT_QUEUES), null)
+  t.strictSame(subject.rows("SELECT 1 FROM sqlite_schema WHERE name = '_raft_result_pages'"), [])
+  t.equal(subject.command(again, { key: 'old' }).length, 1e5)
+  t.ok(otherPages(subject) <= empty)
+  flood(subject, 4e6)
+  const imported = opened(TABLE, new Driver(subject.connection.exec('VACUUM').serialize()))
   t.equal(otherPages(imported), empty)
   t.equal(imported.command(again, { key: 'old' }).length, 1e5)
   t.equal(imported.command(again, { key: 'flood0' }).code, 'RESULT_DROPPED')

@@ -1,4 +1,4 @@
-/** Modules with a database, through `test()`. */
+/** State machines with a database, through `test()`. */
 import { mock } from 'node:test'
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises'
 import { Hono } from 'hono'
@@ -133,7 +133,7 @@ t.test('a timer that fails is tried again with a backoff, and holds up no other'
   t.strictSame(await call('GET /all'), ['a'])
 })
 
-t.test('an action is repeated with its id, and calls its module', async t => {
+t.test('an action is repeated with its id, and calls its state machine', async t => {
   const send = async ({ to }, { id, attempt, env, commands, queries }) => {
     await commands.add(`${id} ${attempt} ${to} ${env.SECRET}`)
     if ((await queries.all()).length < 2) await commands.refuse()

@@ -1,4 +1,4 @@
-/** A request to the state machine of a cluster made with `init --machine`. Its commands are entries of the Raft log. */
+/** A request to the engine of a cluster made with `init --machine`. Its commands are entries of the Raft log. */
 
 import type { ErrorLog } from '../../../../lib/os/error-log.ts'
 import {

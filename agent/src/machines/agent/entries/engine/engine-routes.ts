@@ -1,5 +1,5 @@
 /**
- * `/fsm/<name>/…` in a cluster made with `init --machine`. Its state machine, the *plugin*, is no module: its routes run in the
+ * `/fsm/<name>/…` in a cluster made with `init --machine`. The routes of its engine run in the
  * agent.
  */
 
@@ -31,10 +31,10 @@ import {
 import { UNFINISHED_OUTCOME } from '../../../shared/request-errors.ts'
 import { type EngineContext, EngineRequest } from './engine-request.ts'
 
-/** Returns the handler of all `/fsm/` routes. The limits for requests and bodies hold for plugins too. */
+/** Returns the handler of all `/fsm/` routes. The limits for requests and bodies hold for engines too. */
 export function createEngineHandler(api: Api): EngineHandler {
   const engineApp = appOf(api)
-  // Loads the fetch API, which adds megabytes to a process. Only plugins need it.
+  // Loads the fetch API, which adds megabytes to a process. Only engines need it.
   const writer = import('./fetch-responses.ts')
   return async (exchange, outgoing) => {
     const { writeResponse } = await writer
@@ -46,7 +46,7 @@ export function createEngineHandler(api: Api): EngineHandler {
   }
 }
 
-/** Returns null if the state machine has no routes. */
+/** Returns null if the engine has no routes. */
 function appOf(api: Api): EngineApp | null {
   const { engine } = api
   if (engine === null || engine.routes === null) return null
@@ -63,7 +63,7 @@ function appOf(api: Api): EngineApp | null {
 
 interface EngineApp extends EngineContext {
   readonly app: WebApp
-  /** The path of the plugin's routes, `/fsm/<name>/`. */
+  /** The path of the engine's routes, `/fsm/<name>/`. */
   readonly prefix: string
 }
 

@@ -1,4 +1,4 @@
-/** A plugin's route returns a `Response` of the fetch API. This file writes it to Node's HTTP server. */
+/** An engine's route returns a `Response` of the fetch API. This file writes it to Node's HTTP server. */
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { getRequestListener } from '@hono/node-server'

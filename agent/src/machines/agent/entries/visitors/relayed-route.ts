@@ -28,7 +28,7 @@ export const RELAYED_ROUTE: RouteOf<{ readonly visitorServer: VisitorServer }> =
     return {
       async stream(api, { incoming }, outgoing) {
         if (off !== null || api.isEdge || !isFromAgent(api, incoming)) return AGENTS_ONLY
-        const sender = { module: '', caller: incoming.socket.remoteAddress ?? '' }
+        const sender = { machine: '', caller: incoming.socket.remoteAddress ?? '' }
         const message = await bodies.read(incoming, sender, MESSAGE_BYTES_MAX)
         if (isRefusal(message)) return message
         if (!service.visitorServer.takesVisitors || outgoing.destroyed) return NOT_TAKEN

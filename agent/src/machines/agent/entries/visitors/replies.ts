@@ -1,4 +1,4 @@
-/** What a visitor gets of a module's response: nothing about the cluster's nodes. No I/O. */
+/** What a visitor gets of a state machine's response: nothing about the cluster's nodes. No I/O. */
 import type { IncomingMessage } from 'node:http'
 import { addAbortSignal, type Readable } from 'node:stream'
 import { latin1 } from '../../../../lib/os/buffers.ts'
@@ -106,7 +106,7 @@ function responseOf(problem: Problem) {
 }
 
 /**
- * Removes the leader and the texts for operators from a problem that the module's process or the leader has already written as
+ * Removes the leader and the texts for operators from a problem that the machine's process or the leader has already written as
  * JSON.
  */
 function withoutNodes(body: string): string {

@@ -138,7 +138,7 @@ export class VisitorServer {
 
   async #answer(api: Api, visit: Visit, outgoing: ServerResponse): Promise<Answer> {
     const { req: incoming } = outgoing
-    const holder = { module: visit.name, caller: callerIdOf(visit.request) }
+    const holder = { machine: visit.name, caller: callerIdOf(visit.request) }
     const connection = this.#connections.take(holder, outgoing)
     if (connection === null) return BUSY
     const answer = await this.#withBody(api, incoming, holder, body => {

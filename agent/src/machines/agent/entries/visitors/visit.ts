@@ -1,4 +1,4 @@
-/** Reads a request that a site's nginx has sent: who the visitor is, and what the module gets. No I/O. */
+/** Reads a request that a site's nginx has sent: who the visitor is, and what the state machine gets. No I/O. */
 import { hash } from 'node:crypto'
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import { isSameOrigin } from '../../../../platform/http/foreign-pages.ts'
@@ -17,9 +17,9 @@ import {
 import type { NewRequest, PassedCaller } from '../../../shared/protocol.ts'
 
 export interface Visit {
-  /** The name of the module. */
+  /** The name of the machine. */
   readonly name: string
-  /** The module is asked as the site's access service. */
+  /** The machine is asked as the site's access service. */
   readonly isAccess: boolean
   readonly kind: 'read' | 'write'
   /** This is null if any state of this node will do. */
@@ -32,7 +32,7 @@ type Received = Pick<IncomingMessage, 'method' | 'url' | 'headers' | 'rawHeaders
 
 const SITE = /^(\S+) (target|access) (\S+) (\S*) (https?:\/\/([\w.:[\]-]+))$/
 /**
- * Paths such as `/open/../staff`, which the module's URL parser and nginx might resolve differently. A visitor could bypass a
+ * Paths such as `/open/../staff`, which the machine's URL parser and nginx might resolve differently. A visitor could bypass a
  * rule of the site.
  */
 const AMBIGUOUS_PATH = /^(?!\/)|[\\#]|(?:\/|%2f)(?:\.|%2e){1,2}(?:\/|%2f|$)/i
@@ -139,7 +139,7 @@ function shownHeaders(raw: readonly string[]): string[] {
 
 /**
  * Combines an `Idempotency-Key` with the visitor's identity, so that two visitors can use the same key. The address serves as
- * the identity only if there is no other, because it may change between two attempts. The module's process may use a long key
+ * the identity only if there is no other, because it may change between two attempts. The machine's process may use a long key
  * alone: see process/request-keys.ts.
  */
 function ownKey(key: string, caller: PassedCaller, { authorization }: IncomingHttpHeaders): string {
@@ -149,7 +149,7 @@ function ownKey(key: string, caller: PassedCaller, { authorization }: IncomingHt
 }
 
 /**
- * A hash of all that may identify the visitor to the module. Several visitors may share an address or a password, and so a key.
+ * A hash of all that may identify the visitor to the machine. Several visitors may share an address or a password, and so a key.
  * If this hash differs from that of the first request, the visitor gets `KEY_REUSED` instead of another visitor's result.
  */
 function credentialsOf(search: string, headers: IncomingHttpHeaders): string {

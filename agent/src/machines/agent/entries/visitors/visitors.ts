@@ -1,14 +1,14 @@
 /**
- * Serves the visitors of sites that name a module.
+ * Serves the visitors of sites that name a state machine.
  *
- *     a site's nginx ─► server.ts ─► visit.ts ─► this file ─► requests/requests.ts ─► the module's process
+ *     a site's nginx ─► server.ts ─► visit.ts ─► this file ─► requests/requests.ts ─► the machine's process
  *                       own socket   the caller      │ a write, or a read that has to move
  *                                                    └─► leader/batches.ts ─► │ leader-route.ts ─► requests/requests.ts
  *
  * Visitors never pass the store's HTTP server, so they meet neither its tokens nor its limits.
  *
  * What must never happen:
- * - A visitor chooses their address or user, reaches a module that does not check `public`, or learns of a node (replies.ts).
+ * - A visitor chooses their address or user, reaches a machine that does not check `public`, or learns of a node (replies.ts).
  * - A request without an `Idempotency-Key` is sent again although it may have been applied (../../leader/attempts.ts).
  */
 
@@ -49,7 +49,7 @@ export interface PendingRequest {
   readonly token: string | null
 }
 
-/** What the visitors of one module use. */
+/** What the visitors of one machine use. */
 interface Usage {
   readonly budget: Shares
   readonly uploads: Uploads
@@ -68,13 +68,13 @@ export class Visitors {
     this.#machines = machines
   }
 
-  /** Whether requests would have to wait for a module. */
+  /** Whether requests would have to wait for a machine. */
   get isStarting(): boolean {
     const starts = ({ machine }: { machine: DeployedMachine }) => machine.state === 'starting'
     return !this.#machines.isReadable || this.#machines.deployed().some(starts)
   }
 
-  /** Returns each module's state for the health of sites, or null while this node's data cannot be read. */
+  /** Returns each machine's state for the health of sites, or null while this node's data cannot be read. */
   states(node: NodeStatus): Map<string, ServingState> | null {
     if (!this.#machines.isReadable) return null
     const stateOf = (machine: DeployedMachine): ServingState => {
@@ -129,7 +129,7 @@ export class Visitors {
   }
 
   admitUpload<Result>(upload: Upload<Result>): Promise<Result | Refusal> {
-    const machine = this.#machines.get(upload.holder.module)
+    const machine = this.#machines.get(upload.holder.machine)
     if (machine === null) return afterBody(upload.incoming, { kind: 'refusal', ...UNAVAILABLE })
     return this.#usageOf(machine).uploads.admit(upload)
   }

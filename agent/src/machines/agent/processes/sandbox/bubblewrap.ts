@@ -5,7 +5,7 @@ import { signalOfStatus } from '../../../../lib/children/sandboxed.ts'
 import { isInContainer } from '../../../../lib/os/container.ts'
 import { parsedOrNull } from '../../../../lib/pure/parsed-or-null.ts'
 
-/** `PATH` is not searched: it may have a directory in which a module can put a program of this name. */
+/** `PATH` is not searched: it may have a directory in which a state machine can put a program of this name. */
 export const BWRAP_FILES: readonly string[] = ['/usr/bin/bwrap', '/usr/local/bin/bwrap']
 
 const PROBE_MS = 20_000

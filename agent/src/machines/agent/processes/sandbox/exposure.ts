@@ -19,7 +19,7 @@ export class Exposed extends Error {
 }
 
 /**
- * Returns a function that says how a module could get an admin's rights even in a sandbox, or null if it could not. A module runs as
+ * Returns a function that says how a state machine could get an admin's rights even in a sandbox, or null if it could not. A machine runs as
  * the agent's user, and can hide that a connection is its own.
  * @param hasTokens whether operators need a token too
  */
@@ -70,8 +70,8 @@ export function unsealedToken(request: Head): string | null {
 const LEAVES_BASE = /^\/|^[^?#/]*:|^[^?#]*(?:\.\.|%2e|[\\\s])/i
 
 /**
- * Whether the response sends a caller with a token away from the module. Clients send `X-Consul-Token` wherever a redirect leads, and
- * `X-Accel-Redirect` could name another module's route that redirects.
+ * Whether the response sends a caller with a token away from the machine. Clients send `X-Consul-Token` wherever a redirect leads, and
+ * `X-Accel-Redirect` could name another machine's route that redirects.
  */
 export function redirectsToken(
   name: string,

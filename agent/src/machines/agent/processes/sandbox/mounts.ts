@@ -3,10 +3,10 @@
  *
  * - A directory is hidden below an empty, read-only tmpfs.
  * - A file may be created or replaced later. So its directory is hidden, and the entries that are not ours are mounted back.
- *   Where modules must be able to create files, as in /tmp, only the file itself is hidden.
+ *   Where state machines must be able to create files, as in /tmp, only the file itself is hidden.
  * - In the runtime directory, systemd deletes and creates directories too. So there each directory above a place is treated
  *   like that of a file.
- * - Each directory above these becomes a mount point, which a module cannot rename.
+ * - Each directory above these becomes a mount point, which a machine cannot rename.
  */
 import type { Dirent, Stats } from 'node:fs'
 import { lstat, readdir, readlink, realpath, stat } from 'node:fs/promises'
@@ -36,7 +36,7 @@ export interface Places {
 /**
  * If two mounts have the same path, the kind that is listed first wins.
  *
- *     own         the module's home, which it may write
+ *     own         the machine's home, which it may write
  *     directory   a hidden directory
  *     filtered    a hidden directory into which the entries that are not ours are mounted back, as `kept` or `link`
  *     read-only   visible, even inside a hidden directory
@@ -88,7 +88,7 @@ async function hide(given: string): Promise<Mount[]> {
     const identity = `${path} ${versionOf(found)}`
     return [{ kind: found.isDirectory() ? 'directory' : 'file', path, identity }]
   } catch (error) {
-    // A module may have closed that directory, in order to open it again later.
+    // A machine may have closed that directory, in order to open it again later.
     if (codeOf(error) === 'EACCES') return hide(dirname(given))
     if (['ENOENT', 'ENOTDIR', 'ELOOP'].includes(codeOf(error) ?? '')) return []
     throw error
@@ -104,7 +104,7 @@ export async function hideAll(places: Places): Promise<Mount[]> {
   const { mounts, links, barred } = await hideEach(places.hidden)
   const names: string[] = []
   for (const path of files) names.push(await follow(path, links))
-  // In a filtered directory, a module cannot point a link elsewhere.
+  // In a filtered directory, a machine cannot point a link elsewhere.
   const own = groupBy([...names, ...links.map(({ path }) => path)], dirname)
   const ofSockets = groupBy(await realSockets(sockets, barred), dirname)
   const unwantedIn = (folder: string): Unwanted => ({
@@ -177,7 +177,7 @@ export async function show(
   const links: Mount[] = []
   const path = await follow(given, links)
   if (!isHidden(path)) return path === '/' ? [] : [...links, { kind, path }]
-  // A module may have made such a link, in order to be shown its target.
+  // A machine may have made such a link, in order to be shown its target.
   for (const link of kind === 'own' ? [] : links)
     if (!isHidden(link.path) && (await lstat(link.path)).uid === process.getuid?.()) return []
   return [...links, { kind, path, identity: await identityOf(path) }]
@@ -229,7 +229,7 @@ async function hideEntries(
     )
   const mounts: Mount[] = []
   for (const entry of entries) {
-    // Related plain files come and go, and each would restart the modules.
+    // Related plain files come and go, and each would restart the machines.
     const isHidden = entry.isFile() ? unwanted.names.includes(entry.name) : isOurs(entry)
     if (isHidden && !entry.isSymbolicLink()) mounts.push(...(await hide(join(folder, entry.name))))
   }
@@ -265,7 +265,7 @@ async function filter(folder: string, kept: readonly Dirent[]): Promise<Mount[]>
   return mounts
 }
 
-/** Whether modules or other programs are expected to create files there. */
+/** Whether machines or other programs are expected to create files there. */
 function isCommon(folder: string): boolean {
   const { HOME } = process.env
   const common = [parsedOrNull(() => process.cwd()), HOME, tmpdir(), '/var/tmp', '/dev/shm']
@@ -297,7 +297,7 @@ export function arrange(wanted: readonly Mount[]): Mount[] {
   return mounts
 }
 
-/** Options of bwrap(1) for arranged mounts. A tmpfs is read-only, so a module cannot fill the memory with it. */
+/** Options of bwrap(1) for arranged mounts. A tmpfs is read-only, so a machine cannot fill the memory with it. */
 export function optionsFor(mounts: readonly Mount[]): string[] {
   const seals = mounts.filter(isTmpfs).flatMap(({ path }) => ['--remount-ro', path])
   return [...mounts.flatMap(optionFor), ...seals]

@@ -1,4 +1,4 @@
-/** Lists the files of raft-nginx on this host, and the usual ways to them, which the sandbox keeps from modules. They need not exist. */
+/** Lists the files of raft-nginx on this host, and the usual ways to them, which the sandbox keeps from state machines. They need not exist. */
 import { basename, dirname, join, resolve } from 'node:path'
 import { operatorsFileOf } from '../../../../lib/os/operators-file.ts'
 import { PACKAGE_ROOT } from '../../../../lib/os/package-files.ts'
@@ -14,7 +14,7 @@ const PROGRAM = ['agent', 'build', 'nginx', 'njs', 'node_modules', 'scripts', 'p
 /** What the demo and `dev` keep beside a node's directory or socket. */
 const OF_LOCAL_CLUSTER = /^(?:node\d+\b|tls-|peer-secret|cluster\.json|certificates\.key)/
 /**
- * Where distributions keep the sockets of FastCGI and uwsgi. A module has nginx's group, and could run code through them as a
+ * Where distributions keep the sockets of FastCGI and uwsgi. A machine has nginx's group, and could run code through them as a
  * user who reads the sites' keys.
  */
 const CGI_PLACES = ['/run/php', '/run/php-fpm', '/run/uwsgi', '/run/fcgiwrap']

@@ -1,10 +1,10 @@
 /**
- * Confines the processes of modules with bubblewrap. They see the host as the agent does, apart from the files of raft-nginx
+ * Confines the processes of state machines with bubblewrap. They see the host as the agent does, apart from the files of raft-nginx
  * and the processes of others.
  *
  *     own-places.ts ─► mounts.ts ─► the command line, which bubblewrap.ts begins
  *
- * A sandbox cannot be changed, so its process is ended when a place has changed. A module runs without one only if the host
+ * A sandbox cannot be changed, so its process is ended when a place has changed. A machine runs without one only if the host
  * allows none, has agreed to that by `allow_no_sandbox`, and has had no sandbox since it agreed.
  */
 import { existsSync } from 'node:fs'
@@ -34,9 +34,9 @@ import { unseenBy } from './unseen-entries.ts'
 const SURVEY_MS = 2_000
 /** A report must not wait longer for bubblewrap. */
 const PROBE_WAIT_MS = 2_000
-/** A network share that hangs must not keep modules from starting. */
+/** A network share that hangs must not keep machines from starting. */
 const SHARE_MS = 5_000
-/** How long after the agent's start a sandbox waits for the sites. Modules must run even if the site manager does not. */
+/** How long after the agent's start a sandbox waits for the sites. Machines must run even if the site manager does not. */
 const SITES_WAIT = { MS: 10_000, POLL_MS: 20 }
 
 /** This file in `raft_dir` cancels `allow_no_sandbox`. */
@@ -65,9 +65,9 @@ export interface StoredPlaces {
 }
 
 export class Sandbox {
-  /** Why modules run without a sandbox, and the remedy. It is known once a module has started. */
+  /** Why machines run without a sandbox, and the remedy. It is known once a machine has started. */
   lack: string | null = null
-  /** Why modules do not start, and the remedies. It is known once a module has tried. */
+  /** Why machines do not start, and the remedies. It is known once a machine has tried. */
   refusal: string | null = null
   readonly #config: Agent['config']
   readonly #clock: Agent['clock']
@@ -96,26 +96,27 @@ export class Sandbox {
     this.#sitesDueAt = agent.clock.now() + SITES_WAIT.MS
   }
 
-  /** How a module could get an admin's rights on this host, and the remedy. A missing sandbox is known after `probe` or `prepare`. */
+  /** How a machine could get an admin's rights on this host, and the remedy. A missing sandbox is known after `probe` or `prepare`. */
   get exposure(): string | null {
     const support = this.#lastSupport
-    const lack = support && 'lack' in support && `modules have no sandbox, because ${support.lack}`
+    const lack =
+      support && 'lack' in support && `state machines have no sandbox, because ${support.lack}`
     return this.#exposure() ?? (lack || null)
   }
 
-  /** Finds out whether the host allows a sandbox, unless a module has tried. Until then, installing bubblewrap needs no restart. */
+  /** Finds out whether the host allows a sandbox, unless a machine has tried. Until then, installing bubblewrap needs no restart. */
   async probe(): Promise<void> {
     if (this.#support !== null || this.#exposure() !== null) return
     const late = sleep(PROBE_WAIT_MS, null, { ref: false })
     const found = findSupport().catch(error => ({ lack: messageOf(error) }))
     const support = await Promise.race([found, late])
-    // If a module has tried meanwhile, its result counts.
+    // If a machine has tried meanwhile, its result counts.
     if (this.#support === null) this.#lastSupport = support
   }
 
   /**
    * @param home the directory that this process may write
-   * @param runsMachineCode false for a process that gets no code of a module
+   * @param runsMachineCode false for a process that gets no code of a machine
    * @param isConfined see `Deployment`
    * @returns null if the host allows no sandbox
    * @throws Exposed | Error if the process must not start
@@ -187,7 +188,7 @@ export class Sandbox {
     this.refusal =
       missing.length === 0
         ? null
-        : `modules need a sandbox, but ${lack}. Or, to run them without one and so let them read the cluster's keys, ${missing.join(', and ')}`
+        : `state machines need a sandbox, but ${lack}. Or, to run them without one and so let them read the cluster's keys, ${missing.join(', and ')}`
     if (this.refusal !== null) throw new Error(this.refusal)
     this.lack = lack
   }

@@ -1,12 +1,12 @@
 /**
- * A sandbox shows the entries that the runtime directory had at its start. So when a database restarts, a module needs a new
- * sandbox to find its socket again. Other entries come and go too often to restart modules for them.
+ * A sandbox shows the entries that the runtime directory had at its start. So when a database restarts, a state machine needs a new
+ * sandbox to find its socket again. Other entries come and go too often to restart machines for them.
  */
 import { readdir } from 'node:fs/promises'
 import { codeOf } from '../../../../lib/os/files.ts'
 import type { Mount } from './mounts.ts'
 
-/** Returns a function that finds an entry which a module may miss in a sandbox with these mounts. */
+/** Returns a function that finds an entry which a machine may miss in a sandbox with these mounts. */
 export function unseenBy(
   mounts: readonly Mount[],
 ): (now: readonly Mount[]) => Promise<Mount | undefined> {

@@ -43,7 +43,7 @@ export class KeepAlive {
 const ofOwnRoutes = new KeepAlive()
 
 /**
- * Keeps the event stream of a module's own route open, with comments between its events.
+ * Keeps the event stream of a state machine's own route open, with comments between its events.
  * @returns what to call with each chunk that the route writes
  */
 export function keepOpen(

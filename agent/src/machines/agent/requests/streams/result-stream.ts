@@ -4,7 +4,7 @@ import { type Holder, type Share, Shares } from '../../admission/shares.ts'
 import { retryField } from './event-source.ts'
 import { COMMENT } from './keep-alive.ts'
 
-/** The memory for the results of all modules that clients have not read yet. */
+/** The memory for the results of all state machines that clients have not read yet. */
 const UNREAD_BYTES_MAX = 128 * 1024 * 1024
 const unread = new Shares(UNREAD_BYTES_MAX)
 /**

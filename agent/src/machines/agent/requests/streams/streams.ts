@@ -1,4 +1,4 @@
-/** The responses of one deployed module that are being streamed: long bodies, its own event streams, and watched queries. */
+/** The responses of one deployed state machine that are being streamed: long bodies, its own event streams, and watched queries. */
 
 import { PassThrough, Readable } from 'node:stream'
 import { setImmediate as yieldToEventLoop } from 'node:timers/promises'
@@ -18,11 +18,11 @@ import { headerOf, retryField } from './event-source.ts'
 import { KeepAlive, keepOpen } from './keep-alive.ts'
 import { dismiss, ResultEvent, ResultStream } from './result-stream.ts'
 
-/** The streamed responses of one module. Watched queries count against `WATCHERS_MAX` instead. */
+/** The streamed responses of one machine. Watched queries count against `WATCHERS_MAX` instead. */
 const STREAMS_MAX = 1024
 /** A stream counts once for each MiB that its process holds for it, up to this. Otherwise slow downloads could exhaust its memory. */
 const STREAM_WEIGHT_MAX = 64
-/** The watchers of all modules on this node. Each takes two of the 16,384 connections of an nginx worker. */
+/** The watchers of all machines on this node. Each takes two of the 16,384 connections of an nginx worker. */
 const WATCHERS_MAX = 7000
 /** Visitors leave the rest of both limits to the clients of the store. */
 const VISITORS_PART = 0.75

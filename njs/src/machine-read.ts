@@ -1,5 +1,5 @@
 /**
- * Decides whether a read that runs a user's module is sent again. Pure: runs in nginx and in tests under Node.
+ * Decides whether a read that runs a user's state machine is sent again. Pure: runs in nginx and in tests under Node.
  *
  * Such a read may be what has ended or blocked an agent, so it must not go from one agent to the next. But an agent that is
  * killed for another reason also leaves reads unanswered. Those are young, whereas a query needs time to use up the memory.

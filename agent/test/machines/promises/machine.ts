@@ -1,4 +1,4 @@
-/** The module that runs plans on a real cluster. The headers of a request name its plan, and its runs report to observer.ts. */
+/** The state machine that runs plans on a real cluster. The headers of a request name its plan, and its runs report to observer.ts. */
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { fstatSync } from 'node:fs'
@@ -93,7 +93,7 @@ async function respond(c, { commands, queries }, link: Link): Promise<Response> 
 }
 
 /** @param port of the observer @param version makes the code differ */
-export function moduleOf(port: number, version: number) {
+export function machineOf(port: number, version: number) {
   let opening: Promise<Link> | null = null
   const link = () => {
     opening ??= Link.open(port)

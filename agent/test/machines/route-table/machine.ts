@@ -1,5 +1,5 @@
 /**
- * The module of the table in cases.ts. The header `X-Run` is a URL of the test's outside service (service.ts), and also names
+ * The state machine of the table in cases.ts. The header `X-Run` is a URL of the test's outside service (service.ts), and also names
  * the rows that the request stores.
  */
 import { Hono } from 'hono'
@@ -25,7 +25,7 @@ function insert(db, { caller }, text) {
 let refreshing = null
 const GUEST = { name: 'nobody' }
 
-export function moduleOf(version: number) {
+export function machineOf(version: number) {
   return defineMachine({
     name: 'routes',
     migrations: ['CREATE TABLE notes (run TEXT NOT NULL, text TEXT NOT NULL)'],

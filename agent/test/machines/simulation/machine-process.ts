@@ -1,4 +1,4 @@
-/** A module's process: the product's `Server`, with models of its channel to the agent and of its copy of the database. */
+/** A state machine's process: the product's `Server`, with models of its channel to the agent and of its copy of the database. */
 import { AgentLink } from '../../../src/machines/process/agent-link.ts'
 import { OwnBatches } from '../../../src/machines/process/freshness.ts'
 import type {
@@ -72,7 +72,7 @@ class Copy implements MachineData {
   }
 
   recall(): never {
-    throw new Error('a simulated module is never full')
+    throw new Error('a simulated state machine is never full')
   }
 
   confirm(index: number): void {
