@@ -134,6 +134,8 @@ const { outputFiles, metafile } = await build({
   alias: {
     // Of the ES modules, only the commands that backups use are kept.
     '@aws-sdk/client-s3': '@aws-sdk/client-s3/dist-es/index.js',
+    // Its main file hides its imports from the bundler.
+    'jsonc-parser': 'jsonc-parser/lib/esm/main.js',
   },
   inject: ['scripts/packaging/node-globals.ts'],
   plugins: [builtValues, ownSources, reflectionFirst, englishOnly, providedByLoader(inLoader)],

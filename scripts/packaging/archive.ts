@@ -90,6 +90,8 @@ function addInstaller(root: string, needs: string): void {
     format: 'esm',
     preserveSymlinks: true,
     external: [...DRIVERS],
+    // Its main file hides its imports from the bundler.
+    alias: { 'jsonc-parser': 'jsonc-parser/lib/esm/main.js' },
     // Libraries in CommonJS require Node's own modules.
     banner: {
       js: "const require = process.getBuiltinModule('module').createRequire(import.meta.url)",

@@ -4,6 +4,7 @@ import fs from 'node:fs'
 import { type FileHandle, open, readFile, rename, statfs } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { promisify } from 'node:util'
+import { getBOMEncoding } from '@exodus/bytes/encoding-lite.js'
 import { UnreadableFile } from '../pure/unreadable-file.ts'
 
 export { UnreadableFile }
@@ -221,9 +222,8 @@ export function readPrivately(
 }
 
 /**
- * Text as editors save it: UTF-8, or UTF-16 as some do on Windows, with or without a byte order mark. The first character
- * has to be ASCII, as in JSON.
- * @throws Error that names the line with a byte that is neither
+ * Text as editors save it: UTF-8, or UTF-16 with a byte order mark, as some do on Windows.
+ * @throws Error that says why the bytes are neither
  */
 export function decodeText(bytes: Uint8Array): string {
   const encoding = encodingOf(bytes)
@@ -242,8 +242,9 @@ export function decodeAsciiText(bytes: Uint8Array): string {
   return new TextDecoder(encodingOf(bytes)).decode(bytes)
 }
 
-function encodingOf([first, second]: Uint8Array): string {
-  if ((first === 0xff && second === 0xfe) || second === 0) return 'utf-16le'
-  if ((first === 0xfe && second === 0xff) || first === 0) return 'utf-16be'
-  return 'utf-8'
+function encodingOf(bytes: Uint8Array): string {
+  // One of the two bytes of an ASCII character in UTF-16 is 0. As UTF-8, such bytes would be valid, and misread.
+  if (bytes[0] === 0 || bytes[1] === 0)
+    throw new Error('looks like UTF-16 without a byte order mark, or binary: save it as UTF-8')
+  return getBOMEncoding(bytes) ?? 'utf-8'
 }

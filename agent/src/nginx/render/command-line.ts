@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs'
 import path from 'node:path'
 import { parseArgs } from 'node:util'
 import { decodeText } from '../../lib/os/files.ts'
-import { jsonFault } from '../../lib/pure/json-syntax.ts'
+import { jsonFault } from '../../lib/os/json-syntax.ts'
 import type { GatewayMember } from './input.ts'
 
 export const USAGE = `Renders nginx's configuration for one node, tests it with nginx -t and installs it.

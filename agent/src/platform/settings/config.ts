@@ -1,7 +1,7 @@
 /**
  * Reads the configuration of an agent:
  *
- * 1. `pure/json-syntax.ts` checks the syntax of the file and reports errors with line and column.
+ * 1. `os/json-syntax.ts` checks the syntax of the file and reports errors with line and column.
  * 2. `overrides.ts` replaces settings by those from the environment and the command line.
  * 3. `settings.ts` validates each setting and fills in the defaults.
  * 4. `cross-checks.ts` validates settings that depend on each other.
@@ -14,8 +14,8 @@ import { readFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import type { z } from 'zod'
 import { decodeText } from '../../lib/os/files.ts'
+import { jsonFault } from '../../lib/os/json-syntax.ts'
 import { assert } from '../../lib/pure/assert.ts'
-import { jsonFault } from '../../lib/pure/json-syntax.ts'
 import { asNodeId, type NodeId } from '../../raft/types.ts'
 import { ENGINE_PATH } from '../../store/api/built-in-names.ts'
 import type { CredentialFiles } from '../../store/peers/credentials.ts'

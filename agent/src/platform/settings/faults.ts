@@ -1,5 +1,5 @@
 import type { z } from 'zod'
-import { nearest, withSameWords } from '../../lib/pure/nearest.ts'
+import { nearest, withSameWords } from '../../lib/os/nearest.ts'
 import { shapeAt } from './shape.ts'
 
 /** One error in the configuration. */

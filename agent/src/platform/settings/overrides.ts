@@ -1,5 +1,5 @@
-import { jsonFault } from '../../lib/pure/json-syntax.ts'
-import { nearest } from '../../lib/pure/nearest.ts'
+import { jsonFault } from '../../lib/os/json-syntax.ts'
+import { nearest } from '../../lib/os/nearest.ts'
 import { type Fault, pathText } from './faults.ts'
 import { type SettingShape, settingShape, shapeAt } from './shape.ts'
 

@@ -3,7 +3,7 @@
  * parameters are ignored, as in Consul.
  */
 
-import { meantBy } from '../../lib/pure/nearest.ts'
+import { meantBy } from '../../lib/os/nearest.ts'
 import type { Endpoint, Route } from '../../platform/http/exchange.ts'
 import { quote, type Refusal, refuse } from '../../platform/http/reply.ts'
 

@@ -1,6 +1,6 @@
 /** Parsing of values that several of Consul's routes take in their query or JSON body. */
 
-import { meantBy } from '../../lib/pure/nearest.ts'
+import { meantBy } from '../../lib/os/nearest.ts'
 import { quote } from '../../platform/http/reply.ts'
 
 const UINT64_END = 1n << 64n

@@ -12,7 +12,7 @@
  */
 
 import type { z } from 'zod'
-import { meantBy } from '../../lib/pure/nearest.ts'
+import { meantBy } from '../../lib/os/nearest.ts'
 import { finish, type Work } from '../../lib/pure/work.ts'
 import {
   BadFields,

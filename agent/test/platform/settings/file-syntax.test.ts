@@ -3,7 +3,7 @@
 import { writeFileSync } from 'node:fs'
 import fc from 'fast-check'
 import t from 'tap'
-import { jsonFault } from '../../../src/lib/pure/json-syntax.ts'
+import { jsonFault } from '../../../src/lib/os/json-syntax.ts'
 import { type ConfigResult, loadConfig, readConfig } from '../../../src/platform/settings/config.ts'
 import { seedOf } from '../../seed.ts'
 
@@ -17,30 +17,41 @@ function faults(result: ConfigResult): readonly string[] {
 t.test('a JSON syntax error is reported with line and column', async t => {
   const cases: readonly [string, string][] = [
     ['', '1:1: the text ends too early'],
-    ['{\n  "a": x\n}', '2:8: expected a value'],
+    ['{\n  "a": x\n}', '2:8: expected a value or a key in double quotes'],
     ['{\n  "a": 1,\n}', '3:1: remove the comma before this }'],
     ['{"a": [1, ]}', '1:11: remove the comma before this ]'],
-    ['{a: 1}', '1:2: expected a key in double quotes'],
-    ['{\n# no', '2:1: expected a key in double quotes; remove this comment, JSON has none'],
+    ['{a: 1}', '1:2: expected a value or a key in double quotes'],
+    ['{\n# no', '2:1: remove this comment, JSON has none'],
     [
       '{\u00a0"a": 1}',
-      '1:2: expected a key in double quotes, found an invisible character (U+00A0)',
+      '1:2: expected a value or a key in double quotes, found an invisible character (U+00A0)',
     ],
-    ['{"a": \u201cb\u201d}', '1:7: expected a value, found \u201c (U+201C)'],
-    ['{"a": 1 "b"', '1:9: expected , or }'],
+    [
+      '{"a": \u201cb\u201d}',
+      '1:7: expected a value or a key in double quotes, found \u201c (U+201C)',
+    ],
+    ['{"a": 1 "b"', '1:9: expected a comma'],
+    ['{1: 1}', '1:2: expected a key in double quotes'],
+    ['{} 1', '1:4: text after the end of the JSON'],
     ['{"a" 1}', '1:6: expected :'],
     ['{"a": "\n"}', '1:7: this string has no closing quote on its line'],
     ['{"a\n": 1}', '1:2: this string has no closing quote on its line'],
-    ['{"a": "b\tc"}', '1:9: a string cannot contain a tab; write it as \\t'],
+    [
+      '{"a": "b\tc"}',
+      '1:9: a string cannot contain this character; write it as \\t, found an invisible character (U+0009)',
+    ],
     [
       '{"a": "b\u0007"}',
-      '1:9: a string cannot contain this character; write it as an escape like \\u0001, found an invisible character (U+0007)',
+      '1:9: a string cannot contain this character; write it as \\u0007, found an invisible character (U+0007)',
     ],
     ['{"a": "C:\\data"}', '1:10: not a valid JSON escape; a backslash itself is written as \\\\'],
-    ["{'a': 1}", "1:2: expected a key in double quotes, found ' (U+0027)"],
-    ['{}\0', '1:3: text after the end of the JSON, found an invisible character (U+0000)'],
+    ["{'a': 1}", "1:2: expected a value or a key in double quotes, found ' (U+0027)"],
+    [
+      '{}\0',
+      '1:3: expected a value or a key in double quotes, found an invisible character (U+0000)',
+    ],
     ['{"a": [1, 2', '1:12: expected , or ]'],
-    ['{} // no', '1:4: text after the end of the JSON; remove this comment, JSON has none'],
+    ['{} // no', '1:4: remove this comment, JSON has none'],
     ['{"a": 1,\n "a": 2}', '2:2: the key "a" is given twice'],
   ]
   for (const [text, expected] of cases) {
@@ -87,7 +98,7 @@ t.test('jsonFault reports an error exactly if JSON.parse does', async () => {
   )
 })
 
-t.test('a file may be saved as UTF-8 or UTF-16, with or without a byte order mark', async t => {
+t.test('a file may be saved as UTF-8, or as UTF-16 with a byte order mark', async t => {
   const text = JSON.stringify({ ...base, raft_dir: '/daten/größe' })
   const swapped = (bytes: Buffer) => Buffer.from(bytes).swap16()
   const marked = `\ufeff${text}`
@@ -104,7 +115,9 @@ t.test('a file may be saved as UTF-8 or UTF-16, with or without a byte order mar
     const path = `${directory}/${name}`
     writeFileSync(path, bytes)
     const result = readConfig({ file: path, env: {}, overrides: {} })
-    if (name !== 'latin1') t.match(result, { config: { raftDir: '/daten/größe' } }, name)
+    if (name === 'utf16' || name === 'bigEndian')
+      t.match(faults(result), [/UTF-16 without a byte order mark/], name)
+    else if (name !== 'latin1') t.match(result, { config: { raftDir: '/daten/größe' } }, name)
     else t.match(faults(result), [/latin1: line 2 contains a byte that is not utf-8: save/])
   }
 })

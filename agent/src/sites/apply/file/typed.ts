@@ -5,7 +5,7 @@
  * schemas check the values afterwards. A `Tree` is a parsed value: a text, a list, a map, or empty.
  */
 import { z } from 'zod'
-import { meantBy } from '../../../lib/pure/nearest.ts'
+import { meantBy } from '../../../lib/os/nearest.ts'
 import { LINE } from '../../model/rules/kind.ts'
 import { truthOf } from '../../model/sites/options/value-types.ts'
 import { type Mistake, quoted } from './mistakes.ts'

@@ -5,7 +5,7 @@
  */
 
 import type { z } from 'zod'
-import { meantBy } from '../../../lib/pure/nearest.ts'
+import { meantBy } from '../../../lib/os/nearest.ts'
 import { type FieldError, fieldErrorOf, IN_PLAIN_WORDS } from '../../../types/field-errors.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'

@@ -8,7 +8,7 @@
  */
 
 import { z } from 'zod'
-import { jsonFault } from '../../../lib/pure/json-syntax.ts'
+import { jsonFault } from '../../../lib/os/json-syntax.ts'
 import { requireShallowJson } from '../../../lib/pure/nesting.ts'
 
 /**

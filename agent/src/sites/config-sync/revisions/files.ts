@@ -5,7 +5,7 @@
 
 import { createHash } from 'node:crypto'
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { decodeAsciiText } from '../../../lib/os/files.ts'
+import { getBOMEncoding } from '@exodus/bytes/encoding-lite.js'
 import { harmlessLine } from '../../../lib/pure/harmless.ts'
 import type { FileChange, FileDiff } from '../api-types.ts'
 import { type PartReader, parseStub, wholeContent } from './parts.ts'
@@ -79,7 +79,7 @@ export async function diffFiles(
     const old = await shownOf(before.get(change.name))
     const next = await shownOf(after.get(change.name))
     const hidden = whyHidden(change.name, old) ?? whyHidden(change.name, next)
-    const patch = hidden === null ? await patchOf(decodeAsciiText(old), decodeAsciiText(next)) : ''
+    const patch = hidden === null ? await patchOf(textOf(old), textOf(next)) : ''
     diffs.push({ ...change, hidden, patch })
 
     // Many diffs take long, so other work may run between two files.
@@ -90,7 +90,8 @@ export async function diffFiles(
 
 /** Detects a private key by the file's extension, by PEM text, or as a JSON Web Key. */
 export function hasPrivateKey(name: string, content: Buffer): boolean {
-  const text = decodeAsciiText(content)
+  // Without its NUL bytes, UTF-16 that has no byte order mark reads as ASCII.
+  const text = textOf(content).replaceAll('\0', '')
   const isWebKey = text.includes('"kty"') && /"[dk]"\s*:/.test(text)
   return /\.key$/i.test(name) || text.includes('PRIVATE KEY') || isWebKey
 }
@@ -98,7 +99,7 @@ export function hasPrivateKey(name: string, content: Buffer): boolean {
 function whyHidden(name: string, content: Buffer): FileDiff['hidden'] {
   if (content.length > SHOWN_BYTES_MAX || parseStub(content) !== null) return 'large'
   if (hasPrivateKey(name, content)) return 'private key'
-  return /[\0\ufffd]/.test(decodeAsciiText(content)) ? 'binary' : null
+  return /[\0\ufffd]/.test(textOf(content)) ? 'binary' : null
 }
 
 async function patchOf(before: string, after: string): Promise<string> {
@@ -136,4 +137,9 @@ export function formatDiff(diffs: readonly FileDiff[]): string {
     ]
   })
   return lines.join('\n')
+}
+
+/** Never throws, since the file may be binary. */
+function textOf(content: Buffer): string {
+  return new TextDecoder(getBOMEncoding(content) ?? 'utf-8').decode(content)
 }

@@ -9,9 +9,9 @@ import { did } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'
 import { CommandError, failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, formatTable, parseList, printResult } from '../../../cli/context.ts'
+import { meantBy } from '../../../lib/os/nearest.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import { firstLines, namesText } from '../../../lib/pure/format.ts'
-import { meantBy } from '../../../lib/pure/nearest.ts'
 import { parseLabels } from '../../../platform/settings/labels.ts'
 import {
   GATEWAY_KIND,

@@ -8,7 +8,7 @@
  * omitted if the stored site gets the same remark.
  */
 
-import { meantBy } from '../../../lib/pure/nearest.ts'
+import { meantBy } from '../../../lib/os/nearest.ts'
 import { contains, parseNetwork } from '../../model/network.ts'
 import type { SpecLocation } from '../../model/sites/parts.ts'
 import { isStream } from '../../model/sites/streams.ts'

@@ -7,7 +7,7 @@
  * refuses the change in strict mode, and `inform` never does. With `isReportedOnce`, a remark is
  * omitted if the stored site gets the same remark.
  */
-import { meantBy } from '../../../lib/pure/nearest.ts'
+import { meantBy } from '../../../lib/os/nearest.ts'
 import { inEachLocation, isServing, type Remark, type SiteCheck } from './site-check.ts'
 
 /** The directives of Cache-Control that take a number of seconds. */

@@ -22,7 +22,7 @@
  */
 
 import { usageError } from '../../../cli/command-error.ts'
-import { meantBy } from '../../../lib/pure/nearest.ts'
+import { meantBy } from '../../../lib/os/nearest.ts'
 import { readRate } from '../../model/rules/read-rate.ts'
 import { isPublic, shortIfOpen } from '../../model/sites/access.ts'
 import { type Scope, valueAt } from '../../model/sites/options/option.ts'

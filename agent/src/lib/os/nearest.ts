@@ -1,3 +1,5 @@
+import { distance as editDistance } from 'fastest-levenshtein'
+
 /**
  * The candidate most similar to `text`; null if none is similar enough.
  * @param editsMax default: two, and a third of the characters of a longer text
@@ -34,22 +36,4 @@ export function withSameWords(text: string, candidates: readonly string[]): stri
     return words.every(word => own.includes(word))
   })
   return another === undefined ? (found ?? null) : null
-}
-
-/** Levenshtein distance: insertions, deletions and replacements of one character. */
-function editDistance(a: string, b: string): number {
-  let row = Array.from({ length: b.length + 1 }, (_, at) => at)
-  for (let i = 1; i <= a.length; i++) {
-    const above = row
-    row = [i]
-    for (let j = 1; j <= b.length; j++) {
-      const replaced = at(above, j - 1) + (a[i - 1] === b[j - 1] ? 0 : 1)
-      row.push(Math.min(at(above, j) + 1, at(row, j - 1) + 1, replaced))
-    }
-  }
-  return at(row, b.length)
-}
-
-function at(row: readonly number[], index: number): number {
-  return row[index] ?? Number.POSITIVE_INFINITY
 }
