@@ -1,27 +1,19 @@
 /**
- * Decides which alerts apply to one node, from facts about that node. A "condition" is an alert of
- * `agent/docs/alerts.yml` whose test holds now, such as a disk that is nearly full. So `status`,
- * the page and the webhook show the same problems as Prometheus would. The store's
- * recorder calls `evaluateAlerts` twice a second. The fleet has tests of its own.
+ * Decides which alerts of types/alerts.ts hold for one node, from facts about that node. The tests are those of
+ * `agent/docs/alerts.yml`, so `status`, the page and the webhook show the same problems as Prometheus would. The store's recorder
+ * calls `evaluateAlerts` twice a second. The site manager has tests of its own.
  */
 
+import { CLOCK_TOLERANCE_MS } from '../lib/pure/cluster-time.ts'
+import { durationText } from '../lib/pure/duration.ts'
 import { UPGRADE_UNFINISHED } from '../lib/pure/releases.ts'
-import type { NodeStatus } from '../store/api/node-api.ts'
-import {
-  type AlertName,
-  type FeatureProblem,
-  featureAlert,
-  PROBLEM_SOURCES,
-  type ProblemSource,
-} from '../types/alerts.ts'
+import type { ClockStatus, NodeStatus } from '../store/api/node-api.ts'
+import type { AlertName } from '../types/alerts.ts'
+import { featureAlert, PROBLEM_SOURCES } from '../types/alerts.ts'
 import type { Reason } from '../types/gateways/reasons.ts'
-import type { Condition } from '../types/recording.ts'
-import {
-  ITS_SITE_MANAGER,
-  siteManagerAbsence,
-  type WithSiteManagerState,
-} from '../types/site-manager-absence.ts'
-import { clockProblems } from './clock-problems.ts'
+import type { NodeProblem, ProblemsByFeature } from '../types/problems.ts'
+import type { WithSiteManagerState } from '../types/site-manager-absence.ts'
+import { ITS_SITE_MANAGER, siteManagerAbsence } from '../types/site-manager-absence.ts'
 
 /** These thresholds repeat those of `alerts.yml`. A test checks that they are equal. */
 export const ALERT_LIMITS = {
@@ -33,24 +25,6 @@ export const ALERT_LIMITS = {
   siteManagerRestartMinutes: 5,
 } as const
 
-/**
- * The alerts about a member's own disk, clock, data, certificate, fleet and config sync. They belong
- * to no feature, so `/status` shows them in its field `health`. Every other alert appears under the
- * feature that causes it.
- */
-export const HEALTH_ALERTS: ReadonlySet<AlertName> = new Set([
-  'RaftNginxQuarantined',
-  'RaftNginxNodeCopy',
-  'RaftNginxDataUndecided',
-  'RaftNginxDiskNearlyFull',
-  'RaftNginxLeaderChanges',
-  'RaftNginxSlowDisk',
-  'RaftNginxClock',
-  'RaftNginxCertificateExpires',
-  'RaftNginxConfigSync',
-  'RaftNginxFleetDown',
-])
-
 /** With less free space than this, the alert's text says "full" instead of "nearly full". */
 const FULL_BYTES = 2 ** 20
 
@@ -59,27 +33,16 @@ export interface DataDirectories {
   readonly log: string
 }
 
-/** The problems that features such as backups report, by the feature's name (its "source"). */
-type FeatureProblems = Partial<Record<ProblemSource, readonly FeatureProblem[] | undefined>>
-
 /** The state of a node. An optional fact may be unknown. */
-export interface NodeAlertFacts extends WithSiteManagerState {
-  /** The minutes since the fleet has last failed. Missing if it never has. */
+export interface NodeAlertFacts
+  extends WithSiteManagerState,
+    Pick<NodeStatus, 'notReady' | 'quarantine'>,
+    Partial<Pick<NodeStatus, 'module' | 'isOldCopy' | 'copies'>> {
+  readonly clock?: NodeStatus['clock']
+  /** The minutes since the site manager has last failed. Missing if it never has. */
   readonly siteManagerFailedMinutes?: number
-  /** Why the node is not ready, or an empty string. */
-  readonly notReady: string
-  /**
-   * Why the node is in quarantine, or null. A node goes there if its data differ from the
-   * majority's.
-   */
-  readonly quarantine: string | null
   /** The result of the last comparison of the voters' data. */
   readonly check: { readonly verdict: string } | null
-  /** Set if the node runs a user's module. */
-  readonly module?: NodeStatus['module']
-  readonly clock?: NodeStatus['clock']
-  readonly isOldCopy?: NodeStatus['isOldCopy']
-  readonly copies?: NodeStatus['copies']
   /** Why this edge does not follow the log. */
   readonly edgeProblem?: string | undefined
   readonly isDiskShort?: boolean
@@ -93,28 +56,56 @@ export interface NodeAlertFacts extends WithSiteManagerState {
   /** The days until the certificate for peers expires. */
   readonly certificateDays?: number
   readonly notReadyReason?: Reason
-  readonly features?: FeatureProblems
+  readonly features?: ProblemsByFeature
 }
 
-/** Returns the store's conditions that hold. */
+/** The result of testing one alert. If `holds` is true, `detail` and `rest` become the fields of a problem. */
+export type AlertTest = readonly [
+  alert: AlertName,
+  holds: boolean,
+  detail: string,
+  rest?: Pick<NodeProblem, 'subject' | 'reason' | 'remedy'> | undefined,
+]
+
+/** Returns the problems of the store. */
 export function evaluateAlerts(
   facts: NodeAlertFacts,
-  before: readonly Condition[],
+  before: readonly NodeProblem[],
   now: number,
-): Condition[] {
-  return conditionsOf(testAllAlerts(facts), before, now)
+): NodeProblem[] {
+  const { notReady, quarantine, check, leaderChanges = 0, edgeProblem = '', copies = [] } = facts
+  const { certificateDays: days = Number.POSITIVE_INFINITY, notReadyReason: reason } = facts
+  const cause = facts.module ? ': probably the state machine is not deterministic' : ''
+  const undecided = `no majority has the same data${cause}`
+  const isExplained = quarantine !== null || facts.isOldCopy || edgeProblem !== ''
+  const changes = `${leaderChanges} changes of the leader in ${ALERT_LIMITS.leaderChangesMinutes} minutes`
+  const expiry = `its certificate for peers ${days < 0 ? 'has expired' : `expires in ${days.toFixed(1)} days`}`
+  const ofClock = facts.clock ? clockProblems(facts.clock) : []
+  const tests: AlertTest[] = [
+    ['RaftNginxQuarantined', quarantine !== null, quarantine ?? ''],
+    ['RaftNginxDataUndecided', check?.verdict === 'undecided', undecided],
+    testDiskAlert(facts),
+    testSiteManagerAlert(facts),
+    ['RaftNginxNotReady', notReady !== '' && !isExplained, notReady, reason && { reason }],
+    ['RaftNginxLeaderChanges', leaderChanges > ALERT_LIMITS.leaderChanges, changes],
+    testSlowDiskAlert(facts),
+    ['RaftNginxCertificateExpires', days < ALERT_LIMITS.certificateDays, expiry],
+    ...ofClock.map(({ detail, ...rest }) => ['RaftNginxClock', true, detail, rest] as const),
+    ...copies.map(({ detail, ...rest }) => ['RaftNginxNodeCopy', true, detail, rest] as const),
+    ['RaftNginxEdgeNotFollowing', edgeProblem !== '', edgeProblem],
+    ...testFeatureAlerts(facts.features ?? {}),
+  ]
+  return conditionsOf(tests, before, now)
 }
 
-/** @param before the previous result. A condition that still holds keeps its `since`. */
+/** Returns the problems whose conditions hold. @param before the previous result. A problem that lasts keeps its `since`. */
 export function conditionsOf(
   tests: readonly AlertTest[],
-  before: readonly Condition[],
+  before: readonly NodeProblem[],
   now: number,
-): Condition[] {
+): NodeProblem[] {
   return tests.flatMap(([alert, holds, detail, rest]) => {
-    const earlier = before.find(
-      condition => condition.alert === alert && condition.subject === rest?.subject,
-    )
+    const earlier = before.find(each => each.alert === alert && each.subject === rest?.subject)
     return holds ? [{ alert, since: earlier?.since ?? now, detail, ...rest }] : []
   })
 }
@@ -123,27 +114,15 @@ export function conditionsOf(
  * Returns the reason code for a node that is not ready. `node-status.ts` tests the causes in the
  * same order for the text `notReady`, so the code and the text agree.
  */
-export function notReadyReason({
-  leader,
-  needsSnapshot,
-  edge,
-  links,
-  members,
-  isWiped,
-  notReady,
-}: NodeStatus): Reason {
-  if (notReady.startsWith(UPGRADE_UNFINISHED)) return 'upgrade-unfinished'
-  // `edge` is set if this node is an edge. `links` are its connections to its peers.
-  if (leader !== null || needsSnapshot || edge) return 'agent-behind'
-  if (isWiped) return 'data-directory-replaced'
-  const refusal = refusalReason(links.find(({ refused }) => refused))
-  return refusal ?? (members.length === 0 ? 'not-added' : 'leader-unknown')
+export function notReadyReason(status: NodeStatus): Reason {
+  if (status.notReady.startsWith(UPGRADE_UNFINISHED)) return 'upgrade-unfinished'
+  if (status.leader !== null || status.needsSnapshot || status.edge) return 'agent-behind'
+  if (status.isWiped) return 'data-directory-replaced'
+  const refusal = refusalReason(status.links.find(({ refused }) => refused))
+  return refusal ?? (status.members.length === 0 ? 'not-added' : 'leader-unknown')
 }
 
-/**
- * Returns the reason code for a refused connection to a peer, or null if the connection is not
- * refused.
- */
+/** Returns the reason code for a refused connection to a peer, or null if the connection is not refused. */
 export function refusalReason(link: NodeStatus['links'][number] | undefined): Reason | null {
   if (!link?.refused) return null
   // `stranger` means that the peer knows another data directory under this node's name.
@@ -151,29 +130,19 @@ export function refusalReason(link: NodeStatus['links'][number] | undefined): Re
 }
 
 /**
- * The result of testing one alert. If `holds` is true, `detail` and `rest` become the fields of a
- * condition.
+ * The sources `openings`, `takeover` and `operators` build `detail` exactly as earlier releases did. Members of different
+ * releases then report the same text, and their problems can be merged.
  */
-export type AlertTest = readonly [
-  alert: AlertName,
-  holds: boolean,
-  detail: string,
-  rest?: Pick<Condition, 'subject' | 'reason' | 'remedy'> | undefined,
-]
-
-/**
- * Turns a feature's problem into an alert that holds. The sources `openings`, `takeover` and
- * `operators` build `detail` exactly as earlier releases did. Members of different releases then
- * report the same text, and their problems can be merged.
- */
-function featureAlertTest(source: ProblemSource, problem: FeatureProblem): AlertTest {
-  // `risk` describes the problem. The source `openings` reports the setting `peer_insecure`.
-  const { name, subject = name, risk, remedy } = problem
-  const alert = featureAlert(source, name)
-  if (source === 'openings') return [alert, true, `${name}: ${risk}`, { subject }]
-  if (source === 'takeover' || source === 'operators')
-    return [alert, true, `${risk}. ${remedy}`, { subject }]
-  return [alert, true, risk, { subject, remedy }]
+export function testFeatureAlerts(features: ProblemsByFeature): readonly AlertTest[] {
+  return PROBLEM_SOURCES.flatMap(source =>
+    (features[source] ?? []).map(({ name, subject = name, risk, remedy }): AlertTest => {
+      const alert = featureAlert(source, name)
+      if (source === 'openings') return [alert, true, `${name}: ${risk}`, { subject }]
+      if (source === 'takeover' || source === 'operators')
+        return [alert, true, `${risk}. ${remedy}`, { subject }]
+      return [alert, true, risk, { subject, remedy }]
+    }),
+  )
 }
 
 function testDiskAlert({ isDiskShort = false, freeBytes, directories }: NodeAlertFacts): AlertTest {
@@ -192,8 +161,8 @@ function testSlowDiskAlert({ slowWriteMs, persistP99 = 0 }: NodeAlertFacts): Ale
   return ['RaftNginxSlowDisk', isSlow, `its disk is slow: a write to its log takes ${time}`]
 }
 
-/** The first start of the fleet is no problem. */
-function testFleetAlert(facts: NodeAlertFacts): AlertTest {
+/** The first start of the site manager is no problem. */
+function testSiteManagerAlert(facts: NodeAlertFacts): AlertTest {
   const { fleet, siteManagerFailedMinutes = Number.POSITIVE_INFINITY } = facts
   const absence =
     fleet?.state === 'starting' && !fleet.lastFailure ? null : siteManagerAbsence(facts)
@@ -204,58 +173,22 @@ function testFleetAlert(facts: NodeAlertFacts): AlertTest {
   ]
 }
 
-function testClockAlerts({ clock }: NodeAlertFacts): readonly AlertTest[] {
-  const problems = clock ? clockProblems(clock) : []
-  return problems.map(({ subject, detail }) => ['RaftNginxClock', true, detail, { subject }])
-}
-
-function testCopyAlerts({ copies = [] }: NodeAlertFacts): readonly AlertTest[] {
-  return copies.map(({ detail, ...rest }) => ['RaftNginxNodeCopy', true, detail, rest])
-}
-
-function testEdgeAlerts({ edgeProblem }: NodeAlertFacts): readonly AlertTest[] {
-  return edgeProblem ? [['RaftNginxEdgeNotFollowing', true, edgeProblem]] : []
-}
-
-function testAllAlerts(facts: NodeAlertFacts): readonly AlertTest[] {
-  const { notReady, quarantine, check, leaderChanges = 0 } = facts
-  const { certificateDays: days = Number.POSITIVE_INFINITY } = facts
-  const cause = facts.module ? ': probably the state machine is not deterministic' : ''
-  return [
-    ['RaftNginxQuarantined', quarantine !== null, quarantine ?? ''],
-    [
-      'RaftNginxDataUndecided',
-      check?.verdict === 'undecided',
-      `no majority has the same data${cause}`,
-    ],
-    testDiskAlert(facts),
-    testFleetAlert(facts),
-    [
-      'RaftNginxNotReady',
-      notReady !== '' && quarantine === null && !facts.isOldCopy && !facts.edgeProblem,
-      notReady,
-      facts.notReadyReason && { reason: facts.notReadyReason },
-    ],
-    [
-      'RaftNginxLeaderChanges',
-      leaderChanges > ALERT_LIMITS.leaderChanges,
-      `${leaderChanges} changes of the leader in ${ALERT_LIMITS.leaderChangesMinutes} minutes`,
-    ],
-    testSlowDiskAlert(facts),
-    [
-      'RaftNginxCertificateExpires',
-      days < ALERT_LIMITS.certificateDays,
-      `its certificate for peers ${days < 0 ? 'has expired' : `expires in ${days.toFixed(1)} days`}`,
-    ],
-    ...testClockAlerts(facts),
-    ...testCopyAlerts(facts),
-    ...testEdgeAlerts(facts),
-    ...testFeatureAlerts(facts.features ?? {}),
-  ]
-}
-
-export function testFeatureAlerts(features: FeatureProblems): readonly AlertTest[] {
-  return PROBLEM_SOURCES.flatMap(source =>
-    (features[source] ?? []).map(problem => featureAlertTest(source, problem)),
-  )
+/** Returns what is wrong with a node's clock, and with the time in its data. */
+export function clockProblems(clock: ClockStatus): { subject: string; detail: string }[] {
+  const { offsetMs, storedAheadMs, disputedBy } = clock
+  const problems = []
+  const isOff = Math.abs(offsetMs) > CLOCK_TOLERANCE_MS
+  const offset = `${durationText(Math.abs(offsetMs))} ${offsetMs > 0 ? 'ahead of' : 'behind'} the cluster's time`
+  if (disputedBy.length > 0) {
+    const meanwhile = isOff ? `this clock is ${offset}` : 'this node goes by its own clock'
+    const detail = `its clock differs from that of ${disputedBy.join(', ')}, and no majority of the voters has the same time, so the cluster cannot tell which clock is right. For now, ${meanwhile}`
+    problems.push({ subject: 'host', detail })
+  } else if (isOff) {
+    problems.push({ subject: 'host', detail: `its clock is ${offset}` })
+  }
+  if (storedAheadMs > CLOCK_TOLERANCE_MS) {
+    const detail = `the stored time is ${durationText(storedAheadMs)} ahead of the clock, so time stands still for commands until the clock has caught up`
+    problems.push({ subject: 'stored', detail })
+  }
+  return problems
 }

@@ -4,6 +4,7 @@ import { z } from 'zod'
 import type { Json } from '../lib/pure/json-type.ts'
 import { partHashes, transferId } from './machine-data.ts'
 import type { StoredAsset } from './machine-parts.ts'
+import { featureProblem } from './problems.ts'
 
 export const MACHINES_PATH = '/v1/cluster/machines'
 
@@ -215,12 +216,10 @@ export const MACHINE_STATES = [
 ] as const
 export type MachineState = (typeof MACHINE_STATES)[number]
 
-const problem = z.object({ name: z.string(), risk: z.string(), remedy: z.string() })
-
 /** The field `machines` of `/status`. */
 export const machinesStatus = z.object({
   problems: z
-    .array(problem)
+    .array(featureProblem)
     .describe(
       'Of the deployed state machines on this node. Empty through a gateway, and for a limited token.',
     ),
@@ -246,7 +245,7 @@ const machineOnNode = z.object({
   name: z.string(),
   version: count,
   state: z.enum(MACHINE_STATES),
-  problems: z.array(problem),
+  problems: z.array(featureProblem),
   errorCount: count.describe('Since the start of the agent.'),
   lastErrorAt,
   errors: z.array(machineError).describe('The last ones, oldest first.'),
@@ -296,7 +295,7 @@ export const machineList = z.object({
       nodes: z
         .array(z.object({ nodes, version: count, state: z.enum(MACHINE_STATES) }))
         .describe('Version 0: these nodes have not yet got the first deployment.'),
-      problems: z.array(problem.extend({ nodes })),
+      problems: z.array(featureProblem.extend({ nodes })),
       withoutSandbox: z.array(z.object({ nodes, reason: noSandbox })).optional(),
       timers: timerSummary.optional().describe('Only with a database.'),
       withoutInterrupt: nodes

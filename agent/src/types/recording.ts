@@ -1,12 +1,9 @@
 /**
- * What a node records about itself: the alerts that apply to it ("conditions"), its elections and
- * restarts ("marks"), and its request counts of the last hour in "steps" of 10 seconds. Times are
- * Unix ms by the node's own clock.
+ * What a node records about itself: its elections and restarts ("marks"), and its request counts of the last hour in "steps" of
+ * 10 seconds. Times are Unix ms by the node's own clock.
  */
 import { z } from 'zod'
 import type { Json } from '../lib/pure/json-type.ts'
-import type { AlertName } from './alerts.ts'
-import { reasonCode } from './gateways/reason-code.ts'
 
 /**
  * Requests are counted under this name if their own name is invalid, or if the table of names is
@@ -14,25 +11,6 @@ import { reasonCode } from './gateways/reason-code.ts'
  */
 export const OTHER_NAME = '(other)'
 export const HOSTS_MAX = 20
-
-/** The name of an alert. Any string is accepted, because a newer member may know more alerts. */
-const alert = z.string() as z.ZodType<string> as z.ZodType<AlertName>
-
-/**
- * A "condition" is an alert whose test holds now on one node. Prometheus fires an alert only after
- * its `for` period, but the agent reports the alert at once.
- */
-export const condition = z.object({
-  alert,
-  since: z.number(),
-  detail: z.string().describe('The cause in a few words.'),
-  remedy: z.string().optional().describe('What to do about the problem.'),
-  site: z.string().optional().describe('The affected site.'),
-  pool: z.string().optional().describe('The affected pool.'),
-  subject: z.string().optional().describe('Any other affected object, such as a certificate.'),
-  reason: reasonCode.optional(),
-  causedBy: z.string().optional().describe('The id of the problem that causes this problem.'),
-})
 
 /** An event that the page marks in its charts. */
 export const mark = z.union([
@@ -73,7 +51,6 @@ export const recording = z.object({ steps: z.array(step), marks: z.array(mark) }
 export type RequestCounts = Omit<z.infer<typeof namedCounts>, 'name'>
 export type Step = z.infer<typeof step>
 export type Recording = z.infer<typeof recording>
-export type Condition = z.infer<typeof condition>
 export type Mark = Json<typeof mark>
 
 /**

@@ -1,5 +1,7 @@
 /** Bodies of `/v1/cluster/rotation`. */
+
 import { z } from 'zod'
+import { featureProblem } from './problems.ts'
 
 export const ROTATION_PATH = '/v1/cluster/rotation'
 export const MEMBER_PATH = `${ROTATION_PATH}/member`
@@ -41,12 +43,7 @@ export const rotationStatus = z
   .meta({ id: 'Rotation' })
 export type RotationStatus = z.infer<typeof rotationStatus>
 
-const problem = z.object({
-  name: z.string(),
-  risk: z.string(),
-  remedy: z.string().describe('What to type.'),
-})
-export type SecretsProblem = z.infer<typeof problem>
+const problem = featureProblem.extend({ remedy: z.string().describe('What to type.') })
 
 /** The field `secrets` of `/status`. */
 export const ownSecrets = z.object({

@@ -2,13 +2,16 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import fc from 'fast-check'
 import t from 'tap'
-import { ADVICE, ADVICE_BY_REASON } from '../../src/sites/status/advice.ts'
+import { ADVICE_BY_REASON, ALERTS } from '../../src/types/alerts.ts'
 import { classify, indentJson, lineEndOf } from '../../ui/keys/values.ts'
 import { shellWord } from '../../ui/lib/format.ts'
 import { seedOf } from '../seed.ts'
 
 t.test('each advice of the page links to a section of the manual', async t => {
-  for (const { manual } of Object.values({ ...ADVICE, ...ADVICE_BY_REASON })) {
+  for (const { manual = ['Monitoring', 'Alerts'] } of Object.values({
+    ...ALERTS,
+    ...ADVICE_BY_REASON,
+  })) {
     const [page, heading] = manual
     const file = new URL(`../../docs/topics/${page.toLowerCase()}.md`, import.meta.url)
     t.ok(readFileSync(file, 'utf8').includes(`## ${heading}\n`), `${page}: ${heading}`)

@@ -1,9 +1,11 @@
 /** What is wrong, since when, and what to do. */
 import type { JSX } from 'preact'
 import { affectedText, rootCauses } from '../../src/sites/model/problems.ts'
-import { type Advice, adviceFor, isUrgent, problemSortKey } from '../../src/sites/status/advice.ts'
 import { isCutOff } from '../../src/sites/status/edge-words.ts'
-import type { Fleet, FleetProblem } from '../../src/sites/status/fleet-types.ts'
+import type { Fleet } from '../../src/sites/status/fleet-types.ts'
+import type { Advice } from '../../src/types/alerts.ts'
+import { adviceFor, isUrgent, problemSortKey } from '../../src/types/alerts.ts'
+import type { FleetProblem } from '../../src/types/problems.ts'
 import { formatNumber, formatSpan, formatTime, plural } from '../lib/format.ts'
 import { linkTo } from '../lib/location.ts'
 import { Notice } from '../parts/basics.tsx'
@@ -124,7 +126,8 @@ function namesOf({ subjects }: Finding): string {
   return [...names, ...(subjects.length > names.length ? ['…'] : [])].join(', ')
 }
 
-function Help({ advice: { manual }, remedy, details, subjects }: Finding): JSX.Element {
+function Help({ advice, remedy, details, subjects }: Finding): JSX.Element {
+  const { manual = ['Monitoring', 'Alerts'] } = advice
   const more = subjects.length - SUBJECTS_SHOWN
   return (
     <>

@@ -16,7 +16,7 @@ import {
   refusedClient,
 } from './refused-callers.ts'
 
-export type { RefusedCaller, RefusedClient } from './refused-callers.ts'
+export type { RefusedClient } from './refused-callers.ts'
 
 export const OPERATORS = {
   routes: [],

@@ -7,7 +7,9 @@
  * the backups. Between two full backups, the leader ships (uploads) the Raft log. The key file is
  * each host's `certificates.key`, whose keys encrypt the secrets that the cluster stores.
  */
+
 import { z } from 'zod'
+import { featureProblem } from '../../types/problems.ts'
 import { S3_PATTERNS } from '../storage/storage.ts'
 
 export const BACKUPS_PATH = '/v1/backups'
@@ -90,7 +92,7 @@ export const fullBackup = z
  * making a full backup, uploading the log, or deleting old files.
  */
 export const PROBLEM_NAMES = ['overdue', 'full', 'log', 'retention'] as const
-const problem = z.object({ name: z.enum(PROBLEM_NAMES), risk: z.string(), remedy: z.string() })
+const problem = featureProblem.extend({ name: z.enum(PROBLEM_NAMES) })
 /** The field `backups` of a node's `/status`. */
 export const nodeBackupProblems = z.object({
   problems: z
@@ -147,6 +149,6 @@ export type StoredSchedule = z.infer<typeof storedSchedule>
 export type ScheduleRequest = z.infer<typeof scheduleRequest>
 export type ScheduleChanged = z.infer<typeof scheduleChanged>
 export type BackupsStatus = z.infer<typeof backupsStatus>
-export type BackupProblem = z.infer<typeof problem>
+export type BackupTask = Exclude<(typeof PROBLEM_NAMES)[number], 'overdue'>
 export type ProbeRequest = z.infer<typeof probeRequest>
 export type ProbeReply = z.infer<typeof probeReply>

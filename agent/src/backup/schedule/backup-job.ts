@@ -11,12 +11,13 @@
  * The storage is the directory or bucket that holds the backups. An uploader is a child process
  * that accesses it: `uploader.run(name, …)` calls the function of that name in `tasks.ts`.
  */
+
 import { messageOf } from '../../lib/pure/error-message.ts'
 import type { Logger } from '../../lib/pure/logger.ts'
 import type { Label } from '../archive/archive.ts'
 import type { FullBackup } from '../archive/names.ts'
 import type { BackupWriter } from '../backup-writer.ts'
-import type { BackupProblem, Schedule } from './api-types.ts'
+import type { BackupTask, Schedule } from './api-types.ts'
 import { type LogBatch, LogShipper, type LogShipperSource } from './log-shipper.ts'
 import type { BackupTarget } from './tasks.ts'
 import type { Uploader } from './uploader.ts'
@@ -79,7 +80,7 @@ export interface JobParts extends LogShipperSource {
 }
 
 /** The three tasks. A failing task is reported as the problem of the same name. */
-type TaskName = Exclude<BackupProblem['name'], 'overdue'>
+type TaskName = BackupTask
 
 /** The state of a task, which never runs twice at once. `notBefore` is on the monotonic clock. */
 class SerialTask {

@@ -7,7 +7,7 @@
  */
 
 import { storageLocationText } from '../storage/storage.ts'
-import type { BackupProblem, Schedule } from './api-types.ts'
+import type { BackupsStatus, BackupTask, Schedule } from './api-types.ts'
 import type { StoredSeries } from './stored.ts'
 
 /** The last full backup is overdue after this many intervals. */
@@ -20,15 +20,15 @@ interface BackupState {
    * The cause of each of the leader's tasks that fails: making a full backup (`full`), uploading
    * the log (`log`), or deleting old files (`retention`). The map is empty on other members.
    */
-  readonly failures: ReadonlyMap<Exclude<BackupProblem['name'], 'overdue'>, string>
+  readonly failures: ReadonlyMap<BackupTask, string>
   readonly node: string
   readonly nowMs: number
 }
 
-/** The snapshots of a user's module are faulty. That spoils each backup, with or without a schedule. */
-export function engineProblem(risk: string): BackupProblem {
+/** The snapshots of an engine are faulty. That spoils each backup, with or without a schedule. */
+export function engineProblem(risk: string): BackupsStatus['problems'][number] {
   const remedy =
-    'Fix snapshot or restore in the module, and restart the agents one by one. Backups, new members and the compaction of the log depend on both.'
+    'Fix snapshot or restore in the engine, and restart the agents one by one. Backups, new members and the compaction of the log depend on both.'
   return { name: 'full', risk, remedy }
 }
 
@@ -39,7 +39,7 @@ export function listBackupProblems({
   failures,
   node,
   nowMs,
-}: BackupState): BackupProblem[] {
+}: BackupState): BackupsStatus['problems'] {
   const place = storageLocationText(schedule.place)
   const risks = {
     full: `${node} cannot make or find full backups in ${place}`,
@@ -48,9 +48,11 @@ export function listBackupProblems({
   }
   const remedy =
     'Fix the storage error, or choose another destination with "raft-nginx backups set". The leader keeps trying.'
-  const problems = [...failures].map(
-    ([name, why]): BackupProblem => ({ name, risk: `${risks[name]}: ${why}`, remedy }),
-  )
+  const problems = [...failures].map(([name, why]) => ({
+    name,
+    risk: `${risks[name]}: ${why}`,
+    remedy,
+  }))
 
   const { last, beganMs } = series
   if (nowMs - (last?.timeMs ?? beganMs) <= OVERDUE_INTERVALS * schedule.everyMs) return problems

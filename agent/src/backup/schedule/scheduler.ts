@@ -39,7 +39,7 @@ import { NOTICE } from '../../store/api/notices.ts'
 import type { Label } from '../archive/archive.ts'
 import { ARCHIVE_FORMAT, type FullBackup } from '../archive/names.ts'
 import type { BackupWriter } from '../backup-writer.ts'
-import type { BackupProblem, BackupsStatus, StoredSchedule } from './api-types.ts'
+import type { BackupsStatus, StoredSchedule } from './api-types.ts'
 import { BackupJob } from './backup-job.ts'
 import type { MountCheck } from './own-disk.ts'
 import { engineProblem, listBackupProblems } from './problems.ts'
@@ -133,14 +133,14 @@ export class Scheduler {
     }
   }
 
-  problems(): BackupProblem[] {
+  problems(): BackupsStatus['problems'] {
     const snapshotProblem = this.agent.node.status().module?.snapshotProblem
     const problems = this.#scheduleProblems()
     if (!snapshotProblem) return problems
     return [...problems, engineProblem(`${this.agent.identity.nodeId}: ${snapshotProblem}`)]
   }
 
-  #scheduleProblems(): BackupProblem[] {
+  #scheduleProblems(): BackupsStatus['problems'] {
     const { identity, clock, node } = this.agent
     const schedule = this.#schedule
     const series = this.#series

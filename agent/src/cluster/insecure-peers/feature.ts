@@ -2,10 +2,11 @@
  * Reports the setting `peer_insecure` as a problem, in `/status` and as a metric. The field, the
  * metric and the alert call such a risk an "opening".
  */
+
 import { z } from 'zod'
-import type { Json } from '../../lib/pure/json-type.ts'
 import { cameThroughGateway } from '../../platform/http/access.ts'
 import type { Feature } from '../../server/feature.ts'
+import type { FeatureProblem } from '../../types/problems.ts'
 
 const opening = z.object({
   name: z.string(),
@@ -13,9 +14,7 @@ const opening = z.object({
   remedy: z.string().describe('How to remove the risk.'),
 })
 
-export type Opening = Json<typeof opening>
-
-const PEER_INSECURE: Opening = {
+const PEER_INSECURE: FeatureProblem = {
   name: 'peer_insecure',
   risk: 'Whoever reaches the ports of an agent can change the cluster and its data.',
   remedy: 'Replace the setting peer_insecure by peer_tls on every node.',
@@ -23,7 +22,7 @@ const PEER_INSECURE: Opening = {
 
 export const INSECURE_PEERS = {
   routes: [],
-  start: ({ config }): readonly Opening[] => (config.peersOpen ? [PEER_INSECURE] : []),
+  start: ({ config }): readonly FeatureProblem[] => (config.peersOpen ? [PEER_INSECURE] : []),
   status: {
     field: 'openings',
     schema: z
@@ -37,4 +36,4 @@ export const INSECURE_PEERS = {
       [problems.length, { name: PEER_INSECURE.name }],
     ])
   },
-} satisfies Feature<readonly Opening[]>
+} satisfies Feature<readonly FeatureProblem[]>

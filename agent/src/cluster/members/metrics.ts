@@ -1,6 +1,6 @@
 /** Serves `GET /metrics`, with the metrics of the node, of the HTTP server and of the features. */
 import { Registry, register } from 'prom-client'
-import { clockProblems } from '../../platform/clock-problems.ts'
+import { clockProblems } from '../../platform/conditions.ts'
 import { type Api, type Handler, statusOrNull } from '../../platform/http/exchange.ts'
 import { contentReply, healthReply, noStore } from '../../platform/http/reply.ts'
 import { Metrics } from '../../platform/metrics.ts'

@@ -1,14 +1,14 @@
 /** The recorder's fields of `/status`. */
 import { z } from 'zod'
 import type { Json } from '../../lib/pure/json-type.ts'
-import { condition } from '../../types/recording.ts'
+import { nodeProblem } from '../../types/problems.ts'
 
 const count = z.int().min(0)
 
 /** The field `health` of `/status`. */
 export const ownHealth = z.object({
   problems: z
-    .array(condition)
+    .array(nodeProblem)
     .describe(
       "The problems of this node's disk, data, certificate and config sync. Empty if the request came through a gateway.",
     ),

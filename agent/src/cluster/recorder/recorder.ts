@@ -12,7 +12,6 @@ import {
   ALERT_LIMITS,
   type DataDirectories,
   evaluateAlerts,
-  HEALTH_ALERTS,
   type NodeAlertFacts,
   notReadyReason,
 } from '../../platform/conditions.ts'
@@ -24,8 +23,9 @@ import type {
 } from '../../server/site-manager/interface.ts'
 import type { EdgeStatus, NodeApi, NodeStatus } from '../../store/api/node-api.ts'
 import type { CopyProblem } from '../../store/node/copy-problems.ts'
-import type { FeatureProblem, ProblemSource } from '../../types/alerts.ts'
-import { type Condition, OTHER_NAME, STEP_MS } from '../../types/recording.ts'
+import { alertNamed } from '../../types/alerts.ts'
+import type { NodeProblem, ProblemsByFeature } from '../../types/problems.ts'
+import { OTHER_NAME, STEP_MS } from '../../types/recording.ts'
 import { ClientRequests } from './client-requests.ts'
 import { LastHourStore } from './own-hour.ts'
 import { findSplits, type ListedNode, SPLIT_CHECK_MS } from './split-watch.ts'
@@ -43,7 +43,7 @@ export interface RecorderOptions {
   readonly roster: { readonly size: number }
   readonly fleet: Pick<SiteManager, 'state' | 'facts'>
   /** The problems that the store's features report. An entry is missing if its feature is off. */
-  problems?(): Partial<Record<ProblemSource, readonly FeatureProblem[] | undefined>>
+  problems?(): ProblemsByFeature
 }
 
 /** The paths from the agent's configuration. */
@@ -81,7 +81,7 @@ export class Recorder {
   #stepBeganAt = Date.now()
   /** The last term in which a leader was seen. Null before the first observation. */
   #term: number | null = null
-  #conditions: Condition[] = []
+  #conditions: NodeProblem[] = []
   #siteManagerFailure: { readonly restarts: number; readonly at: number } | null = null
   #splits: readonly CopyProblem[] = []
   #fleetPart = NO_SITE_MANAGER_PART
@@ -166,8 +166,8 @@ export class Recorder {
   }
 
   /** Returns the conditions about this node's own disk, data, certificate, fleet and config sync. */
-  healthProblems(): Condition[] {
-    return this.#allConditions().filter(({ alert }) => HEALTH_ALERTS.has(alert))
+  healthProblems(): NodeProblem[] {
+    return this.#allConditions().filter(({ alert }) => alertNamed(alert)?.source === 'health')
   }
 
   /** Returns the problems of the alert `RaftNginxNodeCopy`. */
@@ -180,7 +180,7 @@ export class Recorder {
     if (status !== null) this.#splits = await findSplits(status, this.#options.listed ?? [])
   }
 
-  #allConditions(): Condition[] {
+  #allConditions(): NodeProblem[] {
     return [...this.#conditions, ...this.#fleetPart.conditions]
   }
 

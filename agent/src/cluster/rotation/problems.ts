@@ -6,7 +6,8 @@
 
 import type { Member } from '../../raft/configuration.ts'
 import { everyKeyOf, type FormerVoter, formerVotersIn } from '../../store/peers/member-keys.ts'
-import type { Item, SecretsProblem } from '../../types/rotation.ts'
+import type { FeatureProblem } from '../../types/problems.ts'
+import type { Item } from '../../types/rotation.ts'
 import { type LedgerReader, rotationIn } from './ledger-lines.ts'
 import { isRunning, partOf, type Rotation } from './plan.ts'
 
@@ -22,7 +23,7 @@ interface SecretsState {
   readonly waiting: readonly Item[]
 }
 
-export function secretsProblems(secrets: SecretsState): SecretsProblem[] {
+export function secretsProblems(secrets: SecretsState): FeatureProblem[] {
   const rotation = rotationIn(secrets.lines)
   if (!isRunning(rotation)) return removedVoterProblems(secrets)
 
@@ -35,7 +36,7 @@ export function secretsProblems(secrets: SecretsState): SecretsProblem[] {
  * Reports removed voters that may still have the CA's key. A voter that has rejoined with its old
  * node key is the same host, and is not reported. That happens after the repair of a voter's log.
  */
-function removedVoterProblems({ lines, members, authorities }: SecretsState): SecretsProblem[] {
+function removedVoterProblems({ lines, members, authorities }: SecretsState): FeatureProblem[] {
   // The role `edge` means a read replica, and `leaving` a voter that is being removed. `keys` are
   // the node keys that the voter had, and `everyKeyOf` returns those that the ledger has for it
   // now.
@@ -64,7 +65,7 @@ function removedVoterProblems({ lines, members, authorities }: SecretsState): Se
 function runningRotationProblem(
   { since, step }: Rotation,
   [first, ...rest]: readonly Item[],
-): SecretsProblem {
+): FeatureProblem {
   const more = rest.length > 0 ? `${rest.length} more, and for ` : ''
   const wait = first ? `, and waits for ${more}${first.what}: ${first.why}` : '.'
   const risk = `The rotation of secrets that began at ${new Date(since).toISOString()} is at the step ${step}${wait}`

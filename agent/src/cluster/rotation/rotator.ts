@@ -38,6 +38,7 @@ import { LedgerRefused } from '../../platform/ledger.ts'
 import { LEDGER_CONFLICT, type LedgerEdit } from '../../raft/ledger.ts'
 import type { Agent } from '../../server/feature.ts'
 import { ifSiteManagerAway } from '../../server/site-manager/away.ts'
+import type { FeatureProblem } from '../../types/problems.ts'
 import {
   type Item,
   type Kind,
@@ -46,7 +47,6 @@ import {
   PARTS,
   type RotationRequest,
   type RotationStatus,
-  type SecretsProblem,
 } from '../../types/rotation.ts'
 import { readCertificates } from '../join/feature.ts'
 import { rotationIn, stateEdits } from './ledger-lines.ts'
@@ -132,7 +132,7 @@ export class Rotator {
     return this.#describe(rotationIn(this.#agent.ledger))
   }
 
-  problems(): SecretsProblem[] {
+  problems(): FeatureProblem[] {
     const { config, node, ledger } = this.#agent
     const { role, ready, members } = node.status()
     if (role !== 'leader' || !ready) return []

@@ -2,9 +2,11 @@
  * Defines the messages about takeovers that agents and commands exchange. In a takeover
  * (`raft-nginx takeover`), one voter removes the lost voters and continues as a cluster of its own.
  */
+
 import { z } from 'zod'
 import type { Json } from '../../lib/pure/json-type.ts'
 import { NODE_ID } from '../../lib/pure/node-id.ts'
+import { featureProblem } from '../../types/problems.ts'
 
 export const TAKEOVER_PATH = '/v1/cluster/takeover'
 export const STANDING_PATH = '/v1/cluster/standing'
@@ -84,8 +86,5 @@ export const takeoverPlan = z.strictObject({
 export type TakeoverPlan = Json<typeof takeoverPlan>
 
 /** The field `takeover` of `/status`. */
-export const takeoverStatus = z.object({
-  problems: z.array(z.object({ name: z.string(), risk: z.string(), remedy: z.string() })),
-})
+export const takeoverStatus = z.object({ problems: z.array(featureProblem) })
 export type TakeoverStatus = Json<typeof takeoverStatus>
-export type TakeoverProblem = TakeoverStatus['problems'][number]

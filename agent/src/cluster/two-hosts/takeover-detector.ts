@@ -27,8 +27,9 @@ import type { MemberStatus } from '../../store/api/node-api.ts'
 import { systemDisk } from '../../store/log/disk.ts'
 import type { Takeover } from '../../store/node/takeover.ts'
 import { keysOf } from '../../store/peers/member-keys.ts'
+import type { FeatureProblem } from '../../types/problems.ts'
 import { readJsonFile, removeIfPresent } from '../repair/repair-files.ts'
-import { type Declaration, declaration, type TakeoverProblem } from './api-types.ts'
+import { type Declaration, declaration } from './api-types.ts'
 import {
   incarnationDigest,
   isAheadOf,
@@ -67,7 +68,7 @@ export class TakeoverDetector {
   /** The declaration of the takeover that has superseded this node, if any. */
   #declaration: Declaration | null = null
   /** One problem for each removed voter that was found running with its old data. */
-  #returnedProblems: readonly TakeoverProblem[] = []
+  #returnedProblems: readonly FeatureProblem[] = []
   /** The time of the next round in monotonic ms. It is Infinity while a round is running. */
   #askAt = Number.NEGATIVE_INFINITY
 
@@ -90,13 +91,13 @@ export class TakeoverDetector {
     if (stored && stored !== 'unreadable') this.#fence(stored)
   }
 
-  problems(): TakeoverProblem[] {
+  problems(): FeatureProblem[] {
     const own = this.ownRemovalProblem()
     return own === null ? [...this.#returnedProblems] : [own]
   }
 
   /** Returns the problem to report if this node is superseded, and otherwise null. */
-  ownRemovalProblem(): TakeoverProblem | null {
+  ownRemovalProblem(): FeatureProblem | null {
     if (this.#declaration === null) return null
     const { config, node, engine } = this.#options.agent
     const { by } = this.#declaration
@@ -216,7 +217,7 @@ export class TakeoverDetector {
   }
 
   /** Asks a removed voter, and returns a problem if it runs with its old data. */
-  async #problemAbout(voter: RemovedVoter): Promise<TakeoverProblem[]> {
+  async #problemAbout(voter: RemovedVoter): Promise<FeatureProblem[]> {
     const { agent, ask } = this.#options
     const answer = await ask(voter)
     // An agent that responds with an error is assumed to have the old data.

@@ -2,7 +2,9 @@
  * Builds the messages that `status` and the log show about hosts that a takeover has removed. In a
  * takeover, one voter removes the others and continues alone. Each problem has a risk and a remedy.
  */
-import type { Declaration, TakeoverProblem } from './api-types.ts'
+
+import type { FeatureProblem } from '../../types/problems.ts'
+import type { Declaration } from './api-types.ts'
 
 /** A voter of the cluster that continues after the takeover. */
 export interface SurvivingVoter {
@@ -24,10 +26,10 @@ export function rejoinAdvice(host: string, { node, address, takesTokens }: Survi
  * log entries which the surviving cluster lacks.
  */
 function withLossWarning(
-  problem: TakeoverProblem,
+  problem: FeatureProblem,
   host: string,
   { node }: SurvivingVoter,
-): TakeoverProblem {
+): FeatureProblem {
   return {
     name: problem.name,
     risk: `${problem.risk}. ACKNOWLEDGED WRITES MAY BE LOST: ${host} has committed log entries that ${node} lacks`,
@@ -45,7 +47,7 @@ export function supersededProblem(
   { by, at }: Declaration,
   survivor: SurvivingVoter,
   isAhead: boolean,
-): TakeoverProblem {
+): FeatureProblem {
   const problem = {
     name: 'superseded',
     risk: `${by} took over at ${new Date(at).toISOString()} and removed ${self}, which serves old data and takes no writes`,
@@ -61,7 +63,7 @@ export function returnedHostProblem(
   host: string,
   survivor: SurvivingVoter,
   isAhead: boolean,
-): TakeoverProblem {
+): FeatureProblem {
   const problem = {
     name: `returned ${host}`,
     risk: `${host}, which a takeover removed, runs with its old data: its sites and rules get no changes`,
@@ -73,7 +75,7 @@ export function returnedHostProblem(
 /**
  * Returns the problem that the survivor reports about a removed host that has a leader of its own.
  */
-export function secondClusterProblem(host: string, survivor: SurvivingVoter): TakeoverProblem {
+export function secondClusterProblem(host: string, survivor: SurvivingVoter): FeatureProblem {
   return {
     name: `second-cluster ${host}`,
     risk: `TWO CLUSTERS: ${host}, which a takeover removed, accepts writes as a separate cluster`,

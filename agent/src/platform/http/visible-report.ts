@@ -2,9 +2,10 @@
  * Who may see what of the fleet's fields of `/status`, which name sites, hosts and directories and quote nginx's files. The
  * store has a copy of the whole fields, and decides that itself, so that `/status` never waits for the fleet.
  */
+
 import type { ConfigSyncStatus } from '../../types/gateways/config-sync-status.ts'
 import type { GatewayReport } from '../../types/gateways/rules-status.ts'
-import type { EveryProblem, Serving } from '../../types/gateways/serving-status.ts'
+import type { WholeServing } from '../../types/gateways/serving-status.ts'
 import { cameThroughGateway } from './access.ts'
 import type { Exchange } from './exchange.ts'
 import { type Caller, checkPermission } from './permissions.ts'
@@ -78,7 +79,7 @@ function publicRules(whole: GatewayReport) {
 }
 
 function visibleServing(
-  { everyProblem, ...whole }: Serving & EveryProblem,
+  { everyProblem, ...whole }: WholeServing,
   { incoming, caller }: Asker,
 ): object {
   const { nginx, hasSites, sitesWithErrors = [], siteFaults = [] } = whole

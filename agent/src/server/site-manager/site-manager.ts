@@ -2,7 +2,7 @@
 
 import type { Calls } from '../../lib/children/calls.ts'
 import type { SiteManagerOffers } from '../../platform/offers.ts'
-import type { Condition } from '../../types/recording.ts'
+import type { NodeProblem } from '../../types/problems.ts'
 
 /** Whether the fleet works. */
 export interface SiteManagerState {
@@ -22,7 +22,7 @@ export interface SiteManagerState {
 export interface SiteManagerPart {
   /** Fields of the report's `status`. The store passes them on unread. */
   readonly state: Readonly<Record<'structure' | 'rules' | 'nginx', unknown>>
-  readonly conditions: readonly Condition[]
+  readonly conditions: readonly NodeProblem[]
 }
 
 /** What the store needs to know of the fleet without asking. The fleet sends it twice a second, if it has changed. */

@@ -36,7 +36,7 @@ import {
 import { followChanges } from '../../platform/records.ts'
 import { asLogIndex } from '../../raft/types.ts'
 import type { StoreFeed } from '../../server/site-manager/interface.ts'
-import type { FeatureProblem } from '../../types/alerts.ts'
+import type { FeatureProblem } from '../../types/problems.ts'
 import type { CertificateInfo, CertificateList } from './api-types.ts'
 import { edgesLosingCertificate, type Placement } from './edges/audiences.ts'
 import { EdgeCertificateStore } from './edges/opener.ts'

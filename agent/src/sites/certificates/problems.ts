@@ -7,7 +7,7 @@
  * last order. `wanted` is set if the cluster orders and renews the certificate.
  */
 import { z } from 'zod'
-import type { FeatureProblem } from '../../types/alerts.ts'
+import type { FeatureProblem } from '../../types/problems.ts'
 import { FURTHER } from '../model/problems.ts'
 import type { Certificate } from './store.ts'
 

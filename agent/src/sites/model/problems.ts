@@ -1,7 +1,7 @@
 /**
  * The one list of problems, which `status`, `/v1/fleet`, the page and the webhook show. Imports no schema, so that the page can use it.
  *
- *     a feature's `problems()`   ─► its field in /status ─► FEATURE_ALERTS ─┐
+ *     a feature's `problems()`   ─► its field in /status ─► featureAlert() ─┐
  *     traffic/health/problems.ts ─► `serving` in /status ───────────────────┼─► listProblems ─► one entry for each `id`
  *     platform/conditions.ts     ─► /v1/fleet/self ─────────────────────────┘
  *
@@ -10,72 +10,22 @@
  */
 
 import { namesText } from '../../lib/pure/format.ts'
+import { groupBy } from '../../lib/pure/group-by.ts'
+import { alertNamed } from '../../types/alerts.ts'
 import { isReason } from '../../types/gateways/reasons.ts'
+import type { Listing, ReportedProblem } from '../../types/problems.ts'
 import { notReadyReasonOf } from './gateways/report-fields.ts'
 
-export interface ProblemIdentity {
-  /** of docs/alerts.yml */
-  readonly alert: string
-  /** null: the whole cluster */
-  readonly node: string | null
-  readonly site?: string | undefined
-  readonly pool?: string | undefined
-  /** Tells apart problems of one alert that concern no site or pool, such as two certificates. */
-  readonly subject?: string | undefined
-}
-
-export interface ReportedProblem extends ProblemIdentity {
-  readonly detail: string
-  /** Unix ms */
-  readonly since?: number | undefined
-  /** a code of gateways/reasons.ts */
-  readonly reason?: string | undefined
-  /** The `id` of the problem that explains this one. */
-  readonly causedBy?: string | undefined
-  /** The gateways that report a problem of a site or a pool. */
-  readonly gateways?: readonly string[] | undefined
-}
-
-export interface Listing {
-  readonly id: string
-  /** Those of the problems that this one causes. */
-  readonly sites?: readonly string[] | undefined
-  /** It affects more sites than are listed. */
-  readonly hasFurtherSites?: true | undefined
-}
+/** What makes up a problem's `id`. */
+type Identity = Pick<ReportedProblem, 'alert' | 'node' | 'site' | 'pool' | 'subject'>
 
 /** The `subject` of the entry that stands for the rest of a long list. */
 export const FURTHER = 'further'
 
 const SITES_NAMED_MAX = 5
 
-/** Several gateways report these about the same thing, which is one problem of the cluster. */
-const OF_CLUSTER: ReadonlySet<string> = new Set([
-  'RaftNginxTakeover',
-  'RaftNginxNodeCopy',
-  'RaftNginxDataUndecided',
-  'RaftNginxLeaderChanges',
-  'RaftNginxOpening',
-  'RaftNginxRolloutWithdrawn',
-  'RaftNginxRolloutWaits',
-  'RaftNginxSecrets',
-  'RaftNginxBackups',
-  'RaftNginxSiteCertificateExpires',
-  'RaftNginxSiteCertificateFails',
-])
-/** The same, but each gateway judges by its own requests. So the entry names the gateways. */
-const OF_TRAFFIC: ReadonlySet<string> = new Set([
-  'RaftNginxPoolDown',
-  'RaftNginxSiteErrors',
-  'RaftNginxNameUnresolved',
-])
-const OF_RULES: ReadonlySet<string> = new Set([
-  'RaftNginxRulesNotInForce',
-  'RaftNginxRulesNotCompiled',
-])
-
 /** Such as `RaftNginxNginxDown/node1` or `RaftNginxPoolDown/shop`. */
-export function problemId({ alert, node, site, pool, subject }: ProblemIdentity): string {
+export function problemId({ alert, node, site, pool, subject }: Identity): string {
   const host = isOfCluster(alert) ? null : node
   return [alert, host, site, pool, subject].filter(Boolean).join('/')
 }
@@ -84,8 +34,7 @@ export function problemId({ alert, node, site, pool, subject }: ProblemIdentity)
 export function listProblems<Problem extends ReportedProblem>(
   reported: readonly Problem[],
 ): (Problem & Listing)[] {
-  const distinct = joinProblems(reported).map(withReason)
-  return withCauses(withIds(distinct))
+  return withCauses(withIds(joinProblems(reported).map(withReason)))
 }
 
 /** What people are shown. */
@@ -106,39 +55,31 @@ export function affectedText({ sites = [], hasFurtherSites }: Omit<Listing, 'id'
 export function joinProblems<Problem extends ReportedProblem>(
   problems: readonly Problem[],
 ): Problem[] {
-  const groups = new Map<unknown, [Problem, ...Problem[]]>()
-  for (const problem of problems) {
-    const key = isOfCluster(problem.alert) ? problemId(problem) : problem
-    const group = groups.get(key)
-    if (group === undefined) groups.set(key, [problem])
-    else group.push(problem)
-  }
-  return [...groups.values()].map(([first, ...rest]) =>
-    isOfCluster(first.alert) ? joined(first, rest) : first,
+  const groups = groupBy(problems, problem =>
+    isOfCluster(problem.alert) ? problemId(problem) : problem,
   )
+  return Array.from(groups.values(), joined)
 }
 
 function isOfCluster(alert: string): boolean {
-  return OF_CLUSTER.has(alert) || OF_TRAFFIC.has(alert)
+  return alertNamed(alert)?.joined !== undefined
 }
 
-function joined<Problem extends ReportedProblem>(
-  first: Problem,
-  rest: readonly Problem[],
-): Problem {
-  const differing = OF_TRAFFIC.has(first.alert)
-    ? rest.filter(({ detail }) => detail !== first.detail)
-    : []
+function joined<Problem extends ReportedProblem>(same: readonly Problem[]): Problem {
+  const first = same[0] as Problem
+  if (!isOfCluster(first.alert)) return first
+  const isOfTraffic = alertNamed(first.alert)?.joined === 'traffic'
+  const differing = isOfTraffic ? same.filter(({ detail }) => detail !== first.detail) : []
   const nodes = differing.flatMap(({ node }) => node ?? [])
   const detail = nodes.length > 0 ? `${first.detail}; also on ${namesText(nodes)}` : first.detail
-  const times = [first, ...rest].flatMap(({ since }) => since ?? [])
-  const gateways = [first, ...rest].flatMap(({ node }) => node ?? [])
+  const times = same.flatMap(({ since }) => since ?? [])
+  const gateways = same.flatMap(({ node }) => node ?? [])
   return {
     ...first,
     node: null,
     detail,
     ...(times.length > 0 && { since: Math.min(...times) }),
-    ...(OF_TRAFFIC.has(first.alert) && gateways.length > 0 && { gateways }),
+    ...(isOfTraffic && gateways.length > 0 && { gateways }),
   }
 }
 
@@ -205,5 +146,6 @@ function causeIdOf(problem: ReportedProblem): string | undefined {
     return problemId({ alert, node, subject: 'full' })
   if (alert === 'RaftNginxNotReady' && isReason({ reason }, 'leader-unknown'))
     return problemId({ alert: 'RaftNginxNoLeader', node: null })
-  return OF_RULES.has(alert) ? problemId({ alert: 'RaftNginxNginxDown', node }) : causedBy
+  const isOfRules = alertNamed(alert)?.source === 'rules'
+  return isOfRules ? problemId({ alert: 'RaftNginxNginxDown', node }) : causedBy
 }

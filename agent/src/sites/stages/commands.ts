@@ -42,7 +42,6 @@ import {
 import { detailText, type ListedRollout, stateText } from './cli/text.ts'
 
 export { addStagingOptions } from './cli/staging.ts'
-export type { RolloutProblem } from './problems.ts'
 
 const EPILOGUE = `
 With --staged, a change of sites, pools or rules goes to one gateway, then to a

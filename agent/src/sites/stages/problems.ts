@@ -3,8 +3,10 @@
  * There are two problems: a rollout waits for a person, or the leader has recently withdrawn a
  * change.
  */
+
 import { z } from 'zod'
-import type { Json } from '../../lib/pure/json-type.ts'
+import type { FeatureProblem } from '../../types/problems.ts'
+import { featureProblem } from '../../types/problems.ts'
 import type { Rollout } from '../model/stages/api-types.ts'
 import { withdrawalText } from '../model/stages/words.ts'
 
@@ -12,20 +14,16 @@ export const PROBLEM_NAMES = ['withdrawn', 'waiting'] as const
 /** A withdrawal is reported for this long, unless a later rollout completes. */
 const WITHDRAWAL_REPORTED_MS = 3_600_000
 
-/** `risk` describes the problem, and `remedy` says what to do. */
 const problem = z.object({
   name: z.enum(PROBLEM_NAMES),
   subject: z.string().optional().describe('The number of the rollout.'),
-  risk: z.string(),
-  remedy: z.string(),
+  ...featureProblem.omit({ name: true }).shape,
 })
 /** The field `rollouts` of `/status`. */
 export const rolloutsStatusSchema = z.object({ problems: z.array(problem) })
 
-export type RolloutProblem = Json<typeof problem>
-
 /** @param rollouts all rollouts, the newest first */
-export function problemsOf(rollouts: readonly Rollout[], nowMs: number): RolloutProblem[] {
+export function problemsOf(rollouts: readonly Rollout[], nowMs: number): FeatureProblem[] {
   const waiting = rollouts.find(({ state }) => state === 'waiting')
   // Rollouts that a person has aborted (`endedBy` is set) are skipped. An abort is not a problem,
   // and it does not end the report of an earlier withdrawal.
@@ -33,7 +31,7 @@ export function problemsOf(rollouts: readonly Rollout[], nowMs: number): Rollout
     ({ state, endedBy }) => state === 'completed' || (state === 'withdrawn' && endedBy === null),
   )
 
-  const problems: RolloutProblem[] = []
+  const problems: FeatureProblem[] = []
   if (waiting) {
     const risk = `rollout ${waiting.id} (${waiting.summary}) waits: ${waiting.reason}`
     const remedy =

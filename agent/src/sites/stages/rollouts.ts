@@ -35,6 +35,7 @@ import { startClusterJob } from '../../platform/cluster-job.ts'
 import { cachedUntilChange, catchUp, type RecordFeed } from '../../platform/records.ts'
 import { authorText } from '../../types/change-words.ts'
 import type { Origin } from '../../types/changes.ts'
+import type { FeatureProblem } from '../../types/problems.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
 import type { Replay } from '../explain/feature.ts'
 import type { Agent } from '../feature.ts'
@@ -47,7 +48,7 @@ import { NameProbes } from './name-probes.ts'
 import { candidateOf, Observer } from './observer.ts'
 import { siteOf } from './outcomes.ts'
 import { createGatewayProber } from './probes.ts'
-import { problemsOf, type RolloutProblem } from './problems.ts'
+import { problemsOf } from './problems.ts'
 import { isServing, type OwnGateway, ownSample, type Sample, type Span } from './sample.ts'
 import { createStager } from './stager.ts'
 import { scoreOf } from './stages.ts'
@@ -175,7 +176,7 @@ export class Rollouts {
     return (await this.#read()).all
   }
 
-  problems(): RolloutProblem[] {
+  problems(): FeatureProblem[] {
     return problemsOf(this.known, this.#agent.clock.clusterMs())
   }
 

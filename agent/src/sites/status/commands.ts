@@ -1,8 +1,7 @@
 /**
- * The fleet's entry point for the command line. It has no command of its own: `raft-nginx status`
+ * This folder's entry point for the command line. It has no command of its own: `raft-nginx status`
  * uses these exports to show problems and edges.
  */
-export { adviceFor } from './advice.ts'
 export { edgeDetailLines, edgeSummaryLines } from './cli/edges-text.ts'
 export type { EdgeDetail, EdgeFleet } from './edge-types.ts'
 export { EDGES_PATH } from './edge-words.ts'

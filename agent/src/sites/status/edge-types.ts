@@ -1,13 +1,8 @@
-/**
- * The schemas of `GET /v1/fleet/edges` (all edges) and `GET /v1/fleet/edges/NAME` (one edge), which
- * `raft-nginx status` and the page show. An edge is "off" if it does not respond. A "finding" is
- * one thing that is wrong with an edge, such as old data, and an "outlier" is an edge with a
- * finding. A `condition` is an alert that applies to the edge now. This file imports nothing from
- * Node.js, so that the page can use its types.
- */
+/** The schemas of `GET /v1/fleet/edges` (all edges) and `GET /v1/fleet/edges/NAME` (one edge), which `raft-nginx status` and the page show. */
+
 import { z } from 'zod'
 import type { Json } from '../../lib/pure/json-type.ts'
-import { condition } from '../../types/recording.ts'
+import { nodeProblem } from '../../types/problems.ts'
 import { TROUBLE_NAMES } from './edge-words.ts'
 import { memberState } from './fleet-types.ts'
 
@@ -37,7 +32,7 @@ export const edgeFleet = z
       .array(finding.extend({ nodes: names }))
       .describe('The problems of edges, the worst first.'),
     serving: z
-      .array(condition.extend({ node: z.string() }))
+      .array(nodeProblem.extend({ node: z.string() }))
       .describe('Problems of sites and pools on edges.'),
   })
   .meta({ id: 'EdgeFleet' })
@@ -65,11 +60,11 @@ export const edgeDetail = z
     children: names,
     status: memberState.nullable().describe('Null if the edge does not respond.'),
     findings: z.array(finding),
-    conditions: z.array(condition),
+    conditions: z.array(nodeProblem),
   })
   .meta({ id: 'EdgeDetail' })
 
-export type Finding = Json<typeof finding>
+export type EdgeFinding = Json<typeof finding>
 export type EdgeFleet = Json<typeof edgeFleet>
 export type EdgeGroup = Json<typeof group>
 export type EdgeDetail = Json<typeof edgeDetail>

@@ -20,9 +20,11 @@ import { SharedResult } from '../../platform/gather/shared-result.ts'
 import { type MergedEdges, type Query, silentNames } from '../../platform/gather/topic.ts'
 import type { Tree, TreePosition } from '../../platform/gather/tree.ts'
 import type { Store } from '../../server/site-manager/interface.ts'
+import { alertNamed } from '../../types/alerts.ts'
 import { CUT_OFF } from '../../types/gateways/progress-text.ts'
 import { EDGE_OFFLINE } from '../../types/gateways/reasons.ts'
 import type { ServingProblem } from '../../types/gateways/serving-status.ts'
+import type { NodeProblem, ReportedProblem } from '../../types/problems.ts'
 import type { Labels } from '../../types/rules/groups.ts'
 import {
   type EdgeProblem,
@@ -33,7 +35,6 @@ import {
 } from '../model/traffic/problems.ts'
 import { type EdgeDetail, type EdgeFleet, finding } from './edge-types.ts'
 import { TROUBLE_NAMES } from './edge-words.ts'
-import type { NodeProblem } from './fleet-types.ts'
 import {
   DETAIL_CHARS_MAX,
   type EdgeState,
@@ -69,14 +70,6 @@ interface EdgesResponse {
  */
 const GATHER_MS = 2_000
 const HANGING_TEXT = `it is connected, but has not responded in ${GATHER_MS / 1000} s`
-/** The alerts that concern sites and pools rather than the edge itself. */
-const SITE_ALERTS: readonly string[] = [
-  'RaftNginxPoolDown',
-  'RaftNginxNameUnresolved',
-  'RaftNginxSiteErrors',
-  'RaftNginxSiteNotServed',
-  'RaftNginxCapacity',
-]
 
 const edgeState = z.object({
   version: z.string().max(64),
@@ -122,7 +115,7 @@ export class EdgesView {
   readonly #askOne: Query<string, OwnState | null>
   /** When each edge last responded, in Unix milliseconds. */
   #seenAt = new Map<string, number>()
-  #problems: readonly NodeProblem[] = []
+  #problems: readonly (NodeProblem & ReportedProblem)[] = []
 
   constructor(options: EdgesViewOptions) {
     const { gather, own } = options
@@ -150,7 +143,7 @@ export class EdgesView {
   }
 
   /** Returns the problems that the last query found. */
-  problems(): NodeProblem[] {
+  problems(): (NodeProblem & ReportedProblem)[] {
     if (this.total === 0) return []
     const serving = this.fleet.last?.value.serving ?? []
     return [...this.#problems, ...serving]
@@ -217,7 +210,7 @@ export class EdgesView {
       groupsOf: node => groups?.groupsOf(node) ?? [],
     })
 
-    const serving = (value?.serving ?? []).filter(({ alert }) => SITE_ALERTS.includes(alert))
+    const serving = (value?.serving ?? []).filter(concernsSites)
     const fleet = {
       ...summary,
       ...(isCutOff && { total: this.total }),
@@ -246,7 +239,7 @@ export class EdgesView {
 }
 
 function responseOf(self: string, state: OwnState): EdgesResponse {
-  const siteProblems = state.conditions.filter(({ alert }) => SITE_ALERTS.includes(alert))
+  const siteProblems = state.conditions.filter(concernsSites)
   return {
     states: [{ value: edgeStateOf(state), names: [self] }],
     serving: edgeProblemsOf(self, siteProblems as ServingProblem[]),
@@ -266,4 +259,8 @@ function pathTo(name: string, positions: ReadonlyMap<string, TreePosition>): str
     parent = positions.get(parent)?.parent
   }
   return path
+}
+
+function concernsSites({ alert }: NodeProblem): boolean {
+  return alertNamed(alert)?.onEdge === 'site'
 }

@@ -8,8 +8,7 @@ import { type FleetOptions, FleetView } from './fleet-view.ts'
 import type { OwnPartSources } from './own-part.ts'
 import { FLEET_ROUTES } from './routes.ts'
 
-export { adviceFor, isUrgent, problemSortKey } from './advice.ts'
-export type { Fleet, FleetProblem } from './fleet-types.ts'
+export type { Fleet } from './fleet-types.ts'
 export { sentReport } from './report.ts'
 export type { FleetView }
 

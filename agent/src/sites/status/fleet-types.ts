@@ -4,10 +4,12 @@
  * clock of the agent that responds. This file imports nothing from Node.js, so that the page can
  * use its types.
  */
+
 import { z } from 'zod'
 import type { Json } from '../../lib/pure/json-type.ts'
 import { gatewayReport } from '../../types/gateways/rules-status.ts'
-import { condition, mark } from '../../types/recording.ts'
+import { fleetProblem } from '../../types/problems.ts'
+import { mark } from '../../types/recording.ts'
 
 /** The state of an optional part of the agent, such as config sync, or null if that part is off. */
 const partState = z
@@ -15,30 +17,25 @@ const partState = z
   .nullable()
   .default(null)
 
-/** The fields of a member's state that `/status` has too. */
-const sharedState = z.object({
-  role: z.enum(['leader', 'follower', 'candidate']),
-  term: z.number(),
-  commitIndex: z.number(),
-  appliedIndex: z.number(),
-  stalenessMs: z.number().nullable(),
-  ready: z.boolean(),
-  version: z.string(),
-  edge: partState.describe('The state of memory reads, as in /status; null if they are off.'),
-  structure: partState.describe('The state of config sync, as in /status; null if it is off.'),
-  rules: gatewayReport
-    .nullable()
-    .default(null)
-    .describe('The state of the rules, as in /status; null without the key-value store.'),
-})
-
-const disk = z.object({ freeBytes: z.number(), sizeBytes: z.number() })
-
-export const memberState = sharedState
-  .extend({
+export const memberState = z
+  .object({
+    role: z.enum(['leader', 'follower', 'candidate']),
+    term: z.number(),
+    commitIndex: z.number(),
+    appliedIndex: z.number(),
+    stalenessMs: z.number().nullable(),
+    ready: z.boolean(),
+    version: z.string(),
+    edge: partState.describe('The state of memory reads, as in /status; null if they are off.'),
+    structure: partState.describe('The state of config sync, as in /status; null if it is off.'),
+    rules: gatewayReport
+      .nullable()
+      .default(null)
+      .describe('The state of the rules, as in /status; null without the key-value store.'),
     leader: z.string().nullable(),
     startedAt: z.number(),
-    disk: disk
+    disk: z
+      .object({ freeBytes: z.number(), sizeBytes: z.number() })
       .nullable()
       .describe('The fullest disk of the node; null if the node has its data in memory.'),
     nginx: z
@@ -52,7 +49,7 @@ export const memberState = sharedState
 
 const member = z.object({
   id: z.string(),
-  // The value `edge` means a read replica here. The API keeps that name for compatibility.
+  // The value `edge` means a replica here. The API keeps that name for compatibility.
   membership: z.enum(['voter', 'learner', 'edge', 'leaving']),
   address: z.string().describe("The address of the member's agent."),
   gateway: z
@@ -82,28 +79,6 @@ const member = z.object({
     .describe('The groups of the member; missing if it has no labels.'),
   status: memberState.nullable().describe("Null if the member's agent does not respond."),
 })
-/**
- * An entry of the fleet's list of problems. In that list, equal conditions of several nodes are
- * merged, and each problem is linked to the problem that causes it.
- */
-const problem = condition.extend({
-  id: z.string().describe('Stays the same while the problem lasts.'),
-  sites: z
-    .array(z.string())
-    .optional()
-    .describe('The sites that have problems because of this problem.'),
-  hasFurtherSites: z
-    .literal(true)
-    .optional()
-    .describe('The problem affects more sites than are listed.'),
-  node: z.string().nullable().describe('Null for a problem of the whole cluster.'),
-  gateways: z
-    .array(z.string())
-    .optional()
-    .describe(
-      'The gateways that report this problem of a site or pool. At most one edge is named.',
-    ),
-})
 
 /** `GET /v1/fleet`, and the event `fleet` of `GET /v1/fleet/events`. */
 export const fleetSchema = z
@@ -122,7 +97,7 @@ export const fleetSchema = z
       .optional()
       .describe('The number of edges, if there are any. See /v1/fleet/edges.'),
     isEdge: z.literal(true).optional().describe('The agent that responds is an edge.'),
-    problems: z.array(problem).describe('The alerts whose condition holds now.'),
+    problems: z.array(fleetProblem).describe('The alerts whose condition holds now.'),
   })
   .meta({ id: 'Fleet' })
 
@@ -175,9 +150,6 @@ export const fleetHistory = z
 export type Fleet = Json<typeof fleetSchema>
 export type FleetMember = Json<typeof member>
 export type MemberState = Json<typeof memberState>
-export type FleetProblem = Json<typeof problem>
-/** A problem as one gateway reports it. */
-export type NodeProblem = Omit<FleetProblem, 'id' | 'sites' | 'hasFurtherSites'>
 export type FleetHistory = Json<typeof fleetHistory>
 export type Curves = Json<typeof curves>
 export type NamedCurves = Json<typeof namedCurves>

@@ -23,12 +23,13 @@ import { NO_TREE } from '../../platform/gather/tree.ts'
 import type { Absences } from '../../platform/offers.ts'
 import type { SiteManagerPart, Store } from '../../server/site-manager/interface.ts'
 import type { EdgeStatus, MemberStatus } from '../../store/api/node-api.ts'
-import { type Condition, HOUR_MS, STEP_MS, stepsOfLastHour } from '../../types/recording.ts'
+import type { NodeProblem, ReportedProblem } from '../../types/problems.ts'
+import { HOUR_MS, STEP_MS, stepsOfLastHour } from '../../types/recording.ts'
 import { listProblems } from '../model/problems.ts'
 import { reportRequest } from './ask-member.ts'
 import { isCutOff } from './edge-words.ts'
 import { EdgesView, type EdgesViewOptions } from './edges-view.ts'
-import type { Fleet, FleetHistory, FleetMember, NodeProblem } from './fleet-types.ts'
+import type { Fleet, FleetHistory, FleetMember } from './fleet-types.ts'
 import { buildHistory, mergeMarks } from './last-hour.ts'
 import { type OwnPartSources, ownPartOf } from './own-part.ts'
 import { parseSentReport, type Report } from './report.ts'
@@ -87,7 +88,7 @@ export class FleetView {
   readonly #options: FleetOptions
   readonly #records = new Map<string, MemberRecord>()
   /** If this node is an edge, the alerts that apply to this node. Empty on a member. */
-  #ownConditions: readonly Condition[] = []
+  #ownConditions: readonly NodeProblem[] = []
   #absences: Absences = { leaderlessSince: null, unlinkedSince: new Map() }
   /** Caches the JSON of the last hour. The key changes whenever the JSON would. */
   #history: { readonly key: string; readonly json: Promise<string> } | null = null
@@ -196,9 +197,10 @@ export class FleetView {
     // its own problems. `gather.reaches` is false if this node is an edge and the member is a read
     // replica, to which an edge has no route.
     const isAlone = isCutOff(memberFields)
+    const reachable = members.filter(member => gather.reaches(member))
     const problems = isAlone
       ? this.#ownConditions.map(condition => ({ ...condition, node: id as string | null }))
-      : this.#problems(members.filter(member => gather.reaches(member)))
+      : [...reachable.flatMap(member => this.#problemsOf(member.id)), ...this.edges.problems()]
 
     if (leader === null && !isAlone) {
       const voters = members.filter(({ role }) => role === 'voter')
@@ -222,10 +224,6 @@ export class FleetView {
       // `listProblems` merges equal problems, gives each an id, and links each to its cause.
       problems: listProblems(problems),
     }
-  }
-
-  #problems(members: readonly MemberStatus[]): NodeProblem[] {
-    return [...members.flatMap(member => this.#problemsOf(member.id)), ...this.edges.problems()]
   }
 
   /**
@@ -304,7 +302,7 @@ export class FleetView {
   /**
    * Returns the failure to reach a member, or else its `conditions`: the alerts that apply to it.
    */
-  #problemsOf(id: string): readonly NodeProblem[] {
+  #problemsOf(id: string): (NodeProblem & ReportedProblem)[] {
     const { failure = null, last = null } = this.#records.get(id) ?? {}
     if (failure !== null) {
       // `link` is this node's Raft connection to the member, which the member may have refused.

@@ -10,12 +10,12 @@
 
 import { namesText, thousands } from '../../lib/pure/format.ts'
 import type { Folded } from '../../platform/gather/fold.ts'
-import type { AlertName } from '../../types/alerts.ts'
+import { alertNamed } from '../../types/alerts.ts'
 import { EDGE_OFFLINE } from '../../types/gateways/reasons.ts'
-import type { Condition } from '../../types/recording.ts'
-import type { EdgeFleet, EdgeGroup, Finding } from './edge-types.ts'
+import type { FleetProblem, NodeProblem } from '../../types/problems.ts'
+import type { EdgeFinding, EdgeFleet, EdgeGroup } from './edge-types.ts'
 import { TROUBLE_NAMES, TROUBLES, type Trouble } from './edge-words.ts'
-import type { FleetProblem, MemberState } from './fleet-types.ts'
+import type { MemberState } from './fleet-types.ts'
 
 /**
  * What an edge reports about itself. It has no counters or times, so that the responses of most
@@ -23,16 +23,13 @@ import type { FleetProblem, MemberState } from './fleet-types.ts'
  */
 export interface EdgeState {
   readonly version: string
-  readonly findings: readonly Finding[]
+  readonly findings: readonly EdgeFinding[]
 }
 
-/**
- * The part of a node's report that is judged here. `conditions` are the alerts that apply to the
- * node.
- */
+/** The part of a node's report that is judged here. */
 export interface OwnState {
   readonly status: MemberState
-  readonly conditions: readonly Condition[]
+  readonly conditions: readonly NodeProblem[]
 }
 
 export const DETAIL_CHARS_MAX = 400
@@ -47,28 +44,12 @@ const BEHIND_MS = 10_000
  */
 const LISTED_MAX = 5
 
-/** The kind of trouble that each alert stands for on an edge. */
-const TROUBLE_OF: Partial<Record<AlertName, Trouble>> = {
-  RaftNginxEdgeNotFollowing: 'cannot-follow',
-  RaftNginxQuarantined: 'cannot-follow',
-  RaftNginxNginxDown: 'nginx',
-  RaftNginxConfigSync: 'nginx',
-  RaftNginxRulesNotInForce: 'rules',
-  RaftNginxRulesNotCompiled: 'rules',
-  RaftNginxDiskNearlyFull: 'host',
-  RaftNginxSlowDisk: 'host',
-  RaftNginxClock: 'host',
-  RaftNginxNodeCopy: 'host',
-  RaftNginxStateMachine: 'host',
-  RaftNginxStateMachineFails: 'host',
-}
-
 export function edgeStateOf({ status, conditions }: OwnState): EdgeState {
   const { version, stalenessMs, nginx } = status
   const details = new Map<Trouble, string>()
   for (const { alert, detail, remedy } of conditions) {
-    const trouble = TROUBLE_OF[alert]
-    if (trouble !== undefined && !details.has(trouble))
+    const trouble = alertNamed(alert)?.onEdge
+    if (trouble !== undefined && trouble !== 'site' && !details.has(trouble))
       details.set(trouble, remedy ? `${detail}. ${remedy}` : detail)
   }
 
@@ -96,7 +77,7 @@ export function edgeStateOf({ status, conditions }: OwnState): EdgeState {
 export function findingsWithVersionCheck(
   { version, findings }: EdgeState,
   newest: string,
-): Finding[] {
+): EdgeFinding[] {
   const isOld = version.localeCompare(newest, 'en', { numeric: true }) < 0
   const detail = `it runs ${version}, but the members run ${newest}`
   return [...findings, ...(isOld ? [{ trouble: 'old-version' as const, detail }] : [])]
@@ -208,7 +189,7 @@ export function edgesWithTrouble({ outliers }: EdgeFleet, trouble: Trouble): str
  */
 export function problemsByTrouble(
   fleet: EdgeFleet,
-): (Pick<FleetProblem, 'alert' | 'detail'> & Pick<Finding, 'trouble'>)[] {
+): (Pick<FleetProblem, 'alert' | 'detail'> & Pick<EdgeFinding, 'trouble'>)[] {
   return TROUBLE_NAMES.flatMap(trouble => {
     const nodes = edgesWithTrouble(fleet, trouble)
     if (nodes.length === 0 || trouble === 'old-version') return []

@@ -1,14 +1,13 @@
 /**
- * The fleet's part of this node's report: the state of nginx, rules and config sync, and the alerts
+ * The site manager's part of this node's report: the state of nginx, rules and config sync, and the alerts
  * about them. The store's recorder adds it to its own part.
  */
 
 import { type AlertTest, conditionsOf, testFeatureAlerts } from '../../platform/conditions.ts'
 import type { SiteManagerPart } from '../../server/site-manager/interface.ts'
-import type { FeatureProblem, ProblemSource } from '../../types/alerts.ts'
 import type { GatewayReport } from '../../types/gateways/rules-status.ts'
 import type { Serving } from '../../types/gateways/serving-status.ts'
-import type { Condition } from '../../types/recording.ts'
+import type { NodeProblem, ProblemsByFeature } from '../../types/problems.ts'
 import { alertOf, obstacleOf } from '../model/gateways/state.ts'
 import type { MemberState } from './fleet-types.ts'
 
@@ -21,17 +20,13 @@ export interface OwnPartSources {
   readonly rules?: { report(): GatewayReport } | null
   /** Reports whether nginx is up, and the problems of sites and pools. */
   readonly visitors?: { serving(): Serving } | null
-  problems?(): Partial<Record<ProblemSource, readonly FeatureProblem[] | undefined>>
+  problems?(): ProblemsByFeature
 }
 
 /** Returns a function that gives the present part. Call it often: it notes when an alert begins. */
-export function ownPartOf({
-  configSync,
-  rules,
-  visitors,
-  problems,
-}: OwnPartSources): () => SiteManagerPart {
-  let conditions: Condition[] = []
+export function ownPartOf(sources: OwnPartSources): () => SiteManagerPart {
+  const { configSync, rules, visitors, problems } = sources
+  let conditions: NodeProblem[] = []
   return () => {
     const sync = configSync?.status()
     const state = {
@@ -48,25 +43,16 @@ export function ownPartOf({
   }
 }
 
-/** The API calls config sync `structure`. */
-export function testGatewayAlerts({
-  structure,
-  rules,
-}: Pick<MemberState, 'structure' | 'rules'>): readonly AlertTest[] {
-  const syncState = structure?.state ?? ''
-  return [
-    [
-      'RaftNginxConfigSync',
-      CONFIG_SYNC_FAULTS.split('|').includes(syncState),
-      `the state of config sync is "${syncState}"`,
-    ],
-    ...(rules ? testRuleAlerts(rules) : []),
-  ]
+export function testGatewayAlerts(state: Pick<MemberState, 'structure' | 'rules'>): AlertTest[] {
+  const syncState = state.structure?.state ?? ''
+  const isFaulty = CONFIG_SYNC_FAULTS.split('|').includes(syncState)
+  const detail = `the state of config sync is "${syncState}"`
+  return [['RaftNginxConfigSync', isFaulty, detail], ...testRuleAlerts(state.rules)]
 }
 
-function testRuleAlerts(rules: GatewayReport): readonly AlertTest[] {
-  const alert = alertOf(rules)
-  if (alert === null) return []
+function testRuleAlerts(rules: GatewayReport | null): AlertTest[] {
+  const alert = rules && alertOf(rules)
+  if (!rules || alert === null) return []
   // `inForce` is the log index of the active rules. `obstacleOf` says why they are not the newest.
   const indexes = `index ${rules.inForce ?? 'none'} is active, but ${rules.latest} is the newest`
   const detail = rules.state === 'behind' ? obstacleOf(rules) || indexes : rules.problem

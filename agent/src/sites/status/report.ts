@@ -5,14 +5,15 @@
  * seconds. Times are Unix ms by the member's own clock.
  */
 import { z } from 'zod'
-import { condition, recording } from '../../types/recording.ts'
+import { nodeProblem } from '../../types/problems.ts'
+import { recording } from '../../types/recording.ts'
 import { memberState } from './fleet-types.ts'
 
 export const report = recording.extend({
   node: z.string(),
   now: z.number(),
   status: memberState,
-  conditions: z.array(condition),
+  conditions: z.array(nodeProblem),
   /** On a leader, the number of log entries that each peer has not confirmed. */
   lags: z.array(z.object({ peer: z.string(), lag: z.number() })),
 })
@@ -20,7 +21,7 @@ export const report = recording.extend({
 /** The report as agents send it. An agent of 1.8.0 divides its conditions between two lists. */
 export const sentReport = report.extend({
   newerConditions: z
-    .array(condition)
+    .array(nodeProblem)
     .optional()
     .describe('Further conditions. Only an agent of 1.8.0 sends the field.'),
 })

@@ -8,12 +8,13 @@
  * that are not Raft members). They belong to *memory reads*, the feature with which nginx serves reads of the key-value
  * store from its own shared memory. `parsedOrNull(f)` returns null if `f` throws.
  */
+
 import { join } from 'node:path'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import { untilStopping } from '../../platform/feature.ts'
 import { refuse } from '../../platform/http/reply.ts'
-import type { EveryProblem } from '../../types/gateways/serving-status.ts'
-import { type Serving, serving } from '../../types/gateways/serving-status.ts'
+import type { WholeServing } from '../../types/gateways/serving-status.ts'
+import { serving } from '../../types/gateways/serving-status.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
 import type { Agent, Feature } from '../feature.ts'
 import { hasMaster } from '../model/gateways/state.ts'
@@ -120,7 +121,7 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
   status: {
     field: 'serving',
     schema: serving.describe('A request through nginx needs a token to see the problems.'),
-    of: ({ monitor }): Serving & EveryProblem => ({
+    of: ({ monitor }): WholeServing => ({
       ...monitor.serving(),
       everyProblem: monitor.problems.map(problem => ({
         problem,

@@ -9,7 +9,8 @@
  */
 
 import type { Labels, Metrics, Sample } from '../../platform/metrics.ts'
-import { NGINX_STATES, type ServingAlert } from '../../types/gateways/serving-status.ts'
+import type { AlertName } from '../../types/alerts.ts'
+import { NGINX_STATES } from '../../types/gateways/serving-status.ts'
 import { LATENCY_BOUNDS_MS } from './collect/latency.ts'
 import type { Monitor } from './health/monitor.ts'
 import { COUNTER_INDEX, countOf, STATUS_CLASSES } from './sums.ts'
@@ -117,7 +118,7 @@ export function registerHealth(into: Metrics, monitor: Monitor): void {
     into.many({ name, help, type: 'gauge' }, () => samples)
 
   // Returns 1 for each site or pool that has the alert, and 0 for the others.
-  const alertSamples = (dimension: 'site' | 'pool', alert: ServingAlert): Sample[] => {
+  const alertSamples = (dimension: 'site' | 'pool', alert: AlertName): Sample[] => {
     const withAlert = problems.filter(problem => problem.alert === alert)
     const affected = new Set(withAlert.flatMap(problem => problem[dimension] ?? []))
     const names = new Set([...affected, ...catalog[`${dimension}s`].keys()])

@@ -1,21 +1,13 @@
 /** The field `serving` of `/status`: what keeps visitors from the sites on one gateway. */
+
 import { z } from 'zod'
 import type { Json } from '../../lib/pure/json-type.ts'
+import { alertName } from '../problems.ts'
 
 export const NGINX_STATES = ['up', 'down', 'stuck', 'unknown'] as const
 
-export type ServingAlert =
-  | 'RaftNginxNginxDown'
-  | 'RaftNginxPoolDown'
-  | 'RaftNginxNameUnresolved'
-  | 'RaftNginxSiteErrors'
-  | 'RaftNginxSiteNotServed'
-  | 'RaftNginxCapacity'
-  | 'RaftNginxChecksBehind'
-
 export const servingProblem = z.object({
-  /** Any name is accepted: a newer member may know more alerts. */
-  alert: z.string() as z.ZodType<string> as z.ZodType<ServingAlert>,
+  alert: alertName,
   since: z.number().describe('Unix ms.'),
   detail: z.string().describe('What is wrong, and the cause.'),
   remedy: z.string(),
@@ -68,11 +60,8 @@ export type Serving = Json<typeof serving>
 export type SiteFault = Json<typeof siteFaults>[number]
 export type ReportedFaults = Pick<Serving, 'sitesWithErrors' | 'siteFaults'>
 
-/** What the field `serving` has for callers with scopes. No response shows it. */
-export interface EveryProblem {
+/** The field `serving` with what callers with scopes need. No response shows `everyProblem`. */
+export interface WholeServing extends Serving {
   /** Also those that `problems` only counts. `owner` is the site to which the problem's pool belongs. */
-  readonly everyProblem: readonly {
-    readonly problem: ServingProblem
-    readonly owner: string | null
-  }[]
+  readonly everyProblem: readonly { problem: ServingProblem; owner: string | null }[]
 }

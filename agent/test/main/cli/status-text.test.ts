@@ -8,13 +8,10 @@ import {
   type Status,
   withoutStaleFields,
 } from '../../../src/main/cli/status/statuses.ts'
-import {
-  evaluateAlerts,
-  HEALTH_ALERTS,
-  type NodeAlertFacts,
-} from '../../../src/platform/conditions.ts'
+import { evaluateAlerts, type NodeAlertFacts } from '../../../src/platform/conditions.ts'
 import { statusFields } from '../../../src/sites/model/gateways/report-fields.ts'
 import type { EdgeFleet } from '../../../src/sites/status/commands.ts'
+import { ALERTS } from '../../../src/types/alerts.ts'
 import { condition } from '../../../src/types/gateways/reasons.ts'
 import type { GatewayReport } from '../../../src/types/gateways/rules-status.ts'
 import type { Serving, ServingProblem } from '../../../src/types/gateways/serving-status.ts'
@@ -144,7 +141,9 @@ t.test('a cause is shown once, with the sites that it affects', async t => {
 t.test("the problems of a member's disk and data are shown, as on the page", async t => {
   const health = (facts: Partial<NodeAlertFacts>) => {
     const all = { notReady: '', quarantine: null, check: null, structure: null, ...facts }
-    return { problems: evaluateAlerts(all, [], 0).filter(({ alert }) => HEALTH_ALERTS.has(alert)) }
+    return {
+      problems: evaluateAlerts(all, [], 0).filter(({ alert }) => ALERTS[alert].source === 'health'),
+    }
   }
   const headlines = (nodes: readonly MemberStatus[]) =>
     linesOf(nodes).filter(line => /^(?:problem|warning|nothing)/.test(line))

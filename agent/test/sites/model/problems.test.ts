@@ -4,13 +4,9 @@ import t from 'tap'
 import { certificateProblems } from '../../../src/sites/certificates/problems.ts'
 import { emptyCertificate } from '../../../src/sites/certificates/schedule.ts'
 import type { Certificate } from '../../../src/sites/certificates/store.ts'
-import {
-  affectedText,
-  listProblems,
-  type ReportedProblem,
-  rootCauses,
-} from '../../../src/sites/model/problems.ts'
-import { ADVICE, ADVICE_BY_REASON, adviceFor } from '../../../src/sites/status/advice.ts'
+import { affectedText, listProblems, rootCauses } from '../../../src/sites/model/problems.ts'
+import { ADVICE_BY_REASON, ALERTS, adviceFor } from '../../../src/types/alerts.ts'
+import type { ReportedProblem } from '../../../src/types/problems.ts'
 
 const DAY_MS = 86_400_000
 
@@ -75,7 +71,7 @@ t.test(
     const adviceOf = (rest: object) =>
       adviceFor({ ...listProblems([problem('NotReady', 'a', rest)])[0], alert })
     t.equal(adviceOf({ reason: 'peer-refused' }), ADVICE_BY_REASON['peer-refused'])
-    t.equal(adviceOf({ reason: 'agent-behind', detail: 'b refused: x' }), ADVICE[alert])
+    t.equal(adviceOf({ reason: 'agent-behind', detail: 'b refused: x' }), ALERTS[alert])
     t.equal(
       adviceOf({ detail: 'b refused: a was known with another data directory' }),
       ADVICE_BY_REASON['data-directory-replaced'],

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { SystemClock } from '../../../src/lib/os/clock.ts'
-import { clockProblems } from '../../../src/platform/clock-problems.ts'
+import { clockProblems } from '../../../src/platform/conditions.ts'
 import { NOTICE } from '../../../src/store/api/notices.ts'
 import { decodeEnvelope } from '../../../src/store/node/envelope.ts'
 import { VoterClocks } from '../../../src/store/node/voter-clocks.ts'

@@ -5,7 +5,7 @@ import { groupBy } from '../../../lib/pure/group-by.ts'
 import { type Query, silentNames } from '../../../platform/gather/topic.ts'
 import type { Agent } from '../../../server/feature.ts'
 import type { MemberStatus } from '../../../store/api/node-api.ts'
-import { FAILING_MACHINE, type FeatureProblem } from '../../../types/alerts.ts'
+import { FAILING_MACHINE } from '../../../types/alerts.ts'
 import {
   DATABASE_MIB,
   MACHINES_MAX,
@@ -17,6 +17,7 @@ import {
   nodeMachines,
   STATE_MIB,
 } from '../../../types/machines.ts'
+import type { FeatureProblem } from '../../../types/problems.ts'
 import { effectProblem, type Found } from '../../shared/effect-problems.ts'
 import { allowAdvice } from '../../shared/host-advice.ts'
 import { mibText } from '../../shared/mib-text.ts'

@@ -13,46 +13,24 @@ import {
   hasReason,
   mainCondition,
 } from '../../../sites/model/gateways/state.ts'
-import {
-  affectedText,
-  type Listing,
-  listProblems,
-  type ReportedProblem,
-  rootCauses,
-} from '../../../sites/model/problems.ts'
-import { adviceFor, type EdgeFleet, problemsByTrouble } from '../../../sites/status/commands.ts'
+import { affectedText, listProblems, rootCauses } from '../../../sites/model/problems.ts'
+import { type EdgeFleet, problemsByTrouble } from '../../../sites/status/commands.ts'
 import { foreignMemberProblem } from '../../../store/node/copy-problems.ts'
-import { type FeatureProblem, featureAlert, PROBLEM_SOURCES } from '../../../types/alerts.ts'
-import type { Condition } from '../../../types/recording.ts'
+import { adviceFor, alertNamed, featureAlert, PROBLEM_SOURCES } from '../../../types/alerts.ts'
+import type { FeatureProblem, Listing, ReportedProblem } from '../../../types/problems.ts'
 import { siteManagerAbsence } from '../../../types/site-manager-absence.ts'
-import { isCutOffEdge, isReadyOrExplained, type MemberStatus, type Status } from './statuses.ts'
+import {
+  isCutOffEdge,
+  isReadyOrExplained,
+  type MemberStatus,
+  type Status,
+  servingProblems,
+} from './statuses.ts'
 
-type ProblemWithRemedy = ReportedProblem & Pick<FeatureProblem, 'name' | 'remedy'>
-
-type MemberProblem = ReportedProblem & Pick<Condition, 'alert' | 'remedy'>
+type Named = ReportedProblem & Pick<FeatureProblem, 'name' | 'remedy'>
 
 /** An element of `problems` of `status --json`. */
-export type StatusProblem = Omit<ProblemWithRemedy, 'detail'> &
-  Listing &
-  Pick<FeatureProblem, 'risk'>
-
-/**
- * The alerts that the list of problems leaves out, because other parts of the output show them: the
- * warnings about members, the table of edges, or the opening lines when `status` runs on an edge.
- */
-const SHOWN_ELSEWHERE: ReadonlySet<string> = new Set([
-  'RaftNginxNoLeader',
-  'RaftNginxAgentDown',
-  'RaftNginxNotReady',
-  'RaftNginxEdgesOff',
-  'RaftNginxEdgesInTrouble',
-  'RaftNginxEdgeNotFollowing',
-])
-/** The alerts for a gateway that does not apply the newest rules. */
-const RULE_ALERTS: ReadonlySet<string> = new Set([
-  'RaftNginxRulesNotInForce',
-  'RaftNginxRulesNotCompiled',
-])
+export type StatusProblem = Omit<Named, 'detail'> & Listing & FeatureProblem
 
 /**
  * Returns the problems of the whole cluster.
@@ -63,25 +41,20 @@ export function statusProblems(
   nodes: readonly MemberStatus[],
   edges: EdgeFleet | null,
 ): StatusProblem[] {
-  // `PROBLEM_SOURCES` lists the fields of `/status` in which features report problems, such as
-  // `backups`.
   const featureProblems = PROBLEM_SOURCES.flatMap(source =>
     nodes.flatMap(({ id, status }) =>
-      (status?.[source]?.problems ?? []).map(
-        ({ risk, ...problem }: FeatureProblem): ProblemWithRemedy => ({
-          ...problem,
-          alert: featureAlert(source, problem.name),
-          node: id,
-          subject: problem.subject ?? problem.name,
-          // These texts lack the node's name, so that those of many edges are equal.
-          detail: source === 'machines' ? `${id}: ${risk}` : risk,
-        }),
-      ),
+      (status?.[source]?.problems ?? []).map(({ risk, ...problem }) => ({
+        ...problem,
+        alert: featureAlert(source, problem.name),
+        node: id,
+        subject: problem.subject ?? problem.name,
+        // These texts lack the node's name, so that those of many edges are equal.
+        detail: source === 'machines' ? `${id}: ${risk}` : risk,
+      })),
     ),
   )
-
-  const isTakeover = ({ alert }: ProblemWithRemedy): boolean => alert === 'RaftNginxTakeover'
-  const reported = [
+  const isTakeover = ({ alert }: Named): boolean => alert === 'RaftNginxTakeover'
+  const reported: ReportedProblem[] = [
     // `raft-nginx takeover` makes one voter remove the others and continue alone. Problems that
     // result from a takeover are listed first, because they may mean that two clusters accept
     // writes.
@@ -94,14 +67,18 @@ export function statusProblems(
     ...edgeProblems(first, edges),
   ]
 
-  return listProblems(reported).map(({ detail, ...rest }) => ({ ...rest, risk: detail }))
+  return listProblems(reported.map(withAdvice)).map(({ detail, ...rest }) => ({
+    ...rest,
+    risk: detail,
+  }))
 }
 
 /** Formats the problems, with each root cause once. */
 export function problemLines(problems: readonly StatusProblem[]): string[] {
-  const shown = rootCauses(problems).filter(({ alert }) => !SHOWN_ELSEWHERE.has(alert))
+  // The warnings about members, the table of edges and an edge's opening lines show the problems of nodes.
+  const shown = rootCauses(problems).filter(({ alert }) => alertNamed(alert)?.source !== 'nodes')
   return shown.flatMap(problem => {
-    if (RULE_ALERTS.has(problem.alert)) return ruleLines(problem, shown)
+    if (isOfRules(problem)) return ruleLines(problem, shown)
     return [`problem: ${problem.risk}${affectedText(problem)}`, `  ${problem.remedy}`]
   })
 }
@@ -112,9 +89,7 @@ export function problemLines(problems: readonly StatusProblem[]): string[] {
  * the first of them.
  */
 function ruleLines(problem: StatusProblem, all: readonly StatusProblem[]): string[] {
-  const same = all.filter(
-    ({ alert, remedy }) => RULE_ALERTS.has(alert) && remedy === problem.remedy,
-  )
+  const same = all.filter(other => isOfRules(other) && other.remedy === problem.remedy)
   if (same[0] !== problem) return []
   const sites = [...new Set(same.flatMap(other => other.sites ?? []))]
   const { hasFurtherSites } = same.find(other => other.hasFurtherSites) ?? problem
@@ -122,16 +97,18 @@ function ruleLines(problem: StatusProblem, all: readonly StatusProblem[]): strin
   return [`problem: ${nodes}: ${problem.remedy}${affectedText({ sites, hasFurtherSites })}`]
 }
 
+function isOfRules({ alert }: StatusProblem): boolean {
+  return alertNamed(alert)?.source === 'rules'
+}
+
 /** Returns the problems of members that are down or not ready, and of a missing leader. */
-function memberProblems(first: Status, nodes: readonly MemberStatus[]): ProblemWithRemedy[] {
+function memberProblems(first: Status, nodes: readonly MemberStatus[]): ReportedProblem[] {
   // An edge that reaches no member cannot tell whether the members are down.
   if (isCutOffEdge(first, nodes)) return []
-  const problems = nodes.flatMap(({ id, status, isForeign }): MemberProblem[] => {
+  const problems = nodes.flatMap(({ id, status, isForeign }): ReportedProblem[] => {
     if (isForeign) return [{ alert: 'RaftNginxNodeCopy', node: id, ...foreignMemberProblem(id) }]
-    if (status === null)
-      return [
-        { alert: 'RaftNginxAgentDown', node: id, detail: `the agent of ${id} does not respond` },
-      ]
+    const silence = `the agent of ${id} does not respond`
+    if (status === null) return [{ alert: 'RaftNginxAgentDown', node: id, detail: silence }]
     if (isReadyOrExplained(status)) return []
     // `status.notReady` is a message for people. `notReadyReasonOf` derives a reason code from it.
     const reason = notReadyReasonOf(status.notReady)
@@ -140,18 +117,18 @@ function memberProblems(first: Status, nodes: readonly MemberStatus[]): ProblemW
   })
   if (!nodes.some(({ status }) => status?.leader.id))
     problems.unshift({ alert: 'RaftNginxNoLeader', node: null, detail: 'there is no leader' })
-  return problems.map(withAdvice)
+  return problems
 }
 
-/** Adds the standard remedy for the alert, unless the problem has its own. */
-function withAdvice(problem: MemberProblem): ProblemWithRemedy {
+/** Adds the alert's name and its standard remedy, unless the problem has its own. */
+function withAdvice(problem: ReportedProblem): Named {
   const remedy = problem.remedy ?? adviceFor(problem).remedy.replaceAll('`', '"')
-  return { ...problem, name: problem.alert, remedy }
+  return { name: problem.alert, ...problem, remedy }
 }
 
-function healthProblems({ id, status }: MemberStatus): ProblemWithRemedy[] {
-  const reported: Omit<MemberProblem, 'node'>[] = [...(status?.health?.problems ?? [])]
-  // `health` is empty through a gateway, and lacks a fleet that is starting or has only just failed.
+function healthProblems({ id, status }: MemberStatus): ReportedProblem[] {
+  const reported: Omit<ReportedProblem, 'node'>[] = [...(status?.health?.problems ?? [])]
+  // `health` is empty through a gateway, and lacks a site manager that is starting or has only just failed.
   const absence = status && siteManagerAbsence(status)
   if (absence && !reported.some(({ alert }) => alert === 'RaftNginxFleetDown'))
     reported.push({ alert: 'RaftNginxFleetDown', detail: absence })
@@ -160,29 +137,11 @@ function healthProblems({ id, status }: MemberStatus): ProblemWithRemedy[] {
     // node's name is then put before the detail.
     const isAboutOneNode = adviceFor(problem).title.includes('…')
     const detail = isAboutOneNode ? `${id}: ${problem.detail}` : problem.detail
-    return withAdvice({ ...problem, node: id, detail })
+    return { ...problem, node: id, detail }
   })
 }
 
-/** Returns the problems that affect the visitors of sites, as members and edges report them. */
-function servingProblems(
-  nodes: readonly MemberStatus[],
-  edges: EdgeFleet | null,
-): ProblemWithRemedy[] {
-  const reported = [
-    ...nodes.flatMap(({ id, status }) =>
-      (status?.serving?.problems ?? []).map(problem => ({ ...problem, node: id })),
-    ),
-    ...(edges?.serving ?? []),
-  ]
-  return reported.map(problem => ({
-    name: problem.alert,
-    ...problem,
-    remedy: problem.remedy ?? '',
-  }))
-}
-
-function ruleProblems({ id, status }: MemberStatus): ProblemWithRemedy[] {
+function ruleProblems({ id, status }: MemberStatus): ReportedProblem[] {
   const rules = status?.rules
   const alert = rules?.hasNginx && hasProblem(rules) ? alertOf(rules) : null
   if (!rules || alert === null) return []
@@ -193,16 +152,15 @@ function ruleProblems({ id, status }: MemberStatus): ProblemWithRemedy[] {
     ? 'reload-blocked'
     : mainCondition(rules)?.reason
   const remedy = rules.problem.replaceAll('\n', '; ')
-  return [{ name: alert, alert, node: id, reason, detail, remedy }]
+  return [{ alert, node: id, reason, detail, remedy }]
 }
 
 /**
  * Returns the problems of the edges. If the agent that was asked is itself an edge, its own problem
  * comes first.
  */
-function edgeProblems({ me, tree }: Status, edges: EdgeFleet | null): ProblemWithRemedy[] {
+function edgeProblems({ me, tree }: Status, edges: EdgeFleet | null): ReportedProblem[] {
   const all = (edges ? problemsByTrouble(edges) : []).map(({ alert, trouble, detail }) => ({
-    name: alert,
     alert,
     node: null,
     subject: trouble,
@@ -213,5 +171,5 @@ function edgeProblems({ me, tree }: Status, edges: EdgeFleet | null): ProblemWit
   if (!tree?.problem) return all
   const alert = 'RaftNginxEdgeNotFollowing'
   const detail = `${me.id} does not follow the log`
-  return [{ name: alert, alert, node: me.id, detail, remedy: tree.problem.message }, ...all]
+  return [{ alert, node: me.id, detail, remedy: tree.problem.message }, ...all]
 }

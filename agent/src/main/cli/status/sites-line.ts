@@ -1,19 +1,15 @@
 /**
  * Builds the first line of `raft-nginx status`, which says whether the sites are being served. The
- * line sums up what the Raft members and the edges (gateways that are not members) report about
+ * line sums up what the Raft members and the edges report about
  * their nginx and its traffic.
  */
 
-import { namesText } from '../../../lib/pure/format.ts'
+import { countOf, namesText } from '../../../lib/pure/format.ts'
 import type { EdgeFleet } from '../../../sites/status/commands.ts'
-import type { ServingProblem } from '../../../types/gateways/serving-status.ts'
+import type { AlertName } from '../../../types/alerts.ts'
+import type { ReportedProblem } from '../../../types/problems.ts'
 import type { MemberStatus } from './statuses.ts'
-
-/** A problem that visitors notice. `alert` is its type, and `node` the gateway that reports it. */
-type ReportedServingProblem = Pick<ServingProblem, 'site' | 'pool'> & {
-  readonly alert: string
-  readonly node: string
-}
+import { servingProblems } from './statuses.ts'
 
 /**
  * Returns a line such as `sites: served by all 3 gateways`, or `sites: errors on shop.example;
@@ -21,12 +17,7 @@ type ReportedServingProblem = Pick<ServingProblem, 'site' | 'pool'> & {
  * @param members the members that are gateways
  */
 export function sitesLine(members: readonly MemberStatus[], edges: EdgeFleet | null): string {
-  const reported: ReportedServingProblem[] = [
-    ...members.flatMap(({ id, status }) =>
-      (status?.serving?.problems ?? []).map(problem => ({ ...problem, node: id })),
-    ),
-    ...(edges?.serving ?? []),
-  ]
+  const reported = servingProblems(members, edges)
   const reports = members.flatMap(({ status }) => status?.serving ?? [])
   const hasNoSites = reports.length > 0 && reports.every(({ hasSites }) => hasSites === false)
   if (hasNoSites && reported.length === 0) return 'sites: none'
@@ -47,7 +38,7 @@ export function sitesLine(members: readonly MemberStatus[], edges: EdgeFleet | n
   const served = failures.length === 0 && known > 0 ? [servedText(known, total)] : []
   const unreported = [
     ...(unknown.length > 0 ? [namesText(unknown.map(({ id }) => id))] : []),
-    ...(unknownEdges > 0 ? [`${unknownEdges} ${unknownEdges === 1 ? 'edge' : 'edges'}`] : []),
+    ...(unknownEdges > 0 ? [countOf(unknownEdges, 'edge')] : []),
   ]
   const unknownPhrase =
     unreported.length > 0 ? [`state unknown on ${unreported.join(' and ')}`] : []
@@ -60,9 +51,9 @@ function servedText(serving: number, total: number): string {
 }
 
 /** Returns one phrase for each type of failure, with the affected sites, pools or gateways. */
-function failurePhrases(reported: readonly ReportedServingProblem[]): string[] {
+function failurePhrases(reported: readonly ReportedProblem[]): string[] {
   const phrase = (
-    alert: string,
+    alert: AlertName,
     field: 'site' | 'pool' | 'node',
     text: (names: string) => string,
   ) => {

@@ -100,7 +100,7 @@ function printStatus(
 function toleranceNow({ members, takeover }: Status, nodes: readonly MemberStatus[]): Tolerance {
   // If another voter has run `raft-nginx takeover`, this node is no longer a member, and reports
   // the problem `superseded`. Its list of voters is out of date, so count none of them.
-  if (takeover?.problems.some(({ name }) => name === 'superseded')) return toleranceOf([], false)
+  if (takeover?.problems?.some(({ name }) => name === 'superseded')) return toleranceOf([], false)
   const voters = nodes.filter(({ id }) =>
     members.some(member => member.id === id && member.role === 'voter'),
   )

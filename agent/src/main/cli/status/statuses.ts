@@ -1,39 +1,29 @@
 /** The fields of `GET /status` that `raft-nginx status` reads, from both halves of an agent. */
 
-import type { RefusedCaller, RefusedClient } from '../../../access/operators/feature.ts'
+import type { RefusedClient } from '../../../access/operators/feature.ts'
 import type * as cluster from '../../../cli/member-statuses.ts'
-import type { Opening } from '../../../cluster/insecure-peers/feature.ts'
 import type { TreeStatus } from '../../../cluster/recorder/feature.ts'
-import type { RolloutProblem } from '../../../sites/stages/commands.ts'
+import type { EdgeFleet } from '../../../sites/status/commands.ts'
 import { oldCopySubject } from '../../../store/node/copy-problems.ts'
-import type { FeatureProblem } from '../../../types/alerts.ts'
+import type { ProblemSource } from '../../../types/alerts.ts'
 import type { GatewayReport } from '../../../types/gateways/rules-status.ts'
 import type { Serving } from '../../../types/gateways/serving-status.ts'
-import type { Condition } from '../../../types/recording.ts'
-import type { SecretsProblem } from '../../../types/rotation.ts'
+import type { FeatureProblem, NodeProblem, ReportedProblem } from '../../../types/problems.ts'
 import { siteManagerAbsence } from '../../../types/site-manager-absence.ts'
 
-/** A field is missing or null if its feature is off, or if the caller may not see it. */
-export interface Status extends cluster.Status {
+type FeatureFields = {
+  readonly [Source in ProblemSource]?: { readonly problems?: readonly FeatureProblem[] } | null
+}
+
+/** A field is missing, null or empty if its feature is off, or if the caller may not see it. */
+export interface Status extends cluster.Status, FeatureFields {
   readonly unmetVoters?: readonly string[]
   readonly sqlite?: { readonly version: string } | null
   readonly rules?: GatewayReport | null
-  /** The object is empty if the request came through a gateway. */
-  readonly openings?: { readonly problems?: readonly Opening[] } | null
-  readonly operators?: {
-    readonly problems: readonly RefusedCaller[]
-    readonly refusedClients?: readonly RefusedClient[]
-  } | null
-  readonly secrets?: { readonly problems: readonly SecretsProblem[] } | null
-  readonly rollouts?: { readonly problems: readonly RolloutProblem[] } | null
-  readonly backups?: { readonly problems: readonly SecretsProblem[] } | null
-  readonly takeover?: { readonly problems: readonly SecretsProblem[] } | null
+  readonly operators?: FeatureFields['operators'] & { refusedClients?: readonly RefusedClient[] }
   /** The state of this gateway's nginx, and the problems that visitors notice. */
   readonly serving?: Serving | null
-  readonly machines?: { readonly problems: readonly FeatureProblem[] } | null
-  readonly webhook?: { readonly problems: readonly FeatureProblem[] } | null
-  readonly certificates?: { readonly problems: readonly FeatureProblem[] } | null
-  readonly health?: { readonly problems: readonly Condition[] } | null
+  readonly health?: { readonly problems: readonly NodeProblem[] } | null
   readonly tree?: TreeStatus | null
 }
 
@@ -59,9 +49,20 @@ export function isReadyOrExplained({ me, ready, notReady, health, tree }: Status
   return ready || isQuarantined || isOldCopy || notReady === tree?.problem?.message
 }
 
-/** Removes the fields that are only the last copy from a fleet that is away. */
+/** Removes the fields that are only the last copy from a site manager that is away. */
 export function withoutStaleFields(status: Status): Status {
   if (siteManagerAbsence(status) === null) return status
   const ofGateway = { rules: null, serving: null, structure: null }
   return { ...status, ...ofGateway, rollouts: null, certificates: null, webhook: null }
+}
+
+/** Returns the problems that affect the visitors of sites, as members and edges report them. */
+export function servingProblems(
+  nodes: readonly MemberStatus[],
+  edges: EdgeFleet | null,
+): ReportedProblem[] {
+  const ofMembers = nodes.flatMap(({ id, status }) =>
+    (status?.serving?.problems ?? []).map(problem => ({ ...problem, node: id })),
+  )
+  return [...ofMembers, ...(edges?.serving ?? [])]
 }

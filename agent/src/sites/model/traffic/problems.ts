@@ -3,11 +3,8 @@
 import { z } from 'zod'
 import { namesText } from '../../../lib/pure/format.ts'
 import type { Json } from '../../../lib/pure/json-type.ts'
-import {
-  type ServingAlert,
-  type ServingProblem,
-  servingProblem,
-} from '../../../types/gateways/serving-status.ts'
+import type { AlertName } from '../../../types/alerts.ts'
+import { type ServingProblem, servingProblem } from '../../../types/gateways/serving-status.ts'
 import { problemId } from '../problems.ts'
 
 const NODES_NAMED_MAX = 5
@@ -18,7 +15,7 @@ const words = z.string().max(2_000)
 export const edgeProblems = z
   .array(
     servingProblem.extend({
-      alert: z.string().max(100) as z.ZodType<string> as z.ZodType<ServingAlert>,
+      alert: z.string().max(100) as z.ZodType<string> as z.ZodType<AlertName>,
       detail: words.describe('As the first of `nodes` says it.'),
       remedy: words,
       site: words.optional(),

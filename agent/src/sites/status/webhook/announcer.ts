@@ -6,7 +6,7 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Clock } from '../../../lib/os/clock.ts'
 import type { JobLease } from '../../../platform/cluster-job.ts'
-import type { FleetProblem } from '../feature.ts'
+import type { FleetProblem } from '../../../types/problems.ts'
 import { newsMessage } from './message.ts'
 import type { WebhookServices } from './poster.ts'
 import { POSTED, type Setting } from './stored.ts'

@@ -4,8 +4,10 @@
  * is a secret, so no response contains any part of the URL. A random id, `urlId`, identifies the
  * URL instead.
  */
+
 import { z } from 'zod'
 import type { Json } from '../../../lib/pure/json-type.ts'
+import { featureProblem } from '../../../types/problems.ts'
 
 export const WEBHOOK_PATH = '/v1/webhook'
 export const TEST_PATH = `${WEBHOOK_PATH}/test`
@@ -39,11 +41,7 @@ export const webhookRequest = z.strictObject({
  * key that decrypts the URL. `risk` describes the
  * problem, and `remedy` says what to do.
  */
-const problem = z.object({
-  name: z.enum(['delivery', 'key']),
-  risk: z.string(),
-  remedy: z.string(),
-})
+const problem = featureProblem.extend({ name: z.enum(['delivery', 'key']) })
 
 /** The field `webhook` of `/status`. */
 export const ownWebhook = z.object({
@@ -103,7 +101,6 @@ export const voterState = z.object({
 })
 
 export type WebhookRequest = z.output<typeof webhookRequest>
-export type WebhookProblem = Json<typeof problem>
 export type WebhookStatus = Json<typeof webhookStatus>
 export type WebhookChanged = Json<typeof webhookChanged>
 export type TestResult = Json<typeof testResult>

@@ -1,6 +1,6 @@
 /**
  * Formats the webhook's messages: the "news", which are the problems that have begun or ended, and
- * the test message. Each problem has an "advice" with a title and a remedy (status/advice.ts).
+ * the test message. Each problem has an "advice" with a title and a remedy (types/alerts.ts).
  * Problems with the same advice form a group under one heading.
  *
  * One HTTP request suits all supported receivers. Slack, Mattermost and Discord's `/slack` show the
@@ -9,8 +9,9 @@
  */
 import { durationText } from '../../../lib/pure/duration.ts'
 import { namesText } from '../../../lib/pure/format.ts'
+import { adviceFor, isUrgent, problemSortKey } from '../../../types/alerts.ts'
+import type { FleetProblem } from '../../../types/problems.ts'
 import { affectedText, FURTHER } from '../../model/problems.ts'
-import { adviceFor, type FleetProblem, isUrgent, problemSortKey } from '../feature.ts'
 import type { EndedProblem, News } from './tracker.ts'
 
 export interface Message {

@@ -17,8 +17,10 @@
  * is the stored record with the open problems, the recently `ended` problems, and the `times` of
  * the last messages.
  */
+
+import { isUrgent } from '../../../types/alerts.ts'
+import type { FleetProblem } from '../../../types/problems.ts'
 import { FURTHER, problemId } from '../../model/problems.ts'
-import { type FleetProblem, isUrgent } from '../feature.ts'
 import type { Outage as LeaderlessPeriod } from './api-types.ts'
 import type { OpenProblem, PostingRecord } from './stored.ts'
 

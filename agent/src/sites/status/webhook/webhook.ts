@@ -38,7 +38,6 @@ import {
   testResult,
   type VoterState,
   voterState,
-  type WebhookProblem,
   type WebhookStatus,
 } from './api-types.ts'
 import type { Failure } from './delivery.ts'
@@ -229,7 +228,7 @@ export class Webhook {
    * Returns why this member cannot post, as a list of at most one problem. The field `risk`
    * describes the problem.
    */
-  problems(): WebhookProblem[] {
+  problems(): WebhookStatus['problems'] {
     if (this.#decrypted === null || this.#decrypted.urlId !== this.#urlId) return []
     const { nodeId, certificates } = this.agent.config
     if (this.#decrypted.url === null) {

@@ -3,12 +3,12 @@
 import { pino } from 'pino'
 import t from 'tap'
 import { NETWORK_VARIABLES } from '../../../../src/lib/os/network-variables.ts'
-import { ADVICE } from '../../../../src/sites/status/advice.ts'
 import { deliver } from '../../../../src/sites/status/webhook/delivery.ts'
 import { newsMessage, testMessage } from '../../../../src/sites/status/webhook/message.ts'
 import { ATTEMPTS_MAX, Sender } from '../../../../src/sites/status/webhook/sender.ts'
 import { urlFault } from '../../../../src/sites/status/webhook/url.ts'
 import type { AlertName } from '../../../../src/types/alerts.ts'
+import { ALERTS } from '../../../../src/types/alerts.ts'
 import { type Given, listed, type Post, SECRET, startReceiver } from './fixtures.ts'
 
 for (const name of NETWORK_VARIABLES) process.env[name] = ''
@@ -31,9 +31,9 @@ t.test(
     const ended = [{ ...nginx, since: 0, until: 90_000 }]
     const { body, headers } = newsMessage('prod', { begun: pool ? [pool] : [], ended })
     t.strictSame(JSON.parse(body).text.split('\n'), [
-      `raft-nginx prod: ${ADVICE.RaftNginxPoolDown.title}`,
+      `raft-nginx prod: ${ALERTS.RaftNginxPoolDown.title}`,
       '```',
-      `PROBLEM: ${ADVICE.RaftNginxPoolDown.title}`,
+      `PROBLEM: ${ALERTS.RaftNginxPoolDown.title}`,
       '- pool app is dead; this affects a.example',
       '  Start it',
       'ENDED after 1m30s: nginx is down on gw2',
@@ -85,7 +85,7 @@ t.test('every message fits Discord and ntfy', async t => {
       site: `${at}.example`,
       detail: `${at} ${'界'.repeat(at === 0 ? 2_000 : 20)}`,
     }))
-  const all = (Object.keys(ADVICE) as AlertName[]).flatMap(alert => many(alert, 30))
+  const all = (Object.keys(ALERTS) as AlertName[]).flatMap(alert => many(alert, 30))
   for (const problems of [many('RaftNginxSiteErrors', 500), all]) {
     const json = jsonOf(problems)
     t.ok(json.text.length <= 2_000 && Buffer.byteLength(json.message) <= 4_096)

@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
 import type { Test } from 'tap'
 import { listProblems } from '../../../../src/sites/model/problems.ts'
-import type { FleetProblem, NodeProblem } from '../../../../src/sites/status/fleet-types.ts'
+import type { FleetProblem, ReportedProblem } from '../../../../src/types/problems.ts'
 
 export const SECRET = 'T0123-very-secret'
 
@@ -45,7 +45,7 @@ export async function startReceiver(t: Test): Promise<Receiver> {
   return receiver
 }
 
-export type Given = Partial<NodeProblem> & Pick<NodeProblem, 'alert'>
+export type Given = Partial<ReportedProblem> & Pick<ReportedProblem, 'alert'>
 
 export function listed(problems: readonly Given[], since = 0): FleetProblem[] {
   return listProblems(problems.map(each => ({ node: null, since, detail: 'broken', ...each })))
