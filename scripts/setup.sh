@@ -263,11 +263,20 @@ driver_fits() {
 
 ensure_packages() {
   packages_fit && driver_fits && return
-  # `npm ci` first deletes the content of node_modules. Behind a link, another checkout may use it.
+  # Behind a link, another checkout may use the packages.
   [ ! -L node_modules ] || fail "node_modules is a link to $(readlink node_modules), whose packages differ from package-lock.json: remove the link, or run this script there."
   say 'installing npm packages (npm ci): about 20 seconds'
+  # `npm ci` first empties node_modules. So it runs in another folder, and a failure leaves the old packages in place.
+  local next=$PWD/build/next-packages
+  rm -rf "$next"
+  mkdir -p "$next"
+  cp package.json package-lock.json .npmrc "$next"
   # Without install scripts: `begin_database` fetches or compiles the database driver.
-  npm ci --ignore-scripts --include=optional --loglevel=error || fail 'npm ci failed: see above.'
+  npm ci --prefix "$next" --ignore-scripts --include=optional --loglevel=error ||
+    fail 'npm ci failed: see above. node_modules is unchanged.'
+  if [ -e node_modules ]; then mv node_modules "$next/former"; fi
+  mv "$next/node_modules" .
+  rm -rf "$next"
 }
 
 ensure_build() {

@@ -291,3 +291,20 @@ t.test('setup.sh does not change the target of a node_modules link', async t => 
   t.match(stderr, /node_modules is a link/)
   t.ok(existsSync(join(elsewhere, 'theirs')))
 })
+
+t.test('setup.sh keeps the installed packages if it cannot get the new ones', async t => {
+  const checkout = temporaryDirectory(t)
+  mkdirSync(join(checkout, 'scripts'))
+  mkdirSync(join(checkout, 'node_modules/former'), { recursive: true })
+  for (const name of ['.npmrc', 'package.json', 'package-lock.json', 'scripts/setup.sh']) {
+    copyFileSync(join(ROOT, name), join(checkout, name))
+  }
+  const offline = { npm_config_offline: 'true', npm_config_cache: join(checkout, 'empty-cache') }
+  const { status, stderr } = spawnSync(join(checkout, 'scripts/setup.sh'), {
+    encoding: 'utf8',
+    env: { ...process.env, ...offline },
+  })
+  t.equal(status, 1)
+  t.match(stderr, /npm ci failed/)
+  t.ok(existsSync(join(checkout, 'node_modules/former')))
+})
