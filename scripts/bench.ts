@@ -1,5 +1,5 @@
 /**
- * The entry point of all benchmarks. Each is one module in benchmark/, with its help, its options and its measurement.
+ * The entry point of all benchmarks. Each is one file in benchmark/, with its help, its options and its measurement.
  * They share:
  *
  *     options.ts   reads the command line

@@ -90,7 +90,7 @@ const UNCACHED_SOURCES = [
   /node_modules\/prom-client\//,
   // These files stand for the largest chunks of the agent and of its site manager. Compiling each takes 30 ms.
   /\/(?:memory-reads\/filler|traffic\/replies)\.ts$/,
-  // Only deployments and a module's process load these.
+  // Only deployments and a state machine's process load these.
   /node_modules\/acorn\//,
   /\/machine\/database\/(?:session|test-machine)\.ts$/,
   // Few clusters load these, and only once.
@@ -182,7 +182,9 @@ for (const { path, contents } of await codeCacheOf(DIST, { all, warm: WARM.map(c
   replaceFile(path, contents)
 const problem = compileExtension()
 if (problem !== null)
-  console.warn(`warning: built without the extension that ends slow SQL of modules: ${problem}`)
+  console.warn(
+    `warning: built without the extension that ends slow SQL of state machines: ${problem}`,
+  )
 console.log('built agent/dist')
 
 function isUncachedSource(path: string): boolean {

@@ -40,7 +40,7 @@ usage: install --config FILE [options]
   --no-raise-limits on a new host, leave nginx's worker_connections and worker_rlimit_nofile as they are
   --structure       also run the companion, which turns keys into nginx configuration: agent/docs/topics/config-sync.md
   --allow-machines, --no-allow-machines
-                    whether this host runs the modules of "raft-nginx machine deploy"
+                    whether this host runs the state machines of "raft-nginx machine deploy"
   --wait SECONDS    how long to wait until the agent is ready, before saying why it is not (default: 30)
   --json            print only the result, as JSON
   --dry-run         only print what would be done

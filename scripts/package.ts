@@ -55,7 +55,7 @@ process.exitCode = await runProgram('package', () => {
   }
   if (!existsSync(INTERRUPT_EXTENSION))
     console.error(
-      'package: warning: this build lacks the extension that ends slow SQL of modules: install a C compiler, and run "npm run bundle"',
+      'package: warning: this build lacks the extension that ends slow SQL of state machines: install a C compiler, and run "npm run bundle"',
     )
   if (values.tree !== undefined) {
     if (existsSync(values.tree)) throw new Error(`${values.tree} exists already`)

@@ -28,7 +28,7 @@ Options:
   --seed S        of the noise, and of the order of generated changes (default 1)
   --skip N        leave out the first generated changes, to share them between runs
   --match TEXT    only generated changes whose description matches this regular expression
-  --batch N       sites side by side (default 10). A machine that cannot keep up with their requests spoils the result
+  --batch N       sites side by side (default 10). A host that cannot keep up with their requests spoils the result
 
 Exit status: 0 all of that holds; 1 it does not; 2 bad usage.`
 

@@ -165,11 +165,11 @@ ensure_curl() {
   say 'the examples need curl: install it (Debian: apt-get install curl)'
 }
 
-# The demo's modules also run without a sandbox, so the setup goes on without it.
+# The demo's state machines also run without a sandbox, so the setup goes on without it.
 ensure_bubblewrap() {
   if has bwrap; then return; fi
   if may_install && (apt_install bubblewrap); then return; fi
-  say 'the modules of the demo run without a sandbox unless bubblewrap is installed (Debian: apt-get install bubblewrap)'
+  say 'the state machines of the demo run without a sandbox unless bubblewrap is installed (Debian: apt-get install bubblewrap)'
 }
 
 compiles_c() { cc -E - <<<'#include <pthread.h>' >/dev/null 2>&1; }
@@ -181,7 +181,7 @@ ensure_c_compiler() {
     compgen -G 'agent/dist/interrupt-*.so' >/dev/null || rm -f build/.built
     return
   fi
-  say "without a C compiler, a module's slow SQL statement restarts its process (Debian: apt-get install gcc libc6-dev)"
+  say "without a C compiler, a state machine's slow SQL statement restarts its process (Debian: apt-get install gcc libc6-dev)"
 }
 
 # Debian has the headers of its Node.js in a separate package.

@@ -1,4 +1,4 @@
-/** Measures edge reads: see `USAGE`. */
+/** Measures memory reads: see `USAGE`. */
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,4 +1,4 @@
-/** Measures modules: see `USAGE`. */
+/** Measures state machines: see `USAGE`. */
 
 import { resolve } from 'node:path'
 import { whyNoBuild } from '../lib/builds.ts'
@@ -28,7 +28,7 @@ import {
 import { inSession, requireNginx, within } from './session.ts'
 import { failureOf } from './sites/report.ts'
 
-export const USAGE = `Measures modules, with three agents on this host. A part takes one or two minutes;
+export const USAGE = `Measures state machines, with three agents on this host. A part takes one or two minutes;
 "gateways", "routes", "access" and "visitors" take five; "large" takes longer, and needs 15 GB of disk. A part that fails does not stop the others.
 Exit status: 0 every "must" holds; 1 otherwise.
 
@@ -41,7 +41,7 @@ usage: scripts/bench machines [options]
                           watchers  commands beside watchers, and the delay to the last one
                           visitors  clients of a site beside careless visitors and due timers
                           large     import, commands, memory, restart, deployment, a new node and a snapshot, against 1 MB
-                          drivers   keys and a module with better-sqlite3 13 against 12, on Node.js from conda-forge or TEST_NODE
+                          drivers   keys and a machine with better-sqlite3 13 against 12, on Node.js from conda-forge or TEST_NODE
                         Without nginx:
                           saves     from a save to the new response in "raft-nginx dev", against "wrangler dev" (fetched from npm)
                         In memory:

@@ -33,7 +33,7 @@ import { inSession, requireNginx, type Session, within } from './session.ts'
 import { authorizationAt } from './tokens.ts'
 
 export const USAGE = `Measures what happens when clients send more writes than the cluster can handle, beside etcd behind nginx. It takes
-about 4 minutes. First, 2,000 clients write at the same moment: keys, and commands of a module with a database.
+about 4 minutes. First, 2,000 clients write at the same moment: keys, and commands of a machine with a database.
 Then 256 clients that wait for each response show the capacity. Then keys are written at fixed rates: half of the
 capacity, a multiple of it, and half again. Clients follow redirects, and repeat nothing.
 The load generator is a single process on the same host, with at most 6,000 writes under way. The last line is JSON.
@@ -100,7 +100,7 @@ interface Subject {
   readonly cluster: Cluster
   aim(): Promise<Aim>
   term(): Promise<number>
-  /** a command of a deployed module */
+  /** a command of a deployed state machine */
   readonly post?: Job['post']
   /** null: only the bursts */
   readonly overload: Overload | null

@@ -18,7 +18,7 @@ interface Source {
 
 const STORE = { command: 'scripts/bench', column: 'ratio' }
 const BURSTS = { command: 'scripts/bench --bursts', column: 'ratio' }
-const MODULE = { command: 'scripts/bench machines --only gateways', column: 'ratio' }
+const MACHINE = { command: 'scripts/bench machines --only gateways', column: 'ratio' }
 const SITE = { command: 'scripts/bench sites', column: 'raft-nginx' }
 const PAUSE = {
   command: 'scripts/bench rolling',
@@ -32,8 +32,8 @@ const SOURCES: readonly Source[] = [
   { ...STORE, row: 'writes/s, 100 bytes' },
   { ...BURSTS, row: 'writes/s, 100 bytes' },
   { ...STORE, row: 'local reads/s' },
-  { ...MODULE, row: 'commands/s at three gateways, against workerd' },
-  { ...MODULE, row: 'queries/s at three gateways, against workerd' },
+  { ...MACHINE, row: 'commands/s at three gateways, against workerd' },
+  { ...MACHINE, row: 'queries/s at three gateways, against workerd' },
   { ...PAUSE, row: '`kill -9` of the leader' },
   { ...PAUSE, row: "loss of the leader's host" },
   { ...SITE, row: 'two backends' },

@@ -89,7 +89,7 @@ export async function within<Result>(
 
 /** The descendants of this process, and those of the nginx daemons that have a pid file below the directory. */
 function killAll(directory: string): void {
-  // With file types, no link is followed: an agent renames those of its signs all the time.
+  // With file types, no link is followed: an agent renames those of its heartbeat files all the time.
   const daemons = readdirSync(directory, { recursive: true, withFileTypes: true })
     .filter(({ name }) => /nginx\.pid(\.oldbin)?$/.test(name))
     .map(({ parentPath, name }) => join(parentPath, name))
@@ -151,7 +151,7 @@ export function findNginx(): string | null {
   return null
 }
 
-/** Like `findNginx`. @throws Error if there is none, or none that has the shared memory of rules and edge reads */
+/** Like `findNginx`. @throws Error if there is none, or none that has the shared memory of rules and memory reads */
 export function requireNginx({ withMemory = false } = {}): string {
   const nginx = findNginx()
   if (nginx === null) throw new Error('nginx is not installed: run scripts/setup.sh')

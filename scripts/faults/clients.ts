@@ -20,7 +20,7 @@ const LAST_ANSWERS_MS = 60_000
 /** Number of answered requests that are sent again at the end. */
 const REPEATED_MAX = 60
 
-/** In the gateway's response to a module's read that it does not repeat: see njs/src/machine-read.ts. */
+/** In the gateway's response to a state machine's read that it does not repeat: see njs/src/machine-read.ts. */
 const READ_LOST = 'an agent ended or hung while it had this read'
 
 export interface ClientsOptions {
@@ -137,7 +137,7 @@ export class Clients {
   }
 
   /**
-   * Reads from a failed disk must be answered with an error. So must a read of a user's module whose agent was killed while
+   * Reads from a failed disk must be answered with an error. So must a read of a state machine whose agent was killed while
    * it had the read: the gateway cannot know that the read was not the cause.
    */
   #mayFail({ status, body }: Answer): boolean {

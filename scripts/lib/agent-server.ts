@@ -70,7 +70,7 @@ function memberEnvironment(node: NodePlace): Record<string, string> {
   return { ...sharedKeyFile(node), ...feed, ...(isSmallHost() && SAVING_ENVIRONMENT) }
 }
 
-/** The demo runs modules, also on a host that allows no sandbox, and needs no tokens, unless its file says otherwise. An older build refuses the settings. */
+/** The demo runs state machines, also on a host that allows no sandbox, and needs no tokens, unless its file says otherwise. An older build refuses the settings. */
 function consentEnvironment(node: NodePlace): Record<string, string> {
   const text = readFileSync(node.configFile, 'utf8')
   const open = ['allow_machines', 'allow_no_sandbox', 'anonymous_access'].filter(

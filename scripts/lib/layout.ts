@@ -40,7 +40,7 @@ export interface Shape {
   readonly relay: boolean
   /** whether each nginx has a compiler, and the setting `rules.reload` for it */
   readonly compiler: 'auto' | 'manual' | 'none'
-  /** name of a built-in state machine, or absolute path of a module */
+  /** name of a built-in engine, or absolute path of an engine's file */
   readonly machine: string
   /** a restored cluster gets a new name */
   readonly clusterName: string

@@ -11,7 +11,7 @@ const COMPILED = join(ROOT, 'agent/dist/examples')
 
 /**
  * Names stay unchanged, paths become absolute. For the examples of this project, the directory or
- * the .ts file can be given; the compiled module is used.
+ * the .ts file can be given; the compiled file is used.
  * @throws Error if the file does not exist
  */
 export function machineOf(given: string): string {
@@ -20,18 +20,18 @@ export function machineOf(given: string): string {
     throw new UsageError(
       `--machine must be ${BUILT_IN_ENGINES.join(', ')} or a path, not "${given}"`,
     )
-  const source = moduleOf(resolve(given))
+  const source = fileOf(resolve(given))
   if (!source.startsWith(`${EXAMPLES}/`)) return existing(source)
   return existing(join(COMPILED, relative(EXAMPLES, source)).replace(/\.ts$/, '.js'))
 }
 
 /** For example, `agent/examples/2-counter` contains `counter.ts`. */
-function moduleOf(path: string): string {
+function fileOf(path: string): string {
   if (!existsSync(path) || !statSync(path).isDirectory()) return path
   return join(path, `${basename(path).replace(/^[0-9]+-/, '')}.ts`)
 }
 
 function existing(path: string): string {
   if (existsSync(path)) return path
-  throw new Error(`the module ${path} does not exist; examples are compiled by "npm run build"`)
+  throw new Error(`the file ${path} does not exist; examples are compiled by "npm run build"`)
 }

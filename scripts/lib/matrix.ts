@@ -82,7 +82,7 @@ export function ensureStreamModule(program: string = nginxProgram()): string | n
   return status === 0 ? null : `cannot add the stream module, so delete ${root}: ${stderr.trim()}`
 }
 
-/** Whether nginx has the shared memory that edge reads and rules need: njs 0.8 or later. */
+/** Whether nginx has the shared memory that memory reads and rules need: njs 0.8 or later. */
 export function hasMemory(program: string = nginxProgram()): boolean {
   const found = memories.get(program) ?? hasSharedDict(program, findJsModule(program))
   memories.set(program, found)

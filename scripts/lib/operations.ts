@@ -43,7 +43,7 @@ import { lacksRelay, relayServer, startRelay } from './relay-server.ts'
 
 /** A clean shutdown takes less than 2 s. */
 export const GRACE_MS = 4_000
-/** Before that, an agent may wait this long for the visitors of its modules. */
+/** Before that, an agent may wait this long for the visitors of its state machines. */
 const DRAIN_MS = 8_000
 
 /** The same settings for all nodes, or a function of the node. */
@@ -269,7 +269,7 @@ function checkSameCluster(place: Place): void {
   }
 }
 
-/** The path of a module may change, for example when the module was moved. */
+/** The path of an engine may change, for example when its file was moved. */
 function isOtherMachine(saved: string, wanted: string): boolean {
   return saved !== wanted && !(saved.includes('/') && wanted.includes('/'))
 }

@@ -40,7 +40,7 @@ export const SHAPE_HELP = `  --data DIR          directory of the cluster (defau
   --compiler HOW      auto compiles the rules into nginx's configuration and reloads nginx (default), manual
                       reloads only for "raft-nginx rules compile", none starts no compiler
   --tls               agents authenticate each other by certificates, which are created in DIR
-  --machine WHICH     state machine: a built-in name (default sqlite-kv), the path of a module, or the
+  --machine WHICH     engine: a built-in name (default sqlite-kv), the path of a file, or the
                       directory of an example
 
 Options that are not given keep the values of the last start.

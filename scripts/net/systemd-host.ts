@@ -76,11 +76,11 @@ export class SystemdHost {
     })
   }
 
-  /** @throws Error if systemd cannot run on this machine */
+  /** @throws Error if systemd cannot run on this computer */
   async booted(): Promise<void> {
     const deadline = performance.now() + BOOT_MS_MAX
     while (this.#supervisor.exitCode === null && performance.now() < deadline) {
-      // The name shows that the host has left this machine's files behind.
+      // The name shows that the host has left this computer's files behind.
       const state = await this.run(
         `grep -qx ${this.name} /etc/hostname && systemctl is-system-running || true`,
       ).catch(() => '')
@@ -97,7 +97,7 @@ export class SystemdHost {
    */
   run(commands: string): Promise<string> {
     return new Promise((resolve, reject) => {
-      // Until the host has its own files, .bashrc would be that of this machine.
+      // Until the host has its own files, .bashrc would be that of this computer.
       const shell = ['env', '-i', ...ENVIRONMENT, 'bash', '--norc', '-ec', `cd; ${commands}`]
       const args = ['--all', `--target=${this.#systemdPid()}`, ...shell]
       execFile('nsenter', args, { maxBuffer: 2 ** 26 }, (error, stdout, stderr) => {

@@ -31,7 +31,7 @@ export function providedByLoader(sources: readonly string[]): Plugin {
  * @throws Error if the module has a top-level `await`
  */
 export async function asScript(name: string, module: string): Promise<string> {
-  // Of all dynamic imports, only that of a user's state machine is not a chunk.
+  // Of all dynamic imports, only that of a user's code is not a chunk.
   const text = module
     .replace(SHEBANG, '')
     .replace(/\bimport(?=\(\s*pathToFileURL)/g, 'importAtRunTime')

@@ -1,4 +1,4 @@
-/** Compiles the SQLite extension with which the time limit of a module ends a SQL statement. */
+/** Compiles the SQLite extension with which the time limit of a state machine ends a SQL statement. */
 
 import { execFileSync } from 'node:child_process'
 import { renameSync, rmSync } from 'node:fs'

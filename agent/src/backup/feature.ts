@@ -83,7 +83,7 @@ export const BACKUP: Feature<BackupWriter> = {
   ],
   start({ config, engine, identity: { clusterId } }) {
     const directory = config.inMemory ? null : config.raftDir
-    return openBackups({ snapshot: () => engine.machine.snapshot(), directory, clusterId })
+    return openBackups({ snapshot: () => engine.stateMachine.snapshot(), directory, clusterId })
   },
   // `off` is the response of the route while this feature is off.
   off: refuse(501, 'NO_BACKUP', 'backups are not available from this agent'),
@@ -169,7 +169,7 @@ function checkDataComplete(status: NodeStatus): Refusal | null {
   const { quarantine, snapshots, appliedIndex, firstIndex, members } = status
   const refuseBackup = (detail: string) => refuse(503, 'NOT_SERVING', detail)
   // A node is in quarantine if its data differs from that of the majority.
-  const why = quarantine ?? status.module?.withheld
+  const why = quarantine ?? status.engine?.withheld
   if (why) return refuseBackup(`this node is ${why}; try another node`)
   // If the log begins after the next entry to apply, only a snapshot can fill the gap.
   if (snapshots.installing || appliedIndex + 1 < firstIndex) {

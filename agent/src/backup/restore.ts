@@ -210,7 +210,7 @@ async function openStateMachine(
   { machine: name, raftDir }: Config,
   identity: Identity,
 ): Promise<RestorableStateMachine> {
-  const { machine } = await createStateMachine(name, { directory: raftDir })
+  const { stateMachine: machine } = await createStateMachine(name, { directory: raftDir })
   await machine.open(identity)
   return machine
 }

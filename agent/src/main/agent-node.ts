@@ -66,7 +66,10 @@ export async function startNode(config: Config, context: AgentContext): Promise<
       await Promise.allSettled([created.node.stop()])
       if (repair === null) throw error
       const { identity, configuredEngine } = created.storage
-      await repair.afterFailedStart(error, { identity, stateMachine: configuredEngine.machine })
+      await repair.afterFailedStart(error, {
+        identity,
+        stateMachine: configuredEngine.stateMachine,
+      })
     }
   }
 }
@@ -79,13 +82,13 @@ async function createNode(config: Config, context: AgentContext): Promise<AgentN
   const options = nodeOptions(config, context, { storage, join, logReader })
   const rest = { join, storage, logReader, transport: options.transport }
   if (configuredEngine.kind === 'keys') {
-    const node = new RaftNode({ ...options, machine: configuredEngine.machine })
+    const node = new RaftNode({ ...options, machine: configuredEngine.stateMachine })
     return { ...rest, node, http: { node, changeFeed: configuredEngine.changes } }
   }
-  const { name, machine, routes, module } = configuredEngine
-  const node = new RaftNode({ ...options, machine, module })
-  const plugin = { name, routes, query: (query: Uint8Array) => node.query(query) }
-  return { ...rest, node, http: { node: withoutKeyQueries(node), engine: plugin } }
+  const { name, stateMachine: machine, routes, attached } = configuredEngine
+  const node = new RaftNode({ ...options, machine, attached })
+  const engine = { name, routes, query: (query: Uint8Array) => node.query(query) }
+  return { ...rest, node, http: { node: withoutKeyQueries(node), engine } }
 }
 
 type OptionsWithoutMachine = Omit<NodeOptions<never, unknown>, 'machine'>

@@ -32,7 +32,7 @@ import { memoryReadsStateOf, storeOffersOf } from './store-offers.ts'
 /** Requests that are unanswered this long after the signal are given up. */
 const FINISH_TIMEOUT_MS = 1_400
 
-/** So that `/status` is complete from the first response on. A fleet that takes longer does not keep the store from serving. */
+/** So that `/status` is complete from the first response on. A site manager that takes longer does not keep the store from serving. */
 const SITE_MANAGER_START_MS = 3_000
 
 export async function runAgent(config: Config, { clock, logger, reach }: Process): Promise<void> {

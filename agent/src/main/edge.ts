@@ -89,11 +89,16 @@ async function startRepairing(config: Config, options: EdgeOptions) {
       }
       const edge = await startEdge(engine, options)
       const { name, routes } = engine
-      const plugin = { name, routes, query: (query: Uint8Array) => edge.node.query(query) }
-      return { edge, machine: engine, node: withoutKeyQueries(edge.node), http: { plugin } }
+      const engineRoutes = { name, routes, query: (query: Uint8Array) => edge.node.query(query) }
+      return {
+        edge,
+        machine: engine,
+        node: withoutKeyQueries(edge.node),
+        http: { engine: engineRoutes },
+      }
     } catch (error) {
       if (repair === null) throw error
-      await repair.afterFailedStart(error, { identity, stateMachine: engine.machine })
+      await repair.afterFailedStart(error, { identity, stateMachine: engine.stateMachine })
     }
   }
 }

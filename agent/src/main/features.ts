@@ -1,4 +1,4 @@
-/** Both halves in one process, for an edge. A member has the fleet in a child process: see `startHalves` in agent.ts. */
+/** Both halves in one process, for an edge. A member has the site manager in a child process: see `startHalves` in agent.ts. */
 
 import { localCalls } from '../lib/children/calls.ts'
 import type { MountedFeature } from '../platform/http/exchange.ts'

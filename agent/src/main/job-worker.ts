@@ -1,4 +1,4 @@
-/** The jobs of os/job-thread.ts. */
+/** The jobs of lib/os/job-thread.ts. */
 import { serveJobs } from '../lib/os/job-thread.ts'
 
 serveJobs({

@@ -6,7 +6,7 @@
  * 1. the configuration (`config/`)
  * 2. the node, which repairs a damaged disk: a member's with Raft (`main/member.ts`), or an edge's (`main/edge.ts`)
  * 3. the forwarder, on which nginx sends writes to the leader
- * 4. the store's features (`main/store-features.ts`), the fleet (`main/site-manager-main.ts`), and the HTTP server with the routes of both (`http/`)
+ * 4. the store's features (`main/store-features.ts`), the site manager (`main/site-manager-main.ts`), and the HTTP server with the routes of both (`http/`)
  * 5. with the setting `join`: requests to the agents of the cluster to add this node
  * 6. if a relay serves nginx meanwhile: the socket for nginx, once the node has caught up (`main/catch-up.ts`)
  *

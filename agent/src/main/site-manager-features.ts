@@ -1,4 +1,4 @@
-/** The features of the fleet. `platform/feature.ts` says what a feature is. */
+/** The features of the site manager. `platform/feature.ts` says what a feature is. */
 
 import type { MountedFeature } from '../platform/http/exchange.ts'
 import type { Store } from '../server/site-manager/interface.ts'

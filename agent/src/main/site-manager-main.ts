@@ -33,5 +33,5 @@ const siteManager = new SiteManagerProcess({
   },
 })
 
-// A terminal or an old unit sends these to the agent too, which then stops the fleet in its turn. Otherwise it starts a new one.
+// A terminal or an old unit sends these to the agent too, which then stops the site manager in its turn. Otherwise it starts a new one.
 for (const signal of ['SIGTERM', 'SIGINT']) process.on(signal, () => siteManager.endSoon())

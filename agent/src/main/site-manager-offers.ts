@@ -1,4 +1,4 @@
-/** What the fleet does for the store, and tells it. */
+/** What the site manager does for the store, and tells it. */
 
 import type { SiteManagerOffers } from '../platform/offers.ts'
 import type { SiteManagerFacts } from '../server/site-manager/interface.ts'

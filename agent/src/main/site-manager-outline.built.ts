@@ -1,4 +1,4 @@
-/** The build replaces a module `*.built.ts` by the values of its exports. So the store's process loads no code of the fleet. */
+/** The build replaces a module `*.built.ts` by the values of its exports. So the store's process loads no code of the site manager. */
 
 import { siteManagerRouteOf } from './channel/pass-requests.ts'
 import type { SiteManagerOutline } from './channel/site-manager-child.ts'

@@ -28,7 +28,7 @@ import { OWN_ROUTES } from '../server/http/own-routes.ts'
 import type { HttpOptions } from '../server/http/server.ts'
 import { mountAll, type ServicesOf, starterOf } from './half.ts'
 
-/** In the order of the OpenAPI document. The fleet's routes follow these. */
+/** In the order of the OpenAPI document. The site manager's routes follow these. */
 const FIRST = {
   keys: KEYS,
   keyVersions: KEY_VERSIONS,
@@ -122,7 +122,7 @@ export type Mounted = Required<
 
 export interface MountedSiteManager {
   readonly features: readonly MountedFeature[]
-  /** Documents a member's report, a part of which comes from the fleet. */
+  /** Documents a member's report, a part of which comes from the site manager. */
   readonly reportSchema?: z.ZodType
 }
 

@@ -1,4 +1,4 @@
-/** What the store does for the fleet. */
+/** What the store does for the site manager. */
 
 import { type KeyFileAgent, obtainKey } from '../access/key-file/feature.ts'
 import { addToKeyFile, ownKey, StoreKey } from '../platform/key-file.ts'

@@ -37,7 +37,7 @@ export interface DataDirectories {
 export interface NodeAlertFacts
   extends WithSiteManagerState,
     Pick<NodeStatus, 'notReady' | 'quarantine'>,
-    Partial<Pick<NodeStatus, 'module' | 'isOldCopy' | 'copies'>> {
+    Partial<Pick<NodeStatus, 'engine' | 'isOldCopy' | 'copies'>> {
   readonly clock?: NodeStatus['clock']
   /** The minutes since the site manager has last failed. Missing if it never has. */
   readonly siteManagerFailedMinutes?: number
@@ -75,7 +75,7 @@ export function evaluateAlerts(
 ): NodeProblem[] {
   const { notReady, quarantine, check, leaderChanges = 0, edgeProblem = '', copies = [] } = facts
   const { certificateDays: days = Number.POSITIVE_INFINITY, notReadyReason: reason } = facts
-  const cause = facts.module ? ': probably the state machine is not deterministic' : ''
+  const cause = facts.engine ? ': probably the state machine is not deterministic' : ''
   const undecided = `no majority has the same data${cause}`
   const isExplained = quarantine !== null || facts.isOldCopy || edgeProblem !== ''
   const changes = `${leaderChanges} changes of the leader in ${ALERT_LIMITS.leaderChangesMinutes} minutes`

@@ -6,7 +6,7 @@ import type { LogIndex, NodeId } from './types.ts'
 /**
  * - `voter`: counts for elections and commits.
  * - `learner`: receives the log; the leader makes it a voter once it has caught up.
- * - `edge`: a read replica, which receives the log and never votes.
+ * - `edge`: a replica, which receives the log and never votes. The API shows this old spelling; an edge is no member.
  * - `leaving`: votes in the outgoing half of a joint configuration only.
  */
 export type MemberRole = 'voter' | 'learner' | 'edge' | 'leaving'
@@ -139,6 +139,7 @@ type ChangeOfMembers =
       readonly kind: 'add'
       readonly id: NodeId
       readonly raftBind: string
+      /** Adds a replica. Flight logs store this name. */
       readonly edge: boolean
     }
   /** Removes a member. With `incarnation`, a member that now has another data directory stays. */

@@ -21,7 +21,7 @@ import { becomeFollower, type Core, type Leader } from './state.ts'
 import { asLogIndex, type Entry, type NodeId, type RequestId } from './types.ts'
 
 const EMPTY = new Uint8Array(0)
-/** The payload of a `check` that also compares the state of a user's module. Needs feature level 7. */
+/** The payload of a `check` that also compares the state of an attached engine. Needs feature level 7. */
 const WITH_STATE = Uint8Array.of(1)
 /** The longest transfer, in election timeouts. By default that is 7.2 s, enough for three writes of 2 s on the target. */
 export const TRANSFER_TIMEOUTS_MAX = 12

@@ -55,7 +55,7 @@ export interface Agent {
    * entries. Only one feature may use it. The field is missing on an edge.
    */
   readonly edgeLevel?: EdgeLevel
-  /** The state machine to which the log is applied, such as the key-value store. */
+  /** The engine to which the log is applied, such as the key-value store. */
   readonly engine: ConfiguredEngine
   /** The connections to the other members. A notice is a message that gets no response. */
   readonly peers: Pick<TcpTransport, 'notify' | 'onNotice'> & {
@@ -81,7 +81,7 @@ export interface Agent {
    * `gather` cannot send.
    */
   readonly tree: Tree
-  /** The other half of this agent. It may be away. */
+  /** It may be away. */
   readonly siteManager: SiteManager
   /** Set only on an edge. `key` is the edge's private key; the roster has its public key. */
   readonly edge: { readonly key: KeyObject } | null

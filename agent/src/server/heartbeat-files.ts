@@ -1,12 +1,12 @@
 /**
  * The agent's brief status as files beside its socket, which nginx tests without a subrequest or a script.
  *
- *     agent.sock.signs/now/on            this agent keeps signs
+ *     agent.sock.signs/now/on            this agent keeps heartbeat files
  *                      now/leads         where writes go, if it is known; or `forwards`, or `to.<id of the leader>`
  *                      1767225600.5 ──▶ now      one link for each half second, up to 2 s ahead
  *
  * nginx looks through the link of the present half second. An agent that hangs adds no links, so after 2 s at most nginx finds
- * `now/on` without such a link, and turns to the relay. A sign is only a hint: an agent that does not lead answers 421.
+ * `now/on` without such a link, and turns to the relay. A heartbeat file is only a hint: an agent that does not lead answers 421.
  */
 
 import { randomUUID } from 'node:crypto'
@@ -57,7 +57,7 @@ export class HeartbeatFiles {
   #slots: number[] = []
   #way = UNKNOWN
   #isUpdating = false
-  /** when to create the signs again; null: they exist */
+  /** when to create the files again; null: they exist */
   #retryAt: number | null = null
 
   /** Create it once the agent listens on its socket. */
@@ -68,7 +68,7 @@ export class HeartbeatFiles {
     this.#cancel = options.clock.every(BEAT_MS, () => void this.#onBeat())
   }
 
-  /** Without signs, nginx asks the agent. */
+  /** Without heartbeat files, nginx asks the agent. */
   remove(): void {
     this.#cancel()
     this.#retryAt = Number.POSITIVE_INFINITY
@@ -85,7 +85,7 @@ export class HeartbeatFiles {
     }
   }
 
-  /** An agent that ran as root has left signs that this one may not delete. */
+  /** An agent that ran as root has left files that this one may not delete. */
   #moveAway(): void {
     try {
       renameSync(this.#directory, `${this.#directory}.${randomUUID()}`)

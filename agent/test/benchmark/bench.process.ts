@@ -212,7 +212,7 @@ t.test('overload follows redirects, prints its table, and leaves nothing behind'
   const size = '--through follower-redirect --seconds 1 --base-port 27100'
   const { code, stdout, stderr } = await bench(['overload', ...size.split(' '), '--data', data])
   t.equal(code, 0, stderr)
-  t.match(stdout, /\| refused, of as many commands of a module +\| +[\d,]+ \|/)
+  t.match(stdout, /\| refused, of as many commands of a machine +\| +[\d,]+ \|/)
   const { capacity } = JSON.parse(stdout.trimEnd().split('\n').at(-1) ?? '')
   t.ok(capacity.goodput > 0, 'the figures of a single way are at the top level')
   t.equal(capacity.byStatus[307], undefined)

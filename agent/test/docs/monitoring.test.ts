@@ -10,7 +10,7 @@ import type { Scheduler } from '../../src/backup/schedule/scheduler.ts'
 import { registerEdgeStatus } from '../../src/cluster/recorder/metrics.ts'
 import type { Rotator } from '../../src/cluster/rotation/rotator.ts'
 import type { TwoHosts } from '../../src/cluster/two-hosts/feature.ts'
-import type { EdgeCacheStatus } from '../../src/keys/memory-reads/status.ts'
+import type { MemoryReadsStatus } from '../../src/keys/memory-reads/status.ts'
 import type { Clock } from '../../src/lib/os/clock.ts'
 import { HandlerTotals } from '../../src/machines/agent/reports/handler-totals.ts'
 import { addMetrics } from '../../src/machines/agent/reports/metrics.ts'
@@ -52,7 +52,7 @@ const stoppedClock: Clock = {
   immediate: () => {},
 }
 
-const edgeCache: EdgeCacheStatus = {
+const edgeCache: MemoryReadsStatus = {
   state: 'following',
   index: 1,
   only: [],

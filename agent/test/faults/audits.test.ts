@@ -1,6 +1,6 @@
 import t from 'tap'
 import { faultsOf } from '../../../scripts/faults/mixed/deployed/audits.ts'
-import { TOTAL } from '../../../scripts/faults/mixed/deployed/modules/books.ts'
+import { TOTAL } from '../../../scripts/faults/mixed/deployed/machines/books.ts'
 
 const CORRECT = {
   sum: TOTAL,

@@ -17,7 +17,7 @@ import { runFaults } from './run-faults.ts'
 /** A run begins with each of them, in this order, and at most 10 s apart. */
 const KINDS: readonly KindName[] = [
   'deployments',
-  'kill -9 of modules',
+  'kill -9 of machines',
   'flipped bits',
   'replacement',
   'power cut',

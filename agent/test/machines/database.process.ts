@@ -8,7 +8,7 @@ import Database from 'better-sqlite3'
 import t from 'tap'
 import { writeAgentConfig } from '../../../scripts/lib/agent-server.ts'
 import { type NodePlace, placeOf } from '../../../scripts/lib/layout.ts'
-import { moduleDirectories } from '../../../scripts/lib/module-processes.ts'
+import { machineDirectories } from '../../../scripts/lib/machine-processes.ts'
 import { down, kill, start } from '../../../scripts/lib/operations.ts'
 import { restoreCluster } from '../../../scripts/lib/restoration.ts'
 import { until } from '../../../scripts/lib/until.ts'
@@ -113,10 +113,10 @@ t.test('at the limit, commands that delete still work', async t => {
 t.test('a file that is damaged or deleted is replaced', async t => {
   const leader = await cluster.leader()
   const [stopped, other] = cluster.others(leader) as [NodePlace, NodePlace]
-  await until('copies are deleted', () => moduleDirectories(leader).length === 1)
+  await until('copies are deleted', () => machineDirectories(leader).length === 1)
   await kill(stopped)
   for (const node of [leader, stopped]) {
-    const file = join(moduleDirectories(node)[0] as string, 'data.sqlite')
+    const file = join(machineDirectories(node)[0] as string, 'data.sqlite')
     writeFileSync(file, readFileSync(file).fill(7, 20_000, 900_000))
   }
   // In one step, because the machine's process creates its file again as soon as that is missing.
@@ -256,7 +256,7 @@ t.test('a state moves from memory to a database only by an export', async t => {
   await operator.run('machine', 'remove', 'old', '--yes')
   const followers = cluster.others(await cluster.leader())
   await until('its files are deleted', () =>
-    followers.every(node => moduleDirectories(node).length === 1),
+    followers.every(node => machineDirectories(node).length === 1),
   )
 })
 

@@ -3,7 +3,7 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 
 import { gatewayUrl, hostsOf, type NodePlace } from '../../../scripts/lib/layout.ts'
-import { moduleProcesses } from '../../../scripts/lib/module-processes.ts'
+import { machineProcesses } from '../../../scripts/lib/machine-processes.ts'
 import { commandLine } from '../../../scripts/lib/processes.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import type { MachineList } from '../../src/types/machines.ts'
@@ -28,7 +28,7 @@ export function post(node: NodePlace, path: string, json: unknown = {}, headers 
 
 /** The process of a state machine on this node. */
 export function machinePid(node: NodePlace, name: string): number | undefined {
-  return moduleProcesses(node).find(pid =>
+  return machineProcesses(node).find(pid =>
     commandLine(pid).startsWith(`raft-nginx machine ${name}`),
   )
 }

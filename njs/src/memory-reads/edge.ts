@@ -1,5 +1,5 @@
 /**
- * Edge reads: nginx answers reads from its copy of the store in shared memory, without the agent. Only reads that
+ * Memory reads: nginx answers reads from its copy of the store in shared memory, without the agent. Only reads that
  * accept an older value (`?stale`, `?max_stale=`) are answered here.
  *
  *   agent on this host -- POST /apply --> edge-fill.ts -> batch.ts -> shared dict (shared-dict.ts)

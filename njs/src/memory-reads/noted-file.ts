@@ -40,7 +40,7 @@ export function notedIndex(r: NginxHTTPRequest): number {
   return (isUsed && readIndex(r)) || 0
 }
 
-/** Makes edge reads look at the file. @returns false if they cannot */
+/** Makes memory reads look at the file. @returns false if they cannot */
 export function startReadingFile(r: NginxHTTPRequest): boolean {
   if (readIndex(r) === null) return false
   marks().set(FILE_MARK, 1)

@@ -1,5 +1,5 @@
 /**
- * Edge reads use a copy of the replicated store in nginx's shared memory, which the agent on this host keeps up to
+ * Memory reads use a copy of the replicated store in nginx's shared memory, which the agent on this host keeps up to
  * date. This file defines how the copy is stored and how a row is read from it safely. It is pure and runs in tests
  * under Node.
  *

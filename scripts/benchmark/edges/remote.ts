@@ -1,4 +1,4 @@
-/** Calls the functions of a module that runs in a process of its own. */
+/** Calls the functions of a file that runs in a process of its own. */
 
 import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -13,7 +13,7 @@ export function hostTime(): number {
   return Number(process.hrtime.bigint() / 1000n) / 1000
 }
 
-/** In the module's process, which ends with its parent. */
+/** In that process, which ends with its parent. */
 export function offer(functions: Functions): void {
   process.on('disconnect', () => process.exit())
   process.on('message', async ([name, argument]: [string, never]) => {

@@ -1,4 +1,4 @@
-/** Deploys the modules of the benchmark with the command line. */
+/** Deploys the state machines of the benchmark with the command line. */
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -8,12 +8,12 @@ import { until } from '../../lib/until.ts'
 import { type Call, succeeds } from '../client.ts'
 import { command } from '../edges/fleet.ts'
 
-export const MODULES = join(ROOT, 'scripts/benchmark/machines/modules')
+export const MACHINES = join(ROOT, 'scripts/benchmark/machines/deployed')
 
 /** One command adds so many orders, far within its time limit. */
 const ORDERS_PER_COMMAND = 10_000
 
-/** Returns when all nodes run the module. */
+/** Returns when all nodes run the state machine. */
 export async function deploy(
   node: NodePlace,
   file: string,
@@ -24,7 +24,7 @@ export async function deploy(
   ) as Deployed
 }
 
-/** Deploys a file of `MODULES`. Its versions differ in a constant. */
+/** Deploys a file of `MACHINES`. Its versions differ in a constant. */
 export async function deployVersion(
   node: NodePlace,
   name: string,
@@ -32,7 +32,7 @@ export async function deployVersion(
   flags: readonly string[] = [],
 ): Promise<Deployed> {
   const file = join(node.directory, name)
-  const source = JSON.stringify(join(MODULES, name))
+  const source = JSON.stringify(join(MACHINES, name))
   writeFileSync(file, `export { default } from ${source}\nexport const version = ${version}`)
   const deployed = await deploy(node, file, flags)
   if (!deployed.isChanged) throw new Error('the deployment has changed nothing')
@@ -43,7 +43,7 @@ export function ordersCommand(name: string, args: object = {}): Call {
   return { path: `/fsm/orders/${name}`, body: JSON.stringify(args) }
 }
 
-/** The module `orders.ts` in one cluster. */
+/** The state machine `orders.ts` in one cluster. */
 export class Orders {
   count = 0
   /** As of the last deployment. */

@@ -22,7 +22,7 @@ interface Options {
 /** The times of one action, ms. */
 interface Sample {
   readonly ms: number
-  /** the longest wait of a client of the module */
+  /** the longest wait of a client of the state machine */
   readonly waitMs: number
   /** the longest wait of the client of keys */
   readonly keyMs: number

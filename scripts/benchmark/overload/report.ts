@@ -9,7 +9,7 @@ const ACCEPTED_MIN = 0.75
 
 export interface Column {
   readonly label: string
-  /** the worst burst of keys, and that of a module's commands */
+  /** the worst burst of keys, and that of a state machine's commands */
   readonly keys: Summary
   readonly commands?: Summary | undefined
   readonly rates?: Rates | undefined
@@ -46,7 +46,7 @@ function rowsOf({ factor, seconds }: Overload): Row[] {
     },
     { label: 'p99 of the accepted ones, ms', of: ({ keys }) => keys.p99Ms },
     {
-      label: 'refused, of as many commands of a module',
+      label: 'refused, of as many commands of a machine',
       of: ({ commands }) => commands?.refused,
       must: NONE,
     },

@@ -163,7 +163,7 @@ async function behindWire(
   }
 }
 
-/** @throws Error with the state of edge reads, unless nginx soon answers from its memory */
+/** @throws Error with the state of memory reads, unless nginx soon answers from its memory */
 export async function untilFromMemory(node: NodePlace): Promise<void> {
   await until('nginx answers from its memory', async () => {
     const response = await fetch(`${gatewayUrl(node)}/key/${KNOWN}?stale`)
@@ -171,6 +171,6 @@ export async function untilFromMemory(node: NodePlace): Promise<void> {
     return response.headers.get('x-raft-served-by') === 'nginx'
   }).catch(async (error: unknown) => {
     const status = await jsonAt<{ edge: unknown }>(node.httpPort, '/status')
-    throw new Error(`${messageOf(error)}; state of edge reads: ${JSON.stringify(status?.edge)}`)
+    throw new Error(`${messageOf(error)}; state of memory reads: ${JSON.stringify(status?.edge)}`)
   })
 }

@@ -61,7 +61,7 @@ const ROWS: readonly Row[] = [
 
 const SCENARIO_ROWS = [
   { text: `writes/s with round trips of ${ROUND_TRIP_MS} ms`, scenario: 'distant-writes' },
-  { text: "a module's commands/s there, against etcd's writes", scenario: 'distant-commands' },
+  { text: "a machine's commands/s there, against etcd's writes", scenario: 'distant-commands' },
   { text: 'failover after `kill -9` of the leader, ms', scenario: 'failover' },
   { text: 'memory of a member with a million keys, MiB', scenario: 'memory-1m' },
   { text: 'restart of a member with a million keys, ms', scenario: 'restart-1m' },

@@ -64,7 +64,7 @@ export const LOAD_SPECS: Readonly<Record<LoadName, LoadSpec>> = {
   commands: {
     ...write,
     valueBytes: null,
-    text: "commands of a module with a database, at the store's port; raft-nginx only",
+    text: "commands of a machine with a database, at the store's port; raft-nginx only",
   },
   mixed: {
     load: 'mixed',
@@ -76,7 +76,7 @@ export const LOAD_SPECS: Readonly<Record<LoadName, LoadSpec>> = {
 }
 
 /**
- * The load of other stores that a load is compared with. Only raft-nginx has edge reads; they are
+ * The load of other stores that a load is compared with. Only raft-nginx has memory reads; they are
  * compared with local reads.
  */
 export function comparedAs(load: LoadName): LoadName {

@@ -39,7 +39,7 @@ export interface Bench {
 
 /**
  * Measures reads first, because a checkpoint may follow writes minutes later and distort a short measurement. Writes follow by
- * increasing value size, because large values enlarge the table. A module comes last, so that its processes do not run beside other loads.
+ * increasing value size, because large values enlarge the table. A state machine comes last, so that its processes do not run beside other loads.
  */
 export async function measureLoads(bench: Bench): Promise<Measurement[]> {
   const all = groupsOf(bench.options, bench.servers.targets)
@@ -47,7 +47,7 @@ export async function measureLoads(bench: Bench): Promise<Measurement[]> {
   await fillStores(bench)
   for (const phase of [...new Set(all.map(phaseOf))].sort((a, b) => a - b)) {
     const groups = all.filter(group => phaseOf(group) === phase)
-    if (groups[0]?.[0]?.load === 'commands') await deployModules(bench)
+    if (groups[0]?.[0]?.load === 'commands') await deployMachines(bench)
     measurements.push(...(await measureGroups(bench, groups)))
   }
   return measurements
@@ -59,7 +59,7 @@ function phaseOf([first]: Group): number {
   return spec?.load === 'reads' ? -1 : (spec?.valueBytes ?? 0)
 }
 
-async function deployModules({ session, servers }: Bench): Promise<void> {
+async function deployMachines({ session, servers }: Bench): Promise<void> {
   for (const cluster of servers.aimers.values())
     if (cluster instanceof AgentCluster) await deployAccounts(session, await cluster.leaderNode())
 }

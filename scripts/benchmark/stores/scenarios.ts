@@ -58,7 +58,7 @@ export const SCENARIOS = {
       }),
   },
   distant: {
-    text: `writes of keys and a module's commands through nginx, with round trips of ${ROUND_TRIP_MS} ms between the members`,
+    text: `writes of keys and a machine's commands through nginx, with round trips of ${ROUND_TRIP_MS} ms between the members`,
     shape: { nodes: 3, learners: 0, targets: DISTANT_TARGETS, roundTripMs: ROUND_TRIP_MS },
     measure: measureDistant,
   },

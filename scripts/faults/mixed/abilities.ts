@@ -39,10 +39,10 @@ export interface Wishes {
 export async function findAbilities(network: string, wishes: Wishes): Promise<Abilities> {
   const why = new Map<Ability, string>()
   const kinds = wishes.only ?? (Object.keys(KINDS) as KindName[])
-  // Agents may use certificates, and clients the module, without any fault.
+  // Agents may use certificates, and clients the state machine, without any fault.
   const needed = new Set<Ability>([
     'certificates',
-    'module',
+    'machine',
     ...kinds.flatMap(kind => [...KINDS[kind].needs]),
   ])
   const hosts = await makeHosts(network, why)
@@ -57,9 +57,9 @@ export async function findAbilities(network: string, wishes: Wishes): Promise<Ab
     certificates: async () =>
       wishes.peers === 'tls' ? null : 'the agents use no certificates: use --peers tls',
     builds: async () => (wishes.from === null ? 'there is no other build: use --from' : null),
-    module: async () => (wishes.from === null ? null : 'a run with --from deploys no module'),
+    machine: async () => (wishes.from === null ? null : 'a run with --from deploys no machine'),
     database: async () =>
-      wishes.form === 'database' ? null : 'the module is in memory: use --module database',
+      wishes.form === 'database' ? null : 'the machine is in memory: use --module database',
   }
   for (const [ability, test] of Object.entries(tests) as [
     Ability,

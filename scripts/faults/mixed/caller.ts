@@ -74,7 +74,7 @@ export async function call(base: string, request: Request): Promise<Reply> {
     }
     const { status, body, headers, sent } = once
     // A node that redirects has not executed the request.
-    const isRefused = status === 307 || isInvalidSession(once) || isModuleRefusal(request, once)
+    const isRefused = status === 307 || isInvalidSession(once) || isMachineRefusal(request, once)
     const conclusion = isRefused ? 'refused' : conclude(status, sent)
     return { status, body, headers, conclusion, called, returned: performance.now(), url: base }
   }
@@ -86,7 +86,7 @@ export function isInvalidSession({ status, body }: Pick<Reply, 'status' | 'body'
 }
 
 /** A command of a deployed state machine that has failed, or that finds the state full, leaves no trace. */
-function isModuleRefusal({ path }: Request, { status }: Once): boolean {
+function isMachineRefusal({ path }: Request, { status }: Once): boolean {
   return path.startsWith('/fsm/') && (status === 500 || status === 507)
 }
 

@@ -51,7 +51,7 @@ export class FaultTargets {
   readonly clocks: Clocks | null
   /** null: the agents use no certificates */
   readonly certificates: Certificates | null
-  /** null: no module is deployed */
+  /** null: no state machine is deployed */
   readonly deployments: Deployments | null
   /** prints and records an event */
   readonly logEvent: (what: string) => void
@@ -67,9 +67,9 @@ export class FaultTargets {
   rotating = false
   /** whether a deployment has succeeded since the faults began */
   hasDeployed = false
-  /** number of processes of modules that were killed */
-  killedModules = 0
-  /** in the files of modules */
+  /** number of processes of state machines that were killed */
+  killedMachines = 0
+  /** in the files of state machines */
   flippedBits = 0
   /** of each server when its present build had started; leaks are measured from here */
   firstUsages: Usages = new Map()

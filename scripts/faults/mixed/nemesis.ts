@@ -12,8 +12,8 @@ import { rotate } from './kinds/certificates.ts'
 import { clockJump } from './kinds/clocks.ts'
 import { diskFull, diskShort, fsyncError, powerCut, slowDisk } from './kinds/disks.ts'
 import { flipBits } from './kinds/flipped-bits.ts'
+import { deploy, killMachine } from './kinds/machines.ts'
 import { addAndRemove, bringBack, replace } from './kinds/members.ts'
-import { deploy, killModule } from './kinds/modules.ts'
 import { delay, loss, narrow, partition, unplug } from './kinds/networks.ts'
 import {
   killAgent,
@@ -43,7 +43,7 @@ export type Ability =
   | 'clocks'
   | 'certificates'
   | 'builds'
-  | 'module'
+  | 'machine'
   | 'database'
 
 export const KINDS = {
@@ -69,9 +69,9 @@ export const KINDS = {
   'rolling restart': { weight: 3, start: rollingRestart, needs: [] },
   'rolling upgrade': { weight: 4, start: upgrade, needs: ['builds'] },
   'new certificates': { weight: 4, start: rotate, needs: ['certificates'] },
-  deployments: { weight: 16, start: deploy, needs: ['module'] },
-  'kill -9 of modules': { weight: 12, start: killModule, needs: ['module'] },
-  'flipped bits': { weight: 8, start: flipBits, needs: ['module', 'database'] },
+  deployments: { weight: 16, start: deploy, needs: ['machine'] },
+  'kill -9 of machines': { weight: 12, start: killMachine, needs: ['machine'] },
+  'flipped bits': { weight: 8, start: flipBits, needs: ['machine', 'database'] },
 } as const satisfies Readonly<Record<string, Kind>>
 
 export type KindName = keyof typeof KINDS

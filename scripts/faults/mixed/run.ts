@@ -30,7 +30,7 @@ import { Counters } from './counters.ts'
 import { type AuditFigures, Audits } from './deployed/audits.ts'
 import { type CounterFigures, DeployedCounters } from './deployed/counters.ts'
 import { Deployments, type Form } from './deployed/deployments.ts'
-import { ModuleNodes } from './deployed/nodes.ts'
+import { MachineNodes } from './deployed/nodes.ts'
 import { Orders } from './deployed/orders.ts'
 import { diskOf } from './disk-places.ts'
 import { Clocks, FaultTargets } from './fault-targets.ts'
@@ -81,7 +81,7 @@ export interface MixedOptions {
    * root of another build that all nodes start with, to be upgraded to this one; null: no upgrades
    */
   readonly from: string | null
-  /** of the module that is deployed, unless `from` is given */
+  /** of the state machine that is deployed, unless `from` is given */
   readonly form: Form
   /** adds a bug that the checks must find: agents do not wait for their disks */
   readonly planted: boolean
@@ -91,7 +91,7 @@ export interface MixedOptions {
   readonly signal: AbortSignal | null
 }
 
-interface ModuleFigures extends CounterFigures, Partial<AuditFigures> {
+interface MachineFigures extends CounterFigures, Partial<AuditFigures> {
   readonly form: Form
   /** the one that runs at the end */
   readonly version: number
@@ -122,7 +122,7 @@ export interface MixedReport {
   readonly readsOfEdges: number
   readonly peers: Shape['peers']
   /** null with `from` */
-  readonly module: ModuleFigures | null
+  readonly module: MachineFigures | null
   /** number of nodes that still ran the other build at the end */
   readonly notUpgraded: number
   /** memory and open files of each agent and nginx, at the start and at the end */
@@ -241,7 +241,7 @@ class MixedRun {
     await clients.audits?.settle()
     const shown = await converge(cluster, ledger)
     say('converged; checking')
-    await clients.checkModule()
+    await clients.checkMachine()
     clients.check(shown)
     // The checks' idle connections are no leak of an agent, which keeps them for longer than `grown` waits.
     cluster.close()
@@ -253,7 +253,7 @@ class MixedRun {
 
   summary() {
     return {
-      module: this.#moduleFigures(),
+      module: this.#machineFigures(),
       faults: Object.fromEntries(this.#nemesis?.counts ?? []),
       notTried: this.#abilities?.notTried ?? [],
       calmWithoutLeaderMs: Math.round(this.#nemesis?.leaderlessMs ?? 0),
@@ -304,7 +304,7 @@ class MixedRun {
     })
     this.#agents = agents
     await startAnew(agents, agents.hosts)
-    const deployments = able.has('module') ? new Deployments(this.#options.form, directory) : null
+    const deployments = able.has('machine') ? new Deployments(this.#options.form, directory) : null
     await deployments?.deployWithoutFaults(await cluster.leader())
     const chance = new Chance(seed, 'field')
     return new FaultTargets({
@@ -325,14 +325,14 @@ class MixedRun {
     })
   }
 
-  #moduleFigures(): ModuleFigures | null {
-    const module = this.#clients?.module
-    if (!module) return null
+  #machineFigures(): MachineFigures | null {
+    const machine = this.#clients?.machine
+    if (!machine) return null
     const { form } = this.#options
-    const { killedModules: killed = 0, flippedBits = 0 } = this.#targets ?? {}
-    const figures = { ...module.counters.figures, ...this.#clients?.audits?.figures }
+    const { killedMachines: killed = 0, flippedBits = 0 } = this.#targets ?? {}
+    const figures = { ...machine.counters.figures, ...this.#clients?.audits?.figures }
     const orders = this.#clients?.orders?.count ?? 0
-    return { form, version: module.nodes.version, killed, flippedBits, orders, ...figures }
+    return { form, version: machine.nodes.version, killed, flippedBits, orders, ...figures }
   }
 
   async #checkFiles({ hosts }: Agents): Promise<void> {
@@ -373,7 +373,7 @@ class AllClients {
   readonly locks: Locks
   readonly watches: Watches
   readonly staleReads: StaleReads
-  readonly module: { readonly counters: DeployedCounters; readonly nodes: ModuleNodes } | null
+  readonly machine: { readonly counters: DeployedCounters; readonly nodes: MachineNodes } | null
   readonly audits: Audits | null
   readonly orders: Orders | null
   #running: readonly Promise<void>[] = []
@@ -396,17 +396,17 @@ class AllClients {
     const hasDatabase = deployments?.form === 'database'
     this.audits = hasDatabase ? new Audits(context, agents) : null
     this.orders = hasDatabase ? new Orders(context, agents, clockLeapt) : null
-    this.module = deployments && {
+    this.machine = deployments && {
       counters: new DeployedCounters(context, clockLeapt),
-      nodes: new ModuleNodes(context, agents),
+      nodes: new MachineNodes(context, agents),
     }
   }
 
   async begin(): Promise<void> {
     await this.#bank.open()
     const all = [this.#registers, this.#counters, this.#sets, this.#bank, this.locks, this.watches]
-    const ofModule = [this.module?.counters, this.module?.nodes, this.audits, this.orders]
-    this.#running = [...all, this.staleReads, ...ofModule].flatMap(each => each?.start() ?? [])
+    const ofMachine = [this.machine?.counters, this.machine?.nodes, this.audits, this.orders]
+    this.#running = [...all, this.staleReads, ...ofMachine].flatMap(each => each?.start() ?? [])
     for (const run of this.#running) {
       run.catch(error =>
         this.#context.ledger.violation(`a client failed: ${error?.stack ?? error}`),
@@ -422,8 +422,8 @@ class AllClients {
     await Promise.allSettled(this.#running)
   }
 
-  async checkModule(): Promise<void> {
-    this.module?.counters.check(await this.module.nodes.converge())
+  async checkMachine(): Promise<void> {
+    this.machine?.counters.check(await this.machine.nodes.converge())
     await this.orders?.check()
   }
 

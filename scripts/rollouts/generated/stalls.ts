@@ -1,4 +1,4 @@
-/** The times in which this machine has kept the client from running. What failed then says nothing about a change. */
+/** The times in which this host has kept the client from running. What failed then says nothing about a change. */
 import type { Owner } from '../../../agent/test/whole-cluster/harness.ts'
 
 const TICK_MS = 250

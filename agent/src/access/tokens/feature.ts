@@ -19,7 +19,7 @@ export const TOKENS = {
     if (engine.kind !== 'keys') return new Acl({ ...NO_ACL, isOpen })
     // The feed tells `Acl` when the stored tokens may have changed.
     const feed = engine.changes
-    const stateMachine = createDirectReader(engine.machine, node)
+    const stateMachine = createDirectReader(engine.stateMachine, node)
     const directory = config.inMemory ? null : config.raftDir
     return new Acl(
       aclSource({ stateMachine, feed, wallMs: () => clock.clusterMs(), directory, isOpen }),

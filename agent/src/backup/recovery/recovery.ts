@@ -237,7 +237,7 @@ async function describeRecovery(
   const { cluster, index, configured, configuration } = replay
   // Only the key-value state machine (`keys`) has sites and certificates to count.
   const contents =
-    configured.kind === 'keys' ? await context.inspectBackup(configured.machine) : null
+    configured.kind === 'keys' ? await context.inspectBackup(configured.stateMachine) : null
   const keyFile = await mergeKeyFiles(context, request, replayed, contents?.keyId ?? null)
 
   const { structure } = settings ?? {}

@@ -19,7 +19,7 @@ const IDENTITY = { clusterId: 'replay', nodeId: asNodeId('replay'), incarnation:
 export class Replay {
   /** The name of the cluster that has made the backup. */
   readonly cluster: string
-  /** The state machine (`configured.machine`), together with its kind. */
+  /** The state machine (`configured.stateMachine`), together with its kind. */
   readonly configured: ConfiguredEngine
 
   private constructor(configured: ConfiguredEngine, cluster: string) {
@@ -37,7 +37,7 @@ export class Replay {
     await rm(directory, { recursive: true, force: true })
     await mkdir(directory)
     const configured = await createStateMachine(name, { directory })
-    const { machine } = configured
+    const machine = configured.stateMachine
     await machine.open(IDENTITY)
     try {
       // `adoptBackup` rewrites the copy of the backup so that it belongs to this state machine. The
@@ -59,16 +59,16 @@ export class Replay {
 
   /** The index of the last entry that has been applied. */
   get index(): number {
-    return this.configured.machine.applied().index
+    return this.configured.stateMachine.applied().index
   }
 
   /** The members and the ledger of the old cluster. */
   get configuration(): Configuration {
-    return decodeConfiguration(this.configured.machine.applied().configuration)
+    return decodeConfiguration(this.configured.stateMachine.applied().configuration)
   }
 
   async apply(entries: readonly Entry[]): Promise<void> {
-    const { machine } = this.configured
+    const machine = this.configured.stateMachine
     for (let start = 0; start < entries.length;) {
       // As on a node: the result of a command can depend on the feature level before it.
       const batch = entries.slice(start, batchEnd(entries, start))
@@ -85,7 +85,7 @@ export class Replay {
 
   /** Writes the current data to a file in the format of `raft-nginx backup FILE`. */
   async writeTo(file: string): Promise<void> {
-    const view = await this.configured.machine.snapshot()
+    const view = await this.configured.stateMachine.snapshot()
     try {
       await view.writeTo(file)
     } finally {
@@ -94,6 +94,6 @@ export class Replay {
   }
 
   async close(): Promise<void> {
-    await this.configured.machine.close()
+    await this.configured.stateMachine.close()
   }
 }

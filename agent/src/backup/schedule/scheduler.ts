@@ -134,7 +134,7 @@ export class Scheduler {
   }
 
   problems(): BackupsStatus['problems'] {
-    const snapshotProblem = this.agent.node.status().module?.snapshotProblem
+    const snapshotProblem = this.agent.node.status().engine?.snapshotProblem
     const problems = this.#scheduleProblems()
     if (!snapshotProblem) return problems
     return [...problems, engineProblem(`${this.agent.identity.nodeId}: ${snapshotProblem}`)]

@@ -162,7 +162,7 @@ async function add(
   await catchUp(request.api.node)
   const whole = registry.draft()
   addTo(whole, edges)
-  await registry.checkFleetFor(whole)
+  await registry.checkSiteManagerFor(whole)
   for (let start = 0; start < edges.length; start += EDGES_PER_ENTRY_MAX) {
     const batch = edges.slice(start, start + EDGES_PER_ENTRY_MAX)
     await registry.change(originOf(request), draft => addTo(draft, batch))

@@ -103,7 +103,7 @@ export const ENROLMENT: Feature<Enrolment, EdgeRegistry> = {
     const { caKey, peers } = config
     if (caKey === undefined || peers?.kind !== 'certificates' || send === null) return null
 
-    const members = () => decodeConfiguration(engine.machine.applied().configuration).members
+    const members = () => decodeConfiguration(engine.stateMachine.applied().configuration).members
     const commonOptions = { config, node, members, send, clock, log }
     const registrar = new Registrar(commonOptions)
     const files = { cert: peers.cert, caKey }

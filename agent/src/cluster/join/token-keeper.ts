@@ -208,7 +208,7 @@ export class TokenKeeper {
       nowMs: clock.clusterMs(),
       isEdge: name => edges.roster.get(name) !== null,
       // `keys` is the key-value store, in which the uses of tokens for edges are counted.
-      keys: engine.kind === 'keys' ? engine.machine : null,
+      keys: engine.kind === 'keys' ? engine.stateMachine : null,
     }
   }
 }

@@ -16,7 +16,7 @@ export const SQLITE_VERSIONS = {
   routes: [],
   start(agent: Agent): { readonly version: string } | null {
     const { engine, clock, node, peers, roster } = agent
-    if (engine.kind !== 'plug-in' || engine.sql === undefined) return null
+    if (engine.kind !== 'other' || engine.sql === undefined) return null
     const { sql } = engine
     const own = Buffer.concat([Buffer.of(NOTICE.sqliteVersion), Buffer.from(sql.sqliteVersion)])
     /** When each member has last announced this node's version. */

@@ -45,7 +45,7 @@ const getReadyz: Handler = async (api, { target }) => {
   const status = statusOrNull(api)
   if (status === null) return healthReply('[-]node: not started yet', false, null)
   const noleader = target.query.has('noleader')
-  const isServing = status.quarantine === null && !status.module?.withheld && !status.isOldCopy
+  const isServing = status.quarantine === null && !status.engine?.withheld && !status.isOldCopy
   const maxStaleMs = maxStaleOf(target.query)
 
   // For an invalid duration, `maxStaleOf` returns the error response, which is an object.

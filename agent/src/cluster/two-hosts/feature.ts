@@ -142,7 +142,7 @@ export const TWO_HOSTS: Feature<TwoHosts> = {
       lookout: detector,
       survivor: new Survivor({ agent, takeover, lookout: detector, ask }),
       standing() {
-        const { index, term } = engine.machine.applied()
+        const { index, term } = engine.stateMachine.applied()
         return {
           node: config.nodeId,
           // This digest identifies the node's data directory.

@@ -105,7 +105,7 @@ export class TakeoverDetector {
     // A cluster that manages its own CA admits hosts by join token.
     const survivor = { node: by, address, takesTokens: config.caKey !== undefined }
     // The node is ahead if it has applied log entries that the survivor lacks.
-    const isAhead = isAheadOf(this.#declaration, engine.machine.applied())
+    const isAhead = isAheadOf(this.#declaration, engine.stateMachine.applied())
     return supersededProblem(config.nodeId, this.#declaration, survivor, isAhead)
   }
 

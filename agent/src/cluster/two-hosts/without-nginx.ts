@@ -52,7 +52,7 @@ export class WithoutNginxRecorder {
   #mark(id: NodeId, isWithout: boolean): void {
     const { node, ledger, engine } = this.#agent
     if (node.status().role !== 'leader') return
-    const { members } = decodeConfiguration(engine.machine.applied().configuration)
+    const { members } = decodeConfiguration(engine.stateMachine.applied().configuration)
     // The record holds the id of the member's data directory (its incarnation), so that it does not
     // apply to a later member with the same name.
     const incarnation = members.find(member => member.id === id)?.incarnation

@@ -6,7 +6,7 @@
  * In the route declarations at the end of the file:
  * - `raw` is a handler that builds its reply itself.
  * - The permission `open` needs no token, and `token` accepts any token.
- * - `fast: ALONE` tells the agent's own HTTP server (http/fast/) not to pipeline the route's requests.
+ * - `fast: ALONE` tells the agent's own HTTP server (server/http/fast/) not to pipeline the route's requests.
  */
 
 import { z } from 'zod'
@@ -124,7 +124,7 @@ const FAILED = 4
 
 function memberJson({ id, raftBind }: MemberStatus, node: NodeStatus, version: string): object {
   const { host, port } = splitAddress(raftBind)
-  // `node.links` are this node's connections to the other members. An edge (a gateway that is not a Raft member) has no
+  // `node.links` are this node's connections to the other members. An edge has no
   // such connections, so it shows all members as alive while it is ready itself.
   const isAlive = node.edge
     ? node.ready

@@ -1,7 +1,7 @@
 /**
  * Lets Consul's clients and tools use the store: this feature serves Consul's HTTP API for keys,
  * transactions, sessions and cluster status. Errors are plain text, as in Consul; see
- * `http/consul-errors.ts`.
+ * `platform/http/consul-errors.ts`.
  */
 import type { Feature } from '../../server/feature.ts'
 import { AGENT_ROUTES } from './agent-routes.ts'

@@ -187,7 +187,7 @@ export const putKv: Handler = async (api, exchange) => {
   if (isRefusal(put)) return put
 
   const limits = bodyLimits(api)
-  // A request is buffered if the agent's own HTTP server (http/fast/) has already read its whole body.
+  // A request is buffered if the agent's own HTTP server (server/http/fast/) has already read its whole body.
   const body = isBuffered(incoming)
     ? bufferedBody(incoming, limits)
     : await readBody(incoming, limits)

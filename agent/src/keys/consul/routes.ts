@@ -1,7 +1,7 @@
 /**
  * Declares the routes of Consul's API for keys, `/v1/kv`, `/v1/txn` and `/v1/snapshot`, with their OpenAPI
  * documentation and examples. The handlers are in `kv-read.ts`, `kv-write.ts`, `txn.ts` and `snapshot.ts`. `fast` says
- * how the agent's own HTTP server (http/fast/) may pipeline a route's requests.
+ * how the agent's own HTTP server (server/http/fast/) may pipeline a route's requests.
  *
  * `raw` is a handler that builds its reply itself. With `FOR_KEYS`, the handler checks the caller's rights key by key.
  * `forPage` lets the web page call a route. `parameter: 'key-path'` makes `{key}` match the rest of the path, slashes

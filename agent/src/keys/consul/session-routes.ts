@@ -1,7 +1,7 @@
 /**
  * Declares the routes below `/v1/session` of Consul's API, with their OpenAPI documentation and examples. A session
  * lets a client lock keys; when it is destroyed or expires, its locks are released. The handlers are in `sessions.ts`.
- * `fast: ALONE` tells the agent's own HTTP server (http/fast/) not to pipeline a route's requests.
+ * `fast: ALONE` tells the agent's own HTTP server (server/http/fast/) not to pipeline a route's requests.
  *
  * `raw` is a handler that builds its reply itself. With `FOR_KEYS`, the handler checks the caller's
  * rights. `BLOCKING`, `READ_CONSISTENCY`, `IDEMPOTENCY` and `PREFER` document the query parameters

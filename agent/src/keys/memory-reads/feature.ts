@@ -1,5 +1,5 @@
 /**
- * Memory reads, called "edge reads" in settings and metrics: nginx on this host holds a copy of the
+ * Memory reads, spelled `edge` in settings, metrics and `/status`: nginx on this host holds a copy of the
  * store in shared memory, and uses it for reads that accept an older value (`?stale`,
  * `?max_stale=`). This feature is the agent's part, which fills the copy and keeps it up to date.
  * Names in the code call the copy a cache.
@@ -29,7 +29,7 @@ import { CacheFiller, type FillerOptions } from './filler.ts'
 import { type LocalNode, LostWrites } from './lost-writes.ts'
 import { encodeKey } from './rows.ts'
 import { createCacheSource, type NodeParts, withoutPrefix } from './source.ts'
-import { EDGE_CACHE_STATES, type EdgeCacheStatus, edgeCacheStatus } from './status.ts'
+import { MEMORY_READS_STATES, type MemoryReadsStatus, memoryReadsStatus } from './status.ts'
 
 /**
  * The advice for an nginx whose worker was killed while it held the lock of the shared memory. All
@@ -61,7 +61,7 @@ export const MEMORY_READS: Feature<MemoryReads, Needs> = {
       engine,
       quarantine,
     } = agent
-    // Only the built-in key-value state machine (`keys`) can be copied.
+    // Only the built-in key-value engine (`keys`) can be copied.
     if (engine.kind !== 'keys' || socket === null) return null
     const filler = createCacheFiller({
       ...agent,
@@ -86,23 +86,23 @@ export const MEMORY_READS: Feature<MemoryReads, Needs> = {
     else void filler.stopAndClear()
   },
   close: filler => filler.stop(),
-  status: { field: 'edge', schema: edgeCacheStatus, of: filler => filler.status() },
+  status: { field: 'edge', schema: memoryReadsStatus, of: filler => filler.status() },
   readiness(filler) {
     const { state } = filler.status()
     const ready = state !== 'stuck'
     return { name: 'edge', ready, detail: ready ? state : NGINX_STUCK }
   },
-  metrics: (filler, into) => addEdgeCacheMetrics(into, filler.status()),
+  metrics: (filler, into) => addMemoryReadsMetrics(into, filler.status()),
 }
 
-function addEdgeCacheMetrics(into: Metrics, cache: EdgeCacheStatus): void {
+function addMemoryReadsMetrics(into: Metrics, cache: MemoryReadsStatus): void {
   into.states(
     {
       name: 'edge_state',
       help: "1 for the state of the copy of the keys in nginx's shared memory.",
       labels: ['state'],
     },
-    EDGE_CACHE_STATES,
+    MEMORY_READS_STATES,
     cache.state,
   )
   if (cache.index !== null) {
@@ -117,7 +117,7 @@ function addEdgeCacheMetrics(into: Metrics, cache: EdgeCacheStatus): void {
   into.counter('edge_copies_total', 'Full copies that were started.', cache.copies)
 }
 
-export interface EdgeCacheSettings extends NodeParts, Pick<FillerOptions, 'acknowledged'> {
+export interface MemoryReadsSettings extends NodeParts, Pick<FillerOptions, 'acknowledged'> {
   readonly node: NodeParts['node'] & LocalNode
   /** The unix socket on which nginx receives batches. */
   readonly socket: string
@@ -141,7 +141,7 @@ export interface EdgeCacheSettings extends NodeParts, Pick<FillerOptions, 'ackno
  */
 const TIMEOUT_MS = 1_000
 
-export function createCacheFiller(settings: EdgeCacheSettings): CacheFiller {
+export function createCacheFiller(settings: MemoryReadsSettings): CacheFiller {
   const { socket, prefixes, excludedPrefix, identity, lastRepair, clock, logger, ...parts } =
     settings
   const client = new CacheClient(socket, TIMEOUT_MS)

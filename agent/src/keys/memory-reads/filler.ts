@@ -33,7 +33,7 @@ import type { LostWrites } from './lost-writes.ts'
 import { type MemoryState, Overflow } from './overflow.ts'
 import { encodeKey, NOTHING_PUBLIC } from './rows.ts'
 import type { CacheSource, EntryChange } from './source.ts'
-import type { EdgeCacheState, EdgeCacheStatus } from './status.ts'
+import type { MemoryReadsState, MemoryReadsStatus } from './status.ts'
 
 export interface FillerOptions {
   readonly header: BatchHeader
@@ -124,7 +124,7 @@ export class CacheFiller {
   #accessVersion: number | null = null
   /** The state of the partial copy, or null as long as all keys fit into nginx's memory. */
   #overflow: Overflow | null = null
-  #state: EdgeCacheState = 'starting'
+  #state: MemoryReadsState = 'starting'
   #counts = { batches: 0, copies: 0, free: 0, capacity: 0, missed: 0 }
   /** Only the first failed batch is retried at once. The flag is reset when a batch is accepted. */
   #hasRetriedAtOnce = false
@@ -168,7 +168,7 @@ export class CacheFiller {
     if (!isCleared) {
       this.#options.logger.error(
         {},
-        "edge reads: the keys in nginx's memory could not be cleared, so nginx may still serve wrong data. Restart nginx",
+        "memory reads: the keys in nginx's memory could not be cleared, so nginx may still serve wrong data. Restart nginx",
       )
     }
   }
@@ -184,7 +184,7 @@ export class CacheFiller {
     if (this.#overflow.keys.want(row)) this.#timer.wake()
   }
 
-  status(): EdgeCacheStatus {
+  status(): MemoryReadsStatus {
     const index = this.#copy.kind === 'valid' && this.#overflow === null ? this.#copy.index : null
     const { only } = this.#options.header
     return { state: this.#state, index, only, ...this.#counts }
@@ -469,7 +469,7 @@ export class CacheFiller {
     if (isLow && !this.#hasWarnedOfMemory) {
       this.#options.logger.warn(
         { free, capacity },
-        'edge reads: less than 20 % of nginx’s memory is free. Generate nginx’s configuration again with a larger --edge-reads size',
+        'memory reads: less than 20 % of nginx’s memory is free. Generate nginx’s configuration again with a larger --edge-reads size',
       )
     }
     this.#hasWarnedOfMemory = isLow
@@ -494,12 +494,12 @@ export class CacheFiller {
     return { kind: 'valid', index: watermark.index, next: watermark.next }
   }
 
-  #setState(state: EdgeCacheState, why: string): void {
+  #setState(state: MemoryReadsState, why: string): void {
     if (state === this.#state) return
     this.#state = state
     const { logger } = this.#options
     const fields = { state, why, ...this.#counts }
     const isWorking = state === 'following' || state === 'copying'
-    logger[isWorking ? 'info' : 'warn'](fields, `edge reads: ${state}`)
+    logger[isWorking ? 'info' : 'warn'](fields, `memory reads: ${state}`)
   }
 }

@@ -55,7 +55,7 @@ export class LostWrites {
   /**
    * Whether nginx's copy, which reaches up to `index`, has entries that this node's log lacks. That happens only if the
    * data directory was replaced by an older copy of itself, and nginx's copy may then hold lost writes. The result is
-   * false on an edge (a gateway that is not a Raft member), which has no log.
+   * false on an edge, which has no log.
    */
   isBeyondLog(index: number): boolean {
     const { lastIndex, edge } = this.#node.status()

@@ -16,7 +16,7 @@ import type { Json } from '../../lib/pure/json-type.ts'
  * - `withheld`: the copy was emptied, because this node is quarantined (its data differs from the
  *   majority's) or waits for a snapshot
  */
-export const EDGE_CACHE_STATES = [
+export const MEMORY_READS_STATES = [
   'starting',
   'copying',
   'following',
@@ -26,13 +26,13 @@ export const EDGE_CACHE_STATES = [
   'withheld',
 ] as const
 
-export type EdgeCacheState = (typeof EDGE_CACHE_STATES)[number]
+export type MemoryReadsState = (typeof MEMORY_READS_STATES)[number]
 
 const count = z.int().min(0)
 
-export const edgeCacheStatus = z
+export const memoryReadsStatus = z
   .object({
-    state: z.enum(EDGE_CACHE_STATES),
+    state: z.enum(MEMORY_READS_STATES),
     index: count
       .nullable()
       .describe('Log index up to which the copy is complete; null: incomplete or unknown.'),
@@ -45,4 +45,4 @@ export const edgeCacheStatus = z
   })
   .meta({ id: 'EdgeReadsStatus', description: "The copy of the keys in nginx's shared memory." })
 
-export type EdgeCacheStatus = Json<typeof edgeCacheStatus>
+export type MemoryReadsStatus = Json<typeof memoryReadsStatus>

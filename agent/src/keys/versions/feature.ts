@@ -16,7 +16,7 @@ export const KEY_VERSIONS: Feature<object> = {
   routes: VERSION_ROUTES,
   start(agent) {
     const { engine, clock, logger } = agent
-    // The feature runs only with the key-value state machine.
+    // The feature runs only with the key-value engine.
     if (engine.kind !== 'keys') return null
 
     let isBusy = false

@@ -35,7 +35,7 @@ import { disableVersions, enableVersions, listPrefixes } from './prefixes.ts'
  * this node has applied every acknowledged write. `forPage` lets the web page call the route.
  */
 const READ_ROUTE = { ...FOR_KEYS, barrier: true, forPage: true, tag: 'keys' } as const
-/** The routes that turn versions on and off. `needsKeys` requires the key-value state machine. */
+/** The routes that turn versions on and off. `needsKeys` requires the key-value engine. */
 const SETTING_ROUTE = {
   ...FOR_ADMINS,
   needsKeys: true,

@@ -85,7 +85,7 @@ export class Machines {
   #sweptTerm = 0
 
   constructor(agent: Omit<MachineAgent, 'changes' | 'directories'>, store: KeyStore) {
-    const { machine, changes } = store
+    const { stateMachine: machine, changes } = store
     this.#agent = { ...agent, changes, directories: new Directories(agent, changes) }
     this.transfers = new Transfers(this.#agent)
     this.#standby = new Standby(this.#agent, name => this.get(name))
@@ -212,7 +212,7 @@ export class Machines {
   #machineOf(name: string): DeployedMachine {
     const known = this.#machines.get(name)
     if (known !== undefined) return known
-    const { machine: reader, changes } = this.#store
+    const { stateMachine: reader, changes } = this.#store
     const records = new MachineRecords(name)
     let version = -1
     let last: Current | null = null

@@ -8,7 +8,7 @@ import { messageOf } from '../../lib/pure/error-message.ts'
 import { authenticatorOf } from '../../sdk/machine/authenticator.ts'
 import type { MachineHost, MemoryMachine } from '../../sdk/machine/contract/api.ts'
 import { withCallersIn } from '../../sdk/machine/contract/plain-routes.ts'
-import { createPlugIn } from '../../store/engines/attached/load.ts'
+import { instanceFrom } from '../../store/engines/attached/load.ts'
 import { plainRoutesIn } from '../../store/engines/attached/short-form.ts'
 import type { MachineRoutes } from './machine-state.ts'
 import { BUNDLE_NAME } from './stacks.ts'
@@ -109,7 +109,7 @@ async function builtInModule(name: string): Promise<vm.Module> {
 
 /** Takes the parts of a state machine in memory from its exports, and checks them. */
 export function partsOf(exports: object, host: MachineHost): Omit<Instance, 'dispose'> {
-  const machine = createPlugIn('this file', exports, { directory: null })
+  const machine = instanceFrom('this file', exports, { directory: null })
   if ('storage' in machine)
     throw new Error('a state machine with files of its own needs a cluster made with --machine')
   const samples: unknown = Reflect.get(exports, 'samples') ?? Reflect.get(machine, 'samples') ?? []

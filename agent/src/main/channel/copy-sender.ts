@@ -1,4 +1,4 @@
-/** Makes the prefaces with which the store keeps the copy of one process of the fleet up to date. store-copy.ts receives them. */
+/** Makes the prefaces with which the store keeps the copy of one process of the site manager up to date. store-copy.ts receives them. */
 
 import type { Cancel } from '../../lib/os/clock.ts'
 import { clusterClock } from '../../lib/os/cluster-clock.ts'
@@ -34,7 +34,7 @@ export class CopySender {
     this.#tokens =
       engine.kind === 'keys'
         ? cachedUntilChange(engine.changes, () => {
-            const records = engine.machine.query(TOKEN_RECORDS) as KvAnswer
+            const records = engine.stateMachine.query(TOKEN_RECORDS) as KvAnswer
             return { records, version: versionOf(records) }
           })
         : () => ({ records: null, version: '' })

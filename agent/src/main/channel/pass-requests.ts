@@ -1,6 +1,6 @@
 /**
- * The store's part in a request for a route of the fleet. The store admits it like any other, by the table of routes that the
- * build has made, and reads its body. serve-requests.ts runs the handler in the fleet's process.
+ * The store's part in a request for a route of the site manager. The store admits it like any other, by the table of routes that the
+ * build has made, and reads its body. serve-requests.ts runs the handler in the site manager.
  */
 import type { ServerResponse } from 'node:http'
 import type { Channel } from '../../lib/children/channel.ts'
@@ -20,7 +20,7 @@ import { isRead } from '../../server/http/page-requests.ts'
 import { SiteManagerAway } from '../../server/site-manager/away.ts'
 import type { PassedRequest, SiteManagerEnd, StoreEnd } from './protocol.ts'
 
-/** What the store knows of a route of the fleet. It is plain data. */
+/** What the store knows of a route of the site manager. It is plain data. */
 export interface SiteManagerRoute extends RouteHead {
   readonly isStream: boolean
 }
@@ -82,7 +82,7 @@ export class RequestPasser {
   }
   #nextId = 0
 
-  /** How the fleet acts on the connection of a client. */
+  /** How the site manager acts on the connection of a client. */
   readonly offers = {
     writeHead: (id, status, headers) =>
       void this.#open.get(id)?.outgoing?.writeHead(status, headers),
@@ -106,7 +106,7 @@ export class RequestPasser {
       : { handler: (api, exchange) => this.#pass(api, exchange, null) as Promise<Reply | Refusal> }
   }
 
-  /** The fleet's process has ended. */
+  /** The site manager has ended. */
   endStreams(): void {
     for (const { outgoing } of this.#open.values()) if (outgoing?.headersSent) outgoing.end()
   }
@@ -119,7 +119,7 @@ export class RequestPasser {
     const body = await readBody(exchange.incoming, bodyLimits(api))
     if (isRefusal(body)) return body
     const kind = cameThroughGateway(exchange.incoming) ? 'gateways' : 'others'
-    // A fleet that does not read must not use up the memory for the store's own requests.
+    // A site manager that does not read must not use up the memory for the store's own requests.
     api.bodyBudget.release(exchange.incoming)
     if (!this.#waiting[kind].reserve(exchange, Math.max(body.length, REQUEST_BYTES)))
       return TOO_MANY

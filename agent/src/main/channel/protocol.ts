@@ -1,4 +1,4 @@
-/** What travels on the channel between the store and the fleet's process. Both run the same build, so it may change freely. */
+/** What travels on the channel between the store and the site manager. Both run the same build, so it may change freely. */
 
 import type { AgentAddress, AgentRequest, AgentResponse } from '../../platform/agent-client.ts'
 import type { Tree, TreeResult } from '../../platform/gather/tree.ts'
@@ -17,7 +17,7 @@ import type { Origin } from '../../types/changes.ts'
 
 /** The preface of every message of the store. An optional field is missing unless it has changed. */
 export interface StoreCopy {
-  /** Increases with each new term and each change of tokens. The fleet's messages have the last one as their preface. */
+  /** Increases with each new term and each change of tokens. The site manager's messages have the last one as their preface. */
   readonly epoch: number
   readonly status: Omit<NodeStatus, 'ledger'>
   readonly ledger?: NodeStatus['ledger']
@@ -34,7 +34,7 @@ export interface StoreCopy {
   readonly roster?: { readonly isWhole: boolean; readonly edges: ReadonlyMap<string, Edge | null> }
 }
 
-/** What the fleet needs once. */
+/** What the site manager needs once. */
 export interface SiteManagerSettings {
   readonly config: Config
   readonly engine: { readonly kind: Store['engine']['kind']; readonly name: string }
@@ -42,7 +42,7 @@ export interface SiteManagerSettings {
   readonly hasCredentials: boolean
 }
 
-/** The parts of the fleet's report, each as JSON. Only those that have changed are sent. */
+/** The parts of the site manager's report, each as JSON. Only those that have changed are sent. */
 export interface SiteManagerReport extends Readonly<Record<string, string | undefined>> {
   /** `SiteManagerFacts`. The other names are fields of `/status`. */
   readonly facts?: string
@@ -70,12 +70,12 @@ export interface PassedRequest extends Pick<Exchange, 'head'> {
   }
 }
 
-/** What the store does for the fleet's process. */
+/** What the store does for the site manager. */
 export interface StoreEnd
   extends StoreOffers,
     Pick<StoreNode, 'query' | 'readBarrier' | 'waitApplied'>,
     Pick<Tree, 'positions'> {
-  /** The fleet's sign of life. The first one says that it has started. */
+  /** The site manager's sign of life. The first one says that it has started. */
   report(changed: SiteManagerReport): void
   propose(command: Uint8Array, isForClient: boolean): Promise<WriteOutcome>
   listen(id: number, target: WatchTarget): void
@@ -99,12 +99,12 @@ export interface StoreEnd
   hangUp(request: number): void
 }
 
-/** What the fleet's process does for the store. */
+/** What the site manager does for the store. */
 export interface SiteManagerEnd extends SiteManagerOffers {
   start(settings: SiteManagerSettings): Promise<void>
   /** Does nothing, but has a preface. */
   beat(): void
-  /** Somebody has read the fleet's report, and may be waiting for a change. */
+  /** Somebody has read the site manager's report, and may be waiting for a change. */
   reportSoon(): void
   /** Null: the response is streamed. */
   serve(request: PassedRequest): Promise<Reply | Refusal | null>

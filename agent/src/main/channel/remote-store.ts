@@ -1,4 +1,4 @@
-/** The `Store` of the fleet's process: its calls go to store-end.ts, and its synchronous methods read store-copy.ts. */
+/** The `Store` of the site manager: its calls go to store-end.ts, and its synchronous methods read store-copy.ts. */
 
 import { Acl, aclSource, NO_ACL } from '../../access/tokens/acl.ts'
 import type { Channel } from '../../lib/children/channel.ts'
@@ -85,7 +85,7 @@ export class RemoteStore {
       engine:
         engine.kind === 'keys'
           ? { kind: 'keys', changes: this.feed }
-          : { kind: 'plug-in', name: engine.name },
+          : { kind: 'other', name: engine.name },
       roster: {
         get size() {
           return edges.size
@@ -133,7 +133,7 @@ export class RemoteStore {
     }
   }
 
-  /** Only a member has its fleet in another process, so this is the top of the tree. */
+  /** Only a member has its site manager in another process, so this is the top of the tree. */
   #tree(): Tree {
     const channel = this.#channel
     const { edges } = this.#copy

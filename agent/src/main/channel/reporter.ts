@@ -1,4 +1,4 @@
-/** Sends the store what it must know of the fleet without asking. Each report is also the fleet's sign of life. */
+/** Sends the store what it must know of the site manager without asking. Each report is also the site manager's sign of life. */
 
 import type { Channel } from '../../lib/children/channel.ts'
 import type { Cancel } from '../../lib/os/clock.ts'

@@ -1,5 +1,5 @@
 /**
- * Runs the handlers of the fleet's routes in the fleet's process, for the requests that pass-requests.ts sends. A handler gets
+ * Runs the handlers of the site manager's routes in the site manager, for the requests that pass-requests.ts sends. A handler gets
  * stand-ins for the client's socket and response, so it is the same as on an edge.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http'

@@ -1,5 +1,5 @@
 /**
- * The fleet of a member, as a child process: starts it, starts it again after it has failed, and stands in for it in the
+ * The site manager of a member, as a child process: starts it, starts it again after it has failed, and stands in for it in the
  * store. interface.ts has the overview.
  *
  *     starting ─► running ◄─► stalled ─► down ─► running …
@@ -32,26 +32,26 @@ import { RequestPasser, type SiteManagerRoute } from './pass-requests.ts'
 import type { SiteManagerEnd, SiteManagerReport, StoreEnd } from './protocol.ts'
 import { storeCalls } from './store-end.ts'
 
-/** What the build knows of the fleet, so that the store can admit requests for it while it is away. */
+/** What the build knows of the site manager, so that the store can admit requests for it while it is away. */
 export interface SiteManagerOutline {
   readonly routes: readonly SiteManagerRoute[]
-  /** The fleet's fields of `/status`. */
+  /** The site manager's fields of `/status`. */
   readonly fields: readonly string[]
 }
 
-/** What the fleet gets of the store's features. */
+/** What the site manager gets of the store's features. */
 interface LentServices extends Pick<Store, 'memoryReadsState'> {
   readonly offers: StoreOffers
 }
 
 const BEAT_MS = 250
-/** The fleet reports twice a second. */
+/** The site manager reports twice a second. */
 const STALLED_MS = 3_000
 const SILENCE_MS_MAX = 30_000
 const START_MS_MAX = 60_000
-/** How long a request waits for the first start of the fleet. */
+/** How long a request waits for the first start of the site manager. */
 const FIRST_START_MS = 10_000
-/** `/metrics` waits so long for those of the fleet. */
+/** `/metrics` waits so long for those of the site manager. */
 const METRICS_MS = 3_000
 const ENTRY = 'main/fleet'
 
@@ -108,7 +108,7 @@ export class SiteManagerChild implements SiteManager {
     if (!signal.aborted) await pause(ms, null, { signal }).catch(() => {})
   }
 
-  /** The fleet's routes, fields of `/status` and metrics, for the store's HTTP server. */
+  /** The site manager's routes, fields of `/status` and metrics, for the store's HTTP server. */
   mount({ routes, fields }: SiteManagerOutline): MountedFeature[] {
     const blank = mount({ routes: [] }, null)
     const statuses = fields.map(
@@ -222,7 +222,7 @@ export class SiteManagerChild implements SiteManager {
     this.#tried.abort()
   }
 
-  /** Never waits for the fleet. But whoever polls gets a newer report the next time. */
+  /** Never waits for the site manager. But whoever polls gets a newer report the next time. */
   #field(name: string): object | null {
     this.#askForReport()
     return (this.#report.get(name) as object | undefined) ?? null
@@ -239,7 +239,7 @@ export class SiteManagerChild implements SiteManager {
     this.#ifIdle()?.tell('beat')
   }
 
-  /** The clients' writes cost the fleet nothing: only a batch that changes a record is announced. */
+  /** The clients' writes cost the site manager nothing: only a batch that changes a record is announced. */
   #followRecords(feed: Pick<Api['changeFeed'], 'onBatch' | 'reservedKeysVersion'>): Cancel {
     let version = feed.reservedKeysVersion
     return feed.onBatch(() => {
@@ -258,13 +258,13 @@ export class SiteManagerChild implements SiteManager {
     )
   }
 
-  /** For messages that may be left out, so that a fleet which reads nothing cannot fill the agent's memory. */
+  /** For messages that may be left out, so that a site manager which reads nothing cannot fill the agent's memory. */
   #ifIdle(): Channel<SiteManagerEnd, StoreEnd> | null {
     const channel = this.#child?.channel
     return channel === undefined || channel.isCongested ? null : channel
   }
 
-  /** An operator waits for a fleet that is only slow. A gateway's client does not. @throws SiteManagerAway */
+  /** An operator waits for a site manager that is only slow. A gateway's client does not. @throws SiteManagerAway */
   async #connect(isFromGateway: boolean): Promise<Channel<SiteManagerEnd, StoreEnd>> {
     if (!isFromGateway) await this.firstStart(FIRST_START_MS)
     const { state, lastFailure } = this.state()

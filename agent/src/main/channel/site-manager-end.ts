@@ -1,4 +1,4 @@
-/** The fleet's process, as far as it is the same for any features: it answers the store's calls, and reports to the store. */
+/** The site manager, as far as it is the same for any features: it answers the store's calls, and reports to the store. */
 import { setMaxListeners } from 'node:events'
 import { Registry } from 'prom-client'
 import type { Channel } from '../../lib/children/channel.ts'
@@ -19,7 +19,7 @@ import { RequestServer } from './serve-requests.ts'
 import { STOP_TIMEOUT_MS } from './stop-timeout.ts'
 import { CopyOfStore } from './store-copy.ts'
 
-/** The fleet's features, once they have started. */
+/** The site manager's features, once they have started. */
 export interface StartedSiteManager {
   readonly features: readonly MountedFeature[]
   readonly offers: SiteManagerOffers
@@ -127,7 +127,7 @@ export class SiteManagerProcess {
     return this.#running
   }
 
-  /** The fleet's routes use no more of `node` and `changeFeed` than `Store` has. */
+  /** The site manager's routes use no more of `node` and `changeFeed` than `Store` has. */
   #apiOf(store: Store, features: readonly MountedFeature[]): Api {
     const { config, roster } = store
     const all = routesOf(features.flatMap(({ routes }) => routes))
@@ -157,7 +157,7 @@ export class SiteManagerProcess {
   }
 }
 
-/** The fleet's fields of `/status` are the same for every request. */
+/** The site manager's fields of `/status` are the same for every request. */
 function reportPartsOf({ features, facts }: StartedSiteManager): Map<string, () => object | null> {
   const fields = features.flatMap(({ status }) => status ?? [])
   return new Map([

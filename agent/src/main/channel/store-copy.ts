@@ -1,4 +1,4 @@
-/** What the fleet's process knows of the store without asking, from the prefaces that copy-sender.ts makes. */
+/** What the site manager knows of the store without asking, from the prefaces that copy-sender.ts makes. */
 
 import { bufferOf } from '../../lib/os/buffers.ts'
 import type { Cancel } from '../../lib/os/clock.ts'

@@ -1,4 +1,4 @@
-/** Carries out the calls of one process of the fleet (remote-store.ts), and ends what that process leaves behind. */
+/** Carries out the calls of one process of the site manager (remote-store.ts), and ends what that process leaves behind. */
 
 import type { Channel } from '../../lib/children/channel.ts'
 import type { Cancel } from '../../lib/os/clock.ts'
@@ -26,7 +26,7 @@ export function storeCalls(agent: LentAgent, connection: Connection) {
     for (const cancel of running.values()) cancel()
   })
   return {
-    // A write was planned, and its author's rights were checked, with the copy that the fleet had then.
+    // A write was planned, and its author's rights were checked, with the copy that the site manager had then.
     propose: async (command, isForClient) =>
       connection.isCurrent()
         ? (isForClient ? clientNode : node).propose(command)

@@ -67,7 +67,7 @@ async function buildFile(
   directory: string,
 ): Promise<string> {
   if (replay.configured.kind !== 'keys') throw failure('this backup has no deployed state machines')
-  const { machine } = replay.configured
+  const machine = replay.configured.stateMachine
   const records = new MachineRecords(name)
   const current = records.now(machine)
   if (current === null) {

@@ -78,8 +78,8 @@ export async function consistencyProblem(
 }
 
 /** A quarantined node gets `no-leader` from its own Raft core; the client is told the real reason. */
-function readRefusal({ quarantine, module }: NodeStatus, kind: 'no-leader'): Problem {
-  const why = quarantine ?? module?.withheld
+function readRefusal({ quarantine, engine }: NodeStatus, kind: 'no-leader'): Problem {
+  const why = quarantine ?? engine?.withheld
   return why ? notServingProblem(`this node is ${why}`) : OUTCOME_PROBLEMS[kind]
 }
 

@@ -85,12 +85,12 @@ export interface Edge<Query, Answer> {
  * @throws MachineDamaged | Error; the files are closed then
  */
 export async function startEdge<Query, Answer>(
-  configured: ConfiguredEngine & { readonly machine: StateMachine<Query, Answer> },
+  configured: ConfiguredEngine & { readonly stateMachine: StateMachine<Query, Answer> },
   options: EdgeOptions,
 ): Promise<Edge<Query, Answer>> {
   const { identity, feeds, clock, logger, address = '', leaderWaitMs = 0 } = options
   const { clusterId: cluster, nodeId: name } = identity
-  const machine: StateMachine<Query, Answer> = configured.machine
+  const machine: StateMachine<Query, Answer> = configured.stateMachine
   const store = new EdgeStore({ ...options, machine, entriesOf, keep: feeds?.keep ?? null })
   await store.open().catch(async error => {
     await Promise.allSettled([store.close()])

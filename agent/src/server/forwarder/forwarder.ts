@@ -45,7 +45,7 @@ export type OpenStream = (nodeId: string, onOpen: (stream: AgentStream | null) =
  */
 export type AgentStream = Duplex & { readonly isRetired?: boolean }
 
-/** In `X-Raft-To`, if nginx has only seen the sign `forwards`. */
+/** In `X-Raft-To`, if nginx has only seen the heartbeat file `forwards`. */
 const ANY_LEADER = '*'
 const NOTHING = Buffer.alloc(0)
 
@@ -279,7 +279,7 @@ export interface Forwarder {
   close(): Promise<void>
 }
 
-/** Once the visitors of its modules are served, an agent exits within 2 s. */
+/** Once the visitors of its state machines are served, an agent exits within 2 s. */
 const CLOSE_GRACE_MS = 1_200
 
 /** @throws Error if the path is too long for a unix socket, or another process listens on it */

@@ -305,7 +305,7 @@ function keysOf({ route, key, query }: Target): readonly KeyScope[] {
 
 function noKeys({ name, routes }: EngineRoutes): Refusal {
   const where = routes === null ? '' : `; its own routes are under /fsm/${name}/`
-  const detail = `this cluster runs the state machine ${name}, which has no keys${where}`
+  const detail = `this cluster runs the engine ${name}, which has no keys${where}`
   return refuse(501, 'NO_KEYS', detail)
 }
 
@@ -329,7 +329,7 @@ const STOPPING: Problem = {
 
 /**
  * Makes the gateway ask another agent: it repeats a write after 421, and a read after a closed connection. A closed connection
- * would keep a module's read from running a command, so that gets a 421 which names the location for repeated reads.
+ * would keep a state machine's read from running a command, so that gets a 421 which names the location for repeated reads.
  */
 function sendElsewhere(api: Api, { incoming, target }: Exchange): Reply {
   const { method, socket } = incoming
@@ -344,7 +344,7 @@ function sendElsewhere(api: Api, { incoming, target }: Exchange): Reply {
 function judgedError(api: Api, exchange: Exchange, reply: Reply): Reply {
   const { incoming, target, head } = exchange
   const isRefused = reply.status === 503 && reply.headers[VERDICT_HEADER] === undefined
-  // A module's requests have verdicts.
+  // A state machine's requests have verdicts.
   const isConflict = target.route.name !== 'fsm' && mayMeetOwnEffect(incoming, reply.status)
   if (isConflict || (isRefused && isRepeated(incoming)))
     return problemReply(OUTCOME_PROBLEMS.unknown, statusOrNull(api))

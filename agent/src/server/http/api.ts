@@ -1,4 +1,4 @@
-/** Builds the `Api` that every route gets, in the store's process and in the fleet's. */
+/** Builds the `Api` that every route gets, in the store's process and in the site manager's. */
 
 import type { Logger } from '../../lib/pure/logger.ts'
 import type { SendToAgent } from '../../platform/agent-client.ts'

@@ -10,7 +10,7 @@ import { type Refusal, refuse } from '../../platform/http/reply.ts'
 const OPERATORS_ONLY = refuse(
   403,
   'FORBIDDEN',
-  "this cluster has no tokens, so the agent's own port serves its state machine only to the operators of this host. Send the request to the store's port in nginx, usually 8100",
+  "this cluster has no tokens, so the agent's own port serves its engine only to the operators of this host. Send the request to the store's port in nginx, usually 8100",
 )
 
 /** @returns null: the usual checks decide */

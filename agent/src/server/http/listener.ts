@@ -169,7 +169,7 @@ function inLowerCase(reply: Reply): Reply {
 
 /**
  * Disconnects the client if it reads nothing of the response for `ms`. A response that has nothing to send yet may take
- * longer: a blocking query, or the event stream of a plugin.
+ * longer: a blocking query, or the event stream of an engine.
  */
 export function limitSendTime(outgoing: ServerResponse, ms: number): void {
   const { socket } = outgoing
@@ -187,6 +187,6 @@ export function missingReply(api: Api, { incoming }: Exchange<IncomingMessage>):
   const detail =
     engine === null
       ? 'this cluster stores keys; /fsm/ is only for state machines of your own'
-      : `this cluster runs the state machine ${engine.name}, ${engine.routes === null ? 'which has no HTTP routes' : `whose routes are under /fsm/${engine.name}/`}`
+      : `this cluster runs the engine ${engine.name}, ${engine.routes === null ? 'which has no HTTP routes' : `whose routes are under /fsm/${engine.name}/`}`
   return refuseRequest(api, incoming, refuse(404, 'NOT_FOUND', detail))
 }

@@ -81,7 +81,7 @@ const TOKEN_NEEDED: Refusal = {
 const NO_TOKENS = refuse(
   403,
   'TOKENS_OFF',
-  'over TLS every request needs a token, but the state machine of this cluster does not support tokens. Run the command on a member',
+  'over TLS every request needs a token, but the engine of this cluster does not support tokens. Run the command on a member',
 )
 
 /** Runs before the checks that all requests pass. It holds whatever `anonymous` may do. */

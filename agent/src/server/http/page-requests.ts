@@ -53,7 +53,7 @@ export function checkPageRequest(
   return null
 }
 
-/** A token with `deploy:NAME` may sign in, and use the routes of modules. Other tokens need a role. */
+/** A token with `deploy:NAME` may sign in, and use the routes of state machines. Other tokens need a role. */
 function permissionThroughGateway(incoming: IncomingMessage, route: Route): Permission {
   const own = route.endpoints.get(incoming.method ?? '')?.permission
   if (own === 'deploy' || own === 'modules') return own
@@ -77,7 +77,7 @@ export function withForwarding(
   const { target, incoming, endpoint } = exchange
   if (!isForClients(target.route, endpoint) || isMachineReadRoute(incoming, target)) return exchange
   const own = endpoint.handler
-  // The routes of a plugin have no handler.
+  // The routes of an engine have no handler.
   if (own === null)
     return isLeader ? exchange : { ...exchange, endpoint: { ...endpoint, handler: forwardWrite } }
   const handler: Handler = api =>

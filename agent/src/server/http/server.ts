@@ -45,7 +45,7 @@ import { type Listening, shutDown } from './shutdown.ts'
 import { routeTable } from './target.ts'
 
 export interface HttpOptions extends ApiOptions {
-  /** Called once if there is a `plugin`. */
+  /** Called once if there is an `engine`. */
   readonly createEngineHandler: (api: Api) => EngineHandler
   /** For the writes that come through `server.socket`. Default null. */
   readonly acknowledged?: AcknowledgedWrites | null

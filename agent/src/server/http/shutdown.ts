@@ -3,7 +3,7 @@
  *
  *     nginx connects                  the socket file is gone: nginx knows that it has sent nothing
  *     a request is running            it is answered, with `Connection: close`
- *     a keepalive connection is idle  nginx is made to close it: see `dismiss` in os/sockets.ts
+ *     a keepalive connection is idle  nginx is made to close it: see `dismiss` in lib/os/sockets.ts
  *     a watch or blocking query waits it ends, and is continued at another agent
  *
  * Streams from other hosts are closed by those hosts: see `finishStreams` in main/peer-connections.ts.

@@ -5,7 +5,7 @@
  *                                              who is there,                           a stream of an authenticated
  *                                              who leads                               connection, or plain HTTP
  *
- * The visitors of modules have a socket of their own: see `visitor-relay.ts`. The rest is about the store's port.
+ * The visitors of state machines have a socket of their own: see `visitor-relay.ts`. The rest is about the store's port.
  *
  * It changes neither request nor response, so the agent that answers checks tokens and keeps the promises of a read. If it
  * cannot help, it fails as an agent would. nginx then decides how long the client waits, and words the error:
@@ -13,7 +13,7 @@
  *   no agent has executed the write          421: nginx may send it again
  *   a write was sent and got no response       closes the connection: nginx repeats it only if it has an Idempotency-Key
  *   no agent answers a read                  closes the connection
- *   a read of a user's module got no response  closes the connection, and asks no other agent: the read may have ended this one
+ *   a read of a machine got no response      closes the connection, and asks no other agent: the read may have ended this one
  *   no agent has executed such a read        421, as a stopping agent does: nginx may send it again
  *
  * What must never happen: a write that may have been executed is sent again or answered 421 (`forwarder.ts` has an
@@ -45,7 +45,7 @@ export interface RelayOptions extends AgentFinderOptions {
   /** path and permissions of the unix socket on which nginx connects */
   readonly path: string
   readonly mode: number
-  /** without it, the visitors of modules are not relayed */
+  /** without it, the visitors of state machines are not relayed */
   readonly visitorSocket?: VisitorSocket
   readonly logger: Logger
 }
@@ -185,7 +185,7 @@ async function sendToAnyAgent(
   return 'unsent'
 }
 
-/** 421 and 503 both mean that the agent has not executed the request, unless a module's route has returned that 503 itself. */
+/** 421 and 503 both mean that the agent has not executed the request, unless a state machine's route has returned that 503 itself. */
 function mayRepeat(delivery: Delivery, mayRepeatLost: boolean): boolean {
   if (typeof delivery === 'string') return mayRepeatLost || delivery === 'unsent'
   const { statusCode, headers } = delivery

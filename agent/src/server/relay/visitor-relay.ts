@@ -1,5 +1,5 @@
 /**
- * Passes the visitors of modules to another member while the agent on this host is away. `VisitorSocket` leads nginx here.
+ * Passes the visitors of state machines to another member while the agent on this host is away. `VisitorSocket` leads nginx here.
  *
  * A request travels whole, as `message/http` (RFC 9112, 10.1) in the body of a request of this member. The other agent serves
  * it like one of its own nginx, and returns the bytes of its response. So the caller is the one that this host's nginx has
@@ -40,7 +40,7 @@ import type { MemberAgent } from './member-agent.ts'
 const HEAD_BYTES_MAX = 64 * 1024
 /** Of all requests that wait for a response. */
 const BODIES_BYTES_MAX = 64 * 1024 * 1024
-/** Uploads, whose bodies exceed a module's usual limit, leave the rest to other requests. */
+/** Uploads, whose bodies exceed a state machine's usual limit, leave the rest to other requests. */
 const UPLOADS_BYTES_MAX = 48 * 1024 * 1024
 const UPLOAD_WAIT_MS = 30_000
 /** So long after the agent has left, requests wait for it if no other member takes them. */

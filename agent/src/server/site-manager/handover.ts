@@ -1,4 +1,4 @@
-/** A leader whose fleet stays dead passes the leadership to a voter whose fleet works. If there is none, it goes on leading. */
+/** A leader whose site manager stays dead passes the leadership to a voter whose site manager works. If there is none, it goes on leading. */
 
 import type { Cancel } from '../../lib/os/clock.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'

@@ -1,15 +1,14 @@
 /**
- * All that the two halves of an agent know of each other.
+ * All that the store and the site manager know of each other.
  *
- *     fleet ── Store: propose, query, changes, requests to other agents, `StoreOffers` ──► store
- *     store ── Fleet: requests for the fleet's routes, `SiteManagerOffers`, `SiteManagerFacts`     ──► fleet
+ *     site manager ── Store: propose, query, changes, requests to other agents, `StoreOffers` ──► store
+ *     store ── SiteManager: requests for its routes, `SiteManagerOffers`, `SiteManagerFacts` ──► site manager
  *
- * On a member the fleet is a child process (`site-manager-child.ts`, `remote-store.ts`). Messages and the manual call it the site
- * manager, because to a user "the fleet" means all gateways. Calls then travel on one ordered channel,
- * with structured clones of their arguments and results. What a synchronous method returns is a copy, which the store sends
- * before every reply and request that depends on it. An edge has no election to lose, and runs both halves in one process.
+ * On a member the site manager is a child process (main/channel/). Calls then travel on one ordered channel, with structured
+ * clones of their arguments and results. What a synchronous method returns is a copy, which the store sends before every
+ * reply and request that depends on it. An edge has no election to lose, and runs both in one process.
  *
- * What must never happen: the store waits for the fleet before it serves keys, members, tokens, backups or `/status`.
+ * What must never happen: the store waits for the site manager before it serves keys, members, tokens, backups or `/status`.
  */
 
 import type { Calls } from '../../lib/children/calls.ts'
@@ -26,7 +25,7 @@ export type StoreNode = Pick<
 /** `onBatch` may skip the batches that change no record. */
 export type StoreFeed = Pick<ChangeFeed, 'onBatch' | 'listen' | 'reservedKeysVersion'>
 
-/** The store, as the fleet sees it. `Agent` explains the fields that both have. */
+/** The store, as the site manager sees it. `Agent` explains the fields that both have. */
 export interface Store
   extends Pick<
     Agent,
@@ -36,13 +35,13 @@ export interface Store
   readonly clientNode: StoreNode
   readonly engine:
     | { readonly kind: 'keys'; readonly changes: StoreFeed }
-    | { readonly kind: 'plug-in'; readonly name: string }
+    | { readonly kind: 'other'; readonly name: string }
   readonly roster: Pick<Agent['roster'], 'size' | 'get' | 'all'>
   readonly peers: Omit<Agent['peers'], 'reloadCredentials'>
   readonly tokens: Tokens & {
     /** Null if no token has this accessor. */
     nameOf(accessor: string): string | null
-    /** The fleet sets it, so that the scope of a site covers the site's pools. */
+    /** The site manager sets it, so that the scope of a site covers the site's pools. */
     siteOfPool: ((pool: string) => string | undefined) | undefined
   }
   readonly store: Calls<StoreOffers>

@@ -1,10 +1,10 @@
-/** What the store knows of the fleet. `interface.ts` has the overview. */
+/** What the store knows of the site manager. `interface.ts` has the overview. */
 
 import type { Calls } from '../../lib/children/calls.ts'
 import type { SiteManagerOffers } from '../../platform/offers.ts'
 import type { NodeProblem } from '../../types/problems.ts'
 
-/** Whether the fleet works. */
+/** Whether the site manager works. */
 export interface SiteManagerState {
   /** `stalled`: its process has not responded for some seconds. `down`: it has failed, and is started again. */
   readonly state: 'starting' | 'running' | 'stalled' | 'down'
@@ -18,14 +18,14 @@ export interface SiteManagerState {
   readonly mayLead: boolean
 }
 
-/** The fleet's part of this node's report (`GET /v1/fleet/self`). */
+/** The site manager's part of this node's report (`GET /v1/fleet/self`). */
 export interface SiteManagerPart {
   /** Fields of the report's `status`. The store passes them on unread. */
   readonly state: Readonly<Record<'structure' | 'rules' | 'nginx', unknown>>
   readonly conditions: readonly NodeProblem[]
 }
 
-/** What the store needs to know of the fleet without asking. The fleet sends it twice a second, if it has changed. */
+/** What the store needs to know of the site manager without asking. The site manager sends it twice a second, if it has changed. */
 export interface SiteManagerFacts {
   /** The companion of config sync has reported to this agent. */
   readonly hasCompanion: boolean
@@ -34,9 +34,9 @@ export interface SiteManagerFacts {
   readonly part: SiteManagerPart
 }
 
-/** The fleet, as the store sees it. `call` rejects with `SiteManagerAway` while the fleet does not run. */
+/** The site manager, as the store sees it. `call` rejects with `SiteManagerAway` while the site manager does not run. */
 export interface SiteManager extends Calls<SiteManagerOffers> {
   state(): SiteManagerState
-  /** The last ones that the fleet has sent; null before the first. */
+  /** The last ones that the site manager has sent; null before the first. */
   facts(): SiteManagerFacts | null
 }

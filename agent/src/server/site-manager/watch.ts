@@ -1,6 +1,6 @@
 /**
- * Judges the fleet of a member by the ends of its processes: when to start the next one, and when to give up the leadership.
- * Only the leader's fleet bans, checks backends, renews certificates and posts alerts, so a leader whose fleet stays dead
+ * Judges the site manager of a member by the ends of its processes: when to start the next one, and when to give up the leadership.
+ * Only the leader's site manager bans, checks backends, renews certificates and posts alerts, so a leader whose site manager stays dead
  * stops all that for the whole cluster.
  */
 import type { Clock } from '../../lib/os/clock.ts'
@@ -8,12 +8,12 @@ import type { SiteManagerState } from './interface.ts'
 
 /** A process that has run for this long has recovered from the earlier failures. */
 export const STEADY_MS = 20_000
-/** Failures in a row after which starting the fleet again does not help. A hang counts twice, because it lasts long. */
+/** Failures in a row after which starting the site manager again does not help. A hang counts twice, because it lasts long. */
 const STRIKES_MAX = 3
 const RESTART_MS = [100, 1_000, 2_000, 5_000] as const
 /** A process that was started this long after a handover has never led. */
 const HANDOVER_SETTLES_MS = 10_000
-/** For so long a node does not take the leadership back if leading is what makes its fleet fail. */
+/** For so long a node does not take the leadership back if leading is what makes its site manager fail. */
 const BLAMED_MS = 3_600_000
 
 export class SiteManagerWatch {
@@ -36,7 +36,7 @@ export class SiteManagerWatch {
     return { ...this.#shown, mayLead: isSound && !isBlamed }
   }
 
-  /** Whether the fleet stays dead, although it is started again and again. */
+  /** Whether the site manager stays dead, although it is started again and again. */
   get isHopeless(): boolean {
     return this.#strikes >= STRIKES_MAX && this.#shown.state !== 'running'
   }

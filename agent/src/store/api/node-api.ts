@@ -102,7 +102,7 @@ export interface CheckStatus {
   readonly verdict: Verdict['kind']
 }
 
-/** How a user's module (`--machine`) fares on a member. */
+/** How an attached engine (`--machine`) fares on a member. */
 export interface EngineStatus {
   /** Why no client may see its state, to follow "this node is"; null if clients may. */
   readonly withheld: string | null
@@ -183,13 +183,13 @@ export interface NodeStatus {
   readonly isWiped?: boolean
   /** The voters of the cluster's first configuration that were never connected to this one. Missing on an edge. */
   readonly unmetVoters?: readonly NodeId[]
-  /** What this node knows of copies of itself or of its peers. Missing in the fleet's process. */
+  /** What this node knows of copies of itself or of its peers. Missing in the site manager. */
   readonly copies?: readonly CopyProblem[]
   /** Newest comparison with the other members; null: none since the start. */
   readonly check: CheckStatus | null
-  /** Only on a member that runs a user's module. */
-  readonly module?: EngineStatus | undefined
-  /** Missing in the fleet's process. */
+  /** Only on a member that runs an attached engine. */
+  readonly engine?: EngineStatus | undefined
+  /** Missing in the site manager. */
   readonly clock?: ClockStatus
   /** Only on an edge. It is none of the `members`, its role is `follower`, and it has no `links`. */
   readonly edge?: EdgeStatus

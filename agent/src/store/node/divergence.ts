@@ -39,17 +39,17 @@ export const NO_QUARANTINE_STORE: QuarantineStore = {
   write: () => Promise.resolve(),
 }
 
-const MODULE_ADVICE =
-  '. If you have changed the module, update no further node: see "Change an engine" in the manual\'s topics/engines.md'
+const ENGINE_ADVICE =
+  '. If you have changed the engine, update no further node: see "Change an engine" in the manual\'s topics/engines.md'
 
-/** A text for operators and clients. @param hasModule the node runs a user's module */
+/** A text for operators and clients. @param isAttached the node runs an attached engine */
 export function describeQuarantine(
   { index, own, majority }: Quarantine,
-  hasModule: boolean,
+  isAttached: boolean,
 ): string {
   return (
     `in quarantine: at entry ${index} this node has the state hash ${own.slice(0, 16)}…, but a majority has ` +
-    `${majority.slice(0, 16)}…; it answers no reads, and its files are kept${hasModule ? MODULE_ADVICE : ''}`
+    `${majority.slice(0, 16)}…; it answers no reads, and its files are kept${isAttached ? ENGINE_ADVICE : ''}`
   )
 }
 
@@ -196,7 +196,7 @@ export class DivergenceDetector {
     return this.#differing
   }
 
-  /** The reports of the members that have the state of a module at this node's newest check. */
+  /** The reports of the members that have the state of an engine at this node's newest check. */
   reportedStates(configuration: Configuration): ReadonlyMap<NodeId, StateHashReport> {
     const reports = new Map<NodeId, StateHashReport>()
     for (const { id } of configuration.members) {

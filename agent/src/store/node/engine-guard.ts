@@ -1,5 +1,5 @@
 /**
- * Guards a node that runs a user's module (`--machine`). From feature level 7 on, a `check` entry can ask for the module's
+ * Guards a node that runs an attached engine (`--machine`). From feature level 7 on, a `check` entry can ask for the engine's
  * state. The leader decides which ones do, so all nodes hash at the same entries.
  *
  *     start ── same code as before ───────────────────────────────────────────────────▶ trusted
@@ -21,33 +21,33 @@ import { type Computed, type EngineState, judgeChangedEngine } from '../engines/
 import { everyVoter } from './divergence.ts'
 import type { CoreHandle, NodeOptions } from './node-options.ts'
 
-/** From this feature level on, members compare their modules' states at `check` entries. Those are also written below the floor. */
+/** From this feature level on, members compare their engines' states at `check` entries. Those are also written below the floor. */
 const STATES_LEVEL = 7
 /** Regular comparisons are at least so many times as far apart as a snapshot takes. */
 const REGULAR_GAP = 100
-/** The same for those that a changed module asks for. */
+/** The same for those that a changed engine asks for. */
 const REQUESTED_GAP = 5
 /** Within this time the leader has sent a new commit index: see `commit-notices.ts`. */
 const COMMIT_NOTICE_MS = 5
 const ASK_MS = 250
 /** Time until a node asks again after a comparison that has decided nothing. */
 const ASK_AGAIN_MS = 2_000
-/** How long a changed module waits for the reports of all voters. */
+/** How long a changed engine waits for the reports of all voters. */
 const REPORTS_WAIT_MS = 5_000
 /** How long a request waits for the comparison. */
 const REQUEST_WAIT_MS = 2_000
-/** A changed module campaigns after so many election timeouts without a leader: all may have changed, and a check needs a leader. */
+/** A changed engine campaigns after so many election timeouts without a leader: all may have changed, and a check needs a leader. */
 const CAMPAIGN_AFTER_TIMEOUTS = 3
 
 const NOT_COMPARED =
-  'not serving yet: it has applied commands with a module that is new to it, and its state must first be compared with that of the other nodes'
+  'not serving yet: it has applied commands with an engine that is new to it, and its state must first be compared with that of the other nodes'
 const RESTORE_DIFFERS =
   "after restore, the state machine's snapshot differs from the restored one, so this node's state is not compared with the others"
 const UNSTABLE =
   "the state machine's snapshots have differed after the same commands, so this node's state is not compared with the others. If it is not deterministic, this node may have other data"
 
 export class EngineGuard {
-  readonly #module: AttachedEngine
+  readonly #engine: AttachedEngine
   readonly #options: NodeOptions<never, unknown>
   readonly #core: CoreHandle
   /** whether the node has applied all that was committed when it found the leader */
@@ -73,18 +73,18 @@ export class EngineGuard {
   #firstReportAt = Number.POSITIVE_INFINITY
 
   constructor(
-    module: AttachedEngine,
+    engine: AttachedEngine,
     options: NodeOptions<never, unknown>,
     core: CoreHandle,
     isCurrent: () => boolean,
   ) {
-    this.#module = module
+    this.#engine = engine
     this.#options = options
     this.#core = core
     this.#isCurrent = isCurrent
-    this.#record = module.openRecord(options.logger)
-    const logError = module.openErrorLog(options.logger)
-    module.memory?.supervise({
+    this.#record = engine.openRecord(options.logger)
+    const logError = engine.openErrorLog(options.logger)
+    engine.memory?.supervise({
       // So the earlier code can be put back.
       mayStore: () => this.#isTrusted,
       onRestored: isUnchanged => this.#onRestored(isUnchanged),
@@ -93,7 +93,7 @@ export class EngineGuard {
   }
 
   get status(): EngineStatus {
-    const snapshotProblem = this.#module.memory?.snapshotError ?? this.#whyIncomparable
+    const snapshotProblem = this.#engine.memory?.snapshotError ?? this.#whyIncomparable
     return { withheld: this.withheld, snapshotProblem }
   }
 
@@ -104,8 +104,8 @@ export class EngineGuard {
 
   /** Why no client may see the state; null if clients may. */
   get withheld(): string | null {
-    const restoreError = this.#module.memory?.restoreError ?? null
-    if (restoreError !== null) return `not serving: ${restoreError}. Fix the module, and restart`
+    const restoreError = this.#engine.memory?.restoreError ?? null
+    if (restoreError !== null) return `not serving: ${restoreError}. Fix the engine, and restart`
     return !this.#isTrusted && this.#hasAppliedCommands ? NOT_COMPARED : null
   }
 
@@ -114,7 +114,7 @@ export class EngineGuard {
     const { log, checkIntervalMs } = this.#options
     const { applied, configuration } = this.#core.state()
     const record = await this.#record.read()
-    const isSame = record?.digest === this.#module.digest
+    const isSame = record?.digest === this.#engine.digest
     this.#hasChanged = record !== null && !isSame
     this.#hasNewFormat ||= record?.hasNewFormat === true
     this.#hasOnlyCaughtUp = record?.isClosed ?? false
@@ -122,7 +122,7 @@ export class EngineGuard {
     const isOfOlderRelease =
       record === null && applied > 0 && configuration.featureLevel < STATES_LEVEL
     this.#isInherited = isOfOlderRelease || (isSame && record.isInherited)
-    // Otherwise `restore` could not tell such a module from one with a new format.
+    // Otherwise `restore` could not tell such an engine from one with a new format.
     this.#isUnstable = this.#hasChanged && record?.isUnstable === true
     if (isSame || isOfOlderRelease || checkIntervalMs === 0) this.#trust()
     else if (record !== null) void this.#record.write({ ...record, digest: '' })
@@ -133,7 +133,7 @@ export class EngineGuard {
 
   /** Call it after the state machine was closed. */
   async stop(): Promise<void> {
-    if (this.#isTrusted) this.#save(this.#module.memory?.isStored ?? false)
+    if (this.#isTrusted) this.#save(this.#engine.memory?.isStored ?? false)
     await this.#record.drained()
   }
 
@@ -159,7 +159,7 @@ export class EngineGuard {
   async stateAt(index: LogIndex): Promise<EngineState | undefined> {
     if (!this.#isCurrent()) return undefined
     const { clock, heartbeatIntervalMs, machine } = this.#options
-    const { memory, digest } = this.#module
+    const { memory, digest } = this.#engine
     // The followers must first learn of the commit. Nodes that are blocked together start no election.
     const pauseMs = this.#snapshotMs > heartbeatIntervalMs ? heartbeatIntervalMs : COMMIT_NOTICE_MS
     const pause = (): Promise<void> => new Promise(resolve => clock.after(pauseMs, resolve))
@@ -204,7 +204,7 @@ export class EngineGuard {
   }
 
   /**
-   * A majority has the same results as this node, but other snapshots. With an inherited module that only gives a warning:
+   * A majority has the same results as this node, but other snapshots. With an inherited engine that only gives a warning:
    * its bytes may depend on the host or on the time of the last restore, which did no harm before.
    * @returns whether this node stops comparing its state, instead of going into quarantine
    */
@@ -230,7 +230,7 @@ export class EngineGuard {
     if (this.#core.state().configuration.featureLevel < STATES_LEVEL) return false
     const sinceMs = this.#now() - this.#proposedAt
     const costMs = this.#snapshotMs
-    const isRegular = this.#module.memory !== null && costMs <= this.#options.electionTimeoutMs / 2
+    const isRegular = this.#engine.memory !== null && costMs <= this.#options.electionTimeoutMs / 2
     const isDue =
       (isRegular && sinceMs >= Math.max(intervalMs, costMs * REGULAR_GAP)) ||
       (this.#isCheckRequested && sinceMs >= Math.max(ASK_MS, costMs * REQUESTED_GAP))
@@ -261,7 +261,7 @@ export class EngineGuard {
   /** Keeps a node from leading whose state is unusable or in doubt. */
   #restrainCore(): void {
     const { quarantined, defersCampaign } = this.#core.state()
-    if (this.#module.memory?.restoreError && !quarantined) this.#core.post({ kind: 'quarantine' })
+    if (this.#engine.memory?.restoreError && !quarantined) this.#core.post({ kind: 'quarantine' })
     const isInDoubt = !this.#isTrusted && (this.#hadUnappliedEntries || this.#hasAppliedCommands)
     const waitMs = CAMPAIGN_AFTER_TIMEOUTS * this.#options.electionTimeoutMs
     const defers = isInDoubt && !this.#isOnlyVoter() && this.#now() - this.#leaderSeenAt < waitMs
@@ -280,7 +280,7 @@ export class EngineGuard {
   #endChangeOfFormat(reports: ReadonlyMap<NodeId, Computed>): void {
     if (!this.#hasNewFormat) return
     const { members } = this.#core.state().configuration
-    if (members.some(({ id }) => reports.get(id)?.state?.digest !== this.#module.digest)) return
+    if (members.some(({ id }) => reports.get(id)?.state?.digest !== this.#engine.digest)) return
     this.#hasNewFormat = false
     this.#save(false)
   }
@@ -293,7 +293,7 @@ export class EngineGuard {
 
   #save(isClosed: boolean): void {
     void this.#record.write({
-      digest: this.#module.digest,
+      digest: this.#engine.digest,
       hasNewFormat: this.#hasNewFormat,
       isInherited: this.#isInherited,
       isUnstable: this.#whyIncomparable !== null,
@@ -306,7 +306,7 @@ export class EngineGuard {
   }
 
   get #snapshotMs(): number {
-    return this.#module.memory?.snapshotMs ?? 0
+    return this.#engine.memory?.snapshotMs ?? 0
   }
 
   #now(): number {

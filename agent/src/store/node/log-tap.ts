@@ -20,7 +20,7 @@ interface SnapshotFile {
 export interface LogTap {
   status(): Pick<
     NodeStatus,
-    'module' | 'isInConflict' | 'role' | 'leader' | 'stalenessMs' | 'links'
+    'engine' | 'isInConflict' | 'role' | 'leader' | 'stalenessMs' | 'links'
   >
   /** Null while the state machine is being replaced, is quarantined or conflicts with the leader's, and after the stop. */
   applied(): Applied | null
@@ -65,8 +65,8 @@ export function logTap(options: NodeOptions<never, unknown>, parts: Parts): LogT
       const now = state()
       const isWhole = now?.install === null && !now.needsSnapshot && !now.quarantined
       if (!isWhole) return null
-      const { module, isInConflict } = passed.status()
-      return module?.withheld || isInConflict ? null : machine.applied()
+      const { engine, isInConflict } = passed.status()
+      return engine?.withheld || isInConflict ? null : machine.applied()
     },
     async read(after, upTo, bytesMax) {
       const index = asLogIndex(after)

@@ -75,8 +75,8 @@ export interface NodeOptions<Query, Answer> {
     /** The highest time of all applied entries, Unix ms. */
     readonly storedTimeMs?: number
   }
-  /** Set if `machine` comes from a user's module. */
-  readonly module?: AttachedEngine | undefined
+  /** Set if `machine` is an attached engine. */
+  readonly attached?: AttachedEngine | undefined
   readonly snapshots: SnapshotOptions
   readonly transport: Transport
   /** Default: agents have no certificates, so no keys are recorded or revoked. */

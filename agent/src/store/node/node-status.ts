@@ -151,7 +151,7 @@ class Status implements NodeStatus {
   readonly isInConflict: boolean
   readonly isWiped: boolean
   readonly check: NodeStatus['check']
-  readonly module: NodeStatus['module']
+  readonly engine: NodeStatus['engine']
   readonly stalenessMs: number | null
   readonly uptimeMs: number
   readonly #sources: StatusSources
@@ -179,7 +179,7 @@ class Status implements NodeStatus {
     this.isInConflict = sources.oldCopy.isInConflict
     this.isWiped = state.wiped !== null
     this.check = stateHashes.status
-    this.module = sources.engineGuard?.status
+    this.engine = sources.engineGuard?.status
     this.stalenessMs = freshness.stalenessMs(now)
     this.uptimeMs = Math.round(now - sources.startedAt)
     this.#sources = sources

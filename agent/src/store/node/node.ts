@@ -144,7 +144,8 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     this.#features = new FeatureLevels(options, core)
     this.#clocks = new VoterClocks(options, () => votersOf(core.state().configuration))
     const isCaughtUp = (): boolean => isCurrent(this.#requireRaft(), this.#freshness)
-    const engineGuard = options.module && new EngineGuard(options.module, options, core, isCaughtUp)
+    const engineGuard =
+      options.attached && new EngineGuard(options.attached, options, core, isCaughtUp)
     this.#engineGuard = engineGuard
     const abandon = (): void => this.#requests.abandon()
     this.#stateHashes = new StateHashChecker(options, core, abandon, engineGuard)

@@ -80,7 +80,7 @@ export class StateHashChecker {
     return this.#detector.divergentMembers(this.#core.state().configuration)
   }
 
-  /** @throws NotServing if this node is quarantined, or withholds the state of its module */
+  /** @throws NotServing if this node is quarantined, or withholds the state of its engine */
   requireTrusted(): void {
     if (this.#quarantined !== null)
       throw new NotServing(`this node is ${this.#describe(this.#quarantined)}`)
@@ -104,7 +104,7 @@ export class StateHashChecker {
   /** The last applied entry is a `check`. */
   onCheckApplied(own: StateHashReport): void {
     // Without a state there is nothing to compare. A quarantine would set the intact file aside.
-    if (this.#options.module?.memory?.restoreError) return
+    if (this.#options.attached?.memory?.restoreError) return
     this.#detector.recordOwn(own, this.#now())
     this.#verdict = 'open'
     for (const { id } of this.#core.state().configuration.members)
@@ -166,7 +166,7 @@ export class StateHashChecker {
     else if (verdict.kind === 'open') this.#askIfDue()
   }
 
-  /** Null unless a changed module has computed another state than a trusted voter. */
+  /** Null unless a changed engine has computed another state than a trusted voter. */
   #engineVerdict(): Verdict | null {
     const own = this.#detector.ownReport
     if (own?.state === undefined) return null

@@ -3,7 +3,7 @@ import { mayRunAgents, TcpOwners } from '../../lib/os/tcp-owner.ts'
 import { type Connector, PLAIN_TCP } from './connector.ts'
 
 const OTHER_USER =
-  'the connection belongs to another user of this host, a deployed module or nginx: run all agents as one user, or set peer_secret_file'
+  'the connection belongs to another user of this host, a deployed state machine or nginx: run all agents as one user, or set peer_secret_file'
 
 /** Plain TCP for agents that share a host and have no credentials. They know each other by their user, who has all their data. */
 export const OWN_USER_TCP: Connector = {

@@ -11,7 +11,7 @@ t.test('damaged tokens are read again through the node, which stops on damage', 
   })
   const throughNode = t.captureFn((_query: unknown) => Promise.reject(damage))
   const acl = TOKENS.start({
-    engine: { kind: 'keys', machine: { query: direct }, changes: new ChangeFeed() },
+    engine: { kind: 'keys', stateMachine: { query: direct }, changes: new ChangeFeed() },
     node: { query: throughNode },
     config: { inMemory: true },
   } as unknown as Agent)

@@ -23,7 +23,7 @@ class Fleet {
   readonly #node = new SimulatedNode()
   readonly #ledger = new Ledger(this.#node)
   readonly roster = new Roster({
-    engine: { kind: 'keys', machine: this.#node.machine, changes: this.#node.machine.changes },
+    engine: { kind: 'keys', stateMachine: this.#node.machine, changes: this.#node.machine.changes },
     ledger: this.#ledger,
   })
 

@@ -32,10 +32,10 @@ class Cluster {
   })
   readonly #keys: SimulatedNode['machine'] | null
 
-  constructor(kind: 'keys' | 'plug-in', usesLeft: number) {
+  constructor(kind: 'keys' | 'other', usesLeft: number) {
     const { machine } = this.node
     this.#keys = kind === 'keys' ? machine : null
-    const configured = { kind, machine, changes: machine.changes }
+    const configured = { kind, stateMachine: machine, changes: machine.changes }
     this.roster = new Roster({ engine: configured, ledger: this.#ledger })
     const record = { ...TOKEN, usesLeft, revoked: false, madeBy: GW1.id, joined: [] }
     this.edit([{ name: JOIN_TOKEN_PREFIX + TOKEN.hash, value: JSON.stringify(record) }])
@@ -73,7 +73,7 @@ class Cluster {
 const many = (count: number, prefix: string) =>
   Array.from({ length: count }, (_, at) => ({ key: prefix + at }))
 
-for (const kind of ['keys', 'plug-in'] as const) {
+for (const kind of ['keys', 'other'] as const) {
   t.test(`${kind}: a use is counted once, and comes back only with its own edge`, async t => {
     const cluster = new Cluster(kind, 2)
     t.strictSame(await cluster.admit({ key: 'x', step: 'check' }, { key: 'a' }), ['x', 'a'])

@@ -1,10 +1,10 @@
 import t from 'tap'
-import type { EdgeCacheStatus } from '../../../src/keys/memory-reads/status.ts'
+import type { MemoryReadsStatus } from '../../../src/keys/memory-reads/status.ts'
 import { serve } from '../../server/http/harness.ts'
 import { parseMetrics } from '../../server/http/metrics-text.ts'
 import { request } from '../../server/http/raw-client.ts'
 
-const VIEW: EdgeCacheStatus = {
+const VIEW: MemoryReadsStatus = {
   state: 'following',
   index: 7,
   only: ['flag%2F'],

@@ -3,7 +3,7 @@ import { execFileSync, spawnSync } from 'node:child_process'
 import { networkInterfaces } from 'node:os'
 import { agentPid } from '../../../../scripts/lib/agent-server.ts'
 import type { NodePlace } from '../../../../scripts/lib/layout.ts'
-import { moduleProcesses } from '../../../../scripts/lib/module-processes.ts'
+import { machineProcesses } from '../../../../scripts/lib/machine-processes.ts'
 import { kill, stop } from '../../../../scripts/lib/operations.ts'
 import { isPaused, signalIfAlive } from '../../../../scripts/lib/processes.ts'
 import { until } from '../../../../scripts/lib/until.ts'
@@ -27,9 +27,9 @@ export function stopAgent(trial: Trial, node: NodePlace, meanwhile?: Meanwhile):
 
 export function crashProcess(trial: Trial, node: NodePlace, meanwhile?: Meanwhile): Promise<void> {
   return trial.fault('process-crash', node, async () => {
-    const killed = moduleProcesses(node)
+    const killed = machineProcesses(node)
     for (const pid of killed) signalIfAlive(pid, 'SIGKILL')
-    await until('the process is gone', () => !moduleProcesses(node).some(p => killed.includes(p)))
+    await until('the process is gone', () => !machineProcesses(node).some(p => killed.includes(p)))
     await meanwhile?.()
   })
 }

@@ -11,7 +11,7 @@ import {
   ROOT,
   votersOf,
 } from '../../../../scripts/lib/layout.ts'
-import { moduleProcesses } from '../../../../scripts/lib/module-processes.ts'
+import { machineProcesses } from '../../../../scripts/lib/machine-processes.ts'
 import { start } from '../../../../scripts/lib/operations.ts'
 import { isPaused } from '../../../../scripts/lib/processes.ts'
 import { until } from '../../../../scripts/lib/until.ts'
@@ -131,7 +131,7 @@ export class PlanCluster {
   #placeOf(channel: number) {
     const { place } = this.#cluster
     const hasIt = (pid: number) => parsedOrNull(() => statSync(`/proc/${pid}/fd/3`).ino) === channel
-    const node = hostsOf(place).find(each => moduleProcesses(each).some(hasIt))
+    const node = hostsOf(place).find(each => machineProcesses(each).some(hasIt))
     // A process that no node has was killed while it connected, and runs no route.
     return { node: node?.id ?? '', isOnVoter: votersOf(place).includes(node) }
   }

@@ -31,7 +31,11 @@ async function halves() {
   const raft = { term: 3 }
   const status = node.status.bind(node)
   node.status = () => ({ ...status(), ...raft })
-  const engine = { kind: 'keys', machine: node.machine, changes: node.machine.changes } as const
+  const engine = {
+    kind: 'keys',
+    stateMachine: node.machine,
+    changes: node.machine.changes,
+  } as const
   const roster = new Roster({ engine, ledger: new Ledger(node) })
   const agent = {
     node,

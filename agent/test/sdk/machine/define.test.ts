@@ -5,7 +5,7 @@ import { defineMachine, type MemoryMachine } from '../../../src/sdk/machine/auth
 import { applyOrReject } from '../../../src/sdk/machine/contract/commands.ts'
 import { comparedState } from '../../../src/sdk/machine/contract/plain-routes.ts'
 import { readSnapshot } from '../../../src/sdk/machine/state.ts'
-import { createPlugIn } from '../../../src/store/engines/attached/load.ts'
+import { instanceFrom } from '../../../src/store/engines/attached/load.ts'
 
 const stateOf = (machine: MemoryMachine): unknown => readSnapshot(machine.snapshot()).state
 
@@ -47,7 +47,7 @@ t.test('each node gets its own instance of the default export', async t => {
     samples: [['add', 'robin']],
   })
   const create = (exports: object) =>
-    createPlugIn('a.ts', exports, { directory: null }) as MemoryMachine
+    instanceFrom('a.ts', exports, { directory: null }) as MemoryMachine
   const one = create({ default: machine })
   const compiled = create({ default: { default: machine } })
   run(one, machine.samples)
@@ -112,7 +112,7 @@ t.test(
       samples: [['add', {}]],
     })
     const create = () =>
-      createPlugIn('users', { default: definition }, { directory: null }) as MemoryMachine
+      instanceFrom('users', { default: definition }, { directory: null }) as MemoryMachine
     const [command] = Reflect.get(definition, 'samples')
     const add = (machine: MemoryMachine) =>
       applyOrReject({ index: 1, timeMs: 0 }, context => machine.apply(command, context))

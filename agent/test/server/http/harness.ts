@@ -6,7 +6,7 @@ import { Acl, aclSource } from '../../../src/access/tokens/acl.ts'
 import type { BackupSource } from '../../../src/backup/backup-writer.ts'
 import { openBackups } from '../../../src/backup/feature.ts'
 import { Watches } from '../../../src/keys/api/watches.ts'
-import type { EdgeCacheStatus } from '../../../src/keys/memory-reads/status.ts'
+import type { MemoryReadsStatus } from '../../../src/keys/memory-reads/status.ts'
 import { localCalls } from '../../../src/lib/children/calls.ts'
 import { mountFeatures, type Services } from '../../../src/main/features.ts'
 import { siteManagerOffersOf } from '../../../src/main/site-manager-offers.ts'
@@ -50,7 +50,7 @@ interface Settings {
   readonly isOpen?: boolean
   readonly limits?: Partial<HttpLimits>
   readonly backup?: BackupSource
-  readonly edgeCache?: () => EdgeCacheStatus
+  readonly edgeCache?: () => MemoryReadsStatus
   readonly edges?: Pick<FleetOptions, 'tree' | 'groups'> & {
     readonly tree: { readonly tree: Tree }
   }

@@ -68,7 +68,7 @@ export async function realAgent(
   setMaxListeners(0, stopping.signal)
   const ledger = new Ledger(node, listener => node.onConfiguration(listener))
   const { changes } = stateMachine
-  const machine = { kind: 'keys', name: 'sqlite-kv', machine: stateMachine, changes } as const
+  const machine = { kind: 'keys', name: 'sqlite-kv', stateMachine, changes } as const
   const core: Omit<Agent, 'siteManager'> = {
     config: configIn(directory),
     version: VERSION,

@@ -114,7 +114,7 @@ class Cluster {
         at < this.#size ? Array.from({ length: this.#size }, (_, each) => contactOf(each)) : null,
       log: new SegmentLogStore({ directory: join(directory, 'log') }),
       machine,
-      module: attachedEngineOf(
+      attached: attachedEngineOf(
         { digest: version, memory: machine },
         join(directory, 'names.module'),
       ),
@@ -319,7 +319,7 @@ for (const kind of ['clock', 'restores'] as const) {
     }
     await cluster.agreed()
     for (const at of [0, 1, 2]) t.equal(await cluster.read(at), 'robin,batman,0,1,2,0,1,2')
-    t.match(cluster.node(0).status().module?.snapshotProblem, /is not compared/)
+    t.match(cluster.node(0).status().engine?.snapshotProblem, /is not compared/)
   })
 }
 
@@ -350,7 +350,7 @@ t.test('a restore that loses data is named', async t => {
   const cluster = await startCluster(t, 1, 'lossy')
   await cluster.stop(0)
   await cluster.start(0, 'lossy')
-  t.match(cluster.node(0).status().module?.snapshotProblem, /after restore.* differs/)
+  t.match(cluster.node(0).status().engine?.snapshotProblem, /after restore.* differs/)
 })
 
 t.test('states are compared after an upgrade, and a difference only gives a warning', async t => {
@@ -377,7 +377,7 @@ t.test('states are compared after an upgrade, and a difference only gives a warn
     cluster.deleteRecord(at)
     await cluster.start(at, 'first')
   }
-  const problem = await until('a warning', () => cluster.node(2).status().module?.snapshotProblem)
+  const problem = await until('a warning', () => cluster.node(2).status().engine?.snapshotProblem)
   t.match(problem, /snapshots have differed/)
   await cluster.agreed()
   t.equal(await cluster.read(2), 'alfred,batman,robin')

@@ -1,4 +1,4 @@
-/** Answers every kind of edge read, or passes it to the agent. edge.ts has the overview. */
+/** Answers every kind of memory read, or passes it to the agent. edge.ts has the overview. */
 
 import { mayAnswer, sendsToken } from '../acl.ts'
 import { metadataOf, rawValue, rowJson, setKvHeaders, setRawHeaders } from '../consul-row.ts'

@@ -1,4 +1,4 @@
-/** The module `accounts.ts` in one cluster, and the loads on it. */
+/** The state machine `accounts.ts` in one cluster, and the loads on it. */
 
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -13,8 +13,8 @@ import { command } from '../../edges/fleet.ts'
 import { type Job, type JobResult, loopback } from '../../load/job.ts'
 import { familyOf } from '../../servers/cluster.ts'
 import { type ClusterOptions, type Session, startCluster } from '../../session.ts'
+import { CREATE, FILL, ROWS_PER_MB } from '../deployed/accounts-sql.ts'
 import { deployVersion } from '../deployments.ts'
-import { CREATE, FILL, ROWS_PER_MB } from '../modules/accounts-sql.ts'
 import type { Load, Options } from './rows.ts'
 
 export const SITE = 'accounts.test'
@@ -44,7 +44,7 @@ export function writeAccounts({ directory }: Session, megabytes: number): string
   return file
 }
 
-/** Deploys the module with a small database. */
+/** Deploys the state machine with a small database. */
 export async function deployAccounts(session: Session, leader: NodePlace): Promise<void> {
   const file = writeAccounts(session, SMALL_MB)
   await deployVersion(leader, 'accounts.ts', 1, ['--from', file])
@@ -106,7 +106,7 @@ export class Accounts {
     return sentMs
   }
 
-  /** Publishes the module as `SITE`. @returns the leader's port for sites */
+  /** Publishes the state machine as `SITE`. @returns the leader's port for sites */
   async publish(): Promise<number> {
     const leader = await this.leader()
     await command(leader, ['site', 'set', SITE, '--no-tls', '--machine', 'accounts'])

@@ -1,4 +1,4 @@
-/** Five careless visitors of a site, and a backlog of timers. Each one fails unless it has really burdened the module. */
+/** Five careless visitors of a site, and a backlog of timers. Each one fails unless it has really burdened the state machine. */
 
 import { randomUUID } from 'node:crypto'
 import { Agent, type IncomingMessage } from 'node:http'
@@ -11,7 +11,7 @@ import {
 } from '../../../../agent/src/lib/os/http-request.ts'
 import { timeOf } from '../../client.ts'
 import { loopback } from '../../load/job.ts'
-import { SLOW_MS } from '../modules/accounts-sql.ts'
+import { SLOW_MS } from '../deployed/accounts-sql.ts'
 import { SITE } from './accounts.ts'
 
 const PATIENCE_MS = 60_000
@@ -76,7 +76,7 @@ export type Disturbance = (
 ) => Promise<string>
 
 function verified(holds: boolean, evidence: string): string {
-  if (!holds) throw new Error(`it has not burdened the module as planned: ${evidence}`)
+  if (!holds) throw new Error(`it has not burdened the machine as planned: ${evidence}`)
   return evidence
 }
 

@@ -11,8 +11,8 @@ import { inTurns, loadText, type Options, Rows } from './rows.ts'
 
 const JOBS: Readonly<Record<string, Partial<Job>>> = {
   'writes/s of keys': {},
-  'commands/s of a module': { post: DEPOSIT },
-  'queries/s of a module': { ...SITE_JOBS.queries, get: { path: `${PATH}/balance` } },
+  'commands/s of a machine': { post: DEPOSIT },
+  'queries/s of a machine': { ...SITE_JOBS.queries, get: { path: `${PATH}/balance` } },
 }
 
 export async function measureDrivers(session: Session, options: Options): Promise<Part> {

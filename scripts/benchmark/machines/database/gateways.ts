@@ -22,7 +22,7 @@ const LABELS = {
   route: 'commands/s through a Hono route',
   get: 'commands/s through a GET route',
   getAtFollower: 'commands/s through a GET route at a follower',
-  guarded: 'requests/s that a module guards',
+  guarded: 'requests/s that a machine guards',
   open: 'unguarded requests/s',
 }
 type Name = keyof typeof LABELS

@@ -2,7 +2,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { agentStatus } from '../../../lib/agent-server.ts'
-import { moduleProcesses } from '../../../lib/module-processes.ts'
+import { machineProcesses } from '../../../lib/machine-processes.ts'
 import { residentBytes } from '../../../lib/processes.ts'
 import { until } from '../../../lib/until.ts'
 import { besideClients, succeeds, writeOf } from '../../client.ts'
@@ -67,10 +67,10 @@ async function compareCommands(rows: Rows, [large, small]: Pair, options: Option
   const rates = await inTurns(options, { large: large.load(job), small: small.load(job) })
   rows.addRatio(`commands/s, against ${SMALL_MB} MB`, rates.large, rates.small, 0.7)
   const mibOf = ({ nodes }: Accounts): number =>
-    quantile(nodes.flatMap(moduleProcesses).map(residentBytes), 1) / 2 ** 20
+    quantile(nodes.flatMap(machineProcesses).map(residentBytes), 1) / 2 ** 20
   const mib = mibOf(large)
   rows.add(
-    "the module's largest process after that, MiB",
+    "the machine's largest process after that, MiB",
     [mib, mibOf(small)].map(thousands),
     atMost(128, mib),
   )
@@ -108,7 +108,7 @@ async function besideKeys(
 
 function untilServing(port: number): Promise<void> {
   return until(
-    'the module answers',
+    'the machine answers',
     () => succeeds(port, { path: `${PATH}/balance?stale` }),
     PATIENCE_MS,
   )

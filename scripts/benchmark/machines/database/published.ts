@@ -1,4 +1,4 @@
-/** A cluster whose sites publish the modules `accounts.ts` and `routed.ts`, and the same cluster of the build in `--compare`. */
+/** A cluster whose sites publish the state machines `accounts.ts` and `routed.ts`, and the same cluster of the build in `--compare`. */
 
 import { agentStatus } from '../../../lib/agent-server.ts'
 import type { NodePlace } from '../../../lib/layout.ts'

@@ -1,4 +1,4 @@
-/** The rates of a module's routes and access checks, against the same application as one plain process behind the same nginx. */
+/** The rates of a state machine's routes and access checks, against the same application as one plain process behind the same nginx. */
 
 import { join } from 'node:path'
 import { killServer, startServer } from '../../../lib/processes.ts'
@@ -7,7 +7,7 @@ import { succeeds } from '../../client.ts'
 import type { Job } from '../../load/job.ts'
 import { familyOf } from '../../servers/cluster.ts'
 import type { Session } from '../../session.ts'
-import { MODULES } from '../deployments.ts'
+import { MACHINES } from '../deployments.ts'
 import type { Part } from '../part.ts'
 import { SITE_JOBS, SMALL_MB, writeAccounts } from './accounts.ts'
 import { backendOf, backendPortOf, pagesOf } from './gateways.ts'
@@ -93,7 +93,7 @@ async function startPlain(session: Session, cluster: Published) {
   const database = writeAccounts(session, SMALL_MB)
   const port = session.basePort + 2
   const server = { pidFile: pathOf('pid'), mark: database }
-  const args = [...process.execArgv, join(MODULES, 'plain-process.ts'), database, `${port}`]
+  const args = [...process.execArgv, join(MACHINES, 'plain-process.ts'), database, `${port}`]
   session.teardown(() => killServer(server))
   await startServer(server, { program: process.execPath, args, logFile: pathOf('log') })
   await until('the plain process responds', () => succeeds(port, { path: '/one' }))

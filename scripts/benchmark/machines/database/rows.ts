@@ -1,4 +1,4 @@
-/** The rows of the parts about modules with a database. Each is printed when it is measured, and outlives a later failure. */
+/** The rows of the parts about state machines with a database. Each is printed when it is measured, and outlives a later failure. */
 
 import { inRounds, median, medianOf, range, table, thousands } from '../../figures.ts'
 import { type JobResult, rateOf, serverCpuOf } from '../../load/job.ts'

@@ -18,7 +18,7 @@ const WARM_UP = 10
 const KINDS = ['commands', 'queries'] as const
 type Kind = (typeof KINDS)[number]
 
-/** A cluster that publishes the module. */
+/** A cluster that publishes the state machine. */
 class Site {
   readonly #accounts: Accounts
   readonly #port: number

@@ -7,7 +7,7 @@ import type { Head, StoredSnapshot } from '../../../../agent/src/machines/agent/
 import { snapshotDueAt } from '../../../../agent/src/machines/agent/upkeep/database-upkeep.ts'
 import { MACHINE_DATA } from '../../../../agent/src/store/api/kv/change.ts'
 import { gatewayUrl, type NodePlace } from '../../../lib/layout.ts'
-import { moduleProcesses } from '../../../lib/module-processes.ts'
+import { machineProcesses } from '../../../lib/machine-processes.ts'
 import { until } from '../../../lib/until.ts'
 import { besideClients, succeeds, timeOf } from '../../client.ts'
 import { authorizationAt } from '../../tokens.ts'
@@ -25,8 +25,8 @@ export function deploymentWaitsMs(accounts: Accounts): Promise<number[]> {
 
 export async function restartWaitsMs(accounts: Accounts): Promise<number[]> {
   const leader = await accounts.leader()
-  const pids = moduleProcesses(leader)
-  if (pids.length === 0) throw new Error('the module has no process')
+  const pids = machineProcesses(leader)
+  if (pids.length === 0) throw new Error('the machine has no process')
   for (const pid of pids) process.kill(pid, 'SIGKILL')
   return [await commandMs(leader)]
 }

@@ -10,7 +10,7 @@ import { type Job, loopback } from '../../load/job.ts'
 import { familyOf } from '../../servers/cluster.ts'
 import { UNPACKED, unpackNpm } from '../../servers/packages.ts'
 import type { Session } from '../../session.ts'
-import { BALANCE, CREATE, DEPOSIT, FILL, ROWS_PER_MB } from '../modules/accounts-sql.ts'
+import { BALANCE, CREATE, DEPOSIT, FILL, ROWS_PER_MB } from '../deployed/accounts-sql.ts'
 import { SITE_JOBS, SMALL_MB } from './accounts.ts'
 
 const WORKER = `

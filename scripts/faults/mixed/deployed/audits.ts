@@ -1,10 +1,10 @@
-/** Checks the accounts, timers and migrations of modules/database.ts: on any node during the run, and on each at its end. */
+/** Checks the accounts, timers and migrations of machines/database.ts: on any node during the run, and on each at its end. */
 
 import { poll } from '../../../lib/until.ts'
 import type { Agents } from '../agents.ts'
 import { Client, type ClientContext } from '../clients.ts'
 import { ENGINE_PATH } from './counters.ts'
-import { ARCHIVED, type Audit, TOTAL } from './modules/books.ts'
+import { ARCHIVED, type Audit, TOTAL } from './machines/books.ts'
 
 const PAUSE_MS = 200
 /** For the last timers, whose attempts the faults may have ended several times. */

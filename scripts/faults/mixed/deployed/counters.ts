@@ -1,5 +1,5 @@
 /**
- * The clients of a deployed state machine with counters (modules/). They increment with and without an Idempotency-Key, repeat
+ * The clients of a deployed state machine with counters (machines/). They increment with and without an Idempotency-Key, repeat
  * old requests, read consistently, and send half-done commands: those increment, and then throw or loop.
  */
 
@@ -9,7 +9,7 @@ import type { Reply, Request } from '../caller.ts'
 import { Client, type ClientContext } from '../clients.ts'
 import { checkLinearizable } from '../final.ts'
 import { type Fate, miscounted, type Sent } from './increments.ts'
-import type { Counters, Ending, Increment } from './modules/counters.ts'
+import type { Counters, Ending, Increment } from './machines/counters.ts'
 
 export const ENGINE_PATH = '/fsm/counters'
 
@@ -165,7 +165,7 @@ export class DeployedCounters {
     return null
   }
 
-  /** The module rejects nothing, and is never removed, so any other sure response is reported. */
+  /** The state machine rejects nothing, and is never removed, so any other sure response is reported. */
   #isSuccess({ path }: Request, { conclusion, status, body }: Reply): boolean {
     if (conclusion === 'sure' && status !== 200)
       this.#context.ledger.violation(`${path} was answered ${status}: ${body.slice(0, 200)}`)

@@ -1,4 +1,4 @@
-/** Deploys the versions of the module `counters` with the command line, as an operator on the host of a node does. */
+/** Deploys the versions of the state machine `counters` with the command line, as an operator on the host of a node does. */
 
 import { execFile } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
@@ -60,7 +60,7 @@ export class Deployments {
   #writeNext(): string {
     const number = ++this.#made
     const file = join(this.#directory, `counters-${number}.ts`)
-    const source = join(ROOT, `scripts/faults/mixed/deployed/modules/${this.form}.ts`)
+    const source = join(ROOT, `scripts/faults/mixed/deployed/machines/${this.form}.ts`)
     const lines = [
       `import { machineOf } from ${JSON.stringify(source)}`,
       `${EXPORTS[this.form]} machineOf(${number})`,

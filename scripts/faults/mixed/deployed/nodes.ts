@@ -1,4 +1,4 @@
-/** What the nodes say about the deployed module: differences during the run, and their counters at its end. */
+/** What the nodes say about the deployed state machine: differences during the run, and their counters at its end. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { REPORT_PATH } from '../../../../agent/src/machines/agent/reports/reports.ts'
@@ -9,13 +9,13 @@ import { poll } from '../../../lib/until.ts'
 import type { Agents } from '../agents.ts'
 import type { ClientContext } from '../clients.ts'
 import { ENGINE_PATH } from './counters.ts'
-import type { Counters } from './modules/counters.ts'
+import type { Counters } from './machines/counters.ts'
 
 /** A node forgets its errors at each deployment and restart, and its log leaves out errors that are frequent. */
 const ASK_MS = 400
 const RUNNING_MS = 60_000
 
-export class ModuleNodes {
+export class MachineNodes {
   /** At the end. */
   version = 0
   readonly #context: ClientContext
@@ -45,9 +45,9 @@ export class ModuleNodes {
     }
     if ((await poll(isSettled, RUNNING_MS)) === null) {
       const states = reports.map((each, at) => `${hosts[at]?.id} ${each?.version} ${each?.state}`)
-      ledger.violation(`the module does not run on all nodes: ${states.join(', ')}`)
+      ledger.violation(`the machine does not run on all nodes: ${states.join(', ')}`)
     }
-    if (!this.#hasSeenErrors) ledger.violation('no node has shown an error of the module')
+    if (!this.#hasSeenErrors) ledger.violation('no node has shown an error of the machine')
 
     const shown = new Map<NodePlace, Counters>()
     const bodies = new Set<string>()

@@ -1,5 +1,5 @@
 /**
- * The clients of the route `GET /order` in modules/database.ts, which stores an order, waits, and stores its payment. They ask
+ * The clients of the route `GET /order` in machines/database.ts, which stores an order, waits, and stores its payment. They ask
  * the agents' own ports, because nginx repeats a GET for the store if its agent fails at once.
  */
 
@@ -9,7 +9,7 @@ import type { Reply } from '../caller.ts'
 import { Client, type ClientContext } from '../clients.ts'
 import { ENGINE_PATH } from './counters.ts'
 import { type Fate, miscounted, type Sent } from './increments.ts'
-import { type Receipt, stepsOf } from './modules/books.ts'
+import { type Receipt, stepsOf } from './machines/books.ts'
 
 const CLIENTS = 3
 const PAUSE_MS = 100

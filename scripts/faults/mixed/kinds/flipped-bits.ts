@@ -1,5 +1,5 @@
 /**
- * Flips bits in the file of a module's database as a disk does, without a new modification time.
+ * Flips bits in the file of a state machine's database as a disk does, without a new modification time.
  *
  * A stopped node gets a wrong balance, and must never use it. A running node gets damage on a page that nothing reads
  * meanwhile: SQLite's own reads are not verified, so such a node only promises to find the damage in the background.
@@ -10,9 +10,9 @@ import fs from 'node:fs'
 import { join } from 'node:path'
 import { DATA_FILE } from '../../../../agent/src/machines/shared/database-formats.ts'
 import type { NodePlace } from '../../../lib/layout.ts'
-import { moduleDirectories, moduleProcesses } from '../../../lib/module-processes.ts'
+import { machineDirectories, machineProcesses } from '../../../lib/machine-processes.ts'
 import { signalIfAlive } from '../../../lib/processes.ts'
-import { ARCHIVED, DORMANT_BALANCE } from '../deployed/modules/books.ts'
+import { ARCHIVED, DORMANT_BALANCE } from '../deployed/machines/books.ts'
 import type { StartFault } from '../fault-targets.ts'
 
 const BALANCE = Buffer.from(DORMANT_BALANCE.toString(16), 'hex')
@@ -34,7 +34,7 @@ export const flipBits: StartFault = async targets => {
   const running = await targets.victim()
   release()
   if (running !== null) {
-    const pids = moduleProcesses(running)
+    const pids = machineProcesses(running)
     for (const pid of pids) signalIfAlive(pid, 'SIGSTOP')
     targets.flippedBits += flip(running, content => endsOf(Buffer.from(ARCHIVED), content))
     for (const pid of pids) signalIfAlive(pid, 'SIGCONT')
@@ -60,7 +60,7 @@ function flip(node: NodePlace, offsetsIn: (content: Buffer) => number[]): number
 
 /** A node that has just joined has none. */
 function fileOf(node: NodePlace): string | undefined {
-  return moduleDirectories(node)
+  return machineDirectories(node)
     .map(directory => join(directory, DATA_FILE))
     .find(path => fs.statSync(path, { throwIfNoEntry: false })?.size)
 }

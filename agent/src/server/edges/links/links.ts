@@ -12,7 +12,7 @@
  * for children, and `limits.ts` what one of them may use. Nothing runs, and no port is open, before the first edge needs it.
  *
  * A write on an edge: nginx ─► forwarder ─► `openStream(leader)` ─► a stream in the tunnel to the leader ─► its HTTP server,
- * which knows the stream as an edge's (`http/agent-rights.ts`).
+ * which knows the stream as an edge's (`platform/http/agent-rights.ts`).
  *
  * What must never happen: a host in between reads or changes what is in a tunnel; a removed edge keeps a link or a tunnel; edges
  * that connect at once keep a voter from Raft.
@@ -54,7 +54,7 @@ export interface HostOptions extends LinksOptions {
   readonly readBarrier?: (timeoutMs: number) => Promise<ReadOutcome>
 }
 
-/** The HTTP server, as `http/server.ts` explains it. */
+/** The HTTP server, as `server/http/server.ts` explains it. */
 export interface TunnelHttp {
   acceptPeer(socket: Socket, peer: NodeId): void
   acceptEdge(stream: Duplex, edge: string): void

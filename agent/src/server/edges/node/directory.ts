@@ -22,7 +22,7 @@ export function directoryOf(
     edgeNames: () => [...roster.all().keys()],
     feeders: () => [...roster.all().values()].filter(({ address }) => address !== null),
     labels: name =>
-      (engine.kind === 'keys' && LABELS.getNow(engine.machine, name)?.json().labels) || {},
+      (engine.kind === 'keys' && LABELS.getNow(engine.stateMachine, name)?.json().labels) || {},
     onChange: listener => roster.onChange(() => listener()),
   }
 }

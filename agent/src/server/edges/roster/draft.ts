@@ -14,7 +14,7 @@ export interface DraftOptions {
   readonly roster: Pick<Roster, 'get' | 'size'>
   readonly isMember: (name: string) => boolean
   readonly edgesMax: number
-  /** False if the state machine stores no rules. */
+  /** False if the engine stores no rules. */
   readonly takesLabels: boolean
 }
 
@@ -23,7 +23,7 @@ export class RosterDraft {
   readonly edges = new Map<string, Edge | null>()
   /** Of the added edges. */
   readonly labels = new Map<string, Labels | undefined>()
-  /** More for the same log entry: `operations` with the key-value machine, `edits` with any other. */
+  /** More for the same log entry: `operations` with the key-value engine, `edits` with any other. */
   readonly operations: Operation[] = []
   readonly edits: LedgerEdit[] = []
   readonly #options: DraftOptions
@@ -58,7 +58,7 @@ export class RosterDraft {
       )
     if (roster.size + this.#growth >= edgesMax) {
       throw new EdgesRefused(
-        `the cluster has ${edgesMax} edges, which is the limit of its state machine. Remove an unused edge first: "raft-nginx edges" shows which edges are off`,
+        `the cluster has ${edgesMax} edges, which is the limit of its engine. Remove an unused edge first: "raft-nginx edges" shows which edges are off`,
       )
     }
   }

@@ -97,7 +97,7 @@ async function record(
   name: NodeId,
   own: z.infer<typeof announcement>,
 ): Promise<void> {
-  const { members } = decodeConfiguration(engine.machine.applied().configuration)
+  const { members } = decodeConfiguration(engine.stateMachine.applied().configuration)
   const voter = members.find(({ id, role }) => id === name && role === 'voter')
   if (voter === undefined || voter.incarnation === '') return
   const former = [...ledger.list(VOTER_FEED_PREFIX).keys()].filter(each =>

@@ -1,6 +1,6 @@
 /**
- * The labels of members and edges, such as `region=eu`. The fleet stores them as rules of the kind `gateway`, and only it
- * writes rules. A host that has no labels and gets none can come and go while the fleet is away.
+ * The labels of members and edges, such as `region=eu`. The site manager stores them as rules of the kind `gateway`, and only it
+ * writes rules. A host that has no labels and gets none can come and go while the site manager is away.
  */
 
 import type { Calls } from '../../../lib/children/calls.ts'
@@ -8,7 +8,7 @@ import type { SiteManagerOffers } from '../../../platform/offers.ts'
 import { type RecordReader, Records } from '../../../platform/records.ts'
 import { GATEWAY_KIND, type Labels } from '../../../types/rules/groups.ts'
 
-/** The fleet's records (changes/store/). While an import has `parts`, some of its rules have no record of their own. */
+/** The site manager's records (changes/store/). While an import has `parts`, some of its rules have no record of their own. */
 const LABELS = new Records<{ readonly labels: Labels }>(`rules/${GATEWAY_KIND}/`)
 const IMPORT = new Records<{ readonly parts: number }>('rules-import')
 

@@ -40,14 +40,14 @@ interface Options {
   readonly ledger: Ledger
   readonly roster: Roster
   readonly clock: Pick<Clock, 'now'>
-  readonly engine: { readonly kind: 'keys' | 'plug-in' }
+  readonly engine: { readonly kind: 'keys' | 'other' }
   readonly siteManager: Calls<SiteManagerOffers>
 }
 
 export class EdgeRegistry {
   readonly roster: Roster
   readonly #options: Options
-  /** False with a plug-in's state machine: the roster is then in the ledger, and there are no labels. */
+  /** False with an engine without keys: the roster is then in the ledger, and there are no labels. */
   readonly #hasKeys: boolean
   readonly #inTurn = oneAtATime()
 
@@ -102,7 +102,7 @@ export class EdgeRegistry {
   }
 
   /** Call it before a change of several log entries, so that it does not end halfway. @throws SiteManagerAway */
-  async checkFleetFor(draft: RosterDraft): Promise<void> {
+  async checkSiteManagerFor(draft: RosterDraft): Promise<void> {
     const stored = await this.labelsOf([...draft.edges.keys()])
     if (hasLabels(draft, stored)) await this.#options.siteManager.call('labelsOf', [])
   }
@@ -173,7 +173,7 @@ export class EdgeRegistry {
   }
 }
 
-/** Whether the draft's edges get or lose labels. Only the fleet can then write the draft. */
+/** Whether the draft's edges get or lose labels. Only the site manager can then write the draft. */
 function hasLabels(draft: RosterDraft, stored: ReadonlyMap<string, Labels>): boolean {
   return stored.size > 0 || [...draft.labels.values()].some(labels => labels !== undefined)
 }

@@ -1,14 +1,14 @@
 /**
  * The roster: who is an edge. It has the name and the public key of each edge, and the address of each that may feed others.
  * It changes when an edge joins or is removed (`registry.ts`), once for each edge during an upgrade, and never when one
- * connects. Every member and every edge reads it from its own state machine.
+ * connects. Every member and every edge reads it from its own engine.
  *
  *     const roster = new Roster({ engine, ledger })
  *     roster.get('shop-17')?.key === keyInHandshake             // reads one record
  *     roster.onChange(names => dropThoseWhoseKeyIsGone(names))
  *
- * The key-value machine holds a hidden key for each edge, and a head that names the last changes, so that a change costs a
- * reader the same with 10 edges as with 1,000. Other state machines have no hidden keys; there an edge is a line of the
+ * The key-value engine holds a hidden key for each edge, and a head that names the last changes, so that a change costs a
+ * reader the same with 10 edges as with 1,000. Other engines have no hidden keys; there an edge is a line of the
  * ledger. Keys, names and JSON are stored data.
  */
 
@@ -30,7 +30,7 @@ import type { Operation } from '../../../store/api/kv/transaction.ts'
 import { type VoterFeed, voterFeedsIn } from './voter-feeds.ts'
 
 export const EDGES_MAX = 10_000
-/** With a state machine without hidden keys. Each change of the ledger writes all of it. */
+/** With an engine without hidden keys. Each change of the ledger writes all of it. */
 export const EDGES_IN_LEDGER_MAX = 250
 
 export interface Edge {
@@ -90,10 +90,10 @@ export interface RosterOptions {
   readonly engine:
     | {
         readonly kind: 'keys'
-        readonly machine: Applying & RecordReader
+        readonly stateMachine: Applying & RecordReader
         readonly changes: RecordFeed
       }
-    | { readonly kind: 'plug-in'; readonly machine: Applying }
+    | { readonly kind: 'other'; readonly stateMachine: Applying }
   readonly ledger: Pick<Ledger, 'get' | 'list' | 'onChange'>
 }
 
@@ -110,7 +110,7 @@ export class Roster {
     this.#head =
       engine.kind === 'keys'
         ? cachedUntilChange(engine.changes, () => {
-            const stored = HEAD.getNow(engine.machine)
+            const stored = HEAD.getNow(engine.stateMachine)
             return { ...(this.#ownHead(stored) ?? NO_HEAD), index: stored?.index ?? 0 }
           })
         : () => ({ ...NO_HEAD, size: ledger.list(EDGE_LINE_PREFIX).size, index: 0 })
@@ -128,7 +128,7 @@ export class Roster {
 
   get(name: string): Edge | null {
     const engine = this.#engine
-    if (engine.kind === 'keys') return this.#own(EDGES.getNow(engine.machine, name))
+    if (engine.kind === 'keys') return this.#own(EDGES.getNow(engine.stateMachine, name))
     return JSON.parse(this.#ledger.get(EDGE_LINE_PREFIX + name) ?? 'null')
   }
 
@@ -145,7 +145,7 @@ export class Roster {
       names && this.#all
         ? this.#all.edges
         : new Map(
-            EDGES.allNow(engine.machine)
+            EDGES.allNow(engine.stateMachine)
               .flatMap(stored => this.#own(stored) ?? [])
               .map(edge => [edge.name, edge]),
           )
@@ -165,7 +165,7 @@ export class Roster {
 
   /** The voters that edges believe, and where they feed. It decodes the configuration: keep the result until `onChange`. */
   voters(): VoterFeed[] {
-    return voterFeedsIn(decodeConfiguration(this.#engine.machine.applied().configuration))
+    return voterFeedsIn(decodeConfiguration(this.#engine.stateMachine.applied().configuration))
   }
 
   /**
@@ -203,7 +203,7 @@ export class Roster {
     }
   }
 
-  /** With the key-value machine: the operations that make the changes. They fail if the roster has changed meanwhile. */
+  /** With the key-value engine: the operations that make the changes. They fail if the roster has changed meanwhile. */
   operationsFor(changes: RosterChanges): Operation[] {
     const { version, size, recent, index } = this.#head()
     const growth = [...changes].reduce(
@@ -222,7 +222,7 @@ export class Roster {
     ]
   }
 
-  /** Like `operationsFor`, with any other state machine. */
+  /** Like `operationsFor`, with any other engine. */
   editsFor(changes: RosterChanges): LedgerEdit[] {
     return [...changes].map(([name, edge]) => ({
       name: EDGE_LINE_PREFIX + name,

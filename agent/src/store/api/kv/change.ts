@@ -31,7 +31,7 @@ export type WatchTarget =
 
 /**
  * The records of deployed state machines begin with this. They change with each of their commands, so they are announced
- * apart from the other reserved keys, for which half of the agent would wake.
+ * apart from the other reserved keys, for which most features of the agent would wake.
  */
 export const MACHINE_DATA = 'machine-data/'
 const MACHINE_DATA_KEY = Buffer.from(`\0${MACHINE_DATA}`)

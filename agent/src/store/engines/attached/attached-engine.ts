@@ -1,14 +1,14 @@
-/** What the node knows about the module that the setting `machine` names. See `node/engine-guard.ts`. */
+/** What the node knows about the engine that the setting `machine` names. See `node/engine-guard.ts`. */
 import type { Logger } from '../../../lib/pure/logger.ts'
 
 export interface AttachedEngine {
-  /** Changes with the module's file, and with each file that it imports while it loads. */
+  /** Changes with the engine's file, and with each file that it imports while it loads. */
   readonly digest: string
   /** Where the node notes which code has computed its state. */
   openRecord(logger: Logger): CodeRecordStore
   /** For errors that any client can cause, as often as it likes. */
   openErrorLog(logger: Logger): (error: unknown, message: string) => void
-  /** Null for a state machine with files of its own. */
+  /** Null for an engine with files of its own. */
   readonly memory: MemoryState | null
 }
 
@@ -37,9 +37,9 @@ export interface Supervisor {
 }
 
 export interface CodeRecord {
-  /** `AttachedEngine.digest`. Empty while a changed module awaits its comparison. */
+  /** `AttachedEngine.digest`. Empty while a changed engine awaits its comparison. */
   readonly digest: string
-  /** See `ModuleState`. */
+  /** See `EngineState`. */
   readonly hasNewFormat: boolean
   /** This code has run here under a release that did not compare states. */
   readonly isInherited: boolean

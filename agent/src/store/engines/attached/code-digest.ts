@@ -1,4 +1,4 @@
-/** Tells whether a module, or a file that it imports, has changed. */
+/** Tells whether the file of an engine, or a file that it imports, has changed. */
 import { createHash } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { createRequire } from 'node:module'
@@ -8,7 +8,7 @@ import { fileURLToPath } from 'node:url'
 /** By path. A process loads each file once, so a second import would show no files. */
 const digests = new Map<string, string>()
 
-/** Runs `load`, which imports the module at `path`, and returns its result with the module's digest. */
+/** Runs `load`, which imports the file at `path`, and returns its result with the digest of all that it has loaded. */
 export async function withDigest<Loaded>(
   path: string,
   load: () => Promise<Loaded>,

@@ -1,4 +1,4 @@
-/** The file `<name>.module`, which says which code has computed the state of a user's module. A repair sets it aside with the state. */
+/** The file `<name>.module`, which says which code has computed the state of an attached engine. A repair sets it aside with the state. */
 
 import { createErrorLog } from '../../../lib/os/error-log.ts'
 import { readIfExists, replaceDurably } from '../../../lib/os/files.ts'
@@ -38,7 +38,7 @@ class CodeRecordFile implements CodeRecordStore {
         isClosed: !!record.isClosed,
       }
     } catch (err) {
-      this.#logger.warn({ err }, `cannot read ${this.#file}, so the module counts as changed`)
+      this.#logger.warn({ err }, `cannot read ${this.#file}, so the engine counts as changed`)
       return null
     }
   }

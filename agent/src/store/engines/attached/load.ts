@@ -19,7 +19,7 @@ const DURABLE_MACHINE_METHODS = [
 ] as const
 
 /**
- * Imports the module of an author.
+ * Imports the file of an engine.
  * @throws Error that tells the operator what to do
  */
 export async function importEngine(path: string): Promise<unknown> {
@@ -28,16 +28,16 @@ export async function importEngine(path: string): Promise<unknown> {
   } catch (cause) {
     const isTypeScript = /\.[cm]?ts$/.test(path)
     const advice = isTypeScript ? ': compile the TypeScript and name the .js file' : ''
-    throw new Error(`machine: the module ${path} cannot be loaded${advice}`, { cause })
+    throw new Error(`machine: the file ${path} cannot be loaded${advice}`, { cause })
   }
 }
 
 /**
- * Creates a new instance of a module's state machine, and checks it.
- * @param path of the module, for error messages
+ * Creates a new instance of the engine or state machine that a file exports, and checks it.
+ * @param path of its file, for error messages
  * @throws Error that says what is missing
  */
-export function createPlugIn(
+export function instanceFrom(
   path: string,
   exports: unknown,
   place: PlugInPlace,
@@ -74,12 +74,14 @@ export function createPlugIn(
   return created as MemoryMachine | DurableMachine
 }
 
-/** Wraps a state machine in memory, so that the node can use it like one with files. */
+/** Wraps an engine that is in memory, so that the node can use it like one with files. */
 export function asStateMachine(
-  plugIn: MemoryMachine | DurableMachine,
+  attached: MemoryMachine | DurableMachine,
   place: PlugInPlace,
 ): StateMachine<Uint8Array, PlugInAnswer> {
-  return 'storage' in plugIn ? withCheckedQueries(plugIn) : new MemoryMachineAdapter(plugIn, place)
+  return 'storage' in attached
+    ? withCheckedQueries(attached)
+    : new MemoryMachineAdapter(attached, place)
 }
 
 /** The function that creates instances of `export default defineMachine(…)`. */

@@ -1,4 +1,4 @@
-/** Calls the queries of a plugin, and decides which of their errors stop the node: only those of damaged storage. */
+/** Calls the queries of an engine, and decides which of their errors stop the node: only those of damaged storage. */
 import { isAnyArrayBuffer, isPromise } from 'node:util/types'
 import { runAsUser } from '../../../lib/os/user-code.ts'
 import {
@@ -58,7 +58,7 @@ export function withCheckedQueries(machine: Machine): Machine {
 function reportsDamage(error: unknown): boolean {
   let cause = error
   for (let depth = 0; depth < CAUSES_MAX && cause instanceof Error; depth++) {
-    // A bundled module has its own copy of the class.
+    // A bundled engine has its own copy of the class.
     const isDamage = cause instanceof MachineDamaged || cause.name === 'MachineDamaged'
     if (isDamage || isDamageError(cause)) return true
     cause = cause.cause

@@ -25,7 +25,7 @@ const OF_DEFINITION = [
 ]
 /** A new instance has its own. Stored commands have run with those, and must replay in the same way. */
 const OF_INSTANCE = ['name', 'apply', 'query', 'snapshot', 'restore']
-/** A module that replaces one of these is refused. An author may add the other fields for unit tests, so they only get a warning. */
+/** A file that replaces one of these is refused. An author may add the other fields for unit tests, so they only get a warning. */
 const REFUSED = [...OF_INSTANCE, 'public', 'authenticate']
 
 interface Overrides {
@@ -61,7 +61,7 @@ export function plainRoutesIn(machine: object): PlainRoutes | null {
 export function ignoredOverrides(machine: object): string | null {
   const { ignored } = overridesOf(machine)
   if (ignored.length === 0) return null
-  return `the module replaces ${ignored.join(', ')} in the result of defineMachine, which has no effect; change the definition, or export createMachine for methods of your own`
+  return `the file replaces ${ignored.join(', ')} in the result of defineMachine, which has no effect; change the definition, or export createMachine for methods of your own`
 }
 
 /** Like `ignoredOverrides`, but null if a warning is enough. */

@@ -1,16 +1,16 @@
-/** How the states of a user's module are compared. No I/O; `node/engine-guard.ts` has the overview. */
+/** How the states of an attached engine are compared. No I/O; `node/engine-guard.ts` has the overview. */
 import { type Configuration, isQuorum } from '../../../raft/configuration.ts'
 import type { NodeId } from '../../../raft/types.ts'
 
-/** What a node reports about the state of its module at a `check` entry that asks for it. */
+/** What a node reports about the state of its engine at a `check` entry that asks for it. */
 export interface EngineState {
-  /** Hexadecimal. Empty if the module cannot give one. */
+  /** Hexadecimal. Empty if the engine cannot give one. */
   readonly hash: string
   /** `AttachedEngine.digest` */
   readonly digest: string
   /** This code writes a state as other bytes than the code before it. */
   readonly hasNewFormat: boolean
-  /** False in a quarantine, and until a changed module has passed its comparison. */
+  /** False in a quarantine, and until a changed engine has passed its comparison. */
   readonly isTrusted: boolean
 }
 
@@ -35,7 +35,7 @@ export function differenceOf(other: Computed, own: Computed): string | null {
   return areComparable(other, own) && hash !== own.state?.hash ? hash : null
 }
 
-/** One comparison, as a node with a changed module sees it. */
+/** One comparison, as a node with a changed engine sees it. */
 export interface Comparison {
   readonly own: Computed
   /** The voters that have reported a state, this node too if it votes. */

@@ -135,7 +135,7 @@ export interface EngineDefinition<Query, Answer> {
   readonly checksummedTable: string | null
   /** `PRAGMA application_id`: tells the files of this state machine from others. */
   readonly applicationId: number
-  /** For an engine with a `Deferral`: the module that calls `serveCommits`. */
+  /** For an engine with a `Deferral`: the file that calls `serveCommits`. */
   readonly commitWorker?: EntryPoint
   open(connection: Connection): Engine<Query, Answer>
   /**

@@ -191,11 +191,11 @@ t.test('the setting machine takes a built-in name or the path of a module', asyn
   const counter = join(import.meta.dirname, '../../../../examples/2-counter/counter.ts')
   const inMemory = { directory: null }
   t.match(await createStateMachine('sqlite-kv', inMemory), { kind: 'keys', name: 'sqlite-kv' })
-  t.match(await createStateMachine(counter, inMemory), { kind: 'plug-in', name: 'counter' })
+  t.match(await createStateMachine(counter, inMemory), { kind: 'other', name: 'counter' })
   t.test('no such name', async t => {
     await t.rejects(
       createStateMachine('sqlite-vk', inMemory),
-      /no built-in state machine "sqlite-vk"; .*sqlite-kv.* path/,
+      /no built-in engine "sqlite-vk"; .*sqlite-kv.* path/,
     )
   })
   t.test('no such file', async t => {

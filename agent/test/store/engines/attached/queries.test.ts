@@ -68,8 +68,8 @@ t.test('only damaged files stop a node', async t => {
 
 t.test('level-kv goes on after a query that it cannot decode', async t => {
   const configured = await createStateMachine('level-kv', IN_MEMORY)
-  if (configured.kind !== 'plug-in') throw new Error('level-kv is a plugin')
-  const { machine } = configured
+  if (configured.kind !== 'other') throw new Error('level-kv has routes of its own')
+  const machine = configured.stateMachine
   await machine.open(IDENTITY)
   t.teardown(() => machine.close())
   t.equal(await outcomeOf(() => machine.query(NONE)), FAILS)

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { definitionIn } from '../../../../src/sdk/machine/database/define.ts'
 import { defineMachine } from '../../../../src/sdk/machine/define.ts'
-import { createPlugIn } from '../../../../src/store/engines/attached/load.ts'
+import { instanceFrom } from '../../../../src/store/engines/attached/load.ts'
 import {
   ignoredOverrides,
   plainRoutesIn,
@@ -25,7 +25,7 @@ for (const [way, override] of Object.entries(WAYS))
   for (const [name, exportsOf] of Object.entries(EXPORTS))
     t.test(`what is replaced by ${way} in ${name} runs, or is reported`, async t => {
       const load = (own: object) =>
-        createPlugIn('a.ts', exportsOf(override(own)), { directory: null })
+        instanceFrom('a.ts', exportsOf(override(own)), { directory: null })
       t.type(plainRoutesIn(load({})), 'function')
       const guarded = load({ routes: () => 'guarded' })
       t.strictSame(
@@ -54,7 +54,7 @@ t.test('a module may also export the parts of its definition', async t => {
     [{ apply() {} }, true, true],
   ]) {
     const exports = { default: Object.assign(defineMachine(definition), added) }
-    const machine = createPlugIn('a.ts', exports, { directory: null })
+    const machine = instanceFrom('a.ts', exports, { directory: null })
     const found = [ignoredOverrides(machine), refusedOverrides(machine)].map(Boolean)
     t.strictSame(found, [isWarned, isRefused], Object.keys(added).join())
   }

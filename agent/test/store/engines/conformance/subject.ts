@@ -8,8 +8,8 @@ import type { StateMachine } from '../../../../src/sdk/engine/state-machine.ts'
 import type { PlugInAnswer } from '../../../../src/sdk/machine/contract/api.ts'
 import {
   asStateMachine,
-  createPlugIn,
   importEngine,
+  instanceFrom,
 } from '../../../../src/store/engines/attached/load.ts'
 
 /** What a module exports for these checks, besides `createMachine`. */
@@ -63,7 +63,7 @@ export class Subject {
   /** Creates a state machine in `directory`, which is created, too; null: in memory. */
   create(directory: string | null): Instance {
     if (directory !== null) mkdirSync(directory, { recursive: true })
-    const plugIn = createPlugIn(this.path, this.#exports, { directory })
+    const plugIn = instanceFrom(this.path, this.#exports, { directory })
     const machine = asStateMachine(plugIn, { directory }) as Machine
     const { queries } = this.data
     if ('storage' in plugIn && queries.length === 0) {
@@ -84,7 +84,7 @@ export class Subject {
 /** The samples of the short form. */
 function definedSamples(path: string, exports: unknown): unknown {
   if ('createMachine' in (exports as object)) return undefined
-  return (createPlugIn(path, exports, { directory: null }) as Partial<Samples>).samples
+  return (instanceFrom(path, exports, { directory: null }) as Partial<Samples>).samples
 }
 
 export function identityOf(node: string): Identity {

@@ -1,4 +1,4 @@
-/** A module with a database. Its accounts come from an imported file. */
+/** A state machine with a database. Its accounts come from an imported file. */
 
 import { defineMachine } from 'raft-nginx/machine'
 import { BALANCE, DEPOSIT, SLOW_MS } from './accounts-sql.ts'

@@ -1,7 +1,7 @@
 /** Faults of a deployed state machine. Both come again and again until they are ended, so that they meet the other faults. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { moduleProcesses } from '../../../lib/module-processes.ts'
+import { machineProcesses } from '../../../lib/machine-processes.ts'
 import { signalIfAlive } from '../../../lib/processes.ts'
 import type { Fault, FaultTargets, StartFault } from '../fault-targets.ts'
 
@@ -21,14 +21,14 @@ export const deploy: StartFault = async targets => {
 }
 
 /** Also hits the process that tries a new version, and that of the version before. */
-export const killModule: StartFault = async targets =>
-  repeated(targets, "kill -9 of modules' processes", async () => {
+export const killMachine: StartFault = async targets =>
+  repeated(targets, "kill -9 of machines' processes", async () => {
     const node = await targets.victim()
-    const pids = node === null ? [] : moduleProcesses(node)
+    const pids = node === null ? [] : machineProcesses(node)
     if (node === null || pids.length === 0) return
     if (!signalIfAlive(targets.chance.oneOf(pids), 'SIGKILL')) return
-    targets.killedModules++
-    targets.logEvent(`kill -9 of a module's process on ${node.id}`)
+    targets.killedMachines++
+    targets.logEvent(`kill -9 of a machine's process on ${node.id}`)
   })
 
 function repeated({ chance }: FaultTargets, what: string, act: () => Promise<void>): Fault {

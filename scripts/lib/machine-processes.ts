@@ -7,8 +7,8 @@ import { commandLine, withDescendants } from './processes.ts'
 
 const TITLE = 'raft-nginx machine'
 
-/** The ids of the processes of a node's modules, oldest first. */
-export function moduleProcesses(node: NodePlace): number[] {
+/** The ids of the processes of a node's state machines, oldest first. */
+export function machineProcesses(node: NodePlace): number[] {
   const agent = agentPid(node)
   return agent === null
     ? []
@@ -16,7 +16,7 @@ export function moduleProcesses(node: NodePlace): number[] {
 }
 
 /** The directories of a node's databases, uploads and exports. */
-export function moduleDirectories({ dataDirectory }: NodePlace): string[] {
+export function machineDirectories({ dataDirectory }: NodePlace): string[] {
   const entriesOf = (directory: string): string[] =>
     (parsedOrNull(() => readdirSync(directory)) ?? []).flatMap(name =>
       name.startsWith('of-') ? entriesOf(join(directory, name)) : join(directory, name),

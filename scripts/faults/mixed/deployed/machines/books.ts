@@ -1,4 +1,4 @@
-/** What the module in database.ts shares with the checks and the faults. */
+/** What the state machine in database.ts shares with the checks and the faults. */
 
 export const PAYERS = 200
 export const OPENING_BALANCE = 1_000_000

@@ -1,4 +1,4 @@
-/** What the forms of the module share. A counter is the list of its increments, so the end of a run shows which have counted. */
+/** What the forms of the state machine share. A counter is the list of its increments, so the end of a run shows which have counted. */
 
 export type Counters = Map<string, string[]>
 
