@@ -1,4 +1,4 @@
-import { GATEWAY, GROUP } from '../sites/changes/active/group-kinds.ts'
+import { GATEWAY, GROUP } from '../sites/changes/active/groups.ts'
 import { LIMIT } from '../sites/limits/limit.ts'
 import type { RuleKind } from '../sites/model/rules/kind.ts'
 import { CANARY, HEALTH, POOL, REGISTERED } from '../sites/pools/kinds.ts'

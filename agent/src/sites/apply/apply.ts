@@ -16,9 +16,8 @@ import { type GuardSettings, submitChanges } from '../changes/cli/submit.ts'
 import { indexRulesByKind } from './declared.ts'
 import { type Difference, describeDifference, outOfServiceNotes } from './difference.ts'
 import { readEntries, withDefaultGroup } from './file/entries.ts'
-import { type Mistake, sortedUniqueMistakes } from './file/mistakes.ts'
 import { fileSections } from './file/sections.ts'
-import { FILE_MIB_MAX } from './file/tree.ts'
+import { FILE_MIB_MAX, type Mistake, sortedUniqueMistakes } from './file/tree.ts'
 import {
   applyGuardSettings,
   checkOffline,

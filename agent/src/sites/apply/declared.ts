@@ -2,9 +2,14 @@
  * Converts a stored rule to its declared form: the rule as a user would write it in a file for
  * `raft-nginx apply`. That form has no defaults, and no state that the cluster and its operators
  * keep changing, such as which backend is drained. `export` prints this form. `apply` uses it to
- * compare a stored rule with the file, and to compute a rule's digest. This file also defines
- * `RulesByKind`, the view of the rules that planning reads.
+ * compare a stored rule with the file, and to compute a rule's digest.
+ *
+ * nginx tries some rules, such as redirects, by ascending `order`. A file declares that by the
+ * order of its entries, and its rules should move as little as possible relative to other rules. If
+ * `a` and `b` are stored with the orders 10 and 20, a file that lists `b`, `new`, `a` gives them
+ * 10, 11 and 20.
  */
+
 import { hash } from 'node:crypto'
 import type { ListedRule, RuleChange, RuleFields } from '../model/rules/api-types.ts'
 import { storedSiteToSpec } from '../site/feature.ts'
@@ -125,4 +130,52 @@ export function withChangesApplied(before: RulesByKind, rules: readonly RuleChan
     else all.set(id, { id, rule, index: 0 })
   }
   return kind => byKind.get(kind) ?? before(kind)
+}
+
+function orderOf({ rule: { order = 0 } }: StoredEntry): number {
+  return Number(order)
+}
+
+/** Compares rules by the order in which nginx tries them. */
+export function byOrder(a: StoredEntry, b: StoredEntry): number {
+  return orderOf(a) - orderOf(b) || (a.id < b.id ? -1 : 1)
+}
+
+/**
+ * Returns the `order` for each rule of the file. The `order` numbers of those rules that are
+ * already stored, called slots here, are reused: the first such rule in the file gets the lowest
+ * slot, and so on. A new rule comes right after its predecessor in the file.
+ * @param ids the ids in the order of the file
+ * @param defaultOrder the order that a rule gets if it is added now
+ */
+export function assignOrders(
+  ids: readonly string[],
+  stored: ReadonlyMap<string, StoredEntry>,
+  defaultOrder: number,
+): Map<string, number> {
+  const existing = ids.flatMap(id => stored.get(id) ?? [])
+  const slots = [...existing].sort(byOrder)
+  const afterAllRules = [...stored.values()].reduce(
+    (last, entry) => Math.max(last, orderOf(entry) + 1),
+    defaultOrder,
+  )
+  const orders = new Map<string, number>()
+
+  // `next` is the lowest order that the next rule may get. It starts low enough to leave room for
+  // the new rules that come before the first existing one.
+  let next = slots[0] ? orderOf(slots[0]) - ids.findIndex(id => stored.has(id)) : afterAllRules
+  let usedSlots = 0
+  let previousId = ''
+  for (const id of ids) {
+    const slot = stored.has(id) ? slots[usedSlots++] : undefined
+    // Two stored rules may have the same order. If neither of them moves, both keep that order, so
+    // that an unchanged file writes nothing.
+    const isTie =
+      slot?.id === id && orderOf(slot) === next - 1 && previousId === slots[usedSlots - 2]?.id
+    const order = isTie ? next - 1 : Math.max(next, slot ? orderOf(slot) : next)
+    orders.set(id, order)
+    next = order + 1
+    previousId = id
+  }
+  return orders
 }

@@ -17,6 +17,7 @@ import type { SiteSpec } from '../model/sites/site.ts'
 import { hasOtherHashThanNew, type Pool } from '../pools/feature.ts'
 import { planSite, storedSiteToSpec } from '../site/feature.ts'
 import {
+  byOrder,
   canonicalJson,
   declaredFields,
   indexRulesByKind,
@@ -24,10 +25,8 @@ import {
   type StoredEntry,
 } from './declared.ts'
 import { SCHEMA_FILE } from './file/json-schema.ts'
-import type { Section } from './file/sections.ts'
-import { fileSections } from './file/sections.ts'
+import { fileSections, type Section } from './file/sections.ts'
 import { asShape, type Shape } from './file/typed.ts'
-import { byOrder } from './order.ts'
 
 export interface Selection {
   /** Exports only the entries that the file with this name owns. */

@@ -28,7 +28,7 @@ import type { Pool } from '../pools/feature.ts'
 import { offlineSiteGuard } from '../site/commands.ts'
 import { TLS_PATH, TLS_SITES_MAX, type TlsCheckRequest, type TlsFaults } from './api-types.ts'
 import type { Entry } from './file/entries.ts'
-import type { Mistake } from './file/mistakes.ts'
+import type { Mistake } from './file/tree.ts'
 import type { Plan } from './plan.ts'
 
 export interface RemovalOptions extends GuardOptions {

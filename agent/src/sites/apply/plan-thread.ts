@@ -1,5 +1,5 @@
 /**
- * Plans a declarative file in a worker thread, for `POST /v1/apply` (file-route.ts). Planning a
+ * Plans a declarative file in a worker thread, for `POST /v1/apply` (feature.ts). Planning a
  * large file takes seconds. In the fleet's main thread, that would delay bans and health checks.
  *
  * The thread gets the request as its `workerData`. It sends the names of the file's entries,
@@ -17,8 +17,8 @@ import type { ApplyRequest, ApplyResponse, TlsCheckRequest } from './api-types.t
 import { indexRulesByKind } from './declared.ts'
 import { describeDifference, outOfServiceNotes } from './difference.ts'
 import { readEntries, withDefaultGroup } from './file/entries.ts'
-import { sortedUniqueMistakes } from './file/mistakes.ts'
 import { fileSections } from './file/sections.ts'
+import { sortedUniqueMistakes } from './file/tree.ts'
 import { changedPools, doubtAbout, tlsSites } from './guards.ts'
 import { planFile } from './plan.ts'
 import { entryKey } from './wanted.ts'

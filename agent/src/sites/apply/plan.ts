@@ -4,33 +4,48 @@
  * that it has written, and removes them when their entries are deleted.
  *
  * 1. file/ reads the entries, and wanted.ts turns them into rules.
- * 2. This file adds the removals, and runs the leader's own checks. refusals.ts formats their
- *    errors.
- * 3. marks.ts decides which rules the file owns from now on.
+ * 2. This file adds the removals, and runs the leader's own checks.
+ * 3. owner.ts decides which rules the file owns from now on.
  * 4. apply.ts shows the difference, runs guards.ts, and sends the changes. Each change has the log
  *    index of the stored rule, so that the write fails if another client has changed the rule.
  *
+ * A site that lists its backends itself (`to: 10.0.0.1:80`) gets pools of its own, whose field
+ * `site` names it. No file owns such a pool: it is created and removed together with its site.
+ *
  * What must never happen:
+ *
  * - A rule is deleted that this file does not own, or that was edited since the file wrote it.
  * - Another file's rule is changed without `--take-over`.
  * - Applying the same file a second time writes anything.
- *
- * `RulesByKind` is a function that returns the rules of a kind by id. An owner mark is a rule's
- * field `applied`, which names the file that owns the rule.
  */
 
 import type { ChangePlan } from '../changes/plan/change-plan.ts'
-import { reviewChanges } from '../changes/plan/review.ts'
+import { type ReviewFault, reviewChanges } from '../changes/plan/snapshot.ts'
 import type { RuleChange, RuleFields } from '../model/rules/api-types.ts'
 import type { RuleKind } from '../model/rules/kind.ts'
+import { poolsOf } from '../model/sites/parts.ts'
+import { isPoolNameOf } from '../model/sites/pool-names.ts'
+import type { SiteSpec } from '../model/sites/site.ts'
+import { endedCanaries } from '../site/commands.ts'
 import { canonicalJson, type RulesByKind, withChangesApplied } from './declared.ts'
 import type { Entry } from './file/entries.ts'
 import type { Section } from './file/sections.ts'
-import { changedOwnerMarks, findOwnedRules, type OwnedRule, type OwnerMark } from './marks.ts'
-import type { Owner } from './owner.ts'
-import { faultsToMistakes } from './refusals.ts'
-import { endedCanaryRemovals, poolHandoversToSites, unusedPoolRemovals } from './site-pools.ts'
-import { buildWantedRules, entryKey, entryTitle, type PlanMessages } from './wanted.ts'
+import type { Mistake } from './file/tree.ts'
+import { didYouMean } from './file/typed.ts'
+import {
+  changedOwnerMarks,
+  findOwnedRules,
+  type OwnedRule,
+  type Owner,
+  type OwnerMark,
+} from './owner.ts'
+import {
+  buildWantedRules,
+  entryKey,
+  entryTitle,
+  type PlanMessages,
+  type WantedRule,
+} from './wanted.ts'
 
 export interface PlanInput {
   readonly kinds: readonly RuleKind[]
@@ -180,4 +195,157 @@ function hasExpired(entry: Entry, nowMs: number, { notes }: PlanMessages): boole
   if (expires === undefined || Date.parse(expires) > nowMs) return false
   notes.push(`${entryTitle(entry)} in line ${entry.lineOf('')} is left out: it has expired`)
   return true
+}
+
+/** Returns the ids of the pools that sites, canaries or registered backends use. */
+function usedPools(stored: RulesByKind): Set<string> {
+  const ofSites = [...stored('site').values()].flatMap(({ rule }) => poolsOf(rule))
+  const ofCanaries = [...stored('canary').values()].flatMap(({ id, rule: { to } }) => [
+    id,
+    String(to),
+  ])
+  return new Set([...ofSites, ...ofCanaries, ...stored('registered').keys()])
+}
+
+/**
+ * Returns changes that turn a pool of the file into a site's own pool. That is needed if a user
+ * deletes a pool from `pools:` and lists its backends in a site instead, and the site's own pool
+ * would get the same name.
+ * @param ownedRules the stored rules that the file owns, by `kind/id`
+ */
+function poolHandoversToSites(
+  entries: readonly Entry[],
+  ownedRules: ReadonlyMap<string, OwnedRule>,
+  before: RulesByKind,
+): RuleChange[] {
+  const named = new Set(entries.map(entryKey))
+  const sites = entries.filter(({ section }) => section.kind.name === 'site')
+  return [...before('pool').values()].flatMap(({ id, rule }) => {
+    const isDropped = ownedRules.has(`pool/${id}`) && !named.has(`pool/${id}`)
+    // Find the site whose own pool could have this name.
+    const site = isDropped && sites.find(entry => isPoolNameOf(entry.id, id))
+    return site ? { kind: 'pool', id, rule: { ...rule, site: site.id } } : []
+  })
+}
+
+/**
+ * Returns the removals of the canaries that end with the changes of sites, unless the file lists them.
+ * @param otherChanges the other changes of the plan
+ * @param named the `kind/id` of every entry of the file
+ */
+function endedCanaryRemovals(
+  otherChanges: readonly RuleChange[],
+  named: ReadonlySet<string>,
+  before: RulesByKind,
+): RuleChange[] {
+  const remaining = withChangesApplied(before, otherChanges)('canary')
+  return otherChanges
+    .filter(({ kind }) => kind === 'site')
+    .flatMap(({ id, rule }) => endedCanaries(id, rule, before))
+    .filter(id => remaining.has(id) && !named.has(`canary/${id}`))
+    .map(id => ({ kind: 'canary', id, rule: null }))
+}
+
+/**
+ * Returns the removals of the pools that belong to a site, once neither that site nor anything else
+ * uses them.
+ * @param otherChanges the other changes of the plan
+ * @param named the `kind/id` of every entry of the file
+ */
+function unusedPoolRemovals(
+  otherChanges: readonly RuleChange[],
+  named: ReadonlySet<string>,
+  before: RulesByKind,
+): RuleChange[] {
+  const used = usedPools(withChangesApplied(before, otherChanges))
+  const changedSites = new Map(
+    otherChanges.flatMap(({ kind, id, rule }) => (kind === 'site' ? [[id, rule]] : [])),
+  )
+  return [...before('pool').values()].flatMap(({ id, rule: { site, applied } }) => {
+    // `newSite` is null if the plan removes the site, and undefined if the plan does not include
+    // it.
+    const newSite = changedSites.get(String(site))
+    const wasUsed =
+      newSite !== undefined && poolsOf(before('site').get(String(site))?.rule ?? {}).includes(id)
+    if (!wasUsed || applied || named.has(`pool/${id}`) || poolsOf(newSite ?? {}).includes(id))
+      return []
+    return used.has(id) ? [] : { kind: 'pool', id, rule: null }
+  })
+}
+
+interface RefusalContext {
+  readonly entries: readonly Entry[]
+  /** The rules that the file's entries produce, by `kind/id`. */
+  readonly wanted: ReadonlyMap<string, WantedRule>
+  /** The rules as they will be after the plan. */
+  readonly after: RulesByKind
+  /** Without a cluster, pools that the file lacks are assumed to exist. */
+  readonly isOffline: boolean
+}
+
+/**
+ * Turns the faults that the leader's checks find into mistakes with a line of the file. A missing
+ * pool gets a message of its own, with a suggestion.
+ */
+function faultsToMistakes(
+  faults: readonly ReviewFault[],
+  { entries, wanted, after, isOffline }: RefusalContext,
+): Mistake[] {
+  // These entries have produced no rule, because of a mistake that is already reported. If another
+  // entry uses the pool of such a failed entry, the missing pool is not reported as a second
+  // mistake.
+  const failedEntries = new Set(
+    entries
+      .filter(
+        entry => !wanted.has(entryKey(entry)) || !after(entry.section.kind.name).has(entry.id),
+      )
+      .map(entryKey),
+  )
+
+  const poolProblem = (pool: string): string | null => {
+    // A pool that exists counts as missing only if it is switched off.
+    if (after('pool').has(pool)) return `the pool ${pool} is off`
+    if (isOffline || failedEntries.has(`pool/${pool}`) || failedEntries.has(`site/${pool}`))
+      return null
+    return `there is no pool ${pool}${didYouMean(pool, [...after('pool').keys()], 'add it below pools:')}`
+  }
+
+  return faults.flatMap(({ kind, id, fault, missing }) => {
+    const entry = wanted.get(`${kind}/${id}`)?.entry
+    if (entry === undefined)
+      return {
+        line: 1,
+        text: `${kind} ${id} is no longer in the file, but cannot be removed: ${fault}`,
+      }
+
+    const pool = missing?.kind === 'pool' ? missing.id : missingCanaryPool(kind, id, after)
+    if (pool === undefined)
+      return { line: entry.lineOf(''), text: `${entryTitle(entry)}: ${fault}` }
+    const problem = poolProblem(pool)
+    return problem === null
+      ? []
+      : { line: lineOfPool(entry, pool), text: `${entryTitle(entry)}: ${problem}` }
+  })
+}
+
+/**
+ * A canary splits traffic between two pools, which its id and its field `to` name. Returns the
+ * first of them that is missing or switched off. Returns undefined for other kinds, and for an
+ * invalid canary, which is not in `after`.
+ */
+function missingCanaryPool(kind: string, id: string, after: RulesByKind): string | undefined {
+  const canary = kind === 'canary' ? after(kind).get(id)?.rule : undefined
+  const isMissing = (pool: string) => !after('pool').has(pool) || after('pool').get(pool)?.rule.off
+  const { to } = canary ?? {}
+  return canary && [id, String(to)].find(isMissing)
+}
+
+/**
+ * Returns the line on which the entry names the pool: in one of its paths, in `to`, or in `pool`.
+ */
+function lineOfPool(entry: Entry, pool: string): number {
+  const { paths = [], to } = entry.fields as SiteSpec
+  const pathNumber = paths.findIndex(path => path.pool === pool)
+  if (pathNumber >= 0) return entry.lineOf(`paths.${pathNumber}.pool`)
+  return entry.lineOf(String(to) === pool ? 'to' : 'pool')
 }

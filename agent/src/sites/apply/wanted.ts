@@ -12,11 +12,9 @@ import type { RuleFields } from '../model/rules/api-types.ts'
 import { defaultsOf } from '../model/sites/options/defaults.ts'
 import type { Site, SiteSpec } from '../model/sites/site.ts'
 import { BadSite, planSite } from '../site/commands.ts'
-import type { RulesByKind, Server } from './declared.ts'
-import type { Entry } from './file/entries.ts'
-import { fieldsAmongHeaders } from './file/indentation.ts'
-import type { Mistake } from './file/mistakes.ts'
-import { assignOrders } from './order.ts'
+import { assignOrders, type RulesByKind, type Server } from './declared.ts'
+import { type Entry, fieldsAmongHeaders } from './file/entries.ts'
+import type { Mistake } from './file/tree.ts'
 
 export interface WantedRule {
   readonly kind: string

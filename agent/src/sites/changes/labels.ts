@@ -7,7 +7,7 @@ import type { LabelChange, SiteManagerOffers } from '../../platform/offers.ts'
 import { WriteFailed } from '../../platform/records.ts'
 import type { Operation } from '../../store/api/kv/transaction.ts'
 import { GATEWAY_KIND, type Labels } from '../../types/rules/groups.ts'
-import { GATEWAY } from './active/group-kinds.ts'
+import { GATEWAY } from './active/groups.ts'
 import type { RuleBook } from './rule-book.ts'
 import { CLUSTER_AUTHOR, type RuleWriteResult } from './rule-writer.ts'
 

@@ -65,9 +65,9 @@ import { URGENT_CHANGES_MAX } from './plan/room.ts'
 import type { ZoneSizes } from './plan/zone-sizes.ts'
 import { type Author, CLUSTER_AUTHOR, type RuleWriteResult, RuleWriter } from './rule-writer.ts'
 import { StagedWriter } from './staging/staged-writer.ts'
-import type { WritingNode } from './store/import-store.ts'
 import { ImportUploads, type UploadProgress } from './store/import-uploads.ts'
 import { BackgroundWriteQueue } from './store/slow-lane.ts'
+import type { WritingNode } from './store/stored-import.ts'
 
 export interface RuleBookOptions {
   readonly kinds: readonly RuleKind[]

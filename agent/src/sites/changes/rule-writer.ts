@@ -7,7 +7,7 @@
  * Writes wait in a queue and run one at a time. Slow work must not delay an urgent write, such as a
  * ban, so guards that do I/O and most steps of an import run outside that queue. A large import is
  * stored packed, in a few large parts, and is later unpacked into one record per rule
- * (store/import-store.ts).
+ * (store/stored-import.ts).
  *
  * The head is the record whose version rises with each write (store/storage.ts). Each changed rule
  * gets a serial, a number that only ever rises.
@@ -38,16 +38,20 @@ import {
 import type { RuleSet } from './active/rule-set.ts'
 import type { Guard } from './guards/guard.ts'
 import { GuardRun, type GuardSelection } from './guards/guard-run.ts'
-import { ChangePlan } from './plan/change-plan.ts'
-import { refuseAgentPorts, refuseOwnSockets } from './plan/own-sockets.ts'
+import { ChangePlan, refuseLargeRules } from './plan/change-plan.ts'
+import { refuseAgentPorts, refuseOwnSockets } from './plan/guarded-backends.ts'
 import { Forbidden, type RuleRights } from './plan/rights.ts'
 import { checkRoom, isUrgent, NoRoom, URGENT_CHANGES_MAX } from './plan/room.ts'
-import { refuseLargeRules } from './plan/slow-checks.ts'
 import { BadRule, FeatureLevelTooLow, RolloutRunning } from './plan/validation.ts'
 import { type HistoryMetadata, RuleRecorder } from './recording/recording.ts'
-import { ImportStore, type WritingNode } from './store/import-store.ts'
 import { type Head, headOperations, ruleOperations } from './store/storage.ts'
-import { IMPORT, type RuleWrites, splitIntoParts } from './store/stored-import.ts'
+import {
+  IMPORT,
+  ImportStore,
+  type RuleWrites,
+  splitIntoParts,
+  type WritingNode,
+} from './store/stored-import.ts'
 
 export interface RuleWriterOptions {
   readonly node: WritingNode

@@ -13,7 +13,7 @@ import {
   type ConfigSyncStatus,
   configSyncStatus,
 } from '../../types/gateways/config-sync-status.ts'
-import type { UndoHandler } from '../changes/recording/other-kinds.ts'
+import type { UndoHandler } from '../changes/recording/restoring.ts'
 import type { Feature } from '../feature.ts'
 import { FileCheck } from './file-check.ts'
 import { ConfigSyncRefusal } from './revisions/requests.ts'

@@ -197,7 +197,7 @@ function isRefusal({ kind, reason }: Outcome): boolean {
 
 /**
  * Whether the change obviously intends the refusal: by maintenance, by removing the path's target,
- * or by new access settings. stages/intent.ts accepts the same refusals during the stages.
+ * or by new access settings. stages/forecast.ts accepts the same refusals during the stages.
  */
 function isIntended(oldResult: ExplainedRequest, newResult: ExplainedRequest): boolean {
   const { status, reason } = newResult.outcome

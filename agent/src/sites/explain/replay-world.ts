@@ -8,7 +8,7 @@
  */
 
 import { finish } from '../../lib/pure/work.ts'
-import { CompiledRules } from '../changes/active/active-rules.ts'
+import { CompiledRules } from '../changes/active/gateway-view.ts'
 import type { RuleDiff } from '../changes/guards/guard.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
 import type { CommonFields } from '../model/rules/api-types.ts'

@@ -25,7 +25,7 @@ const SOCKET_PATH = /^(?:\/(?!\.\.?(?:\/|$))[\w.@+~-]+)+$/
 
 /**
  * Matches the default paths of raft-nginx's own sockets, which must not be backends. If a setting
- * moves these sockets elsewhere, changes/plan/own-sockets.ts checks the new paths.
+ * moves these sockets elsewhere, changes/plan/guarded-backends.ts checks the new paths.
  */
 const OWN_SOCKET =
   /^(?:\/var)?\/run\/raft-nginx(?:-fill|-cache)?\/|^\/proc\/|\/(?:agent|edge)\.sock[^/]*$/

@@ -1,7 +1,7 @@
 /**
  * Probes the backends of a site while the site is being written. The regular health check has no
  * result yet for new backends, but the response of `site set` should already say whether they work.
- * writer.ts and checks/backend-health.ts use these probes.
+ * writer.ts and checks/backend-probes.ts use these probes.
  */
 import { OWN_SOCKETS } from '../model/pools/details.ts'
 import {

@@ -49,7 +49,7 @@ import {
   storedSite,
   storedSiteToSpec,
 } from './changes.ts'
-import { type StoreUrls, usesOfStore } from './checks/store-port.ts'
+import { type StoreUrls, usesOfStore } from './checks/machines.ts'
 import { SITE, serverBlockHash } from './kind.ts'
 import { Readiness, type ReadinessOptions } from './readiness.ts'
 import { streamTakeOverText } from './render/streams/gateway-streams.ts'

@@ -21,7 +21,7 @@ import {
   NOT_EVERYWHERE,
   notActiveError,
   reportActiveCount,
-} from '../changes/cli/verdict-text.ts'
+} from '../changes/cli/wait.ts'
 import { POLICIES } from '../model/gateways/policies.ts'
 import {
   ABORT_PATH,
@@ -34,12 +34,14 @@ import {
 import { defaultText } from '../model/stages/words.ts'
 import {
   awaitCompleted,
+  detailText,
   followRollout,
+  type ListedRollout,
   NO_AGENT_TEXT,
   readRollouts,
   requireWithdrawn,
+  stateText,
 } from './cli/follow.ts'
-import { detailText, type ListedRollout, stateText } from './cli/text.ts'
 
 export { addStagingOptions } from './cli/staging.ts'
 

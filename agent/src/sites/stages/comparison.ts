@@ -13,7 +13,6 @@ import {
   non4xxCount,
   STEP_SECONDS,
 } from './baseline-rate.ts'
-import { type Finding, STATUS_SIGNALS, type StatusSignal } from './finding.ts'
 import {
   type Evidence,
   findRegression,
@@ -22,7 +21,7 @@ import {
   type TrafficWindow,
 } from './regression.ts'
 import { type StreamSubjects, starvedSessionsIn } from './sessions.ts'
-import { Dispersion } from './statistics.ts'
+import { Dispersion, type Regression, STATUS_SIGNALS, type StatusSignal } from './statistics.ts'
 
 /**
  * The traffic of one gateway for some seconds, by "subject": `site NAME`, `pool NAME`, or
@@ -140,8 +139,8 @@ export class TrafficComparison {
     }
   }
 
-  /** Returns a description (`Finding`) of a significant regression, or null. */
-  regression(): Finding | null {
+  /** Returns a description (`Regression`) of a significant regression, or null. */
+  regression(): Regression | null {
     return this.#firstFinding(
       (evidence, intended, subject) =>
         findRegression(evidence, intended) ?? this.#starvedSessions(evidence, intended, subject),
@@ -149,7 +148,7 @@ export class TrafficComparison {
   }
 
   /** Returns a difference in the latest requests that is not significant yet, or null. */
-  suspectedRegression(): Finding | null {
+  suspectedRegression(): Regression | null {
     return this.#firstFinding(findSuspectedRegression)
   }
 
@@ -233,7 +232,7 @@ export class TrafficComparison {
     evidence: Evidence,
     intended: readonly Signal[],
     subject: string,
-  ): Finding | null {
+  ): Regression | null {
     const transport = this.#expectations.streams?.get(subject)
     if (transport === undefined || intended.includes('errors')) return null
     return starvedSessionsIn(evidence, this.#baselineSteps(subject, ['changed']), transport)
@@ -276,8 +275,8 @@ export class TrafficComparison {
    * before `ALL_TRAFFIC`.
    */
   #firstFinding(
-    test: (evidence: Evidence, intended: readonly Signal[], subject: string) => Finding | null,
-  ): Finding | null {
+    test: (evidence: Evidence, intended: readonly Signal[], subject: string) => Regression | null,
+  ): Regression | null {
     const { endings, hasProbes } = this.#expectations
     const rankOf = (subject: string): number =>
       subject === ALL_TRAFFIC ? 2 : Number(isPool(subject))
@@ -343,7 +342,7 @@ export class TrafficComparison {
 const SIDES = ['changed', 'unchanged'] as const
 type Side = (typeof SIDES)[number]
 
-export function isPool(subject: string): boolean {
+function isPool(subject: string): boolean {
   return subject.startsWith('pool ')
 }
 

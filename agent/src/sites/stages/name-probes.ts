@@ -6,14 +6,83 @@
  * During a rollout, the leader asks the gateways for their state once a second. Each gateway then
  * sends test connections ("probes") to its own nginx, one for each URL of the changed sites. In
  * this file a "target" is such a URL, and not a backend. The failures go into the gateway's
- * response, and name-verdict.ts judges them on the leader.
+ * response, and `nameVerdict` judges them on the leader.
  */
 
+import { z } from 'zod'
 import type { Clock } from '../../lib/os/clock.ts'
+import type { Json } from '../../lib/pure/json-type.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
 import type { Site } from '../model/sites/site.ts'
+import type { Signal } from '../model/stages/api-types.ts'
 import { ProbeSchedule, type SiteProbes, type Target } from '../traffic/feature.ts'
-import { CAUSE_CHARS_MAX, FAILING_NAMES_MAX, type FailingName } from './name-verdict.ts'
+import type { Regression } from './statistics.ts'
+
+const FAILING_NAMES_MAX = 100
+const CAUSE_CHARS_MAX = 300
+
+/** The URLs that fail at one gateway, as the gateway reports them. */
+export const failingNames = z
+  .array(
+    z.object({
+      site: z.string().max(253),
+      url: z.string().max(300),
+      cause: z.string().max(CAUSE_CHARS_MAX),
+      count: z.int().describe('How many probes in a row have failed.'),
+      isDropped: z.boolean().describe('Always false. A leader of 1.8.0 requires the field.'),
+      isNew: z.boolean().describe('False if the URL was already failing before the change.'),
+    }),
+  )
+  .max(FAILING_NAMES_MAX)
+
+export type FailingName = Json<typeof failingNames>[number]
+
+/** The description of a failing URL. A `Regression` has the text for the operator, and a `signal`. */
+export interface NameVerdict extends Regression {
+  /**
+   * True once the URL has failed `FAILURES_MIN` probes in a row. Fewer failures may be a momentary
+   * fault.
+   */
+  readonly isCertain: boolean
+}
+
+interface ProbeReport {
+  readonly node: string
+  readonly failingNames?: readonly FailingName[] | undefined
+}
+
+const FAILURES_MIN = 3
+
+/**
+ * Looks for a URL that used to work and now fails at a gateway with the change, but not at any
+ * gateway without the change. Returns a description of the worst such URL, or null if there is
+ * none.
+ * @param intended the kinds of difference ("signals") that `--stage-expect` allows. A failing URL
+ * has the signal `errors`, or `rate` if its host name no longer belongs to any site.
+ */
+export function nameVerdict(
+  changed: readonly ProbeReport[],
+  unchanged: readonly ProbeReport[],
+  intended: readonly Signal[],
+): NameVerdict | null {
+  const failingWithoutChange = new Set(
+    unchanged.flatMap(report => report.failingNames ?? []).map(({ url }) => url),
+  )
+  const [worst] = changed
+    .flatMap(({ node, failingNames: failures = [] }) =>
+      failures.map(failure => ({ ...failure, node })),
+    )
+    .filter(({ isNew, url }) => isNew && !failingWithoutChange.has(url))
+    .sort((a, b) => b.count - a.count)
+  if (worst === undefined || intended.includes('errors')) return null
+
+  const { site, url, node, cause, count } = worst
+  return {
+    signal: 'errors',
+    text: `site ${site}: ${url} fails on ${node}: ${cause}`,
+    isCertain: count >= FAILURES_MIN,
+  }
+}
 
 interface Options {
   // The rule book. Its `staged.current` is the change of the running rollout.

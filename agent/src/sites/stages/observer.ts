@@ -28,17 +28,23 @@ import { SETTLE_SECONDS } from '../traffic/feature.ts'
 import { Attendance } from './attendance.ts'
 import { STEP_SECONDS } from './baseline-rate.ts'
 import { TrafficComparison, type TrafficReading } from './comparison.ts'
-import { edgeRankingQuery, type RankQuestion, rankingOf, type ScoreOrReason } from './edge-ranks.ts'
-import type { Intent } from './intent.ts'
-import { nameVerdict } from './name-verdict.ts'
-import { type OutcomeSides, PathComparison } from './path-comparison.ts'
+import type { Intent } from './forecast.ts'
+import { nameVerdict } from './name-probes.ts'
+import { StatusCollector } from './outcomes.ts'
+import { type OutcomeSides, PathComparison, RedirectTargets } from './path-comparison.ts'
 import { createGatewayProber, type GatewayProber, probeAll } from './probes.ts'
-import { RedirectTargets } from './redirect-targets.ts'
 import { isServing, SAMPLE_PATH, type Sample, type Span, sample, siteFaults } from './sample.ts'
 import type { StreamSubjects } from './sessions.ts'
 import { StageJudge, type StageState, type Verdict } from './stage-watch.ts'
-import { type Candidate, isLastStage, rankGateways } from './stages.ts'
-import { StatusCollector } from './statuses.ts'
+import {
+  type Candidate,
+  edgeRankingQuery,
+  isLastStage,
+  type RankQuestion,
+  rankGateways,
+  rankingOf,
+  type ScoreOrReason,
+} from './stages.ts'
 import type { StoredRollout } from './store.ts'
 
 export interface ObserverOptions {
@@ -47,7 +53,7 @@ export interface ObserverOptions {
   readonly clock: Pick<Clock, 'now' | 'clusterMs'>
   /** Returns the sample of this node's own gateway, for the rollout with this id. */
   own(id: number, spans: readonly Span[], askedAt: number): Promise<Sample>
-  /** On an edge, returns how well the edge suits a stage (edge-ranks.ts). */
+  /** On an edge, returns how well the edge suits a stage (stages.ts). */
   ownStanding(question: RankQuestion): Promise<ScoreOrReason>
   /**
    * Returns the token to send with requests for samples, if the agents do not authenticate each

@@ -13,22 +13,13 @@
  *
  * 2. The second test adds up a site's "reliable" paths, which almost never had bad responses.
  * Scanners rarely request these paths, so a few percent of 404s on them are a regression.
- *
- * `Outcomes` counts the responses of one key by class: good, and the four signals in
- * `STATUS_SIGNALS`, which are `errors`, `missing` (4xx), `refusals` and `redirects`. A `Share` is
- * `part` responses out of `whole`. A `Finding` describes a regression. A name, in this file, is a
- * host name.
  */
+
 import { groupBy } from '../../lib/pure/group-by.ts'
+import type { Impact } from '../explain/feature.ts'
 import type { Signal } from '../model/stages/api-types.ts'
 import {
-  differenceText,
-  type Finding,
-  SIGNAL_PHRASES,
-  STATUS_SIGNALS,
-  type StatusSignal,
-} from './finding.ts'
-import {
+  folderOf,
   NO_OUTCOMES,
   OUTCOME_INDEX,
   type OutcomeReading,
@@ -37,7 +28,16 @@ import {
   siteOf,
   sumOf,
 } from './outcomes.ts'
-import { confidenceInterval, fractionOf, type Share } from './statistics.ts'
+import {
+  confidenceInterval,
+  differenceText,
+  fractionOf,
+  type Regression,
+  type Share,
+  SIGNAL_PHRASES,
+  STATUS_SIGNALS,
+  type StatusSignal,
+} from './statistics.ts'
 
 /**
  * The counts by key ("readings") of the gateways with the change, and of the control group.
@@ -48,7 +48,7 @@ export interface OutcomeSides {
 }
 
 /** Returns the signals that are not tested for a path of a site. */
-export type IntendedSignals = (site: string, path: string) => readonly Signal[]
+type IntendedSignals = (site: string, path: string) => readonly Signal[]
 
 /** The counts of one key, added up for the changed gateways and for the control group. */
 interface OutcomePair {
@@ -143,7 +143,7 @@ export class PathComparison {
     }
   }
 
-  regression(): Finding | null {
+  regression(): Regression | null {
     const found = this.#firstFinding((window, signal) => {
       const observed = withoutBurst(window.steps, signal)
       const limit =
@@ -161,7 +161,7 @@ export class PathComparison {
    * Returns a finding for a name or path whose latest requests have all failed, even if these
    * requests are too few to prove a regression.
    */
-  suspectedRegression(): Finding | null {
+  suspectedRegression(): Regression | null {
     return this.#firstFinding((window, signal) => {
       const observed = shareOf(signal, window.now.changed)
       return (
@@ -189,7 +189,7 @@ export class PathComparison {
    * Returns a finding for the first key, window and signal that `isWorse` accepts and that the
    * change does not intend.
    */
-  #firstFinding(isWorse: (window: Window, signal: StatusSignal) => boolean): Finding | null {
+  #firstFinding(isWorse: (window: Window, signal: StatusSignal) => boolean): Regression | null {
     for (const key of this.#series.keys()) {
       // regression.ts tests the totals of a site.
       if (siteOf(key) === key || this.#isAllGood(key)) continue
@@ -209,7 +209,7 @@ export class PathComparison {
   }
 
   /** Tests all reliable paths of each site together. */
-  #regressionAcrossPaths(): Finding | null {
+  #regressionAcrossPaths(): Regression | null {
     const paths = [...this.#series.keys()].filter(key => isPath(key) && !key.endsWith('*'))
     for (const [site, keys] of groupBy(paths, siteOf)) {
       if (keys.filter(key => !this.#isAllGood(key)).length < ACROSS_PATHS.paths) continue
@@ -229,7 +229,7 @@ export class PathComparison {
     site: string,
     windows: readonly Window[],
     signal: StatusSignal,
-  ): Finding | null {
+  ): Regression | null {
     const badOf = ({ now }: Window): number => shareOf(signal, now.changed).part
     if (windows.filter(badOf).length < ACROSS_PATHS.paths) return null
 
@@ -440,7 +440,7 @@ function withoutBurst(steps: readonly Step[], signal: StatusSignal): Share {
   return { part: all.part - worst.part, whole: all.whole - worst.whole }
 }
 
-function findingOf({ key, seconds, now, before }: Window, signal: StatusSignal): Finding {
+function findingOf({ key, seconds, now, before }: Window, signal: StatusSignal): Regression {
   const [site, nameOrPath] = key.split(' ')
   const partText =
     nameOrPath === undefined ? '' : `, ${isPath(key) ? 'path' : 'name'} ${nameOrPath}`
@@ -454,4 +454,88 @@ function findingOf({ key, seconds, now, before }: Window, signal: StatusSignal):
     before: shareIfAny(sumOf([before.changed, before.unchanged])),
   })
   return { signal, key, text: `site ${site}${partText}: ${figures}` }
+}
+
+/**
+ * These classes of responses ("signals") count as failures of a target: `missing` is 4xx, and
+ * `errors` is 5xx.
+ */
+const TARGET_FAILURES = ['missing', 'errors'] as const
+/**
+ * A target is broken if the lower confidence bound of its failure rate exceeds this value. At least
+ * 3 failures are needed to exceed it.
+ */
+const FAILURE_RATE_MAX = 0.3
+
+/**
+ * Tests that the redirects of a staged change lead to working pages. If a change redirects `/old`
+ * to `/new`, and `/new` responds with 404, the change is withdrawn. `PathComparison` cannot detect
+ * that, because it only tests paths that worked before. The targets come from the replay of recent
+ * requests (forecast.ts).
+ */
+export class RedirectTargets {
+  readonly #signals: readonly (typeof TARGET_FAILURES)[number][]
+  /**
+   * The responses of each target at the changed gateways. A key is `SITE /PATH` or
+   * `SITE /FOLDER/*`.
+   */
+  readonly #outcomes = new Map<string, Outcomes>()
+  #seconds = 0
+
+  constructor(
+    impacts: readonly Impact[],
+    baseline: readonly OutcomeReading[],
+    expected: readonly Signal[],
+  ) {
+    // `expected` has the signals that `--stage-expect` allows.
+    this.#signals = TARGET_FAILURES.filter(signal => !expected.includes(signal))
+    for (const { target } of impacts.flatMap(({ sample }) => sample)) {
+      // A redirect to a host name that belongs to no site cannot be watched.
+      if (target?.site === undefined) continue
+      const { pathname } = new URL(target.url)
+      const folder = folderOf(pathname)
+      const folderKey = `${target.site} ${folder}*`
+      const before = sumOf(baseline.map(reading => reading[folderKey]))
+
+      // The replay finds only some of the targets, such as `/product/7`. So the whole folder
+      // `/product/` is watched too, unless requests to that folder failed before the change.
+      if (
+        folder !== undefined &&
+        TARGET_FAILURES.every(signal => before[OUTCOME_INDEX[signal]] === 0)
+      )
+        this.#outcomes.set(folderKey, NO_OUTCOMES)
+      this.#outcomes.set(`${target.site} ${pathname}`, NO_OUTCOMES)
+    }
+  }
+
+  /** Adds the responses that the gateways with the change have given in the last `seconds`. */
+  add(changed: readonly OutcomeReading[], seconds: number): void {
+    this.#seconds += seconds
+    for (const [key, sum] of this.#outcomes)
+      this.#outcomes.set(key, sumOf([sum, ...changed.map(reading => reading[key])]))
+  }
+
+  regression(): Regression | null {
+    for (const [key, outcomes] of this.#outcomes) {
+      for (const signal of this.#signals) {
+        const changed = { part: outcomes[OUTCOME_INDEX[signal]], whole: requestsOf(outcomes) }
+        if (confidenceInterval(changed).low <= FAILURE_RATE_MAX) continue
+
+        const figures = differenceText({
+          words: SIGNAL_PHRASES[signal],
+          seconds: this.#seconds,
+          changed,
+          unchanged: null,
+          before: null,
+        })
+        const [site, path] = key.split(' ')
+        return {
+          signal,
+          key,
+          text: `site ${site}: the change redirects to ${path}, where ${figures}`,
+        }
+      }
+    }
+    return null
+  }
 }

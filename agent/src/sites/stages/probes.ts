@@ -8,7 +8,7 @@
  */
 import { messageOf } from '../../lib/pure/error-message.ts'
 import { BROKEN_OFF, requestPage } from '../traffic/feature.ts'
-import { textWithRemedy } from './finding.ts'
+import { textWithRemedy } from './statistics.ts'
 
 /** The gateway to which probes are sent: its name, its address (`host`) and its ports. */
 export interface ProbeTarget {

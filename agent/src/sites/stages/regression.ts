@@ -15,20 +15,22 @@
  *
  * A "signal" names a kind of difference: `errors`, `refusals`, `redirects`, `missing` (other 4xx
  * statuses), `latency`, or `rate` (lost requests). The first four are counted from statuses, and
- * have the type `StatusSignal`. A `Finding` describes a regression. `Sums` is an array of request
+ * have the type `StatusSignal`. A `Regression` describes a regression. `Sums` is an array of request
  * counters, and a `Share` is `part` requests out of `whole`.
  */
 import type { Signal } from '../model/stages/api-types.ts'
 import { countOf, percentileOf, type Sums, slowerThan, totalOf } from '../traffic/feature.ts'
 import { non4xxCount } from './baseline-rate.ts'
 import {
+  confidenceInterval,
   differenceText,
-  type Finding,
+  fractionOf,
+  type Regression,
+  type Share,
   SIGNAL_PHRASES,
   STATUS_SIGNALS,
   type StatusSignal,
-} from './finding.ts'
-import { confidenceInterval, fractionOf, type Share } from './statistics.ts'
+} from './statistics.ts'
 
 /** The request counters of the gateways with the change, and of the control group. */
 export interface Sides {
@@ -134,7 +136,7 @@ export function shareOf(signal: StatusSignal, sums: Sums): Share {
  * Returns a significant regression, or null.
  * @param intended the signals that are not tested
  */
-export function findRegression(evidence: Evidence, intended: readonly Signal[]): Finding | null {
+export function findRegression(evidence: Evidence, intended: readonly Signal[]): Regression | null {
   return (
     worseShareIn(evidence, intended) ?? (intended.includes('rate') ? null : trafficStopIn(evidence))
   )
@@ -144,7 +146,7 @@ export function findRegression(evidence: Evidence, intended: readonly Signal[]):
  * Detects that traffic has stopped. Requests that hang, or that fail before nginx has read them,
  * appear in no log, so only their absence shows the fault.
  */
-function trafficStopIn(evidence: Evidence): Finding | null {
+function trafficStopIn(evidence: Evidence): Regression | null {
   const { isEnding, burstiness } = evidence
   // A shorter time without traffic is enough if the change itself removes the site or its HTTPS.
   const windowSeconds = isEnding ? [3, 6, 9] : [6, 9]
@@ -162,7 +164,7 @@ function trafficStopIn(evidence: Evidence): Finding | null {
   return null
 }
 
-function lostRequestsFinding({ changed, expected }: TrafficWindow, seconds: number): Finding {
+function lostRequestsFinding({ changed, expected }: TrafficWindow, seconds: number): Regression {
   const got = countOf(changed, 'requests')
   const text = `${got} requests in ${seconds} s, where ${Math.round(expected)} were expected`
   return { signal: 'rate', text }
@@ -172,7 +174,7 @@ function lostRequestsFinding({ changed, expected }: TrafficWindow, seconds: numb
  * Tests each window, the shortest first, for a share that is worse in all three thirds, and for
  * lost requests.
  */
-function worseShareIn(evidence: Evidence, intended: readonly Signal[]): Finding | null {
+function worseShareIn(evidence: Evidence, intended: readonly Signal[]): Regression | null {
   for (const third of [SEVERE.third, ...THIRD_SECONDS]) {
     if (3 * third > evidence.seconds) break
     const fullWindow = evidence.window(3 * third, 0)
@@ -208,7 +210,7 @@ function worseShareIn(evidence: Evidence, intended: readonly Signal[]): Finding 
 export function findSuspectedRegression(
   evidence: Evidence,
   intended: readonly Signal[],
-): Finding | null {
+): Regression | null {
   const isEnough = (seconds: number): boolean =>
     countOf(evidence.window(seconds, 0).changed, 'requests') >= SUSPICION.requests
   const seconds = Math.min(evidence.seconds, SUSPICION.seconds.find(isEnough) ?? evidence.seconds)
@@ -341,7 +343,7 @@ function hasLostRequests({ changed, unchanged, expected }: TrafficWindow): boole
   return high < fractionOf({ part: expected / 2, whole: expected / 2 + others })
 }
 
-function findingOf(measure: Measure, now: Sides, before: Sides, seconds: number): Finding {
+function findingOf(measure: Measure, now: Sides, before: Sides, seconds: number): Regression {
   const { signal, words, shareOf } = measure
   const shareIfEnough = (sums: Sums): Share | null =>
     hasEnoughRequests(sums) ? shareOf(sums) : null

@@ -11,8 +11,8 @@
  *
  *     collect   observer.ts asks the gateways for a sample of their state and traffic (sample.ts)
  *     test      stage-watch.ts looks for a regression of a site or pool (comparison.ts), of a
- *               host name or path (path-comparison.ts, name-verdict.ts), or of the target of a
- *               redirect (redirect-targets.ts). intent.ts lists the intended differences,
+ *               host name, a path or the target of a redirect (path-comparison.ts,
+ *               name-probes.ts). forecast.ts lists the intended differences,
  *               and sessions.ts what differs for TCP and UDP
  *     act       moves.ts starts the next stage, stores the change, or withdraws it
  *
@@ -42,17 +42,15 @@ import type { Agent } from '../feature.ts'
 import { isUnderWay, type PromoteRequest } from '../model/stages/api-types.ts'
 import type { Trial, Trials } from '../model/stages/trials.ts'
 import { Driver } from './driver.ts'
-import type { RankQuestion, ScoreOrReason } from './edge-ranks.ts'
 import { Moves } from './moves.ts'
 import { NameProbes } from './name-probes.ts'
 import { candidateOf, Observer } from './observer.ts'
-import { siteOf } from './outcomes.ts'
+import { ownStatuses, siteOf } from './outcomes.ts'
 import { createGatewayProber } from './probes.ts'
 import { problemsOf } from './problems.ts'
 import { isServing, type OwnGateway, ownSample, type Sample, type Span } from './sample.ts'
 import { createStager } from './stager.ts'
-import { scoreOf } from './stages.ts'
-import { ownStatuses } from './statuses.ts'
+import { type RankQuestion, type ScoreOrReason, scoreOf } from './stages.ts'
 import { readRollouts, type StoredRollout } from './store.ts'
 
 /** `OwnGateway` has the sources of this node's samples: its traffic, and its gateway's report. */

@@ -8,15 +8,16 @@
  * - Sessions that get far fewer bytes than usual have failed, whatever their status.
  * - A site whose connections stay open cannot be judged, and the stage says so at once.
  */
+
 import { splitName } from '../changes/plan/validation.ts'
-import type { StagedWrite } from '../changes/staging/staged.ts'
+import type { RuleEdits } from '../changes/staging/staged.ts'
 import { poolsOf } from '../model/sites/parts.ts'
 import type { Site } from '../model/sites/site.ts'
 import { isStream, type Transport } from '../model/sites/streams.ts'
 import { countOf, type Sums } from '../traffic/feature.ts'
 import { STEP_SECONDS } from './baseline-rate.ts'
-import type { Finding } from './finding.ts'
 import type { Evidence } from './regression.ts'
+import type { Regression } from './statistics.ts'
 
 /** The subjects (`site NAME`, `pool NAME`) that have sessions. A site with both ports counts as `udp`. */
 export type StreamSubjects = ReadonlyMap<string, Transport>
@@ -33,7 +34,7 @@ const BYTES_SHARE_MIN = { tcp: 1 / 3, udp: 1 / 1000 }
 
 /** Returns the streams among the sites as they are after a write. A removed site counts as it was. */
 export function streamSubjectsOf(
-  { writes }: Pick<StagedWrite<unknown>, 'writes'>,
+  { writes }: Pick<RuleEdits, 'writes'>,
   stored: ReadonlyMap<string, Site>,
 ): StreamSubjects {
   const sites = new Map(stored)
@@ -63,7 +64,7 @@ export function starvedSessionsIn(
   evidence: Evidence,
   baseline: readonly Sums[],
   transport: Transport,
-): Finding | null {
+): Regression | null {
   for (const third of THIRD_SECONDS.filter(length => 3 * length <= evidence.seconds)) {
     const thirds = [0, 1, 2].map(index => evidence.window((index + 1) * third, index * third))
     const before = averageBytes(baseline)

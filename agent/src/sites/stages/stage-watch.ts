@@ -8,15 +8,15 @@
  * fails, or if the leader changes. Times are monotonic milliseconds.
  *
  * A regression is a significant worsening of the traffic at the gateways with the change, and a
- * `Finding` describes one. A "suspected" regression is a difference that is not significant yet. A
+ * `Regression` describes one. A "suspected" regression is a difference that is not significant yet. A
  * "probe" is a test request, for example to a URL of `--stage-probe`.
  */
 import type { Progress } from '../model/stages/api-types.ts'
 import type { Condition } from '../model/stages/trials.ts'
 import { REQUESTS_MIN, type TrafficComparison } from './comparison.ts'
-import { type Finding, textWithRemedy } from './finding.ts'
-import type { NameVerdict } from './name-verdict.ts'
+import type { NameVerdict } from './name-probes.ts'
 import type { PathComparison } from './path-comparison.ts'
+import { type Regression, textWithRemedy } from './statistics.ts'
 
 /** What the leader has just found out about the stage's gateways. */
 export interface StageState {
@@ -31,9 +31,9 @@ export interface StageState {
    */
   readonly names?: NameVerdict | null
   /** Set if the change redirects visitors to a page that fails. */
-  readonly brokenRedirect?: Finding | null
+  readonly brokenRedirect?: Regression | null
   /** Extends the text of a finding with the HTTP status that visitors have received. */
-  withStatus?(finding: Finding): Finding
+  withStatus?(finding: Regression): Regression
   /**
    * Requests the `--stage-probe` URLs. Returns why a request has failed, or null if all have
    * passed.
@@ -207,7 +207,7 @@ export class StageJudge {
     return { kind: 'watch', why: isBlind ? NO_SESSIONS : NO_REGRESSION }
   }
 
-  #regression({ names: nameFailure, brokenRedirect, withStatus }: StageState): Finding | null {
+  #regression({ names: nameFailure, brokenRedirect, withStatus }: StageState): Regression | null {
     // The failure of a host name is certain once several probes in a row have failed.
     if (nameFailure?.isCertain) return nameFailure
     const found = brokenRedirect ?? this.comparison.regression() ?? this.paths.regression()

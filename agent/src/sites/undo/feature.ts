@@ -6,7 +6,7 @@
  *     log, diff         ─► routes.ts ─► listing.ts ─► reader.ts, fold.ts
  *     undo, rollback    ─► routes.ts ─► reverter.ts ─► targets.ts ─► changes/recording/restoring.ts
  *
- * An "object" is one thing that a change has touched, such as a site. subject.ts decides which
+ * An "object" is one thing that a change has touched, such as a site. listing.ts decides which
  * objects a query names, and visibility.ts which of them the caller may see. An undo is a write of
  * rules, and is recorded like any other.
  *
@@ -21,7 +21,7 @@ import { untilStopping } from '../../platform/feature.ts'
 import { refuse } from '../../platform/http/reply.ts'
 import { followChanges, WriteFailed } from '../../platform/records.ts'
 import { Forbidden } from '../changes/plan/rights.ts'
-import type { UndoHandler } from '../changes/recording/other-kinds.ts'
+import type { UndoHandler } from '../changes/recording/restoring.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
 import type { Agent, Feature } from '../feature.ts'
 import { NotInHistory } from './reader.ts'

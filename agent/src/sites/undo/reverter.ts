@@ -16,13 +16,16 @@ import type { Request } from '../../platform/http/route.ts'
 import { catchUp } from '../../platform/records.ts'
 import type { Change, Reverted, RollbackRequest, UndoRequest } from '../../types/changes.ts'
 import type { GuardRequest } from '../../types/rules/guards.ts'
-import type { UndoHandler, UndoPlan } from '../changes/recording/other-kinds.ts'
-import { mayAccess, RuleRestorer } from '../changes/recording/restoring.ts'
+import {
+  mayAccess,
+  RuleRestorer,
+  type UndoHandler,
+  type UndoPlan,
+} from '../changes/recording/restoring.ts'
 import { authorOf, authorWithChecks, writeFailureResponse } from '../changes/requests.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
 import type { RuleWriteResult } from '../changes/rule-writer.ts'
 import { differencePage, foldChanges } from './fold.ts'
-import { historyClientOf } from './history-client.ts'
 import { History, NotInHistory } from './reader.ts'
 import {
   CannotRevert,
@@ -31,6 +34,7 @@ import {
   type Targets,
   undoTargets,
 } from './targets.ts'
+import { historyClientOf } from './visibility.ts'
 
 type Outcome = Reverted | Reply | Refusal
 type HttpRequest = Request<unknown>

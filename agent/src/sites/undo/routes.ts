@@ -38,11 +38,10 @@ import {
   UNDO_PATH,
   undoRequest,
 } from '../../types/changes.ts'
-import type { UndoHandler } from '../changes/recording/other-kinds.ts'
+import type { UndoHandler } from '../changes/recording/restoring.ts'
 import { authorOf } from '../changes/requests.ts'
 import type { RuleKind } from '../model/rules/kind.ts'
 import { withoutSecrets } from './fold.ts'
-import { historyClientOf } from './history-client.ts'
 import {
   diffQuery,
   flagParameter,
@@ -54,7 +53,7 @@ import {
 } from './listing.ts'
 import { History } from './reader.ts'
 import type { Reverter } from './reverter.ts'
-import { visibilityOf } from './visibility.ts'
+import { historyClientOf, visibilityOf } from './visibility.ts'
 
 export interface Service {
   readonly kinds: readonly RuleKind[]

@@ -1,15 +1,16 @@
 /**
- * Decides which objects of the change history a caller may read in `log` and `diff`. The history
- * shows no more than the routes for the objects themselves would: an admin sees everything, a
- * monitor sees everything except tokens and keys, and a token that is limited to some sites or
- * rules ("scopes") sees only those. An object is one thing that a change has touched, such as a
- * site or a token.
+ * Decides what a caller may do with the objects of the history. The history shows no more than the
+ * routes for the objects themselves would: an admin sees everything, a monitor sees everything
+ * except tokens and keys, and a token with scopes sees only its sites and rules. A feature with its
+ * own undo, such as config sync, checks the caller's rights on the keys of its objects.
  */
 
 import type { RecordedObject } from '../../platform/history/storage.ts'
-import { checkPermission } from '../../platform/http/permissions.ts'
+import { originOf } from '../../platform/http/origin.ts'
+import { checkPermission, checkRead, checkWrite } from '../../platform/http/permissions.ts'
+import { checkReservedKeys } from '../../platform/http/reserved-keys.ts'
 import type { Request } from '../../platform/http/route.ts'
-import { mayAccess } from '../changes/recording/restoring.ts'
+import { type HistoryClient, mayAccess } from '../changes/recording/restoring.ts'
 import { authorOf } from '../changes/requests.ts'
 import type { RuleKind } from '../model/rules/kind.ts'
 
@@ -43,6 +44,22 @@ export function visibilityOf(request: Request, kinds: readonly RuleKind[]): Visi
       return extent === 'some' && rights
         ? mayAccess(kinds, rights, 'read', object)
         : extent === 'all'
+    },
+  }
+}
+
+/** Returns who has sent the request, and a test of whether that caller may read or write a key. */
+export function historyClientOf(
+  request: Pick<Request, 'api' | 'caller' | 'incoming' | 'head'>,
+): HistoryClient {
+  return {
+    origin: originOf(request),
+    may(access, key) {
+      const bytes = Buffer.from(key)
+      const denied = access === 'read' ? checkRead(request, bytes) : checkWrite(request, [bytes])
+      // Each check returns a refusal, or null. Reserved keys, such as those of config sync, have
+      // stricter rules of access than other keys.
+      return !denied && !checkReservedKeys(request.api, request, [{ kind: 'key', bytes }])
     },
   }
 }

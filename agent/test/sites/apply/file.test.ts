@@ -5,10 +5,10 @@ import { readFileSync } from 'node:fs'
 import t from 'tap'
 import { PACKAGE_ROOT } from '../../../src/lib/os/package-files.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
+import { assignOrders } from '../../../src/sites/apply/declared.ts'
 import { readEntries } from '../../../src/sites/apply/file/entries.ts'
 import { SCHEMA_FILE, schemaText } from '../../../src/sites/apply/file/json-schema.ts'
 import { fileSections } from '../../../src/sites/apply/file/sections.ts'
-import { assignOrders } from '../../../src/sites/apply/order.ts'
 import { run } from '../../cli/harness.ts'
 
 const SECTIONS = fileSections(RULE_KINDS)

@@ -4,7 +4,7 @@
 import t, { type Test } from 'tap'
 import { DnsRecords } from '../../../src/lib/os/dns-records.ts'
 import { isNoSuchName, lookUpHost } from '../../../src/lib/os/host-lookup.ts'
-import { isAgentPort } from '../../../src/sites/changes/plan/own-sockets.ts'
+import { isAgentPort } from '../../../src/sites/changes/plan/guarded-backends.ts'
 import { HostNameCache } from '../../../src/sites/pools/host-names.ts'
 import { NameServer, type Srv } from './name-server.ts'
 

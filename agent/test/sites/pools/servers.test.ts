@@ -4,7 +4,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import t from 'tap'
 import { asLogIndex } from '../../../src/raft/types.ts'
-import { refuseOwnSockets } from '../../../src/sites/changes/plan/own-sockets.ts'
+import { refuseOwnSockets } from '../../../src/sites/changes/plan/guarded-backends.ts'
 import { BACKEND_ADDRESS } from '../../../src/sites/pools/addresses.ts'
 import { backendGroups, isDeclining } from '../../../src/sites/pools/backends.ts'
 import { POOL, REGISTERED } from '../../../src/sites/pools/kinds.ts'

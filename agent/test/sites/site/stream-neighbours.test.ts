@@ -7,7 +7,7 @@ import { siteBudget } from '../../../src/sites/model/gateways/capacity.ts'
 import type { RuleView } from '../../../src/sites/model/rules/kind.ts'
 import { SiteRequests } from '../../../src/sites/pools/site-requests.ts'
 import { parseSpec, planSite } from '../../../src/sites/site/changes.ts'
-import { streamLoopGuard } from '../../../src/sites/site/checks/stream-loops.ts'
+import { streamLoopGuard } from '../../../src/sites/site/checks/streams.ts'
 import { capacitySuspicions } from '../../../src/sites/traffic/health/capacity.ts'
 import { fixtureFiles } from '../compiler/render-fixture.ts'
 

@@ -13,9 +13,11 @@ import {
   streamChancesOf,
 } from '../../../src/sites/compiler/operator/stream-ports.ts'
 import { parseSpec, planSite } from '../../../src/sites/site/changes.ts'
-import { streamPortGuard } from '../../../src/sites/site/checks/stream-ports.ts'
-import { UDP_SESSIONS_CHECK } from '../../../src/sites/site/checks/stream-sessions.ts'
-import { STREAM_SWITCH_CHECK } from '../../../src/sites/site/checks/stream-switch.ts'
+import {
+  STREAM_SWITCH_CHECK,
+  streamPortGuard,
+  UDP_SESSIONS_CHECK,
+} from '../../../src/sites/site/checks/streams.ts'
 import { PLACEHOLDER_SETTINGS } from '../../../src/sites/site/render/take-over.ts'
 import { requiredSiteRights } from '../../../src/sites/site/rights.ts'
 import { fixtureFiles } from '../compiler/render-fixture.ts'

@@ -5,7 +5,7 @@ import t from 'tap'
 import { replacesNames } from '../../../src/sites/model/sites/path-changes.ts'
 import type { Site } from '../../../src/sites/model/sites/site.ts'
 import { ALL_TRAFFIC } from '../../../src/sites/stages/comparison.ts'
-import { type Intent, intentOf } from '../../../src/sites/stages/intent.ts'
+import { type Intent, intentOf } from '../../../src/sites/stages/forecast.ts'
 
 const API = { path: '/api', pool: 'api' }
 const SHOP: Site = { aliases: ['www.shop'], pool: 'web', paths: [API] }

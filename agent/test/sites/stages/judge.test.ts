@@ -5,7 +5,6 @@ import t from 'tap'
 import { Noise, type Visit } from '../../../../scripts/rollouts/noise.ts'
 import { type Signal, STAGE_SECONDS } from '../../../src/sites/model/stages/api-types.ts'
 import type { Condition } from '../../../src/sites/model/stages/trials.ts'
-import { audiencesOf, chooseFirstStageGateways } from '../../../src/sites/stages/audiences.ts'
 import {
   ALL_TRAFFIC,
   type Expectations,
@@ -14,7 +13,12 @@ import {
 } from '../../../src/sites/stages/comparison.ts'
 import { PathComparison } from '../../../src/sites/stages/path-comparison.ts'
 import { StageJudge } from '../../../src/sites/stages/stage-watch.ts'
-import { rankGateways, stageSizes } from '../../../src/sites/stages/stages.ts'
+import {
+  audiencesOf,
+  chooseFirstStageGateways,
+  rankGateways,
+  stageSizes,
+} from '../../../src/sites/stages/stages.ts'
 import { latencyBucketIndex } from '../../../src/sites/traffic/collect/latency.ts'
 import { COUNTER_INDEX, totalOf } from '../../../src/sites/traffic/sums.ts'
 import { sized } from '../../tier.ts'

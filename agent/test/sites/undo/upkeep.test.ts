@@ -4,7 +4,7 @@
 import t from 'tap'
 import { prepareChange, recordChange } from '../../../src/platform/history/record.ts'
 import { PARTS, UNCOMMITTED_PARTS } from '../../../src/platform/history/storage.ts'
-import { AutomaticChangeDetector } from '../../../src/sites/changes/recording/routine.ts'
+import { AutomaticChangeDetector } from '../../../src/sites/changes/recording/recording.ts'
 import { joinSecrets, splitSecrets } from '../../../src/sites/changes/recording/secrets.ts'
 import { listChanges, listQuery } from '../../../src/sites/undo/listing.ts'
 import { History } from '../../../src/sites/undo/reader.ts'

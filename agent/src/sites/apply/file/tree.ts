@@ -2,12 +2,36 @@
  * Parses the YAML or JSON of a file for `raft-nginx apply` into a tree with line numbers, and
  * resolves anchors and merge keys. Every value is still text: typed.ts later converts it to the
  * type of its field, so `no`, `1.10` and `007` never become something else.
+ *
+ * The readers collect all mistakes rather than stop at the first, so that one run names them all.
  */
 
 import type * as Yaml from 'yaml'
 import { thousands } from '../../../lib/pure/format.ts'
 import { tooDeepText } from '../../../lib/pure/nesting.ts'
-import { type Mistake, quoted } from './mistakes.ts'
+
+export interface Mistake {
+  /** The line number, counted from 1. */
+  readonly line: number
+  readonly text: string
+}
+
+const SHOWN_CHARS_MAX = 80
+
+/** Quotes and shortens a value from the file for a message. */
+export function quoted(value: unknown): string {
+  const text = JSON.stringify(value)
+  return text.length > SHOWN_CHARS_MAX ? `${text.slice(0, SHOWN_CHARS_MAX)}…` : text
+}
+
+/**
+ * Sorts the mistakes by line and removes duplicates, which arise when a YAML anchor with a mistake
+ * is used several times.
+ */
+export function sortedUniqueMistakes(mistakes: readonly Mistake[]): Mistake[] {
+  const unique = new Map(mistakes.map(mistake => [`${mistake.line} ${mistake.text}`, mistake]))
+  return [...unique.values()].sort((a, b) => a.line - b.line)
+}
 
 type Library = Pick<typeof Yaml, 'isNode' | 'isAlias' | 'isSeq' | 'isMap'>
 
@@ -28,7 +52,7 @@ export type Tree = { readonly line: number; readonly size: number } & (
 )
 
 export const FILE_MIB_MAX = 8
-export const VALUES_MAX = 2_000_000
+const VALUES_MAX = 2_000_000
 const DEPTH_MAX = 32
 
 /**

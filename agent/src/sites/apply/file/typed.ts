@@ -8,8 +8,7 @@ import { z } from 'zod'
 import { meantBy } from '../../../lib/os/nearest.ts'
 import { LINE } from '../../model/rules/kind.ts'
 import { truthOf } from '../../model/sites/options/value-types.ts'
-import { type Mistake, quoted } from './mistakes.ts'
-import type { Field, Tree } from './tree.ts'
+import { type Field, type Mistake, quoted, type Tree } from './tree.ts'
 
 /**
  * A JSON Schema. `short` names the field that a bare value stands for when it replaces the whole

@@ -7,7 +7,7 @@
 
 import { waitFor } from '../../../lib/os/wait.ts'
 import { countNodes, reasonLines } from '../../../types/gateways/progress-text.ts'
-import { behindGatewayLines, notActiveError } from '../../changes/cli/verdict-text.ts'
+import { behindGatewayLines, notActiveError } from '../../changes/cli/wait.ts'
 import { POLICIES } from '../../model/gateways/policies.ts'
 import { type Behind, type Verdict, verdictOn } from '../../model/gateways/verdict.ts'
 import type { CertificateList } from '../api-types.ts'

@@ -16,9 +16,8 @@ import type { Stored } from '../../../platform/records.ts'
 import type { CommonFields, RuleFault } from '../../model/rules/api-types.ts'
 import { introduce, type Reviewer, type RuleKind, type RuleView } from '../../model/rules/kind.ts'
 import { kindNamed, parseRule, splitName } from '../plan/validation.ts'
-import type { LoadedStagedChange } from '../staging/stored-stage.ts'
-import { ActiveRules, type CompiledRules, type RowsChanged } from './active-rules.ts'
-import { GatewayView } from './gateway-view.ts'
+import type { LoadedStagedChange } from '../staging/staged.ts'
+import { ActiveRules, type CompiledRules, GatewayView, type RowsChanged } from './gateway-view.ts'
 import { KindRows, type RowsOfKind } from './versions.ts'
 
 export interface StoredRule {

@@ -17,7 +17,7 @@ import { listRules } from './list-rules.ts'
 import { planLocally } from './local-plan.ts'
 import { isImport } from './send.ts'
 import { type GuardSettings, submitChanges } from './submit.ts'
-import { reportAndConfirm } from './verdict-text.ts'
+import { reportAndConfirm } from './wait.ts'
 
 // The fleet's part of the context of commands.
 declare module '../../../cli/context.ts' {

@@ -4,42 +4,58 @@
  *
  * Most rules become active through nginx's shared memory. Some kinds, such as sites, exist only in
  * nginx's files and need a reload. A change of labels or groups may need a reload too, because a
- * gateway can gain or lose sites. In a cluster with edges (gateways that are not Raft members), the
- * command also prints on how many gateways the change is active.
+ * gateway can gain or lose sites. In a cluster with edges, the command also prints on how many
+ * gateways the change is active.
+ *
+ * The command's own gateway is the one whose agent it talks to. A warning explains why a stored
+ * rule has no effect there.
  */
 
 import type { Context } from '../../../cli/context.ts'
+import { waitFor } from '../../../lib/os/wait.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
+import type { GatewayReport } from '../../../types/gateways/rules-status.ts'
 import {
   GATEWAY_KIND,
   GROUP_KIND,
   isMembershipKind,
   type Labels,
+  membersFor,
   type RuleVersion,
   selects,
 } from '../../../types/rules/groups.ts'
-import { IMPORT_MS, POLICIES, type Policy, withTimeout } from '../../model/gateways/policies.ts'
-import type { FleetRules } from '../../model/gateways/report.ts'
+import {
+  IMPORT_MS,
+  POLICIES,
+  type Policy,
+  RELOAD_MS,
+  withTimeout,
+} from '../../model/gateways/policies.ts'
+import { type FleetRules, GATEWAYS_PATH } from '../../model/gateways/report.ts'
+import { obstacleOf } from '../../model/gateways/state.ts'
 import type { RuleChange, RuleList } from '../../model/rules/api-types.ts'
-import { confirmReloaded } from './findings.ts'
+import {
+  FINDINGS_MS,
+  FINDINGS_PATH,
+  findingText,
+  INHERITED_TOPIC,
+  type MemberFindings,
+} from '../../model/rules/findings.ts'
 import { fetchRulePage, listRules } from './list-rules.ts'
-import { ownGatewayProblem, ownGatewayReport } from './own-gateway.ts'
 import { SINGLE_REQUEST_CHANGES_MAX } from './send.ts'
 import {
+  type AwaitedChange,
+  awaitVerdict,
   behindGatewayLines,
   type CountingContext,
+  FIRST_REPORT_TIMEOUT_MS,
   NOT_EVERYWHERE,
   NOT_ON_EVERY_GATEWAY,
   notActiveError,
   printWarnings,
+  readMemberReports,
   reportActiveCount,
   unreachableWarnings,
-} from './verdict-text.ts'
-import {
-  type AwaitedChange,
-  awaitVerdict,
-  FIRST_REPORT_TIMEOUT_MS,
-  readMemberReports,
   type VerdictWithSiteManager,
 } from './wait.ts'
 
@@ -248,4 +264,116 @@ async function hasGroupRulesInFiles(context: Context): Promise<boolean> {
   const kinds = context.ruleKinds.filter(({ needsReload }) => needsReload)
   const rules = await Promise.all(kinds.map(({ name }) => listRules(context, { kind: name })))
   return rules.flat().some(({ rule }) => rule.group !== undefined)
+}
+
+const POLL_MS = 400
+
+/**
+ * Returns a gateway's findings once its compiler has no reload pending.
+ * @param query the query string, without `?`
+ */
+export async function awaitFindingsAfterReload(
+  { client }: Context,
+  query = '',
+): Promise<MemberFindings> {
+  const slowClient = client.with({ timeoutMs: client.timeoutMs + FINDINGS_MS })
+  const read = () => slowClient.get<MemberFindings>(FINDINGS_PATH + (query && `?${query}`))
+  return waitFor({
+    first: await read(),
+    read,
+    waitMs: ({ isReloading }) => (isReloading ? RELOAD_MS : 0),
+    pollMs: POLL_MS,
+  })
+}
+
+/**
+ * Returns the lines that may harm sites, on the gateway that the command talks to. The list is
+ * empty if that gateway cannot tell, or if the token may not ask.
+ */
+export async function inheritedLines({ client }: Context): Promise<string[]> {
+  const audit = await client.get<MemberFindings>(FINDINGS_PATH).catch(() => null)
+  const findings = audit?.findings?.filter(({ topic }) => topic === INHERITED_TOPIC) ?? []
+  return findings.map(
+    finding => `${findingText(finding)}, or end the line with "# raft-nginx: intended"`,
+  )
+}
+
+/**
+ * Fails with exit status 3 if a member's compiler has not loaded the changes, or if it has a
+ * finding: a line of the operator's own nginx configuration that keeps them from working. A
+ * finding's `topic` is the kind of that rule. `changes` are of kinds that need a reload, and the
+ * groups of their `versions` say which members to ask.
+ */
+async function confirmReloaded(
+  context: Context,
+  changes: readonly RuleChange[],
+  versions: readonly RuleVersion[],
+): Promise<void> {
+  if (changes.length === 0) return
+  const topics = changes.filter(({ rule }) => rule !== null && !rule.off).map(({ kind }) => kind)
+  const lines = await findingLines(context, topics, versions).catch((error: unknown) => [
+    `the gateways cannot be asked: ${messageOf(error)}`,
+  ])
+  if (lines.length > 0) throw notActiveError(NOT_ON_EVERY_GATEWAY, ...lines)
+}
+
+/**
+ * Returns one line for each member that has not loaded the change, and for each relevant finding.
+ */
+async function findingLines(
+  context: Context,
+  topics: readonly string[],
+  versions: readonly RuleVersion[],
+): Promise<string[]> {
+  const { index, gateways } = await context.client.get<FleetRules>(GATEWAYS_PATH)
+  const results = await Promise.all(
+    membersFor(gateways, versions).map(({ node }) =>
+      awaitFindingsAfterReload(context, `node=${node}&index=${index}`),
+    ),
+  )
+  return results.flatMap(({ node, lack: whyNotLoaded, findings }) => {
+    const relevant = findings?.filter(({ topic }) => topics.includes(topic)) ?? []
+    return [whyNotLoaded, ...relevant.map(findingText)]
+      .filter(Boolean)
+      .map(text => `${node}: ${text}`)
+  })
+}
+
+const NO_NGINX = 'the agent has no nginx, because server.socket is not set'
+const NO_SITES = 'no site includes rules.conf or pool.conf, and rules.reload is manual'
+
+/**
+ * Returns the report of the own gateway. Returns null if there is none, or
+ * if the rules are limited to groups that this gateway is not in.
+ * @param versions the changed rules, each before and after the change
+ */
+export function ownGatewayReport(
+  fleet: FleetRules | undefined,
+  versions: readonly RuleVersion[] = [],
+): GatewayReport | null {
+  const members = membersFor(fleet?.gateways ?? [], versions)
+  return members.find(({ node }) => node === fleet?.node)?.rules ?? null
+}
+
+/**
+ * Returns why this nginx does not apply rules, or an empty string if it does. A pending reload is
+ * no problem.
+ * @param memory the state of nginx's shared memory
+ */
+export function ownGatewayProblem(report: GatewayReport | null, memory: RuleList['nginx']): string {
+  // With shared memory, or without a report, `memory.detail` says what is wrong, if anything.
+  if (report === null || report.hasMemory) return memory.detail
+
+  // Without shared memory, rules reach nginx only through the compiler's files and a reload.
+  // `isExpected` is true if this nginx runs and uses rules. It is `behind` if a change has not
+  // arrived for seconds, and `obstacleOf` then gives the reason.
+  if (report.isExpected) return report.state === 'behind' ? obstacleOf(report) : ''
+  // `withoutNginx` marks a voter that is meant to have no nginx.
+  if (report.withoutNginx) return 'this node only votes; run the command on a gateway'
+  // This agent is meant to be a gateway, but its configuration names no nginx.
+  if (!report.hasNginx) return NO_NGINX
+  // The state `stored` means that this nginx applies none of the stored rules, and `none` that
+  // there are no rules.
+  const hasNoSites = report.compiler === 'running' && ['stored', 'none'].includes(report.state)
+  return hasNoSites && report.reload === 'manual' ? NO_SITES : obstacleOf(report)
 }

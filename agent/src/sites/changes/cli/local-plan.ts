@@ -1,15 +1,23 @@
 /**
- * Plans a change of rules inside the command line, with the same code as the leader. A plan says
- * which rules are added, changed or removed. Commands need their own plan in two cases: to describe
- * a large import, whose plan the leader does not send back, and for a preview that the leader
- * does not judge (local-preview.ts).
+ * Plans a change of rules inside the command line, with the same code as the leader. Commands need
+ * their own plan in two cases: to describe a large import, whose plan the leader does not send
+ * back, and for a preview that the leader does not judge. That is a preview which cannot reach the
+ * leader, whose token may only read, or which a rollout is in the way of. The command then also
+ * runs the guards itself.
  */
+
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { ownScopes } from '../../../cli/own-scopes.ts'
+import { SystemClock } from '../../../lib/os/clock.ts'
 import { finish, type Work } from '../../../lib/pure/work.ts'
 import { GATEWAY_KIND, GROUP_KIND } from '../../../types/rules/groups.ts'
+import type { GuardRequest } from '../../../types/rules/guards.ts'
 import type { ListedRule, RuleChange, RulesChanged } from '../../model/rules/api-types.ts'
+import { GATEWAY } from '../active/groups.ts'
+import type { Guard } from '../guards/guard.ts'
+import { GuardRun } from '../guards/guard-run.ts'
+import { REACH_GUARDS } from '../guards/reach.ts'
 import { ChangePlan, type StoredRules } from '../plan/change-plan.ts'
 import type { MemberAddresses } from '../plan/guarded-backends.ts'
 import { RuleRights } from '../plan/rights.ts'
@@ -17,6 +25,7 @@ import { checkRoom, NoRoom, URGENT_CHANGES_MAX } from '../plan/room.ts'
 import { rulesSnapshot } from '../plan/snapshot.ts'
 import { BadRule, kindNamed, parseId } from '../plan/validation.ts'
 import { fetchRulePage, listRules, type Query } from './list-rules.ts'
+import { type SendResult, sendChanges } from './send.ts'
 
 /**
  * Up to this many rules are read one by one. For more changes, all rules of their kind are read.
@@ -185,4 +194,52 @@ function byKind(rules: readonly ListedRule[]): (kind: string) => ReadonlyMap<str
   for (const listed of rules)
     kinds.set(listed.kind, (kinds.get(listed.kind) ?? new Map()).set(listed.id, listed))
   return kind => kinds.get(kind) ?? new Map()
+}
+
+/** A request for the leader would wait for an election until its timeout, which a preview has no need of. */
+export async function isPreviewWithoutLeader({ preview, client }: Context): Promise<boolean> {
+  if (!preview) return false
+  const status = await client.get<{ leader?: unknown }>('/status?brief=1').catch(() => null)
+  return status?.leader === null
+}
+
+/** Whether the leader has not judged a preview. */
+export function isUnjudged({ preview }: Context, error: unknown): error is CommandError {
+  if (!preview || !(error instanceof CommandError)) return false
+  return (
+    error.status === 403 || error.code === 'ROLLOUT_RUNNING' || error.exitCode === EXIT.unsettled
+  )
+}
+
+interface Judgement {
+  readonly request: GuardRequest
+  /** Besides those of the engine. */
+  readonly guards: readonly Guard[]
+  /** Null: the leader will name the mistake. */
+  readonly local: LocalPlan | null
+}
+
+export async function previewLocally(
+  context: Context,
+  changes: readonly RuleChange[],
+  { request, guards, local }: Judgement,
+): Promise<SendResult> {
+  if (local === null) return sendChanges(context, changes)
+  const { plan, counts } = local
+  await context.checks.warnOrRefuse(plan.warnings)
+  const run = new GuardRun({
+    guards: [...REACH_GUARDS, ...guards],
+    request,
+    clock: new SystemClock(),
+    isStrict: () => context.checks.isStrict(),
+    // Only a gateway with labels can be in a group.
+    gateways: () => [...plan.all(GATEWAY).keys()],
+  })
+  let findings = await run.check(plan)
+  while (findings === null) {
+    await run.settled()
+    findings = await run.check(plan)
+  }
+  if (findings.some(({ refuses }) => refuses)) return { findings }
+  return { counts, findings, planned: plan.describe(changes) }
 }

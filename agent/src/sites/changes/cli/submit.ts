@@ -23,8 +23,13 @@ import {
 } from '../../../types/rules/guards.ts'
 import type { PlannedChange, RuleChange, RulesChanged } from '../../model/rules/api-types.ts'
 import type { Guard } from '../guards/guard.ts'
-import { type LocalPlan, planLocally } from './local-plan.ts'
-import { isPreviewWithoutLeader, isUnjudged, previewLocally } from './local-preview.ts'
+import {
+  isPreviewWithoutLeader,
+  isUnjudged,
+  type LocalPlan,
+  planLocally,
+  previewLocally,
+} from './local-plan.ts'
 import { type SendResult, sendChanges } from './send.ts'
 
 const PAUSE_MS = 250
@@ -40,7 +45,7 @@ export interface GuardSettings {
   readonly wait?: { readonly reasons: readonly string[]; readonly ms: number }
   /** Formats a finding for the command's user. Default: `findingText`. */
   readonly describe?: (finding: Finding) => string
-  /** Guards that the command runs itself in a preview that the leader does not judge (local-preview.ts). */
+  /** Guards that the command runs itself in a preview that the leader does not judge (local-plan.ts). */
   readonly forLocalPreview?: readonly Guard[]
 }
 

@@ -29,7 +29,7 @@ import {
 } from './guard.ts'
 
 /** The time limit of a guard that does I/O. It is shorter than a command's default timeout. */
-export const SLOW_GUARD_MS = 9_000
+const SLOW_GUARD_MS = 9_000
 /** The maximum number of findings that are returned for each reason. */
 const FINDINGS_MAX = 20
 

@@ -7,12 +7,10 @@
  *
  * Each changed rule gets a serial, a number that is higher than all earlier ones. It serves as the
  * default `order` of a new rule, and as the cache generation of a purge.
- *
- * Here, a rule is active if it is neither switched off nor expired. A scope, such as `pool:api`,
- * names the rules to which a token is limited. A function that returns `Work` is a long computation
- * that can pause at each `yield`. The yielded number estimates the cost of the last step.
  */
 
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { forEachInTurns } from '../../../lib/os/turns.ts'
 import { featureLevelOf, newestPart, THIS_RELEASE } from '../../../lib/pure/releases.ts'
 import type { Work } from '../../../lib/pure/work.ts'
 import { needsUpgrade } from '../../../platform/feature-level.ts'
@@ -25,9 +23,9 @@ import {
   type RulesChanged,
 } from '../../model/rules/api-types.ts'
 import type { RuleKind, RuleView } from '../../model/rules/kind.ts'
+import { GROUP } from '../active/groups.ts'
 import type { RuleSet } from '../active/rule-set.ts'
-import { groupConflict } from './group-checks.ts'
-import { backendSockets, type NamedSocket } from './own-sockets.ts'
+import { backendSockets, type NamedSocket } from './guarded-backends.ts'
 import type { RuleRights } from './rights.ts'
 import {
   badRule,
@@ -435,4 +433,127 @@ export function dependentsByRequiredRule(
     }
   }
   return dependents
+}
+
+/**
+ * Returns why a change conflicts with the groups of gateways, or null. A rule's group must exist,
+ * and cannot be removed while a rule is limited to it. A gateway that applies a rule must also get
+ * the rules that it requires: a site for all gateways cannot use a pool that only one group has.
+ * `rule` is null if the rule is removed or switched off.
+ */
+function groupConflict(
+  kinds: readonly RuleKind[],
+  [kind, id, rule]: readonly [RuleKind, string, CommonFields | null],
+  after: RuleView,
+): string | null {
+  if (rule === null) return kind.name === GROUP.name ? groupInUseError(kinds, id, after) : null
+
+  const { group } = rule
+  if (group !== undefined && !after.all(GROUP).has(group))
+    return `there is no group ${group}; see "raft-nginx group list"`
+
+  // Each rule that this rule requires must be for all gateways or for the same group.
+  for (const [requiredKind, requiredId] of kind.requires?.(rule) ?? []) {
+    const requiredGroup = after.all(kindNamed(kinds, requiredKind)).get(requiredId)?.group
+    if (requiredGroup !== undefined && requiredGroup !== group)
+      return `the ${requiredKind} ${requiredId} is limited to the group ${requiredGroup}; limit the ${kind.name} to that group too`
+  }
+
+  // If this rule is limited to a group, each rule that requires it must have the same group.
+  const dependent = group && dependentsInOtherGroups(kinds, after).get(`${kind.name}/${id}`)
+  return dependent
+    ? `the ${dependent} uses it outside the group ${group}; first change the ${dependent}, or limit it to that group`
+    : null
+}
+
+function groupInUseError(
+  kinds: readonly RuleKind[],
+  group: string,
+  after: RuleView,
+): string | null {
+  for (const kind of kinds) {
+    for (const [id, rule] of after.all(kind))
+      if (rule.group === group)
+        return `the ${kind.name} ${id} is limited to this group; first change or remove that ${kind.name}`
+  }
+  return null
+}
+
+/** Caches `dependentsInOtherGroups` per plan, because a plan calls it for each of its rules. */
+const dependentsCache = new WeakMap<RuleView, ReadonlyMap<string, string>>()
+
+/**
+ * Finds the rules that are required by a rule of a different group. The result maps the `kind/id`
+ * of each required rule to the name of one such dependent rule.
+ */
+function dependentsInOtherGroups(
+  kinds: readonly RuleKind[],
+  after: RuleView,
+): ReadonlyMap<string, string> {
+  const cached = dependentsCache.get(after)
+  if (cached) return cached
+  const dependents = new Map<string, string>()
+  for (const kind of kinds.filter(({ requires }) => requires)) {
+    for (const [id, rule] of after.all(kind)) {
+      const others = (kind.requires?.(rule) ?? []).filter(
+        ([requiredKind, requiredId]) =>
+          after.all(kindNamed(kinds, requiredKind)).get(requiredId)?.group !== rule.group,
+      )
+      for (const [requiredKind, requiredId] of others)
+        dependents.set(`${requiredKind}/${requiredId}`, `${kind.name} ${id}`)
+    }
+  }
+  dependentsCache.set(after, dependents)
+  return dependents
+}
+
+/**
+ * Refuses rules that are too large (`RuleKind.slowSizeFault`) or that fail `checkRawFields`, and
+ * leaves all other mistakes to `ChangePlan`. For a large site this may take seconds. So
+ * rule-writer.ts calls it before a write joins the queue, where it would delay a ban.
+ */
+export async function refuseLargeRules(
+  changes: readonly RuleChange[],
+  rules: StoredRules,
+  rights: RuleRights | null,
+): Promise<void> {
+  for (const kind of rules.kinds.filter(({ slowSizeFault }) => slowSizeFault)) {
+    const written = new Map<string, CommonFields>()
+    const storedOf = (id: string) => rules.stored(kind).get(id)?.rule
+
+    // Collect the new version of each rule of this kind that is valid and that the author may
+    // write. `forEachInTurns` pauses now and then, so that the agent can serve other requests.
+    await forEachInTurns(changes, change => {
+      const id = change.kind === kind.name && kind.id.safeParse(change.id).data
+      const rule = id && ruleAfter(kind, change, written.get(id) ?? storedOf(id))
+      if (id && rule && (rights?.owns(kind, id, rule) ?? true)) written.set(id, rule)
+    })
+
+    for (const [id, rule] of written) {
+      const fault = await kind.slowSizeFault?.(rule, id, storedOf(id))
+      if (fault) throw badRule(kind, id, fault)
+      await nextTurn()
+    }
+  }
+}
+
+/**
+ * Returns the rule that a change produces. Returns undefined for a removal, and for a rule that
+ * does not fit the kind's schema.
+ * @throws BadRule if the change's fields fail `checkRawFields`, which runs before the schema
+ */
+function ruleAfter(
+  kind: RuleKind,
+  { id, rule, merge }: RuleChange,
+  old: CommonFields | undefined,
+): CommonFields | undefined {
+  if (rule === null) return undefined
+  // `checkRawFields` checks the user's raw input, for example that it does not have too many
+  // values.
+  checkRawFields(kind, id, rule)
+  // With `merge`, the change's fields are laid over the old rule, and null removes a field.
+  const fields = Object.entries({ ...(merge && old), ...rule }).filter(
+    ([, value]) => value !== null,
+  )
+  return kind.schema.safeParse(Object.fromEntries(fields)).data
 }

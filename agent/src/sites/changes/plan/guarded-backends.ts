@@ -1,12 +1,24 @@
 /**
- * Recognizes the backends to which only an admin may send visitors, because a gateway can reach
- * them and visitors normally cannot: unix sockets, the gateway's own host, link-local addresses,
- * and the cluster's own ports. rights.ts uses this to restrict tokens that may write only certain
- * rules.
+ * Recognizes the backends that a gateway can reach, and visitors normally cannot.
+ *
+ * Only an admin may send visitors to unix sockets, the gateway's own host, link-local addresses,
+ * and the cluster's own ports (rights.ts).
+ *
+ * Nobody may send them to an agent's port, or to one of raft-nginx's own unix sockets, also through
+ * a symbolic link. change-plan.ts collects the backends that a write names, and rule-writer.ts
+ * checks them on the leader.
  */
+
+import { realpath } from 'node:fs/promises'
 import { BlockList, isIP } from 'node:net'
+import { networkInterfaces } from 'node:os'
 import { parseHostPort } from '../../../lib/os/sockets.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
+import { isLoopback } from '../../../platform/settings/cross-checks.ts'
+import type { MemberStatus } from '../../../store/api/node-api.ts'
+import type { CommonFields } from '../../model/rules/api-types.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
+import { badRule } from './validation.ts'
 
 /**
  * A member's addresses: its agent's HTTP port (`address`) and Raft port (`raftBind`), and the URL
@@ -58,4 +70,77 @@ export function whyAdminOnly(backend: string, members: readonly MemberAddresses[
 function storePortOf(gateway: string | null): number | null {
   const port = Number(parsedOrNull(() => new URL(gateway ?? '').port))
   return [0, 80, 443].includes(port) ? null : port
+}
+
+/** A backend that a rule names, with the kind and id of that rule. */
+export interface NamedSocket {
+  readonly kind: RuleKind
+  readonly id: string
+  /** `unix:PATH` or `host:port` */
+  readonly backend: string
+}
+
+export function backendSockets(kind: RuleKind, id: string, rule: CommonFields): NamedSocket[] {
+  return (kind.backends?.(rule) ?? kind.servers?.(rule) ?? []).map(backend => ({
+    kind,
+    id,
+    backend,
+  }))
+}
+
+type AgentAddresses = readonly Pick<MemberStatus, 'address' | 'raftBind'>[]
+
+/** Whether a backend is a member's agent: by the member's address, or by any address of this host. */
+export function isAgentPort(backend: string, members: AgentAddresses): boolean {
+  const { host = '', port } = parseHostPort(backend) ?? {}
+  const agents = members
+    .flatMap(({ address, raftBind }) =>
+      [address, raftBind].flatMap(each => parseHostPort(each) ?? []),
+    )
+    .filter(agent => agent.port === port)
+  return agents.length > 0 && (agents.some(agent => agent.host === host) || isThisHost(host))
+}
+
+function isThisHost(host: string): boolean {
+  if (isLoopback(host) || ['0.0.0.0', '::'].includes(host)) return true
+  const interfaces = Object.values(parsedOrNull(networkInterfaces) ?? {})
+  return interfaces.flat().some(each => each?.address === host)
+}
+
+/**
+ * Throws if one of the `named` backends is a member's agent. The addresses of host names are checked when they are looked up.
+ * @throws BadRule
+ */
+export function refuseAgentPorts(named: readonly NamedSocket[], members: AgentAddresses): void {
+  for (const { kind, id, backend } of named) {
+    if (isAgentPort(backend, members))
+      throw badRule(
+        kind,
+        id,
+        `${backend} is the port of an agent, which is not for visitors. To serve the web page, include snippets/raft-nginx/ui.conf in a server of your own`,
+      )
+  }
+}
+
+/**
+ * Throws if one of the `named` sockets belongs to raft-nginx.
+ * @param ownPaths raft-nginx's socket paths on the leader's host. A path with a further suffix,
+ * such as `agent.sock.relay`, counts too
+ * @throws BadRule
+ */
+export async function refuseOwnSockets(
+  named: readonly NamedSocket[],
+  ownPaths: readonly string[],
+): Promise<void> {
+  const sockets = named.filter(({ backend }) => backend.startsWith('unix:/'))
+  if (sockets.length === 0) return
+  const withRealPath = async (path: string) => [path, await realpath(path).catch(() => path)]
+  const ours = (await Promise.all(ownPaths.map(withRealPath))).flat()
+  for (const { kind, id, backend } of sockets) {
+    const path = backend.slice('unix:'.length)
+    const isOurs = (candidate: string) =>
+      ours.some(ownPath => candidate === ownPath || candidate.startsWith(`${ownPath}.`))
+    if ((await withRealPath(path)).some(isOurs))
+      throw badRule(kind, id, `unix:${path} is a socket of raft-nginx itself`)
+  }
 }

@@ -1,11 +1,17 @@
 /**
- * Wraps a fixed set of rules in the interface `StoredRules`, which a `ChangePlan` reads. This lets
- * code without an agent's live `RuleSet`, such as the command line, plan a change.
+ * Plans changes against a fixed set of rules, for code without an agent's live `RuleSet`, such as
+ * the command line.
+ *
+ * A `ChangePlan` stops at the first mistake. `reviewChanges` goes on, so that the user of
+ * `raft-nginx apply` sees all mistakes of a file at once.
  */
-import type { CommonFields, RuleFault } from '../../model/rules/api-types.ts'
-import { introduce, type RuleKind } from '../../model/rules/kind.ts'
+
+import { finish } from '../../../lib/pure/work.ts'
+import type { CommonFields, RuleChange, RuleFault } from '../../model/rules/api-types.ts'
+import { introduce, type Reviewer, type RuleKind } from '../../model/rules/kind.ts'
 import type { StoredRule } from '../active/rule-set.ts'
-import type { StoredRules } from './change-plan.ts'
+import { ChangePlan, type StoredRules } from './change-plan.ts'
+import { BadRule, kindNamed } from './validation.ts'
 
 /**
  * Returns the rules as `StoredRules`.
@@ -32,4 +38,102 @@ export function rulesSnapshot(
       return kind.reviewer && (yield* introduce(kind.reviewer(), all(kind)))
     },
   }
+}
+
+export interface ReviewFault extends RuleFault {
+  /** The missing rule that the refused rule requires. */
+  readonly missing?: { readonly kind: string; readonly id: string } | undefined
+}
+
+interface Review {
+  /** The rules that would be written, as they would be stored. */
+  readonly after: readonly RuleChange[]
+  readonly faults: readonly ReviewFault[]
+  /**
+   * The plan of the changes that were valid by themselves. The safety checks (guards) run on it.
+   */
+  readonly plan: ChangePlan
+}
+
+/**
+ * The maximum number of faults that a kind's reviewer reports. A reviewer checks all rules of a
+ * kind together, and reports only one fault per call. Each call reads all changes, so the number of
+ * calls is limited.
+ */
+const ROUNDS_MAX = 20
+
+/**
+ * @param changes changes with normalized ids, each id at most once
+ * @param stored returns the rules of a kind by id
+ */
+export function reviewChanges(
+  kinds: readonly RuleKind[],
+  changes: readonly RuleChange[],
+  stored: (kind: string) => ReadonlyMap<string, StoredRule>,
+  nowMs: number,
+): Review {
+  const rules = rulesSnapshot(kinds, stored)
+  // 0 is the lowest serial number for the changed rules, which does not matter for a check.
+  const plan = new ChangePlan(rules, 0, nowMs)
+
+  // First check each change alone.
+  const faults: ReviewFault[] = changes.flatMap(change =>
+    tryToAdd(plan, kindNamed(kinds, change.kind), change),
+  )
+  const after = changes.flatMap(({ kind, id }) => {
+    const rule = plan.writes.get(`${kind}/${id}`)
+    return rule === undefined ? [] : { kind, id, rule: rule && { ...rule } }
+  })
+
+  // Then check the accepted changes against the other rules.
+  for (const kind of kinds) {
+    const changesOfKind = after.filter(change => change.kind === kind.name)
+    // A rule that is switched off counts as removed (null).
+    const rulesById = new Map(changesOfKind.map(({ id, rule }) => [id, rule?.off ? null : rule]))
+    for (const [id, rule] of rulesById) {
+      const fault = plan.conflictOf(kind, id, rule)
+      if (fault === null) continue
+
+      // If the kind itself sees no conflict, the cause may be a required rule that is missing.
+      const mayLackRequired = rule && !kind.conflict?.(id, rule, plan)
+      const missing = mayLackRequired ? plan.firstMissingRequirement(kind, rule) : undefined
+      faults.push({ kind: kind.name, id, fault, missing })
+    }
+    // `reviewerOf` is a generator that may pause. `finish` runs it without pauses.
+    const reviewer = rulesById.size > 0 && finish(rules.reviewerOf(kind))
+    if (reviewer) faults.push(...reviewerFaults(kind, reviewer, rulesById))
+  }
+  return { after, faults, plan }
+}
+
+/**
+ * Adds a change to the plan. Returns its fault if the plan refuses it, and otherwise an empty list.
+ */
+function tryToAdd(plan: ChangePlan, kind: RuleKind, change: RuleChange): RuleFault[] {
+  try {
+    plan.add(change)
+    return []
+  } catch (error) {
+    if (!(error instanceof BadRule)) throw error
+    return [{ kind: kind.name, id: change.id, fault: error.fault }]
+  }
+}
+
+/**
+ * Collects the reviewer's faults. Each refused rule is deleted from `changes` before the next
+ * round.
+ */
+function reviewerFaults(
+  { name: kind }: RuleKind,
+  reviewer: Reviewer<CommonFields>,
+  changes: Map<string, CommonFields | null>,
+): RuleFault[] {
+  const faults: RuleFault[] = []
+  while (faults.length < ROUNDS_MAX) {
+    const [id = '', fault] = finish(reviewer.refusal(changes)) ?? []
+    if (fault === undefined) break
+    faults.push({ kind, id, fault })
+    if (!changes.delete(id)) break
+  }
+  return faults
 }

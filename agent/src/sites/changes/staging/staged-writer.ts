@@ -37,11 +37,17 @@ import {
   type RunInWriteQueue,
   type StagingHooks,
 } from '../rule-writer.ts'
-import type { WritingNode } from '../store/import-store.ts'
 import { type Head, headOperations } from '../store/storage.ts'
-import { type RuleWrites, splitIntoParts } from '../store/stored-import.ts'
-import type { RolloutStart, RuleWriteMap, Stager } from './staged.ts'
-import { type LoadedStagedChange, STAGED, STAGED_PARTS, type StagedRecord } from './stored-stage.ts'
+import { type RuleWrites, splitIntoParts, type WritingNode } from '../store/stored-import.ts'
+import {
+  type LoadedStagedChange,
+  type RolloutStart,
+  type RuleWriteMap,
+  STAGED,
+  STAGED_PARTS,
+  type StagedRecord,
+  type Stager,
+} from './staged.ts'
 
 /**
  * A write is never staged if all its rules are of these kinds: the results of health checks, the

@@ -1,6 +1,6 @@
 /**
- * Defines and reads the records of a large import of rules. An import is too large for one log
- * entry, but must take effect atomically. So import-store.ts stores it in three steps:
+ * Stores and reads a large import of rules. An import is too large for one log entry, but must take
+ * effect atomically. So the leader stores it in three steps:
  *
  * 1. Write. The import's record is written, and then each part in a log entry of its own. No rule
  *    has changed yet.
@@ -14,14 +14,23 @@
  * 3. Unpack. Each further log entry moves the rules of one part into their own records, and deletes
  *    the part. After an election, the new leader continues with the remaining parts.
  *
- * A later write of a rule first unpacks the part that holds it.
+ * A later write of a rule first unpacks the part that holds it. The caller of `ImportStore` lets
+ * only one write of rules run at a time, except for `writeParts`.
  */
 
-import { type RecordReader, Records, type Stored } from '../../../platform/records.ts'
+import {
+  commit,
+  type RecordNode,
+  type RecordReader,
+  Records,
+  type Stored,
+} from '../../../platform/records.ts'
 import type { Operation } from '../../../store/api/kv/transaction.ts'
+import type { NodeApi } from '../../../store/api/node-api.ts'
 import type { CommonFields, RulesChanged } from '../../model/rules/api-types.ts'
+import { ruleOperations } from './storage.ts'
 
-export interface ImportRecord {
+interface ImportRecord {
   readonly id: string
   /** The number of parts. It is 0 once all are unpacked or dropped. */
   readonly parts: number
@@ -32,7 +41,7 @@ export interface ImportRecord {
 /** Pairs of `kind/id` and rule. Null deletes a rule. */
 export type RuleWrites = readonly (readonly [name: string, rule: CommonFields | null])[]
 
-export interface Part {
+interface Part {
   readonly id: string
   readonly rules: RuleWrites
 }
@@ -82,4 +91,110 @@ export function* splitIntoParts(writes: Iterable<RuleWrites[number]>): Generator
     bytes = 0
   }
   if (part.length > 0) yield part
+}
+
+export type WritingNode = RecordNode & Pick<NodeApi<unknown, unknown>, 'status' | 'waitApplied'>
+
+export class ImportStore {
+  readonly #node: WritingNode
+  readonly #nowMs: () => number
+  /**
+   * A cache for the committed import. It maps each rule's name to the number of the part that held
+   * the rule. That part may have been unpacked since.
+   */
+  #packed: { readonly id: string; readonly parts: ReadonlyMap<string, number> } | null = null
+
+  constructor(node: WritingNode, nowMs: () => number) {
+    this.#node = node
+    this.#nowMs = nowMs
+  }
+
+  /**
+   * Stores the parts of an import. `unpackOrDrop` must have finished with the previous import.
+   * @returns the log index of the import's record, which the caller uses as the condition of its
+   * commit, or null after a conflict
+   */
+  async writeParts(
+    node: RecordNode,
+    id: string,
+    parts: readonly RuleWrites[],
+  ): Promise<number | null> {
+    const previous = await IMPORT.get(node)
+    if (previous?.json().parts) return null
+
+    const begin = IMPORT.set('', { id, parts: parts.length }, { ifIndex: previous?.index ?? 0 })
+    const record = (await commit(node, [begin])) ? await IMPORT.get(node) : null
+    if (record?.json().id !== id) return null
+
+    for (const [number, rules] of parts.entries()) {
+      // `check` fails the transaction if the import's record has changed meanwhile.
+      const operations = [IMPORT.check(record), PARTS.set(`${number}`, { id, rules })]
+      if (!(await commit(node, operations))) return null
+    }
+    return record.index
+  }
+
+  /**
+   * Unpacks the parts that hold any of these rules. Call this before writing the rules. Otherwise,
+   * unpacking the parts later would overwrite the new rules with the imported ones. Returns false
+   * if another leader has interfered.
+   */
+  async unpackPartsWith(names: Iterable<string>): Promise<boolean> {
+    const record = await readPackedImport(this.#node)
+    if (record === null) {
+      this.#packed = null
+      return true
+    }
+
+    const { id, parts: count } = record.json()
+    if (this.#packed?.id !== id) this.#packed = { id, parts: await this.#partsByName(id, count) }
+    const { parts } = this.#packed
+    for (const number of new Set([...names].flatMap(name => parts.get(name) ?? []))) {
+      if (!(await this.#unpack(id, number, record.index))) return false
+    }
+    return true
+  }
+
+  /**
+   * Unpacks the last import, or drops it if it is not committed. Returns false after a conflict.
+   * @param inTurn runs a step in the queue of writes, so that no other write runs at the same time
+   */
+  async unpackOrDrop(inTurn: (step: () => Promise<boolean>) => Promise<boolean>): Promise<boolean> {
+    const record = await IMPORT.get(this.#node)
+    const stored = record?.json()
+    if (record === null || !stored?.parts) return true
+
+    for (let number = 0; number < stored.parts; number++) {
+      // An import has `counts` once it is committed.
+      const step = () =>
+        stored.counts
+          ? this.#unpack(stored.id, number, record.index)
+          : commit(this.#node, [IMPORT.check(record), PARTS.delete(`${number}`)])
+      if (!(await inTurn(step))) return false
+    }
+
+    this.#packed = null
+    return commit(this.#node, [IMPORT.set('', { ...stored, parts: 0 }, { ifIndex: record.index })])
+  }
+
+  async #partsByName(id: string, count: number): Promise<Map<string, number>> {
+    const parts = new Map<string, number>()
+    for (let number = 0; number < count; number++) {
+      const part = await readPart(this.#node, id, number)
+      for (const [name] of part?.rules ?? []) parts.set(name, number)
+    }
+    return parts
+  }
+
+  /**
+   * Replaces one part with a record for each of its rules. `importIndex` is the log index of the
+   * commit.
+   */
+  async #unpack(id: string, number: number, importIndex: number): Promise<boolean> {
+    const node = this.#node
+    const part = await readPart(node, id, number)
+    if (part === null) return true
+    const rules = ruleOperations(part.rules, this.#nowMs(), importIndex)
+    return commit(node, [part.checkUnchanged, ...rules, PARTS.delete(`${number}`)])
+  }
 }

@@ -12,7 +12,7 @@ import { randomUUID } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import { authorText } from '../../../types/change-words.ts'
 import type { ChangedObject } from '../../../types/changes.ts'
-import type { HistoryClient, UndoHandler, UndoPlan } from '../../changes/recording/other-kinds.ts'
+import type { HistoryClient, UndoHandler, UndoPlan } from '../../changes/recording/restoring.ts'
 import { excludedAmong } from './exclusions.ts'
 import {
   changesBetween,

@@ -1,9 +1,12 @@
-/** One changed object in words, for the command line and the page. */
+/**
+ * Changed objects in words, for the command line and the page. To users a site and its own pools
+ * are one object, but the history records them as separate rules.
+ */
+
 import { harmlessLine } from '../../../lib/pure/harmless.ts'
-import { verbOf } from '../../../types/change-words.ts'
+import { joinedIfShort, verbOf } from '../../../types/change-words.ts'
 import type { ChangedObject } from '../../../types/changes.ts'
 import { LEADERS_FIELDS } from '../rules/leaders-fields.ts'
-import { siteOf } from './site-parts.ts'
 
 const SIGNS = { added: '+', changed: '~', removed: '-' } as const
 const LINE_LENGTH_MAX = 120
@@ -82,4 +85,33 @@ function itemTexts(place: string, item: Fields): [string, string][] {
   }
   const isPath = typeof path === 'string' && place.startsWith('paths.')
   return isPath ? textsOf([`${exact ? '=' : ''}${path}`, rest]) : textsOf([place, item])
+}
+
+/** The kinds of objects for which `siteOf` can return a name. */
+export const SITE_PART_KINDS: readonly string[] = ['site', 'pool']
+
+/** The name of the site that the object is, or whose own pool it is; null for any other object. */
+export function siteOf({ kind, id, before, after }: ChangedObject): string | null {
+  if (kind === 'site') return id
+  if (kind !== 'pool') return null
+  const { site } = { ...before, ...after }
+  return typeof site === 'string' ? site : null
+}
+
+/**
+ * A summary in which a site stands for its own pools, such as `changed site shop.example (pool shop.example_api)`.
+ * Null if it would be too long.
+ */
+export function summaryBySite(all: readonly ChangedObject[]): string | null {
+  const sites = new Set(all.filter(({ kind }) => kind === 'site').map(({ id }) => id))
+  const phrases = all.flatMap(object => {
+    const name = `${object.kind} ${object.id}`
+    const owner = object.kind === 'pool' ? siteOf(object) : null
+    if (owner === null) return `${verbOf(object)} ${name}`
+    if (sites.has(owner)) return []
+    // A pool can outlive its site.
+    const verb = verbOf(object)
+    return verb === 'changed' ? `changed site ${owner} (${name})` : `${verb} ${name}`
+  })
+  return joinedIfShort(phrases)
 }

@@ -51,7 +51,7 @@ const figures = z.strictObject({
   p95: z.number().nullable().describe('Seconds; null without requests.'),
 })
 
-export const progress = z
+const progress = z
   .strictObject({
     watchedSeconds: z.number().describe('Of this stage, by the present leader.'),
     note: z.string().describe('What the leader waits for, in one sentence.'),

@@ -19,8 +19,12 @@ import { parseDuration } from '../../../lib/pure/duration.ts'
 import type { RuleVersion } from '../../../types/rules/groups.ts'
 import { readRule } from '../../changes/cli/changes.ts'
 import { confirmWithEdges, requireActiveOnMembers } from '../../changes/cli/confirm.ts'
-import { reportAndConfirm } from '../../changes/cli/verdict-text.ts'
-import { awaitVerdict, FIRST_REPORT_TIMEOUT_MS, readMemberReports } from '../../changes/cli/wait.ts'
+import {
+  awaitVerdict,
+  FIRST_REPORT_TIMEOUT_MS,
+  readMemberReports,
+  reportAndConfirm,
+} from '../../changes/cli/wait.ts'
 import { POLICIES } from '../../model/gateways/policies.ts'
 import {
   REGISTER_PATH,

@@ -8,14 +8,17 @@
 import { failure } from '../../../cli/command-error.ts'
 import { type Context, printResult } from '../../../cli/context.ts'
 import { filesOfDump, withoutPastedHeadings } from '../../../nginx/config/dump.ts'
-import { awaitFindingsAfterReload } from '../../changes/cli/findings.ts'
+import {
+  awaitFindingsAfterReload,
+  ownGatewayProblem,
+  ownGatewayReport,
+} from '../../changes/cli/confirm.ts'
 import { faultLines } from '../../changes/cli/import.ts'
 import { readInput } from '../../changes/cli/input.ts'
 import { fetchRulePage } from '../../changes/cli/list-rules.ts'
-import { ownGatewayProblem, ownGatewayReport } from '../../changes/cli/own-gateway.ts'
-import { behindGatewayLines } from '../../changes/cli/verdict-text.ts'
 import {
   awaitVerdict,
+  behindGatewayLines,
   readMembersWithoutMemory,
   type VerdictWithSiteManager,
 } from '../../changes/cli/wait.ts'

@@ -12,9 +12,8 @@
 import type { Context } from '../../../cli/context.ts'
 import { ownScopes } from '../../../cli/own-scopes.ts'
 import { firstLines } from '../../../lib/pure/format.ts'
-import { readAddressFile } from '../../changes/cli/address-files/input.ts'
 import type { TargetList } from '../../changes/cli/address-files/meaning.ts'
-import type { ListOptions } from '../../changes/cli/address-files/read.ts'
+import { type ListOptions, readAddressFile } from '../../changes/cli/address-files/read.ts'
 import {
   confirmImport,
   type Importer,

@@ -9,8 +9,11 @@ import { Option } from 'commander'
 import type { Command } from '../../../cli/command.ts'
 import { usageError } from '../../../cli/command-error.ts'
 import { type Context, printResult } from '../../../cli/context.ts'
-import { readNetworks } from '../../changes/cli/address-files/input.ts'
-import { type ListOptions, withListOptions } from '../../changes/cli/address-files/read.ts'
+import {
+  type ListOptions,
+  readNetworks,
+  withListOptions,
+} from '../../changes/cli/address-files/read.ts'
 import { removeRules, setRules } from '../../changes/cli/changes.ts'
 import { commonFields, GROUP_OPTION, showRule } from '../../changes/cli/kind-commands.ts'
 import { listRules } from '../../changes/cli/list-rules.ts'

@@ -1,16 +1,14 @@
 /**
- * Checks that report likely mistakes in a site's access options, such as an allow list that a deny
- * entry overrules. Each `SiteCheck` yields remarks, which the user sees as warnings when the site
- * is written.
- *
- * `inEachLocation` runs a check on the site itself and on each of its paths. The severity `warn`
- * refuses the change in strict mode, and `inform` never does. With `isReportedOnce`, a remark is
- * omitted if the stored site gets the same remark.
+ * Checks for likely mistakes in the options that decide who gets a response, such as an allow list
+ * that a deny entry overrules.
  */
 
+import { X509Certificate } from 'node:crypto'
+import { clusterClock } from '../../../lib/os/cluster-clock.ts'
 import { meantBy } from '../../../lib/os/nearest.ts'
+import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import { contains, parseNetwork } from '../../model/network.ts'
-import type { SpecLocation } from '../../model/sites/parts.ts'
+import { hasMatcher, locationsOf, pathKey, type SpecLocation } from '../../model/sites/parts.ts'
 import { isStream } from '../../model/sites/streams.ts'
 import {
   inEachLocation,
@@ -176,3 +174,81 @@ export const ACCESS_CHECKS: readonly SiteCheck[] = [
   UNKNOWN_METHOD,
   SIGN_IN,
 ]
+
+const PEM_BLOCK = /-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g
+
+/**
+ * Checks the trusted CAs in `clientCertificates.ca` and `serverTls.ca`. nginx accepts a certificate
+ * only if its chain ends in a valid, self-signed root from that option. An intermediate CA alone is
+ * not enough, although nginx loads it without complaint.
+ */
+export const ROOT_CHECK: SiteCheck = {
+  reason: 'CA_WITHOUT_ROOT',
+  severity: 'warn',
+  isLoss: isServing,
+  *check({ spec }) {
+    yield* remarksOn(spec.clientCertificates?.ca, 'clientCertificates.ca', 'visitors')
+    for (const [prefix, { serverTls }] of locationsOf(spec))
+      if (serverTls?.verify !== false)
+        yield* remarksOn(serverTls?.ca, `${prefix}serverTls.ca`, 'backends')
+  },
+}
+
+function remarksOn(pem: string | undefined, field: string, holders: string): Remark[] {
+  // The renderer reports damaged certificates.
+  const certificates = (pem?.match(PEM_BLOCK) ?? []).flatMap(
+    block => parsedOrNull(() => new X509Certificate(block.replace(/^[ \t]+/gm, ''))) ?? [],
+  )
+  const subjects = new Set(certificates.map(({ subject }) => subject))
+  const roots = certificates.filter(({ subject, issuer }) => subject === issuer)
+  // A root may be accompanied by a copy that another CA has cross-signed.
+  const orphan = certificates.find(
+    ({ subject, issuer }) => !subjects.has(issuer) && roots.every(root => root.subject !== subject),
+  )
+  if (orphan)
+    return [
+      {
+        field,
+        message: `${nameOf(orphan.subject)} is not self-signed, and its issuer ${nameOf(orphan.issuer)} is missing, so nginx refuses its ${holders}`,
+        remedy: 'add the certificates of the issuers to the file, up to the root',
+      },
+    ]
+
+  const [root] = roots
+  if (root === undefined || roots.some(({ validTo }) => Date.parse(validTo) > clusterClock.ms()))
+    return []
+  const message = `the root ${nameOf(root.subject)} has expired, so nginx refuses all ${holders}`
+  return [{ field, message, remedy: 'give the current root' }]
+}
+
+/** Node gives no name for a certificate with an empty subject. */
+function nameOf(distinguishedName = ''): string {
+  return JSON.stringify(distinguishedName.replaceAll('\n', ', ').slice(0, 100))
+}
+
+/** By convention, these folders hold the same files for everybody. */
+const STATIC_FOLDER = /\/(?:assets|static)(?:\/|$)/
+
+/**
+ * Warns about `cacheShared`, with which the cache ignores cookies and credentials, so visitors may
+ * get each other's personal pages. A rollout would not notice that, because the wrong page has the
+ * status 200.
+ */
+export const SHARED_CACHE_CHECK: SiteCheck = {
+  reason: 'CACHE_SHARED',
+  severity: 'inform',
+  isReportedOnce: true,
+  // The check runs on the site itself and on each of its paths. `locations` has all of them, each
+  // with the options that it inherits.
+  check: inEachLocation(function* (location, { name, locations }) {
+    const isShared = locations.some(({ cache, cacheShared, pool }) => cache && cacheShared && pool)
+    // With suffixes or a pattern (`hasMatcher`), the operator has chosen which files to share.
+    const isChosen = hasMatcher(location) || STATIC_FOLDER.test(location.path ?? '')
+    if (!location.cacheShared || !isShared || isChosen) return
+    yield {
+      field: 'cacheShared',
+      message: `the cache of ${name}${location.path === undefined ? '' : pathKey(location)} ignores cookies and credentials, so visitors get each other's personal responses, unless the backends mark those as private`,
+      remedy: 'share it only on paths that are the same for everybody, such as /assets',
+    }
+  }),
+}

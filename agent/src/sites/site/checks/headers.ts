@@ -152,7 +152,7 @@ const HEADER_VALUE: SiteCheck = {
 }
 
 function responseProblem(name: string, value: string): Problem | null {
-  // Other checks report these values: `CACHE_CONTROL` above, and variables.ts.
+  // Other checks report these values: `CACHE_CONTROL` above, and effect.ts.
   if (name.toLowerCase() === 'cache-control' || value.includes('$')) return null
 
   // A value copied from `add_header` may still end in `always` or a semicolon.

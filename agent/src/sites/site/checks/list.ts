@@ -5,29 +5,24 @@
  */
 import type { Guard } from '../../changes/guards/guard.ts'
 import type { Sites } from '../sites.ts'
-import { ACCESS_CHECKS } from './access.ts'
-import { deadBackendsCheck } from './backend-health.ts'
-import { TRUST_CHECK } from './backend-trust.ts'
+import { ACCESS_CHECKS, ROOT_CHECK, SHARED_CACHE_CHECK } from './access.ts'
+import { deadBackendsCheck, GRPC_CHECK, TRUST_CHECK } from './backend-probes.ts'
 import { type Listeners, loopCheck, PROTOCOL_CHECK } from './backends.ts'
-import { SHARED_CACHE_CHECK } from './cache.ts'
-import { EFFECT_CHECK } from './effect.ts'
-import { FILE_CHECKS, INDEX_CHECK } from './files.ts'
-import { GRPC_CHECK } from './grpc.ts'
+import { EFFECT_CHECK, VARIABLE_CHECK } from './effect.ts'
+import { FILE_CHECKS, INDEX_CHECK, LINK_CHECK } from './files.ts'
 import { HEADER_CHECKS } from './headers.ts'
-import { ENDED_CANARY_CHECK, KEPT_POOL_CHECK, keptCertificateCheck } from './leftovers.ts'
-import { LINK_CHECK } from './links.ts'
-import { MACHINE_BODY_CHECK } from './machines.ts'
-import { STILL_CLOSED_GUARD } from './maintenance.ts'
-import { PHP_CHECKS } from './php.ts'
-import { phpRootCheck } from './php-root.ts'
-import { ROOT_CHECK } from './roots.ts'
+import {
+  ENDED_CANARY_CHECK,
+  KEPT_POOL_CHECK,
+  keptCertificateCheck,
+  STILL_CLOSED_GUARD,
+} from './leftovers.ts'
+import { MACHINE_BODY_CHECK, storePortCheck } from './machines.ts'
+import { PHP_CHECKS, phpRootCheck } from './php.ts'
 import { ROUTING_CHECKS } from './routing.ts'
 import { siteGuard, slowSiteGuard } from './site-check.ts'
-import { storePortCheck } from './store-port.ts'
-import { UDP_SESSIONS_CHECK } from './stream-sessions.ts'
-import { STREAM_SWITCH_CHECK } from './stream-switch.ts'
+import { STREAM_SWITCH_CHECK, UDP_SESSIONS_CHECK } from './streams.ts'
 import { IDLE_TIMEOUT_CHECK, TCP_BACKENDS_CHECK } from './tcp-backends.ts'
-import { VARIABLE_CHECK } from './variables.ts'
 
 /**
  * Returns one guard with all checks that need no I/O and no cluster. The leader runs this guard,

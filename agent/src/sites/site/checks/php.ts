@@ -1,17 +1,25 @@
 /**
- * Site checks for the option `params` of PHP sites: the parameters that nginx sends to php-fpm.
- * They report parameters that PHP ignores, and PHP settings that leak from one site into another
- * through a shared php-fpm. The user sees the remarks as warnings when the site is written.
- *
- * A "location" is the site itself or one of its paths. A check gets the site in two formats: in
- * `spec`, the option `php` lists the php-fpm addresses; in `stored`, a pool replaces that list.
+ * Checks of PHP sites: parameters that PHP ignores, settings that leak from one site into another
+ * through a shared php-fpm, and a directory that php-fpm does not have.
  */
+
 import type { GuardContext } from '../../changes/guards/guard.ts'
+import { SCRIPT_UNKNOWN } from '../../model/pools/details.ts'
+import type { ResolvedLocation } from '../../model/sites/locations.ts'
 import { locationsOf, type SiteLocation } from '../../model/sites/parts.ts'
 import { runsPhp } from '../../model/sites/php.ts'
-import { POOL } from '../../pools/feature.ts'
+import { POOL, type Prober, startPageCheckOf, upAddresses } from '../../pools/feature.ts'
 import { SITE } from '../kind.ts'
-import { inEachLocation, isServing, type Remark, type SiteCheck } from './site-check.ts'
+import {
+  type CheckedSite,
+  fullFieldName,
+  inEachLocation,
+  isRetargeted,
+  isServing,
+  type Remark,
+  type SiteCheck,
+  type SlowSiteCheck,
+} from './site-check.ts'
 
 /**
  * These parameters change PHP's settings. A worker of php-fpm keeps the changed settings, and
@@ -153,3 +161,63 @@ function isIniLine(line: string): boolean {
 }
 
 export const PHP_CHECKS: readonly SiteCheck[] = [SHARED_SETTINGS, PARAM_VALUE]
+
+const PROBED_BACKENDS_MAX = 3
+
+/**
+ * Asks php-fpm for the site's start page. php-fpm in a container or on another host may have the
+ * files under another path than the gateway. It then passes the default health check, and responds
+ * to every visitor with "File not found".
+ */
+export function phpRootCheck(prober: Prober): SlowSiteCheck {
+  const checkLocation = async (
+    site: CheckedSite,
+    location: ResolvedLocation,
+    context: GuardContext,
+  ): Promise<Remark[]> => {
+    const pool = context.after(POOL, location.pool ?? '')
+    const check = startPageCheckOf({ id: site.name, site: site.stored, location })
+    const php = check?.request?.cgi?.php
+    if (!check || !php) return []
+    const backends = upAddresses(pool).slice(0, PROBED_BACKENDS_MAX)
+    const probes = await prober.probe(backends, check, pool?.group ?? site.stored.group)
+    const failed = probes.find(({ detail }) => detail.endsWith(SCRIPT_UNKNOWN))
+    if (failed === undefined) return []
+    return [
+      {
+        field: fullFieldName(site, location.owner, location.phpRoot ? 'phpRoot' : 'directory'),
+        message: `php-fpm at ${failed.address} does not find ${php.root}${php.script}, so visitors get 404`,
+        remedy:
+          'if php-fpm runs in a container or on another host, give the directory as it is there with --php-root; otherwise copy the script, and let its user read it',
+      },
+    ]
+  }
+  return {
+    reason: 'PHP_SCRIPT_UNKNOWN',
+    severity: 'inform',
+    isLoss: isRetargeted,
+    check({ before, after }, context) {
+      if (after === null || after.spec.off) return []
+      // The request runs the application, so it is sent only if its result may have changed.
+      const known = applicationsOf(before, context.before)
+      const remarks = [...applicationsOf(after, context.after)]
+        .filter(([key]) => !known.has(key))
+        .map(([, location]) => checkLocation(after, location, context))
+      return remarks.length === 0 ? [] : Promise.all(remarks).then(all => all.flat())
+    },
+  }
+}
+
+/** Returns the first location of each pairing of a directory and php-fpm. */
+function applicationsOf(
+  site: CheckedSite | null,
+  ruleOf: GuardContext['after'],
+): Map<string, ResolvedLocation> {
+  const found = new Map<string, ResolvedLocation>()
+  for (const location of site?.locations.filter(runsPhp) ?? []) {
+    const { directory, phpRoot, pool = '' } = location
+    const key = JSON.stringify([directory, phpRoot, upAddresses(ruleOf(POOL, pool))])
+    if (!found.has(key)) found.set(key, location)
+  }
+  return found
+}

@@ -86,7 +86,7 @@ const TARGET_FIELDS: readonly (readonly [field: string, targets: readonly string
 
 /**
  * Returns the spec after these steps. `before` is not changed.
- * @param steps the options, with file contents and passwords already read: see inputs.ts
+ * @param steps the options, with file contents and passwords already read: see options.ts
  * @throws CommandError
  */
 export function editSpec(

@@ -1,16 +1,24 @@
 /**
  * Declares the flags of `site set`, most of which come from the table of site options, and records
- * them in the order in which they were typed. The order matters, because `--path` selects the path
- * to which the following flags apply. edit.ts applies the recorded steps.
+ * them as steps in the order in which they were typed. The order matters, because `--path` selects
+ * the path to which the following flags apply.
  *
- * Each `Field` of the table describes one option. An option with `fields` only groups other
- * options, and has no flag itself. An option with `target` says where requests go, such as `--to`.
- * `top.scope` is `site` for an option that only the whole site can have.
+ * `readInputs` then does the I/O for these steps, so that edit.ts needs none: it replaces a file
+ * name by the file's content, asks for the password of each `--user`, and turns `--for 2h` into a
+ * time.
  */
+
+import { createInterface } from 'node:readline'
+import { Writable } from 'node:stream'
 import { Option } from 'commander'
 import type { Command } from '../../../cli/command.ts'
+import { failure, usageError } from '../../../cli/command-error.ts'
+import type { Context } from '../../../cli/context.ts'
+import { clusterClock } from '../../../lib/os/cluster-clock.ts'
+import { readInput } from '../../changes/cli/input.ts'
+import { parseLifetime } from '../../changes/cli/kind-commands.ts'
 import type { Flag } from '../../model/sites/options/option.ts'
-import { FIELDS, type Field } from '../../model/sites/options/table.ts'
+import { FIELDS, type Field, FLAGS } from '../../model/sites/options/table.ts'
 
 /** One flag with one of its values. The value of a switch is `on` or `off`. */
 export type FlagStep = readonly [name: string, value: string]
@@ -102,4 +110,100 @@ export function addSiteFlags(command: Command): () => FlagStep[] {
     }
   }
   return () => steps.splice(0)
+}
+
+/**
+ * Returns the steps with all files and passwords read. `--user NAME` becomes the step `password`
+ * with the value `NAME:PASSWORD`.
+ */
+export async function readInputs(
+  context: Context,
+  steps: readonly FlagStep[],
+): Promise<FlagStep[]> {
+  const usersWithoutHash = steps.flatMap(([name, user]) =>
+    name === 'user' && !user.includes(':') ? user : [],
+  )
+  const passwords = await readPasswords(context, [...new Set(usersWithoutHash)])
+  const read: FlagStep[] = []
+  for (const step of steps) read.push(...(await resolveStepInput(context, step, passwords)))
+  return read
+}
+
+async function resolveStepInput(
+  context: Context,
+  step: FlagStep,
+  passwords: ReadonlyMap<string, string>,
+): Promise<FlagStep[]> {
+  const [name, value] = step
+  if (FLAGS.get(name)?.option.type.namesFile?.(value))
+    return readInput(context, value, (text): FlagStep[] => [[name, text]])
+  switch (name) {
+    case 'for':
+      return [['until', new Date(clusterClock.ms() + lifetimeOf(value)).toISOString()]]
+    case 'htpasswd':
+      return readInput(context, value, htpasswdToSteps)
+    case 'user':
+      if (passwords.has(value)) return [['password', `${value}:${passwords.get(value)}`]]
+      // `NAME:HASH` is allowed on the command line, but `NAME:PASSWORD` is not.
+      if (/^[^:]*:(?:\$\w+\$|\{S?SHA\})/.test(value)) return [step]
+      throw usageError(
+        `other users of this host could read a password in the command: write --user ${value.split(':')[0]}, and type the password or pipe it in. A hash needs single quotes`,
+      )
+    default:
+      return [step]
+  }
+}
+
+function lifetimeOf(text: string): number {
+  try {
+    return parseLifetime(text)
+  } catch {
+    throw usageError(`--for ${text} must be a duration from 1s to 3650d, such as 30m, 2h or 7d`)
+  }
+}
+
+/** Converts an htpasswd file into steps that replace all users. */
+function htpasswdToSteps(text: string): FlagStep[] {
+  const users = text.split('\n').flatMap((line, index): FlagStep[] => {
+    if (/^\s*(?:#|$)/.test(line)) return []
+    // A third field is a comment.
+    const [user, hash] = line.trim().split(':')
+    if (!user || !hash) throw new Error(`line ${index + 1} is not NAME:HASH`)
+    return [['user', `${user}:${hash}`]]
+  })
+  if (users.length === 0) throw new Error('it contains no user')
+  return [['unset', 'user'], ...users]
+}
+
+/**
+ * Reads the passwords from the terminal without echo, or else one line of standard input for each
+ * user.
+ */
+async function readPasswords(
+  { stdin, stderr }: Context,
+  users: readonly string[],
+): Promise<Map<string, string>> {
+  const passwords = new Map<string, string>()
+  if (users.length === 0) return passwords
+
+  // readline echoes the typed text to `output`, which discards it.
+  const terminal = stdin.isTTY === true
+  const output = new Writable({ write: (_chunk, _encoding, done) => done() })
+  const reader = createInterface({ input: stdin, output, terminal, historySize: 0 })
+  const lines = reader[Symbol.asyncIterator]()
+  try {
+    for (const user of users) {
+      if (terminal) stderr.write(`Password for ${user}: `)
+      const { value = '' } = await lines.next()
+      if (terminal) stderr.write('\n')
+      if (value === '')
+        throw failure(
+          `no password for ${user}: type it, or give one line of standard input for each user`,
+        )
+      passwords.set(user, value)
+    }
+  } finally {
+    reader.close()
+  }
+  return passwords
 }

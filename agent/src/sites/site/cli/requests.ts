@@ -1,9 +1,6 @@
 /**
- * The HTTP requests that the `site` commands send to `/v1/sites/{name}`. This file also turns the
- * leader's refusals and warnings into lines for the terminal, which name flags instead of fields.
- *
- * An `Answer` is an HTTP response of the agent. The error code `SERVERS_SILENT` means that new
- * backends do not respond.
+ * The requests that the `site` commands send to `/v1/sites/{name}`. The leader's refusals and
+ * warnings name fields, but the user has typed flags. So each line for the terminal gets its flags.
  */
 
 import { refusingFindings, sendConfirmed } from '../../../cli/ask.ts'
@@ -17,8 +14,10 @@ import { adviceOf, type Finding, GUARD_REFUSED } from '../../../types/rules/guar
 import { explainedError, newPartsOfSpec } from '../../changes/upgrade-advice.ts'
 import { LOCAL_BACKENDS_DOWN } from '../../model/pools/reasons.ts'
 import { SITES_PATH, type SiteChanged, type SiteInfo } from '../../model/sites/api-types.ts'
+import { valueAt } from '../../model/sites/options/option.ts'
+import { FLAGS, VALUE_FIELDS } from '../../model/sites/options/table.ts'
+import type { Selector } from '../../model/sites/parts.ts'
 import { siteName } from '../../model/sites/site.ts'
-import { flagTextForField } from './flag-names.ts'
 
 /**
  * A write gets this much extra timeout, because the leader probes backends and waits for the
@@ -155,4 +154,76 @@ function findingLine(finding: Finding, spec: object): string {
   const { field } = finding
   const flags = field === undefined ? '' : flagTextForField(field, spec, false)
   return flags === '' ? adviceOf(finding) : `${adviceOf(finding)} [${flags}]`
+}
+
+const SHOWN_CHARS_MAX = 80
+/**
+ * Pairs each field with its flag. The fields of a limit and the selectors of a path are listed by
+ * hand, because the table of options lacks them.
+ */
+const FLAG_NAMES: readonly (readonly [field: string, flag: string])[] = [
+  ...[...FLAGS].map(([name, { path }]) => [path, name] as const),
+  ['access.passwords', 'user'],
+  ['limits', 'limit'],
+  ['rate', 'limit'],
+  ['burst', 'burst'],
+  ['by', 'by'],
+  ['paths', 'path'],
+  ['suffixes', 'suffix'],
+  ['pattern', 'pattern'],
+]
+/** The options that map names to values, such as `headers`. */
+const MAPS = VALUE_FIELDS.filter(({ option }) => option.type.kind === 'map').map(({ path }) => path)
+/** Matches the fields whose error messages already quote the value. The value is not repeated. */
+const QUOTED = /^(?:to|php|backup)\b/
+
+/**
+ * Returns the flags with which `site set` sets a field, such as `--path /api --to` for
+ * `paths.0.to.1`, or an empty string if the field has none. With `withValue`, a short value
+ * follows.
+ */
+function flagTextForField(fullField: string, spec: object, withValue: boolean): string {
+  // `paths.0.to.1` is split into the `listEntry` `paths.0` and the `field` `to.1`.
+  const [, listEntry = '', field = ''] =
+    /^(?:((?:paths|limits)\.\d+)\.)?(.*)$/s.exec(fullField) ?? []
+  const words = listEntry === '' ? [] : selectorWords(valueAt(spec, listEntry) ?? {}, field)
+
+  // First looks for the flag of the field itself, or of an option that contains the field. An
+  // object such as `access` has no flag, so it gets the flag of one of its fields that is set.
+  const isSet = (knownField: string) =>
+    valueAt(spec, listEntry ? `${listEntry}.${knownField}` : knownField) !== undefined
+  const [, flag] =
+    FLAG_NAMES.find(([knownField]) => `${field}.`.startsWith(`${knownField}.`)) ??
+    FLAG_NAMES.find(([knownField]) => knownField.startsWith(`${field}.`) && isSet(knownField)) ??
+    []
+  if (flag !== undefined) words.push(`--${flag}`)
+
+  // For a map option, the name of the entry follows the flag: `--header X-Id`. For another option,
+  // the value may follow.
+  const map = MAPS.find(knownField => field.startsWith(`${knownField}.`))
+  const entry = field.slice(`${map}.`.length)
+  const isInList = Array.isArray(valueAt(spec, fullField.replace(/\.\d+$/, '')))
+  const value = valueAt(spec, fullField)
+  if (map !== undefined) words.push(isInList ? entry.replace(/\.\d+$/, '') : entry)
+  else if (withValue && flag !== undefined && isShort(value) && !QUOTED.test(field))
+    words.push(String(value))
+  return words.join(' ')
+}
+
+/**
+ * Returns the flags that select an entry of `paths`. If `field` is the entry's suffixes or pattern,
+ * that flag is left out, because the caller adds it.
+ */
+function selectorWords(
+  { path = '/', exact, suffixes, pattern }: Selector,
+  field: string,
+): string[] {
+  const words = path === '/' && !exact ? [] : [exact ? '--exact-path' : '--path', path]
+  if (suffixes && !field.startsWith('suffixes')) words.push('--suffix', suffixes.join(' '))
+  if (pattern !== undefined && field !== 'pattern') words.push('--pattern', pattern)
+  return words
+}
+
+function isShort(value: unknown): boolean {
+  return typeof value === 'number' || (typeof value === 'string' && value.length <= SHOWN_CHARS_MAX)
 }

@@ -1,33 +1,35 @@
 /**
  * Lets a command wait for a rollout, print its progress, and fail with the right exit status.
  * `--staged` (staging.ts) and `raft-nginx rollout` use this file. The exit status is 1 if the
- * change was withdrawn. The exit status is 3 if the rollout is still under way, or if
- * a gateway may still apply the withdrawn change.
+ * change was withdrawn. The exit status is 3 if the rollout is still under way, or if a gateway may
+ * still apply the withdrawn change.
  */
 
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
-import type { Context } from '../../../cli/context.ts'
+import { type Context, formatTable, joinLines } from '../../../cli/context.ts'
 import { waitFor } from '../../../lib/os/wait.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import { reasonLines } from '../../../types/gateways/progress-text.ts'
 import {
+  awaitVerdict,
   behindGatewayLines,
   notActiveError,
   printWarnings,
   unreachableWarnings,
-} from '../../changes/cli/verdict-text.ts'
-import { awaitVerdict, type VerdictWithSiteManager } from '../../changes/cli/wait.ts'
+  type VerdictWithSiteManager,
+} from '../../changes/cli/wait.ts'
 import { POLICIES, type Policy } from '../../model/gateways/policies.ts'
 import {
+  type Figures,
   isUnderWay,
   ROLLOUTS_PATH,
   type Rollout,
   type RolloutList,
 } from '../../model/stages/api-types.ts'
-import { type ListedRollout, stageText, stateText } from './text.ts'
+import { gatewaysText } from '../../model/stages/words.ts'
 
 /** The parts of a command's context that are needed to follow the progress of a rollout. */
-export type FollowContext = Pick<Context, 'client' | 'stderr' | 'json'>
+type FollowContext = Pick<Context, 'client' | 'stderr' | 'json'>
 
 const POLL_MS = 400
 /** A command stops waiting if no agent responds for this long. The rollout itself continues. */
@@ -161,4 +163,63 @@ export async function awaitCompleted(
   if (outcome !== null && !outcome.fleet.hasEdges)
     printWarnings(context, unreachableWarnings(outcome))
   return outcome
+}
+
+/** A rollout as `GET /v1/rollouts` lists it, with the progress of its current stage. */
+export type ListedRollout = RolloutList['rollouts'][number]
+
+/** Returns a text such as `stage 1 of 3 on gw2`. */
+function stageText(rollout: Omit<ListedRollout, 'progress'>): string {
+  const { stage, stages, gateways } = rollout
+  if (gateways.length === 0) return 'no gateway has it yet'
+  return `stage ${stage} of ${stages.length} on ${gatewaysText(rollout)}`
+}
+
+/**
+ * Describes the state in one line, without the rollout's number. `progress.changed` has the traffic
+ * of the gateways with the change.
+ */
+export function stateText(rollout: ListedRollout): string {
+  const { state, reason, seconds, progress, gateways } = rollout
+  if (state === 'completed') return `completed, on all gateways${reason && ` (${reason})`}`
+  if (state === 'withdrawn') {
+    const from = gateways.length > 0 ? ` from ${gatewaysText(rollout)}` : ''
+    return `withdrawn${from}: ${reason}`
+  }
+  if (state === 'waiting') return `waiting, ${stageText(rollout)}: ${progress?.note ?? reason}`
+  if (progress === null) return stageText(rollout)
+
+  const { watchedSeconds, changed, note } = progress
+  const requests = changed.requests > 0 ? `, ${changed.requests} requests` : ''
+  return `${stageText(rollout)}, ${watchedSeconds} of ${seconds} s${requests}: ${note}`
+}
+
+/**
+ * Returns the output of `rollout show`. During a stage, a table compares the traffic of the
+ * gateways with and without the change.
+ */
+export function detailText(rollout: ListedRollout): string {
+  const { id, summary, author, startedAt, stages, progress } = rollout
+  const lines = [
+    `rollout ${id}: ${summary}, by ${author}, ${new Date(startedAt).toISOString()}`,
+    stateText(rollout),
+  ]
+  if (progress === null) return joinLines(lines)
+
+  const table = formatTable([
+    ['', 'gateways', 'requests', 'errors', 'refusals', 'redirects', '4xx', 'p95'],
+    rowOf('changed', progress.changed),
+    rowOf('unchanged', progress.unchanged),
+  ])
+  return [joinLines(lines), `gateways in each stage: ${stages.join(', ')}`, '', table].join('\n')
+}
+
+function rowOf(name: string, figures: Figures): string[] {
+  // `missing` counts the 4xx responses other than the refusals by rules. `p95` is in seconds.
+  const { gateways, requests, errors, refusals, redirects, missing, p95 } = figures
+  const percent = (count: number): string =>
+    requests === 0 ? '-' : `${((100 * count) / requests).toFixed(1)} %`
+  const latency = p95 === null ? '-' : `${Math.round(1000 * p95)} ms`
+  const shares = [errors, refusals, redirects, missing].map(percent)
+  return [name, `${gateways}`, `${requests}`, ...shares, latency]
 }

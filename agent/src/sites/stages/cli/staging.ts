@@ -16,8 +16,7 @@ import { type Finding, messagesOf } from '../../../types/rules/guards.ts'
 import { STAGING_HEADER } from '../../../types/staging-header.ts'
 import { POLICIES } from '../../model/gateways/policies.ts'
 import { probeUrl, SIGNALS, type Signal, type Staging } from '../../model/stages/api-types.ts'
-import { awaitCompleted, followRollout, requireCompleted } from './follow.ts'
-import { stateText } from './text.ts'
+import { awaitCompleted, followRollout, requireCompleted, stateText } from './follow.ts'
 
 /** The writes of the commands with these names are never staged. */
 const NEVER_STAGED = ['purge', 'gateway', 'compile', 'register', 'deregister']

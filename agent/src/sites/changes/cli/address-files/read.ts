@@ -10,17 +10,61 @@
  * A cell that could change which addresses are meant must never be silently dropped or taken as a
  * note.
  */
+
 import type { Command } from '../../../../cli/command.ts'
-import { parseList } from '../../../../cli/context.ts'
+import { failure } from '../../../../cli/command-error.ts'
+import { type Context, parseList } from '../../../../cli/context.ts'
 import { messageOf } from '../../../../lib/pure/error-message.ts'
 import { formatNetwork } from '../../../model/network.ts'
-import type { Entry } from '../input.ts'
+import { faultLines } from '../import.ts'
+import { type Entry, endsMidLine, readInput } from '../input.ts'
 import { columnRole, type Item, mayAffectMeaning, normalizeTitle } from './columns.ts'
 import { compileCondition, itemsMeeting, parseCondition } from './conditions.ts'
 import { type JsonList, looksLikeJson, readJson } from './json.ts'
 import { readLines } from './lines.ts'
 import { interpretItem, quoted, type ReadOptions, type TargetList } from './meaning.ts'
 import { readTableWithHeader } from './table.ts'
+
+/**
+ * Reads the file's entries, and prints the notes and warnings about the file as a whole.
+ * @param list the list that the addresses are meant for; entries for the other list are skipped
+ */
+export async function readAddressFile(
+  context: Context,
+  file: string,
+  list: TargetList,
+  options: ListOptions,
+): Promise<AddressFile & { readonly endsMidLine: boolean }> {
+  const addressFile = await readInput(context, file, async text => ({
+    ...(await readAddresses(text, list, options)),
+    endsMidLine: endsMidLine(text),
+  }))
+  for (const note of addressFile.notes) context.stderr.write(`${note}\n`)
+  // In strict mode the warnings fail the command, which then suggests `--ignore-column`.
+  await context.checks.warnOrRefuse(addressFile.warnings, '--ignore-column')
+  return addressFile
+}
+
+/**
+ * Returns the networks of a file, normalized and without duplicates.
+ * @throws CommandError if the file has no networks, or an invalid one
+ */
+export async function readNetworks(
+  context: Context,
+  file: string,
+  options: ListOptions = {},
+): Promise<string[]> {
+  // The file is read as an allow list. So an entry that the file marks as banned is skipped, or is
+  // reported as a mistake.
+  const { entries } = await readAddressFile(context, file, 'allow', options)
+  const faults = entries.flatMap(({ place, fault, warning }) => {
+    const mistake = fault ?? warning
+    return mistake ? `${place}: ${mistake}` : []
+  })
+  if (faults.length > 0) throw failure(`${file} has mistakes\n${faultLines(faults)}`)
+  if (entries.length === 0) throw failure(`${file} has no addresses`)
+  return [...new Set(entries.map(({ id }) => id))]
+}
 
 /** The maximum number of networks in a file. One IPv6 range can expand to 254 networks. */
 const NETWORKS_MAX = 2_000_000
@@ -40,7 +84,7 @@ export interface ListOptions {
   readonly ignoreColumn?: readonly string[] | undefined
 }
 
-export interface AddressFile {
+interface AddressFile {
   /** The entries, with normalized ids. */
   readonly entries: readonly Entry[]
   /** Notes to print for the operator. */

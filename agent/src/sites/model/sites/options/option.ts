@@ -49,7 +49,7 @@ interface Common<Value> {
   readonly targets?: readonly string[]
   /** Further fields that its example needs. The tests add the first of `targets` and required siblings by themselves. */
   readonly exampleWith?: Fields
-  /** Flags that are no plain assignment. `cli/edit.ts` or `cli/inputs.ts` in `sites/site` handles each. */
+  /** Flags that are no plain assignment. `cli/edit.ts` or `cli/options.ts` in `sites/site` handles each. */
   readonly otherFlags?: readonly Flag[]
   /** For an inherited option that a path adds to. Default: the nearest value wins. @param values the outermost first */
   merge?(values: readonly Value[]): Value
