@@ -8,8 +8,10 @@
  * have filled one bucket, which is one visitor's counter for one limit (fleet-buckets.ts). Both the
  * number of costs a second and their size are capped.
  */
-import { Budget } from './budget.ts'
-import { FleetBuckets, LATE_MS } from './fleet-buckets.ts'
+
+import type { Clock } from '../../lib/os/clock.ts'
+import type { Allowance } from '../../lib/pure/allowance.ts'
+import { FleetBuckets, LATE_MS, timeAllowance } from './fleet-buckets.ts'
 import type { KnownLimit } from './limit.ts'
 
 export interface Child {
@@ -51,13 +53,18 @@ const BUCKET_CHILD_PAIRS_MAX = 100_000
 
 export class ChildCaps {
   /** Each child's budget is a token bucket for the number of costs that it may send. */
-  readonly #children = new Map<string, { readonly feeds: boolean; readonly budget: Budget }>()
+  readonly #children = new Map<string, { readonly feeds: boolean; readonly budget: Allowance }>()
   /**
    * Tracks how much each child has added to each visitor's bucket. The keys are
    * `BUCKET_KEY CHILD_NAME`.
    */
   readonly #added = new FleetBuckets(BUCKET_CHILD_PAIRS_MAX)
+  readonly #clock: Pick<Clock, 'now'>
   #totalWeight = 0
+
+  constructor(clock: Pick<Clock, 'now'>) {
+    this.#clock = clock
+  }
 
   /** Returns the names of the children that have sent a notice. */
   names(): string[] {
@@ -78,25 +85,25 @@ export class ChildCaps {
   }
 
   /** Deducts one notice from the child's budget, and returns whether the notice may be read. */
-  tryAdmitNotice(child: Child, now: number): boolean {
-    return this.takeCostAllowance(child, NOTICE_COSTS, now) === NOTICE_COSTS
+  tryAdmitNotice(child: Child): boolean {
+    return this.takeCostAllowance(child, NOTICE_COSTS) === NOTICE_COSTS
   }
 
   /**
    * Returns how many of the child's `count` costs may be read now, and deducts them from its
    * budget. A child that is not known yet is registered first.
    */
-  takeCostAllowance({ name, feeds }: Child, count: number, now: number): number {
+  takeCostAllowance({ name, feeds }: Child, count: number): number {
     let child = this.#children.get(name)
     if (child?.feeds !== feeds) {
       this.forget(name)
       // Unused allowance is saved for twice `LATE_MS`, the time after which a report counts as
       // late.
-      child = { feeds, budget: new Budget(2 * LATE_MS) }
+      child = { feeds, budget: timeAllowance(2 * LATE_MS, this.#clock) }
       this.#children.set(name, child)
       this.#totalWeight += feeds ? FEEDER_WEIGHT : 1
     }
-    return child.budget.take(count, TOLERANCE * this.costsPerSecondOf(name), now)
+    return child.budget.takeUpTo(count, 1000 / (TOLERANCE * this.costsPerSecondOf(name)))
   }
 
   /**

@@ -28,14 +28,14 @@
 
 import { randomInt } from 'node:crypto'
 import type { Clock } from '../../lib/os/clock.ts'
+import type { Allowance } from '../../lib/pure/allowance.ts'
 import { decodeOrNull } from '../../lib/pure/bytes.ts'
 import type { Logger } from '../../lib/pure/logger.ts'
 import { CacheClient } from '../../platform/nginx-memory.ts'
 import type { NodeId } from '../../raft/types.ts'
 import type { Collected, CollectRequest, Count } from '../../types/njs-types.ts'
-import { Budget } from './budget.ts'
 import { Crowding } from './crowding.ts'
-import { FleetBuckets } from './fleet-buckets.ts'
+import { FleetBuckets, timeAllowance } from './fleet-buckets.ts'
 import { type FindRule, HitCounts } from './hit-counts.ts'
 import { decodeReport, encodeReport, PeerReports, type Report, SILENCE_MS } from './report.ts'
 import { TreeCounts, type TreeCountsOptions } from './tree-counts.ts'
@@ -116,7 +116,7 @@ export class CountExchange {
   #running: AbortController | null = null
   #startedAt = 0
   /** A token bucket that limits the number of costs that this agent sends. */
-  readonly #budget = new Budget(HEARTBEAT_MS)
+  readonly #budget: Allowance
   #hasLimits = false
   #mayHaveRemovedRules = false
   #isRaising = false
@@ -127,6 +127,7 @@ export class CountExchange {
 
   constructor(options: CountExchangeOptions) {
     this.#options = options
+    this.#budget = timeAllowance(HEARTBEAT_MS, options.clock)
     this.hits = new HitCounts(options.findRule)
     this.crowding = new Crowding(options)
     this.edges = new TreeCounts({
@@ -285,10 +286,8 @@ export class CountExchange {
 
     // If the budget does not allow sending all costs, the costs of the fullest buckets are sent.
     const perSecond = FLEET_COSTS_PER_SECOND / (this.#peers.length + 1)
-    const shared = this.buckets.costsOfFullestBuckets(
-      costs,
-      this.#budget.take(costs.length, perSecond, now),
-    )
+    const count = this.#budget.takeUpTo(costs.length, 1000 / perSecond)
+    const shared = this.buckets.costsOfFullestBuckets(costs, count)
     if (shared.length > 0) this.#send(this.#peers, 'limitCosts', shared, periodMs)
 
     this.hits.addOwn(hits)

@@ -8,6 +8,9 @@
  * as time passes, and its *debt* is the time until it is empty. Times are milliseconds on the
  * agent's monotonic clock. A `Count` is a pair of a bucket's key and a cost or a debt.
  */
+
+import type { Clock } from '../../lib/os/clock.ts'
+import { Allowance } from '../../lib/pure/allowance.ts'
 import type { Count } from '../../types/njs-types.ts'
 
 interface Bucket {
@@ -264,4 +267,12 @@ function fairShareFilter(
       (level > bound.lowestLevel || (level === bound.lowestLevel && bound.ties-- > 0))
     )
   }
+}
+
+/**
+ * Limits how many counts an agent sends or reads. The permitted rate changes with the number of
+ * hosts, so the allowance is one of time: at 200 counts a second, each count takes 5 ms of it.
+ */
+export function timeAllowance(savedMs: number, clock: Pick<Clock, 'now'>): Allowance {
+  return new Allowance({ perSecond: 1000, burst: savedMs }, clock)
 }

@@ -30,11 +30,11 @@
  * sums, because a received debt may already contain this host's costs.
  */
 
+import type { Allowance } from '../../lib/pure/allowance.ts'
 import type { NodeId } from '../../raft/types.ts'
 import type { Count } from '../../types/njs-types.ts'
-import { Budget } from './budget.ts'
 import { ALL_CHILDREN_COSTS_PER_SECOND, type Child } from './child-caps.ts'
-import { FleetBuckets, LATE_MS, PREFIX_LENGTH } from './fleet-buckets.ts'
+import { FleetBuckets, LATE_MS, PREFIX_LENGTH, timeAllowance } from './fleet-buckets.ts'
 import type { KnownLimit } from './limit.ts'
 import { type NeighbourOptions, Neighbours } from './tree-neighbours.ts'
 import type { TreeCount, TreeReport } from './tree-report.ts'
@@ -95,7 +95,7 @@ export class TreeCounts {
    * These token buckets limit how many costs go up the tree, and how many debts go down. They save
    * unused allowance for `LATE_MS`, the time after which a notice counts as late.
    */
-  readonly #budgets = { up: new Budget(LATE_MS), down: new Budget(LATE_MS) }
+  readonly #budgets: Record<'up' | 'down', Allowance>
   #flushedAt = Number.NEGATIVE_INFINITY
   #isFlushDue = false
   /**
@@ -106,6 +106,8 @@ export class TreeCounts {
 
   constructor(options: TreeCountsOptions) {
     this.#options = options
+    const { clock } = options
+    this.#budgets = { up: timeAllowance(LATE_MS, clock), down: timeAllowance(LATE_MS, clock) }
     // `run` returns the random id of this period of counting. While there are no limits, `run`
     // returns 0, which makes this host ignore all notices.
     this.neighbours = new Neighbours(
@@ -297,10 +299,8 @@ export class TreeCounts {
     )
     this.#unsentCosts.clear()
     // If the budget does not allow all costs, those of the fullest buckets are sent.
-    const sent = (this.#sums ?? own).costsOfFullestBuckets(
-      all,
-      this.#budgets.up.take(all.length, perSecond, now),
-    )
+    const count = this.#budgets.up.takeUpTo(all.length, 1000 / perSecond)
+    const sent = (this.#sums ?? own).costsOfFullestBuckets(all, count)
     if (sent.length > 0) this.neighbours.sendCosts(sent)
   }
 
@@ -314,10 +314,8 @@ export class TreeCounts {
         ([, debt]) => debt > 0,
       )
     const all = debtsOf(this.#keysForChildren)
-    const sent = this.publishedDebts.costsOfFullestBuckets(
-      all,
-      this.#budgets.down.take(all.length, DEBTS_PER_SECOND, now),
-    )
+    const count = this.#budgets.down.takeUpTo(all.length, 1000 / DEBTS_PER_SECOND)
+    const sent = this.publishedDebts.costsOfFullestBuckets(all, count)
     if (sent.length > 0) this.neighbours.sendToChildren(sent)
     for (const [member, keys] of this.#keysForMembers)
       this.neighbours.sendToMembers([member], 'debts', debtsOf(keys))

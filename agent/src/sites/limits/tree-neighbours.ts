@@ -75,7 +75,7 @@ const UNKNOWN_CLOCK = { run: 0, at: 0 }
 
 export class Neighbours {
   /** Limits how many notices and costs this host accepts from each child. */
-  readonly caps = new ChildCaps()
+  readonly caps: ChildCaps
   readonly #options: NeighbourOptions
   readonly #listener: Listener
   readonly #notices: Notices
@@ -96,6 +96,7 @@ export class Neighbours {
   constructor(options: NeighbourOptions, listener: Listener) {
     this.#options = options
     this.#listener = listener
+    this.caps = new ChildCaps(options.clock)
     this.#notices = options.tree.notices('limits', {
       fromParent: notice => this.#fromParent(notice),
       fromChild: (notice, child) => this.#fromChild(notice, child),
@@ -252,7 +253,7 @@ export class Neighbours {
 
   #fromChild(notice: Uint8Array, child: Child): void {
     const now = this.#options.clock.now()
-    const report = this.caps.tryAdmitNotice(child, now) ? this.#read(child.name, notice) : null
+    const report = this.caps.tryAdmitNotice(child) ? this.#read(child.name, notice) : null
     if (report === null) return
 
     // A new child, or one that does not know this host's clock, gets the greatest debts. A
@@ -266,10 +267,7 @@ export class Neighbours {
 
     if (!isDated) return
     // Costs beyond the child's cap are dropped.
-    const counts = report.counts.slice(
-      0,
-      this.caps.takeCostAllowance(child, report.counts.length, now),
-    )
+    const counts = report.counts.slice(0, this.caps.takeCostAllowance(child, report.counts.length))
     this.#listener.onCosts({ ...report, counts }, child)
   }
 

@@ -1,14 +1,15 @@
 // tier: rest
 
 import t from 'tap'
+import { Allowance } from '../../../src/lib/pure/allowance.ts'
 import { PLAIN_SURROUNDINGS } from '../../../src/sites/compiler/operator/surroundings.ts'
-import { CpuBudget } from '../../../src/sites/compiler/process/cpu-budget.ts'
 import { type Description, NO_PART } from '../../../src/sites/compiler/process/generations.ts'
 import {
   ReloadCauseTimes,
   reloadCauseOf,
 } from '../../../src/sites/compiler/process/reload-causes.ts'
 import {
+  COMPILING_RATE,
   decide,
   type ReloadCause,
   type Situation,
@@ -175,20 +176,21 @@ t.test('what the workers lack', async t => {
 
 t.test('a stream of generations takes a small share of a core', async t => {
   const shareAt = (costMs: number) => {
-    const budget = new CpuBudget()
+    let now = 0
+    const budget = new Allowance(COMPILING_RATE, { now: () => now })
     let spentMs = 0
-    for (let now = 0; now < 3_600_000; now += 1_000) {
+    for (; now < 3_600_000; now += 1_000) {
       if (now < budget.freeAt) continue
-      budget.spend(costMs, now)
+      budget.spend(costMs)
       spentMs += costMs
     }
     return spentMs / 3_600_000
   }
   t.equal(shareAt(10), 0.01, 'cheap ones follow each change')
   t.ok(shareAt(200) < 0.03)
-  const budget = new CpuBudget()
-  budget.spend(200, 0)
+  const budget = new Allowance(COMPILING_RATE, { now: () => 0 })
+  budget.spend(200)
   t.ok(budget.freeAt <= 0, 'a second change follows at once')
-  budget.spend(60_000, 0)
+  budget.spend(60_000)
   t.equal(budget.freeAt, 15_000, 'the files are never far behind')
 })

@@ -80,7 +80,8 @@ t.test('who learns a debt', async t => {
 })
 
 t.test('an edge is believed no more than its nginx can have counted', async t => {
-  const caps = new ChildCaps()
+  let time = 0
+  const caps = new ChildCaps({ now: () => time })
   const edge = { name: 'a', feeds: false }
   const limit = {
     costMs: 1_000,
@@ -92,7 +93,10 @@ t.test('an edge is believed no more than its nginx can have counted', async t =>
   t.strictSame(claims, [6_000, 0, 300], 'one burst, then the rate')
   t.equal(caps.acceptCostMs({ ...edge, name: 'b' }, ['key', 1], limit, 0), 0, 'of another group')
   t.strictSame(
-    [0, 0, 1_000].map(now => caps.takeCostAllowance(edge, 1e6, now)),
+    [0, 0, 1_000].map(now => {
+      time = now
+      return caps.takeCostAllowance(edge, 1e6)
+    }),
     [8_000, 0, 4_000],
   )
 })

@@ -5,7 +5,6 @@
  *     agent-link.ts        gets the changes from the agent (../agent/service.ts), and sends the report
  *     builder.ts           renders a generation, lets nginx test it, and links it (generations.ts)
  *     site-builder.ts      its sites
- *     cpu-budget.ts        spaces that out under a stream of changes
  *     reload-policy.ts     decides when nginx is reloaded (reloader.ts), by what its workers lack (reload-causes.ts)
  *     backend-reloads.ts   bounds the reloads for the backends of plain sites
  *     running-nginx.ts     finds out what the workers run, whoever has started them
@@ -21,6 +20,7 @@
  */
 
 import { codeOf } from '../../../lib/os/files.ts'
+import { Allowance } from '../../../lib/pure/allowance.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import { NginxControl } from '../../../nginx/nginx-control.ts'
 import { timesOf } from '../../../nginx/nginx-processes.ts'
@@ -35,13 +35,18 @@ import { BackendReloads } from './backend-reloads.ts'
 import { BlockedReload, type Loaded, missingWithoutReload } from './blocked.ts'
 import { Builder, type BuilderOptions, type Built } from './builder.ts'
 import { Configuration } from './configuration.ts'
-import { CpuBudget } from './cpu-budget.ts'
 import { type CrashPoint, Generations } from './generations.ts'
 import { LogKeeper, type LogKeeperOptions } from './log-keeper.ts'
 import * as say from './messages.ts'
 import { OldWorkers, type Surplus } from './old-workers.ts'
 import { ReloadCauseTimes, reloadCauseOf, replacedPools } from './reload-causes.ts'
-import { decide, isNeeded, type ReloadCause, type Situation } from './reload-policy.ts'
+import {
+  COMPILING_RATE,
+  decide,
+  isNeeded,
+  type ReloadCause,
+  type Situation,
+} from './reload-policy.ts'
 import { Reloader } from './reloader.ts'
 import { reportOf } from './report-of.ts'
 import { RunningNginx } from './running-nginx.ts'
@@ -91,7 +96,7 @@ export class Compiler {
   readonly #routes: PoolRoutes
   readonly #backendReloads: BackendReloads
   readonly #usage = new UsageWatch()
-  readonly #budget = new CpuBudget()
+  readonly #budget = new Allowance(COMPILING_RATE, performance)
   readonly #blocked = new BlockedReload()
   readonly #oldWorkers = new OldWorkers()
   readonly #lacks = new ReloadCauseTimes()
@@ -311,7 +316,7 @@ export class Compiler {
     }
     const change = generations.active && reloadCauseOf(before, generations.active)
     if (change) this.#lacks.note(change, changedAt)
-    if (!isFree) this.#budget.spend(cpuMs() - cpuBefore, performance.now())
+    if (!isFree) this.#budget.spend(cpuMs() - cpuBefore)
   }
 
   /** Returns when to decide again. @param isCompiled in this step */
@@ -447,7 +452,7 @@ export class Compiler {
     const result = await this.#reloader.reload(masterPid, keep, () =>
       this.#options.onCrashPoint('reloading'),
     )
-    this.#budget.spend(Math.max(0, cpuOfMaster() - cpuBefore), performance.now())
+    this.#budget.spend(Math.max(0, cpuOfMaster() - cpuBefore))
     if (result.kind === 'refused') {
       this.#reload = { at: begin, refusals: this.#reload.refusals + 1, refusal: result.message }
       this.#refusedFiles = this.#filesKey()

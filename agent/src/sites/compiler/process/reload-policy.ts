@@ -1,4 +1,5 @@
 /** When nginx is reloaded. A pure function: docs/internals/compiled-rules.md has the same as a table. All times are in ms. */
+import type { Rate } from '../../../lib/pure/allowance.ts'
 import { LINGERING_MAX } from '../../../nginx/nginx-control.ts'
 
 /** What the running generation lacks, by how much that costs until the next reload. */
@@ -115,3 +116,9 @@ export function decide(situation: Situation): Decision {
   )
   return now >= at ? { kind: 'reload' } : { kind: 'later', at }
 }
+
+/**
+ * The CPU time in ms for writing generations: 2.5 % of a core. A single change follows at once, and a stream of changes costs
+ * little. The debt is repaid within 15 s, so the files are never further behind than that.
+ */
+export const COMPILING_RATE: Rate = { perSecond: 25, burst: 500, debtMax: 15 * 25 }

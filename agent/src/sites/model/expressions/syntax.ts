@@ -1,4 +1,9 @@
-/** Reads a regular expression into a tree. It has JavaScript's meaning; what PCRE reads in another way is refused. */
+/**
+ * Reads a regular expression into a tree. It has JavaScript's meaning; what PCRE reads in another way is refused.
+ *
+ * Neither mode of @eslint-community/regexpp reads all stored rules correctly. Without the flag `u`, it splits a character beyond
+ * U+FFFF in two, so `😀+` would repeat half of it. With that flag, it refuses `a\-b`, `[\w-.]` and `/{a}`.
+ */
 
 /** One character of some: a literal, `.`, an escape such as `\d`, or a class. */
 export interface Characters {
