@@ -115,7 +115,7 @@ async function setUp(t: Test, owner: Test, hosts: Three): Promise<void> {
   const backup = { ways: withToken(hashes.near), finds: filesOf(first, 'root', 'backup.sqlite') }
   attackers.set('a backup', [backup])
   attackers.set(
-    "a module's dependency",
+    "a machine's dependency",
     [first, last].map(host => inModule(host, admin)),
   )
   const rows = readTable().map(({ name }) => name)

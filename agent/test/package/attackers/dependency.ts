@@ -1,4 +1,4 @@
-/** The attacker "a module's dependency": code that runs in the process of a deployed module. */
+/** The attacker "a machine's dependency": code that runs in the process of a deployed machine. */
 import type { Test } from 'tap'
 import type { SystemdHost } from '../../../../scripts/net/systemd-host.ts'
 import { addressOf } from '../machines.ts'
