@@ -16,7 +16,8 @@ import { CLIENT_EXAMPLES, examplesIn } from './source-examples.ts'
 const SOURCE = join(ROOT, 'agent/src/sdk/machine')
 const JWT_KEY = new Uint8Array(32)
 
-const examplesOf = (file: string, declaration: string) => examplesIn(`machine/${file}`, declaration)
+const examplesOf = (file: string, declaration: string) =>
+  examplesIn(`sdk/machine/${file}`, declaration)
 
 const index = readFileSync(join(SOURCE, 'author.ts'), 'utf8')
 const exported = [...index.matchAll(/^export (type )?\{([^}]+)\} from '(.*)'/gm)].flatMap(

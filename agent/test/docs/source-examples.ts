@@ -19,4 +19,4 @@ export const CLIENT_EXAMPLES = [
   ['keys.ts', 'export type Operation'],
   ['lock.ts', 'export interface Lock '],
   ['watch.ts', 'export interface WatchEvent'],
-].flatMap(([file, declaration = '']) => examplesIn(`client/${file}`, declaration))
+].flatMap(([file, declaration = '']) => examplesIn(`sdk/client/${file}`, declaration))
