@@ -1,5 +1,5 @@
 /**
- * Copies a snapshot of this node's state machine into one file, for a backup. The download route
+ * Copies a snapshot of this node's engine into one file, for a backup. The download route
  * and the scheduled backups share one `BackupWriter`. The path of a manual backup is:
  *
  *     GET /v1/cluster/backup ─► BackupWriter.copy writes the file and computes its digest
@@ -12,15 +12,17 @@
  * another name: members refuse a peer whose cluster name differs.
  */
 import { createHash } from 'node:crypto'
+import { createReadStream } from 'node:fs'
 import { type FileHandle, mkdtemp, open, readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { freeSpace } from '../lib/os/files.ts'
+import { freeSpace, readStart } from '../lib/os/files.ts'
+import { SQLITE_HEADER } from '../lib/os/sqlite-files.ts'
 import { privateTmp } from '../lib/os/temporary-directory.ts'
 import type { Applied, SnapshotView } from '../sdk/engine/state-machine.ts'
 
 /** The data to copy, and the directory that holds the copy while it is sent. */
 export interface BackupSource {
-  /** Creates a snapshot of the state machine. */
+  /** Creates a snapshot of the engine. */
   readonly snapshot: () => Promise<SnapshotView> | SnapshotView
   /**
    * The node's data directory. It is null if the node keeps its data in memory, and the system's
@@ -56,8 +58,7 @@ const COPY_DIRECTORY = /^backup-[A-Za-z0-9]{6}$/
 /** Directories in the data directory whose contents are not part of a backup. */
 const NOT_COPIED: ReadonlySet<string> = new Set(['log', 'snapshots'])
 const RESERVE_BYTES = 64 * 2 ** 20
-const CHUNK_BYTES = 256 * 1024
-const SQLITE_HEADER = 'SQLite format 3\0'
+export const CHUNK_BYTES = 256 * 1024
 
 /** Makes one copy at a time. */
 export class BackupWriter {
@@ -85,19 +86,18 @@ export class BackupWriter {
   }
 
   /**
-   * Copies everything that the state machine has applied. After an error no file is left behind.
+   * Copies everything that the engine has applied. After an error no file is left behind.
    * @param signal aborts the copying
-   * @throws InsufficientDiskSpace | any error of the disk or the state machine
+   * @throws InsufficientDiskSpace | any error of the disk or the engine
    */
   copy(signal: AbortSignal): Promise<BackupCopy> {
     return this.withCopy(signal, async (path, applied) => {
-      const file = await open(path, 'r')
-      try {
-        return { applied, file, ...(await digest(file, signal)) }
-      } catch (error) {
-        await file.close()
-        throw error
-      }
+      const hash = createHash('sha256')
+      for await (const chunk of createReadStream(path, { signal, highWaterMark: CHUNK_BYTES }))
+        hash.update(chunk)
+      const isSqlite = (await readStart(path, SQLITE_HEADER.length)) === SQLITE_HEADER
+      const { size: bytes } = await stat(path)
+      return { applied, bytes, isSqlite, sha256: hash.digest(), file: await open(path, 'r') }
     })
   }
 
@@ -153,36 +153,6 @@ export async function removeLeftoverCopies(directory: string): Promise<void> {
   }
 }
 
-async function digest(
-  file: FileHandle,
-  signal: AbortSignal,
-): Promise<Pick<BackupCopy, 'bytes' | 'sha256' | 'isSqlite'>> {
-  const hash = createHash('sha256')
-  let bytes = 0
-  let isSqlite = false
-  for await (const chunk of readChunks(file)) {
-    signal.throwIfAborted()
-    if (bytes === 0) isSqlite = chunk.toString('latin1', 0, SQLITE_HEADER.length) === SQLITE_HEADER
-    hash.update(chunk)
-    bytes += chunk.length
-  }
-  return { bytes, sha256: hash.digest(), isSqlite }
-}
-
-/**
- * Reads a file from its start. Each chunk has its own buffer, so the caller may keep using a chunk
- * while the next one is read.
- */
-export async function* readChunks(file: FileHandle): AsyncGenerator<Buffer> {
-  for (let offset = 0; ;) {
-    const chunk = Buffer.allocUnsafe(CHUNK_BYTES)
-    const { bytesRead } = await file.read(chunk, 0, CHUNK_BYTES, offset)
-    if (bytesRead === 0) return
-    offset += bytesRead
-    yield chunk.subarray(0, bytesRead)
-  }
-}
-
 /** Returns an upper bound of the size of a copy. */
 async function dataBytes(directory: string): Promise<number> {
   let sum = 0
@@ -190,11 +160,7 @@ async function dataBytes(directory: string): Promise<number> {
     const path = join(directory, entry.name)
     if (entry.isDirectory() && !NOT_COPIED.has(entry.name)) sum += await dataBytes(path)
     // A file that was deleted since `readdir` counts as 0.
-    if (entry.isFile())
-      sum += await stat(path).then(
-        ({ size }) => size,
-        () => 0,
-      )
+    if (entry.isFile()) sum += (await stat(path).catch(() => null))?.size ?? 0
   }
   return sum
 }

@@ -8,19 +8,19 @@
 
 import { createHash } from 'node:crypto'
 import { existsSync, statSync } from 'node:fs'
-import { access, constants, type FileHandle, open, rm } from 'node:fs/promises'
+import { access, constants, rm, writeFile } from 'node:fs/promises'
 import type { IncomingMessage } from 'node:http'
+import { tmpdir } from 'node:os'
 import { dirname, resolve } from 'node:path'
-import { Option } from 'commander'
 import { did, reportChange } from '../cli/changes.ts'
 import { answerError } from '../cli/client.ts'
 import type { Command } from '../cli/command.ts'
-import { CommandError, EXIT, failure, usageError } from '../cli/command-error.ts'
-import { type Context, parseCount } from '../cli/context.ts'
-import { type Endpoint, fetchAnswer, openDownload, readAnswer } from '../cli/endpoint.ts'
-import { agentEnvironment } from '../cli/installed-service.ts'
-import { certificateProblem } from '../cli/local-agent.ts'
-import { createFilesPrivately } from '../lib/os/files.ts'
+import { CommandError, EXIT, failure, rethrowAsFailure, usageError } from '../cli/command-error.ts'
+import { type Context, parseCount, printResult } from '../cli/context.ts'
+import { fetchAnswer, openDownload, readAnswer } from '../cli/endpoint.ts'
+import { agentEnvironment, certificateProblem, requireValid } from '../cli/local-agent.ts'
+import type { Status } from '../cli/member-statuses.ts'
+import { createFilesPrivately, syncFile } from '../lib/os/files.ts'
 import { existingSqliteFile, removeSqliteFile, replaceSqliteFile } from '../lib/os/sqlite-files.ts'
 import { messageOf } from '../lib/pure/error-message.ts'
 import { type Config, readConfig } from '../platform/settings/config.ts'
@@ -30,10 +30,10 @@ import { SKIP_INDEXES } from './restore-target.ts'
 
 export { addRecoveryOptions, addReplayOptions, type RecoveryOptions } from './recovery/options.ts'
 export type { Recovered } from './recovery/recovery.ts'
-export { addVerifyCommand } from './recovery/verify-command.ts'
+
 export { addScheduleCommands } from './schedule/commands.ts'
 
-/** Loads `recovery/` on demand, so that only a restore loads the state machines. */
+/** Loads `recovery/` on demand, so that only a restore loads the engines. */
 export function loadRecovery(): Promise<typeof import('./recovery/recovery.ts')> {
   return import('./recovery/recovery.ts')
 }
@@ -46,7 +46,7 @@ empty raft_dir. The command prints the settings for that.`
 
 /** Adds `backup` and `restore`. */
 export function addBackupCommands(program: Command): void {
-  const backupCommand = program
+  program
     .command('backup')
     .description('download everything that a node has stored into a file, and verify it')
     .argument('<file>', 'file to create, or - for stdout')
@@ -56,10 +56,7 @@ export function addBackupCommands(program: Command): void {
       'include every write that was acknowledged before the backup; needs a leader',
     )
     .writes(backup)
-  backupCommand.examples(
-    'raft-nginx backup today.sqlite',
-    'raft-nginx backup - | gzip > today.sqlite.gz',
-  )
+    .examples('raft-nginx backup today.sqlite', 'raft-nginx backup - | gzip > today.sqlite.gz')
   const restoreCommand = program
     .command('restore')
     .description('create the first node of a new cluster from a backup')
@@ -72,13 +69,11 @@ export function addBackupCommands(program: Command): void {
       '--cluster-name <name>',
       'name of the new cluster (default: cluster_name in the configuration)',
     )
-    .addOption(
-      new Option(
-        '--skip-indexes <count>',
-        'how many log indexes to skip after the backup: the old cluster may have used them since',
-      )
-        .argParser(parseCount)
-        .default(SKIP_INDEXES),
+    .option(
+      '--skip-indexes <count>',
+      'how many log indexes to skip after the backup: the old cluster may have used them since',
+      parseCount,
+      SKIP_INDEXES,
     )
     .examples(
       'raft-nginx restore --from today.sqlite --config /etc/raft-nginx/agent.json --cluster-name prod-2',
@@ -101,18 +96,10 @@ interface BackupDownload {
   readonly body: IncomingMessage
 }
 
-interface DownloadOptions {
-  readonly endpoints: readonly Endpoint[]
-  /** Whether to include every write that was acknowledged before the request. */
-  readonly consistent: boolean
-  readonly signal: AbortSignal
-}
-
 /** An endpoint that does not answer a health check in this time is skipped. */
 const HEALTH_CHECK_MS = 3_000
 /** The headers come only after the node has copied its data, which can take minutes. */
-const HEADERS_MS = 600_000
-const STALL_MS = 60_000
+const TIMEOUTS = { headersMs: 600_000, stallMs: 60_000 }
 /** An endpoint with one of these statuses is skipped: busy, unavailable, or short of disk space. */
 const SKIPPED_STATUSES = [429, 502, 503, 504, 507]
 
@@ -121,18 +108,14 @@ const SKIPPED_STATUSES = [429, 502, 503, 504, 507]
  * @throws CommandError if an endpoint refuses the request; with exit status 3 if no endpoint can
  * send a backup now
  */
-async function startDownload({
-  endpoints,
-  consistent,
-  signal,
-}: DownloadOptions): Promise<BackupDownload> {
+async function startDownload(context: Context, consistent: boolean): Promise<BackupDownload> {
   const path = `/v1/cluster/backup${consistent ? '?consistent' : ''}`
+  const signal = context.interrupt()
   const problems: string[] = []
-  for (const endpoint of endpoints) {
+  for (const endpoint of context.client.endpoints) {
     try {
       await fetchAnswer(endpoint, { method: 'GET', path: '/livez' }, HEALTH_CHECK_MS)
-      const limits = { signal, headersMs: HEADERS_MS, stallMs: STALL_MS }
-      const incoming = await openDownload(endpoint, path, limits)
+      const incoming = await openDownload(endpoint, path, { signal, ...TIMEOUTS })
       if (incoming.statusCode === 200) return parseHeaders(endpoint.name, incoming)
       const answer = await readAnswer(incoming)
       if (!SKIPPED_STATUSES.includes(answer.status)) throw answerError(answer)
@@ -192,11 +175,9 @@ const CONTENTS_NOT_CHECKED =
 async function backup(
   context: Context,
   file: string,
-  {
-    force = false,
-    consistent = false,
-  }: { readonly force?: boolean; readonly consistent?: boolean },
+  options: { readonly force?: boolean; readonly consistent?: boolean },
 ): Promise<void> {
+  const { force = false, consistent = false } = options
   const toStdout = file === '-'
   if (toStdout && context.stdout.isTTY)
     throw usageError('a backup is binary data; redirect stdout, or name a file')
@@ -210,19 +191,18 @@ async function backup(
   }
 
   if (context.preview) return previewBackup(context, file)
-  const { endpoints } = context.client
-  const download = await startDownload({ endpoints, consistent, signal: context.interrupt() })
+  const download = await startDownload(context, consistent)
   const { endpoint, node, index, term, bytes, sha256 } = download
   const contents = toStdout
     ? await writeToStdout(context, download)
-    : await writeFile(resolve(file), download)
+    : await save(resolve(file), download)
 
   const result = { file, endpoint, node, index, term, bytes, sha256, ...contents }
   const name = toStdout ? 'the backup' : file
   const text = `${name} contains everything that ${node} had applied up to log entry ${index} (${bytes} bytes)`
   // If the backup itself goes to stdout, the report goes to stderr.
   const output = toStdout ? { ...context, stdout: context.stderr as Context['stdout'] } : context
-  // `writeFile` returns `opened: false` if it could not open the backup to check its contents.
+  // `save` returns `opened: false` if it could not open the backup to check its contents.
   const summary = 'opened' in contents ? [text, CONTENTS_NOT_CHECKED] : [text]
   reportChange(output, { summary, json: result })
 }
@@ -233,15 +213,12 @@ async function previewBackup(context: Context, file: string): Promise<void> {
       throw failure(`cannot write ${file}: ${messageOf(error)}`)
     })
   }
-  const { me, appliedIndex: index } = await context.client.get<{
-    me: { id: string }
-    appliedIndex: number
-  }>('/status')
+  const { me, appliedIndex: index } = await context.client.get<Status>('/status')
   const target =
     file === '-'
       ? `${did(context, 'write')} a backup to stdout`
       : `${did(context, existsSync(file) ? 'replace' : 'create')} ${file}`
-  // `did` has conjugated the verb for a preview, such as "would create".
+
   const line = `${target} with everything that ${me.id} has applied, now up to log entry ${index}`
   reportChange(context, { summary: [line], json: { file, node: me.id, index } })
 }
@@ -263,14 +240,13 @@ async function writeToStdout(
 }
 
 /** Saves the download. The file appears complete and durable, or not at all. */
-async function writeFile(path: string, download: BackupDownload): Promise<object> {
+async function save(path: string, download: BackupDownload): Promise<object> {
   const temporary = `${path}.tmp`
   try {
     removeSqliteFile(temporary)
-    await withPrivateFile(temporary, async file => {
-      for await (const chunk of verifiedChunks(download)) await file.writeFile(chunk)
-      await file.sync()
-    })
+    // Only the owner may read the file, since it contains all keys.
+    await writeFile(temporary, verifiedChunks(download), { mode: 0o600 })
+    await syncFile(temporary)
     const contents = await verifyContents(temporary)
     replaceSqliteFile(path, temporary)
     return contents === null ? { cluster: null, opened: false } : { cluster: contents.clusterId }
@@ -286,23 +262,9 @@ async function verifyContents(file: string) {
   // The import is dynamic, so that only this command loads SQLite.
   const verify = await import('./verify.ts').catch(() => null)
   if (!verify?.hasDriver()) return null
-  const { verifyBackup } = verify
-  return verifyBackup(file).catch(error => {
+  return verify.verifyBackup(file).catch(error => {
     throw failure(`the received backup is damaged: ${error.message}`)
   })
-}
-
-async function withPrivateFile(
-  path: string,
-  write: (file: FileHandle) => Promise<void>,
-): Promise<void> {
-  // Only the owner may read the file, since it contains all keys.
-  const file = await open(path, 'w', 0o600)
-  try {
-    await write(file)
-  } finally {
-    await file.close()
-  }
 }
 
 /** Returns the steps to replace the agents' certificates, which name the old cluster. */
@@ -340,7 +302,7 @@ interface RestoreCommandOptions extends RecoveryOptions {
 }
 
 /**
- * Tells whether the restore needs the modules in `recovery/`, which decrypt and replay scheduled
+ * Tells whether the restore needs the files in `recovery/`, which decrypt and replay scheduled
  * backups. A plain file of `backup FILE` does not need them.
  */
 function needsRecovery({ from, ...options }: RestoreCommandOptions): boolean {
@@ -354,12 +316,11 @@ function needsRecovery({ from, ...options }: RestoreCommandOptions): boolean {
 }
 
 /**
- * Restores the data. The imports are dynamic, so that other commands do not load the state
- * machines.
+ * Restores the data. The imports are dynamic, so that other commands do not load the engines.
  */
 async function restoreData(context: Context, options: RestoreCommandOptions, config: Config) {
   if (needsRecovery(options)) {
-    const { recoverIntoDataDirectory } = await import('./recovery/into-data-directory.ts')
+    const { recoverIntoDataDirectory } = await loadRecovery()
     return recoverIntoDataDirectory(context, options, config)
   }
   const operations = await import('./restore.ts')
@@ -375,14 +336,10 @@ async function restore(context: Context, options: RestoreCommandOptions): Promis
   const { clusterName } = options
   const overrides = clusterName === undefined ? {} : { cluster_name: clusterName }
   const source = { file: options.config, env: agentEnvironment(options.config, context.env) }
-  const result = readConfig({ ...source, overrides })
-  if (result.kind === 'faults') throw failure(result.faults.join('\n'))
-  const { config } = result
+  const { config } = requireValid(readConfig({ ...source, overrides }))
 
   createFilesPrivately()
-  const data = await restoreData(context, options, config).catch(error => {
-    throw error instanceof CommandError ? error : failure(messageOf(error))
-  })
+  const data = await restoreData(context, options, config).catch(rethrowAsFailure)
 
   const { identity, backup: origin, position } = data.restored
   const { clusterId, nodeId } = identity
@@ -402,4 +359,41 @@ async function restore(context: Context, options: RestoreCommandOptions): Promis
   ]
   const value = { raftDir: config.raftDir, ...identity, former: origin, position }
   reportChange(context, { summary: lines, json: { ...value, restored: data.report } })
+}
+
+/**
+ * Implements `raft-nginx backups verify`. It replays a backup in a temporary directory as a restore
+ * would, prints what the backup contains, and changes nothing on the host.
+ */
+
+/** `backups verify` replays a backup in a temporary directory as a restore would, and prints what it contains. */
+export function addVerifyCommand(group: Command): void {
+  const command = group
+    .command('verify')
+    .description('try a restore in a temporary directory, and say what it would bring back')
+    .argument('<backup>', 'a directory, s3://BUCKET/PREFIX, or a file')
+    .option(
+      '--machine <name>',
+      'engine of the backup (default: the one that it names, or sqlite-kv)',
+    )
+    // The command asks no agent.
+    .offline()
+    .reads(verify)
+  addRecoveryOptions(command).examples(
+    'raft-nginx backups verify /var/backups/raft-nginx/nas --recovery-key recovery.key',
+  )
+}
+
+async function verify(context: Context, from: string, options: RecoveryOptions): Promise<void> {
+  const { withReplayedBackup, reportLines } = await import('./recovery/recovery.ts')
+  // The backup is replayed in a temporary directory below `scratch`. `say` discards the progress
+  // messages.
+  const request = { ...options, from, scratch: tmpdir(), say: () => {} }
+  const { report, text } = await withReplayedBackup(context, request, recovered => recovered).catch(
+    rethrowAsFailure,
+  )
+  printResult(context, report, [`a restore brings back ${text}`, ...reportLines(report)].join('\n'))
+  // `damaged` lists the newer full backups that were skipped because they cannot be read.
+  if (report.damaged.length > 0)
+    throw failure('a restore is possible, but a full backup is damaged or unreadable')
 }

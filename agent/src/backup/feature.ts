@@ -29,8 +29,8 @@ import {
   type BackupCopy,
   type BackupSource,
   BackupWriter,
+  CHUNK_BYTES,
   InsufficientDiskSpace,
-  readChunks,
   removeLeftoverCopies,
 } from './backup-writer.ts'
 
@@ -56,7 +56,7 @@ export const BACKUP: Feature<BackupWriter> = {
       responses: {
         200: {
           description:
-            'An SQLite database, or (as application/octet-stream) the image of a state machine that keeps its data in memory. X-Raft-Index and X-Raft-Term belong to the last log entry in it. ETag and Repr-Digest are its SHA-256.',
+            'An SQLite database, or (as application/octet-stream) the image of an engine that keeps its data in memory. X-Raft-Index and X-Raft-Term belong to the last log entry in it. ETag and Repr-Digest are its SHA-256.',
           content: { type: 'application/vnd.sqlite3', schema: z.string() },
         },
         400: { description: 'max_stale is not a duration.' },
@@ -85,7 +85,7 @@ export const BACKUP: Feature<BackupWriter> = {
     const directory = config.inMemory ? null : config.raftDir
     return openBackups({ snapshot: () => engine.stateMachine.snapshot(), directory, clusterId })
   },
-  // `off` is the response of the route while this feature is off.
+
   off: refuse(501, 'NO_BACKUP', 'backups are not available from this agent'),
 }
 
@@ -110,7 +110,7 @@ const NO_SPACE: Problem = {
 
 /**
  * `GET /v1/cluster/backup`: everything that this node has applied, as one file. The node first writes a copy to its
- * disk and then sends that copy. So a slow client does not hold up the state machine, and the headers can already
+ * disk and then sends that copy. So a slow client does not hold up the engine, and the headers can already
  * contain the size and digest of the file.
  * @returns the error reply; null once the file was sent or the client has disconnected
  */
@@ -229,7 +229,10 @@ async function copyAndSend(
  */
 async function* chunksOf({ file, bytes }: BackupCopy, release: () => void): AsyncGenerator<Buffer> {
   let sent = 0
-  for await (const chunk of readChunks(file)) {
+  for await (const chunk of file.createReadStream({
+    autoClose: false,
+    highWaterMark: CHUNK_BYTES,
+  })) {
     sent += chunk.length
     if (sent >= bytes) release()
     yield chunk

@@ -6,7 +6,10 @@
 
 import { existsSync } from 'node:fs'
 import { readFile, rm } from 'node:fs/promises'
-import { basename, dirname, join, relative } from 'node:path'
+import { basename, dirname, join } from 'node:path'
+import { namesText } from '../lib/pure/format.ts'
+import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
+import { isWithin } from '../platform/settings/installation-paths.ts'
 import { makeDirectoryDurably, systemDisk, writeFileDurably } from '../store/log/disk.ts'
 import { lockDirectory, UNFINISHED_RESTORE, unexpectedFiles } from '../store/log/identity-file.ts'
 
@@ -33,9 +36,6 @@ export interface RestoreDirectories {
 export class RestoreError extends Error {
   override readonly name = 'RestoreError'
 }
-
-/** The number of file names that an error message lists before it says "and N more". */
-const LISTED_NAMES_MAX = 5
 
 /**
  * The empty data directory into which a backup is restored.
@@ -81,7 +81,7 @@ export class RestoreTarget {
     const names = existsSync(data) ? await target.#namesInData() : []
     refuseNodeData(data, names)
     if (names.includes(UNFINISHED_RESTORE)) return
-    if (names.length > 0) throw notEmptyError(data, names)
+    requireNoFiles(data, names)
     if (existsSync(log)) await target.#requireEmptyLog()
   }
 
@@ -104,9 +104,7 @@ export class RestoreTarget {
   }
 
   async #requireEmpty(): Promise<void> {
-    const { data } = this.#directories
-    const names = await this.#namesInData()
-    if (names.length > 0) throw notEmptyError(data, names)
+    requireNoFiles(this.#directories.data, await this.#namesInData())
     await this.#requireEmptyLog()
   }
 
@@ -116,13 +114,14 @@ export class RestoreTarget {
     await makeDirectoryDurably(systemDisk, log)
     // `unexpectedFiles` returns the names, except harmless ones and those in its second argument.
     const names = unexpectedFiles(await systemDisk.list(log), ['owner.lock'])
-    if (names.length > 0) throw notEmptyError(log, names)
+    requireNoFiles(log, names)
   }
 
   /** Deletes the files that an interrupted restore has left. */
   async #deleteInterrupted(): Promise<void> {
     const { data, log } = this.#directories
-    const markedLog = await readFile(join(data, UNFINISHED_RESTORE), 'utf8').then(parseMarker)
+    const marker = await readFile(join(data, UNFINISHED_RESTORE), 'utf8')
+    const markedLog = parsedOrNull(() => JSON.parse(marker).log)
     // The operator may have configured another log directory since the interrupted restore. Files
     // in that directory do not come from the restore, and must not be deleted.
     if (markedLog !== log) await this.#requireEmptyLog()
@@ -149,7 +148,7 @@ export class RestoreTarget {
   }
 
   #logIsInsideData(): boolean {
-    return isInside(this.#directories.log, this.#directories.data)
+    return isWithin(this.#directories.log, this.#directories.data)
   }
 }
 
@@ -162,25 +161,9 @@ function refuseNodeData(data: string, names: readonly string[]): void {
   }
 }
 
-/** Whether `path` is `directory` itself, or lies below it. */
-export function isInside(path: string, directory: string): boolean {
-  const steps = relative(directory, path)
-  return steps !== '..' && !steps.startsWith('../')
-}
-
-/** Returns the log directory that the marker file names, or null if the file is not JSON. */
-function parseMarker(text: string): unknown {
-  try {
-    return (JSON.parse(text) as { log?: unknown }).log
-  } catch {
-    return null
-  }
-}
-
-function notEmptyError(directory: string, names: readonly string[]): RestoreError {
-  const listed = [...names].sort().slice(0, LISTED_NAMES_MAX).join(', ')
-  const more = names.length > LISTED_NAMES_MAX ? ` and ${names.length - LISTED_NAMES_MAX} more` : ''
-  return new RestoreError(
-    `${directory} is not empty: it contains ${listed}${more}. Restore only into an empty directory`,
+function requireNoFiles(directory: string, names: readonly string[]): void {
+  if (names.length === 0) return
+  throw new RestoreError(
+    `${directory} is not empty: it contains ${namesText(names.toSorted())}. Restore only into an empty directory`,
   )
 }

@@ -1,5 +1,5 @@
 /**
- * Turns a backup file into the data directory of a new cluster's first node: the state machine's
+ * Turns a backup file into the data directory of a new cluster's first node: the engine's
  * files, an empty Raft log, and the identity file. `raft-nginx restore` and `init --from` call it.
  * The identity file names the cluster and the node to which a data directory belongs. The ledger is
  * the set of named records ("lines") that Raft replicates with the membership.
@@ -10,12 +10,13 @@
 import { randomUUID } from 'node:crypto'
 import { mkdtemp, rm, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { syncFile } from '../lib/os/files.ts'
 import { assert } from '../lib/pure/assert.ts'
 import { messageOf } from '../lib/pure/error-message.ts'
 import { RESTORED } from '../platform/restored.ts'
 import type { Config } from '../platform/settings/config.ts'
+import { isWithin } from '../platform/settings/installation-paths.ts'
 import { decodeConfiguration, encodeConfiguration } from '../raft/codec.ts'
 import { type Configuration, FEATURE_LEVEL } from '../raft/configuration.ts'
 import { type LedgerLines, NO_LINES } from '../raft/ledger.ts'
@@ -32,7 +33,7 @@ import { systemDisk } from '../store/log/disk.ts'
 import { saveIdentity } from '../store/log/identity-file.ts'
 import { SegmentLogStore } from '../store/log/segment-log-store.ts'
 import { checksumFile } from '../store/log/snapshot-file.ts'
-import { isInside, RestoreError, RestoreTarget } from './restore-target.ts'
+import { RestoreError, RestoreTarget } from './restore-target.ts'
 import { copyBackup, isDiskFull, notABackup } from './working-copy.ts'
 
 export interface RestoreOptions {
@@ -69,7 +70,7 @@ const WORKING_COPY = 'restore.part'
  *
  * - The new cluster has another name, so that members of the old cluster are refused.
  * - Its log begins after the last entry of the backup and in a higher term. A node that joins
- *   therefore gets a snapshot first, and never applies the log to an empty state machine.
+ *   therefore gets a snapshot first, and never applies the log to an empty engine.
  * - The identity file is written last. Until then agents refuse to start on the directory, and the restore can be
  *   repeated.
  *
@@ -132,7 +133,7 @@ async function checkOptions({ file, config }: RestoreOptions): Promise<void> {
   const stats = await stat(file).catch(() => null)
   if (stats?.isFile() !== true) throw new RestoreError(`${file}: there is no such file`)
   for (const directory of [config.raftDir, config.log.dir]) {
-    if (!isInside(file, directory)) continue
+    if (!isWithin(resolve(file), directory)) continue
     throw new RestoreError(
       `the backup ${file} is in ${directory}, which must be empty; move the backup to another directory`,
     )
@@ -145,17 +146,20 @@ type RestoreJob = RestoreOptions & {
 }
 
 /**
- * Writes the state machine's files and the log.
+ * Writes the engine's files and the log.
  * @param copy a copy of the backup, which may be changed and moved
  */
 async function createStateAndLog(copy: string, restore: RestoreJob): Promise<RestoreResult> {
   const { config, identity } = restore
-  const stateMachine = await openStateMachine(config, identity)
+  const { stateMachine: engine } = await createStateMachine(config.machine, {
+    directory: config.raftDir,
+  })
+  await engine.open(identity)
   let backup: BackupInfo | null = null
   let ledger = NO_LINES
   let header: SnapshotHeader
   try {
-    // The state machine calls this with what it has read from the backup, and gets back the log
+    // The engine calls this with what it has read from the backup, and gets back the log
     // position and the members with which the new cluster starts.
     const begin = (info: BackupInfo): ClusterStart => {
       const { clusterId, applied } = info
@@ -165,23 +169,22 @@ async function createStateAndLog(copy: string, restore: RestoreJob): Promise<Res
       const configuration = encodeConfiguration(singleVoter(config, identity, ledger))
       return { position, configuration }
     }
-    const { index, term, configuration } = await adoptBackup(
-      stateMachine,
-      { file: restore.file, copy },
-      begin,
-    )
-    header = { position: { index, term }, configuration, ...(await describeFile(copy)) }
+    const adopted = await adoptBackup(engine, { file: restore.file, copy }, begin)
+    const { index, term, configuration } = adopted
+    const { checksums, sha256 } = await checksumFile(systemDisk, copy)
+    const id = `restored-${randomUUID()}`
+    header = { position: { index, term }, configuration, id, bytes: checksums.bytes, sha256 }
     restore.onStep('adopted')
-    await stateMachine.restore(copy)
-    await stateMachine.checkpoint()
-    assert(stateMachine.durablePosition().index === index, 'the restored data is durable')
+    await engine.restore(copy)
+    await engine.checkpoint()
+    assert(engine.durablePosition().index === index, 'the restored data is durable')
     restore.onStep('restored')
   } finally {
-    await stateMachine.close()
+    await engine.close()
   }
 
   await createLog(config.log.dir, identity, header)
-  assert(backup !== null, 'the state machine has read which cluster the backup is from')
+  assert(backup !== null, 'the engine has read which cluster the backup is from')
   return { identity, backup, position: header.position }
 }
 
@@ -201,20 +204,6 @@ function newLedger(
   return new Map([...lines].sort(([a], [b]) => (a < b ? -1 : 1)))
 }
 
-type RestorableStateMachine = Pick<
-  StateMachine<never, unknown>,
-  'adopt' | 'restore' | 'checkpoint' | 'durablePosition' | 'close'
->
-
-async function openStateMachine(
-  { machine: name, raftDir }: Config,
-  identity: Identity,
-): Promise<RestorableStateMachine> {
-  const { stateMachine: machine } = await createStateMachine(name, { directory: raftDir })
-  await machine.open(identity)
-  return machine
-}
-
 export interface CopyToAdopt {
   /** The backup's name in error messages. */
   readonly file: string
@@ -223,25 +212,23 @@ export interface CopyToAdopt {
 }
 
 /**
- * Rewrites the copy of a backup so that it belongs to the cluster of the given state machine.
+ * Rewrites the copy of a backup so that it belongs to the cluster of the given engine.
  * @param begin gets the backup's cluster and position, and returns how the new cluster starts
  * @throws RestoreError
  */
 export async function adoptBackup(
-  stateMachine: RestorableStateMachine,
+  engine: Pick<StateMachine<never, unknown>, 'adopt'>,
   { file, copy }: CopyToAdopt,
   begin: (backup: BackupInfo) => ClusterStart,
 ) {
-  if (stateMachine.adopt === undefined) {
-    throw new RestoreError(
-      'the state machine in this configuration does not support restoring a backup',
-    )
+  if (engine.adopt === undefined) {
+    throw new RestoreError('the engine in this configuration does not support restoring a backup')
   }
-  // The state machine's `adopt` syncs only the parts of the file that it changes, so the whole copy
+  // The engine's `adopt` syncs only the parts of the file that it changes, so the whole copy
   // is synced first.
   await syncFile(copy)
   try {
-    return await stateMachine.adopt(copy, begin)
+    return await engine.adopt(copy, begin)
   } catch (error) {
     if (error instanceof RestoreError || isDiskFull(error)) throw error
     const { cause } = error as Error
@@ -308,11 +295,4 @@ async function createLog(
   } finally {
     await log.close()
   }
-}
-
-async function describeFile(
-  file: string,
-): Promise<Pick<SnapshotHeader, 'id' | 'bytes' | 'sha256'>> {
-  const { checksums, sha256 } = await checksumFile(systemDisk, file)
-  return { id: `restored-${randomUUID()}`, bytes: checksums.bytes, sha256 }
 }

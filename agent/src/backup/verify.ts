@@ -1,18 +1,20 @@
 /**
  * Checks that a backup file is intact, after `raft-nginx backup FILE` has downloaded it and before
- * the leader uploads a scheduled one. The check is a module of its own, so that only its callers
+ * the leader uploads a scheduled one. The check is a file of its own, so that only its callers
  * load SQLite.
  */
-import { open, readFile } from 'node:fs/promises'
+import { readFile } from 'node:fs/promises'
+import { readStart } from '../lib/os/files.ts'
 import { loadDriver, openSqlite } from '../lib/os/sqlite-driver.ts'
+import { SQLITE_HEADER } from '../lib/os/sqlite-files.ts'
 import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
 import { decodeImage } from '../store/engines/attached/image.ts'
 
 /** What a backup file contains. */
 export interface BackupContents {
   /**
-   * The format. `image` comes from a state machine that keeps its data in memory. `other` comes
-   * from a state machine with a format of its own, and cannot be checked here.
+   * The format. `image` comes from an engine that keeps its data in memory. `other` comes
+   * from an engine with a format of its own, and cannot be checked here.
    */
   readonly kind: 'sqlite' | 'image' | 'other'
   readonly clusterId: string | null
@@ -20,7 +22,6 @@ export interface BackupContents {
   readonly index: number | null
 }
 
-const SQLITE_HEADER = 'SQLite format 3\0'
 const IMAGE_HEADER = 'RNMI'
 
 /**
@@ -28,7 +29,7 @@ const IMAGE_HEADER = 'RNMI'
  * @throws Error that says what is damaged
  */
 export async function verifyBackup(file: string): Promise<BackupContents> {
-  const header = await readHeader(file)
+  const header = await readStart(file, SQLITE_HEADER.length)
   if (header.startsWith(SQLITE_HEADER)) return verifyDatabase(file)
   if (!header.startsWith(IMAGE_HEADER)) return { kind: 'other', clusterId: null, index: null }
   const { identity, position } = decodeImage(await readFile(file))
@@ -57,15 +58,5 @@ function verifyDatabase(file: string): BackupContents {
     return { kind: 'sqlite', ...row }
   } finally {
     db.close()
-  }
-}
-
-async function readHeader(path: string): Promise<string> {
-  const file = await open(path, 'r')
-  try {
-    const { buffer, bytesRead } = await file.read(Buffer.alloc(16), 0, 16, 0)
-    return buffer.toString('latin1', 0, bytesRead)
-  } finally {
-    await file.close()
   }
 }

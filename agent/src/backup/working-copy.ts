@@ -3,25 +3,24 @@ import { createReadStream, createWriteStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { pipeline as connect } from 'node:stream'
-import { buffer } from 'node:stream/consumers'
 import { pipeline } from 'node:stream/promises'
 import { createGunzip } from 'node:zlib'
 import { NoRoom, requireRoom } from '../lib/os/disk-space.ts'
-import { codeOf, freeSpace } from '../lib/os/files.ts'
+import { codeOf, freeSpace, readStart } from '../lib/os/files.ts'
+import { SQLITE_HEADER } from '../lib/os/sqlite-files.ts'
 import { messageOf } from '../lib/pure/error-message.ts'
 import { BUILT_IN_ENGINES } from '../store/api/built-in-names.ts'
 import { snapshotBytesMax } from '../store/engines/sqlite/checksums/checksum-trailer.ts'
 import { RestoreError } from './restore-target.ts'
 
-const GZIP_HEADER = Buffer.from([0x1f, 0x8b])
-const SQLITE_HEADER = 'SQLite format 3\0'
+const GZIP_HEADER = '\x1f\x8b'
 const LEVEL_HEADER = 'RNLV'
 const HEAD_BYTES = 100
 
-/** The error for a file that the state machine cannot use. */
+/** The error for a file that the engine cannot use. */
 export function notABackup(file: string, reason: string): RestoreError {
   return new RestoreError(
-    `${file} is damaged, or not a backup of the state machine in this configuration: ${reason}`,
+    `${file} is damaged, or not a backup of the engine in this configuration: ${reason}`,
   )
 }
 
@@ -34,11 +33,11 @@ export function isDiskFull(error: unknown): boolean {
 
 /**
  * Copies a backup, and decompresses it if it comes from `raft-nginx backup - | gzip`.
- * @param machine as in the setting `machine`. A state machine of the user's may have any format
+ * @param machine as in the setting `machine`. A custom engine may have any format
  * @throws RestoreError | NoRoom | the error of the operating system
  */
 export async function copyBackup(file: string, copy: string, machine: string): Promise<void> {
-  const isGzip = GZIP_HEADER.equals(await buffer(createReadStream(file, { end: 1 })))
+  const isGzip = (await readStart(file, GZIP_HEADER.length)) === GZIP_HEADER
   const content = (): AsyncIterable<Buffer> => (isGzip ? gunzipped(file) : createReadStream(file))
 
   const head = await headOf(content())

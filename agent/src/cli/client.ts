@@ -46,12 +46,10 @@ export interface ClientRequest extends Request {
 }
 
 class CommandSender extends Sender {
-  readonly #endpoints: readonly Endpoint[]
-  readonly #mayWrite: boolean
-  readonly #writeHeaders: ClientOptions['writeHeaders']
+  readonly #options: ClientOptions
 
   constructor(options: ClientOptions) {
-    const { endpoints, timeoutMs, mayWrite = true, followLeader = true } = options
+    const { endpoints, timeoutMs, followLeader = true } = options
     super({
       endpoints: endpoints.map(({ name }) => name),
       transport: transportTo(endpoints),
@@ -61,22 +59,18 @@ class CommandSender extends Sender {
       followLeader: followLeader && endpoints.every(({ tls }) => tls === undefined),
       interactive: true,
     })
-    this.#endpoints = endpoints
-    this.#mayWrite = mayWrite
-    this.#writeHeaders = options.writeHeaders
+    this.#options = options
   }
 
   override get endpoints(): readonly string[] {
-    return reachableFirst(this.#endpoints).map(({ name }) => name)
+    return reachableFirst(this.#options.endpoints).map(({ name }) => name)
   }
 
   override async send(request: SentRequest): ReturnType<Sender['send']> {
-    assert(
-      this.#mayWrite || request.method === 'GET',
-      'a preview or a read-only command must not send a write',
-    )
+    const { mayWrite = true, writeHeaders } = this.#options
     if (request.method === 'GET') return super.send(request)
-    return super.send({ ...request, headers: { ...this.#writeHeaders, ...request.headers } })
+    assert(mayWrite, 'a preview or a read-only command must not send a write')
+    return super.send({ ...request, headers: { ...writeHeaders, ...request.headers } })
   }
 }
 
@@ -129,11 +123,7 @@ export class Client {
       return { status, headers, body: bufferOf(body) }
     } catch (error) {
       if (!request.signal?.aborted) throw commandErrorOf(error)
-      throw new CommandError(
-        EXIT.unsettled,
-        'the request was cancelled before its response came',
-        null,
-      )
+      throw new CommandError(EXIT.unsettled, 'the request was cancelled before its response came')
     }
   }
 

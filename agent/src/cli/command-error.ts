@@ -1,3 +1,5 @@
+import { messageOf } from '../lib/pure/error-message.ts'
+
 /** Exit statuses. `raft-nginx --help-all` documents them. */
 export const EXIT = {
   done: 0,
@@ -22,7 +24,7 @@ export class CommandError extends Error {
   constructor(
     exitCode: ExitCode,
     message: string,
-    answer: { status: number; code: string } | null,
+    answer: { status: number; code: string } | null = null,
   ) {
     super(message)
     this.exitCode = exitCode
@@ -33,6 +35,11 @@ export class CommandError extends Error {
 
 export function failure(message: string): CommandError {
   return new CommandError(EXIT.failed, message, null)
+}
+
+/** Gives any other error than a `CommandError` the exit status 1. */
+export function rethrowAsFailure(error: unknown): never {
+  throw error instanceof CommandError ? error : failure(messageOf(error))
 }
 
 export function usageError(message: string): CommandError {

@@ -1,6 +1,8 @@
 import { Command as Commander, type Option, type OptionValues } from 'commander'
+import { clusterClock } from '../lib/os/cluster-clock.ts'
+import { originRange } from '../lib/pure/cluster-time.ts'
 import { confirmLosses } from './ask.ts'
-import { askClusterTime } from './cluster-time.ts'
+import { parseBody } from './client.ts'
 import { usageError } from './command-error.ts'
 import type { Context } from './context.ts'
 
@@ -16,6 +18,8 @@ type Action<Args extends unknown[]> = (context: Context, ...args: Args) => Promi
 
 /** What a command may ask of agents. */
 export type Access = 'none' | 'read' | 'write'
+
+type GlobalOptions = { preview?: boolean; config?: string; endpoint?: string[] }
 
 const EMPTY_ENDPOINT =
   'the value of --endpoint is empty, so the command goes to the default cluster; is a variable of your shell not set?'
@@ -119,11 +123,7 @@ export class Command extends Commander {
   #does<Args extends unknown[]>(effect: Effect, action: Action<Args>): this {
     this.effect = effect
     return this.action(async (...args) => {
-      const options = this.optsWithGlobals<{
-        preview?: boolean
-        config?: string
-        endpoint?: string[]
-      }>()
+      const options = this.optsWithGlobals<GlobalOptions>()
       if (effect === 'runs' && options.preview)
         throw usageError(`"${this.name()}" runs a service and has no --preview`)
       const access = effect === 'reads' || options.preview ? 'read' : 'write'
@@ -141,11 +141,19 @@ export class Command extends Commander {
     })
   }
 
+  /** Sets `clusterClock` by an agent, since this host's clock may be wrong. It stays the host's clock if the agent does not tell the time. */
   async #askTimeIfNeeded({ client }: Context): Promise<void> {
     const options = this.opts<{ check?: unknown }>()
     const hasDuration = this.#durationOption !== null && this.#durationOption in options
     // `--check` of a file needs no agent.
-    if (hasDuration && options.check !== true) await askClusterTime(client)
+    if (!hasDuration || options.check === true) return
+    const askedAt = performance.now()
+    const path = '/status?brief=1&time'
+    const answer = await client.send({ method: 'GET', path, repeatable: true })
+    const { timeMs } = answer.status === 200 ? parseBody<{ timeMs?: number }>(answer) : {}
+    clusterClock.adopt(null)
+    if (timeMs !== undefined)
+      clusterClock.keepWithin(originRange(timeMs, askedAt, performance.now()))
   }
 
   /** Exempts values that may be empty from `refuseEmptyArguments`. @param names such as `--except` or `<pool>` */

@@ -2,9 +2,9 @@
 import { statSync } from 'node:fs'
 import { type FileHandle, mkdir, open, realpath, rename, rm } from 'node:fs/promises'
 import { dirname, isAbsolute, join } from 'node:path'
-import { setTimeout as pause } from 'node:timers/promises'
 import { z } from 'zod'
 import { codeOf, decodeText, readPrivately, syncDirectory } from '../lib/os/files.ts'
+import { pollUntil } from '../lib/os/wait.ts'
 import { messageOf } from '../lib/pure/error-message.ts'
 import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
 import { CommandError, failure } from './command-error.ts'
@@ -147,13 +147,11 @@ function isSudoCallers(path: string, env: Env): boolean {
 }
 
 async function lock(path: string): Promise<FileHandle> {
-  for (const deadline = performance.now() + LOCK_WAIT_MS; performance.now() < deadline;) {
-    try {
-      return await open(path, 'wx', 0o600)
-    } catch (error) {
-      if (codeOf(error) !== 'EEXIST') throw error
-    }
-    await pause(20)
-  }
+  const create = (): Promise<FileHandle | null> =>
+    open(path, 'wx', 0o600).catch(error =>
+      codeOf(error) === 'EEXIST' ? null : Promise.reject(error),
+    )
+  const file = await pollUntil(create, { pollMs: 20, timeoutMs: LOCK_WAIT_MS })
+  if (file !== null) return file
   throw new Error(`another command is changing it. If no other command is running, delete ${path}`)
 }

@@ -38,7 +38,7 @@ export interface Context extends ProcessIo {
   readonly joinToken: string | null
   /** the kinds of rules that the scopes of a token may name */
   readonly scopeKinds: readonly ScopeKind[]
-  /** Describes what both halves have stored in a replayed backup. */
+  /** Describes what the store and the site manager have stored in a replayed backup. */
   readonly inspectBackup: (machine: RecordReader) => Promise<Contents>
   /** whether results are printed as JSON */
   readonly json: boolean

@@ -175,11 +175,7 @@ async function open(
       path,
       signal,
       timeoutMs: null,
-      headers: {
-        ...PRECISE_STATUS,
-        ...tokenHeaders(endpoint, method),
-        ...headers,
-      },
+      headers: { ...PRECISE_STATUS, ...tokenHeaders(endpoint, method), ...headers },
       ...(method !== 'GET' && { body: body ?? '' }),
     })
   } catch (error) {
@@ -207,11 +203,8 @@ export async function openDownload(
   const late = new AbortController()
   const timer = setTimeout(() => late.abort(), headersMs)
   try {
-    const incoming = await open(
-      endpoint,
-      { method: 'GET', path },
-      AbortSignal.any([signal, late.signal]),
-    )
+    const either = AbortSignal.any([signal, late.signal])
+    const incoming = await open(endpoint, { method: 'GET', path }, either)
     return incoming.setTimeout(stallMs, () => incoming.destroy())
   } finally {
     clearTimeout(timer)

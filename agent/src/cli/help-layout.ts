@@ -31,27 +31,17 @@ function formatHelp(command: Command, help: Help, isFull: boolean): string {
   if (!isFull && command.overview !== null) return command.overview
   const all = help.visibleOptions(command)
   const everyday = isFull ? null : everydayOptions(command, all)
-  const items: Item[] = [
-    ...help
-      .visibleArguments(command)
-      .map((each): Item => ['Arguments:', help.argumentTerm(each), help.argumentDescription(each)]),
-    ...help
-      .visibleCommands(command)
-      .map(
-        (each): Item => [
-          each.helpGroup() || 'Commands:',
-          help.subcommandTerm(each),
-          help.subcommandDescription(each),
-        ],
-      ),
-    ...(everyday ?? all).map(
-      (each): Item => [
-        everyday ? 'Common options:' : (each.helpGroupHeading ?? 'Options:'),
-        help.optionTerm(each),
-        help.optionDescription(each),
-      ],
-    ),
-  ]
+  const items: Item[] = []
+  for (const each of help.visibleArguments(command))
+    items.push(['Arguments:', help.argumentTerm(each), help.argumentDescription(each)])
+  for (const each of help.visibleCommands(command)) {
+    const heading = each.helpGroup() || 'Commands:'
+    items.push([heading, help.subcommandTerm(each), help.subcommandDescription(each)])
+  }
+  for (const each of everyday ?? all) {
+    const heading = everyday ? 'Common options:' : (each.helpGroupHeading ?? 'Options:')
+    items.push([heading, help.optionTerm(each), help.optionDescription(each)])
+  }
   const sections = [
     `Usage: ${help.commandUsage(command)}`,
     help.boxWrap(help.commandDescription(command), help.helpWidth ?? 80),

@@ -1,18 +1,25 @@
 /** The agent that is installed on this host, as commands find it. */
 
+import { existsSync, readFileSync } from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
 import { messageOf } from '../lib/pure/error-message.ts'
 import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
 import { type SendToAgent, sendToPeerPort } from '../platform/agent-client.ts'
-import { type Config, readConfig } from '../platform/settings/config.ts'
+import { type Config, type ConfigResult, readConfig } from '../platform/settings/config.ts'
 import { readCredentials } from '../store/peers/credentials.ts'
 import { TlsConnector } from '../store/peers/tls-connector.ts'
 import { failure } from './command-error.ts'
+import type { ProcessIo } from './context.ts'
 
 /** @throws CommandError with all errors of the file */
 export function requireConfig(file: string): Config {
-  const result = readConfig({ file, env: {}, overrides: {} })
+  return requireValid(readConfig({ file, env: {}, overrides: {} })).config
+}
+
+/** @throws CommandError with all errors of the configuration */
+export function requireValid(result: ConfigResult): Extract<ConfigResult, { kind: 'config' }> {
   if (result.kind === 'faults') throw failure(result.faults.join('\n'))
-  return result.config
+  return result
 }
 
 /** Null if there is no valid file that this user can read. */
@@ -41,4 +48,32 @@ export function certificateProblem({ peers, clusterName, nodeId }: Config): stri
   } catch (error) {
     return messageOf(error)
   }
+}
+
+/** Settings that an installation gives to the agent's service and not to its configuration file. */
+
+const RAFT_DIR = 'RAFT_NGINX_RAFT_DIR'
+
+/**
+ * The environment of a command that works on an agent's files. On an installed host, `raft_dir` is only in the systemd
+ * unit, so a restore without it would fill a directory that the agent does not read. The caller's own variable wins.
+ * @param configFile the unit is only used if it starts an agent with this file
+ */
+export function agentEnvironment(configFile: string, env: ProcessIo['env']): ProcessIo['env'] {
+  const file = resolve(configFile)
+  // /etc/raft-nginx/agent.json → /etc/systemd/system/raft-nginx.service, also below the --root of an installation.
+  // The unit of a package is in /usr/lib or /lib.
+  const unit = ['..', '../../usr/lib', '../../lib']
+    .map(folder => join(dirname(file), folder, 'systemd/system/raft-nginx.service'))
+    .find(existsSync)
+  if (env[RAFT_DIR] !== undefined || unit === undefined) return env
+  const lines = readFileSync(unit, 'utf8').split('\n')
+  const isItsAgent = lines.some(
+    line => line.startsWith('ExecStart=') && line.endsWith(` --config ${file}`),
+  )
+  const start = `Environment=${RAFT_DIR}=`
+  const setting = lines.find(line => line.startsWith(start))
+  return isItsAgent && setting !== undefined
+    ? { ...env, [RAFT_DIR]: setting.slice(start.length) }
+    : env
 }

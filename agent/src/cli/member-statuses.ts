@@ -101,7 +101,7 @@ export async function fetchMemberStatuses<Fields extends Status = Status>(
     parseBody(await client.expect(request))) as Fields
   onFirst?.(first)
 
-  // An edge (a gateway that is not a Raft member) has no direct connections to members. Its agent
+  // An edge has no direct connections to members. Its agent
   // forwards the request through its parents in the tree of edges, and can reach only voters that
   // way.
   const isEdge = first.tree?.parent !== undefined
@@ -141,25 +141,18 @@ function isForeign(first: Status, other: Status): boolean {
  * Fetches a status on the agents' encrypted port. Returns null without a response, or if this user
  * cannot read the node's key.
  */
-export async function fetchStatusAsNode(
-  local: Config,
-  raftBind = localAddress(local.transport.listen),
-): Promise<Status | null> {
-  return parseBodyIfOk(await askAsNode(local, raftBind))
+export function fetchStatusAsNode(local: Config, raftBind?: string): Promise<Status | null> {
+  return fetchAsNode(local, '/status', STATUS_MS, raftBind)
 }
 
-/** Like `fetchStatusAsNode`, for any path of the agent on this host. */
+/** Like `fetchStatusAsNode`, for any path. @param raftBind default: that of the agent on this host */
 export async function fetchAsNode<Reply>(
   local: Config,
   path: string,
   timeoutMs: number,
+  raftBind = localAddress(local.transport.listen),
 ): Promise<Reply | null> {
-  return parseBodyIfOk(
-    await askAsNode(local, localAddress(local.transport.listen), path, timeoutMs),
-  )
-}
-
-function parseBodyIfOk<Reply>(answer: AgentResponse | undefined): Reply | null {
+  const answer = await askAsNode(local, raftBind, path, timeoutMs)
   return answer?.status === 200 ? JSON.parse(answer.body) : null
 }
 
@@ -200,7 +193,7 @@ async function fetchStatus(client: Client, { id, address, role }: Member): Promi
   const usesTls = endpoints.some(
     ({ secure, tls }) => secure && (token !== null || tls !== undefined),
   )
-  // A read replica (Raft's role `edge`) must not learn the token.
+  // A replica must not learn the token.
   if (usesTls || (token !== null && role === 'edge')) return fetchThroughAgent(client, id)
   try {
     const endpoint = parseEndpoint(address, token)

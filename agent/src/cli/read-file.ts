@@ -1,7 +1,6 @@
 /** Reads a file that a command line names. It may be a pipe such as `<(pass show backup)`, so its size is unknown at first. */
 import { createReadStream } from 'node:fs'
-import { codeOf } from '../lib/os/files.ts'
-import { messageOf } from '../lib/pure/error-message.ts'
+import { whyUnread } from '../lib/os/files.ts'
 import { failure } from './command-error.ts'
 import type { ProcessIo } from './context.ts'
 
@@ -25,7 +24,6 @@ export async function readNamedFile<Content>(
     }
     return await parse(Buffer.concat(chunks.splice(0)))
   } catch (error) {
-    const problem = codeOf(error) === 'ENOENT' ? 'there is no such file' : messageOf(error)
-    throw failure(`cannot read ${file === '-' ? 'standard input' : file}: ${problem}`)
+    throw failure(`cannot read ${file === '-' ? 'standard input' : file}: ${whyUnread(error)}`)
   }
 }

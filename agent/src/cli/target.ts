@@ -70,19 +70,14 @@ export function targetOf(
     throw usageError(
       "the cluster's CA is given without an endpoint: add --endpoint, or set RAFT_NGINX_ENDPOINT",
     )
-  const installed = named.length > 0 ? null : configOrNull(installationPaths('').config)
-  if (named.length > 0)
-    return {
-      endpoints: named.map(name => namedEndpoint(name, token)),
-      installed,
-      contextName: null,
-    }
-  const own = installed === null ? DEFAULT_ENDPOINT : localAddress(installed.server.listen)
-  return {
-    endpoints: [{ ...parseEndpoint(own, token), saysHttp: false }],
-    installed,
-    contextName: null,
+  if (named.length > 0) {
+    const endpoints = named.map(name => namedEndpoint(name, token))
+    return { endpoints, installed: null, contextName: null }
   }
+  const installed = configOrNull(installationPaths('').config)
+  const own = installed === null ? DEFAULT_ENDPOINT : localAddress(installed.server.listen)
+  const endpoints = [{ ...parseEndpoint(own, token), saysHttp: false }]
+  return { endpoints, installed, contextName: null }
 }
 
 /** @throws CommandError if the token would go to another host by plain HTTP unasked */
@@ -184,7 +179,6 @@ function readText(file: string): string {
   try {
     return decodeText(readFileSync(file))
   } catch (error) {
-    const reason = messageOf(error)
-    throw usageError(`cannot read the token file ${file}: ${reason}`)
+    throw usageError(`cannot read the token file ${file}: ${messageOf(error)}`)
   }
 }

@@ -29,11 +29,8 @@ export function userStep(): Step {
 
 export function removeUserStep(): Step {
   const what = `remove the user ${USER}`
-  return actStep(
-    what,
-    () => must('userdel', [USER]),
-    () => !hasUser(),
-  )
+  const isGone = (): boolean => !hasUser()
+  return actStep(what, () => must('userdel', [USER]), isGone)
 }
 
 function hasUser(): boolean {
@@ -119,15 +116,12 @@ function runs(pid: number, { config }: InstallationPaths): boolean {
 
 /** Fails while one of the services runs, because its files are about to be deleted. */
 export function endedStep(places: InstallationPaths): Step {
-  return checkStep(
-    'check that no agent runs',
-    () => {
-      const [pid] = processesOf(places)
-      if (pid !== undefined)
-        throw new Error(
-          `process ${pid} is still running the agent, its relay, its compiler or its companion: stop it first (kill ${pid})`,
-        )
-    },
-    () => processesOf(places).length === 0,
-  )
+  const check = (): void => {
+    const [pid] = processesOf(places)
+    if (pid === undefined) return
+    throw new Error(
+      `process ${pid} is still running the agent, its relay, its compiler or its companion: stop it first (kill ${pid})`,
+    )
+  }
+  return checkStep('check that no agent runs', check, () => processesOf(places).length === 0)
 }

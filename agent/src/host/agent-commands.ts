@@ -1,11 +1,11 @@
 import { resolve } from 'node:path'
 import { InvalidArgumentError } from 'commander'
 import type { Command } from '../cli/command.ts'
-import { failure, usageError } from '../cli/command-error.ts'
+import { usageError } from '../cli/command-error.ts'
 import { type Context, printResult } from '../cli/context.ts'
-import { agentEnvironment } from '../cli/installed-service.ts'
+import { agentEnvironment, requireValid } from '../cli/local-agent.ts'
 import { readConfig } from '../platform/settings/config.ts'
-import { settingShape } from '../platform/settings/shape.ts'
+import { settingShape } from '../platform/settings/settings.ts'
 import { type DevOptions, dev } from './dev.ts'
 
 export interface Services {
@@ -60,9 +60,9 @@ function addDevCommand(program: Command, developMachine: DevelopMachine): void {
   const command = program.command('dev')
   command
     .description(
-      'run a module on this host until Ctrl-C, and deploy it again at each save. Without a file: run a cluster of agents, to try things out',
+      'run a state machine on this host until Ctrl-C, and deploy it again at each save. Without a file: run a cluster of agents, to try things out',
     )
-    .argument('[file]', 'a module, which one agent serves at http://localhost:BASE-PORT')
+    .argument('[file]', 'a state machine, which one agent serves at http://localhost:BASE-PORT')
     .option('--nodes <count>', 'number of agents, 1 to 9', wholeNumberIn(1, 9), 3)
     .option(
       '--base-port <port>',
@@ -71,7 +71,7 @@ function addDevCommand(program: Command, developMachine: DevelopMachine): void {
       8100,
     )
     .option('--data <directory>', 'keep logs and data there (default: in memory)')
-    .option('--env-file <file>', "the module's secrets, as lines of NAME=VALUE")
+    .option('--env-file <file>', "the state machine's secrets, as lines of NAME=VALUE")
     .examples(
       'raft-nginx dev seats.ts --data .data',
       'raft-nginx dev',
@@ -81,7 +81,7 @@ function addDevCommand(program: Command, developMachine: DevelopMachine): void {
     .runs((context, file: string | undefined, { nodes, basePort, data, envFile }: DevFlags) => {
       const common = { basePort, data: data ?? null }
       if (file === undefined) {
-        if (envFile !== undefined) throw usageError('--env-file needs the file of a module')
+        if (envFile !== undefined) throw usageError('--env-file needs the file of a state machine')
         return dev(context, { ...common, nodes })
       }
       if (nodes !== 1 && command.getOptionValueSource('nodes') !== 'default')
@@ -92,12 +92,12 @@ function addDevCommand(program: Command, developMachine: DevelopMachine): void {
 
 function addConfigCommands(program: Command): void {
   const config = program.command('config').description('check the configuration file of an agent')
-  const checkCommand = config
+  config
     .command('check')
     .description('validate a configuration file and list every error')
     .argument('<file>', 'configuration file of an agent')
     .reads(check)
-  checkCommand.examples('raft-nginx config check /etc/raft-nginx/agent.json')
+    .examples('raft-nginx config check /etc/raft-nginx/agent.json')
   config
     .command('schema')
     .description('print the JSON schema of the file, which describes every setting and its default')
@@ -106,8 +106,8 @@ function addConfigCommands(program: Command): void {
 
 /** Reads the file as the agent does, including settings from the environment. */
 function check(context: Context, file: string): void {
-  const result = readConfig({ file, env: agentEnvironment(file, context.env), overrides: {} })
-  if (result.kind === 'faults') throw failure(result.faults.join('\n'))
+  const env = agentEnvironment(file, context.env)
+  const result = requireValid(readConfig({ file, env, overrides: {} }))
   for (const warning of result.warnings) context.stderr.write(`${warning}\n`)
   const { nodeId, nodes } = result.config
   const text = `${resolve(file)} is valid: node ${nodeId}, one of ${nodes.length}`

@@ -4,8 +4,9 @@ import { X509Certificate } from 'node:crypto'
 import { existsSync, readdirSync, readFileSync, realpathSync, rmSync } from 'node:fs'
 import { dirname, isAbsolute, join, relative } from 'node:path'
 import { parseEnv } from 'node:util'
-import { codeOf, decodeAsciiText, decodeText } from '../lib/os/files.ts'
-import { messageOf } from '../lib/pure/error-message.ts'
+import { decodeAsciiText, decodeText, whyUnread } from '../lib/os/files.ts'
+import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
+import { mendTrafficFiles, TRAFFIC_MODES, trafficFiles } from '../nginx/traffic-logs.ts'
 import { type Config, loadConfig } from '../platform/settings/config.ts'
 import { type InstallationPaths, isWithin, USER } from '../platform/settings/installation-paths.ts'
 import { isEdge } from '../platform/settings/tree.ts'
@@ -14,8 +15,7 @@ import { bytesAsText, fileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
 import { HIDDEN } from './program.ts'
 import { must } from './programs.ts'
-import { actStep, type Step } from './steps.ts'
-import { trafficLogSteps } from './traffic-logs.ts'
+import { actStep, checkStep, type Step } from './steps.ts'
 import { serviceVariables } from './units.ts'
 
 export interface HostFile {
@@ -58,9 +58,7 @@ export function readConfigText(file: string): string {
   try {
     return decodeText(readFileSync(file))
   } catch (error) {
-    throw new Error(
-      `${file}: ${codeOf(error) === 'ENOENT' ? 'there is no such file' : messageOf(error)}`,
-    )
+    throw new Error(`${file}: ${whyUnread(error)}`)
   }
 }
 
@@ -108,7 +106,7 @@ export function agentFileSteps(
     ...files.filter(file => !file.rootOnly).map(pathOf),
     ...logs,
   ])
-  const isInstalled = existsSync(places.config) && isSameText(places.config, text)
+  const isInstalled = isSameText(places.config, text)
   return {
     contents: [
       ...(data === undefined ? [] : dataSteps(config, data, owner)),
@@ -178,11 +176,7 @@ export function configNotes({ places }: Host, config: Config, text: string): str
 
 /** Whether the file has this text, in whatever encoding. */
 export function isSameText(file: string, text: string): boolean {
-  try {
-    return readConfigText(file) === text
-  } catch {
-    return false
-  }
+  return parsedOrNull(() => readConfigText(file)) === text
 }
 
 function checkNamedFiles({ root, systemd }: Host, config: Config, coming: readonly string[]): void {
@@ -254,4 +248,19 @@ function renewedFiles({ peers: given }: Config, { peers: installed }: Config): s
     // None is installed yet. If one is invalid, the agent says why.
     return []
   }
+}
+
+/** @param group that of nginx's workers and the agent; null: the files keep the group of this process */
+/** The traffic logs of an installed host. After a boot, systemd-tmpfiles creates the same. */
+function trafficLogSteps(directory: string, group: string | null): Step[] {
+  const owner = group === null ? null : `root:${group}`
+  const files = trafficFiles(directory).map(({ path }) => path)
+  const create = async (): Promise<void> => {
+    mendTrafficFiles(directory, null)
+    if (owner !== null) must('chown', [owner, directory, ...files])
+  }
+  return [
+    folderStep(directory, { mode: TRAFFIC_MODES.directory, owner, keeps: false }),
+    checkStep('', create),
+  ]
 }

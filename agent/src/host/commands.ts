@@ -35,13 +35,10 @@ export function addHostCommands(program: Command): void {
       'apply a new version, an edited agent.json or other options; options that are not given stay as they are',
     )
     .writes((context, options: SetUpOptions) =>
-      report(context, options, host =>
-        refreshHost(
-          host,
-          { settings: options, waitMs: options.wait },
-          host.root === '' ? context.client : undefined,
-        ),
-      ),
+      report(context, options, host => {
+        const client = host.root === '' ? context.client : undefined
+        return refreshHost(host, { settings: options, waitMs: options.wait }, client)
+      }),
     )
   withSetUpOptions(refresh)
     .option(...POLICY_RC)
@@ -63,6 +60,8 @@ export function addHostCommands(program: Command): void {
 
 /** Adds the options of `SetUpOptions`. */
 export function withSetUpOptions(command: Command): Command {
+  const description = 'how long to wait until the agent is ready'
+  const wait = secondsOption('--wait <seconds>', description, DEFAULT_WAIT_MS)
   command
     .option(
       '--listen <address>',
@@ -92,23 +91,17 @@ export function withSetUpOptions(command: Command): Command {
     .option('--no-structure', 'do not run the companion')
     .option(
       '--allow-machines',
-      'run the modules of "machine deploy": every administrator can then run code as the agent\'s user on this host',
+      'run the state machines of "machine deploy": every administrator can then run code as the agent\'s user on this host',
     )
     .addOption(
       // An optional value would take the next word, as in `join --allow-machines MEMBER`.
       new Option(
         '--allow-machines=without-sandbox',
-        "also if this host allows no sandbox: modules can then read the cluster's keys",
+        "also if this host allows no sandbox: state machines can then read the cluster's keys",
       ).implies({ allowMachines: 'without-sandbox' }),
     )
     .option('--no-allow-machines', 'do not run them (default on a new host)')
-    .addOption(
-      secondsOption(
-        '--wait <seconds>',
-        'how long to wait until the agent is ready',
-        DEFAULT_WAIT_MS,
-      ),
-    )
+    .addOption(wait)
   return withPlaceOptions(command)
 }
 
@@ -143,8 +136,7 @@ async function report(
   change: (host: Host) => Promise<Outcome>,
 ): Promise<void> {
   try {
-    const outcome = await change(hostOf(context, options))
-    printOutcome(context, outcome)
+    printOutcome(context, await change(hostOf(context, options)))
   } catch (error) {
     throw failure(messageOf(error))
   }

@@ -11,6 +11,8 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { answerError, type Client, parseBody } from '../cli/client.ts'
 import type { Answer } from '../cli/endpoint.ts'
+import type { ConfigSyncState, Status } from '../cli/member-statuses.ts'
+import { pollUntil } from '../lib/os/wait.ts'
 import { messageOf } from '../lib/pure/error-message.ts'
 import { flatten, named, parseDirectives } from '../nginx/config/syntax.ts'
 import type { Config } from '../platform/settings/config.ts'
@@ -26,11 +28,9 @@ const INCLUDE_TEXT = `# Written by raft-nginx: the folders http.d and upstreams 
 include raft-structure/http*.conf;
 `
 
-interface AgentStatus {
-  readonly me: { readonly id: string }
-  readonly members: readonly { readonly id: string }[]
+interface AgentStatus extends Status {
   readonly reservedPrefix?: string | null
-  readonly structure?: { readonly prefix: string; readonly state: string } | null
+  readonly structure?: (ConfigSyncState & { readonly prefix: string }) | null
   readonly openings?: { readonly problems?: readonly { readonly name: string }[] } | null
 }
 
@@ -141,9 +141,7 @@ export function untilCompanionsRun(client: Client): Promise<void> {
   return untilNoneStarts(async () => [...(await fetchStatuses(client)).values()])
 }
 
-interface CompanionStatus {
-  readonly structure?: { readonly state: string } | null
-}
+type CompanionStatus = Pick<Status, 'structure'>
 
 /** Returns once none of these nodes has a companion that is about to reload nginx for the first time, or after `START_MS`. */
 export async function untilNoneStarts(
@@ -151,17 +149,17 @@ export async function untilNoneStarts(
 ): Promise<void> {
   const isStarting = (status: CompanionStatus | null) =>
     ['none', 'starting', 'pending'].includes(status?.structure?.state ?? '')
-  for (const end = performance.now() + START_MS; performance.now() < end; await sleep(POLL_MS)) {
-    const statuses = await fetch().catch(() => null)
-    if (statuses && !statuses.some(isStarting)) return
-  }
+  const haveStarted = async () => (await fetch().catch(() => null))?.some(isStarting) === false
+  await pollUntil(haveStarted, { pollMs: POLL_MS, timeoutMs: START_MS })
 }
 
 /** Why the installed companion is held; null if it is not. It may be about to notice that the last member is ready. */
 export async function whyConfigSyncWaits(): Promise<string | null> {
   const { configSync: directory } = installationPaths('')
-  const end = performance.now() + 3 * HOLD_POLL_MS
-  while (isCompanionHeld(directory) && performance.now() < end) await sleep(POLL_MS)
+  await pollUntil(() => !isCompanionHeld(directory), {
+    pollMs: POLL_MS,
+    timeoutMs: 3 * HOLD_POLL_MS,
+  })
   return isCompanionHeld(directory) ? bytesAsText(join(directory, HOLD_FILE)) || NOT_ACTIVE : null
 }
 

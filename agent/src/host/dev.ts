@@ -12,15 +12,16 @@ import {
 } from 'node:fs'
 import { createServer, type Server } from 'node:net'
 import { join, resolve } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { failure } from '../cli/command-error.ts'
 import type { ProcessIo } from '../cli/context.ts'
 import { fetchAnswer, parseEndpoint } from '../cli/endpoint.ts'
 import { DEV_PREFIX, DEV_TOKEN_VARIABLE, DEV_VARIABLE } from '../lib/os/dev-agent.ts'
+import { messageIn } from '../lib/os/journal.ts'
 import { entryFile } from '../lib/os/package-files.ts'
 import { listen } from '../lib/os/sockets.ts'
 import { listsSockets } from '../lib/os/tcp-owner.ts'
 import { privateTmp } from '../lib/os/temporary-directory.ts'
+import { pollUntil } from '../lib/os/wait.ts'
 import { messageOf } from '../lib/pure/error-message.ts'
 
 export interface DevOptions {
@@ -205,26 +206,22 @@ async function waitUntilReady(
 ): Promise<void> {
   const deadline = performance.now() + READY_MS
   for (const node of nodes) {
-    while (!interrupted.aborted && !(await isReady(node))) {
+    const isOver = async (): Promise<boolean> => {
+      if (interrupted.aborted || (await isReady(node))) return true
       requireAllRunning(nodes, agents)
-      if (performance.now() > deadline) {
-        // Without `--data`, the log is about to be deleted.
-        const last = `its log ends with: ${lastLogMessage(node)}`
-        throw failure(`${node.id} is not ready after ${READY_MS / 1000} s; ${last}`)
-      }
-      await sleep(POLL_MS)
+      return false
     }
+    if (await pollUntil(isOver, { pollMs: POLL_MS, timeoutMs: deadline - performance.now() }))
+      continue
+    // Without `--data`, the log is about to be deleted.
+    const last = `its log ends with: ${lastLogMessage(node)}`
+    throw failure(`${node.id} is not ready after ${READY_MS / 1000} s; ${last}`)
   }
 }
 
 async function isReady({ http }: DevNode): Promise<boolean> {
-  try {
-    const request = { method: 'GET', path: '/readyz' } as const
-    const answer = await fetchAnswer(parseEndpoint(http), request, 1000)
-    return answer.status === 200
-  } catch {
-    return false
-  }
+  const request = { method: 'GET', path: '/readyz' } as const
+  return (await fetchAnswer(parseEndpoint(http), request, 1000).catch(() => null))?.status === 200
 }
 
 function requireAllRunning(nodes: readonly DevNode[], agents: readonly ChildProcess[]): void {
@@ -239,12 +236,7 @@ function requireAllRunning(nodes: readonly DevNode[], agents: readonly ChildProc
 
 /** The message in the last line of an agent's log, which normally is JSON. */
 function lastLogMessage({ logFile }: DevNode): string {
-  const line = readFileSync(logFile, 'utf8').trim().split('\n').at(-1) ?? ''
-  try {
-    return String((JSON.parse(line) as { msg?: unknown }).msg ?? line)
-  } catch {
-    return line
-  }
+  return messageIn(readFileSync(logFile, 'utf8').trim().split('\n').at(-1) ?? '')
 }
 
 async function stopAgent(agent: ChildProcess): Promise<void> {

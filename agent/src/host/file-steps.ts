@@ -66,11 +66,8 @@ export function takeFileStep(file: string): Step {
 
 /** Deletes a file or directory for good, without undo. A mount point is emptied. */
 export function removeStep(path: string): Step {
-  return actStep(
-    `remove ${path}`,
-    () => removeTree(path),
-    () => !isThere(path),
-  )
+  const isGone = (): boolean => !isThere(path)
+  return actStep(`remove ${path}`, () => removeTree(path), isGone)
 }
 
 function removeTree(path: string): void {
@@ -158,5 +155,20 @@ function replaceFile(
   } finally {
     closeSync(descriptor)
     rmSync(staged, { force: true })
+  }
+}
+
+/** Edits the text of `bytesAsText`. The step reads the file when it runs, because an earlier step may have edited it. */
+export function editStep(what: string, file: string, edit: (text: string) => string): Step {
+  const write = (): Step => fileStep(file, Buffer.from(edit(bytesAsText(file)), 'latin1'))
+  let written: Step | null = null
+  return {
+    what,
+    holds: () => write().holds([]),
+    perform: () => {
+      written = write()
+      return written.perform()
+    },
+    undo: () => written?.undo() ?? null,
   }
 }

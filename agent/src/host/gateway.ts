@@ -38,8 +38,6 @@ export interface GatewaySteps {
   readonly write: readonly Step[]
   readonly reload: readonly Step[]
   readonly hasMemoryReads: boolean
-  /** nginx runs these files already */
-  readonly isCurrent: boolean
 }
 
 /** @throws Error if a setting is invalid */
@@ -58,23 +56,19 @@ export async function gatewaySteps(host: Host, input: GatewayInput): Promise<Gat
   // If a run is interrupted between writing and reloading, this file tells the next one.
   const pending = host.places.reloadPending
   const isCurrent = !existsSync(pending) && changes.every(step => step.holds([]))
-  const { revert, reload } = reloadSteps(host, () => isCurrent)
+  const holds = (): boolean => isCurrent
+  const { revert, reload } = reloadSteps(host, holds)
   const isHeldBack = host.policy.forbidden.includes('reload nginx')
   const quietly = (step: Step): Step => ({
-    ...checkStep('', step.perform, () => isCurrent),
+    ...checkStep('', step.perform, holds),
     undo: async () => {
       await step.undo()
       return null
     },
   })
-  const test = checkStep(
-    'test nginx',
-    () => checkIncluded(host),
-    () => isCurrent,
-  )
+  const test = checkStep('test nginx', () => checkIncluded(host), holds)
   return {
     revert,
-    isCurrent,
     write: [quietly(fileStep(pending, '')), ...changes, orWithoutGeneration(host.places, test)],
     reload: [reload, ...(isHeldBack ? [] : [quietly(takeFileStep(pending))])],
     hasMemoryReads: files.has(`${SNIPPETS}/edge-http.conf`),
@@ -183,7 +177,7 @@ export function gatewayNotes(host: Host, { listen, site }: HostSettings): string
   return [
     ...exposed.map(
       where =>
-        `WARNING: ANYBODY who reaches ${where} has the rights of requests without tokens: what "acl set anonymous" has allowed, or the whole state machine in a cluster of "init --machine"`,
+        `WARNING: ANYBODY who reaches ${where} has the rights of requests without tokens: what "acl set anonymous" has allowed, or the whole engine in a cluster of "init --machine"`,
     ),
     ...(runningNginx(host) === null
       ? ['nginx does not run: start it, so that clients reach the store']

@@ -68,15 +68,11 @@ function changesOf({ folder, files }: Installation): FileChange[] {
 }
 
 async function runRenderer(...args: Parameters<typeof render>): Promise<void> {
-  let code: number
-  try {
-    code = await render(...args)
-  } catch (error) {
-    const message = messageWithCauses(error)
+  const code = await render(...args).catch(error => {
     // `parseArgs` of Node throws these for unknown or incomplete options.
     const isUsageError = error instanceof TypeError && 'code' in error
-    throw isUsageError ? usageError(message) : failure(message)
-  }
+    throw (isUsageError ? usageError : failure)(messageWithCauses(error))
+  })
   // The renderer has printed the reason.
   if (code !== 0) throw new CommandError(EXIT.failed, '', null)
 }

@@ -17,7 +17,7 @@ import { openFilesMaxOf } from '../nginx/file-limits.ts'
 import { configuredLimits } from '../nginx/render/worker-limits.ts'
 import { writesOfWorker } from '../nginx/render/write-limits.ts'
 import { isWithin } from '../platform/settings/installation-paths.ts'
-import { bytesAsText, fileStep } from './file-steps.ts'
+import { bytesAsText, editStep } from './file-steps.ts'
 import type { Host } from './host.ts'
 import { mainFileOf, runningNginx, testNginx } from './nginx.ts'
 import type { Step } from './steps.ts'
@@ -48,7 +48,10 @@ export async function limitSteps(host: Host): Promise<{ steps: Step[]; limits: W
   )
   const stepsFor = (limit: Limit, least: number): Step[] => {
     const file = fileWith(limit) ?? fileWith('events')
-    return file === undefined ? [] : [limitStep(file, limit, least)]
+    if (file === undefined) return []
+    const [former = 'not set'] = find(bytesAsText(file), limit)?.args ?? []
+    const what = `set "${limit} ${Math.max(least, Number(former) || 0)};" in ${file} (was ${former})`
+    return [editStep(what, file, text => withLimit(text, limit, least))]
   }
   const { connections } = RAISED_LIMITS
   const steps = [
@@ -65,23 +68,6 @@ export function lowLimitNotes(host: Host): string[] {
   return [
     `nginx's limits allow each worker only ${thousands(writes)} writes at once, and a larger burst fails in part. To raise them: sudo raft-nginx host refresh --raise-limits`,
   ]
-}
-
-/** The step reads the file when it runs, because an earlier step may have edited it. */
-function limitStep(file: string, limit: Limit, least: number): Step {
-  const write = (): Step =>
-    fileStep(file, Buffer.from(withLimit(bytesAsText(file), limit, least), 'latin1'))
-  const [former = 'not set'] = find(bytesAsText(file), limit)?.args ?? []
-  let written: Step | null = null
-  return {
-    what: `set "${limit} ${Math.max(least, Number(former) || 0)};" in ${file} (was ${former})`,
-    holds: () => write().holds([]),
-    perform: () => {
-      written = write()
-      return written.perform()
-    },
-    undo: () => written?.undo() ?? null,
-  }
 }
 
 /** `worker_connections` gets the comment even if it is high enough: see `HostCapacity.isRaised`. */

@@ -75,7 +75,7 @@ async function add(context: Context, given: string[], options: Options): Promise
     const user = await userOf(name)
     if (user?.name === USER && isOfInstalledHost(options.config))
       throw failure(
-        `modules run as ${USER}, so that user cannot be an operator; nothing was changed`,
+        `state machines run as ${USER}, so that user cannot be an operator; nothing was changed`,
       )
     // A container's user may have only a number.
     if (user === null && !/^\d{1,10}$/.test(name))

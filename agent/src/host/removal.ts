@@ -109,11 +109,8 @@ function stateOf({ places }: Host): string[] {
 
 /** A log outside of our own directories is not deleted: the operator has chosen the place, and may keep more there. */
 function separateLog(host: Host): string[] {
-  const result = readConfig({
-    file: host.places.config,
-    env: serviceEnvironment(host.places),
-    overrides: {},
-  })
+  const { places } = host
+  const result = readConfig({ file: places.config, env: serviceEnvironment(places), overrides: {} })
   if (result.kind === 'faults') return []
   const { dir } = result.config.log
   return stateOf(host).some(folder => isWithin(dir, folder)) ? [] : [dir]
@@ -131,14 +128,10 @@ function checkNoDependents(host: Host, { purge, copy }: Removal, { files }: Befo
       : []),
     ...(purge ? [...stateOf(host), configSyncLink, join(nginx, CONFIG_SYNC_CONF)] : []),
   ]
-  const dependents = dependentsOf({ folder: nginx, files }, doomed)
-  if (dependents.length > 0)
-    throw new Error(
-      [
-        "nginx would not start without raft-nginx, so nothing was removed. First remove these references from nginx's configuration:",
-        ...dependents,
-      ].join('\n  '),
-    )
+  const dependents = dependentsOf(nginx, files, doomed)
+  const refusal =
+    "nginx would not start without raft-nginx, so nothing was removed. First remove these references from nginx's configuration:"
+  if (dependents.length > 0) throw new Error([refusal, ...dependents].join('\n  '))
 }
 
 /** First part: disconnects nginx and stops the services. nginx's configuration never refers to missing files. */
@@ -153,9 +146,7 @@ function retreat(host: Host, { purge, site }: Removal, { files, fault }: Before)
   const changes = [
     ...[...sites].filter(file => isWithin(file, host.root)).flatMap(removeLineSteps),
     ...[
-      join(places.nginx, OWN_SERVER),
-      join(places.nginx, EARLY_CONF),
-      join(places.nginx, CONF),
+      ...[OWN_SERVER, EARLY_CONF, CONF].map(name => join(places.nginx, name)),
       ...[...sites].filter(file => isLineFile(file) && isWithin(file, host.root)),
       ...(keepsLink ? [] : [join(places.nginx, CONFIG_SYNC_CONF), places.configSyncLink]),
     ]
@@ -237,20 +228,15 @@ function cleaning(host: Host, { purge, copy = [] }: Removal): Step[] {
 const OPENS_FILE =
   /^(?:include|js_import|js_preload_object|load_module|(?:access|error)_log|\w+_(?:certificate|certificate_key|crl))$/
 
-interface Configuration {
-  /** directory of nginx.conf */
-  readonly folder: string
-  /** all files that nginx reads */
-  readonly files: readonly string[]
-}
-
 /**
  * Finds the places in the operator's configuration that need files of ours. `nginx -t` cannot: it passes while the
  * files exist, and a package manager deletes them only after it has asked us.
+ * @param folder the directory of nginx.conf
+ * @param files all files that nginx reads
  * @param doomed files and directories that are about to be deleted
  * @returns one line for each place that needs one of them
  */
-function dependentsOf({ folder, files }: Configuration, doomed: readonly string[]): string[] {
+function dependentsOf(folder: string, files: readonly string[], doomed: string[]): string[] {
   const isNamed = (path: string) => doomed.some(each => isWithin(path, each))
   const isDoomed = (path: string) =>
     isNamed(path) || (existsSync(path) && isNamed(realpathSync(path)))
@@ -258,11 +244,8 @@ function dependentsOf({ folder, files }: Configuration, doomed: readonly string[
   const directives = files
     .filter(file => !isDoomed(file) && !isLineFile(file))
     .flatMap(file => {
-      const text = bytesAsText(file)
-      return flatten(parseDirectives(withoutStreamLine(withoutInclude(text)))).map(directive => ({
-        ...directive,
-        file,
-      }))
+      const text = withoutStreamLine(withoutInclude(bytesAsText(file)))
+      return flatten(parseDirectives(text)).map(directive => ({ ...directive, file }))
     })
   const njs = named(directives, 'js_path').map(({ args }) => resolve(folder, args[0] ?? ''))
   const search = { folder, njs, lua: [] }

@@ -3,9 +3,10 @@
 import { existsSync } from 'node:fs'
 import { connect } from 'node:net'
 import { dirname, join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { sendRequest } from '../lib/os/http-request.ts'
+import { messageIn } from '../lib/os/journal.ts'
 import { type HostPort, relaySocketPath } from '../lib/os/sockets.ts'
+import { pollUntil, waitFor } from '../lib/os/wait.ts'
 import {
   type InstallationPaths,
   RELAY_UNIT,
@@ -114,7 +115,7 @@ export function startAdvice(input: ServiceInput, isOutdated: boolean): string {
 }
 
 /** The path of a unix socket, or a TCP port. */
-type Listener = string | HostPort
+export type Listener = string | HostPort
 
 const POLL_MS = 200
 const LIMITS = { timeoutMs: 2_000, bytesMax: 64 * 1024 }
@@ -131,14 +132,18 @@ const START_MS = 120_000
 export async function waitUntilReady(socket: Listener, waitMs: number): Promise<string | null> {
   const checkRuns = watch(UNIT)
   await waitUntilListening(UNIT, socket)
-  const deadline = performance.now() + waitMs
-  for (;;) {
+  const read = async (): Promise<{ reason: string | null }> => {
     const reason = await whyNotReady(socket)
-    if (reason === null) return null
-    checkRuns()
-    if (performance.now() >= deadline) return `${reason}; see "journalctl -u raft-nginx"`
-    await sleep(POLL_MS)
+    if (reason !== null) checkRuns()
+    return { reason }
   }
+  const { reason } = await waitFor({
+    first: await read(),
+    read,
+    pollMs: POLL_MS,
+    waitMs: state => (state.reason === null ? 0 : waitMs),
+  })
+  return reason === null ? null : `${reason}; see "journalctl -u raft-nginx"`
 }
 
 export function relayStep(agentSocket: string): Step {
@@ -149,12 +154,13 @@ export function relayStep(agentSocket: string): Step {
 
 /** Gives up silently if the service is slow. @throws Error with its last words if it exits */
 async function waitUntilListening(unit: Unit, socket: Listener): Promise<void> {
-  const deadline = performance.now() + START_MS
   const checkRuns = watch(unit)
-  while (!(await accepts(socket)) && performance.now() < deadline) {
+  const listens = async (): Promise<boolean> => {
+    if (await accepts(socket)) return true
     checkRuns()
-    await sleep(POLL_MS)
+    return false
   }
+  await pollUntil(listens, { pollMs: POLL_MS, timeoutMs: START_MS })
 }
 
 function accepts(socket: Listener): Promise<boolean> {
@@ -180,27 +186,10 @@ function watch(unit: Unit): () => void {
   return () => {
     if (isActive(unit) && propertyOf(unit, 'InvocationID') === invocation) return
     run('journalctl', ['--sync'])
-    const { ok, text: log } = run('journalctl', [
-      '--quiet',
-      '--output=cat',
-      '--lines=12',
-      `_SYSTEMD_INVOCATION_ID=${invocation}`,
-    ])
-    const lines = ok
-      ? log
-          .split('\n')
-          .filter(Boolean)
-          .map(line => `  ${messageIn(line)}`)
-      : []
+    const options = ['--quiet', '--output=cat', '--lines=12']
+    const { ok, text } = run('journalctl', [...options, `_SYSTEMD_INVOCATION_ID=${invocation}`])
+    const logged = ok ? text.split('\n').filter(Boolean) : []
+    const lines = logged.map(line => `  ${messageIn(line)}`)
     throw new Error([`${unit} has exited; see "journalctl -u ${unit}"`, ...lines].join('\n'))
-  }
-}
-
-/** The agent logs JSON; Node.js and systemd log text. */
-function messageIn(line: string): string {
-  try {
-    return (JSON.parse(line) as { msg?: string }).msg ?? line
-  } catch {
-    return line
   }
 }

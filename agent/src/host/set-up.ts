@@ -3,6 +3,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { Client } from '../cli/client.ts'
+import { localAddress } from '../cli/local-agent.ts'
 import { parseHostPort } from '../lib/os/sockets.ts'
 import { messageOf } from '../lib/pure/error-message.ts'
 import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
@@ -17,12 +18,12 @@ import {
   UNIT,
   UNITS,
   type Unit,
+  USER,
 } from '../platform/settings/installation-paths.ts'
 import { isEdge } from '../platform/settings/tree.ts'
 import { storesTokens } from '../types/token-advice.ts'
 import { userStep } from './account.ts'
 import {
-  type AgentFileSteps,
   agentFileSteps,
   configNotes,
   type FirstData,
@@ -43,7 +44,6 @@ import {
 import { bytesAsText, fileStep, removeStep } from './file-steps.ts'
 import {
   type GatewayInput,
-  type GatewaySteps,
   gatewayNotes,
   gatewaySteps,
   movedGatewayNotes,
@@ -56,20 +56,28 @@ import { limitSteps, lowLimitNotes } from './nginx-limits.ts'
 import { firstOperatorSteps } from './operators.ts'
 import { checkPortIsFree, defaultListen, parseListen } from './own-server.ts'
 import { checkProgram, fingerprint, type Program, runningProgram } from './program.ts'
+import { run } from './programs.ts'
 import {
+  type Listener,
   nginxUnitSteps,
   relayStep,
   type ServiceInput,
   serviceSteps,
   startAdvice,
   waitUntilReady,
+  writtenFiles,
 } from './services.ts'
-import { type GivenSettings, type HostSettings, mergeSettings, settingsStep } from './settings.ts'
+import {
+  type GivenSettings,
+  gatewayOptionIn,
+  type HostSettings,
+  mergeSettings,
+  settingsStep,
+} from './settings.ts'
 import { withoutInclude } from './site.ts'
 import { checkStep, noneRan, type Outcome, outcomeOf, performAll, type Step } from './steps.ts'
 import { streamLineSteps } from './stream-line.ts'
 import { tmpfilesText } from './units.ts'
-import { setUpWithoutNginx } from './without-nginx.ts'
 
 export const DEFAULT_WAIT_MS = 30_000
 
@@ -91,6 +99,14 @@ export interface SetUp {
   readonly keepsStarted?: boolean
 }
 
+/** A `SetUp` whose configuration is valid. */
+interface Job extends Omit<SetUp, 'config'> {
+  readonly config: Config
+  readonly text: string
+  readonly settings: GivenSettings
+  readonly program: Program
+}
+
 /** With `keepsStarted`: the host is set up and stays so, but a service has failed. */
 export class FailedAfterStart extends Error {}
 
@@ -104,68 +120,165 @@ function failAfterStart(error: unknown): never {
  */
 export async function setUpHost(host: Host, request: SetUp): Promise<Outcome> {
   const { config: given = readConfigText(host.places.config), settings = {} } = request
-  const { waitMs = DEFAULT_WAIT_MS } = request
+
   // An invalid file is reported before it is edited.
   parseConfig(host, given)
   const text = withMachineConsent(given, settings)
   const config = parseConfig(host, text)
   checkMachineConsent(host, config, settings)
-  return config.withoutNginx
-    ? setUpWithoutNginx(host, config, { ...request, config: text, waitMs, failAfterStart })
-    : setUpGateway(host, { ...request, config: text })
+  const program = request.copy?.program ?? runningProgram()
+  const job = { ...request, settings, config, text, program }
+  return config.withoutNginx ? setUpWithoutNginx(host, job) : setUpGateway(host, job)
 }
 
-async function setUpGateway(host: Host, request: SetUp): Promise<Outcome> {
+async function setUpGateway(host: Host, job: Job): Promise<Outcome> {
   const { places, systemd } = host
-  const { settings, files, gateway, services, notes } = await prepare(host, request)
+  const { config, text, program } = job
+  const own = config.nodes.find(node => node.id === config.nodeId)
+  // Without tokens, whoever reaches the store's port can use the engine. So that port is on loopback by default.
+  const address = storesTokens(config.machine) ? parseHostPort(own?.address ?? '') : null
+  // Said at once, because a denial may keep the set-up from reaching its notes.
+  if (host.installed === null && isSelinuxEnforcing(host)) host.say(SELINUX_WARNING)
+  const settings = await checkHost(host, job.settings, address?.host ?? '127.0.0.1', program)
+  const base = basePlan(host, job, settings, workerGroup(host))
+  const edits = await editSteps(host, config, job.settings)
+  const gateway = await gatewaySteps(host, { settings, program, config: text, ...edits })
+  const { hasMemoryReads } = gateway
+  const services = { ...base.services, hasMemoryReads, units: unitsOf(config, settings) }
+  const notes = [
+    ...gatewayNotes(host, settings),
+    ...(edits.raisedLimits === null ? lowLimitNotes(host) : []),
+    ...movedGatewayNotes(host, settings, own?.gateway ?? null),
+    ...(hasMemoryReads || settings.edgeReads === 'off' ? [] : [LEFT_OUT]),
+    ...reloadNotes(host, config),
+  ]
+
   const relay = serviceSteps(host, RELAY_UNIT, services)
   const agent = serviceSteps(host, UNIT, services)
   const companion = serviceSteps(host, COMPANION_UNIT, services)
-  const compiler = serviceSteps(host, COMPILER_UNIT, {
-    ...services,
-    causes: [...services.causes, ...gateway.write],
+  const causes = [...services.causes, ...gateway.write]
+  const compiler = serviceSteps(host, COMPILER_UNIT, { ...services, causes })
+  const startsRelay = services.units.includes(RELAY_UNIT) && systemd.mayStart(RELAY_UNIT)
+  const startRelay = [...relay.start, ...(startsRelay ? [relayStep(places.agentSocket)] : [])]
+  // In this order nginx always has somebody to ask: the old agent, then the relay, then the new agent.
+  const start = [...startRelay, ...gateway.reload, ...agent.start]
+  const outcome = await carryOut(host, job, {
+    steps: [
+      systemd.remember(UNITS),
+      gateway.revert,
+      forgetFirstRunStep(places),
+      ...base.steps,
+      ...nginxUnitSteps(places, settings.listen),
+      ...gateway.write,
+      ...[agent, relay, compiler, companion].flatMap(service => service.write),
+      systemd.reload(),
+      ...(job.staysStopped ? gateway.reload : start),
+    ],
+    listener: places.agentSocket,
+    whenReady: [...compiler.start, ...companion.start],
+    cleaning: [places.keptScripts].filter(existsSync).map(removeStep),
+    services: { ...services, causes: [...services.causes, ...agent.write] },
+    notes,
   })
-  const waitMs = request.waitMs ?? DEFAULT_WAIT_MS
+  return { ...outcome, gateway: settings.listen === 'off' ? null : `http://${settings.listen}` }
+}
+
+/** For a node with the setting `without_nginx`: the agent alone. */
+async function setUpWithoutNginx(host: Host, job: Job): Promise<Outcome> {
+  const { places, systemd } = host
+  const option = gatewayOptionIn(job.settings)
+  if (option !== null)
+    throw new Error(
+      `${option} needs nginx. To make this node a gateway, install nginx and take "without_nginx" out of ${places.config}`,
+    )
+  if (hasGateway(host))
+    throw new Error(
+      `${places.config} sets "without_nginx", but this host is a gateway. First run: sudo raft-nginx host remove`,
+    )
+  if (host.root === '') checkProgram(job.program)
+  // With the group that nginx would have, the host can become a gateway later.
+  const group = run('getent', ['group', workerGroup(host)]).ok ? workerGroup(host) : USER
+  const settings = mergeSettings({ ...host.installed }, { nginx: host.nginx })
+  const { steps, services } = basePlan(host, job, settings, group)
+  const agent = serviceSteps(host, UNIT, services)
+  const staysStopped = writtenFiles(places, UNIT).length > 0 && systemd.isTurnedOff(UNIT)
+  const start = staysStopped ? [] : agent.start
+  const plan = {
+    steps: [systemd.remember([UNIT]), ...steps, ...agent.write, systemd.reload(), ...start],
+    listener: parseHostPort(localAddress(job.config.server.listen)) ?? '',
+    services: { ...services, causes: [...services.causes, ...agent.write] },
+  }
+  const outcome = await carryOut(host, { ...job, staysStopped }, plan)
+  return { ...outcome, notes: [...outcome.notes, 'this node has no nginx: it only votes'] }
+}
+
+interface Plan {
+  /** The last of them start the agent. */
+  readonly steps: readonly Step[]
+  /** Its `causes` are the steps after which a running agent is outdated. */
+  readonly services: ServiceInput
+  /** Where the agent says whether it is ready. */
+  readonly listener: Listener
+  readonly whenReady?: readonly Step[]
+  /** If one of these fails, the other steps are not undone. */
+  readonly cleaning?: readonly Step[]
+  readonly notes?: readonly string[]
+}
+
+/** What every node needs: the agent's user, files and directories. It only checks the input, and changes nothing. */
+function basePlan(
+  host: Host,
+  job: Job,
+  settings: HostSettings,
+  group: string,
+): Pick<Plan, 'steps' | 'services'> {
+  const { places, nginx } = host
+  const files = agentFileSteps(host, { ...job, files: job.files ?? [], group })
+  const causes = [...(job.copy?.steps ?? []), ...files.contents]
+  return {
+    steps: [
+      ...(host.root === '' ? [userStep(), ...firstOperatorSteps(places.config, process.env)] : []),
+      ...causes,
+      settingsStep(places, settings),
+      ...files.access,
+      fileStep(places.tmpfiles, tmpfilesText(places, group)),
+    ],
+    services: {
+      places,
+      program: job.program,
+      nginx,
+      group,
+      hasMemoryReads: false,
+      isEdge: isEdge(job.config),
+      writable: files.writable,
+      fingerprint: fingerprint(['agent/dist'], ['package.json']),
+      units: [UNIT],
+      causes,
+    },
+  }
+}
+
+async function carryOut(host: Host, job: Job, plan: Plan): Promise<Outcome> {
+  const { systemd } = host
+  const { services, whenReady = [], cleaning = [] } = plan
   let readiness: Partial<Outcome> = {}
   const wait = checkStep('wait until the agent is ready', async () => {
-    const reason = await waitUntilReady(places.agentSocket, waitMs)
+    const reason = await waitUntilReady(plan.listener, job.waitMs ?? DEFAULT_WAIT_MS)
     readiness = { ready: reason === null, reason }
   })
-  const awaited = services.units.filter(unit => unit === RELAY_UNIT && systemd.mayStart(unit))
-  const startRelay = [...relay.start, ...awaited.map(() => relayStep(places.agentSocket))]
-  const started = [...(systemd.mayStart(UNIT) ? [wait] : []), ...compiler.start, ...companion.start]
-  // In this order nginx always has somebody to ask: the old agent, then the relay, then the new agent.
-  const start = [
-    ...startRelay,
-    ...gateway.reload,
-    ...agent.start,
-    ...(request.keepsStarted ? [] : started),
+  const started = job.staysStopped ? [] : [...(systemd.mayStart(UNIT) ? [wait] : []), ...whenReady]
+  const done = await performAll([...plan.steps, ...(job.keepsStarted ? [] : started)], host)
+  done.push(...(await performAll(cleaning, host)))
+  if (job.keepsStarted) done.push(...(await performAll(started, host).catch(failAfterStart)))
+  const isOutdated = !noneRan(services.causes)(done)
+  const notes = [
+    ...configNotes(host, job.config, job.text),
+    ...(plan.notes ?? []),
+    ...(systemd.runs || host.dryRun ? [] : [startAdvice(services, isOutdated)]),
+    ...(job.staysStopped ? [`${UNIT} is disabled, so it was not started`] : []),
+    ...host.policy.notes('To apply the changes, run: sudo raft-nginx host refresh'),
   ]
-  const steps = [
-    systemd.remember(UNITS),
-    gateway.revert,
-    forgetFirstRunStep(places),
-    ...(host.root === '' ? [userStep()] : []),
-    ...(host.root === '' ? firstOperatorSteps(places.config, process.env) : []),
-    ...services.causes,
-    settingsStep(places, settings),
-    ...files.access,
-    fileStep(places.tmpfiles, tmpfilesText(places, services.group)),
-    ...nginxUnitSteps(places, settings.listen),
-    ...gateway.write,
-    ...[agent, relay, compiler, companion].flatMap(service => service.write),
-    systemd.reload(),
-    ...(request.staysStopped ? gateway.reload : start),
-  ]
-  const done = await performAll(steps, host)
-  done.push(...(await performAll([places.keptScripts].filter(existsSync).map(removeStep), host)))
-  if (request.keepsStarted) done.push(...(await performAll(started, host).catch(failAfterStart)))
-  if (!systemd.runs && !host.dryRun)
-    notes.push(startAdvice(services, !noneRan([...services.causes, ...agent.write])(done)))
-  if (request.staysStopped) notes.push(`${UNIT} is disabled, so it was not started`)
-  notes.push(...host.policy.notes('To apply the changes, run: sudo raft-nginx host refresh'))
-  const url = settings.listen === 'off' ? null : `http://${settings.listen}`
-  return { ...outcomeOf(done, notes), ...readiness, gateway: url }
+  return { ...outcomeOf(done, notes), ...readiness }
 }
 
 /** Applies a new version, an edited agent.json or other settings. @param client of this host's agent */
@@ -219,60 +332,6 @@ async function turnOnConfigSync(host: Host, request: SetUp, client?: Client): Pr
   if (waiting !== null) return { ...outcome, notes: [...outcome.notes, waiting] }
   if (host.systemd.runs) await untilCompanionsRun(client)
   return { ...outcome, notes: [...outcome.notes, 'config sync is active'] }
-}
-
-interface Plan {
-  readonly settings: HostSettings
-  readonly files: AgentFileSteps
-  readonly gateway: GatewaySteps
-  readonly services: ServiceInput
-  readonly notes: string[]
-}
-
-/** Checks all input, and changes nothing. */
-async function prepare(host: Host, request: SetUp): Promise<Plan> {
-  const { places, nginx } = host
-  const text = request.config ?? readConfigText(places.config)
-  const config = parseConfig(host, text)
-  const program = request.copy?.program ?? runningProgram()
-  const own = config.nodes.find(node => node.id === config.nodeId)
-  // Without tokens, whoever reaches the store's port can use the state machine. So that port is on loopback by default.
-  const address = storesTokens(config.machine) ? parseHostPort(own?.address ?? '') : null
-  const nodeHost = address?.host ?? '127.0.0.1'
-  // Said at once, because a denial may keep the set-up from reaching its notes.
-  if (host.installed === null && isSelinuxEnforcing(host)) host.say(SELINUX_WARNING)
-  const settings = await checkHost(host, request.settings ?? {}, nodeHost, program)
-  const group = workerGroup(host)
-  const files = agentFileSteps(host, {
-    config,
-    text,
-    files: request.files ?? [],
-    group,
-    data: request.data,
-  })
-  const edits = await editSteps(host, config, request.settings ?? {})
-  const gateway = await gatewaySteps(host, { settings, program, config: text, ...edits })
-  const services = {
-    places,
-    program,
-    nginx,
-    group,
-    hasMemoryReads: gateway.hasMemoryReads,
-    isEdge: isEdge(config),
-    writable: files.writable,
-    fingerprint: fingerprint(['agent/dist'], ['package.json']),
-    units: unitsOf(config, settings),
-    causes: [...(request.copy?.steps ?? []), ...files.contents],
-  }
-  const notes = [
-    ...configNotes(host, config, text),
-    ...gatewayNotes(host, settings),
-    ...(edits.raisedLimits === null ? lowLimitNotes(host) : []),
-    ...movedGatewayNotes(host, settings, own?.gateway ?? null),
-    ...(gateway.hasMemoryReads || settings.edgeReads === 'off' ? [] : [LEFT_OUT]),
-    ...reloadNotes(host, config),
-  ]
-  return { settings, files, gateway, services, notes }
 }
 
 const SELINUX_WARNING =

@@ -1,12 +1,13 @@
 /** The options with which a host was set up. They are kept in host.json, so that an upgrade need not repeat them. */
 
 import { existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { z } from 'zod'
 import { decodeText } from '../lib/os/files.ts'
 import { messageOf } from '../lib/pure/error-message.ts'
 import type { InstallationPaths } from '../platform/settings/installation-paths.ts'
-import { fileStep } from './file-steps.ts'
-import { optionsOfFirstRelease } from './first-options.ts'
+import { COMPANION_UNIT, CONF, SNIPPETS, UNIT } from '../platform/settings/installation-paths.ts'
+import { bytesAsText, fileStep } from './file-steps.ts'
 import type { Step } from './steps.ts'
 
 const schema = z.object({
@@ -63,5 +64,39 @@ export function installedSettings(places: InstallationPaths): HostSettings | nul
   } catch (error) {
     const reason = error instanceof z.ZodError ? z.prettifyError(error) : messageOf(error)
     throw new Error(`${places.settings} is invalid; correct or delete it: ${reason}`)
+  }
+}
+
+const GATEWAY_OPTIONS = [
+  'listen',
+  'site',
+  'serverName',
+  'writeMode',
+  'writeRate',
+  'edgeReads',
+  'structure',
+  'raiseLimits',
+  'configSync',
+] as const
+
+/** The first of these options that only a gateway can use, as it is typed; null if there is none. */
+export function gatewayOptionIn(given: GivenSettings): string | null {
+  const name = GATEWAY_OPTIONS.find(each => given[each] && given[each] !== 'off')
+  return name ? `--${name.replace(/[A-Z]/, letter => `-${letter.toLowerCase()}`)}` : null
+}
+
+/** Reads the options of a host without host.json, as 1.0.0 has installed it, from its rendered files. */
+
+function optionsOfFirstRelease({ nginx, units }: InstallationPaths): object | null {
+  if (!existsSync(join(units, UNIT)) || !existsSync(join(nginx, CONF))) return null
+  const find = (name: string, pattern: RegExp) => pattern.exec(bytesAsText(join(nginx, name)))?.[1]
+  const hasMemoryReads = find(CONF, /^(include) \S+edge-http\.conf/m) !== undefined
+  return {
+    writeMode: find(`${SNIPPETS}/server.conf`, /^set \$raft_write_mode (\w+);/m),
+    writeRate: find(CONF, /zone=raft_writes:\w+ rate=(\d+)/) ?? '0',
+    edgeReads: hasMemoryReads
+      ? find(`${SNIPPETS}/edge-http.conf`, /^js_shared_dict_zone zone=\w+:(\d+m)/m)
+      : 'off',
+    structure: existsSync(join(units, COMPANION_UNIT)),
   }
 }

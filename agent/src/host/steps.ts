@@ -39,9 +39,7 @@ export async function performAll(steps: readonly Step[], options: StepOptions): 
   const done: Step[] = []
   for (const step of steps) {
     try {
-      if (!isDue(step, done, options)) continue
-      if (!options.dryRun) await step.perform()
-      done.push(step)
+      if (await performIfDue(step, done, options)) done.push(step)
     } catch (error) {
       if (!options.dryRun)
         for (const earlier of done.reverse()) await takeBack(earlier, options.say)
@@ -60,9 +58,7 @@ export async function performEach(steps: readonly Step[], options: StepOptions):
   const faults: string[] = []
   for (const step of steps) {
     try {
-      if (!isDue(step, done, options)) continue
-      if (!options.dryRun) await step.perform()
-      done.push(step)
+      if (await performIfDue(step, done, options)) done.push(step)
     } catch (error) {
       faults.push(`could not ${step.what}: ${messageOf(error)}`)
     }
@@ -71,13 +67,15 @@ export async function performEach(steps: readonly Step[], options: StepOptions):
   return done
 }
 
-function isDue(step: Step, done: readonly Step[], { dryRun, say }: StepOptions): boolean {
+async function performIfDue(step: Step, done: Step[], options: StepOptions): Promise<boolean> {
+  const { dryRun, say } = options
   if (step.leftOut !== undefined) {
     say(`skipped: ${step.what} (${step.leftOut})`)
     return false
   }
   if (step.holds(done)) return false
   if (step.what !== '' && !step.isCheck) say(`${dryRun ? 'would ' : ''}${step.what}`)
+  if (!dryRun) await step.perform()
   return true
 }
 

@@ -6,7 +6,7 @@ import { realpathSync } from 'node:fs'
 import { named, parseDirectives } from '../nginx/config/syntax.ts'
 import { STREAM_BLOCK_LINE, streamPlaceOf } from '../nginx/stream-line.ts'
 import { isWithin } from '../platform/settings/installation-paths.ts'
-import { bytesAsText, fileStep } from './file-steps.ts'
+import { bytesAsText, editStep } from './file-steps.ts'
 import type { Host } from './host.ts'
 import { mainFileOf, testNginx } from './nginx.ts'
 import type { Step } from './steps.ts'
@@ -22,20 +22,7 @@ export async function streamLineSteps(host: Host): Promise<Step[]> {
   const { ownBlock, isIncluded, folder } = streamPlaceOf(files)
   const file = realpathSync(main)
   if (ownBlock || isIncluded || folder !== undefined || !isWithin(file, host.root)) return []
-  // The step reads the file when it runs, because an earlier step may have edited it.
-  const write = (): Step => fileStep(file, Buffer.from(withStreamLine(bytesAsText(file)), 'latin1'))
-  let written: Step | null = null
-  return [
-    {
-      what: `add the include line for TCP and UDP sites to ${file}`,
-      holds: () => write().holds([]),
-      perform: () => {
-        written = write()
-        return written.perform()
-      },
-      undo: () => written?.undo() ?? null,
-    },
-  ]
+  return [editStep(`add the include line for TCP and UDP sites to ${file}`, file, withStreamLine)]
 }
 
 /** Inserts the line before the block `events`. Without that block, the text stays as it is. */

@@ -177,15 +177,11 @@ function execStart(unit: Unit, input: UnitInput): string {
 }
 
 /** The settings that the units give to agent, relay and compiler, in place of those in agent.json. */
-export function serviceVariables({
-  data,
-  agentSocket,
-  traffic,
-}: InstallationPaths): Record<string, string> {
+export function serviceVariables(places: InstallationPaths): Record<string, string> {
   return {
-    RAFT_NGINX_RAFT_DIR: data,
-    RAFT_NGINX_SERVER__SOCKET: agentSocket,
-    RAFT_NGINX_TRAFFIC__DIRECTORY: traffic,
+    RAFT_NGINX_RAFT_DIR: places.data,
+    RAFT_NGINX_SERVER__SOCKET: places.agentSocket,
+    RAFT_NGINX_TRAFFIC__DIRECTORY: places.traffic,
   }
 }
 

@@ -1,17 +1,18 @@
 /**
- * Edge reads must show every write that their nginx has acknowledged. nginx therefore runs a script for each write, which
+ * Memory reads must show every write that their nginx has acknowledged. nginx therefore runs a script for each write, which
  * notes its log index. In a flood of writes the agent notes the index instead, once for a batch, in a file:
  *
- * 1. Its batches for nginx's copy have `noted`. nginx confirms that its edge reads look at the file from now on.
+ * 1. Its batches for nginx's copy have `noted`. nginx confirms that its memory reads look at the file from now on.
  * 2. It waits for `NOTICE_MS`. An nginx that gets no batches, as in a binary upgrade, reads the file once its copy is that old.
  * 3. The agent writes the index to the file before each response, and adds `X-Raft-Noted`. nginx then skips the script.
  * 4. When the flood is over and the copy has reached that index, batches no longer set `noted`. The file outlives the agent.
  *
- * What must never happen: a response has the header, and a later edge read misses its index. So whatever fails, the header is
+ * What must never happen: a response has the header, and a later memory read misses its index. So whatever fails, the header is
  * left out. njs/src/memory-reads/noted-file.ts is nginx's side.
  */
 
 import { closeSync, constants, fchmodSync, openSync, readFileSync, writeSync } from 'node:fs'
+import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
 import type { NodeStatus, ReadOutcome } from '../store/api/node-api.ts'
 
 export const NOTED_HEADER = 'X-Raft-Noted'
@@ -19,7 +20,7 @@ export const NOTED_HEADER = 'X-Raft-Noted'
 export const NOTICE_MS = 2_000
 
 const WINDOW_MS = 500
-/** So many writes in a window are a flood. Edge reads then mostly wait for a write anyway, so the file costs them little. */
+/** So many writes in a window are a flood. Memory reads then mostly wait for a write anyway, so the file costs them little. */
 const FLOOD_WRITES = 100
 const BARRIER_MS = 5_000
 const DIGITS = 15
@@ -49,7 +50,8 @@ export class AcknowledgedWrites {
   constructor(file: string, node: Node) {
     this.#file = file
     this.#node = node
-    this.#noted = indexIn(file)
+    // An earlier agent may have left the file.
+    this.#noted = Number.parseInt(parsedOrNull(() => readFileSync(file, 'utf8')) ?? '', 10) || 0
   }
 
   /** Announces a response that follows in this tick, so that one write to the file serves them all. */
@@ -96,7 +98,7 @@ export class AcknowledgedWrites {
     this.#isConfirmed = readsFile
   }
 
-  /** After a takeover or a restore the log may end before the noted index. Edge reads would wait for it in vain. */
+  /** After a takeover or a restore the log may end before the noted index. Memory reads would wait for it in vain. */
   async #dropLostIndex(): Promise<void> {
     if (this.#sinceAsked !== null || this.#noted <= this.#node.status().appliedIndex) return
     this.#sinceAsked = 0
@@ -136,14 +138,5 @@ export class AcknowledgedWrites {
     }
     this.#noted = index
     return true
-  }
-}
-
-/** What an earlier agent has left; 0 if nothing. */
-function indexIn(file: string): number {
-  try {
-    return Number.parseInt(readFileSync(file, 'utf8'), 10) || 0
-  } catch {
-    return 0
   }
 }

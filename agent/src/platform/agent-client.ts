@@ -19,6 +19,7 @@ import { type HostPort, parseHostPort } from '../lib/os/sockets.ts'
 import { messageOf } from '../lib/pure/error-message.ts'
 import type { Logger } from '../lib/pure/logger.ts'
 import { NODE_ID } from '../lib/pure/node-id.ts'
+import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
 import { asNodeId, type NodeId } from '../raft/types.ts'
 import type { NodeApi } from '../store/api/node-api.ts'
 import type { JoinPeer } from '../store/node/membership.ts'
@@ -147,10 +148,7 @@ export async function sendOnConnection(
   try {
     return await exchange(request, body, whole => openRequest({ ...whole, connect }))
   } finally {
-    opening.then(
-      stream => stream.destroy(),
-      () => {},
-    )
+    opening.then(stream => stream.destroy()).catch(() => {})
   }
 }
 
@@ -174,12 +172,8 @@ async function exchange(
 
 /** The Raft address of the leader, by the operators' port of any agent. That route needs no token. */
 async function leaderRaftAddress(address: string, signal: AbortSignal): Promise<string> {
-  const path = '/v1/status/leader'
-  const { status, body } = await sendToOperatorPort(
-    { address },
-    { method: 'GET', path, signal },
-    '',
-  )
+  const request = { method: 'GET', path: '/v1/status/leader', signal }
+  const { status, body } = await sendToOperatorPort({ address }, request, '')
   const leader: unknown = status === 200 ? JSON.parse(body) : null
   if (typeof leader === 'string' && leader !== '') return leader
   throw new Error(`${address} knows no leader (status ${status})`)
@@ -357,11 +351,6 @@ async function failureOf(
 
 /** The field `detail` of problem JSON; or the beginning of any other body. */
 export function problemDetail(body: string): string {
-  try {
-    const { detail } = JSON.parse(body) as { readonly detail?: unknown }
-    if (typeof detail === 'string') return detail
-  } catch {
-    // not the response of an agent
-  }
-  return JSON.stringify(body.slice(0, 200))
+  const detail: unknown = parsedOrNull(() => JSON.parse(body).detail)
+  return typeof detail === 'string' ? detail : JSON.stringify(body.slice(0, 200))
 }

@@ -1,4 +1,4 @@
-import { setTimeout as pause } from 'node:timers/promises'
+import { pollUntil } from '../lib/os/wait.ts'
 import { namesText } from '../lib/pure/format.ts'
 import type { NewPart } from '../lib/pure/releases.ts'
 
@@ -22,6 +22,5 @@ export async function hasLevelSoon(
   level: number,
 ): Promise<boolean> {
   const hasLevel = (): boolean => node.status().featureLevel >= level
-  for (let ms = 0; ms < WAIT_MS && !hasLevel(); ms += POLL_MS) await pause(POLL_MS)
-  return hasLevel()
+  return (await pollUntil(hasLevel, { pollMs: POLL_MS, timeoutMs: WAIT_MS })) ?? false
 }

@@ -1,6 +1,6 @@
 /**
  * Defines the interface between the agent and its features, such as keys, backups and sites. Each
- * feature has a folder in its half with two entry points: `feature.ts` for the agent and `commands.ts` for
+ * feature has a folder with two entry points: `feature.ts` for the agent and `commands.ts` for
  * the command line. Other folders import only these two files. `main/store-features.ts` and
  * `main/site-manager-features.ts` list the features, and give each the services of the others that it needs.
  *
@@ -15,8 +15,8 @@ import type { Binding, Request, RouteOf } from './http/route.ts'
 import type { Metrics } from './metrics.ts'
 
 /**
- * One feature. `Needs` is what its half in `main/` passes to `start`, usually the services of other
- * features. `Host` is what that half gives to all its features.
+ * One feature. `Needs` is what its list in `main/` passes to `start`, usually the services of other
+ * features. `Host` is what that process gives to all its features.
  */
 export interface Feature<Service, Needs, Host> {
   /** The routes, in the order of the OpenAPI document. */

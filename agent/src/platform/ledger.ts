@@ -1,5 +1,5 @@
 /**
- * The ledger: what every cluster has to remember about who may do what, also one whose state machine has no records. It is
+ * The ledger: what every cluster has to remember about who may do what, also one whose engine has no records. It is
  * part of Raft's configuration, so each change writes all of it: it is for rare changes, and holds no secret.
  *
  *     const old = ledger.get('join/ab12')                                      // any member, as far as it has applied
@@ -9,6 +9,7 @@
  */
 
 import type { Cancel } from '../lib/os/clock.ts'
+import { waitFor } from '../lib/os/wait.ts'
 import { LEDGER_CONFLICT, type LedgerEdit, type LedgerLines, NO_LINES } from '../raft/ledger.ts'
 import type { ChangeOutcome, NodeApi } from '../store/api/node-api.ts'
 import { WriteFailed } from './records.ts'
@@ -56,21 +57,15 @@ export class Ledger {
    * @throws WriteFailed | LedgerRefused
    */
   async change(edits: readonly LedgerEdit[]): Promise<boolean> {
-    const outcome = await this.#propose(edits)
+    const read = (): Promise<ChangeOutcome> =>
+      this.#node.changeMembership({ kind: 'ledger', ledger: edits })
+    const waitMs = ({ kind }: ChangeOutcome): number => (kind === 'change-pending' ? PENDING_MS : 0)
+    const outcome = await waitFor({ first: await read(), read, waitMs, pollMs: RETRY_MS })
     if (outcome.kind === 'applied' || outcome.kind === 'unchanged') return true
     if (outcome.kind === 'change-pending') throw new WriteFailed({ kind: 'overloaded' })
     if (outcome.kind !== 'refused') throw new WriteFailed(outcome)
     if (outcome.why === LEDGER_CONFLICT) return false
     throw new LedgerRefused(outcome.why)
-  }
-
-  async #propose(ledger: readonly LedgerEdit[]): Promise<ChangeOutcome> {
-    const deadline = performance.now() + PENDING_MS
-    for (;;) {
-      const outcome = await this.#node.changeMembership({ kind: 'ledger', ledger })
-      if (outcome.kind !== 'change-pending' || performance.now() >= deadline) return outcome
-      await new Promise(resume => setTimeout(resume, RETRY_MS))
-    }
   }
 
   #lines(): LedgerLines {

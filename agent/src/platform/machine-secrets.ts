@@ -3,7 +3,7 @@
  *
  *     a key of the key file ─decrypts─► the secrets' own key ─decrypts─► the variables
  *
- * The fleet treats their own key like the private key of a certificate: it shares it with edges, and encrypts it again in a
+ * The site manager treats their own key like the private key of a certificate: it shares it with edges, and encrypts it again in a
  * rotation. Changed variables get a new key.
  */
 import { Records } from './records.ts'
@@ -20,5 +20,5 @@ export interface MachineSecrets {
 
 export const MACHINE_SECRETS: Records<MachineSecrets> = new Records('machine-secrets/')
 
-/** The secrets' own key, or why an edge lacks it: the leader has not shared it yet, or no site of the edge needs the module. */
+/** The secrets' own key, or why an edge lacks it: the leader has not shared it yet, or no site of the edge needs the state machine. */
 export type SharedKey = { readonly line: string } | 'coming' | 'withheld'

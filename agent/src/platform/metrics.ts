@@ -63,8 +63,14 @@ export class Metrics {
     )
   }
 
+  /** Publishes the counts of `lib/pure/histogram.ts`, which costs a request a tenth of prom-client's own histogram. */
   histograms(metric: LabelledMetric, samples: readonly (readonly [Counts, Labels])[]): void {
-    new PrecountedHistogram(this.#options(metric), samples)
+    const options = this.#options(metric)
+    const { name, help } = options
+    const values = samples.flatMap(([counts, labels]) => samplesOf(name, counts, labels))
+    // The registry calls this method when it writes its text.
+    const getForPromString = () => ({ name, help, type: 'histogram', values })
+    Object.assign(new Histogram(options), { getForPromString })
   }
 
   /** For thousands of samples, which prom-client would write without a pause. */
@@ -105,31 +111,6 @@ function labelsText(labels: Labels): string {
   return Object.entries(labels)
     .map(([name, value]) => `${name}="${escaped(value)}"`)
     .join()
-}
-
-/** Publishes the counts of `pure/histogram.ts`, which costs a request a tenth of prom-client's own histogram. */
-class PrecountedHistogram extends Histogram {
-  readonly #name: string
-  readonly #help: string
-  readonly #samples: readonly (readonly [Counts, Labels])[]
-
-  constructor(
-    options: { name: string; help: string; labelNames: string[]; registers: Registry[] },
-    samples: readonly (readonly [Counts, Labels])[],
-  ) {
-    super(options)
-    this.#name = options.name
-    this.#help = options.help
-    this.#samples = samples
-  }
-
-  /** The registry calls this when it writes its text. */
-  getForPromString() {
-    const name = this.#name
-    const help = this.#help
-    const values = this.#samples.flatMap(([counts, labels]) => samplesOf(name, counts, labels))
-    return { name, help, type: 'histogram', values }
-  }
 }
 
 function samplesOf(name: string, counts: Counts, labels: Labels) {

@@ -7,12 +7,13 @@
  * - when nginx closes the connection, as it does at a reload or restart
  * - after a failure, until a round succeeds
  *
- * Edge reads share only the connection and the size of batches: their watermark carries a promise about staleness.
+ * Memory reads share only the connection and the size of batches: their watermark carries a promise about staleness.
  */
 
+import { Agent } from 'node:http'
+import type { Socket } from 'node:net'
 import type { Cancel, Clock } from '../lib/os/clock.ts'
-import { RequestFailed } from '../lib/os/http-request.ts'
-import { SocketClient } from '../lib/os/socket-client.ts'
+import { RequestFailed, sendRequest } from '../lib/os/http-request.ts'
 import { messageOf } from '../lib/pure/error-message.ts'
 import type { RowUpdate } from '../types/njs-types.ts'
 
@@ -40,21 +41,32 @@ export type CacheResponse =
   /** The batch may have been applied, or may still be applied later. */
   | { readonly kind: 'timeout' }
 
-/** Posts batches to nginx on this host, over one keepalive connection to its unix socket. */
+/** Posts batches to nginx on this host, one at a time, over one keepalive connection to its unix socket. */
 export class CacheClient {
-  readonly #client: SocketClient
+  readonly #agent = new Agent({ keepAlive: true, maxSockets: 1 })
+  readonly #request: Parameters<typeof sendRequest>[0]
+  #socket: Socket | null = null
 
-  /** @param onClose called when a connection has ended, as at a reload of nginx */
-  constructor(socket: string, timeoutMs: number, onClose: () => void = () => {}) {
-    const bytesMax = RESPONSE_BYTES_MAX
-    this.#client = new SocketClient({ socketPath: socket, timeoutMs, bytesMax, onClose })
+  /** @param onClose called when a connection has ended, as at a reload of nginx, or could not be opened */
+  constructor(socketPath: string, timeoutMs: number, onClose: () => void = () => {}) {
+    this.#request = {
+      socketPath,
+      timeoutMs,
+      agent: this.#agent,
+      method: 'POST',
+      headers: { 'Content-Type': 'application/json' },
+      bytesMax: RESPONSE_BYTES_MAX,
+      onSocket: socket => {
+        if (socket !== this.#socket) this.#socket = socket.once('close', onClose)
+      },
+    }
   }
 
   /** Never rejects. */
   async post(body: string, path = '/apply'): Promise<CacheResponse> {
     try {
-      const response = await this.#client.post(path, body)
-      return { kind: 'answer', status: response.status, body: response.body }
+      const response = await sendRequest({ ...this.#request, path, body })
+      return { kind: 'answer', status: response.status, body: response.body.toString() }
     } catch (error) {
       if (error instanceof RequestFailed && error.isLate) return { kind: 'timeout' }
       return { kind: 'unreachable', why: messageOf(error) }
@@ -62,7 +74,7 @@ export class CacheClient {
   }
 
   close(): void {
-    this.#client.close()
+    this.#agent.destroy()
   }
 }
 

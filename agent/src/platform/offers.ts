@@ -1,4 +1,4 @@
-/** The functions that each half lets the other call. Arguments and results must survive a structured clone. */
+/** The functions that the store and the site manager let each other call. Arguments and results must survive a structured clone. */
 
 import type { Operation } from '../store/api/kv/transaction.ts'
 import type { ChangedObject, Origin } from '../types/changes.ts'
@@ -28,7 +28,7 @@ export interface Absences {
   readonly unlinkedSince: ReadonlyMap<string, number>
 }
 
-/** The store calls these only with the key-value state machine, except for `parseScopes`. */
+/** The store calls these only with the key-value engine, except for `parseScopes`. */
 export type SiteManagerOffers = {
   /** Normalizes scopes that name kinds of rules. @throws Error that names the invalid scope */
   parseScopes(texts: readonly string[]): string[]
@@ -42,7 +42,7 @@ export type SiteManagerOffers = {
   writeLabels(change: LabelChange): Promise<boolean | { readonly refused: string }>
   /** The key of the key file that encrypts stored secrets. The first call chooses it. Works on the leader only. */
   storeKeyId(): Promise<string>
-  /** On an edge: the key with this id, which decrypts the secrets of a module. */
+  /** On an edge: the key with this id, which decrypts the secrets of a state machine. */
   sharedMachineKey(name: string, id: string): Promise<SharedKey>
   /** Calls a method of `SiteSecrets`. */
   siteSecrets(method: keyof SiteSecrets, args: readonly unknown[]): Promise<unknown>

@@ -20,6 +20,7 @@ import type { z } from 'zod'
 import { bufferOf } from '../lib/os/buffers.ts'
 import type { Cancel, Clock } from '../lib/os/clock.ts'
 import { assert } from '../lib/pure/assert.ts'
+import { parsedOrNull } from '../lib/pure/parsed-or-null.ts'
 import { makePortable } from '../lib/pure/portable-errors.ts'
 import { encodeCommand, type KvCommand } from '../store/api/kv/command.ts'
 import type { AnswerTo, KvAnswer, KvQuery } from '../store/api/kv/query.ts'
@@ -33,7 +34,7 @@ import {
 import type { NodeApi, WriteOutcome } from '../store/api/node-api.ts'
 import type { ChangeFeed } from '../store/engines/kv/change-feed.ts'
 
-/** A node, or its state machine. */
+/** A node, or its engine. */
 export interface RecordReader {
   query(query: KvQuery): KvAnswer | PromiseLike<KvAnswer>
 }
@@ -75,11 +76,7 @@ export class Stored<Value> {
 
   /** Null if this version does not understand the record. */
   checked(schema: z.ZodType<Value>): Value | null {
-    try {
-      return schema.safeParse(this.json()).data ?? null
-    } catch {
-      return null
-    }
+    return parsedOrNull(() => schema.safeParse(this.json()).data) ?? null
   }
 }
 
@@ -107,7 +104,7 @@ export class Records<Value> {
   /** Like `get`, for a caller that cannot wait. @param machine must answer synchronously */
   getNow(machine: RecordReader, id = ''): Stored<Value> | null {
     const answer = machine.query({ kind: 'get', key: this.#key(id) })
-    assert('kind' in answer && answer.kind === 'get', 'the state machine answers synchronously')
+    assert('kind' in answer && answer.kind === 'get', 'the engine answers synchronously')
     return answer.row && new Stored(id, answer.row.value, answer.row)
   }
 
@@ -149,7 +146,7 @@ export class Records<Value> {
   /** Like `all`, for a caller that cannot wait. @param machine must answer synchronously */
   allNow(machine: RecordReader): Stored<Value>[] {
     const answer = machine.query(this.#allQuery())
-    assert('kind' in answer, 'the state machine answers synchronously')
+    assert('kind' in answer, 'the engine answers synchronously')
     return this.#recordsIn(answer)
   }
 

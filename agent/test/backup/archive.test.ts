@@ -2,9 +2,16 @@ import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { readFileSync, statSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
-import { Decrypter } from 'age-encryption'
+import { Readable } from 'node:stream'
+import { gzipSync } from 'node:zlib'
+import { Decrypter, Encrypter } from 'age-encryption'
 import t, { type Test } from 'tap'
-import { createRecoveryKey, packAndEncrypt } from '../../src/backup/archive/archive.ts'
+import { pack } from 'tar-stream'
+import {
+  createRecoveryKey,
+  decryptAndUnpack,
+  packAndEncrypt,
+} from '../../src/backup/archive/archive.ts'
 import { fullBackupPath, logFilePath } from '../../src/backup/archive/names.ts'
 import { openSeries } from '../../src/backup/archive/reader.ts'
 import { DirectoryStorage } from '../../src/backup/storage/directory.ts'
@@ -109,10 +116,16 @@ t.test('the operator chooses among several series', async t => {
 t.test('a file that unpacks to too much is refused', async t => {
   const { root, storage } = place(t)
   const manifest = { format: 1, cluster: 'prod', node: 'n', version: '1.2.0', timeMs: 1, index: 1 }
-  const put = (path: string, kind: string, bytes: number, agentJson = '{}') => {
-    const label = { manifest: { ...manifest, kind }, keyFile: '', agentJson }
-    const data = { bytes, content: [Buffer.alloc(512)] }
-    return storage.put(path, packAndEncrypt(label, data, key.recipient))
+  /** The header of the data states `size`, and the archive ends soon after it. */
+  const put = async (path: string, kind: string, size: number, agentJson = '{}') => {
+    const tar = pack()
+    tar.entry({ name: 'manifest.json' }, JSON.stringify({ ...manifest, kind }))
+    tar.entry({ name: 'agent.json' }, agentJson)
+    tar.entry({ name: 'data', size }).write(Buffer.alloc(2048))
+    const pieces: Buffer[] = []
+    for await (const piece of tar as AsyncIterable<Buffer>)
+      if (pieces.push(piece) && piece.length === 2048) break
+    return storage.put(path, await encrypted(Buffer.concat(pieces)))
   }
   const path = fullBackupPath('prod-0000000a/', manifest)
   await put(path, 'full', 2 ** 47)
@@ -124,4 +137,39 @@ t.test('a file that unpacks to too much is refused', async t => {
   await put(path, 'full', 512, ' '.repeat(17 * 2 ** 20))
   const again = await openSeries(directory(root), [key.secret], null)
   await t.rejects(again.fetch(again.backups[0], join(root, 'copy')), /more than 16 MiB/)
+})
+
+async function encrypted(tar: Buffer): Promise<Readable> {
+  const encrypter = new Encrypter()
+  encrypter.addRecipient(key.recipient)
+  return Readable.from([await encrypter.encrypt(gzipSync(tar))])
+}
+
+t.test('an archive of empty blocks is refused, and so is one without data', async t => {
+  const receiver = { begin() {}, write() {} }
+  for (const bytes of [1024, 8 * 2 ** 20]) {
+    const file = await encrypted(Buffer.alloc(bytes))
+    await t.rejects(decryptAndUnpack(file, [key.secret], receiver), /not a backup of raft-nginx/)
+  }
+})
+
+t.test('data that fails, or has another size than stated, makes no archive', async t => {
+  const manifest = {
+    format: 1,
+    kind: 'full',
+    cluster: 'c',
+    node: 'n',
+    version: '',
+    timeMs: 1,
+    index: 1,
+  } as const
+  const label = { manifest, keyFile: '', agentJson: '' }
+  const packed = (content: AsyncIterable<Uint8Array> | Uint8Array[]) =>
+    Readable.from(packAndEncrypt(label, { bytes: 10, content }, key.recipient)).toArray()
+  async function* failing() {
+    yield Buffer.alloc(5)
+    throw new Error('bad sector')
+  }
+  await t.rejects(packed(failing()), /bad sector/)
+  await t.rejects(packed([Buffer.alloc(5)]), /Size mismatch/)
 })

@@ -157,7 +157,7 @@ t.test('a damaged, missing or wrong backup is refused, and the directory stays e
   await t.rejects(attempt({}, directory), /there is no such file/)
   await t.rejects(
     attempt({ machine: 'sql' }),
-    /not a backup of the state machine in this configuration: its tables/,
+    /not a backup of the engine in this configuration: its tables/,
   )
   await t.rejects(attempt({ machine: 'nosuch' }), /nosuch/)
   await t.rejects(attempt({ machine: COUNTER }), /not a backup of the state machine/)

@@ -7,7 +7,7 @@ import { ROOTS } from '../../../scripts/lib/matrix.ts'
 import { portTakenBy } from '../../../scripts/lib/ports.ts'
 import { launch, type Started } from '../../../scripts/lib/processes.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import { createS3Client } from '../../src/backup/storage/s3-client.ts'
+import { createS3Client } from '../../src/backup/storage/s3-connection.ts'
 import { type Owner, temporaryDirectory } from '../whole-cluster/harness.ts'
 
 const FOLDER = join(ROOTS, 'seaweedfs')

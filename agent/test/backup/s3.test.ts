@@ -238,22 +238,18 @@ t.test('a private CA is trusted, also through a proxy', async t => {
   t.equal(proxy.seen.length, 1, 'NO_PROXY')
 })
 
-t.test('a storage that the proxy does not reach is used directly, with a warning', async t => {
+t.test('no request goes round a proxy that has failed', async t => {
   const mock = await S3Mock.start(t)
   const proxy = await startProxy(t, mock)
   Object.assign(process.env, { http_proxy: proxy.url })
-  const written = t.capture(process.stderr, 'write', () => true)
-  const storage = storageAt(mock.place)
-  await put(storage)
-  t.ok(await hasFile(storage))
-  t.strictSame(proxy.seen, ['PUT'])
-  t.match(
-    written.args().join(),
-    /^WARNING: .*responds 407.*password of the proxy.*add 127.0.0.1 to NO_PROXY\n$/,
+  await t.rejects(
+    put(storageAt(mock.place)),
+    /responds 407.*password of the proxy.*add 127.0.0.1 to NO_PROXY$/,
   )
+  t.strictSame([proxy.seen, mock.requests], [['PUT'], []])
 })
 
-t.test('the probe of "backups set" gets past a proxy that never responds, and says so', async t => {
+t.test('the probe of "backups set" names a proxy that never responds', async t => {
   const mock = await S3Mock.start(t)
   const silent = createServer(() => {})
   await once(silent.listen(0, '127.0.0.1'), 'listening')
@@ -261,8 +257,11 @@ t.test('the probe of "backups set" gets past a proxy that never responds, and sa
   Object.assign(process.env, { HTTP_PROXY: `127.0.0.1:${(silent.address() as AddressInfo).port}` })
   const { recipient } = await createRecoveryKey()
   const access = { place: mock.place, credentials: MOCK_CREDENTIALS }
-  const { warnings } = await TASKS.probe(access, { marker: 'm1', leaves: false, recipient }, null)
-  t.match(warnings.join('\n'), /^connecting without the proxy.*no response in 3 s.*NO_PROXY$/)
+  await t.rejects(
+    TASKS.probe(access, { marker: 'm1', leaves: false, recipient }, null),
+    /through the proxy.*no response in 3 s.*NO_PROXY$/,
+  )
+  t.strictSame(mock.requests, [])
 })
 
 t.test('a proxy may be named without a scheme, and one that is unusable is warned of', async t => {

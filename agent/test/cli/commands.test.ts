@@ -20,7 +20,7 @@ t.test('wrong usage has exit status 2 and names the mistake', async t => {
     [['agent'], /--config/],
     [['dev', '--nodes', '0'], /from 1 to 9/],
     [['dev', 'app.ts', '--nodes', '3'], /runs one agent/],
-    [['dev', '--env-file', '.env'], /needs the file of a module/],
+    [['dev', '--env-file', '.env'], /needs the file of a state machine/],
     [['nginx', 'render', '--nope'], /--nope/],
     [['config', 'chek'], /unknown command 'chek'/],
   ]

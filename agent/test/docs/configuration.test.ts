@@ -2,7 +2,7 @@
 
 import { readFileSync } from 'node:fs'
 import t from 'tap'
-import { settingShape } from '../../src/platform/settings/shape.ts'
+import { settingShape } from '../../src/platform/settings/settings.ts'
 
 /** The part of the JSON schema that the page repeats. */
 interface Shape {

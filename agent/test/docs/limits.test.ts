@@ -219,7 +219,7 @@ const RULES: Readonly<Record<string, string>> = {
   ),
   'DNS queries in one lookup of a name': count(constantIn('lib/os/dns-records.ts', 'QUERIES_MAX')),
   'DNS lookups in a row whose partial responses lack a record': count(
-    numberIn('lib/os', 'export const LOOKUPS_KEPT = '),
+    numberIn('lib/os', 'const LOOKUPS_KEPT = '),
   ),
   'earlier configurations that old workers still run after optional reloads': count(
     numberIn('nginx', 'export const LINGERING_MAX = '),
@@ -651,7 +651,7 @@ const UNPACKED: Readonly<Record<string, string>> = {
     constantIn('backup', 'LABEL_BYTES_MAX'),
   ),
   'blocks without content in the tar archive of a backup': count(
-    constantIn('backup/archive/tar.ts', 'HEADERS_MAX'),
+    constantIn('backup/archive/archive.ts', 'HEADERS_MAX'),
   ),
   'one part of a change in the history': bytes(constantIn('sites/undo', 'UNPACKED_PART_BYTES_MAX')),
 }

@@ -10,8 +10,9 @@ import {
   switchWrite,
   TOKENS,
 } from '../../../agent/src/access/tokens/acl.ts'
-import { type Access, ANONYMOUS, PrefixRules } from '../../../agent/src/access/tokens/token.ts'
+import { ANONYMOUS } from '../../../agent/src/access/tokens/token.ts'
 import { createPublicAccessReader, encodeKey } from '../../../agent/src/keys/memory-reads/rows.ts'
+import { type Access, PrefixRules } from '../../../agent/src/platform/http/prefix-rules.ts'
 import { commit } from '../../../agent/src/platform/records.ts'
 import { seedOf } from '../../../agent/test/seed.ts'
 import { SimulatedNode } from '../../../agent/test/server/http/simulated-node.ts'

@@ -17,7 +17,7 @@ import type { MemberStatus } from '../../store/api/node-api.ts'
 export const STORE_KEY_PATH = '/v1/certificates/store-key'
 const KEY_REQUEST_MS = 3_000
 
-/** The fleet's record of the key that encrypts certificates, for requests that name no key. */
+/** The site manager's record of the key that encrypts certificates, for requests that name no key. */
 const KEY_IN_USE = new Records<{ readonly keyId: string }>('certs/secrets/')
 
 /** Its service is the path of the key file. */

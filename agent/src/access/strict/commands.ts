@@ -36,9 +36,9 @@ async function setMode(context: Context, mode: string): Promise<void> {
   const { client, preview } = context
   const before = await client.get<StrictSetting>(STRICT_PATH)
   const after = { strict: mode === 'on' }
-  // A `repeatable` request may be sent again if its response is lost.
+
   if (!preview) await client.expect({ ...jsonRequest('PUT', STRICT_PATH, after), repeatable: true })
-  // `did` returns "switched", or "would switch" in a preview.
+
   const line =
     before.strict === after.strict
       ? `unchanged: strict mode is ${mode}`

@@ -20,8 +20,8 @@ import type { Feature } from '../../server/feature.ts'
 const LEADER_WAIT_MS = 1_000
 
 /**
- * By default, these routes need the role `admin`. With `needsKeys`, they work only if the state
- * machine is the key-value store.
+ * By default, these routes need the role `admin`. With `needsKeys`, they work only if the engine
+ * is the key-value store.
  */
 const COMMON = { ...FOR_ADMINS, name: 'strict', needsKeys: true, tag: 'cluster' } as const
 

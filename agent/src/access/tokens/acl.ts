@@ -3,7 +3,7 @@
  * clients send, and an accessor, which is its public id. Only the hash of the secret is stored, so
  * a backup or a stolen disk contains nothing that can be used as a token.
  *
- * Tokens are records in the state machine (`platform/records.ts`), and each node checks them in its
+ * Tokens are records in the engine (`platform/records.ts`), and each node checks them in its
  * own data, without asking the leader. So a revoked token stops working on a node when that node
  * applies the revocation, normally milliseconds after the leader has answered.
  *
@@ -17,11 +17,8 @@ import { join } from 'node:path'
 import type { z } from 'zod'
 import type { Calls } from '../../lib/children/calls.ts'
 import { devToken } from '../../lib/os/dev-agent.ts'
-import {
-  type Rights as CallerRights,
-  type Standing,
-  sessionTagOf,
-} from '../../platform/http/permissions.ts'
+import { type Rights, type Standing, sessionTagOf } from '../../platform/http/permissions.ts'
+import { PrefixRules } from '../../platform/http/prefix-rules.ts'
 import type { SiteManagerOffers } from '../../platform/offers.ts'
 import {
   cachedUntilChange,
@@ -34,14 +31,7 @@ import type { Operation } from '../../store/api/kv/transaction.ts'
 import type { ChangeFeed } from '../../store/engines/kv/change-feed.ts'
 import { PLAIN_SCOPES, parseScopes } from '../../types/scope-text.ts'
 import { Scopes, type SiteOfPool, splitScope } from '../../types/scopes.ts'
-import {
-  ANONYMOUS,
-  hashSecret,
-  PrefixRules,
-  type StoredToken,
-  storedSwitch,
-  storedToken,
-} from './token.ts'
+import { ANONYMOUS, hashSecret, type StoredToken, storedSwitch, storedToken } from './token.ts'
 
 type StoredSwitch = z.infer<typeof storedSwitch>
 
@@ -64,7 +54,7 @@ export interface AclSource {
   version(): number
   /**
    * Returns the tokens, which are parsed again only after a change.
-   * @throws while the state machine cannot be read
+   * @throws while the engine cannot be read
    */
   state(): State
   /** Returns the time of the last applied log entry, in Unix ms. */
@@ -83,8 +73,6 @@ export interface Token extends StoredToken {
   readonly createIndex: number
   readonly modifyIndex: number
 }
-
-type Rights = CallerRights & { readonly rules: PrefixRules }
 
 interface State {
   readonly enabled: boolean
@@ -122,7 +110,7 @@ const DEV_HASH = hashSecret(devToken() ?? '')
 const DEV_RIGHTS = { ...OPERATOR, accessor: 'dev', name: 'dev', expiresAt: null }
 const NO_TOKENS = stateOf(null, [])
 
-/** The source for state machines without keys, which cannot store tokens. */
+/** The source for engines without keys, which cannot store tokens. */
 export const NO_ACL: AclSource = {
   isOpen: false,
   version: () => 0,
@@ -148,7 +136,7 @@ export class Acl {
     this.source = source
   }
 
-  /** Whether operators need a token too. @throws while the state machine cannot be read */
+  /** Whether operators need a token too. @throws while the engine cannot be read */
   get enabled(): boolean {
     return this.source.state().enabled
   }
@@ -213,7 +201,7 @@ export class Acl {
   }
 
   /**
-   * Normalizes scopes. Only the fleet knows the kinds of rules, such as `pool`.
+   * Normalizes scopes. Only the site manager knows the kinds of rules, such as `pool`.
    * @throws Error that names the invalid scope | SiteManagerAway
    */
   async parseScopes(texts: readonly string[]): Promise<string[]> {
@@ -221,15 +209,6 @@ export class Acl {
     return arePlain || !this.#siteManager
       ? parseScopes([], texts)
       : this.#siteManager.call('parseScopes', texts)
-  }
-
-  /** Whether `bootstrap` may create a first token once more. */
-  get isResetRequested(): boolean {
-    return this.source.reset.isRequested()
-  }
-
-  finishReset(): void {
-    this.source.reset.finish()
   }
 
   /** The time at which the lifetime of a new token begins, Unix ms. */
@@ -290,20 +269,10 @@ function parseToken(record: Stored<StoredToken>): ParsedToken | null {
   const stored = record.checked(storedToken)
   if (stored === null) return null
   const token = { ...stored, accessor, createIndex, modifyIndex }
-  const rights = { ...rightsOfToken(token), expiresAt: token.expiresAt }
+  const { role, name, rules, allow = [], expiresAt } = stored
+  const limits = { rules: new PrefixRules(rules), scopes: new Scopes(allow), expiresAt }
+  const rights = { role, accessor, name, unrestricted: role === 'admin', ...limits }
   return { record, token, sessionTag: sessionTagOf(accessor), rights }
-}
-
-function rightsOfToken({ role, accessor, name, rules, allow = [] }: Token): Rights {
-  const unrestricted = role === 'admin'
-  return {
-    role,
-    accessor,
-    name,
-    unrestricted,
-    rules: new PrefixRules(rules),
-    scopes: new Scopes(allow),
-  }
 }
 
 /**
@@ -313,7 +282,7 @@ function rightsOfToken({ role, accessor, name, rules, allow = [] }: Token): Righ
 const RESET_FILE = 'acl-bootstrap-reset'
 
 export interface AclSourceOptions {
-  /** The state machine, which must answer queries synchronously. */
+  /** The engine, which must answer queries synchronously. */
   readonly stateMachine: RecordReader
   /** Announces the changes of keys that this node applies. */
   readonly feed: RecordFeed & Pick<ChangeFeed, 'logTimeMs'>
@@ -324,7 +293,7 @@ export interface AclSourceOptions {
   readonly isOpen?: boolean
 }
 
-/** Reads tokens from this node's state machine. */
+/** Reads tokens from this node's engine. */
 export function aclSource(options: AclSourceOptions): AclSource {
   const { stateMachine, feed, wallMs, directory, isOpen = false } = options
   const file = directory === null ? null : join(directory, RESET_FILE)

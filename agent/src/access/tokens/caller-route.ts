@@ -1,10 +1,6 @@
 /**
  * Defines `GET /v1/caller`, which says what the sender of the request may do. The web page and the
  * previews of commands call this route, so that they offer no action that would be refused.
- *
- * A token's `accessor` is its public id, and is null for a request without a token. Its `rules`
- * give access to keys by prefix, and its scopes (`allow`) name what else it may change, such as
- * `pool:shop`.
  */
 
 import { checkOperator, isTreatedAsOperator } from '../../platform/http/access.ts'
@@ -62,7 +58,7 @@ function describeCaller(acl: Acl, request: Request): CallerJson | Refusal {
 
 /**
  * Tells whether the leader refuses a request without a token if this node forwards it. It does
- * so for an edge, and for a read replica (a member with the role `edge`).
+ * so for an edge, and for a replica.
  */
 function needsTokenToForward({ node }: Request['api']): boolean {
   const { id, members, edge } = node.status()

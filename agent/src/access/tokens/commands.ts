@@ -2,10 +2,6 @@
  * Defines the command `raft-nginx acl`, which switches access tokens on and off, and adds, changes
  * and revokes them through `/v1/cluster/acl`. An accessor is a token's public id. A preview sends
  * no change, so this file repeats the leader's checks to predict the result.
- *
- * A token's `rules` give access to keys by prefix, such as `app/=write`. Its scopes (`allow`) name
- * what else it may change, such as `pool:shop`. The switch (`SwitchJson`) says whether tokens are
- * on.
  */
 
 import { InvalidArgumentError } from 'commander'
@@ -18,6 +14,7 @@ import { type Context, formatTable, printResult } from '../../cli/context.ts'
 import { revokeUnlessShown } from '../../cli/shown-once.ts'
 import { parseDuration } from '../../lib/pure/duration.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
+import { ACCESS, type PrefixRule } from '../../platform/http/prefix-rules.ts'
 import { parseScopes } from '../../types/scope-text.ts'
 import {
   type CreatedToken,
@@ -26,7 +23,7 @@ import {
   type TokenList,
   ttl as ttlSchema,
 } from './api-types.ts'
-import { ACCESS, ANONYMOUS, type PrefixRule, scopesFault, tokenFields } from './token.ts'
+import { ANONYMOUS, scopesFault, tokenFields } from './token.ts'
 
 const ACL = '/v1/cluster/acl'
 const TOKENS = `${ACL}/tokens`
@@ -86,15 +83,16 @@ export function addAclCommands(program: Command): void {
     .command('add')
     .alias('create')
     .description('create a token and print its secret')
-  addTokenOptions(createCommand, 'create').writes(create)
-  createCommand.examples(
-    'raft-nginx acl add --name app --rule app/=write --rule app/secret/=deny --ttl 720h',
-    'raft-nginx acl add --name viewer --rule /fsm/seats/=read',
-    'raft-nginx acl add --name prometheus --role monitor',
-    'raft-nginx acl add --name deploy --allow pool:shop --allow site:shop.example',
-    'raft-nginx acl add --name ci --allow deploy:seats',
-    "raft-nginx acl add --name fail2ban --allow 'ban:fail2ban.*'",
-  )
+  addTokenOptions(createCommand, 'create')
+    .writes(create)
+    .examples(
+      'raft-nginx acl add --name app --rule app/=write --rule app/secret/=deny --ttl 720h',
+      'raft-nginx acl add --name viewer --rule /fsm/seats/=read',
+      'raft-nginx acl add --name prometheus --role monitor',
+      'raft-nginx acl add --name deploy --allow pool:shop --allow site:shop.example',
+      'raft-nginx acl add --name ci --allow deploy:seats',
+      "raft-nginx acl add --name fail2ban --allow 'ban:fail2ban.*'",
+    )
   acl.command('list').description('list all tokens, without their secrets').reads(list)
   acl
     .command('show')
@@ -109,7 +107,7 @@ export function addAclCommands(program: Command): void {
   addTokenOptions(updateCommand, 'update')
     .option('--no-allow', 'remove all its scopes')
     .writes(update)
-  updateCommand.examples('raft-nginx acl set anonymous --rule public/=read')
+    .examples('raft-nginx acl set anonymous --rule public/=read')
   acl
     .command('remove')
     .alias('delete')
@@ -190,7 +188,7 @@ const RESET_STEPS =
 
 async function bootstrap(context: Context): Promise<void> {
   await confirmClosedSites(context)
-  // `did` conjugates a verb: "switched", or in a preview "would switch".
+
   const line = `${did(context, 'switch')} tokens on, with a first admin token`
   if (context.preview) {
     if ((await context.client.get<SwitchJson>(ACL)).bootstrapped) {
@@ -305,10 +303,8 @@ async function update(context: Context, accessor: string, options: TokenOptions)
   if (context.preview) {
     if (before === undefined) throw failure('no token has this accessor; see "raft-nginx acl list"')
     after = predictToken(context, before, options)
-    await requireAdminIfEnabled(
-      context,
-      (tokens ?? []).map(token => (token === stored ? after : token)),
-    )
+    const changed = (tokens ?? []).map(token => (token === stored ? after : token))
+    await requireAdminIfEnabled(context, changed)
   } else {
     const request = jsonRequest('PUT', pathOf(accessor), tokenBody(options))
     after = parseBody(await context.client.expect({ ...request, repeatable: true }))
@@ -322,11 +318,8 @@ async function update(context: Context, accessor: string, options: TokenOptions)
 async function remove(context: Context, accessor: string): Promise<void> {
   const tokens = await stateBefore(context, fetchTokens)
   const before = tokens?.find(token => token.accessor === accessor)
-  if (context.preview)
-    await requireAdminIfEnabled(
-      context,
-      (tokens ?? []).filter(token => token !== before),
-    )
+  const others = (tokens ?? []).filter(token => token !== before)
+  if (context.preview) await requireAdminIfEnabled(context, others)
   else await deleteToken(context.client, accessor)
 
   const line =
@@ -401,13 +394,7 @@ function requireAdmin(tokens: readonly Token[]): void {
 }
 
 function tokenBody({ name, role, ttl, rule, allow }: TokenOptions): object {
-  return {
-    name,
-    role,
-    ttl,
-    ...(allow !== undefined && { allow: allow || [] }),
-    ...(rule !== undefined && { rules: rule }),
-  }
+  return { name, role, ttl, allow: allow === false ? [] : allow, rules: rule }
 }
 
 function pathOf(accessor: string): string {

@@ -15,7 +15,7 @@ export const TOKENS = {
   routes: [CALLER_ROUTE, ...TOKEN_ROUTES],
   start({ engine, node, config, clock, siteManager }): Acl {
     const isOpen = config.anonymousAccess === true
-    // Only the key-value state machine (`keys`) can store tokens.
+    // Only the key-value engine (`keys`) can store tokens.
     if (engine.kind !== 'keys') return new Acl({ ...NO_ACL, isOpen })
     // The feed tells `Acl` when the stored tokens may have changed.
     const feed = engine.changes
@@ -29,10 +29,10 @@ export const TOKENS = {
 } satisfies Feature<Acl>
 
 /**
- * Returns a reader that queries the state machine directly, because a request's token must be
+ * Returns a reader that queries the engine directly, because a request's token must be
  * checked synchronously.
  *
- * A direct query bypasses the node, so the node would not notice a damaged state machine, and every
+ * A direct query bypasses the node, so the node would not notice a damaged engine, and every
  * request would fail for ever. A failed query is therefore repeated through the node. The node then
  * stops, and is repaired at its next start.
  */

@@ -1,37 +1,23 @@
 /**
  * Creates, changes and revokes access tokens, and switches tokens on and off, for the routes in
- * `routes.ts`. An accessor is a token's public id. Only the leader changes tokens: its state
- * machine has every acknowledged change, so checks such as "the last admin token stays" never work
+ * `routes.ts`. An accessor is a token's public id. Only the leader changes tokens: its engine
+ * has every acknowledged change, so checks such as "the last admin token stays" never work
  * on old data.
- *
- * `Acl` holds the tokens that this node has applied. A token's `rules` give access to keys by
- * prefix, and `allow` lists its scopes: what else it may change, such as `pool:shop`. A
- * `RecordedWrite` pairs an `operation` on the store with an `object`, which describes that change
- * for the cluster's history.
  */
 
+import { randomUUID } from 'node:crypto'
 import { assert } from '../../lib/pure/assert.ts'
 import { parseDuration } from '../../lib/pure/duration.ts'
+import { recordChange } from '../../platform/history/record.ts'
 import { type Refusal, refuse } from '../../platform/http/reply.ts'
+import { commit, type RecordNode } from '../../platform/records.ts'
+import type { Operation } from '../../store/api/kv/transaction.ts'
+import { verbOf } from '../../types/change-words.ts'
+import type { ChangedObject, Origin } from '../../types/changes.ts'
 import { SCOPED_MARK } from '../../types/scopes.ts'
 import { type Acl, switchWrite, TOKENS, type Token } from './acl.ts'
 import type { CreatedToken, NewToken, SwitchJson, TokenChange, TokenJson } from './api-types.ts'
-import {
-  commitWrites,
-  type RecordedWrite,
-  switchHistoryObject,
-  tokenHistoryObject,
-  type Writer,
-} from './recording.ts'
-import {
-  ANONYMOUS,
-  hashSecret,
-  newAccessor,
-  newSecret,
-  type StoredToken,
-  scopesFault,
-  type TokenFields,
-} from './token.ts'
+import { ANONYMOUS, hashSecret, newSecret, type StoredToken, scopesFault } from './token.ts'
 
 /**
  * The number of tokens is limited, because each node reads all tokens again whenever one of them
@@ -75,10 +61,7 @@ export async function setSwitch(
 ): Promise<SwitchJson | Refusal> {
   if (enabled === acl.enabled) return switchStatus(acl)
   if (enabled && permanentAdmins(acl).length === 0) return LAST_ADMIN
-  await commitWrites(writer, {
-    operation: switchWrite(enabled),
-    object: switchHistoryObject(!enabled, enabled),
-  })
+  await commitWrites(writer, recordedSwitch(acl, enabled, switchWrite(enabled)))
   return switchStatus(acl)
 }
 
@@ -101,7 +84,7 @@ export async function deleteToken(
   accessor: string,
 ): Promise<{ deleted: string } | Refusal> {
   if (isLastAdmin(acl, accessor)) return LAST_ADMIN
-  const object = tokenHistoryObject(accessor, findToken(acl, accessor), null)
+  const object = tokenHistoryObject(acl, accessor, null)
   await commitWrites(writer, { operation: TOKENS.delete(accessor), object })
   return { deleted: accessor }
 }
@@ -117,18 +100,17 @@ export async function bootstrap(
   denied: Refusal | null,
 ): Promise<CreatedToken | Refusal> {
   const isReset = acl.bootstrapped
-  if (isReset && !acl.isResetRequested) return BOOTSTRAPPED
+  if (isReset && !acl.source.reset.isRequested()) return BOOTSTRAPPED
   if (denied !== null) return denied
 
-  const fields = { name: 'bootstrap', role: 'admin', rules: [], expiresAt: null } as const
+  const fields = { name: 'bootstrap', role: 'admin', expiresAt: null } as const
   const created = generateToken(acl, { ...fields, rules: [] })
   // `ifIndex: 0` requires that the switch was never stored. So of two simultaneous requests, the
   // second one fails.
-  const operation = switchWrite(true, isReset ? {} : { ifIndex: 0 })
-  const switchOn = { operation, object: switchHistoryObject(acl.enabled, true) }
+  const switchOn = recordedSwitch(acl, true, switchWrite(true, isReset ? {} : { ifIndex: 0 }))
   if (!(await commitWrites(writer, switchOn, created.write))) return BOOTSTRAPPED
 
-  if (isReset) acl.finishReset()
+  if (isReset) acl.source.reset.finish()
   return withSecret(acl, created)
 }
 
@@ -141,24 +123,23 @@ export async function changeToken(
   const old = findToken(acl, accessor)
   if (old === null && accessor !== ANONYMOUS) return NO_TOKEN
 
-  const { ttl } = body
   const current = old ?? NEW_ANONYMOUS
-  const fields = { ...current, ...givenFields(body) }
-  if (accessor === ANONYMOUS && (fields.role !== 'client' || ttl !== undefined)) {
+  const { name = current.name, role = current.role, rules = current.rules } = body
+  const { allow = current.allow, ttl } = body
+  if (accessor === ANONYMOUS && (role !== 'client' || ttl !== undefined)) {
     const detail =
       'the token anonymous always has the role client and never expires; send no role and no ttl'
     return refuse(400, 'BAD_BODY', detail)
   }
-  const fault = scopesFault({ ...fields, accessor })
+  const fault = scopesFault({ accessor, role, allow })
   if (fault !== null) return refuse(400, 'BAD_BODY', fault)
 
   const expiresAt = ttl === undefined ? current.expiresAt : expiryOf(acl, ttl)
-  const isPermanentAdmin = fields.role === 'admin' && expiresAt === null
+  const isPermanentAdmin = role === 'admin' && expiresAt === null
   if (!isPermanentAdmin && isLastAdmin(acl, accessor)) return LAST_ADMIN
 
-  const { hash, name, role, rules, allow } = fields
-  const token = { hash, name, role, rules, allow, expiresAt }
-  const write = tokenWrite(acl, { accessor, token, index: old?.modifyIndex ?? 0 })
+  const token = { hash: current.hash, name, role, rules, allow, expiresAt }
+  const write = tokenWrite(acl, accessor, token, old?.modifyIndex ?? 0)
   return (await commitToken(writer, write)) ?? tokenJsonOrRefusal(acl, accessor)
 }
 
@@ -173,19 +154,6 @@ const NEW_ANONYMOUS: StoredToken = {
   role: 'client',
   rules: [],
   expiresAt: null,
-}
-
-/**
- * Returns only the fields that the body has, because an undefined field must not replace a stored
- * one.
- */
-function givenFields({ name, role, rules, allow }: TokenChange): Partial<TokenFields> {
-  return {
-    ...(name !== undefined && { name }),
-    ...(role && { role }),
-    ...(rules && { rules }),
-    ...(allow && { allow }),
-  }
 }
 
 /** Commits the write of a token. Returns null on success. */
@@ -204,10 +172,7 @@ export function tokenJsonOrRefusal(acl: Acl, accessor: string): TokenJson | Refu
 }
 
 /** Returns a new token with its secret, which no later response shows again. */
-function withSecret(
-  acl: Acl,
-  { accessor, secret }: Pick<CreatedToken, 'accessor' | 'secret'>,
-): CreatedToken | Refusal {
+function withSecret(acl: Acl, { accessor, secret }: GeneratedToken): CreatedToken | Refusal {
   const token = findToken(acl, accessor)
   return token === null ? NO_TOKEN : { ...tokenJson(acl, token), secret }
 }
@@ -225,17 +190,8 @@ export function tokenJson(acl: Acl, token: Token): TokenJson {
   const { accessor, name, role, rules, allow, expiresAt, createIndex, modifyIndex } = token
   const expires = expiresAt === null ? null : new Date(expiresAt).toISOString()
   const expired = acl.hasExpired(token)
-  return {
-    accessor,
-    name,
-    role,
-    rules,
-    ...(allow && { allow }),
-    expires,
-    expired,
-    createIndex,
-    modifyIndex,
-  }
+  const indexes = { createIndex, modifyIndex }
+  return { accessor, name, role, rules, ...(allow && { allow }), expires, expired, ...indexes }
 }
 
 function findToken(acl: Acl, accessor: string): Token | null {
@@ -252,38 +208,33 @@ function permanentAdmins({ tokens }: Acl): readonly Token[] {
   return tokens.filter(({ role, expiresAt }) => role === 'admin' && expiresAt === null)
 }
 
-interface GeneratedToken {
-  readonly accessor: string
-  readonly secret: string
-  readonly write: RecordedWrite
-}
+type GeneratedToken = Pick<CreatedToken, 'accessor' | 'secret'> & { readonly write: RecordedWrite }
 
 /**
  * Generates a token with a new secret. Only the secret's hash is stored, so the response to this
  * request has the only copy of the secret.
  */
-function generateToken(acl: Acl, fields: Omit<StoredToken, 'version' | 'hash'>): GeneratedToken {
-  const accessor = newAccessor()
+function generateToken(acl: Acl, fields: TokenWithoutSecret): GeneratedToken {
+  const accessor = randomUUID()
   // The secret of a token with scopes begins with a fixed mark, by which it can be recognized.
   const secret = newSecret(fields.allow?.length ? SCOPED_MARK : '')
   const hash = hashSecret(secret)
   assert(hash !== null, 'a generated secret is well-formed')
-  const write = tokenWrite(acl, { accessor, token: { hash, ...fields }, index: 0 })
+  const write = tokenWrite(acl, accessor, { hash, ...fields }, 0)
   return { accessor, secret, write }
-}
-
-interface TokenWrite {
-  readonly accessor: string
-  readonly token: Omit<StoredToken, 'version'>
-  /** The modify index that the stored token must have. With 0, the token must not exist. */
-  readonly index: number
 }
 
 /**
  * Returns the write that stores a token. The record of a token that expires gets a TTL: the token
  * is refused at once when it expires, and its record is deleted somewhat later.
+ * @param index the modify index that the stored token must have. With 0, the token must not exist
  */
-function tokenWrite(acl: Acl, { accessor, token, index }: TokenWrite): RecordedWrite {
+function tokenWrite(
+  acl: Acl,
+  accessor: string,
+  token: Omit<StoredToken, 'version'>,
+  index: number,
+): RecordedWrite {
   const { allow = [], ...fields } = token
   const { expiresAt } = fields
   // A token with scopes has version 2, so that a release which knows no scopes does not accept it.
@@ -291,5 +242,65 @@ function tokenWrite(acl: Acl, { accessor, token, index }: TokenWrite): RecordedW
     allow.length === 0 ? { version: 1, ...fields } : { version: 2, ...fields, allow }
   const ttlMs = expiresAt === null ? 0 : Math.max(1, Math.ceil(expiresAt - acl.nowMs))
   const operation = TOKENS.set(accessor, stored, { ifIndex: index, ttlMs })
-  return { operation, object: tokenHistoryObject(accessor, findToken(acl, accessor), token) }
+  return { operation, object: tokenHistoryObject(acl, accessor, token) }
+}
+
+/** The node through which a request writes, and who has sent the request. */
+export interface Writer {
+  readonly node: Pick<RecordNode, 'query' | 'propose'>
+  readonly origin: Origin
+}
+
+/**
+ * An operation on a stored token or the switch, and the description of its change for the history.
+ */
+interface RecordedWrite {
+  readonly operation: Operation
+  readonly object: ChangedObject
+}
+
+type TokenWithoutSecret = Omit<StoredToken, 'version' | 'hash'>
+
+/**
+ * Commits the writes in one transaction. The writes that change something are recorded in the
+ * history.
+ * @returns false if the condition of an operation did not hold
+ */
+async function commitWrites(
+  { node, origin }: Writer,
+  ...writes: RecordedWrite[]
+): Promise<boolean> {
+  const operations = writes.map(({ operation }) => operation)
+  const objects = writes
+    .map(({ object }) => object)
+    .filter(({ before, after }) => JSON.stringify(before) !== JSON.stringify(after))
+  if (objects.length === 0) return commit(node, operations)
+  const summary = objects.map(summaryOf).join(', ')
+  return (await recordChange(node, { origin, objects, summary }, operations)) !== null
+}
+
+function summaryOf(object: ChangedObject): string {
+  const { kind, id, before, after } = object
+  const { enabled, name } = after ?? before ?? {}
+  if (kind === 'acl') return `switched tokens ${enabled ? 'on' : 'off'}`
+  // `verbOf` says whether the token was added, changed or removed.
+  return `${verbOf(object)} token ${name || id}`
+}
+
+/** Describes the change of a token for the history, without its secret's hash. Null means that the token does not exist. */
+function tokenHistoryObject(acl: Acl, id: string, after: TokenWithoutSecret | null): ChangedObject {
+  const before = findToken(acl, id)
+  return { kind: 'token', id, before: before && factsOf(before), after: after && factsOf(after) }
+}
+
+function factsOf(token: TokenWithoutSecret): ChangedObject['after'] {
+  const { name, role, rules, allow, expiresAt } = token
+  const expires = expiresAt === null ? null : new Date(expiresAt).toISOString()
+  return { name, role, rules, ...(allow?.length && { allow }), ...(expires && { expires }) }
+}
+
+/** @param operation a `switchWrite` of `enabled` */
+function recordedSwitch(acl: Acl, enabled: boolean, operation: Operation): RecordedWrite {
+  const before = { enabled: acl.enabled }
+  return { operation, object: { kind: 'acl', id: 'switch', before, after: { enabled } } }
 }

@@ -1,17 +1,16 @@
 /**
  * Declares the routes below `/v1/cluster/acl`, which switch access tokens on and off and manage
- * them; `requests.ts` carries them out. An accessor is a token's public id, and a scope (`allow`)
- * names what the token may change besides keys, such as `pool:shop`. A token's `rules` give access
- * to keys by prefix. `Acl` holds the tokens that this node has applied. The caller's permission is
+ * them; `requests.ts` carries them out. The caller's permission is
  * checked before a handler runs.
  */
 
 import { z } from 'zod'
 import { messageOf } from '../../lib/pure/error-message.ts'
 import { featureLevelOf, UPGRADE_UNFINISHED } from '../../lib/pure/releases.ts'
+import { hasToken } from '../../platform/http/access.ts'
 import { inPath, type Responses } from '../../platform/http/operation.ts'
 import { originOf } from '../../platform/http/origin.ts'
-import { accessorOf, checkPermission } from '../../platform/http/permissions.ts'
+import { checkPermission } from '../../platform/http/permissions.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../platform/http/reply.ts'
 import {
   FOR_ADMINS,
@@ -32,7 +31,7 @@ import {
   tokenList,
   tokenSchema,
 } from './api-types.ts'
-import type { Writer } from './recording.ts'
+import type { Writer } from './requests.ts'
 import {
   bootstrap,
   changeToken,
@@ -61,7 +60,7 @@ function tokenBody<Body>(schema: z.ZodType<Body>): JsonBody<Body> {
 }
 
 /**
- * `needsKeys` says that the routes work only with the key-value state machine, which stores the
+ * `needsKeys` says that the routes work only with the key-value engine, which stores the
  * tokens.
  */
 const ADMIN = { ...FOR_ADMINS, needsKeys: true, tag: 'acl', fromLeader: onceApplied } as const
@@ -81,6 +80,14 @@ const ACCESSOR = inPath(
   'accessor',
   'The public ID of a token. `anonymous` stands for requests without a token.',
 )
+
+/** For the routes of one token. */
+const ONE_TOKEN = {
+  ...ADMIN,
+  name: 'acl-token',
+  parameter: ACCESSOR_PATTERN,
+  parameters: [ACCESSOR],
+} as const
 
 /** The errors that all these routes share. */
 const REFUSED: Responses = {
@@ -142,10 +149,7 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
       description: 'Every node switches when it applies this log entry.',
       schema: switchStatusSchema,
     },
-    responses: {
-      409: CONFLICT_RESPONSE,
-      ...REFUSED,
-    },
+    responses: { 409: CONFLICT_RESPONSE, ...REFUSED },
     examples: [
       { name: 'off', body: { enabled: false }, status: 200 },
       { name: 'on, without an admin token', body: { enabled: true }, status: 409 },
@@ -190,10 +194,7 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
     ...ADMIN,
     name: 'acl-tokens',
     summary: 'List all tokens, the oldest first.',
-    reply: {
-      description: 'The tokens, without their secrets.',
-      schema: tokenList,
-    },
+    reply: { description: 'The tokens, without their secrets.', schema: tokenList },
     responses: REFUSED,
     examples: [{ name: 'all tokens', status: 200 }],
     handle: acl => ({
@@ -203,12 +204,9 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
     }),
   }),
   route('PUT /v1/cluster/acl/tokens/{accessor}', {
-    ...ADMIN,
-    name: 'acl-token',
-    parameter: ACCESSOR_PATTERN,
+    ...ONE_TOKEN,
     on: 'leader',
     summary: 'Change the given fields of a token. Its other fields and its secret stay the same.',
-    parameters: [ACCESSOR],
     body: tokenBody(tokenChangeBody),
     reply: { description: 'The changed token.', schema: tokenSchema },
     responses: {
@@ -233,16 +231,10 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
     },
   }),
   route('GET /v1/cluster/acl/tokens/{accessor}', {
-    ...ADMIN,
-    name: 'acl-token',
-    parameter: ACCESSOR_PATTERN,
+    ...ONE_TOKEN,
     summary: 'Read a token.',
-    parameters: [ACCESSOR],
     reply: { description: 'The token, without its secret.', schema: tokenSchema },
-    responses: {
-      404: NOT_FOUND_RESPONSE,
-      ...REFUSED,
-    },
+    responses: { 404: NOT_FOUND_RESPONSE, ...REFUSED },
     examples: [
       {
         name: 'the rights of requests without a token',
@@ -254,20 +246,14 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
     handle: (acl, { target }) => tokenJsonOrRefusal(acl, accessorIn(target.path)),
   }),
   route('DELETE /v1/cluster/acl/tokens/{accessor}', {
-    ...ADMIN,
-    name: 'acl-token',
-    parameter: ACCESSOR_PATTERN,
+    ...ONE_TOKEN,
     on: 'leader',
     summary: 'Revoke a token.',
-    parameters: [ACCESSOR],
     reply: {
       description: 'Every node refuses the token as soon as it has applied this log entry.',
       schema: z.strictObject({ deleted: z.string() }),
     },
-    responses: {
-      409: CONFLICT_RESPONSE,
-      ...REFUSED,
-    },
+    responses: { 409: CONFLICT_RESPONSE, ...REFUSED },
     examples: [{ name: 'a token that does not exist', target: `${TOKENS}/nobody`, status: 200 }],
     handle: (acl, request) => deleteToken(acl, writerOf(request), accessorIn(request.target.path)),
   }),
@@ -294,8 +280,8 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
       const { caller } = request
       // A request from another host gets this far with any valid token, even a client's. That
       // client must not obtain the first admin token. So a token that was sent must be an admin's.
-      const hasToken = accessorOf({ caller }) !== null
-      return bootstrap(acl, writerOf(request), hasToken ? checkPermission(caller, 'admin') : null)
+      const denied = hasToken(caller) ? checkPermission(caller, 'admin') : null
+      return bootstrap(acl, writerOf(request), denied)
     },
   }),
 ]

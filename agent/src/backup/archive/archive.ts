@@ -11,16 +11,16 @@
  */
 
 import { pipeline, Readable } from 'node:stream'
+import { text as readText } from 'node:stream/consumers'
 import { createGunzip, createGzip } from 'node:zlib'
 import { Decrypter, Encrypter, generateX25519Identity, identityToRecipient } from 'age-encryption'
+import { extract, pack } from 'tar-stream'
 import { z } from 'zod'
-import { hideWarning } from '../../lib/os/warnings.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
 import { sizeText } from '../../lib/pure/format.ts'
 import { requireShallowJson } from '../../lib/pure/nesting.ts'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import { ARCHIVE_FORMAT } from './names.ts'
-import { readTar, type TarFile, writeTar } from './tar.ts'
 
 // age uses X25519, which the Node 20.19.2 of Debian 13 still calls experimental.
 hideWarning('The X25519 Web Crypto API algorithm')
@@ -46,6 +46,10 @@ export interface Label {
 
 /** For all that a file holds besides its data. */
 const LABEL_BYTES_MAX = 16 * 1024 * 1024
+/** A backup has four files. The empty blocks at its end count too, of which other programs write up to 20. */
+const HEADERS_MAX = 4096
+const BLOCK_BYTES = 512
+const NO_BACKUP = 'it is not a backup of raft-nginx'
 
 export interface DataReceiver {
   /** Gets the size of the data before its first piece, and throws if that is too much. */
@@ -58,14 +62,8 @@ export class WrongKey extends Error {
   override readonly name = 'WrongKey'
 }
 
-interface RecoveryKey {
-  /** The secret key, which begins with `AGE-SECRET-KEY-1`. */
-  readonly secret: string
-  /** The public key, which begins with `age1`. */
-  readonly recipient: string
-}
-
-export async function createRecoveryKey(): Promise<RecoveryKey> {
+/** The secret key begins with `AGE-SECRET-KEY-1`, and the public key (`recipient`) with `age1`. */
+export async function createRecoveryKey(): Promise<{ secret: string; recipient: string }> {
   const secret = await generateX25519Identity()
   return { secret, recipient: await identityToRecipient(secret) }
 }
@@ -81,20 +79,20 @@ export async function isRecoveryKey(secret: string): Promise<boolean> {
 /** Yields the bytes of an encrypted file. */
 export async function* packAndEncrypt(
   label: Label,
-  data: Omit<TarFile, 'name'>,
+  data: { readonly bytes: number; readonly content: AsyncIterable<Uint8Array> | Uint8Array[] },
   recipient: string,
 ): AsyncGenerator<Uint8Array> {
-  const texts = {
-    'manifest.json': `${JSON.stringify(label.manifest)}\n`,
-    'certificates.key': label.keyFile,
-    'agent.json': label.agentJson,
-  }
-  const files = Object.entries(texts).map(([name, text]) => ({
-    name,
-    bytes: Buffer.byteLength(text),
-    content: [Buffer.from(text)],
-  }))
-  const tar = writeTar([...files, { name: 'data', ...data }], label.manifest.timeMs)
+  const tar = pack()
+  const header = { mode: 0o600, mtime: new Date(label.manifest.timeMs) }
+  tar.entry({ ...header, name: 'manifest.json' }, `${JSON.stringify(label.manifest)}\n`)
+  tar.entry({ ...header, name: 'certificates.key' }, label.keyFile)
+  tar.entry({ ...header, name: 'agent.json' }, label.agentJson)
+  pipeline(
+    Readable.from(data.content),
+    tar.entry({ ...header, name: 'data', size: data.bytes }),
+    ignore,
+  )
+  tar.finalize()
 
   const encrypter = new Encrypter()
   encrypter.addRecipient(recipient)
@@ -123,8 +121,8 @@ export async function decryptAndUnpack(
   })
   const tar = pipeline(Readable.from(compressed), createGunzip({ chunkSize: 64 * 1024 }), ignore)
 
-  const { pieces, labelBytes } = await splitArchive(tar, data)
-  const text = (name: string) => Buffer.concat(pieces.get(name) ?? []).toString()
+  const { texts, labelBytes, hasData } = await splitArchive(tar, data)
+  const text = (name: string): string => texts.get(name) ?? ''
   requireShallowJson(text('manifest.json'))
   const json = parsedOrNull(() => JSON.parse(text('manifest.json'))) ?? {}
   if (json.format > ARCHIVE_FORMAT)
@@ -134,29 +132,41 @@ export async function decryptAndUnpack(
   if (labelBytes > LABEL_BYTES_MAX)
     throw new Error(`its files besides the data have more than ${sizeText(LABEL_BYTES_MAX)}`)
   const parsed = manifest.safeParse(json)
-  if (!parsed.success) throw new Error('it is not a backup of raft-nginx')
+  if (!parsed.success || !hasData) throw new Error(NO_BACKUP)
   return { manifest: parsed.data, keyFile: text('certificates.key'), agentJson: text('agent.json') }
 }
 
 /** Passes the data on, and collects the other files. It stops reading once those exceed their limit. */
 async function splitArchive(tar: AsyncIterable<Buffer>, data: DataReceiver) {
-  const pieces = new Map<string, Buffer[]>()
+  const texts = new Map<string, string>()
   let labelBytes = 0
-  let dataLeft: number | null = null
-  for await (const { name, bytes, piece } of readTar(tar)) {
-    if (name !== 'data') {
-      labelBytes += piece.length
-      if (labelBytes > LABEL_BYTES_MAX) break
-      pieces.set(name, [...(pieces.get(name) ?? []), piece])
-      continue
+  let hasData = false
+  // The library would skip any number of empty blocks.
+  let bytesLeft = HEADERS_MAX * BLOCK_BYTES
+  async function* bounded(): AsyncGenerator<Buffer> {
+    for await (const chunk of tar) {
+      bytesLeft -= chunk.length
+      if (bytesLeft < 0) throw new Error(NO_BACKUP)
+      yield chunk
     }
-    if (dataLeft === null) await data.begin(bytes)
-    dataLeft = (dataLeft ?? bytes) - piece.length
-    // The archive has a second file of that name.
-    if (dataLeft < 0) throw new Error('it is not a backup of raft-nginx')
-    await data.write(piece)
   }
-  return { pieces, labelBytes }
+  for await (const entry of pipeline(Readable.from(bounded()), extract(), ignore)) {
+    const { name, type, size = 0 } = entry.header
+    // The library would never end the content of such a directory.
+    if ((type === 'directory' && size > 0) || (name === 'data' && hasData))
+      throw new Error(NO_BACKUP)
+    bytesLeft += size
+    if (name === 'data') {
+      hasData = true
+      await data.begin(size)
+      for await (const piece of entry as AsyncIterable<Buffer>) await data.write(piece)
+    } else {
+      labelBytes += size
+      if (labelBytes > LABEL_BYTES_MAX) break
+      texts.set(name, await readText(entry))
+    }
+  }
+  return { texts, labelBytes, hasData }
 }
 
 /**
@@ -164,3 +174,13 @@ async function splitArchive(tar: AsyncIterable<Buffer>, data: DataReceiver) {
  * stream gets them too.
  */
 function ignore(): void {}
+
+/** Node no longer prints the warnings that begin with this text. */
+function hideWarning(start: string): void {
+  for (const print of process.listeners('warning')) {
+    process.off('warning', print)
+    process.on('warning', warning => {
+      if (!warning.message.startsWith(start)) print(warning)
+    })
+  }
+}

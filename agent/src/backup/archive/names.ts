@@ -47,18 +47,13 @@ export function seriesName(cluster: string, id: string): string {
   return `${cluster.replace(/^\.|[^\w.-]/g, '_')}-${id}/`
 }
 
-export function fullBackupPath(
-  series: string,
-  { timeMs, index }: Omit<FullBackup, keyof PathAndSize>,
-): string {
-  return `${series}full/${timeText(timeMs)}-${index}${ARCHIVE_EXTENSION}`
+export function fullBackupPath(series: string, file: Pick<FullBackup, 'timeMs' | 'index'>): string {
+  return `${series}full/${timeInName(file.timeMs)}-${file.index}${ARCHIVE_EXTENSION}`
 }
 
-export function logFilePath(series: string, file: Omit<LogFile, keyof PathAndSize>): string {
-  return `${series}log/${padded(file.index)}-from-${file.first}-${timeText(file.timeMs)}${ARCHIVE_EXTENSION}`
+export function logFilePath(series: string, file: Omit<LogFile, 'path' | 'bytes'>): string {
+  return `${series}log/${padded(file.index)}-from-${file.first}-${timeInName(file.timeMs)}${ARCHIVE_EXTENSION}`
 }
-
-type PathAndSize = Pick<FullBackup, 'path' | 'bytes'>
 
 /** Lists the full backups of a series, oldest first. */
 export async function listFullBackups(storage: Storage, series: string): Promise<FullBackup[]> {
@@ -68,18 +63,6 @@ export async function listFullBackups(storage: Storage, series: string): Promise
     if (file !== null) found.push(file)
   }
   return found.sort((a, b) => a.index - b.index || a.timeMs - b.timeMs)
-}
-
-/** Lists the log files that end after the entry `after`, sorted by their last entry. */
-export async function* listLogFiles(
-  storage: Storage,
-  series: string,
-  after: number,
-): AsyncGenerator<LogFile> {
-  for await (const listed of storage.list(`${series}log/`, padded(after + 1))) {
-    const file = parseListedFile(series, 'log', listed)
-    if (file !== null) yield file
-  }
 }
 
 /**
@@ -93,7 +76,10 @@ export async function findLogChain(
 ): Promise<{ readonly files: LogFile[]; readonly behindGap: LogFile | null }> {
   const files: LogFile[] = []
   let behindGap: LogFile | null = null
-  for await (const file of listLogFiles(storage, series, after)) {
+  // The listing is sorted by the files' last entries.
+  for await (const listed of storage.list(`${series}log/`, padded(after + 1))) {
+    const file = parseListedFile(series, 'log', listed)
+    if (file === null) continue
     const end = files.at(-1)?.index ?? after
     if (file.first > end + 1) behindGap ??= file
     else if (file.index > end) {
@@ -118,7 +104,7 @@ function parseListedFile(
 }
 
 /** Formats a time without colons, which some file systems refuse. */
-function timeText(timeMs: number): string {
+function timeInName(timeMs: number): string {
   return new Date(timeMs).toISOString().replaceAll(':', '')
 }
 

@@ -7,10 +7,7 @@
  *     const label = await series.fetch(backup, file)
  *     for await (const part of series.logAfter(backup, atMs)) …    // committed entries, in order
  *
- * `secrets` are the operator's recovery keys, which decrypt the files. `access` is a backup
- * location (`place`) with its credentials. A `Label` is what a file holds besides its data: a
- * manifest with its kind, time and last log index, and the leader's `certificates.key` and
- * `agent.json`.
+ * `secrets` are the operator's recovery keys, which decrypt the files.
  */
 
 import { open } from 'node:fs/promises'
@@ -95,11 +92,8 @@ export class Series {
     const [first] = this.backups
     const last = this.backups.at(-1)
     assert(first !== undefined && last !== undefined, 'a series has a full backup')
-    const { files, behindGap } = await findLogChain(
-      this.#source.storage,
-      this.#folder ?? '',
-      last.index,
-    )
+    const { storage } = this.#source
+    const { files, behindGap } = await findLogChain(storage, this.#folder ?? '', last.index)
     const endMs = files.reduce((latest, { timeMs }) => Math.max(latest, timeMs), last.timeMs)
     const period = `data from ${new Date(first.timeMs).toISOString()} up to ${new Date(endMs).toISOString()}`
     return behindGap === null ? period : `${period}, and more after a gap in the log`
@@ -126,20 +120,14 @@ export class Series {
   async *logAfter(backup: FullBackup, atMs: number | null): AsyncGenerator<LogPart> {
     if (this.#folder === null) return
     // `files` continue the log without a gap. `behindGap` is the first file after a gap, if any.
-    const { files, behindGap } = await findLogChain(
-      this.#source.storage,
-      this.#folder,
-      backup.index,
-    )
+    const { storage } = this.#source
+    const { files, behindGap } = await findLogChain(storage, this.#folder, backup.index)
     let end = backup.index
     for await (const { entries: fileEntries, label } of this.#fetchAll(files)) {
       const newEntries = fileEntries.filter(({ index }) => index > end)
       const firstTooLate = newEntries.findIndex(entry => atMs !== null && timeOf(entry) > atMs)
-      yield {
-        kind: 'entries',
-        entries: firstTooLate < 0 ? newEntries : newEntries.slice(0, firstTooLate),
-        label,
-      }
+      const entries = firstTooLate < 0 ? newEntries : newEntries.slice(0, firstTooLate)
+      yield { kind: 'entries', entries, label }
       if (firstTooLate >= 0) return
       end = label.manifest.index
     }

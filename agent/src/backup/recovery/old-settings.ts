@@ -7,7 +7,7 @@ import { isObject, type RawSettings } from '../../platform/settings/overrides.ts
 
 /**
  * Matches the settings for which `init` or the systemd unit supplies new values, or that have no
- * meaning in a new cluster. Each host agrees to modules by itself.
+ * meaning in a new cluster. Each host agrees to state machines by itself.
  */
 const REPLACED =
   /^(?:cluster_name|node_id|nodes|join|voter|machine|raft_dir|in_memory|skip_entries|bootstrap_expect|single_node|secure|anonymous_access|allow_machines|allow_no_sandbox|peer_\w+|server\.socket(?:_mode)?|edge\.socket|rules\.first_labels|certificates\.key_file)$/

@@ -14,15 +14,17 @@
  * certificates. The recovery key is another secret: the operator keeps it, and it decrypts
  * scheduled backups.
  */
-import { createReadStream, mkdtempSync, rmSync, statSync } from 'node:fs'
+import { mkdtempSync, rmSync, statSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
-import { buffer } from 'node:stream/consumers'
+import { did } from '../../cli/changes.ts'
 import { CommandError, EXIT, failure, usageError } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
+import { readStart } from '../../lib/os/files.ts'
 import { adoptNetworkVariables } from '../../lib/os/network-variables.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
-import { parseKeyFile } from '../../platform/key-file.ts'
+import { addToKeyFile, parseKeyFile } from '../../platform/key-file.ts'
 import type { Config } from '../../platform/settings/config.ts'
 import { installationPaths } from '../../platform/settings/installation-paths.ts'
 import { isObject, type RawSettings } from '../../platform/settings/overrides.ts'
@@ -30,7 +32,7 @@ import type { Contents } from '../../types/backup-contents.ts'
 import { parseMoment } from '../../types/moment.ts'
 import { ARCHIVE_EXTENSION } from '../archive/names.ts'
 import { openSeries } from '../archive/reader.ts'
-import { restore } from '../restore.ts'
+import { previewRestore, type RestoreResult, restore } from '../restore.ts'
 import { SKIP_INDEXES } from '../restore-target.ts'
 import { readSchedule, SCHEDULE_LINE } from '../schedule/stored.ts'
 import { parseStorageAccess } from '../storage/place-options.ts'
@@ -40,13 +42,15 @@ import { splitOldSettings } from './old-settings.ts'
 import type { RecoveryOptions } from './options.ts'
 import { contentsText, listLine } from './report-text.ts'
 import {
+  exactTimeText,
   type ReplayOptions,
   type ReplayResult,
   replayFile,
   replaySeries,
-  timeText,
 } from './sources.ts'
 
+/** The new cluster keeps one record of the old ledger: the schedule of backups. */
+const KEPT_LINES = [SCHEDULE_LINE]
 const AGE_HEADER = 'age-encryption.org/'
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 
@@ -57,7 +61,7 @@ export interface RecoveryReport {
   readonly moment: string | null
   /** The index of the last log entry. */
   readonly index: number
-  /** The numbers of keys, sites and certificates, or null if the state machine has no keys. */
+  /** The numbers of keys, sites and certificates, or null if the engine has no keys. */
   readonly counts: Contents['counts'] | null
   readonly machines: Contents['machines']
   readonly voters: number
@@ -131,15 +135,14 @@ export function withReplayedBackup<Result>(
         config,
         skipIndexes: SKIP_INDEXES,
         hasNewCa: true,
-        // The new cluster keeps one record of the old ledger: the schedule of backups.
-        keptLines: [SCHEDULE_LINE],
+        keptLines: KEPT_LINES,
       })
     }
     return await use({ ...description, file, restoreInto })
   })
 }
 
-/** Like `withReplayedBackup`, but `use` gets the open state machine, which it must close, and the temporary directory. */
+/** Like `withReplayedBackup`, but `use` gets the open engine, which it must close, and the temporary directory. */
 export function withReplay<Result>(
   context: Context,
   request: RecoveryRequest,
@@ -201,8 +204,8 @@ async function replayBackup(
 
   // A file without the extension of scheduled backups must be a plain one of `backup FILE`.
   if (path !== null && stats?.isFile() && !path.endsWith(ARCHIVE_EXTENSION)) {
-    const head = await buffer(createReadStream(path, { end: AGE_HEADER.length - 1 }))
-    if (head.toString() !== AGE_HEADER) return await replayFile(path, replayOptions)
+    if ((await readStart(path, AGE_HEADER.length)) !== AGE_HEADER)
+      return await replayFile(path, replayOptions)
     throw failure(
       `${path} is encrypted: rename the file so that its name ends in ${ARCHIVE_EXTENSION}`,
     )
@@ -235,20 +238,19 @@ async function describeRecovery(
 ): Promise<Omit<Recovered, 'file' | 'restoreInto'>> {
   const { replay, machine, momentMs, settings } = replayed
   const { cluster, index, configured, configuration } = replay
-  // Only the key-value state machine (`keys`) has sites and certificates to count.
+  // Only the key-value engine (`keys`) has sites and certificates to count.
   const contents =
     configured.kind === 'keys' ? await context.inspectBackup(configured.stateMachine) : null
   const keyFile = await mergeKeyFiles(context, request, replayed, contents?.keyId ?? null)
 
   const { structure } = settings ?? {}
 
-  // In `agent.json`, the settings of config sync are under the key `structure`.
   const { enabled } = isObject(structure) ? structure : { enabled: false }
   // `left` lists the settings that are dropped because they name the old host's addresses or files.
   const { kept, left } = splitOldSettings(settings ?? {})
   const ledger = { get: (name: string) => configuration.ledger?.get(name) ?? null }
 
-  const moment = momentMs === null ? null : timeText(momentMs)
+  const moment = momentMs === null ? null : exactTimeText(momentMs)
   const { counts, machines } = contents ?? { counts: null, machines: [] }
   const report = {
     cluster,
@@ -329,4 +331,57 @@ export function reportLines({ damaged, warnings, missing, notes }: RecoveryRepor
     ...missing.map(line => `  ${line}`),
     ...notes,
   ]
+}
+
+/**
+ * Implements `raft-nginx restore` from a scheduled backup: it fills the data directory of one node,
+ * and leaves the rest of the host alone. Containers need this, because `init --from` cannot set
+ * them up.
+ */
+
+interface RestoreRequest extends RecoveryOptions {
+  readonly from: string
+  /** How many log indexes stay unused between the end of the backup and the new log. */
+  readonly skipIndexes: number
+}
+
+interface RestoredData {
+  readonly restored: RestoreResult
+  readonly report: RecoveryReport
+  /** The lines to print for the operator. */
+  readonly lines: readonly string[]
+}
+
+/**
+ * For `raft-nginx restore`, which containers need because `init --from` cannot set them up.
+ * Replays the backup into the node's data directory, and adds the backup's keys to the node's key
+ * file (`certificates.key`), whose keys decrypt the private keys of the stored certificates.
+ */
+export function recoverIntoDataDirectory(
+  context: Context,
+  request: RestoreRequest,
+  config: Config,
+): Promise<RestoredData> {
+  // The backup is replayed in a temporary directory below `scratch`, and the callback gets the
+  // result as `file`. `say` discards the progress messages.
+  const replay = { ...request, machine: config.machine, scratch: tmpdir(), say: () => {} }
+  return withReplayedBackup(context, replay, async ({ file, keyFile, report, text }) => {
+    // A preview makes the same checks, but writes only to a temporary directory.
+    const operation = context.preview ? previewRestore : restore
+    const { skipIndexes } = request
+
+    const restored = await operation({ file, config, skipIndexes, keptLines: KEPT_LINES })
+    const lines = [`${did(context, 'restore')} ${text}`, ...reportLines(report)]
+
+    const keys = parseKeyFile(keyFile ?? '', 'certificates.key in the backup')
+    if (keys.length > 0) {
+      const target = config.certificates.keyFile
+      // `addToKeyFile` puts a key first. The newest key must end up first, so it is added last.
+      if (!context.preview) for (const key of keys.reverse()) await addToKeyFile(target, key)
+      lines.push(
+        `${did(context, 'write')} the key of the certificates to ${target}, which must belong to the agent's user`,
+      )
+    }
+    return { restored, report, lines }
+  })
 }

@@ -1,5 +1,5 @@
 /**
- * Runs a state machine in a temporary directory, and feeds it a full backup and then the log
+ * Runs an engine in a temporary directory, and feeds it a full backup and then the log
  * entries after it. A restore uses this to rebuild the data as of a chosen time; `sources.ts`
  * supplies the backup and the entries.
  */
@@ -13,13 +13,13 @@ import { type ConfiguredEngine, createStateMachine } from '../../store/engines/r
 import { batchEnd, committed } from '../../store/node/applier.ts'
 import { adoptBackup, type CopyToAdopt } from '../restore.ts'
 
-/** A state machine must be opened for some cluster and node. These names are placeholders. */
+/** An engine must be opened for some cluster and node. These names are placeholders. */
 const IDENTITY = { clusterId: 'replay', nodeId: asNodeId('replay'), incarnation: 'replay' }
 
 export class Replay {
   /** The name of the cluster that has made the backup. */
   readonly cluster: string
-  /** The state machine (`configured.stateMachine`), together with its kind. */
+  /** The engine (`configured.stateMachine`), together with its kind. */
   readonly configured: ConfiguredEngine
 
   private constructor(configured: ConfiguredEngine, cluster: string) {
@@ -28,8 +28,8 @@ export class Replay {
   }
 
   /**
-   * Creates a state machine that holds the data of a full backup.
-   * @param name the state machine's name, as in the setting `machine`
+   * Creates an engine that holds the data of a full backup.
+   * @param name the engine's name, as in the setting `machine`
    * @param directory the working directory, which is emptied first
    * @throws RestoreError if the backup is damaged
    */
@@ -40,7 +40,7 @@ export class Replay {
     const machine = configured.stateMachine
     await machine.open(IDENTITY)
     try {
-      // `adoptBackup` rewrites the copy of the backup so that it belongs to this state machine. The
+      // `adoptBackup` rewrites the copy of the backup so that it belongs to this engine. The
       // copy keeps its log position and members, so that the old log can be applied to it.
       let cluster: string | undefined
       await adoptBackup(machine, backup, ({ clusterId, applied, configuration }: BackupInfo) => {
@@ -49,7 +49,7 @@ export class Replay {
         return { position, configuration: configuration ?? new Uint8Array(0) }
       })
       await machine.restore(backup.copy)
-      assert(cluster !== undefined, 'the state machine has read which cluster the backup is from')
+      assert(cluster !== undefined, 'the engine has read which cluster the backup is from')
       return new Replay(configured, cluster)
     } catch (error) {
       await machine.close()
@@ -75,7 +75,7 @@ export class Replay {
       start += batch.length
       const membershipChange = batch.findLast(({ kind }) => kind === 'configuration')
       await machine.apply(
-        // `committed` converts a log entry into the form that a state machine applies.
+        // `committed` converts a log entry into the form that an engine applies.
         batch.map(committed),
         membershipChange?.payload ?? machine.applied().configuration,
       )

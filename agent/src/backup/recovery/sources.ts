@@ -1,8 +1,8 @@
 /**
  * Replays a backup up to the time that the operator has asked for, on behalf of `recovery.ts`.
  * There are two sources: a file of `raft-nginx backup FILE`, or a series, which is the folder of
- * one cluster's scheduled full backups and log files. The result is a `Replay`: a temporary state
- * machine that holds the data.
+ * one cluster's scheduled full backups and log files. The result is a `Replay`: a temporary engine
+ * that holds the data.
  *
  * A file's `label` is what it holds besides its data: a manifest with its time, the leader's
  * `agent.json`, and the leader's key file. The key file (`certificates.key`) decrypts the private
@@ -36,7 +36,7 @@ export interface ReplayOptions {
 }
 
 export interface ReplayResult {
-  /** The replayed state machine, which the caller must close. */
+  /** The replayed engine, which the caller must close. */
   readonly replay: Replay
   readonly machine: string
   /** The time of the data in Unix ms, or null if the backup has no time. */
@@ -51,7 +51,8 @@ export interface ReplayResult {
   readonly warnings: readonly string[]
 }
 
-export function timeText(unixMs: number): string {
+/** With milliseconds, because the operator may pass it to `--at`. */
+export function exactTimeText(unixMs: number): string {
   return new Date(unixMs).toISOString()
 }
 
@@ -64,15 +65,8 @@ export async function replayFile(file: string, options: ReplayOptions): Promise<
   const copy = join(directory, 'copy')
   await copyBackup(file, copy, machine)
   const replay = await Replay.open(machine, join(directory, 'machine'), { file, copy })
-  return {
-    replay,
-    machine,
-    momentMs: null,
-    keyFiles: [],
-    settings: null,
-    damaged: [],
-    warnings: [],
-  }
+  const noLabel = { momentMs: null, keyFiles: [], settings: null }
+  return { replay, machine, ...noLabel, damaged: [], warnings: [] }
 }
 
 /** Loads the newest readable full backup before `atMs`, and applies the log up to that time. */
@@ -86,13 +80,16 @@ export async function replaySeries(series: Series, options: ReplayOptions): Prom
   if (atMs !== null && atMs < endMs) {
     await replay.close()
     throw failure(
-      `${series.text} is from ${timeText(endMs)}, which is after --at ${timeText(atMs)}: choose a later time, or an older backup`,
+      `${series.text} is from ${exactTimeText(endMs)}, which is after --at ${exactTimeText(atMs)}: choose a later time, or an older backup`,
     )
   }
 
   try {
     for await (const part of series.logAfter(backup, atMs)) {
-      if (part.kind === 'gap') throw logGapError(series, part.afterIndex, part.next)
+      if (part.kind === 'gap')
+        throw new Error(
+          `${series.text} has a gap: the log after entry ${part.afterIndex} is missing; the next file is ${part.next.path}`,
+        )
       await replay.apply(part.entries)
       keyFiles.add(part.label.keyFile)
       // `committed` decodes an entry, which reveals its time. The times of entries may go
@@ -111,7 +108,7 @@ export async function replaySeries(series: Series, options: ReplayOptions): Prom
       // an earlier `--at`: an operator who followed that advice would lose the later entries
       // needlessly.
       if (error instanceof StorageError || isDiskFull(error)) throw error
-      const advice = `The backup is complete up to ${timeText(endMs)}. To restore only that much, add: --at ${timeText(endMs)}`
+      const advice = `The backup is complete up to ${exactTimeText(endMs)}. To restore only that much, add: --at ${exactTimeText(endMs)}`
       throw failure([...damaged, messageOf(error), advice].join('\n'))
     }
   }
@@ -133,7 +130,8 @@ async function loadNewestIntactBackup(series: Series, options: ReplayOptions) {
   const damaged: string[] = []
   for (const backup of series.backupsUntil(atMs)) {
     // The index is 0 if the operator has named a single file instead of a series.
-    const file = backup.index === 0 ? series.text : `the full backup of ${timeText(backup.timeMs)}`
+    const file =
+      backup.index === 0 ? series.text : `the full backup of ${exactTimeText(backup.timeMs)}`
     say(`read ${file}${backup.index === 0 ? '' : ` in ${series.text}, and the log after it`}`)
 
     const copy = join(directory, 'copy')
@@ -161,20 +159,14 @@ function settingsIn({ agentJson }: Label): RawSettings {
 }
 
 /**
- * Returns the name of the state machine. A custom module would run as root here, so only the
+ * Returns the name of the engine. A custom engine would run as root here, so only the
  * operator may name one, never the backup.
  */
 function machineOf({ machine = DEFAULT_ENGINE }: RawSettings, options: ReplayOptions): string {
   const name = options.machine ?? BUILT_IN_ENGINES.find(builtIn => builtIn === machine)
   if (name !== undefined) return name
   throw failure(
-    `the backup is from the state machine ${JSON.stringify(machine)}: put that module on this host, and name it with --machine`,
-  )
-}
-
-function logGapError(series: Series, afterIndex: number, next: FullBackup): Error {
-  return new Error(
-    `${series.text} has a gap: the log after entry ${afterIndex} is missing; the next file is ${next.path}`,
+    `the backup is from the engine ${JSON.stringify(machine)}: put its file on this host, and name it with --machine`,
   )
 }
 
@@ -186,6 +178,6 @@ function endWarnings(backup: FullBackup, endMs: number, atMs: number | null): st
     ]
   if (atMs === null || atMs <= endMs) return []
   return [
-    `the backup has no write between ${timeText(endMs)} and --at ${timeText(atMs)}: there was none, or it was not shipped`,
+    `the backup has no write between ${exactTimeText(endMs)} and --at ${exactTimeText(atMs)}: there was none, or it was not shipped`,
   ]
 }

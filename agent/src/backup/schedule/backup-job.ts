@@ -12,6 +12,7 @@
  * that accesses it: `uploader.run(name, …)` calls the function of that name in `tasks.ts`.
  */
 
+import { pauseAfter } from '../../lib/pure/backoff.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
 import type { Logger } from '../../lib/pure/logger.ts'
 import type { Label } from '../archive/archive.ts'
@@ -31,12 +32,12 @@ const UNSHIPPED_MS_MAX = 10_000
 const LIST_INTERVAL_MS = 60_000
 const RETRY_MS = 2_000
 /** A full backup is expensive, so the pause after a failed one doubles up to this limit. */
-const FULL_RETRY_MS_MAX = 300_000
+const FULL_PAUSES = { firstMs: 2 * RETRY_MS, maxMs: 300_000 }
 /**
  * The pause after the retention task has failed. Each further failure doubles the pause, and the
  * next full backup resets it.
  */
-const PRUNE_RETRY_MS = 60_000
+const PRUNE_PAUSES = { firstMs: 60_000, maxMs: Number.POSITIVE_INFINITY }
 /**
  * A long log makes a restore slow. So the next full backup is made early once the log shipped since
  * the last one exceeds both this size and twice the size of that backup.
@@ -108,10 +109,10 @@ export class BackupJob {
   #logBytes = 0
   /** The time at which an operator asked for a full backup that is not stored yet. */
   #requestedAtMs: number | null = null
-  #fullRetryMs = RETRY_MS
+  #fullFailures = 0
   /** Whether the retention task, which prunes (deletes) old files, is due. */
   #mustPrune = false
-  #pruneRetryMs = PRUNE_RETRY_MS
+  #pruneFailures = 0
   #isOnOwnDisk = false
 
   constructor(parts: JobParts) {
@@ -298,16 +299,15 @@ export class BackupJob {
       })
       this.#baseBackup = backup
       this.#hasGap = false
-      this.#fullRetryMs = RETRY_MS
+      this.#fullFailures = 0
       this.#mustPrune = true
-      this.#pruneRetryMs = PRUNE_RETRY_MS
+      this.#pruneFailures = 0
       this.#tasks.retention.notBefore = Number.NEGATIVE_INFINITY
       logger.info(backup, 'backup stored and verified')
       await record(backup)
       if (this.#requestedAtMs === requestedMs) this.#requestedAtMs = null
     } catch (error) {
-      this.#fullRetryMs = Math.min(2 * this.#fullRetryMs, FULL_RETRY_MS_MAX)
-      this.#tasks.full.notBefore = clock.now() + this.#fullRetryMs
+      this.#tasks.full.notBefore = clock.now() + pauseAfter(++this.#fullFailures, FULL_PAUSES)
       throw error
     } finally {
       release()
@@ -344,8 +344,8 @@ export class BackupJob {
       )
     } catch (error) {
       this.#mustPrune = true
-      this.#tasks.retention.notBefore = clock.now() + this.#pruneRetryMs
-      this.#pruneRetryMs *= 2
+      this.#tasks.retention.notBefore =
+        clock.now() + pauseAfter(++this.#pruneFailures, PRUNE_PAUSES)
       throw error
     }
     this.#succeeded('retention')

@@ -3,12 +3,8 @@
  * backups. They call the routes below `/v1/backups`; the leader makes the backups. The recovery
  * key, which decrypts the backups, is created here, and only its public half (the recipient) is
  * sent to the cluster.
- *
- * The API calls the destination of the backups `place`, and this cluster's folder there `series`.
- * `last` is the newest full backup.
  */
 
-import { setTimeout as sleep } from 'node:timers/promises'
 import { InvalidArgumentError } from 'commander'
 import { askTerminal, YES_OPTION, type YesOption } from '../../cli/ask.ts'
 import { did, reportChange } from '../../cli/changes.ts'
@@ -16,6 +12,7 @@ import { jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { CommandError, EXIT, failure, usageError } from '../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../cli/context.ts'
+import { pollUntil } from '../../lib/os/wait.ts'
 import { durationText, parseDays } from '../../lib/pure/duration.ts'
 import type { FullBackup } from '../archive/names.ts'
 import { addS3Options, parseStorageAccess, type S3Options } from '../storage/place-options.ts'
@@ -28,11 +25,11 @@ import {
   KEEP_MS,
   RECIPIENT,
   SCHEDULE_PATH,
+  type Schedule,
   type ScheduleChanged,
   type ScheduleRequest,
 } from './api-types.ts'
 import { timeText } from './problems.ts'
-import { backupStoredText, NO_SCHEDULE, scheduleText, statusText } from './words.ts'
 
 const POLL_MS = 250
 /** This timeout is long, because the members test the storage before they respond. */
@@ -192,7 +189,7 @@ async function setSchedule(
   if (context.preview) {
     const current = { everyMs: EVERY_MS.usual, keepMs: KEEP_MS.usual, ...before.schedule }
     const { everyMs = current.everyMs, keepMs = current.keepMs } = request
-    // `did` conjugates a verb: "created", or in a preview "would create".
+
     const summary = [
       `${did(context, 'set')} backups to ${storageLocationText(place)}: ${scheduleText({ everyMs, keepMs })}`,
       ...(needsKey ? [`${did(context, 'create')} a recovery key`] : []),
@@ -208,13 +205,10 @@ async function setSchedule(
     after = await putSchedule(context, request)
     const json = { ...after, recoveryKey: null }
     reportChange(context, { summary: changeLines(before, after, false), json, data: '' })
-  } else
-    after = await setWithNewKey(
-      context,
-      { ...request, recipient: key.recipient },
-      key.secret,
-      before,
-    )
+  } else {
+    const body = { ...request, recipient: key.recipient }
+    after = await setWithNewKey(context, body, key.secret, before)
+  }
 
   if (after.last !== null) return
   context.stderr.write(
@@ -274,15 +268,12 @@ function changeLines(before: BackupsStatus, after: ScheduleChanged, hasKey: bool
     before.series !== series &&
     before.schedule &&
     storageLocationText(before.schedule.place, before.series ?? '')
+  const keyHint = `decrypting them needs the recovery key of ${schedule.recipient}, which is not shown again; if it is lost, add --new-key`
   return [
     `set backups to ${storageLocationText(schedule.place, series ?? '')}: ${scheduleText(schedule)}`,
     ...(formerFolder ? [`the earlier backups stay in ${formerFolder} until you delete them`] : []),
     ...warnings.map(warning => `WARNING: ${warning}`),
-    ...(hasKey
-      ? []
-      : [
-          `decrypting them needs the recovery key of ${schedule.recipient}, which is not shown again; if it is lost, add --new-key`,
-        ]),
+    ...(hasKey ? [] : [keyHint]),
   ]
 }
 
@@ -311,19 +302,18 @@ async function awaitBackup(
   context: Context,
   isDone: (status: BackupsStatus) => boolean,
 ): Promise<BackupsStatus> {
-  for (;;) {
+  const find = async (): Promise<BackupsStatus | null> => {
     const state = await fetchStatus(context)
     if (isDone(state)) return state
     // The problem `full` means that the leader fails to make a full backup.
     const problem = state.problems.find(({ name }) => name === 'full')
-    if (problem !== undefined) {
-      throw new CommandError(EXIT.unsettled, `${problem.risk}\n${problem.remedy}`, null)
-    }
+    if (problem) throw new CommandError(EXIT.unsettled, `${problem.risk}\n${problem.remedy}`)
     // If the leader is not working on a backup, it was elected after the request and does not know
     // of it. So the request is repeated.
     if (!state.isBusy) await requestBackup(context)
-    await sleep(POLL_MS)
+    return null
   }
+  return (await pollUntil(find, { pollMs: POLL_MS, timeoutMs: Infinity })) as BackupsStatus
 }
 
 async function turnBackupsOff(context: Context, options: YesOption): Promise<void> {
@@ -336,4 +326,61 @@ async function turnBackupsOff(context: Context, options: YesOption): Promise<voi
     await context.client.expect({ method: 'DELETE', path: SCHEDULE_PATH, repeatable: true })
   const line = `${did(context, 'stop')} the backups; those in ${folder} stay until you delete them`
   reportChange(context, { summary: [line], json: { folder } })
+}
+
+/**
+ * Formats the output of `raft-nginx backups status`, `set` and `now`.
+ *
+ * A schedule's `place` is the destination of the backups, and `series` is this cluster's folder
+ * there. `last` is the newest full backup. To ship the Raft log is to upload its new entries
+ * between two full backups.
+ */
+
+export const NO_SCHEDULE = 'no backups are scheduled: see "raft-nginx backups set --help"'
+
+function scheduleText({ everyMs, keepMs }: Pick<Schedule, 'everyMs' | 'keepMs'>): string {
+  return `a full backup every ${durationText(everyMs)} and the log in between, kept for ${durationText(keepMs)}`
+}
+
+/** Returns the line that confirms the newest full backup. */
+function backupStoredText({ schedule, last }: BackupsStatus): string {
+  if (schedule === null || last === null) return NO_SCHEDULE
+  return `stored and verified ${storageLocationText(schedule.place, last.path)} (${last.bytes} bytes)`
+}
+
+export function statusText(status: BackupsStatus): string {
+  const { schedule, series, last, nowMs, isBusy, node, problems } = status
+  if (schedule === null) return NO_SCHEDULE
+  const { place, everyMs, recipient, isLocal } = schedule
+  const next = last === null ? 'as soon as possible' : timeText(last.timeMs + everyMs)
+  const endpoint = place.kind === 's3' ? ` at ${place.endpoint}` : ''
+  const lastText =
+    last &&
+    `${timeText(last.timeMs)}, ${durationText(nowMs - last.timeMs)} ago, ${last.bytes} bytes, verified`
+  const table = formatTable([
+    ['destination', storageLocationText(place, series ?? '') + endpoint],
+    ['schedule', scheduleText(schedule)],
+    ['public key', recipient],
+    ['made by', `${node}, the leader`],
+    ['last full', lastText ?? 'none'],
+    ['next full', isBusy ? 'under way' : next],
+    ['log', logText(status)],
+  ])
+  return [
+    table,
+    ...(isLocal
+      ? ['WARNING: the directory is on the hosts themselves, and is lost with them']
+      : []),
+    ...problems.flatMap(({ risk, remedy }) => [`problem: ${risk}`, `  ${remedy}`]),
+  ].join('\n')
+}
+
+/** Says how far the Raft log is uploaded, and how long changes have waited for their upload. */
+function logText({ shippedIndex, unshippedMs }: BackupsStatus): string {
+  if (shippedIndex === null) return 'this leader has not shipped any yet'
+  const rest =
+    unshippedMs === 0
+      ? 'no change waits'
+      : `changes of the last ${durationText(unshippedMs)} wait for upload`
+  return `shipped up to entry ${shippedIndex}; ${rest}`
 }

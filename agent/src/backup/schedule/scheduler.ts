@@ -1,8 +1,7 @@
 /**
  * Runs scheduled backups. Every member has a `Scheduler`, which follows the schedule in the ledger
  * and starts a `BackupJob` while its node leads. A series is the cluster's folder at the
- * destination, and to ship the log is to upload its new entries there. The schedule calls the
- * destination `place`. The schedule and the series are two records of the ledger, `SCHEDULE_LINE`
+ * destination, and to ship the log is to upload its new entries there. The schedule and the series are two records of the ledger, `SCHEDULE_LINE`
  * and `SERIES_LINE`. The key file is the host's `certificates.key`; one of its keys encrypts the S3
  * credentials.
  *
@@ -29,6 +28,7 @@ import { readFileSync } from 'node:fs'
 import { stat } from 'node:fs/promises'
 import { obtainKey } from '../../access/key-file/feature.ts'
 import type { Cancel } from '../../lib/os/clock.ts'
+import { decodeText } from '../../lib/os/files.ts'
 import { ByteReader, ByteWriter, decodeOrNull } from '../../lib/pure/bytes.ts'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import { readKeyFile } from '../../platform/key-file.ts'
@@ -172,8 +172,7 @@ export class Scheduler {
     void this.job?.tick()
     this.#shipped = this.job?.shipped ?? this.#shipped
 
-    // A member that may become the leader must not compact entries that are not shipped yet. The
-    // role `edge` means a read replica.
+    // A member that may become the leader must not compact entries that are not shipped yet.
     const mayLead =
       schedule !== null && members.some(member => member.id === id && member.role !== 'edge')
     logReader.needsAfter = mayLead ? asLogIndex(this.#shipped ?? 0) : null
@@ -190,7 +189,7 @@ export class Scheduler {
    */
   async #prefetchKey({ credentials }: StoredSchedule): Promise<void> {
     const id = credentials?.keyId ?? null
-    // Members pass keys only with the key-value state machine.
+    // Members pass keys only with the key-value engine.
     if (id === null || id === this.#heldKeyId || this.agent.engine.kind !== 'keys') return
     if (await obtainKey(this.agent, id).catch(() => false)) this.#heldKeyId = id
   }
@@ -237,7 +236,7 @@ export class Scheduler {
       shippedBefore: this.#shipped,
       skippedEntries: config.skippedEntries,
       appliedIndex: () => node.status().appliedIndex,
-      // A session's renewal in the key-value state machine (`keys`) is not worth an upload of its
+      // A session's renewal in the key-value engine (`keys`) is not worth an upload of its
       // own.
       isIdle: command => engine.kind === 'keys' && isRenewal(command),
       target: () => ({
@@ -277,7 +276,7 @@ export class Scheduler {
     const { clusterId: cluster, nodeId: node } = identity
     const keys = readKeyFile(config.certificates.keyFile)
     const agentJson =
-      fields.kind === 'full' && parsedOrNull(() => readFileSync(config.file, 'utf8'))
+      fields.kind === 'full' && parsedOrNull(() => decodeText(readFileSync(config.file)))
     return {
       manifest: { format: ARCHIVE_FORMAT, cluster, node, version, ...fields },
       keyFile: keys.map(key => key.line()).join(''),

@@ -4,7 +4,7 @@
  * deletes a test file. The leader also leaves a marker file there; a voter that does not see the
  * marker has a different directory under the same path.
  *
- * The schedule calls the destination `place`. Its `recipient` is the public half of the operator's
+ * The schedule's `recipient` is the public half of the operator's
  * recovery key, for which the backups are encrypted. The schedule is stored in one record of the
  * ledger, `SCHEDULE_LINE`. An uploader is the child process that accesses the destination.
  */
@@ -68,9 +68,7 @@ export async function setSchedule(
   const schedule = await mergeSchedule(before, request, config.certificates.keyFile)
   if (isRefusal(schedule)) return schedule
 
-  const probeResult = await withUploader(uploader =>
-    probeOnVoters(scheduler, uploader, schedule, token),
-  )
+  const probeResult = await withUploader(child => probeOnVoters(scheduler, child, schedule, token))
   if (isRefusal(probeResult)) return probeResult
 
   const { warnings } = probeResult
@@ -123,11 +121,9 @@ async function mergeSchedule(
   const { everyMs = before?.everyMs ?? EVERY_MS.usual, keepMs = before?.keepMs ?? KEEP_MS.usual } =
     request
   if (place === undefined || recipient === undefined) {
-    return refuse(
-      400,
-      'BAD_BODY',
-      'the first schedule needs a destination and a recipient (the public key that encrypts the backups)',
-    )
+    const detail =
+      'the first schedule needs a destination and a recipient (the public key that encrypts the backups)'
+    return refuse(400, 'BAD_BODY', detail)
   }
   if (before !== null && recipient !== before.recipient && !newKey) {
     const detail = `backups are encrypted for ${before.recipient}; to change that, add --new-key`
@@ -172,8 +168,7 @@ async function probeOnVoters(
   const warnings: string[] = []
 
   const probeCall = { method: 'POST', path: PROBE_PATH, timeoutMs: PROBE_MS + 500 } as const
-  // The role `edge` means a read replica, which never leads. `peers.send` uses the encrypted port
-  // of the other agent, and is null if agents do not authenticate each other.
+  // A replica never leads.
   const replies = await Promise.all(
     members
       .filter(({ id, role }) => id !== leader && role !== 'edge')

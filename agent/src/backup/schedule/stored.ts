@@ -3,7 +3,7 @@
  * is replicated as part of the Raft configuration. One record (a "line" of the ledger) is the
  * schedule. The other describes the current "series": this cluster's folder at the backup
  * destination, and the last full backup in that folder. The records are not in the key-value store,
- * so that backups work with every state machine.
+ * so that backups work with every engine.
  */
 import { randomBytes } from 'node:crypto'
 import { z } from 'zod'

@@ -3,11 +3,6 @@
  * destination). The agent calls them by name through `uploader.ts`, and they run in a child
  * process. A series is the cluster's folder in the storage, and a share is a directory on a network
  * file system.
- *
- * `access` is a backup location (`place`) with its credentials. Files are encrypted for the
- * `recipient`, the public half of the operator's recovery key. A `Label` is what a file holds
- * besides its data: a manifest with time and log index, the leader's `certificates.key`, and its
- * `agent.json`.
  */
 import { createHash, randomBytes } from 'node:crypto'
 import { createReadStream } from 'node:fs'
@@ -46,8 +41,7 @@ export interface BackupTarget {
 }
 
 /**
- * The timeouts of a probe are short, so that a proxy that never responds leaves time to try a
- * direct connection.
+ * The timeouts of a probe are short, so that its error can still say what does not respond.
  */
 const PROBE_OPTIONS = { retryForMs: RETRY_FOR_MS.probe, stallMs: 3_000 }
 const DELETIONS_AT_ONCE = 8

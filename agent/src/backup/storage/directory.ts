@@ -7,7 +7,7 @@ import { randomBytes } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { codeOf, syncDirectory } from '../../lib/os/files.ts'
+import { codeOf, nullIfMissing, syncDirectory } from '../../lib/os/files.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
 import { RETRY_FOR_MS, withResumption, withRetries } from './retries.ts'
 import { type ListedFile, type Storage, StorageError } from './storage.ts'
@@ -99,9 +99,4 @@ async function* readFrom(file: string, start: number): AsyncGenerator<Uint8Array
 function storageError(cause: unknown): StorageError {
   const isTransient = TRANSIENT_CODES.test(codeOf(cause) ?? '')
   return new StorageError(messageOf(cause), { isTransient, cause })
-}
-
-function nullIfMissing(error: unknown): null {
-  if (codeOf(error) === 'ENOENT') return null
-  throw error
 }

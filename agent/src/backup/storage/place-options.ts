@@ -2,9 +2,6 @@
  * Parses the backup location that a command is given: a directory, or `s3://BUCKET/PREFIX` with the
  * options `--s3-…` and the variables `AWS_…`. `backups set`, `backups verify`, `restore` and `init
  * --from` use it.
- *
- * In names, a `place` is such a backup location, and a `StorageAccess` is a location with its
- * credentials.
  */
 import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'

@@ -3,6 +3,7 @@
  * directory storage and the S3 storage both use it.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { pauseAfter } from '../../lib/pure/backoff.ts'
 import { StorageError } from './storage.ts'
 
 /** How long one request is repeated, from its first failure. */
@@ -22,8 +23,7 @@ export const RETRY_FOR_MS = {
 } as const
 
 const ATTEMPTS_MIN = 3
-const FIRST_PAUSE_MS = 100
-const PAUSE_MS_MAX = 5_000
+const PAUSES = { firstMs: 100, maxMs: 5_000 }
 
 /** Counts the consecutive failures of one request, and pauses between attempts. */
 class Backoff {
@@ -43,8 +43,7 @@ class Backoff {
   async pauseAfter(error: unknown): Promise<void> {
     if (!(error instanceof StorageError) || !error.isTransient) throw error
     if (this.#failures === 0) this.#firstFailedAt = performance.now()
-    const pauseMs = Math.min(FIRST_PAUSE_MS * 2 ** this.#failures, PAUSE_MS_MAX)
-    this.#failures++
+    const pauseMs = pauseAfter(++this.#failures, PAUSES)
     const elapsedMs = performance.now() - this.#firstFailedAt
     const isTimeUp = elapsedMs + pauseMs > Math.min(this.#retryForMs, error.retryForMs)
     if (isTimeUp && this.#failures >= ATTEMPTS_MIN) throw error

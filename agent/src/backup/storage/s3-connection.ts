@@ -1,119 +1,98 @@
 /**
- * Sends the S3 requests of backups to one bucket, and finds the route on which the service accepts
- * them. A route is the bucket's URL (path style or virtual-hosted style) and the proxy, if any. The
- * first attempt uses path style and the proxy from the environment. Depending on the error, later
- * attempts switch to virtual-hosted style or bypass the proxy. No redirect is followed.
+ * Sends the S3 requests of backups to one bucket, through the proxy of the environment if there is one. No redirect is followed.
  *
- * Because the route is detected, it needs no setting in the schedule and no option in a restore.
+ * The SDK must be told whether the bucket belongs into the path or into the host name, and stored schedules do not say. So the
+ * first request has it in the path, and the service's response decides about later ones.
  */
 import {
+  type $Command,
   ListObjectsV2Command,
-  type ListObjectsV2CommandInput,
   type ListObjectsV2Output,
-  type S3Client,
+  S3Client,
+  type S3ClientResolvedConfig,
+  type ServiceInputTypes,
+  type ServiceOutputTypes,
 } from '@aws-sdk/client-s3'
-import { proxyFor } from '../../lib/os/proxy.ts'
+import { agentFor, proxyFor } from '../../lib/os/proxy.ts'
 import { isUnknownCa } from '../../lib/os/trusted-roots.ts'
-import { createS3Client, type Route } from './s3-client.ts'
-import { errorResponseOf, NonS3Response, needsVirtualHost, storageErrorFor } from './s3-errors.ts'
+import { errorResponseOf, NON_S3_RESPONSE, needsVirtualHost, storageErrorFor } from './s3-errors.ts'
 import type { Bucket, Credentials, StorageError } from './storage.ts'
 
-export type S3Request<Result> = (
-  client: S3Client,
-  options: { readonly abortSignal: AbortSignal },
-) => Promise<Result>
-
-/** The timeout for testing whether the endpoint responds without the proxy. */
-const DIRECT_TIMEOUT_MS = 2_000
-/**
- * The pause between two tests without the proxy. Behind a firewall, each test lasts until its
- * timeout.
- */
-const DIRECT_PAUSE_MS = 10_000
+export type S3Command<
+  Input extends ServiceInputTypes,
+  Output extends ServiceOutputTypes,
+> = $Command<Input, Output, S3ClientResolvedConfig, ServiceInputTypes, ServiceOutputTypes>
 
 export class S3Connection {
-  /** The backup location: endpoint, region, bucket and key prefix. */
   readonly #place: Bucket
   readonly #credentials: Credentials
-  readonly #warn: (warning: string) => void
-  readonly #clients = new WeakMap<Route, S3Client>()
-  #route: Route
+  readonly #proxy: URL | null
+  /** By the bucket's URL. */
+  readonly #clients = new Map<string, S3Client>()
+  #bucketUrl: string
   /**
    * True if the endpoint's host name begins with the bucket's name, and `#tryBucketHost` has not
    * tested the endpoint yet. For the bucket `backups`, the endpoint `backups.example.com` may be
    * the bucket's virtual host, or an ordinary endpoint with a similar name.
    */
   #mayBeBucketHost: boolean
-  /** Whether any request has reached the service. */
+  /** Whether any request has reached the service. A proxy's own error page has no S3 error code. */
   #wasReached = false
-  /** The earliest time for the next test without the proxy, on the clock of `performance.now`. */
-  #directNotBefore = 0
 
   constructor(place: Bucket, credentials: Credentials, warn: (warning: string) => void) {
     const { endpoint, bucket } = place
     this.#place = place
     this.#credentials = credentials
-    this.#warn = warn
-    this.#route = { bucketUrl: `${endpoint}/${bucket}`, proxy: proxyFor(endpoint, warn) }
+    this.#proxy = proxyFor(endpoint, warn)
+    this.#bucketUrl = `${endpoint}/${bucket}`
     this.#mayBeBucketHost = new URL(endpoint).hostname.startsWith(`${bucket}.`)
   }
 
-  /**
-   * Sends a request. After an error, the request is repeated only if another route may succeed.
-   * @throws StorageError
-   */
-  async send<Result>(request: S3Request<Result>, timeoutMs: number): Promise<Result> {
+  /** Sends a request, and repeats it only if the service demands the bucket in the host name. @throws StorageError */
+  async send<Input extends ServiceInputTypes, Output extends ServiceOutputTypes>(
+    command: S3Command<Input, Output>,
+    timeoutMs: number,
+  ): Promise<Output> {
+    const { endpoint, bucket } = this.#place
+    const isPathStyle = this.#bucketUrl === `${endpoint}/${bucket}`
     try {
       if (this.#mayBeBucketHost) await this.#tryBucketHost(timeoutMs)
-      return await this.#sendAdapting(request, timeoutMs)
+      return await this.#sendTo(this.#bucketUrl, command, timeoutMs)
     } catch (error) {
-      throw this.toStorageError(error)
+      const isAddress = /^[\d.]+$|^\[/.test(new URL(endpoint).hostname)
+      if (!needsVirtualHost(error) || !isPathStyle || isAddress) throw this.toStorageError(error)
+      this.#bucketUrl = endpoint.replace('://', `://${bucket}.`)
+      return this.send(command, timeoutMs)
     }
   }
 
   /** Turns an error of the client into a `StorageError` with advice for the operator. */
   toStorageError(error: unknown): StorageError {
-    return storageErrorFor(error, {
-      endpoint: this.#place.endpoint,
-      bucket: this.#place.bucket,
-      accessKeyId: this.#credentials.accessKeyId,
-      proxy: this.#route.proxy,
-      wasReached: this.#wasReached,
-    })
+    const { accessKeyId } = this.#credentials
+    const wasReached = this.#wasReached
+    return storageErrorFor(error, { ...this.#place, accessKeyId, proxy: this.#proxy, wasReached })
   }
 
-  /** Sends a request, and repeats it on another route if the error calls for one. */
-  async #sendAdapting<Result>(request: S3Request<Result>, timeoutMs: number): Promise<Result> {
-    for (;;) {
-      const route = this.#route
-      try {
-        return await this.#sendOn(route, request, timeoutMs)
-      } catch (error) {
-        const next = await this.#routeAfter(route, error)
-        if (next === null) throw error
-        this.#route = next
-      }
-    }
-  }
-
-  async #sendOn<Result>(
-    route: Route,
-    request: S3Request<Result>,
+  async #sendTo<Input extends ServiceInputTypes, Output extends ServiceOutputTypes>(
+    bucketUrl: string,
+    command: S3Command<Input, Output>,
     timeoutMs: number,
-  ): Promise<Result> {
+  ): Promise<Output> {
+    const route = { bucketUrl, proxy: this.#proxy }
     const client =
-      this.#clients.get(route) ?? createS3Client(route, this.#place.region, this.#credentials)
-    this.#clients.set(route, client)
+      this.#clients.get(bucketUrl) ?? createS3Client(route, this.#place.region, this.#credentials)
+    this.#clients.set(bucketUrl, client)
     const timeout = new AbortController()
     const timer = setTimeout(() => timeout.abort(), timeoutMs)
     try {
-      const result = await request(client, { abortSignal: timeout.signal })
+      const result = await client.send(command, { abortSignal: timeout.signal })
+      if (command instanceof ListObjectsV2Command) requireListing(result)
       this.#wasReached = true
       return result
     } catch (error) {
-      this.#wasReached ||= isFromService(error)
+      this.#wasReached ||= Boolean(errorResponseOf(error)?.code)
       // The next client reads the trusted roots again, so a CA that the operator adds needs no restart.
-      if (isUnknownCa(error)) this.#clients.delete(route)
+      if (isUnknownCa(error)) this.#clients.delete(bucketUrl)
       throw timeout.signal.aborted ? stallError(timeoutMs) : error
     } finally {
       clearTimeout(timer)
@@ -121,85 +100,94 @@ export class S3Connection {
   }
 
   /**
-   * Returns the route to try after an error, or null if no other route would help. Each change of
-   * route happens only once, so the search ends.
-   */
-  async #routeAfter(route: Route, error: unknown): Promise<Route | null> {
-    const { endpoint, bucket } = this.#place
-    if (needsVirtualHost(error) && route.bucketUrl === `${endpoint}/${bucket}`) {
-      const bucketUrl = endpoint.replace('://', `://${bucket}.`)
-      const isAddress = /^[\d.]+$|^\[/.test(new URL(endpoint).hostname)
-      return isAddress ? null : { ...route, bucketUrl }
-    }
-    if (route.proxy === null || this.#wasReached) return null
-    // No request through the proxy has reached the service, so a direct connection is tried. Older
-    // releases ignored the proxy. A host whose backups worked with those releases may therefore
-    // have a proxy that cannot reach the storage.
-    const direct = { ...route, proxy: null }
-    if (!(await this.#respondsDirectly(direct))) return null
-    this.#warn(
-      `connecting without the proxy, because it has failed: ${this.toStorageError(error).message}. Repair the proxy, or add ${new URL(endpoint).hostname} to NO_PROXY`,
-    )
-    return direct
-  }
-
-  async #respondsDirectly(direct: Route): Promise<boolean> {
-    if (performance.now() < this.#directNotBefore) return false
-    const responds = await this.#sendOn(direct, this.#listOne, DIRECT_TIMEOUT_MS).then(
-      () => true,
-      isFromService,
-    )
-    if (!responds) this.#directNotBefore = performance.now() + DIRECT_PAUSE_MS
-    return responds
-  }
-
-  /**
-   * Finds out whether the endpoint is already the bucket's virtual host, and if so, removes the
-   * bucket from the route's path. The test is a path-style listing, which fails on a virtual host.
-   * An upload would be no test: it would succeed, but under the wrong key.
+   * Finds out whether the endpoint is already the bucket's virtual host. The test is a listing with the bucket in
+   * the path, which fails on a virtual host. An upload would be no test: it would succeed, but under the wrong key.
    */
   async #tryBucketHost(timeoutMs: number): Promise<void> {
+    const { endpoint, bucket, prefix } = this.#place
+    const input = { Bucket: bucket, Prefix: prefix && `${prefix}/`, Delimiter: '/', MaxKeys: 1 }
     try {
-      await this.#sendAdapting(this.#listOne, timeoutMs)
+      await this.#sendTo(this.#bucketUrl, new ListObjectsV2Command(input), timeoutMs)
     } catch (error) {
-      if (!isFromService(error) || this.toStorageError(error).isTransient) throw error
-      const route = { ...this.#route, bucketUrl: this.#place.endpoint }
-      await this.#sendOn(route, this.#listOne, timeoutMs).catch(secondError => {
-        throw this.toStorageError(secondError).isTransient ? secondError : error
+      if (!errorResponseOf(error)?.code || this.toStorageError(error).isTransient) throw error
+      await this.#sendTo(endpoint, new ListObjectsV2Command(input), timeoutMs).catch(second => {
+        throw this.toStorageError(second).isTransient ? second : error
       })
-      this.#route = route
+      this.#bucketUrl = endpoint
     }
     this.#mayBeBucketHost = false
-  }
-
-  /** A cheap request that tests a route: it lists at most one object. */
-  readonly #listOne: S3Request<unknown> = (client, options) => {
-    const { bucket, prefix } = this.#place
-    const input = { Bucket: bucket, Prefix: prefix && `${prefix}/`, Delimiter: '/', MaxKeys: 1 }
-    return listRequest(input)(client, options)
   }
 }
 
 /**
- * Returns a request that lists objects, and fails if the response is not a listing. The SDK would
- * treat an empty body or an HTML page as an empty listing. A restore would then find no log files,
- * and silently omit the latest changes.
+ * The SDK treats an empty body or an HTML page as an empty listing. A restore would then find no log files, and
+ * silently omit the latest changes.
  */
-export function listRequest(input: ListObjectsV2CommandInput): S3Request<ListObjectsV2Output> {
-  return async (client, options) => {
-    const page = await client.send(new ListObjectsV2Command(input), options)
-    const { IsTruncated, Name, KeyCount, Contents, CommonPrefixes } = page
-    const fields = [IsTruncated, Name, KeyCount, Contents, CommonPrefixes]
-    if (fields.every(field => field === undefined)) throw new NonS3Response()
-    return page
-  }
+function requireListing(page: object): void {
+  const { IsTruncated, Name, KeyCount, Contents, CommonPrefixes }: ListObjectsV2Output = page
+  const fields = [IsTruncated, Name, KeyCount, Contents, CommonPrefixes]
+  if (fields.every(field => field === undefined)) throw new Error(NON_S3_RESPONSE)
 }
 
 export function stallError(timeoutMs: number): Error {
   return new Error(`no response in ${Math.round(timeoutMs / 1000)} s`)
 }
 
-/** Whether an error comes from the S3 service. A proxy's own error page has no S3 error code. */
-function isFromService(error: unknown): boolean {
-  return Boolean(errorResponseOf(error)?.code)
+/**
+ * Configures the AWS SDK's S3 client for backups, so that it also works with other S3-compatible
+ * services. `s3-connection.ts` creates one client for each route: a bucket's URL, with or without a
+ * proxy.
+ */
+
+export interface Route {
+  /** The bucket's URL, with the bucket in its path or in its host name. */
+  readonly bucketUrl: string
+  readonly proxy: URL | null
+}
+
+/**
+ * Creates the client. The SDK looks up missing settings in `~/.aws`, in the variables `AWS_…` and
+ * at a cloud's metadata service. To prevent those look-ups, every setting is given here.
+ */
+export function createS3Client(route: Route, region: string, credentials: Credentials): S3Client {
+  // The bundle pins the SDK's version, so an operator need not act on its warning about Node 20.
+  Object.assign(process.env, { AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED: 'true' })
+  const agent = agentFor(route.bucketUrl, route.proxy)
+  const signing = {
+    name: 'sigv4',
+    signingName: 's3',
+    signingRegion: region,
+    disableDoubleEncoding: true,
+    properties: {},
+  }
+  return new S3Client({
+    // The credentials are copied, because the SDK adds fields to the object that it gets.
+    credentials: { ...credentials },
+    // Amazon's rules for endpoints refuse names of regions and buckets that other services allow.
+    endpointProvider: () => ({
+      url: new URL(route.bucketUrl),
+      properties: { authSchemes: [signing] },
+    }),
+    endpoint: new URL(route.bucketUrl).origin,
+    region: 'us-east-1',
+    requestHandler: { httpAgent: agent, httpsAgent: agent },
+    // By default the SDK sends a CRC32 in `x-amz-checksum-…`, which many services refuse. Uploads
+    // carry `Content-MD5` instead.
+    requestChecksumCalculation: 'WHEN_REQUIRED',
+    responseChecksumValidation: 'WHEN_REQUIRED',
+    // Some proxies respond to `Expect: 100-continue` with 417.
+    expectContinueHeader: false,
+    // retries.ts says why the SDK's own retries are off.
+    maxAttempts: 1,
+    retryMode: 'standard',
+    defaultsMode: 'standard',
+    authSchemePreference: ['sigv4'],
+    sigv4aSigningRegionSet: [region],
+    disableClockSkewCorrection: false,
+    disableS3ExpressSessionAuth: true,
+    useArnRegion: false,
+    useDualstackEndpoint: false,
+    useFipsEndpoint: false,
+    userAgentAppId: 'raft-nginx',
+  })
 }

@@ -69,17 +69,8 @@ const HINTS: Readonly<Record<string, string>> = {
 const CA_HINT =
   'For a private CA, add it to the CAs of the system, or set NODE_EXTRA_CA_CERTS in /etc/default/raft-nginx'
 
-const NON_S3_RESPONSE = 'the response is not valid S3, or is incomplete'
-
-/**
- * The error for a response with status 200 that does not come from the storage, such as the
- * maintenance page of a load balancer.
- */
-export class NonS3Response extends Error {
-  constructor() {
-    super(NON_S3_RESPONSE)
-  }
-}
+/** For a response with status 200 that does not come from the storage, such as the maintenance page of a load balancer. */
+export const NON_S3_RESPONSE = 'the response is not valid S3, or is incomplete'
 
 /**
  * Extracts the HTTP error response from an error of the SDK. Returns null if no response arrived,
@@ -114,9 +105,13 @@ export function storageErrorFor(error: unknown, request: FailedRequest): Storage
   const { endpoint, proxy } = request
   // `origin` leaves out the proxy's password.
   const server = proxy === null ? endpoint : `${endpoint} (through the proxy ${proxy.origin})`
+  const advice =
+    proxy === null || request.wasReached
+      ? ''
+      : `. Repair the proxy, or add ${new URL(endpoint).hostname} to NO_PROXY`
   const response = errorResponseOf(error)
   if (response !== null) {
-    const message = `${server} ${responseText(response, request)}`
+    const message = `${server} ${responseText(response, request)}${advice}`
     return new StorageError(message, { isTransient: isTransient(response), cause: error })
   }
 
@@ -126,7 +121,7 @@ export function storageErrorFor(error: unknown, request: FailedRequest): Storage
   if (isUnknownCa(error)) return new StorageError(`${message}. ${caHint()}`, { cause: error })
   const isUnreached =
     !request.wasReached && (UNREACHED_CODES.test(code) || text === NON_S3_RESPONSE)
-  return new StorageError(message, {
+  return new StorageError(message + advice, {
     isTransient: !TLS_CODES.test(code),
     retryForMs: isUnreached ? UNREACHED_RETRY_MS : Number.POSITIVE_INFINITY,
     cause: error,

@@ -2,11 +2,10 @@
  * Implements `Storage` for scheduled backups in an S3-compatible bucket, through the AWS SDK.
  *
  *     s3.ts              the operations as S3 requests, which retries.ts repeats
- *     s3-connection.ts   one attempt with a timeout; chooses the addressing style and the proxy
- *     s3-client.ts       the settings of the SDK's client
+ *     s3-connection.ts   one attempt with a timeout; the addressing style, and the settings of the SDK's client
  *     s3-errors.ts       which errors are transient, and their messages
  *
- * `open.ts` imports this file only when a bucket is used, because the SDK is too large to load at
+ * `openStorage` imports this file only when a bucket is used, because the SDK is too large to load at
  * every start of the agent and the command line.
  */
 import { createHash } from 'node:crypto'
@@ -19,13 +18,16 @@ import {
   DeleteObjectCommand,
   GetObjectCommand,
   HeadObjectCommand,
+  ListObjectsV2Command,
   type ListObjectsV2Output,
   PutObjectCommand,
+  type ServiceInputTypes,
+  type ServiceOutputTypes,
   UploadPartCommand,
 } from '@aws-sdk/client-s3'
 import { withResumption, withRetries } from './retries.ts'
-import { listRequest, S3Connection, type S3Request, stallError } from './s3-connection.ts'
-import { errorResponseOf, NonS3Response } from './s3-errors.ts'
+import { type S3Command, S3Connection, stallError } from './s3-connection.ts'
+import { errorResponseOf, NON_S3_RESPONSE } from './s3-errors.ts'
 import {
   type Bucket,
   type Credentials,
@@ -83,13 +85,18 @@ export class S3Storage implements Storage {
     try {
       for await (const part of partsOf(content)) {
         if (upload === null && part.length < PART_BYTES) return await this.#putWhole(object, part)
-        upload ??= await this.#beginUpload(object)
+        upload ??= {
+          ...object,
+          UploadId: (await this.#send(new CreateMultipartUploadCommand(object))).UploadId,
+        }
         if (part.length > 0) sent.push(await this.#putPart(upload, sent.length + 1, part))
         bytes += part.length
       }
       if (upload !== null) await this.#completeUpload(upload, sent, bytes)
     } catch (error) {
-      if (upload !== null) await this.#abortUpload(upload)
+      // Retries of this request would delay the report of the upload's error.
+      const abort = upload && new AbortMultipartUploadCommand(upload)
+      if (abort !== null) await this.#connection.send(abort, this.#stallMs).catch(() => null)
       throw error
     }
   }
@@ -111,7 +118,7 @@ export class S3Storage implements Storage {
     let position: { StartAfter?: string; ContinuationToken?: string } =
       after === '' ? {} : { StartAfter: prefix + after }
     for (;;) {
-      const page = await this.#send(listRequest({ ...query, ...position }))
+      const page = await this.#send(new ListObjectsV2Command({ ...query, ...position }))
       yield* namesIn(page, prefix).filter(({ name }) => name > after)
       const token = page.NextContinuationToken
       if (!(page.IsTruncated ?? token)) return
@@ -125,75 +132,47 @@ export class S3Storage implements Storage {
   }
 
   async remove(path: string): Promise<void> {
-    const object = this.#objectAt(path)
-    await this.#send((s3, options) => s3.send(new DeleteObjectCommand(object), options)).catch(
-      error => {
-        if (statusOf(error) !== 404) throw error
-      },
-    )
+    await this.#send(new DeleteObjectCommand(this.#objectAt(path))).catch(error => {
+      if (statusOf(error) !== 404) throw error
+    })
   }
 
   #objectAt(path: string): S3Object {
     return { Bucket: this.#place.bucket, Key: this.#prefix + path }
   }
 
-  #send<Result>(request: S3Request<Result>, extraMs = 0): Promise<Result> {
+  #send<Input extends ServiceInputTypes, Output extends ServiceOutputTypes>(
+    command: S3Command<Input, Output>,
+    extraMs = 0,
+  ): Promise<Output> {
     return withRetries(this.#retryForMs, () =>
-      this.#connection.send(request, this.#stallMs + extraMs),
+      this.#connection.send(command, this.#stallMs + extraMs),
     )
   }
 
   async #putWhole(object: S3Object, body: Buffer): Promise<void> {
     const input = { ...object, ...withDigest(body) }
-    await this.#send(
-      (s3, options) => s3.send(new PutObjectCommand(input), options),
-      body.length / BYTES_PER_MS,
-    )
-  }
-
-  async #beginUpload(object: S3Object): Promise<Upload> {
-    const { UploadId } = await this.#send((s3, options) =>
-      s3.send(new CreateMultipartUploadCommand(object), options),
-    )
-    return { ...object, UploadId }
+    await this.#send(new PutObjectCommand(input), body.length / BYTES_PER_MS)
   }
 
   async #putPart(upload: Upload, PartNumber: number, body: Buffer): Promise<CompletedPart> {
     const input = { ...upload, PartNumber, ...withDigest(body) }
-    const { ETag } = await this.#send(
-      (s3, options) => s3.send(new UploadPartCommand(input), options),
-      body.length / BYTES_PER_MS,
-    )
+    const { ETag } = await this.#send(new UploadPartCommand(input), body.length / BYTES_PER_MS)
     return { PartNumber, ETag }
   }
 
   async #completeUpload(upload: Upload, Parts: CompletedPart[], bytes: number): Promise<void> {
     const input = { ...upload, MultipartUpload: { Parts } }
     try {
-      await this.#send(
-        (s3, options) => s3.send(new CompleteMultipartUploadCommand(input), options),
-        Parts.length * JOIN_PART_MS,
-      )
+      await this.#send(new CompleteMultipartUploadCommand(input), Parts.length * JOIN_PART_MS)
     } catch (error) {
       // A 404 may mean that an earlier attempt has completed the upload, and only its response was
       // lost. The object then exists with the right size.
       if (statusOf(error) !== 404) throw error
       const object = { Bucket: upload.Bucket, Key: upload.Key }
-      const stored = await this.#send((s3, options) =>
-        s3.send(new HeadObjectCommand(object), options),
-      ).catch(() => null)
+      const stored = await this.#send(new HeadObjectCommand(object)).catch(() => null)
       if (stored?.ContentLength !== bytes) throw error
     }
-  }
-
-  /**
-   * Aborts a failed multipart upload. The request is not retried, because retries would delay the
-   * report of the upload's error.
-   */
-  async #abortUpload(upload: Upload): Promise<void> {
-    const abort: S3Request<unknown> = (s3, options) =>
-      s3.send(new AbortMultipartUploadCommand(upload), options)
-    await this.#connection.send(abort, this.#stallMs).catch(() => null)
   }
 
   /**
@@ -204,7 +183,7 @@ export class S3Storage implements Storage {
     const input = offset === 0 ? object : { ...object, Range: `bytes=${offset}-` }
     try {
       const { Body, ContentRange, ContentLength, ContentType } = await this.#connection.send(
-        (s3, options) => s3.send(new GetObjectCommand(input), options),
+        new GetObjectCommand(input),
         this.#stallMs,
       )
       // A server may ignore `Range`, and send the whole file.
@@ -217,7 +196,7 @@ export class S3Storage implements Storage {
       // backup is damaged.
       if (hasOtherSize || ContentType?.startsWith('text/html')) {
         body.destroy()
-        throw new NonS3Response()
+        throw new Error(NON_S3_RESPONSE)
       }
       for await (const chunk of chunksOf(body, this.#stallMs)) {
         const unread = chunk.subarray(Math.max(0, offset - position))

@@ -45,7 +45,7 @@ export interface StorageOptions {
    * body at 1 Mbit/s.
    */
   readonly stallMs?: number
-  /** Called if S3 is reached without the configured proxy. The default writes to stderr. */
+  /** Called if the variable that names the proxy is malformed. The default writes to stderr. */
   readonly warn?: (warning: string) => void
 }
 

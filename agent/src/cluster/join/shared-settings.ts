@@ -6,7 +6,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Config } from '../../platform/settings/config.ts'
 import { isObject, type RawSettings } from '../../platform/settings/overrides.ts'
-import { type SettingShape, settingShape } from '../../platform/settings/shape.ts'
+import { type SettingShape, settingShape } from '../../platform/settings/settings.ts'
 
 /**
  * Returns the settings in the form of `agent.json`, without those that have their default value.

@@ -10,9 +10,14 @@ import { messageOf } from '../pure/error-message.ts'
 import { parsedOrNull } from '../pure/parsed-or-null.ts'
 import type { Offers } from './calls.ts'
 import { Channel, type ChannelOptions, type Port } from './channel.ts'
-import { type LaunchOptions, launch, raiseOomScore } from './launch.ts'
+import {
+  type LaunchOptions,
+  launch,
+  oldestChildOf,
+  raiseOomScore,
+  signalOfStatus,
+} from './launch.ts'
 import { HELD_BYTES_MAX, PIPE_FD, PipePort } from './pipe-port.ts'
-import { oldestChildOf, signalOfStatus } from './sandboxed.ts'
 
 export interface ChildOptions<Ours> extends LaunchOptions, Omit<ChannelOptions<Ours>, 'onError'> {
   readonly clock: Clock

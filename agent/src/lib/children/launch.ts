@@ -1,12 +1,22 @@
 /** Starts the process of a child, with its limits. child.ts watches it from then on. */
-import { type ChildProcess, spawn } from 'node:child_process'
-import { closeSync, writeFileSync } from 'node:fs'
-import { setPriority } from 'node:os'
+import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
+import {
+  closeSync,
+  constants,
+  mkdtempSync,
+  openSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
+import { Socket } from 'node:net'
+import { constants as osConstants, setPriority } from 'node:os'
+import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { type EntryPoint, entryFile } from '../os/package-files.ts'
+import { privateTmp } from '../os/temporary-directory.ts'
 import { nodeArguments } from '../os/worker-files.ts'
 import { parsedOrNull } from '../pure/parsed-or-null.ts'
-import { openErrorPipe } from './error-pipe.ts'
 
 export interface LaunchOptions {
   readonly entry: EntryPoint
@@ -26,7 +36,7 @@ export interface LaunchOptions {
   readonly dataKiBMax?: number
   /** Default: that of this process. */
   readonly nice?: number | undefined
-  /** The command line of bubblewrap, up to the program. See sandboxed.ts. */
+  /** The command line of bubblewrap, up to the program. Such a child is three processes: bwrap, the init process of the sandbox, and Node.js. */
   readonly sandbox?: readonly string[] | undefined
   /** Open files, which the child gets as descriptors 4 and up. */
   readonly files?: readonly number[]
@@ -91,4 +101,58 @@ function killWhenOrphaned(child: ChildProcess): void {
   // Without the guard, a child still ends when its channel closes, unless it hangs.
   guard?.on('error', () => {})
   child.once('exit', () => guard?.kill('SIGKILL'))
+}
+
+/**
+ * A pipe for a child's stderr. Node.js would give the child a socket, and a program cannot open that by the path `/dev/stderr`,
+ * as some loggers do.
+ */
+
+/** The agent's own `PATH` may have a directory in which a state machine can put a program. */
+const SYSTEM_PATH = '/usr/bin:/bin'
+
+interface ErrorPipe {
+  readonly reader: Socket
+  /** The descriptor for the child. The caller closes it once the child has it. */
+  readonly writer: number
+}
+
+/**
+ * A pipe for a child's stderr. Node.js would give the child a socket, and a program cannot open that by the path `/dev/stderr`,
+ * as some loggers do.
+ * @returns null if the host lacks `mkfifo`, or a temporary directory
+ */
+export function openErrorPipe(): ErrorPipe | null {
+  // In a directory that state machines see, one could open the pipe or replace it with a link.
+  const directory = parsedOrNull(() => mkdtempSync(join(privateTmp(), 'raft-nginx-pipe-')))
+  if (directory === null) return null
+  const path = join(directory, 'stderr')
+  const pipe = parsedOrNull((): ErrorPipe => {
+    execFileSync('mkfifo', [path], { stdio: 'ignore', env: { PATH: SYSTEM_PATH } })
+    const fd = openSync(path, constants.O_RDONLY | constants.O_NONBLOCK)
+    const writer = openSync(path, constants.O_WRONLY)
+    return { reader: new Socket({ fd, writable: false }).unref(), writer }
+  })
+  rmSync(directory, { recursive: true, force: true })
+  return pipe
+}
+
+/**
+ * A child in a sandbox is three processes:
+ *
+ *     bwrap, which the agent has started ─► the init process of the sandbox ─► Node.js
+ */
+
+/** Like a shell, bubblewrap reports a signal as an exit status above this. */
+const SIGNAL_BASE = 128
+
+/** See proc_tid_children(5). */
+export function oldestChildOf(pid: number | undefined): number | undefined {
+  const list = parsedOrNull(() => readFileSync(`/proc/${pid}/task/${pid}/children`, 'latin1'))
+  return list ? Number.parseInt(list, 10) : undefined
+}
+
+export function signalOfStatus(status: number | null): NodeJS.Signals | null {
+  const names = Object.keys(osConstants.signals) as NodeJS.Signals[]
+  return names.find(name => SIGNAL_BASE + osConstants.signals[name] === status) ?? null
 }

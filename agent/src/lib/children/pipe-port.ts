@@ -21,30 +21,18 @@ const CONGESTED_BYTES = 128 * 1024
 /** An unread message counts as so many bytes besides its own. */
 const WRITE_BYTES = 512
 
-interface End {
-  /** `bytesMax` and `valuesMax` limit one message that this end receives. */
-  readonly bytesMax: number
-  readonly valuesMax: number
-  /** Limits what this end has sent, and the other end has not read. */
-  readonly unreadBytesMax: number
-}
-
-const ENDS: Readonly<Record<'agent' | 'child', End>> = {
-  agent: {
-    bytesMax: MESSAGE_BYTES_MAX,
-    valuesMax: VALUES_MAX,
-    unreadBytesMax: HELD_BYTES_MAX,
-  },
-  child: {
-    bytesMax: Number.POSITIVE_INFINITY,
-    valuesMax: Number.POSITIVE_INFINITY,
-    unreadBytesMax: Number.POSITIVE_INFINITY,
-  },
+/**
+ * `bytesMax` and `valuesMax` limit one message that an end receives. `unreadBytesMax` limits what it has sent, and the other
+ * end has not read.
+ */
+const ENDS = {
+  agent: { bytesMax: MESSAGE_BYTES_MAX, valuesMax: VALUES_MAX, unreadBytesMax: HELD_BYTES_MAX },
+  child: { bytesMax: Infinity, valuesMax: Infinity, unreadBytesMax: Infinity },
 }
 
 export class PipePort extends EventEmitter implements Port {
   readonly #pipe: Duplex
-  readonly #end: End
+  readonly #end: (typeof ENDS)['agent']
   readonly #onFault: (why: string) => void
   /** What is being received: a length, or the message that follows it. */
   #target = Buffer.allocUnsafe(LENGTH_BYTES)

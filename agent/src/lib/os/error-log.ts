@@ -1,6 +1,7 @@
 import { inspect } from 'node:util'
 import { Allowance, type Rate } from '../pure/allowance.ts'
 import type { Logger } from '../pure/logger.ts'
+import { parsedOrNull } from '../pure/parsed-or-null.ts'
 
 /** Any client can cause these errors, as often as it likes. */
 const LINES: Rate = { perSecond: 0.1, burst: 10 }
@@ -24,9 +25,7 @@ export function createErrorLog(logger: Logger): ErrorLog {
 
 /** With the stack and the causes. Any value can be thrown, and the logger's own serializer fails on some. */
 export function textOf(error: unknown): string {
-  try {
-    return inspect(error).slice(0, ERROR_CHARS_MAX)
-  } catch {
-    return 'a value that cannot be printed'
-  }
+  return (
+    parsedOrNull(() => inspect(error).slice(0, ERROR_CHARS_MAX)) ?? 'a value that cannot be printed'
+  )
 }

@@ -1,10 +1,12 @@
 /** Writing files so that a crash or power loss leaves the old content or the new one, never a part. */
 import { execFile } from 'node:child_process'
 import fs from 'node:fs'
-import { type FileHandle, open, readFile, rename, statfs } from 'node:fs/promises'
+import { type FileHandle, open, readFile, rename, statfs as statFileSystem } from 'node:fs/promises'
 import { dirname } from 'node:path'
+import { buffer } from 'node:stream/consumers'
 import { promisify } from 'node:util'
 import { getBOMEncoding } from '@exodus/bytes/encoding-lite.js'
+import { messageOf } from '../pure/error-message.ts'
 import { UnreadableFile } from '../pure/unreadable-file.ts'
 
 export { UnreadableFile }
@@ -15,6 +17,12 @@ const GROUP_AND_OTHERS = 0o077
 export function codeOf(error: unknown): string | undefined {
   if (!(error instanceof Error) || !('code' in error)) return undefined
   return typeof error.code === 'string' ? error.code : undefined
+}
+
+/** For `catch`: null if there is no such file. */
+export function nullIfMissing(error: unknown): null {
+  if (codeOf(error) === 'ENOENT') return null
+  throw error
 }
 
 /** EIO: a bad sector. EBADMSG, EUCLEAN: a checksum or structure of the file system is wrong. */
@@ -86,13 +94,8 @@ export function replaceDurablySync(path: string, bytes: Uint8Array | string, mod
 }
 
 /** The file's content, or null if there is no such file. @throws UnreadableFile */
-export async function readIfExists(path: string): Promise<Uint8Array | null> {
-  try {
-    return await readFile(path)
-  } catch (error) {
-    if (codeOf(error) === 'ENOENT') return null
-    throw readError(path, error)
-  }
+export function readIfExists(path: string): Promise<Uint8Array | null> {
+  return readFile(path).catch(error => nullIfMissing(readError(path, error)))
 }
 
 /** Fsyncs a file that other code has written, such as SQLite. */
@@ -155,37 +158,25 @@ export interface SpaceCalls {
   readonly blockBytes: (directory: string) => Promise<number>
 }
 
-const spaceCalls: SpaceCalls = { statfs, blockBytes }
-
 /**
  * Free space of the file system that holds `directory`. Blocks are counted in units of `frsize`. `bsize` is the size of
  * a transfer, which is larger on some network file systems and on shared folders of virtual machines.
  */
 export async function freeSpace(
   directory: string,
-  { statfs, blockBytes }: SpaceCalls = spaceCalls,
+  { statfs, blockBytes }: SpaceCalls = { statfs: statFileSystem, blockBytes: askStat },
 ): Promise<FreeSpace> {
   const { type, bsize, frsize, blocks, bavail } = await statfs(directory)
-  const bytes = frsize ?? (await sizeOnce(`${directory} ${type} ${bsize}`, directory, blockBytes))
+  const key = `${directory} ${type} ${bsize}`
+  const bytes = frsize ?? knownSizes.get(key) ?? (await blockBytes(directory))
+  if (frsize === undefined) knownSizes.set(key, bytes)
   return { free: bavail * bytes, whole: blocks * bytes }
 }
 
+/** `frsize` of a mounted file system never changes, so the program `stat` runs once for each. */
 const knownSizes = new Map<string, number>()
 
-/** `frsize` of a mounted file system never changes, so the program `stat` runs once for each. */
-async function sizeOnce(
-  key: string,
-  directory: string,
-  blockBytes: SpaceCalls['blockBytes'],
-): Promise<number> {
-  const known = knownSizes.get(key)
-  if (known !== undefined) return known
-  const found = await blockBytes(directory)
-  knownSizes.set(key, found)
-  return found
-}
-
-async function blockBytes(directory: string): Promise<number> {
+async function askStat(directory: string): Promise<number> {
   const { stdout } = await promisify(execFile)('stat', ['-f', '-c', '%S', directory])
   return Number(stdout)
 }
@@ -247,4 +238,14 @@ function encodingOf(bytes: Uint8Array): string {
   if (bytes[0] === 0 || bytes[1] === 0)
     throw new Error('looks like UTF-16 without a byte order mark, or binary: save it as UTF-8')
   return getBOMEncoding(bytes) ?? 'utf-8'
+}
+
+/** The first bytes of a file, with one character for each. */
+export async function readStart(path: string, bytes: number): Promise<string> {
+  return (await buffer(fs.createReadStream(path, { end: bytes - 1 }))).toString('latin1')
+}
+
+/** Says why a file that a user has named cannot be read. */
+export function whyUnread(error: unknown): string {
+  return codeOf(error) === 'ENOENT' ? 'there is no such file' : messageOf(error)
 }

@@ -54,7 +54,7 @@ export function keepHeapSmall(hostBytes = 0): void {
 }
 
 /**
- * For the fleet. Its young generation may grow: with a small one, a health check takes half as much CPU time again.
+ * For the site manager. Its young generation may grow: with a small one, a health check takes half as much CPU time again.
  * To be called when its code is loaded, because V8 rejects the code cache under other flags.
  */
 export function limitHeapGrowth(hostBytes = hostMemoryBytes()): void {

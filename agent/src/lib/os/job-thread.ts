@@ -1,5 +1,5 @@
 /**
- * A thread for work whose duration a caller can choose. In the fleet's own thread it would hold up bans and
+ * A thread for work whose duration a caller can choose. In the site manager's own thread it would hold up bans and
  * health checks. main/job-worker.ts lists the jobs. They run one at a time, and the thread ends when it has been idle for a while.
  */
 import { once } from 'node:events'

@@ -1,11 +1,11 @@
-/** Which sockets a process has open, and which belong to deployed modules and to nginx. See proc(5). */
+/** Which sockets a process has open, and which belong to deployed state machines and to nginx. See proc(5). */
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { codeOf } from './files.ts'
 
 /**
- * A variable in the environment of each module's process. With it, an agent also knows the modules of other agents of its user,
+ * A variable in the environment of each state machine's process. With it, an agent also knows the state machines of other agents of its user,
  * and the child processes that have outlived their parent.
  */
 export const MACHINE_MARK = 'INSIDE_RAFT_NGINX_MODULE'
@@ -14,7 +14,7 @@ const PROCESSES_PER_TURN = 100
 /** The process has ended, or belongs to another user. */
 const NOT_READABLE: readonly unknown[] = ['ENOENT', 'ESRCH', 'EACCES', 'EPERM']
 
-export type ProcessKind = 'module' | 'nginx'
+export type ProcessKind = 'machine' | 'nginx'
 
 /**
  * The sockets of the processes that may run as the agent's user without being operators, by inode: all that have `MACHINE_MARK`,
@@ -25,7 +25,7 @@ export async function socketsOfClients(): Promise<Map<number, ProcessKind>> {
   for (const [at, pid] of readdirSync('/proc').map(Number).filter(Boolean).entries()) {
     if (at % PROCESSES_PER_TURN === PROCESSES_PER_TURN - 1) await nextTurn()
     if (`\0${textOf(`/proc/${pid}/environ`)}`.includes(`\0${MACHINE_MARK}=`))
-      pids.set(pid, 'module')
+      pids.set(pid, 'machine')
     else if (isWorkerOfNginx(pid)) pids.set(pid, 'nginx')
   }
   const inodes = new Map<number, ProcessKind>()
@@ -57,7 +57,7 @@ function textOf(path: string): string {
   return ifReadable(() => readFileSync(path, 'utf8')) ?? ''
 }
 
-/** Any other failure, such as a lack of descriptors, must not make a module an operator. */
+/** Any other failure, such as a lack of descriptors, must not make a state machine an operator. */
 function ifReadable<Value>(read: () => Value): Value | null {
   try {
     return read()

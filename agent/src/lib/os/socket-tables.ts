@@ -44,10 +44,7 @@ export function listeningRows(table: string): string[][] {
     for (let text = ''; ;) {
       const length = readSync(file, chunk)
       text += chunk.toString('latin1', 0, length)
-      const rows = text
-        .split('\n')
-        .slice(1, -1)
-        .map(line => line.trim().split(/\s+/))
+      const rows = rowsIn(text)
       const listening = rows.filter(row => row[3] === TCP_STATES.listen)
       if (length === 0 || listening.length < rows.length) return listening
     }
@@ -81,7 +78,10 @@ export function endpointIn(text: string): { address: string; port: number } {
 }
 
 async function rowsOf(table: string): Promise<string[][]> {
-  const text = await readFile(`/proc/net/${table}`, 'utf8').catch(() => '')
+  return rowsIn(await readFile(`/proc/net/${table}`, 'utf8').catch(() => ''))
+}
+
+function rowsIn(text: string): string[][] {
   const lines = text.split('\n').slice(1, -1)
   return lines.map(line => line.trim().split(/\s+/))
 }

@@ -2,7 +2,9 @@ import { chmodSync } from 'node:fs'
 import { lstat, unlink } from 'node:fs/promises'
 import { connect, isIPv6, type ListenOptions, type Server, type Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises'
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { nullIfMissing } from './files.ts'
+import { pollUntil } from './wait.ts'
 
 /** A TCP address to listen on or to connect to. */
 export interface HostPort {
@@ -121,11 +123,6 @@ export function hasListener(path: string): Promise<boolean> {
   })
 }
 
-function nullIfMissing(error: NodeJS.ErrnoException): null {
-  if (error.code === 'ENOENT') return null
-  throw error
-}
-
 const POLL_MS = 10
 
 /** Resolves when `open` is empty, or after `graceMs` milliseconds. */
@@ -133,8 +130,7 @@ export async function waitUntilEmpty(
   open: { readonly size: number },
   graceMs: number,
 ): Promise<void> {
-  const end = performance.now() + graceMs
-  while (open.size > 0 && performance.now() < end) await pause(POLL_MS)
+  await pollUntil(() => open.size === 0, { pollMs: POLL_MS, timeoutMs: graceMs })
 }
 
 /**

@@ -41,3 +41,6 @@ export function replaceSqliteFile(
   onStep('replaced')
   syncDirectorySync(dirname(file))
 }
+
+/** Every database begins with this. */
+export const SQLITE_HEADER = 'SQLite format 3\0'

@@ -6,15 +6,15 @@
 import { once } from 'node:events'
 import { closeSync, openSync, readSync } from 'node:fs'
 import { createServer, type Socket, SocketAddress } from 'node:net'
-import { endianness } from 'node:os'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { codeOf } from './files.ts'
 import { oneAtATime } from './one-at-a-time.ts'
 import { type ProcessKind, socketsOfClients } from './process-sockets.ts'
+import { endpointIn } from './socket-tables.ts'
 import type { HostPort } from './sockets.ts'
 
 /**
- * A user id. `module`, `nginx`: a deployed module or a worker of nginx that runs as the agent's user. `untold`: this system does not list its sockets. Null: no
+ * A user id. `machine`, `nginx`: a deployed state machine or a worker of nginx that runs as the agent's user. `untold`: this system does not list its sockets. Null: no
  * process has the other end open, or reading failed.
  */
 export type Owner = number | ProcessKind | 'untold' | null
@@ -58,7 +58,7 @@ export class TcpOwners {
     this.#tables = tables
   }
 
-  /** Never rejects. @param agentUid the user whose sockets may be those of modules */
+  /** Never rejects. @param agentUid the user whose sockets may be those of state machines */
   async ofOtherEnd(
     socket: Socket,
     agentUid: number | undefined = process.geteuid?.(),
@@ -70,7 +70,7 @@ export class TcpOwners {
     if (ofClients === null) return null
     const kind = ofClients.get(row.inode)
     if (kind !== undefined) return kind
-    // The search misses a socket that a module has closed meanwhile.
+    // The search misses a socket that a state machine has closed meanwhile.
     return (await this.#find(socket)) === null ? null : row.uid
   }
 
@@ -239,17 +239,10 @@ function parseRow(line: string): Row | null {
   return { ends: `${parseEnd(local)} ${parseEnd(remote)}`, uid: Number(uid), inode: Number(inode) }
 }
 
-/** `0100007F:1FF9` is `127.0.0.1 8185`: addresses are words of 32 bits in the host's byte order. */
+/** `0100007F:1FF9` is `127.0.0.1 8185`. */
 function parseEnd(text: string): string {
-  const [hex = '', port = ''] = text.split(':')
-  const bytes = Buffer.from(hex, 'hex')
-  if (endianness() === 'LE') bytes.swap32()
-  const groups = bytes.toString('hex').replace(/(.{4})(?!$)/g, '$1:')
-  const address =
-    bytes.length === 4
-      ? bytes.join('.')
-      : new SocketAddress({ address: groups, family: 'ipv6' }).address
-  return `${plainAddress(address)} ${Number.parseInt(port, 16)}`
+  const { address, port } = endpointIn(text)
+  return `${plainAddress(address)} ${port}`
 }
 
 /** An IP address as `parseEnd` writes it. */

@@ -15,7 +15,7 @@ import { parsedOrNull } from '../pure/parsed-or-null.ts'
 /** systemd-tmpfiles deletes a directory that has been unused for some days. */
 const TOUCH_MS = 86_400_000
 
-/** All agents of one user keep their temporary files there, so that a sandbox can hide them from modules. */
+/** All agents of one user keep their temporary files there, so that a sandbox can hide them from state machines. */
 export function privateTmpPath(): string {
   return resolve(tmpdir(), `raft-nginx-user-${process.getuid?.()}`)
 }
@@ -43,7 +43,7 @@ function removeTree(directory: string): void {
   try {
     remove()
   } catch {
-    // A module may have left read-only directories, as by unpacking an archive.
+    // A state machine may have left read-only directories, as by unpacking an archive.
     makeWritable(directory)
     remove()
   }

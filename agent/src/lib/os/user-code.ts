@@ -1,5 +1,5 @@
 /**
- * A user's module runs in the agent's process. This file keeps its errors from ending it, also those that no
+ * A user's engine runs in the agent's process. This file keeps its errors from ending it, also those that no
  * caller can catch: a promise that nobody awaits, or an error in a timer.
  *
  * Such an error is the user's if it comes from asynchronous work that began inside `runAsUser`. Any other uncaught error still
@@ -16,7 +16,7 @@ interface Context {
 const AGENT: Context = { isUsers: false }
 const CALLED_BY_AGENT: Context = { isUsers: true }
 
-/** Null with a built-in state machine, because tracking makes every promise of the process slower. */
+/** Null with a built-in engine, because tracking makes every promise of the process slower. */
 let contexts: AsyncLocalStorage<Context> | null = null
 
 function runIn<Result>(context: Context, act: () => Result): Result {
@@ -32,25 +32,25 @@ export function runAsAgent<Result>(act: () => Result): Result {
 }
 
 /**
- * Timers and connections that a module creates while it loads may call the listeners of its routes later, so they count as the
- * user's work. Not so if the state machine has files of its own: they may belong to its storage.
+ * Timers and connections that an engine creates while it loads may call the listeners of its routes later, so they count as the
+ * user's work. Not so if the engine has files of its own: they may belong to its storage.
  */
-export async function loadAsUser<PlugIn extends object>(
-  load: () => Promise<PlugIn>,
-): Promise<PlugIn> {
+export async function loadAsUser<Engine extends object>(
+  load: () => Promise<Engine>,
+): Promise<Engine> {
   const context: Context = { isUsers: false }
-  const plugIn = await runIn(context, load)
-  context.isUsers = !('storage' in plugIn)
-  return plugIn
+  const engine = await runIn(context, load)
+  context.isUsers = !('storage' in engine)
+  return engine
 }
 
 interface UncaughtErrors {
   onUsers(error: unknown): void
-  /** Must end the process. Not called if the user's module has a handler of its own. */
+  /** Must end the process. Not called if the user's engine has a handler of its own. */
   onAgents(error: unknown): void
 }
 
-/** Call it once, before the module is loaded. */
+/** Call it once, before the engine is loaded. */
 export function containUserCode({ onUsers, onAgents }: UncaughtErrors): void {
   contexts = new AsyncLocalStorage()
   // Node passes unhandled rejections here too, in the context of their promise.

@@ -14,7 +14,10 @@ const GETENT_MS = 3_000
 /** Null if there is no such user. @param key a name or a user id */
 export async function findUser(key: string): Promise<User | null> {
   const passwd = await readFile('/etc/passwd', 'utf8').catch(() => '')
-  return parseUser(passwd, key) ?? parseUser(await getent(key), key)
+  const local = parseUser(passwd, key)
+  if (local !== null) return local
+  const getent = promisify(execFile)('getent', ['passwd', key], { timeout: GETENT_MS })
+  return parseUser((await getent.catch(() => null))?.stdout ?? '', key)
 }
 
 /** @param passwd lines as in passwd(5) */
@@ -23,13 +26,4 @@ export function parseUser(passwd: string, key: string): User | null {
   const row = rows.find(fields => fields.length === 7 && fields[/^\d+$/.test(key) ? 2 : 0] === key)
   const [name = '', , id = ''] = row ?? []
   return /^\d+$/.test(id) ? { uid: Number(id), name } : null
-}
-
-async function getent(key: string): Promise<string> {
-  try {
-    const options = { timeout: GETENT_MS }
-    return (await promisify(execFile)('getent', ['passwd', key], options)).stdout
-  } catch {
-    return ''
-  }
 }

@@ -1,5 +1,5 @@
 /**
- * nginx sends each request for a module to one path, once. That path leads to whoever can serve it:
+ * nginx sends each request for a state machine to one path, once. That path leads to whoever can serve it:
  *
  *     agent.sock.site                        the agent's socket
  *     agent.sock.site ──► agent.sock.guest   a link to the relay's, while the agent is stopping, down or starting

@@ -10,7 +10,7 @@ const NOTIFIER = 'while read -r line; do systemd-notify "$line"; done'
 /** So a single notice may get lost. */
 const NOTICES_PER_TIMEOUT = 4
 
-/** An entry of SQL or of a custom state machine may take long. All nodes would be killed at it, again after each start. */
+/** An entry of SQL or of a custom engine may take long. All nodes would be killed at it, again after each start. */
 const PATIENT_USEC = 3_600_000_000
 
 /** Does nothing unless systemd watches this process. Runs until the process ends. */

@@ -3,7 +3,7 @@
 /** For JSON, TOML and nginx's syntax. */
 export const NESTING_MAX = 64
 
-/** For JSON files with a module's data. The export of a state in memory has up to three levels for each of the state's own. */
+/** For JSON files with a state machine's data. The export of a state in memory has up to three levels for each of the state's own. */
 export const DATA_NESTING_MAX = 2000
 
 export function tooDeepText(levels: number): string {

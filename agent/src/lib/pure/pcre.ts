@@ -1,5 +1,7 @@
 /** Translates the regular expressions of PCRE, which nginx, Apache and PHP use, into JavaScript's. */
 
+import { parsedOrNull } from './parsed-or-null.ts'
+
 export interface TranslatedRegex {
   readonly source: string
   /** It began with `(?i)`. */
@@ -60,12 +62,8 @@ export function compilePcre(pcre: string, ignoreCase = false): RegExp | null {
   return regexOrNull(translated.source, ignoreCase || translated.ignoreCase ? 'i' : '')
 }
 
-function regexOrNull(source: string, flags = ''): RegExp | null {
-  try {
-    return new RegExp(source, flags)
-  } catch {
-    return null
-  }
+function regexOrNull(source: string, flags: string): RegExp | null {
+  return parsedOrNull(() => new RegExp(source, flags))
 }
 
 function translateToken(token: string): string {

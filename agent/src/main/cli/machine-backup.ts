@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { RecoveryOptions } from '../../backup/recovery/options.ts'
 import { withReplay } from '../../backup/recovery/recovery.ts'
-import { type ReplayResult, timeText } from '../../backup/recovery/sources.ts'
+import { exactTimeText, type ReplayResult } from '../../backup/recovery/sources.ts'
 import { BACKUPS_PATH, type BackupsStatus } from '../../backup/schedule/api-types.ts'
 import { storageLocationText } from '../../backup/storage/storage.ts'
 import { isDiskFull } from '../../backup/working-copy.ts'
@@ -30,7 +30,7 @@ export const exportFromBackup: BackupExport = async (context, name, file, option
   const request = { ...source, ...options, scratch: tmpdir(), say: () => {} }
   return withReplay(context, request, async (replayed, directory) => {
     const { momentMs, damaged, warnings, replay } = replayed
-    const moment = momentMs === null ? `log entry ${replay.index}` : timeText(momentMs)
+    const moment = momentMs === null ? `log entry ${replay.index}` : exactTimeText(momentMs)
     const made = await buildFile(replayed, name, moment, join(directory, 'export')).finally(() =>
       replay.close(),
     )

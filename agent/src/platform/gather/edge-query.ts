@@ -15,9 +15,8 @@ import type { AskTree, Tree, TreeTopic } from './tree.ts'
 
 type EdgeTree = Pick<Tree, 'isEdge' | 'hasEdges' | 'edgeNames' | 'topic'>
 
-interface Result<Value> {
+interface Result<Value> extends Gathered<never, Value> {
   readonly responses: readonly EdgeResponse<Value>[]
-  readonly isCutOff: boolean
 }
 
 export class EdgeQuery<Question, Value> {
@@ -47,10 +46,7 @@ export class EdgeQuery<Question, Value> {
   }
 
   /** The tree is not asked unless an edge is `among` those wanted. */
-  async ask(
-    question: Question,
-    among?: (name: string) => boolean,
-  ): Promise<Gathered<never, Value>> {
+  async ask(question: Question, among?: (name: string) => boolean): Promise<Result<Value>> {
     const tree = this.#tree
     const isWanted = among ? parsedOrNull(tree.edgeNames)?.some(among) : tree.hasEdges()
     if (!isWanted) return { responses: [], isCutOff: false }
@@ -79,14 +75,9 @@ export class EdgeQuery<Question, Value> {
     // An edge that is cut off still knows its own response.
     const own = isCutOff && found.silent.includes(self) ? await this.#own(question) : []
     const values = [...this.#unpack(found.value, found.answered), ...own]
-    const responses = values.map(
-      ({ value, names }): EdgeResponse<Value> => ({
-        role: 'edge',
-        nodes: names,
-        value,
-        silence: null,
-      }),
-    )
+    const responses: EdgeResponse<Value>[] = []
+    for (const { value, names } of values)
+      responses.push({ role: 'edge', nodes: names, value, silence: null })
     const nodes = own.length > 0 ? found.silent.filter(name => name !== self) : found.silent
     if (nodes.length > 0) {
       const why = isCutOff

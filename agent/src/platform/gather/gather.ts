@@ -78,7 +78,7 @@ export class Gather {
     return this.#options.tree.inRoster(name) ? 'edge' : null
   }
 
-  /** An edge has no route to a read replica. */
+  /** An edge has no route to a replica. */
   reaches({ role }: MemberStatus): boolean {
     return !this.#options.tree.isEdge || role !== 'edge'
   }

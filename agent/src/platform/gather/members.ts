@@ -40,7 +40,7 @@ export class MemberFailed extends Error {
 }
 
 /**
- * For a `parse` that reads the fleet's fields of `/status`. A member whose fleet is away then fails as it does on the fleet's routes.
+ * For a `parse` that reads the site manager's fields of `/status`. A member whose site manager is away then fails as it does on the site manager's routes.
  * @throws MemberFailed
  */
 export function requireFleet(status: unknown): unknown {
@@ -57,7 +57,7 @@ export async function askAgent<Value>(
 ): Promise<Value> {
   const { method = 'GET', path, token, timeoutMs } = question
   if (to.address === '') throw new MemberFailed('it has not connected to the cluster yet')
-  // A read replica must not learn an admin's token. A voter needs it for a replica's change.
+  // A replica must not learn an admin's token. A voter needs it for a replica's change.
   const mayKnow = send === sendToOperatorPort || to.role === 'voter'
   const headers = token && mayKnow ? { 'X-Consul-Token': token } : {}
   const signal = AbortSignal.timeout(timeoutMs)

@@ -3,9 +3,9 @@
  *
  *     a gateway, a site or another proxy, or an agent that passes on a client's request    a client
  *     the agent's own port, from an operator of this host (`host-users.ts`)                an operator
- *     the agent's own port, from modules, other users and other hosts                      a client
+ *     the agent's own port, from state machines, other users and other hosts                      a client
  *     a voter, for itself or for an operator of its host                                   an operator
- *     a read replica or an edge                                                            a node if it reads, else a client
+ *     a replica or an edge                                                            a node if it reads, else a client
  *
  * `agent-rights.ts` has what else the role of an agent allows.
  */

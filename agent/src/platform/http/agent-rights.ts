@@ -63,7 +63,7 @@ function checkReplica(host: Host, request: Exchange): Refusal | 'granted' | null
   if (head.token !== null) return null
   if (endpoint.forReplicas) return 'granted'
   if (isOwnRemoval(host, request)) return 'granted'
-  const detail = `${host.proof.node} is a read replica, which may not make this request. Run the command on a voter, or pass a token in RAFT_NGINX_TOKEN`
+  const detail = `${host.proof.node} is a replica, which may not make this request. Run the command on a voter, or pass a token in RAFT_NGINX_TOKEN`
   return refuse(403, 'READ_REPLICA', detail)
 }
 

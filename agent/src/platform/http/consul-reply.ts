@@ -9,7 +9,7 @@
  *          └───────────┴──────────┴─────────┴─ consul-reply.ts   JSON, `true`/`false`, X-Consul-Index
  *
  * A write (`PUT /v1/kv/a?cas=7`): `putKv` turns the request into an `Operation`, `proposeCommand` sends it through
- * the Raft log, and the state machine's result becomes `true` or `false`.
+ * the Raft log, and the engine's result becomes `true` or `false`.
  *
  * A read (`GET /v1/kv/a?index=7`): wait until this node is as fresh as requested, read, and if nothing is newer than
  * index 7, wait for a change and read again.
@@ -25,12 +25,16 @@ import type { KeyedRow } from '../../store/api/kv/row.ts'
 import type { ResultRow } from '../../store/api/kv/transaction.ts'
 import type { NodeStatus, WriteOutcome } from '../../store/api/node-api.ts'
 import {
+  headersOf,
   NO_LEADER_DETAILS,
   noLeaderDetail,
+  noStore,
   outcomeProblem,
   type Problem,
   type Reply,
   raftHeaders,
+  statusAfter,
+  withContent,
 } from './reply.ts'
 
 /** The agent already serves as many watches and blocking queries as `watchersMax` allows. */
@@ -113,21 +117,17 @@ export function textReply(
   node: NodeStatus | null,
 ): Reply {
   const detail = NO_LEADER_DETAILS.includes(given) ? noLeaderDetail(given, node) : given
-  const headers = node === null ? { 'X-Raft-Served-By': 'agent' } : raftHeaders(node)
-  headers['Content-Type'] = 'text/plain; charset=utf-8'
-  headers['Content-Length'] = String(Buffer.byteLength(detail))
-  headers['Cache-Control'] = 'no-store'
-  if (status === 503 || status === 429) headers['Retry-After'] = '1'
-  return { status, headers, body: detail }
+  const content = { type: 'text/plain; charset=utf-8', text: detail } as const
+  const reply = noStore(withContent(status, headersOf(node), content))
+  if (status === 503 || status === 429) reply.headers['Retry-After'] = '1'
+  return reply
 }
 
 /** The error for a write that was not applied, or whose outcome is unknown. */
 export function failedWriteReply(outcome: WriteOutcome, node: NodeStatus): Reply {
   const problem = outcomeProblem(outcome)
   assert(problem !== null, 'only a write that was not applied has a problem to report')
-  const leader = outcome.kind === 'not-leader' ? (outcome.leader ?? node.leader) : node.leader
-  // An edge's status has getters, which a copy lacks.
-  return textReply(problem, leader === node.leader ? node : { ...node, leader })
+  return textReply(problem, statusAfter(outcome, node))
 }
 
 interface ReadIndexes {

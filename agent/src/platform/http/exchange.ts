@@ -8,6 +8,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { z } from 'zod'
 import type { Logger } from '../../lib/pure/logger.ts'
+import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import type { PlugInAnswer, Routes } from '../../sdk/machine/contract/api.ts'
 import type { KvAnswer, KvQuery } from '../../store/api/kv/query.ts'
 import type { KeyedRow } from '../../store/api/kv/row.ts'
@@ -50,10 +51,10 @@ import {
 
 /** What the server gives to every route. */
 export interface Api {
-  /** With a plugin its `query` must not be called: `admitRequest` refuses the routes that need keys. */
+  /** With a custom engine its `query` must not be called: `admitRequest` refuses the routes that need keys. */
   readonly node: NodeApi<KvQuery, KvAnswer>
   readonly ledger: Omit<Ledger, 'onChange'>
-  /** The state machine that a user wrote, which has no keys; null if this cluster stores keys. */
+  /** The engine that a user wrote, which has no keys; null if this cluster stores keys. */
   readonly engine: EngineRoutes | null
   readonly features: readonly MountedFeature[]
   readonly routes: RouteTable
@@ -144,7 +145,7 @@ export interface Entrance {
   readonly hasHop: boolean
 }
 
-/** A state machine that a user wrote. */
+/** An engine that a user wrote. */
 export interface EngineRoutes {
   readonly name: string
   /** Serves `/fsm/<name>/`. Null if it has no HTTP routes. */
@@ -152,7 +153,7 @@ export interface EngineRoutes {
   query(query: Uint8Array): Promise<PlugInAnswer>
 }
 
-/** The node of a plugin's cluster as the routes need it: everything except `query` works with any state machine. */
+/** The node of a custom engine's cluster as the routes need it: everything except `query` works with any engine. */
 export function withoutKeyQueries(node: NodeApi<never, unknown>): Api['node'] {
   return node as Api['node']
 }
@@ -187,7 +188,7 @@ export interface Route {
   readonly path: string | RegExp
   /** Kind of the parameter `{…}` in the path; null: the path has none. */
   readonly parameter: PathParameter | null
-  /** Needs the key-value state machine: 501 if the cluster runs a plugin. */
+  /** Needs the key-value engine: 501 if the cluster runs a custom engine. */
   readonly needsKeys: boolean
   /** 403 for requests that came through a gateway. */
   readonly operatorsOnly: boolean
@@ -213,7 +214,7 @@ export type PathParameter = 'key-segment' | 'key-path' | 'id' | RegExp
 
 /** One method of a route. */
 export interface Endpoint {
-  /** Null for `stream`, and for the routes of a plugin. */
+  /** Null for `stream`, and for the routes of a custom engine. */
   readonly handler: Handler | null
   readonly stream: StreamHandler | null
   /** What the caller's token must allow. */
@@ -226,7 +227,7 @@ export interface Endpoint {
   readonly bodyBytesMax?: number | undefined
   /** Agents call this on their own, without a token. */
   readonly forPeers: boolean
-  /** For a write: a read replica needs no token. */
+  /** For a write: a replica needs no token. */
   readonly forReplicas: boolean
   /** For a read: an edge needs no token until `acl bootstrap`. */
   readonly forEdges: boolean
@@ -336,11 +337,7 @@ export function failureReply(api: Api, error: unknown): Reply {
 
 /** Null as long as the node has not started. */
 export function statusOrNull(api: Api): NodeStatus | null {
-  try {
-    return api.node.status()
-  } catch {
-    return null
-  }
+  return parsedOrNull(() => api.node.status())
 }
 
 /** A 200 with a JSON body and `Cache-Control: no-store`. */

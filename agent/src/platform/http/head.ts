@@ -11,13 +11,25 @@ export interface BrowserHeaders {
 }
 
 /** All headers that influence the response. `access.ts` also looks for those of proxies. */
-export interface Head {
+export interface Head extends ApiHeaders {
   readonly contentType: string | null
   readonly contentEncoding: string | null
   /** Null: a chunked body, or none. Node's parser has checked the value. */
   readonly contentLength: number | null
   /** The client waits for `100 Continue` before it sends the body. */
   readonly expectsContinue: boolean
+  /** `X-Raft-Passed-On`: another agent has forwarded the request. */
+  readonly forwarded: boolean
+  /** That agent does not vouch for an operator. This only takes rights away, so whoever forges it gains nothing. */
+  readonly isForClient: boolean
+  /** Null: no browser sent the request. */
+  readonly browser: BrowserHeaders | null
+}
+
+export type EnterpriseHeader = 'X-Consul-Namespace' | 'X-Consul-Partition'
+
+/** The headers that only this API defines or interprets. */
+interface ApiHeaders {
   /** `X-Raft-Min-Index`: the response must show at least this log entry. */
   readonly minIndex: number | null
   /** `Idempotency-Key`: a write with the same key takes effect only once. */
@@ -26,33 +38,13 @@ export interface Head {
   readonly waitMs: number | null
   /** From `X-Consul-Token` or `Authorization: Bearer`. Other schemes, such as Basic, are ignored. */
   readonly token: string | null
-  /** `X-Raft-Passed-On`: another agent has forwarded the request. */
-  readonly forwarded: boolean
-  /** That agent does not vouch for an operator. This only takes rights away, so whoever forges it gains nothing. */
-  readonly isForClient: boolean
   /** As sent, like the next two fields: which values are valid depends on the route. */
   readonly ifMatch: string | null
   readonly ifNoneMatch: string | null
   readonly lastEventId: string | null
   /** The header that names a namespace or partition other than `default`; null: there is none. */
   readonly enterprise: EnterpriseHeader | null
-  /** Null: no browser sent the request. */
-  readonly browser: BrowserHeaders | null
 }
-
-export type EnterpriseHeader = 'X-Consul-Namespace' | 'X-Consul-Partition'
-
-type ApiHeaders = Pick<
-  Head,
-  | 'minIndex'
-  | 'idempotencyKey'
-  | 'waitMs'
-  | 'token'
-  | 'ifMatch'
-  | 'ifNoneMatch'
-  | 'lastEventId'
-  | 'enterprise'
->
 
 /** The headers as the fast path has parsed them. */
 export interface StrictHeaders {
@@ -195,12 +187,8 @@ const NO_API_HEADERS: ApiHeaders = {
 }
 
 /** The same for the fast path, whose parser has checked everything except the values of some headers. */
-export function headFromStrict({
-  contentType,
-  contentLength,
-  browserHost,
-  apiHeaders: found,
-}: StrictHeaders): Head | Refusal {
+export function headFromStrict(strict: StrictHeaders): Head | Refusal {
+  const { contentType, contentLength, browserHost, apiHeaders: found } = strict
   const own = found === null ? NO_API_HEADERS : readApiHeaders(found)
   if ('status' in own) return own
   return {
@@ -228,11 +216,8 @@ function collect(raw: readonly string[], valueBytesMax: number): Map<HeaderName,
     const name = raw[at] as string
     const value = raw[at + 1] as string
     if (name.length + value.length > valueBytesMax) {
-      return refuse(
-        431,
-        'HEADER_TOO_LARGE',
-        `the header ${quote(name)} exceeds the limit of ${valueBytesMax} bytes`,
-      )
+      const detail = `the header ${quote(name)} exceeds the limit of ${valueBytesMax} bytes`
+      return refuse(431, 'HEADER_TOO_LARGE', detail)
     }
     if (!LENGTHS.has(name.length)) continue
     const known = BY_NAME.get(name.toLowerCase())
@@ -249,11 +234,8 @@ export function parseMinIndex(text: string | undefined): number | null | Refusal
   if (text === undefined) return null
   const index = INDEX.test(text) ? Number(text) : Number.NaN
   if (Number.isSafeInteger(index)) return index
-  return refuse(
-    400,
-    'BAD_MIN_INDEX',
-    `X-Raft-Min-Index: ${quote(text)} is not a whole number below 2^53`,
-  )
+  const detail = `X-Raft-Min-Index: ${quote(text)} is not a whole number below 2^53`
+  return refuse(400, 'BAD_MIN_INDEX', detail)
 }
 
 /** A preference that is not understood is ignored, and of two the first counts (RFC 7240, 2). */
@@ -266,11 +248,8 @@ function parseToken(found: Pick<ReadonlyMap<HeaderName, string>, 'get'>): string
   const own = found.get('x-consul-token') || null
   const bearer = BEARER.exec(found.get('authorization') ?? '')?.[1] ?? null
   if (own === null || bearer === null || own === bearer) return own ?? bearer
-  return refuse(
-    400,
-    'BAD_HEADER',
-    'X-Consul-Token and Authorization carry different tokens; send one of them',
-  )
+  const detail = 'X-Consul-Token and Authorization carry different tokens; send one of them'
+  return refuse(400, 'BAD_HEADER', detail)
 }
 
 /** The token of a request that has been admitted. @param headerOf returns a header by its name in lower case */

@@ -9,8 +9,8 @@ import { RefusedUsers } from './refused-users.ts'
 /** `untold`: this system does not say who owns a connection. */
 export type HostUser = User | 'untold'
 
-/** Stands for the processes of all deployed modules. They run as the agent's user, but have only the rights of a service. */
-export const MACHINE_USER: User = { uid: -1, name: 'a deployed module' }
+/** Stands for the processes of all deployed state machines. They run as the agent's user, but have only the rights of a service. */
+export const MACHINE_USER: User = { uid: -1, name: 'a deployed state machine' }
 
 /** Stands for nginx's workers. In the demo and in a container they run as the agent's user, but they send what visitors choose. */
 const NGINX_USER: User = { uid: -2, name: 'nginx' }
@@ -60,11 +60,11 @@ export class HostUsers {
   async identify(socket: Socket): Promise<void> {
     const owner = await this.#owners.ofOtherEnd(socket)
     if (owner === null) return
-    const others = { module: MACHINE_USER, nginx: NGINX_USER, untold: 'untold' } as const
+    const others = { machine: MACHINE_USER, nginx: NGINX_USER, untold: 'untold' } as const
     this.#bySocket.set(socket, typeof owner === 'number' ? await this.#user(owner) : others[owner])
   }
 
-  /** On an installed host the agent's own user is none: modules run as that user, and can hide their connections. */
+  /** On an installed host the agent's own user is none: state machines run as that user, and can hide their connections. */
   mayBecomeOperator(user: User): boolean {
     const isAgentsUser = user.uid !== 0 && user.uid === process.geteuid?.()
     return !isProcess(user) && !(isAgentsUser && this.#isInstalled)

@@ -28,7 +28,7 @@ export interface HttpLimits {
   readonly requestTimeoutMs: number
   /** longer than nginx's upstream `keepalive_timeout` of 55 s, so that nginx closes idle connections first */
   readonly keepAliveMs: number
-  /** for each listener: TCP and unix socket. Each watched query of a module takes one. */
+  /** for each listener: TCP and unix socket. Each watched query of a state machine takes one. */
   readonly connectionsMax: number
   /** for watches and blocking queries together */
   readonly watchersMax: number

@@ -21,7 +21,7 @@ export function noteRefusal(
   const known = user === 'untold' ? null : user
   if (code !== 'NOT_AN_OPERATOR')
     users.refusedClients.add(known?.name ?? addressOf(incoming), request)
-  // A module cannot become an operator, and its visitors must not be able to raise an alert.
+  // A state machine cannot become an operator, and its visitors must not be able to raise an alert.
   else if (known !== null && users.mayBecomeOperator(known)) users.refused.add(known, request)
 }
 

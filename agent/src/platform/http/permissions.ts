@@ -6,7 +6,7 @@
  *             ─► checkPermission     may this caller use the route at all?
  *             ─► the route's handler ─► checkRead, checkWrite, checkOperations, …: the rules for each key
  *
- * Tokens are stored in the replicated state machine (`access/tokens/acl.ts`), so a revoked token stops working on a node
+ * Tokens are stored in the replicated engine (`access/tokens/acl.ts`), so a revoked token stops working on a node
  * as soon as that node has applied the revocation. Requests that wait (blocking queries, watches) must therefore check
  * again before they answer: `Caller.rights()` always returns the current rights.
  */
@@ -16,6 +16,7 @@ import { DEPLOY_SCOPE, type Scopes, splitScope } from '../../types/scopes.ts'
 import { TOKEN_NEEDED_TEXT } from '../../types/token-advice.ts'
 import { CONSUL_PATHS, type ConsulTarget } from './consul-errors.ts'
 import type { Head } from './head.ts'
+import type { PrefixRules } from './prefix-rules.ts'
 import { isRefusal, type Refusal, refuse } from './reply.ts'
 
 /**
@@ -30,19 +31,9 @@ import { isRefusal, type Refusal, refuse } from './reply.ts'
  * - `modules`, `deploy`: as `viewer` and `scoped`, but for the scopes `deploy:NAME`
  * - `admin`: a token with the role admin
  */
-export type Permission =
-  | 'open'
-  | 'token'
-  | 'keys'
-  | 'monitor'
-  | 'agent'
-  | 'viewer'
-  | 'scoped'
-  | 'modules'
-  | 'deploy'
-  | 'admin'
+export type Permission = 'open' | 'token' | 'keys' | keyof typeof OPERATORS
 
-/** Who a request without a token comes from. `node`: an edge or a read replica that reads for itself or for its operator. */
+/** Who a request without a token comes from. `node`: an edge or a replica that reads for itself or for its operator. */
 export type Standing = 'operator' | 'node' | 'client'
 
 /** What a caller may do at this moment. */
@@ -54,18 +45,8 @@ export interface Rights {
   readonly name?: string
   /** may do everything: an admin, or an operator who needs no token */
   readonly unrestricted: boolean
-  readonly rules: KeyRules
+  readonly rules: PrefixRules
   readonly scopes: Scopes
-}
-
-export interface KeyRules {
-  readonly list: readonly { readonly prefix: string; readonly access: 'deny' | 'read' | 'write' }[]
-  mayRead(key: Uint8Array): boolean
-  mayWrite(key: Uint8Array): boolean
-  mayReadAll(prefix: Uint8Array): boolean
-  mayWriteAll(prefix: Uint8Array): boolean
-  mayReadAny(prefix: Uint8Array): boolean
-  readonly mayWriteAny: boolean
 }
 
 /** The tokens that this node has applied. All but `hashOf` throw while they cannot be read. */
@@ -114,7 +95,7 @@ const TOKEN_IN_QUERY = refuse(
 
 /**
  * A token in the query is accepted only from Consul's clients, some of which have no other way. Below `/fsm/`, that parameter
- * belongs to the module, unless it has one of the cluster's tokens.
+ * belongs to the state machine, unless it has one of the cluster's tokens.
  */
 export function callerOf(
   acl: Tokens,
@@ -170,8 +151,8 @@ export function mayWriteAllKeys({ rules }: Rights): boolean {
 }
 
 const none = (): boolean => false
-const ofModule = (scope: string): boolean => splitScope(scope)[0] === DEPLOY_SCOPE
-const ofRule = (scope: string): boolean => !ofModule(scope)
+const ofMachine = (scope: string): boolean => splitScope(scope)[0] === DEPLOY_SCOPE
+const ofRule = (scope: string): boolean => !ofMachine(scope)
 
 /** `admits` says which scopes open the route. */
 const OPERATORS = {
@@ -181,10 +162,10 @@ const OPERATORS = {
   scoped: { forMonitors: false, admits: ofRule, lack: 'the role admin, or a scope' },
   modules: {
     forMonitors: true,
-    admits: ofModule,
+    admits: ofMachine,
     lack: 'the role monitor or admin, or deploy:NAME',
   },
-  deploy: { forMonitors: false, admits: ofModule, lack: 'the role admin, or deploy:NAME' },
+  deploy: { forMonitors: false, admits: ofMachine, lack: 'the role admin, or deploy:NAME' },
   admin: { forMonitors: false, admits: none, lack: 'the role admin' },
 } as const
 

@@ -1,4 +1,4 @@
-/** How handlers read the state machine at a chosen consistency, and write through the log. */
+/** How handlers read the engine at a chosen consistency, and write through the log. */
 import { createHash } from 'node:crypto'
 import { assert } from '../../lib/pure/assert.ts'
 import { parseDuration } from '../../lib/pure/duration.ts'
@@ -138,7 +138,7 @@ function bindsAllKeys(node: Api['node']): boolean {
   return node.status().featureLevel >= featureLevelOf('2.0')
 }
 
-/** Reads this node's own state machine, without waiting for anything. */
+/** Reads this node's own engine, without waiting for anything. */
 export async function readStateMachine<Query extends KvQuery>(
   api: Api,
   query: Query,
@@ -170,11 +170,8 @@ export function propose(
   const author = idempotencyKey === null ? null : authorOf(api, exchange, idempotencyKey)
   if (idempotencyKey !== null) noteRecognizable(exchange.incoming)
   const waitLimit = waitLimitOf(exchange)
-  const outcome = api.node.propose(
-    command,
-    idempotencyOf(idempotencyKey, requested, author),
-    waitLimit,
-  )
+  const idempotency = idempotencyOf(idempotencyKey, requested, author)
+  const outcome = api.node.propose(command, idempotency, waitLimit)
   api.tracer?.proposed(exchange.incoming, outcome)
   if (author === null) return outcome
   return outcome.then(first => {

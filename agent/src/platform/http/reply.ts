@@ -1,7 +1,6 @@
 /** Everything that becomes an HTTP response: refused requests, problems, outcomes of writes, and content. */
 
 import { STATUS_CODES } from 'node:http'
-import { unreachable } from '../../lib/pure/assert.ts'
 import { belowFloorText, FLOOR_LEVEL } from '../../lib/pure/releases.ts'
 import { COMMAND_FAILED, NO_ROOM_FOR_KEY } from '../../sdk/engine/state-machine.ts'
 import type {
@@ -90,7 +89,7 @@ export interface Reply {
   readonly status: number
   readonly headers: ReplyHeaders
   readonly body: string | Uint8Array
-  /** For a module's routes, where the method does not tell: a command of the request is stored, or may be. */
+  /** For a state machine's routes, where the method does not tell: a command of the request is stored, or may be. */
   readonly hasWritten?: boolean
 }
 
@@ -115,9 +114,9 @@ export interface Problem {
   readonly errors?: readonly FieldError[] | undefined
   /** Why guards refuse a change of rules. */
   readonly findings?: readonly Finding[] | undefined
-  /** What a module has passed to `reject`. */
+  /** What a state machine has passed to `reject`. */
   readonly data?: unknown
-  /** The seconds that a module has passed to `reject`, for the header `Retry-After`. */
+  /** The seconds that a state machine has passed to `reject`, for the header `Retry-After`. */
   readonly retryAfter?: number | undefined
   /** Nothing was changed, so the client may send the same request again. */
   readonly retryable: boolean
@@ -183,9 +182,7 @@ export function outcomeReply(outcome: WriteOutcome, node: NodeStatus): TextReply
   if (problem === null) {
     return emptyReply(node, outcome.kind === 'applied' ? outcome.position.index : node.appliedIndex)
   }
-  const leader = outcome.kind === 'not-leader' ? (outcome.leader ?? node.leader) : node.leader
-  // An edge's status has getters, which a copy lacks.
-  return problemReply(problem, leader === node.leader ? node : { ...node, leader })
+  return problemReply(problem, statusAfter(outcome, node))
 }
 
 /**
@@ -193,24 +190,20 @@ export function outcomeReply(outcome: WriteOutcome, node: NodeStatus): TextReply
  * known leader is reported as 503.
  */
 export function outcomeProblem(outcome: WriteOutcome): Problem | null {
-  switch (outcome.kind) {
-    case 'applied':
-      return outcome.result.kind === 'done' ? null : rejectionProblem(outcome.result.code)
-    case 'not-leader':
-      return outcome.leader === null
-        ? OUTCOME_PROBLEMS['no-leader']
-        : OUTCOME_PROBLEMS['not-leader']
-    case 'no-leader':
-    case 'overloaded':
-    case 'no-room':
-    case 'unknown':
-      return OUTCOME_PROBLEMS[outcome.kind]
-    default:
-      return unreachable(outcome)
-  }
+  if (outcome.kind === 'applied')
+    return outcome.result.kind === 'done' ? null : rejectionProblem(outcome.result.code)
+  const isLeaderless = outcome.kind === 'not-leader' && outcome.leader === null
+  return OUTCOME_PROBLEMS[isLeaderless ? 'no-leader' : outcome.kind]
 }
 
-/** For a command that the state machine has rejected with this code. */
+/** The status for the reply to a write that has failed. Its outcome may name a newer leader. */
+export function statusAfter(outcome: WriteOutcome, node: NodeStatus): NodeStatus {
+  const leader = outcome.kind === 'not-leader' ? (outcome.leader ?? node.leader) : node.leader
+  // An edge's status has getters, which a copy lacks.
+  return leader === node.leader ? node : { ...node, leader }
+}
+
+/** For a command that the engine has rejected with this code. */
 export function rejectionProblem(code: string): Problem {
   if (code === COMMAND_FAILED) return FAILED_COMMAND
   if (code === NO_ROOM_FOR_KEY) return TOO_MANY_KEYS
@@ -284,10 +277,8 @@ export function problemReply(problem: Problem, node: ReplyStatus | null): TextRe
 
 /** For code that speaks the fetch API. The other routes write a `Reply` as it is, which is faster. */
 export function toResponse(reply: Reply): Response {
-  return new Response(reply.body === '' ? null : reply.body, {
-    status: reply.status,
-    headers: reply.headers,
-  })
+  const { status, headers, body } = reply
+  return new Response(body === '' ? null : body, { status, headers })
 }
 
 /** The reply to a health check: plain text with 200 or 503. */
@@ -317,11 +308,11 @@ export function internalErrorReply(node: NodeStatus | null): Reply {
   return problemReply({ status: 500, code: 'INTERNAL', detail, retryable: false }, node)
 }
 
-function headersOf(node: ReplyStatus | null): ReplyHeaders {
+export function headersOf(node: ReplyStatus | null): ReplyHeaders {
   return node === null ? { 'X-Raft-Served-By': 'agent' } : raftHeaders(node)
 }
 
-function withContent(status: number, headers: ReplyHeaders, content: Content): TextReply {
+export function withContent(status: number, headers: ReplyHeaders, content: Content): TextReply {
   headers['Content-Type'] = content.type
   headers['Content-Length'] = String(Buffer.byteLength(content.text))
   return { status, headers, body: content.text }

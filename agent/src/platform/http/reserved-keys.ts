@@ -3,6 +3,7 @@
 import type { KeyScope } from '../../store/api/kv/query.ts'
 import { cameThroughGateway, checkOperator, hasToken } from './access.ts'
 import type { Api, Exchange } from './exchange.ts'
+import { startsWith } from './prefix-rules.ts'
 import { type Refusal, refuse } from './reply.ts'
 
 /**
@@ -34,10 +35,4 @@ export function includesReserved(scopes: readonly KeyScope[], reserved: Uint8Arr
     ({ kind, bytes }) =>
       startsWith(bytes, reserved) || (kind === 'prefix' && startsWith(reserved, bytes)),
   )
-}
-
-function startsWith(bytes: Uint8Array, prefix: Uint8Array): boolean {
-  if (bytes.length < prefix.length) return false
-  for (let at = 0; at < prefix.length; at++) if (bytes[at] !== prefix[at]) return false
-  return true
 }

@@ -147,12 +147,10 @@ export function fallback(
   return { ...spec, method, path, doc: null, bind: () => ({ handler, fast }) }
 }
 
-function docOf<Service, Body, Schema extends z.ZodType>({
-  body,
-  reply,
-  responses,
-  ...rest
-}: JsonRoute<Service, Body, Schema>): OperationDoc {
+function docOf<Service, Body, Schema extends z.ZodType>(
+  spec: JsonRoute<Service, Body, Schema>,
+): OperationDoc {
+  const { body, reply, responses, ...rest } = spec
   return {
     ...rest,
     ...(body && { body: { ...body, type: JSON_TYPE, schema: body.documented ?? body.schema } }),

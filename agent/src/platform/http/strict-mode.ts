@@ -7,6 +7,7 @@ import { lossRefusal, ROUTE_OVERRIDE, type StrictSetting, strictRefusal } from '
 import type { Api, Exchange } from './exchange.ts'
 import { query } from './operation.ts'
 import { type Refusal, refuse } from './reply.ts'
+import type { Request } from './route.ts'
 
 export const STRICT_SETTING = new Records<StrictSetting>('strict')
 
@@ -40,13 +41,7 @@ export function isForced(target: Exchange['target']): boolean {
  * Whether a request may lose something. Until the upgrade to 2.0 is complete, it may: the commands and the
  * page of 1.8 cannot accept a loss there.
  */
-export function acceptsLosses({
-  api,
-  target,
-}: {
-  readonly api: Api
-  readonly target: Exchange['target']
-}): boolean {
+export function acceptsLosses({ api, target }: Pick<Request, 'api' | 'target'>): boolean {
   return isForced(target) || api.node.status().featureLevel < featureLevelOf('2.0')
 }
 

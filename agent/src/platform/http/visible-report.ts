@@ -1,6 +1,6 @@
 /**
- * Who may see what of the fleet's fields of `/status`, which name sites, hosts and directories and quote nginx's files. The
- * store has a copy of the whole fields, and decides that itself, so that `/status` never waits for the fleet.
+ * Who may see what of the site manager's fields of `/status`, which name sites, hosts and directories and quote nginx's files. The
+ * store has a copy of the whole fields, and decides that itself, so that `/status` never waits for the site manager.
  */
 
 import type { ConfigSyncStatus } from '../../types/gateways/config-sync-status.ts'

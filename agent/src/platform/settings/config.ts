@@ -13,7 +13,7 @@
 import { readFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import type { z } from 'zod'
-import { decodeText } from '../../lib/os/files.ts'
+import { decodeText, whyUnread } from '../../lib/os/files.ts'
 import { jsonFault } from '../../lib/os/json-syntax.ts'
 import { assert } from '../../lib/pure/assert.ts'
 import { asNodeId, type NodeId } from '../../raft/types.ts'
@@ -53,13 +53,13 @@ export interface Config {
   readonly nodeId: NodeId
   /** voters of a new cluster, including this node; afterwards membership is kept in the Raft log */
   readonly nodes: readonly NodeConfig[]
-  /** name of a built-in state machine, or absolute path of a module */
+  /** name of a built-in engine, or absolute path of a custom one */
   readonly machine: string
   /** this host runs deployed state machines */
   readonly allowMachines?: true
   /** they also run if this host allows no sandbox */
   readonly allowNoSandbox?: true
-  /** until `acl bootstrap`, requests without a token may use keys and modules, and read what a monitor may */
+  /** until `acl bootstrap`, requests without a token may use keys and state machines, and read what a monitor may */
   readonly anonymousAccess?: true
   /** how this node joins an existing cluster; null: it forms a new one with `nodes` */
   readonly join: {
@@ -190,10 +190,8 @@ export interface ConfigSources {
 export function loadConfig({ file, text, env, overrides }: ConfigSources): ConfigResult {
   const broken = jsonFault(text)
   if (broken !== null) {
-    return {
-      kind: 'faults',
-      faults: [`${file}:${broken.line}:${broken.column}: ${broken.problem}`],
-    }
+    const fault = `${file}:${broken.line}:${broken.column}: ${broken.problem}`
+    return { kind: 'faults', faults: [fault] }
   }
   const raw: unknown = JSON.parse(text)
   if (!isObject(raw)) return { kind: 'faults', faults: [`${file}: must be a JSON object`] }
@@ -235,9 +233,7 @@ export function readConfig(sources: Omit<ConfigSources, 'text'>): ConfigResult {
   try {
     text = decodeText(readFileSync(file))
   } catch (error) {
-    const { code, message } = error as NodeJS.ErrnoException
-    const problem = code === 'ENOENT' ? 'there is no such file' : message
-    return { kind: 'faults', faults: [`${resolve(file)}: ${problem}`] }
+    return { kind: 'faults', faults: [`${resolve(file)}: ${whyUnread(error)}`] }
   }
   return loadConfig({ ...sources, text })
 }
@@ -282,6 +278,7 @@ function toConfig(valid: Settings, file: string): Config {
   }))
   const own = nodes.find(node => valid.node_id === undefined || node.id === valid.node_id)
   assert(own !== undefined, 'a checked configuration lists its own node')
+  const raftListen = valid.transport.address ?? own.raftBind
   const raftDir = resolve(directory, valid.raft_dir)
   const pathOrNull = (path?: string) => (path === undefined ? null : resolve(directory, path))
   const { snapshot, log, server, edge, structure, limits, tracing } = valid
@@ -315,7 +312,9 @@ function toConfig(valid: Settings, file: string): Config {
       trailingLogs: log.trailing_logs,
       level: log.level,
     },
-    ...connections(valid, { directory, raftBind: own.raftBind }),
+    transport: { listen: raftListen, timeoutSec: valid.transport.timeout_sec },
+    ...credentialFiles(valid, directory),
+    tree: treeConfig(valid.tree, { directory, raftBind: own.raftBind, raftListen }),
     peersOpen: valid.peer_insecure ?? false,
     server: {
       listen: server.address ?? own.address,
@@ -342,19 +341,6 @@ function toConfig(valid: Settings, file: string): Config {
       valueBytesMax: limits.value_bytes_max,
       bodyBytesMax: limits.body_bytes_max,
     },
-  }
-}
-
-/** How this node and other agents connect. */
-function connections(
-  valid: Settings,
-  own: Record<'directory' | 'raftBind', string>,
-): Pick<Config, 'transport' | 'peers' | 'caKey' | 'tree'> {
-  const listen = valid.transport.address ?? own.raftBind
-  return {
-    transport: { listen, timeoutSec: valid.transport.timeout_sec },
-    ...credentialFiles(valid, own.directory),
-    tree: treeConfig(valid.tree, { ...own, raftListen: listen }),
   }
 }
 
@@ -405,4 +391,17 @@ function credentialFiles(
  */
 export function reservedPrefixOf({ structure }: Pick<Config, 'structure'>): Uint8Array | null {
   return structure.enabled ? Buffer.from(structure.prefix) : null
+}
+
+/**
+ * Returns the path for a file that should outlive a restart of the agent, or null if there is no
+ * place for one. The file lies beside the agent's socket, which is in a memory file system on an
+ * installed host. The data directory is never used, because a new node refuses to start if that
+ * directory has an unknown file.
+ */
+
+export function fileBesideSocket(config: Config, extension: string): string | null {
+  const { server, raftDir, inMemory } = config
+  const isUsable = server.socket !== null && !inMemory && !server.socket.startsWith(`${raftDir}/`)
+  return isUsable ? `${server.socket}.${extension}` : null
 }

@@ -1,6 +1,6 @@
 import type { z } from 'zod'
 import { nearest, withSameWords } from '../../lib/os/nearest.ts'
-import { shapeAt } from './shape.ts'
+import { shapeAt } from './settings.ts'
 
 /** One error in the configuration. */
 export interface Fault {

@@ -1,7 +1,7 @@
 import { jsonFault } from '../../lib/os/json-syntax.ts'
 import { nearest } from '../../lib/os/nearest.ts'
 import { type Fault, pathText } from './faults.ts'
-import { type SettingShape, settingShape, shapeAt } from './shape.ts'
+import { type SettingShape, settingShape, shapeAt } from './settings.ts'
 
 /** Settings as nested plain objects, before validation. */
 export type RawSettings = Readonly<Record<string, unknown>>

@@ -8,7 +8,6 @@ import { isIP } from 'node:net'
 import { z } from 'zod'
 import { AGENT_SOCKET_BYTES_MAX } from '../../lib/os/sockets.ts'
 import { LABELS } from './labels.ts'
-import { tracing, traffic } from './monitoring.ts'
 import { tree } from './tree.ts'
 import {
   baseUrl,
@@ -41,7 +40,7 @@ const snapshot = z.strictObject({
   enabled: flag
     .default(true)
     .describe(
-      'Whether the Raft log is compacted: entries that the state machine has stored durably are deleted. With false the log grows without limit.',
+      'Whether the Raft log is compacted: entries that the engine has stored durably are deleted. With false the log grows without limit.',
     ),
   snapshot_interval_sec: whole(1, 604_800)
     .default(120)
@@ -212,6 +211,28 @@ const sites = z.strictObject({
   log_mb: whole(1, 1e7).default(1024).describe('Disk space of the access logs of all sites, MiB.'),
 })
 
+const tracing = z.strictObject({
+  endpoint: z
+    .string()
+    .refine(
+      text => /^https?:\/\/[^@]+$/.test(text) && URL.canParse(text),
+      'must be a URL without user and password, such as http://127.0.0.1:4318',
+    )
+    .optional()
+    .describe(
+      'URL of an OTLP/HTTP collector. Turns on traces of writes that have a sampled traceparent.',
+    ),
+  per_second_max: whole(1, 1_000).default(100).describe('Most writes that are traced in a second.'),
+})
+
+const traffic = z.strictObject({
+  directory: path
+    .optional()
+    .describe(
+      'Directory of the two logs in which the nginx of this node notes each request for the agent. Only the user of its master may write to it. Default: no traffic is counted.',
+    ),
+})
+
 const structure = z.strictObject({
   enabled: flag
     .default(false)
@@ -303,7 +324,7 @@ export const settings = z.strictObject({
   voter: flag
     .default(true)
     .describe(
-      'With join: whether this node votes. false adds a read replica, which does not slow down writes.',
+      'With join: whether this node votes. false adds a replica, which does not slow down writes.',
     ),
   without_nginx: flag
     .default(false)
@@ -313,22 +334,22 @@ export const settings = z.strictObject({
   machine: machineName
     .default('sqlite-kv')
     .describe(
-      'State machine: sqlite-kv, sql, level-kv, or the path of a module. Must be the same on every node and cannot be changed later.',
+      'Engine: sqlite-kv, sql, level-kv, or the path of your own. Must be the same on every node and cannot be changed later.',
     ),
   allow_machines: flag
     .default(false)
     .describe(
-      "Whether this host runs the modules of raft-nginx machine deploy. Every administrator of the cluster can then run code as the agent's user, in a sandbox.",
+      "Whether this host runs the state machines of raft-nginx machine deploy. Every administrator of the cluster can then run code as the agent's user, in a sandbox.",
     ),
   allow_no_sandbox: flag
     .default(false)
     .describe(
-      "Whether modules also run if this host allows no sandbox. They can then read all the agent's files, with the cluster's keys.",
+      "Whether state machines also run if this host allows no sandbox. They can then read all the agent's files, with the cluster's keys.",
     ),
   anonymous_access: flag
     .default(false)
     .describe(
-      'Let requests without a token use all keys and modules, and read what a monitor may, until "raft-nginx acl bootstrap". Rules from "acl set anonymous" replace the right to all keys. Only for demonstrations that listen on loopback.',
+      'Let requests without a token use all keys and state machines, and read what a monitor may, until "raft-nginx acl bootstrap". Rules from "acl set anonymous" replace the right to all keys. Only for demonstrations that listen on loopback.',
     ),
   raft_dir: path
     .default('raft-data')
@@ -415,3 +436,33 @@ export const settings = z.strictObject({
 })
 
 export type Settings = z.infer<typeof settings>
+
+/** The part of a JSON schema that names keys and types. */
+export interface SettingShape {
+  readonly type?: string
+  readonly default?: unknown
+  readonly description?: string
+  /** still read, but no longer suggested */
+  readonly deprecated?: boolean
+  readonly properties?: Readonly<Record<string, SettingShape>>
+  readonly items?: SettingShape
+}
+
+let built: SettingShape | undefined
+
+/** Keys and types of all settings, as a tree. It is built on first use, because most commands do not need it. */
+export function settingShape(): SettingShape {
+  built ??= z.toJSONSchema(settings, { io: 'input' }) as SettingShape
+  return built
+}
+
+/** The schema of the setting at `path`; null if there is no such setting. */
+export function shapeAt(path: readonly PropertyKey[]): SettingShape | null {
+  let shape: SettingShape | undefined = settingShape()
+  for (const key of path) {
+    const properties: Readonly<Record<string, SettingShape>> = shape?.properties ?? {}
+    if (typeof key === 'number') shape = shape?.items
+    else shape = Object.hasOwn(properties, key) ? properties[String(key)] : undefined
+  }
+  return shape ?? null
+}

@@ -15,7 +15,7 @@ export const nodeName = z
 
 export const machineName = path.refine(
   text => ENGINE_PATH.test(text) || BUILT_IN_ENGINES.some(name => name === text),
-  `must be ${BUILT_IN_ENGINES.join(', ')} or the path of a module`,
+  `must be ${BUILT_IN_ENGINES.join(', ')} or the path of an engine`,
 )
 
 /** Says which ports are allowed if the address has another one. */

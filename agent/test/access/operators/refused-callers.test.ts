@@ -3,10 +3,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { mock } from 'node:test'
 import t, { type Test } from 'tap'
-import {
-  type RefusedCaller,
-  RefusedCallers,
-} from '../../../src/access/operators/refused-callers.ts'
+import { type RefusedCaller, RefusedCallers } from '../../../src/access/operators/feature.ts'
 import { HostUsers } from '../../../src/platform/http/host-users.ts'
 import { REFUSAL_HOURS, REFUSED_USERS_MAX } from '../../../src/platform/http/refused-users.ts'
 import { asNodeId } from '../../../src/raft/types.ts'

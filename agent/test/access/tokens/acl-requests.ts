@@ -1,5 +1,6 @@
 import type { NetConnectOpts } from 'node:net'
-import type { PrefixRule, Role } from '../../../src/access/tokens/token.ts'
+import type { Role } from '../../../src/access/tokens/token.ts'
+import type { PrefixRule } from '../../../src/platform/http/prefix-rules.ts'
 import { type Answer, request as ask } from '../../server/http/raw-client.ts'
 
 export interface CreatedToken {

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import t from 'tap'
-import { type Access, PrefixRules } from '../../../src/access/tokens/token.ts'
+import { type Access, PrefixRules } from '../../../src/platform/http/prefix-rules.ts'
 import { seedOf } from '../../seed.ts'
 
 /** Few different characters, so that many prefixes match. */

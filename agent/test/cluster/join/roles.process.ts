@@ -127,7 +127,7 @@ t.test('a replica has the rights of a replica, at the leader and at a follower',
   )
   t.match(await far.ask('kv', 'set', 'nginx/files/a', '2'), { code: 1 }, 'its agent forwards it')
   for (const command of ['deny add 192.0.2.2', 'members remove gw3']) {
-    t.match(await far.ask(...command.split(' ')), { code: 1, stderr: /far is a read replica/ })
+    t.match(await far.ask(...command.split(' ')), { code: 1, stderr: /far is a replica/ })
   }
   const { secret } = JSON.parse(await done(gw1, 'acl', 'add', '--role', 'admin', '--json'))
   t.match(await far.ask('deny', 'add', '192.0.2.2', '--token', secret), { code: 0 })

@@ -84,7 +84,7 @@ t.test('the processes of a module are told apart from their user', LINUX, async 
       const { socket, port, accept } = await pair(t, HAS_IPV6 ? '::' : host, host)
       spawn('bash', ['-c', script, `read </dev/tcp/${host}/${port}`], { env, stdio: 'ignore' })
       const found = await Promise.all([await accept(), socket].map(each => owners.ofOtherEnd(each)))
-      t.strictSame(found, ['module', OWN], `${host}: ${script}`)
+      t.strictSame(found, ['machine', OWN], `${host}: ${script}`)
     }
   }
 })

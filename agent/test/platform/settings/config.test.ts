@@ -1,6 +1,6 @@
 import t from 'tap'
 import { type ConfigResult, loadConfig } from '../../../src/platform/settings/config.ts'
-import { type SettingShape, settingShape } from '../../../src/platform/settings/shape.ts'
+import { type SettingShape, settingShape } from '../../../src/platform/settings/settings.ts'
 
 const file = '/etc/raft/node.json'
 

@@ -1,7 +1,7 @@
 // tier: rest
 
 import t from 'tap'
-import type { PrefixRule } from '../../../src/access/tokens/token.ts'
+import type { PrefixRule } from '../../../src/platform/http/prefix-rules.ts'
 import { ConfigSyncTracker } from '../../../src/sites/config-sync/status.ts'
 import { bootstrap, create, send } from '../../access/tokens/acl-requests.ts'
 import { serve, WAYS } from '../../server/http/harness.ts'

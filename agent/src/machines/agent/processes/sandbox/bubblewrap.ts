@@ -1,7 +1,7 @@
 /** Finds out whether this host allows a sandbox, and with which options of bwrap(1). */
 import { type ExecFileException, execFile } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
-import { signalOfStatus } from '../../../../lib/children/sandboxed.ts'
+import { signalOfStatus } from '../../../../lib/children/launch.ts'
 import { isInContainer } from '../../../../lib/os/container.ts'
 import { parsedOrNull } from '../../../../lib/pure/parsed-or-null.ts'
 
