@@ -53,7 +53,7 @@ usage: install --config FILE [options]
 Running the command again completes or updates an installation; options that are not given stay as they are. The last
 line says "changed" or "unchanged". If nginx rejects its new configuration or the agent exits, all changes are reverted.
 Without systemd, as in a container, the units are written but nothing is started, and the output shows the command that
-starts the agent. More: agent/docs/topics/own-nginx.md
+starts the agent. More: agent/docs/topics/your-own-nginx.md
 
 Exit status: 0 success, 1 failure, 2 bad usage.
 `

@@ -102,7 +102,7 @@ export function siteOptionsPage(): string {
   return `${[
     '# Site options',
     GENERATED,
-    'Each option of a [site](../topics/sites.md) is a field in [files](../topics/apply.md) and in the API, and a flag of [`site set`](commands.md#site). A dot stands for a nested field.',
+    'Each option of a [site](../topics/sites.md) is a field in [files](../topics/apply-undo-and-groups.md) and in the API, and a flag of [`site set`](commands.md#site). A dot stands for a nested field.',
     table(
       ['scope', 'who has the option'],
       [

@@ -335,7 +335,7 @@ async function turnOnConfigSync(host: Host, request: SetUp, client?: Client): Pr
 }
 
 const SELINUX_WARNING =
-  'WARNING: SELinux is enforcing, and may keep nginx from our ports, sockets and files. raft-nginx brings no policy: see "SELinux and AppArmor" in the manual, topics/packages.md'
+  'WARNING: SELinux is enforcing, and may keep nginx from our ports, sockets and files. raft-nginx brings no policy: see "SELinux and AppArmor" in the manual, topics/packages-and-docker.md'
 
 function isSelinuxEnforcing({ root }: Host): boolean {
   return parsedOrNull(() => readFileSync(`${root}/sys/fs/selinux/enforce`, 'utf8').trim()) === '1'

@@ -39,8 +39,10 @@ t.test("the README's commands for hosts are those of the guide, which a test run
     commandsIn(page)
       .filter(({ comment }) => comment.startsWith('on '))
       .map(({ text }) => text)
-  const [install, init, joining] = onHosts(read('install.md'))
-  const token = commandsIn(read('install.md')).find(({ text }) => text.includes('acl add'))?.text
+  const [install, init, joining] = onHosts(read('install-on-three-hosts.md'))
+  const token = commandsIn(read('install-on-three-hosts.md')).find(({ text }) =>
+    text.includes('acl add'),
+  )?.text
   t.strictSame(onHosts(readPage('README.md')), [install, init, token])
   t.match(readPage('README.md'), `\`${joining}\``)
 })

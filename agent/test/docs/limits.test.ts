@@ -132,7 +132,7 @@ const STORE: Readonly<Record<string, string>> = {
   'keys that one rollback changes': count(DELETE_TREE_KEYS_MAX),
   'versions in one page': count(numberIn('keys/versions', 'usual: 20, max: ')),
   tokens: count(constantIn('access/tokens', 'TOKENS_MAX')),
-  '[join tokens](../topics/credentials.md#join-tokens) that have not expired': count(
+  '[join tokens](../topics/credentials-of-nodes.md#join-tokens) that have not expired': count(
     constantIn('cluster/join', 'TOKENS_MAX'),
   ),
   'uses of a join token for members': count(constantIn('cluster/join', 'MEMBER_USES_MAX')),
@@ -214,9 +214,8 @@ const RULES: Readonly<Record<string, string>> = {
   '[old workers](../internals/compiled-rules.md#old-workers) of nginx': count(
     constantIn('sites/compiler/process', 'OLD_WORKERS_MAX'),
   ),
-  'records that are collected from [partial DNS responses](../topics/pools.md#host-names)': count(
-    constantIn('lib/os/dns-records.ts', 'COLLECTED_MAX'),
-  ),
+  'records that are collected from [partial DNS responses](../topics/pools-and-canaries.md#host-names)':
+    count(constantIn('lib/os/dns-records.ts', 'COLLECTED_MAX')),
   'DNS queries in one lookup of a name': count(constantIn('lib/os/dns-records.ts', 'QUERIES_MAX')),
   'DNS lookups in a row whose partial responses lack a record': count(
     numberIn('lib/os', 'const LOOKUPS_KEPT = '),
@@ -269,9 +268,8 @@ const RULES: Readonly<Record<string, string>> = {
   ),
   'backends of one pool': count(BACKENDS_MAX),
   'registered backends of one pool, in addition': count(BACKENDS_MAX),
-  "sum of the weights in a pool with [nginx's hash](../topics/pools.md#balancing)": count(
-    constantIn('sites/pools', 'RING_WEIGHT_MAX'),
-  ),
+  "sum of the weights in a pool with [nginx's hash](../topics/pools-and-canaries.md#balancing)":
+    count(constantIn('sites/pools', 'RING_WEIGHT_MAX')),
   'backends of a sticky pool whose cookie a site reads without a script': count(
     constantIn('sites/model/pools', 'STICKY_BACKENDS_MAX'),
   ),
@@ -279,7 +277,7 @@ const RULES: Readonly<Record<string, string>> = {
   'lifetime of a registered backend': `${time(TTL_MS.minValue ?? 0)} to ${time(TTL_MS.maxValue ?? 0)}`,
   'slow start': `${time(SLOW_START_MS.minValue ?? 0)} to ${time(SLOW_START_MS.maxValue ?? 0)}`,
   "path of a backend's unix socket": `${constantIn('lib/os', 'SOCKET_PATH_BYTES_MAX')} bytes`,
-  'names of [headers that the compiler repeats](../topics/own-nginx.md#pools)': count(
+  'names of [headers that the compiler repeats](../topics/your-own-nginx.md#pools)': count(
     constantIn('sites/compiler/operator', 'POOL_HEADERS_MAX'),
   ),
   'attempts for one request': count(constantIn('../../njs/src/pools', 'ATTEMPTS_MAX')),
@@ -287,7 +285,7 @@ const RULES: Readonly<Record<string, string>> = {
 
 const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
   certificates: count(constantIn('sites/certificates', 'CERTIFICATES_MAX')),
-  '[replaced certificates](../topics/credentials.md#replace-secrets) that can be revoked later':
+  '[replaced certificates](../topics/credentials-of-nodes.md#replace-secrets) that can be revoked later':
     count(constantIn('sites/certificates', 'REPLACED_MAX')),
   'size of all certificates': bytes(constantIn('sites/certificates', 'BYTES_MAX')),
   'size of one chain': bytes(constantIn('sites/certificates', 'CHAIN_BYTES_MAX')),

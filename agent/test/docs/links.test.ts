@@ -4,7 +4,7 @@
 
 import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { basename, dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import t from 'tap'
 
@@ -86,6 +86,24 @@ t.test('the index links to every page', async t => {
   t.ok(pages.length > 40, `${pages.length} pages`)
   t.strictSame(
     pages.filter(page => !listed.includes(page)),
+    [],
+  )
+})
+
+/** "The SQL engine" is in sql-engine.md. */
+function fileNameOf(title: string): string {
+  const words = title.toLowerCase().replace(/^the /, '').match(/\w+/g) ?? []
+  return `${words.join('-')}.md`
+}
+
+t.test('each page of the guide, the topics and the reference is named after its title', async t => {
+  const pages = files.filter(file =>
+    /^agent\/docs\/(?:guide|topics|reference)\/[\w-]+\.md$/.test(file),
+  )
+  t.ok(pages.length > 40, `${pages.length} pages`)
+  const titleOf = (page: string) => /^# (.+)$/m.exec(read(page))?.[1] ?? ''
+  t.strictSame(
+    pages.filter(page => basename(page) !== fileNameOf(titleOf(page))),
     [],
   )
 })

@@ -17,15 +17,15 @@ export type Shell = (command: PageCommand) => Promise<readonly Ran[]>
 export const GUIDE = {
   'try-it.md': 'demo',
   'keys.md': 'demo',
-  'first-state-machine.md': 'demo',
-  'install.md': 'hosts',
-  'your-own-files.md': 'hosts with files',
-  'first-site.md': 'hosts',
+  'your-first-state-machine.md': 'demo',
+  'install-on-three-hosts.md': 'hosts',
+  'your-own-server-blocks.md': 'hosts with files',
+  'your-first-site.md': 'hosts',
   'real-applications.md': 'hosts',
-  'no-downtime.md': 'hosts',
+  'deploy-without-downtime.md': 'hosts',
   'limits-and-bans.md': 'hosts',
-  'changes.md': 'hosts',
-  'monitor.md': 'hosts',
+  'make-and-undo-changes.md': 'hosts',
+  'monitor-and-debug.md': 'hosts',
   'backup-and-upgrade.md': 'hosts',
 } as const
 

@@ -35,7 +35,7 @@ function messagesIn(page: string): readonly string[] {
   )
 }
 
-for (const name of ['troubleshooting.md', 'backup.md']) {
+for (const name of ['troubleshooting.md', 'backup-and-restore.md']) {
   t.test(`every message in ${name} exists`, async t => {
     const source = sourceCode()
     const messages = messagesIn(

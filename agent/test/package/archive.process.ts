@@ -2,7 +2,7 @@
 // runs: calm, network
 
 /**
- * The life of the archive, with the commands of packages.md, on hosts without apt, Node.js and a compiler. gw1 and gw2 have
+ * The life of the archive, with the commands of packages-and-docker.md, on hosts without apt, Node.js and a compiler. gw1 and gw2 have
  * nginx as nginx.org lays it out, and gw3 only votes. Needs root.
  */
 
@@ -19,8 +19,8 @@ import { addressOf, OPEN_STORE, onThreeHosts, type Steps, type Three } from './m
 import { layOutAsNginxOrg } from './nginx-org.ts'
 import { startTraffic } from './traffic.ts'
 
-const PAGE = 'agent/docs/topics/packages.md'
-const INSTALL = 'agent/docs/guide/install.md'
+const PAGE = 'agent/docs/topics/packages-and-docker.md'
+const INSTALL = 'agent/docs/guide/install-on-three-hosts.md'
 const SHARE = '/usr/share/raft-nginx'
 const NEWER = `${VERSION}+next`
 const INSTALL_NEWER = `raft-nginx-${NEWER}/install`

@@ -21,7 +21,7 @@ import {
 import { onThreeHosts, type Steps, type Three } from './machines.ts'
 
 const SHARE = '/var/backups/raft-nginx'
-/** The number of a change in changes.md, which the reader replaces with the newest one of `log`. */
+/** The number of a change in make-and-undo-changes.md, which the reader replaces with the newest one of `log`. */
 const CHANGE = / 412$/
 /** The hosts have no sshd, so each makes the static site's files, and copies them to itself. */
 const STATIC_FILES = /\bpublic\//

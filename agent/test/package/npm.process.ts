@@ -162,7 +162,9 @@ async function servesApp(t: Test, project: Project, what: string): Promise<void>
 
 /** The line of the manual that begins with these words, without its comment. */
 function manualCommand(start: string): string {
-  const lines = readFileSync(join(ROOT, 'agent/docs/topics/packages.md'), 'utf8').split('\n')
+  const lines = readFileSync(join(ROOT, 'agent/docs/topics/packages-and-docker.md'), 'utf8').split(
+    '\n',
+  )
   return lines.find(line => line.startsWith(start))?.replace(/ +#.*/, '') ?? 'false'
 }
 

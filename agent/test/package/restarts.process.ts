@@ -19,7 +19,7 @@ import { temporaryDirectory } from '../whole-cluster/harness.ts'
 import { buildPackage } from './build.ts'
 import { addressOf, onThreeHosts, type Steps, type Three } from './machines.ts'
 
-const INSTALL = 'agent/docs/guide/install.md'
+const INSTALL = 'agent/docs/guide/install-on-three-hosts.md'
 /** The manual promises that a request shorter than 5 s ends. */
 const SLOW_MS = 4_000
 

@@ -2,7 +2,7 @@
 // runs: calm, network
 
 /**
- * The life of the Debian package on three hosts with systemd: the commands of install.md as they stand there, a site, a
+ * The life of the Debian package on three hosts with systemd: the commands of install-on-three-hosts.md as they stand there, a site, a
  * module, an upgrade under load, removal and purge. Needs root.
  */
 
@@ -23,7 +23,7 @@ import { publishPolls, revisitPolls } from './polls.ts'
 import { openShop, reopenShop } from './shop.ts'
 import { startTraffic } from './traffic.ts'
 
-const INSTALL = 'agent/docs/guide/install.md'
+const INSTALL = 'agent/docs/guide/install-on-three-hosts.md'
 const EDGES = 'agent/docs/topics/edges.md'
 const NEWER = `${VERSION}+next`
 const GATEWAYS = [1, 2, 3].map(number => `http://10.0.0.${number}:8100`)

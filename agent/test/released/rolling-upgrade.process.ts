@@ -95,7 +95,7 @@ async function everywhere({ gateways }: Fleet, expectation: Expectation): Promis
   }
 }
 
-/** Stores the sites, and takes some over as agent/docs/topics/own-nginx.md says. */
+/** Stores the sites, and takes some over as agent/docs/topics/your-own-nginx.md says. */
 async function serveSites(t: Test, fleet: Fleet): Promise<void> {
   const { cluster, gateways } = fleet
   const servers = await startServers(t)

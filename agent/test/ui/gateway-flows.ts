@@ -101,7 +101,7 @@ export async function throughGateway(t: Test, scene: Scene): Promise<void> {
     return answer.status
   }
   t.equal(await statusOf(`${gatewayUrl(node)}/ui/`), 404, 'a gateway has no page by default')
-  const site = pasted('remote.md', 'Through a gateway')
+  const site = pasted('tokens-and-remote-access.md', 'Through a gateway')
     .replace('443 ssl', `127.0.0.1:${port}`)
     .replace(/^ *ssl_.*$/gm, '')
   mkdirSync(join(node.prefix, 'sites'), { recursive: true })

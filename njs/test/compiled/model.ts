@@ -1,5 +1,5 @@
 /**
- * What rules.md, pools.md and own-nginx.md say that a gateway does with a request. It shares no code with the gateway.
+ * What rules.md, pools-and-canaries.md and your-own-nginx.md say that a gateway does with a request. It shares no code with the gateway.
  * Where the manual leaves a choice, the model names all that are right.
  */
 

@@ -7,7 +7,7 @@ import type { AgentNode } from '../gateway/agent-cluster.ts'
 import { freePort, Nginx } from '../gateway/mock-cluster.ts'
 import { type Fleet, pasted, startSiteManager, type Visit } from '../rules/fleet.ts'
 
-const PAGE = 'own-nginx.md'
+const PAGE = 'your-own-nginx.md'
 
 export async function rateLimits(t: Test): Promise<void> {
   const backends = [await freePort(), await freePort(), await freePort()]

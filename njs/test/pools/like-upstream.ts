@@ -16,7 +16,7 @@ import { startProtocolServers } from './protocol-servers.ts'
 import { type Form, ROWS, type Row } from './upstream-table.ts'
 
 const MANUAL = readFileSync(
-  new URL('../../../agent/docs/topics/own-nginx.md', import.meta.url),
+  new URL('../../../agent/docs/topics/your-own-nginx.md', import.meta.url),
   'utf8',
 )
 /** What an operator writes to get the headers of pool.conf. */

@@ -59,7 +59,7 @@ export class Backend {
 
 function sites(port: number, fallback: Backend): string {
   const documented = ['Pools', 'Canaries', 'Your own proxy settings'].map(heading =>
-    pasted('own-nginx.md', heading).replace('listen 80;', `listen 127.0.0.1:${port};`),
+    pasted('your-own-nginx.md', heading).replace('listen 80;', `listen 127.0.0.1:${port};`),
   )
   const pool = (name: string) => `set $raft_pool ${name}; include snippets/raft-nginx/pool.conf;`
   return `${documented.join('')}

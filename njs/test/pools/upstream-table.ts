@@ -28,7 +28,7 @@ export interface Row {
   readonly needsGeneration?: true
   /** It changes how the whole generation works, so its servers are added last. */
   readonly isLast?: true
-  /** what the pool gives instead, and the words of own-nginx.md that say so */
+  /** what the pool gives instead, and the words of your-own-nginx.md that say so */
   readonly differs?: readonly [gives: RegExp, manual: string]
 }
 

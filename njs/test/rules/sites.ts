@@ -1,4 +1,4 @@
-/** The examples of rules.md and own-nginx.md as the manual prints them, each under a host name of its own. */
+/** The examples of rules.md and your-own-nginx.md as the manual prints them, each under a host name of its own. */
 import { once } from 'node:events'
 import http from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -10,18 +10,18 @@ export const IS_LONG = process.argv.includes('--long')
 
 /** The manual names the snippets for redirects and headers, but prints no block for them. */
 const withOnly = (kind: string): string =>
-  pasted('own-nginx.md', 'Rules').replace(
+  pasted('your-own-nginx.md', 'Rules').replace(
     'rules.conf;',
     `rules-base.conf;\n    include snippets/raft-nginx/rules-${kind}.conf;`,
   )
 
 const EXAMPLES = {
   shop: {
-    nginx: pasted('own-nginx.md', 'Rules'),
-    sh: pasted('rules.md', 'Rules for all gateways', 'sh'),
+    nginx: pasted('your-own-nginx.md', 'Rules'),
+    sh: pasted('rules.md', 'Rules', 'sh'),
   },
   lists: {
-    nginx: pasted('own-nginx.md', 'Paths for the allow list'),
+    nginx: pasted('your-own-nginx.md', 'Paths for the allow list'),
     sh: pasted('rules.md', 'Address lists', 'sh'),
   },
   redirects: { nginx: withOnly('redirect'), sh: pasted('rules.md', 'Redirects', 'sh') },
@@ -32,12 +32,12 @@ raft-nginx header set 'shop.example/*' 'X-Robots-Tag: all' 'Link: <https://shop.
 `,
   },
   cache: {
-    nginx: pasted('own-nginx.md', 'Cache purge'),
+    nginx: pasted('your-own-nginx.md', 'Cache purge'),
     sh: pasted('rules.md', 'Cache purge', 'sh'),
   },
   closed: {
-    nginx: pasted('own-nginx.md', 'Maintenance'),
-    sh: pasted('own-nginx.md', 'Maintenance', 'sh'),
+    nginx: pasted('your-own-nginx.md', 'Maintenance'),
+    sh: pasted('your-own-nginx.md', 'Maintenance', 'sh'),
   },
 }
 type Site = keyof typeof EXAMPLES

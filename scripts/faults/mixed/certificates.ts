@@ -1,6 +1,6 @@
 /**
  * The certificates of the agents, and the replacement of their CA as described in
- * agent/docs/topics/credentials.md.
+ * agent/docs/topics/credentials-of-nodes.md.
  */
 
 import { copyFileSync, cpSync, readFileSync, renameSync, symlinkSync, writeFileSync } from 'node:fs'

@@ -24,7 +24,7 @@ export async function printInvitation(
   // the CA's private key.
   if (config.peers?.kind !== 'certificates' || config.caKey === undefined) {
     throw failure(
-      `${file} has no peer_tls.ca_key, which an invitation needs. If this cluster was not set up with "init" and "join", see topics/remote.md in the manual`,
+      `${file} has no peer_tls.ca_key, which an invitation needs. If this cluster was not set up with "init" and "join", see topics/tokens-and-remote-access.md in the manual`,
     )
   }
 

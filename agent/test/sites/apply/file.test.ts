@@ -27,7 +27,7 @@ t.test('the published schema is current', async t => {
 })
 
 t.test("the manual's example is valid, however it is saved", async t => {
-  const page = readFileSync(`${PACKAGE_ROOT}/agent/docs/topics/apply.md`, 'utf8')
+  const page = readFileSync(`${PACKAGE_ROOT}/agent/docs/topics/apply-undo-and-groups.md`, 'utf8')
   const [, text = ''] = /```yaml\n(.*?)```/s.exec(page) ?? []
   const saved = {
     plain: text,

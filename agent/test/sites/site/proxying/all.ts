@@ -1,4 +1,4 @@
-/** The options of routing.md for buffering, headers and logs, on a real nginx. */
+/** The options of routing-headers-and-the-cache.md for buffering, headers and logs, on a real nginx. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import type { Test } from 'tap'
