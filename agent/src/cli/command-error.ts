@@ -46,6 +46,11 @@ export function usageError(message: string): CommandError {
   return new CommandError(EXIT.usage, message, null)
 }
 
+/** The outcome is not known yet, or trying again may help. */
+export function unsettled(message: string): CommandError {
+  return new CommandError(EXIT.unsettled, message, null)
+}
+
 /** What stderr gets for an error. @param json `--json` was given */
 export function errorText(
   { message, exitCode, status, code }: CommandError,

@@ -14,13 +14,14 @@ import { decodeAsciiText, readPrivately } from '../../lib/os/files.ts'
 import { isP256, keyText } from '../../lib/os/key-pairs.ts'
 import type { Config } from '../../platform/settings/config.ts'
 import type { Member } from '../../raft/configuration.ts'
-import type { NodeId } from '../../raft/types.ts'
+import { type Credentials, hostRoleOf, readCredentials } from '../../store/peers/credentials.ts'
 import {
-  type Credentials,
-  type HostRole,
-  hostRoleOf,
-  readCredentials,
-} from '../../store/peers/credentials.ts'
+  type CertificateAndKey,
+  createCaCertificate,
+  hostsIn,
+  type NodeNames,
+  signNodeCertificate,
+} from './signing.ts'
 
 const CERTIFICATE_DAYS = 365
 
@@ -78,14 +79,7 @@ export function requireCaForKey(
 export { issuerOf } from '../../store/peers/credentials.ts'
 
 /** The node that a certificate is for. */
-export interface CertificateSubject {
-  readonly cluster: string
-  readonly node: NodeId
-  /** The node's role. If it is omitted, the certificate names no role. */
-  readonly role?: HostRole
-  readonly hosts: readonly string[]
-  readonly publicKey: KeyObject
-}
+export type CertificateSubject = NodeNames & { readonly publicKey: KeyObject }
 
 /**
  * Returns the subject of a member's next certificate: its current role, with the hosts and the key
@@ -94,11 +88,11 @@ export interface CertificateSubject {
 export function nextCertificateSubject(
   cluster: string,
   member: Pick<Member, 'id' | 'role'>,
-  { publicKey, subjectAltName = '' }: X509Certificate,
+  old: X509Certificate,
 ): CertificateSubject {
-  const hosts = subjectAltName.match(/(?<=DNS:|IP Address:)[\w.:*-]+/g) ?? []
   // A certificate's role is `voter` or `replica`. A learner gets the role `voter`.
-  return { cluster, node: member.id, role: hostRoleOf(member), hosts, publicKey }
+  const role = hostRoleOf(member)
+  return { cluster, node: member.id, role, hosts: hostsIn(old), publicKey: old.publicKey }
 }
 
 /**
@@ -106,26 +100,20 @@ export function nextCertificateSubject(
  * when the CA's does. The current time is not used as the start, because this voter's clock may
  * have jumped ahead. The other hosts would then refuse the new certificate as not yet valid.
  */
-export async function certifyNodeKey(
-  { certificate, key }: Ca,
-  { publicKey, ...names }: CertificateSubject,
-  nowMs: number,
-): Promise<string> {
-  // The X.509 library is imported on demand: it is slow to load, and is rarely needed.
-  const { signNodeCertificate } = await import('./signing.ts')
-  const times = { from: new Date(nowMs), notBefore: new Date(certificate.validFrom) }
-  return signNodeCertificate(
-    { certificate: certificate.toString(), key: keyText(key) },
-    { ...names, ...times, days: CERTIFICATE_DAYS },
-    keyText(publicKey),
-  )
+export function certifyNodeKey(ca: Ca, subject: CertificateSubject, nowMs: number): string {
+  const notBefore = Date.parse(ca.certificate.validFrom)
+  const request = { ...subject, from: new Date(nowMs), notBefore, days: CERTIFICATE_DAYS }
+  return signNodeCertificate(caInPem(ca), request, keyText(subject.publicKey))
+}
+
+export function caInPem({ certificate, key }: Ca): CertificateAndKey {
+  return { certificate: certificate.toString(), key: keyText(key) }
 }
 
 /** The CA's certificate is valid for 100 years, because it is never renewed automatically. */
 const CA_DAYS = 36_500
 
-export async function newCa(cluster: string): Promise<Ca> {
-  const { createCaCertificate } = await import('./signing.ts')
-  const pair = await createCaCertificate({ cluster, from: new Date(), days: CA_DAYS })
+export function newCa(cluster: string): Ca {
+  const pair = createCaCertificate({ cluster, from: new Date(), days: CA_DAYS })
   return { certificate: new X509Certificate(pair.certificate), key: createPrivateKey(pair.key) }
 }

@@ -9,12 +9,13 @@
  * with that name. The private key of that certificate exists only in this process. A node without
  * the CA's key presents its own certificate.
  */
-import { X509Certificate } from 'node:crypto'
+
 import { createSecureContext, type SecureContext } from 'node:tls'
 import { createKeyPair, keyText } from '../../lib/os/key-pairs.ts'
 import type { Config } from '../../platform/settings/config.ts'
 import type { OperatorCertificate } from '../../server/http/operator-tls.ts'
-import { type Ca, readCa, readCertificates } from './ca.ts'
+import { type Ca, caInPem, readCa, readCertificates } from './ca.ts'
+import { signVoterCertificate } from './signing.ts'
 
 /** The files are read again after this time, so that a handshake rarely costs a read. */
 const REUSE_MS = 1000
@@ -33,8 +34,7 @@ export function operatorCertificateSource(config: Config): OperatorCertificate |
     // `source` joins the contents of those files, to notice a change.
     const source = `${ca}${cert}${clusterCa?.certificate}`
     if (last?.source === source) return last.context
-    const presented =
-      clusterCa === null ? { ca, cert, key } : await issueVoterChain(clusterCa, cert)
+    const presented = clusterCa === null ? { ca, cert, key } : issueVoterChain(clusterCa, cert)
     last = { source, context: createSecureContext({ ...VERSION, ...presented }) }
     return last.context
   }
@@ -55,14 +55,7 @@ export function operatorCertificateSource(config: Config): OperatorCertificate |
  * Creates a voter's certificate for operators. The chain ends with the CA, because the command line
  * knows only the CA's fingerprint and needs the certificate itself.
  */
-async function issueVoterChain(
-  clusterCa: Ca,
-  ownCertificate: string,
-): Promise<{ cert: string; key: string }> {
-  const { signVoterCertificate } = await import('./signing.ts')
-  const { publicKey, privateKey } = createKeyPair()
-  const ca = { certificate: clusterCa.certificate.toString(), key: keyText(clusterCa.key) }
-  const node = new X509Certificate(ownCertificate).toString()
-  const leaf = await signVoterCertificate(ca, node, keyText(publicKey))
-  return { cert: leaf + ca.certificate, key: keyText(privateKey) }
+function issueVoterChain(ca: Ca, ownCertificate: string): { cert: string; key: string } {
+  const key = keyText(createKeyPair().privateKey)
+  return { cert: signVoterCertificate(caInPem(ca), ownCertificate, key) + ca.certificate, key }
 }

@@ -94,7 +94,7 @@ export class Reception {
       cluster: config.clusterName,
       node,
       authorities: readCertificates(config).authorities.map(String),
-      certificate: joins ? await this.#certify(node, verified, publicKey, authority) : '',
+      certificate: joins ? this.#certify(node, verified, publicKey, authority) : '',
       // This node comes first, because the new agent asks the members in this order and this node
       // is certainly running.
       members: members()
@@ -167,12 +167,7 @@ export class Reception {
     return this.#options.ledger.get(JOIN_TOKEN_PREFIX + hash) !== null
   }
 
-  #certify(
-    node: NodeId,
-    verified: AdmissionRequest,
-    publicKey: KeyObject,
-    ca: Ca,
-  ): Promise<string> {
+  #certify(node: NodeId, verified: AdmissionRequest, publicKey: KeyObject, ca: Ca): string {
     const { config, clock, log } = this.#options
     const { raftBind, token } = verified
     const details = { member: node, raftBind, token: token.hash }

@@ -119,19 +119,18 @@ async function createCa(
   const { config, node, ledger } = leader
   const files = nodeFilesOf(config)
   if (files === null) throw new Error(`${config.file} has no peer_tls.ca_key`)
-  const ca = await newCa(config.clusterName)
+  const ca = newCa(config.clusterName)
 
-  const certified = node.status().members.map(async member => {
+  const members = node.status().members.map(member => {
     // A member reports its current certificate, and its new public key (`next`).
     const keys = responses.find(({ id }) => id === member.id)?.report?.keys
     const publicKey = keys && createPublicKey(keys.next)
     if (!publicKey || !isP256(publicKey)) throw new Error(`${member.id} has sent no new key`)
     const present = new X509Certificate(keys.certificate)
     const subject = { ...nextCertificateSubject(config.clusterName, member, present), publicKey }
-    const next = new X509Certificate(await certifyNodeKey(ca, subject, clusterClock.ms()))
+    const next = new X509Certificate(certifyNodeKey(ca, subject, clusterClock.ms()))
     return { id: member.id, present, next }
   })
-  const members = await Promise.all(certified)
 
   // The new CA's key waits in a file beside the current one, until the members have switched.
   await replaceDurably(nextFile(files.caKey), keyText(ca.key))

@@ -7,3 +7,15 @@ export function oneAtATime(): <Result>(task: () => Promise<Result>) => Promise<R
     return result
   }
 }
+
+/** For a task on a timer: returns a function that starts the task, unless it is still running. The task must not reject. */
+export function withoutOverlap(task: () => Promise<unknown>): () => void {
+  let isRunning = false
+  return () => {
+    if (isRunning) return
+    isRunning = true
+    void task().finally(() => {
+      isRunning = false
+    })
+  }
+}

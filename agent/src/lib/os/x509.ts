@@ -1,20 +1,12 @@
-/** The X.509 library fails to load without `reflect-metadata`, so every user of the library imports it from here. */
+/**
+ * The X.509 library, which reads the extensions that Node does not show. It fails to load without `reflect-metadata`, so
+ * every user imports it from here. It is large: import those users on demand.
+ */
 import 'reflect-metadata'
 
 export {
   AuthorityKeyIdentifierExtension,
-  BasicConstraintsExtension,
-  cryptoProvider,
-  ExtendedKeyUsage,
-  ExtendedKeyUsageExtension,
-  type JsonGeneralName,
   KeyUsageFlags,
   KeyUsagesExtension,
-  PemConverter,
-  Pkcs10CertificateRequestGenerator,
-  PublicKey,
-  SubjectAlternativeNameExtension,
-  SubjectKeyIdentifierExtension,
   X509Certificate,
-  X509CertificateGenerator,
 } from '@peculiar/x509'

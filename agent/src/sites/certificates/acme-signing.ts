@@ -2,20 +2,20 @@
  * Makes what an ACME CA wants signed: messages (JWS, RFC 8555, 6.2) and certificate signing requests.
  * All keys are private keys in PEM.
  */
+
 import { createPrivateKey, createPublicKey, generateKeyPair, type JsonWebKey } from 'node:crypto'
-import { isIP } from 'node:net'
 import { promisify } from 'node:util'
-import { type FlattenedJWS, FlattenedSign, importPKCS8, importSPKI } from 'jose'
-import { createKeyPair, keyText } from '../../lib/os/key-pairs.ts'
+import { type FlattenedJWS, FlattenedSign } from 'jose'
 import {
-  KeyUsageFlags,
-  KeyUsagesExtension,
-  Pkcs10CertificateRequestGenerator,
-  SubjectAlternativeNameExtension,
-} from '../../lib/os/x509.ts'
+  alternativeNames,
+  COMMON_NAME_MAX,
+  commonName,
+  EXTENSIONS,
+  signRequest,
+} from '../../lib/os/certificate-builder.ts'
+import { createKeyPair, keyText } from '../../lib/os/key-pairs.ts'
 
 const RSA_BITS = 2048
-const COMMON_NAME_MAX = 64
 /** The signature algorithm for each curve (RFC 7518, 3.1). */
 const ALGORITHMS: Readonly<Record<string, string>> = {
   'P-256': 'ES256',
@@ -69,23 +69,10 @@ export async function newPrivateKey(type: 'ecdsa' | 'rsa'): Promise<string> {
 }
 
 /** Returns a certificate signing request as DER in base64url. `key` is from `newPrivateKey`. */
-export async function signingRequest(names: readonly string[], key: string): Promise<string> {
-  const algorithm = algorithmOf(key)
-  const privateKey = await importPKCS8(key, algorithm)
-  const publicKey = await importSPKI(keyText(createPublicKey(key)), algorithm)
-  const commonName = names.find(name => name.length <= COMMON_NAME_MAX)
-  const request = await Pkcs10CertificateRequestGenerator.create({
-    name: commonName === undefined ? [] : [{ CN: [commonName] }],
-    keys: { privateKey, publicKey },
-    signingAlgorithm: { name: privateKey.algorithm.name, hash: 'SHA-256' },
-    extensions: [
-      new KeyUsagesExtension(KeyUsageFlags.digitalSignature | KeyUsageFlags.keyEncipherment),
-      new SubjectAlternativeNameExtension(
-        names.map(value => ({ type: isIP(value) ? 'ip' : 'dns', value })),
-      ),
-    ],
-  })
-  return Buffer.from(request.rawData).toString('base64url')
+export function signingRequest(names: readonly string[], key: string): string {
+  const name = commonName(names.find(({ length }) => length <= COMMON_NAME_MAX))
+  const extensions = [EXTENSIONS.signsAndEnciphers, alternativeNames(names)]
+  return signRequest({ name, key: createPrivateKey(key) }, extensions).toString('base64url')
 }
 
 function algorithmOf(key: string): string {

@@ -143,7 +143,7 @@ async function finalize(context: OrderContext, order: PlacedOrder): Promise<stri
     if (remote.certificate) return null
     if (remote.status === 'invalid') throw new OrderFailed(await whyInvalid(context, remote))
     if (remote.status === 'ready' && !isSent) {
-      const csr = await signingRequest(wanted.names, order.key)
+      const csr = signingRequest(wanted.names, order.key)
       // The signing request counts against the CA's rate limits. `save` throws if this member has
       // lost the lock, so that only the lock holder sends the request.
       await context.save({ ...order, challenges: [] })

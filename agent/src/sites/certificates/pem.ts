@@ -7,6 +7,7 @@
 import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
 import { createSecureContext } from 'node:tls'
+import { pemOf } from '../../lib/os/certificate-builder.ts'
 import { clusterClock } from '../../lib/os/cluster-clock.ts'
 import { keyText } from '../../lib/os/key-pairs.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
@@ -132,11 +133,6 @@ function parsePrivateKey(block: string): KeyObject {
   } catch {
     throw new Error('the private key is damaged')
   }
-}
-
-export function pemOf(label: string, der: Buffer): string {
-  const lines = der.toString('base64').replace(/.{1,64}/g, '$&\n')
-  return `-----BEGIN ${label}-----\n${lines}-----END ${label}-----\n`
 }
 
 /**

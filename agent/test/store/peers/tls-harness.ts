@@ -26,7 +26,7 @@ export function issue(
   ca: CertificateAndKey,
   node: NodeId,
   options: IssueOptions = {},
-): Promise<CertificateAndKey> {
+): CertificateAndKey {
   const { cluster = CLUSTER, days = 5, from = new Date() } = options
   return issueNodeCertificate(ca, { cluster, node, hosts: [], days, from })
 }

@@ -202,13 +202,10 @@ async function createFirstNode(
   const step = `create the CA of the cluster ${cluster}, and a certificate for ${node}`
   host.say(host.dryRun ? `would ${step}` : step)
 
-  const authority = await newCa(cluster)
+  const authority = newCa(cluster)
   const { publicKey, privateKey: key } = createKeyPair()
-  const certificate = await certifyNodeKey(
-    authority,
-    { cluster, node, role: 'voter', hosts: [address.host], publicKey },
-    Date.now(),
-  )
+  const subject = { cluster, node, role: 'voter', hosts: [address.host], publicKey } as const
+  const certificate = certifyNodeKey(authority, subject, Date.now())
   const credentials = {
     authorities: [authority.certificate.toString()],
     certificate,

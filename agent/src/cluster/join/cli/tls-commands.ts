@@ -3,6 +3,7 @@
  * CA and the certificates by which agents authenticate each other. They are for operators who set a
  * cluster up by hand instead of with `init` and `join`, and they contact no agent.
  */
+
 import { join, resolve } from 'node:path'
 import { did, reportChange } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'
@@ -15,10 +16,11 @@ import {
   printResult,
 } from '../../../cli/context.ts'
 import { parseHostPort } from '../../../lib/os/sockets.ts'
-import { messageOf } from '../../../lib/pure/error-message.ts'
 import { NODE_ID } from '../../../lib/pure/node-id.ts'
 import { type Config, readConfig } from '../../../platform/settings/config.ts'
 import { asNodeId, type NodeId } from '../../../raft/types.ts'
+import { createCaCertificate, issueNodeCertificate } from '../signing.ts'
+import { withCommandErrors } from './reporting.ts'
 import { CertificateFiles, type CertificateInfo, readCertificateInfo } from './tls-directory.ts'
 
 const DEFAULT_CLUSTER = 'raft-nginx'
@@ -67,9 +69,9 @@ export function addTlsCommands(program: Command): void {
       'raft-nginx tls init --nodes node0,node1,node2 --cluster-name prod',
     )
     .addHelpText('after', INIT_EPILOGUE)
-    .writes(init)
+    .writes(withCommandErrors(init))
 
-  const addCommand = tls
+  tls
     .command('add')
     .description('create certificates for more nodes')
     .argument('<node...>', 'node_id of each new node')
@@ -77,20 +79,20 @@ export function addTlsCommands(program: Command): void {
     .option('--config <file>', 'configuration of an agent, from which addresses are read')
     .option('--days <days>', 'how long the certificates are valid', parseCount, 365)
     .option('--replica', 'for read replicas: such a certificate cannot join as a voter')
-    .writes(add)
-  addCommand.examples('raft-nginx tls add node3 node4')
+    .writes(withCommandErrors(add))
+    .examples('raft-nginx tls add node3 node4')
 
-  const showCommand = tls
+  tls
     .command('show')
     .alias('list')
     .description('show names and expiry of certificates')
     .argument('[file...]', 'certificate files (default: all in --dir)')
     .option('--dir <directory>', 'where the certificates are', 'tls')
-    .reads(show)
-  showCommand.examples('raft-nginx tls show', 'raft-nginx tls show /etc/raft-nginx/node0.pem')
+    .reads(withCommandErrors(show))
+    .examples('raft-nginx tls show', 'raft-nginx tls show /etc/raft-nginx/node0.pem')
 }
 
-async function init(context: Context, options: InitOptions): Promise<void> {
+function init(context: Context, options: InitOptions): void {
   const config = readOptionalConfig(context, options.config)
   const ids = options.nodes ?? config?.nodes.map(({ id }) => id)
   if (ids === undefined) {
@@ -104,67 +106,51 @@ async function init(context: Context, options: InitOptions): Promise<void> {
     )
   }
 
-  await reportErrors(async () => {
-    const files = new CertificateFiles(options.dir)
-    const lines: string[] = []
-    if (!files.hasCa && context.preview) {
-      lines.push(
-        `${did(context, 'create')} ${join(options.dir, 'ca.pem')}  CA of cluster ${cluster}`,
-      )
-    } else if (!files.hasCa) {
-      const { createCaCertificate } = await import('../signing.ts')
-      const pair = await createCaCertificate({ cluster, from: new Date(), days: CA_DAYS })
-      lines.push(
-        `${did(context, 'create')} ${files.write('ca', pair).certificate}  CA of cluster ${cluster}`,
-      )
-    } else if (files.authority.cluster !== cluster) {
-      throw new Error(
-        `the CA in ${options.dir} belongs to cluster ${files.authority.cluster}, not ${cluster}; use another --dir`,
-      )
-    }
-    lines.push(...(await issueMissing(context, files, nodes, { ...options, config, cluster })))
-    printFiles(context, files, lines)
-  })
+  const files = new CertificateFiles(options.dir)
+  const lines: string[] = []
+  if (!files.hasCa) {
+    if (!context.preview)
+      files.write('ca', createCaCertificate({ cluster, from: new Date(), days: CA_DAYS }))
+    lines.push(`${did(context, 'create')} ${join(options.dir, 'ca.pem')}  CA of cluster ${cluster}`)
+  } else if (files.authority.cluster !== cluster) {
+    throw new Error(
+      `the CA in ${options.dir} belongs to cluster ${files.authority.cluster}, not ${cluster}; use another --dir`,
+    )
+  }
+  lines.push(...issueMissing(context, files, nodes, { ...options, config, cluster }))
+  printFiles(context, files, lines)
 }
 
-async function add(context: Context, ids: readonly string[], options: AddOptions): Promise<void> {
+function add(context: Context, ids: readonly string[], options: AddOptions): void {
   const config = readOptionalConfig(context, options.config)
   const nodes = ids.map(parseNodeId)
-  await reportErrors(async () => {
-    const files = new CertificateFiles(options.dir)
-    // This throws if there is no CA, even in a preview.
-    const { cluster } = files.authority
-    const lines = await issueMissing(context, files, nodes, { ...options, config, cluster })
-    printFiles(context, files, lines)
-  })
+  const files = new CertificateFiles(options.dir)
+  // This throws if there is no CA, even in a preview.
+  const { cluster } = files.authority
+  const lines = issueMissing(context, files, nodes, { ...options, config, cluster })
+  printFiles(context, files, lines)
 }
 
-function show(context: Context, paths: readonly string[], { dir }: { dir: string }): Promise<void> {
-  return reportErrors(async () => {
-    const files = paths.length > 0 ? paths : new CertificateFiles(dir).list()
-    const certificates = files.flatMap(readCertificateInfo)
-    printResult(context, certificatesJson(certificates), certificatesTable(certificates))
-  })
+function show(context: Context, paths: readonly string[], { dir }: { dir: string }): void {
+  const files = paths.length > 0 ? paths : new CertificateFiles(dir).list()
+  const certificates = files.flatMap(readCertificateInfo)
+  printResult(context, certificatesJson(certificates), certificatesTable(certificates))
 }
 
-interface IssueOptions {
-  /** The configuration from which the addresses of nodes are read. */
+/** The addresses of nodes are read from `config`. */
+type IssueOptions = Omit<AddOptions, 'config'> & {
   readonly config: Config | null
   readonly cluster: string
-  readonly dir: string
-  readonly days: number
-  readonly replica?: boolean
 }
 
 /** Issues certificates to the nodes that have none, and returns a line of output for each node. */
-async function issueMissing(
+function issueMissing(
   context: Context,
   files: CertificateFiles,
   nodes: readonly NodeId[],
   { config, cluster, dir, days, replica }: IssueOptions,
-): Promise<readonly string[]> {
+): readonly string[] {
   if (days < 1) throw new Error('--days must be at least 1')
-  const { issueNodeCertificate } = await import('../signing.ts')
   const role = replica ? 'replica' : 'voter'
   const lines: string[] = []
   for (const node of nodes) {
@@ -174,7 +160,7 @@ async function issueMissing(
     }
     const names = { cluster, node, role, hosts: hostsOf(config, node) } as const
     const request = { ...names, from: new Date(), days }
-    if (!context.preview) files.write(node, await issueNodeCertificate(files.authority, request))
+    if (!context.preview) files.write(node, issueNodeCertificate(files.authority, request))
     lines.push(
       `${did(context, 'create')} ${join(dir, `${node}.pem`)}  ${node}, valid for ${days} days`,
     )
@@ -237,13 +223,4 @@ function parseNodeId(text: string): NodeId {
   throw usageError(
     `${JSON.stringify(text)} is not a node_id: use 1 to 64 letters, digits, dots, _ and -`,
   )
-}
-
-/** Turns errors into messages without a stack trace. */
-async function reportErrors(task: () => Promise<void>): Promise<void> {
-  try {
-    await task()
-  } catch (error) {
-    throw failure(messageOf(error))
-  }
 }

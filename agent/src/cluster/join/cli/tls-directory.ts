@@ -3,12 +3,14 @@
  * `ca.pem` and `ca.key`, and a certificate and key for each node as `NODE.pem` and `NODE.key`.
  * Existing files are never overwritten.
  */
+
 import { X509Certificate } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { decodeAsciiText, syncDirectorySync } from '../../../lib/os/files.ts'
 import type { NodeId } from '../../../raft/types.ts'
 import { clusterInCertificate, roleInCertificate } from '../../../store/peers/credentials.ts'
+import type { CertificateAndKey } from '../signing.ts'
 
 /** The name of the CA's files without their extension. No node may be named `ca`. */
 const CA = 'ca'
@@ -24,7 +26,7 @@ export class CertificateFiles {
    * The CA's certificate and key, and the name of its cluster.
    * @throws Error if there is no CA, or if one of its files is missing
    */
-  get authority(): Pair & { readonly cluster: string } {
+  get authority(): CertificateAndKey & { readonly cluster: string } {
     const pair = this.#readPair(CA)
     if (pair === null) {
       throw new Error(
@@ -55,16 +57,15 @@ export class CertificateFiles {
   }
 
   /**
-   * Writes a certificate and its key, and returns their paths.
+   * Writes a certificate and its key.
    * @throws Error if one of the files exists
    */
-  write(name: NodeId | typeof CA, pair: Pair): Paths {
+  write(name: NodeId | typeof CA, pair: CertificateAndKey): void {
     const paths = this.#paths(name)
     mkdirSync(this.#directory, { recursive: true, mode: 0o700 })
     writeFileSync(paths.key, pair.key, { flag: 'wx', mode: 0o600, flush: true })
     writeFileSync(paths.certificate, pair.certificate, { flag: 'wx', mode: 0o644, flush: true })
     syncDirectorySync(this.#directory)
-    return paths
   }
 
   /** Returns the paths of all certificates. */
@@ -77,7 +78,7 @@ export class CertificateFiles {
   /**
    * Reads a certificate and its key. Returns null if neither exists, and throws if only one does.
    */
-  #readPair(name: string): Pair | null {
+  #readPair(name: string): CertificateAndKey | null {
     const { certificate, key } = this.#paths(name)
     const found = [certificate, key].filter(path => existsSync(path))
     if (found.length === 1) {
@@ -90,23 +91,12 @@ export class CertificateFiles {
     return { certificate: readFileSync(certificate, 'utf8'), key: readFileSync(key, 'utf8') }
   }
 
-  #paths(name: string): Paths {
+  #paths(name: string): Record<keyof CertificateAndKey, string> {
     return {
       certificate: join(this.#directory, `${name}.pem`),
       key: join(this.#directory, `${name}.key`),
     }
   }
-}
-
-/** Contents of the two files, in PEM format. */
-interface Pair {
-  readonly certificate: string
-  readonly key: string
-}
-
-interface Paths {
-  readonly certificate: string
-  readonly key: string
 }
 
 /** What `raft-nginx tls show` prints about a certificate. */

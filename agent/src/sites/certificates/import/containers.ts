@@ -5,9 +5,9 @@
  * library node-forge, which represents bytes as Latin-1 strings. `contents.ts` calls it.
  */
 import forge, { type Asn1, type ParsedCertificate } from 'node-forge'
+import { pemOf } from '../../../lib/os/certificate-builder.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
-import { pemOf } from '../pem.ts'
 
 // These are object identifiers and tags of ASN.1.
 const SIGNED_DATA = '1.2.840.113549.1.7.2'

@@ -4,10 +4,10 @@
  * No error message quotes anything of a key.
  */
 import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto'
+import { pemOf } from '../../../lib/os/certificate-builder.ts'
 import { codeOf, decodeAsciiText } from '../../../lib/os/files.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
-import { pemOf } from '../pem.ts'
 import { NO_PASSPHRASE, openPkcs7, openPkcs12, WRONG_PASSPHRASE } from './containers.ts'
 
 export interface InputFile {

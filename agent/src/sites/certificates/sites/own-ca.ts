@@ -9,7 +9,19 @@
  * certificate's record, `wanted` says what to sign, `issued` is the current certificate, and
  * `orderAt` is the time at which the next one is due.
  */
-import { createPrivateKey, randomBytes } from 'node:crypto'
+
+import { createPrivateKey, hash, randomBytes } from 'node:crypto'
+import {
+  alternativeNames,
+  authorityKeyId,
+  CLOCK_SLACK_MS,
+  commonName,
+  EXTENSIONS,
+  type NameAndKey,
+  publicKeyDer,
+  signCertificate,
+  subjectKeyId,
+} from '../../../lib/os/certificate-builder.ts'
 import { clusterClock } from '../../../lib/os/cluster-clock.ts'
 import { createKeyPair, keyText } from '../../../lib/os/key-pairs.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
@@ -27,7 +39,6 @@ import {
   rootOf,
   type State,
 } from '../store.ts'
-import { type NameAndKey, signCa, signServer } from './signing.ts'
 
 const DAY_MS = 86_400_000
 const SERVER_LIFETIME_MS = 90 * DAY_MS
@@ -63,11 +74,13 @@ export async function issueDueCertificates(context: CaContext): Promise<void> {
   const signed = due.map((certificate): [Certificate, KeyPair] => {
     const names = certificate.wanted?.names ?? []
     const { privateKey } = createKeyPair()
-    const leaf = signServer(
-      issuer,
-      { names, key: privateKey },
-      clusterClock.ms() + SERVER_LIFETIME_MS,
-    )
+    const subject = { name: commonName(names[0]), key: privateKey }
+    const leaf = sign(issuer, subject, clusterClock.ms() + SERVER_LIFETIME_MS, [
+      EXTENSIONS.isNoCa,
+      EXTENSIONS.signsHandshakes,
+      EXTENSIONS.forServers,
+      alternativeNames(names),
+    ])
     return [certificate, uncheckedPair(leaf + root.bridges.join(''), privateKey, names)]
   })
 
@@ -140,7 +153,7 @@ function newRoot() {
 }
 
 function nameAndKeyOf(name: string, pem: string): NameAndKey {
-  return { name, key: createPrivateKey(pem) }
+  return { name: commonName(name), key: createPrivateKey(pem) }
 }
 
 function selfSigned(name: string, key: string): Pick<InternalCaRoot, 'pem' | 'notAfter'> {
@@ -167,4 +180,23 @@ async function storeRoot(
   const stored = rootOf(await context.store.read())
   if (stored === null) throw new Error('the internal CA could not be stored')
   return stored
+}
+
+/**
+ * Signs a CA certificate, which is a root if issuer and subject are the same. The certificate has no path length limit,
+ * because after a rotation the old root signs the new root, which makes the chains longer.
+ */
+function signCa(issuer: NameAndKey, subject: NameAndKey, notAfter: number): string {
+  return sign(issuer, subject, notAfter, [EXTENSIONS.isCa, EXTENSIONS.signsCertificates])
+}
+
+function sign(issuer: NameAndKey, subject: NameAndKey, notAfter: number, uses: Buffer[]): string {
+  const validity = { notBefore: clusterClock.ms() - CLOCK_SLACK_MS, notAfter }
+  const keyIds = [subjectKeyId(keyIdOf(subject)), authorityKeyId(keyIdOf(issuer))]
+  return signCertificate(issuer, subject, validity, [...uses, ...keyIds])
+}
+
+/** Returns the key identifier (RFC 7093, 2). The roots that clients have installed carry it, so it must not change. */
+function keyIdOf({ key }: NameAndKey): Buffer {
+  return hash('sha256', publicKeyDer(key), 'buffer').subarray(0, 20)
 }
