@@ -51,6 +51,12 @@ export function unsettled(message: string): CommandError {
   return new CommandError(EXIT.unsettled, message, null)
 }
 
+/** For `.catch`: returns null if the cluster cannot respond now, and throws any other error again. */
+export function nullIfUnsettled(error: unknown): null {
+  if (error instanceof CommandError && error.exitCode === EXIT.unsettled) return null
+  throw error
+}
+
 /** What stderr gets for an error. @param json `--json` was given */
 export function errorText(
   { message, exitCode, status, code }: CommandError,

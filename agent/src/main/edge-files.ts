@@ -8,12 +8,7 @@ import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { z } from 'zod'
 import { QUARANTINE_FILE, readJsonFile, removeIfPresent } from '../cluster/repair/repair-files.ts'
-import {
-  DAMAGED_DIRECTORY,
-  finishSetAside,
-  setAside,
-  setAsideName,
-} from '../cluster/repair/set-aside.ts'
+import { finishSetAside, setAside, setAsidePath } from '../cluster/repair/set-aside.ts'
 import { replaceDurably } from '../lib/os/files.ts'
 import type { Logger } from '../lib/pure/logger.ts'
 import type { TreeHost } from '../server/edges/links/link-api.ts'
@@ -85,7 +80,7 @@ async function setFormerDataAside(from: string, logger: Logger): Promise<void> {
   const prefix = await dataFilePrefixIn(from)
   const all = await systemDisk.list(from)
   const names = all.filter(name => DATA_NAMES.includes(name) || name.startsWith(prefix))
-  const to = join(from, DAMAGED_DIRECTORY, setAsideName(Date.now(), 'joined-again'))
+  const to = setAsidePath(from, Date.now(), 'joined-again')
   await setAside(systemDisk, from, { moves: [{ from, to, names }], note: null })
   logger.info({ to }, 'this edge has joined again: its former data were moved, and may be deleted')
 }

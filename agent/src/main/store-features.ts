@@ -8,7 +8,7 @@ import { TOKENS } from '../access/tokens/feature.ts'
 import { BACKUP, BACKUP_SCHEDULE } from '../backup/feature.ts'
 import { EDGES } from '../cluster/edges/feature.ts'
 import { INSECURE_PEERS } from '../cluster/insecure-peers/feature.ts'
-import { ENROLMENT, JOIN_TOKENS } from '../cluster/join/feature.ts'
+import { JOIN, JOIN_TOKENS } from '../cluster/join/feature.ts'
 import { CLUSTER, CLUSTER_NAME, SQLITE_VERSIONS } from '../cluster/members/feature.ts'
 import { HEALTH, recorderFeature, SITE_MANAGER_STATE } from '../cluster/recorder/feature.ts'
 import { ROTATION } from '../cluster/rotation/feature.ts'
@@ -45,7 +45,7 @@ const FIRST = {
   backup: BACKUP,
   backups: BACKUP_SCHEDULE,
   edgeReads: MEMORY_READS,
-  enrolment: ENROLMENT,
+  join: JOIN,
   joinTokens: JOIN_TOKENS,
   keyFile: KEY_FILE,
   tracing: TRACING,
@@ -61,7 +61,7 @@ const LAST = {
 }
 
 /** An edge does not start these. */
-const FOR_MEMBERS = [BACKUP_SCHEDULE, ENROLMENT, JOIN_TOKENS, ROTATION]
+const FOR_MEMBERS = [BACKUP_SCHEDULE, JOIN, JOIN_TOKENS, ROTATION]
 
 export type StoreServices = ServicesOf<typeof FIRST & typeof LAST> & {
   readonly tokens: ReturnType<typeof TOKENS.start>
@@ -88,7 +88,7 @@ export async function startStore(agent: Agent): Promise<Required<StoreServices>>
     edgeReads: await start(MEMORY_READS, { tokens: tokens.source, excludedPrefix }),
     cluster: await start(CLUSTER, edges.registry.roster),
     sqliteVersions: SQLITE_VERSIONS.start(agent),
-    enrolment: await start(ENROLMENT, edges.registry),
+    join: await start(JOIN, edges.registry),
     joinTokens: await start(JOIN_TOKENS, edges.registry),
     twoHosts: await start(TWO_HOSTS, undefined),
     keyFile: KEY_FILE.start(agent),
@@ -107,7 +107,7 @@ export async function startStore(agent: Agent): Promise<Required<StoreServices>>
       secrets: services.rotation?.problems(),
       backups: services.backups?.problems(),
       machines: modules?.reports.problems(),
-      takeover: services.twoHosts?.lookout?.problems(),
+      takeover: services.twoHosts?.detector?.problems(),
     }),
   })
   return { ...services, recorder, health: recorder, siteManagerState: recorder }

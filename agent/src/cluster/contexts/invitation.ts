@@ -47,7 +47,7 @@ export async function printInvitation(
   const name = safeName === '' || safeName === LOCAL ? 'cluster' : safeName.slice(0, 64)
 
   const command = `raft-nginx context add ${name} --endpoint ${shellWord(endpoints)} --cluster-ca ${clusterCa}`
-  const text = `Run this on your laptop. It asks for a token; "sudo raft-nginx acl add --role admin" makes one.
+  const text = `Run this on your computer. It asks for a token; "sudo raft-nginx acl add --role admin" makes one.
 
   ${command}
 

@@ -7,12 +7,13 @@
  * The type `Context` is unrelated: it holds the running command's environment and output. A context
  * in the sense of these commands is a `SavedContext`.
  */
+
 import { existsSync } from 'node:fs'
 import { createInterface } from 'node:readline'
 import { did, reportChange } from '../../cli/changes.ts'
 import { answerError } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
-import { CommandError, EXIT, failure, usageError } from '../../cli/command-error.ts'
+import { failure, unsettled, usageError } from '../../cli/command-error.ts'
 import { type Context, formatTable, parseList, printResult } from '../../cli/context.ts'
 import {
   CONTEXT_NAME,
@@ -120,10 +121,8 @@ export async function setContext(
   if (parts.length === 0) throw usageError('give --endpoint, --cluster-ca, --token or --token-file')
 
   const old = findContext(readContexts(context.env), name)
-  const { checked, notes } = await checkEndpoints(
-    withNormalizedEndpoints({ ...old, ...given }),
-    options,
-  )
+  const changed = withNormalizedEndpoints({ ...old, ...given })
+  const { checked, notes } = await checkEndpoints(changed, options)
   const { current } = await editContexts(context, saved => withContext(saved, checked))
   const summary = [`${did(context, 'set')} ${parts.join(', ')} of context ${name}`, ...notes]
   reportChange(context, { summary, json: contextJson(checked, current) })
@@ -273,7 +272,7 @@ async function checkEndpoints(
   const answering = saved.endpoints.filter((_, position) => problems[position] === null)
   if (answering.length === 0) {
     const lines = [...notes, 'Nothing was saved; --no-check saves it anyway.']
-    throw new CommandError(EXIT.unsettled, lines.join('\n'), null)
+    throw unsettled(lines.join('\n'))
   }
   const ordered = [...new Set([...answering, ...saved.endpoints])]
   return { checked: { ...saved, endpoints: ordered }, notes }

@@ -10,9 +10,10 @@
  *
  * The level must never rise while the roster has an edge that was last seen with an older release.
  */
+
 import { z } from 'zod'
 import type { Cancel } from '../../lib/os/clock.ts'
-import { oneAtATime } from '../../lib/os/one-at-a-time.ts'
+import { oneAtATime, withoutOverlap } from '../../lib/os/one-at-a-time.ts'
 import { namesText } from '../../lib/pure/format.ts'
 import { byRole, type Query } from '../../platform/gather/topic.ts'
 import { catchUp } from '../../platform/records.ts'
@@ -62,22 +63,13 @@ export class EdgeLevels {
    */
   startSurveys(): Cancel {
     const { node, clock, logger } = this.#options
-    let isRunning = false
+    const problem =
+      'cannot record which features the edges support, so features of a new release stay off for now; the leader will try again'
+    const survey = withoutOverlap(() => this.survey().catch(err => logger.warn({ err }, problem)))
     const stop = clock.every(SURVEY_EVERY_MS, () => {
       const { role, featureLevel } = node.status()
-      if (featureLevel >= FEATURE_LEVEL) return stop()
-      if (role !== 'leader' || isRunning) return
-      isRunning = true
-      void this.survey()
-        .catch(err =>
-          logger.warn(
-            { err },
-            'cannot record which features the edges support, so features of a new release stay off for now; the leader will try again',
-          ),
-        )
-        .finally(() => {
-          isRunning = false
-        })
+      if (featureLevel >= FEATURE_LEVEL) stop()
+      else if (role === 'leader') survey()
     })
     return stop
   }

@@ -21,7 +21,7 @@ import type { MemberStatus, MembershipChange } from '../../store/api/node-api.ts
 import { keyEdits, keysOf, revocationEdit, revocationsIn } from '../../store/peers/member-keys.ts'
 import { TOKEN_TTL_MS_MAX, type TokenRole } from './join-token.ts'
 import type { AdmissionRequest, TokenEntry, TokenFacts, TokenList } from './messages.ts'
-import { EnrolmentRefused } from './registrar.ts'
+import { JoinRefused } from './registrar.ts'
 
 const ROLE_TEXTS = { voter: 'a voter', replica: 'a replica', any: 'members', edge: 'an edge' }
 const TOKENS_MAX = 256
@@ -42,10 +42,10 @@ export function wantedRole({ voter }: { readonly voter: boolean }): TokenRole {
   return voter ? 'voter' : 'replica'
 }
 
-export function tokenRefusal(problem: string, wanted: TokenRole): EnrolmentRefused {
+export function tokenRefusal(problem: string, wanted: TokenRole): JoinRefused {
   const command = `sudo raft-nginx join-token --${wanted}`
   const advice = `To get a new token, run on a voter: ${command}`
-  return new EnrolmentRefused('BAD_JOIN_TOKEN', `the join token ${problem}. ${advice}`)
+  return new JoinRefused('BAD_JOIN_TOKEN', `the join token ${problem}. ${advice}`)
 }
 
 export const TOKEN_NOT_LISTED_TEXT = 'is not valid: "join-token list" does not have it'
@@ -54,7 +54,7 @@ export const TOKEN_NOT_LISTED_TEXT = 'is not valid: "join-token list" does not h
  * Plans one step of `join`: `check` changes nothing, `join` adds the host as a member, and
  * `withdraw` removes it again after its set-up has failed.
  * @returns the host's name, and the membership change to make, if any
- * @throws EnrolmentRefused
+ * @throws JoinRefused
  */
 export function planAdmission(
   state: ClusterState,
@@ -101,10 +101,7 @@ export function planAdmission(
 function keyReplacementEdits({ ledger }: ClusterState, node: NodeId, key: string): LedgerEdit[] {
   const revocations = revocationsIn(ledger)
   if (revocations.keys.includes(key)) {
-    throw new EnrolmentRefused(
-      'BAD_CHANGE',
-      'the private key of this host is revoked: run "join" again',
-    )
+    throw new JoinRefused('BAD_CHANGE', 'the private key of this host is revoked: run "join" again')
   }
 
   const earlier = keysOf(ledger, node).filter(known => known !== key)
@@ -115,7 +112,7 @@ function keyReplacementEdits({ ledger }: ClusterState, node: NodeId, key: string
 
 /**
  * Returns the token's record, if the token is valid for the wanted role.
- * @throws EnrolmentRefused
+ * @throws JoinRefused
  */
 export function requireValidRecord(
   state: ClusterState,
@@ -160,7 +157,7 @@ export function chooseName(
   isEdge: ClusterState['isEdge'] = () => false,
 ): NodeId {
   const takenError = (problem: string, id: string) =>
-    new EnrolmentRefused(
+    new JoinRefused(
       'BAD_CHANGE',
       `${problem}. If this host replaces it, first run on a member: raft-nginx remove ${id}`,
     )
@@ -185,7 +182,7 @@ export function chooseName(
 /**
  * Plans to record or revoke the token that `entry` describes. Recording a known token again changes
  * nothing: its uses are not reset, and a revoked token stays revoked.
- * @throws EnrolmentRefused
+ * @throws JoinRefused
  */
 export function planTokenEntry(
   state: ClusterState,
@@ -204,19 +201,19 @@ export function planTokenEntry(
 function checkNewToken(state: ClusterState, { role, expires }: TokenEntry): void {
   const { nowMs } = state
   if (role === 'any') {
-    throw new EnrolmentRefused(
+    throw new JoinRefused(
       'ROLE_REQUIRED',
       'this cluster accepts no join tokens without a role: add --voter, --replica or --edge',
     )
   }
   if (expires <= nowMs || expires > nowMs + TOKEN_TTL_MS_MAX + CLOCK_AHEAD_MS) {
-    throw new EnrolmentRefused(
+    throw new JoinRefused(
       'BAD_CHANGE',
       `the token would expire at ${new Date(expires).toISOString()}, but the leader's clock says ${new Date(nowMs).toISOString()}: compare the clocks, or give a longer --ttl`,
     )
   }
   if (listTokens(state).tokens.length >= TOKENS_MAX) {
-    throw new EnrolmentRefused(
+    throw new JoinRefused(
       'BAD_CHANGE',
       `the cluster has ${TOKENS_MAX} join tokens that have not expired. Revoke a token, or wait until one expires. With --uses, a single token admits many hosts`,
     )

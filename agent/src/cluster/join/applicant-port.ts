@@ -10,7 +10,7 @@ import type { Logger } from '../../lib/pure/logger.ts'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import type { EdgeReception } from './edge-reception.ts'
 import { provenMessage } from './messages.ts'
-import { EnrolmentRefused } from './registrar.ts'
+import { JoinRefused } from './registrar.ts'
 
 const REQUEST_BYTES_MAX = 4 * 1024
 const REQUEST_MS = 10_000
@@ -42,8 +42,8 @@ export async function serveApplicant(
     const request = parsedOrNull(() => provenMessage.parse(JSON.parse(line ?? '')))
     if (request === null) return void socket.destroy()
 
-    const reply = await reception.enrol(request, socket.remoteAddress).catch(error => {
-      if (!(error instanceof EnrolmentRefused)) throw error
+    const reply = await reception.admit(request, socket.remoteAddress).catch(error => {
+      if (!(error instanceof JoinRefused)) throw error
       return { status: error.status, code: error.code, detail: error.message }
     })
     socket.end(`${JSON.stringify(reply)}\n`)

@@ -14,14 +14,13 @@ import { parseAddress } from './cli/addresses.ts'
 import { parseFeed } from './cli/edge-addresses.ts'
 import { init } from './cli/init.ts'
 import { join } from './cli/join.ts'
-import { withCommandErrors } from './cli/reporting.ts'
+import { withCommandErrors } from './cli/new-node.ts'
 import { addTokenCommands, parseLabel } from './cli/token-commands.ts'
 
 export { parseAddress } from './cli/addresses.ts'
 export { sendApplication } from './cli/apply.ts'
 export { requireJoinToken } from './cli/join.ts'
-export { reportNode, waitUntilVoter } from './cli/new-node.ts'
-export { withCommandErrors } from './cli/reporting.ts'
+export { reportNode, waitUntilVoter, withCommandErrors } from './cli/new-node.ts'
 export { addTlsCommands } from './cli/tls-commands.ts'
 export { looksLikeJoinToken } from './join-token.ts'
 export type { Welcome } from './messages.ts'
@@ -29,7 +28,7 @@ export type { Welcome } from './messages.ts'
 const ADDRESS_HELP =
   'HOST[:PORT] by which the other hosts reach this one; the agent uses this port, 8185 by default, and the next'
 
-export function addEnrolCommands(program: Command): void {
+export function addJoinCommands(program: Command): void {
   const initCommand = program
     .command('init')
     .description('start a new cluster on this host, and print the command for the other hosts')
@@ -45,7 +44,7 @@ export function addEnrolCommands(program: Command): void {
     )
     .option(
       '--machine <name>',
-      'state machine; cannot be changed later (default: sqlite-kv)',
+      'the engine that stores the data; cannot be changed later (default: sqlite-kv)',
       settingParser(settings.shape.machine),
     )
     // `--secure` is accepted, and has no effect.

@@ -5,7 +5,7 @@
  *
  * Join tokens are recorded in the ledger, a table that is part of Raft's configuration and must therefore stay small.
  * One token may admit thousands of edges, so the token's record in the ledger does not list them. With the key-value
- * state machine, the record does not even count the token's uses. They are counted in a hidden key of the store, which
+ * engine, the record does not even count the token's uses. They are counted in a hidden key of the store, which
  * is written by the same log entry that adds the edges.
  */
 
@@ -20,8 +20,8 @@ import {
 } from './admission.ts'
 import type { AdmittedEdge, Applicant, EdgeAdmissions, EdgeVerdict } from './edge-messages.ts'
 import { TOKEN_TTL_MS_MAX } from './join-token.ts'
-import { TOKEN_ID_CHARS } from './messages.ts'
-import { EnrolmentRefused } from './registrar.ts'
+import { shortTokenId } from './messages.ts'
+import { JoinRefused } from './registrar.ts'
 
 /**
  * How often each token was used, by the token's hash. The format is stored, so it must not change.
@@ -30,7 +30,7 @@ const USES = new Records<number>('edges/uses/')
 
 /**
  * Returns the uses of a token that are counted in a hidden key, and not in its ledger record.
- * @param store the key-value store, or null if the cluster runs another state machine
+ * @param store the key-value store, or null if the cluster has another engine
  */
 export function usesCountedInStore(store: RecordReader | null, hash: string): number {
   return (store && USES.getNow(store, hash)?.json()) ?? 0
@@ -40,7 +40,7 @@ export function usesCountedInStore(store: RecordReader | null, hash: string): nu
  * Decides on each applicant, and writes the changes into the draft of the roster: the changes that
  * the next log entry will make. `state.keys` is the key-value store, or null. The refusal of one
  * applicant does not stop the others.
- * @throws EnrolmentRefused if the token is not valid
+ * @throws JoinRefused if the token is not valid
  */
 export function planEdgeAdmissions(
   state: ClusterState & { readonly keys: RecordReader | null; readonly featureLevel: number },
@@ -50,19 +50,15 @@ export function planEdgeAdmissions(
   const record = requireValidRecord(state, token, 'edge')
   const usesInStore = usesCountedInStore(state.keys, token.hash)
   const usesLeftBefore = (record.usesLeft ?? 0) - usesInStore
-  const tokenUse = {
-    id: token.hash.slice(0, TOKEN_ID_CHARS),
-    record,
-    usesLeft: usesLeftBefore,
-    nowMs: state.nowMs,
-  }
+  const id = shortTokenId(token)
+  const tokenUse = { id, record, usesLeft: usesLeftBefore, nowMs: state.nowMs }
 
   const verdicts = applicants.map((applicant): EdgeVerdict => {
     try {
       return admit(draft, tokenUse, applicant, state.featureLevel)
     } catch (error) {
       if (error instanceof EdgesRefused) return { code: 'BAD_CHANGE', why: error.message }
-      if (error instanceof EnrolmentRefused) return { code: 'BAD_JOIN_TOKEN', why: error.message }
+      if (error instanceof JoinRefused) return { code: 'BAD_JOIN_TOKEN', why: error.message }
       throw error
     }
   })
@@ -104,20 +100,20 @@ function admit(
   // `wasEdge` says whether the roster already had an edge with the applicant's key.
   const admittedAs = (node: string, wasEdge: boolean) => ({ node, wasEdge, labels: { ...labels } })
 
-  const enrolled = names.map(name => draft.get(name)).find(edge => edge?.key === key)
+  const listed = names.map(name => draft.get(name)).find(edge => edge?.key === key)
   if (step === 'withdraw') {
-    if (enrolled?.token === tokenUse.id && draft.remove(enrolled.name)) tokenUse.usesLeft++
-    return admittedAs(enrolled?.name ?? firstName, Boolean(enrolled))
+    if (listed?.token === tokenUse.id && draft.remove(listed.name)) tokenUse.usesLeft++
+    return admittedAs(listed?.name ?? firstName, Boolean(listed))
   }
 
-  if (enrolled) {
+  if (listed) {
     // The roster has this key already. The host is repeating an interrupted `join`, perhaps with
     // another feed address, which is then stored.
-    if (step === 'join' && enrolled.address !== address && enrolled.token === tokenUse.id) {
-      draft.remove(enrolled.name)
-      draft.add({ ...enrolled, address }, labels)
+    if (step === 'join' && listed.address !== address && listed.token === tokenUse.id) {
+      draft.remove(listed.name)
+      draft.add({ ...listed, address }, labels)
     }
-    return admittedAs(enrolled.name, true)
+    return admittedAs(listed.name, true)
   }
 
   if (level < featureLevel) {
@@ -135,10 +131,8 @@ function admit(
     (!isRebuilt && names.find(candidate => draft.holderOf(candidate) === null)) || firstName
   draft.check(name, labels)
   if (step === 'join') {
-    draft.add(
-      { name, key, address, token: tokenUse.id, joinedAt: Math.floor(tokenUse.nowMs) },
-      labels,
-    )
+    const joinedAt = Math.floor(tokenUse.nowMs)
+    draft.add({ name, key, address, token: tokenUse.id, joinedAt }, labels)
     tokenUse.usesLeft--
   }
   return admittedAs(name, false)

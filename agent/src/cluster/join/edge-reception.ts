@@ -15,12 +15,11 @@
  * The host's request is an "application", and the voter's response a "welcome". Both travel as a
  * `ProvenMessage`: a text with its signature. `TokenFacts` are a token's hash, role and expiry.
  */
+
 import { connect } from 'node:net'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
-import { JOIN_TOKEN_PREFIX } from '../../platform/join-records.ts'
 import { EDGES_PER_ENTRY_MAX, type EdgeRegistry } from '../../server/edges/roster/registry.ts'
-import { TOKEN_NOT_LISTED_TEXT, tokenRefusal } from './admission.ts'
-import { type Ca, readCertificates } from './ca.ts'
+import type { Ca } from './ca.ts'
 import {
   type AdmittedEdge,
   type Applicant,
@@ -32,9 +31,16 @@ import {
   hasValidEdgeSignature,
 } from './edge-messages.ts'
 import type { ProvenMessage, TokenFacts } from './messages.ts'
-import { askLeader, type ReceptionOptions, signedWelcome, verifyTokenProof } from './reception.ts'
-import { EnrolmentRefused, type Registrar } from './registrar.ts'
-import { sharedSettings } from './shared-settings.ts'
+import {
+  askLeader,
+  commonWelcome,
+  notAnApplication,
+  type ReceptionOptions,
+  requireListed,
+  signedWelcome,
+  verifyTokenProof,
+} from './reception.ts'
+import { JoinRefused, requireAuthority } from './registrar.ts'
 
 /** The maximum number of hosts that wait for admission. Further hosts are told to try again. */
 const WAITING_MAX = 2_000
@@ -63,52 +69,38 @@ export function parseEdgeApplication({ message }: ProvenMessage): EdgeApplicatio
 
 export class EdgeReception {
   readonly #options: ReceptionOptions
-  /** Reads the cluster's CA, and lets this node catch up with the log. */
-  readonly #registrar: Registrar
   readonly #edges: EdgeRegistry
   #waiting: QueuedApplicant[] = []
   #isSending = false
   #cachedCa: CachedCa | null = null
 
-  constructor(options: ReceptionOptions, registrar: Registrar, edges: EdgeRegistry) {
+  constructor(options: ReceptionOptions, edges: EdgeRegistry) {
     this.#options = options
-    this.#registrar = registrar
     this.#edges = edges
   }
 
   /**
    * Answers an `EdgeApplication` with a signed `EdgeWelcome`.
    * @param sender the IP address from which the request came
-   * @throws EnrolmentRefused
+   * @throws JoinRefused
    */
-  async enrol(request: ProvenMessage, sender: string | undefined): Promise<ProvenMessage> {
-    const { ledger, clock } = this.#options
+  async admit(request: ProvenMessage, sender: string | undefined): Promise<ProvenMessage> {
+    const { clock } = this.#options
     const { authority, common } = this.#readCa()
     const application = parseEdgeApplication(request)
-    if (application === null || !hasValidEdgeSignature(application))
-      throw new EnrolmentRefused(
-        'BAD_BODY',
-        'the message is not a valid request from `raft-nginx join`',
-      )
+    if (application === null || !hasValidEdgeSignature(application)) throw notAnApplication()
     // This throws unless the request was signed with the token.
     const token = verifyTokenProof(request, application.token, 'edge', { authority, clock })
 
-    // A token is verified with a public key in the token itself, so anybody can invent a token
-    // whose signature is valid. Only the ledger, the cluster's records about hosts, shows whether a
-    // token is real. This check keeps invented tokens away from the leader. If the token is
-    // missing, this node first catches up with the log, because a real token may just have been
-    // recorded.
-    const isListed = () => ledger.get(JOIN_TOKEN_PREFIX + token.hash) !== null
-    if (!isListed()) await this.#registrar.requireCurrentMembers()
-    if (!isListed()) throw tokenRefusal(TOKEN_NOT_LISTED_TEXT, 'edge')
+    await requireListed(this.#options, token, 'edge')
 
     const { step, names, key, address, level, probe } = application
-    const admitted = await this.#admit(token, { step, names, key, address, level })
+    const admitted = await this.#enqueue(token, { step, names, key, address, level })
     const voters = await this.#edges.knownVoters()
     if (voters.length === 0) {
       const problem =
         "edges cannot join yet, because no voter has published the public key by which edges verify it. Try again; if this persists, see the voters' logs"
-      throw new EnrolmentRefused('CHANGE_PENDING', problem)
+      throw new JoinRefused('CHANGE_PENDING', problem)
     }
 
     // Strip the prefix `::ffff:` from an IPv4-mapped IPv6 address.
@@ -133,22 +125,16 @@ export class EdgeReception {
   #readCa(): CachedCa {
     const { config, clock } = this.#options
     if (this.#cachedCa !== null && clock.now() < this.#cachedCa.until) return this.#cachedCa
-    const authority = this.#registrar.requireAuthority()
-    const common = {
-      cluster: config.clusterName,
-      authorities: readCertificates(config).authorities.map(String),
-      settings: sharedSettings(config),
-      // `via` names the voter that responds.
-      via: config.nodeId,
-    }
+    const authority = requireAuthority(this.#options)
+    const common = { ...commonWelcome(this.#options), via: config.nodeId }
     this.#cachedCa = { authority, common, until: clock.now() + CA_CACHE_MS }
     return this.#cachedCa
   }
 
   /** Queues an applicant for the next batch, and resolves with the leader's decision. */
-  #admit(token: TokenFacts, applicant: Applicant): Promise<AdmittedEdge> {
+  #enqueue(token: TokenFacts, applicant: Applicant): Promise<AdmittedEdge> {
     if (this.#waiting.length >= WAITING_MAX)
-      throw new EnrolmentRefused('CHANGE_PENDING', 'too many hosts are joining. Try again')
+      throw new JoinRefused('CHANGE_PENDING', 'too many hosts are joining. Try again')
     return new Promise((resolve, reject) => {
       this.#waiting.push({ token, applicant, resolve, reject })
       if (!this.#isSending) void this.#sendBatches()
@@ -176,9 +162,9 @@ export class EdgeReception {
 
   async #sendBatch(token: TokenFacts, batch: readonly QueuedApplicant[]): Promise<void> {
     const body = { token, applicants: batch.map(({ applicant }) => applicant) }
-    const reply = await askLeader(this.#options, 'POST', EDGE_ADMISSION_PATH, body)
+    const reply = await askLeader(this.#options, EDGE_ADMISSION_PATH, body)
     for (const [index, verdict] of edgeVerdicts.parse(JSON.parse(reply)).verdicts.entries()) {
-      if ('code' in verdict) batch[index]?.reject(new EnrolmentRefused(verdict.code, verdict.why))
+      if ('code' in verdict) batch[index]?.reject(new JoinRefused(verdict.code, verdict.why))
       else batch[index]?.resolve(verdict)
     }
   }
@@ -186,7 +172,7 @@ export class EdgeReception {
 
 /**
  * Connects to the applicant's port, and returns whether it responds with the nonce. The nonce is
- * needed because, behind NAT, another machine may listen there. The probe cannot be aimed at other
+ * needed because, behind NAT, another host may listen there. The probe cannot be aimed at other
  * hosts: the voter connects only to the address that the request came from, and sends no data.
  */
 function respondsWithNonce(

@@ -1,9 +1,10 @@
 /**
- * The agent's entry point for enrolment: how hosts join the cluster (`raft-nginx join`), and how
- * members keep their certificates valid. `ENROLMENT` serves those requests on the nodes that have
+ * The agent's entry point for how hosts join the cluster (`raft-nginx join`), and how
+ * members keep their certificates valid. `JOIN` serves those requests on the nodes that have
  * the CA's key, and `JOIN_TOKENS` is the leader's part. `registrar.ts` has the overview.
  */
 
+import { withoutOverlap } from '../../lib/os/one-at-a-time.ts'
 import { untilStopping } from '../../platform/feature.ts'
 import { type Refusal, refuse } from '../../platform/http/reply.ts'
 import { route } from '../../platform/http/route.ts'
@@ -12,9 +13,9 @@ import type { EdgeRegistry } from '../../server/edges/roster/registry.ts'
 import type { Feature } from '../../server/feature.ts'
 import { serveApplicant } from './applicant-port.ts'
 import { EdgeReception, parseEdgeApplication } from './edge-reception.ts'
-import { CA_KEY_PATH, ENROLMENT_PATH, pemReply, provenMessage, RENEWAL_PATH } from './messages.ts'
-import { Reception } from './reception.ts'
-import { EnrolmentRefused, Registrar } from './registrar.ts'
+import { APPLICATION_PATH, CA_KEY_PATH, pemReply, provenMessage, RENEWAL_PATH } from './messages.ts'
+import { admitMember, type ReceptionOptions, waitingTokenSender } from './reception.ts'
+import { JoinRefused, renewCertificate, shareCaKey } from './registrar.ts'
 import { TokenKeeper } from './token-keeper.ts'
 import { TOKEN_ROUTES } from './token-routes.ts'
 import { startUpkeep } from './upkeep.ts'
@@ -23,13 +24,7 @@ export { certifyNodeKey, newCa, nextCertificateSubject, readCertificates } from 
 export { effectiveJoinSetting } from './known-members.ts'
 export { operatorCertificateSource } from './operator-certificate.ts'
 
-/**
- * `registrar` renews members' certificates and shares the CA's key. `reception` handles the `join`
- * of a member, and `edgeReception` that of an edge.
- */
-export interface Enrolment {
-  readonly registrar: Registrar
-  readonly reception: Reception
+export interface JoinService extends ReceptionOptions {
   readonly edgeReception: EdgeReception
 }
 
@@ -67,33 +62,33 @@ const PEM_REPLY = { description: VALID_PROOF_TEXT, schema: pemReply.strict() }
  * Issues certificates, and keeps this agent's own certificate valid. It is off without the setting
  * `peer_tls.ca_key`.
  */
-export const ENROLMENT: Feature<Enrolment, EdgeRegistry> = {
+export const JOIN: Feature<JoinService, EdgeRegistry> = {
   routes: [
-    route(`POST ${ENROLMENT_PATH}`, {
+    route(`POST ${APPLICATION_PATH}`, {
       ...PROVEN_ROUTE,
       name: 'enrolment',
       summary:
         'For `raft-nginx join`: add a host that has a join token, and issue its certificate.',
       reply: { description: VALID_PROOF_TEXT, schema: provenMessage },
-      handle: ({ reception, edgeReception }, { body, incoming }) =>
+      handle: (service, { body, incoming }) =>
         parseEdgeApplication(body) === null
-          ? reception.enrol(body)
-          : edgeReception.enrol(body, incoming.socket.remoteAddress),
+          ? admitMember(service, body)
+          : service.edgeReception.admit(body, incoming.socket.remoteAddress),
     }),
     route(`POST ${RENEWAL_PATH}`, {
       ...PROVEN_ROUTE,
       name: 'certificate',
       summary: 'For agents: renew the certificate of a member.',
       reply: PEM_REPLY,
-      handle: async ({ registrar }, { body }) => ({ pem: await registrar.renew(body) }),
+      handle: async (service, { body }) => ({ pem: await renewCertificate(service, body) }),
     }),
     route(`POST ${CA_KEY_PATH}`, {
       ...PROVEN_ROUTE,
       name: 'ca-key',
       summary: "For voters, on the agents' encrypted port only: get the key of the CA.",
       reply: PEM_REPLY,
-      handle: async ({ registrar }, { api, incoming, body }) => ({
-        pem: await registrar.shareKey(body, api.peers.peerOf(incoming.socket)),
+      handle: async (service, { api, incoming, body }) => ({
+        pem: await shareCaKey(service, body, api.peers.peerOf(incoming.socket)),
       }),
     }),
   ],
@@ -105,27 +100,23 @@ export const ENROLMENT: Feature<Enrolment, EdgeRegistry> = {
 
     const members = () => decodeConfiguration(engine.stateMachine.applied().configuration).members
     const commonOptions = { config, node, members, send, clock, log }
-    const registrar = new Registrar(commonOptions)
     const files = { cert: peers.cert, caKey }
     // The upkeep renews this node's certificate, and fetches the CA's key once the node is a voter.
-    untilStopping(agent, startUpkeep({ ...commonOptions, identity, registrar, files, reload }))
+    untilStopping(agent, ...startUpkeep({ ...commonOptions, identity, files, reload }))
 
     const hasCompanion = () => agent.siteManager.facts()?.hasCompanion ?? false
-    const options = { ...commonOptions, ledger: agent.ledger, caKey, hasCompanion }
-    const reception = new Reception(options, registrar)
-    const edgeReception = new EdgeReception(options, registrar, edges)
+    const sendWaitingTokens = waitingTokenSender(commonOptions, caKey)
+    const options = { ...commonOptions, ledger: agent.ledger, sendWaitingTokens, hasCompanion }
+    const edgeReception = new EdgeReception(options, edges)
     // A new edge can also send its join request to the port from which edges get the log.
     agent.tree.onApplicant(socket => void serveApplicant(socket, edgeReception, log))
 
     // Join tokens that were created while the cluster could not record them are saved in files. This sends them to the
     // leader. Errors are ignored: the next tick tries again, and a host that tries to join meanwhile gets the error in
     // its response.
-    const record = () => reception.sendWaitingTokens().catch(() => {})
-    untilStopping(
-      agent,
-      clock.every(TOKEN_TASKS_MS, () => void record()),
-    )
-    return { registrar, reception, edgeReception }
+    const record = () => void sendWaitingTokens().catch(() => {})
+    untilStopping(agent, clock.every(TOKEN_TASKS_MS, record))
+    return { ...options, edgeReception }
   },
   off: refuse(
     409,
@@ -142,16 +133,9 @@ export const ENROLMENT: Feature<Enrolment, EdgeRegistry> = {
 export const JOIN_TOKENS: Feature<TokenKeeper, EdgeRegistry> = {
   routes: TOKEN_ROUTES,
   start(agent, edges) {
-    // `keeper.tidy` deletes expired tokens, and revokes those that a former voter has created.
     const keeper = new TokenKeeper({ ...agent, edges })
-    untilStopping(
-      agent,
-      agent.ledger.onChange(() => keeper.tidy()),
-    )
-    untilStopping(
-      agent,
-      agent.clock.every(TOKEN_TASKS_MS, () => keeper.tidy()),
-    )
+    const tidy = withoutOverlap(() => keeper.tidy())
+    untilStopping(agent, agent.ledger.onChange(tidy), agent.clock.every(TOKEN_TASKS_MS, tidy))
     return keeper
   },
   off: refuse(409, 'NO_LEDGER', 'join tokens are not available on this agent'),
@@ -159,5 +143,5 @@ export const JOIN_TOKENS: Feature<TokenKeeper, EdgeRegistry> = {
 }
 
 function replyFor(error: unknown): Refusal | null {
-  return error instanceof EnrolmentRefused ? refuse(error.status, error.code, error.message) : null
+  return error instanceof JoinRefused ? refuse(error.status, error.code, error.message) : null
 }

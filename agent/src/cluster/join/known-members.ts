@@ -40,11 +40,8 @@ export async function effectiveJoinSetting(
 /** Returns the addresses of the other members, as far as the files of this host know them. */
 export async function knownAddresses(config: Config): Promise<string[]> {
   const listed = config.nodes.filter(({ id }) => id !== config.nodeId).map(({ address }) => address)
-  const known = (await readKnownMembers(config))?.addresses ?? [
-    ...listed,
-    ...(config.join?.via ?? []),
-  ]
-  return [...new Set(known)]
+  const known = (await readKnownMembers(config))?.addresses
+  return [...new Set(known ?? [...listed, ...(config.join?.via ?? [])])]
 }
 
 /** Writes the addresses to the file. The incarnation that the file already has is kept. */
@@ -56,10 +53,8 @@ export async function rememberMembers(
   const file = knownMembersPath(config)
   if (file === null) return
   const { incarnation } = (await readKnownMembers(config)) ?? identity
-  await replaceDurably(
-    file,
-    `${JSON.stringify({ cluster: config.clusterName, incarnation, addresses })}\n`,
-  )
+  const known = { cluster: config.clusterName, incarnation, addresses }
+  await replaceDurably(file, `${JSON.stringify(known)}\n`)
 }
 
 /**

@@ -12,7 +12,8 @@ import { JOIN_ROLES } from '../../platform/join-records.ts'
 import { LABELS } from '../../platform/settings/labels.ts'
 import { EDGES_MAX } from '../../server/edges/roster/roster.ts'
 
-export const ENROLMENT_PATH = '/v1/cluster/enrolment'
+/** The route keeps the old word for joining. */
+export const APPLICATION_PATH = '/v1/cluster/enrolment'
 export const RENEWAL_PATH = '/v1/cluster/certificate'
 export const CA_KEY_PATH = '/v1/cluster/ca-key'
 export const JOIN_TOKENS_PATH = '/v1/cluster/join-tokens'
@@ -22,8 +23,10 @@ export const ADMISSION_PATH = '/v1/cluster/admission'
 export const MEMBER_USES_MAX = 1000
 /** The maximum number of edges that one join token may admit. */
 export const EDGE_USES_MAX = EDGES_MAX
-/** Commands show a join token by this many digits of its hash. */
-export const TOKEN_ID_CHARS = 12
+/** Commands show a join token by the first digits of its hash. */
+export function shortTokenId({ hash }: { readonly hash: string }): string {
+  return hash.slice(0, 12)
+}
 
 /**
  * A message with a signature or an HMAC (the "proof") that authenticates its author. So it can
@@ -46,13 +49,7 @@ export const application = z.object({
   step: z.enum(['check', 'join', 'withdraw']),
   /** The names to try. The node gets the first one that is free. */
   names: z.array(z.string().regex(NODE_ID)).min(1).max(4),
-  raftBind: z
-    .string()
-    .max(255)
-    .refine(text => {
-      const { host = '', port = 0 } = parseHostPort(text) ?? {}
-      return host !== '' && port > 0
-    }),
+  raftBind: z.string().max(255).refine(isReachableAddress),
   voter: z.boolean(),
   /** The node's labels. If an earlier node had the same name, its labels are replaced. */
   labels: LABELS.optional(),
@@ -155,4 +152,9 @@ export function isValidSignature(
 ): boolean {
   const signed = Buffer.from(JSON.stringify(statement))
   return verify('sha256', signed, key, Buffer.from(signature, 'base64url'))
+}
+
+export function isReachableAddress(text: string): boolean {
+  const address = parseHostPort(text)
+  return address !== null && address.host !== '' && address.port > 0
 }

@@ -11,6 +11,7 @@
  */
 
 import { createPublicKey, type KeyObject } from 'node:crypto'
+import { isDeepStrictEqual } from 'node:util'
 import type { Clock } from '../../lib/os/clock.ts'
 import { fingerprintOf, isP256 } from '../../lib/os/key-pairs.ts'
 import { parseHostPort } from '../../lib/os/sockets.ts'
@@ -20,29 +21,32 @@ import { problemDetail } from '../../platform/agent-client.ts'
 import { JOIN_TOKEN_PREFIX } from '../../platform/join-records.ts'
 import { wrapKeyFile } from '../../platform/key-file.ts'
 import type { Ledger } from '../../platform/ledger.ts'
-import { asNodeId, type NodeId } from '../../raft/types.ts'
+import type { Config } from '../../platform/settings/config.ts'
+import { isObject, type RawSettings } from '../../platform/settings/overrides.ts'
+import { type SettingShape, settingShape } from '../../platform/settings/settings.ts'
+import { asNodeId } from '../../raft/types.ts'
 import { TOKEN_NOT_LISTED_TEXT, tokenRefusal, wantedRole } from './admission.ts'
-import { type Ca, certifyNodeKey, readCertificates } from './ca.ts'
+import { type Ca, type CertificateSubject, certifyNodeKey, readCertificates } from './ca.ts'
 import { isTokenForCa, isValidTokenProof, readTokenFacts, type TokenRole } from './join-token.ts'
 import {
   ADMISSION_PATH,
   type AdmissionRequest,
-  type Application,
   admissionReply,
   application,
   JOIN_TOKENS_PATH,
   type ProvenMessage,
   signStatement,
+  type TokenEntry,
   type TokenFacts,
   type Welcome,
 } from './messages.ts'
 import {
-  EnrolmentRefused,
+  JoinRefused,
   noLeaderError,
-  type Registrar,
   type RegistrarOptions,
+  requireAuthority,
+  requireCurrentMembers,
 } from './registrar.ts'
-import { sharedSettings } from './shared-settings.ts'
 import { recordWaitingTokens } from './waiting-tokens.ts'
 
 /** The timeout of a request to the leader. */
@@ -50,136 +54,119 @@ const LEADER_TIMEOUT_MS = 15_000
 /** The leader's refusals that a retry cannot change. */
 const FINAL_CODES = ['BAD_JOIN_TOKEN', 'BAD_CHANGE', 'ROLE_REQUIRED'] as const
 
-type VerifiedApplication = Omit<Application, 'token'> & Pick<AdmissionRequest, 'token'>
-
 export interface ReceptionOptions extends RegistrarOptions {
   readonly ledger: Ledger
-  /** The path of `peer_tls.ca_key`. */
-  readonly caKey: string
+  readonly sendWaitingTokens: () => Promise<void>
   /**
    * Whether this host runs the companion, the process that writes nginx's files for config sync.
    */
   readonly hasCompanion: () => boolean
 }
 
-export class Reception {
-  readonly #options: ReceptionOptions
-  /** Reads the cluster's CA, and lets this node catch up with the log. */
-  readonly #registrar: Registrar
-  #recording: Promise<void> | null = null
+/**
+ * Answers an `Application` with a signed `Welcome`.
+ * @throws JoinRefused
+ */
+export async function admitMember(
+  options: ReceptionOptions,
+  request: ProvenMessage,
+): Promise<ProvenMessage> {
+  const { config, members, clock } = options
+  const authority = requireAuthority(options)
+  const parsed = parsedOrNull(() => application.parse(JSON.parse(request.message)))
+  if (parsed === null) throw notAnApplication()
+  const { publicKey: pem, ...fields } = parsed
+  const token = verifyTokenProof(request, parsed.token, wantedRole(parsed), { authority, clock })
+  const publicKey = parseP256PublicKey(pem)
+  const verified: AdmissionRequest = { ...fields, token, key: fingerprintOf(publicKey) }
+  const joins = verified.step === 'join'
 
-  constructor(options: ReceptionOptions, registrar: Registrar) {
-    this.#options = options
-    this.#registrar = registrar
+  await requireCurrentMembers(options)
+  await options.sendWaitingTokens()
+  await requireListed(options, token, wantedRole(verified))
+
+  // The node is added before it gets a certificate. So if two hosts want the same name, the
+  // leader refuses the second host before that host has a certificate for the name.
+  const reply = await askLeader(options, ADMISSION_PATH, verified)
+  const node = asNodeId(admissionReply.parse(JSON.parse(reply)).node)
+
+  const welcome: Welcome = {
+    ...commonWelcome(options),
+    node,
+    certificate: joins ? certify(options, authority, { ...verified, node, publicKey }) : '',
+    // This node comes first, because the new agent asks the members in this order and this node
+    // is certainly running.
+    members: members()
+      .filter(({ address }) => address !== '')
+      .sort((a, b) => Number(b.id === config.nodeId) - Number(a.id === config.nodeId))
+      .map(({ id, address, raftBind }) => ({ id, address, raftBind })),
+    ...(verified.labels && { takesLabels: true }),
+    ...(options.hasCompanion() && { hasCompanion: true }),
+    // The key file holds the keys with which the sites' TLS private keys are encrypted. It is sent encrypted with the
+    // new host's public key. If it cannot be sent, the new agent fetches the key when it needs it.
+    keyFile: joins ? parsedOrNull(() => wrapKeyFile(config.certificates.keyFile, pem)) : null,
   }
+  return signedWelcome(request, welcome, authority)
+}
 
-  /**
-   * Answers an `Application` with a signed `Welcome`.
-   * @throws EnrolmentRefused
-   */
-  async enrol(request: ProvenMessage): Promise<ProvenMessage> {
-    const { config, members } = this.#options
-    const authority = this.#registrar.requireAuthority()
-    const { publicKey: pem, ...rest } = this.#verifiedApplication(request, authority)
-    const publicKey = parseP256PublicKey(pem)
-    const verified = { ...rest, key: fingerprintOf(publicKey) }
-    const joins = verified.step === 'join'
+function certify(
+  { config, clock, log }: ReceptionOptions,
+  ca: Ca,
+  host: AdmissionRequest & Pick<CertificateSubject, 'node' | 'publicKey'>,
+): string {
+  const { node, publicKey, raftBind, token } = host
+  const details = { member: node, raftBind, token: token.hash }
+  log.info(details, 'issuing a certificate to a host with a join token')
+  const names = { cluster: config.clusterName, node, hosts: [parseHostPort(raftBind)?.host ?? ''] }
+  const role = host.voter ? 'voter' : 'replica'
+  return certifyNodeKey(ca, { ...names, role, publicKey }, clock.clusterMs())
+}
 
-    await this.#registrar.requireCurrentMembers()
-    // The node is added before it gets a certificate. So if two hosts want the same name, the
-    // leader refuses the second host before that host has a certificate for the name.
-    const node = await this.#admit(verified)
-
-    const welcome: Welcome = {
-      cluster: config.clusterName,
-      node,
-      authorities: readCertificates(config).authorities.map(String),
-      certificate: joins ? this.#certify(node, verified, publicKey, authority) : '',
-      // This node comes first, because the new agent asks the members in this order and this node
-      // is certainly running.
-      members: members()
-        .filter(({ address }) => address !== '')
-        .sort((a, b) => Number(b.id === config.nodeId) - Number(a.id === config.nodeId))
-        .map(({ id, address, raftBind }) => ({ id, address, raftBind })),
-      ...(verified.labels && { takesLabels: true }),
-      ...(this.#options.hasCompanion() && { hasCompanion: true }),
-      settings: sharedSettings(config),
-      // The key file holds the keys with which the sites' TLS private keys are encrypted. It is sent encrypted with the
-      // new host's public key. If it cannot be sent, the new agent fetches the key when it needs it.
-      keyFile: joins ? parsedOrNull(() => wrapKeyFile(config.certificates.keyFile, pem)) : null,
-    }
-    return signedWelcome(request, welcome, authority)
-  }
-
-  /**
-   * Sends the leader the tokens that were made on this host while the cluster could not record them
-   * (see `waiting-tokens.ts`). A token that the leader refuses for good is dropped.
-   * @throws EnrolmentRefused if some tokens are still not recorded
-   */
-  sendWaitingTokens(): Promise<void> {
-    const { caKey, clock, log } = this.#options
-    this.#recording ??= recordWaitingTokens(caKey, clock.clusterMs(), async entry => {
-      await askLeader(this.#options, 'POST', JOIN_TOKENS_PATH, entry).catch(
-        (error: EnrolmentRefused) => {
-          if (error.status !== 409) throw error
-          log.warn(
-            { token: entry.hash },
-            `a join token that was created on this host is not valid: ${error.message}`,
-          )
-        },
-      )
-    }).finally(() => {
-      this.#recording = null
+/**
+ * Returns a function that sends the leader the tokens that were made on this host while the cluster could not record them
+ * (see `waiting-tokens.ts`). A token that the leader refuses for good is dropped. The function rejects with
+ * `JoinRefused` if some tokens are still not recorded.
+ */
+export function waitingTokenSender(options: RegistrarOptions, caKey: string): () => Promise<void> {
+  const record = async (entry: TokenEntry): Promise<void> => {
+    await askLeader(options, JOIN_TOKENS_PATH, entry).catch((error: JoinRefused) => {
+      if (error.status !== 409) throw error
+      const problem = `a join token that was created on this host is not valid: ${error.message}`
+      options.log.warn({ token: entry.hash }, problem)
     })
-    return this.#recording
   }
+  let sending: Promise<void> | null = null
+  return () => {
+    sending ??= recordWaitingTokens(caKey, options.clock.clusterMs(), record).finally(() => {
+      sending = null
+    })
+    return sending
+  }
+}
 
-  #verifiedApplication(request: ProvenMessage, authority: Ca): VerifiedApplication {
-    const parsed = parsedOrNull(() => application.parse(JSON.parse(request.message)))
-    if (parsed === null) {
-      throw new EnrolmentRefused(
-        'BAD_BODY',
-        'the message is not a valid request from `raft-nginx join`',
-      )
-    }
-    const { clock } = this.#options
-    const token = verifyTokenProof(request, parsed.token, wantedRole(parsed), { authority, clock })
-    return { ...parsed, token }
-  }
+/** Returns the fields that every new member and edge gets. */
+export function commonWelcome({ config }: RegistrarOptions) {
+  const authorities = readCertificates(config).authorities.map(String)
+  return { cluster: config.clusterName, authorities, settings: sharedSettings(config) }
+}
 
-  /** Asks the leader to carry out the application's step, and returns the host's name. */
-  async #admit(verified: AdmissionRequest): Promise<NodeId> {
-    const { token } = verified
-    await this.sendWaitingTokens()
-    // A token is verified with a public key in the token itself, so anybody can invent
-    // such a token with a valid proof. Only the ledger shows whether a token is real. This check
-    // keeps invented tokens away from the leader.
-    if (!(await this.#isListed(token.hash))) {
-      throw tokenRefusal(TOKEN_NOT_LISTED_TEXT, wantedRole(verified))
-    }
-    const reply = await askLeader(this.#options, 'POST', ADMISSION_PATH, verified)
-    return asNodeId(admissionReply.parse(JSON.parse(reply)).node)
-  }
+export function notAnApplication(): JoinRefused {
+  return new JoinRefused('BAD_BODY', 'the message is not a valid request from `raft-nginx join`')
+}
 
-  async #isListed(hash: string): Promise<boolean> {
-    // This node catches up first, because the token may have been recorded a moment ago.
-    await this.#registrar.requireCurrentMembers()
-    return this.#options.ledger.get(JOIN_TOKEN_PREFIX + hash) !== null
-  }
-
-  #certify(node: NodeId, verified: AdmissionRequest, publicKey: KeyObject, ca: Ca): string {
-    const { config, clock, log } = this.#options
-    const { raftBind, token } = verified
-    const details = { member: node, raftBind, token: token.hash }
-    log.info(details, 'issuing a certificate to a host with a join token')
-    const hosts = [parseHostPort(raftBind)?.host ?? '']
-    const role = verified.voter ? 'voter' : 'replica'
-    return certifyNodeKey(
-      ca,
-      { cluster: config.clusterName, node, role, hosts, publicKey },
-      clock.clusterMs(),
-    )
-  }
+/**
+ * A token is verified with a public key in the token itself, so anybody can invent a token with a valid proof. Only the
+ * ledger shows whether a token is real. This check keeps invented tokens away from the leader.
+ */
+export async function requireListed(
+  options: ReceptionOptions,
+  { hash }: TokenFacts,
+  wanted: TokenRole,
+): Promise<void> {
+  const isListed = () => options.ledger.get(JOIN_TOKEN_PREFIX + hash) !== null
+  // A real token may have been recorded a moment ago.
+  if (!isListed()) await requireCurrentMembers(options)
+  if (!isListed()) throw tokenRefusal(TOKEN_NOT_LISTED_TEXT, wanted)
 }
 
 /**
@@ -188,31 +175,29 @@ export class Reception {
  * again.
  */
 export async function askLeader(
-  { node, send }: Pick<RegistrarOptions, 'node' | 'send'>,
-  method: string,
+  { node, send }: RegistrarOptions,
   path: string,
-  body?: object,
+  body: object,
 ): Promise<string> {
   const { leader, members } = node.status()
   const to = members.find(({ id }) => id === leader)
   if (to === undefined) throw noLeaderError()
 
-  const request = { method, path, signal: AbortSignal.timeout(LEADER_TIMEOUT_MS) }
-  const response = await send(to, request, body ? JSON.stringify(body) : '').catch(error => {
+  const request = { method: 'POST', path, signal: AbortSignal.timeout(LEADER_TIMEOUT_MS) }
+  const response = await send(to, request, JSON.stringify(body)).catch(error => {
     const problem = `the leader ${leader} does not answer: ${messageOf(error)}`
-    throw new EnrolmentRefused('CHANGE_PENDING', problem)
+    throw new JoinRefused('CHANGE_PENDING', problem)
   })
 
   if (response.status === 200) return response.body
-  const code = FINAL_CODES.find(
-    finalCode => finalCode === parsedOrNull(() => JSON.parse(response.body).code),
-  )
-  throw new EnrolmentRefused(code ?? 'CHANGE_PENDING', problemDetail(response.body))
+  const given = parsedOrNull(() => JSON.parse(response.body).code)
+  const code = FINAL_CODES.find(final => final === given) ?? 'CHANGE_PENDING'
+  throw new JoinRefused(code, problemDetail(response.body))
 }
 
 /**
  * Verifies the request's proof of the token, and returns the fields of the token's id.
- * @throws EnrolmentRefused
+ * @throws JoinRefused
  */
 export function verifyTokenProof(
   { message, proof }: ProvenMessage,
@@ -240,5 +225,68 @@ export function signedWelcome(request: ProvenMessage, welcome: object, { key }: 
 function parseP256PublicKey(pem: string): KeyObject {
   const key = parsedOrNull(() => createPublicKey(pem))
   if (key !== null && isP256(key)) return key
-  throw new EnrolmentRefused('BAD_BODY', 'publicKey must be a P-256 key in PEM format')
+  throw new JoinRefused('BAD_BODY', 'publicKey must be a P-256 key in PEM format')
+}
+
+// Selects the settings that a new node copies from the voter through which it joins, such as
+// timeouts and limits. They are part of the response to `raft-nginx join`, which writes them into
+// the new node's `agent.json`. None of them is secret.
+
+/**
+ * Returns the settings in the form of `agent.json`, without those that have their default value.
+ */
+export function sharedSettings(config: Config): RawSettings {
+  const { allowedPages, structure, limits, sites, snapshot, tracing } = config
+  const values = {
+    machine: config.machine,
+    election_timeout_ms: config.electionTimeoutMs,
+    heartbeat_interval_ms: config.heartbeatIntervalMs,
+    commit_timeout_ms: config.commitTimeoutMs,
+    leader_wait_ms: config.leaderWaitMs,
+    check_interval_sec: config.checkIntervalMs / 1000,
+    skip_entries: config.skippedEntries,
+    repair: config.repair,
+    snapshot: {
+      enabled: snapshot.enabled,
+      snapshot_interval_sec: snapshot.intervalSec,
+      snapshot_threshold: snapshot.threshold,
+      retain_snapshots: snapshot.retain,
+    },
+    log: { trailing_logs: config.log.trailingLogs },
+    transport: { timeout_sec: config.transport.timeoutSec },
+    server: { allowed_origins: allowedPages.origins, allowed_hosts: allowedPages.hosts },
+    sites: { http: sites.http, https: sites.https, roots: sites.roots },
+    // The setting `edge` configures memory reads, and `structure` configures config
+    // sync.
+    edge: { prefixes: config.edge.prefixes },
+    ...(tracing && {
+      tracing: { endpoint: tracing.endpoint, per_second_max: tracing.perSecondMax },
+    }),
+    structure: {
+      enabled: structure.enabled,
+      prefix: structure.prefix,
+      gateway_access: structure.gatewayAccess,
+    },
+    limits: {
+      key_bytes_max: limits.keyBytesMax,
+      value_bytes_max: limits.valueBytesMax,
+      body_bytes_max: limits.bodyBytesMax,
+    },
+  }
+  // The shape describes all settings, with their defaults.
+  return withoutDefaults(values, settingShape())
+}
+
+/**
+ * Removes the settings that have their default value. If they were written to the new node's file and a later release
+ * changed a default, this node would keep the old value while the other nodes got the new one.
+ */
+function withoutDefaults(values: RawSettings, { properties = {} }: SettingShape): RawSettings {
+  const entries = Object.entries(values).flatMap(([name, value]) => {
+    const shape = properties[name] ?? {}
+    if (!isObject(value)) return isDeepStrictEqual(value, shape.default) ? [] : [[name, value]]
+    const section = withoutDefaults(value, shape)
+    return Object.keys(section).length === 0 ? [] : [[name, section]]
+  })
+  return Object.fromEntries(entries)
 }

@@ -6,11 +6,10 @@
  * new leader may lack.
  *
  * A `join` has up to three steps: `check` changes nothing, `join` adds the host, and `withdraw`
- * removes it again. An `Origin` is the author of a change in the history. `machine.kind` is `keys`
- * for the key-value state machine; only that machine has a history.
+ * removes it again. An `Origin` is the author of a change in the history. Only the key-value engine has a history.
  */
 
-import { setTimeout as sleep } from 'node:timers/promises'
+import { pollUntil } from '../../lib/os/wait.ts'
 import { FLOOR_LEVEL } from '../../lib/pure/releases.ts'
 import { noteMemberChange } from '../../platform/history/members.ts'
 import { recordAfterwards } from '../../platform/history/record.ts'
@@ -34,12 +33,12 @@ import { planEdgeAdmissions, usesCountedInStore } from './edge-admission.ts'
 import type { EdgeAdmissions, EdgeVerdict } from './edge-messages.ts'
 import {
   type AdmissionRequest,
-  TOKEN_ID_CHARS,
+  shortTokenId,
   type TokenEntry,
   type TokenFacts,
   type TokenList,
 } from './messages.ts'
-import { EnrolmentRefused } from './registrar.ts'
+import { JoinRefused } from './registrar.ts'
 
 /**
  * Raft allows one membership change at a time. While another change is pending, a request is
@@ -53,24 +52,22 @@ type Options = Pick<Agent, 'node' | 'ledger' | 'clock' | 'logger' | 'engine' | '
 }
 
 /**
- * Records join tokens and admits hosts. The methods reject with `EnrolmentRefused` or
+ * Records join tokens and admits hosts. The methods reject with `JoinRefused` or
  * `WriteFailed`.
  */
 export class TokenKeeper {
   readonly #options: Options
-  #isTidying = false
-
   constructor(options: Options) {
     this.#options = options
   }
 
   /** Carries out a step of a new member's `join`, and returns the member's name. */
   async admit(request: AdmissionRequest): Promise<NodeId> {
-    const { engine, siteManager: fleet } = this.#options
+    const { engine, siteManager } = this.#options
     const labels = request.step === 'withdraw' ? undefined : request.labels
     if (labels && engine.kind !== 'keys') throw labelsUnsupportedError()
-    // Fails while the fleet is away, so that the host is not added without its labels.
-    if (labels) await fleet.call('labelsOf', [])
+    // Fails while the site manager is away, so that the host is not added without its labels.
+    if (labels) await siteManager.call('labelsOf', [])
 
     const origin = originOf(request.token)
     const { node } = await this.#change(state => planAdmission(state, request), origin)
@@ -85,9 +82,7 @@ export class TokenKeeper {
       return planEdgeAdmissions({ ...this.#state(), featureLevel }, draft, request)
     }
     return this.#options.edges.change(originOf(request.token), plan).catch(error => {
-      throw error instanceof EdgesRefused
-        ? new EnrolmentRefused('BAD_CHANGE', error.message)
-        : error
+      throw error instanceof EdgesRefused ? new JoinRefused('BAD_CHANGE', error.message) : error
     })
   }
 
@@ -100,7 +95,7 @@ export class TokenKeeper {
     const written = await this.#options.siteManager.call('writeLabels', change)
     if (written === true) return
     const why = written === false ? 'try again' : written.refused
-    throw new EnrolmentRefused('CHANGE_PENDING', `the labels are not stored: ${why}`)
+    throw new JoinRefused('CHANGE_PENDING', `the labels are not stored: ${why}`)
   }
 
   /**
@@ -137,7 +132,7 @@ export class TokenKeeper {
     const withEdgeUses = tokens.map(token => {
       if (token.role !== 'edge') return token
       const edges = [...this.#options.edges.roster.all().values()]
-      const joined = edges.filter(edge => edge.token === token.hash.slice(0, TOKEN_ID_CHARS))
+      const joined = edges.filter(edge => edge.token === shortTokenId(token))
       const usesLeft = (token.usesLeft ?? 0) - usesCountedInStore(state.keys, token.hash)
       return { ...token, usesLeft, joined: joined.map(({ name }) => name).sort() }
     })
@@ -148,18 +143,11 @@ export class TokenKeeper {
    * On the leader, deletes expired tokens, and marks a token as revoked if the node that created it
    * is no longer a voter. Call it regularly.
    */
-  tidy(): void {
+  async tidy(): Promise<void> {
     const { node, ledger } = this.#options
-    if (node.status().role !== 'leader' || this.#isTidying) return
-    const edits = planTokenCleanup(this.#state())
-    if (edits.length === 0) return
-    this.#isTidying = true
-    void ledger
-      .change(edits)
-      .catch(() => false) // The next call tries again.
-      .then(() => {
-        this.#isTidying = false
-      })
+    const edits = node.status().role === 'leader' ? planTokenCleanup(this.#state()) : []
+    // After a failure, the next call tries again.
+    if (edits.length > 0) await ledger.change(edits).catch(() => false)
   }
 
   /**
@@ -170,9 +158,12 @@ export class TokenKeeper {
     plan: (state: ClusterState) => Plan,
     origin: Origin,
   ): Promise<Plan> {
-    const { node, clock, engine } = this.#options
-    for (const deadline = clock.now() + PENDING_MS; clock.now() < deadline; await sleep(RETRY_MS)) {
-      await this.#catchUp()
+    const { node, engine } = this.#options
+    const attempt = async (): Promise<Plan | null> => {
+      await catchUp(node)
+      // Raft would refuse an edit for good, and a token that waits in a file would be dropped.
+      if (node.status().featureLevel < FLOOR_LEVEL)
+        throw new JoinRefused('CHANGE_PENDING', 'the cluster takes no writes yet. Try again')
       const planned = plan(this.#state())
       if (planned.change === null) return planned
 
@@ -180,24 +171,15 @@ export class TokenKeeper {
       if (engine.kind === 'keys') noteMemberChange(node, planned.change, origin)
       const outcome = await node.changeMembership(planned.change)
       if (outcome.kind === 'applied' || outcome.kind === 'unchanged') return planned
-      if (outcome.kind === 'change-pending') continue
+      if (outcome.kind === 'change-pending') return null
       if (outcome.kind !== 'refused') throw new WriteFailed(outcome)
-      // `LEDGER_CONFLICT` means that the ledger has changed since it was read, so the loop plans
-      // again.
-      if (outcome.why !== LEDGER_CONFLICT) throw new EnrolmentRefused('BAD_CHANGE', outcome.why)
+      // The ledger has changed since it was read.
+      if (outcome.why === LEDGER_CONFLICT) return null
+      throw new JoinRefused('BAD_CHANGE', outcome.why)
     }
-    throw new EnrolmentRefused(
-      'CHANGE_PENDING',
-      'the cluster was busy with other changes. Try again',
-    )
-  }
-
-  async #catchUp(): Promise<void> {
-    const { node } = this.#options
-    await catchUp(node)
-    // Raft would refuse an edit for good, and a token that waits in a file would be dropped.
-    if (node.status().featureLevel < FLOOR_LEVEL)
-      throw new EnrolmentRefused('CHANGE_PENDING', 'the cluster takes no writes yet. Try again')
+    const done = await pollUntil(attempt, { timeoutMs: PENDING_MS, pollMs: RETRY_MS })
+    if (done !== null) return done
+    throw new JoinRefused('CHANGE_PENDING', 'the cluster was busy with other changes. Try again')
   }
 
   #state(): ClusterState & { readonly keys: RecordReader | null } {
@@ -213,29 +195,20 @@ export class TokenKeeper {
   }
 }
 
-function labelsUnsupportedError(): EnrolmentRefused {
-  return new EnrolmentRefused(
-    'BAD_CHANGE',
-    'labels need the key-value state machine: leave out --label',
-  )
+function labelsUnsupportedError(): JoinRefused {
+  return new JoinRefused('BAD_CHANGE', 'labels need the key-value engine: leave out --label')
 }
 
 function originOf({ hash }: TokenFacts): Origin {
-  return { author: { kind: 'token', name: `${hash.slice(0, TOKEN_ID_CHARS)} (join token)` } }
+  return { author: { kind: 'token', name: `${shortTokenId({ hash })} (join token)` } }
 }
 
 /** Describes a token for the history. */
-function historyObjectOf({
-  hash,
-  role,
-  uses,
-  expires,
-  revoked,
-  labels,
-}: TokenEntry): ChangedObject {
+function historyObjectOf(entry: TokenEntry): ChangedObject {
+  const { hash, role, uses, expires, revoked, labels } = entry
   const state = { role, uses, expires: new Date(expires).toISOString(), ...(labels && { labels }) }
   const [before, after] = revoked ? [state, null] : [null, state]
-  return { kind: 'join-token', id: hash.slice(0, TOKEN_ID_CHARS), before, after }
+  return { kind: 'join-token', id: shortTokenId({ hash }), before, after }
 }
 
 function ledgerChange(ledger: readonly LedgerEdit[]): MembershipChange | null {

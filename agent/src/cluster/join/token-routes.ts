@@ -17,19 +17,19 @@ import {
   tokenEntry,
   tokenList,
 } from './messages.ts'
-import { EnrolmentRefused } from './registrar.ts'
+import { JoinRefused } from './registrar.ts'
 import type { TokenKeeper } from './token-keeper.ts'
 
 /**
  * Returns the voter that has sent the request.
- * @throws EnrolmentRefused unless a voter sent it, on the agents' encrypted port
+ * @throws JoinRefused unless a voter sent it, on the agents' encrypted port
  */
 function requireVoter({ api, incoming }: Request<unknown>): NodeId {
   // `peer` is the name of the node that TLS has authenticated on this connection.
   const peer = api.peers.peerOf(incoming.socket)
   const voter = api.node.status().members.find(({ id, role }) => id === peer && role === 'voter')
   if (voter !== undefined) return voter.id
-  throw new EnrolmentRefused(
+  throw new JoinRefused(
     'NOT_A_MEMBER',
     'only a voter of the cluster manages join tokens: run "sudo raft-nginx join-token" on a voter',
   )

@@ -9,7 +9,9 @@ import { createPrivateKey, X509Certificate } from 'node:crypto'
 import { rm } from 'node:fs/promises'
 import type { Cancel } from '../../lib/os/clock.ts'
 import { replaceDurably } from '../../lib/os/files.ts'
-import { fingerprintOf } from '../../lib/os/key-pairs.ts'
+import { fingerprintOf, keyText } from '../../lib/os/key-pairs.ts'
+import { withoutOverlap } from '../../lib/os/one-at-a-time.ts'
+import { pauseAfter } from '../../lib/pure/backoff.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import { type SendToAgent, sendToOperatorPort } from '../../platform/agent-client.ts'
@@ -32,7 +34,12 @@ import {
   RENEWAL_PATH,
   signStatement,
 } from './messages.ts'
-import { BARRIER_MS, type Registrar, type RegistrarOptions } from './registrar.ts'
+import {
+  BARRIER_MS,
+  type RegistrarOptions,
+  renewCertificate,
+  requireCurrentMembers,
+} from './registrar.ts'
 
 /**
  * A certificate is renewed this long before it expires, so a node can be switched off for 240 days
@@ -41,7 +48,7 @@ import { BARRIER_MS, type Registrar, type RegistrarOptions } from './registrar.t
 const RENEW_BEFORE_MS = 240 * 86_400_000
 const POLL_MS = 250
 const REPEAT_MS = 3_600_000
-const RETRY_MS_MAX = 60_000
+const RETRY = { firstMs: 500, maxMs: 60_000 }
 const REQUEST_MS = 5_000
 const FIRST_CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/
 
@@ -51,24 +58,20 @@ export interface UpkeepOptions extends RegistrarOptions {
    * covers that id.
    */
   readonly identity: Identity
-  readonly registrar: Registrar
   /** The paths of `peer_tls.cert` and `peer_tls.ca_key`. */
   readonly files: { readonly cert: string; readonly caKey: string }
   /** Makes new connections use the files of `peer_tls` as they are now. */
   readonly reload: () => void
 }
 
-/** @returns a function that stops the tasks */
-export function startUpkeep(options: UpkeepOptions): Cancel {
-  const stops = [
+/** @returns the functions that stop the tasks */
+export function startUpkeep(options: UpkeepOptions): Cancel[] {
+  return [
     repeat(options, renewIfDue, 'the certificate of this node is not renewed yet'),
     repeat(options, fetchCaKey, 'this node cannot issue certificates yet'),
     repeat(options, dropCaKey, 'this read replica still has the key of the CA'),
     repeat(options, saveMembers, 'the addresses of the members are not saved yet'),
   ]
-  return () => {
-    for (const stop of stops) stop()
-  }
 }
 
 /**
@@ -83,37 +86,25 @@ function repeat(
   const { node, clock, log } = options
   let lastMembers: readonly MemberStatus[] | null = null
   let dueAt = 0
-  let pauseMs = POLL_MS
-  let isRunning = false
-  let lastProblem = ''
+  let failures = 0
+  let lastProblem: string | null = null
 
-  const run = async (): Promise<void> => {
-    try {
-      await task(options)
-      dueAt = clock.now() + REPEAT_MS
-      pauseMs = POLL_MS
-      lastProblem = ''
-    } catch (error) {
-      pauseMs = Math.min(2 * pauseMs, RETRY_MS_MAX)
-      dueAt = clock.now() + pauseMs
-      if (messageOf(error) !== lastProblem) log.warn({}, `${failure}: ${messageOf(error)}`)
-      lastProblem = messageOf(error)
-    }
-    isRunning = false
-  }
-
-  return clock.every(POLL_MS, () => {
+  const runIfDue = async (): Promise<void> => {
     const { members } = node.status()
-    if (isRunning || (members === lastMembers && clock.now() < dueAt)) return
+    if (members === lastMembers && clock.now() < dueAt) return
     lastMembers = members
-    isRunning = true
-    void run()
-  })
+    const problem = await task(options).then(() => null, messageOf)
+    failures = problem === null ? 0 : failures + 1
+    dueAt = clock.now() + (failures === 0 ? REPEAT_MS : pauseAfter(failures, RETRY))
+    if (problem !== null && problem !== lastProblem) log.warn({}, `${failure}: ${problem}`)
+    lastProblem = problem
+  }
+  return clock.every(POLL_MS, withoutOverlap(runIfDue))
 }
 
 /** Renews the certificate if it expires soon, or if the role in it differs from the node's current role. */
 async function renewIfDue(options: UpkeepOptions): Promise<void> {
-  const { config, clock, files, log, send, registrar } = options
+  const { config, clock, files, log, send } = options
   const ownFiles = readCertificates(config)
   const expiry = expiryOf(new X509Certificate(ownFiles.cert))
   // No certificate outlasts its CA, so a renewal helps only if a CA expires later.
@@ -126,7 +117,7 @@ async function renewIfDue(options: UpkeepOptions): Promise<void> {
   // If either side's certificate has expired, mutual TLS fails, and only the HTTP port works.
   const onAnyPort: SendToAgent = (...args) => send(...args).catch(() => sendToOperatorPort(...args))
   const pem = (await maySignItself(options))
-    ? check(await registrar.renew(request))
+    ? check(await renewCertificate(options, request))
     : await askVoters({ ...options, send: onAnyPort }, RENEWAL_PATH, request, check)
 
   // `raft-nginx rotate` may have replaced the node's key and certificate meanwhile. The renewed
@@ -150,7 +141,7 @@ async function hasOutdatedRole(options: UpkeepOptions, ownFiles: Certificates): 
     certifiedRole !== null && certifiedRole !== (ownRole(options) ?? certifiedRole)
   if (!differs()) return false
   // The role may only seem to differ because this node is behind, so it catches up first.
-  await options.registrar.requireCurrentMembers()
+  await requireCurrentMembers(options)
   return differs()
 }
 
@@ -167,13 +158,13 @@ function ownRole({ config, node }: UpkeepOptions): HostRole | null {
  * voter may have kept the key. So the key is deleted only if the CA has that mark.
  */
 async function dropCaKey(options: UpkeepOptions): Promise<void> {
-  const { config, node, files, log, registrar } = options
+  const { config, node, files, log } = options
   const authority = ownRole(options) === 'replica' ? readCa(config) : null
   const { ledger = new Map() } = node.status()
   if (authority === null || !isExposed(ledger, fingerprintOf(authority.certificate.publicKey)))
     return
 
-  await registrar.requireCurrentMembers()
+  await requireCurrentMembers(options)
   if (ownRole(options) !== 'replica') return
   await rm(files.caKey, { force: true })
   log.info({}, 'deleted the key of the CA: this node is a read replica')
@@ -203,15 +194,11 @@ function checkRenewed(options: UpkeepOptions, ownFiles: Certificates, pem: strin
     nodeInCertificate(config.clusterName, renewed.subjectAltName) === config.nodeId
   if (!isOwn) throw new Error('the response is not a certificate for this node')
 
-  const [oldRole, newRole] = [current, renewed].map(certificate =>
-    roleInCertificate(certificate.subjectAltName),
-  )
-  const hasNewRole = oldRole !== newRole && newRole === ownRole(options)
-  if (
-    expiryOf(renewed) > expiryOf(current) ||
-    (hasNewRole && expiryOf(renewed) > options.clock.clusterMs())
-  )
-    return renewed.toString()
+  const newRole = roleInCertificate(renewed.subjectAltName)
+  const hasNewRole =
+    newRole !== roleInCertificate(current.subjectAltName) && newRole === ownRole(options)
+  const isUseful = hasNewRole && expiryOf(renewed) > options.clock.clusterMs()
+  if (isUseful || expiryOf(renewed) > expiryOf(current)) return renewed.toString()
   throw new Error(
     'the renewed certificate does not expire later than the current certificate: compare the clocks of this host and the voters',
   )
@@ -227,12 +214,9 @@ async function fetchCaKey(options: UpkeepOptions): Promise<void> {
 
   const ownFiles = readCertificates(config)
   const request = signedRequest('ca-key', ownFiles, options.identity)
-  const key = await askVoters(options, CA_KEY_PATH, request, pem => {
-    // `requireCaForKey` throws unless the response is the key of this cluster's CA.
-    requireCaForKey(ownFiles, pem, 'the response')
-    return pem
-  })
-  await replaceDurably(files.caKey, key)
+  const check = (pem: string) => requireCaForKey(ownFiles, pem, 'the response')
+  const { key } = await askVoters(options, CA_KEY_PATH, request, check)
+  await replaceDurably(files.caKey, keyText(key))
   log.info({}, 'received the key of the CA: this node can issue certificates')
 }
 
@@ -243,12 +227,12 @@ async function saveMembers(options: UpkeepOptions): Promise<void> {
 }
 
 /** Asks the voters in turn, until `check` accepts a response. */
-async function askVoters(
+async function askVoters<Result>(
   options: UpkeepOptions,
   path: string,
   request: ProvenMessage,
-  check: (pem: string) => string,
-): Promise<string> {
+  check: (pem: string) => Result,
+): Promise<Result> {
   const { config, send } = options
   const voters = otherMembers(options).filter(({ role }) => role === 'voter')
   // The addresses in the setting `join` are tried too, since members may have moved meanwhile.
@@ -256,17 +240,11 @@ async function askVoters(
     voters.every(({ address }) => address !== via),
   )
 
-  const call = {
-    method: 'POST',
-    path,
-    body: request,
-    timeoutMs: REQUEST_MS,
-    parse: pemReply.parse,
-  } as const
+  const call = { method: 'POST', path, body: request, timeoutMs: REQUEST_MS } as const
   const problems: string[] = []
   for (const to of [...voters, ...configured.map(address => ({ address }))]) {
     try {
-      return check((await askAgent(send, to, call)).pem)
+      return check((await askAgent(send, to, { ...call, parse: pemReply.parse })).pem)
     } catch (error) {
       problems.push(`${to.address}: ${messageOf(error)}`)
     }

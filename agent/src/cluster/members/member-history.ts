@@ -6,6 +6,7 @@
  * a "note" (see platform/history/members.ts). The leader copies them from there into the history.
  */
 
+import { withoutOverlap } from '../../lib/os/one-at-a-time.ts'
 import { untilStopping } from '../../platform/feature.ts'
 import {
   KNOWN_MEMBERS,
@@ -30,21 +31,15 @@ type Node = Agent['node']
 export function startRecordingMemberChanges(agent: Agent): void {
   const { node, clock } = agent
   let recordedState = ''
-  let isBusy = false
   const check = async (): Promise<void> => {
     const { role, ready, term, members } = node.status()
-    if (isBusy || role !== 'leader' || !ready) return
+    if (role !== 'leader' || !ready) return
     const state = `${term} ${JSON.stringify(knownMembersOf(members))}`
     if (state === recordedState) return
-    isBusy = true
     // Recording fails without a majority, and a later check tries again.
     if (await recordAll(node, members).catch(() => false)) recordedState = state
-    isBusy = false
   }
-  untilStopping(
-    agent,
-    clock.every(CHECK_EVERY_MS, () => void check()),
-  )
+  untilStopping(agent, clock.every(CHECK_EVERY_MS, withoutOverlap(check)))
 }
 
 /** Records all differences. Returns false if that has failed and must be tried again. */
@@ -97,10 +92,8 @@ async function recordDifference(
   const unknownOrigin = { author: { kind: 'unknown', name: '', host: node.status().id } } as const
   const origin = notedOrigin ?? (isPromotion ? BY_THE_CLUSTER : unknownOrigin)
 
-  const others = Object.entries(known.json()).filter(([other]) => other !== id)
-  const members = Object.fromEntries(
-    after === null ? others : [...others, [id, after]],
-  ) as KnownMembers
+  const { [id]: _old, ...others } = known.json()
+  const members = (after === null ? others : { ...others, [id]: after }) as KnownMembers
   const draft = { origin, objects: [object], ...(isPromotion && { summary: `member ${id} votes` }) }
   const writes = [
     KNOWN_MEMBERS.set('', members, { ifIndex: known.index }),

@@ -9,10 +9,10 @@
  * `raftBind` is the address of a member's Raft port. The web page may call a route with `forPage`,
  * and other agents may call one with `forPeers` without a token.
  */
+
 import { z } from 'zod'
 import { clusterClock } from '../../lib/os/cluster-clock.ts'
 import { parseHostPort } from '../../lib/os/sockets.ts'
-import { unreachable } from '../../lib/pure/assert.ts'
 import type { Json } from '../../lib/pure/json-type.ts'
 import { NODE_ID } from '../../lib/pure/node-id.ts'
 import { noteMemberChange } from '../../platform/history/members.ts'
@@ -36,9 +36,9 @@ import {
 } from '../../platform/http/route.ts'
 import { planChange } from '../../raft/configuration.ts'
 import { asNodeId, type NodeId } from '../../raft/types.ts'
+import type { Roster } from '../../server/edges/roster/roster.ts'
 import type { MemberStatus, MembershipChange, NodeStatus } from '../../store/api/node-api.ts'
 import { keyEdits, type Proof } from '../../store/peers/member-keys.ts'
-import { type EdgeLookup, refuseEdgeName } from './edge-names.ts'
 import { returnRightEdits, type SelfJoinState, selfJoinProblem } from './self-join.ts'
 
 const MEMBERS = '/v1/cluster/members'
@@ -146,6 +146,7 @@ const MEMBER_CONNECTED = refuse(
   'CONNECTED',
   'this member is running and connected. To remove it anyway, repeat the request without ?incarnation',
 )
+const EXAMPLE_REPLICA = { id: 'node3', addr: '127.0.0.1:8486', voter: false }
 const NO_MEMBER = refuse(404, 'NOT_FOUND', 'the member ID in the path is not valid')
 
 export const MEMBER_ROUTES: readonly RouteOf<EdgeLookup>[] = [
@@ -171,16 +172,8 @@ export const MEMBER_ROUTES: readonly RouteOf<EdgeLookup>[] = [
     name: 'members',
     forPage: true,
     examples: [
-      {
-        name: 'a node that never votes',
-        body: { id: 'node3', addr: '127.0.0.1:8486', voter: false },
-        status: 200,
-      },
-      {
-        name: 'repeated',
-        body: { id: 'node3', addr: '127.0.0.1:8486', voter: false },
-        status: 200,
-      },
+      { name: 'a node that never votes', body: EXAMPLE_REPLICA, status: 200 },
+      { name: 'repeated', body: EXAMPLE_REPLICA, status: 200 },
       { name: 'an address without a port', body: { id: 'node4', addr: '127.0.0.1' }, status: 400 },
     ],
   }),
@@ -221,22 +214,21 @@ export const MEMBER_ROUTES: readonly RouteOf<EdgeLookup>[] = [
       const { api, target } = request
       const id = memberIdOf(request)
       const incarnation = target.query.get('incarnation')
-      const removal = (): MembershipChange => {
-        // The ledger records whether the member may later add itself again.
-        const ledger = returnRightEdits(api.node.status(), id, !!incarnation, joinStateOf(api))
-        return {
-          kind: 'remove',
-          id,
-          ...(incarnation !== undefined && { incarnation }),
-          ...(ledger.length > 0 && { ledger }),
-        }
-      }
-      if (incarnation === undefined) return changeMembers(request, removal())
       // Confirm that this node still leads. A deposed leader could respond 200 although the member
       // was added again since.
-      const { kind } = await api.node.readBarrier(api.limits.consistentWaitMs)
-      if (kind !== 'ready') return outcomeReply({ kind }, api.node.status())
-      return changeMembers(request, removal())
+      if (incarnation !== undefined) {
+        const { kind } = await api.node.readBarrier(api.limits.consistentWaitMs)
+        if (kind !== 'ready') return outcomeReply({ kind }, api.node.status())
+      }
+
+      // The ledger records whether the member may later add itself again.
+      const ledger = returnRightEdits(api.node.status(), id, !!incarnation, joinStateOf(api))
+      return changeMembers(request, {
+        kind: 'remove',
+        id,
+        ...(incarnation !== undefined && { incarnation }),
+        ...(ledger.length > 0 && { ledger }),
+      })
     },
   }),
   route(`POST ${MEMBERS}/{id}/promote`, {
@@ -374,8 +366,7 @@ async function changeMembers(
 ): Promise<MemberList | Reply> {
   const { node, engine } = request.api
 
-  // Store the change's author for the history. With a plugin as the state machine, there is no
-  // history.
+  // Store the change's author for the history. Only the key-value engine has a history.
   if (engine === null) noteMemberChange(node, membershipChange, originOf(request))
   const outcome = await node.changeMembership(membershipChange)
   const status = node.status()
@@ -384,22 +375,13 @@ async function changeMembers(
     case 'unchanged':
       return memberListOf(status)
     case 'refused':
-      return problemReply(
-        { status: 409, code: 'BAD_CHANGE', detail: outcome.why, retryable: false },
-        status,
-      )
+      return badChange(outcome.why, status)
     case 'change-pending': {
       const detail = 'an earlier membership change is not complete; nothing was changed. Try again'
       return problemReply({ status: 503, code: 'CHANGE_PENDING', detail, retryable: true }, status)
     }
-    case 'not-leader':
-    case 'no-leader':
-    case 'overloaded':
-    case 'no-room':
-    case 'unknown':
-      return outcomeReply(outcome, status)
     default:
-      return unreachable(outcome)
+      return outcomeReply(outcome, status)
   }
 }
 
@@ -413,10 +395,7 @@ async function transfer(
     case 'done':
       return { leader: outcome.leader }
     case 'refused':
-      return problemReply(
-        { status: 409, code: 'BAD_CHANGE', detail: outcome.why, retryable: false },
-        status,
-      )
+      return badChange(outcome.why, status)
     case 'failed': {
       const detail = 'no other voter took over the leadership in time. Try again'
       return problemReply({ status: 503, code: 'NOT_TAKEN_OVER', detail, retryable: true }, status)
@@ -460,4 +439,21 @@ function checkNotRunning(request: Request): Refusal | null {
   const { links } = request.api.node.status()
   const isConnected = links.some(({ peer, connected }) => peer === memberIdOf(request) && connected)
   return isConnected ? MEMBER_CONNECTED : null
+}
+
+// Checks that a new Raft member does not have the name of an edge (a gateway that is not a member).
+// The routes that add members call this check. Names must be unique among members and edges,
+// because labels and `raft-nginx remove` identify a host by its name alone.
+
+/** Looks up an edge by its name in the roster, the list of the cluster's edges. */
+export type EdgeLookup = Pick<Roster, 'get'>
+
+/** Refuses a new member with the name of an edge. */
+function refuseEdgeName(edges: EdgeLookup | null, { id }: { readonly id: string }): Refusal | null {
+  const detail = `${id} is the name of an edge. If this node replaces it, first run: raft-nginx remove ${id}`
+  return edges?.get(id) ? refuse(409, 'BAD_CHANGE', detail) : null
+}
+
+function badChange(detail: string, status: NodeStatus): Reply {
+  return problemReply({ status: 409, code: 'BAD_CHANGE', detail, retryable: false }, status)
 }

@@ -131,7 +131,7 @@ function registerWork(into: Metrics, status: NodeStatus, metrics: NodeMetrics): 
   into.histograms(
     {
       name: 'apply_duration_seconds',
-      help: 'Duration of applying a batch of log entries to the state machine.',
+      help: 'Duration of applying a batch of log entries to the engine.',
       labels: [],
     },
     [[metrics.applySeconds, {}]],

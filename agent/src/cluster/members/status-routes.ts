@@ -10,6 +10,7 @@
 
 import { z } from 'zod'
 import { clusterClock } from '../../lib/os/cluster-clock.ts'
+import { askAgent, type MemberFailed } from '../../platform/gather/members.ts'
 import {
   type Api,
   type Exchange,
@@ -19,8 +20,15 @@ import {
 import { index, jsonContent, query, TEXT, THROUGH_GATEWAY } from '../../platform/http/operation.ts'
 import { checkPermission, TOKEN_NEEDED } from '../../platform/http/permissions.ts'
 import { maxStaleOf } from '../../platform/http/read-write.ts'
-import { contentReply, healthReply, noStore, type Reply } from '../../platform/http/reply.ts'
+import {
+  contentReply,
+  healthReply,
+  noStore,
+  type Reply,
+  refuse,
+} from '../../platform/http/reply.ts'
 import { FOR_MONITORS, type RouteOf, route } from '../../platform/http/route.ts'
+import { visibleReport } from '../../platform/http/visible-report.ts'
 import type { NodeId } from '../../raft/types.ts'
 import { ALONE } from '../../server/http/fast/pipelining.ts'
 import { UNFIT_HEADER } from '../../server/site-manager/handover.ts'
@@ -86,7 +94,9 @@ function nodeChecks(status: NodeStatus, noleader: boolean): string {
 
   const hasLeader = status.leader !== null
   const isSkipped = noleader && !status.isOldCopy
-  const withoutLeader = isSkipped ? '[+]leader: skipped' : `[-]leader: ${whyNoLeader(status)}`
+  // In a quarantine, `notReady` describes the quarantine, which gets its own line.
+  const why = status.quarantine === null ? status.notReady : 'no leader known'
+  const withoutLeader = isSkipped ? '[+]leader: skipped' : `[-]leader: ${why}`
   const leader = hasLeader ? '[+]leader' : withoutLeader
   // The check `caught-up` also passes without a leader or in a quarantine, because another line
   // already reports that cause.
@@ -97,14 +107,6 @@ function nodeChecks(status: NodeStatus, noleader: boolean): string {
   const { quarantine } = status
   const quarantineLine = quarantine === null ? '' : `\n[-]machine: ${quarantine}`
   return `[+]process\n${leader}\n${caughtUp}${quarantineLine}`
-}
-
-/**
- * Returns the reason that `/readyz` gives for a missing leader. In a quarantine, `notReady`
- * describes the quarantine, which gets its own line. So a fixed text is used then.
- */
-function whyNoLeader({ quarantine, notReady }: NodeStatus): string {
-  return quarantine === null ? notReady : 'no leader known'
 }
 
 const STATES = { leader: 'Leader', follower: 'Follower', candidate: 'Candidate' } as const
@@ -130,7 +132,7 @@ const getStatus: Handler = async (api, exchange) => {
   return { ...brief, headers: { ...brief.headers, 'WWW-Authenticate': 'Bearer' } }
 }
 
-/** Members ask each other without a token, and a cluster with a plugin has none. */
+/** Members ask each other without a token, and a cluster with an attached engine has none. */
 function isOpenToSender({ engine, peers }: Api, { incoming: { socket } }: Exchange): boolean {
   return (
     engine !== null || peers.peerOf(socket) !== null || peers.hostOf(socket)?.role === 'replica'
@@ -167,8 +169,10 @@ function fullStatus(api: Api, status: NodeStatus, exchange: Exchange): object {
   const { id, members, leader } = status
   return {
     me: { id, address: status.address },
-    leader: leader === null ? { id: '', address: '' } : idAndAddressOf(leader, members),
-    followers: members.filter(member => member.id !== leader).map(idAndAddress),
+    leader: { id: leader ?? '', address: members.find(({ id }) => id === leader)?.address ?? '' },
+    followers: members
+      .filter(({ id }) => id !== leader)
+      .map(({ id, address }) => ({ id, address })),
     role: status.role,
     term: status.term,
     commitIndex: status.commitIndex,
@@ -213,15 +217,6 @@ function briefStatus(status: NodeStatus, forwardsWrites: boolean): object {
 
 function idsOf(members: readonly MemberStatus[], role: MemberStatus['role']): readonly NodeId[] {
   return members.filter(member => member.role === role).map(member => member.id)
-}
-
-function idAndAddressOf(id: NodeId, members: readonly MemberStatus[]): object {
-  const member = members.find(member => member.id === id)
-  return member === undefined ? { id, address: '' } : idAndAddress(member)
-}
-
-function idAndAddress(member: MemberStatus): object {
-  return { id: member.id, address: member.address }
 }
 
 function jsonReply(value: object, status: NodeStatus): Reply {
@@ -399,3 +394,64 @@ export const STATUS_ROUTES: readonly RouteOf<unknown>[] = [
     raw: getMetrics,
   }),
 ]
+
+// Serves `GET /v1/cluster/status?member=NAME`: this agent fetches `/status` from another member and
+// passes it on. That is for clients that can reach only one agent, such as the web page, or
+// `raft-nginx status` over TLS.
+
+const STATUS_MS = 1500
+/** They name sites, certificates, state machines and the clients that were refused. */
+const FOR_MONITORS_ONLY = Object.fromEntries(
+  ['serving', 'certificates', 'rollouts', 'machines', 'operators'].map(field => [field, null]),
+)
+const anyStatus = z.looseObject({
+  me: z.looseObject({ id: z.string() }),
+  rules: z.unknown().optional(),
+})
+/** The part of a gateway's report that names sites. */
+const siteNames = z.looseObject({
+  siteProblems: z.array(z.looseObject({ sites: z.array(z.string()) })).optional(),
+}) as z.ZodType<Parameters<typeof visibleReport>[0]>
+
+export const MEMBER_STATUS_ROUTE: RouteOf<unknown> = route('GET /v1/cluster/status', {
+  name: 'member-status',
+  forEdges: true,
+  // Any valid token may call the route, and so may the web page. `operatorsOnly` refuses requests
+  // that came through a gateway.
+  permission: 'token',
+  operatorsOnly: true,
+  forPage: true,
+  tag: 'health',
+  summary: 'The status of another member, for clients that can reach only this node.',
+  parameters: [query('member', 'The node_id of the member.', z.string())],
+  reply: { description: 'What `/status` of that member says.', schema: anyStatus },
+  responses: {
+    404: { description: 'There is no such member.' },
+    409: { description: 'The member does not answer this node.' },
+  },
+  examples: [{ name: 'no member', target: '/v1/cluster/status?member=nobody', status: 404 }],
+  handle(_service, { api, target, caller, head }) {
+    const member = api.node.status().members.find(({ id }) => id === target.query.get('member'))
+    if (member === undefined) return refuse(404, 'NOT_FOUND', '?member= must name a member')
+
+    // The other member answers this agent with the problems of all sites, which the caller may have
+    // no right to see. So for a caller without the permission `monitor`, remove the fields of
+    // `FOR_MONITORS_ONLY`, and reduce the gateway's report (`rules`) to what the caller may see.
+    // `checkPermission` returns null if the caller has the permission.
+    const redactedFields = checkPermission(caller, 'monitor') && FOR_MONITORS_ONLY
+    const parse = (json: unknown) => {
+      const status = anyStatus.parse(json)
+      const rules = redactedFields && siteNames.safeParse(status.rules).data
+      return { ...status, ...redactedFields, ...(rules && { rules: visibleReport(rules, caller) }) }
+    }
+
+    // A member does not pass the caller's token on, since it might travel in plain HTTP. An edge (a
+    // gateway that is not a Raft member) has no rights of its own, so it must pass the token on.
+    // That is safe, because an edge's connection is encrypted.
+    const token = api.node.status().edge ? head.token : null
+    const request = { path: '/status', timeoutMs: STATUS_MS, token, parse }
+    return askAgent(api.peers.send, member, request).catch(({ message }: MemberFailed) =>
+      refuse(409, 'MEMBER_SILENT', `${member.id} does not answer: ${message}`),
+    )
+  },
+})

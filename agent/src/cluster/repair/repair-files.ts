@@ -1,6 +1,7 @@
 /** The small JSON files in the data directory that tell the next start of the agent what to repair. */
+
 import { rmSync, statSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { z } from 'zod'
 import { codeOf, syncDirectorySync, UnreadableFile } from '../../lib/os/files.ts'
 import { NODE_ID } from '../../lib/pure/node-id.ts'
@@ -24,11 +25,12 @@ export async function readJsonFile<Schema extends z.ZodType>(
   schema: Schema,
 ): Promise<z.infer<Schema> | null | 'unreadable'> {
   try {
-    const bytes = await readIfPresent(disk, path)
-    if (bytes === null) return null
+    const file = await disk.open(path, 'existing')
+    const bytes = await file.read(0, FILE_BYTES_MAX).finally(() => file.close())
     const parsed = schema.safeParse(JSON.parse(Buffer.from(bytes).toString()))
     return parsed.success ? parsed.data : 'unreadable'
   } catch (error) {
+    if (codeOf(error) === 'ENOENT') return null
     const isDamaged = error instanceof SyntaxError || error instanceof UnreadableFile
     if (isDamaged) return 'unreadable'
     throw error
@@ -42,23 +44,6 @@ export async function removeIfPresent(disk: Disk, path: string): Promise<void> {
   } catch (error) {
     if (codeOf(error) !== 'ENOENT') throw error
   }
-}
-
-async function readIfPresent(disk: Disk, path: string): Promise<Uint8Array | null> {
-  try {
-    const file = await disk.open(path, 'existing')
-    return await file.read(0, FILE_BYTES_MAX).finally(() => file.close())
-  } catch (error) {
-    if (codeOf(error) === 'ENOENT') return null
-    throw error
-  }
-}
-
-function unreadable(file: string): UnusableData {
-  return new UnusableData(
-    'damage',
-    `${file} is damaged: its contents are not what the agent wrote. Restore the file, or remove this node from the cluster, empty its raft_dir and let it join again`,
-  )
 }
 
 /** Exists while the state machine in the data directory must not be used. */
@@ -83,14 +68,8 @@ const quarantineRecord = z.discriminatedUnion('kind', [
 export type QuarantineRecord = z.infer<typeof quarantineRecord>
 
 /** Null if the state machine may be used. @throws UnusableData if the file exists but cannot be understood */
-export async function readQuarantine(
-  disk: Disk,
-  dataDir: string,
-): Promise<QuarantineRecord | null> {
-  const file = join(dataDir, QUARANTINE_FILE)
-  const record = await readJsonFile(disk, file, quarantineRecord)
-  if (record === 'unreadable') throw unreadable(file)
-  return record
+export function readQuarantine(disk: Disk, dataDir: string): Promise<QuarantineRecord | null> {
+  return readIntact(disk, join(dataDir, QUARANTINE_FILE), quarantineRecord)
 }
 
 /** Keeps a node quarantined over a restart. */
@@ -161,11 +140,9 @@ export class OldCopyFile implements OldCopyStore {
 export const WIPED_FILE = 'wiped.mark'
 
 export class WipedFile implements WipedMark {
-  readonly #dataDir: string
   readonly #file: string
 
   constructor(dataDir: string) {
-    this.#dataDir = dataDir
     this.#file = join(dataDir, WIPED_FILE)
   }
 
@@ -175,7 +152,7 @@ export class WipedFile implements WipedMark {
 
   set(): void {
     writeFileSync(this.#file, '', { mode: 0o600, flush: true })
-    syncDirectorySync(this.#dataDir)
+    syncDirectorySync(dirname(this.#file))
   }
 
   /** A mark that a power cut brings back is cleared again. */
@@ -203,11 +180,15 @@ const rejoinRecord = z.strictObject({
 export type Rejoin = z.infer<typeof rejoinRecord>
 
 /** Null if the node has never lost its log. @throws UnusableData if the file exists but cannot be understood */
-export async function readRejoin(disk: Disk, dataDir: string): Promise<Rejoin | null> {
-  const file = join(dataDir, REJOIN_FILE)
-  const record = await readJsonFile(disk, file, rejoinRecord)
-  if (record === 'unreadable') throw unreadable(file)
-  return record
+export function readRejoin(disk: Disk, dataDir: string): Promise<Rejoin | null> {
+  return readIntact(disk, join(dataDir, REJOIN_FILE), rejoinRecord)
+}
+
+async function readIntact<Value>(disk: Disk, file: string, schema: z.ZodType<Value>) {
+  const record = await readJsonFile(disk, file, schema)
+  if (record !== 'unreadable') return record
+  const problem = `${file} is damaged: its contents are not what the agent wrote. Restore the file, or remove this node from the cluster, empty its raft_dir and let it join again`
+  throw new UnusableData('damage', problem)
 }
 
 /** What a node still knows about its cluster when its log is lost. */
@@ -221,12 +202,8 @@ export interface KnownCluster {
 }
 
 /** Which agents to contact, the latest known members first, and whether the node will vote again. */
-export function planRejoin({
-  id,
-  configuration,
-  nodes,
-  join,
-}: KnownCluster): Pick<Rejoin, 'via' | 'voter'> {
+export function planRejoin(known: KnownCluster): Pick<Rejoin, 'via' | 'voter'> {
+  const { id, configuration, nodes, join } = known
   const others = [...configuration.members, ...nodes].filter(node => node.id !== id)
   const addresses = [...others.map(({ address }) => address), ...(join?.via ?? [])]
   const own = memberOf(configuration, id)

@@ -15,6 +15,7 @@
  * entry 5 would be lost although the client was told that it is stored. Therefore a majority must first have removed the
  * old node1. Until then nothing on its disk is touched.
  */
+
 import { basename, dirname, join, relative, sep } from 'node:path'
 import type { Clock } from '../../lib/os/clock.ts'
 import { heartbeatFilesPath } from '../../lib/os/sockets.ts'
@@ -45,7 +46,7 @@ import {
   finishSetAside,
   type SetAsidePlan,
   setAside,
-  setAsideName,
+  setAsidePath,
 } from './set-aside.ts'
 
 /** After this many repairs the disk itself is suspect, and an operator has to look at it. */
@@ -140,7 +141,7 @@ export class Repair {
 
   async #setStateMachineAside(why: 'damaged' | 'differs'): Promise<void> {
     const { dataDir, stateMachineFiles } = this.#options.paths
-    const to = this.#newDirectory(dataDir, `machine-${why}`)
+    const to = setAsidePath(dataDir, this.#options.clock.wallMs(), `machine-${why}`)
     const prefix = await stateMachineFiles()
     const present = await this.#disk.list(dataDir)
     const names = present.filter(
@@ -185,26 +186,16 @@ export class Repair {
     const { nodeId, incarnation } = identity
     await leaveCluster({ id: asNodeId(nodeId), incarnation, agents, clock, log, send })
     const since = new Date(clock.wallMs()).toISOString()
-    await this.#setEverythingAside({ via: [...agents], voter, former: incarnation, since })
-  }
-
-  async #setEverythingAside(rejoin: Rejoin): Promise<void> {
-    const { paths, clock } = this.#options
+    const rejoin = { via: [...agents], voter, former: incarnation, since }
     const label = { why: 'log-damaged', wallMs: clock.wallMs() }
-    const { to, names } = await setEverythingAside(paths, rejoin, label, this.#disk)
-    const message = `the cluster has removed this node, which now joins again as a new member; its old files are in ${to}`
-    this.#options.log.warn({ names }, message)
+    const { to, names } = await setEverythingAside(this.#options.paths, rejoin, label, this.#disk)
+    const done = `the cluster has removed this node, which now joins again as a new member; its old files are in ${to}`
+    log.warn({ names }, done)
   }
 
   async #hasTooManyRepairs(): Promise<boolean> {
-    const repairs = await this.#disk
-      .list(join(this.#options.paths.dataDir, DAMAGED_DIRECTORY))
-      .catch(() => [])
-    return repairs.length >= REPAIRS_MAX
-  }
-
-  #newDirectory(parent: string, why: string): string {
-    return join(parent, DAMAGED_DIRECTORY, setAsideName(this.#options.clock.wallMs(), why))
+    const directory = join(this.#options.paths.dataDir, DAMAGED_DIRECTORY)
+    return (await this.#disk.list(directory).catch(() => [])).length >= REPAIRS_MAX
   }
 }
 
@@ -215,15 +206,14 @@ export async function setEverythingAside(
   { why, wallMs }: { readonly why: string; readonly wallMs: number },
   disk: Disk = systemDisk,
 ): Promise<{ readonly to: string; readonly names: readonly string[] }> {
-  const below = (parent: string) => join(parent, DAMAGED_DIRECTORY, setAsideName(wallMs, why))
   const stateFilesIn = async (directory: string) =>
     (await disk.list(directory)).filter(name => !STATELESS_FILES.test(name))
-  const to = below(dataDir)
+  const to = setAsidePath(dataDir, wallMs, why)
   const [top = ''] = relative(dataDir, logDir).split(sep)
   const moves: SetAsidePlan['moves'] = []
   if (logDir !== dataDir) {
     // A log outside the data directory may be on another disk, to which files cannot be renamed.
-    const logTo = top === '..' ? below(logDir) : join(to, LOG)
+    const logTo = top === '..' ? setAsidePath(logDir, wallMs, why) : join(to, LOG)
     moves.push({ from: logDir, to: logTo, names: await stateFilesIn(logDir) })
   }
   const kept = new Set([top, ...foreignFiles])
@@ -285,36 +275,21 @@ export function repairPathsOf(config: Config): RepairPaths {
 
 export function createRepair(
   config: Config,
-  { clock, log, ask }: { readonly clock: Clock; readonly log: Logger; readonly ask: SendToAgent },
+  services: Pick<RepairOptions, 'clock' | 'log' | 'ask'>,
 ): Repair {
-  const { nodeId: id, nodes, repair: policy } = config
-  return new Repair({
-    paths: repairPathsOf(config),
-    policy,
-    known: { id, nodes, join: config.join },
-    clock,
-    log,
-    ask,
-  })
+  const known = { id: config.nodeId, nodes: config.nodes, join: config.join }
+  return new Repair({ ...services, paths: repairPathsOf(config), policy: config.repair, known })
 }
 
 /**
  * Names in the data directory that are not the node's data. They exist if `raft_dir` is the directory of the
  * configuration file, as in `"raft_dir": "./"`.
  */
-export function foreignFileNames({
-  file,
-  raftDir,
-  server,
-  edge,
-  peers,
-  caKey = file,
-}: Config): readonly string[] {
-  const credentials = peers === null ? [] : Object.values(peers)
-  const signs = server.socket && heartbeatFilesPath(server.socket)
-  const paths = [file, caKey, server.socket, signs, edge.socket, ...credentials].filter(
-    path => path !== null,
-  )
+export function foreignFileNames(config: Config): readonly string[] {
+  const { file, raftDir, server, edge, peers, caKey = file } = config
+  const heartbeats = server.socket && heartbeatFilesPath(server.socket)
+  const sockets = [server.socket, heartbeats, edge.socket].filter(path => path !== null)
+  const paths = [file, caKey, ...sockets, ...Object.values(peers ?? {})]
   return paths.filter(path => dirname(path) === raftDir).map(path => basename(path))
 }
 

@@ -72,9 +72,10 @@ async function moveFiles(
   await disk.syncDirectory(from)
 }
 
-/** Such as `2026-11-23T12-50-44.123Z-log-damaged`: sorts by time, and is a valid name on every file system. */
-export function setAsideName(wallMs: number, why: string): string {
-  return `${new Date(wallMs).toISOString().replaceAll(':', '-')}-${why}`
+/** Such as `damaged/2026-11-23T12-50-44.123Z-log-damaged`: sorts by time, and is a valid name on every file system. */
+export function setAsidePath(parent: string, wallMs: number, why: string): string {
+  const time = new Date(wallMs).toISOString().replaceAll(':', '-')
+  return join(parent, DAMAGED_DIRECTORY, `${time}-${why}`)
 }
 
 /** Name of the latest subdirectory of `damaged/`; empty if there is none. */

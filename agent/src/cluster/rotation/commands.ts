@@ -9,13 +9,13 @@
  * something remains to be done, or that no agent has answered.
  */
 
-import { setTimeout as sleep } from 'node:timers/promises'
 import { Argument, Option } from 'commander'
 import { did, reportChange } from '../../cli/changes.ts'
 import { type ClientRequest, jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
-import { CommandError, EXIT, failure } from '../../cli/command-error.ts'
+import { failure, nullIfUnsettled, unsettled, usageError } from '../../cli/command-error.ts'
 import { type Context, joinLines, printResult, secondsOption } from '../../cli/context.ts'
+import { waitFor } from '../../lib/os/wait.ts'
 import { countOf, firstLines } from '../../lib/pure/format.ts'
 import {
   type Item,
@@ -118,7 +118,7 @@ export function addRotateCommands(program: Command): void {
 async function startRotation(context: Context, parts: Part[], options: Options): Promise<void> {
   const { revoke = false, restart = false, confirm = [] } = options
   if (revoke && parts.length > 0 && !parts.includes('sites')) {
-    throw new CommandError(EXIT.usage, '--revoke needs "sites" among the parts to rotate', null)
+    throw usageError('--revoke needs "sites" among the parts to rotate')
   }
   const request: RotationRequest = { ...(parts.length > 0 && { parts }), revoke, restart, confirm }
   if (context.preview) return preview(context, request)
@@ -191,33 +191,31 @@ async function watchRotation(
   first: RotationStatus,
   { within }: Options,
 ): Promise<void> {
-  let status = first
-  let progressAt = performance.now()
+  let last = first
+  let progressMs = 0
   let hasPrintedWait = false
   let fewestWaiting = Number.POSITIVE_INFINITY
-  while (status.state === 'running' && performance.now() - progressAt < within) {
-    await sleep(POLL_MS)
-    const next = await requestStatus(context, GET_STATUS).catch(error => {
-      if (error instanceof CommandError && error.exitCode === EXIT.unsettled) return status
-      throw error
-    })
 
-    // The rotation has made progress if it has reached a new step, or if the list of things that
-    // the step waits for is shorter than at any earlier poll of this step.
-    const isNewStep = next.step !== status.step || next.since !== status.since
+  // The rotation has made progress if it has reached a new step, or if the list of things that
+  // the step waits for is shorter than at any earlier poll of this step.
+  const waitMs = (next: RotationStatus, waitedMs: number): number => {
+    const isNewStep = next.step !== last.step || next.since !== last.since
     const waitingCount = next.waiting.length || Number.POSITIVE_INFINITY
     if (isNewStep || waitingCount < fewestWaiting) {
-      progressAt = performance.now()
+      progressMs = waitedMs
       fewestWaiting = waitingCount
     }
     if (isNewStep) hasPrintedWait = false
-    status = next
+    last = next
 
-    if (!hasPrintedWait && next.waiting.length > 0 && performance.now() - progressAt > QUIET_MS) {
+    if (!hasPrintedWait && next.waiting.length > 0 && waitedMs - progressMs > QUIET_MS) {
       context.stderr.write(`${joinLines(itemLines('waiting for', next.waiting))}\n`)
       hasPrintedWait = true
     }
+    return next.state === 'running' ? progressMs + within : 0
   }
+  const read = () => requestStatus(context, GET_STATUS).catch(nullIfUnsettled)
+  const status = await waitFor({ first, read, waitMs, pollMs: POLL_MS })
 
   reportChange(context, { summary: statusLines(status), json: status })
   requireComplete(status)
@@ -229,7 +227,6 @@ async function requestStatus({ client }: Context, request: ClientRequest): Promi
 
 /** Sets the exit status: throws unless the rotation has ended and no secret is left. */
 function requireComplete({ state, left }: RotationStatus): void {
-  const unsettled = (message: string) => new CommandError(EXIT.unsettled, message, null)
   if (state === 'running') {
     throw unsettled(
       'not everything is replaced yet. The rotation continues: see "raft-nginx rotate status"',
@@ -274,8 +271,6 @@ function statusLines(status: RotationStatus): string[] {
 }
 
 function itemLines(label: string, items: readonly Item[]): string[] {
-  return firstLines(
-    items.map(({ what, why }) => `${label} ${what}: ${why}`),
-    30,
-  )
+  const lines = items.map(({ what, why }) => `${label} ${what}: ${why}`)
+  return firstLines(lines, 30)
 }

@@ -17,9 +17,8 @@ import type { Config } from '../../platform/settings/config.ts'
 import type { Agent } from '../../server/feature.ts'
 import { ifSiteManagerAway } from '../../server/site-manager/away.ts'
 import { type Item, type Kind, PARTS, type Part } from '../../types/rotation.ts'
-import { nodeFilesOf } from './member.ts'
+import { nodeFilesOf, type Sites } from './member.ts'
 import { isBefore, type Rotation } from './plan.ts'
-import type { Sites } from './sites.ts'
 
 /** What a rotation needs from other features. */
 export interface Needs {
@@ -79,7 +78,7 @@ export async function secretsLeftToOperator(
       ? await sites.call('formerRootWarning', rootReplacedBy).catch(ifSiteManagerAway(() => []))
       : []
   // `unrenewedCertificates` lists the certificates that the cluster does not renew, so their keys
-  // stay the same. Without the fleet, one item stands for these and the root.
+  // stay the same. Without the site manager, one item stands for these and the root.
   const imports = hasSites
     ? await sites.call('unrenewedCertificates', isPastSites).then(
         items => unconfirmed('imports', items),
@@ -122,8 +121,7 @@ async function configSyncKeyFiles(
   { config, node }: Pick<Agent, 'config' | 'node'>,
   index: number,
 ): Promise<Item[]> {
-  // Config sync is the feature that distributes nginx files. Its settings are called `structure`,
-  // and it stores each file as a key below `prefix`.
+  // Config sync stores each file as a key below `prefix`.
   const { enabled, prefix } = config.structure
   if (!enabled) return []
   const bytes = Buffer.from(prefix)

@@ -13,8 +13,10 @@
 
 import { existsSync } from 'node:fs'
 import { obtainKey } from '../../access/key-file/feature.ts'
+import type { Calls } from '../../lib/children/calls.ts'
 import { oneAtATime } from '../../lib/os/one-at-a-time.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
+import type { SiteSecrets } from '../../platform/offers.ts'
 import type { Config } from '../../platform/settings/config.ts'
 import type { Agent } from '../../server/feature.ts'
 import type { MemberReport } from '../../types/rotation.ts'
@@ -28,7 +30,6 @@ import {
   trustCa,
 } from './node-files.ts'
 import { isBefore, isRunning, partOf, type Rotation, type Step, stepIdOf } from './plan.ts'
-import type { Sites } from './sites.ts'
 
 const BARRIER_MS = 2_000
 /**
@@ -143,5 +144,19 @@ export class RotationMember {
     const lacksKey = step === 'ca-share' && isVoter && !existsSync(files.caKey)
     const problem = lacksKey ? "it has not fetched the new CA's key yet: see its log" : null
     return { problem, hasSecret: hasCaKey(files, ca) }
+  }
+}
+
+// Reaches the secrets of the sites' certificates, which the site manager keeps.
+
+/** A call rejects with `SiteManagerAway` while the site manager does not run. The step then waits, and shows that as its reason. */
+export type Sites = Calls<SiteSecrets>
+
+/** Null if the engine stores no certificates. */
+export function sitesOf(agent: Pick<Agent, 'engine' | 'siteManager'>): Sites | null {
+  if (agent.engine.kind !== 'keys') return null
+  return {
+    call: (method, ...args) =>
+      agent.siteManager.call('siteSecrets', method, args) as Promise<never>,
   }
 }

@@ -133,15 +133,8 @@ export function newRotation(
   const { asked, parts, revoke } = scope
   const wasPastReturn = previous !== null && isPastPointOfNoReturn(previous)
   const blank = { isCancelled: false, wasPastReturn, keyId: null, thumbprint: null, removed: [] }
-  return {
-    ...start,
-    asked,
-    parts,
-    revoke,
-    step: firstStep(scope, STEPS),
-    ...blank,
-    confirmed: [],
-  }
+  const step = firstStep(scope, STEPS)
+  return { ...start, asked, parts, revoke, step, ...blank, confirmed: [] }
 }
 
 /** Returns the rotation with these kinds of secrets marked as confirmed by the operator. */
@@ -229,12 +222,8 @@ export function evaluateReports(
   // The steps from `ca-trust` to `key-share` depend on a new secret that the leader has created:
   // the CA's key, or the key file's. `hasSecret` says that a member holds it.
   const needsSecret = isBefore('ca-keys', rotation.step) && isBefore(rotation.step, 'key-switch')
-  if (
-    needsSecret &&
-    responses.every(({ report }) => report?.at === position && !report.hasSecret)
-  ) {
-    return 'lost'
-  }
+  const lacksIt = ({ report }: MemberStepResponse) => report?.at === position && !report.hasSecret
+  if (needsSecret && responses.every(lacksIt)) return 'lost'
   return responses.flatMap(response => {
     const why = problemOf(response, position)
     return why === null ? [] : [{ what: `member ${response.id}`, why }]

@@ -30,6 +30,7 @@ import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Cancel } from '../../lib/os/clock.ts'
 import { fingerprintOf } from '../../lib/os/key-pairs.ts'
+import { withoutOverlap } from '../../lib/os/one-at-a-time.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
@@ -56,7 +57,7 @@ import {
   possibleParts,
   secretsLeftToOperator,
 } from './left-overs.ts'
-import { RotationMember } from './member.ts'
+import { RotationMember, sitesOf } from './member.ts'
 import {
   isPastPointOfNoReturn,
   isReplaced,
@@ -70,7 +71,6 @@ import {
   withRevocation,
 } from './plan.ts'
 import { secretsProblems } from './problems.ts'
-import { sitesOf } from './sites.ts'
 import { takeStep } from './steps.ts'
 
 const TICK_MS = 250
@@ -113,17 +113,14 @@ export class Rotator {
   /** @returns a function that stops the rotator */
   run(): Cancel {
     const { node, clock } = this.#agent
-    let isBusy = false
     let endedAt = 0
-    return clock.every(TICK_MS, () => {
+    const leadIfDue = async (): Promise<void> => {
       const { role, ready } = node.status()
-      if (isBusy || role !== 'leader' || !ready || clock.now() < endedAt + this.#pauseMs) return
-      isBusy = true
-      void this.#lead().then(() => {
-        isBusy = false
-        endedAt = clock.now()
-      })
-    })
+      if (role !== 'leader' || !ready || clock.now() < endedAt + this.#pauseMs) return
+      await this.#lead()
+      endedAt = clock.now()
+    }
+    return clock.every(TICK_MS, withoutOverlap(leadIfDue))
   }
 
   async status(): Promise<RotationStatus> {
@@ -171,14 +168,13 @@ export class Rotator {
    */
   async revoke(): Promise<RotationStatus> {
     const { revocable = [] } = (await this.#needs.sites?.call('progress')) ?? {}
-    const next = await this.#change(current => {
+    return this.#update(current => {
       const hasAny = revocable.length > 0 || current?.parts.includes('sites')
       if (current !== null && hasAny) return withRevocation(current)
       throw new LedgerRefused(
         "there is nothing to revoke: no rotation has replaced a site's certificate",
       )
     })
-    return this.#describe(next)
   }
 
   /**
@@ -186,15 +182,14 @@ export class Rotator {
    * replace, are newer than the theft.
    */
   async confirm(kinds: readonly Kind[]): Promise<RotationStatus> {
-    const next = await this.#change(current => {
+    return this.#update(current => {
       if (current !== null) return withConfirmed(current, kinds)
       throw new LedgerRefused('no secrets have been replaced: run "raft-nginx rotate" first')
     })
-    return this.#describe(next)
   }
 
   async cancel(): Promise<RotationStatus> {
-    const next = await this.#change(current => {
+    return this.#update(current => {
       if (!isRunning(current)) throw new LedgerRefused('no rotation is under way')
       // The point of no return is passed while the members are switching to the new CA.
       if (!isPastPointOfNoReturn(current)) return { ...current, isCancelled: true }
@@ -202,7 +197,10 @@ export class Rotator {
         'the members are switching to the new CA, so the rotation cannot be cancelled: see "raft-nginx rotate status"',
       )
     })
-    return this.#describe(next)
+  }
+
+  async #update(plan: (current: Rotation | null) => Rotation): Promise<RotationStatus> {
+    return this.#describe(await this.#change(plan))
   }
 
   /** Stores the state that `plan` computes from the current one, and retries after a conflict. */

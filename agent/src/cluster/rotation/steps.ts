@@ -20,7 +20,7 @@ import { nextFile } from '../../store/peers/credentials.ts'
 import type { Item } from '../../types/rotation.ts'
 import { certifyNodeKey, newCa, nextCertificateSubject } from '../join/feature.ts'
 import { certificateEdits, finishCaChangeEdits } from './ledger-lines.ts'
-import { type MemberAgent, nodeFilesOf } from './member.ts'
+import { type MemberAgent, nodeFilesOf, type Sites } from './member.ts'
 import {
   adaptToMembers,
   atNextStep,
@@ -31,7 +31,6 @@ import {
   type Rotation,
   type RotationStart,
 } from './plan.ts'
-import type { Sites } from './sites.ts'
 
 /** What the steps need from the leader's agent. */
 export interface LeaderAgent extends Pick<MemberAgent, 'config' | 'ledger' | 'node'> {

@@ -7,6 +7,7 @@
 
 import { type HttpResponse, sendRequest, targetOf } from '../../lib/os/http-request.ts'
 import { messageOf } from '../../lib/pure/error-message.ts'
+import { groupBy } from '../../lib/pure/group-by.ts'
 import type { Logger } from '../../lib/pure/logger.ts'
 
 export type Attributes = Readonly<Record<string, string | number>>
@@ -118,33 +119,38 @@ async function post(url: URL, body: string, redirects = 0): Promise<HttpResponse
 
 /** Builds the OTLP request, with the spans grouped by service and node. */
 function encode(spans: readonly Span[], cluster: string): object {
-  const sources = new Map<
-    string,
-    { resource: object; scopeSpans: [{ scope: object; spans: object[] }] }
-  >()
-  for (const { service, node, kind, start, end, attributes, failed, ...names } of spans) {
-    const key = `${service} ${node}`
-    const source = sources.get(key) ?? {
-      resource: {
-        attributes: keyValues({
-          'service.name': service,
-          'service.namespace': cluster,
-          'service.instance.id': node,
-        }),
-      },
-      scopeSpans: [{ scope: { name: 'raft-nginx' }, spans: [] }],
+  const sources = groupBy(spans, ({ service, node }) => `${service} ${node}`)
+  const resourceSpans = [...sources.values()].map(group => {
+    const { service, node } = group[0] as Span
+    const source = {
+      'service.name': service,
+      'service.namespace': cluster,
+      'service.instance.id': node,
     }
-    sources.set(key, source)
-    source.scopeSpans[0].spans.push({
-      ...names,
-      kind: KINDS[kind],
-      startTimeUnixNano: nanoseconds(start),
-      endTimeUnixNano: nanoseconds(end),
-      attributes: keyValues(attributes),
-      ...(failed && { status: { code: STATUS_ERROR } }),
-    })
+    const scopeSpans = [{ scope: { name: 'raft-nginx' }, spans: group.map(encodeSpan) }]
+    return { resource: { attributes: keyValues(source) }, scopeSpans }
+  })
+  return { resourceSpans }
+}
+
+function encodeSpan({
+  service,
+  node,
+  kind,
+  start,
+  end,
+  attributes,
+  failed,
+  ...names
+}: Span): object {
+  return {
+    ...names,
+    kind: KINDS[kind],
+    startTimeUnixNano: nanoseconds(start),
+    endTimeUnixNano: nanoseconds(end),
+    attributes: keyValues(attributes),
+    ...(failed && { status: { code: STATUS_ERROR } }),
   }
-  return { resourceSpans: [...sources.values()] }
 }
 
 function keyValues(attributes: Attributes): object[] {

@@ -16,6 +16,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { Allowance } from '../../lib/pure/allowance.ts'
 import type { WriteOutcome } from '../../store/api/node-api.ts'
 import type { LogStore } from '../../store/log/log-store.ts'
 import type { Span, SpanExporter } from './exporter.ts'
@@ -64,20 +65,18 @@ interface DiskWrite {
 export class Tracer {
   readonly #exporter: SpanExporter
   readonly #node: string
-  readonly #perSecondMax: number
+  /** Limits the traces, because any client can ask for one. */
+  readonly #allowance: Allowance
   /** The tracing headers that `readHead` has found for each request. */
   readonly #fastHeaders = new WeakMap<Request, Headers>()
   /** The handler's span of each request that is being traced. */
   readonly #traced = new WeakMap<Request, SpanContext>()
   readonly #diskWrites: DiskWrite[] = []
-  /** The current second by the monotonic clock, and the number of traces requested in it. */
-  #second = 0
-  #tracesInSecond = 0
 
   constructor(exporter: SpanExporter, node: string, perSecondMax: number) {
     this.#exporter = exporter
     this.#node = node
-    this.#perSecondMax = perSecondMax
+    this.#allowance = new Allowance({ perSecond: perSecondMax, burst: perSecondMax }, performance)
   }
 
   /** Times the writes of this log from now on, by wrapping its `persist`. */
@@ -127,7 +126,7 @@ export class Tracer {
     const { traceparent = '', 'x-raft-trace': gatewayHeader } =
       this.#fastHeaders.get(request) ?? request.headers
     const [, traceId, spanId] = TRACEPARENT.exec(String(traceparent)) ?? []
-    if (traceId === undefined || spanId === undefined || !this.#admitTrace()) return handle()
+    if (traceId === undefined || spanId === undefined || !this.#allowance.take()) return handle()
 
     const start = performance.now()
     const client = { traceId, spanId, offset: Date.now() - start }
@@ -142,12 +141,8 @@ export class Tracer {
         'http.route': route,
         'http.response.status_code': status,
       }
-      const span = {
-        kind: 'server',
-        attributes,
-        failed: status >= 500,
-        end: performance.now(),
-      } as const
+      const end = performance.now()
+      const span = { kind: 'server', attributes, failed: status >= 500, end } as const
       this.#emit(gateway, { ...span, spanId: handler.spanId, name: `${method} ${route}`, start })
       if (node === undefined) return
       // The gateway's span begins when nginx received the request. The clock of nginx's host may be
@@ -184,14 +179,8 @@ export class Tracer {
       'raft.outcome': outcome.kind,
       ...(position && { 'raft.index': position.index, 'raft.term': position.term }),
     }
-    this.#emit(parent, {
-      spanId: commit.spanId,
-      name: 'commit',
-      start,
-      end,
-      attributes,
-      failed: !position,
-    })
+    const span = { spanId: commit.spanId, name: 'commit', start, end }
+    this.#emit(parent, { ...span, attributes, failed: !position })
 
     if (position === null) return
     const write = await this.#diskWriteOf(position.index)
@@ -233,17 +222,6 @@ export class Tracer {
       start: span.start + parent.offset,
       end: span.end + parent.offset,
     })
-  }
-
-  /**
-   * Whether one more trace is allowed in this second. There is a limit because any client can ask
-   * for a trace.
-   */
-  #admitTrace(): boolean {
-    const second = Math.floor(performance.now() / 1000)
-    if (second !== this.#second) this.#tracesInSecond = 0
-    this.#second = second
-    return ++this.#tracesInSecond <= this.#perSecondMax
   }
 }
 

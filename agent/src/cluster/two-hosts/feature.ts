@@ -28,18 +28,13 @@ import {
   takeoverRequest,
   takeoverStatus,
 } from './api-types.ts'
-import { incarnationDigest, recordedTakeovers } from './declarations.ts'
+import { createStandingAsker, incarnationDigest, recordedTakeovers } from './declarations.ts'
 import { TakeoverRefused } from './plan.ts'
-import { createStandingAsker } from './standing.ts'
-import { Survivor } from './survivor.ts'
+import { previewTakeover, type SurvivorOptions, takeOver } from './survivor.ts'
 import { TakeoverDetector } from './takeover-detector.ts'
-import { LeadershipHandover, WithoutNginxRecorder } from './without-nginx.ts'
+import { LeadershipHandover, withoutNginxRecorder } from './without-nginx.ts'
 
-export interface TwoHosts {
-  /** Previews and performs a takeover by this node. */
-  readonly survivor: Survivor
-  /** Detects that another voter has taken over, or that a removed host has returned. */
-  readonly lookout: TakeoverDetector
+export interface TwoHosts extends SurvivorOptions {
   /**
    * Returns what this node tells other hosts: whether it has a leader, and the takeovers it knows.
    */
@@ -70,7 +65,7 @@ const ROUTES: readonly RouteOf<TwoHosts>[] = [
       schema: takeoverPlan,
     },
     examples: [{ name: 'with a majority', status: 409 }],
-    handle: ({ survivor }, { target }) => survivor.preview(target.query.has('force')),
+    handle: (service, { target }) => previewTakeover(service, target.query.has('force')),
   }),
   route(`POST ${TAKEOVER_PATH}`, {
     ...TAKEOVER,
@@ -82,19 +77,12 @@ const ROUTES: readonly RouteOf<TwoHosts>[] = [
       504: { description: 'This node does not lead yet. Repeating the request is safe.' },
     },
     examples: [{ name: 'with a majority', body: { node: 'node0' }, status: 409 }],
-    async handle({ survivor }, { api, body: { node, force } }) {
+    async handle(service, { api, body: { node, force } }) {
       const { id } = api.node.status()
       if (node !== id)
         throw new TakeoverRefused(`the takeover is meant for ${node}, but this node is ${id}`)
-      const plan = await survivor.takeOver(force)
-      return (
-        plan ??
-        refuse(
-          504,
-          'COMMIT_UNKNOWN',
-          `the takeover has begun, but ${id} is not the leader yet: see raft-nginx status`,
-        )
-      )
+      const pending = `the takeover has begun, but ${id} is not the leader yet: see raft-nginx status`
+      return (await takeOver(service, force)) ?? refuse(504, 'COMMIT_UNKNOWN', pending)
     },
   }),
   // A removed host and the survivor no longer accept each other as members, so this route must work without any
@@ -124,23 +112,24 @@ export const TWO_HOSTS: Feature<TwoHosts> = {
     // An edge, which is a gateway outside the Raft cluster, cannot take over. So the feature is off there.
     if (takeover === undefined) return null
     const ask = createStandingAsker(config)
-    const detector = new TakeoverDetector({ agent, takeover, ask })
+    const options = { agent, takeover, ask }
+    const detector = new TakeoverDetector(options)
     await detector.start()
 
-    // If this voter has no nginx, `recorder` notes that fact in the ledger. If such a voter is elected leader,
+    // If this voter has no nginx, `updateRecord` notes that fact in the ledger. If such a voter is elected leader,
     // `handover` transfers the leadership to a gateway.
-    const recorder = new WithoutNginxRecorder(agent)
+    const updateRecord = withoutNginxRecorder(agent)
     const handover = config.withoutNginx ? new LeadershipHandover(agent) : null
     const tick = (): void => {
-      recorder.tick()
+      updateRecord()
       void detector.tick()
       void handover?.tick()
     }
     untilStopping(agent, clock.every(TICK_MS, tick))
 
     return {
-      lookout: detector,
-      survivor: new Survivor({ agent, takeover, lookout: detector, ask }),
+      ...options,
+      detector,
       standing() {
         const { index, term } = engine.stateMachine.applied()
         return {
@@ -160,14 +149,14 @@ export const TWO_HOSTS: Feature<TwoHosts> = {
   status: {
     field: 'takeover',
     schema: takeoverStatus,
-    of: ({ lookout: detector }) => ({ problems: detector.problems() }),
+    of: ({ detector }) => ({ problems: detector.problems() }),
   },
-  readiness({ lookout: detector }) {
+  readiness({ detector }) {
     // There is a problem if another voter's takeover has removed this node.
     const problem = detector.ownRemovalProblem()
     return problem && { name: 'takeover', ready: false, detail: problem.risk }
   },
-  metrics({ lookout: detector }, into) {
+  metrics({ detector }, into) {
     const help =
       '1 while a host that a takeover has removed runs with its old data, be it this one.'
     into.gauge('takeover_problem', help, Number(detector.problems().length > 0))

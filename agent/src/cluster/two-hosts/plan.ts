@@ -8,7 +8,7 @@ import { FLOOR_LEVEL } from '../../lib/pure/releases.ts'
 import { type Configuration, isVoter, type Member, voterSetsOf } from '../../raft/configuration.ts'
 import { asLogIndex, asTerm, type NodeId } from '../../raft/types.ts'
 import type { Remains } from '../../store/node/takeover.ts'
-import type { StandingReply } from './standing.ts'
+import type { StandingReply } from './declarations.ts'
 
 /** A takeover was refused, and nothing was changed. The message is for the operator. */
 export class TakeoverRefused extends Error {
@@ -48,12 +48,8 @@ export function otherMembersInLog({ configurations }: Remains, self: NodeId): Me
  * Checks that a takeover is needed and safe, and returns the members to remove and to keep.
  * @throws TakeoverRefused
  */
-export function planRemovals({
-  self,
-  remains: ownLog,
-  answers,
-  isForced,
-}: TakeoverInput): Removals {
+export function planRemovals(input: TakeoverInput): Removals {
+  const { self, remains: ownLog, answers, isForced } = input
   const { configurations } = ownLog
   const newest = configurations.at(-1)
   if (newest === undefined || !isVoter(newest, self)) {

@@ -31,13 +31,14 @@ import type { FeatureProblem } from '../../types/problems.ts'
 import { readJsonFile, removeIfPresent } from '../repair/repair-files.ts'
 import { type Declaration, declaration } from './api-types.ts'
 import {
+  type AskStanding,
   incarnationDigest,
   isAheadOf,
   isSignedBy,
   type LostVoter,
   recordedTakeovers,
+  type StandingReply,
 } from './declarations.ts'
-import type { AskStanding, StandingReply } from './standing.ts'
 import { returnedHostProblem, secondClusterProblem, supersededProblem } from './words.ts'
 
 /**

@@ -1,9 +1,11 @@
 /**
  * Supports a voter without nginx, which a cluster with two gateways adds as its third vote.
- * `WithoutNginxRecorder` records in the ledger that such a voter is no gateway.
+ * `withoutNginxRecorder` records in the ledger that such a voter is no gateway.
  * `LeadershipHandover` makes the voter give up the leadership as soon as a gateway can lead.
  */
+
 import { z } from 'zod'
+import { pauseAfter } from '../../lib/pure/backoff.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import { isGateway } from '../../platform/gather/gather.ts'
 import { askAgent } from '../../platform/gather/members.ts'
@@ -19,61 +21,50 @@ import { NOTICE } from '../../store/api/notices.ts'
  * record named `WITHOUT_NGINX + id` for each. If a member's record does not match its own
  * configuration, the member sends the leader a notice (a small message). The notice's second byte
  * is 1 if the member has no nginx.
+ * @returns a function that does so. Call it regularly
  */
-export class WithoutNginxRecorder {
-  readonly #agent: Agent
-
-  constructor(agent: Agent) {
-    this.#agent = agent
-    agent.peers.onNotice((from, notice) => {
-      if (notice[0] === NOTICE.withoutNginx) this.#mark(from, notice[1] === 1)
-    })
-  }
-
-  /**
-   * Has the leader update this node's record if it does not match the node's configuration. Call it
-   * regularly.
-   */
-  tick(): void {
-    const { config, node, peers } = this.#agent
+export function withoutNginxRecorder(agent: Agent): () => void {
+  const { config, node, peers } = agent
+  peers.onNotice((from, notice) => {
+    if (notice[0] === NOTICE.withoutNginx) mark(agent, from, notice[1] === 1)
+  })
+  return () => {
     const { id, leader, members } = node.status()
     const self = members.find(member => member.id === id)
     if (self === undefined || self.withoutNginx === config.withoutNginx) return
     if (leader === null) return
     const isWithout = config.withoutNginx === true
-    if (leader === id) this.#mark(id, isWithout)
+    if (leader === id) mark(agent, id, isWithout)
     else peers.notify(leader, Uint8Array.of(NOTICE.withoutNginx, Number(isWithout)))
-  }
-
-  /**
-   * Writes or deletes a member's record on the leader, and deletes the records of former members.
-   * If that fails, the member's next `tick` sends another notice.
-   */
-  #mark(id: NodeId, isWithout: boolean): void {
-    const { node, ledger, engine } = this.#agent
-    if (node.status().role !== 'leader') return
-    const { members } = decodeConfiguration(engine.stateMachine.applied().configuration)
-    // The record holds the id of the member's data directory (its incarnation), so that it does not
-    // apply to a later member with the same name.
-    const incarnation = members.find(member => member.id === id)?.incarnation
-    if (!incarnation) return
-
-    const edits: LedgerEdit[] = [...ledger.list(WITHOUT_NGINX).keys()]
-      .filter(name => members.every(member => member.id !== name))
-      .map(name => ({ name: WITHOUT_NGINX + name, value: null }))
-    edits.push({ name: WITHOUT_NGINX + id, value: isWithout ? incarnation : null })
-    // The ledger is part of Raft's configuration, so it is edited like the members.
-    void node.changeMembership({ kind: 'ledger', ledger: edits })
   }
 }
 
 /**
- * The initial delay before this node gives up the leadership. The delay doubles, up to
- * `WAIT_MS_MAX`, whenever the node becomes leader again within `BACKOFF_RESET_MS` of its last
+ * Writes or deletes a member's record on the leader, and deletes the records of former members.
+ * If that fails, the member sends another notice.
+ */
+function mark({ node, ledger, engine }: Agent, id: NodeId, isWithout: boolean): void {
+  if (node.status().role !== 'leader') return
+  const { members } = decodeConfiguration(engine.stateMachine.applied().configuration)
+  // The record holds the id of the member's data directory (its incarnation), so that it does not
+  // apply to a later member with the same name.
+  const incarnation = members.find(member => member.id === id)?.incarnation
+  if (!incarnation) return
+
+  const edits: LedgerEdit[] = [...ledger.list(WITHOUT_NGINX).keys()]
+    .filter(name => members.every(member => member.id !== name))
+    .map(name => ({ name: WITHOUT_NGINX + name, value: null }))
+  edits.push({ name: WITHOUT_NGINX + id, value: isWithout ? incarnation : null })
+  // The ledger is part of Raft's configuration, so it is edited like the members.
+  void node.changeMembership({ kind: 'ledger', ledger: edits })
+}
+
+/**
+ * The delay before this node gives up the leadership. It doubles
+ * whenever the node becomes leader again within `BACKOFF_RESET_MS` of its last
  * transfer.
  */
-const FIRST_WAIT_MS = 1_000
-const WAIT_MS_MAX = 300_000
+const DELAY = { firstMs: 1_000, maxMs: 300_000 }
 const BACKOFF_RESET_MS = 120_000
 /**
  * A gateway gets the leadership only if its agent has run this long, so that an agent that keeps
@@ -93,7 +84,7 @@ const gatewayStatus = z.object({
  */
 export class LeadershipHandover {
   readonly #agent: Pick<Agent, 'node' | 'peers' | 'clock' | 'logger'>
-  #waitMs = FIRST_WAIT_MS
+  #termsInARow = 0
   /** The time of the next transfer, or null while this node does not lead. */
   #dueAt: number | null = null
   #transferredAt = Number.NEGATIVE_INFINITY
@@ -120,7 +111,7 @@ export class LeadershipHandover {
     // for example because its disk is full.
     const next = candidates[this.#transfers % candidates.length]
     if (next === undefined) {
-      this.#dueAt = clock.now() + FIRST_WAIT_MS
+      this.#dueAt = clock.now() + DELAY.firstMs
       return
     }
 
@@ -133,8 +124,8 @@ export class LeadershipHandover {
 
   #nextWait(): number {
     const isBackoffOver = this.#agent.clock.now() - this.#transferredAt > BACKOFF_RESET_MS
-    this.#waitMs = isBackoffOver ? FIRST_WAIT_MS : Math.min(2 * this.#waitMs, WAIT_MS_MAX)
-    return this.#waitMs
+    this.#termsInARow = isBackoffOver ? 1 : this.#termsInARow + 1
+    return pauseAfter(this.#termsInARow, DELAY)
   }
 
   /** Returns the gateways that are ready and reach every voter that this node reaches. */

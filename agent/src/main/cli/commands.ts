@@ -10,7 +10,7 @@ import {
 import type { Command } from '../../cli/command.ts'
 import { addContextCommands } from '../../cluster/contexts/commands.ts'
 import { addEdgeCommands } from '../../cluster/edges/commands.ts'
-import { addEnrolCommands, addTlsCommands } from '../../cluster/join/commands.ts'
+import { addJoinCommands, addTlsCommands } from '../../cluster/join/commands.ts'
 import { addRotateCommands } from '../../cluster/rotation/commands.ts'
 import { addTakeoverCommands } from '../../cluster/two-hosts/commands.ts'
 import { addAgentCommands, type Services } from '../../host/agent-commands.ts'
@@ -42,7 +42,7 @@ export function addCommands(program: Command, services: Services): void {
   program.commandsGroup('History:')
   addHistoryCommands(program)
   program.commandsGroup('Cluster:')
-  addEnrolCommands(program)
+  addJoinCommands(program)
   addStatusSection(program)
   addEdgeCommands(program)
   addTakeoverCommands(program)

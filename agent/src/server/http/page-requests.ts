@@ -4,7 +4,7 @@
  *
  * - The page speaks to its own origin only, so a follower forwards writes of keys, where it would answer 421.
  * - Through a gateway, an operator's token opens the operators' routes that the page needs (`forPage`): not tokens,
- *   backups, enrolment or the keys of certificates.
+ *   backups, joining or the keys of certificates.
  *
  * What must never happen: a request through a gateway is served without such a token, whatever `anonymous` may do.
  */

@@ -9,7 +9,7 @@ import { sendAsNode } from '../../../src/cli/local-agent.ts'
 import { type Ca, certifyNodeKey, newCa, readCa } from '../../../src/cluster/join/ca.ts'
 import { joiningAddress } from '../../../src/cluster/join/cli/addresses.ts'
 import { createJoinToken, parseJoinToken } from '../../../src/cluster/join/join-token.ts'
-import { CA_KEY_PATH, ENROLMENT_PATH, signStatement } from '../../../src/cluster/join/messages.ts'
+import { APPLICATION_PATH, CA_KEY_PATH, signStatement } from '../../../src/cluster/join/messages.ts'
 import { assert } from '../../../src/lib/pure/assert.ts'
 import { type SendToAgent, sendToOperatorPort } from '../../../src/platform/agent-client.ts'
 import { FEATURE_LEVEL } from '../../../src/raft/configuration.ts'
@@ -168,7 +168,7 @@ t.test('no secret crosses the network, and a changed answer is refused', async t
   const answers: string[] = []
   let limit = ':301'
   const proxy = await speaker(t, ({ body }, answer) => {
-    const request = { method: 'POST', path: ENROLMENT_PATH, signal: AbortSignal.timeout(60_000) }
+    const request = { method: 'POST', path: APPLICATION_PATH, signal: AbortSignal.timeout(60_000) }
     void sendToOperatorPort(first, request, body).then(real => {
       answers.push(real.body)
       answer(real.status, real.body.replace(':300}', `${limit}}`))

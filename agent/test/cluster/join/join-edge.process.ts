@@ -5,7 +5,11 @@ import t from 'tap'
 import { DEFAULT_SHAPE, placeOf } from '../../../../scripts/lib/layout.ts'
 import { parseAddress } from '../../../src/cluster/join/cli/addresses.ts'
 import { sendApplication } from '../../../src/cluster/join/cli/apply.ts'
-import { type ApplicationFields, EdgeContact } from '../../../src/cluster/join/cli/edge-contact.ts'
+import {
+  type ApplicationFields,
+  applyAsEdge,
+  contactVoter,
+} from '../../../src/cluster/join/cli/edge-contact.ts'
 import { parseJoinToken } from '../../../src/cluster/join/join-token.ts'
 import { createKeyPair, keyText } from '../../../src/lib/os/key-pairs.ts'
 import { assert } from '../../../src/lib/pure/assert.ts'
@@ -65,8 +69,8 @@ async function applyAt(
   wish: Partial<ApplicationFields>,
   key = createTreeKey(),
 ) {
-  const contact = await EdgeContact.open(parseAddress(at), tokenOf(text), { timeoutMs: 120_000 })
-  return contact.sendApplication({ step: 'join', names: ['e'], address: null, ...wish }, key).then(
+  const contact = await contactVoter(parseAddress(at), tokenOf(text), { timeoutMs: 120_000 })
+  return applyAsEdge(contact, { step: 'join', names: ['e'], address: null, ...wish }, key).then(
     ({ node }) => node,
     (error: Error) => error.message,
   )

@@ -93,8 +93,8 @@ t.test('only a declaration of its own voter about its own data fences a node', a
       ledger: { get: (name: string) => (name.startsWith('member/') ? line : null) },
     } as unknown as TakeoverDetectorOptions['agent']
     const takeover = { isFenced: false }
-    const lookout = new TakeoverDetector({ agent, takeover, ask: async () => null })
-    await lookout.fenceIfRemoved(answerOf({ node: by, takeovers: [claim] }))
+    const detector = new TakeoverDetector({ agent, takeover, ask: async () => null })
+    await detector.fenceIfRemoved(answerOf({ node: by, takeovers: [claim] }))
     return takeover.isFenced
   }
   t.ok(await isFencedBy('b', 'a'))

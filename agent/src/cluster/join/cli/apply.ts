@@ -13,8 +13,8 @@ import { parseEndpoint } from '../../../cli/endpoint.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import { isTokenForCa, type JoinToken, tokenProof } from '../join-token.ts'
 import {
+  APPLICATION_PATH,
   type Application,
-  ENROLMENT_PATH,
   isValidSignature,
   provenMessage,
   type Welcome,
@@ -49,7 +49,7 @@ export async function sendApplication(
   application: Omit<Application, 'token'>,
 ): Promise<Welcome> {
   const message = JSON.stringify({ ...application, token: token.id.toString('base64url') })
-  const request = jsonRequest('POST', ENROLMENT_PATH, {
+  const request = jsonRequest('POST', APPLICATION_PATH, {
     message,
     // The proof is the message's signature. The token's secret itself is not sent.
     proof: tokenProof(token, message),

@@ -7,11 +7,12 @@
  * The voter answers each request of the new edge with an `EdgeWelcome`. Its answer to the step
  * `check`, which changes nothing yet, is called the `offer`.
  */
+
 import { randomBytes } from 'node:crypto'
 import { createServer } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { InvalidArgumentError } from 'commander'
-import { CommandError, EXIT } from '../../../cli/command-error.ts'
+import { unsettled } from '../../../cli/command-error.ts'
 import { addressText, type HostPort, listen, parseHostPort } from '../../../lib/os/sockets.ts'
 import { isLoopback } from '../../../platform/settings/cross-checks.ts'
 import { FEED_PORT } from '../../../platform/settings/tree.ts'
@@ -108,7 +109,7 @@ export interface VoterAddresses {
  */
 export async function reachVoters(
   { voters, via }: EdgeWelcome,
-  { port: joinPort }: EdgeContact,
+  { ports: [joinPort] }: EdgeContact,
 ): Promise<VoterAddresses> {
   const addressOf = async ({ id, address }: (typeof voters)[number]): Promise<string> => {
     // If the join request went to this voter's feed port, that address (`joinPort.to`) is already known to work.
@@ -122,35 +123,26 @@ export async function reachVoters(
     )
   }
 
-  const findAll = () => Promise.allSettled(voters.map(addressOf))
-  let results = await findAll()
-  const problemsOf = () =>
-    results.flatMap((result, index) =>
-      result.status === 'rejected'
-        ? `${voters[index]?.id}: ${unreachableReason(result.reason)}`
-        : [],
+  const reached = new Map<string, string>()
+  const tryAll = async (): Promise<string[]> => {
+    const problems = voters.map(voter =>
+      addressOf(voter).then(
+        address => void reached.set(voter.id, address),
+        error => `${voter.id}: ${unreachableReason(error)}`,
+      ),
     )
-  if (problemsOf().some(problem => /refused/i.test(problem)))
-    results = await sleep(PORT_OPENING_MS).then(findAll)
-  const problems = problemsOf()
-
-  if (problems.length === voters.length) {
-    const lines = [
-      'this host cannot reach the feed port of any voter',
-      ...problems.map(problem => `  ${problem}`),
-    ]
-    const message = `${lines.join('\n')}\n${FEED_PORT_ADVICE}. Nothing was changed`
-    throw new CommandError(EXIT.unsettled, message, null)
+    return (await Promise.all(problems)).filter(problem => problem !== undefined)
   }
 
-  const reached = voters.flatMap(({ id }, index) => {
-    const result = results[index]
-    return result?.status === 'fulfilled' ? [[id, result.value] as const] : []
-  })
+  let problems = await tryAll()
+  if (problems.some(problem => /refused/i.test(problem)))
+    problems = await sleep(PORT_OPENING_MS).then(tryAll)
+  if (problems.length === voters.length) {
+    const lines = ['this host cannot reach the feed port of any voter', ...problems].join('\n  ')
+    throw unsettled(`${lines}\n${FEED_PORT_ADVICE}. Nothing was changed`)
+  }
+
   const advice =
     'If that voter is running, open its port in the firewall, or set its tree.address to an address that edges can reach'
-  return {
-    reached: new Map(reached),
-    notes: problems.map(problem => `WARNING: the voter ${problem}. ${advice}`),
-  }
+  return { reached, notes: problems.map(problem => `WARNING: the voter ${problem}. ${advice}`) }
 }

@@ -10,10 +10,11 @@
 import { type KeyObject, randomInt } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from 'node:tls'
-import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
+import { CommandError, EXIT, failure, unsettled } from '../../../cli/command-error.ts'
+import { timeText } from '../../../lib/os/clock.ts'
 import { publicKeyText } from '../../../lib/os/key-pairs.ts'
-import type { HostPort } from '../../../lib/os/sockets.ts'
-import { addressText } from '../../../lib/os/sockets.ts'
+import { addressText, type HostPort } from '../../../lib/os/sockets.ts'
+import { waitFor } from '../../../lib/os/wait.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import { problemDetail, sendToOperatorPort } from '../../../platform/agent-client.ts'
@@ -28,10 +29,9 @@ import {
   signEdgeApplication,
 } from '../edge-messages.ts'
 import { type JoinToken, readTokenFacts, tokenProof } from '../join-token.ts'
-import { ENROLMENT_PATH, type ProvenMessage, provenMessage } from '../messages.ts'
+import { APPLICATION_PATH, provenMessage } from '../messages.ts'
 import { connectAndGetLocalIp, DEFAULT_PORT, unreachableReason } from './addresses.ts'
 import { verifiedWelcome } from './apply.ts'
-import { timeText } from './invitation.ts'
 
 const RETRY_MS = 250
 /**
@@ -66,121 +66,96 @@ interface VoterPort {
 /** The port is open, but speaks another protocol. */
 class OtherProtocol extends Error {}
 
-export class EdgeContact {
+export interface EdgeContact {
   /** The address from which this host reaches the voter. */
   readonly ownHost: string
-  readonly #token: JoinToken
-  readonly #retryLimits: RetryLimits
+  readonly token: JoinToken
+  readonly limits: RetryLimits
   /** The voter's ports that are still to be tried. The first is in use. */
-  readonly #ports: VoterPort[]
+  readonly ports: [VoterPort, ...VoterPort[]]
+}
 
-  private constructor(
-    ports: VoterPort[],
-    ownHost: string,
-    token: JoinToken,
-    retryLimits: RetryLimits,
-  ) {
-    this.#ports = ports
-    this.ownHost = ownHost
-    this.#token = token
-    this.#retryLimits = retryLimits
-  }
+/**
+ * Finds a port of the voter that accepts connections.
+ * @param voter the address from the command line. If the operator gave no port, it has the default HTTP port,
+ * and the default feed port is tried first. Any other port is tried first as a feed port, and then as an HTTP port
+ * @throws CommandError if nobody listens
+ */
+export function contactVoter(
+  voter: HostPort,
+  token: JoinToken,
+  limits: RetryLimits,
+): Promise<EdgeContact> {
+  const isDefault = voter.port === DEFAULT_PORT
+  const feed = { to: isDefault ? { ...voter, port: FEED_PORT } : voter, isFeedPort: true }
+  const http = { to: voter, isFeedPort: false }
+  const contactAt = (ports: EdgeContact['ports']): Promise<EdgeContact> =>
+    connectAndGetLocalIp(ports[0].to).then(ownHost => ({ ownHost, token, limits, ports }))
 
-  /**
-   * Finds a port of the voter that accepts connections.
-   * @param voterAddress the address from the command line. If the operator gave no port, it has the default HTTP port,
-   * and the default feed port is tried first. Any other port is tried first as a feed port, and then as an HTTP port
-   * @throws CommandError if nobody listens
-   */
-  static async open(
-    voterAddress: HostPort,
-    token: JoinToken,
-    retryLimits: RetryLimits,
-  ): Promise<EdgeContact> {
-    const isDefault = voterAddress.port === DEFAULT_PORT
-    const feed = {
-      to: isDefault ? { ...voterAddress, port: FEED_PORT } : voterAddress,
-      isFeedPort: true,
-    }
-    const http = { to: voterAddress, isFeedPort: false }
-    // `connectAndGetLocalIp` opens a test connection, and returns its local address.
-    const contactAt = async (ports: VoterPort[], to: HostPort) =>
-      new EdgeContact(ports, await connectAndGetLocalIp(to), token, retryLimits)
+  return contactAt(isDefault ? [feed] : [feed, http]).catch(error => {
+    // An expired token may be the reason why the port is closed. In a cluster without edges, a voter closes its feed
+    // port when the last token for edges expires.
+    const { expires } = readTokenFacts(token)
+    const advice =
+      expires > Date.now()
+        ? FEED_PORT_ADVICE
+        : `The join token expired at ${timeText(expires)}. To get a new token, run on a voter: sudo raft-nginx join-token --edge`
+    const closedError = unsettled(`${unreachableReason(error)}. ${advice}`)
+    if (!isDefault) throw closedError
+    return contactAt([http]).catch(() => Promise.reject(closedError))
+  })
+}
 
-    return contactAt(isDefault ? [feed] : [feed, http], feed.to).catch(error => {
-      // An expired token may be the reason why the port is closed. In a cluster without edges, a voter closes its feed
-      // port when the last token for edges expires.
-      const { expires } = readTokenFacts(token)
-      const advice =
-        expires > Date.now()
-          ? FEED_PORT_ADVICE
-          : `The join token expired at ${timeText(expires)}. To get a new token, run on a voter: sudo raft-nginx join-token --edge`
-      const closedError = new CommandError(
-        EXIT.unsettled,
-        `${unreachableReason(error)}. ${advice}`,
-        null,
+/**
+ * Sends one step of the application: `check`, `join` or `withdraw`. Every step can be repeated.
+ * The request is signed twice: with the edge's private key (`key`), and with the join token.
+ * @throws CommandError, with exit status 3 if it is unknown whether the cluster has acted
+ */
+export async function applyAsEdge(
+  { token, limits, ports }: EdgeContact,
+  fields: ApplicationFields,
+  key: KeyObject,
+): Promise<EdgeWelcome> {
+  const id = token.id.toString('base64url')
+  const application = { ...fields, key: publicKeyText(key), level: FEATURE_LEVEL }
+  const signature = signEdgeApplication(id, application, key)
+  const message = JSON.stringify({ ...application, token: id, signature })
+  const request = JSON.stringify({ message, proof: tokenProof(token, message) })
+
+  const { timeoutMs, busyMs = 0 } = limits
+  const reply = await waitFor({
+    startedAt: performance.now(),
+    first: await askOnce(ports, request),
+    // The random delay keeps hosts that started together from retrying together.
+    read: () => sleep(randomInt(RETRY_MS)).then(() => askOnce(ports, request)),
+    waitMs(last) {
+      if ('proof' in last || last.status < 500) return 0
+      return last.code === 'NO_LEADER' ? timeoutMs : Math.max(timeoutMs, busyMs)
+    },
+    pollMs: RETRY_MS,
+  })
+  const member = addressText(ports[0].to)
+  if ('proof' in reply) return verifiedWelcome(edgeWelcome, { reply, message }, { member, token })
+
+  // Control characters are removed, because a refusal is not signed, and its text is printed on the operator's terminal.
+  const detail = reply.detail.replace(/\p{Cc}+/gu, ' ')
+  throw reply.status < 500 ? new CommandError(EXIT.failed, detail, reply) : unsettled(detail)
+}
+
+/** Sends the request once. If the port speaks another protocol, it goes on to the next port. */
+async function askOnce(ports: EdgeContact['ports'], request: string): Promise<ApplicantReply> {
+  const { to, isFeedPort } = ports[0]
+  try {
+    return await (isFeedPort ? askFeedPort : askHttpPort)(to, request)
+  } catch (error) {
+    if (!(error instanceof OtherProtocol))
+      return { status: 503, code: '', detail: `${addressText(to)}: ${messageOf(error)}` }
+    if (ports.length === 1)
+      throw failure(
+        `${addressText(to)} does not accept edges (${error.message}): use the address that "join-token --edge" prints`,
       )
-      if (!isDefault) throw closedError
-      return contactAt([http], voterAddress).catch(() => Promise.reject(closedError))
-    })
-  }
-
-  get port(): VoterPort {
-    return this.#ports[0] as VoterPort
-  }
-
-  /**
-   * Sends one step of the application: `check`, `join` or `withdraw`. Every step can be repeated.
-   * The request is signed twice: with the edge's private key (`key`), and with the join token.
-   * @throws CommandError, with exit status 3 if it is unknown whether the cluster has acted
-   */
-  async sendApplication(fields: ApplicationFields, key: KeyObject): Promise<EdgeWelcome> {
-    const token = this.#token.id.toString('base64url')
-    // `level` is this release's feature level, which says which kinds of log entries it can read.
-    const application = { ...fields, key: publicKeyText(key), level: FEATURE_LEVEL }
-    const signature = signEdgeApplication(token, application, key)
-    const message = JSON.stringify({ ...application, token, signature })
-    const reply = await this.#askWithRetries({ message, proof: tokenProof(this.#token, message) })
-    const member = addressText(this.port.to)
-    return verifiedWelcome(edgeWelcome, { reply, message }, { member, token: this.#token })
-  }
-
-  async #askWithRetries(request: ProvenMessage): Promise<ProvenMessage> {
-    const { timeoutMs, busyMs = 0 } = this.#retryLimits
-    const start = performance.now()
-    for (;;) {
-      const reply = await this.#askOnce(request)
-      if ('proof' in reply) return reply
-      const { status, code } = reply
-      // Control characters are removed, because a refusal is not signed, and its text is printed on
-      // the operator's terminal.
-      const detail = reply.detail.replace(/\p{Cc}+/gu, ' ')
-      if (status < 500) throw new CommandError(EXIT.failed, detail, { status, code })
-      const retryForMs = code === 'NO_LEADER' ? timeoutMs : Math.max(timeoutMs, busyMs)
-      if (performance.now() - start >= retryForMs)
-        throw new CommandError(EXIT.unsettled, detail, null)
-      // The pause is random, so that hosts that started together do not retry together.
-      await sleep(randomInt(RETRY_MS, 2 * RETRY_MS))
-    }
-  }
-
-  /** Sends the request once. If the port speaks another protocol, it goes on to the next port. */
-  async #askOnce(request: ProvenMessage): Promise<ApplicantReply> {
-    const { to, isFeedPort } = this.port
-    try {
-      return await (isFeedPort ? askFeedPort : askHttpPort)(to, JSON.stringify(request))
-    } catch (error) {
-      if (!(error instanceof OtherProtocol)) {
-        return { status: 503, code: '', detail: `${addressText(to)}: ${messageOf(error)}` }
-      }
-      if (this.#ports.length === 1) {
-        throw failure(
-          `${addressText(to)} does not accept edges (${error.message}): use the address that "join-token --edge" prints`,
-        )
-      }
-      this.#ports.shift()
-      return this.#askOnce(request)
-    }
+    ports.shift()
+    return askOnce(ports, request)
   }
 }
 
@@ -205,7 +180,7 @@ async function askFeedPort(to: HostPort, request: string): Promise<ApplicantRepl
 const UNDERSTOOD_CODES = /^(?:BAD_JOIN_TOKEN|BAD_CHANGE|NO_CA_KEY|NO_LEADER|CHANGE_PENDING)$/
 
 async function askHttpPort(to: HostPort, request: string): Promise<ApplicantReply> {
-  const head = { method: 'POST', path: ENROLMENT_PATH, signal: AbortSignal.timeout(ATTEMPT_MS) }
+  const head = { method: 'POST', path: APPLICATION_PATH, signal: AbortSignal.timeout(ATTEMPT_MS) }
   const { status, body } = await sendToOperatorPort({ address: addressText(to) }, head, request)
   const json = parsedOrNull(() => JSON.parse(body))
   const proven = provenMessage.safeParse(json).data

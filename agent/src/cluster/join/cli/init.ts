@@ -4,27 +4,33 @@
  * certificate, sets the host up, and prints a `join` command for further hosts. Running it again
  * completes an interrupted set-up.
  *
- * A `Host` is this machine, with its paths (`places`). `host.dryRun` is set with `--preview`, and `host.say` prints a
+ * A `Host` is this host, with its paths (`places`). `host.dryRun` is set with `--preview`, and `host.say` prints a
  * step. An "invitation" is a join token with its `join` command. The sites' TLS private keys are stored encrypted.
  * `keyFile` is the content of the file with the encryption keys, and `new StoreKey().line()` creates that content for a
  * new cluster.
  */
 
+import { existsSync, readFileSync } from 'node:fs'
+import { networkInterfaces, tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
 import { loadRecovery, type Recovered, type RecoveryOptions } from '../../../backup/commands.ts'
 import { usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { requireConfig } from '../../../cli/local-agent.ts'
+import type { HostFile } from '../../../host/agent-files.ts'
 import { hostOf } from '../../../host/commands.ts'
 import { AUTO_RELOAD } from '../../../host/compiled-files.ts'
 import type { Host } from '../../../host/host.ts'
+import { isPrivate } from '../../../host/own-server.ts'
 import { createKeyPair } from '../../../lib/os/key-pairs.ts'
+import type { HostPort } from '../../../lib/os/sockets.ts'
 import { StoreKey } from '../../../platform/key-file.ts'
 import type { Config } from '../../../platform/settings/config.ts'
 import { isObject, type RawSettings } from '../../../platform/settings/overrides.ts'
 import { asNodeId } from '../../../raft/types.ts'
 import { ADD_TOKEN_COMMAND, storesTokens } from '../../../types/token-advice.ts'
 import { certifyNodeKey, newCa } from '../ca.ts'
-import { defaultNodeNames } from './addresses.ts'
+import { DEFAULT_PORT, defaultNodeNames } from './addresses.ts'
 import {
   confirmInvitation,
   createInvitation,
@@ -45,13 +51,6 @@ import {
   setUpNewNode,
   waitForLabels,
 } from './new-node.ts'
-import {
-  NEW_CLUSTER_NOTES,
-  onlyPrivateAddress,
-  originFile,
-  requireSameOrigin,
-  scratchDirectoryOf,
-} from './restored-node.ts'
 
 interface InitOptions extends NodeOptions, RecoveryOptions {
   readonly name?: string
@@ -100,11 +99,12 @@ export async function init(context: Context, options: InitOptions): Promise<void
 
   const config = host.dryRun ? null : requireConfig(host.places.config)
   const invitation = config && (await inviteOthers(config, outcome))
+  const more = invitation ? `\n\n${invitationText(invitation, config)}${tokenText(config)}` : ''
   reportNode(
     context,
     host,
     { ...(await waitForLabels(host, outcome, options)), ...invitation },
-    invitation ? `\n\n${invitationText(invitation, config)}${tokenText(config)}` : '',
+    more,
   )
   if (invitation) await confirmInvitation(context, config, invitation)
 }
@@ -141,11 +141,8 @@ function emptyClusterSetUp(options: InitOptions): SetUp {
 
   return async host => {
     const gateway = await checkNewHost(host, address, options)
-    return await createFirstNode(
-      host,
-      { cluster, address, gateway, settings: { machine }, keyFile: new StoreKey().line() },
-      options,
-    )
+    const firstNode = { cluster, address, gateway, settings: { machine } }
+    return createFirstNode(host, { ...firstNode, keyFile: new StoreKey().line() }, options)
   }
 }
 
@@ -172,17 +169,18 @@ function restoredClusterSetUp(context: Context, from: string, options: InitOptio
         },
       }
 
-      // `structure` is the name of config sync in settings and options.
-      const structure = options.configSync ?? options.structure ?? recovered.hadConfigSync
-      if (structure === null) throw usageError(UNKNOWN_CONFIG_SYNC)
-      const outcome = await createFirstNode(host, firstNode, { ...options, structure })
+      // `--structure` is the old name of `--config-sync`.
+      const hasConfigSync = options.configSync ?? options.structure ?? recovered.hadConfigSync
+      if (hasConfigSync === null) throw usageError(UNKNOWN_CONFIG_SYNC)
+      const withChoice = { ...options, structure: hasConfigSync }
+      const outcome = await createFirstNode(host, firstNode, withChoice)
 
       const notes = [
         ...outcome.notes,
         '',
         `${host.dryRun ? 'would restore' : 'restored'} ${text}`,
         ...reportLines(report),
-        ...(structure ? [CONFIG_SYNC_NOTE] : []),
+        ...(hasConfigSync ? [CONFIG_SYNC_NOTE] : []),
         ...NEW_CLUSTER_NOTES,
         '',
       ]
@@ -206,13 +204,8 @@ async function createFirstNode(
   const { publicKey, privateKey: key } = createKeyPair()
   const subject = { cluster, node, role: 'voter', hosts: [address.host], publicKey } as const
   const certificate = certifyNodeKey(authority, subject, Date.now())
-  const credentials = {
-    authorities: [authority.certificate.toString()],
-    certificate,
-    key,
-    caKey: authority.key,
-  }
-
+  const authorities = [authority.certificate.toString()]
+  const credentials = { authorities, certificate, key, caKey: authority.key }
   const settings = settingsWithOptions(firstNode.settings, options)
   const outcome = await setUpNewNode(
     host,
@@ -250,10 +243,65 @@ function repeatInit(host: Host, config: Config, options: InitOptions): Promise<N
   if (from !== undefined) requireSameOrigin(config, { from, at })
   if (config.clusterName !== name) throw alreadyANodeError(config, 'cannot be renamed')
   if (options.machine !== undefined && options.machine !== config.machine) {
-    throw alreadyANodeError(config, `runs the state machine ${config.machine}`)
+    throw alreadyANodeError(config, `has the engine ${config.machine}`)
   }
   // `init` ends by making a join token, which needs the CA's key. So check for that key before
   // anything changes.
   requireCa(config)
   return setUpAgain(host, config, options)
+}
+
+// Holds the helpers that `raft-nginx init --from BACKUP` needs beyond a plain `init`, to start a
+// new cluster with the data of a backup. The backup itself is read in backup/recovery.
+
+/**
+ * This file beside `agent.json` records the backup that the node was restored from. With it, `init`
+ * tells a harmless repetition of the command from an attempt to restore over existing data.
+ */
+const ORIGIN_FILE = 'restored.json'
+
+/** The values of `--from` and `--at`. */
+export interface Origin {
+  readonly from: string
+  readonly at?: string | undefined
+}
+
+const NEW_CLUSTER_NOTES = [
+  'point the DNS names of your sites, your load balancer and your clients at the new hosts',
+  'the cluster has a new CA: old members, join tokens and contexts do not work',
+  'tokens and keys are as in the backup: repeat each "acl" command and each "rotate" that came later, or was under way',
+]
+
+function originFile({ from, at }: Origin): HostFile {
+  return { name: ORIGIN_FILE, content: `${JSON.stringify({ from, at })}\n`, rootOnly: true }
+}
+
+/** Refuses unless this node was restored with the same `--from` and `--at`. */
+function requireSameOrigin(config: Config, origin: Origin): void {
+  const file = join(dirname(config.file), ORIGIN_FILE)
+  if (existsSync(file) && readFileSync(file, 'utf8') === originFile(origin).content) return
+  throw alreadyANodeError(config, 'has its own data; a restore needs an empty host')
+}
+
+/**
+ * Returns the directory for temporary files. It is beside the data directory, since /tmp is often
+ * small and in memory.
+ */
+function scratchDirectoryOf({ dryRun, places }: Host): string {
+  const parent = dirname(places.data)
+  return dryRun || !existsSync(parent) ? tmpdir() : parent
+}
+
+/**
+ * Returns the default of `--address`: this host's private IPv4 address.
+ * @throws CommandError unless the host has exactly one
+ */
+function onlyPrivateAddress(): HostPort {
+  const all = Object.values(networkInterfaces()).flatMap(addresses => addresses ?? [])
+  const external = all.filter(({ internal, family }) => !internal && family === 'IPv4')
+  const [only, ...others] = external.map(({ address }) => address).filter(isPrivate)
+  if (only !== undefined && others.length === 0) return { host: only, port: DEFAULT_PORT }
+  const choices =
+    external.length === 0 ? '' : `; it has ${external.map(entry => entry.address).join(', ')}`
+  throw usageError(`give --address, the address at which the other hosts reach this one${choices}`)
 }

@@ -7,29 +7,40 @@
 import { CommandError, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { revokeUnlessShown } from '../../../cli/shown-once.ts'
-import { assert } from '../../../lib/pure/assert.ts'
+import { timeText } from '../../../lib/os/clock.ts'
+import { countOf } from '../../../lib/pure/format.ts'
 import type { Config } from '../../../platform/settings/config.ts'
 import { FEED_PORT, isEdge } from '../../../platform/settings/tree.ts'
 import { type Labels, labelText } from '../../../types/rules/groups.ts'
 import { type Ca, readCa } from '../ca.ts'
-import { createJoinToken, parseJoinToken, readTokenFacts, type TokenRole } from '../join-token.ts'
-import { TOKEN_ID_CHARS } from '../messages.ts'
+import {
+  createJoinToken,
+  type JoinToken,
+  parseJoinToken,
+  readTokenFacts,
+  type TokenRole,
+} from '../join-token.ts'
+import { shortTokenId, type TokenFacts } from '../messages.ts'
 import { addWaitingToken } from '../waiting-tokens.ts'
 import { DEFAULT_PORT } from './addresses.ts'
-import { type HistoryHeaders, LeaderLink } from './leader-link.ts'
+import { type HistoryHeaders, recordToken } from './leader-link.ts'
 import { ownAddress } from './new-node.ts'
 
 export const TOKEN_TTL_MS = 3_600_000
 
-export interface InvitationOptions {
-  /** The request headers that describe this change for the history. */
-  readonly notes?: HistoryHeaders
-  readonly ttlMs: number
+/** The hosts that a token admits. */
+interface Admitted {
   readonly role: TokenRole
   /** The number of hosts that may join. */
   readonly uses: number
   /** The labels of the edges that join with the token. */
   readonly labels?: Labels | undefined
+}
+
+export interface InvitationOptions extends Admitted {
+  /** The request headers that describe this change for the history. */
+  readonly notes?: HistoryHeaders
+  readonly ttlMs: number
   /**
    * How long to wait for a leader. Null means not to wait: if there is no leader, the token is
    * saved in a file on this host, and the agent sends it to the leader later.
@@ -37,7 +48,7 @@ export interface InvitationOptions {
   readonly retryForMs: number | null
 }
 
-export interface Invitation {
+export interface Invitation extends Admitted {
   readonly token: string
   /** The expiry time in RFC 3339. */
   readonly expires: string
@@ -45,9 +56,6 @@ export interface Invitation {
   readonly join: string
   /** The token's id, as `join-token list` shows it. */
   readonly id: string
-  readonly role: TokenRole
-  readonly uses: number
-  readonly labels?: Labels
   /** Whether the cluster has recorded the token yet. */
   readonly listed: boolean
 }
@@ -78,14 +86,12 @@ export async function createInvitation(
   const { ttlMs, role, uses, labels, retryForMs } = requested
   const authority = requireCa(config)
   const token = createJoinToken(authority, new Date(Date.now() + ttlMs), role)
-  const parsed = parseJoinToken(token)
-  assert(parsed !== null, 'a new token is whole')
-  // `readTokenFacts` returns the token's hash, role and expiry. The entry does not hold the secret.
-  const entry = { ...readTokenFacts(parsed), uses, revoked: false, labels }
+  // The entry does not hold the secret.
+  const entry = { ...factsOf(token), uses, revoked: false, labels }
 
   let isRecorded = true
   try {
-    await new LeaderLink(config, retryForMs ?? 0).record(entry, requested.notes)
+    await recordToken(config, retryForMs ?? 0, entry, requested.notes)
   } catch (error) {
     // If no leader has answered, the token can be saved in a file. The agent sends it to the leader
     // later.
@@ -96,17 +102,8 @@ export async function createInvitation(
   }
 
   const join = `sudo raft-nginx join ${joinAddressOf(config, role)} --token ${token}`
-  const id = shortTokenId(entry)
-  return {
-    token,
-    expires: timeText(entry.expires),
-    join,
-    id,
-    role,
-    uses,
-    ...(labels && { labels }),
-    listed: isRecorded,
-  }
+  const shown = { token, expires: timeText(entry.expires), join, id: shortTokenId(entry) }
+  return { ...shown, role, uses, ...(labels && { labels }), listed: isRecorded }
 }
 
 /** Call it after printing an invitation. @throws CommandError if the output is lost, after revoking the token */
@@ -115,13 +112,11 @@ export function confirmInvitation(
   config: Config,
   { token, id }: Invitation,
 ): Promise<void> {
-  const parsed = parseJoinToken(token)
-  assert(parsed !== null, 'a new token is whole')
-  const entry = { ...readTokenFacts(parsed), uses: null, revoked: true }
+  const entry = { ...factsOf(token), uses: null, revoked: true }
   const { timeoutMs, writeHeaders } = context.client
   return revokeUnlessShown(context, {
     name: 'the join token',
-    revoke: () => new LeaderLink(config, timeoutMs).record(entry, writeHeaders),
+    revoke: () => recordToken(config, timeoutMs, entry, writeHeaders),
     again: '"sudo raft-nginx join-token" makes another',
     byHand: `Run "sudo raft-nginx join-token revoke ${id}"`,
   })
@@ -140,21 +135,9 @@ function joinAddressOf(config: Config, role: TokenRole): string {
   return short.startsWith('[') ? `'${short}'` : short
 }
 
-export function shortTokenId({ hash }: { readonly hash: string }): string {
-  return hash.slice(0, TOKEN_ID_CHARS)
-}
-
-export function timeText(unixMs: number): string {
-  return `${new Date(unixMs).toISOString().slice(0, 19)}Z`
-}
-
 /** Returns a text such as `2 voters`. */
-export function admittedHostsText({
-  role,
-  uses,
-  labels,
-}: Pick<InvitationOptions, 'role' | 'uses' | 'labels'>): string {
-  return `${uses} ${role}${uses === 1 ? '' : 's'}${labels ? ` with ${labelText(labels)}` : ''}`
+export function admittedHostsText({ role, uses, labels }: Admitted): string {
+  return `${countOf(uses, role)}${labels ? ` with ${labelText(labels)}` : ''}`
 }
 
 /** @param config of this voter. Its consent to state machines is in the text for people, but not in `join`, which scripts run unread. */
@@ -173,4 +156,8 @@ export function invitationText(
     : ''
   return `Run this on each host that is to join. Keep the token secret; it expires at ${expires}.
 It admits ${admittedHostsText(invitation)}. To withdraw it: sudo raft-nginx join-token revoke ${id}${port}${consent}\n\n  ${command}`
+}
+
+function factsOf(newToken: string): TokenFacts {
+  return readTokenFacts(parseJoinToken(newToken) as JoinToken)
 }

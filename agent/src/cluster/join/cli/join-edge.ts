@@ -13,8 +13,7 @@
 import type { KeyObject } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, rmdirSync, rmSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
-import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
+import { CommandError, EXIT, failure, unsettled, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { hostOf, printOutcome } from '../../../host/commands.ts'
 import { AUTO_RELOAD } from '../../../host/compiled-files.ts'
@@ -25,8 +24,8 @@ import { FailedAfterStart, setUpHost } from '../../../host/set-up.ts'
 import { replaceDurably } from '../../../lib/os/files.ts'
 import { sendRequest } from '../../../lib/os/http-request.ts'
 import { keyText, publicKeyText } from '../../../lib/os/key-pairs.ts'
-import type { HostPort } from '../../../lib/os/sockets.ts'
-import { addressText } from '../../../lib/os/sockets.ts'
+import { addressText, type HostPort } from '../../../lib/os/sockets.ts'
+import { pollUntil } from '../../../lib/os/wait.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import type { Config } from '../../../platform/settings/config.ts'
 import { isEdge } from '../../../platform/settings/tree.ts'
@@ -37,7 +36,7 @@ import type { EdgeWelcome } from '../edge-messages.ts'
 import type { JoinToken } from '../join-token.ts'
 import { DEFAULT_PORT, defaultNodeNames } from './addresses.ts'
 import { checkAndProbe, type FeedChoice, type FeedSettings, reachVoters } from './edge-addresses.ts'
-import { EdgeContact } from './edge-contact.ts'
+import { applyAsEdge, contactVoter, type EdgeContact } from './edge-contact.ts'
 import {
   alreadyANodeError,
   checkNewHost,
@@ -80,21 +79,25 @@ export async function joinAsEdge(
   const installed = readInstalledNodeConfig(host, options)
   const { timeoutMs } = context.client
   // `busyMs` is how long the requests are repeated while the voter is overloaded.
-  const open = (busyMs = 0) => EdgeContact.open(member, token, { timeoutMs, busyMs })
+  const open = (busyMs = 0) => contactVoter(member, token, { timeoutMs, busyMs })
   const afterSetUp =
     installed === null
-      ? await enrol(host, await open(options.wait), options)
+      ? await joinAnew(host, await open(options.wait), options)
       : await repeatJoin(host, installed, open, options)
 
   const outcome = await waitUntilFollows(host, afterSetUp, options.wait)
   printOutcome(context, outcome)
   if (outcome.ready !== false) return
   const message = `the edge ${outcome.node} does not follow the cluster yet; its agent keeps trying. See: journalctl -u raft-nginx`
-  throw new CommandError(EXIT.unsettled, message, null)
+  throw unsettled(message)
 }
 
 /** Joins as a new edge: asks the cluster to check, then to add it, and then sets the host up. */
-async function enrol(host: Host, contact: EdgeContact, options: EdgeOptions): Promise<NodeOutcome> {
+async function joinAnew(
+  host: Host,
+  contact: EdgeContact,
+  options: EdgeOptions,
+): Promise<NodeOutcome> {
   const ownAddress = options.address ?? OWN_ADDRESS
   const gateway = await checkNewHost(host, ownAddress, options, [ownAddress.port])
 
@@ -108,7 +111,7 @@ async function enrol(host: Host, contact: EdgeContact, options: EdgeOptions): Pr
   const { offer, feed } = await checkAndProbe(
     options.feed ?? 'auto',
     options.address?.host ?? contact.ownHost,
-    probe => contact.sendApplication({ step: 'check', names, address: null, probe }, key),
+    probe => applyAsEdge(contact, { step: 'check', names, address: null, probe }, key),
   )
   // `--config-sync` is refused unless the cluster already uses config sync.
   checkIsInUse(options, offer.hasCompanion)
@@ -116,7 +119,7 @@ async function enrol(host: Host, contact: EdgeContact, options: EdgeOptions): Pr
 
   const fields = { names, address: feed?.address ?? null }
   const apply = (step: 'check' | 'join' | 'withdraw') =>
-    contact.sendApplication({ ...fields, step }, key)
+    applyAsEdge(contact, { ...fields, step }, key)
   const welcome = host.dryRun ? await apply('check') : await joinWithKey(keyFile, key, apply)
   const { cluster, node, labels } = welcome
 
@@ -147,20 +150,15 @@ async function enrol(host: Host, contact: EdgeContact, options: EdgeOptions): Pr
     if (host.dryRun || error instanceof FailedAfterStart) throw error
     await apply('withdraw').catch(() => {
       const advice = `${node} is still listed as an edge. Run this command again, or on a voter: raft-nginx remove ${node}`
-      throw new CommandError(EXIT.unsettled, `${messageOf(error)}\n${advice}`, null)
+      throw unsettled(`${messageOf(error)}\n${advice}`)
     })
     deleteKeyFile(keyFile)
     throw error
   })
 
   const edgeNotes = [...notes, ...nameNotes(names, welcome), feedNote(feed, options)]
-  return {
-    ...outcome,
-    cluster,
-    node,
-    steps: [step, ...outcome.steps],
-    notes: [...edgeNotes, ...outcome.notes],
-  }
+  const steps = [step, ...outcome.steps]
+  return { ...outcome, cluster, node, steps, notes: [...edgeNotes, ...outcome.notes] }
 }
 
 /** Saves the key and sends the step `join`. A new key is deleted if the cluster has refused. */
@@ -176,7 +174,7 @@ async function joinWithKey(
     if (error instanceof CommandError && error.exitCode === EXIT.unsettled) {
       const advice =
         'The cluster may have added this edge. Run this command again; that does not use the token up further'
-      throw new CommandError(EXIT.unsettled, `${error.message}\n${advice}`, null)
+      throw unsettled(`${error.message}\n${advice}`)
     }
     if (isNew) deleteKeyFile(file)
     throw error
@@ -237,7 +235,7 @@ async function repeatJoin(
   const key = readTreeKey(config.tree.keyFile)
   const fields = { step: 'check' as const, names: [config.nodeId], address: null }
   const offer = await open()
-    .then(contact => contact.sendApplication(fields, key))
+    .then(contact => applyAsEdge(contact, fields, key))
     .catch(error => {
       if (!(error instanceof CommandError)) throw error
       // `BAD_CHANGE` means that another host has taken this edge's name.
@@ -263,19 +261,17 @@ async function waitUntilFollows(
   if (outcome.ready === null) return outcome
   // If the agent is not ready, the set-up has already waited `waitMs` for it. The state is then
   // read only once.
-  const deadline = performance.now() + (outcome.ready ? waitMs : 0)
-  const request = { socketPath: places.agentSocket, path: '/readyz?verbose' }
-  for (;;) {
-    const reply = await sendRequest({ ...request, timeoutMs: 2_000, bytesMax: 65_536 }).catch(
-      () => null,
-    )
+  const timeoutMs = outcome.ready ? waitMs : 0
+  const request = { socketPath: places.agentSocket, path: '/readyz?verbose', bytesMax: 65_536 }
+  let state = ''
+  const isFollowing = async (): Promise<boolean> => {
+    const reply = await sendRequest({ ...request, timeoutMs: 2_000 }).catch(() => null)
     // The line `tree` of the response says whether the edge has a parent, or why it has none.
-    const state = /^\[.\]tree: (.*)$/m.exec(String(reply?.body))?.[1] ?? 'it does not answer'
-    const follows = state.startsWith(FOLLOWS)
-    if (follows && reply?.status === 200)
-      return { ...outcome, ready: true, reason: null, notes: [...outcome.notes, `it ${state}`] }
-    if (performance.now() >= deadline)
-      return { ...outcome, ready: false, reason: follows ? outcome.reason : state }
-    await sleep(POLL_MS)
+    state = /^\[.\]tree: (.*)$/m.exec(String(reply?.body))?.[1] ?? 'it does not answer'
+    return state.startsWith(FOLLOWS) && reply?.status === 200
   }
+
+  if (await pollUntil(isFollowing, { timeoutMs, pollMs: POLL_MS }))
+    return { ...outcome, ready: true, reason: null, notes: [...outcome.notes, `it ${state}`] }
+  return { ...outcome, ready: false, reason: state.startsWith(FOLLOWS) ? outcome.reason : state }
 }

@@ -9,7 +9,7 @@
  * The voter's response to `check` is the `offer`, and its response to `join` is the `welcome`.
  * `host.dryRun` is set with `--preview`, and `host.say` prints a step.
  */
-import { CommandError, EXIT, usageError } from '../../../cli/command-error.ts'
+import { unsettled, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { memberReportsRemoval } from '../../../cli/member-statuses.ts'
 import { hostOf } from '../../../host/commands.ts'
@@ -57,7 +57,8 @@ export async function join(
   const token = requireJoinToken(context)
   if (givenOptions.withoutNginx) checkWithoutNginx(token, givenOptions)
 
-  if (readTokenFacts(token).role === 'edge') {
+  const { role } = readTokenFacts(token)
+  if (role === 'edge') {
     if (givenOptions.replica)
       throw usageError(
         'this token is for edges: leave out --replica, or use a token from "join-token --replica"',
@@ -71,10 +72,7 @@ export async function join(
     throw usageError(
       '--edge needs a token from "join-token --edge". For a read replica, use --replica',
     )
-  const options = {
-    ...givenOptions,
-    replica: givenOptions.replica === true || readTokenFacts(token).role === 'replica',
-  }
+  const options = { ...givenOptions, replica: givenOptions.replica || role === 'replica' }
 
   const host = hostOf(context, options)
   // `installed` is the configuration of this host if it is a node already, and otherwise null.
@@ -84,9 +82,9 @@ export async function join(
     // Without `--address`, the node uses the local address of its connection to the voter.
     const address = joiningAddress(options.address, await connectAndGetLocalIp(member))
     const contact = { member: addressText(member), token, timeoutMs: context.client.timeoutMs }
-    outcome = await enrol(host, contact, address, options)
+    outcome = await joinAnew(host, contact, address, options)
   } else {
-    checkSameCluster(installed, token, options)
+    checkSameCluster(installed, token, options.replica)
     await checkStillMember(installed, member)
     outcome = await setUpAgain(host, installed, options)
   }
@@ -124,11 +122,7 @@ function checkWithoutNginx(token: JoinToken, options: JoinOptions): void {
  * Checks that the token is for this node's cluster and role. An expired token is accepted, because
  * the host has joined already and the token only identifies the cluster.
  */
-function checkSameCluster(
-  config: Config,
-  token: JoinToken,
-  { replica = false }: JoinOptions,
-): void {
+function checkSameCluster(config: Config, token: JoinToken, replica: boolean): void {
   if (isEdge(config))
     throw alreadyANodeError(config, 'lists this host as an edge, but this token is for members')
   const authorities =
@@ -153,7 +147,7 @@ async function checkStillMember(config: Config, member: HostPort): Promise<void>
 }
 
 /** Joins as a new member, and sets the host up. */
-async function enrol(
+async function joinAnew(
   host: Host,
   contact: VoterContact,
   address: HostPort,
@@ -193,18 +187,15 @@ async function enrol(
     // The sites' TLS private keys are stored encrypted, and the key file holds the encryption keys. The voter has
     // encrypted that file with this host's public key.
     const keyFile = welcome.keyFile ? unwrapKeyFile(welcome.keyFile, key) : null
-    const outcome = await setUpNewNode(
-      host,
-      { ...welcome, address, gateway, settings, key, keyFile },
-      options,
-    )
+    const newNode = { ...welcome, address, gateway, settings, key, keyFile }
+    const outcome = await setUpNewNode(host, newNode, options)
     return { ...outcome, steps: [step, ...outcome.steps] }
   } catch (error) {
     // A member whose agent has started is not withdrawn, because it may be needed for a majority.
     if (host.dryRun || error instanceof FailedAfterStart) throw error
     await sendApplication(contact, { ...application, step: 'withdraw' }).catch(() => {
       const advice = `${node} is still listed as a member. Run on another member: raft-nginx members remove ${node}`
-      throw new CommandError(EXIT.unsettled, `${messageOf(error)}\n${advice}`, null)
+      throw unsettled(`${messageOf(error)}\n${advice}`)
     })
     throw error
   }

@@ -4,15 +4,14 @@
  * print the result. Both commands can be repeated, so this file also handles a host that is already
  * a node.
  *
- * A `Host` is this machine, with its paths (`places`); `host.say` prints a step. In the options and
+ * A `Host` is this host, with its paths (`places`); `host.say` prints a step. In the options and
  * settings, `gateway` is the URL at which clients reach this host's nginx. In an outcome, `ready`
  * says whether the agent is ready, and is null if no agent was started.
  */
 
 import type { KeyObject } from 'node:crypto'
 import { existsSync, readdirSync } from 'node:fs'
-import { setTimeout as sleep } from 'node:timers/promises'
-import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
+import { CommandError, failure, unsettled } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { requireConfig } from '../../../cli/local-agent.ts'
 import { fetchStatusAsNode } from '../../../cli/member-statuses.ts'
@@ -22,10 +21,13 @@ import { AUTO_RELOAD } from '../../../host/compiled-files.ts'
 import { checkIsInUse, untilNoneStarts } from '../../../host/config-sync.ts'
 import type { Host } from '../../../host/host.ts'
 import { isWildcard, overlaps } from '../../../host/own-server.ts'
-import { checkHost, setUpHost } from '../../../host/set-up.ts'
+import { checkHost, FailedAfterStart, setUpHost } from '../../../host/set-up.ts'
 import type { Outcome } from '../../../host/steps.ts'
+import { codeOf } from '../../../lib/os/files.ts'
 import { keyText } from '../../../lib/os/key-pairs.ts'
 import { addressText, type HostPort, parseHostPort } from '../../../lib/os/sockets.ts'
+import { pollUntil } from '../../../lib/os/wait.ts'
+import { messageOf } from '../../../lib/pure/error-message.ts'
 import type { Config } from '../../../platform/settings/config.ts'
 import { isLoopback } from '../../../platform/settings/cross-checks.ts'
 import type { RawSettings } from '../../../platform/settings/overrides.ts'
@@ -251,16 +253,16 @@ export async function waitUntilVoter(
   const config = requireConfig(host.places.config)
   if (config.join?.voter === false) return outcome
   host.say('wait until this node votes, and has the key of the CA')
-  const deadline = performance.now() + waitMs
-  for (;;) {
-    const status = await fetchStatusAsNode(config)
-    const isVoter = status?.members.some(({ id, role }) => id === config.nodeId && role === 'voter')
-    if (status && isVoter && (config.caKey === undefined || existsSync(config.caKey)))
-      return { ...outcome, notes: [...outcome.notes, ...twoVoterWarnings(status.members)] }
-    const reason = isVoter ? 'it has not received the key of the CA' : 'it does not vote yet'
-    if (performance.now() > deadline) return { ...outcome, ready: false, reason }
-    await sleep(POLL_MS)
+  let reason = ''
+  const membersOnceVoter = async () => {
+    const members = (await fetchStatusAsNode(config))?.members ?? []
+    const isVoter = members.some(({ id, role }) => id === config.nodeId && role === 'voter')
+    reason = isVoter ? 'it has not received the key of the CA' : 'it does not vote yet'
+    return isVoter && (config.caKey === undefined || existsSync(config.caKey)) && members
   }
+  const members = await pollUntil(membersOnceVoter, { timeoutMs: waitMs, pollMs: POLL_MS })
+  if (members === null) return { ...outcome, ready: false, reason }
+  return { ...outcome, notes: [...outcome.notes, ...twoVoterWarnings(members)] }
 }
 
 /** Waits a moment for the first reload by config sync. Until then, the gateway would hold a change of sites back. */
@@ -278,10 +280,8 @@ function twoVoterWarnings(
   if (voters.length !== 2) return []
   // `toleranceOf` returns a text that says how many voters may fail. Its arguments here describe two ready voters that
   // have a leader.
-  const { text, remedy } = toleranceOf(
-    voters.map(({ id }) => ({ id, status: { ready: true } })),
-    true,
-  )
+  const ready = voters.map(({ id }) => ({ id, status: { ready: true } }))
+  const { text, remedy } = toleranceOf(ready, true)
   return [`WARNING: with two voters the cluster ${text}. ${remedy}`]
 }
 
@@ -297,11 +297,9 @@ export async function waitForLabels(
 ): Promise<NodeOutcome> {
   if (label === undefined || outcome.ready !== true) return outcome
   const config = requireConfig(host.places.config)
-  for (const deadline = performance.now() + LABELS_WAIT_MS; performance.now() < deadline;) {
-    // `selects` is true if the node's labels include all of the wanted labels.
-    if (selects(label, (await fetchStatusAsNode(config))?.rules?.labels ?? {})) return outcome
-    await sleep(POLL_MS)
-  }
+  // `selects` is true if the node's labels include all of the wanted labels.
+  const hasThem = async () => selects(label, (await fetchStatusAsNode(config))?.rules?.labels ?? {})
+  if (await pollUntil(hasThem, { timeoutMs: LABELS_WAIT_MS, pollMs: POLL_MS })) return outcome
   const note = `this node lacks some of its labels. To set them: raft-nginx gateway label ${outcome.node} ${labelText(label)}`
   return { ...outcome, notes: [...outcome.notes, note] }
 }
@@ -316,9 +314,27 @@ export function reportNode(context: Context, host: Host, outcome: NodeOutcome, m
   if (outcome.ready !== false) return
   const { listen } = requireConfig(host.places.config).transport
   const advice = `Check that the other hosts reach ${listen}, and see: journalctl -u raft-nginx`
-  throw new CommandError(
-    EXIT.unsettled,
-    `${outcome.node} is not ready yet; its agent keeps trying. ${advice}`,
-    null,
-  )
+  throw unsettled(`${outcome.node} is not ready yet; its agent keeps trying. ${advice}`)
+}
+
+// Turns the errors of commands such as `init` and `join` into messages without a stack trace, with
+// the right exit status.
+
+/**
+ * Wraps a command's action, so that it throws only `CommandError`. A set-up that has failed after
+ * the agent was started gets exit status 3, because the node may still become ready. Any other
+ * error gets exit status 1.
+ */
+export function withCommandErrors<Args extends unknown[]>(
+  action: (context: Context, ...args: Args) => Promise<void> | void,
+): (context: Context, ...args: Args) => Promise<void> {
+  return async (context, ...args) => {
+    try {
+      await action(context, ...args)
+    } catch (error) {
+      if (error instanceof CommandError) throw error
+      if (error instanceof FailedAfterStart) throw unsettled(error.message)
+      throw failure(messageOf(error) + (codeOf(error) === 'EACCES' ? '; run this with sudo' : ''))
+    }
+  }
 }

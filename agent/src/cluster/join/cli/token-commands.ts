@@ -6,6 +6,7 @@
  * An "invitation" is a new token with its `join` command. The "facts" of a token are its hash, role
  * and expiry.
  */
+
 import { existsSync } from 'node:fs'
 import { InvalidArgumentError, Option } from 'commander'
 import { did, reportChange } from '../../../cli/changes.ts'
@@ -13,6 +14,7 @@ import type { Command } from '../../../cli/command.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
 import { requireConfig } from '../../../cli/local-agent.ts'
+import { timeText } from '../../../lib/os/clock.ts'
 import { parseDuration } from '../../../lib/pure/duration.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import { namesText } from '../../../lib/pure/format.ts'
@@ -21,7 +23,14 @@ import { installationPaths } from '../../../platform/settings/installation-paths
 import { parseLabels } from '../../../platform/settings/labels.ts'
 import { type Labels, labelText } from '../../../types/rules/groups.ts'
 import { isTokenForCa, parseJoinToken, readTokenFacts, TOKEN_TTL_MS_MAX } from '../join-token.ts'
-import { EDGE_USES_MAX, MEMBER_USES_MAX, type TokenFacts, type TokenList } from '../messages.ts'
+import {
+  EDGE_USES_MAX,
+  MEMBER_USES_MAX,
+  shortTokenId,
+  type TokenEntry,
+  type TokenFacts,
+  type TokenList,
+} from '../messages.ts'
 import { recordWaitingTokens } from '../waiting-tokens.ts'
 import {
   admittedHostsText,
@@ -30,12 +39,10 @@ import {
   type InvitationOptions,
   invitationText,
   requireCa,
-  shortTokenId,
   TOKEN_TTL_MS,
-  timeText,
 } from './invitation.ts'
-import { LeaderLink } from './leader-link.ts'
-import { withCommandErrors } from './reporting.ts'
+import { fetchTokenList, recordToken } from './leader-link.ts'
+import { withCommandErrors } from './new-node.ts'
 
 interface TokenOptions {
   readonly config: string
@@ -53,15 +60,11 @@ const NOT_RECORDED_NOTE =
 
 export function addTokenCommands(program: Command): void {
   const ttl = new Option('--ttl <duration>', 'how long the token is valid, at most 24h')
+  const voter = new Option('--voter', 'the token admits voters only (default)')
   const tokenCommand = program
     .command('join-token')
     .description('print a "join" command with a new token; as root, on any voter')
-    .addOption(
-      new Option('--voter', 'the token admits voters only (default)').conflicts([
-        'replica',
-        'edge',
-      ]),
-    )
+    .addOption(voter.conflicts(['replica', 'edge']))
     .addOption(new Option('--replica', 'the token admits read replicas only').conflicts('edge'))
     .option('--edge', 'the token admits edges only: gateways outside Raft, which need no open port')
     .option(
@@ -141,17 +144,14 @@ async function create(context: Context, options: TokenOptions): Promise<void> {
     requireCa(config)
     // A preview must not record a token, but should report the same errors as a real run. So it lists the tokens, which
     // also fails if there is no leader.
-    if (invitationOptions.retryForMs !== null) await new LeaderLink(config, retryForMs).list()
+    if (invitationOptions.retryForMs !== null) await fetchTokenList(config, retryForMs)
     const admits = admittedHostsText(invitationOptions)
     reportChange(context, { summary: [`would create a join token for ${admits}`] })
     return
   }
 
-  const invitation = await createInvitation(config, {
-    ...invitationOptions,
-    // These request headers describe the change for the history.
-    notes: context.client.writeHeaders,
-  })
+  const notes = context.client.writeHeaders
+  const invitation = await createInvitation(config, { ...invitationOptions, notes })
   if (!invitation.listed) context.stderr.write(`note: ${NOT_RECORDED_NOTE}\n`)
   printResult(context, invitation, invitationText(invitation, config))
   await confirmInvitation(context, config, invitation)
@@ -191,11 +191,9 @@ async function revoke(context: Context, config: Config, idOrToken: string): Prom
   const { hash, role, expires } = found
   const id = shortTokenId(found)
   if (!context.preview) {
+    const { timeoutMs, writeHeaders } = context.client
     const entry = { hash, role, expires, uses: null, revoked: true }
-    await new LeaderLink(config, context.client.timeoutMs).record(
-      entry,
-      context.client.writeHeaders,
-    )
+    await recordToken(config, timeoutMs, entry, writeHeaders)
   }
 
   const joined = known?.joined ?? []
@@ -230,14 +228,15 @@ function parseOwnClusterToken(config: Config, text: string): TokenFacts {
  * while the cluster could not record them.
  */
 async function fetchTokens(context: Context, config: Config): Promise<TokenList> {
-  const leader = new LeaderLink(config, context.client.timeoutMs)
+  const { timeoutMs } = context.client
   const { file: caKeyFile } = requireCa(config)
   if (!context.preview) {
-    // Errors are ignored here: the agent logs a token that the leader refuses, and `leader.list()`
+    // Errors are ignored here: the agent logs a token that the leader refuses, and `fetchTokenList`
     // throws if there is no leader.
-    await recordWaitingTokens(caKeyFile, Date.now(), entry => leader.record(entry)).catch(() => {})
+    const record = (entry: TokenEntry) => recordToken(config, timeoutMs, entry)
+    await recordWaitingTokens(caKeyFile, Date.now(), record).catch(() => {})
   }
-  return leader.list()
+  return fetchTokenList(config, timeoutMs)
 }
 
 function parseUses(text: string): number {

@@ -5,10 +5,11 @@
  *
  * An error with `EXIT.unsettled` ends the command with exit status 3: the outcome is not known yet.
  */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import { sendConfirmed } from '../../../cli/ask.ts'
 import { answerError, jsonRequest, parseBody } from '../../../cli/client.ts'
-import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
+import { CommandError, EXIT, failure, unsettled } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import type { CertificateList, ImportedName } from '../api-types.ts'
 import { CERTIFICATES_PATH } from '../messages.ts'
@@ -75,7 +76,7 @@ async function awaitOrder(
   }
 
   const message = `${name} is still being ordered: see "raft-nginx cert list"`
-  throw new CommandError(EXIT.unsettled, message, null)
+  throw unsettled(message)
 }
 
 /** Posts a change to `/v1/certificates/ACTION`. The reply has the certificate's normalized name. */
@@ -137,5 +138,5 @@ export function nullIfUnavailable(error: unknown): null {
 /** Returns the error for a change that is stored, but cannot be read back yet. */
 export function notVisibleYetError(name: string): CommandError {
   const message = `the change of ${name} is stored, but no node reports it yet: see "raft-nginx cert list"`
-  return new CommandError(EXIT.unsettled, message, null)
+  return unsettled(message)
 }

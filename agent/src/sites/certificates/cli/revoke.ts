@@ -7,9 +7,10 @@
  * `did(context, 'revoke')` gives "revoked", or "would revoke" with `--preview`. `EXIT.unsettled` is
  * exit status 3: the outcome is not known yet.
  */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import { did, reportChange } from '../../../cli/changes.ts'
-import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
+import { CommandError, failure, unsettled } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import type { CertificateList, RevokedName } from '../api-types.ts'
 import { type RevokeRequest, revokeRequest } from '../messages.ts'
@@ -93,7 +94,7 @@ async function awaitRevoked(
     if (list !== null && isRevoked(list, toRevoke, now)) return list
   }
   const message = `${titleOf(toRevoke)} is not revoked yet: see "raft-nginx cert list"`
-  throw new CommandError(EXIT.unsettled, message, null)
+  throw unsettled(message)
 }
 
 /**

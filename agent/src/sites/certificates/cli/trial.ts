@@ -3,9 +3,10 @@
  * whole order, but does not keep the certificate. If the CA is Let's Encrypt, the order goes to its
  * staging environment. This command starts the trial, polls until it ends, and prints the result.
  */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import { reportChange } from '../../../cli/changes.ts'
-import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
+import { failure, unsettled, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import type { TrialInfo } from '../api-types.ts'
 import { issueRequest, TRIAL_PATH } from '../messages.ts'
@@ -38,10 +39,8 @@ export async function runTrialCommand(
   const { state, directory, error, issuer, remembered } = progress
   if (state === 'failed') throw failure(`the trial at ${directory} failed: ${error}\n${UNCHANGED}.`)
   if (state === 'ordering') {
-    throw new CommandError(
-      EXIT.unsettled,
+    throw unsettled(
       `the trial at ${directory} has not ended in time; run the command again with a longer --within`,
-      null,
     )
   }
 

@@ -9,7 +9,7 @@
  * `EdgesState`, with their names in `nodes`.
  */
 
-import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
+import { CommandError, EXIT, failure, unsettled } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
 import { configSyncText } from '../../../cli/member-statuses.ts'
 import { whyConfigSyncWaits } from '../../../host/config-sync.ts'
@@ -22,8 +22,13 @@ import { type Finding, finding, type Obstacle } from '../../model/gateways/progr
 import { type Verdict, verdictOn } from '../../model/gateways/verdict.ts'
 import type { EdgesState, FleetStatus, TrialPush } from '../api-types.ts'
 import type { GatewayReport } from '../revisions/gateway-report.ts'
-import type { MemberStatus } from './cluster.ts'
-import { callRevisionRoute, fetchFleetStatus, fetchMembers, requirePrefix } from './cluster.ts'
+import {
+  callRevisionRoute,
+  fetchFleetStatus,
+  fetchMembers,
+  type MemberStatus,
+  requirePrefix,
+} from './cluster.ts'
 
 const POLL_MS = 200
 const EDGE_POLL_MS = 500
@@ -143,7 +148,7 @@ export async function followTrial(context: Context, started: TrialPush): Promise
   if (canary?.id !== started.id) {
     const message =
       'the trial push has ended, and another change has followed; see "config-sync log"'
-    throw new CommandError(EXIT.unsettled, message, null)
+    throw unsettled(message)
   }
   if (canary.state === 'withdrawn') throw failure(trialText(canary))
   return last
