@@ -92,7 +92,7 @@ function App(): JSX.Element {
   const wanted = useStore(place).view
   const open = viewsOpenTo(useStore(rightsNow))
   const fleet = useStore(fleetNow)
-  // With another state machine only the view Fleet has data.
+  // With another engine only the view Fleet has data.
   const first = fleet && fleet.machine !== 'kv' ? 'fleet' : open[0]?.name
   const view = viewNamed(wanted) ?? viewNamed(first) ?? VIEWS[0]
   const isLost = useStore(connection).kind === 'lost'

@@ -103,8 +103,9 @@ export class Client {
   }
 
   /** The JSON at this path. @throws CommandError */
-  async get<T>(path: string): Promise<T> {
-    return parseBody<T>(await this.expect({ method: 'GET', path, repeatable: true }))
+  async get<T>(path: string, signal?: AbortSignal): Promise<T> {
+    const request = { method: 'GET', path, repeatable: true, ...(signal && { signal }) } as const
+    return parseBody<T>(await this.expect(request))
   }
 
   /**

@@ -11,7 +11,7 @@ export const LOG_LINES = { default: 100, max: 5_000 } as const
 export const LOG_CHARS_MAX = 4_000
 /** The last time that a `Date` can print. */
 export const TIME_MS_MAX = 8.64e15
-/** An agent keeps the newest lines of each module that fit both limits. `console` lines cannot push out errors. */
+/** An agent keeps the newest lines of each state machine that fit both limits. `console` lines cannot push out errors. */
 export const KEPT = {
   console: { lines: 1_000, chars: 500_000 },
   error: { lines: 200, chars: 250_000 },

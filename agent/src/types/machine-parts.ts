@@ -24,7 +24,7 @@ export interface PartList {
   readonly assets: readonly string[]
 }
 
-/** A file of a module's `assets`, whose bytes are in the store. */
+/** A file of a state machine's `assets`, whose bytes are in the store. */
 export interface StoredAsset {
   /** Its path below the folder. */
   readonly name: string

@@ -1,9 +1,9 @@
-/** The headers by which nginx, the relay and agents tell each other whether a request for a module may have run. */
+/** The headers by which nginx, the relay and agents tell each other whether a request for a state machine may have run. */
 
 /** nginx sets it on a request that it repeats or redirects after an attempt that may have run. Our client does so for reads. */
 export const REPEATED_HEADER = 'x-raft-repeated'
 
-/** An agent sets it on a 429, 502, 503 or 504 that is a module's own: to `written` if a command may have run, else to `answered`. */
+/** An agent sets it on a 429, 502, 503 or 504 that is a state machine's own: to `written` if a command may have run, else to `answered`. */
 export const VERDICT_HEADER = 'x-raft-verdict'
 
 /** Marks the response of an error that a route has got from raft-nginx. It never leaves the route's process. */

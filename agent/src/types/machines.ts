@@ -40,7 +40,7 @@ export interface Bundle {
   readonly assets?: readonly BundledAsset[]
   /** Replaces `assets` in a bundle that is stored in parts. */
   readonly storedAssets?: readonly StoredAsset[]
-  /** The name of a module with a database, if its source has that as a literal. Only the running code's name is binding. */
+  /** The name of a state machine with a database, if its source has that as a literal. Only the running code's name is binding. */
   readonly name?: string
   /** The literal names in the author's calls of `after`. */
   readonly timerNames?: readonly { readonly name: string; readonly file: string }[]
@@ -202,10 +202,10 @@ export type ConsoleLine = Json<typeof consoleLine>
  * - `differs`: its state differs from the stored results, so it answers nothing until it has the leader's
  * - `down`: its process has ended, or the code fails on this host. The agent tries again
  * - `not-allowed`: this host lacks the setting `allow_machines`
- * - `no-secrets`: this edge does not get the module's secrets, because none of its sites names the module
+ * - `no-secrets`: this edge does not get the state machine's secrets, because none of its sites names the state machine
  * - `exposed`: a token with `deploy:NAME` has deployed the code, which could get an admin's rights on this host
  */
-export const MACHINE_STATES = [
+const MACHINE_STATES = [
   'running',
   'starting',
   'differs',
@@ -258,21 +258,21 @@ const machineOnNode = z.object({
 })
 export type MachineOnNode = Json<typeof machineOnNode>
 
-const noSandbox = z.string().describe('Why modules run without a sandbox, and the remedy.')
+const noSandbox = z.string().describe('Why state machines run without a sandbox, and the remedy.')
 
 export const nodeMachines = z.object({
   noSandbox: noSandbox.optional(),
   exposure: z
     .string()
     .optional()
-    .describe("How a module could get an admin's rights on this host, and the remedy."),
+    .describe("How a state machine could get an admin's rights on this host, and the remedy."),
   isAllowed: z.boolean().describe('The setting allow_machines.'),
   machines: z.array(machineOnNode),
 })
 export type NodeMachines = Json<typeof nodeMachines>
 
 /** What is stored about a state machine, so it is the same on all nodes. */
-export const machineFacts = z.object({
+const machineFacts = z.object({
   name: z.string(),
   version: count,
   file: z.string(),

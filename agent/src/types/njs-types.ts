@@ -193,30 +193,30 @@ export type LimitIndex = readonly [
 export interface BackendGroup {
   readonly servers: readonly string[]
   readonly weights: readonly number[]
-  /** If the balance is a hash or sticky: a text of 16 hexadecimal digits for each server. */
+  /** If the balance is a hash or sticky: a text of 16 hexadecimal digits for each backend. */
   readonly ids?: readonly string[] | undefined
 }
 
-/** Its own servers are those that get requests. */
+/** Its own backends are those that get requests. */
 export interface PoolRow extends BackendGroup {
   /** sum of the weights */
   readonly total: number
   /** has no common divisor with `total` */
   readonly stride: number
-  /** All servers fail their checks. */
+  /** All backends fail their checks. */
   readonly failing?: boolean | undefined
-  /** No server is healthy, and some respond to their check with an error. A TCP or UDP site then uses none. */
+  /** No backend is healthy, and some respond to their check with an error. A TCP or UDP site then uses none. */
   readonly declining?: boolean | undefined
-  /** The other servers. They have upstream blocks too, so they get keepalive connections as soon as they are back. */
+  /** The other backends. They have upstream blocks too, so they get keepalive connections as soon as they are back. */
   readonly idle?: readonly string[] | undefined
   readonly canary?: CanaryRow | undefined
   /** Those of `idle` that get requests when the others do not respond; the best group first. */
   readonly backups?: readonly BackendGroup[] | undefined
-  /** Missing: the servers take turns. */
+  /** Missing: the backends take turns. */
   readonly balance?: Balance | undefined
   /** The pool names round-robin. That is the default anyway, except for UDP sessions. */
   readonly isInTurn?: true | undefined
-  /** Only while a server starts slowly. */
+  /** Only while a backend starts slowly. */
   readonly ramp?: Ramp | undefined
   /** Its hash is nginx's, and the row `ring NAME` has the points. `checked`: it also has a health check. */
   readonly ring?: 'checked' | 'unchecked' | undefined
@@ -226,13 +226,13 @@ export interface Balance {
   readonly least?: true
   /** the variable whose value is hashed */
   readonly hash?: string
-  /** name of the cookie that keeps the id of a visitor's server */
+  /** name of the cookie that keeps the id of a visitor's backend */
   readonly cookie?: string
 }
 
 export interface Ramp {
   readonly ms: number
-  /** For each server, Unix ms. 0: it has its weight. -1: its start is not noted yet. */
+  /** For each backend, Unix ms. 0: it has its weight. -1: its start is not noted yet. */
   readonly since: readonly number[]
 }
 

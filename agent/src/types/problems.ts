@@ -5,7 +5,7 @@
 import { z } from 'zod'
 import type { Json } from '../lib/pure/json-type.ts'
 import type { AlertName, ProblemSource } from './alerts.ts'
-import { reasonCode } from './gateways/reason-code.ts'
+import { reasonCode } from './gateways/condition-schema.ts'
 
 /** An element of `problems` in a feature's field of `/status`. `name` stays the same while the problem lasts, and `risk` describes it. */
 export const featureProblem = z.object({ name: z.string(), risk: z.string(), remedy: z.string() })

@@ -18,7 +18,7 @@ export interface ScopeKind {
 export const PLAIN_SCOPES: readonly string[] = [...HOST_SCOPES, 'ban', 'machine', DEPLOY_SCOPE]
 
 /** A `MACHINE_NAME`, or the beginning of some. */
-const MODULES = /^(?:\*|[a-z0-9-]{1,32}\*?)$/
+const MACHINE_NAMES = /^(?:\*|[a-z0-9-]{1,32}\*?)$/
 const HOST = /^(?:\*|(?:\*\.)?[\w-]+(?:\.[\w-]+)*)$/
 
 /**
@@ -46,7 +46,7 @@ function parseScope(kinds: readonly ScopeKind[], text: string): string {
     throw fault('write one host name, such as shop.example, or *.shop.example for those below it')
   }
 
-  if (kind === DEPLOY_SCOPE && !MODULES.test(name))
+  if (kind === DEPLOY_SCOPE && !MACHINE_NAMES.test(name))
     throw fault('the name of a state machine has 1 to 32 lower-case letters, digits and hyphens')
 
   // The other scopes name the id of a rule, or a prefix of ids that ends in `*`.

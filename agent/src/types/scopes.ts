@@ -9,7 +9,7 @@
  */
 
 export const HOST_SCOPES: readonly string[] = ['site', 'cert']
-/** `deploy:NAME` names a module, and gives no right on anything else: see `machines/agent/rights.ts`. */
+/** `deploy:NAME` names a state machine, and gives no right on anything else: see `machines/agent/rights.ts`. */
 export const DEPLOY_SCOPE = 'deploy'
 
 export function splitScope(scope: string): readonly [kind: string, name: string] {

@@ -1,4 +1,5 @@
 /** How a client gets a token, in the words of the agent's refusals and of the commands. */
+import { countOf } from '../lib/pure/format.ts'
 
 export const ADD_TOKEN_COMMAND = 'sudo raft-nginx acl add --name app --rule app/=write'
 
@@ -14,7 +15,7 @@ export function isStatusWithheld(
   return path === '/status' && headers['www-authenticate'] !== undefined
 }
 
-/** Only the default state machine has keys, in which the cluster stores its tokens. @param machine the setting */
+/** Only the default engine has keys, in which the cluster stores its tokens. @param machine the setting */
 export function storesTokens(machine: unknown = 'sqlite-kv'): boolean {
   return machine === 'sqlite-kv'
 }
@@ -29,5 +30,5 @@ interface RefusedRequests {
 /** @param where stands after the number of requests, as in `2 requests at node0; the last was …` */
 export function refusedText({ count, request, lastMs }: RefusedRequests, where: string): string {
   const time = new Date(lastMs).toISOString().replace(/\.\d+Z$/, 'Z')
-  return `${count} request${count === 1 ? '' : 's'} ${where}; the last was ${request} at ${time}`
+  return `${countOf(count, 'request')} ${where}; the last was ${request} at ${time}`
 }

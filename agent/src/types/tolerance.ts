@@ -1,4 +1,5 @@
-/** How many failures a cluster survives. Imports nothing, so that the page can use it. */
+/** How many failures a cluster survives. The page uses it too. */
+import { countOf } from '../lib/pure/format.ts'
 
 export interface VoterState {
   readonly id: string
@@ -35,7 +36,7 @@ export function toleranceOf(voters: readonly VoterState[], hasLeader: boolean): 
   const failures = Math.max(0, spareOf(voters.length, voters.length - missing.length))
   if (failures === 0)
     return { failures, text: 'survives no failure', remedy: withoutSpare(voters.length, missing) }
-  return { failures, text: `survives ${failures} failure${failures === 1 ? '' : 's'}`, remedy: '' }
+  return { failures, text: `survives ${countOf(failures, 'failure')}`, remedy: '' }
 }
 
 function withoutMajority(silent: readonly string[]): string {
@@ -47,6 +48,6 @@ function withoutSpare(voters: number, missing: readonly string[]): string {
   if (voters === 1)
     return `This is the only voter. Add two: run ${TOKEN} for each, then run the command that it prints on the new host.`
   if (voters === 2)
-    return `If either voter fails, ${STOPS}. Add a third on any small machine: run ${TOKEN} here, then run the command that it prints on that machine, with --without-nginx.`
+    return `If either voter fails, ${STOPS}. Add a third on any small host: run ${TOKEN} here, then run the command that it prints on that host, with --without-nginx.`
   return `If one more voter fails, ${STOPS}. Bring back ${missing.join(', ')}; a voter that is lost for good needs "raft-nginx members remove" and a new host.`
 }

@@ -1,10 +1,10 @@
 /**
- * What a site's nginx and its agent tell each other about a request for a module. nginx replaces a visitor's headers of
+ * What a site's nginx and its agent tell each other about a request for a state machine. nginx replaces a visitor's headers of
  * these names. Files that `site show --nginx` has printed use them too, so they never change.
  */
 import type { MachineState } from './machines.ts'
 
-/** `MODULE PURPOSE ADDRESS PREFIX ORIGIN`, such as `seats target 192.0.2.7 /api https://seats.example`. */
+/** `MACHINE PURPOSE ADDRESS PREFIX ORIGIN`, such as `seats target 192.0.2.7 /api https://seats.example`. */
 export const SITE_HEADER = 'x-raft-site'
 /** The user that the site has verified. */
 export const USER_HEADER = 'x-raft-user'
@@ -21,7 +21,7 @@ export const CONNECTIONS_RESERVE = 0.1
  */
 export const MACHINE_BODY_BYTES = { usual: 512 * 1024, max: 8 * 2 ** 20 } as const
 
-/** `target`: the module responds to the visitor. `access`: it decides whether the visitor may pass. */
+/** `target`: the state machine responds to the visitor. `access`: it decides whether the visitor may pass. */
 export type Purpose = 'target' | 'access'
 
 /** In an access check: the names of `--auth-header`, with commas. Files of releases before 2.0.0 do not send it. */
@@ -33,12 +33,12 @@ export const REFUSAL_HEADER = 'x-raft-refusal'
 /** The headers that match `RATE_LIMIT_HEADER`, as a JSON list of pairs. */
 export const RATES_HEADER = 'x-raft-rates'
 export const RATE_LIMIT_HEADER = /^(?:ratelimit|(?:x-)?ratelimit-[\w-]+)$/
-/** With this header, a module's process tells its agent that a handler has rejected an access check. So the status is for the visitor. */
+/** With this header, a state machine's process tells its agent that a handler has rejected an access check. So the status is for the visitor. */
 export const REJECTED_HEADER = 'x-raft-rejected'
 
 /**
  * `private`: it runs, but offers nothing to visitors. `no-leader`: it runs, but this node knows no leader for its commands.
- * `too-early` is the state of a public command, under the name `MODULE/COMMAND`, until the cluster has feature level 11.
+ * `too-early` is the state of a public command, under the name `MACHINE/COMMAND`, until the cluster has feature level 11.
  */
 export type ServingState = MachineState | 'private' | 'no-leader' | 'too-early'
 

@@ -61,6 +61,6 @@ export const EDGES = {
     constantIn('sites/traffic', 'DETAIL_ROWS_MAX'),
   ),
   'addresses that an edge finds for the host names of a pool': count(
-    constantIn('sites/pools/sighting.ts', 'ADDRESSES_MAX'),
+    constantIn('sites/pools/pool-monitor.ts', 'ADDRESSES_MAX'),
   ),
 }

@@ -453,7 +453,7 @@ const HISTORY: Readonly<Record<string, string>> = {
     constantIn(TRAFFIC_CODE, 'TRAFFIC_QUERIES_MAX'),
   ),
   'sites, pools or backends in `/metrics`, each': count(
-    constantIn(`${TRAFFIC_CODE}/totals.ts`, 'NAMES_MAX'),
+    constantIn(`${TRAFFIC_CODE}/metrics.ts`, 'NAMES_MAX'),
   ),
 }
 

@@ -4,7 +4,7 @@ import type { Signal } from '../../src/sites/model/stages/api-types.ts'
 import type { NOTE_HEADERS } from '../../src/types/changes.ts'
 import { shellWord } from './format.ts'
 
-/** A copy, since their module would bring zod into the page. */
+/** A copy, since their file would bring zod into the page. */
 const HEADERS: Omit<typeof NOTE_HEADERS, 'claimed'> = {
   message: 'X-Raft-Message',
   via: 'X-Raft-Via',

@@ -3,7 +3,7 @@ import { parseBackendWord } from '../../src/sites/model/pools/spelling.ts'
 import { type Values, valueAt } from '../forms/fields.ts'
 import type { KindForm } from '../rules/rule-draft.ts'
 
-export interface Server {
+export interface Backend {
   readonly address: string
   readonly weight?: number
   readonly state?: string
@@ -12,20 +12,20 @@ export interface Server {
 
 const BALANCE_HINT = 'least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME'
 
-export function serversOf({ servers = [] }: Values): readonly Server[] {
-  return servers as Server[]
+export function backendsOf({ servers = [] }: Values): readonly Backend[] {
+  return servers as Backend[]
 }
 
 function wordsOf(rule: Values, isBackup: boolean): string[] {
-  return serversOf(rule)
+  return backendsOf(rule)
     .filter(({ backup = false }) => backup === isBackup)
     .map(({ address, weight = 1 }) => (weight === 1 ? address : `${address}*${weight}`))
 }
 
-/** As with `pool set`, a server that stays keeps its state. A malformed word is sent as it is, so that the API names the mistake. */
-function parseServer(word: string, stored: Values): Server {
+/** As with `pool set`, a backend that stays keeps its state. A malformed word is sent as it is, so that the API names the mistake. */
+function parseBackend(word: string, stored: Values): Backend {
   const { address, weight } = parseBackendWord(word) ?? { address: word, weight: 1 }
-  const { state = 'up' } = serversOf(stored).find(each => each.address === address) ?? {}
+  const { state = 'up' } = backendsOf(stored).find(each => each.address === address) ?? {}
   return { address, weight, state }
 }
 
@@ -137,22 +137,22 @@ export const POOL_FORM: KindForm = {
     },
   ],
   toValues(rule) {
-    const servers = wordsOf(rule, false)
+    const backends = wordsOf(rule, false)
     const backup = wordsOf(rule, true)
-    return { ...rule, servers: servers[0] && servers, backup: backup[0] && backup }
+    return { ...rule, servers: backends[0] && backends, backup: backup[0] && backup }
   },
   toRule: ({ servers = [], backup = [], ...others }, stored) => ({
     ...others,
     servers: [
-      ...(servers as string[]).map(word => parseServer(word, stored)),
-      ...(backup as string[]).map(word => ({ ...parseServer(word, stored), backup: true })),
+      ...(servers as string[]).map(word => parseBackend(word, stored)),
+      ...(backup as string[]).map(word => ({ ...parseBackend(word, stored), backup: true })),
     ],
   }),
-  // With only backups the command keeps the other servers that the pool has.
+  // With only backups the command keeps the other backends that the pool has.
   operands: rule =>
-    serversOf(rule).every(({ backup }) => backup) ? {} : { servers: wordsOf(rule, false) },
+    backendsOf(rule).every(({ backup }) => backup) ? {} : { servers: wordsOf(rule, false) },
   options: rule =>
-    serversOf(rule).length === 0
+    backendsOf(rule).length === 0
       ? { servers: ['--empty'] }
       : { backup: wordsOf(rule, true).flatMap(word => ['--backup', word]) },
 }

@@ -1,4 +1,4 @@
-/** The buttons of a server, a pool and a canary. */
+/** The buttons of a backend, a pool and a canary. */
 import type { JSX } from 'preact'
 import type { BackendStatus, PoolStatus } from '../../src/sites/model/pools/api-types.ts'
 import { postJson } from '../lib/api.ts'
@@ -20,20 +20,20 @@ const STATES = {
   up: ['Put back', 'Put back', 'It gets requests again, if it passes its check.'],
 } as const
 
-export function ServerAction({
+export function BackendAction({
   pool,
-  server,
+  backend,
 }: {
   readonly pool: PoolStatus
-  readonly server: BackendStatus
+  readonly backend: BackendStatus
 }): JSX.Element {
-  const state = server.state === 'up' ? 'drain' : 'up'
+  const state = backend.state === 'up' ? 'drain' : 'up'
   const [verb] = STATES[state]
   return (
     <Button
       kind="quiet"
-      label={`${verb} ${server.name} in ${pool.name}`}
-      onClick={() => askForState(pool, server, state)}
+      label={`${verb} ${backend.name} in ${pool.name}`}
+      onClick={() => askForState(pool, backend, state)}
     >
       {verb}
     </Button>

@@ -1,4 +1,4 @@
-/** A pool with a row for each server. With a canary, both sides stand next to each other above it. */
+/** A pool with a row for each backend. With a canary, both sides stand next to each other above it. */
 import type { JSX } from 'preact'
 import type {
   BackendStatus,
@@ -14,7 +14,7 @@ import { Card, Health } from '../parts/basics.tsx'
 import { type Column, columnsFor, Table } from '../parts/table.tsx'
 import { errorShare, figureColumns } from '../traffic/figures.tsx'
 import { backendCondition, poolCondition } from './health.ts'
-import { PoolActions, ServerAction } from './pool-actions.tsx'
+import { BackendAction, PoolActions } from './pool-actions.tsx'
 
 export type PoolTraffic = Pick<TrafficDetail, 'pools' | 'servers' | 'canaries'> | null
 
@@ -44,10 +44,10 @@ export function PoolCard({ pool, traffic, note, site, isStream }: PoolCardProps)
     {
       title: 'Health',
       kind: 'text',
-      cell: server => (
+      cell: backend => (
         <>
-          <Health of={backendCondition(server, rowOf(server))} />
-          {server.state === 'drain' && mayChange && <Draining pool={name} server={server} />}
+          <Health of={backendCondition(backend, rowOf(backend))} />
+          {backend.state === 'drain' && mayChange && <Draining pool={name} backend={backend} />}
         </>
       ),
     },
@@ -56,7 +56,7 @@ export function PoolCard({ pool, traffic, note, site, isStream }: PoolCardProps)
     {
       title: 'Actions',
       kind: 'actions',
-      cell: server => <ServerAction pool={pool} server={server} />,
+      cell: backend => <BackendAction pool={pool} backend={backend} />,
     },
   ]
   const facts = [note, balance, check && `check ${check}`].filter(Boolean).join(' · ')
@@ -77,7 +77,7 @@ export function PoolCard({ pool, traffic, note, site, isStream }: PoolCardProps)
           isEven
           columns={columnsFor(columns, mayChange)}
           rows={servers}
-          keyOf={server => `${server.name} ${server.address}`}
+          keyOf={backend => `${backend.name} ${backend.address}`}
         />
       ) : (
         <p class="footnote">No backend is named, and none has registered itself.</p>
@@ -103,17 +103,17 @@ function nameOf({ name, address, weight, backup, ttlMs }: BackendStatus): JSX.El
 
 function Draining({
   pool,
-  server,
+  backend,
 }: {
   readonly pool: string
-  readonly server: BackendStatus
+  readonly backend: BackendStatus
 }): JSX.Element | null {
   const { data, error } = usePolled(
-    `${pool} ${server.name}`,
+    `${pool} ${backend.name}`,
     (signal, before: OpenRequests | null) =>
       before?.isDone
         ? Promise.resolve(before)
-        : askJson<OpenRequests>('/v1/pools/requests', { pool, servers: [server.name] }, signal),
+        : askJson<OpenRequests>('/v1/pools/requests', { pool, servers: [backend.name] }, signal),
   )
   if (data === null || error !== null) return null
   if (data.isDone) return <small>its requests have ended</small>

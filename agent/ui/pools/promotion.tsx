@@ -1,4 +1,4 @@
-/** Gives a pool the servers of its canary, as `canary remove --promote` does. */
+/** Gives a pool the backends of its canary, as `canary remove --promote` does. */
 import type { JSX } from 'preact'
 import type { ListedRule } from '../../src/sites/model/rules/api-types.ts'
 import { statusOf } from '../lib/api.ts'
@@ -6,7 +6,7 @@ import { commandLine } from '../lib/format.ts'
 import { ask, Confirm, type Done } from '../parts/actions.tsx'
 import { ReloadNote } from '../rules/gateways.tsx'
 import { readRule, writeRules } from '../rules/rule-form.tsx'
-import { serversOf } from './forms.ts'
+import { backendsOf } from './forms.ts'
 
 interface Sides {
   readonly canary: ListedRule
@@ -35,7 +35,7 @@ export async function askToPromote(name: string): Promise<void> {
     throw new Error(
       `cannot promote the pool ${next.id}: it has registered backends, which cannot be moved to another pool. Register them in ${name} too, and then end the canary`,
     )
-  if (!serversOf(next.rule).some(({ state }) => state === 'up'))
+  if (!backendsOf(next.rule).some(({ state }) => state === 'up'))
     throw new Error(`no backend of the pool ${next.id} is up`)
   ask(<Promotion canary={canary} stable={stable} next={next} />)
 }
@@ -43,7 +43,7 @@ export async function askToPromote(name: string): Promise<void> {
 function Promotion({ canary, stable, next }: Sides): JSX.Element {
   const { id } = stable
   const run = async (): Promise<Done> => {
-    // The results of the checks move with the servers.
+    // The results of the checks move with the backends.
     const health = await readRule('health', next.id)
     await writeRules(
       { kind: 'canary', id, index: canary.index, rule: null },
@@ -53,7 +53,7 @@ function Promotion({ canary, stable, next }: Sides): JSX.Element {
     return { message: `Promoted ${next.id}: ${id} has its backends` }
   }
   const listOf = ({ rule }: ListedRule): string =>
-    serversOf(rule)
+    backendsOf(rule)
       .map(({ address }) => address)
       .join(', ') || 'none'
   return (

@@ -58,7 +58,7 @@ export function gatewaysCondition(gateways: SiteStatus['gateways']): Condition {
   return { tone, text: `${thousands(serving)} of ${thousands(total)} serve it` }
 }
 
-/** Counts the servers of all the site's pools together. It is red if any one pool has no healthy server, however good the sum looks. */
+/** Counts the backends of all the site's pools together. It is red if any one pool has no healthy backend, however good the sum looks. */
 export function poolsCondition({ pools }: SiteStatus): Condition {
   const all = backendsCondition(pools.flatMap(({ servers }) => servers))
   const hasDead = pools.some(({ servers }) => backendsCondition(servers).tone === 'bad')

@@ -74,7 +74,7 @@ function SiteForm({ stored, file }: SiteFormProps): JSX.Element {
       sections={siteSections(stored === null)}
       initial={stored ? valuesOf(stored.spec) : { target: 'to' }}
       command={values => siteCommand(values, stored)}
-      // With `force` no server is asked, whose address may be half typed.
+      // With `force` no backend is asked, whose address may be half typed.
       preview={async (values, signal) => (
         <Preview {...(await put(values, { preview: true, force: true }, signal))} />
       )}

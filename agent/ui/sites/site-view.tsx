@@ -1,4 +1,4 @@
-/** One site: its parts, its traffic, its servers and its gateways. */
+/** One site: its parts, its traffic, its backends and its gateways. */
 
 import type { JSX } from 'preact'
 import { namesText } from '../../src/lib/pure/format.ts'
@@ -305,7 +305,7 @@ function Gateways({
       cell: node => formatShare(total > 0 ? (rowOf(node)?.requests ?? 0) / total : null),
     },
     ...figureColumns(rowOf),
-    // The figures then stand below those of the servers.
+    // The figures then stand below those of the backends.
     { title: 'Actions', kind: 'actions', cell: () => null },
   ]
   if (nodes.length === 0) return null

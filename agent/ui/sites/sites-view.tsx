@@ -51,7 +51,7 @@ const COLUMNS: readonly Column<Row>[] = [
     ),
   },
   { title: 'Health', kind: 'text', cell: row => <Health of={row} isClipped /> },
-  { title: 'Backends', cell: ({ site }) => (site ? serversOf(site) : NONE) },
+  { title: 'Backends', cell: ({ site }) => (site ? backendsOf(site) : NONE) },
   {
     title: 'Certificate',
     cell: ({ site }) =>
@@ -73,7 +73,7 @@ const COLUMNS: readonly Column<Row>[] = [
   ...figureColumns(({ traffic }: Row) => traffic, ['p95']),
 ]
 
-function serversOf(site: SiteStatus): JSX.Element | string {
+function backendsOf(site: SiteStatus): JSX.Element | string {
   return site.pools.length > 0 ? <Health of={poolsCondition(site)} /> : NONE
 }
 

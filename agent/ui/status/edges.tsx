@@ -1,12 +1,12 @@
 /** The edges: their groups, the outliers, and a list to search. Nothing in a cluster without edges. */
 import type { JSX } from 'preact'
-import type { EdgeFleet, EdgeGroup } from '../../src/sites/status/edge-types.ts'
 import {
   EDGES_PATH,
   edgesSummary,
   TROUBLES,
   type Trouble,
 } from '../../src/sites/status/edge-words.ts'
+import type { EdgeFleet, EdgeGroup } from '../../src/sites/status/fleet-types.ts'
 import type { Tone } from '../lib/condition.ts'
 import { formatNumber, NONE } from '../lib/format.ts'
 import { linkTo } from '../lib/location.ts'

@@ -33,8 +33,8 @@ import { Traffic } from './traffic.tsx'
 const TERMS = {
   [FIGURES.leader]:
     'Puts all writes in one order. The voters elect it, and each election begins a new term.',
-  'Learner, read replica':
-    'Both receive all data. A learner votes once it has caught up, a read replica never does.',
+  'Learner, replica':
+    'Both receive all data. A learner votes once it has caught up, a replica never does.',
   [FIGURES.lag]: 'Log entries that the member has not confirmed to the leader.',
   [FIGURES.staleness]: 'How old the data of the member can be at most.',
   Quarantine:
@@ -190,11 +190,7 @@ function roleOf({ problems, leader }: Fleet, { id, membership, status }: FleetMe
     return <span class="tag bad">quarantined</span>
   return (
     <span class={id === leader?.id ? 'tag accent' : 'tag'}>
-      {
-        { voter: status.role, learner: 'learner', edge: 'read replica', leaving: 'leaving' }[
-          membership
-        ]
-      }
+      {{ voter: status.role, learner: 'learner', edge: 'replica', leaving: 'leaving' }[membership]}
     </span>
   )
 }

@@ -114,7 +114,7 @@ export function AddMember(): JSX.Element {
       </div>
       <label class="row">
         <input type="checkbox" checked={isReplica} onChange={() => setReplica(!isReplica)} />
-        Read replica: serves reads, but never votes
+        Replica: serves reads, but never votes
       </label>
     </Confirm>
   )

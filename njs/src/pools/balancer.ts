@@ -1,7 +1,7 @@
-/** What the ways to choose a server share: turns, and what this nginx knows of failures. */
+/** What the ways to choose a backend share: turns, and what this nginx knows of failures. */
 import { poolState } from './pool.ts'
 
-/** How long this nginx avoids a server that has not responded. */
+/** How long this nginx avoids a backend that has not responded. */
 export const AVOID_MS = 5000
 
 /** `unreached`: it has not even accepted a connection. */

@@ -2,12 +2,12 @@
  * Pools in nginx (pool-choice.conf, rules-pools-http.conf, rules-pools-server.conf).
  *
  * In the static configuration the first attempt needs no script: `$raft_chosen` names the pool, and its `upstream` block chooses
- * the server. Plain sites come here only between a change of their pool and the next reload (pool-changed.ts). All else does,
+ * the backend. Plain sites come here only between a change of their pool and the next reload (pool-changed.ts). All else does,
  * such as canaries, cookies, slow starts, further attempts, a second location or subrequest with a pool, and dynamic rules:
  *
- *     rewrite phase    pool-choose.ts   canary (canary-pool.ts), then the server (pool-server.ts, unless they just take turns)
- *     proxy_pass       pool-target.ts   the way to that server: an upstream block of its own, or a new connection
- *     after an error   pool-retry.ts    another server, if that is safe; the request enters its location again
+ *     rewrite phase    pool-choose.ts   canary (canary-pool.ts), then the backend (pool-server.ts, unless they just take turns)
+ *     proxy_pass       pool-target.ts   the way to that backend: an upstream block of its own, or a new connection
+ *     after an error   pool-retry.ts    another backend, if that is safe; the request enters its location again
  *
  * Subrequests share their variables with the request, and `auth_request` runs between the first two steps. So the choice
  * is kept in the request object until `proxy_pass`, and only then in a variable, which outlives internal redirects.
@@ -26,12 +26,12 @@ export interface Attempt {
   readonly pool: string
   /** empty: there is none */
   readonly server: string
-  /** servers of earlier attempts, each followed by a comma */
+  /** backends of earlier attempts, each followed by a comma */
   readonly tried: string
   /** the request as it entered the location */
   readonly uri: string
   readonly args: string
-  /** The server with the fewest connections is wanted. `server` is for the case that nginx cannot tell. */
+  /** The backend with the fewest connections is wanted. `server` is for the case that nginx cannot tell. */
   readonly isLeast?: boolean | undefined
 }
 

@@ -12,6 +12,7 @@ import { jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { CommandError, EXIT, failure, usageError } from '../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../cli/context.ts'
+import { timeText } from '../../lib/os/clock.ts'
 import { pollUntil } from '../../lib/os/wait.ts'
 import { durationText, parseDays } from '../../lib/pure/duration.ts'
 import type { FullBackup } from '../archive/names.ts'
@@ -29,7 +30,6 @@ import {
   type ScheduleChanged,
   type ScheduleRequest,
 } from './api-types.ts'
-import { timeText } from './problems.ts'
 
 const POLL_MS = 250
 /** This timeout is long, because the members test the storage before they respond. */

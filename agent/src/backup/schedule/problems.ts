@@ -6,6 +6,7 @@
  * folder there: when it was begun, and its `last` full backup.
  */
 
+import { timeText } from '../../lib/os/clock.ts'
 import { storageLocationText } from '../storage/storage.ts'
 import type { BackupsStatus, BackupTask, Schedule } from './api-types.ts'
 import type { StoredSeries } from './stored.ts'
@@ -33,13 +34,8 @@ export function engineProblem(risk: string): BackupsStatus['problems'][number] {
 }
 
 /** Returns one problem for each failing task, and one more if the last full backup is overdue. */
-export function listBackupProblems({
-  schedule,
-  series,
-  failures,
-  node,
-  nowMs,
-}: BackupState): BackupsStatus['problems'] {
+export function listBackupProblems(state: BackupState): BackupsStatus['problems'] {
+  const { schedule, series, failures, node, nowMs } = state
   const place = storageLocationText(schedule.place)
   const risks = {
     full: `${node} cannot make or find full backups in ${place}`,
@@ -64,9 +60,4 @@ export function listBackupProblems({
     ...problems,
     { name: 'overdue', risk, remedy: 'Run "raft-nginx backups now" to see why.' },
   ]
-}
-
-/** Formats a time such as `2026-03-01T06:00:00Z`. */
-export function timeText(unixMs: number): string {
-  return new Date(unixMs).toISOString().replace(/\.\d+/, '')
 }

@@ -24,7 +24,7 @@ const HOST = /^([\w.~-]{1,253}?|\[[0-9a-f:.]{2,45}\])\.?(?::\d{0,5})?$/
 
 /**
  * The names of the routes that read or write the store. `kv` is the Consul-compatible API, and
- * `fsm` serves other state machines.
+ * `fsm` serves other engines.
  */
 const DATA_ROUTES: ReadonlySet<string> = new Set(['key', 'keys', 'kv', 'txn', 'fsm'])
 

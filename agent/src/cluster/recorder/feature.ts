@@ -1,36 +1,81 @@
 /**
  * Connects the recorder to the agent: the route at which other agents fetch this node's report, its
- * metrics, and its fields of `/status`. None of them waits for the fleet.
+ * metrics, and its fields of `/status`. None of them waits for the site manager.
  */
+
 import { z } from 'zod'
+import type { Json } from '../../lib/pure/json-type.ts'
 import { cameThroughGateway } from '../../platform/http/access.ts'
 import { query } from '../../platform/http/operation.ts'
 import { refuse } from '../../platform/http/reply.ts'
 import { FOR_MONITORS, type RouteOf, route } from '../../platform/http/route.ts'
+import type { Metrics } from '../../platform/metrics.ts'
 import { fileBesideSocket } from '../../platform/settings/config.ts'
 import type { Feature } from '../../server/feature.ts'
 import { parseWholeNumber } from '../../server/http/values.ts'
+import type { EdgeStatus } from '../../store/api/node-api.ts'
+import { nodeProblem } from '../../types/problems.ts'
 import { SELF_PATH } from '../../types/recording.ts'
-import { ownHealth, siteManagerState, treeStatus } from './api-types.ts'
-import { registerEdgeStatus, registerRequests } from './metrics.ts'
+import type { RequestTally } from './client-requests.ts'
 import { Recorder, type RecorderOptions } from './recorder.ts'
 
-export type { TreeStatus } from './api-types.ts'
 export type { Recorder }
 
-/** @param reportSchema documents the report, a part of which comes from the fleet */
+const count = z.int().min(0)
+
+/** The field `health` of `/status`. */
+const ownHealth = z.object({
+  problems: z
+    .array(nodeProblem)
+    .describe(
+      "The problems of this node's disk, data, certificate and config sync. Empty if the request came through a gateway.",
+    ),
+})
+
+/** The field `tree` of `/status`. */
+const treeStatus = z.object({
+  edges: count.describe('The number of edges in the cluster.'),
+  parent: z
+    .string()
+    .nullable()
+    .optional()
+    .describe('The node from which this edge gets the log, or null. Missing on a member.'),
+  depth: count
+    .optional()
+    .describe('The level of this edge in the tree: 1 if its parent is a voter.'),
+  children: count.optional(),
+  problem: z
+    .object({ kind: z.string(), message: z.string(), since: z.number() })
+    .nullable()
+    .optional()
+    .describe('Why this edge does not follow the log.'),
+})
+
+/** The field `fleet` of `/status`. */
+const siteManagerState = z
+  .object({
+    state: z.string().describe('starting, running, stalled (it does not respond) or down.'),
+    since: z.number().describe('Since when it is in this state, Unix ms.'),
+    restarts: count.describe('How often this agent has started it again.'),
+    lastFailure: z
+      .string()
+      .nullable()
+      .optional()
+      .describe('Why it last ended. Missing if the request came through a gateway.'),
+  })
+  .describe(
+    'The site manager, which is the process for sites and rules. Unless it is running, the fields about them are out of date, or null.',
+  )
+
+export type TreeStatus = Json<typeof treeStatus>
+
+/** @param reportSchema documents the report, a part of which comes from the site manager */
 export function recorderFeature(reportSchema: z.ZodType) {
   return {
     routes: [reportRoute(reportSchema)],
     start({ config, node, version, siteManager, roster }, needs): Recorder {
-      const recorder = new Recorder({
-        ...needs,
-        node,
-        version,
-        fleet: siteManager,
-        roster,
-        listed: config.nodes,
-      })
+      const parts = { node, version, fleet: siteManager, roster, listed: config.nodes }
+      const recorder = new Recorder({ ...needs, ...parts })
       recorder.start({
         hourFile: fileBesideSocket(config, 'hour'),
         directories: { data: config.raftDir, log: config.log.dir },
@@ -101,9 +146,7 @@ function reportRoute(schema: z.ZodType): RouteOf<Recorder> {
       query('after', 'Only the steps that began after this time, Unix ms.', z.int().min(0)),
     ],
     reply: { description: "The report. Its times are by this member's clock.", schema },
-    responses: {
-      400: { description: 'The time is not valid.' },
-    },
+    responses: { 400: { description: 'The time is not valid.' } },
     examples: [
       { name: 'the whole hour', status: 200 },
       { name: 'an invalid time', target: '/v1/fleet/self?after=x', status: 400 },
@@ -116,4 +159,44 @@ function reportRoute(schema: z.ZodType): RouteOf<Recorder> {
         : recorder.report(after)
     },
   })
+}
+
+/**
+ * Adds the latency histograms and error counters of the store's clients. `label` is `gateway` or
+ * `host`, and `tallies` has the counts for each gateway or host name.
+ */
+function registerRequests(
+  metrics: Metrics,
+  label: string,
+  tallies: ReadonlyMap<string, RequestTally>,
+): void {
+  const help = `Reads and writes of clients that this agent has answered, by ${label}.`
+  metrics.histograms(
+    { name: `${label}_request_duration_seconds`, help, labels: [label, 'kind'] },
+    [...tallies].flatMap(([name, { reads, writes }]) => [
+      [reads, { [label]: name, kind: 'read' }] as const,
+      [writes, { [label]: name, kind: 'write' }] as const,
+    ]),
+  )
+  metrics.counters(
+    {
+      name: `${label}_errors_total`,
+      help: `Reads and writes with a 5xx status, by ${label}.`,
+      labels: [label],
+    },
+    [...tallies].map(([name, { errors }]) => [errors, { [label]: name }]),
+  )
+}
+
+/**
+ * Adds an edge's own metrics. An edge exports no counts of the other edges. Otherwise, in a fleet
+ * of 1,000 edges, each of 1,000 scrapes would query all edges.
+ */
+export function registerEdgeStatus(
+  metrics: Metrics,
+  { problem, depth, children }: EdgeStatus,
+): void {
+  metrics.gauge('tree_following', '1 while this edge follows the log.', Number(problem === null))
+  metrics.gauge('tree_depth', '1 if a voter feeds this edge, 2 below it; 0: nobody does.', depth)
+  metrics.gauge('tree_children', 'Edges that this edge feeds.', children)
 }

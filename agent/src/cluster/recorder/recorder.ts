@@ -1,5 +1,5 @@
 /**
- * Records what happens on this node, whether or not its fleet runs. Twice a second it
+ * Records what happens on this node, whether or not its site manager runs. Twice a second it
  * checks which alerts apply ("conditions"), and notes elections and restarts ("marks"). Every 10
  * seconds it closes a "step" of request counts. It sends nothing by itself: other agents fetch its
  * `report` from `GET /v1/fleet/self`.
@@ -7,7 +7,9 @@
 
 import { register } from 'prom-client'
 import { onBeat } from '../../lib/os/beat.ts'
+import type { Cancel } from '../../lib/os/clock.ts'
 import { quantileOf } from '../../lib/pure/histogram.ts'
+import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
 import {
   ALERT_LIMITS,
   type DataDirectories,
@@ -35,10 +37,7 @@ export interface RecorderOptions {
   readonly version: string
   /** The setting `nodes`. */
   readonly listed?: readonly ListedNode[]
-  /**
-   * The part of the agent that provides memory reads, which nginx answers from its own memory, or
-   * null if they are off. Despite its name, the field has nothing to do with edges.
-   */
+  /** The part of the agent that provides memory reads, or null if they are off. */
   readonly edgeCache: { status(): { readonly state: string; readonly index: number | null } } | null
   readonly roster: { readonly size: number }
   readonly fleet: Pick<SiteManager, 'state' | 'facts'>
@@ -77,14 +76,14 @@ export class Recorder {
   /** The steps and marks of the last hour. */
   #hour = new LastHourStore(null)
   #directories: DataDirectories | null = null
-  #stopObserving = (): void => {}
+  #timers: readonly Cancel[] = []
   #stepBeganAt = Date.now()
   /** The last term in which a leader was seen. Null before the first observation. */
   #term: number | null = null
   #conditions: NodeProblem[] = []
   #siteManagerFailure: { readonly restarts: number; readonly at: number } | null = null
   #splits: readonly CopyProblem[] = []
-  #fleetPart = NO_SITE_MANAGER_PART
+  #siteManagerPart = NO_SITE_MANAGER_PART
   #samples: readonly CounterSample[] = []
 
   constructor(options: RecorderOptions) {
@@ -94,17 +93,14 @@ export class Recorder {
   start({ hourFile = null, directories = null }: Partial<RecorderPaths>): void {
     this.#directories = directories
     this.#hour = new LastHourStore(hourFile)
-    const stops = [
+    this.#timers = [
       onBeat(TICK_MS, () => void this.#observe()),
       onBeat(SPLIT_CHECK_MS, () => void this.#lookForSplits()),
     ]
-    this.#stopObserving = () => {
-      for (const stop of stops) stop()
-    }
   }
 
   stop(): Promise<void> {
-    this.#stopObserving()
+    for (const cancel of this.#timers) cancel()
     this.#endStep(Date.now())
     return this.#hour.close()
   }
@@ -137,7 +133,7 @@ export class Recorder {
         ready,
         version,
         edge: memoryReads ? { state: memoryReads.state, index: memoryReads.index } : null,
-        ...this.#fleetPart.state,
+        ...this.#siteManagerPart.state,
         leader,
         startedAt: now - status.uptimeMs,
         disk,
@@ -165,7 +161,7 @@ export class Recorder {
     return { edges: this.#options.roster.size, ...this.edgeStatus }
   }
 
-  /** Returns the conditions about this node's own disk, data, certificate, fleet and config sync. */
+  /** Returns the conditions about this node's own disk, data, certificate, site manager and config sync. */
   healthProblems(): NodeProblem[] {
     return this.#allConditions().filter(({ alert }) => alertNamed(alert)?.source === 'health')
   }
@@ -181,16 +177,12 @@ export class Recorder {
   }
 
   #allConditions(): NodeProblem[] {
-    return [...this.#conditions, ...this.#fleetPart.conditions]
+    return [...this.#conditions, ...this.#siteManagerPart.conditions]
   }
 
   /** Returns the node's status, or null until the node has started. */
   #status(): NodeStatus | null {
-    try {
-      return this.#options.node.status()
-    } catch {
-      return null
-    }
+    return parsedOrNull(() => this.#options.node.status())
   }
 
   /** Ends the current step if its time is over, and updates the marks and conditions. */
@@ -229,12 +221,12 @@ export class Recorder {
     this.#conditions = evaluateAlerts(facts, this.#conditions, now)
   }
 
-  /** Takes the fleet's part of the report, and returns the facts about the fleet itself. */
+  /** Takes the site manager's part of the report, and returns the facts about the site manager itself. */
   #observeSiteManager(now: number): Pick<NodeAlertFacts, 'fleet' | 'siteManagerFailedMinutes'> {
     const fleet = this.siteManagerState
-    // The last part of a fleet that is away may no longer be true.
+    // The last part of a site manager that is away may no longer be true.
     const facts = fleet.state === 'running' ? this.#options.fleet.facts() : null
-    this.#fleetPart = facts?.part ?? NO_SITE_MANAGER_PART
+    this.#siteManagerPart = facts?.part ?? NO_SITE_MANAGER_PART
 
     const { restarts } = fleet
     if (restarts > (this.#siteManagerFailure?.restarts ?? 0))

@@ -3,17 +3,16 @@
  * start without `join`. Such clusters never connect to each other. So a node of a restored cluster asks the hosts that its
  * setting `nodes` lists, and that are no members, who leads them. That question needs no token.
  */
+
 import { z } from 'zod'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import { askAgent } from '../../platform/gather/members.ts'
 import { restoredIndex } from '../../platform/restored.ts'
+import type { Config } from '../../platform/settings/config.ts'
 import type { NodeStatus } from '../../store/api/node-api.ts'
 import { type CopyProblem, splitProblem } from '../../store/node/copy-problems.ts'
 
-export interface ListedNode {
-  readonly id: string
-  readonly address: string
-}
+export type ListedNode = Pick<Config['nodes'][number], 'id' | 'address'>
 
 export const SPLIT_CHECK_MS = 4_000
 const ASK_MS = 1_500

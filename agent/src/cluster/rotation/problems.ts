@@ -37,7 +37,7 @@ export function secretsProblems(secrets: SecretsState): FeatureProblem[] {
  * node key is the same host, and is not reported. That happens after the repair of a voter's log.
  */
 function removedVoterProblems({ lines, members, authorities }: SecretsState): FeatureProblem[] {
-  // The role `edge` means a read replica, and `leaving` a voter that is being removed. `keys` are
+  // The role `edge` means a replica, and `leaving` a voter that is being removed. `keys` are
   // the node keys that the voter had, and `everyKeyOf` returns those that the ledger has for it
   // now.
   const hasRejoined = ({ node, keys }: FormerVoter) =>

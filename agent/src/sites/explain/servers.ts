@@ -14,7 +14,7 @@ import {
 import { findName } from '../../nginx/config/server-name.ts'
 import { isAbout, isReason } from '../../types/gateways/reasons.ts'
 import type { OwnLocation, OwnServer } from '../compiler/operator/own-servers.ts'
-import { isAliasRefused, siteConditionOf } from '../model/gateways/report-fields.ts'
+import { isAliasRefused, siteConditionOf } from '../model/gateways/state.ts'
 import { namesOf } from '../model/sites/parts.ts'
 import type { Site } from '../model/sites/site.ts'
 import type { Visit } from './visit.ts'

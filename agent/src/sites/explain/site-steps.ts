@@ -16,7 +16,7 @@
 
 import { isAbout, isReason } from '../../types/gateways/reasons.ts'
 import type { Outcome } from '../model/explain.ts'
-import { siteConditionOf } from '../model/gateways/report-fields.ts'
+import { siteConditionOf } from '../model/gateways/state.ts'
 import { optionLines } from '../model/sites/command-words.ts'
 import { isCommonHeader } from '../model/sites/common-headers.ts'
 import {

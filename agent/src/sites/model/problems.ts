@@ -14,7 +14,7 @@ import { groupBy } from '../../lib/pure/group-by.ts'
 import { alertNamed } from '../../types/alerts.ts'
 import { isReason } from '../../types/gateways/reasons.ts'
 import type { Listing, ReportedProblem } from '../../types/problems.ts'
-import { notReadyReasonOf } from './gateways/report-fields.ts'
+import { notReadyReasonOf } from './gateways/state.ts'
 
 /** What makes up a problem's `id`. */
 type Identity = Pick<ReportedProblem, 'alert' | 'node' | 'site' | 'pool' | 'subject'>

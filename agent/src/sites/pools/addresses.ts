@@ -7,8 +7,10 @@
  *     unix:/run/app.sock              a unix socket on each gateway
  *     srv:_http._tcp.shop.internal    the backends that the SRV records of this name list
  */
+
 import { isIP } from 'node:net'
 import { z } from 'zod'
+import type { HostPort } from '../../lib/os/sockets.ts'
 import { parseHostPort, SOCKET_PATH_BYTES_MAX } from '../../lib/os/sockets.ts'
 import { isLoopback } from '../../platform/settings/cross-checks.ts'
 import { normalizeAddress, socketPathOf } from '../model/pools/spelling.ts'
@@ -36,6 +38,12 @@ const OWN_SOCKET =
  */
 export function isLocal(address: string): boolean {
   return socketPathOf(address) !== null || isLoopback(parseHostPort(address)?.host ?? '')
+}
+
+/** Returns the options with which `net.connect` reaches the address. */
+export function endpointOf(address: string): HostPort | { readonly path: string } {
+  const path = socketPathOf(address)
+  return path === null ? (parseHostPort(address) as HostPort) : { path }
 }
 
 /** Returns the NAME of `srv:NAME`, or null for any other form. `srv:80` is a host and a port. */
@@ -85,7 +93,7 @@ function problemWith(text: string): string | null {
     : 'is not HOST:PORT, such as 10.0.0.8:80, [fd00::8]:80 or app1:3000'
 }
 
-/** The schema of a backend's address. In this file's names, "server" means a backend. */
+/** The schema of a backend's address. */
 export const BACKEND_ADDRESS = z
   .string()
   .overwrite(normalizeAddress)

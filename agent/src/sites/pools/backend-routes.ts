@@ -29,8 +29,7 @@ import {
 } from '../model/pools/api-types.ts'
 import { type RuleChange, rulesChanged } from '../model/rules/api-types.ts'
 import { normalizeAddress, REGISTERED_ADDRESS } from './addresses.ts'
-import { withRegistered } from './backends.ts'
-import { registeredChange, ruleChangesForBackends } from './edits.ts'
+import { registeredChange, ruleChangesForBackends, withRegistered } from './backends.ts'
 import { POOL } from './kinds.ts'
 import { type Registry, registrationChanges } from './registry.ts'
 
@@ -42,7 +41,7 @@ interface Service {
 
 /**
  * The options of all three routes. `scoped` admits an admin, or a token with scopes such as
- * `pool:shop`, which the handler must check. `needsKeys` requires the key-value state machine.
+ * `pool:shop`, which the handler must check.
  * `THROUGH_GATEWAY` documents the 403 for a request that has come through nginx.
  */
 const ON_LEADER = {
@@ -104,7 +103,7 @@ export const BACKEND_ROUTES: readonly RouteOf<Service>[] = [
     summary: 'Take a registered backend out of its pool. Its running requests go on.',
     body: { schema: deregistration.extend({ address: REGISTERED_ADDRESS }) },
     reply: { description: 'The backend is not registered any more.', schema: deregistered },
-    examples: [{ name: 'a server', body: EXAMPLE, status: 200 }],
+    examples: [{ name: 'a backend', body: EXAMPLE, status: 200 }],
     async handle(service, request) {
       const { pool, address } = request.body
       const refusal = checkScope(request, pool)
@@ -113,9 +112,9 @@ export const BACKEND_ROUTES: readonly RouteOf<Service>[] = [
         // `catchUp` waits until this node has applied every acknowledged write.
         await catchUp(request.api.node)
         const { registered: stored } = await service.registry.readPoolRules(pool)
-        const servers = stored.rule?.servers ?? []
-        const remaining = servers.filter(server => server.address !== address)
-        if (remaining.length === servers.length) return { wasRegistered: false }
+        const backends = stored.rule?.servers ?? []
+        const remaining = backends.filter(backend => backend.address !== address)
+        if (remaining.length === backends.length) return { wasRegistered: false }
         const changes = [registeredChange(pool, stored, remaining)]
         return (await tryWrite(service, request, changes)) ?? { wasRegistered: true }
       })
@@ -160,13 +159,9 @@ async function register(
 
   const plan = async () => {
     const stored = await registry.readPoolRules(pool)
-    const old = stored.registered.rule?.servers.find(server => server.address === address)
-    const changes = registrationChanges(stored, {
-      address,
-      weight,
-      ttlMs,
-      ...(backup && { backup }),
-    })
+    const old = stored.registered.rule?.servers.find(backend => backend.address === address)
+    const requested = { address, weight, ttlMs, ...(backup && { backup }) }
+    const changes = registrationChanges(stored, requested)
     return { changes, reply: { isNew: old === undefined, state: old?.state ?? 'up', ttlMs } }
   }
 
@@ -192,12 +187,12 @@ async function setState({ book, registry }: Service, request: Request<StateChang
 
   const { servers } = withRegistered(rule, stored.registered.rule)
   const addresses = request.body.servers.map(normalizeAddress)
-  const unknown = addresses.find(name => !servers.some(server => server.address === name))
+  const unknown = addresses.find(name => !servers.some(backend => backend.address === name))
   if (unknown !== undefined)
     return refuse(400, 'BAD_RULE', `the pool ${id} has no backend ${JSON.stringify(unknown)}`)
 
-  const after = servers.map(server =>
-    addresses.includes(server.address) ? { ...server, state } : server,
+  const after = servers.map(backend =>
+    addresses.includes(backend.address) ? { ...backend, state } : backend,
   )
   // The listed backends go into the rule `pool`, and the others into the rule `registered`.
   const changes = ruleChangesForBackends({ ...stored, pool: { rule, index } }, after)

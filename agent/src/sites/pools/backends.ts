@@ -12,10 +12,12 @@
  * priorities from SRV records (`services`). A backend is `up` unless an operator has drained it or
  * taken it down.
  */
+
 import { isDeepStrictEqual } from 'node:util'
-import { isResponseDetail } from '../model/pools/check-details.ts'
+import { isResponseDetail } from '../model/pools/details.ts'
+import type { RuleChange } from '../model/rules/api-types.ts'
 import { hasHostName, socketPathOf } from './addresses.ts'
-import type { Health, Pool, PoolBackend, RegisteredBackends } from './schema.ts'
+import type { Health, Pool, PoolBackend, RegisteredBackend, RegisteredBackends } from './schema.ts'
 
 export interface ResolvedBackend extends PoolBackend {
   /** The priority from the backend's SRV record. The default is 0, which is the best priority. */
@@ -50,11 +52,11 @@ export function resolvedBackends(
   { servers }: Pick<Pool, 'servers'>,
   lookups: Pick<Health, 'names' | 'services'> | undefined,
 ): ResolvedBackend[] {
-  return servers.flatMap(server => {
-    if (!hasHostName(server.address)) return [server]
-    const records = lookups?.services?.[server.address]
-    const addresses = lookups?.names[server.address] ?? []
-    return addresses.map(address => ({ ...server, address, ...records?.[address] }))
+  return servers.flatMap(backend => {
+    if (!hasHostName(backend.address)) return [backend]
+    const records = lookups?.services?.[backend.address]
+    const addresses = lookups?.names[backend.address] ?? []
+    return addresses.map(address => ({ ...backend, address, ...records?.[address] }))
   })
 }
 
@@ -75,7 +77,7 @@ export function usableBackends(pool: Pool, health: Health | undefined): Resolved
     ({ address, state }) => state !== 'up' || !health?.names[address],
   )
   const servers = (awaitsLookup && pool.previous) || pool.servers
-  const up = resolvedBackends({ servers }, health).filter(server => server.state === 'up')
+  const up = resolvedBackends({ servers }, health).filter(backend => backend.state === 'up')
   if (pool.check === undefined) return up
 
   // A unix socket is a different backend on each gateway, so the cluster stores no health result
@@ -95,10 +97,10 @@ export function usableBackends(pool: Pool, health: Health | undefined): Resolved
 export function isDeclining(pool: Pool, health: Health | undefined): boolean {
   if (pool.check === undefined) return false
   const verdictOf = ({ address }: PoolBackend) => health?.servers[address]
-  const works = (server: PoolBackend) =>
-    socketPathOf(server.address) !== null || verdictOf(server)?.healthy
+  const works = (backend: PoolBackend) =>
+    socketPathOf(backend.address) !== null || verdictOf(backend)?.healthy
   const up = resolvedBackends(pool, health).filter(({ state }) => state === 'up')
-  return !up.some(works) && up.some(server => isResponseDetail(verdictOf(server)?.detail ?? ''))
+  return !up.some(works) && up.some(backend => isResponseDetail(verdictOf(backend)?.detail ?? ''))
 }
 
 /**
@@ -108,7 +110,7 @@ export function isDeclining(pool: Pool, health: Health | undefined): boolean {
 export function backendGroups(pool: Pool, health: Health | undefined): ResolvedBackend[][] {
   const usable = usableBackends(pool, health)
   const ranks = [...new Set(usable.map(rankOf))].sort((a, b) => a - b)
-  return ranks.map(rank => usable.filter(server => rankOf(server) === rank))
+  return ranks.map(rank => usable.filter(backend => rankOf(backend) === rank))
 }
 
 export function servingBackends(pool: Pool, health: Health | undefined): ResolvedBackend[] {
@@ -124,7 +126,67 @@ export function withPreviousBackends(pool: Pool, old: Pool | undefined): Pool {
   if (old === undefined || isDeepStrictEqual(pool.servers, old.servers)) {
     return { ...pool, previous: old?.previous }
   }
-  const up = pool.servers.filter(server => server.state === 'up')
-  const hasOnlyNames = up.length > 0 && up.every(server => hasHostName(server.address))
+  const up = pool.servers.filter(backend => backend.state === 'up')
+  const hasOnlyNames = up.length > 0 && up.every(backend => hasHostName(backend.address))
   return { ...pool, previous: hasOnlyNames ? old.servers : undefined }
+}
+
+// Edits of a pool's backends, which are stored in two rules with the same id: `pool` has those that an operator has listed, and
+// `registered` has those that have registered themselves.
+
+export interface Indexed<Rule> {
+  readonly rule: Rule
+  /**
+   * The log index of the rule's last write. A change carries this index, and fails if the rule has
+   * been written again in the meantime.
+   */
+  readonly index: number
+}
+
+export interface StoredPool {
+  readonly id: string
+  readonly pool: Indexed<Pool>
+  readonly registered: Indexed<RegisteredBackends | undefined>
+}
+
+/** Whether a backend has registered itself. Only such a backend has a lifetime, `ttlMs`. */
+export function isRegistered(backend: PoolBackend): backend is RegisteredBackend {
+  return 'ttlMs' in backend
+}
+
+/** Returns the change that stores these registered backends. An empty list removes the rule. */
+export function registeredChange(
+  id: string,
+  { rule, index }: StoredPool['registered'],
+  servers: readonly RegisteredBackend[],
+): RuleChange {
+  return { kind: 'registered', id, index, rule: servers.length > 0 ? { ...rule, servers } : null }
+}
+
+/**
+ * Splits the edited backends between the two rules, and returns the changes that store them.
+ * @param backends the edited backends of both rules, in one list
+ */
+export function ruleChangesForBackends(
+  stored: StoredPool,
+  backends: readonly PoolBackend[],
+): RuleChange[] {
+  const { id, pool, registered } = stored
+  const listed = backends.filter(backend => !isRegistered(backend))
+
+  // An address can be both listed by the operator and registered. `backends` then has only the
+  // operator's entry, so the registration stays as it is.
+  const before = registered.rule?.servers ?? []
+  const after = before.flatMap(registration => {
+    const edited = backends.find(({ address }) => address === registration.address)
+    return edited === undefined ? [] : [isRegistered(edited) ? edited : registration]
+  })
+
+  const rule = { ...pool.rule, servers: listed }
+  const poolChange = { kind: 'pool', id, index: pool.index, rule }
+  if (isDeepStrictEqual(before, after)) return [poolChange]
+  const registrationChange = registeredChange(id, registered, after)
+  return isDeepStrictEqual(listed, pool.rule.servers)
+    ? [registrationChange]
+    : [poolChange, registrationChange]
 }

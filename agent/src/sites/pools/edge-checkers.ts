@@ -1,7 +1,6 @@
 /**
  * Chooses the edges that run a pool's health checks. That is needed if the pool is limited to a
- * group of gateways, and no member of the cluster in that group is reachable. An edge is a node
- * that follows the log without being a member. On a member, rounds.ts calls `ask`, which sends the
+ * group of gateways, and no member of the cluster in that group is reachable. On a member, rounds.ts calls `ask`, which sends the
  * same request to three edges. The same three edges are used as long as they respond. An edge that
  * fails moves to the end of the group's list, and the next edge replaces it.
  */

@@ -12,7 +12,7 @@
  * - On the leader, registry.ts removes backends whose registration has expired.
  * - On each gateway, open-requests.ts tells whether a drained backend still has requests, and
  *   local/ checks the backends on unix sockets and loopback ports.
- * - edge-checkers.ts chooses the edges (nodes that follow the log without being members) that check
+ * - edge-checkers.ts chooses the edges that check
  *   a pool for their group. With own-checks.ts, an edge that reaches no voter checks pools itself.
  */
 
@@ -25,7 +25,6 @@ import type { RuleBook } from '../changes/rule-book.ts'
 import type { Feature } from '../feature.ts'
 import { runsNginx } from '../model/gateways/state.ts'
 import { BACKEND_ROUTES } from './backend-routes.ts'
-import { followCgiSockets } from './cgi-sockets.ts'
 import { Observations } from './checks/observations.ts'
 import { ProbeScheduler } from './checks/scheduler.ts'
 import { EdgeCheckers } from './edge-checkers.ts'
@@ -39,18 +38,19 @@ import { startCutOffEdgeChecks } from './own-checks.ts'
 import { Registry } from './registry.ts'
 import { Rounds } from './rounds.ts'
 import { POOL_ROUTES } from './routes.ts'
+import { followCgiSockets } from './site-requests.ts'
 
 export { hasHostName, isLocal, normalizeAddress, parseBackendWord } from './addresses.ts'
+export { atDeadline, deadlineIn } from './checks/listening.ts'
+export { type Backend, Observations } from './checks/observations.ts'
+export type { Probe, SetProbes } from './checks/scheduler.ts'
 export {
   checkWithShortTimeout,
   findFailingBackends,
   PROBE_MS_MAX,
   type Prober,
   upAddresses,
-} from './backend-guard.ts'
-export { atDeadline, deadlineIn } from './checks/listening.ts'
-export { type Backend, Observations } from './checks/observations.ts'
-export type { Probe, SetProbes } from './checks/scheduler.ts'
+} from './guards.ts'
 export { CANARY, HEALTH, hasOtherHashThanNew, POOL, REGISTERED, SITE } from './kinds.ts'
 export { DIRECTORIES_MAX, type DirectoryStates } from './local/every-gateway.ts'
 export type { DirectoryState } from './local/this-host.ts'
@@ -92,18 +92,13 @@ export const POOLS: Feature<Pools, Needs> = {
   start(agent, { book, gateway }) {
     if (book === null || gateway === null) return null
     const { config, node, peers, gather, tree, roster, clock, logger } = agent
-    // The fill socket is the unix socket on which nginx takes the agent's requests. In the name of
-    // the setting `edge.socket`, `edge` stands for nginx's shared memory, and not for an edge node.
+    // The fill socket is the unix socket on which nginx takes the agent's requests.
     const fillSocket = config.edge.socket
     const registry = new Registry({ book, node, clock, logger })
     // A request to another member uses the connection between the agents, or else its HTTP port.
     const send = peers.send ?? sendToOperatorPort
-    const requests = new OpenRequestCounter({
-      book,
-      gather,
-      fillSocket,
-      report: () => gateway.report(),
-    })
+    const report = () => gateway.report()
+    const requests = new OpenRequestCounter({ book, gather, fillSocket, report })
 
     // Edges only report the results of checks, and a member decides which backends are healthy. So
     // an edge never asks other edges, and has no `EdgeCheckers`.
@@ -112,19 +107,15 @@ export const POOLS: Feature<Pools, Needs> = {
       : new EdgeCheckers({ book, roster, tree, clock, logger })
     const local = {
       host: new ThisHost(fillSocket, config.sites.roots),
-      isServing: () => runsNginx(gateway.report()),
+      isServing: () => runsNginx(report()),
     }
-    const isInGroup = (name: string, group?: string) => book.groups.isIn(name, group)
-    const everyGateway = new EveryGateway({
-      ...local,
-      gather,
-      isIn: isInGroup,
-      streamChances: gateway.streamChances,
-    })
+    const isIn = (name: string, group?: string) => book.groups.isIn(name, group)
+    const { streamChances } = gateway
+    const everyGateway = new EveryGateway({ ...local, gather, isIn, streamChances })
     const id = config.nodeId
     const { probe } = local.host
     const scheduler = new ProbeScheduler(clock)
-    const observations = new Observations(id, clock)
+    const observations = new Observations(clock)
     const localChecks = new LocalChecks({ ...local, book, scheduler, observations })
     const rounds = new Rounds({ id, book, node, send, probe, edges: edgeCheckers, everyGateway })
 
@@ -144,10 +135,8 @@ export const POOLS: Feature<Pools, Needs> = {
     // This node is an edge. While it reaches no voter, it checks pools by itself.
     if (edgeCheckers === null) {
       const stalenessMs = () => node.status().stalenessMs ?? node.status().uptimeMs
-      untilStopping(
-        agent,
-        startCutOffEdgeChecks({ id, book, stalenessMs, scheduler, probe, clock, logger }),
-      )
+      const options = { id, book, stalenessMs, scheduler, probe, clock, logger }
+      untilStopping(agent, startCutOffEdgeChecks(options))
     }
 
     const cgiSockets = followCgiSockets(book)

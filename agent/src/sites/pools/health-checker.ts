@@ -54,7 +54,7 @@ export function startHealthChecks(options: HealthCheckerOptions): Cancel {
   return startClusterJob({
     ...options,
     name: 'health-checks',
-    // `index` is 0 until the book has read all rules. A fleet that has restarted on the leader may
+    // `index` is 0 until the book has read all rules. A site manager that has restarted on the leader may
     // have read only the `health` rules so far, and would remove them as outdated.
     isWanted: () => options.book.index > 0 && poolsToWatch(options.book).size > 0,
     run: lease => checkPools(options, lease),
@@ -79,10 +79,8 @@ function versionsOf(book: RuleBook, name: string): PoolVersions {
 
 /** Whether the pool's rules are unchanged since its last round began. */
 function hasSameRules(book: RuleBook, name: string, versions: PoolVersions): boolean {
-  const { stored, staged, registered } = versionsOf(book, name)
-  return (
-    stored === versions.stored && staged === versions.staged && registered === versions.registered
-  )
+  const before = Object.values(versions)
+  return Object.values(versionsOf(book, name)).every((rule, at) => rule === before[at])
 }
 
 /**
@@ -189,9 +187,9 @@ function logVerdicts(
   health: Health | null,
   stored: Health | null,
 ): void {
-  for (const [server, { healthy, detail }] of Object.entries(health?.servers ?? {})) {
-    if (healthy === stored?.servers[server]?.healthy) continue
-    if (healthy) logger.info({ pool: name, server }, 'a backend passes its health check')
-    else logger.warn({ pool: name, server }, `a backend fails its health check: ${detail}`)
+  for (const [backend, { healthy, detail }] of Object.entries(health?.servers ?? {})) {
+    if (healthy === stored?.servers[backend]?.healthy) continue
+    if (healthy) logger.info({ pool: name, server: backend }, 'a backend passes its health check')
+    else logger.warn({ pool: name, server: backend }, `a backend fails its health check: ${detail}`)
   }
 }

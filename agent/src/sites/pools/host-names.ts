@@ -1,17 +1,18 @@
 /**
  * Resolves the backends of a pool that are given as `NAME:PORT` or `srv:NAME`. The health checker
- * (sighting.ts) keeps one `HostNameCache` for each pool, and calls `resolve` before each round, in
+ * (pool-monitor.ts) keeps one `HostNameCache` for each pool, and calls `resolve` before each round, in
  * which it checks all backends of the pool once. The addresses are cached and refreshed in the
  * background, so that a slow DNS server does not hold up the checks.
  */
+
 import type { LookupAddress, SrvRecord } from 'node:dns'
 import { setTimeout as pause } from 'node:timers/promises'
 import { DnsRecords } from '../../lib/os/dns-records.ts'
 import { isNoSuchName, lookUpHost, newResolver } from '../../lib/os/host-lookup.ts'
 import { type HostPort, parseHostPort } from '../../lib/os/sockets.ts'
-import { srvNameOf } from './addresses.ts'
+import { BACKENDS_MAX } from '../model/pools/api-types.ts'
+import { IP_AND_PORT, srvNameOf } from './addresses.ts'
 import type { Health } from './schema.ts'
-import { resolveSrvTargets, type ServiceRecords } from './srv.ts'
 
 /** The time between two lookups of the same name. */
 const REFRESH_MS = 4_500
@@ -64,19 +65,15 @@ interface Entry {
 
 export class HostNameCache {
   readonly #dns: Dns
-  #entries: Map<string, Entry>
+  #entries = new Map<string, Entry>()
 
   /** The cache starts with the stored addresses, which stay in use while DNS fails. */
   constructor({ names, services, unanswered }: ResolvedNames, dns = SYSTEM_DNS) {
-    const entries = Object.entries(names).map(([name, addresses]): [string, Entry] => [
-      name,
-      {
-        ...newEntry(name, { addresses, records: services?.[name] }, dns),
-        failures: unanswered?.includes(name) ? FAILURES_MAX : 0,
-      },
-    ])
     this.#dns = dns
-    this.#entries = new Map(entries)
+    for (const [name, addresses] of Object.entries(names)) {
+      const entry = newEntry(name, { addresses, records: services?.[name] }, dns)
+      this.#entries.set(name, { ...entry, failures: unanswered?.includes(name) ? FAILURES_MAX : 0 })
+    }
   }
 
   /**
@@ -206,4 +203,69 @@ async function resolveHostAndPort(name: string, dns: Dns): Promise<string[]> {
 function byHost(a: string, b: string): number {
   const hostOf = (address: string): string => address.slice(0, address.lastIndexOf(':'))
   return hostOf(a) < hostOf(b) ? -1 : 1
+}
+
+/** The weight and priority of each `IP:PORT`, sorted by address. */
+export type ServiceRecords = NonNullable<Health['services']>[string]
+
+const WEIGHT_MAX = 1000
+
+/**
+ * Resolves the targets of SRV records (RFC 2782), and returns the weight and priority of each address. Priorities are shifted
+ * so that the best is 0, and weights are scaled to the range of a pool.
+ * @param resolveTarget resolves `HOST:PORT`
+ * @throws if DNS fails for one of the targets
+ */
+export async function resolveSrvTargets(
+  listed: readonly SrvRecord[],
+  resolveTarget: (backend: string) => Promise<string[]>,
+): Promise<ServiceRecords> {
+  const records = listed
+    // The target `.` says that there is no such service.
+    .filter(({ name, port }) => /^\w[\w.-]*$/.test(name) && port > 0)
+    .sort((a, b) => a.priority - b.priority || a.name.localeCompare(b.name) || a.port - b.port)
+    .slice(0, BACKENDS_MAX)
+
+  const resolved = await Promise.all(
+    records.map(async record => {
+      // A target is an absolute name, and the final dot keeps the search domains from it.
+      const target = `${record.name.replace(/\.?$/, '.')}:${record.port}`
+      const addresses = await resolveTarget(target).catch(error =>
+        isNoSuchName(error) ? [] : Promise.reject(error),
+      )
+      return addresses.map(address => ({ ...record, address }))
+    }),
+  )
+
+  const backends = resolved.flat().filter(({ address }) => IP_AND_PORT.safeParse(address).success)
+  if (backends.length === 0 && records.length > 0)
+    throw Object.assign(new Error('no target of the SRV records has an address'), {
+      code: 'ENOTFOUND',
+    })
+
+  // The list is sorted by priority, so an address that occurs twice keeps its better record.
+  const bestPriority = backends[0]?.priority ?? 0
+  const entries = backends
+    .filter(
+      ({ address }, index) => backends.findIndex(other => other.address === address) === index,
+    )
+    .slice(0, BACKENDS_MAX)
+    .map(backend => {
+      const peers = backends.filter(other => other.priority === backend.priority)
+      const priority = backend.priority - bestPriority
+      return [backend.address, { weight: scaledWeight(backend, peers), priority }] as const
+    })
+  return Object.fromEntries(entries.sort(([a], [b]) => (a < b ? -1 : 1)))
+}
+
+/**
+ * Converts an SRV weight to a pool's weight, in proportion to the other records of the same
+ * priority (`peers`). SRV weights go up to 65,535. An SRV weight of 0 means "hardly ever", and
+ * becomes 1.
+ */
+function scaledWeight({ weight }: SrvRecord, peers: readonly SrvRecord[]): number {
+  const highest = Math.max(...peers.map(peer => peer.weight))
+  if (highest === 0) return 1
+  const fits = highest <= WEIGHT_MAX && peers.every(peer => peer.weight > 0)
+  return fits ? weight : Math.max(1, Math.round((weight * WEIGHT_MAX) / highest))
 }

@@ -20,8 +20,8 @@ import { socketPathOf, withPort } from './addresses.ts'
 import { withPreviousBackends } from './backends.ts'
 import { poolFindings } from './findings.ts'
 import { nativePools } from './native.ts'
-import { poolCompiler } from './pool-compiler.ts'
 import { hasRoomOnRing, RING_WEIGHT_MAX } from './ring.ts'
+import { poolCompiler } from './rows.ts'
 import {
   type Canary,
   canarySchema,
@@ -61,7 +61,7 @@ export const POOL: RuleKind<Pool> = {
   backends: ({ servers }) => servers.map(({ address }) => address),
   summary: ({ servers, check, balance, slowStartMs }) =>
     [
-      servers.map(describeServer).join(' ') || 'only backends that register',
+      servers.map(describeBackend).join(' ') || 'only backends that register',
       check && `check ${check.path}${check.port ? ` on port ${check.port}` : ''}`,
       balance && `balance ${balance}`,
       slowStartMs && `slow start ${slowStartMs / 1000}s`,
@@ -122,7 +122,7 @@ export const REGISTERED: RuleKind<RegisteredBackends> = {
   }),
   scope: { kind: 'pool', names: id => [id] },
   servers: ({ servers }) => servers.map(({ address }) => address),
-  summary: ({ servers }) => servers.map(describeServer).join(' '),
+  summary: ({ servers }) => servers.map(describeBackend).join(' '),
   fault: ({ servers }) => duplicateError(servers),
   // Registered backends are compiled into the pool's row, so this compiler returns no rows.
   compiler: () => wholeCompiler(() => new Map()),
@@ -216,18 +216,18 @@ function chooseSalt({ balance, servers }: Pool, old: Pool | undefined): string |
 
 /** Whether a new pool with the same backends would get another hash function than this stored one. */
 export function hasOtherHashThanNew(pool: Pool): boolean {
-  const weight = pool.servers.reduce((sum, server) => sum + server.weight, 0)
+  const weight = pool.servers.reduce((sum, backend) => sum + backend.weight, 0)
   const isLight = weight <= RING_WEIGHT_MAX
   return isLight && pool.balance !== 'sticky' && pool.salt !== chooseSalt(pool, undefined)
 }
 
-function describeServer({ address, weight, state, backup }: PoolBackend): string {
+function describeBackend({ address, weight, state, backup }: PoolBackend): string {
   const notes = [backup && 'backup', state !== 'up' && state].filter(Boolean).join(', ')
   return `${address}${weight === 1 ? '' : `*${weight}`}${notes && ` (${notes})`}`
 }
 
-function duplicateError(servers: readonly PoolBackend[]): string | null {
-  const addresses = servers.map(server => server.address)
+function duplicateError(backends: readonly PoolBackend[]): string | null {
+  const addresses = backends.map(backend => backend.address)
   const duplicate = addresses.find((address, index) => addresses.indexOf(address) !== index)
   return duplicate === undefined ? null : `${duplicate} is listed twice; give it a weight instead`
 }

@@ -17,7 +17,9 @@
  * A block shares its idle connections and TLS sessions among all locations that name it. So only
  * locations with the same protocol and the same TLS verification may use the same block.
  */
+
 import { hash } from 'node:crypto'
+import { groupBy } from '../../lib/pure/group-by.ts'
 import type { BackendGroup, PoolRow } from '../../types/njs-types.ts'
 import { type Directive, directive, type Statements, when } from '../compiler/output/directives.ts'
 import {
@@ -45,7 +47,7 @@ export type NamedUpstream = readonly [name: string, upstream: Upstream]
 
 export type NamedPoolRows = readonly (readonly [name: string, pool: PoolRow])[]
 
-interface ServerBlocks {
+interface BackendBlocks {
   /** The upstream blocks by name. */
   readonly blocks: Map<string, Upstream>
   readonly rows: [name: string, text: string][]
@@ -124,8 +126,8 @@ export function upstreamDirectives(
  * the block, and get requests only through such a retry.
  */
 export function ringUpstream({ servers, weights, balance }: PoolRow): Upstream {
-  const lines = servers.map((server, index) =>
-    serverLine(server, `weight=${weights[index]}`, 'max_fails=0'),
+  const lines = servers.map((backend, index) =>
+    serverLine(backend, `weight=${weights[index]}`, 'max_fails=0'),
   )
   // `balance.hash` names the nginx variable whose value is hashed.
   return { servers: lines, countsConnections: false, key: hashKey(balance?.hash ?? '') }
@@ -138,15 +140,15 @@ export function ringUpstream({ servers, weights, balance }: PoolRow): Upstream {
  */
 export function wholePoolUpstream(pool: PoolRow, stablePool: PoolRow = pool): Upstream {
   const linesOf = ({ servers, weights }: BackendGroup, ...flags: string[]): Directive[] =>
-    servers.map((server, index) =>
-      serverLine(server, `weight=${weights[index]}`, ...flags, ...AVOID_AFTER_FAILURE),
+    servers.map((backend, index) =>
+      serverLine(backend, `weight=${weights[index]}`, ...flags, ...AVOID_AFTER_FAILURE),
     )
-  const stableServers = stablePool.servers.filter(server => !pool.servers.includes(server))
+  const stableBackends = stablePool.servers.filter(backend => !pool.servers.includes(backend))
   const servers = [
     ...linesOf(pool),
     // The backups come in groups, the best first. nginx has only one level of backups.
     ...(pool.backups?.slice(0, 1) ?? []).flatMap(group => linesOf(group, 'backup')),
-    ...stableServers.map(server => serverLine(server, 'backup', ...AVOID_AFTER_FAILURE)),
+    ...stableBackends.map(backend => serverLine(backend, 'backup', ...AVOID_AFTER_FAILURE)),
   ]
   return { servers, countsConnections: usesLeastConn(pool) }
 }
@@ -160,12 +162,12 @@ export function canShareConnections(name: string, uses: readonly PoolUse[] = [])
  * Returns all blocks and rows that the script needs.
  * @param uses the locations that use pools, or undefined if none of them uses TLS or gRPC
  */
-export function serverBlocks(
+export function backendBlocks(
   pools: NamedPoolRows,
   uses: readonly PoolUse[] | undefined,
   poolBlocks: PoolBlocks = new Map(),
-): ServerBlocks {
-  const result: ServerBlocks = { blocks: new Map(), rows: [], grpcServers: [], leastKeys: [] }
+): BackendBlocks {
+  const result: BackendBlocks = { blocks: new Map(), rows: [], grpcServers: [], leastKeys: [] }
   const byName = new Map(pools)
   for (const [name, pool] of pools) {
     const canary = pool.canary && byName.get(pool.canary.to)
@@ -176,8 +178,8 @@ export function serverBlocks(
   }
 
   // If no location uses TLS or gRPC, all pools share one block for each backend.
-  for (const server of new Set(uses ? [] : pools.flatMap(([, pool]) => allBackendAddresses(pool))))
-    result.rows.push([`pool@${server}`, addServerBlock(result, server, '')])
+  for (const backend of new Set(uses ? [] : pools.flatMap(([, pool]) => allBackendAddresses(pool))))
+    result.rows.push([`pool@${backend}`, addBackendBlock(result, backend, '')])
   return result
 }
 
@@ -187,31 +189,34 @@ export function serverBlocks(
  * backends, if the pool uses `least_conn`
  */
 function addPoolBlocks(
-  result: ServerBlocks,
+  result: BackendBlocks,
   pair: PoolWithCanary,
   uses: readonly PoolUse[],
 ): string[] {
   const { name, pool, canary } = pair
-  const servers = [
+  const backends = [
     ...new Set([...allBackendAddresses(pool), ...(canary ? allBackendAddresses(canary) : [])]),
   ]
-  const addServerRows = (mark: string, sharingKey: string): void => {
-    for (const server of servers)
-      result.rows.push([`pool${mark}${name} ${server}`, addServerBlock(result, server, sharingKey)])
+  const addBackendRows = (mark: string, sharingKey: string): void => {
+    for (const backend of backends)
+      result.rows.push([
+        `pool${mark}${name} ${backend}`,
+        addBackendBlock(result, backend, sharingKey),
+      ])
   }
 
   // All pools that use plain HTTP share one block for each backend. A pool that uses TLS gets
   // blocks of its own. So does a pool that no location uses yet, because its first location may use
   // TLS.
   const proxyTransport = sharedTransportOf(uses.filter(use => use.isProxy))
-  if (proxyTransport !== null) addServerRows('@', proxyTransport === '' ? '' : `${name} `)
+  if (proxyTransport !== null) addBackendRows('@', proxyTransport === '' ? '' : `${name} `)
   const marks = proxyTransport === null ? [] : ['~']
 
   const otherUses = uses.filter(use => !use.isProxy)
   if (otherUses.length === 0 || sharedTransportOf(otherUses) === null) return marks
-  addServerRows('+', `+${name} `)
+  addBackendRows('+', `+${name} `)
   if (!otherUses.some(use => use.isGrpc)) return [...marks, '=']
-  result.grpcServers.push(...servers.map(server => `${name} ${server}`))
+  result.grpcServers.push(...backends.map(backend => `${name} ${backend}`))
   // nginx can retry a gRPC call only within one upstream block, so a gRPC pool needs a block with
   // all its backends. The exception is a pool that ties each client to one backend, by a cookie or
   // a hash. Such a pool is recognized by its field `ids`.
@@ -230,12 +235,8 @@ const usesByPool = new WeakMap<readonly PoolUse[], Map<string, PoolUse[]>>()
 
 /** Returns the locations that use the pool, including those that may use any pool (`*`). */
 function usesOf(name: string, uses: readonly PoolUse[]): PoolUse[] {
-  let byPool = usesByPool.get(uses)
-  if (byPool === undefined) {
-    byPool = new Map()
-    for (const use of uses) byPool.set(use.pool, [...(byPool.get(use.pool) ?? []), use])
-    usesByPool.set(uses, byPool)
-  }
+  const byPool = usesByPool.get(uses) ?? groupBy(uses, use => use.pool)
+  usesByPool.set(uses, byPool)
   return [...(byPool.get(name) ?? []), ...(byPool.get('*') ?? [])]
 }
 
@@ -256,9 +257,9 @@ function sharedTransportOf(uses: readonly PoolUse[]): string | null {
  * Adds the block of one backend, and returns the block's name. Calls with the same backend and the
  * same `sharingKey` share one block.
  */
-function addServerBlock({ blocks }: ServerBlocks, server: string, sharingKey: string): string {
-  const block = blockName(sharingKey + server)
-  blocks.set(block, { servers: [serverLine(server)], countsConnections: false })
+function addBackendBlock({ blocks }: BackendBlocks, backend: string, sharingKey: string): string {
+  const block = blockName(sharingKey + backend)
+  blocks.set(block, { servers: [serverLine(backend)], countsConnections: false })
   return block
 }
 
@@ -269,7 +270,7 @@ function addServerBlock({ blocks }: ServerBlocks, server: string, sharingKey: st
  * changed since the last reload.
  */
 function addWholePoolBlocks(
-  { blocks, rows, leastKeys }: ServerBlocks,
+  { blocks, rows, leastKeys }: BackendBlocks,
   pair: PoolWithCanary,
   mark: string,
   isWanted: (pool: PoolRow) => boolean,

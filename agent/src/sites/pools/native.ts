@@ -14,7 +14,7 @@
  *     $raft_pool_pass    the target of proxy_pass: that block, or the result of the script `$rn_jt`
  *
  * `surroundings` is what the compiler has learned about the sites and about the operator's own
- * nginx configuration. In names, "server" means a backend.
+ * nginx configuration.
  */
 
 import type { PoolRow } from '../../types/njs-types.ts'
@@ -35,12 +35,12 @@ import type { NativePart, Surroundings } from '../model/rules/compiled.ts'
 import type { NativeInput } from '../model/rules/kind.ts'
 import {
   allBackendAddresses,
+  backendBlocks,
   backendsWithoutKeepalive,
   canShareConnections,
   type NamedPoolRows,
   type NamedUpstream,
   ringUpstream,
-  serverBlocks,
   upstreamDirectives,
   wholePoolUpstream,
 } from './native-backends.ts'
@@ -48,7 +48,7 @@ import { nativeHeaders } from './native-headers.ts'
 
 const ZONE_KB_MIN = 1024
 /** The size of one backend in the upstream zone, with room for a TLS session. */
-const ZONE_KB_PER_SERVER = 4
+const ZONE_KB_PER_BACKEND = 4
 /**
  * Prefixes for block names, if there are many pools. For each request, nginx compares the block's
  * name with the names of all upstream blocks. That comparison is fastest if the names differ in
@@ -80,7 +80,7 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
     if (canary && !poolsWithoutBlocks.has(name)) poolsWithoutBlocks.delete(canary.to)
   const pools = all.filter(([name]) => !poolsWithoutBlocks.has(name))
 
-  const servers = [...new Set(pools.flatMap(([, pool]) => allBackendAddresses(pool)))]
+  const backends = [...new Set(pools.flatMap(([, pool]) => allBackendAddresses(pool)))]
   // `poolUses` describes the protocol and TLS settings of each location with a pool.
   // `skipsPoolChoice` means that the operator's locations leave every choice to the script.
   const { poolUses, skipsPoolChoice } = surroundings
@@ -96,7 +96,7 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
   const isFew = names.length <= FEW_POOLS_MAX
   const blockOf = (name: string): string => `${isFew ? name : withPrefix(name)}.raft`
   const balancedBlocks = new Map(names.map(name => [name, blockOf(name)]))
-  const scripted = serverBlocks(pools, poolUses, skipsPoolChoice ? null : balancedBlocks)
+  const scripted = backendBlocks(pools, poolUses, skipsPoolChoice ? null : balancedBlocks)
 
   const upstream = `${isFew ? '' : '$rn_u.'}$raft_chosen.raft`
   // Connections to FastCGI backends must not be kept alive.
@@ -135,7 +135,7 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
     grpcServers: scripted.grpcServers,
     // A new entry in this list makes the compiler reload nginx. `leastKeys` has one entry for each
     // block with `least_conn`.
-    servers: [...servers, ...scripted.leastKeys],
+    servers: [...backends, ...scripted.leastKeys],
   }
 }
 
@@ -184,23 +184,14 @@ function upstreams(
   const usesLeastConn = ([, upstream]: NamedUpstream): boolean => upstream.countsConnections
   const inZone = [...poolBlocks, ...others.filter(usesLeastConn)]
   const peers = inZone.reduce((sum, [, { servers }]) => sum + servers.length, 0)
-  const zone = directive(
-    'zone',
-    'raft_upstreams',
-    verbatim(`${ZONE_KB_MIN + ZONE_KB_PER_SERVER * peers}k`),
-  )
-  const blockOf = ([name, upstream]: NamedUpstream, first: Statements): Directive =>
-    block(
-      'upstream',
-      [verbatim(name)],
-      [...first, ...upstreamDirectives(upstream, withoutKeepalive)],
-    )
-  return [
-    ...inZone.map(upstreamBlock => blockOf(upstreamBlock, [zone])),
-    ...others
-      .filter(upstreamBlock => !usesLeastConn(upstreamBlock))
-      .map(upstreamBlock => blockOf(upstreamBlock, [])),
-  ]
+  const zoneKb = ZONE_KB_MIN + ZONE_KB_PER_BACKEND * peers
+  const zone = directive('zone', 'raft_upstreams', verbatim(`${zoneKb}k`))
+  const blockOf = ([name, upstream]: NamedUpstream, first: Statements): Directive => {
+    const directives = [...first, ...upstreamDirectives(upstream, withoutKeepalive)]
+    return block('upstream', [verbatim(name)], directives)
+  }
+  const outside = others.filter(each => !usesLeastConn(each))
+  return [...inZone.map(each => blockOf(each, [zone])), ...outside.map(each => blockOf(each, []))]
 }
 
 /**

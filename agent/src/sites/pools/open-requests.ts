@@ -8,10 +8,12 @@
  * `RequestsQuestion` is the type of the query: a pool and some of its backends (`servers`).
  */
 
+import { z } from 'zod'
 import { messageOf } from '../../lib/pure/error-message.ts'
-import { namesText } from '../../lib/pure/format.ts'
+import { namesText, thousands } from '../../lib/pure/format.ts'
+import type { Json } from '../../lib/pure/json-type.ts'
 import type { Gather } from '../../platform/gather/gather.ts'
-import type { GatewayResponse, Query } from '../../platform/gather/topic.ts'
+import type { GatewayResponse, MergedEdges, Query } from '../../platform/gather/topic.ts'
 import type { GatewayReport } from '../../types/gateways/rules-status.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
 import { hasReached } from '../model/gateways/progress.ts'
@@ -22,11 +24,12 @@ import {
   openRequests,
   REQUESTS_PATH,
   type RequestsQuestion,
+  requestsQuestion,
 } from '../model/pools/api-types.ts'
-import { hasHostName } from './addresses.ts'
+import { LINE } from '../model/rules/kind.ts'
+import { BACKEND_ADDRESS, hasHostName } from './addresses.ts'
 import { usableBackends, withRegistered } from './backends.ts'
 import { countNginxConnections } from './connections.ts'
-import { openRequestsEdgeQuery } from './edge-requests.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'
 import { resolveOrEmpty } from './probe.ts'
 
@@ -95,10 +98,8 @@ export class OpenRequestCounter {
       { ...query, index: this.#changedAt },
       { token, among: name => this.#serves(name, query.pool) },
     )
-    if (isCutOff)
-      return summarize([
-        { node: gather.self, ...withoutCounts('it does not reach the other gateways') },
-      ])
+    const alone = withoutCounts('it does not reach the other gateways')
+    if (isCutOff) return summarize([{ node: gather.self, ...alone }])
     // An edge may be offline for days. So offline edges are named in the result, but `isDone` does
     // not depend on them.
     const offline = responses.find(({ silence }) => silence?.reason === 'edge-offline')
@@ -155,10 +156,8 @@ export class OpenRequestCounter {
     // node's nginx is stopped or applies no rules. `inForce` is null if nginx's shared memory has
     // no known rules.
     const isStopped = !report.isExpected || (report.hasMemory && report.inForce === null)
-    if (!seesNginx)
-      return withoutCounts(
-        isStopped ? '' : 'its agent sees neither the processes nor the network of nginx',
-      )
+    const hidden = 'its agent sees neither the processes nor the network of nginx'
+    if (!seesNginx) return withoutCounts(isStopped ? '' : hidden)
     if (report.isExpected && !hasReached(report, { index, pools: [pool] }))
       return {
         open,
@@ -203,4 +202,75 @@ function isIdle({ open, obstacle }: Counts): boolean {
 
 function summarize(gateways: GatewayRequests[]): OpenRequests {
   return { isDone: gateways.every(isIdle), gateways }
+}
+
+// The query goes down the tree of edges, and each parent merges the responses of its children. An edge is "busy" if it has open
+// requests, or cannot confirm yet that they have ended. To stay small, a response describes only the first busy edges.
+
+const NAMED_MAX = 10
+const OBSTACLE_LENGTH_MAX = 1_000
+
+const busyEdges = z.object({
+  named: z
+    .array(
+      z.object({
+        node: z.string(),
+        open: z.record(BACKEND_ADDRESS, z.int().min(0)),
+        obstacle: z.string().max(OBSTACLE_LENGTH_MAX).pipe(LINE),
+      }),
+    )
+    .max(NAMED_MAX),
+  others: z.int().min(0),
+})
+
+/** `named` has the first busy edges, and `others` is the number of further ones. */
+type BusyEdges = Json<typeof busyEdges>
+
+/**
+ * Returns the functions with which an edge parses the query (`question`), responds for itself
+ * (`own`), and validates and merges its children's responses (`parse`, `merge`).
+ * @param ownRequests returns the open requests of this edge, or null if the edge has none or does
+ * not serve the pool
+ */
+export function openRequestsEdgeQuery(
+  timeoutMs: number,
+  ownRequests: (query: RequestsQuestion) => Promise<GatewayRequests | null>,
+): MergedEdges<RequestsQuestion, readonly GatewayRequests[], BusyEdges> {
+  const querySchema = requestsQuestion.extend({
+    servers: requestsQuestion.shape.servers.pipe(z.array(BACKEND_ADDRESS)),
+  })
+  return {
+    name: 'pool-requests',
+    timeoutMs,
+    question: json => querySchema.parse(json),
+    async own(query) {
+      const found = await ownRequests(query)
+      if (found === null) return { named: [], others: 0 }
+
+      // The parent's schema accepts only one line of limited length.
+      const obstacle = found.obstacle.replace(/\p{C}+/gu, ' ').slice(0, OBSTACLE_LENGTH_MAX)
+      return { named: [{ ...found, obstacle }], others: 0 }
+    },
+    // `names` are the edges for which the child was asked to respond.
+    parse(json, names) {
+      const { named, others } = busyEdges.parse(json)
+      if (named.length + others > names.length || named.some(({ node }) => !names.includes(node)))
+        throw new Error('the response covers edges that were not asked')
+      return { named, others }
+    },
+    merge(responses) {
+      const all = responses.flatMap(({ named }) => named).sort((a, b) => (a.node < b.node ? -1 : 1))
+      const others = responses.reduce((sum, response) => sum + response.others, 0)
+      const cut = all.splice(NAMED_MAX)
+      return { named: all, others: others + cut.length }
+    },
+    // On the node that has sent the query, this turns the merged response into the result.
+    unpack: (busy, names) => [{ value: gatewayList(busy), names }],
+  }
+}
+
+/** Lists the described edges, and adds one entry that stands for all others. */
+function gatewayList({ named, others }: BusyEdges): GatewayRequests[] {
+  const rest = { node: `${thousands(others)} more edges`, open: {}, obstacle: 'not finished' }
+  return others === 0 ? [...named] : [...named, rest]
 }

@@ -1,6 +1,6 @@
 /**
  * Lets an edge run health checks by itself while it is cut off from the core, that is, while it
- * reaches no voter. An edge is a node that follows the log without being a member. A cut-off edge
+ * reaches no voter. A cut-off edge
  * gets no new results of health checks and DNS lookups. It keeps using the old results as long as
  * requests succeed. When requests to a pool fail, the edge checks that pool's backends. Until the
  * edge reaches the core again, its nginx uses these results instead of the replicated ones in the
@@ -9,6 +9,7 @@
  * A thousand edges may check the same backends at once. So the pause between two checks doubles for
  * as long as no request fails.
  */
+
 import { isDeepStrictEqual } from 'node:util'
 import type { Cancel, Clock } from '../../lib/os/clock.ts'
 import type { Logger } from '../../lib/pure/logger.ts'
@@ -75,10 +76,8 @@ export function startCutOffEdgeChecks(options: CutOffEdgeChecksOptions): Cancel 
 
       const known = book.here.all(HEALTH).get(name)
       const monitor = new PoolMonitor(known, options.probe)
-      const health: Health = {
-        checker: id,
-        ...(await monitor.runRound(checkedPool(book, name, pool))),
-      }
+      const findings = await monitor.runRound(checkedPool(book, name, pool))
+      const health: Health = { checker: id, ...findings }
       if (probes.get(name)?.pool === pool && !isDeepStrictEqual(health, known))
         book.overrule(HEALTH, name, health)
     }

@@ -1,6 +1,6 @@
 /**
  * Runs one health check of one backend: a TCP connection, a UDP datagram, or a request by HTTP,
- * FastCGI or uwsgi. The periodic checks (sighting.ts), the leader's checks of a change (guards.ts)
+ * FastCGI or uwsgi. The periodic checks (pool-monitor.ts), the leader's checks of a change (guards.ts)
  * and the commands all use this file.
  *
  * An HTTP check knows two kinds of request. The site's request has the headers that nginx sends for
@@ -11,20 +11,22 @@
  * status that passes; without it, 200 to 399 pass. `check.port` replaces the backend's port.
  */
 
-import { isIP } from 'node:net'
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { isIP, isIPv6 } from 'node:net'
+import { setTimeout as pause } from 'node:timers/promises'
 import { type ConnectionOptions, createSecureContext, type SecureContext } from 'node:tls'
-import { type HostPort, parseHostPort } from '../../lib/os/sockets.ts'
+import type { HostPort } from '../../lib/os/sockets.ts'
 import { trustedRoots } from '../../lib/os/trusted-roots.ts'
 import { parsedOrNull } from '../../lib/pure/parsed-or-null.ts'
+import { UDP_SILENCE } from '../model/health/backend.ts'
 import { OWN_SOCKETS } from '../model/pools/details.ts'
 import { merged } from '../model/sites/options/headers.ts'
-import { hasHostName, socketPathOf, srvNameOf, withPort } from './addresses.ts'
-import { buildCgiParams } from './cgi-check.ts'
-import { sendCgi } from './cgi-request.ts'
+import { endpointOf, hasHostName, socketPathOf, srvNameOf, withPort } from './addresses.ts'
+import { buildCgiParams, sendCgi } from './cgi-check.ts'
 import {
   CheckFailure,
   causeOf,
-  type Endpoint,
   type Exchange,
   exchange,
   HTTP,
@@ -42,7 +44,6 @@ import {
   type SiteRequest,
   sendsRequest,
 } from './schema.ts'
-import { probeUdp } from './udp-check.ts'
 
 export interface ProbeResult {
   readonly passed: boolean
@@ -86,16 +87,13 @@ export async function probe(address: string, check: SiteCheck, name: string): Pr
   try {
     const http = httpProbeOf(address, check, name)
     if (sendsRequest(check)) return await probeHttp(http, check.request)
-    if (check.path === 'udp' && 'port' in http.server)
-      return { passed: true, detail: await probeUdp(http.server, check.timeoutMs) }
-    await tryConnection(http, mysqlFarewell(http.server, check))
+    if (check.path === 'udp' && 'port' in http.endpoint)
+      return { passed: true, detail: await probeUdp(http.endpoint, check.timeoutMs) }
+    await tryConnection(http, mysqlFarewell(http.endpoint, check))
     return { passed: true, detail: 'connected' }
   } catch (error) {
-    const isLate = error instanceof NoResponse
-    return {
-      passed: false,
-      detail: isLate ? `no response in ${check.timeoutMs} ms` : causeOf(error),
-    }
+    if (!(error instanceof NoResponse)) return { passed: false, detail: causeOf(error) }
+    return { passed: false, detail: `no response in ${check.timeoutMs} ms` }
   }
 }
 
@@ -115,13 +113,8 @@ export async function statusOf(address: string, check: SiteCheck): Promise<numbe
 
 function httpProbeOf(address: string, check: Check, name: string): HttpProbe {
   const host = hostHeaderFor(withPort(name, check.port), check)
-  const server = endpointOf(withPort(address, check.port))
-  return { server, check, host, deadline: deadlineIn(check.timeoutMs) }
-}
-
-function endpointOf(address: string): Endpoint {
-  const path = socketPathOf(address)
-  return path === null ? (parseHostPort(address) as HostPort) : { path }
+  const endpoint = endpointOf(withPort(address, check.port))
+  return { endpoint, check, host, deadline: deadlineIn(check.timeoutMs) }
 }
 
 /** Returns the `Host` header of a check. The plain request also uses it as the TLS server name. */
@@ -143,7 +136,7 @@ export function probeBackends(
   run: RunProbe = probe,
 ): Promise<BackendProbe[]> {
   const timeoutMs = Math.min(check.timeoutMs, ONE_OFF_CHECK_MS_MAX)
-  const probeServer = async (name: string): Promise<BackendProbe> => {
+  const probeOne = async (name: string): Promise<BackendProbe> => {
     // A unix socket is a different backend on each gateway, so it is not checked here.
     // `OWN_SOCKETS` is the text that says so.
     if (socketPathOf(name) !== null) return { address: name, passed: true, detail: OWN_SOCKETS }
@@ -154,7 +147,7 @@ export function probeBackends(
     const unresolved = { passed: false, detail: 'its name has no address' }
     return { address: name, ...(results.find(({ passed }) => passed) ?? results[0] ?? unresolved) }
   }
-  return Promise.all(names.map(probeServer))
+  return Promise.all(names.map(probeOne))
 }
 
 /** Resolves a backend's host name. Returns an empty list if the lookup fails or takes too long. */
@@ -299,12 +292,10 @@ async function sendFollowingRedirects(
   if (target === ownUrl) {
     const cookie = response.cookies?.map(line => line.split(';')[0]).join('; ')
     // An application may start a session, and send the visitor back to the same page.
-    if (cookie && !hasCookie)
-      return sendFollowingRedirects(
-        http,
-        { ...request, headers: { ...request.headers, Cookie: cookie } },
-        true,
-      )
+    if (cookie && !hasCookie) {
+      const headers = { ...request.headers, Cookie: cookie }
+      return sendFollowingRedirects(http, { ...request, headers }, true)
+    }
     return { ...response, refusal: `redirects to itself (${response.status})` }
   }
 
@@ -323,4 +314,27 @@ function urlOf({ headers, cgi }: SiteRequest, path: string): string {
     Object.entries(headers).map(([name, value]) => [name.toLowerCase(), value]),
   )
   return `${byName.get('x-forwarded-proto') ?? 'http'}://${byName.get('host')}${encodeURI(cgi?.base ?? '')}${path}`
+}
+
+/** How long to wait for an ICMP "port unreachable", which arrives within one round trip. */
+const REFUSAL_MS_MAX = 500
+
+/**
+ * Sends an empty datagram, and fails only if the backend's host reports that nothing listens on the port. A backend that stays
+ * silent passes, because most services ignore such a datagram. So the check does not notice a host that is down.
+ * @returns the text that operators see as the result of the check
+ * @throws the socket's error, such as ECONNREFUSED
+ */
+async function probeUdp({ host, port }: HostPort, timeoutMs: number): Promise<string> {
+  const socket = createSocket(isIPv6(host) ? 'udp6' : 'udp4')
+  try {
+    socket.connect(port, host)
+    await once(socket, 'connect')
+    const response = once(socket, 'message').then(() => 'responds')
+    socket.send(Buffer.alloc(0))
+    const silence = pause(Math.min(REFUSAL_MS_MAX, timeoutMs / 2), UDP_SILENCE)
+    return await Promise.race([response, silence])
+  } finally {
+    socket.close()
+  }
 }

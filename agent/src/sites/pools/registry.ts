@@ -16,7 +16,7 @@ import type { Logger } from '../../lib/pure/logger.ts'
 import type { NodeApi } from '../../store/api/node-api.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
 import type { RuleChange } from '../model/rules/api-types.ts'
-import { type Indexed, registeredChange, type StoredPool } from './edits.ts'
+import { type Indexed, registeredChange, type StoredPool } from './backends.ts'
 import { POOL, REGISTERED } from './kinds.ts'
 import type { Pool, RegisteredBackend, RegisteredBackends } from './schema.ts'
 
@@ -97,7 +97,7 @@ export class Registry {
         const key = `${pool} ${address}`
         ages.set(key, isNewTerm ? -TAKEOVER_MS : (this.#ages.get(key) ?? 0) + TICK_MS)
       }
-      if (servers.some(server => hasExpired(ages, pool, server))) poolsWithExpired.push(pool)
+      if (servers.some(backend => hasExpired(ages, pool, backend))) poolsWithExpired.push(pool)
     }
     this.#ages = ages
     if (poolsWithExpired.length > 0 && !this.#isExpiring) void this.#expireAll(poolsWithExpired)
@@ -119,11 +119,11 @@ export class Registry {
   async #expire(pool: string): Promise<void> {
     const { book, logger } = this.#options
     const { registered } = await this.readPoolRules(pool)
-    const servers = registered.rule?.servers ?? []
-    const expired = servers.filter(server => hasExpired(this.#ages, pool, server))
+    const backends = registered.rule?.servers ?? []
+    const expired = backends.filter(backend => hasExpired(this.#ages, pool, backend))
     if (expired.length === 0) return
 
-    const remaining = servers.filter(server => !expired.includes(server))
+    const remaining = backends.filter(backend => !expired.includes(backend))
     const { kind: outcome } = await book.write([registeredChange(pool, registered, remaining)])
     // The outcome `changed` means that the write was committed.
     for (const { address: server, ttlMs } of outcome === 'changed' ? expired : [])
@@ -137,9 +137,9 @@ export class Registry {
 function hasExpired(
   ages: ReadonlyMap<string, number>,
   pool: string,
-  server: RegisteredBackend,
+  backend: RegisteredBackend,
 ): boolean {
-  return (ages.get(`${pool} ${server.address}`) ?? 0) > server.ttlMs
+  return (ages.get(`${pool} ${backend.address}`) ?? 0) > backend.ttlMs
 }
 
 /**
@@ -151,13 +151,15 @@ export function registrationChanges(
   requested: Omit<RegisteredBackend, 'state'>,
 ): RuleChange[] {
   const { id, pool, registered } = stored
-  const servers = registered.rule?.servers ?? []
-  const old = servers.find(({ address }) => address === requested.address)
-  const server = { ...requested, state: old?.state ?? 'up' }
-  const after = old ? servers.map(other => (other === old ? server : other)) : [...servers, server]
+  const backends = registered.rule?.servers ?? []
+  const old = backends.find(({ address }) => address === requested.address)
+  const backend = { ...requested, state: old?.state ?? 'up' }
+  const after = old
+    ? backends.map(other => (other === old ? backend : other))
+    : [...backends, backend]
   return [
     // With `index: 0`, the write succeeds only if the pool still does not exist.
     ...(pool.rule ? [] : [{ kind: POOL.name, id, index: 0, rule: { servers: [] } }]),
-    ...(isDeepStrictEqual(old, server) ? [] : [registeredChange(id, registered, after)]),
+    ...(isDeepStrictEqual(old, backend) ? [] : [registeredChange(id, registered, after)]),
   ]
 }

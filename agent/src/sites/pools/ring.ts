@@ -21,8 +21,8 @@ const POINTS_PER_WEIGHT = 160
  * `RING_WEIGHT_MAX`, it would switch to another hash function, and most clients would move to other
  * backends. So the pool must have room for one more backend of its highest weight.
  */
-export function hasRoomOnRing(servers: readonly { readonly weight: number }[]): boolean {
-  const weights = servers.map(({ weight }) => weight)
+export function hasRoomOnRing(backends: readonly { readonly weight: number }[]): boolean {
+  const weights = backends.map(({ weight }) => weight)
   const reserve = Math.max(0, ...weights)
   return weights.reduce((sum, weight) => sum + weight, reserve) <= RING_WEIGHT_MAX
 }
@@ -34,16 +34,16 @@ export function hasRoomOnRing(servers: readonly { readonly weight: number }[]): 
 export function encodeRing({ servers, weights }: BackendGroup): string {
   // The backend's position is appended to each point as the lowest byte. So point and position stay
   // together in a numeric sort.
-  const points = servers.flatMap((server, position) =>
-    pointsOf(server, weights[position] ?? 0).map(point => point * 0x100 + position),
+  const points = servers.flatMap((backend, position) =>
+    pointsOf(backend, weights[position] ?? 0).map(point => point * 0x100 + position),
   )
   const digits = Array.from(Float64Array.from(points).sort(), point => point.toString(16))
   return digits.map(point => point.padStart(10, '0')).join('')
 }
 
 /** Returns a backend's points. Each is the CRC-32 of host, NUL, port and the previous point. */
-function pointsOf(server: string, weight: number): number[] {
-  const address = upstreamAddress(server)
+function pointsOf(backend: string, weight: number): number[] {
+  const address = upstreamAddress(backend)
   const hostAndPort = address.startsWith('unix:')
     ? `${address.slice('unix:'.length)}\0`
     : address.replace(/:(?=\d+$)/, '\0')

@@ -33,7 +33,15 @@ import { withRegistered } from './backends.ts'
 import type { EdgeCheckers } from './edge-checkers.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'
 import type { EveryGateway } from './local/every-gateway.ts'
-import { PoolMonitor } from './pool-monitor.ts'
+import {
+  majorityResult,
+  majoritySighting,
+  PoolMonitor,
+  PoolObserver,
+  probeResult,
+  type Sighting,
+  sightingSchema,
+} from './pool-monitor.ts'
 import { type BackendProbe, probeBackends, type RunProbe } from './probe.ts'
 import {
   type Findings,
@@ -45,14 +53,6 @@ import {
   type RegisteredBackends,
   type SiteCheck,
 } from './schema.ts'
-import {
-  majorityResult,
-  majoritySighting,
-  PoolObserver,
-  probeResult,
-  type Sighting,
-  sightingSchema,
-} from './sighting.ts'
 import { changesChecks, SiteRequests } from './site-requests.ts'
 
 export const ROUND_PATH = '/v1/pools/round'
@@ -105,6 +105,19 @@ interface Version {
   readonly health: Health | undefined
   /** The last findings about this version. */
   readonly stored: Findings | undefined
+  readonly state: VersionState
+}
+
+/** What this node keeps between the rounds of one version of a pool. */
+interface VersionState {
+  /** Cached, so that a round does not resolve an unchanged site again. */
+  version?: Version | null
+  /** For the rounds that this member runs itself. */
+  monitor?: PoolMonitor | null
+  /** On a member, it gets the results of edges. */
+  edgeMonitor?: PoolMonitor
+  /** On an edge, it runs the lookups and checks for a member. */
+  observer?: PoolObserver
 }
 
 export interface Round {
@@ -118,7 +131,7 @@ export interface Round {
  */
 export function needsRounds(pool: Pool, registered: RegisteredBackends | undefined): boolean {
   if ((pool.check ?? pool.slowStartMs) !== undefined) return true
-  return withRegistered(pool, registered).servers.some(server => hasHostName(server.address))
+  return withRegistered(pool, registered).servers.some(backend => hasHostName(backend.address))
 }
 
 /**
@@ -130,28 +143,13 @@ export function stagedPool(book: RuleBook, name: string): Pool | undefined {
   return pool && !pool.off ? (pool as Pool) : undefined
 }
 
-/** Two maps by pool name: one for the stored versions of pools, and one for the staged versions. */
-class ByVersion<Value> {
-  readonly stored = new Map<string, Value>()
-  readonly staged = new Map<string, Value>()
-
-  of(isStaged: boolean): Map<string, Value> {
-    return isStaged ? this.staged : this.stored
-  }
-}
-
 export class Rounds {
   readonly #options: RoundsOptions
-  /** The monitors of the rounds that this member runs itself. */
-  readonly #monitors = new ByVersion<PoolMonitor>()
-  /** On a member, the monitors that get the results of edges. */
-  readonly #edgeMonitors = new ByVersion<PoolMonitor>()
-  /** On an edge, the objects that run the lookups and checks for a member. */
-  readonly #observers = new ByVersion<PoolObserver>()
+  /** By pool name. */
+  readonly #stored = new Map<string, VersionState>()
+  readonly #staged = new Map<string, VersionState>()
   /** For each group, the id of the member that has most recently run checks for it. */
   readonly #lastCheckers = new Map<string, string>()
-  /** The results of `#versionOf`, so that a round does not resolve an unchanged site again. */
-  readonly #versions = new ByVersion<Version>()
   /**
    * `#siteRequests` adds a site's headers to a pool's check. `#stagedRequests` does the same with
    * the staged rules.
@@ -201,19 +199,16 @@ export class Rounds {
       ...request,
       parse: json => sightingSchema.parse((json as { sighting?: unknown }).sighting),
     })
-    const findings =
-      sightings.length > 0 ? this.#findingsFromEdges(name, isStaged, sightings) : null
+    const version = sightings.length > 0 ? this.#versionOf(name, isStaged) : null
+    const findings = version && findingsFromEdges(version, sightings)
     // `checker` does not name the individual edges. Otherwise the `health` rule would have to be
     // written again whenever other edges take over.
     return findings && { checker: `edges of ${group}`, findings }
   }
 
   /** Runs one round on behalf of the member that coordinates the checks. */
-  async answer({
-    pool,
-    isStaged,
-    index,
-  }: z.output<typeof roundQuestion>): Promise<z.output<typeof roundAnswer>> {
+  async answer(question: z.output<typeof roundQuestion>): Promise<z.output<typeof roundAnswer>> {
+    const { pool, isStaged, index } = question
     const { book, node, edges } = this.#options
     if (!(await node.waitApplied(asLogIndex(index), APPLY_MS))) return { findings: null }
     await book.current()
@@ -223,10 +218,12 @@ export class Rounds {
     // This node is an edge, so it returns only the raw results.
     const version = this.#versionOf(pool, isStaged)
     if (version === null) return { findings: null }
-    const observers = this.#observers.of(isStaged)
-    const observer = observers.get(pool) ?? new PoolObserver(version.stored, this.#options.probe)
-    observers.set(pool, observer)
-    return { findings: null, sighting: this.#forAllNodes(await observer.observe(version.pool)) }
+    const { state } = version
+    state.observer ??= new PoolObserver(version.stored, this.#options.probe)
+    return {
+      findings: null,
+      sighting: this.#forAllNodes(await state.observer.observe(version.pool)),
+    }
   }
 
   /**
@@ -234,7 +231,7 @@ export class Rounds {
    * local backends, and one gateway checks the others.
    */
   async probe(
-    servers: readonly string[],
+    backends: readonly string[],
     check?: SiteCheck,
     group?: string,
   ): Promise<BackendProbe[]> {
@@ -246,10 +243,10 @@ export class Rounds {
     const probeFromOneGateway = async (addresses: readonly string[]): Promise<BackendProbe[]> =>
       addresses.length === 0 ? [] : this.probeFromGroup(addresses, check, group)
     // A local backend is a unix socket or a loopback port.
-    const local = servers.filter(address => isLocal(address) && !hasHostName(address))
+    const local = backends.filter(address => isLocal(address) && !hasHostName(address))
     const [localResults, remoteResults] = await Promise.all([
       this.#options.everyGateway.probe(local, check, group),
-      probeFromOneGateway(servers.filter(address => !local.includes(address))),
+      probeFromOneGateway(backends.filter(address => !local.includes(address))),
     ])
 
     // If no gateway could check a local backend, that backend is probed from one gateway after all.
@@ -257,7 +254,7 @@ export class Rounds {
       localResults.every(result => result.address !== address),
     )
     const results = [...localResults, ...remoteResults, ...(await probeFromOneGateway(unchecked))]
-    return servers.flatMap(address => results.find(result => result.address === address) ?? [])
+    return backends.flatMap(address => results.find(result => result.address === address) ?? [])
   }
 
   /**
@@ -265,33 +262,33 @@ export class Rounds {
    * check them. If the group has no edges either, this member does.
    */
   async probeFromGroup(
-    servers: readonly string[],
+    backends: readonly string[],
     check?: SiteCheck,
     group?: string,
   ): Promise<BackendProbe[]> {
     const request = {
       method: 'POST',
       path: PROBE_PATH,
-      body: { servers, check },
+      body: { servers: backends, check },
       timeoutMs: Math.min(check?.timeoutMs ?? SPARE_MS, SPARE_MS) + SPARE_MS,
       parse: (json: unknown) => probeAnswer.parse(json).servers,
     } as const
 
     const found = await this.#askMemberOfGroup(group, async (_, member) =>
       member === null
-        ? probeBackends(servers, check, this.#options.probe)
+        ? probeBackends(backends, check, this.#options.probe)
         : askAgent(this.#options.send, member, request),
     )
     const { edges } = this.#options
     if (found !== null || group === undefined || !edges?.hasEdges(group))
-      return found ?? probeBackends(servers, check, this.#options.probe)
+      return found ?? probeBackends(backends, check, this.#options.probe)
 
-    const results = z.array(probeResult).length(servers.length)
+    const results = z.array(probeResult).length(backends.length)
     const responses = await edges.ask(group, {
       ...request,
       parse: json => results.parse(request.parse(json)),
     })
-    return servers.map((address, index) => ({
+    return backends.map((address, index) => ({
       address,
       // The majority of the edges decides.
       ...(majorityResult(responses.flatMap(response => response[index] ?? [])) ??
@@ -306,30 +303,25 @@ export class Rounds {
    */
   forgetOutdated(kinds: ReadonlySet<string>): void {
     const { book, id } = this.#options
-    const { stored, staged } = this.#monitors
-    if (changesChecks(kinds)) {
-      this.#siteRequests = new SiteRequests(book)
-      this.#versions.stored.clear()
-    }
-    this.#versions.staged.clear()
+    const areChecksChanged = changesChecks(kinds)
+    if (areChecksChanged) this.#siteRequests = new SiteRequests(book)
     this.#stagedRequests = new SiteRequests(stagedView(book))
-
-    keepOnly([stored], name => (book.all(HEALTH).get(name)?.checker ?? id) === id)
-    keepOnly([staged, this.#edgeMonitors.staged, this.#observers.staged], name =>
-      Boolean(stagedPool(book, name)),
-    )
-    keepOnly([stored, this.#edgeMonitors.stored, this.#observers.stored], name =>
-      book.all(POOL).has(name),
-    )
+    for (const [name, state] of this.#stored) {
+      if (areChecksChanged) state.version = null
+      if ((book.all(HEALTH).get(name)?.checker ?? id) !== id) state.monitor = null
+      if (!book.all(POOL).has(name)) this.#stored.delete(name)
+    }
+    for (const [name, state] of this.#staged) {
+      state.version = null
+      if (!stagedPool(book, name)) this.#staged.delete(name)
+    }
   }
 
   async #runHere(name: string, isStaged: boolean): Promise<Findings | null> {
     const version = this.#versionOf(name, isStaged)
     if (version === null) return null
-    const monitors = this.#monitors.of(isStaged)
-    const monitor = monitors.get(name) ?? new PoolMonitor(version.stored, this.#options.probe)
-    monitors.set(name, monitor)
-    return this.#forAllNodes(await monitor.runRound(version.pool))
+    version.state.monitor ??= new PoolMonitor(version.stored, this.#options.probe)
+    return this.#forAllNodes(await version.state.monitor.runRound(version.pool))
   }
 
   /** Leaves out `unanswered` while the cluster may have nodes that cannot read it. */
@@ -341,23 +333,6 @@ export class Rounds {
       : (rest as Found)
   }
 
-  #findingsFromEdges(
-    name: string,
-    isStaged: boolean,
-    sightings: readonly Sighting[],
-  ): Findings | null {
-    const version = this.#versionOf(name, isStaged)
-    if (version === null) return null
-    const { pool, stored } = version
-    const monitors = this.#edgeMonitors.of(isStaged)
-    const last = monitors.get(name)
-    // If another node has checked the pool in the meantime, a new monitor starts from that node's
-    // stored findings.
-    const monitor = last?.matchesLastRound(stored) ? last : new PoolMonitor(stored)
-    monitors.set(name, monitor)
-    return monitor.judge(pool, majoritySighting(pool, sightings, stored))
-  }
-
   /**
    * Returns one version of the pool, with the backends that have registered themselves, and with
    * its site's headers in its health check.
@@ -365,19 +340,18 @@ export class Rounds {
   #versionOf(name: string, isStaged: boolean): Version | null {
     const { book } = this.#options
     const health = book.all(HEALTH).get(name)
-    const known = this.#versions.of(isStaged).get(name)
-    if (known !== undefined && known.health === health) return known
+    const states = isStaged ? this.#staged : this.#stored
+    const state = states.get(name) ?? {}
+    if (state.version && state.version.health === health) return state.version
 
     const listed = isStaged ? stagedPool(book, name) : book.all(POOL).get(name)
     if (listed === undefined) return null
-    const check = (isStaged ? this.#stagedRequests : this.#siteRequests).periodicCheckOf(
-      name,
-      listed,
-    )
+    const requests = isStaged ? this.#stagedRequests : this.#siteRequests
+    const check = requests.periodicCheckOf(name, listed)
     const pool = withRegistered({ ...listed, check }, book.all(REGISTERED).get(name))
-    const version = { pool, health, stored: (isStaged && health?.staged) || health }
-    this.#versions.of(isStaged).set(name, version)
-    return version
+    state.version = { pool, health, stored: (isStaged && health?.staged) || health, state }
+    states.set(name, state)
+    return state.version
   }
 
   /**
@@ -443,6 +417,8 @@ function stagedView(book: RuleBook): RuleView {
   return { all: withStaged }
 }
 
-function keepOnly(maps: readonly Map<string, unknown>[], isKept: (pool: string) => boolean): void {
-  for (const map of maps) for (const name of map.keys()) if (!isKept(name)) map.delete(name)
+function findingsFromEdges({ pool, stored, state }: Version, sightings: Sighting[]): Findings {
+  // If another node has checked the pool in the meantime, a new monitor starts from that node's stored findings.
+  if (!state.edgeMonitor?.matchesLastRound(stored)) state.edgeMonitor = new PoolMonitor(stored)
+  return state.edgeMonitor.judge(pool, majoritySighting(pool, sightings, stored))
 }

@@ -3,8 +3,7 @@
  * them to list the pools, to wait for a drained backend, and to check backends once. Agents also
  * use them to ask each other for open requests and for health checks.
  *
- * Schemas named `…Question` are request bodies, and those named `…Answer` are response bodies. In
- * them, `servers` are backends.
+ * Schemas named `…Question` are request bodies, and those named `…Answer` are response bodies.
  */
 
 import { z } from 'zod'
@@ -66,7 +65,7 @@ function readPermissionOf(request: Request<unknown>): (id: string, rule: CommonF
 
 /**
  * The options of a route that also accepts a token with the role `monitor`, or with scopes.
- * `needsKeys` requires the key-value state machine, and `forPage` lets the web page call the route.
+ * `forPage` lets the web page call the route.
  * `THROUGH_GATEWAY` documents the 403 for a request that has come through nginx.
  */
 const FOR_VIEWERS = {
@@ -74,6 +73,15 @@ const FOR_VIEWERS = {
   permission: 'viewer',
   needsKeys: true,
   forPage: true,
+  tag: 'cluster',
+  responses: THROUGH_GATEWAY,
+} as const
+
+/** The options of a route that admins may call, and other agents without a token. */
+const FOR_AGENTS = {
+  ...FOR_ADMINS,
+  needsKeys: true,
+  forPeers: true,
   tag: 'cluster',
   responses: THROUGH_GATEWAY,
 } as const
@@ -128,7 +136,7 @@ export const POOL_ROUTES: readonly RouteOf<{
       schema: openRequests,
     },
     examples: [
-      { name: 'a server', body: { pool: 'shop', servers: ['192.0.2.8:80'] }, status: 200 },
+      { name: 'a backend', body: { pool: 'shop', servers: ['192.0.2.8:80'] }, status: 200 },
     ],
     async handle({ book, requests, tree }, request) {
       const { api, head, body } = request
@@ -148,16 +156,12 @@ export const POOL_ROUTES: readonly RouteOf<{
     },
   }),
   route(`POST ${PROBE_PATH}`, {
-    ...FOR_ADMINS,
+    ...FOR_AGENTS,
     name: 'pools-probe',
-    forPeers: true,
-    needsKeys: true,
     forPage: true,
-    tag: 'cluster',
     summary: 'Check backends once, from this member. Nothing is stored.',
     body: { schema: probeQuestion },
     reply: { description: 'The results, in the order of the request.', schema: probeAnswer },
-    responses: THROUGH_GATEWAY,
     examples: [{ name: 'a closed port', body: { servers: ['127.0.0.1:1'] }, status: 200 }],
     async handle({ book, rounds, tree }, request) {
       const { servers, check, group } = request.body
@@ -177,15 +181,11 @@ export const POOL_ROUTES: readonly RouteOf<{
     },
   }),
   route(`POST ${LOCAL_PATH}`, {
-    ...FOR_ADMINS,
+    ...FOR_AGENTS,
     name: 'pools-local',
-    needsKeys: true,
-    forPeers: true,
-    tag: 'cluster',
     summary: "Between agents: check this gateway's own sockets, loopback ports and directories.",
     body: { schema: localQuestion },
     reply: { description: 'The results, in the order of the request.', schema: localAnswer },
-    responses: THROUGH_GATEWAY,
     examples: [
       {
         name: 'a closed port',
@@ -196,18 +196,14 @@ export const POOL_ROUTES: readonly RouteOf<{
     handle: ({ everyGateway }, { body }) => everyGateway.answer(body),
   }),
   route(`POST ${ROUND_PATH}`, {
-    ...FOR_ADMINS,
+    ...FOR_AGENTS,
     name: 'pools-round',
-    needsKeys: true,
-    forPeers: true,
-    tag: 'cluster',
     summary: 'Between agents: check all backends of a pool once, from this gateway.',
     body: { schema: roundQuestion },
     reply: {
       description: 'The results of the checks. The calling agent stores them.',
       schema: roundAnswer,
     },
-    responses: THROUGH_GATEWAY,
     examples: [
       { name: 'no such pool', body: { pool: 'none', isStaged: false, index: 0 }, status: 200 },
     ],

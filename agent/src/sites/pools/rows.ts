@@ -6,11 +6,13 @@
  *
  * The row of a pool has its backends, their weights, how to balance, and its canary (`PoolRow`). A
  * canary takes a part of the requests of another pool, which is called the stable pool.
- * pool-compiler.ts puts the rows into nginx's shared memory, and native.ts compiles them into the
+ * `poolCompiler` puts the rows into nginx's shared memory, and native.ts compiles them into the
  * static configuration. The rows depend only on the rules, so all gateways get the same rows.
  */
+
 import { hash } from 'node:crypto'
 import type { BackendGroup, Balance, CanaryRow, PoolRow, Ramp } from '../../types/njs-types.ts'
+import type { Compiler, RuleView } from '../model/rules/kind.ts'
 import { variableOf } from '../model/rules/kind.ts'
 import { backendGroups, isDeclining, resolvedBackends, withRegistered } from './backends.ts'
 import { encodeRing, RING_WEIGHT_MAX } from './ring.ts'
@@ -90,14 +92,14 @@ function balancingOf(name: string, { balance = 'round-robin', salt = '' }: Pool)
 function backendFields(pool: Pool, health: Health | undefined, balancing: Balancing): PoolRow {
   // `backendGroups` sorts the usable backends into the group that gets requests, followed by the
   // groups of backups. A pool with `dryRun` only counts requests, so it has no such groups.
-  const [servers = [], ...backups] = pool.dryRun ? [] : backendGroups(pool, health)
+  const [backends = [], ...backups] = pool.dryRun ? [] : backendGroups(pool, health)
   // This list has all backends, with host names replaced by their addresses.
   const resolved = resolvedBackends(pool, health)
   const idle = resolved
     .map(({ address }) => address)
-    .filter(address => !servers.some(server => server.address === address))
+    .filter(address => !backends.some(backend => backend.address === address))
 
-  const total = totalWeight(servers)
+  const total = totalWeight(backends)
   // The ring is the table of the consistent hash, and has room for a limited total weight. The
   // weights of drained and unhealthy backends count too. Otherwise a failing backend could make the
   // pool fit the ring, and so switch it to another hash function.
@@ -108,31 +110,35 @@ function backendFields(pool: Pool, health: Health | undefined, balancing: Balanc
   const isFailing = ({ address }: PoolBackend): boolean =>
     health?.servers[address]?.healthy === false
   return {
-    ...serverListOf(servers, balancing),
+    ...backendGroupOf(backends, balancing),
     total,
     stride: strideFor(total),
-    failing: (pool.check && servers.every(isFailing)) || undefined,
+    failing: (pool.check && backends.every(isFailing)) || undefined,
     declining: isDeclining(pool, health) || undefined,
     idle: idle.length > 0 ? idle : undefined,
-    backups: backups.length > 0 ? backups.map(group => serverListOf(group, balancing)) : undefined,
+    backups:
+      backups.length > 0 ? backups.map(group => backendGroupOf(group, balancing)) : undefined,
     balance: balancing.balance,
     isInTurn: pool.balance === 'round-robin' || undefined,
-    ramp: slowStartField(pool, servers, health),
+    ramp: slowStartField(pool, backends, health),
     ring: balancing.hasNativeHash && fitsRing ? ring : undefined,
   }
 }
 
-function totalWeight(servers: readonly PoolBackend[]): number {
-  return servers.reduce((sum, server) => sum + server.weight, 0)
+function totalWeight(backends: readonly PoolBackend[]): number {
+  return backends.reduce((sum, backend) => sum + backend.weight, 0)
 }
 
-function serverListOf(servers: readonly PoolBackend[], { balance, salt }: Balancing): BackendGroup {
+function backendGroupOf(
+  backends: readonly PoolBackend[],
+  { balance, salt }: Balancing,
+): BackendGroup {
   const idOf = ({ address }: PoolBackend): string =>
     hash('sha256', `${salt} ${address}`).slice(0, ID_DIGITS)
   return {
-    servers: servers.map(server => server.address),
-    weights: servers.map(server => server.weight),
-    ids: (balance?.hash ?? balance?.cookie) ? servers.map(idOf) : undefined,
+    servers: backends.map(backend => backend.address),
+    weights: backends.map(backend => backend.weight),
+    ids: (balance?.hash ?? balance?.cookie) ? backends.map(idOf) : undefined,
   }
 }
 
@@ -143,12 +149,12 @@ function serverListOf(servers: readonly PoolBackend[], { balance, salt }: Balanc
  */
 function slowStartField(
   { slowStartMs: ms }: Pool,
-  servers: readonly PoolBackend[],
+  backends: readonly PoolBackend[],
   health: Health | undefined,
 ): Ramp | undefined {
   const started = health?.started
-  if (ms === undefined || started === undefined || servers.length < 2) return undefined
-  const since = servers.map(({ address }) => started[address] ?? -1)
+  if (ms === undefined || started === undefined || backends.length < 2) return undefined
+  const since = backends.map(({ address }) => started[address] ?? -1)
   return since.some(time => time !== 0) ? { ms, since } : undefined
 }
 
@@ -195,5 +201,58 @@ function canaryField(
     // `splits` makes the script divide the visitors in the same way as nginx's `split_clients`.
     splits: (hasNativeHash && !by) || undefined,
     dryRun,
+  }
+}
+
+/** What the compiler remembers about one pool. */
+interface CompiledPool {
+  /**
+   * The rules from which the pool's rows were made. The value is null for a pool that has a canary
+   * or is one. The rows of a pool and of its canary depend on each other, so they are rebuilt every
+   * time.
+   */
+  readonly sources: readonly unknown[] | null
+  readonly rowNames: string[]
+}
+
+/**
+ * The incremental compiler of the rule kind `pool`. A cluster may have thousands of pools, and a new health result changes only
+ * one of them. So `compile` returns only the rows of changed pools, and null for each row that must be deleted.
+ * @param relatedRulesOf returns the other rules that belong to pools: the results of health checks,
+ * the canaries, and the backends that have registered themselves
+ */
+export function poolCompiler(relatedRulesOf: (view: RuleView) => RelatedRules): Compiler<Pool> {
+  const pools = new Map<string, Pool>()
+  const compiled = new Map<string, CompiledPool>()
+  return {
+    update(name, pool) {
+      if (pool === null) pools.delete(name)
+      else pools.set(name, pool)
+    },
+    compile(view) {
+      const related = relatedRulesOf(view)
+      const inCanaries = new Set([...related.canaries].flatMap(([from, { to }]) => [from, to]))
+      const sourcesOf = (name: string): CompiledPool['sources'] =>
+        inCanaries.has(name)
+          ? null
+          : [pools.get(name), related.health.get(name), related.registered.get(name)]
+      const isStale = (name: string): boolean =>
+        !sourcesOf(name)?.every((source, at) => compiled.get(name)?.sources?.[at] === source)
+      // Agents may have read the rules in different orders. Sorting makes their rows identical.
+      const stale = [...pools]
+        .filter(([name]) => isStale(name))
+        .sort(([a], [b]) => (a < b ? -1 : 1))
+      const rows = poolRows(new Map(stale), related)
+
+      const removed = [...compiled.keys()].filter(name => !pools.has(name))
+      const replaced = [...removed, ...stale.map(([name]) => name)]
+      const oldRows = replaced.flatMap(name => compiled.get(name)?.rowNames ?? [])
+      for (const name of removed) compiled.delete(name)
+      for (const [name] of stale) compiled.set(name, { sources: sourcesOf(name), rowNames: [] })
+      // The name of each row ends with a space and the name of its pool.
+      for (const row of rows.keys())
+        compiled.get(row.slice(row.indexOf(' ') + 1))?.rowNames.push(row)
+      return [...rows, ...oldRows.filter(row => !rows.has(row)).map(row => [row, null] as const)]
+    },
   }
 }

@@ -1,7 +1,7 @@
 /**
  * The schemas and types of the four kinds of rules that make up a pool: `pool`, `registered`,
  * `canary` and `health` (kinds.ts). They validate what is stored, and their descriptions appear in
- * the API reference. In field names, `server` means a backend.
+ * the API reference. A pool's address is a *backend*. Stored data, the API, flags, columns and metrics spell it `server`.
  *
  * `COMMON_FIELDS` are the fields that every rule has, such as `expires`. `LINE` is a string without
  * control characters.
@@ -21,7 +21,7 @@ import { BACKEND_ADDRESS, IP_AND_PORT } from './addresses.ts'
 
 export const PROBE_PATH = '/v1/pools/probe'
 
-const server = z.strictObject({
+const backend = z.strictObject({
   address: BACKEND_ADDRESS,
   weight: WEIGHT.default(1),
   state: BACKEND_STATE.default('up'),
@@ -95,7 +95,7 @@ export const siteCheckSchema = checkSchema.extend({
 export const poolSchema = z.strictObject({
   ...COMMON_FIELDS,
   servers: z
-    .array(server)
+    .array(backend)
     .max(BACKENDS_MAX)
     .describe('the listed backends; registered backends are stored separately'),
   check: checkSchema.optional(),
@@ -106,7 +106,7 @@ export const poolSchema = z.strictObject({
     .optional()
     .describe('no longer needed: nginx always connects to the backends itself'),
   previous: z
-    .array(server)
+    .array(backend)
     .optional()
     .describe(
       'set by the agent: the old backends, which serve until the new host names are resolved',
@@ -127,7 +127,7 @@ export const poolSchema = z.strictObject({
 export const registeredSchema = z.strictObject({
   ...COMMON_FIELDS,
   servers: z
-    .array(server.extend({ ttlMs: TTL_MS }))
+    .array(backend.extend({ ttlMs: TTL_MS }))
     .min(1)
     .max(BACKENDS_MAX),
 })
@@ -156,7 +156,7 @@ export const canarySchema = z.strictObject({
 })
 
 export type Pool = z.infer<typeof poolSchema>
-export type PoolBackend = z.infer<typeof server>
+export type PoolBackend = z.infer<typeof backend>
 export type RegisteredBackends = z.infer<typeof registeredSchema>
 export type RegisteredBackend = RegisteredBackends['servers'][number]
 export type Check = z.infer<typeof checkSchema>

@@ -4,7 +4,9 @@
  * adds. So this file finds the pool's site, and derives the headers, the TLS settings and the CGI
  * settings of its requests. probe.ts sends the request.
  */
-import { isRedirectDetail } from '../model/pools/check-details.ts'
+import { groupBy } from '../../lib/pure/group-by.ts'
+import type { RuleBook } from '../changes/rule-book.ts'
+import { isRedirectDetail } from '../model/pools/details.ts'
 import type { RuleView } from '../model/rules/kind.ts'
 import { type ResolvedLocation, resolveLocations } from '../model/sites/locations.ts'
 import type { HeaderSource } from '../model/sites/options/header-sources.ts'
@@ -13,6 +15,7 @@ import { locationsOf, poolsOf } from '../model/sites/parts.ts'
 import { usesCgi } from '../model/sites/php.ts'
 import type { Site } from '../model/sites/site.ts'
 import { isStream } from '../model/sites/streams.ts'
+import { socketPathOf } from './addresses.ts'
 import { cgiSettingsFor } from './cgi-check.ts'
 import { CANARY, HEALTH, POOL, REGISTERED, SITE } from './kinds.ts'
 import {
@@ -23,6 +26,7 @@ import {
   type SiteRequest,
   sendsRequest,
 } from './schema.ts'
+import { backendsOfPool } from './status.ts'
 
 /**
  * The client address in a check's headers. Applications expect such an address, and their allow
@@ -42,7 +46,7 @@ export function changesChecks(kinds: ReadonlySet<string>): boolean {
 export class SiteRequests {
   readonly #rules: RuleView
   /** The names of the sites that use each pool. The map is built at its first use. */
-  #sitesByPool: Map<string, string[]> | null = null
+  #sitesByPool: Map<string, { readonly id: string }[]> | null = null
 
   constructor(rules: RuleView) {
     this.#rules = rules
@@ -109,10 +113,8 @@ export class SiteRequests {
     const locations = isStream(firstSite) ? [] : locationsOf(firstSite)
     const location = locations.find(([, candidate]) => candidate.pool === name)?.[1]
     if (location === undefined || location.protocol?.startsWith('grpc')) return null
-    const found = this.checkOf(name, {
-      site,
-      check: { ...check, tls: location.protocol === 'https' },
-    })
+    const tls = location.protocol === 'https'
+    const found = this.checkOf(name, { site, check: { ...check, tls } })
     return found?.path === check.path ? found : null
   }
 
@@ -143,17 +145,9 @@ export class SiteRequests {
   }
 
   #sitesOf(pool: string): readonly string[] {
-    if (this.#sitesByPool === null) {
-      this.#sitesByPool = new Map()
-      for (const [id, site] of this.#rules.all(SITE)) {
-        for (const name of poolsOf(site)) {
-          const siteIds = this.#sitesByPool.get(name) ?? []
-          siteIds.push(id)
-          this.#sitesByPool.set(name, siteIds)
-        }
-      }
-    }
-    return this.#sitesByPool.get(pool) ?? []
+    const usesOf = ([id, site]: [string, Site]) => poolsOf(site).map(name => ({ id, name }))
+    this.#sitesByPool ??= groupBy([...this.#rules.all(SITE)].flatMap(usesOf), ({ name }) => name)
+    return this.#sitesByPool.get(pool)?.map(({ id }) => id) ?? []
   }
 
   #isStream(id: string): boolean {
@@ -233,4 +227,36 @@ function requestOf(
     headers: Object.fromEntries(sent),
     serverTls: { name: serverName, ca: serverTls.ca, verify: serverTls.verify ?? true },
   }
+}
+
+/**
+ * Returns a function that lists the unix sockets of the sites' FastCGI and uwsgi backends, or gives null until the rules have
+ * been read. Whoever opens such a socket can run code as the backend's user, so the sandbox of state machines hides them.
+ */
+export function followCgiSockets(book: RuleBook): () => readonly string[] | null {
+  let isRead = false
+  let paths: string[] | null = null
+  const markRead = (): void => {
+    isRead = true
+  }
+  // After a failure, the rules arrive as a change.
+  book.current().then(markRead, markRead)
+  book.onChange(kinds => {
+    if (changesChecks(kinds)) paths = null
+  })
+  return () => {
+    if (isRead) paths ??= cgiSocketsOf(book)
+    return paths
+  }
+}
+
+function cgiSocketsOf(rules: RuleView): string[] {
+  const sites = new SiteRequests(rules)
+  const paths = [...rules.all(POOL).keys()].flatMap(name => {
+    const sockets = backendsOfPool(rules, name).flatMap(
+      ({ address }) => socketPathOf(address ?? '') ?? [],
+    )
+    return sockets.length > 0 && sites.hasCgiSite(name) ? sockets : []
+  })
+  return [...new Set(paths)]
 }

@@ -11,13 +11,14 @@ import type { CommonFields } from '../model/rules/api-types.ts'
 import type { RuleView } from '../model/rules/kind.ts'
 import { socketPathOf } from './addresses.ts'
 import {
+  type Indexed,
+  isRegistered,
   type ResolvedBackend,
   rankOf,
   resolvedBackends,
   servingBackends,
   withRegistered,
 } from './backends.ts'
-import { type Indexed, isRegistered } from './edits.ts'
 import { CANARY, HEALTH, POOL, REGISTERED } from './kinds.ts'
 import type { Health, Pool, RegisteredBackends } from './schema.ts'
 
@@ -78,11 +79,11 @@ export function backendStatuses({ pool: listed, health, registered }: PoolRules)
 
   const statusOf = (
     name: string,
-    server: ResolvedBackend,
+    backend: ResolvedBackend,
     address: string | null,
   ): BackendStatus => {
-    const { weight, state } = server
-    const checkResult = health?.servers[server.address]
+    const { weight, state } = backend
+    const checkResult = health?.servers[backend.address]
     const detail = checkResult?.detail ?? whyUnchecked(pool, address)
     const serves = state === 'up' && serving.some(candidate => candidate.address === address)
     return {
@@ -91,21 +92,21 @@ export function backendStatuses({ pool: listed, health, registered }: PoolRules)
       weight,
       state,
       // The rank is above 0 for a backup, and for an SRV record that lacks the best priority.
-      backup: rankOf(server) > 0,
+      backup: rankOf(backend) > 0,
       share: serves ? weight / totalWeight : 0,
       healthy: checkResult?.healthy ?? null,
       detail: health?.unanswered?.includes(name) ? `${detail}; ${NAME_SERVER_FAILS}` : detail,
       since: checkResult?.since ?? null,
       // `started` has the time at which a slow start began, or 0 if it is over.
-      isStarting: serves && Boolean(health?.started?.[server.address]),
-      ttlMs: isRegistered(server) ? server.ttlMs : null,
+      isStarting: serves && Boolean(health?.started?.[backend.address]),
+      ttlMs: isRegistered(backend) ? backend.ttlMs : null,
     }
   }
 
-  return pool.servers.flatMap(server => {
-    const resolved = resolvedBackends({ servers: [server] }, health)
-    if (resolved.length === 0) return [statusOf(server.address, server, null)]
-    return resolved.map(candidate => statusOf(server.address, candidate, candidate.address))
+  return pool.servers.flatMap(backend => {
+    const resolved = resolvedBackends({ servers: [backend] }, health)
+    if (resolved.length === 0) return [statusOf(backend.address, backend, null)]
+    return resolved.map(candidate => statusOf(backend.address, candidate, candidate.address))
   })
 }
 

@@ -3,6 +3,6 @@
  * uses these exports to show problems and edges.
  */
 export { edgeDetailLines, edgeSummaryLines } from './cli/edges-text.ts'
-export type { EdgeDetail, EdgeFleet } from './edge-types.ts'
 export { EDGES_PATH } from './edge-words.ts'
+export type { EdgeDetail, EdgeFleet } from './fleet-types.ts'
 export { problemsByTrouble } from './outliers.ts'

@@ -3,7 +3,9 @@
  * trouble, and the one-line summary. This file imports no zod schema, so that the page does not
  * have to load zod.
  */
+
 import { thousands } from '../../lib/pure/format.ts'
+import type { EdgeFleet } from './commands.ts'
 import type { Fleet } from './fleet-types.ts'
 
 export const EDGES_PATH = '/v1/fleet/edges'
@@ -25,17 +27,8 @@ export const TROUBLES = {
 export type Trouble = keyof typeof TROUBLES
 export const TROUBLE_NAMES = Object.keys(TROUBLES) as [Trouble, ...Trouble[]]
 
-/**
- * The numbers of edges. `troubled` edges respond but have a problem. `failure` says why the edges
- * could not be asked, and is empty otherwise.
- */
-interface Counts extends Readonly<Record<'total' | 'off' | 'troubled', number>> {
-  readonly failure: string
-  readonly versions: readonly { readonly version: string; readonly edges: number }[]
-}
-
 /** Returns a line such as `1,000 edges: 996 well, 2 off, 2 in trouble; version 1.2.0`. */
-export function edgesSummary({ total, failure, off, troubled, versions }: Counts): string {
+export function edgesSummary({ total, failure, off, troubled, versions }: EdgeFleet): string {
   const head = `${thousands(total)} ${total === 1 ? 'edge' : 'edges'}`
   if (failure !== '') return `${head}: ${failure}`
 

@@ -8,9 +8,7 @@
  * the result, and concurrent callers share one query.
  *
  * One thing that is wrong with an edge is a "finding". Its `trouble` is the kind of fault, such as
- * `behind`, or `off` for an edge that does not respond. A node's `conditions` are the alerts that
- * apply to it. `gather` is the service that sends queries, and `gather.topic` defines one kind of
- * query.
+ * `behind`, or `off` for an edge that does not respond. `gather.topic` defines one kind of query.
  */
 
 import { z } from 'zod'
@@ -19,6 +17,7 @@ import type { Gather } from '../../platform/gather/gather.ts'
 import { SharedResult } from '../../platform/gather/shared-result.ts'
 import { type MergedEdges, type Query, silentNames } from '../../platform/gather/topic.ts'
 import type { Tree, TreePosition } from '../../platform/gather/tree.ts'
+import type { Metrics } from '../../platform/metrics.ts'
 import type { Store } from '../../server/site-manager/interface.ts'
 import { alertNamed } from '../../types/alerts.ts'
 import { CUT_OFF } from '../../types/gateways/progress-text.ts'
@@ -33,18 +32,18 @@ import {
   mergeEdgeProblems,
   reportOfEdges,
 } from '../model/traffic/problems.ts'
-import { type EdgeDetail, type EdgeFleet, finding } from './edge-types.ts'
 import { TROUBLE_NAMES } from './edge-words.ts'
+import { type EdgeDetail, type EdgeFleet, finding, report } from './fleet-types.ts'
 import {
   DETAIL_CHARS_MAX,
   type EdgeState,
   edgeStateOf,
+  edgesWithTrouble,
   findingsWithVersionCheck,
   type OwnState,
   problemsByTrouble,
   summarizeEdges,
 } from './outliers.ts'
-import { report } from './report.ts'
 
 export interface EdgesViewOptions {
   readonly gather: Gather
@@ -78,10 +77,7 @@ const edgeState = z.object({
     .max(TROUBLE_NAMES.length)
     // No kind of trouble may appear twice. The trouble `off` may not appear at all, because this
     // edge has responded.
-    .refine(
-      findings =>
-        new Set(findings.map(({ trouble }) => trouble)).add('off').size === findings.length + 1,
-    ),
+    .refine(all => new Set(['off', ...all.map(({ trouble }) => trouble)]).size === all.length + 1),
 })
 const ownState = report.pick({ status: true, conditions: true }).nullable()
 
@@ -144,9 +140,7 @@ export class EdgesView {
 
   /** Returns the problems that the last query found. */
   problems(): (NodeProblem & ReportedProblem)[] {
-    if (this.total === 0) return []
-    const serving = this.fleet.last?.value.serving ?? []
-    return [...this.#problems, ...serving]
+    return this.total === 0 ? [] : [...this.#problems, ...(this.fleet.last?.value.serving ?? [])]
   }
 
   /** Describes one edge. Returns null if there is no such edge. */
@@ -174,10 +168,7 @@ export class EdgesView {
       seenAt: this.#seenAt.get(name) ?? null,
       path: pathTo(name, positions),
       roundTripMs: positions.get(name)?.roundTripMs ?? null,
-      children: [...positions]
-        .filter(([, { parent }]) => parent === name)
-        .map(([child]) => child)
-        .sort(),
+      children: [...positions.keys()].filter(child => positions.get(child)?.parent === name).sort(),
       status: state?.status ?? null,
       findings: state ? findingsWithVersionCheck(edgeStateOf(state), version) : [offFinding],
       conditions: state?.conditions ?? [],
@@ -263,4 +254,41 @@ function pathTo(name: string, positions: ReadonlyMap<string, TreePosition>): str
 
 function concernsSites({ alert }: NodeProblem): boolean {
   return alertNamed(alert)?.onEdge === 'site'
+}
+
+/** Scrapes reuse the result of the last query of the edges for this long. */
+const REUSE_MS = 10_000
+/** Counts that are older than this are not shown. */
+const VALID_MS = 300_000
+
+/**
+ * Adds the counts of edges to a member's `/metrics`. There is no series for a single edge, because there may be a thousand.
+ * A scrape does not wait for the edges: it shows the
+ * result of the previous query, and starts a new query for the next scrape.
+ */
+export function registerEdges(metrics: Metrics, edges: EdgesView): void {
+  metrics.gauge('fleet_edges', 'Edges of the cluster.', edges.total)
+
+  // `edges.fleet` caches the summary of all edges, and `last` is its newest result.
+  const { last } = edges.fleet
+  edges.fleet.get(REUSE_MS).catch(() => {})
+  if (last === null || performance.now() - last.at > VALID_MS) return
+
+  const fleet = last.value
+  metrics.gauges(
+    { name: 'fleet_outliers', help: 'Edges that have this trouble.', labels: ['trouble'] },
+    TROUBLE_NAMES.map(trouble => [edgesWithTrouble(fleet, trouble).length, { trouble }]),
+  )
+  metrics.gauges(
+    {
+      name: 'fleet_group_edges',
+      help: 'Edges of a group that are well, off or in trouble.',
+      labels: ['group', 'state'],
+    },
+    fleet.groups.flatMap(({ name, edges: { length }, off, troubled }) =>
+      Object.entries({ well: length - off - troubled, off, troubled }).map(
+        ([state, count]) => [count, { group: name ?? '(none)', state }] as const,
+      ),
+    ),
+  )
 }

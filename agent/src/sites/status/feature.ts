@@ -3,33 +3,21 @@
  * page, and the metrics of edges. `fleet-view.ts` has the overview.
  */
 import type { Feature } from '../feature.ts'
-import { registerEdges } from './edge-metrics.ts'
+import { registerEdges } from './edges-view.ts'
 import { type FleetOptions, FleetView } from './fleet-view.ts'
 import type { OwnPartSources } from './own-part.ts'
 import { FLEET_ROUTES } from './routes.ts'
 
 export type { Fleet } from './fleet-types.ts'
-export { sentReport } from './report.ts'
+export { sentReport } from './fleet-types.ts'
 export type { FleetView }
 
 export const STATUS = {
   routes: FLEET_ROUTES,
   start({ config, engine, node, version, gather, store, tree, roster }, needs): FleetView {
-    // The view reports the names of the cluster and of its state machine. The key-value store has
-    // the kind `keys`, and is reported as `kv`.
-    const names = {
-      cluster: config.clusterName,
-      machine: engine.kind === 'keys' ? 'kv' : engine.name,
-    }
-    return new FleetView({
-      ...names,
-      ...needs,
-      node,
-      version,
-      gather,
-      store,
-      tree: { tree, roster },
-    })
+    const machine = engine.kind === 'keys' ? 'kv' : engine.name
+    const ofAgent = { node, version, gather, store, tree: { tree, roster } }
+    return new FleetView({ cluster: config.clusterName, machine, ...needs, ...ofAgent })
   },
   metrics({ edges, edgeStatus }, metrics) {
     if (!edgeStatus && edges.total > 0) registerEdges(metrics, edges)

@@ -1,15 +1,14 @@
 /**
- * The schemas of `GET /v1/fleet` (the members and their problems) and `GET /v1/fleet/history` (the
- * requests of the last hour), which the web page and the webhook read. All times are Unix ms by the
- * clock of the agent that responds. This file imports nothing from Node.js, so that the page can
- * use its types.
+ * The schemas of the routes below `/v1/fleet`: the members and their problems, the requests of the last hour, a member's own
+ * report, and the edges. Times are Unix ms by the clock of the agent that responds. The page imports only the types.
  */
 
 import { z } from 'zod'
 import type { Json } from '../../lib/pure/json-type.ts'
 import { gatewayReport } from '../../types/gateways/rules-status.ts'
-import { fleetProblem } from '../../types/problems.ts'
-import { mark } from '../../types/recording.ts'
+import { fleetProblem, nodeProblem } from '../../types/problems.ts'
+import { mark, recording } from '../../types/recording.ts'
+import { TROUBLE_NAMES } from './edge-words.ts'
 
 /** The state of an optional part of the agent, such as config sync, or null if that part is off. */
 const partState = z
@@ -17,7 +16,7 @@ const partState = z
   .nullable()
   .default(null)
 
-export const memberState = z
+const memberState = z
   .object({
     role: z.enum(['leader', 'follower', 'candidate']),
     term: z.number(),
@@ -85,7 +84,7 @@ export const fleetSchema = z
   .object({
     now: z.number().describe('Unix ms by the clock of this agent, like all times here.'),
     cluster: z.string(),
-    machine: z.string().describe('kv, or the name of another state machine.'),
+    machine: z.string().describe('kv, or the name of another engine.'),
     node: z.string().describe('The member that responds.'),
     leader: z
       .object({ id: z.string(), term: z.number(), since: z.number() })
@@ -154,3 +153,100 @@ export type FleetHistory = Json<typeof fleetHistory>
 export type Curves = Json<typeof curves>
 export type NamedCurves = Json<typeof namedCurves>
 export type CurveName = keyof Curves
+
+/**
+ * The report that a member sends to other agents (`GET /v1/fleet/self`): its state, its problems, its elections and restarts, and
+ * its request counts of the last hour. Times are Unix ms by the member's own clock.
+ */
+
+export const report = recording.extend({
+  node: z.string(),
+  now: z.number(),
+  status: memberState,
+  conditions: z.array(nodeProblem),
+  /** On a leader, the number of log entries that each peer has not confirmed. */
+  lags: z.array(z.object({ peer: z.string(), lag: z.number() })),
+})
+
+/** The report as agents send it. An agent of 1.8.0 divides its conditions between two lists. */
+export const sentReport = report.extend({
+  newerConditions: z
+    .array(nodeProblem)
+    .optional()
+    .describe('Further conditions. Only an agent of 1.8.0 sends the field.'),
+})
+
+export type Report = z.infer<typeof report>
+
+/**
+ * Parses a received report, and merges its two lists of conditions.
+ * @throws ZodError if the JSON is not a report
+ */
+export function parseSentReport(json: unknown): Report {
+  const { conditions, newerConditions = [], ...rest } = sentReport.parse(json)
+  return { ...rest, conditions: [...conditions, ...newerConditions] }
+}
+
+const count = z.int().min(0)
+const names = z.array(z.string())
+
+/** One thing that is wrong with an edge. edge-words.ts lists the kinds of trouble. */
+export const finding = z.object({ trouble: z.enum(TROUBLE_NAMES), detail: z.string() })
+
+const troubled = count.describe('The number of edges that respond but have a problem.')
+const group = z.object({
+  name: z.string().nullable().describe('Null for the gateways that are in no group.'),
+  members: names,
+  edges: names,
+  off: count,
+  troubled,
+})
+
+export const edgeFleet = z
+  .object({
+    total: count.describe('The number of edges in the cluster.'),
+    failure: z.string().describe('Why this agent cannot ask the edges, or an empty string.'),
+    off: count,
+    troubled,
+    versions: z.array(z.object({ version: z.string(), edges: count })),
+    groups: z.array(group),
+    outliers: z
+      .array(finding.extend({ nodes: names }))
+      .describe('The problems of edges, the worst first.'),
+    serving: z
+      .array(nodeProblem.extend({ node: z.string() }))
+      .describe('Problems of sites and pools on edges.'),
+  })
+  .meta({ id: 'EdgeFleet' })
+
+export const edgeDetail = z
+  .object({
+    name: z.string(),
+    labels: z.record(z.string(), z.string()),
+    groups: names,
+    address: z
+      .string()
+      .nullable()
+      .describe('The address at which the edge passes the log on to other edges, or null.'),
+    joinedAt: z.number().describe('When the edge joined, in Unix ms.'),
+    seenAt: z
+      .number()
+      .nullable()
+      .describe(
+        'When the edge last responded to this agent, in Unix ms; null if it has not since this agent started.',
+      ),
+    path: names.describe(
+      'The nodes from a voter down to the parent of the edge; empty if the edge is not connected.',
+    ),
+    roundTripMs: z.number().nullable().describe('The round-trip time from the edge to its parent.'),
+    children: names,
+    status: memberState.nullable().describe('Null if the edge does not respond.'),
+    findings: z.array(finding),
+    conditions: z.array(nodeProblem),
+  })
+  .meta({ id: 'EdgeDetail' })
+
+export type EdgeFinding = Json<typeof finding>
+export type EdgeFleet = Json<typeof edgeFleet>
+export type EdgeGroup = Json<typeof group>
+export type EdgeDetail = Json<typeof edgeDetail>

@@ -4,7 +4,7 @@
  *
  * Each member records its own report (the store's recorder): its state, its problems, its request counts in
  * "steps" of 10 seconds, and "marks" for elections and restarts. The agent that serves `/v1/fleet`
- * fetches these reports (ask-member.ts), and adds the steps up (last-hour.ts). edges-view.ts asks the
+ * fetches these reports, and adds the steps up (last-hour.ts). edges-view.ts asks the
  * edges.
  *
  * Members are asked only while there is a viewer (an open web page) or a webhook, and all viewers
@@ -24,15 +24,14 @@ import type { Absences } from '../../platform/offers.ts'
 import type { SiteManagerPart, Store } from '../../server/site-manager/interface.ts'
 import type { EdgeStatus, MemberStatus } from '../../store/api/node-api.ts'
 import type { NodeProblem, ReportedProblem } from '../../types/problems.ts'
-import { HOUR_MS, STEP_MS, stepsOfLastHour } from '../../types/recording.ts'
+import { HOUR_MS, SELF_PATH, STEP_MS, stepsOfLastHour } from '../../types/recording.ts'
 import { listProblems } from '../model/problems.ts'
-import { reportRequest } from './ask-member.ts'
 import { isCutOff } from './edge-words.ts'
 import { EdgesView, type EdgesViewOptions } from './edges-view.ts'
 import type { Fleet, FleetHistory, FleetMember } from './fleet-types.ts'
+import { parseSentReport, type Report } from './fleet-types.ts'
 import { buildHistory, mergeMarks } from './last-hour.ts'
 import { type OwnPartSources, ownPartOf } from './own-part.ts'
-import { parseSentReport, type Report } from './report.ts'
 
 export interface FleetOptions
   extends OwnPartSources,
@@ -65,6 +64,7 @@ interface MemberRecord {
   asking: Promise<void> | null
 }
 
+const REPORT_TIMEOUT_MS = 2_000
 /** A member is asked at most once in this time. */
 const REUSE_MS = 250
 /** The edges are asked at most once in this time. */
@@ -77,10 +77,11 @@ const SETTLE_MS = 1_000
  */
 const SKEW_MS_MIN = 2_000
 
+const NOT_ASKED: MemberRecord = { last: null, failure: null, askedAt: -REUSE_MS, asking: null }
 const WITHOUT_EDGES = { tree: NO_TREE, roster: { size: 0, get: () => null } }
 
 export class FleetView {
-  /** Returns what the fleet contributes to this node's report. */
+  /** Returns what the site manager contributes to this node's report. */
   readonly ownPart: () => SiteManagerPart
   readonly edges: EdgesView
   /** The number of open event streams. */
@@ -123,12 +124,7 @@ export class FleetView {
       if (now - askedAt > HOUR_MS) this.#records.delete(id)
 
     const pending = this.#options.node.status().members.map(member => {
-      const record = this.#records.get(member.id) ?? {
-        last: null,
-        failure: null,
-        askedAt: -REUSE_MS,
-        asking: null,
-      }
+      const record = this.#records.get(member.id) ?? { ...NOT_ASKED }
       this.#records.set(member.id, record)
       if (record.asking === null && now - record.askedAt >= REUSE_MS) {
         // An old failure is dropped, because the member may have recovered while nobody asked it.
@@ -152,7 +148,7 @@ export class FleetView {
   async #ask(member: MemberStatus, record: MemberRecord, token: string | null): Promise<void> {
     const previous = record.last
     try {
-      const report = await this.#fetchReport(member.id, previous, token)
+      const report = await this.#fetchReport(member.id, previous?.steps.at(-1)?.at ?? 0, token)
       const skewMs = Date.now() - report.now
       const steps = stepsOfLastHour([...(previous?.steps ?? []), ...report.steps], report.now)
       record.last = { ...report, steps, offsetMs: Math.abs(skewMs) < SKEW_MS_MIN ? 0 : skewMs }
@@ -166,14 +162,20 @@ export class FleetView {
     record.asking = null
   }
 
-  /** @throws Error with the reason why the member gives no report */
-  async #fetchReport(
-    id: string,
-    previous: ReceivedReport | null,
-    token: string | null,
-  ): Promise<Report> {
-    const own = () => this.#ownReport(previous?.steps.at(-1)?.at ?? 0)
-    const outcome = await this.#options.gather.ask(id, { ...reportRequest(previous), token, own })
+  /**
+   * @param after only the steps that began after this time are fetched
+   * @throws Error with the reason why the member gives no report
+   */
+  async #fetchReport(id: string, after: number, token: string | null): Promise<Report> {
+    const outcome = await this.#options.gather.ask(id, {
+      path: `${SELF_PATH}?after=${after}`,
+      timeoutMs: REPORT_TIMEOUT_MS,
+      parse: parseSentReport,
+      // A response is rejected if it names another sender, such as a new host at the member's address.
+      senderOf: ({ node }) => node,
+      token,
+      own: () => this.#ownReport(after),
+    })
     if (outcome === null) throw new Error('it is not a member')
     // If the member has given no report, `silence` says why.
     if (outcome.silence === null) return outcome.value
@@ -194,7 +196,7 @@ export class FleetView {
     }
 
     // An edge that reaches no member cannot tell what is wrong with the members, so it lists only
-    // its own problems. `gather.reaches` is false if this node is an edge and the member is a read
+    // its own problems. `gather.reaches` is false if this node is an edge and the member is a
     // replica, to which an edge has no route.
     const isAlone = isCutOff(memberFields)
     const reachable = members.filter(member => gather.reaches(member))
@@ -206,12 +208,8 @@ export class FleetView {
       const voters = members.filter(({ role }) => role === 'voter')
       const answering = voters.filter(voter => this.#currentReport(voter.id) !== null)
       const detail = `${answering.length} of ${voters.length} voters answer`
-      problems.unshift({
-        alert: 'RaftNginxNoLeader',
-        node: null,
-        since: this.#absences.leaderlessSince ?? now,
-        detail,
-      })
+      const since = this.#absences.leaderlessSince ?? now
+      problems.unshift({ alert: 'RaftNginxNoLeader', node: null, since, detail })
     }
     return {
       now,
@@ -279,10 +277,8 @@ export class FleetView {
   }
 
   /** Returns the entry of one member in the view. */
-  #memberEntry(
-    { id, role, address, gateway, withoutNginx }: MemberStatus,
-    leader: Fleet['leader'],
-  ): FleetMember {
+  #memberEntry(member: MemberStatus, leader: Fleet['leader']): FleetMember {
+    const { id, role, address, gateway, withoutNginx } = member
     const report = this.#currentReport(id)
     const lags = leader === null ? [] : (this.#currentReport(leader.id)?.lags ?? [])
     const link = this.#options.node.status().links.find(({ peer }) => peer === id)
@@ -311,10 +307,6 @@ export class FleetView {
       return [{ alert: 'RaftNginxAgentDown', node: id, ...failure, reason }]
     }
     if (last === null) return []
-    return last.conditions.map(condition => ({
-      ...condition,
-      node: id,
-      since: condition.since + last.offsetMs,
-    }))
+    return last.conditions.map(each => ({ ...each, node: id, since: each.since + last.offsetMs }))
   }
 }

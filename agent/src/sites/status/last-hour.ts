@@ -5,7 +5,10 @@
  * into "curves" of rates and percentiles. As in Prometheus, percentiles come from the summed
  * buckets.
  */
+
+import { groupBy } from '../../lib/pure/group-by.ts'
 import { quantileOf } from '../../lib/pure/histogram.ts'
+import { addSums, sum } from '../../lib/pure/sums.ts'
 import type { Work } from '../../lib/pure/work.ts'
 import type { Mark } from '../../types/recording.ts'
 import {
@@ -76,13 +79,12 @@ export function* buildHistory(
     yield step.gateways.length + step.hosts.length
   }
 
+  const ofGateways = yield* namedCurves(gateways, firstPosition)
   return {
     stepMs: STEP_MS,
     times: Array.from({ length: STEPS }, (_, position) => start + position * STEP_MS),
     total: curvesOf(total, firstPosition),
-    gateways: (yield* namedCurves(gateways, firstPosition)).sort((a, b) =>
-      a.name < b.name ? -1 : 1,
-    ),
+    gateways: ofGateways.sort((a, b) => (a.name < b.name ? -1 : 1)),
     hosts: yield* namedCurves(hosts, firstPosition),
     marks: marks.filter(({ at }) => at >= start),
   }
@@ -93,16 +95,11 @@ export function* buildHistory(
  * appears once, at the time when the first member saw it.
  */
 export function mergeMarks(members: readonly MemberRecording[]): readonly Mark[] {
-  const seenTerms = new Set<number>()
-  return members
+  const all = members
     .flatMap(({ marks, offsetMs }) => marks.map(mark => ({ ...mark, at: mark.at + offsetMs })))
     .sort((a, b) => a.at - b.at)
-    .filter(mark => {
-      if (mark.kind !== 'election') return true
-      const isFirst = !seenTerms.has(mark.term)
-      seenTerms.add(mark.term)
-      return isFirst
-    })
+  const same = groupBy(all, mark => (mark.kind === 'election' ? mark.term : mark))
+  return [...same.values()].flatMap(marks => marks.slice(0, 1))
 }
 
 /**
@@ -130,8 +127,8 @@ function getOrAddSeries(seriesByName: Map<string, Series>, name: string): Series
 function add(series: Series, position: number, { reads, writes, errors }: RequestCounts): void {
   const sums = series[position] ?? { reads: [], writes: [], errors: 0 }
   series[position] = sums
-  addTo(sums.reads, reads)
-  addTo(sums.writes, writes)
+  addSums(sums.reads, reads)
+  addSums(sums.writes, writes)
   sums.errors += errors
 }
 
@@ -170,13 +167,4 @@ function curvesOf(series: Series, firstPosition: number): Curves {
     writeP50: percentiles('writes', 0.5),
     writeP99: percentiles('writes', 0.99),
   }
-}
-
-function addTo(sums: number[], counts: readonly number[]): void {
-  for (let index = 0; index < counts.length; index++)
-    sums[index] = (sums[index] ?? 0) + (counts[index] as number)
-}
-
-function sum(numbers: readonly number[]): number {
-  return numbers.reduce((total, value) => total + value, 0)
 }

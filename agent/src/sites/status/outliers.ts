@@ -13,9 +13,8 @@ import type { Folded } from '../../platform/gather/fold.ts'
 import { alertNamed } from '../../types/alerts.ts'
 import { EDGE_OFFLINE } from '../../types/gateways/reasons.ts'
 import type { FleetProblem, NodeProblem } from '../../types/problems.ts'
-import type { EdgeFinding, EdgeFleet, EdgeGroup } from './edge-types.ts'
 import { TROUBLE_NAMES, TROUBLES, type Trouble } from './edge-words.ts'
-import type { MemberState } from './fleet-types.ts'
+import type { EdgeFinding, EdgeFleet, EdgeGroup, MemberState } from './fleet-types.ts'
 
 /**
  * What an edge reports about itself. It has no counters or times, so that the responses of most
@@ -74,10 +73,8 @@ export function edgeStateOf({ status, conditions }: OwnState): EdgeState {
  * Returns the edge's own findings, and the finding `old-version` if the edge runs an older version.
  * @param newest the version of the agent that has asked
  */
-export function findingsWithVersionCheck(
-  { version, findings }: EdgeState,
-  newest: string,
-): EdgeFinding[] {
+export function findingsWithVersionCheck(state: EdgeState, newest: string): EdgeFinding[] {
+  const { version, findings } = state
   const isOld = version.localeCompare(newest, 'en', { numeric: true }) < 0
   const detail = `it runs ${version}, but the members run ${newest}`
   return [...findings, ...(isOld ? [{ trouble: 'old-version' as const, detail }] : [])]
@@ -110,17 +107,16 @@ export function summarizeEdges(result: EdgeQueryResult): Omit<EdgeFleet, 'failur
   const allFindings = [{ trouble: 'off', detail: EDGE_OFFLINE.message, nodes: silent }, ...findings]
   const outliers = TROUBLE_NAMES.flatMap(trouble => {
     const causes = allFindings.filter(finding => finding.trouble === trouble)
-    const joined = groupByFrequency(
-      causes.map(({ detail, nodes }) => [detail, nodes]),
-      'other causes',
-    )
-    return joined.map(([detail, nodes]) => ({ trouble, detail, nodes }))
+    const byDetail = causes.map(({ detail, nodes }) => [detail, nodes] as const)
+    return groupByFrequency(byDetail, 'other causes').map(([detail, nodes]) => ({
+      trouble,
+      detail,
+      nodes,
+    }))
   })
 
-  const versions = groupByFrequency(
-    states.map(({ value, names }) => [value.version, names]),
-    'others',
-  )
+  const byVersion = states.map(({ value, names }) => [value.version, names] as const)
+  const versions = groupByFrequency(byVersion, 'others')
   return {
     total: edges.length,
     off: silent.length,
@@ -195,10 +191,7 @@ export function problemsByTrouble(
     if (nodes.length === 0 || trouble === 'old-version') return []
     const share = `${thousands(nodes.length)} of ${thousands(fleet.total)}`
     const alert = trouble === 'off' ? 'RaftNginxEdgesOff' : 'RaftNginxEdgesInTrouble'
-    return {
-      trouble,
-      alert,
-      detail: `${TROUBLES[trouble]}: ${share} (${namesText(nodes)})`,
-    } as const
+    const detail = `${TROUBLES[trouble]}: ${share} (${namesText(nodes)})`
+    return { trouble, alert, detail } as const
   })
 }

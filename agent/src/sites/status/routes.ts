@@ -24,13 +24,19 @@ import {
   type RouteOf,
   route,
 } from '../../platform/http/route.ts'
-import { edgeDetail, edgeFleet } from './edge-types.ts'
 import { EDGES_PATH } from './edge-words.ts'
-import { fleetHistory, fleetSchema } from './fleet-types.ts'
+import { edgeDetail, edgeFleet, fleetHistory, fleetSchema } from './fleet-types.ts'
 import type { FleetView } from './fleet-view.ts'
 import { getUiFile } from './ui-files.ts'
 
+const STREAM_FAILS =
+  'cannot send status updates to an open web page; reload the page if it is out of date'
 const VIEWERS_MAX = 100
+const TOO_MANY_VIEWERS = refuse(
+  429,
+  'TOO_MANY_WATCHES',
+  `this agent already shows the fleet to ${VIEWERS_MAX} viewers, which is its limit. Close another view, or use another node`,
+)
 /** The time between two `fleet` events. */
 const EVENT_MS = 500
 /** An event waits this long for slow members. Later responses go into the next event. */
@@ -138,13 +144,7 @@ function serveFleetEvents(
   const { api } = exchange
   const { closing } = api
   if (closing.aborted) return refuse(503, 'CLOSING', 'this agent is stopping; ask another node')
-  if (fleet.viewers >= VIEWERS_MAX) {
-    return refuse(
-      429,
-      'TOO_MANY_WATCHES',
-      `this agent already shows the fleet to ${VIEWERS_MAX} viewers, which is its limit. Close another view, or use another node`,
-    )
-  }
+  if (fleet.viewers >= VIEWERS_MAX) return TOO_MANY_VIEWERS
 
   outgoing.writeHead(200, { ...raftHeaders(api.node.status()), ...EVENT_STREAM })
   if (exchange.incoming.method === 'HEAD') {
@@ -157,12 +157,7 @@ function serveFleetEvents(
   fleet.viewers++
   outgoing.write('retry: 1000\n\n')
   void sendEvents(fleet, exchange, outgoing)
-    .catch((error: unknown) =>
-      api.log.error(
-        { err: error },
-        'cannot send status updates to an open web page; reload the page if it is out of date',
-      ),
-    )
+    .catch((error: unknown) => api.log.error({ err: error }, STREAM_FAILS))
     .finally(() => {
       fleet.viewers--
       closing.removeEventListener('abort', end)

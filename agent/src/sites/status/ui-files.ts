@@ -70,12 +70,12 @@ export const getUiFile: Handler = async (_api, { target, head, incoming }) => {
   const type = CONTENT_TYPES.get(name)
   if (type === undefined) return refuse(404, 'NOT_FOUND', 'no such file; the page is at /ui/')
 
-  const { plain: uncompressed, gzipped, etag } = loaded.get(name) ?? (await load(name))
+  const { plain, gzipped, etag } = loaded.get(name) ?? (await load(name))
   const headers = { ...HEADERS, ETag: etag }
   if (head.ifNoneMatch === etag) return { status: 304, headers, body: '' }
 
   const acceptsGzip = ACCEPTS_GZIP.test(String(incoming.headers['accept-encoding']))
-  const body = acceptsGzip && gzipped.length < uncompressed.length ? gzipped : uncompressed
+  const body = acceptsGzip && gzipped.length < plain.length ? gzipped : plain
   const content = {
     'Content-Type': type,
     'Content-Length': String(body.length),
@@ -86,13 +86,9 @@ export const getUiFile: Handler = async (_api, { target, head, incoming }) => {
 
 async function load(name: string): Promise<UiFile> {
   const { gzip } = await import('node:zlib')
-  const uncompressed = await readFile(join(FOLDER, name))
-  const etag = `W/"${createHash('sha256').update(uncompressed).digest('base64url')}"`
-  const file = {
-    plain: uncompressed,
-    gzipped: await promisify(gzip)(uncompressed, { level: 9 }),
-    etag,
-  }
+  const plain = await readFile(join(FOLDER, name))
+  const etag = `W/"${createHash('sha256').update(plain).digest('base64url')}"`
+  const file = { plain, gzipped: await promisify(gzip)(plain, { level: 9 }), etag }
   loaded.set(name, file)
   return file
 }

@@ -11,9 +11,12 @@
  * restart forgets them. If there are very many different names or paths, a count may be too low and
  * a rare one may be missing; a count is never too high. Times are Unix seconds.
  */
+
 import { fairShare } from '../../lib/pure/fair-share.ts'
+import { sum } from '../../lib/pure/sums.ts'
+import type { Ranking } from './collect/busiest.ts'
 import { OUTCOMES, type Outcome } from './collect/by-path-tally.ts'
-import type { Ranking, Tally } from './collect/tally.ts'
+import type { Tally } from './collect/tally.ts'
 
 /** The number of requests with each outcome, such as `notFound`. `requests` is their sum. */
 export type OutcomeCounts = Record<Outcome | 'requests', number>
@@ -124,22 +127,20 @@ export class ByPath {
     }
 
     const sizes = Array.from(this.#sites.values(), tiers => ({ tiers, size: sizeOf(tiers) }))
-    this.#entries = sizes.reduce((sum, { size }) => sum + size, 0)
+    const counts = sizes.map(({ size }) => size)
+    this.#entries = sum(counts)
     if (this.#entries <= ENTRIES_MAX) return
 
     // Shrink to three quarters of the limit, so that the next sweep is not due at once.
     // `fairShare` returns the size to which the largest sites must be cut for all to fit.
-    const siteSizeMax = fairShare(
-      sizes.map(({ size }) => size),
-      0.75 * ENTRIES_MAX,
-    )
+    const siteSizeMax = fairShare(counts, 0.75 * ENTRIES_MAX)
     for (const { tiers, size } of sizes) {
       if (size > siteSizeMax) this.#entries -= size - shrink(tiers, siteSizeMax)
     }
   }
 }
 
-export function emptyOutcomeCounts(): OutcomeCounts {
+function emptyOutcomeCounts(): OutcomeCounts {
   return Object.fromEntries(['requests', ...OUTCOMES].map(name => [name, 0])) as OutcomeCounts
 }
 
@@ -191,12 +192,8 @@ function dropRarerHalf(texts: CountsByText): void {
 }
 
 function allCountMaps(tiers: SiteTiers): CountsByText[] {
-  const all: CountsByText[] = []
-  for (const steps of tiers) {
-    for (const step of steps.values())
-      for (const { names, paths } of step.values()) all.push(names, paths)
-  }
-  return all
+  const steps = tiers.flatMap(tier => [...tier.values()])
+  return steps.flatMap(step => [...step.values()].flatMap(({ names, paths }) => [names, paths]))
 }
 
 /**

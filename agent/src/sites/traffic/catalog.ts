@@ -3,12 +3,13 @@
  * traffic log has only names and addresses, so the traffic feature looks up the rest here, for
  * example which pools a site uses and whether a backend passes its health check.
  *
- * In the names of fields and types, `server` means a backend. The `RuleBook` holds all of the
+ * The `RuleBook` holds all of the
  * cluster's rules, including sites and pools. `book.all` returns the stored rules. `book.here` has
  * the rules that this gateway applies, which differ from the stored ones during a rollout.
  */
 
 import { isDeepStrictEqual } from 'node:util'
+import { firstLines } from '../../lib/pure/format.ts'
 import type { RuleBook } from '../changes/rule-book.ts'
 import { isEnforced, isInMaintenance } from '../model/health/closed.ts'
 import type { BackendStatus } from '../model/pools/api-types.ts'
@@ -37,7 +38,7 @@ export interface KnownSite {
   /** The pool without which the site is down: the pool of `/`, or the site's only pool. */
   readonly mainPool?: string | undefined
   /** The deployed state machines that it names. Without a main one, the site is down. */
-  readonly modules?: readonly { readonly name: string; readonly isMain: boolean }[]
+  readonly machines?: readonly { readonly name: string; readonly isMain: boolean }[]
   readonly hasTlsBackends?: boolean
   /** The site's option `--connection-share`, which limits its connections in each nginx worker. */
   readonly connectionShare?: number | false | undefined
@@ -72,7 +73,7 @@ export type KnownBackend = Pick<
 export interface KnownPool {
   /** Whether the pool serves no requests, because it is switched off or is count-only (`dryRun`). */
   readonly isOff: boolean
-  readonly servers: readonly KnownBackend[]
+  readonly backends: readonly KnownBackend[]
   /** Whether the pool's health check requests a path, instead of only connecting. */
   readonly checksPath?: boolean
   /** The pool that gets a part of this pool's traffic, or null if there is none. */
@@ -104,7 +105,7 @@ export interface Catalog {
  */
 export function passesPathCheck(pool: KnownPool | undefined): boolean {
   return Boolean(
-    pool?.checksPath && pool.servers.some(server => server.state === 'up' && server.healthy),
+    pool?.checksPath && pool.backends.some(backend => backend.state === 'up' && backend.healthy),
   )
 }
 
@@ -121,9 +122,7 @@ function stricterPathsOf(sites: ReadonlyMap<string, Site>): Pick<Catalog, 'stric
       path => `${name} ${pathKey(path)} inherits ${inheritedKinds(site, path).join(', ')}`,
     ),
   )
-  const { length } = lines.splice(STRICTER_PATHS_MAX)
-  if (length > 0) lines.push(`and ${length} more`)
-  return lines.length > 0 ? { stricterPaths: lines } : {}
+  return lines.length > 0 ? { stricterPaths: firstLines(lines, STRICTER_PATHS_MAX) } : {}
 }
 
 export const EMPTY_CATALOG: Catalog = { sites: new Map(), pools: new Map() }
@@ -144,11 +143,7 @@ export function createCatalogReader(book: RuleBook | null, isEdge = false): () =
   }
 }
 
-function hasPathCheck({ check }: Pool): boolean {
-  return check?.path.startsWith('/') === true
-}
-
-function machinesOfSite(site: Site): NonNullable<KnownSite['modules']> {
+function machinesOfSite(site: Site): NonNullable<KnownSite['machines']> {
   const names = new Set(locationsOf(site).flatMap(([, location]) => machinesOf(location)))
   return [...names].map(name => ({ name, isMain: machinesOf(site).includes(name) }))
 }
@@ -156,14 +151,6 @@ function machinesOfSite(site: Site): NonNullable<KnownSite['modules']> {
 function mainPoolOf(site: Site): string | undefined {
   const pools = poolsOf(site)
   return pools.length === 1 ? pools[0] : site.pool
-}
-
-/**
- * Returns a site's stored settings, or undefined if this gateway does not apply exactly these
- * settings, as during a rollout.
- */
-function settingsUnlessStaged(book: RuleBook, name: string, site: Site): Site | undefined {
-  return isDeepStrictEqual(book.here.all(SITE).get(name), site) ? site : undefined
 }
 
 function buildCatalog(
@@ -179,7 +166,7 @@ function buildCatalog(
   }
   const maintenanceRules = stored('maintenance')
 
-  // An edge (a gateway that is not a Raft member) checks its backends and resolves their names itself while it cannot
+  // An edge checks its backends and resolves their names itself while it cannot
   // reach the members. These results are in `book.here`, so an edge reads its pools from there.
   const rulesForPool = (pool: string) =>
     isEdge && book.here.all(POOL).has(pool) ? book.here : book
@@ -188,17 +175,17 @@ function buildCatalog(
     const split = book.all(CANARY).get(name)
     const canary =
       split && isEnforced(split) ? { to: split.to, percent: split.percent ?? null } : null
-    const servers = backendsOfPool(rulesForPool(name), name)
-    const owner = (rule as Pool).site ?? null
-    const checksPath = hasPathCheck(rule as Pool)
-    pools.set(name, { isOff: !isEnforced(rule), servers, checksPath, canary, sites: [], owner })
+    const backends = backendsOfPool(rulesForPool(name), name)
+    const { site: owner = null, check } = rule as Pool
+    const checksPath = check?.path.startsWith('/') === true
+    pools.set(name, { isOff: !isEnforced(rule), backends, checksPath, canary, sites: [], owner })
   }
 
   // A rollout may have given this gateway a pool that is not stored yet.
   for (const [name, { site = null }] of book.here.all(POOL)) {
     if (pools.has(name)) continue
-    const servers = backendsOfPool(book.here, name)
-    pools.set(name, { isOff: false, servers, canary: null, sites: [], owner: site })
+    const backends = backendsOfPool(book.here, name)
+    pools.set(name, { isOff: false, backends, canary: null, sites: [], owner: site })
   }
 
   const sites = new Map<string, KnownSite>()
@@ -213,12 +200,12 @@ function buildCatalog(
       isStream: isStream(site),
       pools: sitePools,
       mainPool: mainPoolOf(site),
-      modules: machinesOfSite(site),
+      machines: machinesOfSite(site),
       hasTlsBackends: locationsOf(site).some(([, location]) => speaksTls(location)),
       connectionShare: site.connectionShare,
       hasCache: [site, ...(site.paths ?? [])].some(({ cache }) => Boolean(cache)),
       buffersResponses: locationsOf(site).some(([, each]) => each.cache || each.bufferResponses),
-      settings: settingsUnlessStaged(book, name, site),
+      settings: isDeepStrictEqual(book.here.all(SITE).get(name), site) ? site : undefined,
       ...(site.group && { isFor: (node: string) => book.groups.isIn(node, site.group) }),
     })
     for (const pool of withCanaries(sitePools, pools)) pools.get(pool)?.sites.push(name)

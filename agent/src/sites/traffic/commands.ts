@@ -2,16 +2,14 @@
  * Defines `raft-nginx top`, which shows the traffic and health of the fleet, and exports
  * `site logs` from cli/logs.ts. `top` shows either an overview, with a row for each site, pool,
  * backend, gateway or group, or the detail of one of them, which is called the subject.
- *
- * The flags and the API say `server` for a backend.
  */
 
 import { setTimeout as pause } from 'node:timers/promises'
 import { Option } from 'commander'
-import { parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { failure, usageError } from '../../cli/command-error.ts'
 import { type Context, joinLines, parseSeconds } from '../../cli/context.ts'
+import { withQuery } from '../../sdk/client/encoding.ts'
 import {
   BREAKDOWNS,
   type Breakdown,
@@ -22,6 +20,7 @@ import {
   type TrafficDetail,
   type TrafficOverview,
 } from '../model/traffic/api-types.ts'
+import type { LoadLayout } from './cli/screen.ts'
 import { type Layout, Screen, type ScreenSelection, terminalWidth } from './cli/screen.ts'
 import { detailPage, overviewPage } from './cli/top-text.ts'
 import type { Subject } from './view.ts'
@@ -79,10 +78,8 @@ async function top(context: Context, site: string | undefined, options: TopOptio
 
   // In a terminal, show the interactive screen.
   if (context.stdout.isTTY && TERM !== 'dumb' && !once && !context.json) {
-    const screen = new Screen(context, choice, async (chosen, signal) => {
-      return (await fetchTraffic(context, chosen, signal)).layout
-    })
-    return screen.run(intervalMs)
+    const load: LoadLayout = async (...asked) => (await fetchTraffic(context, ...asked)).layout
+    return new Screen(context, choice, load).run(intervalMs)
   }
 
   // Otherwise print once, and with --interval again until Ctrl-C.
@@ -121,26 +118,15 @@ async function fetchTraffic(
   { by, subject, range }: ScreenSelection,
   signal?: AbortSignal,
 ): Promise<{ readonly json: object; readonly layout: Layout }> {
-  const query = Object.entries({ ...(subject ?? { by }), range })
-    .filter((entry): entry is [string, string] => entry[1] !== undefined)
-    .map(([name, value]) => `${name}=${encodeURIComponent(value)}`)
-    .join('&')
-  const path = `${subject === null ? TRAFFIC_PATH : TRAFFIC_DETAIL_PATH}?${query}`
-  const response = await client.expect({
-    method: 'GET',
-    path,
-    repeatable: true,
-    ...(signal && { signal }),
-  })
-
   if (subject === null) {
-    const json = parseBody<TrafficOverview>(response)
+    const json = await client.get<TrafficOverview>(withQuery(TRAFFIC_PATH, { by, range }), signal)
     return { json, layout: width => overviewPage(json, width) }
   }
 
   // The response has a row for the subject if the subject is stored or has had requests. Without a
   // row, the name is wrong, unless some gateway that might know it has not responded.
-  const json = parseBody<TrafficDetail>(response)
+  const path = withQuery(TRAFFIC_DETAIL_PATH, { ...subject, range })
+  const json = await client.get<TrafficDetail>(path, signal)
   // `BREAKDOWNS` lists the kinds of subject. The response has a list of rows for each, such as
   // `sites`.
   const unknown = BREAKDOWNS.find(

@@ -1,29 +1,29 @@
 /**
- * Sums up the traffic of many edges for `top` and the web page. An edge is a gateway that is not a
- * Raft member. Edges are connected to the members in a tree. A gateway's contribution to a traffic
+ * Sums up the traffic of many edges for `top` and the web page. Edges are connected to the members in a tree. A gateway's contribution to a traffic
  * query is called its part (part.ts). Each edge converts its part into an `EdgePart`, and each
  * parent in the tree merges those of its children. So the member that was asked gets one
  * `EdgePart`, whose size does not grow with the number of edges.
  *
  * A *row* has the counts of one site, pool, backend or gateway. Its field `of`, the *dimension*,
- * says which of these, and `server` means a backend. `sums` is an array of counters (sums.ts), and
+ * says which of these. `sums` is an array of counters (sums.ts), and
  * a *curve* has counts for each time step. A query with `by` asks for an *overview*, such as a
  * table of all sites. Any other query asks for the *detail* of one site, pool, backend, gateway or
  * group.
  */
+
 import { z } from 'zod'
 import type { Json } from '../../lib/pure/json-type.ts'
+import { addSums } from '../../lib/pure/sums.ts'
 import type { MergedEdges } from '../../platform/gather/topic.ts'
 import { groupByReason } from '../../types/gateways/progress-text.ts'
+import { subjectOf } from '../model/health/backend.ts'
 import { BREAKDOWNS, DIMENSIONS, RANGES } from '../model/traffic/api-types.ts'
 import { edgeProblems, edgeProblemsOf, mergeEdgeProblems } from '../model/traffic/problems.ts'
-import { gatewayVerdict } from './health/gateway-health.ts'
-import { RankingsSum } from './last-week/notes.ts'
-import { OTHER, type Row, seriesKey } from './last-week/types.ts'
-import { type GatewayPart, gatewayRowOf, missingDataReason } from './part.ts'
-import { compareBusiestFirst, RowSum } from './row-sum.ts'
-import { addSums, type Sums } from './sums.ts'
+import { compareBusiestFirst, OTHER, RankingsSum, type Row, RowSum } from './last-week/types.ts'
+import { type GatewayPart, gatewayRowOf, gatewayVerdict, missingDataReason } from './part.ts'
+import type { Sums } from './sums.ts'
 import type { Query } from './view.ts'
+import { SUBJECT_FIELDS } from './view.ts'
 
 /** The maximum number of edges that get a row of their own. */
 const EDGE_ROWS_MAX = 50
@@ -111,15 +111,10 @@ const edgePart = z.object({
 export type EdgePart = Json<typeof edgePart>
 type GatewayRow = EdgePart['gateways'][number]
 
-const name = z.string().max(300).optional()
 const timedQuery = z.object({
   range: z.enum(RANGES),
   by: z.enum(BREAKDOWNS).optional(),
-  site: name,
-  pool: name,
-  server: name,
-  gateway: name,
-  group: name,
+  ...SUBJECT_FIELDS,
   scopes: z.array(z.string()).nullable(),
   now: z.number(),
 })
@@ -145,11 +140,7 @@ export function edgeTrafficTopic(
     question: json => timedQuery.parse(json),
     own: ownPart,
     parse: (json, names) => (json === null ? null : parseEdgePart(json, new Set(names))),
-    merge: (parts, query) =>
-      mergeEdgeParts(
-        parts.filter(part => part !== null),
-        query,
-      ),
+    merge: mergeEdgeParts,
     // The merged response is passed on as one value, which stands for all the edges in `names`.
     unpack: (value, names) => (value === null ? [] : [{ value, names }]),
   }
@@ -176,13 +167,8 @@ function parseEdgePart(json: unknown, names: ReadonlySet<string>): EdgePart {
   )
   if (mostEdges > names.size || !named.every(node => names.has(node)))
     throw new Error('the report covers other edges than were asked')
-  const allHaveDimension = (rows: readonly Row[], dimension: Row['of']) =>
-    rows.every(row => row.of === dimension)
-  if (
-    !allHaveDimension(gateways, 'gateway') ||
-    !allHaveDimension(part.groups, 'gateway') ||
-    part.rows.some(({ of }) => of === 'gateway')
-  )
+  const isOfGateway = ({ of }: Row): boolean => of === 'gateway'
+  if (![...gateways, ...part.groups].every(isOfGateway) || part.rows.some(isOfGateway))
     throw new Error("an edge's traffic report is malformed: it has a row in the wrong list")
   return part
 }
@@ -210,7 +196,7 @@ export function toEdgePart(part: GatewayPart, groups: readonly string[], query: 
     gateways: gatewayRow === null ? [] : [{ ...gatewayRow, ...troubleField }],
     groups: gatewayRow === null ? [] : groups.map(group => ({ ...gatewayRow, name: group })),
     problems: edgeProblemsOf(node, part.problems),
-    failingServers: part.failingServers.map(server => ({ ...server, node })),
+    failingServers: part.failingServers.map(backend => ({ ...backend, node })),
     down: health === 'failing' ? [node] : [],
     degraded: health === 'degraded' ? [node] : [],
     lacks: why === undefined ? [] : [{ nodes: [node], others: 0, why }],
@@ -220,7 +206,8 @@ export function toEdgePart(part: GatewayPart, groups: readonly string[], query: 
   return mergeEdgeParts([single], query) ?? single
 }
 
-function mergeEdgeParts(parts: readonly EdgePart[], { by }: Query): EdgePart | null {
+function mergeEdgeParts(all: readonly (EdgePart | null)[], { by }: Query): EdgePart | null {
+  const parts = all.filter(part => part !== null)
   if (parts.length === 0) return null
   const curve: Sums[] = []
   const rows = new RowSum()
@@ -234,7 +221,8 @@ function mergeEdgeParts(parts: readonly EdgePart[], { by }: Query): EdgePart | n
   }
 
   // A failing backend is listed once, however many edges report it.
-  const failing = parts.flatMap(part => part.failingServers)
+  const reported = parts.flatMap(part => part.failingServers)
+  const failing = new Map(reported.map(each => [subjectOf(each.pool, each.address), each]))
   return {
     age: Math.max(...parts.map(({ age }) => age)),
     curve,
@@ -243,14 +231,7 @@ function mergeEdgeParts(parts: readonly EdgePart[], { by }: Query): EdgePart | n
     groups: groups.busiest(GROUPS_MAX),
     notes: notes.top(),
     problems: mergeEdgeProblems(parts.map(part => part.problems)),
-    failingServers: [
-      ...new Map(
-        failing.map(failure => [
-          seriesKey({ of: 'server', name: failure.pool, server: failure.address }),
-          failure,
-        ]),
-      ).values(),
-    ].slice(0, FAILING_MAX),
+    failingServers: [...failing.values()].slice(0, FAILING_MAX),
     down: parts.flatMap(part => part.down),
     degraded: parts.flatMap(part => part.degraded),
     lacks: groupByReason(parts.flatMap(part => part.lacks))

@@ -4,9 +4,7 @@
  * `/status`, and the traffic metrics. This file connects the parts; `fleet-traffic.ts` explains how
  * they work together.
  *
- * In imported names, `server` means a backend. `edgeState` and `config.edge` are not about edges (gateways
- * that are not Raft members). They belong to *memory reads*, the feature with which nginx serves reads of the key-value
- * store from its own shared memory. `parsedOrNull(f)` returns null if `f` throws.
+ *
  */
 
 import { join } from 'node:path'
@@ -26,19 +24,17 @@ import { Monitor, type MonitorOptions } from './health/monitor.ts'
 import { NginxWatch } from './health/nginx-watch.ts'
 import { Intake } from './intake.ts'
 import { History } from './last-week/history.ts'
-import { registerHealth, registerTraffic } from './metrics.ts'
-import { gatewayFacts, type ProbedGateway } from './probes/gateway-facts.ts'
-import { LocalNginxProber } from './probes/own-listeners.ts'
+import { registerHealth, registerTraffic, Totals } from './metrics.ts'
+import { gatewayFacts, LocalNginxProber, type ProbedGateway } from './probes/own-listeners.ts'
 import { SiteProbes } from './probes/site-probes.ts'
 import { RequestSample } from './request-sample.ts'
 import { RecentLines } from './requests/recent.ts'
 import { TRAFFIC_ROUTES } from './routes.ts'
 import { StreamClients } from './stream-clients.ts'
-import { Totals } from './totals.ts'
 
 export type { OutcomeCounts, SiteCounts } from './by-path.ts'
-export { BROKEN_OFF, requestPage } from './probes/page.ts'
 export { ProbeSchedule } from './probes/schedule.ts'
+export { BROKEN_OFF, requestPage } from './probes/send.ts'
 export type { Target } from './probes/targets.ts'
 export { countOf, percentileOf, type Sums, slowerThan, totalOf } from './sums.ts'
 export type { LatestRequest, SampledRequest, SiteUsage, StreamClient } from './usage.ts'
@@ -62,14 +58,13 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
   routes: TRAFFIC_ROUTES,
   start(agent, needs) {
     const { config, gather, tree, clock, logger } = agent
-    const gatewayUrl = config.nodes.find(({ id }) => id === config.nodeId)?.gateway ?? null
     // The catalog is a summary of the stored sites and pools.
     const catalog = createCatalogReader(needs.rules, tree.isEdge)
     const historyFile = config.inMemory ? null : join(config.raftDir, 'traffic/history.sqlite')
 
     // `byPath` counts the requests of the last hour by host name and path.
     const byPath = new ByPath(clock)
-    const monitor = createMonitor(agent, needs, { gateway: gatewayUrl, catalog, byPath })
+    const monitor = createMonitor(agent, needs, catalog, byPath)
 
     // `Intake` writes the counted requests into these objects, and `FleetTraffic` reads them.
     const shared = {
@@ -87,7 +82,7 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
     // The rule book, which stores the sites and pools, gets a function that lists the pools in which a backend fails
     // the requests of this gateway.
     if (needs.rules)
-      needs.rules.failingPools = () => monitor.failingServers().map(({ pool }) => pool)
+      needs.rules.failingPools = () => monitor.failingBackends().map(({ pool }) => pool)
 
     // After a command has changed a pool, the command reads the state of the pool's sites.
     // The change may have fixed a problem, so the monitor evaluates the problems at once, and not
@@ -105,12 +100,12 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
       gather,
       // This host has an nginx if its settings name nginx's URL, the socket through which the agent fills nginx's
       // shared memory, or the directory of the traffic logs.
-      hasNginx: (gatewayUrl ?? config.edge.socket ?? directory) !== null,
+      hasNginx: (gatewayUrlOf(config) ?? config.edge.socket ?? directory) !== null,
       intake: new Intake({
         ...shared,
         directory,
-        onHits: hits => needs.rules?.addHits(hits),
         logger,
+        onHits: hits => needs.rules?.addHits(hits),
       }),
     })
   },
@@ -135,49 +130,34 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
   },
 }
 
-/** Creates the probes that check whether this gateway's nginx accepts requests for each site. */
-function createSiteProbes(
-  { config, clock }: Pick<Agent, 'config' | 'clock'>,
-  byPath: ByPath,
-  { rules, gateway, certificates }: Needs,
-): SiteProbes | undefined {
-  if (rules === null || gateway === null) return undefined
-  const hasCertificate = (name: string): boolean =>
-    parsedOrNull(() => certificates?.servedFor(name) !== undefined) ?? false
-  const facts = gatewayFacts(
-    rules,
-    gateway,
-    { byPath, clock },
-    { ports: config.sites, hasCertificate },
-  )
-  return new SiteProbes(new LocalNginxProber(facts))
+function gatewayUrlOf({ nodes, nodeId }: Agent['config']): string | null {
+  return nodes.find(({ id }) => id === nodeId)?.gateway ?? null
 }
 
 /** Creates the health monitor, and connects it to nginx, the compiler's report and the checks. */
 function createMonitor(
   { config, node, tree, clock, store, memoryReadsState }: Agent,
   needs: Needs,
-  {
-    gateway,
-    catalog,
-    byPath,
-  }: Pick<MonitorOptions, 'catalog'> & {
-    readonly gateway: string | null
-    readonly byPath: ByPath
-  },
+  catalog: MonitorOptions['catalog'],
+  byPath: ByPath,
 ): Monitor {
+  const { rules, gateway, certificates } = needs
+  const hasCertificate = (name: string): boolean =>
+    parsedOrNull(() => certificates?.servedFor(name) !== undefined) ?? false
+  const sources = { byPath, clock, ports: config.sites, hasCertificate }
+  const facts = rules && gateway && gatewayFacts(rules, gateway, sources)
   const gatewayReport = () => needs.gateway?.report() ?? null
   const nginx = new NginxWatch({
     socket: config.edge.socket,
-    gateway,
-    edgeState: memoryReadsState,
+    gateway: gatewayUrlOf(config),
+    memoryReadsState,
     hasMaster: () => hasMaster(gatewayReport()),
   })
   return new Monitor({
     id: config.nodeId,
     isEdge: tree.isEdge,
     byPath,
-    siteProbes: createSiteProbes({ config, clock }, byPath, needs),
+    siteProbes: facts ? new SiteProbes(new LocalNginxProber(facts)) : undefined,
     clock,
     catalog,
     rules: gatewayReport,
@@ -188,7 +168,7 @@ function createMonitor(
     checkNginx: () => nginx.checkState(),
     // Without the feature for pools, there are no backends to probe.
     checks: needs.localChecks ?? {
-      observations: new Observations(config.nodeId, clock),
+      observations: new Observations(clock),
       scheduler: { planner: () => () => {}, isBehind: false },
       connect: async () => null,
       askStartPage: async () => null,

@@ -4,8 +4,8 @@
  *
  * Each agent reads the traffic log of its own nginx (collect/), and intake.ts passes the counts on:
  *
- *     history/            a week of counts, in SQLite
- *     totals.ts           counters for /metrics
+ *     last-week/          a week of counts, in SQLite
+ *     metrics.ts          counters for /metrics
  *     by-path.ts          an hour of counts by host name and by path
  *     request-sample.ts   successful requests, which are replayed against a change
  *     stream-clients.ts   the same for TCP and UDP sites
@@ -13,22 +13,18 @@
  *     health/             problems for /status and /v1/fleet
  *
  * The member that gets a query asks each gateway for its *part*: that gateway's counts and problems. Members respond at
- * `GET /v1/traffic/self`. Edges, which are gateways outside the Raft cluster, are connected to the members in a tree,
+ * `GET /v1/traffic/self`. Edges are connected to the members in a tree,
  * and their parts are merged on the way up (edge-part.ts). replies.ts adds the parts up. Nothing goes through the Raft
  * log, so queries work without a leader.
  *
  * A query asks for an *overview*, such as a table of all sites, or for the *detail* of one site,
  * pool, backend, gateway or group. A token's *scopes*, such as `site:shop.example`, limit what its
- * caller may see. The *catalog* is a summary of the stored sites and pools. In the names of fields
- * and types, `server` means a backend.
- *
- * What must never happen: a gateway that does not respond looks like a gateway without requests; a
+ * caller may see. The *catalog* is a summary of the stored sites and pools. What must never happen: a gateway that does not respond looks like a gateway without requests; a
  * token that is limited to some sites sees the traffic of others; memory or disk use grows with
  * what visitors send; the agent's event loop waits for the history.
  */
 
 import type { Clock } from '../../lib/os/clock.ts'
-import { namesText } from '../../lib/pure/format.ts'
 import type { Gather } from '../../platform/gather/gather.ts'
 import { type Query as AskGateways, byRole } from '../../platform/gather/topic.ts'
 import type { ServingProblem } from '../../types/gateways/serving-status.ts'
@@ -39,35 +35,44 @@ import { type Catalog, groupsOf, withCanaries } from './catalog.ts'
 import type { Outcome } from './collect/by-path-tally.ts'
 import { type EdgePart, edgeTrafficTopic, type TimedQuery, toEdgePart } from './edge-part.ts'
 import type { Monitor } from './health/monitor.ts'
-import type { Intake } from './intake.ts'
+import type { Intake, IntakeOptions } from './intake.ts'
 import type { History } from './last-week/history.ts'
 import type { HistoryResult } from './last-week/types.ts'
-import { type GatewayPart, gatewayPartSchema, PART_PATH } from './part.ts'
-import { silenceText, toQueryString } from './peers.ts'
+import type { Totals } from './metrics.ts'
+import {
+  type GatewayPart,
+  gatewayPartSchema,
+  PART_PATH,
+  silentGateways,
+  toQueryString,
+} from './part.ts'
 import { buildDetail, buildOverview, type GatheredParts } from './replies.ts'
-import type { RequestSample } from './request-sample.ts'
 import { FleetRequests } from './requests/fleet-requests.ts'
 import { type ParsedLine, parseLine } from './requests/parse.ts'
-import type { RecentLines } from './requests/recent.ts'
-import type { StreamClients } from './stream-clients.ts'
-import type { Totals } from './totals.ts'
 import { buildOwnUsage, mergeUsage, USAGE_SITES_MAX, type Usage, usageTopic } from './usage.ts'
 import { CallerView, type Query, type Subject } from './view.ts'
 import { spanWindow, windowOf } from './window.ts'
 
-export interface TrafficOptions {
+export interface TrafficOptions
+  extends Pick<
+    IntakeOptions,
+    'totals' | 'byPath' | 'sample' | 'streamClients' | 'recent' | 'catalog'
+  > {
   readonly clock: Pick<Clock, 'wallMs'>
   readonly gather: Gather
   readonly hasNginx: boolean
   readonly history: Pick<History, 'read'>
   readonly monitor: Monitor
-  readonly totals: Totals
-  readonly byPath: ByPath
-  readonly sample: RequestSample
-  readonly streamClients: StreamClients
-  readonly recent: RecentLines
   readonly intake: Pick<Intake, 'problem' | 'catchUp' | 'close'>
-  catalog(): Promise<Catalog>
+}
+
+/** The sites and pools whose requests a rollout compares. */
+interface Compared {
+  /** Null selects all HTTP sites. */
+  readonly sites: readonly string[] | null
+  readonly pools: readonly string[]
+  /** The sites and pools that count even then, as `site NAME` and `pool NAME`. */
+  readonly named?: readonly string[]
 }
 
 /**
@@ -215,9 +220,9 @@ export class FleetTraffic {
       hasNginx: this.#hasNginx(),
       uncounted: this.#uncountedReason(),
       problems: monitor.problems.filter(
-        problem => isProblemVisible(view, problem) && concernsQueriedSite(query, problem),
+        problem => view.missingScopeFor(problem) === null && concernsQueriedSite(query, problem),
       ),
-      failingServers: monitor.failingServers().filter(({ pool }) => view.hasPool(pool)),
+      failingServers: monitor.failingBackends().filter(({ pool }) => view.hasPool(pool)),
     }
   }
 
@@ -225,21 +230,11 @@ export class FleetTraffic {
    * Returns this gateway's request counts in each of `spans`. The counts cover the given sites, the
    * given pools, and the sites that use these pools. A rollout uses the counts to decide whether
    * its change does harm.
-   * @param sites null selects all HTTP sites
-   * @param named the sites and pools that count even then, as `site NAME` and `pool NAME`
    * @param spans time ranges in Unix seconds, by the clock of the querying member
    * @param askedAt the time of the query in Unix milliseconds, by the same clock
    */
   async ownSums(
-    {
-      sites,
-      pools,
-      named = [],
-    }: {
-      readonly sites: readonly string[] | null
-      readonly pools: readonly string[]
-      readonly named?: readonly string[]
-    },
+    { sites, pools, named = [] }: Compared,
     spans: readonly (readonly [from: number, end: number])[],
     askedAt: number,
   ): Promise<SpanReading[]> {
@@ -270,11 +265,8 @@ export class FleetTraffic {
       const window = spanWindow(from + skew, end + skew, now)
       // Only totals are read, without counts over time (`curve`) and without rankings (`notes`).
       const sums = await history.read({ window, rows, curve: null, notes: null, isOverview: false })
-      readings.push({
-        ...sums,
-        rows: sums.rows.filter(row => !isUnaffected(row)),
-        span: [window.from, window.end],
-      })
+      const affected = sums.rows.filter(row => !isUnaffected(row))
+      readings.push({ ...sums, rows: affected, span: [window.from, window.end] })
     }
     return readings
   }
@@ -285,23 +277,14 @@ export class FleetTraffic {
    */
   async usage(sites: readonly string[], among: (node: string) => boolean): Promise<Usage['sites']> {
     const batches = Array.from({ length: Math.ceil(sites.length / USAGE_SITES_MAX) }, (_, batch) =>
-      this.#usageOfBatch(
-        sites.slice(batch * USAGE_SITES_MAX, (batch + 1) * USAGE_SITES_MAX),
-        among,
-      ),
+      sites.slice(batch * USAGE_SITES_MAX, (batch + 1) * USAGE_SITES_MAX),
     )
-    return (await Promise.all(batches)).flat()
-  }
-
-  async #usageOfBatch(
-    sites: readonly string[],
-    among: (node: string) => boolean,
-  ): Promise<Usage['sites']> {
-    const { responses } = await this.#askUsage(sites, { among })
-    return mergeUsage(
-      responses.flatMap(({ value }) => value ?? []),
-      sites,
-    ).sites
+    const usages = batches.map(async batch => {
+      const { responses } = await this.#askUsage(batch, { among })
+      const reports = responses.flatMap(({ value }) => value ?? [])
+      return mergeUsage(reports, batch).sites
+    })
+    return (await Promise.all(usages)).flat()
   }
 
   async ownUsage(sites: readonly string[]): Promise<Usage> {
@@ -345,20 +328,13 @@ export class FleetTraffic {
       needsSites ? this.judgeSites(token).catch(() => NO_SITES) : NO_SITES,
     ])
 
-    // If a gateway has not responded, `silence` has the reason.
-    const silent = gathered.responses.flatMap(({ nodes, silence }) =>
-      silence === null ? [] : { node: namesText(nodes), reason: silenceText(silence) },
-    )
-    if (gathered.isCutOff)
-      silent.push({ node: 'all other gateways', reason: 'this edge does not reach a leader' })
-
     const { members, edges } = byRole(gathered)
     const parts = members.flatMap(({ value }) => value ?? [])
     // The parts of all edges arrive merged into one.
     const [edgeSum = null] = edges.flatMap(({ value, nodes }) =>
       value ? { ...value, names: nodes } : [],
     )
-    return { query, now, catalog, parts, silent, edges: edgeSum, judge }
+    return { query, now, catalog, parts, silent: silentGateways(gathered), edges: edgeSum, judge }
   }
 
   async #ownEdgePart({ now, ...query }: TimedQuery): Promise<EdgePart | null> {
@@ -367,14 +343,6 @@ export class FleetTraffic {
     if (!isGatewaySelected(query, id, catalog)) return null
     return toEdgePart(await this.ownPart(query, now), groupsOf(catalog, id), query)
   }
-}
-
-/** Whether the caller may see the site or pool that a problem is about. */
-function isProblemVisible(
-  view: CallerView,
-  { site, pool }: Pick<ServingProblem, 'site' | 'pool'>,
-): boolean {
-  return view.missingScopeFor({ site, pool }) === null
 }
 
 /** Whether the gateway `id` passes the query's filters `gateway` and `group`. */

@@ -7,8 +7,7 @@
  * empty a log only after such a commit, so a crash loses no counts.
  *
  * The history stores *entries* and *notes*. An entry has the counters (`sums`) of one site, pool or
- * backend, or of the gateway, in one second. Its field `of` says which, and `server` means a
- * backend. Notes are a site's rankings, such as its busiest paths. A *gap* is a period in which
+ * backend, or of the gateway, in one second. Its field `of` says which. Notes are a site's rankings, such as its busiest paths. A *gap* is a period in which
  * requests may be missing. The *catalog* is a summary of the stored sites and pools.
  */
 
@@ -23,11 +22,11 @@ import type { Batch, Tally } from './collect/tally.ts'
 import type { Monitor } from './health/monitor.ts'
 import type { History } from './last-week/history.ts'
 import { type Entry, OTHER, type RankingsEntry } from './last-week/types.ts'
+import type { Totals } from './metrics.ts'
 import type { RequestSample } from './request-sample.ts'
 import type { RecentLines } from './requests/recent.ts'
 import type { StreamClients } from './stream-clients.ts'
 import { sumsOf, totalOf } from './sums.ts'
-import type { Totals } from './totals.ts'
 
 export interface IntakeOptions {
   /** The directory of nginx's traffic logs. If it is null, nothing is counted. */
@@ -156,16 +155,19 @@ export function toHistoryEntries({ second: at, sites, pools }: Tally, catalog: C
     return { of: 'site', name, server: '', at, sums: sumsOf(counts, refused) }
   })
 
-  const poolEntries = pools.flatMap(({ side, counts, servers }): Entry[] => {
+  const poolEntries = pools.flatMap(({ side, counts, backends }): Entry[] => {
     // `side` is the name of the pool to which nginx sent the requests. An operator may derive that name from the
     // request, as in `set $raft_pool $host`, and then visitors can invent any number of names. So all unknown pools are
     // counted under one name, `OTHER`. While the rules have not been read yet (`EMPTY_CATALOG`), every name is
     // accepted.
     const name = catalog.pools.has(side) || catalog === EMPTY_CATALOG ? side : OTHER
-    const attempts = Array.from(servers, ([server, serverCounts]): Entry => {
-      return { of: 'server', name, server, at, sums: sumsOf(serverCounts) }
+    const attempts = Array.from(backends, ([server, backendCounts]): Entry => {
+      return { of: 'server', name, server, at, sums: sumsOf(backendCounts) }
     })
-    const failed = [...servers.values()].reduce((sum, serverCounts) => sum + serverCounts.failed, 0)
+    const failed = [...backends.values()].reduce(
+      (sum, backendCounts) => sum + backendCounts.failed,
+      0,
+    )
     return [{ of: 'pool', name, server: '', at, sums: sumsOf({ ...counts, failed }) }, ...attempts]
   })
 

@@ -1,20 +1,23 @@
 /**
  * Adds this gateway's traffic and health to `/metrics`. `registerTraffic` writes the request
  * counters and latency histograms of each site, pool and backend. `registerHealth` writes gauges
- * for the state of nginx and for the monitor's problems. Metric names say `server` for a backend.
+ * for the state of nginx and for the monitor's problems.
  *
  * A `Total` has the counters of one site, pool or backend since the agent started. The counters are
  * in the array `sums`, at the positions that `COUNTER_INDEX` lists. An *attempt* is one try of a
  * request on a backend. `into.many` adds a metric whose samples are produced by a function.
  */
 
+import { addSums } from '../../lib/pure/sums.ts'
 import type { Labels, Metrics, Sample } from '../../platform/metrics.ts'
 import type { AlertName } from '../../types/alerts.ts'
 import { NGINX_STATES } from '../../types/gateways/serving-status.ts'
 import { LATENCY_BOUNDS_MS } from './collect/latency.ts'
+import type { Tally } from './collect/tally.ts'
 import type { Monitor } from './health/monitor.ts'
+import { type Entry, OTHER, type Series, seriesKey } from './last-week/types.ts'
+import type { Sums } from './sums.ts'
 import { COUNTER_INDEX, countOf, STATUS_CLASSES } from './sums.ts'
-import { NAMES_MAX, type Total, type Totals } from './totals.ts'
 
 /**
  * The bounds of the exported histogram. The agent's own histogram (`LATENCY_BOUNDS_MS`) is finer
@@ -29,55 +32,43 @@ const SUBJECTS = [
   ['server', 'Attempts on the backend'],
 ] as const
 
+/** Each has the dimension, the middle of the metric's name, the counter and the help text. */
+const COUNTERS = [
+  [
+    'site',
+    'errors',
+    'errors',
+    'Responses that broke off, or with 5xx, except those of rules and maintenance.',
+  ],
+  ['site', 'received_bytes', 'bytesIn', 'Bytes of requests, with their headers.'],
+  ['site', 'sent_bytes', 'bytesOut', 'Bytes of responses, with their headers.'],
+  ['server', 'failures', 'failedAttempts', 'Attempts on which the backend gave no response.'],
+] as const
+
 export function registerTraffic(into: Metrics, totals: Totals): void {
-  // Returns a generator of the samples of all sites, all pools or all backends.
-  const samplesFor = (
+  const add = (
     dimension: 'site' | 'pool' | 'server',
-    samplesOf: (total: Total) => Iterable<Sample>,
-  ) =>
-    function* (): Iterable<Sample> {
-      for (const total of [...totals[dimension].values()]) yield* samplesOf(total)
-    }
-  const counter = (
-    dimension: 'site' | 'server',
     name: string,
-    count: keyof typeof COUNTER_INDEX,
     help: string,
-  ) =>
-    into.many(
-      { name: `${dimension}_${name}_total`, help, type: 'counter' },
-      samplesFor(dimension, total => [[countOf(total.sums, count), labelsOf(total)]]),
-    )
-
-  for (const [dimension, helpStart] of SUBJECTS) {
-    const byClass = `${helpStart}, by the class of the status.`
-    into.many(
-      { name: `${dimension}_requests_total`, help: byClass, type: 'counter' },
-      samplesFor(dimension, statusClassSamples),
-    )
-    const help = `${helpStart}: the time until the response began.`
-    into.many(
-      { name: `${dimension}_response_seconds`, help, type: 'histogram' },
-      samplesFor(dimension, histogramSamples),
-    )
+    samplesOf: (total: Total) => Iterable<Sample>,
+  ): void => {
+    const type = name.endsWith('_total') ? 'counter' : 'histogram'
+    into.many({ name: `${dimension}_${name}`, help, type }, function* () {
+      for (const total of [...totals[dimension].values()]) yield* samplesOf(total)
+    })
   }
-
-  const errorsHelp = 'Responses that broke off, or with 5xx, except those of rules and maintenance.'
-  counter('site', 'errors', 'errors', errorsHelp)
-  counter('site', 'received_bytes', 'bytesIn', 'Bytes of requests, with their headers.')
-  counter('site', 'sent_bytes', 'bytesOut', 'Bytes of responses, with their headers.')
-  counter('server', 'failures', 'failedAttempts', 'Attempts on which the backend gave no response.')
-  into.many(
-    {
-      name: 'site_refusals_total',
-      help: 'Refused requests, by the kind of rule.',
-      type: 'counter',
-    },
-    samplesFor('site', ({ name, refusals }) =>
-      Array.from(refusals, ([kind, count]): Sample => [count, { site: name, kind }]),
-    ),
+  for (const [dimension, what] of SUBJECTS) {
+    add(dimension, 'requests_total', `${what}, by the class of the status.`, statusClassSamples)
+    const help = `${what}: the time until the response began.`
+    add(dimension, 'response_seconds', help, histogramSamples)
+  }
+  for (const [dimension, name, counter, help] of COUNTERS)
+    add(dimension, `${name}_total`, help, total => [
+      [countOf(total.sums, counter), labelsOf(total)],
+    ])
+  add('site', 'refusals_total', 'Refused requests, by the kind of rule.', ({ name, refusals }) =>
+    Array.from(refusals, ([kind, count]): Sample => [count, { site: name, kind }]),
   )
-
   const lostHelp = 'Seconds in which requests of visitors may not have been counted.'
   into.counter('traffic_lost_seconds_total', lostHelp, totals.lostSeconds)
 }
@@ -131,11 +122,8 @@ export function registerHealth(into: Metrics, monitor: Monitor): void {
   gauge('site_failing', failingHelp, alertSamples('site', 'RaftNginxSiteErrors'))
   const notServedHelp = '1 while this gateway does not serve the site as it is stored.'
   gauge('site_not_served', notServedHelp, alertSamples('site', 'RaftNginxSiteNotServed'))
-  gauge(
-    'pool_down',
-    '1 while the pool has no healthy backend.',
-    alertSamples('pool', 'RaftNginxPoolDown'),
-  )
+  const downHelp = '1 while the pool has no healthy backend.'
+  gauge('pool_down', downHelp, alertSamples('pool', 'RaftNginxPoolDown'))
   const unresolvedHelp = '1 while a host name in the pool has no address, or its name server fails.'
   gauge('name_unresolved', unresolvedHelp, alertSamples('pool', 'RaftNginxNameUnresolved'))
 
@@ -148,17 +136,17 @@ export function registerHealth(into: Metrics, monitor: Monitor): void {
 
   const healthyHelp =
     '0 while the backend fails its check, or the requests of this gateway; else 1.'
-  gauge('server_healthy', healthyHelp, serverSamples(monitor))
+  gauge('server_healthy', healthyHelp, backendSamples(monitor))
 }
 
 /**
  * Returns a sample for each backend that is neither drained nor set down: 1 if it is healthy, else
  * 0. If there are too many backends, healthy ones are left out first.
  */
-function serverSamples(monitor: Monitor): Sample[] {
+function backendSamples(monitor: Monitor): Sample[] {
   const samples = new Map<string, Sample>()
-  for (const [pool, { servers }] of monitor.catalog.pools) {
-    for (const backend of servers.filter(({ state }) => state === 'up')) {
+  for (const [pool, { backends }] of monitor.catalog.pools) {
+    for (const backend of backends.filter(({ state }) => state === 'up')) {
       const server = backend.address ?? backend.name
       const isHealthy =
         backend.address !== null && monitor.healthOf(pool, backend).state !== 'failing'
@@ -166,4 +154,82 @@ function serverSamples(monitor: Monitor): Sample[] {
     }
   }
   return [...samples.values()].sort(([a], [b]) => a - b).slice(0, 5 * NAMES_MAX)
+}
+
+/**
+ * The maximum number of sites that get their own total. The same limit holds for pools and for
+ * backends. All further ones are counted together under the name `(other)`.
+ */
+const NAMES_MAX = 1_000
+/** Once a map has `NAMES_MAX` entries, names without requests for this long are dropped. */
+const IDLE_SECONDS = 3_600
+/** The maximum number of rule kinds for which a site counts refusals. */
+const KINDS_MAX = 32
+
+/** The counters of one site, pool or backend. */
+export interface Total extends Series {
+  readonly sums: Sums
+  /** The refusals by kind of rule. */
+  readonly refusals: Map<string, number>
+  /** The last second with a request. */
+  at: number
+}
+
+/** The running totals of each site, pool and backend since this agent started. intake.ts adds the counts of each second. */
+export class Totals {
+  readonly site = new Map<string, Total>()
+  readonly pool = new Map<string, Total>()
+  readonly server = new Map<string, Total>()
+  /** The number of seconds in which requests may have gone uncounted. */
+  lostSeconds = 0
+  #sweptAt = 0
+
+  siteNames(): string[] {
+    return Array.from(this.site.values(), ({ name }) => name)
+  }
+
+  /**
+   * Adds the requests of one second. The tally supplies the time and each site's refusals.
+   * @param entries the counters of each site, pool and backend in that second
+   */
+  add({ second, sites }: Tally, entries: readonly Entry[]): void {
+    if (second > this.#sweptAt + 60) this.#sweep(second)
+    for (const entry of entries) {
+      // The entry for the whole gateway is only the sum of the sites, and is not exported.
+      if (entry.of === 'gateway') continue
+      const total = ensureTotal(this[entry.of], entry)
+      addSums(total.sums, entry.sums)
+      total.at = second
+      if (entry.of === 'site') addRefusals(total.refusals, sites.get(entry.name)?.refusals ?? [])
+    }
+  }
+
+  #sweep(now: number): void {
+    this.#sweptAt = now
+    for (const totals of [this.site, this.pool, this.server]) {
+      if (totals.size < NAMES_MAX) continue
+      for (const [key, { at }] of totals) if (at < now - IDLE_SECONDS) totals.delete(key)
+    }
+  }
+}
+
+/**
+ * Returns the total of a site, pool or backend, and creates it if necessary. If the map is already
+ * full, it returns the shared total `(other)` instead of creating one.
+ */
+function ensureTotal(totals: Map<string, Total>, { of, name, server }: Series): Total {
+  const hasRoom = totals.size < NAMES_MAX || totals.has(seriesKey({ of, name, server }))
+  const series = hasRoom ? { of, name, server } : { of, name: OTHER, server: server && OTHER }
+  const total = totals.get(seriesKey(series)) ?? { ...series, sums: [], refusals: new Map(), at: 0 }
+  totals.set(seriesKey(series), total)
+  return total
+}
+
+/** Adds refusals by rule, such as `limit login`, to the counts by kind, such as `limit`. */
+function addRefusals(byKind: Map<string, number>, byRule: Iterable<[string, number]>): void {
+  for (const [rule, count] of byRule) {
+    const [kind = ''] = rule.split(' ', 1)
+    if (byKind.size < KINDS_MAX || byKind.has(kind))
+      byKind.set(kind, (byKind.get(kind) ?? 0) + count)
+  }
 }

@@ -6,14 +6,19 @@
  * the busiest paths.
  *
  * `sums` is an array of request counters (sums.ts). A row's field `of` says whether the row is
- * about a site, a pool, a backend or a gateway. In field names, `server` means a backend.
+ * about a site, a pool, a backend or a gateway.
  */
+
 import { z } from 'zod'
+import { namesText } from '../../lib/pure/format.ts'
 import type { Json } from '../../lib/pure/json-type.ts'
+import type { Gathered, Silence } from '../../platform/gather/topic.ts'
 import { serving } from '../../types/gateways/serving-status.ts'
+import type { Health, TrafficOverview } from '../model/traffic/api-types.ts'
 import { DIMENSIONS } from '../model/traffic/api-types.ts'
 import type { Row } from './last-week/types.ts'
 import { countOf, totalOf } from './sums.ts'
+import type { Query } from './view.ts'
 
 export const PART_PATH = '/v1/traffic/self'
 
@@ -73,4 +78,58 @@ export function gatewayRowOf({ node, curve, uncounted, age }: GatewayPart): Row 
 export function missingDataReason({ uncounted, lostSeconds }: GatewayPart): string | null {
   if (uncounted !== null) return `it counts no requests: ${uncounted}`
   return lostSeconds > 0 ? `${lostSeconds} s of its requests may be missing` : null
+}
+
+/**
+ * Encodes a query as `range=1h&site=shop.example`. Undefined fields are left out. `scopes` lists
+ * the sites and pools to which the caller's token is limited, or is null.
+ */
+export function toQueryString({ scopes, ...rest }: Pick<Query, 'scopes'>): string {
+  const fields = Object.entries({ ...rest, scopes: scopes?.join(' ') })
+  return fields
+    .filter((field): field is [string, string] => field[1] !== undefined)
+    .map(([name, value]) => `${name}=${encodeURIComponent(value)}`)
+    .join('&')
+}
+
+/** Lists the gateways that have not responded, each with the reason. */
+export function silentGateways({
+  responses,
+  isCutOff,
+}: Gathered<unknown>): TrafficOverview['missing'] {
+  const silent = responses.flatMap(({ nodes, silence }) =>
+    silence === null ? [] : { node: namesText(nodes), reason: silenceText(silence) },
+  )
+  if (isCutOff)
+    silent.push({ node: 'all other gateways', reason: 'this edge does not reach a leader' })
+  return silent
+}
+
+function silenceText({ reason, status, detail }: Silence): string {
+  if (reason === 'edge-offline') return 'off, cut off from the core, or too slow'
+  if (reason === 'agent-too-old') return detail
+  if (reason !== 'agent-error') return `its agent does not answer: ${detail}`
+  return status === null ? detail : `it answers ${status}: ${detail}`
+}
+
+/** The value of the column `health`, with its cause. The cause is empty if the health is `ok`. */
+export interface Verdict {
+  readonly health: Health
+  readonly cause: string
+}
+
+export const OK: Verdict = { health: 'ok', cause: '' }
+export const healthVerdict = (health: Health, cause: string): Verdict => ({ health, cause })
+
+/** A gateway is `failing` if its nginx is down, and `degraded` if it does not serve some site. */
+export function gatewayVerdict(gateway: GatewayPart): Verdict {
+  if (!gateway.hasNginx) return healthVerdict('off', 'it has no nginx')
+  const find = (alert: string) => gateway.problems.find(problem => problem.alert === alert)
+  const down = find('RaftNginxNginxDown')
+  const notServed = find('RaftNginxSiteNotServed')
+  if (down !== undefined) return healthVerdict('failing', down.detail)
+  if (notServed !== undefined) return healthVerdict('degraded', notServed.detail)
+  return gateway.nginx === 'up'
+    ? OK
+    : healthVerdict('unknown', 'its agent does not reach its nginx')
 }

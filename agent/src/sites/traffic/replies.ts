@@ -7,11 +7,12 @@
  * Percentiles are computed from the summed histograms, never from the percentiles of the members.
  *
  * `Sums` is an array of request counters. A *series* identifies a row: its field `of` is the kind
- * of row, and `server` means a backend. *Notes* are rankings, such as the busiest paths. The
+ * of row. *Notes* are rankings, such as the busiest paths. The
  * *window* is the queried period, divided into time steps. The *catalog* is a summary of the stored
  * sites and pools.
  */
 import { namesText } from '../../lib/pure/format.ts'
+import { addSums } from '../../lib/pure/sums.ts'
 import type { SiteJudge } from '../model/health/site.ts'
 import type {
   Breakdown,
@@ -21,14 +22,12 @@ import type {
   TrafficRow,
 } from '../model/traffic/api-types.ts'
 import { type Catalog, groupsOf } from './catalog.ts'
-import type { Ranking } from './collect/tally.ts'
+import type { Ranking } from './collect/busiest.ts'
 import { type MergedEdgeReport, RowHealth } from './health/row-health.ts'
-import { RankingsSum } from './last-week/notes.ts'
 import type { Row, Selector, Series } from './last-week/types.ts'
+import { compareBusiestFirst, RankingsSum, type ReadonlyRow, RowSum } from './last-week/types.ts'
 import { type GatewayPart, gatewayRowOf, missingDataReason } from './part.ts'
-import { compareBusiestFirst, type ReadonlyRow, RowSum } from './row-sum.ts'
 import {
-  addSums,
   type COUNTER_INDEX,
   countOf,
   percentileOf,
@@ -123,10 +122,7 @@ function rankingJson(ranking: Ranking): TrafficDetail['paths'] {
 }
 
 /** Pairs each pool that has a canary, called the `stable` pool, with the row of its canary pool. */
-function pairWithCanaries(
-  pools: readonly TrafficRow[],
-  catalog: Catalog,
-): TrafficDetail['canaries'] {
+function pairWithCanaries(pools: TrafficRow[], catalog: Catalog): TrafficDetail['canaries'] {
   return pools.flatMap(stable => {
     const split = catalog.pools.get(stable.name)?.canary
     const canary = split && pools.find(({ name }) => name === split.to)
@@ -242,13 +238,10 @@ function storedSeries({ of, names, server }: Selector, { sites, pools }: Catalog
   const all = of === 'site' ? sites : pools
   const stored = names?.filter(name => all.has(name)) ?? [...all.keys()]
   if (of !== 'server') return stored.map(name => ({ of, name, server: '' }))
-  return stored
-    .flatMap(name =>
-      (pools.get(name)?.servers ?? []).map(backend => ({
-        of,
-        name,
-        server: backend.address ?? backend.name,
-      })),
-    )
-    .filter(series => server === undefined || series.server === server)
+  return stored.flatMap(name => {
+    const addresses = pools.get(name)?.backends.map(each => each.address ?? each.name) ?? []
+    return addresses
+      .filter(each => each === (server ?? each))
+      .map(each => ({ of, name, server: each }))
+  })
 }

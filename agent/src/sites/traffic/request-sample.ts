@@ -8,8 +8,10 @@
  * random log lines, so a rare `PUT /cart` is kept beside a busy home page. The sample is in memory
  * only.
  */
+
 import { fairShare } from '../../lib/pure/fair-share.ts'
 import { Prng } from '../../lib/pure/prng.ts'
+import { sum } from '../../lib/pure/sums.ts'
 import type { OutcomeTally } from './collect/by-path-tally.ts'
 import { DETAILS_SEPARATOR } from './collect/details.ts'
 import { TIME_CHARS } from './collect/lines.ts'
@@ -138,7 +140,7 @@ export class RequestSample {
       return { site, live: [...strata].filter(([, { counts }]) => counts.size > 0) }
     })
     const sizes = sites.map(({ live }) => live.length)
-    const isFull = sizes.reduce((sum, size) => sum + size, 0) > STRATA_MAX
+    const isFull = sum(sizes) > STRATA_MAX
     // `fairShare` returns the size to which the largest sites must be cut for all to fit.
     const share = isFull ? Math.max(1, fairShare(sizes, 0.75 * STRATA_MAX)) : STRATA_MAX
 
@@ -177,9 +179,9 @@ function candidateStratumKeys(line: string): string[] {
 }
 
 function requestsInStratum({ counts }: Stratum): number {
-  let sum = 0
-  for (const count of counts.values()) sum += count
-  return sum
+  let total = 0
+  for (const count of counts.values()) total += count
+  return total
 }
 
 /** Drops the stratum's counts and lines from before the Unix second `oldest`. */

@@ -6,9 +6,9 @@
  * the whole feature.
  *
  * A token's *scopes*, such as `site:shop.example`, limit what its caller may see. A route with
- * `forPage` is called by the web page, and one with `forPeers` by other agents without a token. In
- * parameters, `server` means a backend. The type `Query` is a query for the overview or a detail.
+ * `forPage` is called by the web page, and one with `forPeers` by other agents without a token. The type `Query` is a query for the overview or a detail.
  */
+
 import { z } from 'zod'
 import { messageOf } from '../../lib/pure/error-message.ts'
 import { forwardToLeader } from '../../platform/http/leader-forwarding.ts'
@@ -46,24 +46,15 @@ import {
 } from '../model/traffic/requests.ts'
 import { type FleetTraffic, TRAFFIC_QUERIES_MAX } from './fleet-traffic.ts'
 import { gatewayPartSchema, PART_PATH } from './part.ts'
-import { OWN_REQUESTS_PATH, REQUEST_QUERIES_MAX } from './requests/fleet-requests.ts'
-import { filters, type RequestsQuery } from './requests/question.ts'
+import { filters, OWN_REQUESTS_PATH, REQUEST_QUERIES_MAX } from './requests/fleet-requests.ts'
 import { USAGE_PATH, USAGE_SITES_MAX, usage, usageSites } from './usage.ts'
-import { type Query, type Subject, scopesOf } from './view.ts'
+import { type Query, SUBJECT_FIELDS, type Subject, scopesOf } from './view.ts'
 
 const oneOf = <const Words extends readonly string[]>(words: Words) =>
   z.enum(words, `must be one of ${words.join(', ')}`)
-const name = z.string().min(1, 'must not be empty').max(300).optional()
 const range = oneOf(RANGES).default('1h')
 const overviewQuery = z.object({ range, by: oneOf(BREAKDOWNS).default('site') })
-const detailQuery = z.object({
-  range,
-  site: name,
-  pool: name,
-  server: name,
-  gateway: name,
-  group: name,
-})
+const detailQuery = z.object({ range, ...SUBJECT_FIELDS })
 /** A *part* is one member's contribution to the overview or to a detail. */
 const partQuery = detailQuery.extend({
   by: oneOf(BREAKDOWNS).optional(),
@@ -134,7 +125,7 @@ export const TRAFFIC_ROUTES: readonly RouteOf<FleetTraffic>[] = [
     responses: { ...BAD_QUERY, ...BUSY },
     examples: [
       { name: 'the last hour of all sites', status: 200 },
-      { name: 'servers', target: `${TRAFFIC_PATH}?by=server&range=5m`, status: 200 },
+      { name: 'backends', target: `${TRAFFIC_PATH}?by=server&range=5m`, status: 200 },
       { name: 'an unknown range', target: `${TRAFFIC_PATH}?range=1y`, status: 400 },
     ],
     handle: (traffic, request) => replyWithTraffic(traffic, request, overviewQuery),
@@ -178,7 +169,7 @@ export const TRAFFIC_ROUTES: readonly RouteOf<FleetTraffic>[] = [
     responses: { ...BAD_QUERY, 409: { description: 'The traffic history cannot be read now.' } },
     examples: [{ name: 'the last hour', status: 200 }],
     async handle(traffic, request) {
-      const query = await parseTrafficQuery(traffic, request, partQuery)
+      const query = await scopedQuery(traffic, request, partQuery)
       if (isRefusal(query)) return query
       return traffic
         .ownPart(query, query.now)
@@ -202,7 +193,7 @@ export const TRAFFIC_ROUTES: readonly RouteOf<FleetTraffic>[] = [
       { name: 'no site', target: REQUESTS_PATH, status: 400 },
     ],
     async handle(traffic, request) {
-      const query = await parseRequestsQuery(traffic, request, filters)
+      const query = await scopedQuery(traffic, request, filters, { takesAlias: true })
       if (isRefusal(query)) return query
       const fault = await traffic.unknownSubjectError({ gateway: query.gateway })
       if (fault !== null) return refuse(400, 'BAD_QUERY', fault)
@@ -222,7 +213,7 @@ export const TRAFFIC_ROUTES: readonly RouteOf<FleetTraffic>[] = [
     responses: BAD_QUERY,
     examples: [{ name: 'a site', target: `${OWN_REQUESTS_PATH}?site=shop.example`, status: 200 }],
     async handle(traffic, request) {
-      const query = await parseRequestsQuery(traffic, request, ownRequestsQuery)
+      const query = await scopedQuery(traffic, request, ownRequestsQuery, { takesAlias: true })
       return isRefusal(query) ? query : traffic.requests.ownPart(query)
     },
   }),
@@ -244,41 +235,24 @@ export const TRAFFIC_ROUTES: readonly RouteOf<FleetTraffic>[] = [
 ]
 
 type QuerySchema<Fields> = z.ZodType<Fields> & z.ZodObject
-type QueryFields = Omit<Query, 'scopes'> & { readonly scopes?: string | undefined }
-
-async function parseTrafficQuery<Fields extends QueryFields>(
-  traffic: FleetTraffic,
-  { target, caller }: Request,
-  schema: QuerySchema<Fields>,
-): Promise<(Omit<Fields, 'scopes'> & Query) | Refusal> {
-  const parsed = parseQuery(schema, target.query)
-  if (!parsed.success) return refuse(400, 'BAD_QUERY', firstFault(parsed.error))
-  return withScopes(traffic, caller, parsed.data)
-}
-
-/** Parses the filters of `site logs`, and replaces an alias of the site by its first name. */
-async function parseRequestsQuery(
-  traffic: FleetTraffic,
-  { target, caller }: Request,
-  schema: QuerySchema<z.output<typeof ownRequestsQuery>>,
-): Promise<RequestsQuery | Refusal> {
-  const parsed = parseQuery(schema, target.query)
-  if (!parsed.success) return refuse(400, 'BAD_QUERY', firstFault(parsed.error))
-  const site = await traffic.requests.siteOf(parsed.data.site)
-  return withScopes(traffic, caller, { ...parsed.data, site })
-}
-
 /**
- * Adds the caller's scopes to the query, or refuses a site or pool that the caller may not see. An
+ * Parses the query and adds the caller's scopes, or refuses a site or pool that the caller may not see. An
  * agent that asks on behalf of a limited token passes that token's scopes in the parameter
  * `scopes`. The parameter is ignored unless the caller may see everything, so a token cannot widen
  * its own scopes.
+ * @param takesAlias the query may name a site by an alias, which is replaced by the site's first name
  */
-async function withScopes<Fields extends Subject & Pick<QueryFields, 'scopes'>>(
+async function scopedQuery<Fields extends Subject & { readonly scopes?: string | undefined }>(
   traffic: FleetTraffic,
-  caller: Request['caller'],
-  fields: Fields,
+  { target, caller }: Request,
+  schema: QuerySchema<Fields>,
+  { takesAlias = false } = {},
 ): Promise<(Omit<Fields, 'scopes'> & Pick<Query, 'scopes'>) | Refusal> {
+  const parsed = parseQuery(schema, target.query)
+  if (!parsed.success) return refuse(400, 'BAD_QUERY', firstFault(parsed.error))
+  const fields: Fields = parsed.data
+  if (takesAlias && fields.site)
+    Object.assign(fields, { site: await traffic.requests.siteOf(fields.site) })
   const rights = caller.rights()
   const callerScopes = isRefusal(rights) ? [] : scopesOf(rights)
   const query = { ...fields, scopes: callerScopes ?? fields.scopes?.split(' ') ?? null }
@@ -295,9 +269,9 @@ async function withScopes<Fields extends Subject & Pick<QueryFields, 'scopes'>>(
 async function replyWithTraffic(
   traffic: FleetTraffic,
   request: Request,
-  schema: QuerySchema<Omit<QueryFields, 'scopes'>>,
+  schema: QuerySchema<Omit<Query, 'scopes'>>,
 ): Promise<Reply | Refusal> {
-  const query = await parseTrafficQuery(traffic, request, schema)
+  const query = await scopedQuery(traffic, request, schema)
   if (isRefusal(query)) return query
   const fault = await traffic.unknownSubjectError(query)
   if (fault !== null) return refuse(404, 'NOT_FOUND', fault)

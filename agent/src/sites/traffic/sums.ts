@@ -4,6 +4,7 @@
  * are listed in `COUNTER_INDEX`, and ends with the latency histogram. For example,
  * `sums[COUNTER_INDEX.errors]` is the number of errors.
  */
+import { addSums, sum } from '../../lib/pure/sums.ts'
 import type { TrafficFigures } from '../model/traffic/api-types.ts'
 import { latencyBucketIndex, latencyQuantile } from './collect/latency.ts'
 import type { Counts } from './collect/tally.ts'
@@ -49,13 +50,6 @@ export function countOf(sums: readonly number[], name: keyof typeof COUNTER_INDE
   return sums[COUNTER_INDEX[name]] ?? 0
 }
 
-/** Adds `more` to `sums` in place, and returns `sums`. */
-export function addSums(sums: Sums, more: readonly number[]): Sums {
-  for (let position = 0; position < more.length; position++)
-    sums[position] = (sums[position] ?? 0) + (more[position] ?? 0)
-  return sums
-}
-
 export function totalOf(all: Iterable<readonly number[]>): Sums {
   const total: Sums = []
   for (const sums of all) addSums(total, sums)
@@ -73,9 +67,7 @@ export function percentileOf(quantile: number, sums: readonly number[]): number 
 
 /** Counts the requests that are known to have taken longer than `ms`. */
 export function slowerThan(ms: number, sums: readonly number[]): number {
-  return sums
-    .slice(COUNTER_INDEX.latency + latencyBucketIndex(ms) + 1)
-    .reduce((sum, count) => sum + count, 0)
+  return sum(sums.slice(COUNTER_INDEX.latency + latencyBucketIndex(ms) + 1))
 }
 
 /** Returns the rate per second, with four significant digits. */

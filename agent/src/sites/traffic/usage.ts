@@ -156,14 +156,8 @@ export function mergeUsage(all: readonly Usage[], sites: readonly string[]): Usa
       .flatMap(report => report.clients ?? [])
       .sort((a, b) => b.sessions - a.sessions)
       .slice(0, CLIENTS_MAX)
-    return {
-      site,
-      names,
-      paths: mergeRankings(reports.flatMap(report => report.paths)),
-      sample,
-      latest,
-      ...(clients.length > 0 && { clients }),
-    }
+    const paths = mergeRankings(reports.flatMap(report => report.paths))
+    return { site, names, paths, sample, latest, ...(clients.length > 0 && { clients }) }
   }
   return { sites: sites.map(usageOfSite) }
 }
@@ -188,8 +182,8 @@ function mergeRankings(entries: Ranking): Ranking {
 }
 
 /**
- * Returns the *topic* for usage: an object that tells platform/gather how to query the members and the edges (gateways
- * that are not Raft members). The timeouts are short, because the change of the site waits for the responses.
+ * Returns the *topic* for usage: an object that tells platform/gather how to query the members and the edges.
+ * The timeouts are short, because the change of the site waits for the responses.
  */
 export function usageTopic(
   ownUsage: (sites: readonly string[]) => Promise<Usage>,

@@ -1,9 +1,10 @@
 /**
  * Decides which traffic a caller may see, and what must be read from the traffic history (the
- * recorded request counts, in history/) to answer a query of the command `top`. A token with scopes
+ * recorded request counts, in last-week/) to answer a query of the command `top`. A token with scopes
  * such as `site:shop.example` sees only those sites and pools, and the pools that its sites own.
  */
 
+import { z } from 'zod'
 import type { Rights } from '../../platform/http/permissions.ts'
 import { Scopes, splitScope } from '../../types/scopes.ts'
 import type { Breakdown, Range } from '../model/traffic/api-types.ts'
@@ -15,6 +16,17 @@ import type { Selection, Selector } from './last-week/types.ts'
  * is given by its address, in the field `server`.
  */
 export type Subject = Readonly<Partial<Record<Breakdown, string | undefined>>>
+
+const subjectName = z.string().min(1, 'must not be empty').max(300).optional()
+
+/** The schemas of the fields of a `Subject`. */
+export const SUBJECT_FIELDS = {
+  site: subjectName,
+  pool: subjectName,
+  server: subjectName,
+  gateway: subjectName,
+  group: subjectName,
+}
 
 /**
  * A query with `by` asks for an overview: a table with one row for each site, each pool, and so on.
@@ -131,7 +143,7 @@ export class CallerView {
     const visible = (names: Iterable<string>) =>
       [...new Set(names)].filter(name => this.hasPool(name))
     const poolsWithBackend = [...pools.keys()].filter(name =>
-      pools.get(name)?.servers.some(({ address }) => address === server),
+      pools.get(name)?.backends.some(({ address }) => address === server),
     )
 
     if (pool !== undefined) return visible(server ? [pool] : withCanaries([pool], pools))

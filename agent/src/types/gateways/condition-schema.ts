@@ -1,9 +1,13 @@
 /** The conditions of reasons.ts in JSON. Apart from them, so that the page needs no zod. */
+
 import { z } from 'zod'
-import { reasonCode } from './reason-code.ts'
 import { CONDITION_LIMITS } from './reasons.ts'
 
 const word = z.string().max(CONDITION_LIMITS.wordChars)
+
+export const reasonCode = word.describe(
+  'A reason code of docs/internals/compiled-rules.md. Later versions may add codes.',
+)
 
 export const subjectList = z
   .array(z.string().max(CONDITION_LIMITS.subjectChars))

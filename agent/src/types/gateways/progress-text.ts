@@ -5,7 +5,9 @@
  *       edge-17, edge-204: not connected; …
  *       edge-9: nginx's memory is full
  */
+
 import { namesText, thousands } from '../../lib/pure/format.ts'
+import { groupBy } from '../../lib/pure/group-by.ts'
 
 /** Gateways that are behind for the same reason. */
 export interface NodesBehind {
@@ -26,14 +28,11 @@ export function countNodes(groups: readonly NodesBehind[]): number {
 
 /** One for each reason, in the order of their first appearance. */
 export function groupByReason(groups: readonly NodesBehind[]): NodesBehind[] {
-  const byReason = new Map<string, { nodes: string[]; others: number; why: string }>()
-  for (const { nodes, others = 0, why } of groups) {
-    const same = byReason.get(why) ?? { nodes: [], others: 0, why }
-    byReason.set(why, same)
-    same.nodes.push(...nodes)
-    same.others += others
-  }
-  return [...byReason.values()]
+  const byReason = groupBy(groups, ({ why }) => why)
+  return Array.from(byReason, ([why, same]) => {
+    const nodes = same.flatMap(group => group.nodes)
+    return { nodes, others: countNodes(same) - nodes.length, why }
+  })
 }
 
 /** A line for each reason, up to a limit. A reason may come from an edge, so it loses its control characters. */

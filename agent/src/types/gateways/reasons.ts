@@ -1,6 +1,6 @@
 /**
  * Why a gateway does not serve what is stored. Programs decide by `reason` and `severity`; `message` is for people, and may be
- * reworded. docs/internals/compiled-rules.md lists the codes. Read the conditions of a report with report-fields.ts.
+ * reworded. docs/internals/compiled-rules.md lists the codes. Read the conditions of a report with sites/model/gateways/state.ts.
  */
 
 /** `waiting`: a reload is due later, or is held. `problem`: somebody has to act. `notice`: a recent event, or an effect of the others. */

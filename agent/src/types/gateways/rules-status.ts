@@ -2,8 +2,7 @@
 import { z } from 'zod'
 import type { Json } from '../../lib/pure/json-type.ts'
 import { siteBudgetSchema } from './capacity-schema.ts'
-import { conditionList, subjectList } from './condition-schema.ts'
-import { reasonCode } from './reason-code.ts'
+import { conditionList, reasonCode, subjectList } from './condition-schema.ts'
 
 const index = z.int().min(0).nullable()
 
@@ -22,7 +21,7 @@ export const siteProblem = z.object({
 /** What keeps one gateway from serving these sites as they are stored. */
 export type SiteProblem = Json<typeof siteProblem>
 
-export const gatewayRules = z
+const gatewayRules = z
   .strictObject({
     inForce: index.describe('Log index of the rules that visitors meet. null: none, or unknown.'),
     exceptBackends: index

@@ -9,7 +9,7 @@ import { REFUSAL_HOURS, REFUSED_USERS_MAX } from '../../../src/platform/http/ref
 import { asNodeId } from '../../../src/raft/types.ts'
 import { ConfigSyncTracker } from '../../../src/sites/config-sync/status.ts'
 import type { Fleet } from '../../../src/sites/status/fleet-types.ts'
-import { parseSentReport } from '../../../src/sites/status/report.ts'
+import { parseSentReport } from '../../../src/sites/status/fleet-types.ts'
 import { serve } from '../../server/http/harness.ts'
 import { request } from '../../server/http/raw-client.ts'
 

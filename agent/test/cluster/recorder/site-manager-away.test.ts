@@ -7,7 +7,7 @@ import {
   REPORT_REQUEST,
   reportOf,
 } from '../../../src/sites/config-sync/revisions/gateway-report.ts'
-import { parseSentReport, sentReport } from '../../../src/sites/status/report.ts'
+import { parseSentReport, sentReport } from '../../../src/sites/status/fleet-types.ts'
 import { gatherOf } from '../../platform/gather-fixture.ts'
 import { RUNNING, recorderOf } from '../../server/http/recorder-fixture.ts'
 import { SimulatedNode } from '../../server/http/simulated-node.ts'

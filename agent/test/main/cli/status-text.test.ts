@@ -1,15 +1,14 @@
 /** The layout of `raft-nginx status`. */
 import t from 'tap'
 import { problemLines, statusProblems } from '../../../src/main/cli/status/problems.ts'
-import { sitesLine } from '../../../src/main/cli/status/sites-line.ts'
-import { statusText } from '../../../src/main/cli/status/status-text.ts'
+import { sitesLine, statusText } from '../../../src/main/cli/status/status-text.ts'
 import {
   type MemberStatus,
   type Status,
   withoutStaleFields,
 } from '../../../src/main/cli/status/statuses.ts'
 import { evaluateAlerts, type NodeAlertFacts } from '../../../src/platform/conditions.ts'
-import { statusFields } from '../../../src/sites/model/gateways/report-fields.ts'
+import { statusFields } from '../../../src/sites/model/gateways/state.ts'
 import type { EdgeFleet } from '../../../src/sites/status/commands.ts'
 import { ALERTS } from '../../../src/types/alerts.ts'
 import { condition } from '../../../src/types/gateways/reasons.ts'

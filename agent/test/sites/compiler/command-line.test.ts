@@ -3,7 +3,7 @@
 /** What `rules compile`, `status` and commands that change rules make of the members' reports. A stand-in gives these. */
 import t, { type Test } from 'tap'
 import type { MemberRules } from '../../../src/sites/model/gateways/report.ts'
-import { statusFields } from '../../../src/sites/model/gateways/report-fields.ts'
+import { statusFields } from '../../../src/sites/model/gateways/state.ts'
 import { condition, type Reason } from '../../../src/types/gateways/reasons.ts'
 import type { GatewayReport } from '../../../src/types/gateways/rules-status.ts'
 import { run, speaker } from '../../cli/harness.ts'

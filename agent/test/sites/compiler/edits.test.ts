@@ -17,8 +17,7 @@ import {
   presumedLoaded,
 } from '../../../src/sites/compiler/process/edits.ts'
 import { NO_PART } from '../../../src/sites/compiler/process/generations.ts'
-import { statusFields } from '../../../src/sites/model/gateways/report-fields.ts'
-import { notesOf } from '../../../src/sites/model/gateways/state.ts'
+import { notesOf, statusFields } from '../../../src/sites/model/gateways/state.ts'
 import { testGatewayAlerts } from '../../../src/sites/status/own-part.ts'
 import { condition, type Reason } from '../../../src/types/gateways/reasons.ts'
 import { SETTLED } from './reports.ts'

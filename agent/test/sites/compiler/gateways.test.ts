@@ -11,9 +11,9 @@ import { BEHIND_MS, Reporter, type ReportInputs } from '../../../src/sites/compi
 import { BLOCKED_MS } from '../../../src/sites/compiler/process/blocked.ts'
 import {
   conditionsOf as conditionsOfReport,
+  notesOf,
   statusFields,
-} from '../../../src/sites/model/gateways/report-fields.ts'
-import { notesOf } from '../../../src/sites/model/gateways/state.ts'
+} from '../../../src/sites/model/gateways/state.ts'
 import { testGatewayAlerts } from '../../../src/sites/status/own-part.ts'
 import { condition, NGINX_STOPPED } from '../../../src/types/gateways/reasons.ts'
 import type { GatewayReport, GatewayRules } from '../../../src/types/gateways/rules-status.ts'

@@ -16,8 +16,7 @@ import {
   NOTICE_MS,
   OldWorkers,
 } from '../../../src/sites/compiler/process/old-workers.ts'
-import { statusFields } from '../../../src/sites/model/gateways/report-fields.ts'
-import { isWorthShowing, notesOf } from '../../../src/sites/model/gateways/state.ts'
+import { isWorthShowing, notesOf, statusFields } from '../../../src/sites/model/gateways/state.ts'
 import { SETTLED } from './reports.ts'
 
 const MIB = 1024 * 1024

@@ -5,10 +5,11 @@ import { readFileSync } from 'node:fs'
 import t from 'tap'
 import {
   isAliasRefused,
+  notesOf,
+  obstacleOf,
   siteProblemFields,
   statusFields,
-} from '../../../src/sites/model/gateways/report-fields.ts'
-import { notesOf, obstacleOf } from '../../../src/sites/model/gateways/state.ts'
+} from '../../../src/sites/model/gateways/state.ts'
 import { condition, REASONS } from '../../../src/types/gateways/reasons.ts'
 import { gatewayReport } from '../../../src/types/gateways/rules-status.ts'
 import { SETTLED } from '../compiler/reports.ts'

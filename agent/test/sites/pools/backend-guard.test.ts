@@ -2,7 +2,7 @@
 
 /** Which failures of backends may refuse a change. Those that only some gateways see, and those of sockets, may not. */
 import t from 'tap'
-import { findFailingBackends, type Prober } from '../../../src/sites/pools/backend-guard.ts'
+import { findFailingBackends, type Prober } from '../../../src/sites/pools/guards.ts'
 import type { Pool } from '../../../src/sites/pools/schema.ts'
 
 const OLD = '10.0.0.1:80'

@@ -6,13 +6,13 @@ import { pino } from 'pino'
 import t from 'tap'
 import { ProbeScheduler } from '../../../src/sites/pools/checks/scheduler.ts'
 import { EdgeCheckers, type EdgeCheckersOptions } from '../../../src/sites/pools/edge-checkers.ts'
-import { openRequestsEdgeQuery } from '../../../src/sites/pools/edge-requests.ts'
+import { openRequestsEdgeQuery } from '../../../src/sites/pools/open-requests.ts'
 import {
   type CutOffEdgeChecksOptions,
   startCutOffEdgeChecks,
 } from '../../../src/sites/pools/own-checks.ts'
+import { majoritySighting, type Sighting } from '../../../src/sites/pools/pool-monitor.ts'
 import { poolSchema } from '../../../src/sites/pools/schema.ts'
-import { majoritySighting, type Sighting } from '../../../src/sites/pools/sighting.ts'
 import { gatherOf } from '../../platform/gather-fixture.ts'
 import { MemoryTree } from '../../server/edges/memory-tree.ts'
 import { ManualClock } from '../../store/node/manual-clock.ts'

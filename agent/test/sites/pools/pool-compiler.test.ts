@@ -2,8 +2,7 @@
 
 import t from 'tap'
 import type { RuleView } from '../../../src/sites/model/rules/kind.ts'
-import { poolCompiler } from '../../../src/sites/pools/pool-compiler.ts'
-import { poolRows } from '../../../src/sites/pools/rows.ts'
+import { poolCompiler, poolRows } from '../../../src/sites/pools/rows.ts'
 import {
   type Canary,
   canarySchema,

@@ -9,7 +9,7 @@ import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 import { surroundingsOf } from '../../../src/sites/compiler/operator/surroundings.ts'
 import { RuleFiles } from '../../../src/sites/compiler/rules/rule-files.ts'
 import { poolFindings } from '../../../src/sites/pools/findings.ts'
-import { canShareConnections, serverBlocks } from '../../../src/sites/pools/native-backends.ts'
+import { backendBlocks, canShareConnections } from '../../../src/sites/pools/native-backends.ts'
 
 const SNIPPETS = new URL('../../../../nginx/snippets/raft-nginx/', import.meta.url)
 const POOL = 'include snippets/raft-nginx/pool.conf;'
@@ -127,7 +127,7 @@ t.test('which locations share connections', async t => {
   }
   const row = { servers: ['10.0.0.1:443'], weights: [1], total: 1, stride: 1 }
   const blocksOf = (lines: string): number =>
-    serverBlocks(
+    backendBlocks(
       [
         ['a', row],
         ['b', row],

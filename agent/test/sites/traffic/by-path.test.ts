@@ -65,8 +65,8 @@ t.test('an incomplete response is an error of its site, its pool and its last ba
   const expected = { requests: 3, errors: 1, statuses: [0, 3, 0, 0, 0], failed: 0 }
   t.hasStrict(tally?.sites.get('shop')?.counts, expected)
   t.hasStrict(tally?.pools[0]?.counts, expected)
-  t.hasStrict(tally?.pools[0]?.servers.get('a:80'), expected)
-  t.hasStrict(tally?.pools[0]?.servers.get('b:80'), { requests: 1, errors: 1, latencyMs: 1 })
+  t.hasStrict(tally?.pools[0]?.backends.get('a:80'), expected)
+  t.hasStrict(tally?.pools[0]?.backends.get('b:80'), { requests: 1, errors: 1, latencyMs: 1 })
 })
 
 t.test('steps get longer with age, and end after an hour', async t => {

@@ -4,7 +4,7 @@
 import t from 'tap'
 import type { Outcome } from '../../../src/sites/traffic/collect/by-path-tally.ts'
 import { SETTLED } from '../compiler/reports.ts'
-import { A, B, catalogWith, countsOf, FakeGateway, serverOf, tallyOf } from './fixtures.ts'
+import { A, B, backendOf, catalogWith, countsOf, FakeGateway, tallyOf } from './fixtures.ts'
 
 const SHOP = 'shop.example'
 const API = 'api.example'
@@ -24,7 +24,7 @@ function gatewayWith(hasCache = false): FakeGateway {
   const gateway = new FakeGateway()
   const site = { connectionShare: 95, hasCache }
   const parts = Object.entries({ [SHOP]: A, [API]: B, [BLOG]: C }).map(([name, address]) =>
-    catalogWith([name], { site, pool: { servers: [serverOf(address)] } }),
+    catalogWith([name], { site, pool: { backends: [backendOf(address)] } }),
   )
   gateway.catalog = {
     sites: new Map(parts.flatMap(({ sites }) => [...sites])),
@@ -62,13 +62,13 @@ t.test('visitors who give up, until the site responds or is changed', async t =>
   t.strictSame(await gateway.after(10), [], 'it has responded lately')
   await gateway.after(10)
   t.equal((await gateway.after(10)).length, 1)
-  gateway.catalog = catalogWith([SHOP], { pool: { servers: [serverOf(C)] } })
+  gateway.catalog = catalogWith([SHOP], { pool: { backends: [backendOf(C)] } })
   t.strictSame(await gateway.after(1), [], 'it has another backend')
 })
 
 t.test('abandoned long polls are no outage, and a real one lasts without visitors', async t => {
   const checked = gatewayWith()
-  const pool = { checksPath: true, servers: [serverOf(A, { healthy: true })] }
+  const pool = { checksPath: true, backends: [backendOf(A, { healthy: true })] }
   checked.catalog = catalogWith([SHOP], { pool })
   visit(checked, 'abandoned', 6, 3_000)
   t.strictSame(await checked.after(30), [], 'the check of a path passes')

@@ -46,7 +46,7 @@ function logsOf(t: Test) {
   return { directory, log, rotated, time, counted, append, write, rotate }
 }
 
-t.test('attempts count for their servers, and a request once for its pool', async t => {
+t.test('attempts count for their backends, and a request once for its pool', async t => {
   const { counted, write } = logsOf(t)
   const one = { pool: 'web', server: 'a:80', upstreamStatus: '200', header: '0.003' }
   await write(

@@ -50,9 +50,9 @@ export class Counted {
         for (const [text, count] of [...refusals, ...paths, ...addresses])
           this.texts.set(`${name} ${text}`, (this.texts.get(`${name} ${text}`) ?? 0) + count)
       }
-      for (const { pool, side, counts, servers } of pools) {
+      for (const { pool, side, counts, backends } of pools) {
         this.#add(`${pool}>${side}`, counts)
-        for (const [address, own] of servers) this.#add(`${pool}>${side} ${address}`, own)
+        for (const [address, own] of backends) this.#add(`${pool}>${side} ${address}`, own)
       }
     }
     this.gaps.push(...gaps)

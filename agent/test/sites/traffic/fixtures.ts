@@ -17,10 +17,10 @@ import { Monitor } from '../../../src/sites/traffic/health/monitor.ts'
 import type { NginxVerdict } from '../../../src/sites/traffic/health/nginx-watch.ts'
 import { toHistoryEntries, toRankingsEntries } from '../../../src/sites/traffic/intake.ts'
 import { Store } from '../../../src/sites/traffic/last-week/store.ts'
+import { Totals } from '../../../src/sites/traffic/metrics.ts'
 import { RequestSample } from '../../../src/sites/traffic/request-sample.ts'
 import { RecentLines } from '../../../src/sites/traffic/requests/recent.ts'
 import { StreamClients } from '../../../src/sites/traffic/stream-clients.ts'
-import { Totals } from '../../../src/sites/traffic/totals.ts'
 import type { WorkerUsage } from '../../../src/types/gateways/capacity-schema.ts'
 import type { GatewayReport } from '../../../src/types/gateways/rules-status.ts'
 import { type Fields, line, talliesOf } from './lines.ts'
@@ -49,13 +49,13 @@ export function countsOf(requests: number, status = 200, ms = 5): Counts {
 export interface Visit {
   readonly site?: string
   readonly pool?: string
-  readonly servers?: readonly string[]
+  readonly backends?: readonly string[]
   readonly path?: string
   readonly refusal?: string
 }
 
 export function tallyOf(second: number, counts: Counts, visit: Visit = {}): Tally {
-  const { site = 'shop.example', pool = site, servers = [A], path = '/', refusal } = visit
+  const { site = 'shop.example', pool = site, backends = [A], path = '/', refusal } = visit
   const own = {
     counts,
     refusals: new Map(refusal === undefined ? [] : [[refusal, counts.requests]]),
@@ -63,17 +63,17 @@ export function tallyOf(second: number, counts: Counts, visit: Visit = {}): Tall
     addresses: [['203.0.113.9', counts.requests] as const],
     outcomes: new Map(),
   }
-  const attempts = new Map(servers.map(server => [server, counts]))
-  const pools = refusal === undefined ? [{ pool, side: pool, counts, servers: attempts }] : []
+  const attempts = new Map(backends.map(server => [server, counts]))
+  const pools = refusal === undefined ? [{ pool, side: pool, counts, backends: attempts }] : []
   return { second, sites: new Map([[site, own]]), pools }
 }
 
-export function serverOf(address: string, more: Partial<KnownBackend> = {}): KnownBackend {
+export function backendOf(address: string, more: Partial<KnownBackend> = {}): KnownBackend {
   const plain = { state: 'up', backup: false, share: 0.5, healthy: null } as const
   return { name: address, address, ...plain, detail: 'not checked', ...more }
 }
 
-/** Each site has a pool of its name, with the servers A and B. */
+/** Each site has a pool of its name, with the backends A and B. */
 export function catalogWith(
   names: readonly string[],
   changes: { readonly site?: Partial<KnownSite>; readonly pool?: Partial<KnownPool> } = {},
@@ -90,8 +90,8 @@ export function catalogWith(
     }
   }
   const pool = (name: string): KnownPool => {
-    const servers = [serverOf(A), serverOf(B)]
-    return { isOff: false, servers, canary: null, sites: [name], owner: name, ...changes.pool }
+    const backends = [backendOf(A), backendOf(B)]
+    return { isOff: false, backends, canary: null, sites: [name], owner: name, ...changes.pool }
   }
   return {
     sites: new Map(names.map(name => [name, site(name)])),
@@ -105,7 +105,7 @@ export class FakeGateway {
   nginx: NginxVerdict = { state: 'up', cause: '' }
   rules: GatewayReport | null = null
   usage: WorkerUsage | undefined
-  serversAccept = false
+  backendsAccept = false
   refusal = 'connection refused'
   /** Whether the backends respond to a request for `/`; null: they cannot be asked. */
   startPage: boolean | null = null
@@ -122,7 +122,7 @@ export class FakeGateway {
   }
   readonly byPath = new ByPath(this.#clock)
   readonly recent = new RecentLines(this.#clock)
-  readonly observations = new Observations('node0', this.#clock)
+  readonly observations = new Observations(this.#clock)
   /** The probes that each planner wants. */
   readonly #planned = new Map<object, ReadonlyMap<string, Probe>>()
 
@@ -146,7 +146,7 @@ export class FakeGateway {
             return setProbes
           },
         },
-        connect: async () => ({ passed: this.serversAccept, detail: this.refusal }),
+        connect: async () => ({ passed: this.backendsAccept, detail: this.refusal }),
         askStartPage: async ({ pool }) =>
           this.startStatuses[pool] ?? (this.startPage === null ? null : this.startPage ? 200 : 500),
       },

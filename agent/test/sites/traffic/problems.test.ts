@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import t from 'tap'
-import { statusFields } from '../../../src/sites/model/gateways/report-fields.ts'
+import { statusFields } from '../../../src/sites/model/gateways/state.ts'
 import {
   NginxWatch,
   type NginxWatchOptions,
@@ -13,14 +13,14 @@ import {
 import { condition } from '../../../src/types/gateways/reasons.ts'
 import { temporaryDirectory } from '../../whole-cluster/harness.ts'
 import { SETTLED } from '../compiler/reports.ts'
-import { A, B, catalogWith, countsOf, FakeGateway, serverOf } from './fixtures.ts'
+import { A, B, backendOf, catalogWith, countsOf, FakeGateway } from './fixtures.ts'
 
 const SHOP = ['shop.example']
 const DEAD = { healthy: false, detail: 'connection refused' }
 
 t.test("a stray 500, a scanner's 404s and refusals are no problem", async t => {
   const gateway = new FakeGateway()
-  gateway.count(countsOf(2, 500), { servers: [A, B] })
+  gateway.count(countsOf(2, 500), { backends: [A, B] })
   t.strictSame(await gateway.after(1), [])
   gateway.count(countsOf(5_000, 404))
   gateway.count(countsOf(20, 500))
@@ -48,16 +48,16 @@ t.test('errors of a site end only with evidence of recovery', async t => {
   t.strictSame(await gateway.after(1), [], 'a change of the site')
   gateway.count(countsOf(5, 502))
   t.match(await gateway.after(1), [/SiteErrors/])
-  gateway.serversAccept = true
+  gateway.backendsAccept = true
   t.strictSame(await gateway.after(61), [], 'a backend that accepts connections again')
-  gateway.count(countsOf(500, 502), { servers: [A, B] }, gateway.second - 600)
+  gateway.count(countsOf(500, 502), { backends: [A, B] }, gateway.second - 600)
   t.strictSame(await gateway.after(1), [], 'what happened while the agent was down is over')
 })
 
 t.test('a backend that hangs after a few visitors stays down without them', async t => {
   const gateway = new FakeGateway()
-  Object.assign(gateway, { serversAccept: true, startPage: false })
-  gateway.count(countsOf(3, 502), { servers: [A, B] })
+  Object.assign(gateway, { backendsAccept: true, startPage: false })
+  gateway.count(countsOf(3, 502), { backends: [A, B] })
   for (let round = 0; round < 3; round++) t.match(await gateway.after(100), [/PoolDown/])
   gateway.startPage = true
   t.strictSame(await gateway.after(1), [])
@@ -67,17 +67,17 @@ t.test('a pool without checks is down until a server is back, also without visit
   const gateway = new FakeGateway()
   gateway.count(countsOf(3, 502))
   t.strictSame(await gateway.after(1), [], 'one of two')
-  gateway.count(countsOf(1, 502), { servers: [B] })
+  gateway.count(countsOf(1, 502), { backends: [B] })
   for (let minute = 0; minute < 3; minute++)
     t.match(await gateway.after(59), [/PoolDown: .* fail on node0: .*:81 \(connection refused\)/])
-  gateway.serversAccept = true
+  gateway.backendsAccept = true
   t.strictSame(await gateway.after(2), [])
 })
 
 t.test('backends that answer errors are down until their start page works', async t => {
   const gateway = new FakeGateway()
   gateway.startPage = false
-  gateway.count(countsOf(5, 500), { servers: [A, B] })
+  gateway.count(countsOf(5, 500), { backends: [A, B] })
   for (let round = 0; round < 3; round++) t.match(await gateway.after(100), [/PoolDown/])
   t.hasStrict(gateway.monitor.faults.siteFaults, [{ site: SHOP[0], isDown: true }])
   gateway.startPage = true
@@ -162,10 +162,10 @@ t.test('403 and 404 that are no outage', async t => {
 
 t.test('a gateway that cannot reach healthy backends points to the network', async t => {
   const gateway = new FakeGateway()
-  const servers = [A, B].map(address => serverOf(address, { healthy: true }))
-  gateway.catalog = catalogWith(SHOP, { pool: { servers } })
+  const backends = [A, B].map(address => backendOf(address, { healthy: true }))
+  gateway.catalog = catalogWith(SHOP, { pool: { backends } })
   gateway.refusal = 'no response in 2000 ms'
-  gateway.count(countsOf(5, 502), { servers: [A, B] })
+  gateway.count(countsOf(5, 502), { backends: [A, B] })
   t.match(await gateway.after(1), [/PoolDown/, /SiteErrors/])
   for (const { remedy } of gateway.monitor.problems)
     t.match(remedy, /^Check the firewalls and routes between node0 and the backends/)
@@ -177,8 +177,8 @@ t.test('a gateway that cannot reach healthy backends points to the network', asy
 t.test('a quiet site is asked when another one fails on its backend', async t => {
   const gateway = new FakeGateway()
   const names = ['shop.example', 'blog.example', 'fine.example']
-  gateway.catalog = catalogWith(names, { pool: { servers: [serverOf(A)] } })
-  Object.assign(gateway, { serversAccept: true, startPage: false })
+  gateway.catalog = catalogWith(names, { pool: { backends: [backendOf(A)] } })
+  Object.assign(gateway, { backendsAccept: true, startPage: false })
   gateway.startStatuses = { 'fine.example': 200 }
   const down = () => gateway.monitor.faults.siteFaults?.map(({ site, isDown }) => isDown && site)
   await gateway.visit(6, { ...answered(499), time: '5.000', header: '-', upstreamStatus: '-' })
@@ -193,23 +193,23 @@ t.test("a gateway's own verdict on a local backend replaces the stored one", asy
   const gateway = new FakeGateway()
   gateway.setVerdict(DEAD)
   t.match(await gateway.after(600), [/PoolDown: .*\(connection refused\) on node0$/])
-  gateway.catalog = catalogWith(SHOP, { pool: { servers: [serverOf(A, DEAD)] } })
+  gateway.catalog = catalogWith(SHOP, { pool: { backends: [backendOf(A, DEAD)] } })
   gateway.setVerdict({ healthy: true, detail: 'connected' })
   t.strictSame([await gateway.after(1), gateway.monitor.faults], [[], {}])
 })
 
 t.test('the stored state of a pool', async t => {
-  const dead = { servers: [serverOf(A, DEAD), serverOf(B, { state: 'drain' })] }
-  const drained = { servers: [serverOf(A, { state: 'drain' })] }
+  const dead = { backends: [backendOf(A, DEAD), backendOf(B, { state: 'drain' })] }
+  const drained = { backends: [backendOf(A, { state: 'drain' })] }
   for (const [name, changes, expected] of [
     ['all checks fail', { pool: dead }, /:81 \(connection refused\)$/],
     ['also without a site', { pool: { ...dead, sites: [] } }, /PoolDown/],
-    ['one awaits its check', { pool: { servers: [serverOf(A, DEAD), serverOf(B)] } }, /^$/],
+    ['one awaits its check', { pool: { backends: [backendOf(A, DEAD), backendOf(B)] } }, /^$/],
     ['in maintenance', { pool: dead, site: { isClosed: true } }, /^$/],
     ['switched off', { pool: { ...dead, isOff: true } }, /^$/],
     ['drained, and in use', { pool: drained }, /all are drained or down$/],
     ['drained, and not in use', { pool: { ...drained, sites: [] } }, /^$/],
-    ['empty', { pool: { servers: [] } }, /the pool is empty$/],
+    ['empty', { pool: { backends: [] } }, /the pool is empty$/],
   ] as const) {
     const gateway = new FakeGateway()
     gateway.catalog = catalogWith(SHOP, changes)
@@ -238,14 +238,19 @@ t.test('sites that a gateway does not serve, and its nginx', async t => {
 t.test('the signs of nginx', async t => {
   const socket = join(temporaryDirectory(t), 's')
   const stateOf = async (signs: Partial<NginxWatchOptions>) => {
-    const none = { socket: null, gateway: null, edgeState: () => null, hasMaster: () => null }
+    const none = {
+      socket: null,
+      gateway: null,
+      memoryReadsState: () => null,
+      hasMaster: () => null,
+    }
     return (await new NginxWatch({ ...none, ...signs }).checkState()).state
   }
   t.equal(await stateOf({}), 'unknown', 'a host that is meant to have none')
   t.equal(await stateOf({ socket }), 'down')
   t.equal(await stateOf({ socket, hasMaster: () => true }), 'up', 'without shared memory')
-  t.equal(await stateOf({ edgeState: () => 'stuck', hasMaster: () => true }), 'stuck')
-  t.equal(await stateOf({ edgeState: () => 'following', hasMaster: () => false }), 'down')
+  t.equal(await stateOf({ memoryReadsState: () => 'stuck', hasMaster: () => true }), 'stuck')
+  t.equal(await stateOf({ memoryReadsState: () => 'following', hasMaster: () => false }), 'down')
   const server = createServer(connection => connection.resume())
   await once(server.listen(socket), 'listening')
   t.teardown(() => server.close())

@@ -230,7 +230,7 @@ t.test('a failed connection has the cause that a check found at its time', async
     await own.probe()
   }
   t.equal(await failAfter(1), 'cannot connect: no route to the host')
-  own.serversAccept = true
+  own.backendsAccept = true
   t.equal(await failAfter(60), 'TLS handshake failed, or the backend was restarting')
   t.equal((await causes())[0], refused, 'it stays after the backend is back')
 

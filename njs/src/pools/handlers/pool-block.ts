@@ -4,7 +4,7 @@ import { tableRow } from '../../rules/table.ts'
 import { type Attempt, poolRow } from '../pool.ts'
 
 /**
- * The upstream block with all servers of the attempt's pool, while it has exactly those that get requests now. Only nginx
+ * The upstream block with all backends of the attempt's pool, while it has exactly those that get requests now. Only nginx
  * knows their connections, and only it can repeat a gRPC call. agent/src/sites/pools/native-backends.ts writes the rows.
  */
 export default function (r: NginxHTTPRequest, attempt: Attempt, mark: string): string | undefined {

@@ -9,7 +9,7 @@ import setCookie from './pool-cookie.ts'
 import otherServer from './pool-server.ts'
 
 /**
- * Chooses a server of the pool `$raft_pool`, or leaves that to the pool's upstream block.
+ * Chooses a backend of the pool `$raft_pool`, or leaves that to the pool's upstream block.
  * @param isLate the rewrite phase is over
  * @returns the new `$raft_chosen`
  */
@@ -70,7 +70,7 @@ function firstAttempt(r: PoolRequest, home: string, isTakenOver: boolean): Attem
   }
 }
 
-/** Weighted round robin over all workers, unless the pool wants more. It must have servers. */
+/** Weighted round robin over all workers, unless the pool wants more. It must have backends. */
 function firstServer(r: PoolRequest, name: string, pool: PoolRow): string {
   if (pool.ids || pool.ramp) {
     const chosen = otherServer(r, name, pool, [])

@@ -6,8 +6,8 @@ declare const njsCrypto: {
 }
 
 /**
- * Weighted rendezvous hashing: each server draws a score for the key, and the highest wins. A score does not depend on
- * the other servers, so only the keys of a server that comes or goes move.
+ * Weighted rendezvous hashing: each backend draws a score for the key, and the highest wins. A score does not depend on
+ * the other backends, so only the keys of a backend that comes or goes move.
  */
 export default function (key: Buffer, group: BackendGroup): string {
   const hash = numberOf(njsCrypto.createHash('sha256').update(key).digest('hex'))

@@ -1,4 +1,4 @@
-/** The `Host` header for the server: `$host`, with the port that the client has named. */
+/** The `Host` header for the backend: `$host`, with the port that the client has named. */
 export default function (r: NginxHTTPRequest): string {
   const variables = r.variables
   const host = variables.host as string

@@ -15,9 +15,9 @@ import hasWholeBody from './whole-body.inner.ts'
 
 interface Failure {
   readonly status: '502' | '504'
-  /** whether the server may have seen the request */
+  /** whether the backend may have seen the request */
   readonly wasSent: boolean
-  /** the status is the server's own, and `proxy_intercept_errors` is on */
+  /** the status is the backend's own, and `proxy_intercept_errors` is on */
   readonly hasResponded: boolean
 }
 
@@ -115,7 +115,7 @@ function failedAttempt(r: NginxHTTPRequest): Attempt | null {
   }
 }
 
-/** The operator's upstream block avoids the server that has failed, if it has another. */
+/** The operator's upstream block avoids the backend that has failed, if it has another. */
 function fallbackAgain(r: NginxHTTPRequest, failed: Attempt, failure: Failure): Attempt | null {
   const addresses = (r.variables.upstream_addr || '').split(/, | : /)
   const isRepeated =
@@ -157,7 +157,7 @@ function nextAttempt(r: NginxHTTPRequest, failed: Attempt, failure: Failure): At
   const isLast = tried.length === ATTEMPTS_MAX - 1
   const others = (isLast ? [failed.home, failed.pool] : [failed.pool, failed.home]).map(otherIn)
   const other = others.find(attempt => attempt.server !== '')
-  // The server may just have closed a keepalive connection. That matters unless the other one is as good.
+  // The backend may just have closed a keepalive connection. That matters unless the other one is as good.
   const mayBeClosed = failure.wasSent && failure.status === '502' && tried.length === 1
   const own = poolRow(rows, failed.pool)
   const isAsGood = other?.pool === failed.pool && !own?.ids && own?.servers.includes(other.server)

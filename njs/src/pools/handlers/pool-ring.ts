@@ -2,7 +2,7 @@ import type { BackendGroup } from '../../../../agent/src/types/njs-types.ts'
 
 const POINT_DIGITS = 8
 const ENTRY_DIGITS = 10
-/** So many points in a row may belong to servers that cannot take the request. */
+/** So many points in a row may belong to backends that cannot take the request. */
 const SKIPPED_MAX = 1000
 /** CRC-32 of each half of a byte. */
 const CRC_TABLE = [
@@ -11,8 +11,8 @@ const CRC_TABLE = [
 ]
 
 /**
- * Chooses as nginx's `hash KEY consistent` does: the server of the first point at or after the key's checksum.
- * @param ring of the servers in `pool`: see agent/src/sites/pools/ring.ts
+ * Chooses as nginx's `hash KEY consistent` does: the backend of the first point at or after the key's checksum.
+ * @param ring of the backends in `pool`: see agent/src/sites/pools/ring.ts
  * @param group those that may take the request. One that starts slowly has a part of its weight, and so of its points
  * @returns empty if it finds none
  */

@@ -6,15 +6,15 @@ import keyOf from './hash-key.inner.ts'
 import hashedServer from './pool-hash.inner.ts'
 import serverOnRing from './pool-ring.ts'
 
-/** A request has few attempts, so its later ones avoid a server that has failed for longer. */
+/** A request has few attempts, so its later ones avoid a backend that has failed for longer. */
 const SUSPECT_MS = 600000
 /** The fractions of its multiples are spread evenly. */
 const GOLDEN_SECTION = 0.6180339887
-/** The part of its weight with which a server begins a slow start. */
+/** The part of its weight with which a backend begins a slow start. */
 const FIRST_PART = 0.01
 
 /**
- * Chooses a server where plain turns will not do: by cookie or hash, during a slow start, and after a failure.
+ * Chooses a backend where plain turns will not do: by cookie or hash, during a slow start, and after a failure.
  * @returns empty if all were tried
  */
 export default function (
@@ -26,12 +26,12 @@ export default function (
   const balance = pool.balance || {}
   const id = balance.cookie && r.variables[`cookie_${balance.cookie}`]
   const key = balance.hash ? keyOf(r, balance.hash) : null
-  // One slow response must not take all visitors away from their server.
+  // One slow response must not take all visitors away from their backend.
   const mark = id || key ? 'unreached' : 'failed'
   const group = candidates(pool, tried, mark)
   const kept = id && group.servers[(group.ids as string[]).indexOf(id)]
   if (kept) return kept
-  // The ring has only the pool's own servers, and not its backups.
+  // The ring has only the pool's own backends, and not its backups.
   const isOnRing = key && pool.ring && pool.servers.indexOf(group.servers[0] as string) >= 0
   const ring = isOnRing && rowsOf(r, 'pool')(`ring ${name}`)
   if (key) return (ring && serverOnRing(key, ring, pool, group)) || hashedServer(key, group)
@@ -42,11 +42,11 @@ export default function (
   return serverAt(from.servers, from.weights, fraction * from.weights.reduce((a, b) => a + b, 0))
 }
 
-/** The best group's servers that were not tried, if possible those that have not failed lately. */
+/** The best group's backends that were not tried, if possible those that have not failed lately. */
 function candidates(pool: PoolRow, tried: readonly string[], mark: Mark): BackendGroup {
   const own = pool.ramp ? ramped(pool) : pool
   const backups = (pool.backups || []) as BackendGroup[]
-  // Otherwise three dead servers would use up the attempts.
+  // Otherwise three dead backends would use up the attempts.
   const isLastChance =
     tried.length === ATTEMPTS_MAX - 1 && tried.every(server => pool.servers.indexOf(server) >= 0)
   const groups = isLastChance ? backups.concat(own) : [own].concat(backups)

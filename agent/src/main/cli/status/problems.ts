@@ -6,12 +6,12 @@
  * the problems and finds their root causes.
  */
 
-import { notReadyReasonOf } from '../../../sites/model/gateways/report-fields.ts'
 import {
   alertOf,
   hasProblem,
   hasReason,
   mainCondition,
+  notReadyReasonOf,
 } from '../../../sites/model/gateways/state.ts'
 import { affectedText, listProblems, rootCauses } from '../../../sites/model/problems.ts'
 import { type EdgeFleet, problemsByTrouble } from '../../../sites/status/commands.ts'

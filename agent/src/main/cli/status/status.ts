@@ -1,6 +1,6 @@
 /**
- * Implements `raft-nginx status`. It fetches the status of every member and a summary of the edges
- * (gateways that are not Raft members), and prints them (status-text.ts). `status NAME` prints the
+ * Implements `raft-nginx status`. It fetches the status of every member and a summary of the edges,
+ * and prints them (status-text.ts). `status NAME` prints the
  * details of one edge instead.
  */
 import { Client } from '../../../cli/client.ts'
@@ -13,12 +13,16 @@ import { addClusterCommands } from '../../../cluster/members/commands.ts'
 import { isEdge } from '../../../platform/settings/tree.ts'
 import { type EdgeFleet, edgeDetailLines } from '../../../sites/status/commands.ts'
 import { type Tolerance, toleranceOf } from '../../../types/tolerance.ts'
-import { fetchEdge, fetchEdges, readinessIfRefused } from './edge-status.ts'
 import { problemLines, statusProblems } from './problems.ts'
-import { refusedClientLines } from './refused-clients.ts'
-import { statusText } from './status-text.ts'
-import { type MemberStatus, type Status, withoutStaleFields } from './statuses.ts'
-import { stricterPathLines } from './stricter-paths.ts'
+import { refusedClientLines, statusText, stricterPathLines } from './status-text.ts'
+import {
+  fetchEdge,
+  fetchEdges,
+  type MemberStatus,
+  readinessIfRefused,
+  type Status,
+  withoutStaleFields,
+} from './statuses.ts'
 
 /** Adds `status`, and after it the store's commands for the cluster. */
 export function addStatusSection(program: Command): void {
@@ -40,12 +44,9 @@ async function status(
 ): Promise<void> {
   // On a host with an agent, ask that agent. On other hosts, ask the command's endpoints.
   const local = config === undefined ? context.installed : requireConfig(config)
-  const { token, timeoutMs } = context.client
-  const endpoints =
-    local === null
-      ? context.client.endpoints
-      : [parseEndpoint(localAddress(local.server.listen), token)]
-  const client = new Client({ endpoints, timeoutMs })
+  const { token, timeoutMs, endpoints } = context.client
+  const own = local && parseEndpoint(localAddress(local.server.listen), token)
+  const client = new Client({ endpoints: own ? [own] : endpoints, timeoutMs })
 
   if (edge !== undefined) {
     const detail = await fetchEdge(client, local, edge)
@@ -85,14 +86,12 @@ function printStatus(
   const leader = first.leader.id === '' ? null : first.leader.id
   const tolerance = toleranceNow(first, nodes)
   const problems = statusProblems(first, nodes, edges)
+  const json = { asked: first.me.id, leader, nodes, tolerance, problems, ...(edges && { edges }) }
+  const text = statusText({ first, nodes, edges, tolerance, problems: problemLines(problems) })
   printResult(
     context,
-    { asked: first.me.id, leader, nodes, tolerance, problems, ...(edges && { edges }) },
-    [
-      statusText({ first, nodes, edges, tolerance, problems: problemLines(problems) }),
-      ...refusedClientLines(nodes),
-      ...stricterPathLines(nodes),
-    ].join('\n'),
+    json,
+    [text, ...refusedClientLines(nodes), ...stricterPathLines(nodes)].join('\n'),
   )
 }
 
@@ -104,8 +103,6 @@ function toleranceNow({ members, takeover }: Status, nodes: readonly MemberStatu
   const voters = nodes.filter(({ id }) =>
     members.some(member => member.id === id && member.role === 'voter'),
   )
-  return toleranceOf(
-    voters,
-    nodes.some(({ status }) => status?.leader.id),
-  )
+  const hasLeader = nodes.some(({ status }) => status?.leader.id)
+  return toleranceOf(voters, hasLeader)
 }

@@ -6,7 +6,7 @@
 
 import { condition } from '../../../types/gateways/reasons.ts'
 import type { SiteProblem } from '../../../types/gateways/rules-status.ts'
-import { siteProblemFields } from '../../model/gateways/report-fields.ts'
+import { siteProblemFields } from '../../model/gateways/state.ts'
 import type { SiteTls } from '../../model/sites/certificate.ts'
 import { siteDigest } from '../compiled/messages.ts'
 import type { RunningGeneration } from '../compiled/source.ts'

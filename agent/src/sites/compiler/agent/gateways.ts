@@ -34,7 +34,7 @@ import {
   type MemberRules,
   memberRules,
 } from '../../model/gateways/report.ts'
-import { failureFields } from '../../model/gateways/report-fields.ts'
+import { failureFields } from '../../model/gateways/state.ts'
 import { FINDINGS_PATH, type MemberFindings, memberFindings } from '../../model/rules/findings.ts'
 import type { OwnServer } from '../operator/own-servers.ts'
 import type { StreamChances } from '../operator/stream-ports.ts'

@@ -20,8 +20,7 @@
 import { type Condition, condition, isReason } from '../../../types/gateways/reasons.ts'
 import type { GatewayReport } from '../../../types/gateways/rules-status.ts'
 import type { RulesState } from '../../model/gateways/report.ts'
-import { statusFields } from '../../model/gateways/report-fields.ts'
-import { hasApplied, hasReason } from '../../model/gateways/state.ts'
+import { hasApplied, hasReason, statusFields } from '../../model/gateways/state.ts'
 import { BLOCKED_MS } from '../process/blocked.ts'
 import type { GatewayState } from './service.ts'
 

@@ -26,7 +26,7 @@ import {
 } from '../../../types/gateways/reasons.ts'
 import type { GatewayRules } from '../../../types/gateways/rules-status.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
-import { conditionsOf } from '../../model/gateways/report-fields.ts'
+import { conditionsOf } from '../../model/gateways/state.ts'
 import { isStreamKey, poolOfKey } from '../../model/pools/route.ts'
 import { poolsWithNewTransport, transportsIn } from '../../model/sites/transports.ts'
 import type { PartSource } from '../generation-part.ts'

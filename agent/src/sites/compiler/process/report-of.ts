@@ -2,7 +2,7 @@
 
 import type { LinkPaths } from '../../../nginx/mirrored-test.ts'
 import { type Condition, condition } from '../../../types/gateways/reasons.ts'
-import { statusFields } from '../../model/gateways/report-fields.ts'
+import { statusFields } from '../../model/gateways/state.ts'
 import { MESSAGE_CHARS_MAX, type Report, type RunningPart } from '../protocol.ts'
 import type { Built } from './builder.ts'
 import type { Configuration } from './configuration.ts'

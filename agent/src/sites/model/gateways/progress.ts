@@ -15,11 +15,14 @@ import type { MemberRules } from './report.ts'
 import {
   conditionsOf,
   failureOf,
+  hasApplied,
+  hasReason,
+  mainCondition,
+  obstacleOf,
   reloadedIndex,
   type SiteCondition,
   siteConditionOf,
-} from './report-fields.ts'
-import { hasApplied, hasReason, mainCondition, obstacleOf } from './state.ts'
+} from './state.ts'
 
 /** What a gateway must have reached. */
 export interface Target {

@@ -2,7 +2,7 @@
 
 import { z } from 'zod'
 import type { Json } from '../../../lib/pure/json-type.ts'
-import { reasonCode } from '../../../types/gateways/reason-code.ts'
+import { reasonCode } from '../../../types/gateways/condition-schema.ts'
 import { gatewayReport } from '../../../types/gateways/rules-status.ts'
 
 export const GATEWAYS_PATH = '/v1/rules/gateways'

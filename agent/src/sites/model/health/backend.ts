@@ -19,10 +19,6 @@ export type Source = 'stored' | 'check' | 'requests' | 'connect' | 'page'
 
 /** The latest result of one source about one backend. */
 export interface Observation {
-  /** The backend, as `POOL ADDRESS`. */
-  readonly subject: string
-  /** The node that has made the observation. */
-  readonly gateway: string
   readonly source: Source
   readonly ok: boolean
   /** The result as text for operators, such as `status 200` or `connection refused`. */
@@ -36,8 +32,6 @@ export interface Observation {
   /** For `page`: the status of the response, or 0 if there was none. */
   readonly status?: number
 }
-
-type Evidence = Omit<Observation, 'subject' | 'gateway' | 'at'>
 
 /** A backend as the status of its pool lists it. `healthy` is null without a stored verdict. */
 export interface ListedBackend {
@@ -86,7 +80,7 @@ export function subjectOf(pool: string, address: string | null): string {
  * @param listed has the cluster's stored verdict
  */
 export function backendHealth(
-  observations: readonly Evidence[],
+  observations: readonly Observation[],
   { healthy, detail = '' }: ListedBackend = { healthy: null },
 ): BackendHealth {
   const stored =
@@ -108,9 +102,9 @@ export function backendHealth(
 }
 
 function requestFailure(
-  requests: Evidence | undefined,
-  connect: Evidence | undefined,
-  page: Evidence | undefined,
+  requests: Observation | undefined,
+  connect: Observation | undefined,
+  page: Observation | undefined,
 ): RequestFailure | null {
   if (requests?.ok !== false) return null
   const { attempts = 0, unanswered = 0 } = requests

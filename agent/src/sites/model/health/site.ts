@@ -92,7 +92,7 @@ export function siteHealth(facts: SiteFacts): SiteHealth {
 export function unobservedBackends({ pools }: Pick<SiteStatus, 'pools'>): string[] {
   return pools
     .flatMap(({ servers }) => servers)
-    .filter(server => server.state === 'up' && isUnobserved(server))
+    .filter(backend => backend.state === 'up' && isUnobserved(backend))
     .map(({ address }) => address)
 }
 

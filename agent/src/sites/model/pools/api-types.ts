@@ -33,7 +33,7 @@ export const TTL_MS = z.int().min(2_000).max(3_600_000)
 const ADDRESS = z.string().max(300).describe('HOST:PORT or unix:/PATH')
 const count = z.int().min(0)
 
-const serverStatus = z.strictObject({
+const backendStatus = z.strictObject({
   name: z.string().describe('As the pool lists it. Commands and routes take this name.'),
   address: z
     .string()
@@ -60,7 +60,7 @@ const poolStatus = z
     check: z.string().nullable().describe('The path of its health check, or tcp.'),
     checker: z.string().nullable().describe('The member that checks, or "edges of GROUP".'),
     canary: z.strictObject({ to: z.string(), percent: z.number(), summary: z.string() }).nullable(),
-    servers: z.array(serverStatus),
+    servers: z.array(backendStatus),
     isInUse: z
       .boolean()
       .optional()
@@ -101,7 +101,7 @@ export const requestsQuestion = z.strictObject({
   index: count.optional().describe('Only between agents: reply for the own gateway.'),
 })
 
-export const gatewayRequests = z.strictObject({
+const gatewayRequests = z.strictObject({
   node: z.string(),
   open: z
     .record(z.string(), count)
@@ -118,7 +118,7 @@ export const openRequests = z.strictObject({
     .describe('The edges that have not answered. `isDone` does not speak for them.'),
 })
 
-export type BackendStatus = Json<typeof serverStatus>
+export type BackendStatus = Json<typeof backendStatus>
 export type PoolStatus = Json<typeof poolStatus>
 export type PoolList = Json<typeof poolList>
 export type Registration = Json<typeof registration>

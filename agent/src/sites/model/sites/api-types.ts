@@ -2,7 +2,7 @@
 
 import { z } from 'zod'
 import type { Json } from '../../../lib/pure/json-type.ts'
-import { reasonCode } from '../../../types/gateways/reason-code.ts'
+import { reasonCode } from '../../../types/gateways/condition-schema.ts'
 import { finding } from '../../../types/rules/guard-schema.ts'
 import { accountBinding, siteCertificate } from './certificate.ts'
 import { type SiteSpec, siteSpec } from './site.ts'

@@ -20,7 +20,7 @@ export const STATUS_FILTER_HINT =
 const text = z.string().max(TEXT_CHARS_MAX)
 const amount = z.number().min(0).max(Number.MAX_SAFE_INTEGER)
 
-export const loggedRequest = z
+const loggedRequest = z
   .object({
     id: text.describe('Unique on its gateway.'),
     time: z
@@ -48,7 +48,7 @@ export const loggedRequest = z
 
 /** What one gateway, or a branch of edges, knows. */
 export const requestsPart = z.object({
-  isKnown: z.boolean().describe('It is a site, or a server of this name has had requests.'),
+  isKnown: z.boolean().describe('It is a site, or a server block of this name has had requests.'),
   requests: z.array(loggedRequest).max(REQUESTS_MAX).describe('The newest, in the order of time.'),
   hasMore: z.boolean().describe('The limit has left out older ones.'),
   failingPaths: z

@@ -25,7 +25,7 @@ export interface Protocol {
 }
 
 export interface Exchange {
-  readonly server: Endpoint
+  readonly endpoint: Endpoint
   /** From `deadlineIn`. */
   readonly deadline: number
   readonly tls?: ConnectionOptions | undefined
@@ -102,11 +102,11 @@ export function causeOf(error: unknown): string {
  * @throws NoResponse, or the error of the socket
  */
 export function tryConnection(
-  { server, deadline }: Exchange,
+  { endpoint, deadline }: Exchange,
   close = (socket: Socket): void => void socket.destroy(),
 ): Promise<void> {
   return new Promise((resolve, reject) => {
-    const socket = connect(server, () => resolve(close(socket)))
+    const socket = connect(endpoint, () => resolve(close(socket)))
     const cancel = atDeadline(deadline, () => socket.destroy(new NoResponse()))
     socket.on('error', reject).on('close', cancel)
   })
@@ -119,7 +119,7 @@ export function tryConnection(
  * @throws CheckFailure, NoResponse
  */
 export function exchange(
-  { server, deadline, tls }: Exchange,
+  { endpoint, deadline, tls }: Exchange,
   protocol: Protocol,
   request: Buffer,
 ): Promise<ResponseHead> {
@@ -152,7 +152,7 @@ export function exchange(
       return true
     }
 
-    const options = { ...server, onread: { buffer: READ_BUFFER, callback: read } }
+    const options = { ...endpoint, onread: { buffer: READ_BUFFER, callback: read } }
     const socket: Socket = tls ? connectByTls({ ...options, ...tls }) : connect(options)
     const cancelTimeout = atDeadline(deadline, () => close(new NoResponse()))
     socket.on('error', close).on('end', () => close(null))
@@ -169,10 +169,6 @@ function parseHead(head: string, cause: string | undefined): ResponseHead {
   const cookies = head.match(/(?<=^set-cookie:).*/gim)?.map(line => line.trim())
   const location = /^location:[ \t]*(.*)/im.exec(head)?.[1]
   const status = (/^HTTP\/\S+ +(\d{3})/.exec(head) ?? /^status:[ \t]*(\d{3})/im.exec(head))?.[1]
-  return {
-    status: Number(status ?? (location === undefined ? 200 : 302)),
-    location,
-    cookies,
-    cause,
-  }
+  const implied = location === undefined ? 200 : 302
+  return { status: Number(status ?? implied), location, cookies, cause }
 }

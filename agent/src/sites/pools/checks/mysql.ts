@@ -31,13 +31,13 @@ const silent = new Set<string>()
 
 /** Returns the function that ends a check's connection, or undefined if it can simply be closed. */
 export function mysqlFarewell(
-  server: Endpoint,
+  endpoint: Endpoint,
   { mayBeMysql = false }: SiteCheck,
 ): ((socket: Socket) => void) | undefined {
   // MySQL does not count the errors of a unix socket.
-  if (!('port' in server)) return undefined
-  const key = `${server.host} ${server.port}`
-  if (server.port !== MYSQL_PORT && (!mayBeMysql || silent.has(key))) return undefined
+  if (!('port' in endpoint)) return undefined
+  const key = `${endpoint.host} ${endpoint.port}`
+  if (endpoint.port !== MYSQL_PORT && (!mayBeMysql || silent.has(key))) return undefined
   return socket => {
     let hasGreeted = false
     socket.unref()

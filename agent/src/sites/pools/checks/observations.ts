@@ -11,32 +11,31 @@ export interface Backend {
   readonly address: string
 }
 
-export type BackendObservation = Observation & Backend
-type Result = Omit<Observation, 'subject' | 'gateway' | 'source' | 'at'> & { readonly at?: number }
+/** `subject` is the backend as `POOL ADDRESS`. */
+type Row = Observation & Backend & { readonly subject: string }
+type Result = Omit<Observation, 'source' | 'at'> & { readonly at?: number }
 
 /** The maximum number of observations from one source. Further backends are not recorded. */
 const BACKENDS_MAX = 10_000
 
 export class Observations {
-  readonly #gateway: string
   readonly #clock: Pick<Clock, 'wallMs'>
-  readonly #bySource = new Map<Source, Map<string, BackendObservation>>()
+  readonly #bySource = new Map<Source, Map<string, Row>>()
 
-  constructor(gateway: string, clock: Pick<Clock, 'wallMs'>) {
-    this.#gateway = gateway
+  constructor(clock: Pick<Clock, 'wallMs'>) {
     this.#clock = clock
   }
 
   note(source: Source, { pool, address }: Backend, result: Result): void {
     const subject = subjectOf(pool, address)
-    const rows = this.#bySource.get(source) ?? new Map<string, BackendObservation>()
+    const rows = this.#bySource.get(source) ?? new Map<string, Row>()
     this.#bySource.set(source, rows)
     if (rows.size >= BACKENDS_MAX && !rows.has(subject)) return
     const at = result.at ?? this.#clock.wallMs()
-    rows.set(subject, { ...result, subject, gateway: this.#gateway, source, at, pool, address })
+    rows.set(subject, { ...result, subject, source, at, pool, address })
   }
 
-  get(source: Source, { pool, address }: Backend): BackendObservation | undefined {
+  get(source: Source, { pool, address }: Backend): Row | undefined {
     return this.#bySource.get(source)?.get(subjectOf(pool, address))
   }
 
@@ -51,7 +50,7 @@ export class Observations {
   }
 
   /** Returns all observations from one source. */
-  from(source: Source): BackendObservation[] {
+  from(source: Source): Row[] {
     return [...(this.#bySource.get(source)?.values() ?? [])]
   }
 }

@@ -18,10 +18,10 @@ import {
   commonFields,
   withCommonOptions,
 } from '../../changes/cli/kind-commands.ts'
+import type { RuleChange } from '../../model/rules/api-types.ts'
 import type { Canary, Health, Pool } from '../schema.ts'
 import { type GuardOptions, guardSettingsForReplace, withGuardOptions } from './guards.ts'
-import { readRegistered } from './stored-pool.ts'
-import { wordingWithUndo } from './undo.ts'
+import { readRegistered, wordingWithUndo } from './stored-pool.ts'
 
 type SetOptions = CommonOptions & Partial<Pick<Canary, (typeof FIELDS)[number]>>
 
@@ -104,40 +104,32 @@ function endCanary(
   // health checks, but prints no line about that copy.
   const wording: ChangeFormatter = change =>
     change.kind === 'health' ? '' : wordingWithUndo(context)(change)
-  return updateRules(
-    context,
-    async () => {
-      const { rule: canary, index } = await existingRule<Canary>(context, 'canary', id)
-      const removal = { kind: 'canary', id, index, rule: null }
-      if (!promote) return [removal]
+  const planChanges = async (): Promise<RuleChange[]> => {
+    const { rule: canary, index } = await existingRule<Canary>(context, 'canary', id)
+    const removal = { kind: 'canary', id, index, rule: null }
+    return promote ? [removal, ...(await promotionChanges(context, id, canary))] : [removal]
+  }
+  // These guard settings let the leader refuse a promotion whose backends do not respond.
+  return updateRules(context, planChanges, wording, guardSettingsForReplace(context, options))
+}
 
-      const { rule: canaryPool } = await existingRule<Pool>(context, 'pool', canary.to)
-      // Registered backends have joined the pool by themselves, with `raft-nginx pool register`.
-      if ((await readRegistered(context, canary.to)).rule) {
-        throw failure(
-          `cannot promote the pool ${canary.to}: it has registered backends, which cannot be moved to another pool. Register them in ${id} too, and then run "raft-nginx canary remove ${id}"`,
-        )
-      }
-      if (!canaryPool.servers.some(server => server.state === 'up')) {
-        throw failure(
-          `no backend of the pool ${canary.to} is up; see "raft-nginx pool list ${canary.to}"`,
-        )
-      }
-
-      const rule = {
-        servers: canaryPool.servers,
-        ...(canaryPool.check && { check: canaryPool.check }),
-      }
-      const { rule: health } = await readRule<Health>(context, 'health', canary.to)
-      return [
-        removal,
-        // With `merge`, the pool keeps its other settings.
-        { kind: 'pool', id, merge: true, rule },
-        { kind: 'health', id, rule: health },
-      ]
-    },
-    wording,
-    // These guard settings let the leader refuse a promotion whose backends do not respond.
-    guardSettingsForReplace(context, options),
-  )
+/** Returns the changes that give the pool `id` the backends and the check of its canary. */
+async function promotionChanges(
+  context: Context,
+  id: string,
+  { to }: Canary,
+): Promise<RuleChange[]> {
+  const { servers, check } = (await existingRule<Pool>(context, 'pool', to)).rule
+  if ((await readRegistered(context, to)).rule)
+    throw failure(
+      `cannot promote the pool ${to}: it has registered backends, which cannot be moved to another pool. Register them in ${id} too, and then run "raft-nginx canary remove ${id}"`,
+    )
+  if (!servers.some(({ state }) => state === 'up'))
+    throw failure(`no backend of the pool ${to} is up; see "raft-nginx pool list ${to}"`)
+  const { rule: health } = await readRule<Health>(context, 'health', to)
+  return [
+    // With `merge`, the pool keeps its other settings.
+    { kind: 'pool', id, merge: true, rule: { servers, ...(check && { check }) } },
+    { kind: 'health', id, rule: health },
+  ]
 }

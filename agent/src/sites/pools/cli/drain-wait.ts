@@ -27,8 +27,7 @@ const POLL_MS_MAX = 1_000
  */
 const FAST_POLLING_MS = 5_000
 /**
- * How long the command waits for edges that do not respond. An edge is a node that gets the log
- * from a parent node, without being a member. The time is enough for an edge to find a new parent.
+ * How long the command waits for edges that do not respond. The time is enough for an edge to find a new parent.
  * The command does not wait longer, because a large fleet always has some edges that are offline.
  */
 const SILENT_EDGES_MS = 10_000
@@ -64,14 +63,9 @@ export function withWaitOption(command: Command): Command {
   const parse = command.parseOptions.bind(command)
   // The value of `--wait` is optional. In `--wait shop 10.0.0.8:80`, commander would take the
   // pool's name as that value. So a `--wait` that is not followed by a time gets the default time.
-  command.parseOptions = words =>
-    parse(
-      words.map((word, index) =>
-        word === '--wait' && parseMs(words[index + 1] ?? '') === null
-          ? `--wait=${WAIT_DEFAULT}`
-          : word,
-      ),
-    )
+  const withDefault = (word: string, index: number, words: string[]): string =>
+    word === '--wait' && parseMs(words[index + 1] ?? '') === null ? `--wait=${WAIT_DEFAULT}` : word
+  command.parseOptions = words => parse(words.map(withDefault))
   const text = `return when their requests have ended on all gateways, or fail after this time (default: ${WAIT_DEFAULT})`
   return command.option('--wait [time]', text, parseWait)
 }
@@ -94,11 +88,8 @@ export async function waitForDrainIfAsked(
     return parseBody(await context.client.expect(request))
   }
   const startedAt = performance.now()
-  const left = await pollUntilDrained(
-    context,
-    fetchOpenRequests,
-    AbortSignal.timeout(Math.ceil(wait)),
-  )
+  const deadline = AbortSignal.timeout(Math.ceil(wait))
+  const left = await pollUntilDrained(context, fetchOpenRequests, deadline)
   const addresses = backends.servers.join(', ')
   if (left.length > 0) {
     const title = `${addresses} gets no new requests of the pool ${backends.pool}, but after ${wait / 1000} s these are still open:`

@@ -6,8 +6,10 @@
  */
 
 import { YES_OPTION } from '../../../cli/ask.ts'
+import { answerError, jsonRequest, parseBody } from '../../../cli/client.ts'
 import type { Command } from '../../../cli/command.ts'
-import { type Context, secondsOption } from '../../../cli/context.ts'
+import type { Context } from '../../../cli/context.ts'
+import { secondsOption } from '../../../cli/context.ts'
 import { type Severities, severitiesOf } from '../../../types/rules/guards.ts'
 import type { GuardSettings } from '../../changes/cli/submit.ts'
 import {
@@ -20,7 +22,8 @@ import {
   SOME_BACKENDS_DOWN,
 } from '../../model/pools/reasons.ts'
 import { poolGuards } from '../guards.ts'
-import { probe } from './probe.ts'
+import { type BackendProbe, probeBackends } from '../probe.ts'
+import { PROBE_PATH, type SiteCheck } from '../schema.ts'
 
 /** The default of `--wait`. */
 const WAIT_MS = 10_000
@@ -49,7 +52,7 @@ export function withGuardOptions(command: Command): Command {
 /** Returns the guard settings for a command that adds, removes or drains backends. */
 export function guardSettingsForEdit(context: Context): GuardSettings {
   const forLocalPreview = poolGuards({
-    probe: (servers, check, group) => probe(context, servers, { check, group }),
+    probe: (backends, check, group) => probe(context, backends, { check, group }),
   })
   return { forLocalPreview }
 }
@@ -78,4 +81,29 @@ export function guardSettingsForReplace(
     },
     wait: { reasons: AWAITED_REASONS, ms: options.wait ?? WAIT_MS },
   }
+}
+
+/**
+ * Asks the agent to check the backends once, because the gateways may reach other networks than this host.
+ * In two cases, the command checks the backends from its
+ * own host instead:
+ * - The token is not an admin's (403).
+ * - The command is a preview, and the pool is not limited to a group of gateways.
+ */
+export async function probe(
+  context: Context,
+  backends: readonly string[],
+  { check, group }: { readonly check?: SiteCheck | undefined; readonly group?: string | undefined },
+): Promise<readonly BackendProbe[]> {
+  if (context.preview && group === undefined) return probeBackends(backends, check)
+
+  const request = jsonRequest('POST', PROBE_PATH, { servers: backends, check, group })
+  // The request is a POST, but changes nothing. `mayWrite` lets even a preview send it, and
+  // `repeatable` allows a retry.
+  const response = await context.client
+    .with({ mayWrite: true })
+    .send({ ...request, repeatable: true })
+  if (response.status === 403) return probeBackends(backends, check)
+  if (response.status !== 200) throw answerError(response)
+  return parseBody<{ servers: BackendProbe[] }>(response).servers
 }

@@ -10,16 +10,27 @@
 
 import { failure } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
+import { timeText } from '../../../lib/os/clock.ts'
 import { ruleMode } from '../../changes/cli/change-text.ts'
 import { listRules } from '../../changes/cli/list-rules.ts'
+import {
+  block,
+  comment,
+  directive,
+  entry,
+  map,
+  VOLATILE,
+} from '../../compiler/output/directives.ts'
+import { print } from '../../compiler/output/print.ts'
+import { KEEPALIVE } from '../../compiler/output/upstreams.ts'
+import { verbatim } from '../../compiler/output/values.ts'
 import type { BackendStatus } from '../../model/pools/api-types.ts'
-import { isRefusalDetail } from '../../model/pools/check-details.ts'
+import { isRefusalDetail } from '../../model/pools/details.ts'
 import { socketPathOf } from '../addresses.ts'
 import { resolvedBackends, withRegistered } from '../backends.ts'
 import { hostHeaderFor } from '../probe.ts'
 import type { Health, Pool } from '../schema.ts'
 import { backendStatuses, type PoolRules } from '../status.ts'
-import { declaredUpstreams } from './declared-upstreams.ts'
 import { listRegistered } from './stored-pool.ts'
 
 interface PoolSummary extends PoolRules {
@@ -32,29 +43,28 @@ async function readPools(context: Context, id?: string): Promise<PoolSummary[]> 
   // `hits: 'all'` counts the requests on edges too.
   const pools = await listRules(context, { kind: 'pool', id, hits: 'all' })
   const healthRules = await listRules(context, { kind: 'health', id })
+  const healths = new Map(healthRules.map(({ id, rule }) => [id, rule as Health]))
   const registered = await listRegistered(context, id)
   return pools.map(({ id: name, rule, hits }) => {
-    const health = healthRules.find(healthRule => healthRule.id === name)?.rule as
-      | Health
-      | undefined
+    const health = healths.get(name)
     return { name, pool: rule as Pool, health, registered: registered.get(name)?.rule, hits }
   })
 }
 
 export async function printPools(context: Context, name?: string): Promise<void> {
-  const summaries = await (name === undefined ? readPools(context) : existingPool(context, name))
+  const summaries = name === undefined ? await readPools(context) : [await readPool(context, name)]
   printResult(context, summaries, summaries.map(describePool).join('\n\n') || 'no pools')
 }
 
 export async function showPool(context: Context, name: string): Promise<void> {
-  const [summary] = await existingPool(context, name)
+  const summary = await readPool(context, name)
   printResult(context, summary, describePool(summary))
 }
 
-async function existingPool(context: Context, name: string): Promise<[PoolSummary]> {
+async function readPool(context: Context, name: string): Promise<PoolSummary> {
   const [summary] = await readPools(context, name)
   if (summary === undefined) throw failure(`there is no pool ${name}; see "raft-nginx pool list"`)
-  return [summary]
+  return summary
 }
 
 function describePool(summary: PoolSummary): string {
@@ -69,7 +79,7 @@ function describePool(summary: PoolSummary): string {
     pool.expires && `ends ${pool.expires}`,
     pool.reason,
   ]
-  const rows = backendStatuses(summary).map(serverRow)
+  const rows = backendStatuses(summary).map(backendRow)
   const table =
     rows.length === 0
       ? 'no backend is registered'
@@ -96,13 +106,13 @@ function hintsOf({ pool, health, registered }: PoolSummary): string[] {
   ]
 }
 
-function serverRow(server: BackendStatus): string[] {
-  const { name, address, weight, state, share, healthy, since, detail } = server
+function backendRow(backend: BackendStatus): string[] {
+  const { name, address, weight, state, share, healthy, since, detail } = backend
   const notes = [
-    server.backup && 'backup',
+    backend.backup && 'backup',
     // Only a registered backend has a lifetime. `isStarting` means that it is in slow start.
-    server.ttlMs !== null && 'registered',
-    server.isStarting && 'starting',
+    backend.ttlMs !== null && 'registered',
+    backend.isStarting && 'starting',
   ]
   const healthText = healthy ? 'healthy' : 'unhealthy'
   return [
@@ -110,17 +120,38 @@ function serverRow(server: BackendStatus): string[] {
     String(weight),
     [state, ...notes.filter(Boolean)].join(', '),
     share > 0 ? `${Math.round(100 * share)} %` : '-',
-    since === null ? detail : `${healthText} since ${since.slice(0, 19)}Z: ${detail}`,
+    since === null ? detail : `${healthText} since ${timeText(since)}: ${detail}`,
   ]
 }
 
 /** Prints an nginx `upstream` block for each address of any pool. */
 export async function printUpstreams(context: Context): Promise<void> {
   const summaries = await readPools(context)
-  const servers = summaries.flatMap(({ pool, health, registered }) =>
+  const backends = summaries.flatMap(({ pool, health, registered }) =>
     resolvedBackends(withRegistered(pool, registered), health),
   )
-  const addresses = [...new Set(servers.map(server => server.address))].sort()
+  const addresses = [...new Set(backends.map(backend => backend.address))].sort()
   const text = declaredUpstreams(addresses)
   printResult(context, { text }, text)
+}
+
+/** Returns the configuration that keeps connections to these backends alive, for an nginx without a compiler. */
+function declaredUpstreams(addresses: readonly string[]): string {
+  // `verbatim` marks a text that is written into nginx's configuration as it is.
+  const nameOf = (index: number) => verbatim(`raft_server_${index}`)
+  const statements = [
+    comment(
+      'From "raft-nginx pool upstreams", for the http level. Pools may change without this file.',
+    ),
+    ...addresses.map((address, index) =>
+      block('upstream', [nameOf(index)], [directive('server', verbatim(address)), ...KEEPALIVE]),
+    ),
+    // `$raft_pool_addr` is the address of the request's backend, and `$raft_declared` becomes the
+    // name of that backend's block.
+    map('$raft_pool_addr', 'raft_declared', [
+      VOLATILE,
+      ...addresses.map((address, index) => entry(address, nameOf(index))),
+    ]),
+  ]
+  return print(statements).trimEnd()
 }

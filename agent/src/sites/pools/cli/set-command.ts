@@ -21,8 +21,7 @@ import type { Site } from '../../model/sites/site.ts'
 import { BACKEND_SYNTAX } from '../addresses.ts'
 import type { Pool, PoolBackend } from '../schema.ts'
 import { type GuardOptions, guardSettingsForReplace } from './guards.ts'
-import { BACKUP_OPTION, parseBackends } from './stored-pool.ts'
-import { wordingWithUndo } from './undo.ts'
+import { BACKUP_OPTION, parseBackends, wordingWithUndo } from './stored-pool.ts'
 
 interface SetOptions extends CommonOptions, GuardOptions {
   /** The path of the health check, or false for `--no-check`. */
@@ -115,7 +114,7 @@ export function setPool(
         )
       }
 
-      const servers = serversFromArguments(id, words, options, old)
+      const servers = backendsFromArguments(id, words, options, old)
       const settings = {
         check: healthCheckFromOptions(options, old),
         balance: await balanceFromOptions(context, options, old),
@@ -143,21 +142,21 @@ export function setPool(
  * Returns the pool's new backends. If none are given, the pool keeps its backends. If only backups
  * are given, they replace the old backups, and the other backends stay.
  */
-function serversFromArguments(
+function backendsFromArguments(
   id: string,
   words: readonly string[],
   { backup, empty }: SetOptions,
   old: Pool | null,
 ): PoolBackend[] {
-  const oldServers = old?.servers ?? []
-  const given = parseBackends(words, backup, oldServers)
+  const oldBackends = old?.servers ?? []
+  const given = parseBackends(words, backup, oldBackends)
   if (empty && given.length > 0) throw usageError('--empty cannot be combined with backends')
   if (empty || words.length > 0) return given
   if (backup) {
     const isNamed = ({ address }: PoolBackend) => given.some(other => other.address === address)
-    return [...oldServers.filter(server => !server.backup && !isNamed(server)), ...given]
+    return [...oldBackends.filter(backend => !backend.backup && !isNamed(backend)), ...given]
   }
-  if (old !== null) return oldServers
+  if (old !== null) return oldBackends
   throw usageError(
     `the new pool ${id} needs backends: ${BACKEND_SYNTAX}. If all its backends register themselves, add --empty`,
   )

@@ -17,9 +17,9 @@ import type { Query } from '../../../platform/gather/topic.ts'
 import { type StreamChances, streamChances } from '../../compiler/operator/stream-ports.ts'
 import { BACKENDS_MAX } from '../../model/pools/api-types.ts'
 import { BACKEND_ADDRESS, isLocal } from '../addresses.ts'
+import { probeResult } from '../pool-monitor.ts'
 import { type BackendProbe, CONNECT_CHECK, ONE_OFF_CHECK_MS_MAX } from '../probe.ts'
 import { type SiteCheck, siteCheckSchema } from '../schema.ts'
-import { probeResult } from '../sighting.ts'
 import { type DirectoryState, directoryState, type ThisHost } from './this-host.ts'
 
 export const LOCAL_PATH = '/v1/pools/local'
@@ -155,15 +155,15 @@ export class EveryGateway {
    * backend that no gateway can check is left out of the result.
    */
   async probe(
-    servers: readonly string[],
+    backends: readonly string[],
     givenCheck: SiteCheck = CONNECT_CHECK,
     group?: string,
   ): Promise<BackendProbe[]> {
-    if (servers.length === 0) return []
+    if (backends.length === 0) return []
     const check = { ...givenCheck, timeoutMs: Math.min(givenCheck.timeoutMs, ONE_OFF_CHECK_MS_MAX) }
-    const replies = await this.#ask({ servers: [...servers], check, directories: [] }, group)
+    const replies = await this.#ask({ servers: [...backends], check, directories: [] }, group)
 
-    return servers.flatMap((address, index) => {
+    return backends.flatMap((address, index) => {
       const results = replies.flatMap(({ node, answer }) => {
         const result = answer.servers[index]
         return result ? [{ node, ...result }] : []
@@ -182,10 +182,8 @@ export class EveryGateway {
 
   /** Returns the state of each directory on each gateway of the group. */
   async directories(paths: readonly string[], group?: string): Promise<DirectoryStates> {
-    const replies = await this.#ask(
-      { servers: [], check: CONNECT_CHECK, directories: [...paths] },
-      group,
-    )
+    const query: LocalQuery = { servers: [], check: CONNECT_CHECK, directories: [...paths] }
+    const replies = await this.#ask(query, group)
     const statesOf = ({ directories }: LocalResponse) =>
       new Map(paths.map((path, index) => [path, directories[index] ?? null]))
     return new Map(replies.map(({ node, answer }) => [node, statesOf(answer)]))

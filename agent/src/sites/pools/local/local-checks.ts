@@ -8,11 +8,12 @@
 import type { Cancel } from '../../../lib/os/clock.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { subjectOf } from '../../model/health/backend.ts'
+import { isEnforced } from '../../model/health/closed.ts'
 import { hasHostName, isLocal } from '../addresses.ts'
-import { isPoolServing, upAddresses } from '../backend-guard.ts'
 import { withRegistered } from '../backends.ts'
 import type { Backend, Observations } from '../checks/observations.ts'
 import type { Probe, ProbeScheduler } from '../checks/scheduler.ts'
+import { upAddresses } from '../guards.ts'
 import { POOL, REGISTERED } from '../kinds.ts'
 import { Streaks } from '../pool-monitor.ts'
 import { CONNECT_CHECK, ONE_OFF_CHECK_MS_MAX, type ProbeResult } from '../probe.ts'
@@ -97,7 +98,7 @@ export class LocalChecks {
       // Backends that an operator has drained or taken down are not checked.
       const pool = withRegistered(listed, here.all(REGISTERED).get(name))
       const local = upAddresses(pool).filter(address => isLocal(address) && !hasHostName(address))
-      const isChecked = local.length > 0 && isPoolServing(pool) && this.#requests.hasSite(name)
+      const isChecked = local.length > 0 && isEnforced(pool) && this.#requests.hasSite(name)
       const check = isChecked && this.#requests.periodicCheckOf(name, pool)
       if (!check) continue
 

@@ -42,7 +42,7 @@ import type {
   SiteSelection,
 } from '../../compiler/site-renderer.ts'
 import { type SiteBudget, siteBudget } from '../../model/gateways/capacity.ts'
-import { siteProblemFields } from '../../model/gateways/report-fields.ts'
+import { siteProblemFields } from '../../model/gateways/state.ts'
 import { type Finding, findingText } from '../../model/rules/findings.ts'
 import { webServiceOf } from '../../model/sites/machines.ts'
 import { usesAcme } from '../../model/sites/options/tls.ts'

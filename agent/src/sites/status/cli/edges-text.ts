@@ -6,8 +6,8 @@
 import { formatTable } from '../../../cli/context.ts'
 import { firstLines, namesText, thousands } from '../../../lib/pure/format.ts'
 import { labelText } from '../../../types/rules/groups.ts'
-import type { EdgeDetail, EdgeFleet } from '../edge-types.ts'
 import { edgesSummary, TROUBLES } from '../edge-words.ts'
+import type { EdgeDetail, EdgeFleet } from '../fleet-types.ts'
 
 const GROUPS_MAX = 30
 const CHILDREN_MAX = 40

@@ -7,6 +7,7 @@
 
 import { z } from 'zod'
 import type { Json } from '../../../lib/pure/json-type.ts'
+import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import { featureProblem } from '../../../types/problems.ts'
 
 export const WEBHOOK_PATH = '/v1/webhook'
@@ -107,3 +108,20 @@ export type TestResult = Json<typeof testResult>
 export type TestResults = Json<typeof testResults>
 export type Outage = Json<typeof leaderlessPeriodSchema>
 export type VoterState = Json<typeof voterState>
+
+const URL_CHARS_MAX = 2_000
+
+/** Says why the URL cannot work, or returns null if no fault is found. The URL is a secret, so no message quotes it. */
+export function urlFault(text: string): string | null {
+  if (text.length > URL_CHARS_MAX) return `the URL is longer than ${URL_CHARS_MAX} characters`
+
+  const url = /[\s\p{Cc}]/u.test(text) ? null : parsedOrNull(() => new URL(text))
+  if (url === null || !/^https?:$/.test(url.protocol))
+    return 'the URL must begin with https:// or http://, and have no spaces'
+  if (parsedOrNull(() => decodeURIComponent(`${url.username}:${url.password}`)) === null)
+    return 'percent-encode the special characters of the user and the password in the URL'
+
+  const isDiscord = /(?:^|\.)discord(?:app)?\.com$/.test(url.hostname)
+  if (isDiscord && !url.pathname.endsWith('/slack')) return 'add /slack to the URL of Discord'
+  return null
+}

@@ -6,6 +6,7 @@
 import { InvalidArgumentError } from 'commander'
 import { readSecretLine } from '../../../cli/ask.ts'
 import { did, reportChange } from '../../../cli/changes.ts'
+import type { ClientRequest } from '../../../cli/client.ts'
 import { jsonRequest, parseBody } from '../../../cli/client.ts'
 import type { Command } from '../../../cli/command.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
@@ -15,11 +16,11 @@ import {
   DELAY_MS,
   TEST_PATH,
   type TestResults,
+  urlFault,
   WEBHOOK_PATH,
   type WebhookChanged,
   type WebhookStatus,
 } from './api-types.ts'
-import { urlFault } from './url.ts'
 
 /** The timeout for requests in which the agent waits for the receiver or for the other voters. */
 const SLOW_TIMEOUT_MS = 20_000
@@ -73,14 +74,11 @@ function parseDelay(text: string): number {
 }
 
 function fetchStatus({ client }: Context): Promise<WebhookStatus> {
-  return client.get<WebhookStatus>(WEBHOOK_PATH)
+  return client.get(WEBHOOK_PATH)
 }
 
 /** Sends a request to the agent, with a timeout of at least `SLOW_TIMEOUT_MS`. */
-async function sendSlowRequest<Reply>(
-  { client }: Context,
-  request: Parameters<Context['client']['expect']>[0],
-): Promise<Reply> {
+async function sendSlowRequest<Reply>({ client }: Context, request: ClientRequest): Promise<Reply> {
   const slowClient = client.with({ timeoutMs: Math.max(client.timeoutMs, SLOW_TIMEOUT_MS) })
   return parseBody<Reply>(await slowClient.expect(request))
 }

@@ -15,10 +15,8 @@ export const WEBHOOK: Feature<Webhook, Needs> = {
   routes: WEBHOOK_ROUTES,
   start(agent, needs) {
     const { engine } = agent
-    // The webhook is off unless the state machine is the key-value store (`keys`).
     if (engine.kind !== 'keys') return null
-    const store = { reader: agent.node, feed: engine.changes }
-    const webhook = new Webhook(agent, store, needs)
+    const webhook = new Webhook(agent, engine.changes, needs)
     // `start` returns a function that stops the jobs. It is called when the agent stops.
     untilStopping(agent, webhook.start())
     return webhook
@@ -29,10 +27,8 @@ export const WEBHOOK: Feature<Webhook, Needs> = {
     schema: ownWebhook,
     of: webhook => ({ problems: webhook.problems() }),
   },
-  metrics: (webhook, metrics) =>
-    metrics.gauge(
-      'webhook_problem',
-      '1 while this member cannot post to the webhook.',
-      webhook.problems().length,
-    ),
+  metrics(webhook, metrics) {
+    const help = '1 while this member cannot post to the webhook.'
+    metrics.gauge('webhook_problem', help, webhook.problems().length)
+  },
 }

@@ -7,8 +7,10 @@
  * field `text`, and ignore the other fields and the headers. ntfy, from version 2.10 on, fills the
  * templates in the headers from the fields `title` and `message`.
  */
+
 import { durationText } from '../../../lib/pure/duration.ts'
-import { namesText } from '../../../lib/pure/format.ts'
+import { firstLines, namesText } from '../../../lib/pure/format.ts'
+import { groupBy } from '../../../lib/pure/group-by.ts'
 import { adviceFor, isUrgent, problemSortKey } from '../../../types/alerts.ts'
 import type { FleetProblem } from '../../../types/problems.ts'
 import { affectedText, FURTHER } from '../../model/problems.ts'
@@ -31,7 +33,7 @@ interface Content {
  * The size limit for the lines of a message. With the title added, the message stays below
  * Discord's limit of 2,000 characters and ntfy's limit of 4,096 bytes.
  */
-export const LINES_BYTES_MAX = 1_600
+const LINES_BYTES_MAX = 1_600
 /**
  * The product's name begins each title. The cluster's name follows, unless the cluster has the
  * default name, which is the same word.
@@ -75,7 +77,7 @@ const LOOKALIKES: Readonly<Record<string, string>> = {
  * backends and CAs. The receivers have no escape syntax in common, so the characters are replaced
  * by lookalikes.
  */
-export function withoutMarkup(text: string): string {
+function withoutMarkup(text: string): string {
   return text
     .replace(/[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]+/gu, ' ')
     .replace(/[<>@`]|:\/\/|\]\(|&(?=#?\w+;)/g, found => LOOKALIKES[found] ?? '')
@@ -86,11 +88,10 @@ export function newsMessage(cluster: string, news: News): Message {
   const begun = groupByAdvice([...news.begun].sort((a, b) => problemSortKey(a) - problemSortKey(b)))
   const ended = groupByAdvice(news.ended)
 
-  const candidates = DETAIL_COUNTS.map(detailsMax =>
-    [...begun.flatMap(group => begunLines(group, detailsMax)), ...ended.map(endedLine)].map(
-      withoutMarkup,
-    ),
-  )
+  const candidates = DETAIL_COUNTS.map(detailsMax => {
+    const ofBegun = begun.flatMap(group => begunLines(group, detailsMax))
+    return [...ofBegun, ...ended.map(endedLine)].map(withoutMarkup)
+  })
   const lines = candidates.find(fits) ?? dropLinesToFit(candidates.at(-1) ?? [])
 
   // A problem that has ended counts as recovered, unless it was only a notice.
@@ -107,14 +108,13 @@ export function newsMessage(cluster: string, news: News): Message {
  * Whether the problem is only a notice. A notice leaves the list after some time, although nothing
  * has recovered. The only notice is the report of a withdrawn rollout.
  */
-function isNotice({ alert }: ProblemIdentity): boolean {
+function isNotice({ alert }: Titled): boolean {
   return alert === 'RaftNginxRolloutWithdrawn'
 }
 
 export function testMessage(cluster: string, node: string): Message {
-  const lines = [
-    withoutMarkup(`${node} has sent this test. Problems are posted here when they begin and end.`),
-  ]
+  const text = `${node} has sent this test. Problems are posted here when they begin and end.`
+  const lines = [withoutMarkup(text)]
   const news = { begun: [], ended: [] }
   return buildMessage({ cluster, headline: 'Test', lines, kind: 'good', news })
 }
@@ -147,32 +147,21 @@ function buildMessage({ cluster, headline, lines, kind, news }: Content): Messag
   return { headers, body: JSON.stringify(json) }
 }
 
-type ProblemIdentity = Pick<EndedProblem, 'alert' | 'node' | 'reason'>
+type Titled = Pick<EndedProblem, 'alert' | 'node' | 'reason'>
 type Group<Problem> = readonly [Problem, ...Problem[]]
 
 /** Groups the problems that have the same advice, and so the same title. */
-function groupByAdvice<Problem extends ProblemIdentity>(
-  problems: readonly Problem[],
-): Group<Problem>[] {
-  const groups = new Map<object, Group<Problem>>()
-  for (const problem of problems) {
-    const advice = adviceFor(problem)
-    const others = groups.get(advice)
-    groups.set(advice, others ? [...others, problem] : [problem])
-  }
-  return [...groups.values()]
+function groupByAdvice<Problem extends Titled>(problems: readonly Problem[]): Group<Problem>[] {
+  return [...groupBy(problems, adviceFor).values()] as [Problem, ...Problem[]][]
 }
 
-function titleOf(group: Group<ProblemIdentity>): string {
+function titleOf(group: Group<Titled>): string {
   const nodes = new Set(group.flatMap(({ node }) => node ?? []))
   // A title has `…` in the place of the members' names.
   return adviceFor(group[0]).title.replace('…', () => namesText([...nodes]))
 }
 
-function headlineOf(
-  begun: readonly Group<ProblemIdentity>[],
-  ended: readonly Group<ProblemIdentity>[],
-): string {
+function headlineOf(begun: readonly Group<Titled>[], ended: readonly Group<Titled>[]): string {
   const [first, ...others] = begun.length > 0 ? begun : ended
   const more = others.length > 0 ? ` (and ${others.length} more)` : ''
   return `${begun.length > 0 ? '' : 'Ended: '}${first ? titleOf(first) : ''}${more}`
@@ -193,25 +182,18 @@ function begunLines(group: Group<FleetProblem>, detailsMax: number): string[] {
     const { node, detail } = problem
     const prefix = detailsDiffer && node !== null && !detail.includes(node) ? `${node}: ` : ''
     // `affectedText` names the sites that the problem affects.
-    return `- ${prefix}${clipped(detail, DETAIL_CHARS_MAX)}${affectedText(problem)}`
+    return `${prefix}${clipped(detail, DETAIL_CHARS_MAX)}${affectedText(problem)}`
   }
 
   const details = [...new Set(group.filter(({ subject }) => subject !== FURTHER).map(detailOf))]
-  const shown = details.slice(0, detailsMax)
-  const more = details.length > shown.length ? [`- and ${details.length - shown.length} more`] : []
+  const shown = [...firstLines(details, detailsMax), ...summaries.map(detailOf)]
 
   // If all problems of the group have the same remedy, that remedy is shown. Otherwise the general
   // remedy from their advice is shown.
   const [{ remedy }] = group
   const isShared = remedy !== undefined && group.every(problem => problem.remedy === remedy)
   const remedyText = isShared ? remedy : adviceFor(group[0]).remedy.replaceAll('`', '"')
-  return [
-    heading,
-    ...shown,
-    ...more,
-    ...summaries.map(detailOf),
-    `  ${clipped(remedyText, DETAIL_CHARS_MAX)}`,
-  ]
+  return [heading, ...shown.map(line => `- ${line}`), `  ${clipped(remedyText, DETAIL_CHARS_MAX)}`]
 }
 
 /** Returns the line for a group of problems that have ended. */

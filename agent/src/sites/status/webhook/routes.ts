@@ -2,30 +2,44 @@
  * The HTTP routes below `/v1/webhook`. `raft-nginx webhook` uses them to set, show, test and remove
  * the URL to which the fleet's problems are posted. The two routes below `SELF_PATH` are for
  * requests between voters. `webhook.ts` has the overview.
+ *
+ * Each change gets an entry in the cluster's history, which shows a random id in place of the URL.
  */
 
+import { randomBytes } from 'node:crypto'
 import { z } from 'zod'
+import { waitFor } from '../../../lib/os/wait.ts'
+import { durationText } from '../../../lib/pure/duration.ts'
+import { messageOf } from '../../../lib/pure/error-message.ts'
+import type { GatewayResponse } from '../../../platform/gather/topic.ts'
+import { recordChange } from '../../../platform/history/record.ts'
 import { THROUGH_GATEWAY } from '../../../platform/http/operation.ts'
 import { originOf } from '../../../platform/http/origin.ts'
-import { refuse } from '../../../platform/http/reply.ts'
+import { type Refusal, refuse } from '../../../platform/http/reply.ts'
 import { FOR_ADMINS, FOR_MONITORS, type RouteOf, route } from '../../../platform/http/route.ts'
+import { StoreKey } from '../../../platform/key-file.ts'
+import type { Origin } from '../../../types/changes.ts'
 import {
+  DELAY_MS,
   SELF_PATH,
   SELF_TEST_PATH,
   TEST_PATH,
   testRequest,
   testResult,
   testResults,
+  urlFault,
+  type VoterState,
   voterState,
   WEBHOOK_PATH,
+  type WebhookChanged,
+  type WebhookRequest,
   webhookChanged,
   webhookRequest,
   webhookStatus,
 } from './api-types.ts'
-import { removeWebhook, setWebhook } from './setup.ts'
+import { POSTED, SETTING, type Setting } from './stored.ts'
 import type { Webhook } from './webhook.ts'
 
-/** All routes need the key-value state machine (`needsKeys`). */
 const COMMON = { ...FOR_ADMINS, name: 'webhook', needsKeys: true, tag: 'health' } as const
 /**
  * These routes are forwarded to the leader. `THROUGH_GATEWAY` documents the 403 for a request through nginx.
@@ -115,3 +129,94 @@ export const WEBHOOK_ROUTES: readonly RouteOf<Webhook>[] = [
     handle: async webhook => ((await webhook.setting()) === null ? NOT_SET : webhook.test()),
   }),
 ]
+
+/** How long `webhook set` waits for the voters to fetch the key that decrypts the URL. */
+const KEY_WAIT_MS = 5_000
+const POLL_MS = 200
+
+/**
+ * Stores a new URL or delay. If the request leaves out the URL or the delay, the stored value is
+ * kept.
+ */
+async function setWebhook(
+  webhook: Webhook,
+  { url, delayMs }: WebhookRequest,
+  origin: Origin,
+): Promise<WebhookChanged | Refusal> {
+  const before = await webhook.setting()
+  const fault = url === undefined ? null : urlFault(url)
+  if (fault !== null) return refuse(400, 'BAD_BODY', `${fault}; nothing was changed`)
+
+  const isNewUrl = url !== undefined && new URL(url).href !== (await webhook.url())?.href
+  let encrypted: Omit<Setting, 'delayMs'> | null = before
+  try {
+    if (isNewUrl) encrypted = await encryptUrl(url, webhook)
+  } catch (error) {
+    return refuse(409, 'BAD_CHANGE', `cannot encrypt the URL: ${messageOf(error)}`)
+  }
+  if (encrypted === null) return refuse(400, 'BAD_BODY', 'there is no webhook yet, so give its URL')
+
+  // `DELAY_MS.usual` is the default delay.
+  const after = { ...encrypted, delayMs: delayMs ?? before?.delayMs ?? DELAY_MS.usual }
+  const isSame = !isNewUrl && after.delayMs === before?.delayMs
+  if (!isSame) await store(webhook, origin, before, after)
+
+  const change = before === null ? 'added' : 'changed'
+  const result = isSame ? 'unchanged' : change
+  return { result, warnings: await voterWarnings(webhook, after.urlId) }
+}
+
+async function removeWebhook(webhook: Webhook, origin: Origin): Promise<WebhookChanged> {
+  const before = await webhook.setting()
+  if (before === null) return { result: 'unchanged', warnings: [] }
+  await store(webhook, origin, before, null)
+  return { result: 'removed', warnings: [] }
+}
+
+async function encryptUrl(url: string, { agent }: Webhook): Promise<Omit<Setting, 'delayMs'>> {
+  // `ownKey` returns the first key of the file, and creates one if there is none.
+  const key = new StoreKey(await agent.store.call('ownKey'))
+  return { urlId: randomBytes(4).toString('hex'), keyId: key.id, encryptedUrl: key.encrypt(url) }
+}
+
+/** Stores or removes the setting, and adds an entry to the history of changes. */
+async function store(
+  { agent }: Webhook,
+  origin: Origin,
+  before: Setting | null,
+  after: Setting | null,
+): Promise<void> {
+  const shown = (setting: Setting | null) =>
+    setting && { url: `(secret ${setting.urlId})`, delay: durationText(setting.delayMs) }
+  const objects = [{ kind: 'webhook', id: 'cluster', before: shown(before), after: shown(after) }]
+  const summary = `${after === null ? 'removed' : 'set'} the webhook`
+  const operations = after ? [SETTING.set('', after)] : [SETTING.delete(''), POSTED.delete('')]
+  await recordChange(agent.node, { origin, objects, summary }, operations)
+}
+
+/**
+ * Returns a warning for each voter that cannot post. Every voter must be able to post, because it
+ * may become the leader, or may have to report that there is no leader.
+ */
+async function voterWarnings(webhook: Webhook, urlId: string): Promise<string[]> {
+  // This member is among the voters that are asked, and counts as able to post only after it has
+  // decrypted the URL. `url()` decrypts it.
+  await webhook.url()
+  // Each voter responds with the id of the URL that it has decrypted.
+  const read = async () => (await webhook.askVoters()).filter(({ value }) => value?.urlId !== urlId)
+  const unable = await waitFor({
+    startedAt: performance.now(),
+    first: await read(),
+    read,
+    // A voter that responds without the new id may still be fetching the key. One that does not respond is not awaited.
+    waitMs: voters => (voters.some(({ silence }) => silence === null) ? KEY_WAIT_MS : 0),
+    pollMs: POLL_MS,
+  })
+  return unable.map(warningOf)
+}
+
+function warningOf({ nodes: [node], silence }: GatewayResponse<VoterState, never>): string {
+  if (silence === null)
+    return `${node} cannot post to the webhook yet, because it lacks the key that decrypts the webhook's URL; see "raft-nginx status"`
+  return `could not check whether ${node} can post to the webhook: ${silence.detail}`
+}

@@ -6,6 +6,7 @@
  */
 
 import type { Clock } from '../../../lib/os/clock.ts'
+import { pauseAfter } from '../../../lib/pure/backoff.ts'
 import type { Logger } from '../../../lib/pure/logger.ts'
 import type { Failure } from './delivery.ts'
 import type { Message } from './message.ts'
@@ -48,9 +49,11 @@ export class Sender {
     const failure = await this.sendOnce(message)
     if (failure === null) return true
 
-    const pauseMs = Math.max(2 ** this.#failedAttempts * delayMs, failure.retryAfterMs)
-    this.#pausedUntil = this.#options.clock.now() + Math.min(pauseMs, PAUSE_DELAYS_MAX * delayMs)
-    if (++this.#failedAttempts < ATTEMPTS_MAX) return false
+    const maxMs = PAUSE_DELAYS_MAX * delayMs
+    const pauseMs = pauseAfter(++this.#failedAttempts, { firstMs: delayMs, maxMs })
+    const askedMs = Math.min(failure.retryAfterMs, maxMs)
+    this.#pausedUntil = this.#options.clock.now() + Math.max(pauseMs, askedMs)
+    if (this.#failedAttempts < ATTEMPTS_MAX) return false
     this.#options.logger.warn({}, `dropped a message to the webhook after ${ATTEMPTS_MAX} attempts`)
     this.#failedAttempts = 0
     return true

@@ -18,6 +18,7 @@
  * the last messages.
  */
 
+import { groupBy } from '../../../lib/pure/group-by.ts'
 import { isUrgent } from '../../../types/alerts.ts'
 import type { FleetProblem } from '../../../types/problems.ts'
 import { FURTHER, problemId } from '../../model/problems.ts'
@@ -72,7 +73,8 @@ export const TRACKED_MAX = 50
 const ENDED_MAX = 200
 const LEADERLESS_PERIODS_MAX = 16
 const NAME_CHARS_MAX = 100
-export const NO_LEADER_ID = problemId({ alert: 'RaftNginxNoLeader', node: null })
+const NO_LEADER = { alert: 'RaftNginxNoLeader', node: null } as const
+export const NO_LEADER_ID = problemId(NO_LEADER)
 
 export interface EndedProblem extends OpenProblem {
   readonly until: number
@@ -148,15 +150,9 @@ export class Tracker {
    */
   adoptLeaderlessPeriod({ id, since }: LeaderlessPeriod, now: number): void {
     if (this.#posted.outages.includes(id)) return
-    const open: OpenProblem = {
-      id: NO_LEADER_ID,
-      alert: 'RaftNginxNoLeader',
-      node: null,
-      name: '',
-      since,
-    }
     const returns = this.#recentEndsOf(NO_LEADER_ID, now)
-    if (!this.#entries.has(NO_LEADER_ID)) this.#addPosted({ ...open, returns }, now, now)
+    const open = { id: NO_LEADER_ID, ...NO_LEADER, name: '', since, returns }
+    if (!this.#entries.has(NO_LEADER_ID)) this.#addPosted(open, now, now)
     const outages = [...this.#posted.outages, id].slice(-LEADERLESS_PERIODS_MAX)
     this.#posted = { ...this.#posted, open: this.#postedProblems(), outages }
   }
@@ -261,29 +257,24 @@ export class Tracker {
     for (const { open } of this.#entries.values())
       counts.set(open.alert, (counts.get(open.alert) ?? 0) + 1)
     const kept: FleetProblem[] = []
-    const further = new Map<string, FleetProblem[]>()
+    const further: FleetProblem[] = []
     for (const problem of listed) {
       const { id, alert, causedBy } = problem
       const count = counts.get(alert) ?? 0
       if (causedBy !== undefined || this.#entries.has(id)) kept.push(problem)
-      else if (count >= TRACKED_MAX) further.set(alert, [...(further.get(alert) ?? []), problem])
+      else if (count >= TRACKED_MAX) further.push(problem)
       else {
         counts.set(alert, count + 1)
         kept.push(problem)
       }
     }
-    return [...kept, ...[...further.values()].flatMap(summaryOf)]
+    return [...kept, ...[...groupBy(further, ({ alert }) => alert).values()].flatMap(summaryOf)]
   }
 
   #addPosted(open: OpenProblem, seenAt: number, quietFrom: number): void {
     const times = { leftMs: 0, seenAt, quietFrom }
-    this.#entries.set(open.id, {
-      open,
-      problem: null,
-      state: 'posted',
-      gateways: new Set(),
-      ...times,
-    })
+    const gateways = new Set<string>()
+    this.#entries.set(open.id, { open, problem: null, state: 'posted', gateways, ...times })
   }
 
   #postedProblems(): OpenProblem[] {
@@ -333,16 +324,8 @@ function createMayStillExistCheck(listed: readonly FleetProblem[]): (open: OpenP
   return ({ alert, node }) => truncatedAlerts.has(alert) || (node !== null && silentNodes.has(node))
 }
 
-function openProblemOf({
-  id,
-  alert,
-  node,
-  reason,
-  site,
-  pool,
-  subject,
-  since,
-}: FleetProblem): OpenProblem {
+function openProblemOf(problem: FleetProblem): OpenProblem {
+  const { id, alert, node, reason, site, pool, subject, since } = problem
   const name = (site ?? pool ?? subject ?? '').slice(0, NAME_CHARS_MAX)
   return { id, alert, node, ...(reason && { reason }), name, since }
 }

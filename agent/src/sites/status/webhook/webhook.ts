@@ -3,8 +3,8 @@
  * of a chat such as Slack or of the push service ntfy. The class `Webhook` runs on every member, starts the jobs below,
  * and serves the routes of routes.ts.
  *
- *     announcer.ts      on the leader: posts the problems that tracker.ts finds due
- *     outage-watch.ts   on each voter: lets one of them post that there is no leader
+ *     announce      on the leader: posts the problems that tracker.ts finds due
+ *     OutageWatch   on each voter: lets one of them post that there is no leader
  *
  * The stored `Setting` has the URL and the delay, the time that an urgent problem must last before
  * it is posted. message.ts formats a message, sender.ts paces the attempts, and delivery.ts makes
@@ -21,16 +21,17 @@
  */
 
 import type { Cancel } from '../../../lib/os/clock.ts'
+import { withoutOverlap } from '../../../lib/os/one-at-a-time.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import { startClusterJob } from '../../../platform/cluster-job.ts'
 import type { GatewayResponse, Query } from '../../../platform/gather/topic.ts'
 import { keyFromFile } from '../../../platform/key-file.ts'
-import { cachedUntilChange, type RecordFeed, type RecordReader } from '../../../platform/records.ts'
+import { cachedUntilChange, type RecordFeed } from '../../../platform/records.ts'
 import { fileBesideSocket } from '../../../platform/settings/config.ts'
 import type { Agent } from '../../feature.ts'
 import type { Fleet, FleetView } from '../feature.ts'
-import { announce } from './announcer.ts'
+import { announce, OutageWatch } from './announcer.ts'
 import {
   SELF_PATH,
   SELF_TEST_PATH,
@@ -42,7 +43,6 @@ import {
 } from './api-types.ts'
 import type { Failure } from './delivery.ts'
 import { type Message, testMessage } from './message.ts'
-import { OutageWatch } from './outage-watch.ts'
 import { Sender } from './sender.ts'
 import {
   nothingPosted,
@@ -62,11 +62,6 @@ export type WebhookAgent = Pick<
   Agent,
   'config' | 'node' | 'gather' | 'clock' | 'logger' | 'stopping' | 'store'
 >
-
-interface Store {
-  readonly reader: RecordReader
-  readonly feed: RecordFeed
-}
 
 interface StoredRecords {
   readonly setting: Setting | null
@@ -102,8 +97,8 @@ export class Webhook {
    */
   #decrypted: { readonly urlId: string; readonly url: URL | null } | null = null
 
-  constructor(agent: WebhookAgent, { reader, feed }: Store, needs: Needs) {
-    const { clock, logger, gather, config } = agent
+  constructor(agent: WebhookAgent, feed: RecordFeed, needs: Needs) {
+    const { clock, logger, gather, config, node } = agent
     this.agent = agent
     this.#needs = needs
     this.sender = new Sender({ clock, logger, deliver: message => this.#deliver(message) })
@@ -111,8 +106,8 @@ export class Webhook {
     this.#outageWatch = new OutageWatch(this, fileBesideSocket(config, 'outage'))
     // `checked` parses a record with its schema, and gives null if the record does not fit.
     this.#read = cachedUntilChange(feed, async () => ({
-      setting: (await SETTING.get(reader))?.checked(settingSchema) ?? null,
-      posted: (await POSTED.get(reader))?.checked(postingRecordSchema) ?? null,
+      setting: (await SETTING.get(node))?.checked(settingSchema) ?? null,
+      posted: (await POSTED.get(node))?.checked(postingRecordSchema) ?? null,
     }))
     // `gather.topic` defines a query to the members. `own` computes this member's response.
     this.#askState = gather.topic<null, VoterState, never>({
@@ -141,18 +136,10 @@ export class Webhook {
       },
     })
 
-    let isBusy = false
-    const stopTicking = clock.every(TICK_MS, () => {
-      if (isBusy) return
-      isBusy = true
-      void this.#tick()
-        .catch(error =>
-          logger.warn({}, `cannot check for problems to post to the webhook: ${messageOf(error)}`),
-        )
-        .finally(() => {
-          isBusy = false
-        })
-    })
+    const warn = (error: unknown): void =>
+      logger.warn({}, `cannot check for problems to post to the webhook: ${messageOf(error)}`)
+    const tick = withoutOverlap(() => this.#tick().catch(warn))
+    const stopTicking = clock.every(TICK_MS, tick)
     return () => {
       stopJob()
       stopTicking()
@@ -279,12 +266,8 @@ export class Webhook {
     // While another member is the leader, this member posts nothing. So its earlier failure to post
     // is forgotten.
     if (leader !== null && leader !== id) this.sender.reset()
-    await this.#outageWatch.check({
-      self: id,
-      setting,
-      hasLeader: leader !== null,
-      now: clock.wallMs(),
-    })
+    const hasLeader = leader !== null
+    await this.#outageWatch.check({ self: id, setting, hasLeader, now: clock.wallMs() })
   }
 
   async #deliver(message: Message): Promise<Failure | null> {

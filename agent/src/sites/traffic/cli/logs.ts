@@ -7,12 +7,17 @@
  * API. Visitors choose some of the printed text, so `harmless` escapes it before it is measured.
  */
 
+import { isIP } from 'node:net'
 import { setTimeout as pause } from 'node:timers/promises'
-import { parseBody } from '../../../cli/client.ts'
+import { InvalidArgumentError } from 'commander'
 import type { Command } from '../../../cli/command.ts'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
+import { timeText } from '../../../lib/os/clock.ts'
+import { parseHostPort } from '../../../lib/os/sockets.ts'
+import { parseDuration } from '../../../lib/pure/duration.ts'
 import { harmless } from '../../../lib/pure/harmless.ts'
+import { normalAddress } from '../../../nginx/config/listen.ts'
 import { withQuery } from '../../../sdk/client/encoding.ts'
 import { normalName } from '../../model/host-names.ts'
 import {
@@ -21,16 +26,11 @@ import {
   REQUESTS_MAX,
   REQUESTS_PATH,
   type SiteRequests,
+  STATUS_FILTER,
+  STATUS_FILTER_HINT,
 } from '../../model/traffic/requests.ts'
-import {
-  parseBackend,
-  parseClient,
-  parseLines,
-  parsePath,
-  parseSince,
-  parseStatus,
-} from './log-filters.ts'
-import { timeText } from './table.ts'
+import { withoutParameters } from '../collect/details.ts'
+import { latencyText } from './table.ts'
 
 interface LogsOptions {
   readonly status?: string
@@ -88,14 +88,8 @@ export function addLogsCommand(site: Command): void {
 
 async function logs(context: Context, name: string, options: LogsOptions): Promise<void> {
   const { status, path, client, backend, gateway, since, lines } = options
-  const filters = {
-    site: normalName(name) ?? name.toLowerCase(),
-    status,
-    path,
-    client,
-    backend,
-    gateway,
-  }
+  const site = normalName(name) ?? name.toLowerCase()
+  const filters = { site, status, path, client, backend, gateway }
   const askedAt = performance.now()
   // With `--follow`, the first query fetches as many requests as possible, although only `lines`
   // are printed. Otherwise the next query would return the unprinted ones, and they would look new.
@@ -166,19 +160,12 @@ async function follow(context: Context, printer: Printer, start: FirstQuery): Pr
   }
 }
 
-async function fetchRequests(
+function fetchRequests(
   { client }: Context,
   filters: Filters,
   signal?: AbortSignal,
 ): Promise<SiteRequests> {
-  const path = withQuery(REQUESTS_PATH, filters)
-  const response = await client.expect({
-    method: 'GET',
-    path,
-    repeatable: true,
-    ...(signal && { signal }),
-  })
-  return parseBody<SiteRequests>(response)
+  return client.get(withQuery(REQUESTS_PATH, filters), signal)
 }
 
 /** Prints requests to stdout, and notes to stderr. */
@@ -223,27 +210,53 @@ class Printer {
       for (const [column, { length }] of row.entries())
         widths[column] = Math.max(widths[column] ?? 0, Math.min(COLUMN_CHARS_MAX, length))
     }
-    return rows.map(row =>
-      row
-        .map((cell, column) => cell.padEnd(widths[column] ?? 0))
-        .join('  ')
-        .trimEnd(),
-    )
+    const padded = rows.map(row => row.map((cell, column) => cell.padEnd(widths[column] ?? 0)))
+    return padded.map(row => row.join('  ').trimEnd())
   }
 }
 
 function cellsOf(request: LoggedRequest): string[] {
   const { time, gateway, client, status, duration, backend, method, path, cause } = request
   const target = `${method} ${path}`.trim() || '-'
-  const when = `${new Date(time).toISOString().slice(0, 19)}Z`
-  return [
-    when,
-    gateway,
-    client,
-    `${status}`,
-    timeText(duration),
-    backend ?? '-',
-    target,
-    cause,
-  ].map(harmless)
+  const response = [`${status}`, latencyText(duration), backend ?? '-']
+  return [timeText(time), gateway, client, ...response, target, cause].map(harmless)
+}
+
+// The parsers of the options refuse a value that can match no request. The empty result would look like a site without failures.
+
+function parseStatus(text: string): string {
+  const list = text.toLowerCase().replace(/\s*,\s*/g, ',')
+  if (STATUS_FILTER.test(list)) return list
+  throw new InvalidArgumentError(`It ${STATUS_FILTER_HINT}.`)
+}
+
+function parsePath(text: string): string {
+  if (text.startsWith('/') && !text.includes('?') && withoutParameters(text) === text) return text
+  throw new InvalidArgumentError('It must begin with /, and have no query or parameters.')
+}
+
+function parseClient(text: string): string {
+  if (isIP(text) !== 0) return normalAddress(text)
+  throw new InvalidArgumentError('It must be one IP address, such as 203.0.113.9.')
+}
+
+function parseBackend(text: string): string {
+  if (text.startsWith('unix:/')) return text
+  const backend = parseHostPort(text)
+  const host = backend?.host || '127.0.0.1'
+  if (backend === null || isIP(host) === 0)
+    throw new InvalidArgumentError('It must be IP:PORT, :PORT or unix:/PATH.')
+  return `${isIP(host) === 6 ? `[${normalAddress(host)}]` : host}:${backend.port}`
+}
+
+/** @returns seconds */
+function parseSince(text: string): number {
+  const ms = parseDuration(text)
+  if (ms !== null && ms > 0) return ms / 1000
+  throw new InvalidArgumentError('It must be a duration, such as 30s, 10m or 2h.')
+}
+
+function parseLines(text: string): number {
+  if (/^\d{1,9}$/.test(text) && Number(text) <= REQUESTS_MAX) return Number(text)
+  throw new InvalidArgumentError(`It must be a whole number up to ${REQUESTS_MAX}.`)
 }

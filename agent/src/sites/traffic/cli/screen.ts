@@ -54,8 +54,7 @@ const BACKSPACE = '\x7f'
  */
 const STYLES = { head: '1', chosen: '7', bad: '31', warn: '33' } as const
 /**
- * The keys that select an overview: `s` shows a row for each site, and so on. `server` means a
- * backend.
+ * The keys that select an overview: `s` shows a row for each site, and so on.
  */
 const BREAKDOWN_BY_KEY: Readonly<Record<string, Breakdown>> = {
   s: 'site',

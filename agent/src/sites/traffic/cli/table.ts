@@ -35,13 +35,12 @@ const BARS = '▁▂▃▄▅▆▇█'
 /** Shortens a text to `width` characters, with `…` at its end. */
 export function truncateToWidth(text: string, width: number): string {
   const characters = text.length <= width ? [] : [...text]
-  return characters.length <= width
-    ? text
-    : `${characters.slice(0, Math.max(0, width - 1)).join('')}…`
+  if (characters.length <= width) return text
+  return `${characters.slice(0, Math.max(0, width - 1)).join('')}…`
 }
 
-/** Returns the line of titles, and a line for each row. The first column is the row's name. */
-export function tableLines<Row>(
+/** Unlike `formatTable`, it drops columns to fit `width`, and aligns numbers to the right. The first column is the row's name. */
+export function fittedTable<Row>(
   columns: readonly Column<Row>[],
   rows: readonly Row[],
   width: number,
@@ -78,12 +77,10 @@ export function tableLines<Row>(
  */
 export function sparkline(curve: readonly (number | null)[], width: number): string {
   const stepsPerBar = Math.ceil(curve.length / Math.max(1, width))
-  const most = Math.max(0, ...curve.map(value => value ?? 0))
+  const values = curve.map(value => value ?? 0)
+  const most = Math.max(0, ...values)
   return Array.from({ length: Math.ceil(curve.length / stepsPerBar) }, (_, bar) => {
-    const value = Math.max(
-      0,
-      ...curve.slice(bar * stepsPerBar, (bar + 1) * stepsPerBar).map(step => step ?? 0),
-    )
+    const value = Math.max(0, ...values.slice(bar * stepsPerBar, (bar + 1) * stepsPerBar))
     return value === 0 ? ' ' : BARS[Math.ceil((value / most) * BARS.length) - 1]
   }).join('')
 }
@@ -98,13 +95,15 @@ export function rateText(rate: number | null | undefined): string {
   return rate === 0 || rate >= 100 ? rate.toFixed(0) : rate.toFixed(rate < 1 ? 2 : 1)
 }
 
-export function bytesText(bytes: number): string {
+/** The volume of traffic, in powers of 1,000, such as `1.5 MB`. */
+export function volumeText(bytes: number): string {
   const power = Math.min(4, Math.floor(Math.log10(Math.max(1, bytes)) / 3))
   const value = bytes / 1000 ** power
   return `${value.toFixed(power > 0 && value < 10 ? 1 : 0)} ${['B', 'kB', 'MB', 'GB', 'TB'][power]}`
 }
 
-export function timeText(seconds: number | null): string {
+/** Such as `12 ms` or `1.5 s`. */
+export function latencyText(seconds: number | null): string {
   if (seconds === null) return '-'
   if (seconds < 0.001) return '<1 ms'
   return seconds < 1 ? `${Math.round(seconds * 1000)} ms` : `${seconds.toFixed(1)} s`

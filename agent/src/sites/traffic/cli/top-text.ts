@@ -4,7 +4,7 @@
  * called the subject, with bar charts of its requests over time (curves), tables of the related
  * rows, and rankings such as its busiest paths. This file does no I/O.
  *
- * In the API, `server` means a backend. A row's `health` is a word such as `ok`, `degraded` or
+ * A row's `health` is a word such as `ok`, `degraded` or
  * `failing`, and its `cause` explains that word.
  */
 import {
@@ -19,14 +19,14 @@ import {
 import { OTHER } from '../last-week/types.ts'
 import type { Subject } from '../view.ts'
 import {
-  bytesText,
   type Column,
   countText,
+  fittedTable,
   type Line,
+  latencyText,
   rateText,
   sparkline,
-  tableLines,
-  timeText,
+  volumeText,
 } from './table.ts'
 
 type OverviewRow = TrafficOverview['rows'][number]
@@ -62,33 +62,27 @@ const CURVE_WIDTH = 15
  * dropped first. A column of rank 0 always stays. A column with `isText` is aligned to the left.
  */
 const SHARED_COLUMNS: readonly Column<TrafficRow>[] = [
-  { title: 'health', rank: 0, isText: true, cell: row => row.health },
+  textColumn('health', 0, row => row.health),
   { title: 'req/s', rank: 0, cell: row => rateText(row.rate) },
   { title: 'requests', rank: 3, cell: row => countText(row.requests) },
   { title: '2xx', rank: 9, cell: row => countText(row.statuses['2xx']) },
   { title: '3xx', rank: 9, cell: row => countText(row.statuses['3xx']) },
   { title: '4xx', rank: 4, cell: row => countText(row.statuses['4xx']) },
   { title: '5xx', rank: 1, cell: row => countText(row.statuses['5xx']) },
-  { title: 'p50', rank: 5, cell: row => timeText(row.p50) },
-  { title: 'p95', rank: 2, cell: row => timeText(row.p95) },
-  { title: 'p99', rank: 5, cell: row => timeText(row.p99) },
-  { title: 'in', rank: 10, cell: row => bytesText(row.bytesIn) },
-  { title: 'out', rank: 8, cell: row => bytesText(row.bytesOut) },
+  { title: 'p50', rank: 5, cell: row => latencyText(row.p50) },
+  { title: 'p95', rank: 2, cell: row => latencyText(row.p95) },
+  { title: 'p99', rank: 5, cell: row => latencyText(row.p99) },
+  { title: 'in', rank: 10, cell: row => volumeText(row.bytesIn) },
+  { title: 'out', rank: 8, cell: row => volumeText(row.bytesOut) },
 ]
 
+function textColumn<Row>(title: string, rank: number, cell: (row: Row) => string): Column<Row> {
+  return { title, rank, isText: true, cell }
+}
+
 function columnsOf(breakdown: Breakdown): Column<TrafficRow>[] {
-  const name: Column<TrafficRow> = {
-    title: breakdown,
-    rank: 0,
-    isText: true,
-    cell: row => row.name,
-  }
-  const pool: Column<TrafficRow> = {
-    title: 'pool',
-    rank: 2,
-    isText: true,
-    cell: row => row.pool ?? '',
-  }
+  const name = textColumn<TrafficRow>(breakdown, 0, row => row.name)
+  const pool = textColumn<TrafficRow>('pool', 2, row => row.pool ?? '')
   const lastColumn: Column<TrafficRow> =
     breakdown !== 'pool' && breakdown !== 'server'
       ? { title: 'refused', rank: 7, cell: row => countText(row.refused) }
@@ -102,12 +96,9 @@ function columnsOf(breakdown: Breakdown): Column<TrafficRow>[] {
 export function overviewPage(overview: TrafficOverview, width: number): Page {
   const { by, range, total } = overview
   const rows = worstFirst(overview.rows)
-  const curve: Column<OverviewRow> = {
-    title: 'curve',
-    rank: 6,
-    isText: true,
-    cell: row => sparkline(row.curve.requests, CURVE_WIDTH),
-  }
+  const curve = textColumn<OverviewRow>('curve', 6, row =>
+    sparkline(row.curve.requests, CURVE_WIDTH),
+  )
   const [title, ...lines] = rowLines([...columnsOf(by), curve], rows, width)
   const head = [
     { text: `by ${by}, last ${RANGE_TEXTS[range]}: ${summaryOf(total)}` },
@@ -144,8 +135,8 @@ export function detailPage(detail: TrafficDetail, subject: Subject, width: numbe
     Object.entries(statuses)
       .map(([name, count]) => `${name} ${countText(count)}`)
       .join('  '),
-    `p50 ${timeText(p50)}  p95 ${timeText(p95)}  p99 ${timeText(p99)}`,
-    `in ${bytesText(bytesIn)}  out ${bytesText(bytesOut)}`,
+    `p50 ${latencyText(p50)}  p95 ${latencyText(p95)}  p99 ${latencyText(p99)}`,
+    `in ${volumeText(bytesIn)}  out ${volumeText(bytesOut)}`,
     bars('requests', curves.requests),
     ...(total.errors > 0 ? [bars('errors', curves.errors)] : []),
   ]
@@ -158,16 +149,14 @@ export function detailPage(detail: TrafficDetail, subject: Subject, width: numbe
   const pairedNames = detail.canaries.flatMap(({ stable, canary }) => [stable.name, canary.name])
   const pools = [...canaryPairs, ...detail.pools.filter(({ name }) => !pairedNames.includes(name))]
 
+  const refusals = detail.refusals.map(({ rule, requests }) => ({ name: rule, requests }))
   const sections = [
     rowLines(columnsOf('site'), subject.site === undefined ? worstFirst(detail.sites) : [], width),
     rowLines(columnsOf('pool'), pools, width),
     rowLines(columnsOf('server'), worstFirst(detail.servers), width),
     rowLines(columnsOf('group'), worstFirst(detail.groups), width),
     rowLines(columnsOf('gateway'), worstFirst(detail.gateways), width),
-    rankingLines(
-      'refused by',
-      detail.refusals.map(({ rule, requests }) => ({ name: rule, requests })),
-    ),
+    rankingLines('refused by', refusals),
     rankingLines('busiest paths', detail.paths),
     rankingLines('busiest addresses', detail.addresses),
   ]
@@ -203,7 +192,7 @@ function rowLines<Row extends TrafficRow>(
   width: number,
 ): Line[] {
   if (rows.length === 0) return []
-  return tableLines(columns, rows, width).map((text, index) => {
+  return fittedTable(columns, rows, width).map((text, index) => {
     return { text, tone: index === 0 ? 'head' : TONES[rows[index - 1]?.health ?? ''] }
   })
 }
@@ -240,8 +229,6 @@ function causeLines(rows: readonly TrafficRow[]): Line[] {
 
 function firstFewLines(lines: Line[]): Line[] {
   if (lines.length <= LISTED_LINES_MAX) return lines
-  return [
-    ...lines.slice(0, LISTED_LINES_MAX - 1),
-    { text: `and ${lines.length - LISTED_LINES_MAX + 1} more` },
-  ]
+  const shown = lines.slice(0, LISTED_LINES_MAX - 1)
+  return [...shown, { text: `and ${lines.length - shown.length} more` }]
 }

@@ -7,7 +7,7 @@
  * a counter.
  */
 import { type Ranking, TopKCounter } from './busiest.ts'
-import { copyLogText, decodeLogField, withoutParameters } from './plain.ts'
+import { copyLogText, decodeLogField, withoutParameters } from './details.ts'
 
 /** Each request has exactly one of these outcomes. */
 export const OUTCOMES = [

@@ -187,15 +187,9 @@ export class Collector {
         waiting = hasMore ? [...others, log] : others
       }
     } finally {
-      const position: Position = {
-        created: this.#created,
-        cursors: this.#logs.map(log => log.cursor),
-      }
-      await onBatch({
-        tallies: counter.tallies(),
-        gaps: [...gaps, ...counter.gaps],
-        position: JSON.stringify(position),
-      })
+      const cursors = this.#logs.map(log => log.cursor)
+      const position = JSON.stringify({ created: this.#created, cursors } satisfies Position)
+      await onBatch({ tallies: counter.tallies(), gaps: [...gaps, ...counter.gaps], position })
     }
     return waiting.length > 0
   }

@@ -1,5 +1,5 @@
 /**
- * Parses the details field of a traffic log line: values such as the
+ * Decodes the fields of a traffic log line, and parses its details field: values such as the
  * host name, the method and the state of nginx's limits. `DETAILS` in nginx/render/traffic.ts lists
  * them in order. They are separated by `"`.
  *
@@ -15,6 +15,7 @@
  * One case cannot be detected: a response that has no Content-Length, is not compressed by nginx,
  * and breaks off after its first bytes.
  */
+import type { Count } from '../../../types/njs-types.ts'
 
 /**
  * The separator between the values. It cannot occur inside a value, because nginx escapes it there.
@@ -96,7 +97,7 @@ export interface DetailsEnding {
   readonly text: string
   readonly name: string
   readonly isGet: boolean
-  /** The values of `$raft_hits` and `$raft_purged`, which hits.ts parses. */
+  /** The values of `$raft_hits` and `$raft_purged`, for `parseRuleHits`. */
   readonly hits: string
 }
 
@@ -137,20 +138,79 @@ export function hasBackendBody(status: number, attempts: number): boolean {
 
 /** Applies the three tests from the top of this file. */
 function isBodyTruncated(values: readonly string[]): boolean {
-  const [
-    ,
-    sentBytes,
-    contentLength,
-    gzipRatio,
-    encoding,
-    backendEncoding,
-    transferEncoding,
-    receivedBytes = '',
-  ] = values
+  const [, sentBytes, contentLength, gzipRatio, encoding, backendEncoding] = values
+  const transferEncoding = values[6]
+  const receivedBytes = values[7] ?? ''
   if (contentLength !== '-') return Number(sentBytes) < Number(contentLength)
   if (encoding === 'gzip' && backendEncoding === '-') return gzipRatio === '-'
   return (
     transferEncoding === 'chunked' &&
     Number(receivedBytes.split(ATTEMPT_SEPARATOR).at(-1)) < LAST_CHUNK.length
   )
+}
+
+/**
+ * Decodes nginx's `\xHH` escapes in a field, and turns `-` into an empty string. The result is a
+ * copy. The field itself is a substring of a large piece of the log, and V8 keeps that whole piece
+ * in memory for as long as a substring is in use.
+ */
+export function decodeLogField(field: string): string {
+  const bytes = field.includes('\\')
+    ? field.replace(/\\x(\w\w)/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)))
+    : field
+  return field === '-' ? '' : Buffer.from(bytes, 'latin1').toString()
+}
+
+/**
+ * Returns a copy of a text from the log, for the same reason as `decodeLogField`, but leaves its
+ * escapes as they are.
+ */
+export function copyLogText(text: string): string {
+  return Buffer.from(text, 'latin1').toString('latin1')
+}
+
+/** Cuts a path at a fragment, or at parameters such as `;jsessionid=…`, which may be credentials. */
+export function withoutParameters(path: string): string {
+  return path.replace(/(?:#|;[^/]*=).*/s, '')
+}
+
+/** The fields of a log line that name the request's pools. */
+export interface PoolFields {
+  /** The value of `$raft_pool_name`. */
+  readonly pool: string
+  /**
+   * The value of `$rn_id`: two pool names with a space between them, such as `shop shop-next`. The first is the pool in
+   * the site's settings. The second is the pool to which nginx sent the request: either the same pool or its canary.
+   * The value is empty if a rule, such as a redirect, has responded to the request instead of a backend.
+   */
+  readonly requestedAndChosen: string
+}
+
+/**
+ * A hit is a request on which a rule has acted. Pool, canary, purge and header rules can act in nginx without a script that
+ * would count them, so the site's `server` block writes the ids of these rules into the log.
+ *
+ * Returns the hits for a number of requests that have the same log fields, such as `[['pool shop',
+ * 3], ['header cors', 3]]`.
+ * @param fields the logged values of two variables. `$raft_hits` is the word `pool`, followed by
+ * the ids of the header rules that have acted. `$raft_purged` is the id of a purge rule.
+ */
+export function parseRuleHits(
+  fields: string,
+  { pool, requestedAndChosen }: PoolFields,
+  requests: number,
+): Count[] {
+  const [logged = '', purge = ''] = fields.split(DETAILS_SEPARATOR).map(decodeLogField)
+  if (logged === '') return []
+  const [requested = '', chosen = pool] = requestedAndChosen.split(' ')
+  const headers = logged.split(' ').slice(1)
+  const rules = [
+    ['pool', chosen],
+    // A canary rule's id is the name of the pool whose traffic it splits. The rule has acted if nginx sent the request
+    // to another pool.
+    ['canary', requested === chosen ? '' : requested],
+    ['purge', purge],
+    ...headers.map(id => ['header', id]),
+  ]
+  return rules.flatMap(([kind, id]): Count[] => (id ? [[`${kind} ${id}`, requests]] : []))
 }

@@ -7,8 +7,7 @@
  * distributes the cells' counts to sites, pools and backends.
  *
  * A *refusal* is a request that a rule or an access check of nginx has turned away. An *outcome* is
- * a class of results, such as `notFound`. In the names of fields and types, `server` means a
- * backend.
+ * a class of results, such as `notFound`.
  */
 import type { Count } from '../../../types/njs-types.ts'
 import { TopKCounter } from './busiest.ts'
@@ -22,12 +21,12 @@ import {
 import {
   ATTEMPT_SEPARATOR,
   type DetailsEnding,
+  decodeLogField,
   hasBackendBody,
   parseDetailsEnding,
+  parseRuleHits,
 } from './details.ts'
-import { parseRuleHits } from './hits.ts'
 import { latencyBucketIndex } from './latency.ts'
-import { decodeLogField } from './plain.ts'
 import {
   addCounts,
   type Counts,
@@ -62,7 +61,7 @@ interface SiteCounters {
 
 interface Attempt {
   /**
-   * The backend's address. If an upstream block had no server left, nginx logs the block's name
+   * The backend's address. If an upstream block had no backend left, nginx logs the block's name
    * instead, which has no colon.
    */
   readonly address: string
@@ -103,15 +102,14 @@ export class SecondCounter {
    * cell to its site again.
    */
   tally(): Tally {
-    const pools = new Map<string, PoolTally & { servers: Map<string, Counts> }>()
-    for (const cell of this.cells.values()) {
-      cell.addTo((pool, side) => {
-        const key = `${pool} ${side}`
-        const found = pools.get(key) ?? { pool, side, counts: emptyCounts(), servers: new Map() }
-        pools.set(key, found)
-        return found
-      })
+    const pools = new Map<string, PoolCounters>()
+    const poolOf: GetPoolCounters = (pool, side) => {
+      const key = `${pool} ${side}`
+      const found = pools.get(key) ?? { pool, side, counts: emptyCounts(), backends: new Map() }
+      pools.set(key, found)
+      return found
     }
+    for (const cell of this.cells.values()) cell.addTo(poolOf)
     const sites = Array.from(this.#sites, ([name, site]) => [name, tallyOf(site)] as const)
     const hits = [...this.cells.values()].flatMap(cell => cell.hits())
     return { second: this.second, sites: new Map(sites), pools: [...pools.values()], hits }
@@ -136,10 +134,9 @@ function tallyOf({ counts, refusals, addresses, outcomes: counters }: SiteCounte
  * Returns the counters of a pair of pools. `pool` is the pool in the site's settings. `side` is the pool to which nginx
  * sent the requests: either `pool` itself or its canary.
  */
-type GetPoolCounters = (
-  pool: string,
-  side: string,
-) => { counts: Counts; servers: Map<string, Counts> }
+type GetPoolCounters = (pool: string, side: string) => PoolCounters
+
+type PoolCounters = PoolTally & { readonly backends: Map<string, Counts> }
 
 /** The counts of the requests in one second whose log lines end with the same `FIELDS`. */
 export class Cell {
@@ -166,25 +163,15 @@ export class Cell {
   readonly #isRefusal: boolean
   /**
    * The numbers of requests, keyed by the logged text that says which rules have acted on them
-   * (hits.ts).
+   * (`parseRuleHits`).
    */
   readonly #hits = new Map<string, number>()
   #ending: DetailsEnding | null = null
   /** The number of responses that the backend broke off. */
   #brokenOff = 0
 
-  constructor(
-    site: SiteCounters,
-    [
-      ,
-      status = '',
-      rule = '',
-      id = '',
-      pool = '',
-      addresses = '',
-      statuses = '',
-    ]: readonly string[],
-  ) {
+  constructor(site: SiteCounters, fields: readonly string[]) {
+    const [, status = '', rule = '', id = '', pool = '', addresses = '', statuses = ''] = fields
     const attemptStatuses = statuses.split(ATTEMPT_SEPARATOR)
     this.site = site
     this.#status = Number(status)
@@ -326,9 +313,9 @@ export class Cell {
     for (const [attempt, { address, status, counts: attemptCounts }] of this.#attempts.entries()) {
       // An address without a colon is the name of an upstream block that had no backend left.
       if (!address.includes(':')) continue
-      const { servers } = attempt === this.attempts - 1 ? finalPool : poolOf(pool, chosen)
-      const sum = servers.get(address) ?? emptyCounts()
-      servers.set(address, sum)
+      const { backends } = attempt === this.attempts - 1 ? finalPool : poolOf(pool, chosen)
+      const sum = backends.get(address) ?? emptyCounts()
+      backends.set(address, sum)
       const attempts = withStatus(this.attempts > 1 ? attemptCounts : this.#counts, status)
       addCounts(sum, {
         ...attempts,

@@ -3,9 +3,10 @@
  * in one second, by site, pool and backend. A batch has the tallies from one read of nginx's
  * traffic logs. All numbers can be added up, across seconds and across gateways.
  *
- * In the names of fields and types, `server` means a backend. A `Ranking` lists the most frequent
+ * A `Ranking` lists the most frequent
  * texts with their counts.
  */
+import { addSums } from '../../../lib/pure/sums.ts'
 import type { Count } from '../../../types/njs-types.ts'
 import type { Ranking } from './busiest.ts'
 import type { Outcome, OutcomeTally } from './by-path-tally.ts'
@@ -36,8 +37,6 @@ export interface Counts {
   latencyMs: number
 }
 
-export type { Ranking }
-
 export interface SiteTally {
   readonly counts: Counts
   /**
@@ -64,7 +63,7 @@ export interface PoolTally {
    * The counts by backend address. An attempt is one try of a request on a backend. It counts with
    * the backend's status, or with 502 or 504 if the backend sent no response.
    */
-  readonly servers: ReadonlyMap<string, Counts>
+  readonly backends: ReadonlyMap<string, Counts>
 }
 
 /**
@@ -79,7 +78,7 @@ export interface Tally {
   readonly pools: readonly PoolTally[]
   /**
    * How many requests each rule has acted on, by `KIND ID`, such as `['header cors', 3]`. The list covers only the
-   * rules that nginx applies without a script (hits.ts). A rule may occur several times.
+   * rules that nginx applies without a script (`parseRuleHits`). A rule may occur several times.
    */
   readonly hits?: readonly Count[]
 }
@@ -122,11 +121,6 @@ export function addCounts(sum: Counts, more: Counts): void {
   sum.bytesIn += more.bytesIn
   sum.bytesOut += more.bytesOut
   sum.latencyMs += more.latencyMs
-  addEach(sum.statuses, more.statuses)
-  addEach(sum.latency, more.latency)
-}
-
-function addEach(sum: number[], more: readonly number[]): void {
-  for (let index = 0; index < more.length; index++)
-    sum[index] = (sum[index] ?? 0) + (more[index] as number)
+  addSums(sum.statuses, more.statuses)
+  addSums(sum.latency, more.latency)
 }

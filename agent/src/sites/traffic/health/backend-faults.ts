@@ -4,16 +4,16 @@
  * two cases: a backend such as 127.0.0.1:3000 is a different process on each gateway, and a remote backend may be
  * unreachable from this gateway alone. This file does no I/O.
  *
- * The *catalog* is a summary of the stored sites and pools. In the names of fields and types,
- * `server` means a backend. A backend has the state `up` unless an operator has drained it or set
+ * The *catalog* is a summary of the stored sites and pools. A backend has the state `up` unless an operator has drained it or set
  * it down.
  */
+import { namesText } from '../../../lib/pure/format.ts'
 import type { SiteFault } from '../../../types/gateways/serving-status.ts'
 import type { Observations } from '../../pools/feature.ts'
 import { type Catalog, isOpenOn, type KnownBackend, type KnownPool } from '../catalog.ts'
 import type { BackendWatch } from './backend-watch.ts'
 
-const SERVERS_NAMED_MAX = 3
+const BACKENDS_NAMED_MAX = 3
 
 /** Returns the catalog with this gateway's own health results for the backends on its host. */
 export function withLocalHealthChecks(catalog: Catalog, observations: Observations): Catalog {
@@ -22,10 +22,10 @@ export function withLocalHealthChecks(catalog: Catalog, observations: Observatio
     const pool = changed.get(name) ?? catalog.pools.get(name)
     if (pool === undefined) continue
     const own = { healthy: ok, detail: cause, isCheckedHere: true }
-    const servers = pool.servers.map(each =>
+    const backends = pool.backends.map(each =>
       each.address === address ? { ...each, ...own } : each,
     )
-    changed.set(name, { ...pool, servers })
+    changed.set(name, { ...pool, backends })
   }
   if (changed.size === 0) return catalog
   return { ...catalog, pools: new Map([...catalog.pools, ...changed]) }
@@ -43,8 +43,8 @@ export function backendFaults(
   failures: Pick<BackendWatch, 'of'>,
   poolsDown: ReadonlySet<string | undefined>,
 ): SiteFault[] {
-  return [...catalog.pools].flatMap(([pool, { isOff, servers, sites }]) => {
-    const up = isOff ? [] : servers.filter(({ state }) => state === 'up')
+  return [...catalog.pools].flatMap(([pool, { isOff, backends, sites }]) => {
+    const up = isOff ? [] : backends.filter(({ state }) => state === 'up')
 
     // Returns why this gateway itself considers the backend failing, or '' if it does not.
     const localCause = ({ address, healthy, detail, isCheckedHere }: KnownBackend): string => {
@@ -55,14 +55,14 @@ export function backendFaults(
       return failure?.isConfirmed ? failure.cause : ''
     }
     const failing = up.filter(localCause)
-    const isDown = up.every(server => failing.includes(server) || server.healthy === false)
+    const isDown = up.every(backend => failing.includes(backend) || backend.healthy === false)
 
     // Until the agent's own test confirms failed requests, they do not take the site down.
-    const causeOf = (server: KnownBackend): string =>
-      localCause(server) || (failures.of(pool, server.address)?.cause ?? '')
+    const causeOf = (backend: KnownBackend): string =>
+      localCause(backend) || (failures.of(pool, backend.address)?.cause ?? '')
     const named =
       failing.length === 0 && poolsDown.has(pool)
-        ? up.filter(server => server.healthy !== false && causeOf(server))
+        ? up.filter(backend => backend.healthy !== false && causeOf(backend))
         : failing
     if (named.length === 0) return []
 
@@ -81,12 +81,9 @@ export function backendFaults(
 
 /** Formats the first few backends as `ADDRESS (CAUSE), ADDRESS (CAUSE) and 2 more`. */
 export function backendCausesText(
-  servers: readonly KnownBackend[],
-  causeOf: (server: KnownBackend) => string,
+  backends: readonly KnownBackend[],
+  causeOf: (backend: KnownBackend) => string,
 ): string {
-  const named = servers.slice(0, SERVERS_NAMED_MAX)
-  const more = servers.length > named.length ? ` and ${servers.length - named.length} more` : ''
-  return (
-    named.map(server => `${server.address ?? server.name} (${causeOf(server)})`).join(', ') + more
-  )
+  const causes = backends.map(backend => `${backend.address ?? backend.name} (${causeOf(backend)})`)
+  return namesText(causes, 0, BACKENDS_NAMED_MAX)
 }

@@ -10,7 +10,9 @@
  *
  * A backend's failures end with a successful attempt, or when a probe that has failed passes again.
  */
+
 import type { Clock } from '../../../lib/os/clock.ts'
+import { groupBy } from '../../../lib/pure/group-by.ts'
 import {
   backendHealth,
   ERRORS_MIN,
@@ -90,13 +92,8 @@ export class BackendWatch {
     }
     const attempts = (last?.attempts ?? 0) + requests
     const unanswered = (last?.unanswered ?? 0) + failed
-    this.#table.note('requests', backend, {
-      ok: false,
-      cause: 'requests fail',
-      at,
-      attempts,
-      unanswered,
-    })
+    const result = { ok: false, cause: 'requests fail', at, attempts, unanswered }
+    this.#table.note('requests', backend, result)
   }
 
   /** Returns how the requests to the backend fail, or null if they do not. */
@@ -151,15 +148,12 @@ export class BackendWatch {
   planConnects(): void {
     const silent = this.#table.from('requests').filter(({ unanswered }) => unanswered)
     const intervalMs = this.#isEdge ? EDGE_INTERVAL_MS : CONNECTS.intervalMs
-    const backendsAt = new Map(Array.from(this.#unexplained, address => [address, [] as Backend[]]))
-    for (const row of silent) {
-      const backends = backendsAt.get(row.address) ?? []
-      backends.push(row)
-      backendsAt.set(row.address, backends)
-    }
+    const backendsAt = groupBy(silent, ({ address }) => address)
     const probes = new Map<string, Probe>()
-    for (const [address, backends] of backendsAt)
-      probes.set(address, { intervalMs, run: () => this.#connect(address, backends) })
+    for (const address of [...this.#unexplained, ...backendsAt.keys()]) {
+      const run = () => this.#connect(address, backendsAt.get(address) ?? [])
+      probes.set(address, { intervalMs, run })
+    }
     this.#setConnects(probes)
   }
 

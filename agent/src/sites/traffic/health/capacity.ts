@@ -6,8 +6,7 @@
  * explains how the sites share a worker's connections.
  *
  * A site's *share* is the number of requests that it may have open in one worker. A suspicion's
- * `alert` names the kind of problem, and its `fault` is what the status of the site shows. In the
- * names of fields and types, `server` means a backend.
+ * `alert` names the kind of problem, and its `fault` is what the status of the site shows.
  */
 import { namesText, thousands } from '../../../lib/pure/format.ts'
 import type { WorkerUsage } from '../../../types/gateways/capacity-schema.ts'
@@ -29,11 +28,6 @@ export interface CapacityFacts {
   readonly catalog: Catalog
   /** The current Unix second. */
   readonly second: number
-  /**
-   * nginx's limits, and the sites' default share of them. The compiler, the process that writes nginx's configuration,
-   * reports these values. Undefined if there is no such report.
-   */
-  readonly budget: SiteBudget | undefined
   /** The connections and files that nginx's workers have open. */
   readonly usage: WorkerUsage | undefined
   /** When each site last responded, and how many visitors have given up on it since. */
@@ -41,9 +35,6 @@ export interface CapacityFacts {
   /** The results of the agent's own requests for `/`, the start page, to suspected backends. */
   readonly startPages: Pick<BackendWatch, 'responds'>
 }
-
-/** The facts without nginx's limits. */
-type TrafficFacts = Omit<CapacityFacts, 'budget'>
 
 /** Connections to the backends of one site. */
 interface OpenConnections {
@@ -70,15 +61,25 @@ const LASTING_MS = 10_000
 const HUNG = { visitors: 5, seconds: 15 } as const
 const NO_CONNECTIONS: OpenConnections = { total: 0, maxPerWorker: 0, sites: [] }
 
-export function capacitySuspicions(facts: CapacityFacts): Suspicion[] {
-  const connections = connectionsBySite(facts)
-  const siteSuspicions = proxyingSites(facts).flatMap(([name, site]) => {
-    const open = connections.get(name) ?? NO_CONNECTIONS
-    return (
-      hungSite(facts, name, site, open) ?? siteShortOfConnections(facts, name, site, open) ?? []
-    )
-  })
-  return [...siteSuspicions, ...workerShortOfResources(facts, connections)]
+/** A site that has a pool, and is neither switched off nor in maintenance. */
+interface ProxyingSite {
+  readonly name: string
+  readonly site: KnownSite
+  readonly open: OpenConnections
+}
+
+/** @param budget nginx's limits, and the sites' default share of them. Undefined if the compiler does not report them. */
+export function capacitySuspicions(
+  facts: CapacityFacts,
+  budget: SiteBudget | undefined,
+): Suspicion[] {
+  const ofSites = proxyingSites(facts).flatMap(
+    each =>
+      hungSite(facts, each, budget) ??
+      (budget && siteShortOfConnections(facts, each, budget)) ??
+      [],
+  )
+  return [...ofSites, ...(budget ? workerShortOfResources(facts, budget) : [])]
 }
 
 /**
@@ -86,46 +87,38 @@ export function capacitySuspicions(facts: CapacityFacts): Suspicion[] {
  * visitors give up. Either these backends hang, or the site only gets long polls. The monitor
  * requests `/` from the backends to find out.
  */
-export function silentBackends(facts: TrafficFacts): Map<string, Backend[]> {
-  const connections = connectionsBySite(facts)
+export function silentBackends(facts: CapacityFacts): Map<string, Backend[]> {
   const silent = proxyingSites(facts).filter(
-    ([name, site]) =>
-      visitorsWhoGaveUp(facts, name, site, connections.get(name) ?? NO_CONNECTIONS) >=
-      HUNG.visitors,
+    each => visitorsWhoGaveUp(facts, each) >= HUNG.visitors,
   )
-  return new Map(silent.map(([name, site]) => [name, poolsNotKnownToWork(facts, site).flat()]))
+  return new Map(silent.map(({ name, site }) => [name, poolsNotKnownToWork(facts, site).flat()]))
 }
 
 /**
  * Returns one list of backends for each pool of the site that is not known to work. A pool is known
  * to work if one of its backends passes a health check that requests a path.
  */
-function poolsNotKnownToWork({ catalog }: TrafficFacts, site: KnownSite): Backend[][] {
+function poolsNotKnownToWork({ catalog }: CapacityFacts, site: KnownSite): Backend[][] {
   return site.pools.flatMap(pool => {
     const known = catalog.pools.get(pool)
     if (passesPathCheck(known)) return []
-    const up = known?.servers.filter(({ state }) => state === 'up') ?? []
+    const up = known?.backends.filter(({ state }) => state === 'up') ?? []
     return [up.flatMap(({ address }) => (address === null ? [] : [{ pool, address }]))]
   })
 }
 
-/** Returns the sites that have a pool, and are neither switched off nor in maintenance. */
-function proxyingSites({ catalog }: TrafficFacts): [string, KnownSite][] {
-  return [...catalog.sites].filter(
-    ([, { isOff, isClosed, pools }]) => !isOff && !isClosed && pools.length > 0,
-  )
+function proxyingSites(facts: CapacityFacts): ProxyingSite[] {
+  const connections = connectionsBySite(facts)
+  return [...facts.catalog.sites]
+    .filter(([, { isOff, isClosed, pools }]) => !isOff && !isClosed && pools.length > 0)
+    .map(([name, site]) => ({ name, site, open: connections.get(name) ?? NO_CONNECTIONS }))
 }
 
 /**
  * Returns how many visitors have given up on a silent site, or 0 if the site has responded
  * recently.
  */
-function visitorsWhoGaveUp(
-  facts: TrafficFacts,
-  name: string,
-  site: KnownSite,
-  open: OpenConnections,
-): number {
+function visitorsWhoGaveUp(facts: CapacityFacts, { name, site, open }: ProxyingSite): number {
   const isSilent = (siteName: string) =>
     facts.second - facts.unanswered.of(siteName).answeredAt >= HUNG.seconds
   if (!isSilent(name)) return 0
@@ -143,19 +136,15 @@ function visitorsWhoGaveUp(
  * Returns a suspicion if visitors give up waiting for the site. Returns null if each of the site's
  * pools has a backend that passes its health check or answers the request for `/`.
  */
-function hungSite(
-  facts: CapacityFacts,
-  name: string,
-  site: KnownSite,
-  open: OpenConnections,
-): Suspicion | null {
-  const visitors = visitorsWhoGaveUp(facts, name, site, open)
+function hungSite(facts: CapacityFacts, each: ProxyingSite, budget?: SiteBudget): Suspicion | null {
+  const { name, site, open } = each
+  const visitors = visitorsWhoGaveUp(facts, each)
   if (visitors < HUNG.visitors) return null
   const responds = (backend: Backend) => facts.startPages.responds(backend)
   if (poolsNotKnownToWork(facts, site).every(backends => backends.some(responds))) return null
 
   const refusing =
-    open.maxPerWorker >= siteRequestLimit(facts, site)
+    open.maxPerWorker >= siteRequestLimit(budget, site)
       ? '. It has used up its share of the connections, so further requests get 503'
       : ''
   const problem = `its backends do not respond${refusing}`
@@ -175,15 +164,12 @@ function hungSite(
  * other sites.
  */
 function siteShortOfConnections(
-  facts: CapacityFacts,
-  name: string,
-  site: KnownSite,
-  open: OpenConnections,
+  { node }: CapacityFacts,
+  { name, site, open }: ProxyingSite,
+  budget: SiteBudget,
 ): Suspicion | null {
-  const { budget, node } = facts
-  const limit = siteRequestLimit(facts, site)
-  if (budget === undefined || open.sites.length > 1 || open.maxPerWorker < NEARLY_FULL * limit)
-    return null
+  const limit = siteRequestLimit(budget, site)
+  if (open.sites.length > 1 || open.maxPerWorker < NEARLY_FULL * limit) return null
 
   const what = site.isStream ? 'connections or sessions' : 'requests'
   const usageText = `site ${name} has ${Math.min(open.maxPerWorker, limit)} ${what} open in a worker of ${node}, and may have ${limit}`
@@ -197,13 +183,10 @@ function siteShortOfConnections(
 }
 
 /** Returns what helps a TCP or UDP site that has too many connections. Null for an HTTP site. */
-export function streamShareRemedy(
-  name: string,
-  { isStream, settings = {} }: KnownSite,
-): string | null {
-  if (!isStream) return null
+export function streamShareRemedy(name: string, site: KnownSite): string | null {
+  if (!site.isStream) return null
   const command = `raft-nginx site set ${name}`
-  return keepsUdpSessions(settings)
+  return keepsUdpSessions(site.settings ?? {})
     ? `Each UDP client keeps its session until --server-timeout. If the backends send no response, as for syslog, run "${command} --udp-responses 0". If they send one, as for NTP, give it 1`
     : `If one client leaves its connections open, limit it: "${command} --connections-per-client COUNT"`
 }
@@ -213,12 +196,9 @@ export function streamShareRemedy(
  * keeps to its share, because the operator's own `server` blocks and clients that never finish
  * their header use connections too.
  */
-function workerShortOfResources(
-  facts: CapacityFacts,
-  connections: ReadonlyMap<string, OpenConnections>,
-): Suspicion[] {
-  const { budget, usage, node } = facts
-  if (budget === undefined || usage === undefined) return []
+function workerShortOfResources(facts: CapacityFacts, budget: SiteBudget): Suspicion[] {
+  const { usage, node } = facts
+  if (usage === undefined) return []
   const isShortOfSockets = usage.sockets >= NEARLY_FULL * budget.connections
   if (!isShortOfSockets && usage.descriptors < NEARLY_FULL * budget.openFiles) return []
 
@@ -227,7 +207,7 @@ function workerShortOfResources(
     : `has ${usage.descriptors} of ${budget.openFiles} files open`
   // The message names the sites that hold at least a tenth of the worker's connections. Each open
   // request holds two: one to the visitor and one to the backend.
-  const heavySites = [...connections].filter(
+  const heavySites = [...connectionsBySite(facts)].filter(
     ([, { maxPerWorker }]) => 2 * maxPerWorker >= usage.sockets / 10,
   )
   const names = namesText(heavySites.map(([name]) => name))
@@ -237,32 +217,19 @@ function workerShortOfResources(
 }
 
 /** Returns the site's share as a limit: how many requests it may have open in one worker. */
-function siteRequestLimit({ budget }: CapacityFacts, site: KnownSite): number {
+function siteRequestLimit(budget: SiteBudget | undefined, site: KnownSite): number {
   const limitOf = site.isStream ? sessionLimitOf : requestLimitOf
   return (budget && limitOf(site.connectionShare, budget)) ?? Number.POSITIVE_INFINITY
-}
-
-/** Returns the sites that use each of these backends. */
-function sitesByBackend(
-  addresses: readonly string[],
-  catalog: CapacityFacts['catalog'],
-): Map<string, Set<string>> {
-  const sitesOf = new Map(addresses.map(address => [address, new Set<string>()]))
-  for (const { servers, sites } of catalog.pools.values())
-    for (const { address } of servers)
-      for (const site of sites) sitesOf.get(address ?? '')?.add(site)
-  return sitesOf
 }
 
 /**
  * Returns the open connections to each site's backends. A site without open connections is left
  * out.
  */
-export function connectionsBySite({ usage, catalog }: TrafficFacts): Map<string, OpenConnections> {
+export function connectionsBySite({ usage, catalog }: CapacityFacts): Map<string, OpenConnections> {
   const connections = new Map<string, OpenConnections>()
   if (usage === undefined || usage.backends.length === 0) return connections
-  const addresses = usage.backends.map(({ address }) => address)
-  const sitesOf = sitesByBackend(addresses, catalog)
+  const sitesOf = sitesByBackend(usage, catalog)
   for (const { address, total, most: maxPerWorker } of usage.backends) {
     const sites = [...(sitesOf.get(address) ?? [])]
     for (const site of sites) {
@@ -276,4 +243,13 @@ export function connectionsBySite({ usage, catalog }: TrafficFacts): Map<string,
     }
   }
   return connections
+}
+
+/** Returns the sites that use each backend to which nginx has connections. */
+function sitesByBackend(usage: WorkerUsage, { pools }: Catalog): Map<string, Set<string>> {
+  const sitesOf = new Map(usage.backends.map(({ address }) => [address, new Set<string>()]))
+  for (const { backends, sites } of pools.values())
+    for (const { address } of backends)
+      for (const site of sites) sitesOf.get(address ?? '')?.add(site)
+  return sitesOf
 }

@@ -4,14 +4,13 @@
  * cannot buffer. While the disk is nearly full, the limits on uploads respond with 503. Times are
  * Unix seconds.
  */
+
 import type { SiteTally } from '../collect/tally.ts'
-import { parseLine } from '../requests/parse.ts'
+import { sampleOf } from '../requests/parse.ts'
 
 /** A site is reported after this many failures, with at most `QUIET_SECONDS` between two. */
 const FAILURES_MIN = 3
 const QUIET_SECONDS = 60
-/** The number of log lines that are parsed for each site and second, as a sample. */
-const LINES_MAX = 10
 
 type Space = 'enough' | 'short' | 'full'
 
@@ -23,14 +22,13 @@ export class FullDisk {
    * Adds a site's requests of the second `at`.
    * @param buffersResponses whether nginx may write the site's responses to temporary files
    */
-  add(site: string, at: number, { outcomes }: SiteTally, buffersResponses: boolean): void {
+  add(site: string, at: number, tally: SiteTally, buffersResponses: boolean): void {
     const isFull = this.#space === 'full'
-    const errors = outcomes.get('serverErrors')?.lines.slice(-LINES_MAX).map(parseLine) ?? []
-    const uploads = errors.filter(
+    const uploads = sampleOf(tally, 'serverErrors').filter(
       ({ limitedBy, status, attempts }) =>
         limitedBy === 'upload space' || (isFull && status === 500 && attempts.length === 0),
     )
-    const downloads = isFull && buffersResponses ? outcomes.get('incomplete')?.lines : undefined
+    const downloads = isFull && buffersResponses ? tally.outcomes.get('incomplete')?.lines : []
     const failures = uploads.length + (downloads?.length ?? 0)
     if (failures > 0)
       this.#bySite.set(site, { at, failures: failures + (this.#bySite.get(site)?.failures ?? 0) })

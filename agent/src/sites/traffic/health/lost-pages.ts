@@ -11,11 +11,12 @@
  * such as `notFound`, and has the busiest paths and the last log lines for each outcome. The
  * *catalog* is a summary of the stored sites.
  */
+
 import type { Backend } from '../../pools/feature.ts'
 import type { Catalog, KnownSite } from '../catalog.ts'
 import type { Outcome } from '../collect/by-path-tally.ts'
 import type { SiteTally } from '../collect/tally.ts'
-import { type ParsedLine, parseLine } from '../requests/parse.ts'
+import { type ParsedLine, sampleOf } from '../requests/parse.ts'
 import { isFileFailure } from '../requests/site-cause.ts'
 import type { BackendWatch } from './backend-watch.ts'
 
@@ -40,8 +41,6 @@ const LIMITS = {
 } as const
 /** The number of known paths, and of host names, that are remembered for a site. */
 const KEPT_MAX = 100
-/** The number of log lines that are parsed for each site, outcome and second, as a sample. */
-const LINES_MAX = 10
 /**
  * Once a streak has this many failures, its counts are halved, so that older requests have less
  * weight.
@@ -109,11 +108,10 @@ export class LostPages {
         : { index: site.index, names: new Set(), paths: new Set(), streak: null }
     this.#bySite.set(name, state)
 
-    for (const { paths, lines } of FAILURE_OUTCOMES.flatMap(
-      outcome => tally.outcomes.get(outcome) ?? [],
-    )) {
+    for (const outcome of FAILURE_OUTCOMES) {
+      const paths = tally.outcomes.get(outcome)?.paths ?? []
       if (!paths.some(([path]) => state.paths.has(path))) continue
-      const sample = lines.slice(-LINES_MAX).map(parseLine)
+      const sample = sampleOf(tally, outcome)
       // Each line of the sample stands for this many requests.
       const requests = paths.reduce((sum, [, count]) => sum + count, 0) / sample.length
       for (const line of sample)

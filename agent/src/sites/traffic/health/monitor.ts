@@ -9,10 +9,12 @@
  * request for `/`. A *fault* is the effect of a problem on the status of a site, such as "down".
  *
  * An *alert* is a kind of problem, such as `RaftNginxPoolDown`. The *catalog* is a summary of the
- * stored sites and pools. In the names of fields and types, `server` means a backend.
+ * stored sites and pools.
  */
 
 import type { Cancel, Clock } from '../../../lib/os/clock.ts'
+import { withoutOverlap } from '../../../lib/os/one-at-a-time.ts'
+import { groupBy } from '../../../lib/pure/group-by.ts'
 import type { StoreOffers } from '../../../platform/offers.ts'
 import type { WorkerUsage } from '../../../types/gateways/capacity-schema.ts'
 import type { GatewayReport } from '../../../types/gateways/rules-status.ts'
@@ -45,7 +47,6 @@ import { BackendWatch, type Checks } from './backend-watch.ts'
 import { type CapacityFacts, silentBackends } from './capacity.ts'
 import { FullDisk } from './full-disk.ts'
 import { LostPages } from './lost-pages.ts'
-import { machineFaults } from './machine-faults.ts'
 import { type NginxVerdict, UNKNOWN_NGINX_STATE } from './nginx-watch.ts'
 import { PathFailures } from './path-failures.ts'
 import { findSuspicions, type HealthFacts } from './problems.ts'
@@ -56,10 +57,7 @@ import { SiteSilences, siteFingerprint } from './unanswered.ts'
 
 export interface MonitorOptions {
   readonly id: string
-  /**
-   * Whether this gateway is an edge, which is not a Raft member. An edge probes a failing backend less often, because
-   * there may be a thousand edges.
-   */
+  /** An edge probes a failing backend less often, because there may be a thousand edges. */
   readonly isEdge?: boolean
   readonly clock: Pick<Clock, 'now' | 'wallMs' | 'every'>
   /** Whether this node has the cluster's newest rules. */
@@ -86,18 +84,10 @@ export interface MonitorOptions {
   readonly siteProbes?: SiteProbes | undefined
 }
 
-export interface FailingBackend {
-  readonly pool: string
-  readonly address: string
-  readonly cause: string
-}
-
-type IsVisible = (subject: Pick<ServingProblem, 'site' | 'pool'>) => boolean
-
 const JUDGE_MS = 1_000
 const PROBE_MS = 2_000
 /** The maximum number of problems listed for each alert. The rest become one summary entry. */
-export const LISTED_MAX = 10
+const LISTED_MAX = 10
 /**
  * If this node has been behind on the rules for this long, the monitor ignores the stored results
  * of health checks, because they may be outdated too. The grace period keeps problems from
@@ -155,14 +145,7 @@ export class Monitor {
   start(): Cancel {
     const { clock } = this.#options
     const repeat = (ms: number, task: () => Promise<void>): Cancel => {
-      let isRunning = false
-      const run = (): void => {
-        if (isRunning) return
-        isRunning = true
-        void task().finally(() => {
-          isRunning = false
-        })
-      }
+      const run = withoutOverlap(task)
       run()
       return clock.every(ms, run)
     }
@@ -201,13 +184,13 @@ export class Monitor {
 
   #addAttempts(pools: Tally['pools'], second: number, catalog: Catalog): void {
     // `side` is the pool to which nginx sent the requests. That may be a canary pool.
-    for (const { side: pool, servers } of pools) {
+    for (const { side: pool, backends } of pools) {
       const known = catalog.pools.get(pool)
       if (known === undefined) continue
       this.#lastRequestAt.set(pool, second)
       // Only the backends that the pool lists are ever probed.
-      for (const { address } of known.servers) {
-        const counts = servers.get(address ?? '')
+      for (const { address } of known.backends) {
+        const counts = backends.get(address ?? '')
         if (address && counts) this.backends.add({ pool, address }, second, counts)
       }
     }
@@ -249,7 +232,7 @@ export class Monitor {
     const suspected = new Set(suspects.map(({ pool }) => pool))
     return [...this.catalog.pools].flatMap(([pool, known]) => {
       if (suspected.has(pool) || this.#lastRequestAt.has(pool) || passesPathCheck(known)) return []
-      return known.servers.flatMap(({ address, state }) =>
+      return known.backends.flatMap(({ address, state }) =>
         state === 'up' && address && addresses.has(address) ? { pool, address } : [],
       )
     })
@@ -263,8 +246,8 @@ export class Monitor {
   async evaluate(): Promise<void> {
     const { clock, checks } = this.#options
     const stored = await this.#options.catalog()
-    const needsModules = [...stored.sites.values()].some(({ modules }) => modules?.length)
-    const states = needsModules ? await this.#options.machineStates?.() : null
+    const needsMachines = [...stored.sites.values()].some(({ machines }) => machines?.length)
+    const states = needsMachines ? await this.#options.machineStates?.() : null
     const catalog = withLocalHealthChecks(stored, checks.observations)
     const now = clock.now()
     const second = this.#second()
@@ -280,11 +263,10 @@ export class Monitor {
     if (this.#options.isCurrent()) this.#hadNewestRulesAt = now
 
     // Forget the backends that are no longer watched, and the pools that have become idle.
-    this.backends.forget(({ pool, address }) =>
-      (catalog.pools.get(pool)?.servers ?? []).some(
-        server => server.address === address && this.#isWatched(server),
-      ),
-    )
+    this.backends.forget(({ pool, address }) => {
+      const backends = catalog.pools.get(pool)?.backends ?? []
+      return backends.some(each => each.address === address && this.#isWatched(each))
+    })
     for (const [pool, last] of this.#lastRequestAt)
       if (last < second - ERROR_LIMITS.secondsMax) this.#lastRequestAt.delete(pool)
     this.#followUpSuspects()
@@ -301,6 +283,7 @@ export class Monitor {
       hasNewestRules: now - this.#hadNewestRulesAt < STALE_RULES_GRACE_MS,
       isBehind: checks.scheduler.isBehind,
       nginx: this.#nginx,
+      machineStates: states,
       rules,
       siteErrors,
       failingPaths: this.#pathFailures.failing,
@@ -311,8 +294,7 @@ export class Monitor {
       failures: this.backends,
       hasRecentRequests: pool => this.#lastRequestAt.has(pool),
     }
-    const ofModules = states ? machineFaults(this.#options.id, catalog, states) : []
-    const lasting = this.#lastingOf([...ofModules, ...findSuspicions(facts)], now)
+    const lasting = this.#lastingOf(findSuspicions(facts), now)
     this.problems = lasting.flatMap(({ fault: _, isWeak, ...problem }) => (isWeak ? [] : problem))
     this.faults = this.#faultsOf(lasting)
   }
@@ -347,11 +329,11 @@ export class Monitor {
       return Boolean(address && failure?.isUnanswered && this.backends.responds({ pool, address }))
     }
     return !site.pools.some(pool =>
-      this.catalog.pools.get(pool)?.servers.some(server => showsRecoveryByCheck(pool, server)),
+      this.catalog.pools.get(pool)?.backends.some(backend => showsRecoveryByCheck(pool, backend)),
     )
   }
 
-  #capacityFacts(): Omit<CapacityFacts, 'budget'> {
+  #capacityFacts(): CapacityFacts {
     return {
       node: this.#options.id,
       catalog: this.catalog,
@@ -367,10 +349,10 @@ export class Monitor {
   }
 
   /** Returns the backends that fail this gateway's own health check, or its visitors' requests. */
-  failingServers(): FailingBackend[] {
+  failingBackends(): (Backend & { readonly cause: string })[] {
     const { observations } = this.#options.checks
-    return [...this.catalog.pools].flatMap(([pool, { servers }]) =>
-      servers.flatMap(({ address }) => {
+    return [...this.catalog.pools].flatMap(([pool, { backends }]) =>
+      backends.flatMap(({ address }) => {
         const { state, cause } = backendHealth(observations.of(pool, address))
         return state === 'failing' && address ? { pool, address, cause } : []
       }),
@@ -381,10 +363,8 @@ export class Monitor {
    * Returns the field `serving` of `/status`. It stays short however much is wrong, because at most
    * `LISTED_MAX` problems are listed for each alert.
    */
-  serving(isVisible: IsVisible = () => true): Serving {
-    const visible = this.problems.filter(isVisible)
-    const problems = [...new Set(visible.map(({ alert }) => alert))].flatMap(alert => {
-      const all = visible.filter(problem => problem.alert === alert)
+  serving(): Serving {
+    const problems = [...groupBy(this.problems, ({ alert }) => alert)].flatMap(([alert, all]) => {
       const firstUnlisted = all[LISTED_MAX]
       if (firstUnlisted === undefined || all.length === LISTED_MAX + 1) return all
 
@@ -401,16 +381,9 @@ export class Monitor {
       return [...all.slice(0, LISTED_MAX), { ...summary, ...cause }]
     })
     const hasSites = this.catalog.sites.size > 0
-    const sitesWithErrors = this.faults.sitesWithErrors?.filter(site => isVisible({ site })) ?? []
-    const siteFaults = this.faults.siteFaults?.filter(({ site }) => isVisible({ site })) ?? []
     const { stricterPaths } = this.catalog
-    return {
-      nginx: this.nginx,
-      hasSites,
-      ...(stricterPaths && { stricterPaths }),
-      problems,
-      ...reported(sitesWithErrors, siteFaults),
-    }
+    const notes = stricterPaths && { stricterPaths }
+    return { nginx: this.nginx, hasSites, ...notes, problems, ...this.faults }
   }
 
   /** Returns the sites that respond with errors, and the worst fault of each site. */
@@ -432,7 +405,10 @@ export class Monitor {
       if (!worst.has(fault.site) && worst.size < SITE_FAULTS_MAX)
         worst.set(fault.site, { ...fault, problem: fault.problem.slice(0, FAULT_CHARS_MAX) })
     const sitesWithErrors = withAlert('RaftNginxSiteErrors').flatMap(({ site }) => site ?? [])
-    return reported(sitesWithErrors, [...worst.values()])
+    return {
+      ...(sitesWithErrors.length > 0 && { sitesWithErrors }),
+      ...(worst.size > 0 && { siteFaults: [...worst.values()] }),
+    }
   }
 
   /**
@@ -458,13 +434,5 @@ export class Monitor {
 
   #second(): number {
     return Math.floor(this.#options.clock.wallMs() / 1000)
-  }
-}
-
-/** Leaves out the lists that are empty. */
-function reported(sitesWithErrors: string[], siteFaults: SiteFault[]): ReportedFaults {
-  return {
-    ...(sitesWithErrors.length > 0 && { sitesWithErrors }),
-    ...(siteFaults.length > 0 && { siteFaults }),
   }
 }

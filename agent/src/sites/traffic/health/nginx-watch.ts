@@ -17,11 +17,11 @@ export interface NginxWatchOptions {
   /** The URL of this node's nginx, or null if there is none. */
   readonly gateway: string | null
   /**
-   * Returns the state of *memory reads* (also called "edge reads"), or null if that feature is off. With memory reads,
+   * Returns the state of memory reads, or null if that feature is off. With memory reads,
    * nginx serves keys from its shared memory, and the agent constantly sends it updates. The state `following` means
    * that nginx accepts the updates, and `stuck` that it does not react. In both cases no test connection is needed.
    */
-  edgeState(): string | null
+  memoryReadsState(): string | null
   /** Whether the compiler finds nginx's master process. Null if no compiler reports that. */
   hasMaster(): boolean | null
 }
@@ -57,11 +57,9 @@ export class NginxWatch {
     const result = await this.#reachWorker()
     const hasMaster = this.#options.hasMaster()
     if (result === 'ignored') return { state: 'stuck', cause: 'it runs, but accepts no requests' }
-    if (hasMaster === false) {
-      const cause =
-        result === 'answered' ? 'its master process is gone, and only workers are left' : ''
-      return { state: 'down', cause: cause || 'it is not running' }
-    }
+    if (hasMaster === false && result === 'answered')
+      return { state: 'down', cause: 'its master process is gone, and only workers are left' }
+    if (hasMaster === false) return { state: 'down', cause: 'it is not running' }
     if (result === 'answered' || hasMaster) return UP
     return result === 'refused'
       ? { state: 'down', cause: 'it refuses connections' }
@@ -71,7 +69,7 @@ export class NginxWatch {
   /** Tries the state of memory reads first, then the fill socket, and then nginx's own URL. */
   async #reachWorker(): Promise<ConnectResult> {
     const { socket, gateway } = this.#options
-    const memoryReads = this.#options.edgeState()
+    const memoryReads = this.#options.memoryReadsState()
     if (memoryReads === 'following') return 'answered'
     if (memoryReads === 'stuck') return 'ignored'
     // An nginx without shared memory has no fill socket.
@@ -81,10 +79,8 @@ export class NginxWatch {
 
     const { hostname, port, protocol } = new URL(gateway ?? '')
     const host = hostname.replace(/^\[|\]$/g, '')
-    const result = await testConnection({
-      host,
-      port: Number(port || (protocol === 'https:' ? 443 : 80)),
-    })
+    const defaultPort = protocol === 'https:' ? 443 : 80
+    const result = await testConnection({ host, port: Number(port || defaultPort) })
     this.#wasReached ||= result === 'answered'
     return result === 'unreachable' && this.#wasReached ? 'ignored' : result
   }

@@ -8,7 +8,7 @@
  * down.
  *
  * `facts.catalog` is a summary of the stored sites and pools. There, `isClosed` means that a site
- * is in maintenance, and `servers` are a pool's backends. A backend is `up` unless an operator has
+ * is in maintenance. A backend is `up` unless an operator has
  * drained it or set it down. `isCheckedHere` means that this gateway makes the backend's health
  * check. An *attempt* is one try of a request on a backend.
  */
@@ -16,16 +16,19 @@
 import { firstLines } from '../../../lib/pure/format.ts'
 import { isReason } from '../../../types/gateways/reasons.ts'
 import type { GatewayReport } from '../../../types/gateways/rules-status.ts'
+import type { ServingState } from '../../../types/visitors.ts'
 import {
+  alertOf,
+  obstacleOf,
   reloadedIndex,
   type SiteCondition,
   siteConditionOf,
-} from '../../model/gateways/report-fields.ts'
-import { alertOf, obstacleOf } from '../../model/gateways/state.ts'
+} from '../../model/gateways/state.ts'
+import { MACHINE_FAULTS } from '../../model/health/machine.ts'
 import { NAME_SERVER_FAILS } from '../../model/pools/details.ts'
 import { problemId } from '../../model/problems.ts'
 import { DISK_FULL, SITE_ERRORS } from '../../model/sites/problems.ts'
-import { type KnownBackend, type KnownPool, passesPathCheck } from '../catalog.ts'
+import { isOpenOn, type KnownBackend, type KnownPool, passesPathCheck } from '../catalog.ts'
 import type { SiteProbeFailures } from '../probes/site-probes.ts'
 import { backendCausesText } from './backend-faults.ts'
 import type { BackendWatch } from './backend-watch.ts'
@@ -41,7 +44,7 @@ import type { PathFailure } from './path-failures.ts'
 import type { ErrorRate } from './site-errors.ts'
 import type { Suspicion } from './suspicion.ts'
 
-export interface HealthFacts extends Omit<CapacityFacts, 'budget'> {
+export interface HealthFacts extends CapacityFacts {
   /**
    * Whether this node has the cluster's newest rules. If not, its stored results of health checks
    * may be outdated.
@@ -50,6 +53,8 @@ export interface HealthFacts extends Omit<CapacityFacts, 'budget'> {
   /** Whether the agent's probes of backends start seconds late. */
   readonly isBehind: boolean
   readonly nginx: NginxVerdict
+  /** The states of the deployed state machines. Missing if no site needs one, or if they are unknown. */
+  readonly machineStates: ReadonlyMap<string, ServingState> | null | undefined
   /** This gateway's report on which rules nginx has loaded. Null if there are no sites. */
   readonly rules: GatewayReport | null
   readonly siteErrors: ReadonlyMap<string, ErrorRate>
@@ -94,10 +99,8 @@ export function findSuspicions(facts: HealthFacts): Suspicion[] {
   const pools = [...facts.catalog.pools].flatMap(
     ([name, pool]) => poolDown(facts, name, pool) ?? [],
   )
-  // The budget has nginx's limits on connections and files, as the compiler reports them.
-  const capacity = { ...facts, budget: facts.rules?.capacity }
   // A capacity problem is reported at once if the site also responds with errors.
-  const capacityProblems = capacitySuspicions(capacity).map(suspicion =>
+  const capacityProblems = capacitySuspicions(facts, facts.rules?.capacity).map(suspicion =>
     suspicion.fault && facts.siteErrors.has(suspicion.site ?? '')
       ? { ...suspicion, waitMs: 0 }
       : suspicion,
@@ -119,6 +122,7 @@ export function findSuspicions(facts: HealthFacts): Suspicion[] {
       bySite.set(failure.site, failure)
   }
   return [
+    ...machineFaults(facts),
     ...nginxDown(facts),
     ...pools,
     ...unresolvedNames(facts, pools),
@@ -140,13 +144,10 @@ function checksBehind({ node, isBehind }: HealthFacts): Suspicion[] {
  * Returns a suspicion for each host name of a backend that has no address, or whose name server
  * fails. The suspicion of a pool that is down already lists its names without an address.
  */
-function unresolvedNames(
-  { catalog, hasNewestRules }: HealthFacts,
-  poolsDown: readonly Suspicion[],
-): Suspicion[] {
-  if (!hasNewestRules) return []
-  return [...catalog.pools].flatMap(([pool, { isOff, servers }]): Suspicion[] => {
-    const affected = servers.filter(
+function unresolvedNames(facts: HealthFacts, poolsDown: readonly Suspicion[]): Suspicion[] {
+  if (!facts.hasNewestRules) return []
+  return [...facts.catalog.pools].flatMap(([pool, { isOff, backends }]): Suspicion[] => {
+    const affected = backends.filter(
       ({ state, address, detail }) =>
         state === 'up' && (address === null || detail.endsWith(NAME_SERVER_FAILS)),
     )
@@ -188,18 +189,15 @@ function poolDown(facts: HealthFacts, name: string, pool: KnownPool): Suspicion 
   const isUsed = pool.sites.some(isOpen) || facts.hasRecentRequests(name)
   if (pool.isOff || (pool.sites.length > 0 && !isUsed)) return null
 
-  const up = pool.servers.filter(({ state }) => state === 'up')
+  const up = pool.backends.filter(({ state }) => state === 'up')
   const causeInChecks =
     up.length === 0 ? isUsed && noBackendIsUp(name, pool) : failedChecks(facts, up)
   const mayTrustChecks =
-    facts.hasNewestRules || (up.length > 0 && up.every(server => server.isCheckedHere))
+    facts.hasNewestRules || (up.length > 0 && up.every(backend => backend.isCheckedHere))
   const found = (mayTrustChecks && causeInChecks) || failedRequests(facts, name, up)
   if (found === null) return null
-  const {
-    cause,
-    remedy = `Start the pool's backends, or give the pool other backends: "raft-nginx pool set ${name} HOST:PORT"`,
-    waitMs = 0,
-  } = found
+  const general = `Start the pool's backends, or give the pool other backends: "raft-nginx pool set ${name} HOST:PORT"`
+  const { cause, remedy = general, waitMs = 0 } = found
   const detail = `pool ${name} has no healthy backend: ${cause}`
   return { alert: 'RaftNginxPoolDown', pool: name, detail, remedy, waitMs }
 }
@@ -210,14 +208,12 @@ interface Cause {
   readonly waitMs?: number
 }
 
-function noBackendIsUp(name: string, { servers }: KnownPool): Cause {
-  const [cause, remedy] =
-    servers.length === 0
-      ? ['the pool is empty', `Add a backend with "raft-nginx pool add ${name} HOST:PORT"`]
-      : [
-          'all are drained or down',
-          `Bring a backend back with "raft-nginx pool up ${name} BACKEND"`,
-        ]
+function noBackendIsUp(name: string, { backends }: KnownPool): Cause {
+  const cause = backends.length === 0 ? 'the pool is empty' : 'all are drained or down'
+  const remedy =
+    backends.length === 0
+      ? `Add a backend with "raft-nginx pool add ${name} HOST:PORT"`
+      : `Bring a backend back with "raft-nginx pool up ${name} BACKEND"`
   return { cause, remedy, waitMs: EMPTY_POOL_WAIT_MS }
 }
 
@@ -243,21 +239,21 @@ function failedRequests(
     ({ share, backup, healthy }) => share > 0 || (backup && healthy !== false),
   )
   const failureOf = ({ address }: KnownBackend) => facts.failures.of(pool, address)
-  const attempts = tried.reduce((sum, server) => sum + (failureOf(server)?.attempts ?? 0), 0)
+  const attempts = tried.reduce((sum, backend) => sum + (failureOf(backend)?.attempts ?? 0), 0)
   if (attempts < ATTEMPTS_MIN || !tried.every(failureOf)) return null
-  const causes = backendCausesText(tried, server => failureOf(server)?.cause ?? '')
+  const causes = backendCausesText(tried, backend => failureOf(backend)?.cause ?? '')
   const cause = `requests fail on ${facts.node}: ${causes}`
 
   // If the backends pass the health checks of another host, but this gateway cannot connect to
   // them, then the network is the likely cause.
   const suspectsNetwork = tried.every(
-    server => server.healthy && !server.isCheckedHere && failureOf(server)?.isUnreachable,
+    backend => backend.healthy && !backend.isCheckedHere && failureOf(backend)?.isUnreachable,
   )
   if (!suspectsNetwork) return { cause }
   const network = `the firewalls and routes between ${facts.node} and the backends`
   // A backend that has only just stopped has the same symptoms as a network fault, because its last health check still
   // passed. If connections are refused, a stopped backend is the likelier cause.
-  const mayHaveStopped = tried.some(server => failureOf(server)?.cause === REFUSED)
+  const mayHaveStopped = tried.some(backend => failureOf(backend)?.cause === REFUSED)
   const remedy = mayHaveStopped
     ? `Start the pool's backends if they have stopped. If they stay healthy, check ${network}`
     : `Check ${network}: they pass their health checks, but ${facts.node} cannot connect to them`
@@ -425,6 +421,38 @@ function siteRemedy(problem: SiteCondition, node: string, site: string): string 
   if (isReason(problem, 'certificate-missing'))
     return `Run "raft-nginx cert list" to see why ${node} does not have the certificate`
   return `Fix this on ${node}, or change the site with "raft-nginx site set ${site}"; ${node} then tries again by itself`
+}
+
+/** Each deployment starts a state machine anew. Requests wait for that, and for an election. */
+const MACHINE_WAIT_MS: { [State in ServingState | 'missing']?: number } = {
+  starting: 10_000,
+  'no-secrets': 10_000,
+  'no-leader': 5_000,
+}
+
+/** Returns a suspicion for each site that needs a state machine which cannot respond on this gateway. */
+function machineFaults({ node, catalog, machineStates: states }: HealthFacts): Suspicion[] {
+  if (!states) return []
+  return [...catalog.sites].flatMap(([site, known]) =>
+    (known.machines ?? []).flatMap(({ name, isMain }): Suspicion | [] => {
+      const state = states.get(name) ?? 'missing'
+      if (state === 'running' || !isOpenOn(node, known)) return []
+      const [what, remedy] = MACHINE_FAULTS[state]
+      const problem = `the state machine ${name} ${what}`
+      // Queries still work then, and the missing leader has its own alert.
+      const lacksLeader = state === 'no-leader'
+      return {
+        alert: 'RaftNginxSiteNotServed',
+        site,
+        subject: name,
+        detail: `${site} needs the state machine ${name}, which ${what}`,
+        remedy,
+        waitMs: MACHINE_WAIT_MS[state] ?? 0,
+        fault: { problem, isDown: isMain && !lacksLeader },
+        isWeak: lacksLeader,
+      }
+    }),
+  )
 }
 
 function servingVerbPhrase(problem: SiteCondition): string {

@@ -6,18 +6,17 @@
  * A *regular* is a client that the site served before its change. A site that refuses only
  * strangers may be a private site that has had no visitors but scanners.
  */
+
 import type { Catalog } from '../catalog.ts'
 import type { Outcome } from '../collect/by-path-tally.ts'
 import type { SiteTally } from '../collect/tally.ts'
-import { type ParsedLine, parseLine } from '../requests/parse.ts'
+import { sampleOf } from '../requests/parse.ts'
 
 /** A site is reported after this many refusals over `seconds`, until `quietSeconds` pass without one. */
 const LIMITS = { refusals: 5, seconds: 10, quietSeconds: 60 } as const
 /** nginx may serve clients by the previous settings for this long after a change. */
 const RELOAD_SECONDS = 10
 const CLIENTS_MAX = 100
-/** The number of log lines that are parsed for each site, outcome and second, as a sample. */
-const LINES_MAX = 10
 
 /** The sessions of a site since its change at the log index `index`. */
 interface Sessions {
@@ -36,11 +35,10 @@ export class RefusedClients {
   readonly #bySite = new Map<string, Sessions>()
 
   /** Adds a site's sessions of the second `at`. */
-  add(site: string, at: number, { outcomes }: SiteTally): void {
+  add(site: string, at: number, tally: SiteTally): void {
     const sessions = this.#bySite.get(site)
     if (sessions === undefined) return
-    const sample = (outcome: Outcome): ParsedLine[] =>
-      outcomes.get(outcome)?.lines.slice(-LINES_MAX).map(parseLine) ?? []
+    const sample = (outcome: Outcome) => sampleOf(tally, outcome)
 
     for (const { client, rule } of [...sample('refused'), ...sample('clientErrors')]) {
       if (rule !== null) continue

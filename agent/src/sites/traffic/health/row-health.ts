@@ -3,11 +3,11 @@
  * such as `ok`, `degraded` or `failing`, with its cause. replies.ts creates one `RowHealth` for
  * each response. A stored site's word is a translation of `siteHealth`.
  *
- * The *catalog* is a summary of the stored sites and pools. In the names of fields and types,
- * `server` means a backend. A problem's `alert` names its kind, such as `RaftNginxPoolDown`.
+ * The *catalog* is a summary of the stored sites and pools. A problem's `alert` names its kind, such as `RaftNginxPoolDown`.
  */
 
 import { namesText, thousands } from '../../../lib/pure/format.ts'
+import { groupBy } from '../../../lib/pure/group-by.ts'
 import type { ServingProblem } from '../../../types/gateways/serving-status.ts'
 import { backendHealth, subjectOf } from '../../model/health/backend.ts'
 import type { SiteHealth, SiteJudge } from '../../model/health/site.ts'
@@ -18,17 +18,11 @@ import { reportOfEdges } from '../../model/traffic/problems.ts'
 import { type Catalog, groupsOf, type KnownBackend } from '../catalog.ts'
 import type { EdgePart } from '../edge-part.ts'
 import { OTHER, type Series } from '../last-week/types.ts'
+import { type GatewayPart, gatewayVerdict, healthVerdict, OK, type Verdict } from '../part.ts'
 import type { Subject } from '../view.ts'
-import {
-  type GatewayHealthReport,
-  gatewayVerdict,
-  healthVerdict,
-  OK,
-  type Verdict,
-} from './gateway-health.ts'
 
 /**
- * The merged report of all edges (gateways that are not Raft members) that responded, with their names. `down` lists
+ * The merged report of all edges that responded, with their names. `down` lists
  * the edges whose nginx is down, and `degraded` those that fail to serve some site. `gateways` has rows for only a few
  * edges. The row of an unhealthy edge has that edge's verdict in its field `trouble`.
  */
@@ -37,7 +31,7 @@ export type MergedEdgeReport = EdgePart & { readonly names: readonly string[] }
 interface RowFacts {
   readonly query: Subject
   readonly catalog: Catalog
-  readonly parts: readonly GatewayHealthReport[]
+  readonly parts: readonly GatewayPart[]
   readonly edges: MergedEdgeReport | null
   readonly judge: SiteJudge
 }
@@ -58,7 +52,7 @@ export class RowHealth {
   /** The gateways to which the query is limited, if it is. */
   readonly #selected: ReadonlySet<string> | undefined
   /** The gateways of each group. The map is built on first use. */
-  #gatewaysByGroup: Map<string, string[]> | null = null
+  #gatewaysByGroup: Map<string, { readonly name: string }[]> | null = null
   /**
    * The reported problems, keyed by alert and by site or pool, such as `RaftNginxPoolDown shop`. If several problems
    * have the same key, the first is kept.
@@ -108,29 +102,22 @@ export class RowHealth {
     const hasResponded = figures.requests > figures.errors + figures.refused && !isSilent
     if (of === 'site') return this.#siteRow(name, hasResponded, this.#selected)
 
-    const found = pool?.servers.find(backend => (backend.address ?? backend.name) === server)
+    const found = pool?.backends.find(backend => (backend.address ?? backend.name) === server)
     const verdict = of === 'pool' ? this.#poolHealth(name) : this.#backendHealth(name, found)
     return verdict.health === 'unknown' && hasResponded ? OK : verdict
   }
 
   ofGroup(group: string): Verdict {
-    this.#gatewaysByGroup ??= this.#groupGateways()
-    const names = this.#gatewaysByGroup.get(group) ?? []
+    const groupsOfGateway = (name: string) =>
+      groupsOf(this.#facts.catalog, name).map(group => ({ name, group }))
+    this.#gatewaysByGroup ??= groupBy(
+      [...this.#gateways.keys()].flatMap(groupsOfGateway),
+      each => each.group,
+    )
+    const names = this.#gatewaysByGroup.get(group)?.map(({ name }) => name) ?? []
     return names.length === 0
       ? healthVerdict('unknown', 'none of its gateways answers')
       : this.#gatewaySetHealth(names)
-  }
-
-  #groupGateways(): Map<string, string[]> {
-    const groups = new Map<string, string[]>()
-    for (const name of this.#gateways.keys()) {
-      for (const group of groupsOf(this.#facts.catalog, name)) {
-        const gateways = groups.get(group) ?? []
-        gateways.push(name)
-        groups.set(group, gateways)
-      }
-    }
-    return groups
   }
 
   /**
@@ -143,22 +130,19 @@ export class RowHealth {
 
     const countText = (affected: readonly string[]) =>
       `${thousands(affected.length)} of ${thousands(names.length)} gateways: ${namesText(affected)}`
-    if (down.length > 0)
-      return healthVerdict(
-        down.length === names.length ? 'failing' : 'degraded',
-        `nginx is down on ${countText(down)}`,
-      )
+    const health = down.length === names.length ? 'failing' : 'degraded'
+    if (down.length > 0) return healthVerdict(health, `nginx is down on ${countText(down)}`)
     return degraded.length > 0
       ? healthVerdict('degraded', `a site is not served on ${countText(degraded)}`)
       : OK
   }
 
-  #backendHealth(pool: string, server: KnownBackend | undefined): Verdict {
-    if (server === undefined) return healthVerdict('off', 'not in the pool')
-    const { state, address, detail } = server
+  #backendHealth(pool: string, backend: KnownBackend | undefined): Verdict {
+    if (backend === undefined) return healthVerdict('off', 'not in the pool')
+    const { state, address, detail } = backend
     if (state !== 'up') return healthVerdict('off', state === 'drain' ? 'drained' : 'set down')
     if (address === null) return healthVerdict('failing', detail)
-    const checked = backendHealth([], server).state
+    const checked = backendHealth([], backend).state
     if (checked === 'failing') return healthVerdict('failing', `its check fails: ${detail}`)
     const failure = this.#failures.get(subjectOf(pool, address))
     if (failure !== undefined) return healthVerdict('failing', failure)
@@ -172,20 +156,20 @@ export class RowHealth {
     const problem = this.#problems.get(`RaftNginxPoolDown ${name}`)
     if (problem !== undefined) return healthVerdict('failing', problem.detail)
 
-    const verdicts = pool.servers.map(server => this.#backendHealth(name, server).health)
+    const verdicts = pool.backends.map(backend => this.#backendHealth(name, backend).health)
     const count = (health: Health): number => verdicts.filter(verdict => verdict === health).length
     const failing = count('failing')
     const up = verdicts.length - count('off')
     if (up === 0) return healthVerdict('off', 'no backend is up')
     const cause = `${failing} of ${up} backends of pool ${name} ${failing === 1 ? 'fails' : 'fail'}`
     if (failing > 0) return healthVerdict(failing === up ? 'failing' : 'degraded', cause)
-    return count('ok') > 0 ? OK : healthVerdict('unknown', pool.servers[0]?.detail ?? '')
+    return count('ok') > 0 ? OK : healthVerdict('unknown', pool.backends[0]?.detail ?? '')
   }
 
   /** Translates the verdict on a site. `nodes` limits the verdict to these gateways. */
   #siteRow(name: string, hasResponded: boolean, nodes?: ReadonlySet<string>): Verdict {
     const verdict = this.#facts.judge(name, nodes)
-    if (verdict === null) return this.#ownServerHealth(name)
+    if (verdict === null) return this.#ownBlockHealth(name)
     const { state, problems, unobserved } = verdict
     if (state === 'live' && unobserved.length > 0 && !hasResponded)
       return healthVerdict('unknown', `nothing shows whether ${namesText(unobserved)} works`)
@@ -197,7 +181,7 @@ export class RowHealth {
   }
 
   /** Of a `server` block that the operator has written, only its errors and nginx are known. */
-  #ownServerHealth(name: string): Verdict {
+  #ownBlockHealth(name: string): Verdict {
     const errors = this.#problems.get(`RaftNginxSiteErrors ${name}`)
     if (errors !== undefined) return healthVerdict('failing', errors.detail)
     const isNginxDown = this.#problems.has('RaftNginxNginxDown ')
@@ -205,7 +189,7 @@ export class RowHealth {
   }
 
   /** If the query is about one site, a member's row shows how that site is doing there. */
-  #memberHealth(member: GatewayHealthReport): Verdict {
+  #memberHealth(member: GatewayPart): Verdict {
     const { site } = this.#facts.query
     const verdict = gatewayVerdict(member)
     if (site === undefined || verdict.health === 'off') return verdict

@@ -34,16 +34,12 @@ const SITES_MAX = 10_000
  */
 const FIX_SECONDS = 5
 
-interface SecondCounts {
-  readonly at: number
+export interface ErrorCounts {
   requests: number
   errors: number
 }
 
-export interface ErrorCounts {
-  readonly requests: number
-  readonly errors: number
-}
+type SecondCounts = ErrorCounts & { readonly at: number }
 
 export interface ErrorRate extends ErrorCounts {
   /** Whether nearly all of the latest requests have failed. */

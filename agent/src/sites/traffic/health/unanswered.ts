@@ -5,9 +5,10 @@
  * Times are Unix seconds.
  *
  * A `SiteTally` has a site's requests of one second, grouped by *outcome*, such as `notFound`. The
- * *catalog* is a summary of the stored sites and pools, in which `servers` are a pool's backends.
+ * *catalog* is a summary of the stored sites and pools.
  */
 
+import { sum } from '../../../lib/pure/sums.ts'
 import type { Catalog } from '../catalog.ts'
 import type { Outcome } from '../collect/by-path-tally.ts'
 import { latencyBucketIndex } from '../collect/latency.ts'
@@ -50,11 +51,9 @@ export class SiteSilences {
     // Only visitors who left after waiting longer than `GAVE_UP_AFTER_MS` have given up. Their
     // number is estimated as the smaller of two counts: the requests with the status 499
     // (`abandoned`), and the requests above that time in the latency histogram.
-    const abandoned = sumOf(outcomes.get('abandoned')?.names.map(([, count]) => count) ?? [])
-    const waited = Math.min(
-      abandoned,
-      sumOf(counts.latency.slice(latencyBucketIndex(GAVE_UP_AFTER_MS) + 1)),
-    )
+    const abandoned = sum(outcomes.get('abandoned')?.names.map(([, count]) => count) ?? [])
+    const slow = sum(counts.latency.slice(latencyBucketIndex(GAVE_UP_AFTER_MS) + 1))
+    const waited = Math.min(abandoned, slow)
     if (RESPONSE_OUTCOMES.some(outcome => outcomes.has(outcome)))
       this.#bySite.set(site, { at, version, answeredAt: at, gaveUp: 0 })
     else if (waited > 0)
@@ -89,10 +88,6 @@ export class SiteSilences {
 /** Returns a text that changes whenever the site or the backends of its pools change. */
 export function siteFingerprint(name: string, { sites, pools }: Catalog): string {
   const site = sites.get(name)
-  const servers = site?.pools.flatMap(pool => pools.get(pool)?.servers ?? []) ?? []
-  return `${site?.index} ${servers.map(({ address, state }) => `${address} ${state}`)}`
-}
-
-function sumOf(counts: readonly number[]): number {
-  return counts.reduce((sum, count) => sum + count, 0)
+  const backends = site?.pools.flatMap(pool => pools.get(pool)?.backends ?? []) ?? []
+  return `${site?.index} ${backends.map(({ address, state }) => `${address} ${state}`)}`
 }

@@ -5,7 +5,7 @@
  */
 import { parentPort, workerData } from 'node:worker_threads'
 import { messageOf } from '../../../lib/pure/error-message.ts'
-import { RecoveringStore } from './keeper.ts'
+import { RecoveringStore } from './store.ts'
 
 export type Method = 'position' | 'add' | 'commit' | 'read' | 'close'
 export type Call = readonly [method: Method, argument: unknown]

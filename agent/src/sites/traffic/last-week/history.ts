@@ -2,7 +2,7 @@
  * The main thread's interface to the traffic history: this gateway's request counts of the last
  * week, which `top` shows. intake.ts adds counts, and fleet-traffic.ts reads them.
  *
- * Each call goes to a `RecoveringStore` (keeper.ts) in a worker thread (history-worker.ts). That
+ * Each call goes to a `RecoveringStore` (store.ts) in a worker thread (history-worker.ts). That
  * class owns the SQLite database and recovers from its errors. A thread costs memory, so an agent
  * that is set to save memory runs the `RecoveringStore` in the main thread instead. An agent that
  * has never counted a request has no thread and no file.
@@ -13,7 +13,7 @@ import { isSavingMemory } from '../../../lib/os/heap-growth.ts'
 import { startWorkerThread } from '../../../lib/os/worker-files.ts'
 import type { Logger } from '../../../lib/pure/logger.ts'
 import type { Call, Message, Method } from './history-worker.ts'
-import { RecoveringStore } from './keeper.ts'
+import { RecoveringStore } from './store.ts'
 import { type Additions, EMPTY_RESULT, type HistoryQuery, type HistoryResult } from './types.ts'
 
 /**

@@ -1,8 +1,7 @@
 /**
  * Stores one gateway's traffic history, which `top` reads, at several resolutions. Each resolution
  * is a *tier*, and has time *steps* of one length: 1 s, 10 s, 1 min, 10 min or 1 h. Coarser tiers
- * are kept longer. For each step there are sums (request counters) and notes (rankings, see
- * notes.ts).
+ * are kept longer. For each step there are sums (request counters) and notes (rankings).
  *
  * New counts go into the tier of seconds. When a step of a coarser tier is over, its counts are
  * computed by summing up the steps of the next finer tier. So a coarser tier is complete only up to
@@ -10,27 +9,32 @@
  * seconds.
  *
  * A *series* is one site, pool or backend, or the whole gateway. Its field `of`, the *dimension*,
- * says which of these, and `server` means a backend. An *entry* has the sums of one series in one
+ * says which of these. An *entry* has the sums of one series in one
  * step, and the database holds them *packed* into bytes. A read covers a period, its *window*. It
  * returns *rows*, each with the totals of one series, and a *curve*, which has sums over time.
  *
  * What must never happen: a read counts a request twice; counts are committed without the position
  * up to which nginx's logs have been read.
  */
+
+import { mkdirSync } from 'node:fs'
+import { dirname } from 'node:path'
+import { removeSqliteFile } from '../../../lib/os/sqlite-files.ts'
+import { messageOf } from '../../../lib/pure/error-message.ts'
+import { addSums, sum } from '../../../lib/pure/sums.ts'
 import { DIMENSIONS } from '../../model/traffic/api-types.ts'
 import type { Gap } from '../collect/tally.ts'
-import { addPacked, addSums, COUNTER_INDEX, countOf, type Sums } from '../sums.ts'
+import { addPacked, COUNTER_INDEX, type Sums } from '../sums.ts'
 import { stepIndexAt, type Window } from '../window.ts'
-import { RANKED_MAX, RankingsSum } from './notes.ts'
 import { type StepList, Tables } from './tables.ts'
+import type { Additions, HistoryQuery, HistoryResult } from './types.ts'
 import {
-  type Additions,
   type Entry,
-  type HistoryQuery,
-  type HistoryResult,
-  OTHER,
+  RANKED_MAX,
   type RankingsEntry,
+  RankingsSum,
   type Row,
+  RowSum,
   type Selector,
   seriesKey,
 } from './types.ts'
@@ -64,7 +68,7 @@ const GAPS_MAX = 100
  * The maximum number of sites, of pools and of backends that one read returns. The least busy ones
  * beyond that are merged into the row `(other)`.
  */
-export const ROWS_MAX = 5_000
+const ROWS_MAX = 5_000
 /** Once the database has reached this fraction of its size limit, the oldest steps are dropped. */
 const FULL_SHARE = 0.75
 
@@ -163,7 +167,7 @@ export class Store {
     return {
       // `age` is the number of seconds that the history reaches back.
       age: since === null ? null : end - Math.max(since, droppedUntil[sumTier] ?? 0),
-      lostSeconds: lostByGap.reduce((sum, seconds) => sum + seconds, 0),
+      lostSeconds: sum(lostByGap),
       curve: curve === null ? [] : this.#curve(curve, window),
       rows: rows.flatMap(selector => this.#rows(selector, stepLists, isOverview ? window : null)),
       notes: noteSum.top(2 * RANKED_MAX),
@@ -206,20 +210,26 @@ export class Store {
    * this window
    */
   #rows(selector: Selector, stepLists: readonly StepList[], window: Window | null): Row[] {
+    const { of } = selector
     const rows = new Map<string, Row>()
     const zeros = (): number[] => new Array(window?.steps ?? 0).fill(0)
-    const newRow = (name: string, server: string): Row => {
-      return { of: selector.of, name, server, sums: [], requests: zeros(), errors: zeros() }
-    }
     for (const stepList of stepLists) {
       for (const [at, name, server, packed] of this.#tables.sums(stepList, selector)) {
         const key = `${name}\n${server}`
-        const row = rows.get(key) ?? newRow(name, server)
+        const row = rows.get(key) ?? {
+          of,
+          name,
+          server,
+          sums: [],
+          requests: zeros(),
+          errors: zeros(),
+        }
         rows.set(key, row)
         addToRow(row, packed, window && stepIndexAt(window, at))
       }
     }
-    return busiestRows([...rows.values()], newRow(OTHER, selector.of === 'server' ? OTHER : ''))
+    const all = [...rows.values()]
+    return all.length > ROWS_MAX ? new RowSum().addAll(all).busiest(ROWS_MAX) : all
   }
 
   /** Groups the entries and notes into steps of `step` seconds, and adds them to that tier. */
@@ -308,18 +318,6 @@ function addToRow({ sums, requests, errors }: Row, packed: Buffer, point: number
   errors[point] = (errors[point] ?? 0) + (sums[COUNTER_INDEX.errors] ?? 0) - hadErrors
 }
 
-/** Keeps the `ROWS_MAX` busiest rows, and adds the rest to the row `other`. */
-function busiestRows(rows: Row[], other: Row): Row[] {
-  if (rows.length <= ROWS_MAX) return rows
-  rows.sort((a, b) => countOf(b.sums, 'requests') - countOf(a.sums, 'requests'))
-  for (const { sums, requests, errors } of rows.splice(ROWS_MAX)) {
-    addSums(other.sums, sums)
-    addSums(other.requests, requests)
-    addSums(other.errors, errors)
-  }
-  return [...rows, other]
-}
-
 function rankingsByStep(
   entries: Iterable<RankingsEntry>,
   step: number,
@@ -342,4 +340,108 @@ function mergeGaps(gaps: Gap[]): Gap[] {
     else result[result.length - 1] = { from: last.from, to: Math.max(last.to, gap.to) }
   }
   return result
+}
+
+const FILE_BYTES_MAX = 256 * 1024 * 1024
+/** The size limit of a history that is kept in memory. */
+const MEMORY_BYTES_MAX = 32 * 1024 * 1024
+
+/**
+ * Wraps the store, and recovers from its errors. A damaged file or a full disk may lose counts, but must never stop the agent. So
+ * after a failed write this class reopens the store, replaces a damaged file, and falls back to memory if the file cannot be used.
+ */
+export class RecoveringStore {
+  readonly #file: string | null
+  readonly #warn: (message: string) => void
+  #store: Store
+  /**
+   * The period of the counts that were added since the last commit. If these counts are lost, the
+   * period is stored as a *gap*, which tells readers that requests are missing.
+   */
+  #unsaved: Gap | null = null
+
+  /** @param file null keeps the history in memory */
+  constructor(file: string | null, warn: (message: string) => void) {
+    this.#file = file
+    this.#warn = warn
+    this.#store = this.#open()
+  }
+
+  /** Returns how far nginx's traffic logs had been read at the last commit. */
+  position(): string | null {
+    return this.#store.position
+  }
+
+  /** Adds new counts. Each of `additions.entries` has counters for the Unix second `at`. */
+  add(additions: Additions): void {
+    const spans = [...additions.entries.map(({ at }) => ({ from: at, to: at })), ...additions.gaps]
+    for (const span of spans) {
+      const { from, to } = this.#unsaved ?? span
+      this.#unsaved = { from: Math.min(from, span.from), to: Math.max(to, span.to) }
+    }
+    this.#writeOrRecover(store => store.add(additions))
+  }
+
+  commit({ position, now }: { readonly position: string | null; readonly now: number }): void {
+    this.#writeOrRecover(store => {
+      store.commit(position, now)
+      this.#unsaved = null
+    })
+  }
+
+  /**
+   * Reads the counts that a query selects. If that fails because the file is damaged, the file is
+   * replaced by an empty one. The error is thrown in any case.
+   */
+  read(query: HistoryQuery): HistoryResult {
+    try {
+      return this.#store.read(query)
+    } catch (error) {
+      if (isDamage(error)) this.#recover(error)
+      throw error
+    }
+  }
+
+  close(): void {
+    this.#store.close()
+  }
+
+  #writeOrRecover(write: (store: Store) => void): void {
+    try {
+      write(this.#store)
+    } catch (error) {
+      this.#recover(error)
+    }
+  }
+
+  /** Rolls back to the last commit, and records the lost seconds as a gap. */
+  #recover(error: unknown): void {
+    this.#warn(`the latest counts are lost from the traffic history: ${messageOf(error)}`)
+    this.#store.close()
+    this.#store = this.#open(isDamage(error))
+    // Only the gap is added, without counters (`entries`) and without rankings (`notes`).
+    this.#store.add({ entries: [], notes: [], gaps: this.#unsaved ? [this.#unsaved] : [] })
+  }
+
+  /** Opens the store. If `isDamaged` is set, the old file is deleted first. */
+  #open(isDamaged = false): Store {
+    const file = this.#file
+    if (file === null) return new Store(null, MEMORY_BYTES_MAX)
+    try {
+      mkdirSync(dirname(file), { recursive: true, mode: 0o700 })
+      if (isDamaged) removeSqliteFile(file)
+      return new Store(file, FILE_BYTES_MAX)
+    } catch (error) {
+      const startsAnew = !isDamaged && isDamage(error)
+      const effect = startsAnew ? 'starts anew' : 'is kept in memory until the agent restarts'
+      this.#warn(`${file}: ${messageOf(error)}. The history of traffic ${effect}`)
+      return startsAnew ? this.#open(true) : new Store(null, MEMORY_BYTES_MAX)
+    }
+  }
+}
+
+/** Whether the error means a corrupt file: a broken database, or invalid JSON in it. */
+function isDamage(error: unknown): boolean {
+  const { code = '' } = error as { readonly code?: string }
+  return error instanceof SyntaxError || /^SQLITE_(?:CORRUPT|NOTADB)/.test(code)
 }

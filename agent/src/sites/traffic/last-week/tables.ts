@@ -4,7 +4,7 @@
  * second at which a step starts.
  *
  *     sums    the request counters of one site, pool, backend or gateway in one step (../sums.ts)
- *     notes   a site's busiest paths, addresses and refusals in one step, as JSON (notes.ts)
+ *     notes   a site's busiest paths, addresses and refusals in one step, as JSON
  *     state   the store's bookkeeping, as one row of JSON
  *
  * A row's *dimension*, in the code `of`, says whether it is about a site, a pool, a backend or the
@@ -17,8 +17,8 @@ import { isSmallHost } from '../../../lib/os/host-memory.ts'
 import { openSqlite } from '../../../lib/os/sqlite-driver.ts'
 import { DIMENSIONS, type Dimension } from '../../model/traffic/api-types.ts'
 import { addPacked, pack } from '../sums.ts'
-import { RankingsSum, type SiteRankings } from './notes.ts'
 import type { Entry, RankingsEntry, Selector } from './types.ts'
+import { RankingsSum, type SiteRankings } from './types.ts'
 
 /**
  * The primary keys sort the rows of a tier by time. New rows are added at one end and old rows are
@@ -119,15 +119,10 @@ export class Tables {
   sums({ tier, steps }: StepList, { of, names, server }: Selector): Iterable<PackedRow> {
     const sql = `SELECT at, name, server, sums FROM sums WHERE dimension = :dimension AND ${IN_STEPS}
       ${names === null ? '' : IN_NAMES} AND server = coalesce(:server, server)`
-    return this.#prepared(sql)
-      .raw()
-      .iterate({
-        tier,
-        dimension: DIMENSIONS.indexOf(of),
-        steps: JSON.stringify(steps),
-        names: JSON.stringify(names),
-        server: server ?? null,
-      }) as Iterable<PackedRow>
+    const parameters = { tier, steps: JSON.stringify(steps), names: JSON.stringify(names) }
+    const series = { dimension: DIMENSIONS.indexOf(of), server: server ?? null }
+    const statement = this.#prepared(sql).raw()
+    return statement.iterate({ ...parameters, ...series }) as Iterable<PackedRow>
   }
 
   *notes({ tier, steps }: StepList, names: Selector['names']): Iterable<RankingsEntry> {

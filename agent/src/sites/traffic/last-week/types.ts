@@ -1,15 +1,20 @@
 /**
- * The types that are written to the traffic history and read from it. The history has counts over
+ * What is written to the traffic history and read from it, and how such results are added up.
+ * The history has counts over
  * time for each *series*: one site, pool or backend, or the gateway as a whole. intake.ts writes
  * `Additions`. A reader, such as `top`, passes a `HistoryQuery` and gets a `HistoryResult`. `Sums`
  * is an array of request counters, and a `Window` is a period that is divided into equal time
  * steps. Times are Unix seconds.
  */
+
+import { addSums } from '../../../lib/pure/sums.ts'
 import type { Dimension } from '../../model/traffic/api-types.ts'
+import type { Ranking } from '../collect/busiest.ts'
+import { TopKCounter } from '../collect/busiest.ts'
 import type { Gap } from '../collect/tally.ts'
 import type { Sums } from '../sums.ts'
+import { countOf } from '../sums.ts'
 import type { Window } from '../window.ts'
-import type { SiteRankings } from './notes.ts'
 
 /**
  * The name of the row that sums up all names beyond a limit. No site, pool or backend can have this
@@ -18,8 +23,7 @@ import type { SiteRankings } from './notes.ts'
 export const OTHER = '(other)'
 
 /**
- * Identifies a series. `of` is its *dimension*: `site`, `pool`, `server` or `gateway`. The
- * dimension `server` means a backend. The dimension `gateway` has a single series without a name,
+ * Identifies a series. `of` is its *dimension*: `site`, `pool`, `server` or `gateway`. The dimension `gateway` has a single series without a name,
  * which is the sum of all sites.
  */
 export interface Series {
@@ -122,4 +126,107 @@ export const EMPTY_RESULT: HistoryResult = {
   curve: [],
   rows: [],
   notes: { refusals: [], paths: [], addresses: [] },
+}
+
+/** What `top SITE` shows of a site: the rules that refused the most requests, the busiest paths and the busiest client addresses. */
+
+export type SiteRankings = Readonly<Record<'refusals' | 'paths' | 'addresses', Ranking>>
+
+/** The default length of the rankings of paths and of addresses. */
+export const RANKED_MAX = 20
+/** The length of the ranking of rules. */
+const REFUSALS_MAX = 100
+/**
+ * The maximum length of an entry in a ranking. Visitors can send paths of any length, so a longer
+ * entry is truncated.
+ */
+const TEXT_CHARS_MAX = 200
+/**
+ * While summing, each ranking tracks this many entries, which is more than it returns. That makes
+ * the top entries more accurate.
+ */
+const CANDIDATES = 200
+
+/** Adds up the rankings of several seconds or gateways in bounded memory. */
+export class RankingsSum {
+  readonly #refusals = new TopKCounter(CANDIDATES)
+  readonly #paths = new TopKCounter(CANDIDATES)
+  readonly #addresses = new TopKCounter(CANDIDATES)
+
+  add({ refusals, paths, addresses }: SiteRankings): this {
+    addRanking(this.#refusals, refusals)
+    addRanking(this.#paths, paths)
+    addRanking(this.#addresses, addresses)
+    return this
+  }
+
+  /**
+   * Returns the summed rankings.
+   * @param rankingLength the maximum number of paths, and of addresses
+   */
+  top(rankingLength = RANKED_MAX): SiteRankings {
+    return {
+      refusals: this.#refusals.top(REFUSALS_MAX),
+      paths: this.#paths.top(rankingLength),
+      addresses: this.#addresses.top(rankingLength),
+    }
+  }
+}
+
+function addRanking(sum: TopKCounter, ranking: Ranking): void {
+  for (const [text, count] of ranking) sum.add(text.slice(0, TEXT_CHARS_MAX), count)
+}
+
+/** A row that is only read, such as one that a gateway has reported. */
+export type ReadonlyRow = Series & Record<'sums' | 'requests' | 'errors', readonly number[]>
+
+/** Adds up the rows that several gateways report for the same series. */
+export class RowSum {
+  readonly #rows = new Map<string, Row>()
+
+  /** Returns the row of a series, and creates it if necessary. */
+  ensureRow({ of, name, server }: Series): Row {
+    const key = seriesKey({ of, name, server })
+    const row = this.#rows.get(key) ?? { of, name, server, sums: [], requests: [], errors: [] }
+    this.#rows.set(key, row)
+    return row
+  }
+
+  add(added: ReadonlyRow): void {
+    const row = this.ensureRow(added)
+    addSums(row.sums, added.sums)
+    addSums(row.requests, added.requests)
+    addSums(row.errors, added.errors)
+  }
+
+  addAll(rows: Iterable<ReadonlyRow>): this {
+    for (const row of rows) this.add(row)
+    return this
+  }
+
+  /** Returns the rows, the busiest first. */
+  sorted(): Row[] {
+    return [...this.#rows.values()].sort(compareBusiestFirst)
+  }
+
+  /**
+   * Returns the `countMax` busiest rows of each dimension (sites, pools and so on). The remaining
+   * rows of a dimension are summed up as `(other)`.
+   */
+  busiest(countMax: number): Row[] {
+    const kept = new RowSum()
+    const counts = new Map<string, number>()
+    for (const row of this.sorted()) {
+      const count = (counts.get(row.of) ?? 0) + 1
+      counts.set(row.of, count)
+      kept.add(count <= countMax ? row : { ...row, name: OTHER, server: row.server && OTHER })
+    }
+    return kept.sorted()
+  }
+}
+
+/** Sorts the row with more requests first, and equally busy rows by name. */
+export function compareBusiestFirst(a: ReadonlyRow, b: ReadonlyRow): number {
+  const difference = countOf(b.sums, 'requests') - countOf(a.sums, 'requests')
+  return difference || (seriesKey(a) < seriesKey(b) ? -1 : 1)
 }

@@ -47,7 +47,7 @@ export class ProbeSchedule {
    * first. `#urgent` and `#failures` are also probed in the order of their entries.
    */
   #entries = new Map<string, Entry>()
-  readonly #urgent = new Set<string>()
+  #urgent = new Set<string>()
   readonly #failures = new Map<string, ProbeFailure>()
   #isRunning = false
 
@@ -80,9 +80,7 @@ export class ProbeSchedule {
   /** Moves these targets to the front of the urgent queue, so that they are probed next. */
   prioritize(targets: readonly Target[]): void {
     const urls = targets.map(({ url }) => url).filter(url => this.#entries.has(url))
-    const waiting = urls.length === 0 ? [] : [...this.#urgent]
-    for (const url of waiting) this.#urgent.delete(url)
-    for (const url of [...urls, ...waiting]) this.#urgent.add(url)
+    if (urls.length > 0) this.#urgent = new Set([...urls, ...this.#urgent])
   }
 
   /** Runs one round of probes, unless the previous round is still running. */

@@ -5,18 +5,25 @@
  * - Over HTTP, it requests a special path that the site's `server` block answers itself.
  * - `probeFrontPage` requests `/`. Only this probe reaches the rules and a backend.
  */
+
 import { once } from 'node:events'
-import { connect, isIPv4, isIPv6, type Socket } from 'node:net'
+import { connect, isIP, isIPv4, isIPv6, type Socket } from 'node:net'
 import { networkInterfaces } from 'node:os'
+import { finished } from 'node:stream/promises'
 import * as tls from 'node:tls'
 import { codeOf } from '../../../lib/os/files.ts'
-import { type HttpRequest, openRequest, readResponse } from '../../../lib/os/http-request.ts'
+import {
+  type HttpRequest,
+  openRequest,
+  RequestFailed,
+  readResponse,
+  targetOf,
+} from '../../../lib/os/http-request.ts'
 import { bracketed } from '../../../lib/os/sockets.ts'
 import { messageOf } from '../../../lib/pure/error-message.ts'
 import { parsedOrNull } from '../../../lib/pure/parsed-or-null.ts'
 import { PROBE_PATH, type ProbeSocket, probeResponse } from '../../compiler/site-probe.ts'
 import { atDeadline, deadlineIn } from '../../pools/feature.ts'
-import { BROKEN_OFF, PROBE_TIMEOUT_MS, requestPage } from './page.ts'
 import { PROBE_ADDRESS } from './targets.ts'
 
 const USER_AGENT = 'raft-nginx probe'
@@ -70,17 +77,14 @@ export async function probeFrontPage(socket: ProbeSocket, host: string): Promise
   const failure = `${BROKEN_OFF} for /`
   // The request comes from `PROBE_ADDRESS`, a loopback address whose requests are not counted as
   // traffic.
-  const found = await checkOverNewConnection(
-    socket,
-    { localAddress: PROBE_ADDRESS },
-    async connection => {
-      const url = new URL(`${socket.isTls ? 'https' : 'http'}://${host}/`)
-      const open = socket.isTls ? startTls(connection, host) : connection
-      const page = await requestPage(url, { userAgent: USER_AGENT, connect: connectVia(open) })
-      const isMissedByLog = page.status < 300 && !page.hasLength && page.bytes > 0
-      return page.isBrokenOff && isMissedByLog ? failure : null
-    },
-  )
+  const source = { localAddress: PROBE_ADDRESS }
+  const found = await checkOverNewConnection(socket, source, async connection => {
+    const url = new URL(`${socket.isTls ? 'https' : 'http'}://${host}/`)
+    const open = socket.isTls ? startTls(connection, host) : connection
+    const page = await requestPage(url, { userAgent: USER_AGENT, connect: connectVia(open) })
+    const isMissedByLog = page.status < 300 && !page.hasLength && page.bytes > 0
+    return page.isBrokenOff && isMissedByLog ? failure : null
+  })
   return found === failure ? failure : null
 }
 
@@ -167,4 +171,72 @@ async function checkProbeResponse(
   const response = await readResponse(incoming, RESPONSE_BYTES_MAX).catch(() => null)
   if (response?.body.toString() === probeResponse(site)) return null
   return `another server block of nginx responds instead of the site, with the status ${incoming.statusCode}`
+}
+
+/** The timeout of a probe. */
+const PROBE_TIMEOUT_MS = 3_000
+/** The probe stops reading a stream or a download after this time or this many bytes. */
+const BODY_MS = 500
+const BODY_BYTES_MAX = 2 ** 20
+
+/** The error text for a response whose body ended early (`Page.isBrokenOff`). */
+export const BROKEN_OFF = 'the response breaks off'
+
+/** Where to connect, regardless of the host that the URL names, and which User-Agent to send. */
+export interface ConnectionOptions
+  extends Pick<HttpRequest, 'host' | 'port' | 'rejectUnauthorized' | 'connect'> {
+  readonly userAgent: string
+}
+
+export interface Page {
+  readonly status: number
+  /** Whether the response has a Content-Length. */
+  readonly hasLength: boolean
+  /** The number of body bytes that were read. */
+  readonly bytes: number
+  /**
+   * Whether the connection ended before the body did. It is false if the probe itself stopped
+   * reading, or timed out.
+   */
+  readonly isBrokenOff: boolean
+}
+
+/**
+ * Requests a page as a visitor would, and reads the body to see whether the response breaks off. Rollouts use it too.
+ * @throws RequestFailed if no response header arrives
+ */
+export async function requestPage(
+  url: URL,
+  { userAgent, ...route }: ConnectionOptions,
+): Promise<Page> {
+  // `targetOf` converts the URL into the options of a request, such as host, port and path.
+  const target = targetOf(url)
+  const incoming = await openRequest({
+    ...target,
+    ...(isIP(target.host ?? '') === 0 && { servername: url.hostname }),
+    ...route,
+    headers: { Host: url.host, 'User-Agent': userAgent },
+    timeoutMs: PROBE_TIMEOUT_MS,
+  })
+
+  let bytes = 0
+  let hasStoppedReading = false
+  const stopReading = (): void => {
+    hasStoppedReading = true
+    incoming.destroy()
+  }
+  const timer = setTimeout(stopReading, BODY_MS)
+  incoming.on('data', (chunk: Buffer) => {
+    bytes += chunk.length
+    if (bytes > BODY_BYTES_MAX) stopReading()
+  })
+
+  // An error with `isLate` is a timeout.
+  const isBrokenOff = await finished(incoming).then(
+    () => false,
+    (error: unknown) => !hasStoppedReading && !(error instanceof RequestFailed && error.isLate),
+  )
+  clearTimeout(timer)
+  const hasLength = incoming.headers['content-length'] !== undefined
+  return { status: incoming.statusCode ?? 0, hasLength, bytes, isBrokenOff }
 }

@@ -3,7 +3,7 @@
  * connection to this host's nginx. A probe shows whether a visitor can reach the site at all, which
  * the traffic log cannot show. A target is one URL of a site, such as `https://shop.example`.
  *
- *     targets.ts ─► schedule.ts ─► own-listeners.ts ─► send.ts, page.ts ─► this gateway's nginx
+ *     targets.ts ─► schedule.ts ─► own-listeners.ts ─► send.ts ─► this gateway's nginx
  *
  * Over HTTPS, a probe is a handshake and a check of the certificate. Over HTTP, it is a request
  * that the site's `server` block answers itself. If visitors often request the page `/`, the probe

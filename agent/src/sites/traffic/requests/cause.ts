@@ -38,7 +38,7 @@ const RULE_CAUSES = new Map([
   ['unknown', 'nginx has not got its rules yet'],
 ])
 
-/** What a module that is an access service may say besides 401. */
+/** What a state machine that is an access service may say besides 401. */
 const ACCESS_SERVICE_CAUSES = new Map([
   [429, 'the access service answered 429: too many requests'],
   [503, 'the access service answered 503: it is unavailable'],
@@ -136,10 +136,8 @@ function ruleCause(kind: string, id: string, status: number): string {
  * Describes a problem that occurred although the status is below 400: the visitor left early, or an earlier attempt
  * failed. Returns an empty text if there was none.
  */
-function successNote(
-  { status, attempts, hasVisitorLeft }: ParsedLine,
-  facts: BackendFacts,
-): string {
+function successNote(line: ParsedLine, facts: BackendFacts): string {
+  const { status, attempts, hasVisitorLeft } = line
   if (hasVisitorLeft && status >= 200) return 'the visitor left during the response'
   const failed = attempts.find(attempt => !attempt.hasHeader && attempt.status >= 502)
   return failed ? `served after a failed attempt: ${attemptCause(failed, facts)}` : ''

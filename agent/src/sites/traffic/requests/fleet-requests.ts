@@ -3,8 +3,8 @@
  * page.
  *
  * Each gateway builds its *part* of the response in `ownPart`: it takes its latest log lines (recent.ts), parses them
- * (parse.ts), and explains the failures (cause.ts). The agent that was asked merges the parts. Edges, which are
- * gateways outside the Raft cluster, are connected to the members in a tree. Each parent in that tree merges the parts
+ * (parse.ts), and explains the failures (cause.ts). The agent that was asked merges the parts. Edges
+ * are connected to the members in a tree. Each parent in that tree merges the parts
  * of its children before it passes them on.
  *
  * Gateways keep no state for `site logs --follow`. The command repeatedly asks for the requests of
@@ -15,31 +15,30 @@
  * gateways whose requests it lacks, each with a reason.
  */
 
-import { namesText } from '../../../lib/pure/format.ts'
+import { z } from 'zod'
 import type { Gather } from '../../../platform/gather/gather.ts'
 import type { Query as AskGateways } from '../../../platform/gather/topic.ts'
 import {
   FAILING_PATHS_MAX,
   type LoggedRequest,
+  REQUESTS_DEFAULT,
+  REQUESTS_MAX,
   REQUESTS_PATH,
   type RequestsPart,
   requestsPart,
   type SiteRequests,
+  STATUS_FILTER,
+  STATUS_FILTER_HINT,
   TEXT_CHARS_MAX,
 } from '../../model/traffic/requests.ts'
 import { type ByPath, rankedBy } from '../by-path.ts'
 import type { Catalog, KnownSite } from '../catalog.ts'
 import { isError } from '../collect/by-path-tally.ts'
 import type { BackendWatch } from '../health/backend-watch.ts'
-import { silenceText, toQueryString } from '../peers.ts'
+import { silentGateways, toQueryString } from '../part.ts'
 import { CallerView } from '../view.ts'
 import { causeOf } from './cause.ts'
 import { parseLine } from './parse.ts'
-import {
-  matchesFilters,
-  requestsQuerySchema as questionSchema,
-  type RequestsQuery,
-} from './question.ts'
 import type { KeptLine, RecentLines } from './recent.ts'
 
 export const OWN_REQUESTS_PATH = `${REQUESTS_PATH}/self`
@@ -97,7 +96,7 @@ export class FleetRequests {
         name: 'requests',
         timeoutMs: TIMEOUT_MS,
         // `question` validates a query that has arrived, and `parse` the response of a child.
-        question: json => questionSchema.parse(json),
+        question: json => requestsQuerySchema.parse(json),
         parse: parseEdgePart,
         merge(parts: readonly RequestsPart[], { limit }: RequestsQuery): RequestsPart {
           const merged = mergeParts(parts, limit)
@@ -129,14 +128,7 @@ export class FleetRequests {
 
     const parts = gathered.responses.flatMap(({ value }) => value ?? [])
     const merged = mergeParts(parts, query.limit)
-    // If a gateway has not responded, `silence` has the reason.
-    const silent = gathered.responses.flatMap(({ nodes, silence }) =>
-      silence === null
-        ? []
-        : { node: truncate(namesText(nodes)), reason: truncate(silenceText(silence)) },
-    )
-    if (gathered.isCutOff)
-      silent.push({ node: 'all other gateways', reason: 'this edge does not reach a leader' })
+    const silent = silentGateways(gathered).map(({ node, reason }) => missingEntry(node, reason))
     return { site: query.site, ...merged, missing: [...silent, ...merged.missing] }
   }
 
@@ -163,10 +155,7 @@ export class FleetRequests {
         .filter(request => matchesFilters(query, request)),
       hasMore: false,
       failingPaths: failing.map(([path, errors]) => ({ path, errors })),
-      missing:
-        reason === null
-          ? []
-          : [{ node: gather.self, reason: truncate(`it logs no requests: ${reason}`) }],
+      missing: reason === null ? [] : [missingEntry(gather.self, `it logs no requests: ${reason}`)],
     }
     return mergeParts([untruncatedPart], query.limit)
   }
@@ -240,6 +229,62 @@ function parseEdgePart(json: unknown, names: readonly string[]): RequestsPart {
   return { ...part, missing: part.missing.slice(0, MISSING_MAX) }
 }
 
+function missingEntry(node: string, reason: string): RequestsPart['missing'][number] {
+  return { node: truncate(node), reason: truncate(reason) }
+}
+
 function truncate(text: string): string {
   return text.slice(0, TEXT_CHARS_MAX)
+}
+
+// The filters of `site logs`. A `RequestsQuery` adds the caller's scopes, and is what an agent sends to the other gateways.
+
+const text = z.string().min(1, 'must not be empty').max(TEXT_CHARS_MAX)
+
+export const filters = z.object({
+  site: text,
+  status: z.string().regex(STATUS_FILTER, STATUS_FILTER_HINT).optional(),
+  path: text.optional(),
+  client: text.optional(),
+  backend: text.optional(),
+  gateway: text.optional(),
+  seconds: z.coerce.number().positive().optional(),
+  limit: z.coerce.number().int().min(0).max(REQUESTS_MAX).default(REQUESTS_DEFAULT),
+})
+
+/**
+ * `scopes` lists the sites and pools to which the caller's token is limited, such as
+ * `site:shop.example`. It is null if the caller may see everything.
+ */
+const requestsQuerySchema = filters.extend({
+  scopes: z.array(z.string()).readonly().nullable(),
+})
+
+export type RequestsQuery = Readonly<z.output<typeof requestsQuerySchema>>
+
+/** Whether a request passes the filters for status, path, client and backend. */
+function matchesFilters(query: RequestsQuery, request: LoggedRequest): boolean {
+  const { status, path, client, backend } = query
+  return (
+    (status?.split(',').some(word => hasStatus(request, word)) ?? true) &&
+    (path === undefined || hasPath(request, path)) &&
+    (client === undefined || request.client === client) &&
+    (backend === undefined || request.backend === backend)
+  )
+}
+
+/**
+ * Whether the path begins with the prefix, as typed or percent-encoded. The log has paths as they
+ * were sent, and browsers encode spaces and non-ASCII characters.
+ */
+function hasPath({ path }: LoggedRequest, prefix: string): boolean {
+  const encoded = prefix.replace(/[^!-~\p{Cs}]+/gu, encodeURIComponent)
+  return path.startsWith(prefix) || path.startsWith(encoded)
+}
+
+/** Tests one word of the status filter: `404`, `5xx`, `errors` or `refused`. */
+function hasStatus({ status, isError, isRefused }: LoggedRequest, word: string): boolean {
+  if (word === 'errors') return isError
+  if (word === 'refused') return isRefused
+  return String(status).startsWith(word.replace('xx', ''))
 }

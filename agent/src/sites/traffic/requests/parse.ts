@@ -4,9 +4,16 @@
  * second, faster parser, which reads only the fields needed for counting. Pass only lines that the
  * faster parser has accepted, because `parseLine` validates nothing.
  */
-import { ATTEMPT_SEPARATOR, type Details, parseDetails } from '../collect/details.ts'
+import type { Outcome } from '../collect/by-path-tally.ts'
+import {
+  ATTEMPT_SEPARATOR,
+  type Details,
+  decodeLogField,
+  parseDetails,
+  withoutParameters,
+} from '../collect/details.ts'
 import { TIME_CHARS } from '../collect/lines.ts'
-import { decodeLogField, withoutParameters } from '../collect/plain.ts'
+import type { SiteTally } from '../collect/tally.ts'
 
 /** One try of a request on a backend. */
 export interface Attempt {
@@ -41,18 +48,12 @@ export interface ParsedLine extends Details {
 }
 
 export function parseLine(line: string): ParsedLine {
-  const [
-    timeAndPath = '',
-    client = '',
-    ,
-    bytes,
-    duration,
-    headerTimes = '',
-    detailsField = '',
-    ...rest
-  ] = line.split('\t')
-  const [, status, kind = '', id = '', pool = '', addresses = '', statuses = ''] =
-    rest.map(decodeLogField)
+  const fields = line.split('\t')
+  const [timeAndPath = '', client = '', , bytes, duration, headerTimes = '', detailsField = ''] =
+    fields
+  const [status, kind = '', id = '', pool = '', addresses = '', statuses = ''] = fields
+    .slice(8)
+    .map(decodeLogField)
   // The details field has further values, such as the host name, the method and the connect times.
   const details = parseDetails(detailsField)
 
@@ -90,4 +91,12 @@ export function parseLine(line: string): ParsedLine {
 /** Whether a list such as `0.004, -` has a time for this attempt. */
 function hasTime(times: string, attempt: number): boolean {
   return Number(times.split(ATTEMPT_SEPARATOR)[attempt]) >= 0
+}
+
+/** The number of log lines that a detector of failures parses for each site, outcome and second. */
+const SAMPLED_LINES = 10
+
+/** Parses the latest of a site's lines with this outcome. */
+export function sampleOf({ outcomes }: SiteTally, outcome: Outcome): ParsedLine[] {
+  return outcomes.get(outcome)?.lines.slice(-SAMPLED_LINES).map(parseLine) ?? []
 }

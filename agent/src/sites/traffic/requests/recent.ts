@@ -76,13 +76,8 @@ export class RecentLines {
       const siteIndex = known?.settings && known.index
       for (const [outcome, { lines }] of outcomes) {
         const queue = site.queues.get(outcome) ?? []
-        const added = lines.map(line => ({
-          line,
-          outcome,
-          number: ++this.#count,
-          readAt,
-          siteIndex,
-        }))
+        const common = { outcome, readAt, siteIndex }
+        const added = lines.map(line => ({ line, number: ++this.#count, ...common }))
         site.queues.set(outcome, queue)
         queue.push(...added)
         this.#addBytes(site, bytesOf(added))

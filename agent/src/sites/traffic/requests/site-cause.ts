@@ -112,12 +112,8 @@ export function isFileFailure(site: Site, { path, status }: ParsedLine): boolean
 }
 
 /** Whether a path of the site has access rules, is internal, or has a fixed response. */
-function mayBeProtected({
-  access,
-  internal,
-  respond,
-}: NonNullable<Site['paths']>[number]): boolean {
-  return Boolean(access ?? internal ?? respond)
+function mayBeProtected(path: NonNullable<Site['paths']>[number]): boolean {
+  return Boolean(path.access ?? path.internal ?? path.respond)
 }
 
 /**
@@ -189,16 +185,12 @@ function missingFileCauses({ site, location, path }: Refusal, cached: Candidate)
   if (isHiddenName(file)) return ['names that begin with a dot are not served']
   // `namedScript` returns the PHP script that the path names, or else the folder's index script.
   const { script } = namedScript(file)
-  if (
-    runsPhp(location) &&
-    file.startsWith(script) &&
-    !mayRun(path, location, resolveLocations(site))
-  )
+  const isPhp = runsPhp(location)
+  if (isPhp && file.startsWith(script) && !mayRun(path, location, resolveLocations(site)))
     return ['the script may not run (--scripts)']
-  if (!runsPhp(location) && isHiddenScript(file, location))
-    return [`${SCRIPT_SOURCE} (--serve-scripts)`]
+  if (!isPhp && isHiddenScript(file, location)) return [`${SCRIPT_SOURCE} (--serve-scripts)`]
   // A directory with PHP cannot have `--serve-scripts`. A path that names a PHP script is run.
-  if (runsPhp(location) && !file.startsWith(script) && isHiddenScript(file, {}))
+  if (isPhp && !file.startsWith(script) && isHiddenScript(file, {}))
     return [`${SCRIPT_SOURCE} (--serve-scripts, on a path without --php)`]
   return [`${location.directory} has no such file that nginx may read`, cached]
 }

@@ -1,5 +1,5 @@
 /** The states of a cluster after a write with log index 7. */
-import { failureFields, statusFields } from '../../../../src/sites/model/gateways/report-fields.ts'
+import { failureFields, statusFields } from '../../../../src/sites/model/gateways/state.ts'
 import { type Condition, condition, EDGE_OFFLINE } from '../../../../src/types/gateways/reasons.ts'
 import type { GatewayReport } from '../../../../src/types/gateways/rules-status.ts'
 

@@ -1,6 +1,6 @@
 /** Two gateways with real rules, monitors and views, but without nginx, backends or sockets. */
 
-import { sitesLine } from '../../../../src/main/cli/status/sites-line.ts'
+import { sitesLine } from '../../../../src/main/cli/status/status-text.ts'
 import { RULE_KINDS } from '../../../../src/main/rule-kinds.ts'
 import { RuleBook } from '../../../../src/sites/changes/rule-book.ts'
 import { rootCauses } from '../../../../src/sites/model/problems.ts'
@@ -49,7 +49,7 @@ export class SimulatedFleet {
     for (const gateway of this.gateways) {
       gateway.rules = { ...SETTLED, ...LOADED }
       gateway.usage = { sockets: 1, descriptors: 1, abandoned: 0, backends: [] }
-      gateway.serversAccept = true
+      gateway.backendsAccept = true
     }
   }
 
